@@ -31,7 +31,7 @@ func (f *fleet) usage(role string) Usage {
 	u := Usage{MemoryBytes: n.Memory(), Descriptors: n.Descriptors()}
 	if text, err := get(f.ctx, "http://"+f.httpAddrs[role]+"/metrics"); err == nil {
 		u.Goroutines = metric(string(text), "go_goroutines")
-		u.CallbackStreams = metric(string(text), "forebay_master_watches")
+		u.CallbackStreams = metric(string(text), "forebay_master_callback_streams")
 	}
 	return u
 }

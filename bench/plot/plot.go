@@ -99,7 +99,7 @@ var columns = []column{
 	{"leader", func(s *scenario.Sample) float64 { return float64(s.Leader) }},
 	{"registered_workers", func(s *scenario.Sample) float64 { return float64(s.Registered) }},
 	{"blocks", func(s *scenario.Sample) float64 { return float64(s.Blocks) }},
-	{"block_copies", func(s *scenario.Sample) float64 { return float64(s.BlockReplicas) }},
+	{"block_replicas", func(s *scenario.Sample) float64 { return float64(s.BlockReplicas) }},
 	{"copies", func(s *scenario.Sample) float64 { return float64(s.HotFileReplicas) }},
 	{"moved", func(s *scenario.Sample) float64 { return float64(s.Moved) }},
 }

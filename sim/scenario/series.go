@@ -101,7 +101,7 @@ func (s *sampler) takeMasters(one *Sample) {
 		m := s.r.cluster.Master(one.Leader)
 		g := m.Gauges()
 		one.Registered, one.Blocks, one.BlockReplicas = m.RegisteredWorkers(), int64(g["blocks"]()),
-			int64(g["block_copies"]())
+			int64(g["block_replicas"]())
 	}
 }
 

@@ -11,21 +11,22 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// ahead is a host whose clock jumps.
-type ahead struct {
+// shiftedHost is a host whose clock can be moved forward.
+type shiftedHost struct {
 	host.Host
 	by *atomic.Int64
 }
 
-func (h ahead) Now() time.Time { return h.Host.Now().Add(time.Duration(h.by.Load())) }
+func (h shiftedHost) Now() time.Time { return h.Host.Now().Add(time.Duration(h.by.Load())) }
 
-// TestAccesses: what workers and clients tell of is in statuses that ask for it, and in no others.
+// TestAccesses checks that reads reported by workers and clients appear as access times, but only
+// in statuses that request them.
 func TestAccesses(t *testing.T) {
-	h := ahead{host.NewReal(), new(atomic.Int64)}
+	h := shiftedHost{host.NewReal(), new(atomic.Int64)}
 	r := startRig(t, h)
 	t.Cleanup(r.stop)
 	r.must(opMount("/m", "mem://x", false))
-	w := &speaker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
+	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	var notes []*proto.FileAccess
 	for _, name := range []string{"a", "b", "c"} {
 		s := r.must(opCreate("/m/"+name, dfs.WriteMustCache)).Status
@@ -37,41 +38,30 @@ func TestAccesses(t *testing.T) {
 	if got := w.beat(&proto.HeartbeatRequest{Accessed: notes[:1]}).AccessesTaken; got != 1 {
 		t.Errorf("%d notes of a worker were taken", got)
 	}
-	if got := r.must(&proto.Operation{Kind: &proto.Operation_NoteAccess{NoteAccess: &proto.NoteAccess{Files: notes[1:2]}}}).Count; got != 1 {
+	if got := r.must(&proto.Operation{
+		Kind: &proto.Operation_NoteAccess{NoteAccess: &proto.NoteAccess{Files: notes[1:2]}},
+	}).Count; got != 1 {
 		t.Errorf("%d notes of a client were taken", got)
 	}
 	list := func(asked bool) []*proto.FileStatus {
-		return r.must(&proto.Operation{Kind: &proto.Operation_ListStatus{ListStatus: &proto.ListStatus{Path: "/m", Access: asked}}}).Entries
+		return r.must(&proto.Operation{
+			Kind: &proto.Operation_ListStatus{ListStatus: &proto.ListStatus{Path: "/m", Access: asked}},
+		}).Entries
 	}
 	unread := func(s *proto.FileStatus) time.Duration { return h.Now().Sub(time.Unix(0, s.AccessTime)) }
-	r.until("the accesses are logged", func() bool { all := list(true); return unread(all[0]) < access.Slack && unread(all[1]) < access.Slack })
+	r.until("the accesses are logged", func() bool {
+		all := list(true)
+		return unread(all[0]) < access.Slack && unread(all[1]) < access.Slack
+	})
 	if all := list(true); unread(all[2]) < 9*access.Slack {
 		t.Errorf("a file that nobody has read: %v", all[2])
 	}
 	for _, asked := range []bool{false, true, false} {
-		one := r.must(&proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: "/m/a", Access: asked}}}).Status
+		one := r.must(&proto.Operation{
+			Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: "/m/a", Access: asked}},
+		}).Status
 		if all := list(asked); (one.AccessTime != 0) != asked || all[0].AccessTime != one.AccessTime {
 			t.Errorf("asked %v: accessed at %d, in a listing %v", asked, one.AccessTime, all[0])
 		}
-	}
-}
-
-// TestAccessesAreBounded: the leader takes as many notes as it has room for, and the rest once those are logged.
-func TestAccessesAreBounded(t *testing.T) {
-	r := newRig(t)
-	a := &accesses{l: r.m.leader.Load()}
-	many := make([]*proto.FileAccess, maxAccesses+10)
-	for i := range many {
-		many[i] = &proto.FileAccess{Inode: uint64(1_000_000 + i)}
-	}
-	if taken := a.reported(many, nil); taken != maxAccesses {
-		t.Errorf("%d notes were taken", taken)
-	}
-	if taken := a.reported(many, []uint64{0, 0, 12345}); taken != 0 || len(a.lost) != 1 {
-		t.Errorf("%d notes were taken without room, and %v are lost", taken, a.lost)
-	}
-	a.log()
-	if taken := a.reported(many, nil); taken != accessesPerSecond || len(a.lost) != 0 {
-		t.Errorf("%d notes were taken after a second, want %d", taken, accessesPerSecond)
 	}
 }

@@ -8,10 +8,14 @@ import (
 )
 
 func opACL(p, name, list string) *proto.Operation {
-	return &proto.Operation{Kind: &proto.Operation_SetXattr{SetXattr: &proto.SetXattr{Path: p, Name: name, Value: []byte(list), Remove: list == ""}}}
+	return &proto.Operation{
+		Kind: &proto.Operation_SetXattr{
+			SetXattr: &proto.SetXattr{Path: p, Name: name, Value: []byte(list), Remove: list == ""},
+		},
+	}
 }
 
-// TestACLWithoutAKernel: the master by itself holds every client to a list.
+// TestACLWithoutAKernel checks that the master enforces ACLs for clients that are not FUSE mounts.
 func TestACLWithoutAKernel(t *testing.T) {
 	const list = "user::rwx,user:ann:rwx,user:bob:--x,group::---,mask::rwx,other::rwx"
 	r := mounted(t)
@@ -22,7 +26,7 @@ func TestACLWithoutAKernel(t *testing.T) {
 	for i, c := range []struct {
 		user    string
 		op      *proto.Operation
-		refusal dfs.Kind // Unknown: none
+		refusal dfs.Kind // Unknown means success
 	}{
 		{"ann", opMkdir("/m/d/a"), dfs.Unknown},
 		{"bob", opMkdir("/m/d/b"), dfs.PermissionDenied},
@@ -40,6 +44,6 @@ func TestACLWithoutAKernel(t *testing.T) {
 	}
 	r.user = "bob"
 	if s := r.must(opStat("/m/d/f")).Status; !s.Unreadable || dfs.ACLIn(s.Xattr, dfs.ACLXattr) == nil {
-		t.Errorf("who is shut out by an inherited list sees %v", s)
+		t.Errorf("a user denied by an inherited ACL sees %v", s)
 	}
 }

@@ -8,8 +8,11 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/persister"
+	"github.com/forebay/forebay/system/master/understore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
 // maxProblems limits the number of files that a report names.
@@ -19,28 +22,32 @@ const maxProblems = 100
 // what only the leader knows. The report is not linearizable. File is capped at
 // persister.MaxInFlight.
 func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.ReportResponse, error) {
-	j, store := m.journal.Status(), m.machine.Store()
+	j, store := m.journal.Status(), m.state.Store()
 	stats := store.Stats()
 	out := &proto.ReportResponse{
-		Node: m.cfg.ID, Leader: m.leaderAddress(), AppliedIndex: store.AppliedIndex(), FlushedIndex: store.FlushedIndex(),
-		CommitIndex: j.CommitIndex, FirstLogIndex: j.FirstLogIndex, Inodes: stats.Inodes, Sessions: int64(m.machine.Sessions()),
-		Blocks: m.blocks.Len(), StoreBytes: stats.DiskBytes, JournalBytes: j.LogBytes, CacheBytes: stats.CacheBytes,
-		CacheHits: stats.CacheHits, CacheMisses: stats.CacheMisses, Mounts: m.mounts(nil, false),
+		Node: m.cfg.ID, Leader: m.leaderAddress(), AppliedIndex: store.AppliedIndex(),
+		FlushedIndex: store.FlushedIndex(),
+		CommitIndex:  j.CommitIndex, FirstLogIndex: j.FirstLogIndex, Inodes: stats.Inodes,
+		Sessions: int64(m.state.Sessions()),
+		Blocks:   m.blockMap.Len(), StoreBytes: stats.DiskBytes, JournalBytes: j.LogBytes, CacheBytes: stats.CacheBytes,
+		CacheHits: stats.CacheHits, CacheMisses: stats.CacheMisses,
+		Mounts:  understore.ListMounts(m.state.Mounts(), nil, false),
 		Started: m.started.UnixNano(), Version: m.cfg.Version,
-		ClusterVersion: uint32(m.machine.Version()), LatestVersion: uint32(namespace.LatestVersion),
-		Cluster: rpc.ClusterToProto(m.machine.Cluster()),
+		ClusterVersion: uint32(m.state.Version()), LatestVersion: uint32(namespace.LatestVersion),
+		Cluster: rpc.ClusterToProto(m.state.Cluster()),
 	}
 	out.Problems = m.journalProblems(ctx, j, req.GetProbe())
 	if l := m.leader.Load(); l != nil {
-		out.Serving, out.Workers = true, m.workerInfos()
-		queue, err := m.machine.PersistQueue(0, maxPersisting)
+		out.Serving, out.Workers = true, l.blocks.WorkerInfos()
+		queue, err := m.state.PersistQueue(0, persister.MaxInFlight)
 		if err != nil {
 			return nil, rpc.ToStatus(err)
 		}
 		out.ToPersist = int64(len(queue))
-		out.Problems = append(append(out.Problems, l.problems()...), l.persist.problems(maxProblems)...)
+		out.Problems = append(out.Problems, l.problems()...)
 	} else if out.Leader == "" {
-		out.Problems = append(out.Problems, "no leader is known: check that a majority of the masters are running and reachable")
+		out.Problems = append(out.Problems,
+			"no leader is known: check that a majority of the masters are running and reachable")
 	}
 	return out, nil
 }
@@ -52,48 +59,39 @@ func (m *Master) leaderAddress() string {
 		return m.cfg.Address
 	}
 	if id := m.journal.Leader(); id != "" {
-		return m.machine.Address(id)
+		return m.state.Address(id)
 	}
 	return ""
 }
 
-// Problems describes lost, registering, refused and failing workers, each with a remedy.
-func (l *leadership) problems() []string {
-	var out []string
-	workers := l.m.workers.List()
-	live := 0
-	for _, w := range workers {
-		if !w.Live && w.Decommissioning { // It was stopped on purpose.
-			continue
-		}
-		if !w.Live {
-			out = append(out, fmt.Sprintf("worker %s at %s was lost: restart it, or decommission it if it was removed on purpose", w.Id, w.Address))
-			continue
-		}
-		live++
-		if !w.Registered {
-			out = append(out, fmt.Sprintf("worker %s at %s is still registering: its blocks are not all known yet", w.Id, w.Address))
-		}
-		for _, t := range w.Tiers {
-			if t.Failed {
-				out = append(out, fmt.Sprintf("worker %s: its %s tier has failed: replace the disk and restart the worker", w.Id, t.Name))
-			}
-		}
-	}
-	out = append(out, l.rosterProblems(workers)...)
-	out = append(out, l.m.workers.Refusals(l.m.h.Now())...)
-	for _, w := range l.leaving.tell(l.leaving.all()) {
+// problems describes what the leader knows to be wrong with the cluster, each with a remedy.
+func (l *leader) problems() []string {
+	out := l.blocks.Problems()
+	for _, w := range l.decommissioner.Status(l.decommissioner.Workers()) {
 		if w.Problem != "" {
 			out = append(out, fmt.Sprintf("worker %s at %s cannot be decommissioned: %s", w.Id, w.Address, w.Problem))
 		}
 	}
-	if v := l.m.machine.Version(); v < namespace.LatestVersion {
-		out = append(out, fmt.Sprintf("the cluster version is %d, but this build supports %d: run 'forebay admin upgrade' once all masters run the new build", v, namespace.LatestVersion))
+	if v := l.State.Version(); v < namespace.LatestVersion {
+		out = append(out, fmt.Sprintf("the cluster version is %d, but this build supports %d: "+
+			"run 'forebay admin upgrade' once all masters run the new build", v, namespace.LatestVersion))
 	}
-	if live == 0 {
-		out = append(out, "no worker is live: data cannot be read or written; start 'forebay worker'")
+	return append(out, l.persister.Problems(maxProblems)...)
+}
+
+// rootProblems describes differences between the configured root under store and the mounted one.
+func (m *Master) rootProblems() []string {
+	root, configured := m.state.Mounts().At(dfs.Root), m.cfg.RootURI
+	if !m.RootMounted() {
+		return []string{
+			fmt.Sprintf("the configured under store of / (%s) is not mounted: see the leader's log", configured),
+		}
 	}
-	return out
+	if root != nil && configured != "" && understore.AddressWithoutEndpoint(root) != drivers.Location(configured, nil) {
+		return []string{fmt.Sprintf("master.root.uri is %s, but %s is mounted at /: the setting "+
+			"applies only to a new cluster, so change it back", configured, root.URI)}
+	}
+	return nil
 }
 
 // Checkpoint implements proto.AdminServer. Each master takes its own snapshots, so a follower
@@ -115,7 +113,7 @@ func (m *Master) Backup(req *proto.BackupRequest, stream proto.Admin_BackupServe
 	const op = "back up"
 	ctx := stream.Context()
 	if l := m.leader.Load(); l != nil {
-		if err := l.reads.Wait(ctx); err != nil {
+		if err := l.ReadIndex.Wait(ctx); err != nil {
 			return rpc.ToStatus(err)
 		}
 	} else if !req.Any {
@@ -123,7 +121,8 @@ func (m *Master) Backup(req *proto.BackupRequest, stream proto.Admin_BackupServe
 	}
 	taker, ok := m.journal.(journal.BackupTaker)
 	if !ok {
-		return rpc.ToStatus(dfs.Errorf(dfs.UnsupportedFeature, op, m.cfg.ID, "this master's journal is in memory and cannot be backed up"))
+		return rpc.ToStatus(dfs.Errorf(dfs.UnsupportedFeature, op, m.cfg.ID,
+			"this master's journal is in memory and cannot be backed up"))
 	}
 	backup, err := taker.Backup(ctx)
 	if err != nil {
@@ -134,7 +133,9 @@ func (m *Master) Backup(req *proto.BackupRequest, stream proto.Admin_BackupServe
 		buf := make([]byte, backupChunkBytes) // Send retains the buffer.
 		n, err := io.ReadFull(backup, buf)
 		if n > 0 {
-			if err := stream.Send(&proto.BackupChunk{Index: backup.Index, TotalBytes: backup.Size, Data: buf[:n]}); err != nil {
+			if err := stream.Send(&proto.BackupChunk{
+				Index: backup.Index, TotalBytes: backup.Size, Data: buf[:n],
+			}); err != nil {
 				return err
 			}
 		}
@@ -146,4 +147,78 @@ func (m *Master) Backup(req *proto.BackupRequest, stream proto.Admin_BackupServe
 			return rpc.ToStatus(dfs.Wrap(err, op, m.cfg.ID))
 		}
 	}
+}
+
+// CheckStores implements proto.AdminServer.
+func (m *Master) CheckStores(ctx context.Context, _ *proto.CheckStoresRequest) (*proto.CheckStoresResponse, error) {
+	l := m.leader.Load()
+	if l == nil {
+		return nil, rpc.ToStatus(m.notLeader("check under stores"))
+	}
+	out := l.stores.Check(ctx)
+	out.Problems = append(out.Problems, m.rootProblems()...)
+	out.Problems = append(out.Problems, l.executor.RenameProblems()...)
+	out.Problems = append(out.Problems, l.blocks.LostFiles(ctx)...)
+	out.Problems = append(out.Problems, m.unmappableProblems()...)
+	return out, nil
+}
+
+// unmappableProblems describes the first under-store entries whose names are not valid in a path,
+// and counts the rest.
+func (m *Master) unmappableProblems() (problems []string) {
+	unnamed := int64(0)
+	err := m.state.EachUnmappable(func(dir dfs.Path, list *proto.Unmappable) {
+		u := rpc.UnmappableFromProto(dir, list)
+		u.Entries = u.Entries[:min(len(u.Entries), maxProblems-len(problems))]
+		unnamed += u.Count - int64(len(u.Entries))
+		u.Count = int64(len(u.Entries))
+		for _, err := range u.Errors() {
+			problems = append(problems, err.Error())
+		}
+	})
+	if err != nil {
+		return append(problems, "cannot read the list of unmappable entries: "+err.Error())
+	}
+	if unnamed > 0 {
+		problems = append(problems,
+			fmt.Sprintf("%d more under-store entries have no path: 'forebay fs ls -R' names them", unnamed))
+	}
+	return problems
+}
+
+// unmappableEntries returns the number of unmappable entries in all listed directories.
+func (m *Master) unmappableEntries() (count int64) {
+	// Doctor reports the error.
+	_ = m.state.EachUnmappable(func(_ dfs.Path, u *proto.Unmappable) { count += u.Count })
+	return count
+}
+
+// Upgrade implements proto.AdminServer. It is idempotent. Every member, including non-voters, must
+// support exactly the leader's latest version. The caller collects the members' versions, because
+// the leader does not know the client address of a member that has never led.
+func (m *Master) Upgrade(ctx context.Context, req *proto.UpgradeRequest) (*proto.UpgradeResponse, error) {
+	const op = "upgrade the cluster"
+	l := m.leader.Load()
+	if l == nil {
+		return nil, rpc.ToStatus(m.notLeader(op))
+	}
+	members, err := m.journal.Members(ctx)
+	if err != nil {
+		return nil, rpc.ToStatus(dfs.Wrap(err, op, ""))
+	}
+	answer := &proto.UpgradeResponse{From: uint32(m.state.Version()), To: uint32(namespace.LatestVersion)}
+	for _, member := range members {
+		switch latest, heard := req.LatestVersions[member.ID]; {
+		case !heard:
+			return nil, rpc.ToStatus(dfs.Errorf(dfs.Unavailable, op, "",
+				"master %s did not respond: list all masters with -m, and start this one or remove it from "+
+					"the cluster", member.ID))
+		case latest != answer.To:
+			return nil, rpc.ToStatus(dfs.Errorf(dfs.UnsupportedFeature, op, "",
+				"master %s supports cluster versions up to %d, but the leader %s up to %d: restart all masters with "+
+					"the new build first",
+				member.ID, latest, m.cfg.ID, answer.To))
+		}
+	}
+	return answer, rpc.ToStatus(dfs.Wrap(l.Evaluator.Upgrade(ctx), op, ""))
 }

@@ -11,12 +11,13 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/memjournal"
+	"github.com/forebay/forebay/system/master/blockmanager"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// staged is a journal in memory whose membership, leader, faults and refusals the test plays.
-type staged struct {
+// scriptedJournal is an in-memory journal whose membership, leader and failures the test controls.
+type scriptedJournal struct {
 	journal.Journal
 
 	mu        sync.Mutex
@@ -24,31 +25,31 @@ type staged struct {
 	members   []journal.Member
 	fault     error
 	barrier   error
-	refuse    error  // of the next proposal
-	refusing  func() // takes the time of a refusal; nil: none
+	refuse    error  // the error for the next proposal
+	refusing  func() // called before that error is returned; may be nil
 	transfers []string
 	onMove    func(target string) error
 }
 
-func (j *staged) with(f func()) {
+func (j *scriptedJournal) with(f func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	f()
 }
 
-func (j *staged) Leader() string {
+func (j *scriptedJournal) Leader() string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.leader
 }
 
-func (j *staged) Members(context.Context) ([]journal.Member, error) {
+func (j *scriptedJournal) Members(context.Context) ([]journal.Member, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return slices.Clone(j.members), j.fault
 }
 
-func (j *staged) Status() journal.Status {
+func (j *scriptedJournal) Status() journal.Status {
 	s := j.Journal.Status()
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -56,12 +57,12 @@ func (j *staged) Status() journal.Status {
 	return s
 }
 
-func (j *staged) Add(_ context.Context, m journal.Member) error {
+func (j *scriptedJournal) Add(_ context.Context, m journal.Member) error {
 	j.with(func() { j.members = append(j.members, m) })
 	return nil
 }
 
-func (j *staged) Remove(_ context.Context, id string) error {
+func (j *scriptedJournal) Remove(_ context.Context, id string) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	before := len(j.members)
@@ -72,12 +73,12 @@ func (j *staged) Remove(_ context.Context, id string) error {
 	return nil
 }
 
-func (j *staged) Transfer(_ context.Context, target string) error {
+func (j *scriptedJournal) Transfer(_ context.Context, target string) error {
 	j.with(func() { j.transfers = append(j.transfers, target) })
 	return j.onMove(target)
 }
 
-func (j *staged) Barrier(ctx context.Context) error {
+func (j *scriptedJournal) Barrier(ctx context.Context) error {
 	var err error
 	j.with(func() { err = j.barrier })
 	if err != nil {
@@ -90,7 +91,7 @@ type refused struct{ err error }
 
 func (r refused) Wait(context.Context) (uint64, error) { return 0, r.err }
 
-func (j *staged) Propose(ctx context.Context, data []byte) journal.Pending {
+func (j *scriptedJournal) Propose(ctx context.Context, data []byte) journal.Pending {
 	var err error
 	j.with(func() { err, j.refuse = j.refuse, nil })
 	if err != nil {
@@ -102,12 +103,15 @@ func (j *staged) Propose(ctx context.Context, data []byte) journal.Pending {
 	return j.Journal.Propose(ctx, data)
 }
 
-// stage makes the master's journal one that the test plays.
-func stage(j *staged) func(*Config) {
+// useJournal makes the master use j as its journal.
+func useJournal(j *scriptedJournal) func(*Config) {
 	return func(c *Config) {
 		h := c.Host
 		j.leader = memjournal.MemberID
-		j.members = []journal.Member{{ID: memjournal.MemberID, Address: "a:1", Voter: true, Leader: true}, {ID: "m2", Address: "b:1", Voter: true}}
+		j.members = []journal.Member{
+			{ID: memjournal.MemberID, Address: "a:1", Voter: true, Leader: true},
+			{ID: "m2", Address: "b:1", Voter: true},
+		}
 		c.OpenJournal = func(sm journal.StateMachine) (journal.Journal, error) {
 			j.Journal = memjournal.Open(h, sm)
 			return j, nil
@@ -115,10 +119,11 @@ func stage(j *staged) func(*Config) {
 	}
 }
 
-// TestChangeQuorum: what is added and removed is what the answer shows, and what says nothing is refused.
-func TestChangeQuorum(t *testing.T) {
-	j := &staged{}
-	r := newRig(t, stage(j))
+// TestChangeMembership checks that the response reflects added and removed members, and that
+// incomplete requests are rejected.
+func TestChangeMembership(t *testing.T) {
+	j := &scriptedJournal{}
+	r := newRig(t, useJournal(j))
 	ids := func(q *proto.MembershipResponse) string {
 		var out []string
 		for _, m := range q.GetMembers() {
@@ -131,7 +136,9 @@ func TestChangeQuorum(t *testing.T) {
 		return ids(q), rpc.FromStatus(err)
 	}
 	add := func(id, address string) *proto.ChangeMembershipRequest {
-		return &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Add{Add: &proto.Member{Id: id, Address: address}}}
+		return &proto.ChangeMembershipRequest{
+			Change: &proto.ChangeMembershipRequest_Add{Add: &proto.Member{Id: id, Address: address}},
+		}
 	}
 	remove := func(id string) *proto.ChangeMembershipRequest {
 		return &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Remove{Remove: id}}
@@ -155,7 +162,8 @@ func TestChangeQuorum(t *testing.T) {
 		}
 	}
 	q, err := r.m.Membership(within(t), nil)
-	if err != nil || q.Term != 7 || q.Leader != "127.0.0.1:1" || ids(q) != "memory m3" || !q.Members[0].Voter || !q.Members[0].Leader {
+	if err != nil || q.Term != 7 || q.Leader != "127.0.0.1:1" || ids(q) != "memory m3" || !q.Members[0].Voter ||
+		!q.Members[0].Leader {
 		t.Errorf("quorum %v, %v", q, err)
 	}
 	j.with(func() { j.fault = dfs.Errorf(dfs.Unavailable, "list members", "", "no majority") })
@@ -164,35 +172,48 @@ func TestChangeQuorum(t *testing.T) {
 	}
 }
 
-// TestTransfer: it is done when the target leads, tried again while a member catches up, and ends with the caller.
+// TestTransfer checks that a transfer succeeds once the target leads, is retried while the target
+// catches up, and stops at the caller's deadline.
 func TestTransfer(t *testing.T) {
 	behind := dfs.Errorf(dfs.Unavailable, "transfer leadership", "m2", "it has not caught up")
 	for name, c := range map[string]struct {
 		target string
-		move   func(j *staged, tries int) error
+		move   func(j *scriptedJournal, tries int) error
 		want   dfs.Kind
-		asked  string // what the journal was asked for, each time
+		asked  string // the targets passed to the journal, in order
 	}{
-		"at once": {"m2", func(j *staged, _ int) error { j.with(func() { j.leader = "m2" }); return nil }, 0, "m2"},
-		"anybody": {"any", func(j *staged, _ int) error { j.with(func() { j.leader = "m9" }); return nil }, 0, ""},
-		"after catching up": {"m2", func(j *staged, tries int) error {
+		"at once": {"m2", func(j *scriptedJournal, _ int) error {
+			j.with(func() { j.leader = "m2" })
+			return nil
+		}, 0, "m2"},
+		"anybody": {"any", func(j *scriptedJournal, _ int) error {
+			j.with(func() { j.leader = "m9" })
+			return nil
+		}, 0, ""},
+		"after catching up": {"m2", func(j *scriptedJournal, tries int) error {
 			if tries < 3 {
 				return behind
 			}
 			j.with(func() { j.leader = "m2" })
 			return nil
 		}, 0, "m2 m2 m2"},
-		"another took over": {"m2", func(j *staged, _ int) error { j.with(func() { j.leader = "m3" }); return nil }, dfs.Unavailable, "m2"},
-		"never":             {"m2", func(*staged, int) error { return behind }, dfs.Unavailable, ""},
-		"no such member":    {"m8", func(*staged, int) error { return dfs.Errorf(dfs.NotFound, "transfer", "m8", "no such member") }, dfs.NotFound, "m8"},
+		"another took over": {"m2", func(j *scriptedJournal, _ int) error {
+			j.with(func() { j.leader = "m3" })
+			return nil
+		}, dfs.Unavailable, "m2"},
+		"never": {"m2", func(*scriptedJournal, int) error { return behind }, dfs.Unavailable, ""},
+		"no such member": {"m8", func(*scriptedJournal, int) error {
+			return dfs.Errorf(dfs.NotFound, "transfer", "m8", "no such member")
+		}, dfs.NotFound, "m8"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			j := &staged{}
+			j := &scriptedJournal{}
 			j.onMove = func(string) error { return c.move(j, len(j.transfers)) }
 			onVirtualTime(t, func(r *rig) {
 				ctx, cancel := r.h.WithTimeout(context.Background(), 10*time.Second)
 				defer cancel()
-				_, err := r.m.ChangeMembership(ctx, &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Transfer{Transfer: c.target}})
+				_, err := r.m.ChangeMembership(ctx,
+					&proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Transfer{Transfer: c.target}})
 				if err = rpc.FromStatus(err); err != nil && !dfs.IsKind(err, c.want) || err == nil && c.want != 0 {
 					t.Errorf("%v, want kind %v", err, c.want)
 				}
@@ -202,14 +223,15 @@ func TestTransfer(t *testing.T) {
 				if name == "never" && (len(j.transfers) < 5 || len(j.transfers) > 11) {
 					t.Errorf("asked %d times in 10 s", len(j.transfers))
 				}
-			}, stage(j))
+			}, useJournal(j))
 		})
 	}
 }
 
-// TestReportNamesProblems: each thing that a doctor would say, with its remedy, and nothing on a healthy cluster.
+// TestReportNamesProblems checks that the report describes each kind of problem, and none in a
+// healthy cluster.
 func TestReportNamesProblems(t *testing.T) {
-	j := &staged{}
+	j := &scriptedJournal{}
 	onVirtualTime(t, func(r *rig) {
 		report := func() string {
 			rep, err := r.m.Report(context.Background(), nil)
@@ -225,11 +247,16 @@ func TestReportNamesProblems(t *testing.T) {
 		if got := report(); got != "" {
 			t.Errorf("a healthy cluster: %s", got)
 		}
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Tiers: []*proto.TierInfo{{Name: "mem"}, {Name: "ssd", Failed: true}}})
-		if got := report(); !strings.Contains(got, "worker w1: its ssd tier has failed") || strings.Contains(got, "mem tier") {
+		r.heartbeat(&proto.HeartbeatRequest{
+			Worker: "w1", Lease: lease, Tiers: []*proto.TierInfo{{Name: "mem"}, {Name: "ssd", Failed: true}},
+		})
+		if got := report(); !strings.Contains(got, "worker w1: its ssd tier has failed") ||
+			strings.Contains(got, "mem tier") {
 			t.Errorf("a failed tier: %s", got)
 		}
-		half := &registration{ctx: context.Background(), requests: []*proto.RegisterRequest{{Worker: worker("w2")}, {Last: true}}}
+		half := &registration{
+			ctx: context.Background(), requests: []*proto.RegisterRequest{{Worker: worker("w2")}, {Last: true}},
+		}
 		half.before = func(i int) {
 			if got := report(); i == 1 && !strings.Contains(got, "worker w2 at w2:1 is still registering") {
 				t.Errorf("half a registration: %s", got)
@@ -239,7 +266,8 @@ func TestReportNamesProblems(t *testing.T) {
 			t.Error(err)
 		}
 		j.with(func() { j.fault = dfs.Errorf(dfs.NoSpace, "append", "/disk", "no space left") })
-		if got := report(); !strings.Contains(got, "the journal cannot be written") || !strings.Contains(got, "no space left") {
+		if got := report(); !strings.Contains(got, "the journal cannot be written") ||
+			!strings.Contains(got, "no space left") {
 			t.Errorf("a full disk: %s", got)
 		}
 		j.with(func() { j.fault = nil })
@@ -260,12 +288,13 @@ func TestReportNamesProblems(t *testing.T) {
 			t.Errorf("not ready although another leads: %v", err)
 		}
 		l.end()
-	}, stage(j))
+	}, useJournal(j))
 }
 
-// TestNotLeaderSaysWhy: a client that asks a master which does not lead hears who does, or what keeps this one from it.
+// TestNotLeaderSaysWhy checks that a NotLeader error names the leader, or the reason why this
+// master cannot lead.
 func TestNotLeaderSaysWhy(t *testing.T) {
-	j := &staged{}
+	j := &scriptedJournal{}
 	onVirtualTime(t, func(r *rig) {
 		l := r.m.leader.Swap(nil)
 		defer l.end()
@@ -274,38 +303,40 @@ func TestNotLeaderSaysWhy(t *testing.T) {
 		if err := answer(); err.Kind != dfs.NotLeader || err.Leader != "" {
 			t.Errorf("nobody leads: %v, named %q", err, err.Leader)
 		}
-		r.m.noteTrouble(dfs.Errorf(dfs.NotLeader, "propose", "", "lost an election"))
+		r.m.setLastError(dfs.Errorf(dfs.NotLeader, "propose", "", "lost an election"))
 		if err := answer(); strings.Contains(err.Detail, "election") {
-			t.Errorf("a lost election is no trouble: %v", err)
+			t.Errorf("a lost election was reported as a failure: %v", err)
 		}
-		r.m.noteTrouble(dfs.Errorf(dfs.NoSpace, "propose", "", "no space left"))
-		if err := answer(); !strings.Contains(err.Detail, "it could not") || !strings.Contains(err.Detail, "no space left") {
-			t.Errorf("after trouble: %v", err)
+		r.m.setLastError(dfs.Errorf(dfs.NoSpace, "propose", "", "no space left"))
+		if err := answer(); !strings.Contains(err.Detail, "last attempt to lead failed") ||
+			!strings.Contains(err.Detail, "no space left") {
+			t.Errorf("after a failure: %v", err)
 		}
 		j.with(func() { j.fault = dfs.Errorf(dfs.NoSpace, "append", "", "the disk is full") })
 		if err := answer(); !strings.Contains(err.Detail, "its journal cannot be written") {
 			t.Errorf("with a fault: %v", err)
 		}
 		j.with(func() { j.fault = nil })
-		r.sleep(troubleLasts + time.Second)
+		r.sleep(leaderErrorLifetime + time.Second)
 		if err := answer(); strings.Contains(err.Detail, "no space") {
 			t.Errorf("long after: %v", err)
 		}
 		j.with(func() { j.leader = "m2" })
-		if err := answer(); err.Leader != "" { // it never led, so its address is not known
+		if err := answer(); err.Leader != "" { // m2 has never led, so its address is unknown.
 			t.Errorf("named %q", err.Leader)
 		}
-	}, stage(j))
+	}, useJournal(j))
 }
 
-// TestRefusedEntryEndsTheLeadership: a full disk refuses one entry; its caller and all after it are told to ask again, and
-// the same term gets a new leadership that works. What was proposed after the lost one has no effect (INV-2 of namespace).
-func TestRefusedEntryEndsTheLeadership(t *testing.T) {
-	j := &staged{}
+// TestRejectedEntryEndsTheEpoch checks that a rejected entry fails with Unavailable and has no
+// effect, and that a new epoch starts in the same term.
+func TestRejectedEntryEndsTheEpoch(t *testing.T) {
+	j := &scriptedJournal{}
 	onVirtualTime(t, func(r *rig) {
 		old := r.m.leader.Load()
 		j.with(func() { j.refuse = dfs.Errorf(dfs.NoSpace, "append", "/disk", "no space left") })
-		if _, err := r.do(opMkdir("/refused")); !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), "no space left") {
+		if _, err := r.do(opMkdir("/refused")); !dfs.IsKind(err, dfs.Unavailable) ||
+			!strings.Contains(err.Error(), "no space left") {
 			t.Errorf("the refused one: %v", err)
 		}
 		r.until("a new leadership serves", func() bool { l := r.m.leader.Load(); return l != nil && l != old })
@@ -316,15 +347,16 @@ func TestRefusedEntryEndsTheLeadership(t *testing.T) {
 		if _, err := r.do(opStat("/refused")); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("what was refused: %v", err)
 		}
-		if old.ctx.Err() == nil {
+		if old.Ctx.Err() == nil {
 			t.Error("the old leadership's tasks go on")
 		}
-	}, stage(j))
+	}, useJournal(j))
 }
 
-// TestLeadsOnceTheBarrierPasses: a master whose barrier fails tries again while the journal says that it leads.
+// TestLeadsOnceTheBarrierPasses checks that a master retries a failing barrier for as long as it is
+// the journal's leader.
 func TestLeadsOnceTheBarrierPasses(t *testing.T) {
-	j := &staged{}
+	j := &scriptedJournal{}
 	onVirtualTime(t, func(r *rig) {
 		j.with(func() {
 			j.barrier = dfs.Errorf(dfs.NoSpace, "barrier", "", "no space left")
@@ -341,38 +373,41 @@ func TestLeadsOnceTheBarrierPasses(t *testing.T) {
 		j.with(func() { j.barrier = nil })
 		r.until("it leads", r.m.Serving)
 		r.must(opMkdir("/after"))
-	}, stage(j))
+	}, useJournal(j))
 }
 
-// TestSoftStateStartsEmpty: a new leadership knows no worker and no block of the one before it.
+// TestSoftStateStartsEmpty checks that a new epoch inherits no workers or blocks.
 func TestSoftStateStartsEmpty(t *testing.T) {
-	j := &staged{}
+	j := &scriptedJournal{}
 	onVirtualTime(t, func(r *rig) {
 		lease := r.join("w1", held(9, 1, false, 0, 1))
 		old := r.m.leader.Load()
 		j.with(func() { j.refuse = dfs.Errorf(dfs.NoSpace, "append", "", "no space left") })
 		_, _ = r.do(opMkdir("/refused"))
 		r.until("a new leadership serves", func() bool { l := r.m.leader.Load(); return l != nil && l != old })
-		if r.m.blocks.Len() != 0 || len(r.m.workers.List()) != 0 {
-			t.Errorf("%d blocks, workers %v", r.m.blocks.Len(), r.m.workers.List())
+		if r.m.blockMap.Len() != 0 || len(r.m.workers.List()) != 0 {
+			t.Errorf("%d blocks, workers %v", r.m.blockMap.Len(), r.m.workers.List())
 		}
 		if !r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Added: held(9, 1, false, 2)}).Register {
-			t.Error("a worker of the former leadership goes on")
+			t.Error("a worker kept its lease from the previous epoch")
 		}
-		if r.m.blocks.Len() != 0 {
+		if r.m.blockMap.Len() != 0 {
 			t.Error("a report without a lease was taken")
 		}
-	}, stage(j))
+	}, useJournal(j))
 }
 
-// TestGaugesRead: every gauge gives a figure, and those that tests can know are right.
+// TestGaugesRead checks that every metric can be read, and that those with known values are
+// correct.
 func TestGaugesRead(t *testing.T) {
 	r := newRig(t)
 	r.must(opSession(1))
 	r.must(opMkdir("/d"))
 	r.join("w1", held(9, 1, false, 0, 1))
 	gauges := r.m.Gauges()
-	for name, want := range map[string]float64{"serving": 1, "inodes": 2, "sessions": 1, "blocks": 2, "workers": 1, "registrations_running": 0, "term": 1} {
+	for name, want := range map[string]float64{
+		"serving": 1, "inodes": 2, "sessions": 1, "blocks": 2, "workers": 1, "registrations_running": 0, "term": 1,
+	} {
 		if got := gauges[name](); got != want {
 			t.Errorf("%s is %v, want %v", name, got, want)
 		}
@@ -396,7 +431,7 @@ func TestGaugesRead(t *testing.T) {
 	}
 }
 
-// TestLocate: answers for paths and for inodes, what is bounded, and who may ask.
+// TestLocate checks block lookups by path and by inode, their limits, and their permission check.
 func TestLocate(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		op := opCreate("/f", dfs.WriteMustCache)
@@ -404,7 +439,11 @@ func TestLocate(t *testing.T) {
 		s := r.must(op).Status
 		s = r.must(opComplete(s, dfs.WriteMustCache, 3<<20+5, "", "")).Status
 		locate := func(path string, first, count uint32) (string, error) {
-			res, err := r.do(&proto.Operation{Kind: &proto.Operation_LocateBlocks{LocateBlocks: &proto.LocateBlocks{Path: path, Inode: s.Id, Version: 1, First: first, Count: count}}})
+			res, err := r.do(&proto.Operation{
+				Kind: &proto.Operation_LocateBlocks{
+					LocateBlocks: &proto.LocateBlocks{Path: path, Inode: s.Id, Version: 1, First: first, Count: count},
+				},
+			})
 			var out []string
 			for _, b := range res.GetBlocks() {
 				out = append(out, strings.Join(append([]string{string(rune('0' + b.Index))}, b.Workers...), ":"))
@@ -419,7 +458,7 @@ func TestLocate(t *testing.T) {
 		}
 		r.join("w1", held(s.Id, 1, false, 0, 3))
 		r.join("w2", held(s.Id, 1, false, 3))
-		r.sleep(time.Minute) // safe start is over, and both are lost
+		r.sleep(time.Minute) // The safe start is over, and both workers are lost.
 		first, second := r.join("w1", held(s.Id, 1, false, 0, 3)), r.join("w2", held(s.Id, 1, false, 3))
 		_, _ = first, second
 		for _, c := range []struct {
@@ -427,57 +466,31 @@ func TestLocate(t *testing.T) {
 			first, count uint32
 			want         string
 		}{
-			{"/f", 0, 0, "0:w1 1 2 3:w1:w2"}, {"/f", 2, 0, "2 3:w1:w2"}, {"/f", 3, 100, "3:w1:w2"}, {"/f", 4, 1, ""}, {"/f", 1, 2, "1 2"},
+			{"/f", 0, 0, "0:w1 1 2 3:w1:w2"}, {"/f", 2, 0, "2 3:w1:w2"}, {"/f", 3, 100, "3:w1:w2"}, {"/f", 4, 1, ""},
+			{"/f", 1, 2, "1 2"},
 			{"", 3, 2, "3:w1:w2 4"}, {"", 0, 0, ""},
 		} {
 			if got, err := locate(c.path, c.first, c.count); err != nil || got != c.want {
 				t.Errorf("%q from %d, %d blocks: %q, %v; want %q", c.path, c.first, c.count, got, err, c.want)
 			}
 		}
-		if _, err := locate("", 0, maxLocateBlocks+1); !dfs.IsKind(err, dfs.InvalidArgument) {
+		if _, err := locate("", 0, blockmanager.MaxLocateBlocks+1); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("too many: %v", err)
 		}
 		if _, err := locate("/none", 0, 1); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("of nothing: %v", err)
 		}
-		if got := r.must(opStat("/f")).Status.CachedBytes; got != 1<<20+5 { // the first block, and the short last one
+		if got := r.must(opStat("/f")).Status.CachedBytes; got != 1<<20+5 {
+			// The first block and the short last one.
 			t.Errorf("%d bytes are cached", got)
 		}
 		mode := uint32(0o600)
-		r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/f", Mode: &mode}}})
+		r.must(&proto.Operation{
+			Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/f", Mode: &mode}},
+		})
 		r.user = "bob"
 		if _, err := locate("/f", 0, 1); !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("by somebody: %v", err)
 		}
 	})
-}
-
-// TestKeepSessionDoesNotQueue: it is answered although every place for slow operations is taken.
-func TestKeepSessionDoesNotQueue(t *testing.T) {
-	r := mounted(t)
-	l := r.m.leader.Load()
-	if err := l.slow.Acquire(within(t), maxSlowOperations); err != nil {
-		t.Fatal(err)
-	}
-	res := r.must(&proto.Operation{Kind: &proto.Operation_KeepAlive{KeepAlive: &proto.KeepAlive{}}})
-	if res.Session != r.session {
-		t.Errorf("answer %v", res)
-	}
-	short, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
-	defer cancel()
-	waits := opMkdir("/m/d")
-	waits.Sequence = 900
-	if err := r.send(short, waits); !dfs.IsKind(err, dfs.DeadlineExceeded) {
-		t.Errorf("a slow operation without a place: %v", err)
-	}
-	l.mu.Lock()
-	running := len(l.running)
-	l.mu.Unlock()
-	if running != 0 {
-		t.Errorf("%d runs are registered for ever", running)
-	}
-	l.slow.Release(maxSlowOperations)
-	if err := r.send(within(t), waits); err != nil {
-		t.Errorf("the retry: %v", err)
-	}
 }

@@ -9,8 +9,9 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// TestRefusalsOfShedAndPersistStatus: neither takes a path that it cannot judge for one with nothing to do.
-func TestRefusalsOfShedAndPersistStatus(t *testing.T) {
+// TestJobRequestsCheckPaths checks that DropMisplaced and PersistStatus fail for invalid and
+// inaccessible paths, instead of reporting that there is nothing to do.
+func TestJobRequestsCheckPaths(t *testing.T) {
 	r := newRig(t)
 	r.files([]string{"/closed"}, "/closed/f", "/writable")
 	r.must(opMode("/closed", 0o700, false))
@@ -35,8 +36,9 @@ func TestRefusalsOfShedAndPersistStatus(t *testing.T) {
 	}
 }
 
-// TestShedWaitsForTheBlockMap: a new leader knows no copies, and must not call that settled. What is never shed needs no map.
-func TestShedWaitsForTheBlockMap(t *testing.T) {
+// TestDropMisplacedWaitsForBlockMap checks that a new leader does not call a persisted file
+// balanced before the workers have registered.
+func TestDropMisplacedWaitsForBlockMap(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.SafeStart = time.Hour })
 	r.must(opMount("/m", "mem://a", false))
 	r.mustPut("/m/stored", "")

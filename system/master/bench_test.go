@@ -17,8 +17,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// BenchmarkCreate: durable creates on one master, in process, by 64 callers with 64 operations each. The table of
-// results/ is made by forebay-lab bench; this is for profiles.
+// BenchmarkCreate measures durable creates on one in-process master, with 64 callers and 64
+// operations per batch. It is meant for profiling; published figures come from forebay-lab.
 func BenchmarkCreate(b *testing.B) {
 	r := newRig(b, func(c *Config) {
 		h := host.NewReal()
@@ -31,13 +31,16 @@ func BenchmarkCreate(b *testing.B) {
 		c.ID = "m1"
 		c.OpenJournal = func(sm journal.StateMachine) (journal.Journal, error) {
 			return raftjournal.Open(raftjournal.Config{Host: h, ID: "m1", Dir: dir, BindAddr: "127.0.0.1:0",
-				Peers: []journal.Member{{ID: "m1", Address: "127.0.0.1:0", Voter: true}}, Logger: slog.New(slog.DiscardHandler)}, sm)
+				Peers:  []journal.Member{{ID: "m1", Address: "127.0.0.1:0", Voter: true}},
+				Logger: slog.New(slog.DiscardHandler)}, sm)
 		}
 	})
 	const callers, size = 64, 64
 	var sessions [callers]uint64
 	for i := range sessions {
-		sessions[i] = r.must(&proto.Operation{Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: uint64(i + 1)}}}).Session
+		sessions[i] = r.must(&proto.Operation{
+			Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: uint64(i + 1)}},
+		}).Session
 		r.must(opMkdir(fmt.Sprintf("/d%d", i)))
 	}
 	b.ResetTimer()
@@ -47,7 +50,10 @@ func BenchmarkCreate(b *testing.B) {
 		wg.Go(func() {
 			seq := uint64(0)
 			for int(next.Add(size)) <= b.N+size {
-				batch := &proto.OperationBatch{Session: sessions[c], AckedBelow: seq + 1, TimeoutNs: int64(time.Minute), Identity: &proto.Identity{User: "root"}}
+				batch := &proto.OperationBatch{
+					Session: sessions[c], AckedBelow: seq + 1, TimeoutNs: int64(time.Minute),
+					Identity: &proto.Identity{User: "root"},
+				}
 				for range size {
 					seq++
 					op := opCreate(fmt.Sprintf("/d%d/file-%08d", c, seq), dfs.WriteMustCache)

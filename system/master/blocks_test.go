@@ -13,15 +13,13 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// speaker is a worker's side of the Blocks service, spoken by the test over real gRPC.
-type speaker struct {
+// fakeWorker plays a worker that calls the Blocks service over gRPC.
+type fakeWorker struct {
 	t     *testing.T
 	c     proto.BlocksClient
 	id    string
 	lease uint64
 	heard uint64
-	// former is one of an older release.
-	former bool
 }
 
 func (r *rig) serve(t *testing.T) host.Conn {
@@ -51,7 +49,7 @@ func within(t *testing.T) context.Context {
 	return ctx
 }
 
-func (s *speaker) register(batches ...[]*proto.CachedFile) {
+func (s *fakeWorker) register(batches ...[]*proto.CachedFile) {
 	s.t.Helper()
 	stream, err := s.c.Register(within(s.t))
 	if err != nil {
@@ -73,7 +71,7 @@ func (s *speaker) register(batches ...[]*proto.CachedFile) {
 	}
 }
 
-func (s *speaker) beat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse {
+func (s *fakeWorker) beat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse {
 	s.t.Helper()
 	req.Worker, req.Lease, req.AckedSequence = s.id, s.lease, s.heard
 	res, err := s.c.Heartbeat(within(s.t), req)
@@ -84,8 +82,8 @@ func (s *speaker) beat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse {
 	return res
 }
 
-// await beats until a command of the given action comes, and returns it.
-func (s *speaker) await(r *rig, action proto.WorkerCommand_Action) *proto.WorkerCommand {
+// await sends heartbeats until it receives a command with the given action.
+func (s *fakeWorker) await(r *rig, action proto.WorkerCommand_Action) *proto.WorkerCommand {
 	s.t.Helper()
 	var found *proto.WorkerCommand
 	r.until("the worker is told to "+action.String(), func() bool {
@@ -104,12 +102,16 @@ func held(inode uint64, version uint32, unpersisted bool, blocks ...uint32) []*p
 }
 
 func opLocate(inode uint64, version, count uint32) *proto.Operation {
-	return &proto.Operation{Kind: &proto.Operation_LocateBlocks{LocateBlocks: &proto.LocateBlocks{Inode: inode, Version: version, Count: count}}}
+	return &proto.Operation{
+		Kind: &proto.Operation_LocateBlocks{
+			LocateBlocks: &proto.LocateBlocks{Inode: inode, Version: version, Count: count},
+		},
+	}
 }
 
 func TestRegistrationAndReports(t *testing.T) {
 	r := newRig(t)
-	w := &speaker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
+	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	if !w.beat(&proto.HeartbeatRequest{}).Register {
 		t.Error("an unknown worker was not told to register")
 	}
@@ -130,30 +132,31 @@ func TestRegistrationAndReports(t *testing.T) {
 	if len(workers) != 1 || workers[0].Blocks != 3 || !workers[0].Registered {
 		t.Errorf("workers %v", workers)
 	}
-	w.register(held(9, 1, false, 0)) // it came back with less
+	w.register(held(9, 1, false, 0)) // The worker returns with fewer blocks.
 	res = r.must(opLocate(9, 1, 4))
 	if len(res.Blocks[0].Workers) != 1 || len(res.Blocks[2].Workers) != 0 {
-		t.Errorf("after registering anew: %v", res.Blocks)
+		t.Errorf("after registering again: %v", res.Blocks)
 	}
 }
 
-// TestRegistrationsTakeTurns: a worker whose turn has not come is live and unanswered, and sends nothing until it is; the
-// end of another's registration is its turn.
-func TestRegistrationsTakeTurns(t *testing.T) {
+// TestRegistrationsQueue checks that a worker waiting for a registration slot stays live, and is
+// admitted when a slot is freed.
+func TestRegistrationsQueue(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.WorkerLostAfter = 50 * time.Millisecond })
 	c := proto.NewBlocksClient(r.serve(t))
 	hello := func(id string) proto.Blocks_RegisterClient {
 		stream, err := c.Register(within(t))
-		if err != nil || stream.Send(&proto.RegisterRequest{Worker: &proto.WorkerInfo{Id: id, Address: id + ":1"}}) != nil {
+		if err != nil ||
+			stream.Send(&proto.RegisterRequest{Worker: &proto.WorkerInfo{Id: id, Address: id + ":1"}}) != nil {
 			t.Fatal(err)
 		}
 		return stream
 	}
-	for r.m.registering.TryAcquire(1) { // as many as are admitted at a time
+	for r.m.registering.TryAcquire(1) { // Take all slots.
 	}
 	waiting := hello("w1")
 	r.until("it is live", func() bool { return r.m.workers.Live("w1") })
-	time.Sleep(150 * time.Millisecond) // on the machine's clock, as the rig is: three times what a silent worker has
+	time.Sleep(150 * time.Millisecond) // Three times WorkerLostAfter; this rig uses the real clock.
 	if !r.m.workers.Live("w1") || r.m.workers.Settled() {
 		t.Error("a worker that waits for its turn is lost, or counts as registered")
 	}
@@ -165,8 +168,8 @@ func TestRegistrationsTakeTurns(t *testing.T) {
 	if err := waiting.Send(&proto.RegisterRequest{Files: held(9, 1, false, 0), Last: true}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := waiting.Recv(); err != nil || r.m.blocks.Len() != 1 {
-		t.Errorf("registered: %v, %d blocks", err, r.m.blocks.Len())
+	if _, err := waiting.Recv(); err != nil || r.m.blockMap.Len() != 1 {
+		t.Errorf("registered: %v, %d blocks", err, r.m.blockMap.Len())
 	}
 }
 
@@ -182,11 +185,12 @@ func TestRegistrationWithoutNameIsRefused(t *testing.T) {
 	}
 }
 
-// TestAsyncPersist: a worker that holds the file is told to write it, and its report makes the file persisted.
+// TestAsyncPersist checks that a worker holding a file gets a PERSIST command, and that its result
+// marks the file persisted.
 func TestAsyncPersist(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
-	w := &speaker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
+	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	w.register(nil)
 	s := r.must(opCreate("/m/f", dfs.WriteAsyncThrough)).Status
 	r.must(opComplete(s, dfs.WriteAsyncThrough, 4, "", "w1"))
@@ -194,9 +198,11 @@ func TestAsyncPersist(t *testing.T) {
 	if c.Inode != s.Id || c.UfsPath != "f" || c.Length != 4 {
 		t.Fatalf("command %v", c)
 	}
-	// The first try fails: it is told again.
-	w.beat(&proto.HeartbeatRequest{Persisted: []*proto.PersistResult{{Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath,
-		Error: rpc.ErrorToProto(dfs.Errorf(dfs.NoSpace, "persist", "f", "the store is full"))}}})
+	// The first attempt fails, so the command is repeated.
+	w.beat(&proto.HeartbeatRequest{
+		Persisted: []*proto.PersistResult{{Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath,
+			Error: rpc.ErrorToProto(dfs.Errorf(dfs.NoSpace, "persist", "f", "the store is full"))}},
+	})
 	r.until("the failure is reported", func() bool {
 		rep, err := r.m.Report(context.Background(), nil)
 		return err == nil && rep.ToPersist == 1 && len(rep.Problems) > 0
@@ -207,16 +213,18 @@ func TestAsyncPersist(t *testing.T) {
 		t.Errorf("command %v", set)
 	}
 	e, err := r.space.Open(r.h, "a").Stat(context.Background(), "f")
-	if st := r.must(opStat("/m/f")).Status; err != nil || dfs.PersistState(st.Persist) != dfs.Persisted || st.Fingerprint != e.Fingerprint {
+	if st := r.must(opStat("/m/f")).Status; err != nil || dfs.PersistState(st.Persist) != dfs.Persisted ||
+		st.Fingerprint != e.Fingerprint {
 		t.Errorf("status %v; the store has %v, %v", st, e, err)
 	}
 }
 
-// TestReconcile: what a worker keeps for the only copy is brought in line with what happened while it was away.
+// TestReconcile checks that a registering worker may evict the unpersisted data of a removed file,
+// but not of an existing one.
 func TestReconcile(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
-	w := &speaker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
+	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	kept := r.must(opCreate("/kept", dfs.WriteMustCache)).Status
 	r.must(opComplete(kept, dfs.WriteMustCache, 4, "", ""))
 	files := append(held(kept.Id, 1, true, 0), held(4711, 1, true, 0)...)
@@ -230,14 +238,16 @@ func TestReconcile(t *testing.T) {
 func TestPinAndFreeReachHolders(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
-	w := &speaker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
+	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	if _, err := r.store("f", "data"); err != nil {
 		t.Fatal(err)
 	}
 	s := r.must(opStat("/m/f")).Status
 	w.register(held(s.Id, 1, false, 0))
 	pinned := true
-	r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/m/f", Pinned: &pinned}}})
+	r.must(&proto.Operation{
+		Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/m/f", Pinned: &pinned}},
+	})
 	if c := w.await(r, proto.WorkerCommand_PIN); c.Inode != s.Id {
 		t.Errorf("command %v", c)
 	}
@@ -259,9 +269,9 @@ func TestPinAndFreeReachHolders(t *testing.T) {
 
 func TestLostWorker(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.WorkerLostAfter = 50 * time.Millisecond })
-	w := &speaker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
+	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	w.register(held(9, 1, false, 0))
-	r.until("the worker is lost", func() bool { return r.m.blocks.Len() == 0 })
+	r.until("the worker is lost", func() bool { return r.m.blockMap.Len() == 0 })
 	rep, err := r.m.Report(context.Background(), nil)
 	if err != nil || len(rep.Problems) < 2 {
 		t.Errorf("problems %v, %v", rep.GetProblems(), err)
@@ -284,7 +294,9 @@ func TestMountsKeepSecretsFromPeople(t *testing.T) {
 		t.Errorf("workers get %v, %v", given, err)
 	}
 	r.user = "bob"
-	if shown := r.must(&proto.Operation{Kind: &proto.Operation_ListMounts{ListMounts: &proto.ListMounts{}}}).Mounts; len(shown) != 0 {
+	if shown := r.must(&proto.Operation{
+		Kind: &proto.Operation_ListMounts{ListMounts: &proto.ListMounts{}},
+	}).Mounts; len(shown) != 0 {
 		t.Errorf("another user sees a mount that is not shared: %v", shown)
 	}
 }

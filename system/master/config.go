@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/understore"
 )
 
 // Config configures a Master. Host, ID, Address, Store, OpenJournal, OpenStore and Superuser are
@@ -20,7 +21,7 @@ type Config struct {
 	// Store holds the state machine, on which OpenJournal opens the journal. Stop closes both.
 	Store       inodestore.Store
 	OpenJournal func(journal.StateMachine) (journal.Journal, error)
-	OpenStore   OpenStore
+	OpenStore   understore.OpenFunc
 	Superuser   string // bypasses permission checks and owns the root directory
 	Group       string // of the root directory
 	Version     string

@@ -9,11 +9,11 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// refusing is a store that fails one operation, on one path or on all of them.
+// refusing is a store that fails one kind of operation.
 type refusing struct {
 	ufs.Store
 	op   string // "stat", "list", "mkdir", "rename", "remove" or "set"
-	path string // "": every path
+	path string // "" matches every path
 	kind dfs.Kind
 	off  bool
 }
@@ -65,7 +65,9 @@ func (s *refusing) Remove(ctx context.Context, path string) error {
 }
 
 // SetAttr implements ufs.AttrSetter.
-func (s *refusing) SetAttr(ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time) error {
+func (s *refusing) SetAttr(
+	ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time,
+) error {
 	if err := s.refuse("set", path); err != nil {
 		return err
 	}
@@ -73,7 +75,7 @@ func (s *refusing) SetAttr(ctx context.Context, path string, mode *uint32, owner
 	return setter.SetAttr(ctx, path, mode, owner, group, modTime)
 }
 
-// withStore makes every store that the master opens one that wrap has wrapped.
+// withStore applies wrap to every store that the master opens.
 func withStore(wrap func(ufs.Store) ufs.Store) func(*Config) {
 	return func(c *Config) {
 		open := c.OpenStore

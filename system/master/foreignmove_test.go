@@ -8,8 +8,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestHardLinkSparesForeignObject removes the first name of a file after another program has created
-// an object at its second name. The file's object must not move over it.
+// TestHardLinkSparesForeignObject removes the primary link of a file after another program has
+// created an object at its other link. The file's object must not replace that one.
 func TestHardLinkSparesForeignObject(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session
@@ -20,15 +20,16 @@ func TestHardLinkSparesForeignObject(t *testing.T) {
 	if _, err := r.do(opRemove("/m/first", false)); !dfs.IsKind(err, dfs.AlreadyExists) {
 		t.Errorf("remove the first name: %v", err)
 	}
-	r.must(opRemove("/m/second", false)) // what the error advises
+	r.must(opRemove("/m/second", false)) // as the error advises
 	r.must(opRemove("/m/first", false))
 	if got, _ := r.stored("second"); got != "theirs" {
 		t.Errorf("the other program's object holds %q", got)
 	}
 }
 
-// TestRenamedOverwriteSparesForeignObject renames an unpersisted overwrite of a persisted file without
-// replacement. An object that another program then creates at the new path is not this file's.
+// TestRenamedOverwriteSparesForeignObject renames an unpersisted overwrite of a persisted file
+// without replacement. An object that another program then creates at the new path is not this
+// file's.
 func TestRenamedOverwriteSparesForeignObject(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session
@@ -45,8 +46,8 @@ func TestRenamedOverwriteSparesForeignObject(t *testing.T) {
 	}
 }
 
-// TestConditionalRemovalSeesForeignChange removes a version, as move and expiry jobs do, after another
-// program has replaced the object.
+// TestConditionalRemovalSeesForeignChange removes a version, as move and expiry jobs do, after
+// another program has replaced the object.
 func TestConditionalRemovalSeesForeignChange(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session
@@ -70,7 +71,9 @@ func TestPersistLosesRaceForPath(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
 		lease := r.join("w1", nil)
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Added: held(r.async("/m/f", "w1", 4).Id, 1, true, 0)})
+		r.heartbeat(&proto.HeartbeatRequest{
+			Worker: "w1", Lease: lease, Added: held(r.async("/m/f", "w1", 4).Id, 1, true, 0),
+		})
 		r.renaming.Store(new(func() { r.mustStore("f", "theirs") }))
 		for range 3 {
 			r.persist("w1", lease)
@@ -106,7 +109,9 @@ func TestSyncSkipsAbandonedVersion(t *testing.T) {
 	create := opCreate("/m/f", dfs.WriteMustCache)
 	create.GetCreateFile().Overwrite = true
 	open := r.must(create).Status
-	r.must(&proto.Operation{Kind: &proto.Operation_AbandonFile{AbandonFile: &proto.AbandonFile{Inode: open.Id, Version: open.Version}}})
+	r.must(&proto.Operation{
+		Kind: &proto.Operation_AbandonFile{AbandonFile: &proto.AbandonFile{Inode: open.Id, Version: open.Version}},
+	})
 	r.mustStore("f", "theirs")
 	if s := r.must(opStatNow("/m/f")).Status; s.Id == open.Id && s.Version <= open.Version {
 		t.Errorf("the store's content has version %d; version %d was abandoned", s.Version, open.Version)

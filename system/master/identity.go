@@ -11,12 +11,12 @@ import (
 )
 
 // Cluster returns the identity of the cluster, or the zero value until this master has applied it.
-func (m *Master) Cluster() dfs.Cluster { return m.machine.Cluster() }
+func (m *Master) Cluster() dfs.Cluster { return m.state.Cluster() }
 
 // establishIdentity copies the journal's cluster identity into the state before an epoch serves
 // requests.
 func (m *Master) establishIdentity(ctx context.Context, e *namespace.Evaluator) error {
-	have, want := m.machine.Cluster(), m.journal.Status().Cluster
+	have, want := m.state.Cluster(), m.journal.Status().Cluster
 	switch {
 	case !want.Known() && !have.Known():
 		want = dfs.Cluster{ID: dfs.ClusterID(m.h.Rand().Uint64() | 1), Generation: 1}
@@ -33,16 +33,17 @@ func (m *Master) establishIdentity(ctx context.Context, e *namespace.Evaluator) 
 	return e.Identify(ctx, want)
 }
 
-// checkCluster refuses callers that belong to another cluster, or to a later generation of this one.
+// checkCluster refuses callers that belong to another cluster, or to a later generation of this
+// one.
 func (m *Master) checkCluster(caller dfs.Cluster) error {
-	return rpc.CheckMaster(caller, m.machine.Cluster())
+	return rpc.CheckMaster(caller, m.state.Cluster())
 }
 
 // checkWorkerCall is checkCluster for the Blocks service. Unlike a client, a worker must also have
 // adopted the current generation (see Identify).
 func (m *Master) checkWorkerCall(ctx context.Context) error {
 	caller, err := rpc.CallerCluster(ctx)
-	if ours := m.machine.Cluster(); err == nil && caller.Known() && caller != ours {
+	if ours := m.state.Cluster(); err == nil && caller.Known() && caller != ours {
 		return foreignWorker(caller, ours)
 	}
 	return err
@@ -52,22 +53,25 @@ const opAdmitWorker = "admit worker"
 
 func foreignWorker(worker, masters dfs.Cluster) error {
 	if worker.ID == masters.ID {
-		return dfs.Errorf(dfs.Unavailable, opAdmitWorker, "", "the worker belongs to cluster %v, but the masters to %v: "+
-			"stop the masters that were left over from before the last restore or recovery", worker, masters)
+		return dfs.Errorf(dfs.Unavailable, opAdmitWorker, "",
+			"the worker belongs to cluster %v, but the masters to %v: "+
+				"stop the masters that were left over from before the last restore or recovery", worker, masters)
 	}
-	return dfs.Errorf(dfs.Unavailable, opAdmitWorker, "", "the worker belongs to cluster %v, but the masters to cluster "+
-		"%v: correct worker.masters, or restore the masters from a backup; to discard the worker's data instead, stop "+
-		"it, empty worker.dir and its tier directories, and start it again", worker.ID, masters.ID)
+	return dfs.Errorf(dfs.Unavailable, opAdmitWorker, "",
+		"the worker belongs to cluster %v, but the masters to cluster "+
+			"%v: correct worker.masters, or restore the masters from a backup; to discard the worker's data "+
+			"instead, stop "+
+			"it, empty worker.dir and its tier directories, and start it again", worker.ID, masters.ID)
 }
 
-// Identify implements proto.BlocksServer. Refusals are listed among the leader's problems for as long
-// as the worker keeps trying.
+// Identify implements proto.BlocksServer. Refusals are listed among the leader's problems for as
+// long as the worker keeps trying.
 func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*proto.IdentifyResponse, error) {
 	l := m.leader.Load()
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader(opAdmitWorker))
 	}
-	ours, theirs := m.machine.Identity(), rpc.ClusterFromProto(req.Cluster)
+	ours, theirs := m.state.Identity(), rpc.ClusterFromProto(req.Cluster)
 	var refusal error
 	diverged := false
 	switch {
@@ -99,21 +103,21 @@ func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*pro
 }
 
 // diverged reports whether the cluster's history lacks a position that a worker has seen.
-func (l *leadership) diverged(ctx context.Context, seen *proto.HistoryPosition) (bool, error) {
+func (l *leader) diverged(ctx context.Context, seen *proto.HistoryPosition) (bool, error) {
 	p := namespace.HistoryPosition{Number: seen.Number, Epoch: seen.Epoch, Sequence: seen.Sequence}
-	if ok, err := l.m.machine.Contains(p); ok || err != nil {
+	if ok, err := l.State.Contains(p); ok || err != nil {
 		return false, err
 	}
 	// A deposed leader lacks its successor's entries too, so confirm leadership and check again.
-	if err := l.reads.Wait(ctx); err != nil {
+	if err := l.ReadIndex.Wait(ctx); err != nil {
 		return false, err
 	}
-	ok, err := l.m.machine.Contains(p)
+	ok, err := l.State.Contains(p)
 	return !ok, err
 }
 
 func (m *Master) historyPosition() *proto.HistoryPosition {
-	p := m.machine.HistoryPosition()
+	p := m.state.HistoryPosition()
 	return &proto.HistoryPosition{Number: p.Number, Epoch: p.Epoch, Sequence: p.Sequence}
 }
 

@@ -11,11 +11,11 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// intents counts what is logged.
+// intents returns the number of logged intents.
 func (r *rig) intents() int {
 	r.t.Helper()
 	n := 0
-	err := r.m.machine.View(func(s inodestore.Reader) error {
+	err := r.m.state.View(func(s inodestore.Reader) error {
 		return s.Records(inodestore.TableIntent, nil, nil, func(_, _ []byte) bool { n++; return true })
 	})
 	if err != nil {
@@ -24,13 +24,13 @@ func (r *rig) intents() int {
 	return n
 }
 
-// died does what a leader has done that dies between the store's step and the namespace's: it has logged the intent of the
-// session's next mutation, and changed the store.
+// died simulates a leader that failed after logging the intent of the session's next mutation and
+// changing the under store.
 func (r *rig) died(change func(ctx context.Context) error) {
 	r.t.Helper()
 	ctx := context.Background()
 	req := namespace.Request{Session: dfs.SessionID(r.session), Sequence: r.seq + 1}
-	if err := r.m.leader.Load().e.LogIntent(ctx, &req, nil); err != nil || !req.HasIntent {
+	if err := r.m.leader.Load().Evaluator.LogIntent(ctx, &req, nil); err != nil || !req.HasIntent {
 		r.t.Fatal(err)
 	}
 	if err := change(ctx); err != nil {
@@ -41,14 +41,13 @@ func (r *rig) died(change func(ctx context.Context) error) {
 	}
 }
 
-// TestRetryAfterLeaderDied (contract C2): the retry of a mutation whose first try changed the store and died gives the
-// answer of one that was done once, whether or not a sync saw the changed store in between; it leaves no intent. The same
-// asked anew is told what is there.
+// TestRetryAfterLeaderDied checks that a mutation takes effect exactly once when its leader fails
+// after changing the under store, whether or not a sync sees the change before the retry.
 func TestRetryAfterLeaderDied(t *testing.T) {
 	for name, c := range map[string]struct {
 		op     *proto.Operation
 		change func(r *rig) func(context.Context) error
-		look   []string // paths that a sync compares before the retry
+		look   []string // paths to sync before the retry
 		again  dfs.Kind
 		check  func(r *rig)
 	}{
@@ -91,7 +90,7 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 				r.died(c.change(r))
 				if synced {
 					for _, p := range c.look {
-						_, _ = r.do(opStatNow(p)) // it may be gone
+						_, _ = r.do(opStatNow(p)) // The path may be gone.
 					}
 				}
 				op := &proto.Operation{Kind: c.op.Kind}
@@ -108,7 +107,7 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 					t.Errorf("%d intents are left", n)
 				}
 				if _, err := r.do(&proto.Operation{Kind: c.op.Kind}); !dfs.IsKind(err, c.again) {
-					t.Errorf("asked anew: %v, want %v", err, c.again)
+					t.Errorf("as a new request: %v, want %v", err, c.again)
 				}
 				if n := r.intents(); n != 0 {
 					t.Errorf("%d intents are left after a refusal", n)
@@ -118,45 +117,10 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 	}
 }
 
-// TestIntentsGo: a store's refusal takes the intent with it, an answer that leaves open what the store did keeps it for
-// the retry, and the session's end takes what is left.
-func TestIntentsGo(t *testing.T) {
-	r := mounted(t)
-	kind := dfs.PermissionDenied
-	l := r.m.leader.Load()
-	for _, want := range []int{0, 1} {
-		req := namespace.Request{Session: dfs.SessionID(r.session), Sequence: r.seq + 1}
-		err := l.changeStore(context.Background(), &req, func() error {
-			if n := r.intents(); n != 1 {
-				t.Errorf("%d intents while the store is being changed", n)
-			}
-			return dfs.Errorf(kind, "mkdir", "/m/x", "says the store")
-		})
-		if !dfs.IsKind(err, kind) {
-			t.Errorf("%v", err)
-		}
-		r.until("the intent is settled", func() bool { return r.intents() == want })
-		kind = dfs.DeadlineExceeded
-	}
-	if err := l.e.CloseSession(context.Background(), dfs.SessionID(r.session)); err != nil {
-		t.Fatal(err)
-	}
-	if n := r.intents(); n != 0 {
-		t.Errorf("%d intents outlive their session", n)
-	}
-	req := namespace.Request{Session: dfs.SessionID(r.session), Sequence: 99}
-	if err := l.e.LogIntent(context.Background(), &req, nil); !dfs.IsKind(err, dfs.SessionExpired) || r.intents() != 0 {
-		t.Errorf("an intent of a session that has ended: %v", err)
-	}
-	none := namespace.Request{}
-	if err := l.e.LogIntent(context.Background(), &none, nil); err != nil || none.HasIntent {
-		t.Errorf("of a request that nobody retries: %v", err)
-	}
-}
-
-// TestRenameOvertaken (contract C2): between a rename in the store and its retry at the next leader somebody writes the target. The rename took place,
-// and the later content stays. Without an intent a source that the store has lost is an error, and stays in the namespace.
-func TestRenameOvertaken(t *testing.T) {
+// TestRenameTargetOverwritten checks a retried rename whose target was overwritten after the first
+// attempt: the retry succeeds and the newer content stays. Without an intent, a source that is
+// missing from the store is an error.
+func TestRenameTargetOverwritten(t *testing.T) {
 	for _, intended := range []bool{true, false} {
 		r := mounted(t)
 		r.mustPut("/m/new", "THROUGH")

@@ -1,196 +1,324 @@
 package master
 
 import (
-	"cmp"
 	"context"
-	"slices"
 	"time"
 
-	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/master/metasync"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/replication"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
-// Service runs a job.Scheduler on the leader, logs its changes in the journal, and queues executors
-// that wait for tasks. It loads the scheduler on first use, so that job records do not slow down a
-// failover.
-//
-// Changes are proposed under lock, in the order in which the scheduler made them. Whenever a task
-// is available, some waiting executor is awake or about to be woken.
-type jobs struct {
-	l    *leadership
-	lock *host.Mutex
-
-	// lock guards the following fields.
-	scheduler *job.Scheduler // nil until first used
-	waiting   []host.Event   // one per waiting executor, oldest first
-	closed    bool
-	logged    func(context.Context) error // waits for the last proposed change; nil if there was none
-	ended     []*proto.Job                // jobs that ended during the current call of With
-}
-
-// maxLeaseWait limits how long an executor's request waits for a task.
-const maxLeaseWait = time.Minute
-
-func newJobs(l *leadership) *jobs { return &jobs{l: l, lock: host.NewMutex(l.m.h)} }
-
-// With calls f with the scheduler, logs the resulting changes, and waits until they are applied.
-// The changes take effect even if ctx ends.
-//
-// It also waits for earlier changes, which f may have seen. A new leader reuses uncommitted job and
-// task IDs, so an executor that held one could report another job's task as done.
-func (j *jobs) with(ctx context.Context, f func(now time.Time, s *job.Scheduler) error) error {
-	if err := j.lock.Lock(ctx); err != nil {
-		return err
-	}
-	err := j.load()
-	if err == nil {
-		now := j.l.m.h.Now()
-		j.scheduler.ExpireHistory(now)
-		err = f(now, j.scheduler)
-		for _, changes := range j.scheduler.Changes() {
-			ticket, failed := j.l.e.PutJobs(j.l.ctx, changes) // Not ctx: the scheduler has already changed.
-			if failed != nil {
-				j.lock.Unlock()
-				return failed
-			}
-			j.logged = ticket.Wait
-		}
-	}
-	wake, wait, ended := j.wakeLocked(), j.logged, j.ended
-	j.ended = nil
-	j.lock.Unlock()
-	if wake != nil {
-		wake.Set()
-	}
-	if wait == nil {
-		return err
-	}
-	for _, e := range ended { // Log before waiting, because the caller may give up.
-		j.l.m.log.Info("job ended", "job", e.Id, "kind", e.Spec.GetKind(), "state", e.State.String(), "reason", e.Reason,
-			"done", e.Counts.Done, "failed", e.Counts.Failed, "bytes", e.Counts.Bytes)
-	}
-	return cmp.Or(wait(ctx), err)
-}
-
-// load restores the scheduler on first use. The caller holds lock.
-func (j *jobs) load() error {
-	if j.closed || j.l.ctx.Err() != nil {
-		return j.l.m.notLeader("access jobs")
-	}
-	if j.scheduler != nil {
-		return nil
-	}
-	records, err := j.l.m.machine.Jobs()
+// DropMisplaced implements proto.JobsServer. It trusts the block map, not the caller: a replica is
+// dropped only after the block's preferred workers have reported it. A hot file keeps its extra
+// replicas. It returns Unavailable while workers are registering.
+func (s *jobsServer) DropMisplaced(
+	ctx context.Context, r *proto.DropMisplacedRequest,
+) (*proto.DropMisplacedResponse, error) {
+	const op = "balance"
+	l, err := s.leader(op)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if j.scheduler, err = job.Restore(j.l.m.h.Now(), records); err == nil {
-		j.scheduler.SetTotals(&j.l.m.jobTotals)
-		j.scheduler.SetHistory(j.l.m.cfg.JobHistory, func(e *proto.Job) { j.ended = append(j.ended, e) })
+	p, err := dfs.ParsePath(r.Path)
+	if err == nil {
+		err = l.ReadIndex.Wait(ctx)
 	}
-	return err
+	if err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	n, _, err := l.Authorize(l.RequestFor(r.Identity), namespace.PermRead|namespace.PermWrite, op, p)
+	switch {
+	case err != nil:
+		return nil, rpc.ToStatus(err)
+	case n.IsDir() || n.Persist != dfs.Persisted: // Only persisted data may be dropped.
+		return &proto.DropMisplacedResponse{Settled: true}, nil
+	case l.blocks.Starting():
+		return nil, rpc.ToStatus(
+			dfs.Errorf(dfs.Unavailable, op, r.Path, "workers are still registering with the leader: retry"))
+	}
+	res, err := replication.DropMisplaced(l.blocks, n,
+		job.CapReplicas(max(r.Replicas, n.ReplicationMin, l.hotFiles.Replicas(n.ID), 1), n.ReplicationMax))
+	return res, rpc.ToStatus(err)
 }
 
-// wakeLocked dequeues the first waiting executor if there is work, and returns its event for the
-// caller to set after unlocking. That executor wakes the next one in turn.
-func (j *jobs) wakeLocked() host.Event {
-	if len(j.waiting) == 0 || j.scheduler == nil || !j.closed && !j.scheduler.HasWork() {
+// maxListedJobs is the maximum page size of List.
+const maxListedJobs = 1000
+
+// jobsServer implements the Jobs service. It is separate from Master because the Admin service also
+// has a Report method.
+//
+// Reads confirm leadership first. Mutations need not, because a deposed leader cannot commit them.
+type jobsServer struct {
+	proto.UnimplementedJobsServer
+	m *Master
+}
+
+// leader returns the current leader state, or a NotLeader status.
+func (s *jobsServer) leader(op string) (*leader, error) {
+	if l := s.m.leader.Load(); l != nil {
+		return l, nil
+	}
+	return nil, rpc.ToStatus(s.m.notLeader(op))
+}
+
+// Submit implements proto.JobsServer. It validates the job before creating it. A retry is not
+// validated again, because the job may already have moved its source. Validation can contact under
+// stores and so runs outside the scheduler's lock; the scheduler deduplicates concurrent retries by
+// nonce.
+func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*proto.Job, error) {
+	l, err := s.leader("submit job")
+	if err != nil {
+		return nil, err
+	}
+	var submitted *proto.Job
+	err = l.jobs.With(ctx, func(_ time.Time, all *job.Scheduler) error {
+		submitted = all.Submitted(r.Identity, r.Nonce)
 		return nil
+	})
+	if err != nil || submitted != nil {
+		return submitted, rpc.ToStatus(err)
 	}
-	e := j.waiting[0]
-	j.waiting = j.waiting[1:]
-	return e
-}
-
-// Lease assigns a task to an executor, waiting up to wait for one. The response has no task if none
-// became available.
-func (j *jobs) lease(ctx context.Context, r *proto.LeaseTaskRequest, wait time.Duration) (*proto.LeaseTaskResponse, error) {
-	h := j.l.m.h
-	until := h.Now().Add(min(max(wait, 0), maxLeaseWait))
-	for {
-		var given *proto.LeaseTaskResponse
-		var work host.Event
-		next := until
-		err := j.with(ctx, func(now time.Time, s *job.Scheduler) error {
-			given = s.Lease(now, r.Executor)
-			if given == nil && now.Before(until) {
-				work = h.NewEvent()
-				j.waiting = append(j.waiting, work)
-				if at := s.Next(); !at.IsZero() && at.Before(next) {
-					next = at
-				}
+	roots, err := l.validator.CheckJob(ctx, r.Spec, r.Identity)
+	if err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	err = l.jobs.With(ctx, func(now time.Time, all *job.Scheduler) (err error) {
+		if r.Spec.After != 0 { // Waiting for a job reveals its outcome.
+			if _, err := s.m.visible(all, "submit a job after another", r.Spec.After, r.Identity); err != nil {
+				return err
 			}
-			return nil
+		}
+		submitted, err = all.Submit(now, r.Spec, roots, r.Identity, r.Nonce)
+		return err
+	})
+	if err == nil {
+		s.m.log.Info("job submitted", "job", submitted.Id, "kind", r.Spec.Kind, "user", r.Identity.GetUser(),
+			"paths", len(roots))
+	}
+	return submitted, rpc.ToStatus(err)
+}
+
+// maySee reports whether who may view and control j. Only the owner and the superuser may, because
+// a job's errors contain paths.
+func (m *Master) maySee(who *proto.Identity, j *proto.Job) bool {
+	return rpc.IdentityFromProto(who).Superuser(m.cfg.Superuser) || who.GetUser() == j.Owner.GetUser()
+}
+
+// List implements proto.JobsServer. It omits jobs that the caller may not see.
+func (s *jobsServer) List(ctx context.Context, r *proto.ListJobsRequest) (*proto.ListJobsResponse, error) {
+	l, err := s.leader("list jobs")
+	if err != nil {
+		return nil, err
+	}
+	limit := int(r.Limit)
+	if limit <= 0 || limit > maxListedJobs {
+		limit = maxListedJobs
+	}
+	if err := l.ReadIndex.Wait(ctx); err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	out := &proto.ListJobsResponse{}
+	err = l.jobs.With(ctx, func(_ time.Time, all *job.Scheduler) error {
+		out.Jobs, out.More = all.List(r.History, r.Before, limit, func(one *proto.Job) bool {
+			return s.m.maySee(r.Identity, one)
 		})
-		if err != nil {
-			j.leave(work)
-			return nil, err
-		}
-		if given != nil {
-			return given, nil
-		}
-		if work == nil {
-			return &proto.LeaseTaskResponse{}, nil
-		}
-		bounded, cancel := h.WithTimeout(ctx, max(next.Sub(h.Now()), time.Millisecond))
-		_ = work.Wait(bounded)
-		cancel()
-		j.leave(work)
-		if ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
-	}
+		return nil
+	})
+	return out, rpc.ToStatus(err)
 }
 
-// leave dequeues an executor that has stopped waiting. If it had been woken, the next one is woken
-// instead.
-func (j *jobs) leave(e host.Event) {
-	_ = j.lock.Lock(context.Background()) // The lock is never held for long.
-	found := false
-	for i := range j.waiting {
-		if found = j.waiting[i] == e; found {
-			j.waiting = slices.Delete(j.waiting, i, i+1)
-			break
+// Get implements proto.JobsServer.
+func (s *jobsServer) Get(ctx context.Context, r *proto.GetJobRequest) (*proto.Job, error) {
+	const op = "find job"
+	l, err := s.leader(op)
+	if err != nil {
+		return nil, err
+	}
+	if err := l.ReadIndex.Wait(ctx); err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	var found *proto.Job
+	err = l.jobs.With(ctx, func(_ time.Time, all *job.Scheduler) error {
+		found, err = s.m.visible(all, op, r.Id, r.Identity)
+		return err
+	})
+	return found, rpc.ToStatus(err)
+}
+
+// visible returns a job if who may see it.
+func (m *Master) visible(all *job.Scheduler, op string, id uint64, who *proto.Identity) (*proto.Job, error) {
+	found := all.Get(id)
+	switch {
+	case found == nil:
+		return nil, job.ErrUnknown(op, id)
+	case !m.maySee(who, found):
+		return nil, dfs.Errorf(dfs.PermissionDenied, op, "",
+			"job %d belongs to %s: only that user or the superuser may access it", id, found.Owner.GetUser())
+	}
+	return found, nil
+}
+
+// Control implements proto.JobsServer. It returns Conflict for a finished job. Executors learn of
+// the change from the response to their next report.
+func (s *jobsServer) Control(ctx context.Context, r *proto.ControlJobRequest) (*proto.Job, error) {
+	const op = "control job"
+	l, err := s.leader(op)
+	if err != nil {
+		return nil, err
+	}
+	var after *proto.Job
+	err = l.jobs.With(ctx, func(now time.Time, all *job.Scheduler) error {
+		if _, err := s.m.visible(all, op, r.Id, r.Identity); err != nil {
+			return err
+		}
+		after, err = all.Control(now, r.Id, r.Action)
+		return err
+	})
+	if err == nil {
+		s.m.log.Info("job state changed", "job", r.Id, "action", r.Action.String(), "user", r.Identity.GetUser())
+	}
+	return after, rpc.ToStatus(err)
+}
+
+// Lease implements proto.JobsServer. An executor receives tasks of all users; each task carries its
+// owner's identity.
+func (s *jobsServer) Lease(ctx context.Context, r *proto.LeaseTaskRequest) (*proto.LeaseTaskResponse, error) {
+	l, err := s.leader("lease task")
+	if err != nil {
+		return nil, err
+	}
+	given, err := l.jobs.Lease(ctx, r, time.Duration(r.WaitNs))
+	return given, rpc.ToStatus(err)
+}
+
+// Report implements proto.JobsServer. Reports renew an executor's lease. Revoked in the response
+// means that the executor must abandon the task, which may have been reassigned.
+func (s *jobsServer) Report(ctx context.Context, r *proto.ReportTaskRequest) (*proto.ReportTaskResponse, error) {
+	l, err := s.leader("report task")
+	if err != nil {
+		return nil, err
+	}
+	res := &proto.ReportTaskResponse{}
+	err = l.jobs.With(ctx, func(now time.Time, all *job.Scheduler) error {
+		res.Revoked = all.Report(now, r)
+		res.Quota = all.Quota(r.Job, r.Task)
+		return nil
+	})
+	return res, rpc.ToStatus(err)
+}
+
+// Policies implements proto.JobsServer. Any user may list the policies, but only the superuser may
+// change them. The response has all policies after the change.
+func (s *jobsServer) Policies(ctx context.Context, r *proto.PoliciesRequest) (*proto.PoliciesResponse, error) {
+	const op = "change policies"
+	l, err := s.leader(op)
+	if err != nil {
+		return nil, err
+	}
+	if changes := r.Put != nil || r.Remove != "" ||
+		r.Run; changes && !rpc.IdentityFromProto(r.Identity).Superuser(s.m.cfg.Superuser) {
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.PermissionDenied, op, r.Put.GetName()+r.Remove,
+			"only the superuser may change policies, because they apply to all users' files"))
+	}
+	if err := l.ReadIndex.Wait(ctx); err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	if r.Put != nil {
+		if err := l.validator.CheckPolicy(ctx, r.Put, r.Identity); err != nil {
+			return nil, rpc.ToStatus(err)
 		}
 	}
-	var wake host.Event
-	if !found {
-		wake = j.wakeLocked()
-	}
-	j.lock.Unlock()
-	if wake != nil {
-		wake.Set()
-	}
-}
-
-// Stats returns the scheduler's statistics, or zeros if it has not been loaded.
-func (j *jobs) stats(ctx context.Context) (out job.Stats) {
-	if j.lock.Lock(ctx) == nil {
-		if j.scheduler != nil {
-			out = j.scheduler.Stats()
+	res := &proto.PoliciesResponse{}
+	err = l.jobs.With(ctx, func(now time.Time, all *job.Scheduler) (err error) {
+		switch {
+		case r.Put != nil:
+			err = all.PutPolicy(now, r.Put, r.Before, r.Identity)
+		case r.Remove != "":
+			err = all.RemovePolicy(r.Remove)
+		case r.Run:
+			all.RunPolicies(now)
 		}
-		j.lock.Unlock()
+		res.Set = all.Policies()
+		return err
+	})
+	if err != nil {
+		return nil, rpc.ToStatus(err)
 	}
-	return out
+	return res, nil
 }
 
-// jobStats are the figures of a leader; others have none.
-func (m *Master) jobStats() job.Stats {
-	if l := m.leader.Load(); l != nil {
-		return l.jobs.stats(l.ctx)
+// Decommission implements proto.JobsServer. Only the superuser may change the list. A request
+// without workers only returns it.
+func (s *jobsServer) Decommission(
+	ctx context.Context, r *proto.DecommissionRequest,
+) (*proto.DecommissionResponse, error) {
+	const op = "decommission"
+	l, err := s.leader(op)
+	if err != nil {
+		return nil, err
 	}
-	return job.Stats{}
+	if len(r.Workers) > 0 && !rpc.IdentityFromProto(r.Identity).Superuser(s.m.cfg.Superuser) {
+		return nil, rpc.ToStatus(
+			dfs.Errorf(dfs.PermissionDenied, op, r.Workers[0], "only the superuser may decommission workers"))
+	}
+	if err := l.ReadIndex.Wait(ctx); err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	var all []*proto.DecommissioningWorker
+	err = l.jobs.With(ctx, func(now time.Time, scheduler *job.Scheduler) error {
+		if len(r.Workers) > 0 {
+			named, err := l.blocks.FindWorkers(op, r.Workers, scheduler.Decommissioning())
+			if err != nil {
+				return err
+			}
+			if r.Cancel {
+				scheduler.Recommission(idsOf(named))
+			} else if err := scheduler.Decommission(now, named); err != nil {
+				return err
+			}
+			// Update the registry under the scheduler's lock, so that the last change wins in both.
+			l.blocks.SetDecommissioning(scheduler.Decommissioning())
+		}
+		all = scheduler.Decommissioning()
+		return nil
+	})
+	if err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	return &proto.DecommissionResponse{Workers: l.decommissioner.Status(all)}, nil
 }
 
-// Close makes all waiting and future calls return NotLeader.
-func (j *jobs) close() {
-	_ = j.lock.Lock(context.Background())
-	j.closed = true
-	waiting := j.waiting
-	j.waiting = nil
-	j.lock.Unlock()
-	for _, e := range waiting {
-		e.Set()
+// idsOf returns the IDs of workers.
+func idsOf(workers []*proto.DecommissioningWorker) (ids []string) {
+	for _, w := range workers {
+		ids = append(ids, w.Id)
 	}
+	return ids
+}
+
+// PersistStatus implements proto.JobsServer. Each call examines one page of the queue, so a
+// response can be empty without being the last. Failure reasons are not logged and are lost in a
+// failover.
+func (s *jobsServer) PersistStatus(
+	ctx context.Context, r *proto.PersistStatusRequest,
+) (*proto.PersistStatusResponse, error) {
+	const op = "list files waiting to be persisted"
+	l, err := s.leader(op)
+	if err != nil {
+		return nil, err
+	}
+	below, err := dfs.ParsePath(r.Path)
+	if err == nil { // This confirms leadership. It does not sync, because the store may be down.
+		_, err = l.executor.Stat(ctx, r.Path, r.Identity, metasync.Never)
+	}
+	if err != nil {
+		return nil, rpc.ToStatus(dfs.Wrap(err, op, r.Path))
+	}
+	page, err := l.persister.Status(l.RequestFor(r.Identity), below, dfs.InodeID(r.From))
+	return page, rpc.ToStatus(err)
 }

@@ -23,14 +23,18 @@ func (r *rig) identity() *proto.Identity {
 }
 
 func (r *rig) submit(spec *proto.JobSpec) (*proto.Job, error) {
-	j, err := r.jobs().Submit(context.Background(), &proto.SubmitJobRequest{Spec: spec, Identity: r.identity(), Nonce: r.h.Rand().Uint64()})
+	j, err := r.jobs().Submit(context.Background(),
+		&proto.SubmitJobRequest{Spec: spec, Identity: r.identity(), Nonce: r.h.Rand().Uint64()})
 	return j, rpc.FromStatus(err)
 }
 
-// TestSubmitRefuses: what can be known to go wrong is told before anything moves, with the path that it is about.
+// TestSubmitRefuses checks that invalid jobs are rejected at submission, with an error that names
+// the path.
 func TestSubmitRefuses(t *testing.T) {
 	r := newRig(t)
-	r.session = r.must(&proto.Operation{Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}}}).Session
+	r.session = r.must(&proto.Operation{
+		Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}},
+	}).Session
 	r.must(opMount("/a", "mem://a", false))
 	r.must(opMount("/ro", "mem://ro", true))
 	r.must(opMkdir("/a/dir"))
@@ -39,11 +43,11 @@ func TestSubmitRefuses(t *testing.T) {
 	r.files(nil, "/a/file")
 	for _, test := range []struct {
 		kind, path, target string
-		want               dfs.Kind // Unknown: it is taken
+		want               dfs.Kind // Unknown means accepted
 		names              string
 	}{
 		{job.Load, "/a/dir", "", dfs.Unknown, ""},
-		{job.Load, "/a/it[s]", "", dfs.Unknown, ""}, // a name, and no pattern
+		{job.Load, "/a/it[s]", "", dfs.Unknown, ""}, // a literal name, not a pattern
 		{job.Load, "/a/d*", "", dfs.Unknown, ""},
 		{job.Load, "/a/none", "", dfs.NotFound, "/a/none"},
 		{job.Load, "/none/*", "", dfs.NotFound, "/none/*"},
@@ -51,16 +55,16 @@ func TestSubmitRefuses(t *testing.T) {
 		{job.Copy, "/a/dir", "/a/copy", dfs.Unknown, ""},
 		{job.Copy, "/ro", "/a/ro", dfs.Unknown, ""},
 		{job.Copy, "/a/dir", "/ro/copy", dfs.ReadOnly, "/ro"},
-		{job.Copy, "/a/dir", "/outside/copy", dfs.InvalidArgument, "no mount"},
+		{job.Copy, "/a/dir", "/outside/copy", dfs.InvalidArgument, "no under store"},
 		{job.Copy, "/a/dir", "/a/no/copy", dfs.NotFound, "/a/no"},
 		{job.Copy, "/a/dir", "/a/file/copy", dfs.NotDirectory, "/a/file"},
-		{job.Copy, "/a/dir", "/a/file", dfs.NotDirectory, "where a directory has to be"},
+		{job.Copy, "/a/dir", "/a/file", dfs.NotDirectory, "must be a directory"},
 		{job.Move, "/a/file", "/a/dir", dfs.IsDirectory, "/a/dir/file"},
 		{job.Copy, "/a/*", "/a/copy", dfs.NotFound, "/a/*"},
 		{job.Move, "/a/dir", "/a/dir/in", dfs.InvalidArgument, "inside the source"},
 		{job.Move, "/ro/x", "/a/x", dfs.NotFound, "/ro/x"},
-		{job.Move, "/a", "/a2", dfs.InvalidArgument, "no mount"},
-		{job.Repair, "/a", "", dfs.InvalidArgument, "by itself"},
+		{job.Move, "/a", "/a2", dfs.InvalidArgument, "no under store"},
+		{job.Repair, "/a", "", dfs.InvalidArgument, "only the cluster"},
 		{"dance", "/a", "", dfs.InvalidArgument, "no such kind"},
 	} {
 		j, err := r.submit(&proto.JobSpec{Kind: test.kind, Paths: []string{test.path}, Target: test.target})
@@ -70,23 +74,26 @@ func TestSubmitRefuses(t *testing.T) {
 		}
 	}
 	r.must(opMount("/b", "mem://b", false))
-	if _, err := r.submit(&proto.JobSpec{Kind: job.Move, Paths: []string{"/a"}, Target: "/b/a"}); !dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), "a mount begins") {
+	if _, err := r.submit(&proto.JobSpec{Kind: job.Move, Paths: []string{"/a"}, Target: "/b/a"}); !dfs.IsKind(err,
+		dfs.InvalidArgument) || !strings.Contains(err.Error(), "mount point") {
 		t.Errorf("a mount is moved: %v", err)
 	}
-	if _, err := r.submit(&proto.JobSpec{Kind: job.Move, Paths: []string{"/ro"}, Target: "/b/ro"}); !dfs.IsKind(err, dfs.ReadOnly) {
+	if _, err := r.submit(&proto.JobSpec{Kind: job.Move, Paths: []string{"/ro"}, Target: "/b/ro"}); !dfs.IsKind(err,
+		dfs.ReadOnly) {
 		t.Errorf("something leaves a read-only mount: %v", err)
 	}
 	r.user = "ann"
 	r.submitted(0)
 	r.user = "root"
 	r.submitted(5)
-	for at, endpoint := range map[string]string{"/s1": "one:9000", "/s2": "two:9000"} { // perhaps one server
+	// These could be the same server.
+	for at, endpoint := range map[string]string{"/s1": "one:9000", "/s2": "two:9000"} {
 		op := opMount(at, "s3://data", false)
 		op.GetMount().Options = map[string]string{"endpoint": endpoint}
 		r.must(op)
 	}
 	r.must(opMkdir("/s1/dir"))
-	for kind, want := range map[string]string{job.Move: "one name", job.Copy: ""} {
+	for kind, want := range map[string]string{job.Move: "same name", job.Copy: ""} {
 		_, err := r.submit(&proto.JobSpec{Kind: kind, Paths: []string{"/s1/dir"}, Target: "/s2/dir"})
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%s between buckets of one name: %v, want %q", kind, err, want)
@@ -94,7 +101,7 @@ func TestSubmitRefuses(t *testing.T) {
 	}
 }
 
-// submitted compares how many jobs the rig's user sees.
+// submitted checks how many jobs the rig's user can see.
 func (r *rig) submitted(want int) {
 	r.t.Helper()
 	answer, err := r.jobs().List(context.Background(), &proto.ListJobsRequest{Identity: r.identity()})
@@ -103,12 +110,13 @@ func (r *rig) submitted(want int) {
 	}
 }
 
-// leases has n executors wait for a task, and gives what each got, in the order in which they got it.
+// leases starts n executors that each wait for a task, and returns a queue of their results.
 func (r *rig) leases(ctx context.Context, n int, wait time.Duration) *host.Queue[string] {
 	got := host.NewQueue[string](r.h, n)
 	for i := range n {
 		r.h.Go("executor", func() {
-			given, err := r.jobs().Lease(ctx, &proto.LeaseTaskRequest{Executor: fmt.Sprint("x", i), WaitNs: int64(wait)})
+			given, err := r.jobs().Lease(ctx,
+				&proto.LeaseTaskRequest{Executor: fmt.Sprint("x", i), WaitNs: int64(wait)})
 			switch {
 			case err != nil:
 				got.TrySend(dfs.KindOf(rpc.FromStatus(err)).String())
@@ -131,8 +139,8 @@ func (r *rig) next(q *host.Queue[string], want string) {
 	}
 }
 
-// TestExecutorsWait: executors wait until there is something to do; each task wakes one, also when others have gone away meanwhile;
-// who waits in vain is told so in time.
+// TestExecutorsWait checks that each new task wakes one waiting executor, even after others have
+// left, and that a wait without a task ends on time.
 func TestExecutorsWait(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		load := &proto.JobSpec{Kind: job.Load, Paths: []string{"/"}}
@@ -154,7 +162,7 @@ func TestExecutorsWait(t *testing.T) {
 		if waited := r.h.Now().Sub(began); waited > time.Second {
 			t.Errorf("executors took %v to wake up", waited)
 		}
-		// The third gets the first job's listing when its lease is over, since nobody reports.
+		// The third executor gets the first job's task when its lease expires.
 		r.next(stay, "job 1")
 		if waited := r.h.Now().Sub(began); waited < job.LeaseTime || waited > job.LeaseTime+2*time.Second {
 			t.Errorf("a lost task came back after %v", waited)
@@ -164,7 +172,7 @@ func TestExecutorsWait(t *testing.T) {
 	})
 }
 
-// TestWaitersAreSentAway: a master that is about to stop lets nobody wait, since its server would wait for them.
+// TestWaitersAreSentAway checks that Resign releases the waiting executors.
 func TestWaitersAreSentAway(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		waiting := r.leases(context.Background(), 4, time.Minute)
@@ -180,7 +188,7 @@ func TestWaitersAreSentAway(t *testing.T) {
 	})
 }
 
-// TestPoliciesAreTheSuperusers: others may look at them.
+// TestPoliciesAreTheSuperusers checks that other users can list policies but not change them.
 func TestPoliciesAreTheSuperusers(t *testing.T) {
 	r := newRig(t)
 	put := &proto.PoliciesRequest{Identity: r.identity(), Put: &proto.Policy{Name: "p", Pattern: "/x", Pin: new(true)}}
@@ -194,19 +202,25 @@ func TestPoliciesAreTheSuperusers(t *testing.T) {
 			t.Errorf("ann does %v: %v", q, err)
 		}
 	}
-	if answer, err := r.jobs().Policies(t.Context(), &proto.PoliciesRequest{Identity: r.identity()}); err != nil || len(answer.Set.Policies) != 1 {
+	if answer, err := r.jobs().Policies(t.Context(), &proto.PoliciesRequest{Identity: r.identity()}); err != nil ||
+		len(answer.Set.Policies) != 1 {
 		t.Errorf("ann sees %v, %v", answer, err)
 	}
 }
 
-// TestSubmittedOnce: a submission that comes again, since its answer was lost, is answered with its job, also when that has already done
-// what makes it impossible to submit anew.
+// TestSubmittedOnce checks that a retried submission returns the same job, even after that job has
+// moved its source.
 func TestSubmittedOnce(t *testing.T) {
 	r := newRig(t)
-	r.session = r.must(&proto.Operation{Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}}}).Session
+	r.session = r.must(&proto.Operation{
+		Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}},
+	}).Session
 	r.must(opMount("/a", "mem://a", false))
 	r.must(opMkdir("/a/dir"))
-	request := &proto.SubmitJobRequest{Spec: &proto.JobSpec{Kind: job.Move, Paths: []string{"/a/dir"}, Target: "/a/moved"}, Identity: r.identity(), Nonce: 7}
+	request := &proto.SubmitJobRequest{
+		Spec:     &proto.JobSpec{Kind: job.Move, Paths: []string{"/a/dir"}, Target: "/a/moved"},
+		Identity: r.identity(), Nonce: 7,
+	}
 	first, err := r.jobs().Submit(t.Context(), request)
 	if err != nil {
 		t.Fatal(err)
@@ -215,14 +229,14 @@ func TestSubmittedOnce(t *testing.T) {
 	if again, err := r.jobs().Submit(t.Context(), request); err != nil || again.Id != first.Id {
 		t.Errorf("it comes again: %v, %v", again, err)
 	}
-	r.user = "ann" // has guessed the number
+	r.user = "ann" // Another user has guessed the nonce.
 	request.Identity = r.identity()
 	if stolen, err := r.jobs().Submit(t.Context(), request); err == nil {
 		t.Errorf("somebody else is told %v", stolen)
 	}
 }
 
-// TestAfterOwnJobs: who may not look at a job learns nothing by waiting for it.
+// TestAfterOwnJobs checks that a user cannot make a job wait for one that the user may not see.
 func TestAfterOwnJobs(t *testing.T) {
 	r := newRig(t)
 	first, err := r.submit(&proto.JobSpec{Kind: job.Load, Paths: []string{"/"}})
@@ -242,15 +256,17 @@ func TestAfterOwnJobs(t *testing.T) {
 	}
 }
 
-// TestNoTasksOfLostJobs: a job whose entry is lost has its number given to the next one. No executor may have a task under it by then, or its
-// report would end a job that nobody has done (seed 1639).
+// TestNoTasksOfLostJobs checks that no task is leased before its job is committed. A lost job's ID
+// is reused, so the task's report would complete another job (seed 1639).
 func TestNoTasksOfLostJobs(t *testing.T) {
-	j := &staged{}
+	j := &scriptedJournal{}
 	onVirtualTime(t, func(r *rig) {
 		ctx := context.Background()
 		r.must(opMkdir("/d"))
 		j.with(func() {
-			j.refuse, j.refusing = dfs.Errorf(dfs.Unavailable, "append", "", "no majority"), func() { _ = r.h.Sleep(ctx, time.Second) }
+			j.refuse, j.refusing = dfs.Errorf(dfs.Unavailable, "append", "", "no majority"), func() {
+				_ = r.h.Sleep(ctx, time.Second)
+			}
 		})
 		submitted := r.h.NewEvent()
 		r.h.Go("submit", func() {
@@ -259,16 +275,17 @@ func TestNoTasksOfLostJobs(t *testing.T) {
 				t.Error("the job is taken")
 			}
 		})
-		if given, _ := r.jobs().Lease(ctx, &proto.LeaseTaskRequest{Executor: "x", WaitNs: int64(time.Minute)}); given.GetTask() != nil {
+		if given, _ := r.jobs().Lease(ctx,
+			&proto.LeaseTaskRequest{Executor: "x", WaitNs: int64(time.Minute)}); given.GetTask() != nil {
 			t.Errorf("an executor has %v", given.Task)
 		}
 		_ = submitted.Wait(ctx)
-	}, stage(j))
+	}, useJournal(j))
 }
 
-// TestBehindAnother: a job may name what the one before it is to make. When that one is cancelled, the log tells of the end of both; and both are forgotten
-// when their retention is over.
-func TestBehindAnother(t *testing.T) {
+// TestJobAfterAnother checks that a dependent job may name paths that do not exist yet, fails when
+// its predecessor is canceled, and leaves the history after the retention time.
+func TestJobAfterAnother(t *testing.T) {
 	var log bytes.Buffer
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/a", "mem://a", false))
@@ -276,7 +293,10 @@ func TestBehindAnother(t *testing.T) {
 		if err != nil || len(first.Roots) != 1 {
 			r.t.Fatal(first, err)
 		}
-		for _, spec := range []*proto.JobSpec{{Kind: job.Load, Paths: []string{"/a/new", "/a/soon/*"}}, {Kind: job.Copy, Paths: []string{"/a/new"}, Target: "/a/soon/copy"}} {
+		for _, spec := range []*proto.JobSpec{
+			{Kind: job.Load, Paths: []string{"/a/new", "/a/soon/*"}},
+			{Kind: job.Copy, Paths: []string{"/a/new"}, Target: "/a/soon/copy"},
+		} {
 			if _, err := r.submit(spec); !dfs.IsKind(err, dfs.NotFound) {
 				t.Errorf("%v: %v", spec, err)
 			}
@@ -286,30 +306,37 @@ func TestBehindAnother(t *testing.T) {
 			}
 		}
 		ctx := context.Background()
-		if _, err := r.jobs().Control(ctx, &proto.ControlJobRequest{Identity: r.identity(), Id: first.Id, Action: proto.ControlJobRequest_CANCEL}); err != nil {
+		if _, err := r.jobs().Control(ctx, &proto.ControlJobRequest{
+			Identity: r.identity(), Id: first.Id, Action: proto.ControlJobRequest_CANCEL,
+		}); err != nil {
 			r.t.Fatal(err)
 		}
 		for _, want := range []int{3, 3, 0} {
-			if all, err := r.jobs().List(ctx, &proto.ListJobsRequest{Identity: r.identity(), History: true}); err != nil || len(all.Jobs) != want {
+			if all, err := r.jobs().List(ctx,
+				&proto.ListJobsRequest{Identity: r.identity(), History: true}); err != nil || len(all.Jobs) != want {
 				t.Errorf("the history is %v, %v; want %d jobs", all, err, want)
 			}
 			r.sleep(40 * time.Second)
 		}
-		if records, err := r.m.machine.Jobs(); err != nil || len(records) != 1 { // the counter
+		if records, err := r.m.state.Jobs(); err != nil || len(records) != 1 {
+			// Only the ID counter remains.
 			t.Errorf("%d records are left, %v", len(records), err)
 		}
 	}, func(c *Config) { c.Log, c.JobHistory.Retention = slog.New(slog.NewTextHandler(&log, nil)), time.Minute })
-	if text := log.String(); strings.Count(text, "a job has ended") != 3 || strings.Count(text, "JOB_FAILED") != 2 {
+	if text := log.String(); strings.Count(text, "job ended") != 3 || strings.Count(text, "JOB_FAILED") != 2 {
 		t.Errorf("the log says:\n%s", text)
 	}
 }
 
-// TestExpireWhereNothingGoes: a read-only mount is no place for such a policy, unless another mount lies in it.
-func TestExpireWhereNothingGoes(t *testing.T) {
+// TestExpiryInReadOnlyMount checks that an expiry policy is rejected for a read-only mount, unless
+// a writable mount is nested in it.
+func TestExpiryInReadOnlyMount(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/ro", "mem://ro", true))
 	put := func() error {
-		_, err := r.jobs().Policies(t.Context(), &proto.PoliciesRequest{Identity: r.identity(), Put: &proto.Policy{Name: "p", Pattern: "/ro/*", Expire: new(true)}})
+		_, err := r.jobs().Policies(t.Context(), &proto.PoliciesRequest{
+			Identity: r.identity(), Put: &proto.Policy{Name: "p", Pattern: "/ro/*", Expire: new(true)},
+		})
 		return rpc.FromStatus(err)
 	}
 	if err := put(); !dfs.IsKind(err, dfs.ReadOnly) {

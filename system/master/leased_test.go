@@ -7,10 +7,11 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal"
+	"github.com/forebay/forebay/system/master/coherence"
 	"github.com/forebay/forebay/system/proto"
 )
 
-// deposed is a journal that can no longer prove that it leads, and has not noticed yet.
+// deposed is a journal whose leadership checks fail while *now is set.
 type deposed struct {
 	journal.Journal
 	now *bool
@@ -23,30 +24,44 @@ func (d deposed) VerifyLeader(ctx context.Context) error {
 	return d.Journal.VerifyLeader(ctx)
 }
 
-// TestLeasedReads: a status needs no proof of leadership when its client and this leader both know of a lease, and all reads of its batch are so.
+// TestLeasedReads checks that a batch skips the leadership check only if all of its reads were sent
+// under a valid stream lease.
 func TestLeasedReads(t *testing.T) {
 	type ops = []*proto.Operation
 	ask := func(path string, watch uint64, leased bool) *proto.Operation {
-		return &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: path, StreamId: watch, Leased: leased}}}
+		return &proto.Operation{
+			Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: path, StreamId: watch, Leased: leased}},
+		}
 	}
 	for name, c := range map[string]struct {
-		batch    func(r *rig, w *watcher) ops
+		batch    func(r *rig, w *cachingClient) ops
 		answered bool
 	}{
-		"leased":        {func(_ *rig, w *watcher) ops { return ops{ask("/f", w.id, true), ask("/", w.id, true)} }, true},
-		"absent":        {func(_ *rig, w *watcher) ops { return ops{ask("/none", w.id, true)} }, true},
-		"not said":      {func(_ *rig, w *watcher) ops { return ops{ask("/f", w.id, false)} }, false},
-		"no watch":      {func(*rig, *watcher) ops { return ops{ask("/f", 0, true)} }, false},
-		"another's":     {func(_ *rig, w *watcher) ops { return ops{ask("/f", w.id+2, true)} }, false},
-		"beside a list": {func(_ *rig, w *watcher) ops { return ops{ask("/f", w.id, true), opList("/")} }, false},
-		"beside others": {func(_ *rig, w *watcher) ops { return ops{ask("/f", w.id, true), ask("/f", w.id+2, true)} }, false},
-		"run out":       {func(r *rig, w *watcher) ops { r.sleep(2 * promiseLease); return ops{ask("/f", w.id, true)} }, false},
-		"ended":         {func(r *rig, w *watcher) ops { w.cancel(); r.sleep(time.Millisecond); return ops{ask("/f", w.id, true)} }, false},
+		"leased": {func(_ *rig, w *cachingClient) ops {
+			return ops{ask("/f", w.id, true), ask("/", w.id, true)}
+		}, true},
+		"absent":        {func(_ *rig, w *cachingClient) ops { return ops{ask("/none", w.id, true)} }, true},
+		"not said":      {func(_ *rig, w *cachingClient) ops { return ops{ask("/f", w.id, false)} }, false},
+		"no watch":      {func(*rig, *cachingClient) ops { return ops{ask("/f", 0, true)} }, false},
+		"another's":     {func(_ *rig, w *cachingClient) ops { return ops{ask("/f", w.id+2, true)} }, false},
+		"beside a list": {func(_ *rig, w *cachingClient) ops { return ops{ask("/f", w.id, true), opList("/")} }, false},
+		"beside others": {func(_ *rig, w *cachingClient) ops {
+			return ops{ask("/f", w.id, true), ask("/f", w.id+2, true)}
+		}, false},
+		"run out": {func(r *rig, w *cachingClient) ops {
+			r.sleep(2 * coherence.StreamLease)
+			return ops{ask("/f", w.id, true)}
+		}, false},
+		"ended": {func(r *rig, w *cachingClient) ops {
+			w.cancel()
+			r.sleep(time.Millisecond)
+			return ops{ask("/f", w.id, true)}
+		}, false},
 	} {
 		cutOff := false
 		onVirtualTime(t, func(r *rig) {
 			r.files(nil, "/f")
-			w := r.watch(0)
+			w := r.openStream(0)
 			w.lease(1)
 			cutOff = true
 			for _, res := range r.batch(c.batch(r, w)...) {

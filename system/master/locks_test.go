@@ -5,10 +5,11 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/sessions"
 	"github.com/forebay/forebay/system/proto"
 )
 
-// opLock asks for an exclusive lock of a whole file, or gives back.
+// opLock requests exclusive whole-file locks, or releases them if locks is 0.
 func opLock(s *proto.FileStatus, alone bool, locks int) *proto.Operation {
 	op := &proto.LockFile{Path: s.Path, Inode: s.Id, Delegate: alone, Notify: true}
 	for range locks {
@@ -17,23 +18,26 @@ func opLock(s *proto.FileStatus, alone bool, locks int) *proto.Operation {
 	return &proto.Operation{Kind: &proto.Operation_LockFile{LockFile: op}}
 }
 
-// in has the rig's next operations belong to a client's session.
-func (r *rig) in(w *watcher) *rig {
+// in makes the rig use w's session for the following operations.
+func (r *rig) in(w *cachingClient) *rig {
 	r.session = w.session
 	return r
 }
 
-// TestLocksAreAskedBack: who decides about a file alone is told when somebody else wants it, and who was refused when that has changed. Both are listed.
-func TestLocksAreAskedBack(t *testing.T) {
+// TestDelegationIsReturned checks that a conflicting request notifies the holder of a delegation,
+// and that a waiter is notified when the locks change.
+func TestDelegationIsReturned(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
-		a, b := r.watch(0), r.watch(0)
+		a, b := r.openStream(0), r.openStream(0)
 		f := r.in(a).must(opCreate("/f", dfs.WriteMustCache)).Status
 		r.must(opComplete(f, dfs.WriteMustCache, 0, "", ""))
-		if got := r.must(opLock(f, true, 1)); got.Count != 1 || time.Duration(got.LeaseNs) != maxLockLease {
+		if got := r.must(opLock(f, true, 1)); got.Count != 1 || time.Duration(got.LeaseNs) != sessions.MaxLockLease {
 			t.Errorf("the first lock: %v", got)
 		}
 		list := func() []*proto.HeldLock {
-			return r.must(&proto.Operation{Kind: &proto.Operation_ListLocks{ListLocks: &proto.ListLocks{Path: "/f"}}}).Locks
+			return r.must(&proto.Operation{
+				Kind: &proto.Operation_ListLocks{ListLocks: &proto.ListLocks{Path: "/f"}},
+			}).Locks
 		}
 		if all := list(); len(all) != 1 || all[0].Lock != nil || all[0].Session != a.session {
 			t.Errorf("one decides alone, and listed are %v", all)
@@ -41,11 +45,11 @@ func TestLocksAreAskedBack(t *testing.T) {
 		if _, err := r.in(b).do(opLock(f, true, 1)); !dfs.IsKind(err, dfs.Incomplete) {
 			t.Errorf("asked by another: %v", err)
 		}
-		if got := a.hear(); len(got.Locks) != 1 || got.Locks[0] != f.Id {
+		if got := a.receive(); len(got.Locks) != 1 || got.Locks[0] != f.Id {
 			t.Errorf("who decides alone hears %v", got)
 		}
 		r.in(a).must(opLock(f, false, 1))
-		if got := b.hear(); len(got.Locks) != 1 || got.Locks[0] != f.Id {
+		if got := b.receive(); len(got.Locks) != 1 || got.Locks[0] != f.Id {
 			t.Errorf("who waits hears %v", got)
 		}
 		if all := list(); len(all) != 1 || all[0].Lock.GetPid() != 7 || !all[0].Lock.GetExclusive() {
@@ -55,17 +59,18 @@ func TestLocksAreAskedBack(t *testing.T) {
 			t.Errorf("asked again: %v", err)
 		}
 		r.in(a).must(opLock(f, false, 0))
-		b.hear()
+		b.receive()
 		if got := r.in(b).must(opLock(f, true, 1)); got.Count != 1 {
 			t.Errorf("once it is free: %v", got)
 		}
 	})
 }
 
-// TestSilentClientsLoseTheirLocks: after a lease without a word, and not before; the session goes on.
+// TestSilentClientsLoseTheirLocks checks that a silent client keeps its locks for exactly one
+// lease, and keeps its session after that.
 func TestSilentClientsLoseTheirLocks(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
-		a, b := r.must(opSession(1)).Session, r.must(opSession(2)).Session // nobody hears what they are told
+		a, b := r.must(opSession(1)).Session, r.must(opSession(2)).Session // Neither has a callback stream.
 		r.session = a
 		f := r.must(opCreate("/f", dfs.WriteMustCache)).Status
 		r.must(opComplete(f, dfs.WriteMustCache, 0, "", ""))
@@ -77,12 +82,13 @@ func TestSilentClientsLoseTheirLocks(t *testing.T) {
 			if err == nil {
 				break
 			}
-			if r.sleep(time.Second); !dfs.IsKind(err, dfs.Incomplete) || r.h.Now().Sub(locked) > 2*maxLockLease {
+			if r.sleep(time.Second); !dfs.IsKind(err, dfs.Incomplete) ||
+				r.h.Now().Sub(locked) > 2*sessions.MaxLockLease {
 				t.Errorf("after %v: %v", r.h.Now().Sub(locked), err)
 				break
 			}
 		}
-		if silent := r.h.Now().Sub(locked); silent < maxLockLease {
+		if silent := r.h.Now().Sub(locked); silent < sessions.MaxLockLease {
 			t.Errorf("it is given away after %v", silent)
 		}
 		r.session = a
@@ -92,8 +98,9 @@ func TestSilentClientsLoseTheirLocks(t *testing.T) {
 	})
 }
 
-// TestLockAskedTwice: a request that comes again, since its answer was lost, is answered as before and changes nothing: the lock may have been given back meanwhile.
-func TestLockAskedTwice(t *testing.T) {
+// TestRetriedLock checks that a retried lock request gets its first result and does not reacquire a
+// lock that was released since.
+func TestRetriedLock(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.session = r.must(opSession(1)).Session
 		f := r.must(opCreate("/f", dfs.WriteMustCache)).Status
@@ -104,18 +111,21 @@ func TestLockAskedTwice(t *testing.T) {
 		if again := r.must(lock); again.Count != first.Count {
 			t.Errorf("answered %v, then %v", first, again)
 		}
-		if all := r.must(&proto.Operation{Kind: &proto.Operation_ListLocks{ListLocks: &proto.ListLocks{Path: "/f"}}}).Locks; len(all) != 0 {
+		if all := r.must(&proto.Operation{
+			Kind: &proto.Operation_ListLocks{ListLocks: &proto.ListLocks{Path: "/f"}},
+		}).Locks; len(all) != 0 {
 			t.Errorf("held are %v", all)
 		}
 	})
 }
 
-// TestNobodyWaitsForFreeLocks: who waits for a lock is told, and forgotten, also when that ends with its file or with its client's silence.
-func TestNobodyWaitsForFreeLocks(t *testing.T) {
+// TestWaitersOfEndedLocks checks that waiters are notified and forgotten when a lock ends through
+// the removal of its file or the silence of its client.
+func TestWaitersOfEndedLocks(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		a := r.must(opSession(1)).Session
 		for _, removed := range []bool{true, false} {
-			b := r.watch(0)
+			b := r.openStream(0)
 			r.session = a
 			f := r.must(opCreate("/f", dfs.WriteMustCache)).Status
 			r.must(opComplete(f, dfs.WriteMustCache, 0, "", ""))
@@ -126,11 +136,11 @@ func TestNobodyWaitsForFreeLocks(t *testing.T) {
 			if removed {
 				r.must(opRemove("/f", false))
 			}
-			r.sleep(2 * maxLockLease)
-			if got := b.hear(); len(got.Locks) != 1 || got.Locks[0] != f.Id {
+			r.sleep(2 * sessions.MaxLockLease)
+			if got := b.receive(); len(got.Locks) != 1 || got.Locks[0] != f.Id {
 				t.Errorf("removed %v: who waits hears %v", removed, got)
 			}
-			if left := r.m.leader.Load().locks.waited(); len(left) != 0 {
+			if left := r.m.leader.Load().sessions.Waiting(); left != 0 {
 				t.Errorf("removed %v: somebody waits for %v", removed, left)
 			}
 		}

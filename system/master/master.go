@@ -7,18 +7,37 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/blockmap"
+	"github.com/forebay/forebay/system/master/cachelease"
 	"github.com/forebay/forebay/system/master/namespace"
-	"github.com/forebay/forebay/system/master/promise"
+	"github.com/forebay/forebay/system/master/ops"
+	"github.com/forebay/forebay/system/master/understore"
 	"github.com/forebay/forebay/system/master/workerregistry"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
-	"google.golang.org/grpc"
 )
+
+// RegisteredWorkers returns the number of live workers that have reported all of their blocks.
+func (m *Master) RegisteredWorkers() int {
+	n := 0
+	for _, w := range m.workers.List() {
+		if w.Live && w.Registered {
+			n++
+		}
+	}
+	return n
+}
+
+// RootMounted reports whether the configured root under store, if any, has been mounted.
+func (m *Master) RootMounted() bool {
+	return m.cfg.RootURI == "" || len(m.state.Mounts().All()) > 0
+}
 
 // Master is a master process. The fields up to started are immutable.
 //
@@ -33,50 +52,50 @@ type Master struct {
 	cfg      Config
 	h        host.Host
 	log      *slog.Logger
-	machine  *namespace.StateMachine
+	state    *namespace.StateMachine
 	journal  journal.Journal
-	stores   *stores
-	blocks   *blockmap.Map
+	handles  *understore.Handles
+	blockMap *blockmap.Map
 	workers  *workerregistry.Registry
-	follower *follower
+	follower *ops.Follower
 	started  time.Time
 	// leaseCounters accumulates over all epochs of this process.
-	promised promise.Counters
+	leaseCounters cachelease.Counters
 	// jobTotals does too.
 	jobTotals job.Totals
 
 	registering *host.Semaphore
-	leader      atomic.Pointer[leadership]
-	trouble     atomic.Pointer[trouble]
+	leader      atomic.Pointer[leader]
+	lastErr     atomic.Pointer[leaderError]
 	leading     *host.Mutex   // held while an epoch starts or ends
 	term        atomic.Uint64 // the term for which this master is the journal's leader, or 0
 	ctx         context.Context
 	cancel      context.CancelFunc
-	tasks       *host.Group
+	goroutines  *host.Group
 }
 
 // New opens the state machine and the journal, which replays into it. Call RegisterServices and
 // Start next. After an error the caller must close cfg.Store.
 func New(cfg Config) (*Master, error) {
 	cfg = withDefaults(cfg)
-	machine, err := namespace.NewStateMachine(cfg.Host, cfg.Store)
+	state, err := namespace.NewStateMachine(cfg.Host, cfg.Store)
 	if err != nil {
 		return nil, dfs.Wrap(err, "open the master's state", "")
 	}
-	j, err := cfg.OpenJournal(machine)
+	j, err := cfg.OpenJournal(state)
 	if err != nil {
 		return nil, dfs.Wrap(err, "open the journal", "")
 	}
 	m := &Master{
-		cfg: cfg, h: cfg.Host, log: cfg.Log, machine: machine, journal: j, started: cfg.Host.Now(),
-		stores: newStores(cfg.Host, cfg.OpenStore), blocks: blockmap.New(),
+		cfg: cfg, h: cfg.Host, log: cfg.Log, state: state, journal: j, started: cfg.Host.Now(),
+		handles: understore.NewHandles(cfg.Host, cfg.OpenStore), blockMap: blockmap.New(),
 		workers:     workerregistry.New(cfg.WorkerLostAfter),
 		registering: host.NewSemaphore(cfg.Host, maxRegistrations),
-		tasks:       host.NewGroup(cfg.Host, 0),
+		goroutines:  host.NewGroup(cfg.Host, 0),
 		leading:     host.NewMutex(cfg.Host),
 	}
-	m.follower = &follower{reader: reader{m: m}, leaders: rpc.NewPool(m.h, 0)}
 	m.ctx, m.cancel = m.h.WithCancel(context.Background())
+	m.follower = ops.NewFollower(m.ctx, m.h, state)
 	return m, nil
 }
 
@@ -89,13 +108,13 @@ func (m *Master) RegisterServices(s grpc.ServiceRegistrar) {
 	proto.RegisterFollowersServer(s, m)
 	checked := rpc.CheckCluster(s, m.checkCluster) // The Metadata and Blocks services check the cluster themselves.
 	proto.RegisterJobsServer(checked, &jobsServer{m: m})
-	proto.RegisterCallbacksServer(checked, &watchesServer{m: m})
+	proto.RegisterCallbacksServer(checked, &callbacksServer{m: m})
 }
 
 // Start makes the master serve requests whenever it is the journal's leader. It does not block, and
 // must be called only once.
 func (m *Master) Start() error {
-	return m.tasks.Go(m.ctx, "leadership", func() error { m.followLeadership(); return nil })
+	return m.goroutines.Go(m.ctx, "leadership", func() error { m.followLeadership(); return nil })
 }
 
 // Stop ends the current epoch, waits for background goroutines until ctx ends, and then closes the
@@ -105,15 +124,15 @@ func (m *Master) Stop(ctx context.Context) error {
 	if l := m.leader.Swap(nil); l != nil {
 		l.end()
 	}
-	err := m.tasks.Wait(ctx)
+	err := m.goroutines.Wait(ctx)
 	if l := m.leader.Swap(nil); l != nil { // An epoch may have started concurrently.
 		l.end()
 	}
 	if e := m.journal.Close(); err == nil {
 		err = e
 	}
-	m.stores.close()
-	_ = m.follower.leaders.Close()
+	m.handles.Close()
+	_ = m.follower.Close()
 	if e := m.cfg.Store.Close(); err == nil {
 		err = e
 	}
@@ -130,7 +149,8 @@ func (m *Master) Ready() error {
 	if m.leader.Load() != nil || m.journal.Leader() != "" {
 		return nil
 	}
-	return dfs.Errorf(dfs.Unavailable, "check readiness", m.cfg.Address, "no leader is known: check that a majority of the masters are running")
+	return dfs.Errorf(dfs.Unavailable, "check readiness", m.cfg.Address,
+		"no leader is known: check that a majority of the masters are running")
 }
 
 // Serving reports whether this master is the leader and accepts requests.
@@ -141,14 +161,14 @@ func (m *Master) Serving() bool { return m.leader.Load() != nil }
 func (m *Master) notLeader(op string) *dfs.Error {
 	err := dfs.Errorf(dfs.NotLeader, op, "", "this master is not the leader")
 	if id := m.journal.Leader(); id != "" && id != m.cfg.ID {
-		err.Leader = m.machine.Address(id)
+		err.Leader = m.state.Address(id)
 		return err
 	}
 	if status := m.journal.Status(); status.Fault != nil {
 		err.Detail += "; its journal cannot be written: " + status.Fault.Error()
 	} else if reason := cmp.Or(status.Failure, status.Waiting); reason != nil {
 		err.Detail += "; " + dfs.DetailOf(reason)
-	} else if t := m.trouble.Load(); t != nil && m.h.Now().Sub(t.at) < troubleLasts {
+	} else if t := m.lastErr.Load(); t != nil && m.h.Now().Sub(t.at) < leaderErrorLifetime {
 		err.Detail += "; its last attempt to lead failed: " + t.err.Error()
 	}
 	return err

@@ -3,6 +3,7 @@ package master
 import (
 	"context"
 	"fmt"
+	metadataops "github.com/forebay/forebay/system/master/ops"
 	"io"
 	"strings"
 	"sync/atomic"
@@ -23,18 +24,19 @@ import (
 	"github.com/forebay/forebay/system/ufs/mem"
 )
 
-// rig is a master on a journal in memory, with under stores in memory that tests change behind its back.
+// rig is a master with an in-memory journal, and in-memory under stores that tests can change
+// directly.
 type rig struct {
 	t        testing.TB
 	h        host.Host
 	m        *Master
 	space    *mem.Space
-	down     atomic.Bool            // servers of stores are away
-	renaming atomic.Pointer[func()] // runs once, before the next rename in a store
+	down     atomic.Bool            // makes the under stores unreachable
+	renaming atomic.Pointer[func()] // runs once, before the next rename in an under store
 	session  uint64
 	seq      uint64
 	user     string
-	heard    map[uint64]uint64 // the last answer to a worker, by its lease
+	heard    map[uint64]uint64 // the last heartbeat sequence, by worker lease
 }
 
 func newRig(t testing.TB, change ...func(*Config)) *rig {
@@ -44,7 +46,7 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 	return r
 }
 
-// startRig starts a master on h, and waits until it leads. stop ends it.
+// startRig starts a master on h and waits until it leads. The caller must call stop.
 func startRig(t testing.TB, h host.Host, change ...func(*Config)) *rig {
 	t.Helper()
 	r := &rig{t: t, h: h, space: &mem.Space{}, user: "root"}
@@ -53,7 +55,8 @@ func startRig(t testing.TB, h host.Host, change ...func(*Config)) *rig {
 		t.Fatal(err)
 	}
 	cfg := Config{
-		Host: r.h, ID: memjournal.MemberID, Address: "127.0.0.1:1", Store: store, Superuser: "root", Group: "root", SafeStart: time.Millisecond,
+		Host: r.h, ID: memjournal.MemberID, Address: "127.0.0.1:1", Store: store, Superuser: "root", Group: "root",
+		SafeStart:   time.Millisecond,
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) { return memjournal.Open(r.h, sm), nil },
 		OpenStore:   r.open,
 	}
@@ -78,12 +81,13 @@ func (r *rig) stop() {
 	}
 }
 
-// onVirtualTime runs body with a master whose clock moves as soon as everybody waits, so that minutes take no time.
+// onVirtualTime runs body with a master on a virtual clock, which advances whenever all goroutines
+// are blocked.
 func onVirtualTime(t *testing.T, body func(*rig), change ...func(*Config)) {
 	t.Helper()
 	v := hosttest.NewVirtual(1)
 	if err := v.Run(func() {
-		r := startRig(loud{t}, v, change...)
+		r := startRig(panicOnFatal{t}, v, change...)
 		body(r)
 		r.stop()
 	}); err != nil {
@@ -91,23 +95,25 @@ func onVirtualTime(t *testing.T, body func(*rig), change ...func(*Config)) {
 	}
 }
 
-// loud panics where a test would end its goroutine, for which the virtual host would wait for ever.
-type loud struct{ testing.TB }
+// panicOnFatal makes Fatal panic. The virtual host would wait forever for a goroutine that exits
+// through runtime.Goexit.
+type panicOnFatal struct{ testing.TB }
 
-func (l loud) Fatal(args ...any)                 { panic(fmt.Sprint(args...)) }
-func (l loud) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
+func (l panicOnFatal) Fatal(args ...any)                 { panic(fmt.Sprint(args...)) }
+func (l panicOnFatal) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
 
-// sleep lets time pass.
 func (r *rig) sleep(d time.Duration) { _ = r.h.Sleep(context.Background(), d) }
 
 func (r *rig) open(_ context.Context, uri string, _ map[string]string) (ufs.Store, error) {
 	if r.down.Load() {
 		return nil, dfs.Errorf(dfs.Unavailable, "open under store", uri, "connection refused: is it running?")
 	}
-	return &switchable{Store: r.space.Open(r.h, strings.TrimPrefix(uri, "mem://")), down: &r.down, renaming: &r.renaming}, nil
+	return &switchable{
+		Store: r.space.Open(r.h, strings.TrimPrefix(uri, "mem://")), down: &r.down, renaming: &r.renaming,
+	}, nil
 }
 
-// switchable is a store whose server can be away.
+// switchable is a store that can be made unreachable.
 type switchable struct {
 	ufs.Store
 	down     *atomic.Bool
@@ -133,13 +139,13 @@ func (s *switchable) Rename(ctx context.Context, from, to string, o ufs.RenameOp
 	return s.Store.Rename(ctx, from, to, o)
 }
 
-// until waits for a condition, and fails the test when it does not come true in time.
+// until polls cond, and fails the test if it is still false after 20 seconds.
 func (r *rig) until(what string, cond func() bool) {
 	r.t.Helper()
 	deadline := r.h.Now().Add(20 * time.Second)
 	for !cond() {
 		if r.h.Now().After(deadline) {
-			r.t.Fatalf("in vain: waited 20 s until %s", what)
+			r.t.Fatalf("timed out after 20 s waiting until %s", what)
 		}
 		r.sleep(time.Millisecond)
 	}
@@ -153,7 +159,7 @@ func (r *rig) batch(ops ...*proto.Operation) []*proto.Result {
 		Session: r.session, Operations: ops, TimeoutNs: int64(20 * time.Second),
 		Identity: &proto.Identity{User: r.user, Groups: []string{r.user}}}
 	for _, op := range ops {
-		if !isRead(op) && r.session != 0 && op.Sequence == 0 {
+		if !metadataops.IsRead(op) && r.session != 0 && op.Sequence == 0 {
 			r.seq++
 			op.Sequence = r.seq
 		}
@@ -186,7 +192,6 @@ func (r *rig) must(op *proto.Operation) *proto.Result {
 	return res
 }
 
-// Operations, as short as tests want them.
 func opStat(p string) *proto.Operation {
 	return &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, Locations: true}}}
 }
@@ -197,24 +202,37 @@ func opList(p string) *proto.Operation {
 	return &proto.Operation{Kind: &proto.Operation_ListStatus{ListStatus: &proto.ListStatus{Path: p}}}
 }
 func opListNow(p string) *proto.Operation {
-	return &proto.Operation{Kind: &proto.Operation_ListStatus{ListStatus: &proto.ListStatus{Path: p, SyncOverride: true}}}
+	return &proto.Operation{
+		Kind: &proto.Operation_ListStatus{ListStatus: &proto.ListStatus{Path: p, SyncOverride: true}},
+	}
 }
 func opMount(p, uri string, ro bool) *proto.Operation {
-	return &proto.Operation{Kind: &proto.Operation_Mount{Mount: &proto.MountUfs{Path: p, Uri: uri, ReadOnly: ro, SyncInterval: -1,
-		Options: map[string]string{"secret_key": "hush"}}}}
+	return &proto.Operation{
+		Kind: &proto.Operation_Mount{Mount: &proto.MountUfs{Path: p, Uri: uri, ReadOnly: ro, SyncInterval: -1,
+			Options: map[string]string{"secret_key": "hush"}}},
+	}
 }
 func opCreate(p string, w dfs.WriteType) *proto.Operation {
-	return &proto.Operation{Kind: &proto.Operation_CreateFile{CreateFile: &proto.CreateFile{Path: p, Mode: 0o644, WriteType: proto.WriteType(w)}}}
+	return &proto.Operation{
+		Kind: &proto.Operation_CreateFile{
+			CreateFile: &proto.CreateFile{Path: p, Mode: 0o644, WriteType: proto.WriteType(w)},
+		},
+	}
 }
 func opComplete(s *proto.FileStatus, w dfs.WriteType, length int64, fingerprint, worker string) *proto.Operation {
-	c := &proto.CompleteFile{Inode: s.Id, Version: s.Version, Length: length, WriteType: proto.WriteType(w), Path: s.Path, Fingerprint: fingerprint}
+	c := &proto.CompleteFile{
+		Inode: s.Id, Version: s.Version, Length: length, WriteType: proto.WriteType(w), Path: s.Path,
+		Fingerprint: fingerprint,
+	}
 	if worker != "" {
 		c.Blocks = []*proto.BlockLocations{{Index: 0, Workers: []string{worker}}}
 	}
 	return &proto.Operation{Kind: &proto.Operation_CompleteFile{CompleteFile: c}}
 }
 func opMkdir(p string) *proto.Operation {
-	return &proto.Operation{Kind: &proto.Operation_MakeDirectory{MakeDirectory: &proto.MakeDirectory{Path: p, Mode: 0o755}}}
+	return &proto.Operation{
+		Kind: &proto.Operation_MakeDirectory{MakeDirectory: &proto.MakeDirectory{Path: p, Mode: 0o755}},
+	}
 }
 func opRename(a, b string) *proto.Operation {
 	return &proto.Operation{Kind: &proto.Operation_Rename{Rename: &proto.Rename{Source: a, Target: b}}}
@@ -223,12 +241,14 @@ func opRemove(p string, recursive bool) *proto.Operation {
 	return &proto.Operation{Kind: &proto.Operation_Remove{Remove: &proto.Remove{Path: p, Recursive: recursive}}}
 }
 
-// TestScripts runs the scenarios of testdata: lines change the namespace or, with "ufs", the under store behind its
-// back. -rewrite writes the answers anew.
+// TestScripts runs the scenarios in testdata. Each line changes the namespace or, with the prefix
+// "ufs", the under store directly. The flag -rewrite updates the expected output.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		r := newRig(t)
-		r.session = r.must(&proto.Operation{Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}}}).Session
+		r.session = r.must(&proto.Operation{
+			Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}},
+		}).Session
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			var out strings.Builder
 			for line := range strings.SplitSeq(d.Input, "\n") {
@@ -272,7 +292,8 @@ func (r *rig) run(verb string, a []string) (string, error) {
 			return "", err
 		}
 		s := res.Status
-		answer := fmt.Sprintf("version=%d length=%d %v ufs=%q", s.Version, s.Length, dfs.PersistState(s.Persist), s.UfsPath)
+		answer := fmt.Sprintf("version=%d length=%d %v ufs=%q",
+			s.Version, s.Length, dfs.PersistState(s.Persist), s.UfsPath)
 		if s.Links > 0 {
 			answer += fmt.Sprintf(" links=%d", s.Links)
 		}
@@ -327,7 +348,11 @@ func (r *rig) mutate(verb string, a []string) (string, error) {
 		op.GetRemove().CacheOnly = true
 	case "chmod":
 		mode := uint32(0o600)
-		op = &proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: a[0], Mode: &mode, Recursive: a[1] == "-r"}}}
+		op = &proto.Operation{
+			Kind: &proto.Operation_SetAttribute{
+				SetAttribute: &proto.SetAttribute{Path: a[0], Mode: &mode, Recursive: a[1] == "-r"},
+			},
+		}
 	case "load":
 		op = &proto.Operation{Kind: &proto.Operation_Load{Load: &proto.Load{Path: a[0], Recursive: a[1] == "-r"}}}
 	case "persist":
@@ -346,7 +371,7 @@ func (r *rig) mutate(verb string, a []string) (string, error) {
 	return "", err
 }
 
-// put writes through the under store or to workers only, as the write type says, with the path's length as content.
+// put writes a file with the given write type, THROUGH by default. Its content is its path.
 func (r *rig) put(p, kind string) (string, error) {
 	w := dfs.WriteThrough
 	if kind != "" {
@@ -384,7 +409,7 @@ func (r *rig) store(path, content string) (string, error) {
 	return e.Fingerprint, err
 }
 
-// ufs acts on the store mem://a behind the master's back.
+// ufs runs a script command directly on the store mem://a.
 func (r *rig) ufs(a []string) (string, error) {
 	ctx, s := context.Background(), r.space.Open(r.h, "a")
 	switch a[0] {
@@ -409,49 +434,4 @@ func (r *rig) ufs(a []string) (string, error) {
 		return fmt.Sprintf("%04o", e.Mode), err
 	}
 	return "", fmt.Errorf("unknown verb ufs %q", a[0])
-}
-
-// latecomer is a store in which a directory gains an entry just before it would be removed, as a worker that persists in
-// the background makes it do.
-type latecomer struct {
-	ufs.Store
-	late int
-}
-
-func (l *latecomer) Remove(ctx context.Context, path string) error {
-	if path == "d" && l.late > 0 {
-		l.late--
-		w, err := l.Create(ctx, fmt.Sprintf("d/late%d", l.late), ufs.CreateOptions{Mode: 0o644})
-		if err == nil {
-			_, err = w.Commit(ctx)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return l.Store.Remove(ctx, path)
-}
-
-// TestRemoveTreeCatchesUp: what appears below a directory while it is being removed is removed too.
-func TestRemoveTreeCatchesUp(t *testing.T) {
-	h, ctx := host.NewReal(), context.Background()
-	s := &latecomer{Store: mem.New(h), late: 3}
-	if err := s.Mkdir(ctx, "d/e/f", ufs.Attributes{Mode: 0o755}); err != nil {
-		t.Fatal(err)
-	}
-	if err := removeTree(ctx, h, s, "d"); err != nil || s.late != 0 {
-		t.Errorf("%v, %d entries never came", err, s.late)
-	}
-	if _, err := s.Stat(ctx, "d"); !dfs.IsKind(err, dfs.NotFound) {
-		t.Errorf("the directory is still there: %v", err)
-	}
-	s.late = 1 << 30
-	short, cancel := h.WithTimeout(ctx, 200*time.Millisecond)
-	defer cancel()
-	if err := s.Mkdir(ctx, "d", ufs.Attributes{Mode: 0o755}); err != nil {
-		t.Fatal(err)
-	}
-	if err := removeTree(short, h, s, "d"); err == nil {
-		t.Error("a directory that never empties was removed")
-	}
 }

@@ -5,43 +5,68 @@ import (
 	"io"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/coherence"
+	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
 
+// ReadIndex implements proto.FollowersServer. The leader does not know which paths the follower
+// will read, so it waits for all pending invalidations. A caching client that dies can therefore
+// delay follower reads by one lease; clients fall back to the leader sooner than that.
+func (m *Master) ReadIndex(ctx context.Context, _ *proto.ReadIndexRequest) (*proto.ReadIndexResponse, error) {
+	l := m.leader.Load()
+	if l == nil {
+		return nil, rpc.ToStatus(m.notLeader("get the read index"))
+	}
+	if err := l.ReadIndex.Wait(ctx); err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	res := &proto.ReadIndexResponse{}
+	// The lock ensures that this index's invalidations have started.
+	_ = m.state.View(func(inodestore.Reader) error {
+		res.Index = m.state.AppliedIndex()
+		return nil
+	})
+	err := l.coherence.Table.All().Wait(ctx)
+	if err == nil {
+		err = l.coherence.AwaitGracePeriod(ctx)
+	}
+	return res, rpc.ToStatus(err)
+}
+
 // Limits on a client's stream.
 const (
 	maxBatchesInFlight   = 16
 	maxOperationsInBatch = 4096
-	readsInView          = 64 // Apply waits for a view: a batch of long listings must not hold it for all of them
 )
 
 // Execute implements proto.MetadataServer. It reports errors in the ResultBatch, never as a gRPC
 // status.
 func (m *Master) Execute(ctx context.Context, b *proto.OperationBatch) (*proto.ResultBatch, error) {
-	answer := m.execute(ctx, b)
-	answer.BatchId = b.BatchId
-	return answer, nil
+	res := m.execute(ctx, b)
+	res.BatchId = b.BatchId
+	return res, nil
 }
 
 // Stream implements proto.MetadataServer. Up to maxBatchesInFlight batches of a stream run
 // concurrently.
 func (m *Master) Stream(stream rpc.OperationStream) error {
-	return rpc.ServeStream(m.h, &leadersStream{OperationStream: stream, m: m}, maxBatchesInFlight, m.execute)
+	return rpc.ServeStream(m.h, &leaderOnlyStream{OperationStream: stream, m: m}, maxBatchesInFlight, m.execute)
 }
 
 // leaderOnlyStream ends a stream after the first batch that this master must redirect to another
 // leader. Tens of thousands of abandoned streams would otherwise occupy about a gigabyte. While
 // there is no leader the stream stays open, so that clients learn the reason.
-type leadersStream struct {
+type leaderOnlyStream struct {
 	rpc.OperationStream
 	m    *Master
 	last bool
 }
 
 // Recv implements grpc.BidiStreamingServer.
-func (s *leadersStream) Recv() (*proto.OperationBatch, error) {
+func (s *leaderOnlyStream) Recv() (*proto.OperationBatch, error) {
 	if s.last {
 		return nil, io.EOF
 	}
@@ -59,49 +84,68 @@ func (m *Master) execute(ctx context.Context, b *proto.OperationBatch) *proto.Re
 	if err := m.checkCluster(rpc.ClusterFromProto(b.Cluster)); err != nil {
 		return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}
 	}
-	answer := m.executeChecked(ctx, b)
-	if answer.Error == nil {
-		answer.Cluster = rpc.ClusterToProto(m.machine.Cluster())
+	res := m.executeChecked(ctx, b)
+	if res.Error == nil {
+		res.Cluster = rpc.ClusterToProto(m.state.Cluster())
 	}
-	return answer
+	return res
 }
 
 // executeChecked is execute for a batch whose cluster has been checked.
 func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *proto.ResultBatch {
+	const op = "execute batch"
 	l := m.leader.Load()
 	switch {
 	case l == nil && !b.AnyMaster:
-		return refuse(m.notLeader("execute batch"))
+		return reject(m.notLeader(op))
 	case len(b.Operations) > maxOperationsInBatch:
-		return refuse(dfs.Errorf(dfs.InvalidArgument, "execute batch", "", "%d operations exceed the limit of %d", len(b.Operations), maxOperationsInBatch))
+		return reject(dfs.Errorf(dfs.InvalidArgument, op, "", "%d operations exceed the limit of %d",
+			len(b.Operations), maxOperationsInBatch))
 	}
 	req := namespace.Request{
 		Identity: rpc.IdentityFromProto(b.Identity), Superuser: m.cfg.Superuser,
 		Session: dfs.SessionID(b.Session), AckedBelow: b.AckedBelow,
 	}
 	if l == nil {
-		return m.follower.execute(ctx, req, b.Operations)
+		return m.follower.Execute(ctx, m.leaderAddress(), req, b.Operations)
 	}
-	l.heard(req.Session)
-	x := &execution{l: l, ctx: ctx, consistency: b.Consistency, results: make([]*proto.Result, len(b.Operations)), req: req}
-	x.run(b.Operations)
-	return &proto.ResultBatch{Results: x.results, WorkersVersion: l.workersVersion()}
+	results := l.executor.Execute(ctx, req, b.Consistency, b.Operations)
+	return &proto.ResultBatch{Results: results, WorkersVersion: l.blocks.PlacementVersion()}
 }
 
 // reject returns the reply to a batch that was not attempted.
-func refuse(err *dfs.Error) *proto.ResultBatch {
+func reject(err *dfs.Error) *proto.ResultBatch {
 	return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}
 }
 
-// errorResult returns the result of a failed operation.
-func errorResult(err error) *proto.Result { return &proto.Result{Error: rpc.ErrorToProto(err)} }
+// callbacksServer implements the Callbacks service.
+type callbacksServer struct {
+	proto.UnimplementedCallbacksServer
+	m *Master
+}
 
-// Barrier waits until everything evaluated so far is applied, and then confirms leadership. An
-// error from the evaluator may depend on uncommitted proposals, and must not be returned to a
-// client before a Barrier.
-func (l *leadership) settle(ctx context.Context) error {
-	if err := l.e.AwaitApplied(ctx); err != nil {
-		return err
+// Open implements proto.CallbacksServer.
+func (s *callbacksServer) Open(stream coherence.CallbackStream) error {
+	return s.serve(stream, (*coherence.Service).Serve)
+}
+
+// OpenMany implements proto.CallbacksServer.
+func (s *callbacksServer) OpenMany(stream coherence.CallbackStream) error {
+	return s.serve(stream, (*coherence.Service).ServeMany)
+}
+
+// serve passes a stream to the current epoch, and redirects the client when the epoch ends.
+func (s *callbacksServer) serve(
+	stream coherence.CallbackStream, serve func(*coherence.Service, coherence.CallbackStream) error,
+) error {
+	const op = "open callback stream"
+	l := s.m.leader.Load()
+	if l == nil {
+		return rpc.ToStatus(s.m.notLeader(op))
 	}
-	return l.reads.Wait(ctx)
+	err := serve(l.coherence, stream)
+	if dfs.IsKind(err, dfs.NotLeader) {
+		err = s.m.notLeader(op)
+	}
+	return rpc.ToStatus(err)
 }

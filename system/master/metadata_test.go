@@ -18,26 +18,32 @@ func opSession(nonce uint64) *proto.Operation {
 	return &proto.Operation{Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: nonce}}}
 }
 
-// TestBadPaths: every operation that takes a path refuses a bad one with the same clear kinds.
+// TestBadPaths checks that all operations reject invalid paths with the same error kinds.
 func TestBadPaths(t *testing.T) {
 	r := newRig(t)
 	paths := map[string]dfs.Kind{
-		"": dfs.InvalidArgument, "relative": dfs.InvalidArgument, "/a/../b": dfs.InvalidArgument, "/a/./b": dfs.InvalidArgument,
-		"/\xff": dfs.InvalidArgument, "/a\x00b": dfs.InvalidArgument,
+		"": dfs.InvalidArgument, "relative": dfs.InvalidArgument, "/a/../b": dfs.InvalidArgument,
+		"/a/./b": dfs.InvalidArgument,
+		"/\xff":  dfs.InvalidArgument, "/a\x00b": dfs.InvalidArgument,
 		"/" + strings.Repeat("n", 300): dfs.NameTooLong, strings.Repeat("/long", 2000): dfs.NameTooLong,
 	}
 	for p, want := range paths {
 		for name, op := range map[string]*proto.Operation{
-			"status": opStat(p), "list": opList(p), "create": opCreate(p, dfs.WriteMustCache), "mkdir": opMkdir(p), "remove": opRemove(p, false),
+			"status": opStat(p), "list": opList(p), "create": opCreate(p, dfs.WriteMustCache), "mkdir": opMkdir(p),
+			"remove":      opRemove(p, false),
 			"rename from": opRename(p, "/x"), "rename to": opRename("/x", p), "mount": opMount(p, "mem://a", false),
-			"free":              {Kind: &proto.Operation_Free{Free: &proto.Free{Path: p}}},
-			"persist":           {Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: p}}},
-			"load":              {Kind: &proto.Operation_Load{Load: &proto.Load{Path: p}}},
-			"unmount":           {Kind: &proto.Operation_Unmount{Unmount: &proto.UnmountUfs{Path: p}}},
-			"change mount":      {Kind: &proto.Operation_ChangeMount{ChangeMount: &proto.ChangeMount{Path: p}}},
-			"change mount with": {Kind: &proto.Operation_ChangeMount{ChangeMount: &proto.ChangeMount{Path: "/a", Swap: cmp.Or(p, "relative")}}},
-			"set":               {Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: p}}},
-			"xattr":             {Kind: &proto.Operation_SetXattr{SetXattr: &proto.SetXattr{Path: p, Name: "n"}}},
+			"free":         {Kind: &proto.Operation_Free{Free: &proto.Free{Path: p}}},
+			"persist":      {Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: p}}},
+			"load":         {Kind: &proto.Operation_Load{Load: &proto.Load{Path: p}}},
+			"unmount":      {Kind: &proto.Operation_Unmount{Unmount: &proto.UnmountUfs{Path: p}}},
+			"change mount": {Kind: &proto.Operation_ChangeMount{ChangeMount: &proto.ChangeMount{Path: p}}},
+			"change mount with": {
+				Kind: &proto.Operation_ChangeMount{
+					ChangeMount: &proto.ChangeMount{Path: "/a", Swap: cmp.Or(p, "relative")},
+				},
+			},
+			"set":   {Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: p}}},
+			"xattr": {Kind: &proto.Operation_SetXattr{SetXattr: &proto.SetXattr{Path: p, Name: "n"}}},
 		} {
 			if _, err := r.do(op); !dfs.IsKind(err, want) {
 				t.Errorf("%s %.30q: %v, want kind %v", name, p, err, want)
@@ -48,7 +54,9 @@ func TestBadPaths(t *testing.T) {
 
 func TestOddNamesWork(t *testing.T) {
 	r := newRig(t)
-	for _, name := range []string{"with space", "new\nline", "tab\t", "ünï", strings.Repeat("x", 255), "-rf", "*", `back\slash`} {
+	for _, name := range []string{
+		"with space", "new\nline", "tab\t", "ünï", strings.Repeat("x", 255), "-rf", "*", `back\slash`,
+	} {
 		p := "/" + name
 		s := r.must(opCreate(p, dfs.WriteMustCache)).Status
 		r.must(opComplete(s, dfs.WriteMustCache, 0, "", ""))
@@ -61,7 +69,7 @@ func TestOddNamesWork(t *testing.T) {
 	}
 }
 
-// TestBatchMixesReadsAndWrites: operations of one batch are answered in their places.
+// TestBatchMixesReadsAndWrites checks that results are in the order of the operations.
 func TestBatchMixesReadsAndWrites(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(1)).Session
@@ -69,7 +77,8 @@ func TestBatchMixesReadsAndWrites(t *testing.T) {
 	if _, err := r.store("f", "data"); err != nil {
 		t.Fatal(err)
 	}
-	res := r.batch(opMkdir("/a"), opStat("/nothing"), opCreate("/c", dfs.WriteMustCache), opStat("/m/f"), opMkdir("/m/d"), opList("/m"), opMkdir("/a"))
+	res := r.batch(opMkdir("/a"), opStat("/nothing"), opCreate("/c", dfs.WriteMustCache), opStat("/m/f"),
+		opMkdir("/m/d"), opList("/m"), opMkdir("/a"))
 	kinds := []dfs.Kind{0, dfs.NotFound, 0, 0, 0, 0, dfs.AlreadyExists}
 	for i, want := range kinds {
 		if got := dfs.Kind(res[i].GetError().GetKind()); got != want {
@@ -91,16 +100,18 @@ func TestBatchBounds(t *testing.T) {
 	if err != nil || dfs.Kind(res.GetError().GetKind()) != dfs.InvalidArgument {
 		t.Errorf("an oversized batch: %v %v", res.GetError(), err)
 	}
-	if res, err := r.m.Execute(within(t), &proto.OperationBatch{}); err != nil || res.Error != nil || len(res.Results) != 0 {
+	if res, err := r.m.Execute(within(t), &proto.OperationBatch{}); err != nil || res.Error != nil ||
+		len(res.Results) != 0 {
 		t.Errorf("an empty batch: %v %v", res, err)
 	}
 	empty, err := r.m.Execute(within(t), &proto.OperationBatch{Operations: []*proto.Operation{{}}})
-	if err != nil || dfs.Kind(empty.Results[0].GetError().GetKind()) != dfs.InvalidArgument && dfs.Kind(empty.Results[0].GetError().GetKind()) != dfs.UnsupportedFeature {
+	if err != nil || dfs.Kind(empty.Results[0].GetError().GetKind()) != dfs.InvalidArgument &&
+		dfs.Kind(empty.Results[0].GetError().GetKind()) != dfs.UnsupportedFeature {
 		t.Errorf("an operation without a kind: %v %v", empty, err)
 	}
 }
 
-// TestConcurrentCreatesOfOneName: of many callers exactly one makes it.
+// TestConcurrentCreatesOfOneName checks that exactly one of many concurrent creates succeeds.
 func TestConcurrentCreatesOfOneName(t *testing.T) {
 	r := newRig(t)
 	const callers = 32
@@ -110,7 +121,11 @@ func TestConcurrentCreatesOfOneName(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range callers {
 			wg.Go(func() {
-				res, err := r.m.Execute(within(t), &proto.OperationBatch{Identity: &proto.Identity{User: "root"}, Operations: []*proto.Operation{opCreate(p, dfs.WriteMustCache)}})
+				res, err := r.m.Execute(within(t),
+					&proto.OperationBatch{
+						Identity:   &proto.Identity{User: "root"},
+						Operations: []*proto.Operation{opCreate(p, dfs.WriteMustCache)},
+					})
 				made[i] = err == nil && res.Results[0].Error == nil
 				if err == nil && !made[i] && dfs.Kind(res.Results[0].Error.Kind) != dfs.AlreadyExists {
 					t.Errorf("caller %d: %v", i, res.Results[0].Error)
@@ -135,7 +150,9 @@ func TestSessionExpiry(t *testing.T) {
 	r.session = r.must(opSession(5)).Session
 	r.must(opCreate("/open", dfs.WriteMustCache))
 	r.until("the silent session is closed and its open file dropped", func() bool {
-		res, err := r.m.Execute(within(t), &proto.OperationBatch{Identity: &proto.Identity{User: "root"}, Operations: []*proto.Operation{opStat("/open")}})
+		res, err := r.m.Execute(within(t), &proto.OperationBatch{
+			Identity: &proto.Identity{User: "root"}, Operations: []*proto.Operation{opStat("/open")},
+		})
 		return err == nil && dfs.Kind(res.Results[0].GetError().GetKind()) == dfs.NotFound
 	})
 	if _, err := r.do(opMkdir("/late")); !dfs.IsKind(err, dfs.SessionExpired) {
@@ -155,7 +172,11 @@ func TestTTL(t *testing.T) {
 	}
 	r.must(opStat("/m/f"))
 	ttl, del := int64(time.Millisecond), proto.TTLAction(dfs.TTLDelete)
-	set := &proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/m/f", Ttl: &ttl, TtlAction: &del}}}
+	set := &proto.Operation{
+		Kind: &proto.Operation_SetAttribute{
+			SetAttribute: &proto.SetAttribute{Path: "/m/f", Ttl: &ttl, TtlAction: &del},
+		},
+	}
 	r.must(set)
 	r.until("the file is removed from the under store", func() bool {
 		_, err := r.space.Open(r.h, "a").Stat(context.Background(), "f")
@@ -164,7 +185,11 @@ func TestTTL(t *testing.T) {
 	s := r.must(opCreate("/keep", dfs.WriteMustCache)).Status
 	r.must(opComplete(s, dfs.WriteMustCache, 0, "", ""))
 	free := proto.TTLAction(dfs.TTLFree)
-	r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/keep", Ttl: &ttl, TtlAction: &free}}})
+	r.must(&proto.Operation{
+		Kind: &proto.Operation_SetAttribute{
+			SetAttribute: &proto.SetAttribute{Path: "/keep", Ttl: &ttl, TtlAction: &free},
+		},
+	})
 	r.until("the TTL is spent", func() bool { return r.must(opStat("/keep")).Status.Ttl == 0 })
 }
 
@@ -181,10 +206,12 @@ func TestRecursiveRemovalIsCollected(t *testing.T) {
 	if _, err := r.do(opStat("/t0/1")); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a removed file: %v", err)
 	}
-	r.until("the garbage is gone", func() bool { return r.m.machine.Store().Stats().Inodes == 3 }) // root, t1, t2
+	// The root, t1 and t2.
+	r.until("the directory is purged", func() bool { return r.m.state.Store().Stats().Inodes == 3 })
 }
 
-// TestStreamAnswersEveryBatch speaks the stream over gRPC, several batches in flight.
+// TestStreamAnswersEveryBatch checks that each of many concurrent batches on a gRPC stream gets a
+// reply.
 func TestStreamAnswersEveryBatch(t *testing.T) {
 	r := newRig(t)
 	stream, err := proto.NewMetadataClient(r.serve(t)).Stream(within(t))
@@ -193,7 +220,9 @@ func TestStreamAnswersEveryBatch(t *testing.T) {
 	}
 	const batches = 100
 	for i := range batches {
-		b := &proto.OperationBatch{BatchId: uint64(i + 1), TimeoutNs: int64(10 * time.Second), Operations: []*proto.Operation{opStat("/")}}
+		b := &proto.OperationBatch{
+			BatchId: uint64(i + 1), TimeoutNs: int64(10 * time.Second), Operations: []*proto.Operation{opStat("/")},
+		}
 		if err := stream.Send(b); err != nil {
 			t.Fatal(err)
 		}
@@ -229,7 +258,8 @@ func TestNotLeaderNamesTheLeader(t *testing.T) {
 	if _, err := r.m.Heartbeat(within(t), &proto.HeartbeatRequest{}); !dfs.IsKind(rpc.FromStatus(err), dfs.NotLeader) {
 		t.Errorf("heartbeat: %v", err)
 	}
-	if _, err := r.m.ChangeMembership(within(t), &proto.ChangeMembershipRequest{}); !dfs.IsKind(rpc.FromStatus(err), dfs.NotLeader) {
+	if _, err := r.m.ChangeMembership(within(t),
+		&proto.ChangeMembershipRequest{}); !dfs.IsKind(rpc.FromStatus(err), dfs.NotLeader) {
 		t.Errorf("change quorum: %v", err)
 	}
 }

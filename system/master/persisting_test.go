@@ -8,16 +8,19 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/persister"
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestPersistBackoff: a file that cannot be written is told again after one second, two, four and so on, and at last every
-// minute, for as long as it takes; the report names it all the time.
+// TestPersistBackoff checks that a failing file is retried with exponential backoff up to one
+// minute, and stays in the report.
 func TestPersistBackoff(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
 		lease := r.join("w1", nil)
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Added: held(r.async("/m/f", "w1", 4).Id, 1, true, 0)})
+		r.heartbeat(&proto.HeartbeatRequest{
+			Worker: "w1", Lease: lease, Added: held(r.async("/m/f", "w1", 4).Id, 1, true, 0),
+		})
 		full := dfs.Errorf(dfs.NoSpace, "persist", "f", "the store is full")
 		told := r.h.Now()
 		var waits []time.Duration
@@ -38,7 +41,8 @@ func TestPersistBackoff(t *testing.T) {
 			r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: persisted(c[0], full)})
 			r.sleep(10 * time.Millisecond)
 			rep, err := r.m.Report(context.Background(), nil)
-			if err != nil || rep.ToPersist != 1 || !strings.Contains(strings.Join(rep.Problems, " "), "the store is full") {
+			if err != nil || rep.ToPersist != 1 ||
+				!strings.Contains(strings.Join(rep.Problems, " "), "the store is full") {
 				t.Errorf("report %v, %v", rep.GetProblems(), err)
 			}
 		}
@@ -48,8 +52,8 @@ func TestPersistBackoff(t *testing.T) {
 	})
 }
 
-// TestPersistLease: a worker that was told and says nothing is not told again while its lease runs, and a file is told
-// once more after it; a worker that is lost meanwhile gives its files back at once.
+// TestPersistLease checks that a command without a result is repeated only after its lease, or as
+// soon as its worker is lost.
 func TestPersistLease(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
@@ -61,7 +65,7 @@ func TestPersistLease(t *testing.T) {
 			r.t.Fatalf("told %v", c)
 		}
 		began := r.h.Now()
-		for r.h.Now().Sub(began) < persistLease-5*time.Second {
+		for r.h.Now().Sub(began) < persister.Lease-5*time.Second {
 			r.sleep(time.Second)
 			if c := r.commands("w1", first, proto.WorkerCommand_PERSIST); len(c) != 0 {
 				r.t.Fatalf("told again after %v, within its lease", r.h.Now().Sub(began))
@@ -72,17 +76,17 @@ func TestPersistLease(t *testing.T) {
 			t.Errorf("after the lease: %v", c)
 		}
 		second := r.join("w2", held(s.Id, 1, true, 0))
-		for range 40 { // w1 falls silent, w2 does not
+		for range 40 { // Only w2 sends heartbeats.
 			r.sleep(time.Second)
 			if c := r.commands("w2", second, proto.WorkerCommand_PERSIST); len(c) == 1 {
 				return
 			}
 		}
-		t.Error("the file of a lost worker was told to nobody else")
+		t.Error("the file of a lost worker was not reassigned")
 	})
 }
 
-// TestPersistReasons: the report says of each file that cannot be persisted what it waits for.
+// TestPersistReasons checks that the report explains why a file is not persisted.
 func TestPersistReasons(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
@@ -105,23 +109,24 @@ func TestPersistReasons(t *testing.T) {
 	}, func(c *Config) { c.SafeStart = time.Second })
 }
 
-// TestPersistEmptyFile: it has no block that anyone could hold, so any live worker writes it.
+// TestPersistEmptyFile checks that an empty file, which no worker holds, is assigned to a live
+// worker.
 func TestPersistEmptyFile(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
 		lost := r.join("w0", nil)
 		_ = lost
-		r.sleep(DefaultWorkerLostAfter + 5*time.Second) // w0 is known and not live
+		r.sleep(DefaultWorkerLostAfter + 5*time.Second) // w0 is now lost.
 		lease := r.join("w1", nil)
 		r.async("/m/empty", "", 0)
-		r.sleep(emptyPause + time.Second)
+		r.sleep(persister.EmptyFileDelay + time.Second)
 		if c := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(c) != 1 || c[0].Length != 0 {
 			t.Errorf("told %v", c)
 		}
 	})
 }
 
-// TestPersistNewerVersion: a report of a version that was replaced meanwhile says nothing of the one that waits now.
+// TestPersistNewerVersion checks that results for a replaced version do not affect the current one.
 func TestPersistNewerVersion(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
@@ -137,7 +142,9 @@ func TestPersistNewerVersion(t *testing.T) {
 		if len(old) != 1 || len(c) != 1 || c[0].Version != 2 {
 			r.t.Fatalf("told %v, then %v", old, c)
 		}
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: persisted(old[0], dfs.Errorf(dfs.NoSpace, "persist", "", "full"))})
+		r.heartbeat(&proto.HeartbeatRequest{
+			Worker: "w1", Lease: lease, Persisted: persisted(old[0], dfs.Errorf(dfs.NoSpace, "persist", "", "full")),
+		})
 		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(old[0], "old!")})
 		r.sleep(5 * time.Second)
 		if s := r.must(opStat("/m/f")).Status; dfs.PersistState(s.Persist) != dfs.ToBePersisted {
@@ -157,7 +164,7 @@ func TestPersistNewerVersion(t *testing.T) {
 	})
 }
 
-// TestPersistInRootMount: paths below a store that is mounted at / are joined with one slash.
+// TestPersistInRootMount checks the under-store paths of files in a store that is mounted at /.
 func TestPersistInRootMount(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.until("the root is mounted", r.m.RootMounted)
@@ -177,8 +184,8 @@ func TestPersistInRootMount(t *testing.T) {
 	}, func(c *Config) { c.RootURI = "mem://a" })
 }
 
-// TestLatePersist (INV-2 of persister): what was written for a file that has moved, gone or changed meanwhile is removed, and
-// what is at its path by then stays, whoever put it there.
+// TestLatePersist checks that the staged object of a moved, removed or overwritten file is
+// discarded, and never replaces what is at its path.
 func TestLatePersist(t *testing.T) {
 	through := func(r *rig) {
 		over := opCreate("/m/f", dfs.WriteThrough)
@@ -189,12 +196,15 @@ func TestLatePersist(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		meanwhile func(r *rig)
-		want      string // at the path in the end
+		want      string // the final content at the path
 	}{
-		"removed":               {func(r *rig) { r.must(opRemove("/m/f", false)) }, ""},
-		"renamed":               {func(r *rig) { r.must(opRename("/m/f", "/m/g")) }, ""},
-		"overwritten through":   {through, "newer"},
-		"another's by now":      {func(r *rig) { r.must(opRemove("/m/f", false)); _, _ = r.store("f", "other") }, "other"},
+		"removed":             {func(r *rig) { r.must(opRemove("/m/f", false)) }, ""},
+		"renamed":             {func(r *rig) { r.must(opRename("/m/f", "/m/g")) }, ""},
+		"overwritten through": {through, "newer"},
+		"another's by now": {func(r *rig) {
+			r.must(opRemove("/m/f", false))
+			_, _ = r.store("f", "other")
+		}, "other"},
 		"another file's by now": {func(r *rig) { r.must(opRename("/m/f", "/m/g")); through(r) }, "newer"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -218,8 +228,8 @@ func TestLatePersist(t *testing.T) {
 	}
 }
 
-// TestPublishOnce: a result that comes twice changes nothing the second time, and one whose object is gone has the file
-// written anew.
+// TestPublishOnce checks that a duplicate result has no effect, and that a result without a staged
+// object causes a rewrite.
 func TestPublishOnce(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
@@ -249,7 +259,8 @@ func TestPublishOnce(t *testing.T) {
 	})
 }
 
-// TestPersistResultIsChecked: a worker's word moves nothing but what Forebay itself staged.
+// TestPersistResultIsChecked checks that a worker's result cannot make the leader move an object
+// that is not staged.
 func TestPersistResultIsChecked(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
@@ -270,8 +281,8 @@ func TestPersistResultIsChecked(t *testing.T) {
 	})
 }
 
-// TestPersistAfterRegistration: what a worker was told in its former life it does not know any more, and is told again at
-// once, not when the lease of the command runs out.
+// TestPersistAfterRegistration checks that a restarted worker gets its PERSIST commands again
+// immediately.
 func TestPersistAfterRegistration(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
@@ -281,29 +292,29 @@ func TestPersistAfterRegistration(t *testing.T) {
 		if told := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(told) != 1 {
 			r.t.Fatalf("told %v", told)
 		}
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease}) // it has heard
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease}) // Acknowledge the command.
 		lease = r.join("w1", held(s.Id, 1, true, 0))
 		r.sleep(2 * time.Second)
 		if told := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(told) != 1 {
-			t.Errorf("after it registered anew it was told %v", told)
+			t.Errorf("after registering again it received %v", told)
 		}
 	})
 }
 
-// TestPersistCommandsAreBounded (INV-3 of persister): no more commands are out than maxPersisting, and as workers report
-// the rest follows; what is known of files that went is forgotten.
+// TestPersistCommandsAreBounded checks the limit on outstanding commands, and that removed files
+// are forgotten.
 func TestPersistCommandsAreBounded(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
 		lease := r.join("w1", nil)
 		const extra = 30
-		for i := range maxPersisting + extra {
+		for i := range persister.MaxInFlight + extra {
 			r.async(fmt.Sprintf("/m/%d", i), "w1", 4)
 		}
 		r.sleep(3 * time.Second)
 		told := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
-		if len(told) != maxPersisting {
-			t.Errorf("%d commands are out, the bound is %d", len(told), maxPersisting)
+		if len(told) != persister.MaxInFlight {
+			t.Errorf("%d commands are out, the bound is %d", len(told), persister.MaxInFlight)
 		}
 		for _, c := range told[:extra] {
 			r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(c, "data")})
@@ -312,13 +323,13 @@ func TestPersistCommandsAreBounded(t *testing.T) {
 		if more := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(more) != extra {
 			t.Errorf("%d more were told after %d reports", len(more), extra)
 		}
-		for i := range maxPersisting + extra {
+		for i := range persister.MaxInFlight + extra {
 			r.must(opRemove(fmt.Sprintf("/m/%d", i), false))
 		}
 		r.sleep(3 * time.Second)
-		p := r.m.leader.Load().persist
-		if len(p.told) != 0 {
-			t.Errorf("%d removed files are remembered for ever", len(p.told))
+		p := r.m.leader.Load().persister
+		if p.Len() != 0 {
+			t.Errorf("%d removed files are remembered for ever", p.Len())
 		}
 	})
 }

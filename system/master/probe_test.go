@@ -11,14 +11,15 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// roomless is a store whose commits fail with a kind, unless that is Unknown. It notes what was begun.
-type roomless struct {
+// fullStore is a store that records created paths, and whose commits fail with kind unless that is
+// Unknown.
+type fullStore struct {
 	ufs.Store
 	kind  dfs.Kind
 	begun *[]string
 }
 
-func (s roomless) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
+func (s fullStore) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
 	*s.begun = append(*s.begun, path)
 	w, err := s.Store.Create(ctx, path, mode)
 	if s.kind != dfs.Unknown {
@@ -36,7 +37,8 @@ func (w refusedWriter) Commit(context.Context) (ufs.Entry, error) {
 	return ufs.Entry{}, dfs.Errorf(w.kind, "commit", "", "the store's own words")
 }
 
-// TestFullTarget: a store that takes no file is found before a job exists, and the look leaves nothing in it.
+// TestFullTarget checks that a job is rejected if its target store is full or read-only, and that
+// the probe leaves nothing behind.
 func TestFullTarget(t *testing.T) {
 	for name, test := range map[string]struct {
 		store   dfs.Kind
@@ -76,7 +78,7 @@ func TestFullTarget(t *testing.T) {
 			open := c.OpenStore
 			c.OpenStore = func(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
 				s, err := open(ctx, uri, options)
-				return roomless{s, test.store, &begun}, err
+				return fullStore{s, test.store, &begun}, err
 			}
 		})
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestReplacedWorker: a worker with a new name at the address of another is not a second one beside it: what the first was told is
-// another's to do, at once, and no block counts as held by two when one machine has it.
+// TestReplacedWorker checks that a new worker ID at a known address immediately replaces the old
+// worker and its blocks.
 func TestReplacedWorker(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
@@ -31,17 +31,18 @@ func TestReplacedWorker(t *testing.T) {
 		if live["w1"] || !live["w2"] || !live["w1-again"] || len(live) != 3 {
 			t.Errorf("live are %v", live)
 		}
-		if !r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: old}).Register || r.heartbeat(&proto.HeartbeatRequest{Worker: "w2", Lease: other}).Register {
+		if !r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: old}).Register ||
+			r.heartbeat(&proto.HeartbeatRequest{Worker: "w2", Lease: other}).Register {
 			t.Error("the replaced worker is known still, or the other one is not")
 		}
-		if n := r.m.blocks.Blocks("w1"); n != 0 {
+		if n := r.m.blockMap.Blocks("w1"); n != 0 {
 			t.Errorf("it holds %d blocks still", n)
 		}
 	})
 }
 
-// TestLostWhileRegistering: a worker that falls silent in the middle of its registration is dropped with what it has
-// reported, and cannot go on with it afterwards.
+// TestLostWhileRegistering checks that a worker which goes silent during its registration loses its
+// blocks and cannot continue.
 func TestLostWhileRegistering(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		s := &registration{ctx: context.Background(), requests: []*proto.RegisterRequest{
@@ -54,7 +55,7 @@ func TestLostWhileRegistering(t *testing.T) {
 		if err := r.m.register(s); !dfs.IsKind(err, dfs.Conflict) {
 			t.Errorf("the second half: %v", err)
 		}
-		if n := r.m.blocks.Len(); n != 0 {
+		if n := r.m.blockMap.Len(); n != 0 {
 			t.Errorf("%d blocks of a lost worker are left", n)
 		}
 		if r.m.RegisteredWorkers() != 0 {
@@ -63,7 +64,8 @@ func TestLostWhileRegistering(t *testing.T) {
 	})
 }
 
-// TestRegistrationErrors: what ends a registration, and what the worker is told.
+// TestRegistrationErrors checks that invalid and interrupted registrations leave the worker
+// unregistered and release their slot.
 func TestRegistrationErrors(t *testing.T) {
 	broken := errors.New("the connection broke")
 	for name, c := range map[string]struct {
@@ -71,37 +73,44 @@ func TestRegistrationErrors(t *testing.T) {
 		end      error
 		want     dfs.Kind
 	}{
-		"nothing":        {nil, broken, dfs.Unavailable},
-		"no worker":      {[]*proto.RegisterRequest{{}}, nil, dfs.InvalidArgument},
-		"no id":          {[]*proto.RegisterRequest{{Worker: &proto.WorkerInfo{Address: "a:1"}}}, nil, dfs.InvalidArgument},
-		"no address":     {[]*proto.RegisterRequest{{Worker: &proto.WorkerInfo{Id: "w"}}}, nil, dfs.InvalidArgument},
-		"ends in half":   {[]*proto.RegisterRequest{{Worker: worker("w"), Files: held(9, 1, false, 0)}}, nil, 0},
-		"breaks in half": {[]*proto.RegisterRequest{{Worker: worker("w"), Files: held(9, 1, false, 0)}}, broken, dfs.Unavailable},
+		"nothing":   {nil, broken, dfs.Unavailable},
+		"no worker": {[]*proto.RegisterRequest{{}}, nil, dfs.InvalidArgument},
+		"no id": {
+			[]*proto.RegisterRequest{{Worker: &proto.WorkerInfo{Address: "a:1"}}}, nil, dfs.InvalidArgument,
+		},
+		"no address":   {[]*proto.RegisterRequest{{Worker: &proto.WorkerInfo{Id: "w"}}}, nil, dfs.InvalidArgument},
+		"ends in half": {[]*proto.RegisterRequest{{Worker: worker("w"), Files: held(9, 1, false, 0)}}, nil, 0},
+		"breaks in half": {
+			[]*proto.RegisterRequest{{Worker: worker("w"), Files: held(9, 1, false, 0)}}, broken, dfs.Unavailable,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onVirtualTime(t, func(r *rig) {
 				err := r.m.register(&registration{ctx: context.Background(), requests: c.requests, end: c.end})
 				switch {
-				case c.want == 0 && err != nil, c.want == dfs.InvalidArgument && !dfs.IsKind(err, c.want), c.end != nil && !errors.Is(err, broken):
+				case c.want == 0 && err != nil, c.want == dfs.InvalidArgument && !dfs.IsKind(err, c.want),
+					c.end != nil && !errors.Is(err, broken):
 					t.Errorf("%v", err)
 				}
 				if r.m.RegisteredWorkers() != 0 {
 					t.Error("it counts as registered")
 				}
-				if len(c.requests) > 0 && c.requests[0].Worker.GetId() == "w" && c.requests[0].Worker.GetAddress() != "" {
+				if len(c.requests) > 0 && c.requests[0].Worker.GetId() == "w" &&
+					c.requests[0].Worker.GetAddress() != "" {
 					if res := r.heartbeat(&proto.HeartbeatRequest{Worker: "w", Lease: 1}); !res.Register {
 						t.Error("it may go on without its blocks")
 					}
 				}
 				if held := r.m.registering.Held(); held != 0 {
-					t.Errorf("%d places are taken for ever", held)
+					t.Errorf("%d slots were leaked", held)
 				}
 			})
 		})
 	}
 }
 
-// TestSecondProcessWithOneID: the later registration wins, and the earlier stream is told.
+// TestSecondProcessWithOneID checks that the later of two registrations wins, and the earlier one
+// fails with Conflict.
 func TestSecondProcessWithOneID(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		s := &registration{ctx: context.Background(), requests: []*proto.RegisterRequest{
@@ -114,14 +123,14 @@ func TestSecondProcessWithOneID(t *testing.T) {
 		if err := r.m.register(s); !dfs.IsKind(err, dfs.Conflict) {
 			t.Errorf("the first process: %v", err)
 		}
-		if r.m.blocks.Len() != 1 || r.m.RegisteredWorkers() != 1 {
-			t.Errorf("%d blocks, %d workers; want the second's alone", r.m.blocks.Len(), r.m.RegisteredWorkers())
+		if r.m.blockMap.Len() != 1 || r.m.RegisteredWorkers() != 1 {
+			t.Errorf("%d blocks, %d workers; want the second's alone", r.m.blockMap.Len(), r.m.RegisteredWorkers())
 		}
 	})
 }
 
-// TestReconcileStates: what a worker is told of data that it keeps for the only copy, for each thing that may have
-// happened to the file.
+// TestReconcileStates checks, for each state of a file, whether a registering worker may evict its
+// unpersisted data.
 func TestReconcileStates(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
@@ -158,7 +167,9 @@ func TestReconcileStates(t *testing.T) {
 		again = opCreate("/abandoned", dfs.WriteMustCache)
 		again.GetCreateFile().Overwrite = true
 		next := r.must(again).Status
-		r.must(&proto.Operation{Kind: &proto.Operation_AbandonFile{AbandonFile: &proto.AbandonFile{Inode: next.Id, Version: next.Version}}})
+		r.must(&proto.Operation{
+			Kind: &proto.Operation_AbandonFile{AbandonFile: &proto.AbandonFile{Inode: next.Id, Version: next.Version}},
+		})
 		files = append(files, held(next.Id, 2, true, 0)...)
 		lease := r.join("w1", files)
 		got := map[uint64]int{}
@@ -169,8 +180,10 @@ func TestReconcileStates(t *testing.T) {
 			what string
 			file *proto.FileStatus
 			want int
-		}{{"replaced", replaced, 1}, {"being written", writing, 0}, {"removed", removed, 1}, {"waiting", waits, 0}, {"kept", kept, 0},
-			{"being overwritten", over, 0}, {"the next version of a persisted one", newer, 0}, {"the next version, which was abandoned", abandoned, 1}} {
+		}{{"replaced", replaced, 1}, {"being written", writing, 0}, {"removed", removed, 1}, {"waiting", waits, 0},
+			{"kept", kept, 0},
+			{"being overwritten", over, 0}, {"the next version of a persisted one", newer, 0},
+			{"the next version, which was abandoned", abandoned, 1}} {
 			if got[c.file.Id] != c.want {
 				t.Errorf("%s: told %d times that it may be evicted, want %d", c.what, got[c.file.Id], c.want)
 			}

@@ -1,163 +1,14 @@
 package master
 
 import (
-	"context"
-	"iter"
-	"slices"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/host/hosttest"
-	"github.com/forebay/forebay/system/ufs"
-	"github.com/forebay/forebay/system/ufs/mem"
 )
 
-// failsAt is a store that fails its n-th listing or removal, counted from 0, once.
-type failsAt struct {
-	ufs.Store
-	n, calls int
-	removed  []string
-}
-
-func (s *failsAt) call(what, path string) error {
-	s.calls++
-	if s.calls-1 == s.n {
-		return dfs.Errorf(dfs.Unavailable, what, path, "the store refuses")
-	}
-	return nil
-}
-
-func (s *failsAt) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
-	if err := s.call("list", dir); err != nil {
-		return func(yield func(ufs.Entry, error) bool) { yield(ufs.Entry{}, err) }
-	}
-	return s.Store.List(ctx, dir, after)
-}
-
-func (s *failsAt) Remove(ctx context.Context, path string) error {
-	if err := s.call("remove", path); err != nil {
-		return err
-	}
-	err := s.Store.Remove(ctx, path)
-	if err == nil {
-		s.removed = append(s.removed, path)
-	}
-	return err
-}
-
-// someTree is a store with files and directories in t, and beside it.
-func someTree(t *testing.T, h host.Host) *mem.Store {
-	t.Helper()
-	s := mem.New(h)
-	for _, p := range []string{"t", "t/a", "t/a/deep", "t/a/deep/er", "t/b", "tt", "s"} {
-		if err := s.Mkdir(context.Background(), p, ufs.Attributes{Mode: 0o755}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, p := range []string{"t/1", "t/a/2", "t/a/deep/er/3", "tt/4", "z"} {
-		w, err := s.Create(context.Background(), p, ufs.CreateOptions{Mode: 0o644})
-		if err == nil {
-			_, err = w.Commit(context.Background())
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	return s
-}
-
-// removeTree removes a tree that the namespace knows nothing of.
-func removeTree(ctx context.Context, h host.Host, s ufs.Store, dir string) error {
-	return (&treeRemoval{l: &leadership{m: &Master{h: h}}, store: s}).remove(ctx, dir, nil)
-}
-
-// there tells whether a store has something at a path.
-func there(s ufs.Store, path string) bool {
-	_, err := s.Stat(context.Background(), path)
-	return err == nil
-}
-
-// TestRemoveTreeFailsAtEachCall: whichever call to the store fails, its error is told, no directory went before what is in
-// it and nothing beside the tree went; running it again takes the rest.
-func TestRemoveTreeFailsAtEachCall(t *testing.T) {
-	h, ctx := host.NewReal(), context.Background()
-	for n := 0; ; n++ {
-		s := &failsAt{Store: someTree(t, h), n: n}
-		err := removeTree(ctx, h, s, "t")
-		failed := s.calls > n
-		if failed != dfs.IsKind(err, dfs.Unavailable) || !failed && err != nil {
-			t.Fatalf("call %d failed %v: %v", n, failed, err)
-		}
-		if failed != there(s, "t") {
-			t.Errorf("call %d failed %v, and the top is there %v", n, failed, !failed)
-		}
-		if failed {
-			if err := removeTree(ctx, h, s, "t"); err != nil {
-				t.Errorf("after call %d: again: %v", n, err)
-			}
-		}
-		for i, p := range s.removed {
-			if slices.ContainsFunc(s.removed[i:], func(later string) bool { return strings.HasPrefix(later, p+"/") }) {
-				t.Errorf("after call %d: %s went before what it holds: %v", n, p, s.removed)
-			}
-		}
-		if len(s.removed) != 8 || s.removed[7] != "t" {
-			t.Errorf("after call %d: removed %v", n, s.removed)
-		}
-		for _, p := range []string{"tt", "tt/4", "s", "z"} {
-			if !there(s, p) {
-				t.Errorf("after call %d: %s, beside the tree, is gone", n, p)
-			}
-		}
-		if !failed {
-			if n < 13 { // five listings and eight removals
-				t.Errorf("only %d calls", n)
-			}
-			return
-		}
-	}
-}
-
-// TestRemoveTreePace: a directory that never empties is tried so often, with a pause between, and given up; a caller that
-// goes away ends it earlier. A tree that is not there is NotFound, which tells the caller that it has gone.
-func TestRemoveTreePace(t *testing.T) {
-	for name, c := range map[string]struct {
-		limit    time.Duration
-		want     dfs.Kind
-		min, max time.Duration
-	}{
-		"gives up": {time.Hour, dfs.NotEmpty, (removeTries - 1) * removePause, (removeTries-1)*removePause + removePause/2},
-		"ends":     {3*removePause + removePause/2, dfs.DeadlineExceeded, 3 * removePause, 4 * removePause},
-	} {
-		v := hosttest.NewVirtual(1)
-		err := v.Run(func() {
-			s := &refusing{Store: mem.New(v), op: "remove", path: "d", kind: dfs.NotEmpty}
-			if err := s.Mkdir(context.Background(), "d", ufs.Attributes{Mode: 0o755}); err != nil {
-				t.Error(err)
-			}
-			ctx, cancel := v.WithTimeout(context.Background(), c.limit)
-			defer cancel()
-			began := v.Now()
-			err := removeTree(ctx, v, s, "d")
-			if took := v.Now().Sub(began); !dfs.IsKind(err, c.want) || took < c.min || took > c.max {
-				t.Errorf("%s: %v after %v", name, err, took)
-			}
-			if err := removeTree(context.Background(), v, s, "none"); !dfs.IsKind(err, dfs.NotFound) {
-				t.Errorf("%s: a tree that is not there: %v", name, err)
-			}
-		})
-		if err != nil {
-			t.Error(err)
-		}
-	}
-}
-
-// TestWhoMayRemoveTrees: a recursive removal needs the right on each directory that holds anything, and a refusal takes
-// nothing from either tree. An empty directory needs none of its own.
-func TestWhoMayRemoveTrees(t *testing.T) {
+// TestRemoveTreePermissions checks that a recursive removal needs write and search permission on
+// each non-empty directory, and that a denied removal deletes nothing.
+func TestRemoveTreePermissions(t *testing.T) {
 	for name, c := range map[string]struct {
 		modes map[string]uint32
 		want  dfs.Kind
@@ -208,7 +59,8 @@ func TestWhoMayRemoveTrees(t *testing.T) {
 	}
 }
 
-// TestRefusedRemovals: what is told before anything is removed anywhere, and what a removal of the cache alone leaves.
+// TestRefusedRemovals checks that invalid removals delete nothing, and that a cache-only removal
+// leaves the under store unchanged.
 func TestRefusedRemovals(t *testing.T) {
 	r := mounted(t)
 	r.must(opMkdir("/m/d"))
@@ -229,7 +81,7 @@ func TestRefusedRemovals(t *testing.T) {
 			t.Errorf("%s: %v, want kind %v", name, err, c.want)
 		}
 	}
-	for _, p := range []string{"/", "/m"} { // a root and a mount point stay, whatever is asked
+	for _, p := range []string{"/", "/m"} { // The root and mount points can never be removed.
 		if _, err := r.do(opRemove(p, true)); err == nil {
 			t.Errorf("%s was removed", p)
 		}

@@ -58,8 +58,9 @@ func (s lossyRenamer) Rename(ctx context.Context, from, to string, o ufs.RenameO
 	return dfs.Errorf(dfs.UnderStore, "rename", from, "the reply was lost")
 }
 
-// TestAppliedDirectoryRenameSucceeds (seed 3279) loses the reply to a directory rename. If the master
-// reported a failure, unpersisted files would stay behind while their older versions had moved.
+// TestAppliedDirectoryRenameSucceeds (seed 3279) loses the reply to a directory rename. If the
+// master reported a failure, unpersisted files would stay behind while their older versions had
+// moved.
 func TestAppliedDirectoryRenameSucceeds(t *testing.T) {
 	r := newRig(t, func(c *Config) {
 		open := c.OpenStore

@@ -12,10 +12,12 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// TestNextLeaderFinishes (seed 1120): a leader goes when the store has done its part, or some of it. Whoever asks the next leader before the
-// client's retry finds the mutation done, and the retry does nothing to what was written since.
+// TestNextLeaderFinishes checks that a new leader finishes an interrupted under-store change before
+// it serves other requests, and that the client's retry does not affect later writes (seed 1120).
 func TestNextLeaderFinishes(t *testing.T) {
-	for name, op := range map[string]*proto.Operation{"remove": opRemove("/m/d", true), "rename": opRename("/m/d", "/m/e")} {
+	for name, op := range map[string]*proto.Operation{
+		"remove": opRemove("/m/d", true), "rename": opRename("/m/d", "/m/e"),
+	} {
 		t.Run(name, func(t *testing.T) {
 			s := &stopping{on: &atomic.Bool{}, reached: make(chan struct{}), pass: make(chan struct{})}
 			r := newRig(t, (*rig)(nil).stopStore(s))
@@ -44,15 +46,16 @@ func TestNextLeaderFinishes(t *testing.T) {
 	}
 }
 
-// absentStore does not say what became of removals.
+// absentStore is a store whose removals have an unknown outcome.
 type absentStore struct{ ufs.Store }
 
 func (absentStore) Remove(context.Context, string) error {
 	return dfs.Errorf(dfs.Unavailable, "remove", "", "no answer")
 }
 
-// TestFailedMutationLosesItsPlan (INV-3 of intents): others go on at its path, and a later leader would remove what they write.
-func TestFailedMutationLosesItsPlan(t *testing.T) {
+// TestFailedMutationLosesItsRedoRecord checks that a failed removal cannot be resumed. A later
+// leader would otherwise delete what other clients have written since.
+func TestFailedMutationLosesItsRedoRecord(t *testing.T) {
 	r := newRig(t, func(c *Config) {
 		open := c.OpenStore
 		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
@@ -66,12 +69,12 @@ func TestFailedMutationLosesItsPlan(t *testing.T) {
 	if _, err := r.do(opRemove("/m/f", false)); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Fatal(err)
 	}
-	if planned, err := r.m.machine.ResumableIntents(); err != nil || len(planned) != 0 || r.intents() != 1 {
-		t.Errorf("%d of %d intents have plans: %v", len(planned), r.intents(), err)
+	if planned, err := r.m.state.ResumableIntents(); err != nil || len(planned) != 0 || r.intents() != 1 {
+		t.Errorf("%d of %d intents have redo records: %v", len(planned), r.intents(), err)
 	}
 }
 
-// origin is a journal that tells only whether it began with a backup.
+// origin is a journal that reports only whether it was restored from a backup.
 type origin struct {
 	journal.Journal
 	restored bool
@@ -79,36 +82,35 @@ type origin struct {
 
 func (o origin) Status() journal.Status { return journal.Status{Restored: o.restored} }
 
-// TestOldPlansAreLeft: for a master that was started a minute ago.
-func TestOldPlansAreLeft(t *testing.T) {
+// TestFromBackup checks which records count as restored, for a master that started a minute ago.
+func TestFromBackup(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	for name, c := range map[string]struct {
+	for _, c := range []struct {
 		age            time.Duration
 		restored, want bool
-	}{
-		"before a restart":  {2 * time.Minute, false, true},
-		"a long outage":     {time.Hour, false, false},
-		"from a backup":     {2 * time.Minute, true, false},
-		"since the restore": {time.Second, true, true},
-	} {
-		l := &leadership{since: now, m: &Master{started: now.Add(-time.Minute), journal: origin{restored: c.restored}}}
-		if got := l.current(plan{Began: now.Add(-c.age)}); got != c.want {
-			t.Errorf("%s: carried out: %v", name, got)
+	}{{2 * time.Minute, false, false}, {2 * time.Minute, true, true}, {time.Second, true, false}} {
+		m := &Master{started: now.Add(-time.Minute), journal: origin{restored: c.restored}}
+		if got := m.fromBackup(now.Add(-c.age)); got != c.want {
+			t.Errorf("%+v: fromBackup returned %v", c, got)
 		}
 	}
 }
 
-// TestUnheardWorkerHasItsTime (seeds 1582, 347): a block that nobody has reported is not called lost before a silent worker would be.
-func TestUnheardWorkerHasItsTime(t *testing.T) {
+// TestUnregisteredWorkerIsAwaited checks that an unreported block is not declared lost sooner than
+// a silent worker would be (seeds 1582 and 347).
+func TestUnregisteredWorkerIsAwaited(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.files(nil)
 		for step, want := range []bool{true, false, true, false} {
 			if step == 2 {
-				r.must(opComplete(r.must(opCreate("/f", dfs.WriteMustCache)).Status, dfs.WriteMustCache, 1, "", "unheard"))
+				r.must(
+					opComplete(r.must(opCreate("/f", dfs.WriteMustCache)).Status, dfs.WriteMustCache, 1, "", "unheard"))
 			}
 			r.sleep(DefaultWorkerLostAfter * 2 / 3)
 			r.join("w1", nil)
-			_, err := r.do(&proto.Operation{Kind: &proto.Operation_LocateBlocks{LocateBlocks: &proto.LocateBlocks{Inode: 7, Version: 1, Count: 1}}})
+			_, err := r.do(&proto.Operation{
+				Kind: &proto.Operation_LocateBlocks{LocateBlocks: &proto.LocateBlocks{Inode: 7, Version: 1, Count: 1}},
+			})
 			if dfs.IsKind(err, dfs.Unavailable) != want {
 				t.Errorf("step %d: %v", step, err)
 			}

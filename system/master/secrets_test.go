@@ -7,25 +7,35 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestNoAnswerTellsSecrets: extended attributes are for those who may read a file. Whatever others ask about it or do to it, no part of
-// the answer has them; nor has that of a listing which names the file itself.
-func TestNoAnswerTellsSecrets(t *testing.T) {
+// TestRepliesHideXattrs checks that no reply reveals a file's extended attributes to a user without
+// read permission.
+func TestRepliesHideXattrs(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMkdir("/d"))
 		r.must(opMode("/d", 0o777, false))
 		r.must(opComplete(r.must(opCreate("/d/f", dfs.WriteMustCache)).Status, dfs.WriteMustCache, 0, "", ""))
-		r.must(&proto.Operation{Kind: &proto.Operation_SetXattr{SetXattr: &proto.SetXattr{Path: "/d/f", Name: "user.key", Value: []byte("secret")}}})
-		r.must(opMode("/d/f", 0o622, false)) // others may write, and not read
+		r.must(&proto.Operation{
+			Kind: &proto.Operation_SetXattr{
+				SetXattr: &proto.SetXattr{Path: "/d/f", Name: "user.key", Value: []byte("secret")},
+			},
+		})
+		r.must(opMode("/d/f", 0o622, false)) // Others may write but not read.
 		root := r.user
 		xattr := func(name string) *proto.Operation {
-			return &proto.Operation{Kind: &proto.Operation_SetXattr{SetXattr: &proto.SetXattr{Path: "/d/f", Name: name, Value: []byte("x")}}}
+			return &proto.Operation{
+				Kind: &proto.Operation_SetXattr{
+					SetXattr: &proto.SetXattr{Path: "/d/f", Name: name, Value: []byte("x")},
+				},
+			}
 		}
 		for _, c := range []struct {
 			what string
 			op   *proto.Operation
 		}{
-			{"status", opStat("/d/f")}, {"listing of the file", opList("/d/f")}, {"listing of its directory", opList("/d")},
-			{"another attribute", xattr("user.other")}, {"a time", opSet("/d/f", &proto.SetAttribute{ModTime: new(int64)})},
+			{"status", opStat("/d/f")}, {"listing of the file", opList("/d/f")},
+			{"listing of its directory", opList("/d")},
+			{"another attribute", xattr("user.other")},
+			{"a time", opSet("/d/f", &proto.SetAttribute{ModTime: new(int64)})},
 			{"an overwrite", func() *proto.Operation {
 				op := opCreate("/d/f", dfs.WriteMustCache)
 				op.GetCreateFile().Overwrite = true

@@ -12,14 +12,16 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// asked is a store that notes the changes of attributes that it is asked for.
+// asked is a store that records the paths of SetAttr calls.
 type asked struct {
 	ufs.Store
 	paths []string
-	then  func(path string) error // after a change; nil: nothing
+	then  func(path string) error // called after each change; may be nil
 }
 
-func (s *asked) SetAttr(ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time) error {
+func (s *asked) SetAttr(
+	ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time,
+) error {
 	s.paths = append(s.paths, path)
 	setter, _ := ufs.As[ufs.AttrSetter](s.Store)
 	err := setter.SetAttr(ctx, path, mode, owner, group, modTime)
@@ -29,7 +31,7 @@ func (s *asked) SetAttr(ctx context.Context, path string, mode *uint32, owner, g
 	return err
 }
 
-// askedRig is a mounted rig whose stores note what they are asked for.
+// askedRig returns a mounted rig whose stores record SetAttr calls.
 func askedRig(t *testing.T) (*rig, *asked) {
 	t.Helper()
 	a := &asked{}
@@ -42,34 +44,39 @@ func opSet(p string, op *proto.SetAttribute) *proto.Operation {
 	return &proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: op}}
 }
 
-// opMode is a change of the mode.
+// opMode returns a chmod operation.
 func opMode(p string, mode uint32, recursive bool) *proto.Operation {
 	return opSet(p, &proto.SetAttribute{Mode: &mode, Recursive: recursive})
 }
 
 func ptr[T any](v T) *T { return &v }
 
-// TestWhatReachesTheStore: a store hears of the attributes that it keeps, for files that it has, and of nothing else.
+// TestWhatReachesTheStore checks that only the mode, owner, group and time of persisted files are
+// sent to the under store.
 func TestWhatReachesTheStore(t *testing.T) {
 	for name, c := range map[string]struct {
 		path string
 		op   *proto.SetAttribute
 		want []string
 	}{
-		"mode":             {"/m/f", &proto.SetAttribute{Mode: ptr[uint32](0o600)}, []string{"f"}},
-		"owner":            {"/m/f", &proto.SetAttribute{Owner: ptr("bob")}, []string{"f"}},
-		"group":            {"/m/f", &proto.SetAttribute{Group: ptr("staff")}, []string{"f"}},
-		"time":             {"/m/f", &proto.SetAttribute{ModTime: ptr(int64(5))}, []string{"f"}},
-		"pinned":           {"/m/f", &proto.SetAttribute{Pinned: ptr(true)}, nil},
-		"ttl":              {"/m/f", &proto.SetAttribute{Ttl: ptr(int64(time.Hour))}, nil},
-		"replication":      {"/m/f", &proto.SetAttribute{ReplicationMin: ptr(int32(2)), ReplicationMax: ptr(int32(3))}, nil},
+		"mode":   {"/m/f", &proto.SetAttribute{Mode: ptr[uint32](0o600)}, []string{"f"}},
+		"owner":  {"/m/f", &proto.SetAttribute{Owner: ptr("bob")}, []string{"f"}},
+		"group":  {"/m/f", &proto.SetAttribute{Group: ptr("staff")}, []string{"f"}},
+		"time":   {"/m/f", &proto.SetAttribute{ModTime: ptr(int64(5))}, []string{"f"}},
+		"pinned": {"/m/f", &proto.SetAttribute{Pinned: ptr(true)}, nil},
+		"ttl":    {"/m/f", &proto.SetAttribute{Ttl: ptr(int64(time.Hour))}, nil},
+		"replication": {
+			"/m/f", &proto.SetAttribute{ReplicationMin: ptr(int32(2)), ReplicationMax: ptr(int32(3))}, nil,
+		},
 		"mode and pinned":  {"/m/f", &proto.SetAttribute{Mode: ptr[uint32](0o600), Pinned: ptr(true)}, []string{"f"}},
 		"a directory":      {"/m/d", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, []string{"d"}},
 		"here alone":       {"/m/cached", &proto.SetAttribute{Mode: ptr[uint32](0o600)}, nil},
 		"the mount's root": {"/m", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, []string{""}},
 		"no mount":         {"/", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, nil},
 		"read-only":        {"/ro/f", &proto.SetAttribute{Mode: ptr[uint32](0o600)}, nil},
-		"children first":   {"/m/d", &proto.SetAttribute{Mode: ptr[uint32](0o700), Recursive: true}, []string{"d/a", "d/b", "d"}},
+		"children first": {
+			"/m/d", &proto.SetAttribute{Mode: ptr[uint32](0o700), Recursive: true}, []string{"d/a", "d/b", "d"},
+		},
 		"a file, all of it": {"/m/f", &proto.SetAttribute{Mode: ptr[uint32](0o600), Recursive: true},
 			[]string{"f"}},
 	} {
@@ -90,16 +97,17 @@ func TestWhatReachesTheStore(t *testing.T) {
 				t.Errorf("%d were changed, want %d", res.Count, want)
 			}
 			s := r.must(opStat(c.path)).Status
-			if c.op.Mode != nil && s.Mode != *c.op.Mode || c.op.Owner != nil && s.Owner != *c.op.Owner || c.op.Pinned != nil && !s.Pinned {
+			if c.op.Mode != nil && s.Mode != *c.op.Mode || c.op.Owner != nil && s.Owner != *c.op.Owner ||
+				c.op.Pinned != nil && !s.Pinned {
 				t.Errorf("the namespace has %v", s)
 			}
 		})
 	}
 }
 
-// TestRefusedAttributesAskNoStore: who may not change a file changes it in neither tree, and values that the namespace
-// refuses of a file that only Forebay has leave it as it is.
-func TestRefusedAttributesAskNoStore(t *testing.T) {
+// TestRejectedAttributesSkipStore checks that denied and invalid changes reach neither the under
+// store nor the namespace.
+func TestRejectedAttributesSkipStore(t *testing.T) {
 	r, a := askedRig(t)
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/f", "THROUGH")
@@ -121,14 +129,18 @@ func TestRefusedAttributesAskNoStore(t *testing.T) {
 		op   *proto.Operation
 		want dfs.Kind
 	}{
-		"nothing there":  {opMode("/m/none", 0o600, false), dfs.NotFound},
-		"nothing, all":   {opMode("/m/none", 0o600, true), dfs.NotFound},
-		"below a file":   {opMode("/m/d/f/x", 0o600, false), dfs.NotDirectory},
-		"TTL of a dir":   {opSet("/m/d", &proto.SetAttribute{Ttl: ptr(int64(1))}), dfs.InvalidArgument},
-		"negative TTL":   {opSet("/m/d/f", &proto.SetAttribute{Ttl: ptr(int64(-1))}), dfs.InvalidArgument},
-		"unknown action": {opSet("/m/d/f", &proto.SetAttribute{TtlAction: ptr(proto.TTLAction(99))}), dfs.InvalidArgument},
-		"more than at most": {opSet("/m/d/f", &proto.SetAttribute{ReplicationMin: ptr(int32(3)), ReplicationMax: ptr(int32(2))}),
-			dfs.InvalidArgument},
+		"nothing there": {opMode("/m/none", 0o600, false), dfs.NotFound},
+		"nothing, all":  {opMode("/m/none", 0o600, true), dfs.NotFound},
+		"below a file":  {opMode("/m/d/f/x", 0o600, false), dfs.NotDirectory},
+		"TTL of a dir":  {opSet("/m/d", &proto.SetAttribute{Ttl: ptr(int64(1))}), dfs.InvalidArgument},
+		"negative TTL":  {opSet("/m/d/f", &proto.SetAttribute{Ttl: ptr(int64(-1))}), dfs.InvalidArgument},
+		"unknown action": {
+			opSet("/m/d/f", &proto.SetAttribute{TtlAction: ptr(proto.TTLAction(99))}), dfs.InvalidArgument,
+		},
+		"more than at most": {
+			opSet("/m/d/f", &proto.SetAttribute{ReplicationMin: ptr(int32(3)), ReplicationMax: ptr(int32(2))}),
+			dfs.InvalidArgument,
+		},
 	} {
 		if _, err := r.do(c.op); !dfs.IsKind(err, c.want) {
 			t.Errorf("%s: %v, want kind %v", name, err, c.want)
@@ -142,9 +154,9 @@ func TestRefusedAttributesAskNoStore(t *testing.T) {
 	}
 }
 
-// TestRecursiveChangeGoesOn: a store that fails at any of the changes ends it there, with what came before changed and
-// the top not; the client's retry with the same sequence does all of it and tells the whole count.
-func TestRecursiveChangeGoesOn(t *testing.T) {
+// TestRecursiveChangeResumes checks that a store failure stops a recursive change before its root,
+// and that the retry completes it.
+func TestRecursiveChangeResumes(t *testing.T) {
 	order := []string{"d/a", "d/e/x", "d/e", "d/z", "d"}
 	for i, at := range []string{"d/a", "d/e", "d/e/x", "d/z", "d"} {
 		t.Run(at, func(t *testing.T) {
@@ -166,7 +178,7 @@ func TestRecursiveChangeGoesOn(t *testing.T) {
 					changed++
 				}
 			}
-			if changed != i { // as many as come before it, parents before what lies below them and the top last
+			if changed != i { // Parents precede their children, except for the root, which is last.
 				t.Errorf("%d were changed before %s failed, want %d", changed, at, i)
 			}
 			broken.off = true
@@ -184,9 +196,9 @@ func TestRecursiveChangeGoesOn(t *testing.T) {
 	}
 }
 
-// TestRecursiveChangePassesOverWhatGoes: files that are removed while the change is on its way are neither an error nor
-// counted.
-func TestRecursiveChangePassesOverWhatGoes(t *testing.T) {
+// TestRecursiveChangeSkipsRemoved checks that files removed during a recursive change are neither
+// errors nor counted.
+func TestRecursiveChangeSkipsRemoved(t *testing.T) {
 	r, a := askedRig(t)
 	r.must(opMkdir("/m/d"))
 	for i := range 5 {
@@ -201,7 +213,7 @@ func TestRecursiveChangePassesOverWhatGoes(t *testing.T) {
 		return nil
 	}
 	op := opMode("/m/d", 0o700, true)
-	op.Sequence = 1 << 20 // the removals above have lower ones
+	op.Sequence = 1 << 20 // The concurrent removals get lower numbers.
 	res := r.must(op)
 	if res.Count != 4 { // the directory, 0, 1 and 3
 		t.Errorf("%d were changed, want 4", res.Count)

@@ -7,8 +7,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestStalePinsAreReleased registers a worker that has missed the commands about three files that it
-// keeps pinned. Only the pin that still exists may stay.
+// TestStalePinsAreReleased registers a worker that holds three pinned files and has missed later
+// commands. Only the pin that still exists may stay.
 func TestStalePinsAreReleased(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session

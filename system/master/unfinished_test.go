@@ -8,9 +8,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestUnfinishedWritesAreDropped: whichever way a write ends without its version, each worker that holds blocks of it is told
-// once to drop them, and of that version alone; until then it is told nothing. Else they would take its room until it registers
-// anew, since what is not persisted is not evicted.
+// TestUnfinishedWritesAreDropped checks that, however a write ends without completing, each worker
+// that holds its blocks gets exactly one FREE command.
 func TestUnfinishedWritesAreDropped(t *testing.T) {
 	overwrite := func(p string) *proto.Operation {
 		op := opCreate(p, dfs.WriteAsyncThrough)
@@ -19,7 +18,9 @@ func TestUnfinishedWritesAreDropped(t *testing.T) {
 	}
 	for what, end := range map[string]func(r *rig, s *proto.FileStatus){
 		"abandoned": func(r *rig, s *proto.FileStatus) {
-			r.must(&proto.Operation{Kind: &proto.Operation_AbandonFile{AbandonFile: &proto.AbandonFile{Inode: s.Id, Version: s.Version}}})
+			r.must(&proto.Operation{
+				Kind: &proto.Operation_AbandonFile{AbandonFile: &proto.AbandonFile{Inode: s.Id, Version: s.Version}},
+			})
 		},
 		"removed":          func(r *rig, _ *proto.FileStatus) { r.must(opRemove("/m/f", false)) },
 		"taken over":       func(r *rig, _ *proto.FileStatus) { r.must(overwrite("/m/f")) },
@@ -33,8 +34,12 @@ func TestUnfinishedWritesAreDropped(t *testing.T) {
 				}
 				r.session = r.must(opSession(1)).Session
 				s := r.must(overwrite("/m/f")).Status
-				leases := map[string]uint64{"w1": r.join("w1", nil), "w2": r.join("w2", held(s.Id, s.Version, true, 0, 3))}
-				r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: leases["w1"], Added: held(s.Id, s.Version, true, 1)})
+				leases := map[string]uint64{
+					"w1": r.join("w1", nil), "w2": r.join("w2", held(s.Id, s.Version, true, 0, 3)),
+				}
+				r.heartbeat(&proto.HeartbeatRequest{
+					Worker: "w1", Lease: leases["w1"], Added: held(s.Id, s.Version, true, 1),
+				})
 				told := func(when string, want int) {
 					for w, lease := range leases {
 						n := 0
@@ -47,7 +52,8 @@ func TestUnfinishedWritesAreDropped(t *testing.T) {
 							}
 						}
 						if n != want {
-							t.Errorf("%s, with a version before it %v: %s, %s is told %d times, want %d", what, before, when, w, n, want)
+							t.Errorf("%s, with a version before it %v: %s, %s is told %d times, want %d",
+								what, before, when, w, n, want)
 						}
 					}
 				}

@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// TestUpgrade checks that an upgrade needs every member to support exactly the leader's version, and
-// that it can be repeated.
+// TestUpgrade checks that an upgrade needs every member to support exactly the leader's version,
+// and that it can be repeated.
 func TestUpgrade(t *testing.T) {
 	r := newRig(t)
 	const latest = uint32(namespace.LatestVersion)
@@ -28,7 +28,8 @@ func TestUpgrade(t *testing.T) {
 		}
 	}
 	for range 2 {
-		done, err := r.m.Upgrade(t.Context(), &proto.UpgradeRequest{LatestVersions: map[string]uint32{r.m.cfg.ID: latest}})
+		done, err := r.m.Upgrade(t.Context(),
+			&proto.UpgradeRequest{LatestVersions: map[string]uint32{r.m.cfg.ID: latest}})
 		if err != nil || done.From != latest || done.To != latest {
 			t.Fatalf("Upgrade returned %v, %v", done, err)
 		}

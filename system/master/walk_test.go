@@ -10,11 +10,15 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
 )
 
-// fill makes n empty directories in p, named by number.
+// walkPage is the page size of leadership.Epoch.Walk.
+const walkPage = 512
+
+// fill creates n numbered empty directories in p.
 func (r *rig) fill(p string, n int) {
 	r.t.Helper()
 	var ops []*proto.Operation
@@ -28,14 +32,17 @@ func (r *rig) fill(p string, n int) {
 	}
 }
 
-// visits is what a walk of p visits, in order.
+// visits returns the paths that a walk of p visits, in order.
 func (r *rig) visits(ctx context.Context, p dfs.Path) (out []string, err error) {
-	err = r.m.leader.Load().walk(ctx, p, func(at dfs.Path, _ walked) error { out = append(out, string(at)); return nil })
+	err = r.m.leader.Load().Walk(ctx, p, func(at dfs.Path, _ *inodestore.Inode) error {
+		out = append(out, string(at))
+		return nil
+	})
 	return out, err
 }
 
-// TestWalkInPages: directories as large as a page, one less, one more and of several pages are visited whole, in order,
-// each name once, also when the visit removes what it visits.
+// TestWalkInPages checks that directories of sizes around the page size are visited completely and
+// in order, even if each visit removes its entry.
 func TestWalkInPages(t *testing.T) {
 	r := newRig(t)
 	l := r.m.leader.Load()
@@ -51,7 +58,7 @@ func TestWalkInPages(t *testing.T) {
 			t.Errorf("of %d entries %d were visited, %v", n, len(got)-1, err)
 		}
 		var got []string
-		err := l.walk(context.Background(), dfs.Path(dir), func(at dfs.Path, _ walked) error {
+		err := l.Walk(context.Background(), dfs.Path(dir), func(at dfs.Path, _ *inodestore.Inode) error {
 			got = append(got, string(at))
 			if string(at) == dir {
 				return nil
@@ -68,7 +75,8 @@ func TestWalkInPages(t *testing.T) {
 	}
 }
 
-// TestWalkEnds: the end of the caller, an error of the visit, and a path where nothing is, at any step.
+// TestWalkEnds checks that a walk stops at cancellation or a visit's error, and fails for a missing
+// path.
 func TestWalkEnds(t *testing.T) {
 	r := newRig(t)
 	for _, p := range []string{"/d", "/d/a", "/d/a/x", "/d/b"} {
@@ -79,17 +87,18 @@ func TestWalkEnds(t *testing.T) {
 	for steps := range 4 {
 		ctx, cancel := context.WithCancel(context.Background())
 		seen := 0
-		err := l.walk(ctx, "/d", func(dfs.Path, walked) error {
+		err := l.Walk(ctx, "/d", func(dfs.Path, *inodestore.Inode) error {
 			if seen++; seen == steps+1 {
 				cancel()
 			}
 			return nil
 		})
-		if seen != steps+1 || steps < 3 && !dfs.IsKind(err, dfs.Canceled) || steps == 3 && err != nil { // after the last there is nothing to end
+		if seen != steps+1 || steps < 3 && !dfs.IsKind(err, dfs.Canceled) || steps == 3 && err != nil {
+			// Canceling during the last visit has no effect.
 			t.Errorf("ended at step %d: %d visits, %v", steps, seen, err)
 		}
 		seen = 0
-		err = l.walk(context.Background(), "/d", func(dfs.Path, walked) error {
+		err = l.Walk(context.Background(), "/d", func(dfs.Path, *inodestore.Inode) error {
 			if seen++; seen == steps+1 {
 				return mine
 			}
@@ -113,12 +122,13 @@ func TestWalkEnds(t *testing.T) {
 	}
 }
 
-// TestWalkSeesWhatAVisitAdds: entries that a visit of the directory itself makes are visited, as load relies on.
+// TestWalkSeesWhatAVisitAdds checks that entries created while visiting a directory are visited
+// too, which load relies on.
 func TestWalkSeesWhatAVisitAdds(t *testing.T) {
 	r := newRig(t)
 	r.must(opMkdir("/d"))
 	var got []string
-	err := r.m.leader.Load().walk(context.Background(), "/d", func(at dfs.Path, _ walked) error {
+	err := r.m.leader.Load().Walk(context.Background(), "/d", func(at dfs.Path, _ *inodestore.Inode) error {
 		got = append(got, string(at))
 		if len(at) < len("/d/n/n/n") {
 			_, err := r.do(opMkdir(string(at) + "/n"))
@@ -131,8 +141,8 @@ func TestWalkSeesWhatAVisitAdds(t *testing.T) {
 	}
 }
 
-// TestWalkAgainstModel: on random trees with random modes, a walk for somebody visits in order what lies before the first
-// entry that it may not see, and is refused there; a walk for the superuser visits everything.
+// TestWalkAgainstModel checks on random trees that Walk visits everything, and that WalkAs stops at
+// the first inaccessible entry.
 func TestWalkAgainstModel(t *testing.T) {
 	for seed := range uint64(8) {
 		rng := rand.New(rand.NewPCG(seed, 17))
@@ -163,7 +173,9 @@ func TestWalkAgainstModel(t *testing.T) {
 		for p := range modes {
 			want = append(want, p)
 		}
-		slices.SortFunc(want, func(a, b string) int { return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/")) })
+		slices.SortFunc(want, func(a, b string) int {
+			return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/"))
+		})
 		if got, err := r.visits(context.Background(), "/d"); err != nil || !slices.Equal(got, want) {
 			t.Fatalf("seed %d: visited %v, %v; want %v", seed, got, err, want)
 		}
@@ -180,7 +192,9 @@ func TestWalkAgainstModel(t *testing.T) {
 		}
 		var got []string
 		who := &namespace.Request{Identity: dfs.Identity{User: "bob"}, Superuser: "root"}
-		err := r.m.leader.Load().walkAs(context.Background(), who, "/d", namespace.PermWrite, "test", func(at dfs.Path, _ walked) error {
+		err := r.m.leader.Load().WalkAs(context.Background(), who, "/d", namespace.PermWrite, "test", func(
+			at dfs.Path, _ *inodestore.Inode,
+		) error {
 			got = append(got, string(at))
 			return nil
 		})

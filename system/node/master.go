@@ -234,10 +234,14 @@ func processUser() (name, group string) {
 	return u.Username, group
 }
 
-// exportMaster registers the master's metrics. They are read at each scrape, on followers too.
+// exportMaster registers the master's metrics, which are read at each scrape.
 func exportMaster(reg *metrics.Registry, m *master.Master) {
-	for name, read := range m.Gauges() {
-		reg.GaugeFunc(name, "see docs/operate.md", read)
+	for _, metric := range m.Metrics() {
+		if strings.HasSuffix(metric.Name, "_total") {
+			reg.CounterFunc(metric.Name, metric.Help, metric.Read)
+		} else {
+			reg.GaugeFunc(metric.Name, metric.Help, metric.Read)
+		}
 	}
 }
 

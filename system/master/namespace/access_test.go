@@ -155,7 +155,8 @@ func TestAccess(t *testing.T) {
 	}
 }
 
-// TestNothingIsColdAtFirst: before accesses were recorded, before a store was mounted, and between a backup and now everything may have been read.
+// TestNothingIsColdAtFirst: before accesses were recorded, before a store was mounted, and between
+// a backup and now everything may have been read.
 func TestNothingIsColdAtFirst(t *testing.T) {
 	b := newAccessBed(t)
 	old := b.h.Now().Add(-1000 * day).UnixNano()
@@ -171,7 +172,10 @@ func TestNothingIsColdAtFirst(t *testing.T) {
 
 	// The state of a cluster that knew nothing of accesses.
 	var keys [][]byte
-	_ = b.tee.store.Records(inodestore.TableAccess, nil, nil, func(key, _ []byte) bool { keys = append(keys, append([]byte(nil), key...)); return true })
+	_ = b.tee.store.Records(inodestore.TableAccess, nil, nil, func(key, _ []byte) bool {
+		keys = append(keys, append([]byte(nil), key...))
+		return true
+	})
 	index := b.tee.AppliedIndex()
 	if err := b.tee.store.Apply(index, func(batch inodestore.Batch) {
 		for _, key := range keys {
@@ -188,7 +192,8 @@ func TestNothingIsColdAtFirst(t *testing.T) {
 	b.unread("two days after an upgrade", "/m/a", 2*day)
 	b.mount(t, "/late", false)
 	late := b.tee.Mounts().At("/late").ID
-	if at, err := lastAccess(b.tee.store.Record, &inodestore.Inode{ID: 1 << 40}, late); b.h.Now().Sub(at) > time.Hour || err != nil {
+	if at, err := lastAccess(b.tee.store.Record, &inodestore.Inode{ID: 1 << 40},
+		late); b.h.Now().Sub(at) > time.Hour || err != nil {
 		t.Errorf("files of a new mount count as read at %v, %v", at, err)
 	}
 	if err := b.e.Renumber(background); err != nil {
@@ -197,8 +202,9 @@ func TestNothingIsColdAtFirst(t *testing.T) {
 	b.unread("after a restore", "/m/a", 0)
 }
 
-// TestFoundFilesAreInUse: what the store has anew, such as a directory that was renamed there, does not count as unread since its modification time. While
-// the mount itself is new no record is made for it.
+// TestFoundFilesAreInUse: what the store has anew, such as a directory that was renamed there, does
+// not count as unread since its modification time. While the mount itself is new no record is made
+// for it.
 func TestFoundFilesAreInUse(t *testing.T) {
 	b := newAccessBed(t)
 	old := b.h.Now().Add(-1000 * day)

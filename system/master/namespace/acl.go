@@ -22,7 +22,8 @@ func (e *Evaluator) setACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, 
 		return nil
 	}
 	if len(op.Value) > maxXattrBytes {
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "%d bytes, the limit is %d", len(op.Value), maxXattrBytes)
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "%d bytes, the limit is %d",
+			len(op.Value), maxXattrBytes)
 	}
 	a, err := dfs.ParseACL(string(op.Value))
 	switch {

@@ -53,7 +53,8 @@ func (m *StateMachine) Apply(entries []journal.Entry) []error {
 	}
 	if err != nil {
 		// The entry is committed, so a replica that cannot apply it must stop serving.
-		panic(dfs.Wrap(err, "apply journal entry to the inode store", "").Error() + ": this master stops; repair its disk, or delete its data so that it rejoins the cluster")
+		panic(dfs.Wrap(err, "apply journal entry to the inode store", "").Error() +
+			": this master stops; repair its disk, or delete its data so that it rejoins the cluster")
 	}
 	if t := m.leases.Load(); t != nil && t.Busy() {
 		for _, effects := range accepted {

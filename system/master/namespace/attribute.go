@@ -15,7 +15,9 @@ import (
 //
 // It returns InvalidArgument for values out of range, and PermissionDenied by the rules of chmod(2)
 // and chown(2).
-func (e *Evaluator) SetAttribute(ctx context.Context, r Request, p dfs.Path, op *proto.SetAttribute, onApplied func(*inodestore.Inode)) (Outcome, error) {
+func (e *Evaluator) SetAttribute(
+	ctx context.Context, r Request, p dfs.Path, op *proto.SetAttribute, onApplied func(*inodestore.Inode),
+) (Outcome, error) {
 	const what = "set attribute"
 	return e.change(ctx, r, p, what, func(t *txn, n *inodestore.Inode) error {
 		if err := checkChange(&r, n, op, p); err != nil {
@@ -75,12 +77,14 @@ func checkChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs.
 		return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may change the owner")
 	}
 	if op.Group != nil && *op.Group != n.Group && !r.super() && !r.Identity.MemberOf(*op.Group) {
-		return dfs.Errorf(dfs.PermissionDenied, what, string(p), "user %q is not in group %q", r.Identity.User, *op.Group)
+		return dfs.Errorf(dfs.PermissionDenied, what, string(p), "user %q is not in group %q",
+			r.Identity.User, *op.Group)
 	}
 	if op.Mode != nil || op.Owner != nil || op.Group != nil {
 		return checkOwner(r, n, what, p)
 	}
-	timeOnly := op.Pinned == nil && op.Ttl == nil && op.TtlAction == nil && op.ReplicationMin == nil && op.ReplicationMax == nil
+	timeOnly := op.Pinned == nil && op.Ttl == nil && op.TtlAction == nil && op.ReplicationMin == nil &&
+		op.ReplicationMax == nil
 	if op.ModTime != nil && timeOnly && r.Identity.User == n.Owner {
 		return nil
 	}
@@ -110,7 +114,8 @@ func setAttributes(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) erro
 	}
 	if op.TtlAction != nil {
 		if uint32(*op.TtlAction) > uint32(dfs.TTLFree) {
-			return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "unknown TTL action %d: want 0 to %d", *op.TtlAction, dfs.TTLFree)
+			return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "unknown TTL action %d: want 0 to %d",
+				*op.TtlAction, dfs.TTLFree)
 		}
 		n.TTLAction = dfs.TTLAction(*op.TtlAction)
 	}
@@ -136,7 +141,8 @@ func setTTL(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
 	case *op.Ttl < 0:
 		return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "TTL %d: want 0 (none) or more", *op.Ttl)
 	case n.IsDir() && !op.Recursive && *op.Ttl > 0:
-		return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "a directory cannot have a TTL: set it recursively on its files")
+		return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p),
+			"a directory cannot have a TTL: set it recursively on its files")
 	case !n.IsDir():
 		n.TTL = time.Duration(*op.Ttl)
 	}
@@ -146,8 +152,10 @@ func setTTL(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
 // change edits a copy of p's inode and logs it. edit must replace the inode's maps instead of
 // modifying them. onApplied, if not nil, runs on this leader after the entry is applied, and is
 // lost in a failover.
-func (e *Evaluator) change(ctx context.Context, r Request, p dfs.Path, op string, edit func(*txn, *inodestore.Inode) error,
-	onApplied func(*inodestore.Inode)) (Outcome, error) {
+func (e *Evaluator) change(
+	ctx context.Context, r Request, p dfs.Path, op string, edit func(*txn, *inodestore.Inode) error,
+	onApplied func(*inodestore.Inode),
+) (Outcome, error) {
 	var out Outcome
 	var err error
 	out.Proposal, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {

@@ -45,8 +45,8 @@ func hanging(t *testing.T) (*Evaluator, *held) {
 	return e, j
 }
 
-// TestFullBatchHoldsCallersUp: when the journal hangs, the open batch grows to its bound and no further; callers wait, give
-// up at their deadline, and go on when it is proposed.
+// TestFullBatchHoldsCallersUp: when the journal hangs, the open batch grows to its bound and no
+// further; callers wait, give up at their deadline, and go on when it is proposed.
 func TestFullBatchHoldsCallersUp(t *testing.T) {
 	e, j := hanging(t)
 	defer e.Close()
@@ -84,7 +84,8 @@ func TestFullBatchHoldsCallersUp(t *testing.T) {
 	done(t, last, nil)
 }
 
-// TestSettleWaitsForWhatFlies (INV-3): with nothing open and an entry under way, Settle returns after it is applied.
+// TestSettleWaitsForWhatFlies (INV-3): with nothing open and an entry under way, Settle returns
+// after it is applied.
 func TestSettleWaitsForWhatFlies(t *testing.T) {
 	e, j := hanging(t)
 	defer e.Close()
@@ -113,8 +114,8 @@ func TestSettleWaitsForWhatFlies(t *testing.T) {
 	done(t, out, nil)
 }
 
-// TestClaimOutlivesItsCaller: what was proposed under a claim is applied before the next one gets the paths, also when whoever proposed it was cut
-// off: it goes by the applied state.
+// TestClaimOutlivesItsCaller: what was proposed under a claim is applied before the next one gets
+// the paths, also when whoever proposed it was cut off: it goes by the applied state.
 func TestClaimOutlivesItsCaller(t *testing.T) {
 	e, j := hanging(t)
 	defer e.Close()
@@ -146,7 +147,8 @@ func TestClaimOutlivesItsCaller(t *testing.T) {
 	}
 }
 
-// TestRequestsThatComeTogether: a request with More is held for those behind it, and goes as soon as anybody would wait for it.
+// TestRequestsThatComeTogether: a request with More is held for those behind it, and goes as soon
+// as anybody would wait for it.
 func TestRequestsThatComeTogether(t *testing.T) {
 	over, cancel := context.WithCancel(background)
 	cancel()

@@ -44,8 +44,9 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 const (
 	idsPerSecond      = 1 << 22 // keeps IDs below 2^53, the limit of many JSON parsers, until 2038
 	versionsPerMinute = 64
-	// versionsPerRestore is the least step of the version base. It keeps the base above the versions
-	// in a backup that was taken shortly after an earlier restore, when the clock has hardly moved.
+	// versionsPerRestore is the least step of the version base. It keeps the base above the
+	// versions in a backup that was taken shortly after an earlier restore, when the clock has
+	// hardly moved.
 	versionsPerRestore = 1 << 16
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/forebay/forebay/system/journal/memjournal"
 )
 
-// TestRenumber: after a restore ids and versions are new to everybody, also under the next leader, and a file of the backup keeps its
-// version until its content changes.
+// TestRenumber: after a restore ids and versions are new to everybody, also under the next leader,
+// and a file of the backup keeps its version until its content changes.
 func TestRenumber(t *testing.T) {
 	l := newLeader(t)
 	write := func(p dfs.Path) uint32 { return l.begin(t, asRoot, p, dfs.WriteMustCache).LastVersion }
@@ -27,7 +27,8 @@ func TestRenumber(t *testing.T) {
 	}
 	check := func(name dfs.Path) {
 		t.Helper()
-		if n := l.mkdir(t, name); uint64(n.ID) < uint64(before.Unix())*idsPerSecond || n.ID <= old.ID || uint64(n.ID) >= 1<<53 {
+		if n := l.mkdir(t, name); uint64(n.ID) < uint64(before.Unix())*idsPerSecond || n.ID <= old.ID ||
+			uint64(n.ID) >= 1<<53 {
 			t.Errorf("%s has id %d", name, n.ID)
 		}
 	}

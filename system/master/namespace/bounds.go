@@ -17,23 +17,31 @@ func checkCreate(op *proto.CreateFile, p dfs.Path) error {
 	const what = "create"
 	switch {
 	case uint32(op.WriteType) > uint32(dfs.WriteAsyncThrough):
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "unknown write type %d: want 0 to %d", op.WriteType, dfs.WriteAsyncThrough)
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "unknown write type %d: want 0 to %d",
+			op.WriteType, dfs.WriteAsyncThrough)
 	case uint32(op.TtlAction) > uint32(dfs.TTLFree):
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "unknown TTL action %d: want 0 to %d", op.TtlAction, dfs.TTLFree)
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "unknown TTL action %d: want 0 to %d",
+			op.TtlAction, dfs.TTLFree)
 	case op.Ttl < 0:
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "TTL %d: want 0 (none) or more", op.Ttl)
 	case len(op.Symlink) >= dfs.MaxLinkBytes:
-		return dfs.Errorf(dfs.NameTooLong, what, string(p), "the link's target has %d bytes: want fewer than %d", len(op.Symlink), dfs.MaxLinkBytes)
+		return dfs.Errorf(dfs.NameTooLong, what, string(p), "the link's target has %d bytes: want fewer than %d",
+			len(op.Symlink), dfs.MaxLinkBytes)
 	case len(op.Special) > maxSpecialBytes || op.Special != "" && op.Symlink != "":
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a special file needs a description of at most %d bytes, and cannot be a symbolic link", maxSpecialBytes)
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p),
+			"a special file needs a description of at most %d bytes, and cannot be a symbolic link", maxSpecialBytes)
 	case op.Symlink+op.Special != "" && op.Overwrite:
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a symbolic link or special file cannot replace anything")
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p),
+			"a symbolic link or special file cannot replace anything")
 	case op.WriteType != proto.WriteType(dfs.WriteMustCache) && (op.Special != "" || op.Symlink != "" && !op.Empty):
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "a symbolic link has no content, and a special file exists only in the namespace (MUST_CACHE)")
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p),
+			"a symbolic link has no content, and a special file exists only in the namespace (MUST_CACHE)")
 	case op.Empty && op.Overwrite:
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "an empty file cannot be created with overwrite: truncate the existing file")
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p),
+			"an empty file cannot be created with overwrite: truncate the existing file")
 	case op.ReplicationDurable < 0:
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "durable replicas %d: want 0 or more", op.ReplicationDurable)
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "durable replicas %d: want 0 or more",
+			op.ReplicationDurable)
 	}
 	return checkReplication(op.ReplicationMin, op.ReplicationMax, what, p)
 }
@@ -59,7 +67,9 @@ func checkLength(length, blockSize int64, op, path string) error {
 		return dfs.Errorf(dfs.InvalidArgument, op, path, "length %d", length)
 	}
 	if blockSize > 0 && length/blockSize >= MaxFileBlocks {
-		return dfs.Errorf(dfs.InvalidArgument, op, path, "length %d is over %d blocks of %d bytes: create it with a larger block size", length, MaxFileBlocks, blockSize)
+		return dfs.Errorf(dfs.InvalidArgument, op, path,
+			"length %d is over %d blocks of %d bytes: create it with a larger block size",
+			length, MaxFileBlocks, blockSize)
 	}
 	return nil
 }

@@ -142,5 +142,7 @@ func failure(err error) error {
 	if dfs.IsKind(err, dfs.NotLeader) {
 		return err
 	}
-	return &dfs.Error{Kind: dfs.Unavailable, Op: "commit", Detail: err.Error() + "; the leadership may change: retry", Err: err}
+	return &dfs.Error{
+		Kind: dfs.Unavailable, Op: "commit", Detail: err.Error() + "; the leadership may change: retry", Err: err,
+	}
 }

@@ -16,7 +16,9 @@ import (
 //
 // It returns Stale if the version is no longer being written, PermissionDenied for another session
 // or user, and NotFound if the file was removed.
-func (e *Evaluator) Complete(ctx context.Context, r Request, op *proto.CompleteFile, onApplied func(before, after *inodestore.Inode)) (Outcome, error) {
+func (e *Evaluator) Complete(
+	ctx context.Context, r Request, op *proto.CompleteFile, onApplied func(before, after *inodestore.Inode),
+) (Outcome, error) {
 	var out Outcome
 	var err error
 	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
@@ -29,7 +31,8 @@ func (e *Evaluator) Complete(ctx context.Context, r Request, op *proto.CompleteF
 		if op.ModTime != nil {
 			n.ModTime = time.Unix(0, *op.ModTime)
 		}
-		if op.WrittenTime != 0 && dfs.UnixNanos(before.ModTime) != op.BaseModTime && before.ChangeTime.After(time.Unix(0, op.WrittenTime)) {
+		if op.WrittenTime != 0 && dfs.UnixNanos(before.ModTime) != op.BaseModTime &&
+			before.ChangeTime.After(time.Unix(0, op.WrittenTime)) {
 			n.ModTime = before.ModTime // Another client set it after the last buffered write.
 		}
 		n.Fingerprint, n.Writing = op.Fingerprint, false
@@ -70,7 +73,8 @@ func (e *Evaluator) CheckComplete(r Request, op *proto.CompleteFile) (*inodestor
 // planComplete checks a completion without effects. The caller holds e.mu.
 func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile) (*inodestore.Inode, openWrite, error) {
 	const what = "complete"
-	n, open, err := e.writing(r, cmp.Or(dfs.SessionID(op.CreateSession), r.Session), dfs.InodeID(op.Inode), op.Version, what, op.Path)
+	n, open, err := e.writing(r, cmp.Or(dfs.SessionID(op.CreateSession), r.Session), dfs.InodeID(op.Inode),
+		op.Version, what, op.Path)
 	if err == nil {
 		err = e.checkStillWritable(what, op.Path)
 	}
@@ -88,7 +92,8 @@ func (e *Evaluator) checkStillWritable(op, path string) error {
 		return nil
 	}
 	if mount, _ := e.m.Mounts().Resolve(p); mount != nil && mount.ReadOnly {
-		return dfs.Errorf(dfs.ReadOnly, op, path, "the mount at %s became read-only while the file was being written", mount.Path)
+		return dfs.Errorf(dfs.ReadOnly, op, path, "the mount at %s became read-only while the file was being written",
+			mount.Path)
 	}
 	return nil
 }
@@ -119,13 +124,16 @@ func (e *Evaluator) NeedsStore(id dfs.InodeID, version uint32) bool {
 
 // writing returns the inode and open write of a version that session is writing. Session IDs are
 // not secret, so r's user must also own the file or have write permission.
-func (e *Evaluator) writing(r *Request, session dfs.SessionID, id dfs.InodeID, version uint32, op, path string) (*inodestore.Inode, openWrite, error) {
+func (e *Evaluator) writing(
+	r *Request, session dfs.SessionID, id dfs.InodeID, version uint32, op, path string,
+) (*inodestore.Inode, openWrite, error) {
 	n, open, err := e.openVersion(id, version, op, path)
 	if err != nil {
 		return n, open, err
 	}
 	if open.session != session {
-		return nil, open, dfs.Errorf(dfs.PermissionDenied, op, path, "version %d of inode %d is being written by another session", version, id)
+		return nil, open, dfs.Errorf(dfs.PermissionDenied, op, path,
+			"version %d of inode %d is being written by another session", version, id)
 	}
 	if r.Identity.User != n.Owner {
 		err = checkAccess(r, n, permWrite, op, dfs.Path(path))
@@ -144,7 +152,8 @@ func (e *Evaluator) CheckOldPath(r Request, p dfs.Path, op string) error {
 	case err != nil:
 		return dfs.Wrap(err, op, string(p))
 	case f.inode != nil:
-		return dfs.Errorf(dfs.Conflict, op, string(p), "another file now has the path at which this one was written: write again")
+		return dfs.Errorf(dfs.Conflict, op, string(p),
+			"another file now has the path at which this one was written: write again")
 	case f.missing > 1 && f.deepest.Loaded:
 		return nil // Its directory is gone, so only this writer can have put anything there.
 	}
@@ -160,7 +169,8 @@ func (e *Evaluator) openVersion(id dfs.InodeID, version uint32, op, path string)
 	}
 	if !found || open.version != version {
 		return nil, openWrite{}, dfs.Errorf(dfs.Stale, op, path,
-			"version %d of inode %d is not being written: it was completed, removed, taken over by another writer, or its session expired", version, id)
+			"version %d of inode %d is not being written: it was completed, removed, taken over by another writer, "+
+				"or its session expired", version, id)
 	}
 	n, err := open.find(e.view, id)
 	if err == nil && n == nil {
@@ -198,7 +208,8 @@ func (t *txn) abandon(n *inodestore.Inode) {
 	if n.Version == 0 {
 		t.drop(n)
 		// A removed directory has no location, and must not get a record again.
-		if dir, err := inodeByID(t.e.view, t.e.view.record, n.Parent); err == nil && dir != nil || n.Parent == dfs.RootID {
+		if dir, err := inodeByID(t.e.view, t.e.view.record, n.Parent); err == nil && dir != nil ||
+			n.Parent == dfs.RootID {
 			t.touch(n.Parent)
 		}
 		return

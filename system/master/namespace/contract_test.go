@@ -24,8 +24,9 @@ func as(user string) Request {
 	return Request{Identity: dfs.Identity{User: user, Groups: []string{user}}, Superuser: "root"}
 }
 
-// TestChecksAgree: what a Check says is what the mutation says right after it. Package master changes the under store in
-// between, so a Check that is milder would leave the store changed for nothing, and one that is stricter would refuse.
+// TestChecksAgree: what a Check says is what the mutation says right after it. Package master
+// changes the under store in between, so a Check that is milder would leave the store changed for
+// nothing, and one that is stricter would refuse.
 func TestChecksAgree(t *testing.T) {
 	for seed := range uint64(10) {
 		rng := rand.New(rand.NewPCG(seed, 3))
@@ -63,16 +64,19 @@ func TestChecksAgree(t *testing.T) {
 				_, check = l.e.CheckSetAttribute(r, p, op)
 				_, verdict = l.e.SetAttribute(background, r, p, op, nil)
 			case 4:
-				_, _ = l.e.Create(background, r, p, &proto.CreateFile{Mode: 0o644, Recursive: yes, WriteType: proto.WriteType(dfs.WriteMustCache)})
+				_, _ = l.e.Create(background, r, p,
+					&proto.CreateFile{Mode: 0o644, Recursive: yes, WriteType: proto.WriteType(dfs.WriteMustCache)})
 			}
 			if dfs.KindOf(check) != dfs.KindOf(verdict) || (check == nil) != (verdict == nil) {
-				t.Fatalf("seed %d, step %d, %s by %s: the check says %v, the mutation %v", seed, step, what, r.Identity.User, check, verdict)
+				t.Fatalf("seed %d, step %d, %s by %s: the check says %v, the mutation %v",
+					seed, step, what, r.Identity.User, check, verdict)
 			}
 		}
 	}
 }
 
-// TestPermissionTable: which class of bits counts for whom, alone: an owner is not helped by what others may do.
+// TestPermissionTable: which class of bits counts for whom, alone: an owner is not helped by what
+// others may do.
 func TestPermissionTable(t *testing.T) {
 	n := &inodestore.Inode{Owner: "ann", Group: "staff"}
 	member := Request{Identity: dfs.Identity{User: "bob", Groups: []string{"bob", "staff"}}, Superuser: "root"}
@@ -82,10 +86,14 @@ func TestPermissionTable(t *testing.T) {
 		want uint32
 		may  bool
 	}{
-		{as("ann"), 0o700, permRead | permWrite | permExecute, true}, {as("ann"), 0o077, permRead, false}, {as("ann"), 0o400, permRead, true},
-		{as("ann"), 0o400, permRead | permWrite, false}, {member, 0o070, permRead | permWrite | permExecute, true}, {member, 0o707, permRead, false},
-		{as("eve"), 0o007, permRead | permWrite | permExecute, true}, {as("eve"), 0o770, permExecute, false}, {as("eve"), 0o001, permExecute, true},
-		{as("root"), 0, permRead | permWrite | permExecute, true}, {Request{Identity: dfs.Identity{User: "svc"}, Superuser: "svc"}, 0, permWrite, true},
+		{as("ann"), 0o700, permRead | permWrite | permExecute, true}, {as("ann"), 0o077, permRead, false},
+		{as("ann"), 0o400, permRead, true},
+		{as("ann"), 0o400, permRead | permWrite, false}, {member, 0o070, permRead | permWrite | permExecute, true},
+		{member, 0o707, permRead, false},
+		{as("eve"), 0o007, permRead | permWrite | permExecute, true}, {as("eve"), 0o770, permExecute, false},
+		{as("eve"), 0o001, permExecute, true},
+		{as("root"), 0, permRead | permWrite | permExecute, true},
+		{Request{Identity: dfs.Identity{User: "svc"}, Superuser: "svc"}, 0, permWrite, true},
 	} {
 		n.Mode = c.mode
 		if got := allowed(&c.who, n, c.want); got != c.may {
@@ -137,7 +145,8 @@ func TestXattrBounds(t *testing.T) {
 	}
 }
 
-// TestXattrCopies: a stored inode is immutable, so an attribute's value must not be the caller's memory.
+// TestXattrCopies: a stored inode is immutable, so an attribute's value must not be the caller's
+// memory.
 func TestXattrCopies(t *testing.T) {
 	l := newLeader(t)
 	l.end(t, asRoot, l.begin(t, asRoot, "/f", dfs.WriteMustCache))
@@ -152,7 +161,8 @@ func TestXattrCopies(t *testing.T) {
 	}
 }
 
-// TestListPages: pages hold what was asked for, and at most maxListBytes, and together they are the directory.
+// TestListPages: pages hold what was asked for, and at most maxListBytes, and together they are the
+// directory.
 func TestListPages(t *testing.T) {
 	l := newLeader(t)
 	var last Outcome
@@ -201,8 +211,8 @@ func TestListPages(t *testing.T) {
 	}
 }
 
-// TestWaitApplied: it returns when its index is applied and not before, at once when it is, and leaves nothing behind for
-// a caller who gave up.
+// TestWaitApplied: it returns when its index is applied and not before, at once when it is, and
+// leaves nothing behind for a caller who gave up.
 func TestWaitApplied(t *testing.T) {
 	m := newMachine(t, host.NewReal())
 	apply := func(index uint64) {
@@ -244,8 +254,8 @@ func TestWaitApplied(t *testing.T) {
 // disk is a real host with a disk in memory.
 func disk(fs vfs.FS) host.Host { return inodestoretest.NewDisk(fs) }
 
-// TestRestore: a machine that takes over a snapshot knows exactly what the one that wrote it knew, wakes who waits for its
-// index, and goes on from its position (INV-2).
+// TestRestore: a machine that takes over a snapshot knows exactly what the one that wrote it knew,
+// wakes who waits for its index, and goes on from its position (INV-2).
 func TestRestore(t *testing.T) {
 	h := disk(vfs.NewMem())
 	open := func(dir string) *StateMachine {
@@ -277,7 +287,8 @@ func TestRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	to := open("/to")
-	to.Apply([]journal.Entry{{Index: 1, Data: appendEntry(nil, entryHeader{epoch: 99, sequence: 1}, nil)}}) // its own, older history
+	// Its own, older history.
+	to.Apply([]journal.Entry{{Index: 1, Data: appendEntry(nil, entryHeader{epoch: 99, sequence: 1}, nil)}})
 	woken := make(chan error, 1)
 	go func() { woken <- to.WaitApplied(background, index) }()
 	if err := to.Restore("/snapshot"); err != nil {
@@ -311,8 +322,8 @@ func TestRestore(t *testing.T) {
 	e.Close()
 }
 
-// TestSessionEdges: one nonce is one session however often it is asked for, also while the first answer is under way; ends
-// may be repeated; and what a session may say of sequences.
+// TestSessionEdges: one nonce is one session however often it is asked for, also while the first
+// answer is under way; ends may be repeated; and what a session may say of sequences.
 func TestSessionEdges(t *testing.T) {
 	l := newLeader(t)
 	first, a, err := l.e.OpenSession(background, 77, "client")
@@ -354,7 +365,8 @@ func TestSessionEdges(t *testing.T) {
 	}
 	stranger := asRoot
 	stranger.Sequence = 4 // without a session there is nothing to remember it by
-	if _, err := l.e.MakeDirectory(background, stranger, "/e", &proto.MakeDirectory{}, false); !dfs.IsKind(err, dfs.SessionExpired) {
+	if _, err := l.e.MakeDirectory(background, stranger, "/e", &proto.MakeDirectory{}, false); !dfs.IsKind(err,
+		dfs.SessionExpired) {
 		t.Errorf("a sequence without a session: %v", err)
 	}
 	l.e.Close()

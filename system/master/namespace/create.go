@@ -34,8 +34,10 @@ func (t *Proposal) Result() (id dfs.InodeID, version uint32, count int64) {
 // that needs a missing under store.
 func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto.CreateFile) (Outcome, error) {
 	const what = "create"
-	if op.BlockSize != 0 && (op.BlockSize < minBlockSizeBytes || op.BlockSize > maxBlockSizeBytes || op.BlockSize%dfs.PageSizeBytes != 0) {
-		return Outcome{}, dfs.Errorf(dfs.InvalidArgument, what, string(p), "block size %d: want a multiple of 1 MiB between 1 MiB and 4 GiB", op.BlockSize)
+	if op.BlockSize != 0 &&
+		(op.BlockSize < minBlockSizeBytes || op.BlockSize > maxBlockSizeBytes || op.BlockSize%dfs.PageSizeBytes != 0) {
+		return Outcome{}, dfs.Errorf(dfs.InvalidArgument, what, string(p),
+			"block size %d: want a multiple of 1 MiB between 1 MiB and 4 GiB", op.BlockSize)
 	}
 	if p.IsRoot() {
 		return Outcome{}, dfs.Errorf(dfs.IsDirectory, what, string(p), "the root is a directory")
@@ -50,7 +52,9 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 			return err
 		}
 		f, err := lookup(e.view, &r, p)
-		if op.IfInode != 0 && (dfs.IsKind(err, dfs.NotDirectory) || err == nil && (f.inode == nil || uint64(fileID(f.inode)) != op.IfInode)) {
+		if op.IfInode != 0 &&
+			(dfs.IsKind(err, dfs.NotDirectory) ||
+				err == nil && (f.inode == nil || uint64(fileID(f.inode)) != op.IfInode)) {
 			return dfs.Errorf(dfs.Stale, what, string(p), "the file was removed, renamed or replaced")
 		}
 		if err != nil {
@@ -104,7 +108,8 @@ func (e *Evaluator) checkWritable(op string, p dfs.Path, w dfs.WriteType) error 
 			return nil
 		}
 		return dfs.Errorf(dfs.InvalidArgument, op, string(p),
-			"no under store is mounted here, which %s needs: mount one with 'forebay fs mount', or write with MUST_CACHE", w)
+			"no under store is mounted here, which %s needs: mount one with 'forebay fs mount', or write "+
+				"with MUST_CACHE", w)
 	}
 	if mount.ReadOnly {
 		return dfs.Errorf(dfs.ReadOnly, op, string(p), "the mount at %s is read-only", mount.Path)
@@ -115,7 +120,8 @@ func (e *Evaluator) checkWritable(op string, p dfs.Path, w dfs.WriteType) error 
 // checkName rejects names that are reserved for staged objects.
 func checkName(op string, p dfs.Path, rel string) error {
 	if ufs.IsStaged(rel) {
-		return dfs.Errorf(dfs.InvalidArgument, op, string(p), "names that begin with %q are reserved: choose another", ufs.TempPrefix)
+		return dfs.Errorf(dfs.InvalidArgument, op, string(p), "names that begin with %q are reserved: choose another",
+			ufs.TempPrefix)
 	}
 	return nil
 }
@@ -196,9 +202,11 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 	case linkedFile(f.inode) != 0:
 		return nil, ErrPrimaryMoved
 	case f.inode.Type == dfs.TypeSpecial:
-		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p), "a special file (%s) has this name: remove it first", f.inode.Target)
+		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p),
+			"a special file (%s) has this name: remove it first", f.inode.Target)
 	case isContentless(f.inode):
-		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p), "a symbolic link has this name: write to its target %q, or remove it first", f.inode.Target)
+		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p),
+			"a symbolic link has this name: write to its target %q, or remove it first", f.inode.Target)
 	}
 	// A FUSE mount writes for descriptors that were opened earlier, which a chmod does not revoke.
 	flush := op.IfInode != 0 && r.opened(f.inode)
@@ -206,7 +214,8 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 		return nil, err
 	}
 	if op.IfVersion != 0 && op.IfVersion != f.inode.Version {
-		return nil, dfs.Errorf(dfs.Stale, what, string(p), "the file has version %d, not %d: read it again", f.inode.Version, op.IfVersion)
+		return nil, dfs.Errorf(dfs.Stale, what, string(p), "the file has version %d, not %d: read it again",
+			f.inode.Version, op.IfVersion)
 	}
 	if f.inode.Writing && op.NoTakeover {
 		return nil, dfs.Errorf(dfs.Incomplete, what, string(p), "another client is writing the file: try again")

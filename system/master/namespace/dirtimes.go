@@ -57,7 +57,8 @@ func (t *txn) touch(dir dfs.InodeID) {
 }
 
 // touchIfSynced touches dir if this metadata sync has added or removed one of its entries. firstNew
-// is the evaluator's nextID before the sync. Loading a directory for the first time changes nothing.
+// is the evaluator's nextID before the sync. Loading a directory for the first time changes
+// nothing.
 func (t *txn) touchIfSynced(dir *inodestore.Inode, firstNew uint64) {
 	if dir.Loaded && slices.ContainsFunc(t.effects, func(e effect) bool {
 		return e.kind == effectDeleteInode && e.parent == dir.ID ||

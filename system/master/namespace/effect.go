@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/cachelease"
 	"github.com/forebay/forebay/system/master/inodestore"
-	"github.com/forebay/forebay/system/master/promise"
 )
 
 // effectKind is the type of an effect. The values are persistent, so only append to the list.
@@ -44,11 +44,11 @@ func (e *effect) size() int {
 }
 
 // dentry returns the directory entry that an effect on an inode changes.
-func (e *effect) dentry() promise.Dentry {
+func (e *effect) dentry() cachelease.Dentry {
 	if e.inode != nil {
-		return promise.Dentry{Parent: e.inode.Parent, Name: e.inode.Name}
+		return cachelease.Dentry{Parent: e.inode.Parent, Name: e.inode.Name}
 	}
-	return promise.Dentry{Parent: e.parent, Name: e.name}
+	return cachelease.Dentry{Parent: e.parent, Name: e.name}
 }
 
 // sessionResults holds the results of one session's mutations in one entry. The client needs no

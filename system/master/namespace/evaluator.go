@@ -7,8 +7,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/journal"
+	"github.com/forebay/forebay/system/master/cachelease"
 	"github.com/forebay/forebay/system/master/inodestore"
-	"github.com/forebay/forebay/system/master/promise"
 )
 
 // Limits of the group commit.
@@ -36,7 +36,7 @@ type Evaluator struct {
 	onFatal      func(error)
 	onUnfinished func(dfs.FileVersion) // see OnUnfinished; may be nil
 	stopped      host.Event            // set when nothing more will be proposed
-	leases       *promise.Table        // see SetLeaseTable; may be nil
+	leases       *cachelease.Table     // see SetLeaseTable; may be nil
 
 	mu         sync.Mutex // guards the following fields; never held while blocking
 	view       *overlay
@@ -123,6 +123,8 @@ func (e *Evaluator) newBatch() *batch {
 	if e.open != nil {
 		capacity = len(e.open.effects)
 	}
-	return &batch{sequence: e.sequence, effects: make([]effect, 0, capacity), results: map[dfs.SessionID]*sessionResults{},
-		due: e.h.NewEvent(), done: e.h.NewEvent()}
+	return &batch{
+		sequence: e.sequence, effects: make([]effect, 0, capacity), results: map[dfs.SessionID]*sessionResults{},
+		due: e.h.NewEvent(), done: e.h.NewEvent(),
+	}
 }

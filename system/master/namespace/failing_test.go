@@ -84,8 +84,9 @@ func newFailing(t *testing.T) (*leader, *failingStore) {
 	return l, s
 }
 
-// TestQueueWithUnreadableEntry: an entry of the persist queue that cannot be read, or whose directory cannot, fails the
-// page. A shorter page would read as the end of the queue, and an unmount would drop the only copies behind it.
+// TestQueueWithUnreadableEntry: an entry of the persist queue that cannot be read, or whose
+// directory cannot, fails the page. A shorter page would read as the end of the queue, and an
+// unmount would drop the only copies behind it.
 func TestQueueWithUnreadableEntry(t *testing.T) {
 	l, s := newFailing(t)
 	l.mount(t, "/m", false)
@@ -109,8 +110,8 @@ func TestQueueWithUnreadableEntry(t *testing.T) {
 	}
 }
 
-// TestBrokenDisk: when the state cannot be read, every operation says so, and none decides as if there were nothing: a
-// create would hide a file, a removal would leave what it names.
+// TestBrokenDisk: when the state cannot be read, every operation says so, and none decides as if
+// there were nothing: a create would hide a file, a removal would leave what it names.
 func TestBrokenDisk(t *testing.T) {
 	l, s := newFailing(t)
 	l.mount(t, "/m", false)
@@ -135,8 +136,14 @@ func TestBrokenDisk(t *testing.T) {
 			_, err := l.e.MakeDirectory(background, asRoot, "/x", &proto.MakeDirectory{}, false)
 			return err
 		},
-		"create": func() error { _, err := l.e.Create(background, asRoot, "/m/waits", &proto.CreateFile{}); return err },
-		"rename": func() error { _, err := l.e.Rename(background, asRoot, "/d", "/e", &proto.Rename{}, nil); return err },
+		"create": func() error {
+			_, err := l.e.Create(background, asRoot, "/m/waits", &proto.CreateFile{})
+			return err
+		},
+		"rename": func() error {
+			_, err := l.e.Rename(background, asRoot, "/d", "/e", &proto.Rename{}, nil)
+			return err
+		},
 		"remove": func() error { _, err := l.e.Remove(background, asRoot, "/d", &proto.Remove{}, nil); return err },
 		"set": func() error {
 			_, err := l.e.SetAttribute(background, asRoot, "/d", &proto.SetAttribute{}, nil)
@@ -157,18 +164,24 @@ func TestBrokenDisk(t *testing.T) {
 			_, err := l.e.SyncChildren(background, nil, "/m", []SyncEntry{{Entry: ufs.Entry{Name: "n"}}}, true, nil)
 			return err
 		},
-		"close":        func() error { return l.e.CloseSession(background, session) },
-		"check mkdir":  func() error { _, err := l.e.CheckMakeDirectory(asRoot, "/x", &proto.MakeDirectory{}); return err },
+		"close": func() error { return l.e.CloseSession(background, session) },
+		"check mkdir": func() error {
+			_, err := l.e.CheckMakeDirectory(asRoot, "/x", &proto.MakeDirectory{})
+			return err
+		},
 		"check rename": func() error { _, err := l.e.CheckRename(asRoot, "/d", "/e", false); return err },
 		"check remove": func() error { _, err := l.e.CheckRemove(asRoot, "/d", &proto.Remove{}); return err },
-		"check set":    func() error { _, err := l.e.CheckSetAttribute(asRoot, "/d", &proto.SetAttribute{}); return err },
-		"left":         func() error { return l.e.CheckOldPath(asRoot, "/m/x", "complete") },
-		"path":         func() error { _, _, err := l.tee.PathOf(n.ID); return err },
-		"queue":        func() error { _, err := l.tee.PersistQueue(0, 5); return err },
-		"due":          func() error { _, _, err := l.tee.DueTTLs(time.Now(), nil, 5); return err },
-		"peek":         func() error { _, _, _, err := l.tee.Peek("/d"); return err },
-		"new machine":  func() error { _, err := NewStateMachine(l.h, s); return err },
-		"new leader":   func() error { _, err := NewEvaluator(l.h, l.tee.StateMachine, nil, nil); return err },
+		"check set": func() error {
+			_, err := l.e.CheckSetAttribute(asRoot, "/d", &proto.SetAttribute{})
+			return err
+		},
+		"left":        func() error { return l.e.CheckOldPath(asRoot, "/m/x", "complete") },
+		"path":        func() error { _, _, err := l.tee.PathOf(n.ID); return err },
+		"queue":       func() error { _, err := l.tee.PersistQueue(0, 5); return err },
+		"due":         func() error { _, _, err := l.tee.DueTTLs(time.Now(), nil, 5); return err },
+		"peek":        func() error { _, _, _, err := l.tee.Peek("/d"); return err },
+		"new machine": func() error { _, err := NewStateMachine(l.h, s); return err },
+		"new leader":  func() error { _, err := NewEvaluator(l.h, l.tee.StateMachine, nil, nil); return err },
 	} {
 		if err := op(); !errors.Is(err, errBroken) {
 			t.Errorf("%s: %v", name, err)
@@ -185,17 +198,21 @@ func TestBrokenDisk(t *testing.T) {
 	checkRecords(t, l.tee.StateMachine)
 }
 
-// TestApplyCannotFollow: a replica whose disk refuses what the log says has no other way than to stop, with what to do.
+// TestApplyCannotFollow: a replica whose disk refuses what the log says has no other way than to
+// stop, with what to do.
 func TestApplyCannotFollow(t *testing.T) {
 	l, s := newFailing(t)
 	l.e.Close()
 	s.full = true
 	defer func() {
-		if text := fmt.Sprint(recover()); !strings.Contains(text, "the disk is broken") || !strings.Contains(text, "repair its disk") {
+		if text := fmt.Sprint(recover()); !strings.Contains(text, "the disk is broken") ||
+			!strings.Contains(text, "repair its disk") {
 			t.Errorf("it stopped with %q", text)
 		}
 	}()
-	l.tee.StateMachine.Apply([]journal.Entry{{Index: 1000, Data: appendEntry(nil, entryHeader{epoch: 5, sequence: 1}, nil)}})
+	l.tee.StateMachine.Apply([]journal.Entry{
+		{Index: 1000, Data: appendEntry(nil, entryHeader{epoch: 5, sequence: 1}, nil)},
+	})
 	t.Error("it went on")
 }
 
@@ -231,7 +248,8 @@ func TestDamagedRecords(t *testing.T) {
 func TestTruncatedEntries(t *testing.T) {
 	n := &inodestore.Inode{ID: 5, Parent: 1, Name: "name", Owner: "o", Length: 7, BlockSize: 1 << 20}
 	effects := []effect{{kind: effectPutInode, inode: n}, {kind: effectDeleteInode, parent: 3, name: "x"},
-		{kind: effectPutRecord, table: 'l', key: []byte("key"), value: []byte("value")}, {kind: effectDeleteRecord, table: 'l', key: []byte("key")},
+		{kind: effectPutRecord, table: 'l', key: []byte("key"), value: []byte("value")},
+		{kind: effectDeleteRecord, table: 'l', key: []byte("key")},
 		{kind: effectResults, results: &sessionResults{session: 9, ackedBelow: 4, results: []result{{5, 6, 7, 8}}}}}
 	whole := appendEntry(nil, entryHeader{1, 2, 3}, effects)
 	ends := map[int]int{} // where an effect ends: how many there are by then
@@ -248,7 +266,9 @@ func TestTruncatedEntries(t *testing.T) {
 			t.Errorf("%d bytes: kind of %v", cut, err)
 		}
 	}
-	for name, b := range map[string][]byte{"an unknown effect": append(whole[:len(whole):len(whole)], 99), "a newer format": {entryFormat + 1}} {
+	for name, b := range map[string][]byte{
+		"an unknown effect": append(whole[:len(whole):len(whole)], 99), "a newer format": {entryFormat + 1},
+	} {
 		if _, _, err := decodeEntry(nil, b); err == nil {
 			t.Errorf("%s was read", name)
 		}

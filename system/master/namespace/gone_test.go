@@ -14,12 +14,15 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// linkBed has files of several owners and modes, in directories and mounts that let others in, or do not.
+// linkBed has files of several owners and modes, in directories and mounts that let others in, or
+// do not.
 func linkBed(t *testing.T) *leader {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	l.mount(t, "/stored", false)
-	for dir, mode := range map[dfs.Path]uint32{"/": 0o777, "/m": 0o777, "/open": 0o777, "/sticky": 0o1777, "/listed": 0o755, "/shut": 0o700} {
+	for dir, mode := range map[dfs.Path]uint32{
+		"/": 0o777, "/m": 0o777, "/open": 0o777, "/sticky": 0o1777, "/listed": 0o755, "/shut": 0o700,
+	} {
 		l.mkdir(t, dir)
 		out, err := l.e.SetAttribute(background, asRoot, dir, &proto.SetAttribute{Mode: &mode}, nil)
 		done(t, out, err)
@@ -28,11 +31,15 @@ func linkBed(t *testing.T) *leader {
 		owner string
 		op    *proto.CreateFile
 	}{
-		"/open/mine": {"ann", &proto.CreateFile{Mode: 0o600}}, "/open/readable": {"bob", &proto.CreateFile{Mode: 0o644}},
-		"/open/writable": {"bob", &proto.CreateFile{Mode: 0o666}}, "/open/setuid": {"bob", &proto.CreateFile{Mode: 0o4777}},
-		"/open/setgid": {"bob", &proto.CreateFile{Mode: 0o2777}}, "/open/symlink": {"bob", &proto.CreateFile{Mode: 0o777, Symlink: "x"}},
-		"/open/my-symlink": {"ann", &proto.CreateFile{Mode: 0o777, Symlink: "x"}}, "/open/fifo": {"bob", &proto.CreateFile{Mode: 0o666, Special: "fifo"}},
-		"/shut/f": {"root", &proto.CreateFile{Mode: 0o666}}, "/m/f": {"ann", &proto.CreateFile{Mode: 0o600}},
+		"/open/mine":       {"ann", &proto.CreateFile{Mode: 0o600}},
+		"/open/readable":   {"bob", &proto.CreateFile{Mode: 0o644}},
+		"/open/writable":   {"bob", &proto.CreateFile{Mode: 0o666}},
+		"/open/setuid":     {"bob", &proto.CreateFile{Mode: 0o4777}},
+		"/open/setgid":     {"bob", &proto.CreateFile{Mode: 0o2777}},
+		"/open/symlink":    {"bob", &proto.CreateFile{Mode: 0o777, Symlink: "x"}},
+		"/open/my-symlink": {"ann", &proto.CreateFile{Mode: 0o777, Symlink: "x"}},
+		"/open/fifo":       {"bob", &proto.CreateFile{Mode: 0o666, Special: "fifo"}},
+		"/shut/f":          {"root", &proto.CreateFile{Mode: 0o666}}, "/m/f": {"ann", &proto.CreateFile{Mode: 0o600}},
 	} {
 		f.op.WriteType = proto.WriteType(dfs.WriteMustCache)
 		r := as(f.owner)
@@ -50,8 +57,8 @@ func linkBed(t *testing.T) *leader {
 	return l
 }
 
-// TestWhoMayLink: names are given by who may write where they come, and to files that are his, or that he may read and write: as Linux protects hard links.
-// A link that is refused changes nothing.
+// TestWhoMayLink: names are given by who may write where they come, and to files that are his, or
+// that he may read and write: as Linux protects hard links. A link that is refused changes nothing.
 func TestWhoMayLink(t *testing.T) {
 	l := linkBed(t)
 	for _, c := range []struct {
@@ -101,14 +108,16 @@ func TestWhoMayLink(t *testing.T) {
 			t.Errorf("%s links %s to %s: %v, want %v", c.user, c.from, c.to, err, c.want)
 		}
 		if now := dump(t, l.tee.StateMachine); err != nil && now != before {
-			t.Errorf("%s links %s to %s: it was refused, and changed: %s", c.user, c.from, c.to, firstDifference(now, before))
+			t.Errorf("%s links %s to %s: it was refused, and changed: %s",
+				c.user, c.from, c.to, firstDifference(now, before))
 		}
 		checkRecords(t, l.tee.StateMachine)
 	}
 }
 
-// TestAsManyNamesAsMayBe: a file has so many names and no more, whichever is asked by, until one goes. When the file goes they all do, in steps that keep to
-// their limit, and a follower ends with the same.
+// TestAsManyNamesAsMayBe: a file has so many names and no more, whichever is asked by, until one
+// goes. When the file goes they all do, in steps that keep to their limit, and a follower ends with
+// the same.
 func TestAsManyNamesAsMayBe(t *testing.T) {
 	l := newLeader(t)
 	l.mkdir(t, "/d/e")
@@ -158,7 +167,8 @@ func TestAsManyNamesAsMayBe(t *testing.T) {
 	}
 }
 
-// TestNamesOfNothing: between a file's end and that of its names these are as good as gone, for whatever is asked.
+// TestNamesOfNothing: between a file's end and that of its names these are as good as gone, for
+// whatever is asked.
 func TestNamesOfNothing(t *testing.T) {
 	plain := func(p dfs.Path) *proto.CreateFile {
 		return &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache), Overwrite: p != ""}
@@ -167,7 +177,9 @@ func TestNamesOfNothing(t *testing.T) {
 		do   func(l *leader) (Outcome, error)
 		want dfs.Kind
 	}{
-		"remove": {func(l *leader) (Outcome, error) { return l.e.Remove(background, asRoot, "/d/g", &proto.Remove{}, nil) }, 0},
+		"remove": {func(l *leader) (Outcome, error) {
+			return l.e.Remove(background, asRoot, "/d/g", &proto.Remove{}, nil)
+		}, 0},
 		"remove the dir": {func(l *leader) (Outcome, error) {
 			return l.e.Remove(background, asRoot, "/d", &proto.Remove{Recursive: true}, nil)
 		}, 0},
@@ -187,7 +199,8 @@ func TestNamesOfNothing(t *testing.T) {
 		}, dfs.Stale},
 		"link": {func(l *leader) (Outcome, error) { return l.e.Link(background, asRoot, "/d/g", "/x") }, dfs.NotFound},
 		"lock": {func(l *leader) (Outcome, error) {
-			out, err := l.e.LockFile(background, l.sessionOn(t, 1, "root"), &proto.LockFile{Path: "/d/g", Inode: 4, Delegate: true})
+			out, err := l.e.LockFile(background, l.sessionOn(t, 1, "root"),
+				&proto.LockFile{Path: "/d/g", Inode: 4, Delegate: true})
 			return Outcome{Proposal: out.Proposal}, err
 		}, dfs.Stale},
 	} {
@@ -205,7 +218,10 @@ func TestNamesOfNothing(t *testing.T) {
 			if _, err := l.e.Create(background, asRoot, "/d/g", plain("/d/g")); err != ErrPrimaryMoved {
 				t.Errorf("written to: %v", err)
 			}
-			if err := l.tee.View(func(r inodestore.Reader) error { _, _, err := l.tee.Status(r, &asRoot, "/d/g"); return err }); !dfs.IsKind(err, dfs.NotFound) {
+			if err := l.tee.View(func(r inodestore.Reader) error {
+				_, _, err := l.tee.Status(r, &asRoot, "/d/g")
+				return err
+			}); !dfs.IsKind(err, dfs.NotFound) {
 				t.Errorf("its status: %v", err)
 			}
 			out, err = c.do(l)
@@ -259,7 +275,8 @@ func directories(m *StateMachine) (at map[dfs.Path]*inodestore.Inode, below map[
 // changeTree does one thing that directories come or go by.
 func (l *leader) changeTree(t *testing.T, rng *rand.Rand) (out Outcome, err error) {
 	pick := func() dfs.Path {
-		return []dfs.Path{"/", "/m", "/n"}[rng.IntN(3)].Join([]string{"a", "b"}[rng.IntN(2)] + strings.Repeat("/c", rng.IntN(3)))
+		return []dfs.Path{"/", "/m", "/n"}[rng.IntN(3)].Join(
+			[]string{"a", "b"}[rng.IntN(2)] + strings.Repeat("/c", rng.IntN(3)))
 	}
 	switch p := pick(); rng.IntN(8) {
 	case 0, 1:
@@ -269,7 +286,8 @@ func (l *leader) changeTree(t *testing.T, rng *rand.Rand) (out Outcome, err erro
 	case 3:
 		return l.e.Remove(background, asRoot, p, &proto.Remove{Recursive: true}, nil)
 	case 4:
-		return l.e.Create(background, asRoot, p, &proto.CreateFile{Recursive: true, Empty: true, WriteType: proto.WriteType(dfs.WriteMustCache)})
+		return l.e.Create(background, asRoot, p,
+			&proto.CreateFile{Recursive: true, Empty: true, WriteType: proto.WriteType(dfs.WriteMustCache)})
 	case 5:
 		return l.e.ChangeMount(background, asRoot, "/m", false, "/n")
 	case 6:
@@ -280,14 +298,17 @@ func (l *leader) changeTree(t *testing.T, rng *rand.Rand) (out Outcome, err erro
 		return out, err
 	default: // what a store says: the same name is a directory, a file, or nothing
 		dir := []dfs.Path{"/m", "/n"}[rng.IntN(2)]
-		entries := []SyncEntry{{Entry: ufs.Entry{Name: "a", Dir: rng.IntN(2) == 0}}, {Entry: ufs.Entry{Name: "b", Dir: true}, Gone: rng.IntN(2) == 0}}
+		entries := []SyncEntry{
+			{Entry: ufs.Entry{Name: "a", Dir: rng.IntN(2) == 0}},
+			{Entry: ufs.Entry{Name: "b", Dir: true}, Gone: rng.IntN(2) == 0},
+		}
 		_, err := l.e.SyncChildren(background, nil, dir, entries, true, nil)
 		return Outcome{}, err
 	}
 }
 
-// TestDirectoriesCountThoseInThem: whatever directories come or go by, each tells the right number of links; or that it is not known, if a former version, which did
-// not count, has made it.
+// TestDirectoriesCountThoseInThem: whatever directories come or go by, each tells the right number
+// of links; or that it is not known, if a former version, which did not count, has made it.
 func TestDirectoriesCountThoseInThem(t *testing.T) {
 	for seed := range uint64(10) {
 		rng := rand.New(rand.NewPCG(seed, 21))
@@ -313,13 +334,17 @@ func TestDirectoriesCountThoseInThem(t *testing.T) {
 				told[want == 1]++
 				if rng.IntN(500) == 0 && !former[n.ID] {
 					former[n.ID] = true
-					proposal, err := l.e.do(background, asRoot, nil, func(t *txn) error { t.deleteRecord(inodestore.TableDirs, idKey(uint64(n.ID))); return nil })
+					proposal, err := l.e.do(background, asRoot, nil, func(t *txn) error {
+						t.deleteRecord(inodestore.TableDirs, idKey(uint64(n.ID)))
+						return nil
+					})
 					done(t, Outcome{Proposal: proposal}, err)
 				}
 			}
 		}
 		if len(former) == 0 || told[true] < 100 || told[false] < 100 {
-			t.Errorf("seed %d: %d directories of a former version, %v were told: the test shows little", seed, len(former), told)
+			t.Errorf("seed %d: %d directories of a former version, %v were told: the test shows little",
+				seed, len(former), told)
 		}
 	}
 }

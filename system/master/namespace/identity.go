@@ -136,7 +136,8 @@ func (m *StateMachine) putEndedEpochs(b inodestore.Batch) {
 	for _, p := range m.ended {
 		b.PutRecord(inodestore.TableMeta, metaEpochs, idKey(p.Number+1))
 		if p.Number > 0 {
-			b.PutRecord(inodestore.TableMeta, endedKey(p.Number), binary.BigEndian.AppendUint64(idKey(p.Epoch), p.Sequence))
+			b.PutRecord(inodestore.TableMeta, endedKey(p.Number),
+				binary.BigEndian.AppendUint64(idKey(p.Epoch), p.Sequence))
 		}
 		if p.Number > endedEpochsKept {
 			b.DeleteRecord(inodestore.TableMeta, endedKey(p.Number-endedEpochsKept))

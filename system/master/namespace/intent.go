@@ -154,7 +154,9 @@ func (e *Evaluator) Acknowledge(ctx context.Context, r Request, p dfs.Path) (Out
 // AdoptDirectory completes a retried mkdir whose directory a sync has already loaded from the under
 // store. It gives the directory the requested mode and owner. Another program may have created it
 // at the same moment, but the two cases cannot be distinguished.
-func (e *Evaluator) AdoptDirectory(ctx context.Context, r Request, p dfs.Path, op *proto.MakeDirectory) (Outcome, error) {
+func (e *Evaluator) AdoptDirectory(
+	ctx context.Context, r Request, p dfs.Path, op *proto.MakeDirectory,
+) (Outcome, error) {
 	var out Outcome
 	var err error
 	out.Proposal, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
@@ -166,7 +168,8 @@ func (e *Evaluator) AdoptDirectory(ctx context.Context, r Request, p dfs.Path, o
 			return existing(&inodestore.Inode{}, false, p)
 		}
 		after := *f.inode
-		after.Mode, after.Owner, after.Group, after.Persist = op.Mode&0o7777, r.Identity.User, groupOf(&r, f.parent), dfs.Persisted
+		after.Mode, after.Owner, after.Group, after.Persist = op.Mode&0o7777, r.Identity.User,
+			groupOf(&r, f.parent), dfs.Persisted
 		inherit(&after, f.parent)
 		e.keepStored(p, f.inode, &after)
 		t.putInode(&after)

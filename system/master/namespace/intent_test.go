@@ -19,8 +19,8 @@ func (l *leader) found(t *testing.T, r Request) bool {
 	return r.HasIntent
 }
 
-// TestIntents (INV-2): an intent is found by retries of its own mutation alone, from the moment that Intend returns until the mutation's
-// entry, a refusal, or the session's end takes it away.
+// TestIntents (INV-2): an intent is found by retries of its own mutation alone, from the moment
+// that Intend returns until the mutation's entry, a refusal, or the session's end takes it away.
 func TestIntents(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
@@ -35,7 +35,8 @@ func TestIntents(t *testing.T) {
 	other, foreign := r, r
 	other.Sequence, foreign.Session = 6, l.session(t, 2)
 	if !l.found(t, r) || l.found(t, other) || l.found(t, foreign) {
-		t.Errorf("found by its retry %t, by another mutation %t, by another session %t", l.found(t, r), l.found(t, other), l.found(t, foreign))
+		t.Errorf("found by its retry %t, by another mutation %t, by another session %t",
+			l.found(t, r), l.found(t, other), l.found(t, foreign))
 	}
 	out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
 	done(t, out, err)
@@ -63,7 +64,8 @@ func TestIntents(t *testing.T) {
 		t.Errorf("the session's end left %v: %v", all, err)
 	}
 	other.Sequence, other.HasIntent = 10, false
-	if err := l.e.LogIntent(background, &other, nil); !dfs.IsKind(err, dfs.SessionExpired) || other.HasIntent || l.found(t, other) {
+	if err := l.e.LogIntent(background, &other, nil); !dfs.IsKind(err, dfs.SessionExpired) || other.HasIntent ||
+		l.found(t, other) {
 		t.Errorf("an intent of a session that has ended, which nobody would remove: %v", err)
 	}
 }
@@ -79,8 +81,9 @@ func TestIntentsOfNobody(t *testing.T) {
 	}
 }
 
-// TestIntentSurvivesItsLeader (INV-1): the next leader finds what the one before was about to do, and answers the retry as if it had
-// done it itself: with the directory that is there, as the mutation wanted it.
+// TestIntentSurvivesItsLeader (INV-1): the next leader finds what the one before was about to do,
+// and answers the retry as if it had done it itself: with the directory that is there, as the
+// mutation wanted it.
 func TestIntentSurvivesItsLeader(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
@@ -114,7 +117,8 @@ func TestIntentSurvivesItsLeader(t *testing.T) {
 	}
 }
 
-// TestAcknowledge: of what an earlier try has done only the answer is new, and a removal has nothing to show.
+// TestAcknowledge: of what an earlier try has done only the answer is new, and a removal has
+// nothing to show.
 func TestAcknowledge(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot

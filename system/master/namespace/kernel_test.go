@@ -18,15 +18,16 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// kernel is a folder of the local file system, on which a thread of its own acts as other users: what may be done there is what
-// applications expect of Forebay.
+// kernel is a folder of the local file system, on which a thread of its own acts as other users:
+// what may be done there is what applications expect of Forebay.
 type kernel struct {
 	t    *testing.T
 	root string
 	acts chan func()
 }
 
-// The users and groups of the comparison, by their numbers; the kernel needs no names. ann and bob share a group.
+// The users and groups of the comparison, by their numbers; the kernel needs no names. ann and bob
+// share a group.
 var (
 	uids = map[string]int{"root": 0, "ann": 3001, "bob": 3002, "eve": 3003}
 	gids = map[string]int{"root": 0, "ann": 3001, "bob": 3002, "eve": 3003, "staff": 4000}
@@ -74,7 +75,8 @@ func (k *kernel) as(user string, act func() error) (err error) {
 			groups = append(groups, uint32(gids[g]))
 		}
 		// Raw, since the library would change all threads.
-		_, _, errno := syscall.RawSyscall(syscall.SYS_SETGROUPS, uintptr(len(groups)), uintptr(unsafe.Pointer(&groups[0])), 0)
+		_, _, errno := syscall.RawSyscall(syscall.SYS_SETGROUPS, uintptr(len(groups)),
+			uintptr(unsafe.Pointer(&groups[0])), 0)
 		if errno != 0 {
 			err = fmt.Errorf("set groups: %w", errno)
 			return
@@ -111,7 +113,10 @@ func (c *perm) path() dfs.Path {
 	}
 }
 
-var modes = []uint32{0o777, 0o755, 0o750, 0o700, 0o070, 0o007, 0o711, 0o733, 0o555, 0o1777, 0o1770, 0o1733, 0o644, 0o000, 0o4755, 0o2755, 0o6777, 0o6766, 0o2640}
+var modes = []uint32{
+	0o777, 0o755, 0o750, 0o700, 0o070, 0o007, 0o711, 0o733, 0o555, 0o1777, 0o1770, 0o1733, 0o644, 0o000, 0o4755,
+	0o2755, 0o6777, 0o6766, 0o2640,
+}
 
 // operation is one by name, done at both.
 func (c *perm) operation(user string) (what string, here, there error) {
@@ -126,7 +131,8 @@ func (c *perm) operation(user string) (what string, here, there error) {
 		there = c.k.as(user, func() error { return syscall.Mkdir(c.k.at(p), mode) })
 	case 2:
 		what = "create"
-		out, here = c.l.e.Create(background, r, p, &proto.CreateFile{Mode: mode, WriteType: proto.WriteType(dfs.WriteMustCache)})
+		out, here = c.l.e.Create(background, r, p,
+			&proto.CreateFile{Mode: mode, WriteType: proto.WriteType(dfs.WriteMustCache)})
 		there = c.k.as(user, func() error {
 			fd, err := syscall.Open(c.k.at(p), syscall.O_CREAT|syscall.O_EXCL|syscall.O_WRONLY, mode)
 			if err == nil {
@@ -156,10 +162,12 @@ func (c *perm) operation(user string) (what string, here, there error) {
 		out, here, there = c.chown(user, p)
 	case 7:
 		what = "write"
-		if n, _, _, _ := c.l.tee.Peek(p); n == nil || n.IsDir() { // another mistake for each, which says nothing of rights
+		if n, _, _, _ := c.l.tee.Peek(p); n == nil || n.IsDir() {
+			// Another mistake for each, which says nothing of rights.
 			return "", nil, nil
 		}
-		out, here = c.l.e.Create(background, r, p, &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache), Overwrite: true})
+		out, here = c.l.e.Create(background, r, p,
+			&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache), Overwrite: true})
 		there = c.k.as(user, func() error {
 			fd, err := syscall.Open(c.k.at(p), syscall.O_WRONLY, 0)
 			if err != nil {
@@ -206,8 +214,9 @@ func (c *perm) read(r Request, p dfs.Path) error {
 	})
 }
 
-// compare looks at the mode of what was changed: set-id bits go by themselves. What was made is put right instead: whose group it
-// gets, and what it has of its directory, Forebay decides by other rules.
+// compare looks at the mode of what was changed: set-id bits go by themselves. What was made is put
+// right instead: whose group it gets, and what it has of its directory, Forebay decides by other
+// rules.
 func (c *perm) compare(what string, p dfs.Path, n *inodestore.Inode) {
 	at := c.k.at(p)
 	switch what {
@@ -228,7 +237,8 @@ func (c *perm) compare(what string, p dfs.Path, n *inodestore.Inode) {
 
 // chown gives a path another owner, another group, or both, which may be those that it has.
 func (c *perm) chown(user string, p dfs.Path) (out Outcome, here, there error) {
-	owner, group := []string{"root", "ann", "bob", "eve"}[c.rng.IntN(4)], []string{"root", "ann", "bob", "eve", "staff"}[c.rng.IntN(5)]
+	owner, group := []string{"root", "ann", "bob", "eve"}[c.rng.IntN(4)],
+		[]string{"root", "ann", "bob", "eve", "staff"}[c.rng.IntN(5)]
 	op, uid, gid := &proto.SetAttribute{}, -1, -1
 	which := c.rng.IntN(3)
 	if which != 0 {
@@ -241,9 +251,9 @@ func (c *perm) chown(user string, p dfs.Path) (out Outcome, here, there error) {
 	return out, here, c.k.as(user, func() error { return syscall.Chown(c.k.at(p), uid, gid) })
 }
 
-// TestMayAsInTheKernel: whatever users may do to names and modes here they may do on a local disk, and the other way round: with the
-// bits of every class, sticky directories, and directories that cannot be searched. What both refuse may have two reasons, of which
-// each may tell another one.
+// TestMayAsInTheKernel: whatever users may do to names and modes here they may do on a local disk,
+// and the other way round: with the bits of every class, sticky directories, and directories that
+// cannot be searched. What both refuse may have two reasons, of which each may tell another one.
 func TestMayAsInTheKernel(t *testing.T) {
 	k := newKernel(t)
 	users := []string{"root", "ann", "ann", "bob", "bob", "eve"}
@@ -261,7 +271,8 @@ func TestMayAsInTheKernel(t *testing.T) {
 			user := users[c.rng.IntN(len(users))]
 			what, here, there := c.operation(user)
 			if (here == nil) != (there == nil) {
-				t.Fatalf("seed %d, step %d: %s by %s\nForebay:    %v\nthe kernel: %v", seed, step, what, user, here, there)
+				t.Fatalf("seed %d, step %d: %s by %s\nForebay:    %v\nthe kernel: %v",
+					seed, step, what, user, here, there)
 			}
 			if here == nil {
 				allowed++

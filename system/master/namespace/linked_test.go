@@ -15,7 +15,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// files lists all files below a directory, by each of their names, with their versions and how many names they have.
+// files lists all files below a directory, by each of their names, with their versions and how many
+// names they have.
 func (l *leader) files(t *testing.T, dir dfs.Path) string {
 	t.Helper()
 	found := map[string]string{}
@@ -38,7 +39,8 @@ func (l *leader) files(t *testing.T, dir dfs.Path) string {
 	return strings.Join(all, " ")
 }
 
-// TestNamesAndTheirMount: what becomes of a mount becomes of the files in it by all of their names; so does what its store says of the one name that it knows.
+// TestNamesAndTheirMount: what becomes of a mount becomes of the files in it by all of their names;
+// so does what its store says of the one name that it knows.
 func TestNamesAndTheirMount(t *testing.T) {
 	const m, n = "d/h:v1*3 f:v1*3 g:v1*3", "x:v1*2 y:v1*2"
 	sync := func(entries ...SyncEntry) func(*leader) error {
@@ -64,14 +66,20 @@ func TestNamesAndTheirMount(t *testing.T) {
 		do   func(*leader) error
 		m, n string // what is in the two mounts then
 	}{
-		"changed places": {mutation(func(l *leader) (Outcome, error) { return l.e.ChangeMount(background, asRoot, "/m", false, "/n") }), n, m},
-		"unmounted":      {mutation(func(l *leader) (Outcome, error) { return l.e.Unmount(background, asRoot, "/m") }), "", n},
+		"changed places": {mutation(func(l *leader) (Outcome, error) {
+			return l.e.ChangeMount(background, asRoot, "/m", false, "/n")
+		}), n, m},
+		"unmounted": {mutation(func(l *leader) (Outcome, error) {
+			return l.e.Unmount(background, asRoot, "/m")
+		}), "", n},
 		"unmounted while it moves": {func(l *leader) error {
 			s, _, err := l.e.PlanSwap("/m/f", "")
 			if err == nil {
 				err = l.e.BeginSwap(background, nil, s)
 			}
-			return errors.Join(err, mutation(func(l *leader) (Outcome, error) { return l.e.Unmount(background, asRoot, "/m") })(l), l.e.EndSwap(background, nil, s))
+			return errors.Join(err, mutation(func(l *leader) (Outcome, error) {
+				return l.e.Unmount(background, asRoot, "/m")
+			})(l), l.e.EndSwap(background, nil, s))
 		}, "", n},
 		"the store has lost the file":          {sync(gone("f")), "", n},
 		"the store has a newer file":           {sync(file("f", 7)), "d/h:v2*3 f:v2*3 g:v2*3", n},
@@ -89,7 +97,8 @@ func TestNamesAndTheirMount(t *testing.T) {
 			l.mkdir(t, "/m/d")
 			for _, names := range [][]dfs.Path{{"/m/f", "/m/g", "/m/d/h"}, {"/n/x", "/n/y"}} {
 				f := l.end(t, asRoot, l.begin(t, asRoot, names[0], dfs.WriteAsyncThrough))
-				if err := l.e.SetPersisted(background, nil, names[0], f.ID, 1, ufs.Entry{Fingerprint: "0"}); err != nil {
+				if err := l.e.SetPersisted(background, nil, names[0], f.ID, 1,
+					ufs.Entry{Fingerprint: "0"}); err != nil {
 					t.Fatal(err)
 				}
 				for _, p := range names[1:] {
@@ -115,20 +124,26 @@ func TestNamesAndTheirMount(t *testing.T) {
 	}
 }
 
-// TestNamesAskedAgain: a client that has lost the answer to a link, a removal or a rename gets it from the next leader, and nothing is done twice: what others
-// did meanwhile stays.
+// TestNamesAskedAgain: a client that has lost the answer to a link, a removal or a rename gets it
+// from the next leader, and nothing is done twice: what others did meanwhile stays.
 func TestNamesAskedAgain(t *testing.T) {
 	for name, c := range map[string]struct {
 		do        func(b *accessBed, r Request) (Outcome, error)
 		meanwhile dfs.Path // removed by somebody else before the client asks again
 		want      string
 	}{
-		"link": {func(b *accessBed, r Request) (Outcome, error) { return b.e.Link(background, r, "/f", "/h") }, "/h", "f:v1*2 g:v1*2"},
+		"link": {func(b *accessBed, r Request) (Outcome, error) {
+			return b.e.Link(background, r, "/f", "/h")
+		}, "/h", "f:v1*2 g:v1*2"},
 		"remove": {func(b *accessBed, r Request) (Outcome, error) {
-			return free(b.e, func() (Outcome, error) { return b.e.Remove(background, r, "/f", &proto.Remove{}, nil) }, "/f")
+			return free(b.e, func() (Outcome, error) {
+				return b.e.Remove(background, r, "/f", &proto.Remove{}, nil)
+			}, "/f")
 		}, "", "g:v1*1"},
 		"rename": {func(b *accessBed, r Request) (Outcome, error) {
-			return free(b.e, func() (Outcome, error) { return b.e.Rename(background, r, "/f", "/h", &proto.Rename{}, nil) }, "/f", "/h")
+			return free(b.e, func() (Outcome, error) {
+				return b.e.Rename(background, r, "/f", "/h", &proto.Rename{}, nil)
+			}, "/f", "/h")
 		}, "/h", "g:v1*1"},
 		"rename over itself": {func(b *accessBed, r Request) (Outcome, error) {
 			return b.e.Rename(background, r, "/f", "/g", &proto.Rename{}, nil)
@@ -144,7 +159,9 @@ func TestNamesAskedAgain(t *testing.T) {
 			out, err = c.do(b, r)
 			done(t, out, err)
 			if c.meanwhile != "" {
-				out, err := free(b.e, func() (Outcome, error) { return b.e.Remove(background, asRoot, c.meanwhile, &proto.Remove{}, nil) }, c.meanwhile)
+				out, err := free(b.e, func() (Outcome, error) {
+					return b.e.Remove(background, asRoot, c.meanwhile, &proto.Remove{}, nil)
+				}, c.meanwhile)
 				done(t, out, err)
 			}
 			b.lead()
@@ -161,8 +178,9 @@ func TestNamesAskedAgain(t *testing.T) {
 	}
 }
 
-// TestNamesOnABrokenDisk: a file that cannot be read where it lies is not taken for one that is gone, by whichever name it is asked for: nothing is changed then, and
-// nobody is told to remove its names.
+// TestNamesOnABrokenDisk: a file that cannot be read where it lies is not taken for one that is
+// gone, by whichever name it is asked for: nothing is changed then, and nobody is told to remove
+// its names.
 func TestNamesOnABrokenDisk(t *testing.T) {
 	l, s := newFailing(t)
 	f := l.end(t, asRoot, l.begin(t, asRoot, "/f", dfs.WriteMustCache))
@@ -180,17 +198,24 @@ func TestNamesOnABrokenDisk(t *testing.T) {
 	s.unreadable = "f"
 	for name, op := range map[string]func() error{
 		"status": func() error {
-			return l.tee.View(func(r inodestore.Reader) error { _, _, err := l.tee.Status(r, &asRoot, "/g"); return err })
+			return l.tee.View(func(r inodestore.Reader) error {
+				_, _, err := l.tee.Status(r, &asRoot, "/g")
+				return err
+			})
 		},
 		"link":   func() error { _, err := l.e.Link(background, asRoot, "/g", "/h"); return err },
 		"remove": func() error { _, err := l.e.Remove(background, asRoot, "/g", &proto.Remove{}, nil); return err },
-		"rename": func() error { _, err := l.e.Rename(background, asRoot, "/g", "/h", &proto.Rename{}, nil); return err },
+		"rename": func() error {
+			_, err := l.e.Rename(background, asRoot, "/g", "/h", &proto.Rename{}, nil)
+			return err
+		},
 		"rename over": func() error {
 			_, err := l.e.Rename(background, asRoot, "/other", "/g", &proto.Rename{}, nil)
 			return err
 		},
 		"lock": func() error {
-			_, err := l.e.LockFile(background, session, &proto.LockFile{Path: "/g", Inode: uint64(f.ID), Delegate: true})
+			_, err := l.e.LockFile(background, session,
+				&proto.LockFile{Path: "/g", Inode: uint64(f.ID), Delegate: true})
 			return err
 		},
 		"path": func() error { _, _, err := l.tee.PathOf(f.ID); return err },

@@ -53,7 +53,9 @@ func (m *StateMachine) loadLocks() (*lockTable, error) {
 		if sets, fault = decodeLockSets(value); fault != nil {
 			return false
 		}
-		t.set(dfs.InodeID(keyID(key)), slices.DeleteFunc(sets, func(s lockSet) bool { return m.sessions.byID[s.session] == nil }))
+		t.set(dfs.InodeID(keyID(key)), slices.DeleteFunc(sets, func(s lockSet) bool {
+			return m.sessions.byID[s.session] == nil
+		}))
 		return true
 	})
 	if err == nil {
@@ -127,7 +129,11 @@ func decodeLockSets(b []byte) (sets []lockSet, err error) {
 		s := lockSet{session: dfs.SessionID(d.uvarint()), delegated: d.byte()&1 != 0}
 		for n := d.uvarint(); n > 0 && d.err == nil; n-- {
 			f := d.byte()
-			s.locks = append(s.locks, dfs.Lock{Flock: f&1 != 0, Exclusive: f&2 != 0, Owner: d.uint64(), PID: uint32(d.uvarint()), Start: d.uvarint(), End: d.uvarint()})
+			s.locks = append(s.locks,
+				dfs.Lock{
+					Flock: f&1 != 0, Exclusive: f&2 != 0, Owner: d.uint64(), PID: uint32(d.uvarint()),
+					Start: d.uvarint(), End: d.uvarint(),
+				})
 		}
 		sets = append(sets, s)
 	}
@@ -183,7 +189,8 @@ func (e *Evaluator) LockFile(ctx context.Context, r Request, op *proto.LockFile)
 		}
 		if len(others) > 0 && others[0].delegated {
 			out.Delegate = others[0].session
-			return dfs.Errorf(dfs.Incomplete, what, op.Path, "session %d holds a lock delegation and has been asked to return it: retry shortly", out.Delegate)
+			return dfs.Errorf(dfs.Incomplete, what, op.Path,
+				"session %d holds a lock delegation and has been asked to return it: retry shortly", out.Delegate)
 		}
 		if err := checkConflicts(wanted, others, op.Path); err != nil {
 			probeLockRefused.Reached(e.h)
@@ -211,7 +218,9 @@ func checkConflicts(wanted lockSet, others []lockSet, path string) error {
 		for _, held := range s.locks {
 			for _, l := range wanted.locks {
 				if l.ExcludesRemote(held) {
-					return dfs.Errorf(dfs.Conflict, "lock", path, "session %d holds a lock of bytes %d to %d (process %d)", s.session, held.Start, held.End, held.PID)
+					return dfs.Errorf(dfs.Conflict, "lock", path,
+						"session %d holds a lock of bytes %d to %d (process %d)",
+						s.session, held.Start, held.End, held.PID)
 				}
 			}
 		}
@@ -226,7 +235,9 @@ func checkConflicts(wanted lockSet, others []lockSet, path string) error {
 // open descriptor, later permission changes do not matter.
 func (e *Evaluator) mayLock(r *Request, op *proto.LockFile, what string) error {
 	if len(e.locks.sessions[r.Session]) >= maxFilesOfSession || len(e.locks.files) >= maxLockedFiles {
-		return dfs.Errorf(dfs.NoSpace, what, op.Path, "too many locks: %d files are locked, %d of them by this session", len(e.locks.files), len(e.locks.sessions[r.Session]))
+		return dfs.Errorf(dfs.NoSpace, what, op.Path,
+			"too many locks: %d files are locked, %d of them by this session",
+			len(e.locks.files), len(e.locks.sessions[r.Session]))
 	}
 	p, err := dfs.ParsePath(op.Path)
 	if err != nil {
@@ -265,7 +276,9 @@ func (t *txn) putLockSets(id dfs.InodeID, sets []lockSet) {
 func (t *txn) unlockAll(session dfs.SessionID) {
 	// Sorted, to keep entries deterministic.
 	for _, id := range slices.Sorted(maps.Keys(t.e.locks.sessions[session])) {
-		t.putLockSets(id, slices.DeleteFunc(slices.Clone(t.e.locks.files[id]), func(s lockSet) bool { return s.session == session }))
+		t.putLockSets(id, slices.DeleteFunc(slices.Clone(t.e.locks.files[id]), func(s lockSet) bool {
+			return s.session == session
+		}))
 	}
 }
 

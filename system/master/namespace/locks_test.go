@@ -26,7 +26,8 @@ func (l *leader) sessionOn(t *testing.T, nonce uint64, user string) Request {
 	return r
 }
 
-// lock asks for locks, and waits until it is answered. It tells whether the session decides alone now.
+// lock asks for locks, and waits until it is answered. It tells whether the session decides alone
+// now.
 func (l *leader) lock(r Request, op *proto.LockFile) (alone bool, err error) {
 	out, err := l.e.LockFile(background, r, op)
 	if err == nil {
@@ -43,7 +44,8 @@ func aLock(exclusive bool, start, end uint64) *proto.FileLock {
 	return rpc.LockToProto(dfs.Lock{Exclusive: exclusive, Owner: 1, PID: 7, Start: start, End: end})
 }
 
-// TestSharesOfLocks: the first session decides alone until another one asks; then each has what excludes nobody; and when one is left it decides alone again.
+// TestSharesOfLocks: the first session decides alone until another one asks; then each has what
+// excludes nobody; and when one is left it decides alone again.
 func TestSharesOfLocks(t *testing.T) {
 	l := newLeader(t)
 	f := l.end(t, asRoot, l.begin(t, asRoot, "/f", dfs.WriteMustCache))
@@ -77,7 +79,8 @@ func TestSharesOfLocks(t *testing.T) {
 		{a, &proto.LockFile{Path: "/none", Inode: uint64(f.ID), Delegate: true}, false, dfs.NotFound},
 	} {
 		alone, err := l.lock(step.who, step.op)
-		if alone != step.alone || (err == nil) != (step.kind == dfs.Unknown) || err != nil && !dfs.IsKind(err, step.kind) {
+		if alone != step.alone || (err == nil) != (step.kind == dfs.Unknown) ||
+			err != nil && !dfs.IsKind(err, step.kind) {
 			t.Fatalf("step %d: alone %v, %v", i, alone, err)
 		}
 	}
@@ -93,7 +96,8 @@ func TestWhoMayLock(t *testing.T) {
 	}{{0o600, false}, {0o604, true}, {0o602, true}, {0o601, false}} {
 		out, err := l.e.SetAttribute(background, asRoot, "/f", &proto.SetAttribute{Mode: &c.mode}, nil)
 		done(t, out, err)
-		_, err = l.lock(l.sessionOn(t, uint64(i+1), "ann"), &proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: []*proto.FileLock{aLock(false, 0, 0)}})
+		_, err = l.lock(l.sessionOn(t, uint64(i+1), "ann"),
+			&proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: []*proto.FileLock{aLock(false, 0, 0)}})
 		if (err == nil) != c.may || err != nil && !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("mode %o: %v", c.mode, err)
 		}
@@ -102,13 +106,15 @@ func TestWhoMayLock(t *testing.T) {
 	for i := range many {
 		many[i] = aLock(false, uint64(i), uint64(i))
 	}
-	if _, err := l.lock(l.sessionOn(t, 99, "root"), &proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: many}); !dfs.IsKind(err, dfs.NoSpace) {
+	if _, err := l.lock(l.sessionOn(t, 99, "root"),
+		&proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: many}); !dfs.IsKind(err, dfs.NoSpace) {
 		t.Errorf("%d locks: %v", len(many), err)
 	}
 }
 
-// TestLocksOfRandomSessions: whatever sessions ask for, and however files and sessions end, no two have locks that exclude each other, who decides alone is
-// alone, no file or session that is gone has any; and who reads the records anew knows what the leader knows.
+// TestLocksOfRandomSessions: whatever sessions ask for, and however files and sessions end, no two
+// have locks that exclude each other, who decides alone is alone, no file or session that is gone
+// has any; and who reads the records anew knows what the leader knows.
 func TestLocksOfRandomSessions(t *testing.T) {
 	for seed := range uint64(20) {
 		rng, l := rand.New(rand.NewPCG(seed, 9)), newLeader(t)
@@ -127,7 +133,8 @@ func TestLocksOfRandomSessions(t *testing.T) {
 				out, err := l.e.Remove(background, asRoot, p, &proto.Remove{}, nil)
 				done(t, out, err)
 			case kind == 1:
-				out, err := l.e.Rename(background, asRoot, p, "/"+dfs.Path([]string{"a", "b"}[rng.IntN(2)]), &proto.Rename{}, nil)
+				out, err := l.e.Rename(background, asRoot, p, "/"+dfs.Path([]string{"a", "b"}[rng.IntN(2)]),
+					&proto.Rename{}, nil)
 				done(t, out, err)
 			case kind == 2:
 				if err := l.e.CloseSession(background, who[i].Session); err != nil {
@@ -140,13 +147,15 @@ func TestLocksOfRandomSessions(t *testing.T) {
 					start := uint64(rng.IntN(10))
 					op.Locks = append(op.Locks, aLock(rng.IntN(3) == 0, start, start+uint64(rng.IntN(3))))
 				}
-				if _, err := l.lock(who[i], op); err != nil && !dfs.IsKind(err, dfs.Conflict) && !dfs.IsKind(err, dfs.Incomplete) {
+				if _, err := l.lock(who[i], op); err != nil && !dfs.IsKind(err, dfs.Conflict) &&
+					!dfs.IsKind(err, dfs.Incomplete) {
 					t.Fatal(err)
 				}
 			}
 			again, err := l.tee.loadLocks()
 			if err != nil || !reflect.DeepEqual(again, l.e.locks) {
-				t.Fatalf("seed %d, step %d: the records say %+v, the leader knows %+v: %v", seed, step, again, l.e.locks, err)
+				t.Fatalf("seed %d, step %d: the records say %+v, the leader knows %+v: %v",
+					seed, step, again, l.e.locks, err)
 			}
 			for id, sets := range again.files {
 				for i, s := range sets {
@@ -182,12 +191,14 @@ func TestLocksOfSessionsThatAnOlderLeaderEnded(t *testing.T) {
 	}
 }
 
-// TestHeardBeforeItsLocksEnd: a client that speaks while its locks are about to be ended keeps them.
+// TestHeardBeforeItsLocksEnd: a client that speaks while its locks are about to be ended keeps
+// them.
 func TestHeardBeforeItsLocksEnd(t *testing.T) {
 	l := newLeader(t)
 	f := l.end(t, asRoot, l.begin(t, asRoot, "/f", dfs.WriteMustCache))
 	a := l.sessionOn(t, 1, "root")
-	if _, err := l.lock(a, &proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: []*proto.FileLock{aLock(true, 0, 9)}}); err != nil {
+	if _, err := l.lock(a,
+		&proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: []*proto.FileLock{aLock(true, 0, 9)}}); err != nil {
 		t.Fatal(err)
 	}
 	for _, silent := range []bool{false, true} {

@@ -31,7 +31,8 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 		return found{}, err
 	}
 	if root == nil {
-		return found{}, dfs.Errorf(dfs.Unavailable, "look up", string(p), "the namespace has no root yet: retry in a moment")
+		return found{}, dfs.Errorf(dfs.Unavailable, "look up", string(p),
+			"the namespace has no root yet: retry in a moment")
 	}
 	f := found{inode: root, deepest: root}
 	rest := string(p)
@@ -49,11 +50,13 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 			continue
 		}
 		if !f.inode.IsDir() {
-			return f, dfs.Errorf(dfs.NotDirectory, "look up", string(p), "%q in the path is not a directory", f.inode.Name)
+			return f, dfs.Errorf(dfs.NotDirectory, "look up", string(p), "%q in the path is not a directory",
+				f.inode.Name)
 		}
 		if r.File == 0 && !allowed(r, f.inode, permExecute) {
 			// With r.File, the caller has checked the path of a secondary link instead.
-			return f, dfs.Errorf(dfs.PermissionDenied, "look up", string(p), "user %q may not search directory %q (mode %04o, owner %s:%s)",
+			return f, dfs.Errorf(dfs.PermissionDenied, "look up", string(p),
+				"user %q may not search directory %q (mode %04o, owner %s:%s)",
 				r.Identity.User, nameOf(f.inode), f.inode.Mode, f.inode.Owner, f.inode.Group)
 		}
 		f.parent, f.deepest = f.inode, f.inode

@@ -11,7 +11,9 @@ import (
 // MakeDirectory creates a directory. persisted says whether the under store already has it. With
 // op.Recursive it creates missing ancestors and accepts an existing directory. Otherwise it returns
 // NotFound or AlreadyExists.
-func (e *Evaluator) MakeDirectory(ctx context.Context, r Request, p dfs.Path, op *proto.MakeDirectory, persisted bool) (Outcome, error) {
+func (e *Evaluator) MakeDirectory(
+	ctx context.Context, r Request, p dfs.Path, op *proto.MakeDirectory, persisted bool,
+) (Outcome, error) {
 	const what = "mkdir"
 	var out Outcome
 	var err error
@@ -37,7 +39,8 @@ func (e *Evaluator) MakeDirectory(ctx context.Context, r Request, p dfs.Path, op
 		}
 		out.Inode = t.newDirectory(&r, parent, p.Name(), op.Mode, state, true)
 		recordStored(out.Inode, r.Stored) // The new inode is not shared before the commit.
-		if persisted {                    // Start at an existing directory, because lookups do not see this transaction.
+		if persisted {
+			// Start at an existing directory, because lookups do not see this transaction.
 			err = t.persistUp(f.deepest)
 		}
 		t.result.inode = out.Inode.ID
@@ -81,16 +84,20 @@ func (e *Evaluator) CheckMakeDirectory(r Request, p dfs.Path, op *proto.MakeDire
 		return false, err
 	}
 	if f.missing > 1 && !op.Recursive {
-		return false, dfs.Errorf(dfs.NotFound, "mkdir", string(p), "directory %q does not exist: create it first, or request parents", ancestor(p, f.missing-1))
+		return false, dfs.Errorf(dfs.NotFound, "mkdir", string(p),
+			"directory %q does not exist: create it first, or request parents", ancestor(p, f.missing-1))
 	}
 	return false, checkAccess(&r, f.deepest, permWrite|permExecute, "mkdir", p)
 }
 
 // parents checks that r may create p and returns its parent. If recursive is set, it creates
 // missing ancestors with the state persist.
-func (t *txn) parents(r *Request, f found, p dfs.Path, recursive bool, persist dfs.PersistState, op string) (*inodestore.Inode, error) {
+func (t *txn) parents(
+	r *Request, f found, p dfs.Path, recursive bool, persist dfs.PersistState, op string,
+) (*inodestore.Inode, error) {
 	if f.missing > 1 && !recursive {
-		return nil, dfs.Errorf(dfs.NotFound, op, string(p), "directory %q does not exist: create it first, or request parents", ancestor(p, f.missing-1))
+		return nil, dfs.Errorf(dfs.NotFound, op, string(p),
+			"directory %q does not exist: create it first, or request parents", ancestor(p, f.missing-1))
 	}
 	if err := checkAccess(r, f.deepest, permWrite|permExecute, op, p); err != nil {
 		return nil, err
@@ -109,9 +116,12 @@ func (t *txn) parents(r *Request, f found, p dfs.Path, recursive bool, persist d
 
 // newDirectory creates a directory. empty means that it has no entries in the under store either,
 // so there is nothing to load.
-func (t *txn) newDirectory(r *Request, parent *inodestore.Inode, name string, mode uint32, persist dfs.PersistState, empty bool) *inodestore.Inode {
+func (t *txn) newDirectory(
+	r *Request, parent *inodestore.Inode, name string, mode uint32, persist dfs.PersistState, empty bool,
+) *inodestore.Inode {
 	n := &inodestore.Inode{
-		ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: name, Type: dfs.TypeDirectory, Mode: mode&0o7777 | parent.Mode&modeSetGID,
+		ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: name, Type: dfs.TypeDirectory,
+		Mode:  mode&0o7777 | parent.Mode&modeSetGID,
 		Owner: r.Identity.User, Group: groupOf(r, parent), ModTime: t.e.now(), Persist: persist, Loaded: empty,
 	}
 	if empty { // Otherwise it comes from an under store, and has no ACL.

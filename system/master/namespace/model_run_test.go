@@ -23,8 +23,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// lossy is a journal whose leader dies: after spare entries, one may still be applied with its answer lost, and the rest
-// never happened.
+// lossy is a journal whose leader dies: after spare entries, one may still be applied with its
+// answer lost, and the rest never happened.
 type lossy struct {
 	journal.Journal
 
@@ -64,9 +64,10 @@ func (j *lossy) dieAfter(entries int, answerLost bool) {
 	j.spare, j.lastTaken = entries, !answerLost
 }
 
-// trial runs random mutations against the namespace and the model, several in flight at a time, with leaders that die
-// and retries of what was in doubt. Since retries come in the order of the first tries and a lost entry takes all later
-// ones with it (INV-2), the model, which hears of each mutation once, stays the judge of every answer.
+// trial runs random mutations against the namespace and the model, several in flight at a time,
+// with leaders that die and retries of what was in doubt. Since retries come in the order of the
+// first tries and a lost entry takes all later ones with it (INV-2), the model, which hears of each
+// mutation once, stays the judge of every answer.
 type trial struct {
 	t        *testing.T
 	rng      *rand.Rand
@@ -98,7 +99,8 @@ type begunVersion struct {
 	session int
 }
 
-// inFlight is a mutation whose answer was not waited for. send evaluates it, the first time and again.
+// inFlight is a mutation whose answer was not waited for. send evaluates it, the first time and
+// again.
 type inFlight struct {
 	name     string
 	session  int
@@ -114,11 +116,15 @@ func newTrial(t *testing.T, seed uint64) *trial {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tr := &trial{t: t, rng: rand.New(rand.NewPCG(seed, 77)), h: h, store: store, model: newModel(), inodes: map[int]dfs.InodeID{}}
+	tr := &trial{
+		t: t, rng: rand.New(rand.NewPCG(seed, 77)), h: h, store: store, model: newModel(),
+		inodes: map[int]dfs.InodeID{},
+	}
 	tr.lead()
 	if tr.mounted = seed%2 == 0; tr.mounted {
 		tr.sure(func() error {
-			out, err := tr.e.Mount(background, Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}, mounttable.Mount{Path: "/", URI: "mem://a"})
+			out, err := tr.e.Mount(background, Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"},
+				mounttable.Mount{Path: "/", URI: "mem://a"})
 			if dfs.IsKind(err, dfs.AlreadyExists) {
 				return nil
 			}
@@ -167,7 +173,8 @@ func (tr *trial) lead() {
 	tr.j.dieAfter(20+tr.rng.IntN(200), tr.rng.IntN(2) == 0)
 }
 
-// failover ends the leadership and repeats at the next leader, in order, what nobody had an answer to.
+// failover ends the leadership and repeats at the next leader, in order, what nobody had an answer
+// to.
 func (tr *trial) failover() {
 	tr.deaths++
 	tr.e.Close()
@@ -228,7 +235,9 @@ func (tr *trial) closeSession(i int) {
 	tr.sure(func() error { return tr.e.CloseSession(background, old.id) })
 	tr.model.closeSession(i)
 	tr.collect() // names of files that went
-	_, err := tr.e.MakeDirectory(background, Request{Identity: dfs.Identity{User: "root"}, Session: old.id, Sequence: old.sequence + 1}, "/zombie", &proto.MakeDirectory{}, false)
+	_, err := tr.e.MakeDirectory(background,
+		Request{Identity: dfs.Identity{User: "root"}, Session: old.id, Sequence: old.sequence + 1}, "/zombie",
+		&proto.MakeDirectory{}, false)
 	if !dfs.IsKind(err, dfs.SessionExpired) {
 		tr.fatalf("a mutation of a closed session: %v", err)
 	}
@@ -247,12 +256,17 @@ func (tr *trial) collect() {
 }
 
 // mutate evaluates one mutation and compares its verdict with the model's.
-func (tr *trial) mutate(name, user string, session int, want dfs.Kind, op func(Request) (Outcome, error), learn func(*Proposal)) {
+func (tr *trial) mutate(
+	name, user string, session int, want dfs.Kind, op func(Request) (Outcome, error), learn func(*Proposal),
+) {
 	s := &tr.sessions[session]
 	s.sequence++
 	sequence := s.sequence
 	send := func() (*Proposal, error) {
-		r := Request{Identity: dfs.Identity{User: user, Groups: []string{user}}, Superuser: "root", Session: s.id, Sequence: sequence, AckedBelow: sequence}
+		r := Request{
+			Identity: dfs.Identity{User: user, Groups: []string{user}}, Superuser: "root", Session: s.id,
+			Sequence: sequence, AckedBelow: sequence,
+		}
 		for _, f := range tr.flying {
 			if f.session == session {
 				r.AckedBelow = min(r.AckedBelow, f.sequence)
@@ -348,7 +362,8 @@ func (tr *trial) step() {
 	}
 }
 
-// moveOut does what a leader does before a directory goes: files below it that have names elsewhere move there.
+// moveOut does what a leader does before a directory goes: files below it that have names elsewhere
+// move there.
 func (tr *trial) moveOut(dir dfs.Path) {
 	tr.sure(func() error {
 		var files []dfs.Path
@@ -377,7 +392,8 @@ func (tr *trial) moveOut(dir dfs.Path) {
 	})
 }
 
-// free runs an operation that takes names, from which files that have others move first, as a leader does.
+// free runs an operation that takes names, from which files that have others move first, as a
+// leader does.
 func free(e *Evaluator, op func() (Outcome, error), names ...dfs.Path) (Outcome, error) {
 	for {
 		out, err := op()
@@ -406,8 +422,9 @@ func itself(m *StateMachine, r Request, p dfs.Path, op func(r Request, at dfs.Pa
 	}
 }
 
-// settleLinks waits for the mutations in flight if p may be a hard link. A leader resolves such a name
-// in the applied state, so it may order the operation before them, which the model does not allow for.
+// settleLinks waits for the mutations in flight if p may be a hard link. A leader resolves such a
+// name in the applied state, so it may order the operation before them, which the model does not
+// allow for.
 func (tr *trial) settleLinks(p dfs.Path) {
 	at, _ := tr.m.PrimaryPath(&Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}, p)
 	if at != p || slices.ContainsFunc(tr.flying, func(f *inFlight) bool {
@@ -422,7 +439,9 @@ func (tr *trial) create(user string, session int, p dfs.Path) {
 	overwrite, recursive := tr.rng.IntN(2) == 0, tr.rng.IntN(3) == 0
 	w := dfs.WriteMustCache
 	if tr.mounted {
-		w = []dfs.WriteType{dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough}[tr.rng.IntN(4)]
+		w = []dfs.WriteType{
+			dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough,
+		}[tr.rng.IntN(4)]
 	}
 	n, version, want := tr.model.create(user, session, p, overwrite, recursive)
 	learn := func(t *Proposal) {
@@ -434,8 +453,10 @@ func (tr *trial) create(user string, session int, p dfs.Path) {
 	}
 	tr.mutate("create "+string(p), user, session, want, func(r Request) (Outcome, error) {
 		return itself(tr.m, r, p, func(r Request, p dfs.Path) (Outcome, error) {
-			return tr.e.Create(background, r, p, &proto.CreateFile{Mode: 0o644, Overwrite: overwrite, Recursive: recursive, WriteType: proto.WriteType(w),
-				ReplicationMin: int32(w) % 2})
+			return tr.e.Create(background, r, p, &proto.CreateFile{
+				Mode: 0o644, Overwrite: overwrite, Recursive: recursive, WriteType: proto.WriteType(w),
+				ReplicationMin: int32(w) % 2,
+			})
 		})
 	}, learn)
 	if want == 0 {
@@ -443,7 +464,8 @@ func (tr *trial) create(user string, session int, p dfs.Path) {
 	}
 }
 
-// endWrite completes or abandons a version that was begun at some time, mostly in the session that began it.
+// endWrite completes or abandons a version that was begun at some time, mostly in the session that
+// began it.
 func (tr *trial) endWrite(user string, session int) {
 	if len(tr.begun) == 0 {
 		return
@@ -458,15 +480,21 @@ func (tr *trial) endWrite(user string, session int) {
 			defer tr.collect() // of the other names, if the file goes
 		}
 		want := tr.model.abandon(user, session, b.node, b.version)
-		tr.mutate(fmt.Sprintf("abandon node %d v%d", b.node.id, b.version), user, session, want, func(r Request) (Outcome, error) {
-			return tr.e.Abandon(background, r, &proto.AbandonFile{Inode: uint64(tr.inodes[b.node.id]), Version: b.version})
+		tr.mutate(fmt.Sprintf("abandon node %d v%d", b.node.id, b.version), user, session, want, func(
+			r Request,
+		) (Outcome, error) {
+			return tr.e.Abandon(background, r,
+				&proto.AbandonFile{Inode: uint64(tr.inodes[b.node.id]), Version: b.version})
 		}, nil)
 		return
 	}
 	length := int64(tr.rng.IntN(1000))
 	want := tr.model.complete(user, session, b.node, b.version, length)
-	tr.mutate(fmt.Sprintf("complete node %d v%d", b.node.id, b.version), user, session, want, func(r Request) (Outcome, error) {
-		return tr.e.Complete(background, r, &proto.CompleteFile{Inode: uint64(tr.inodes[b.node.id]), Version: b.version, Length: length}, nil)
+	tr.mutate(fmt.Sprintf("complete node %d v%d", b.node.id, b.version), user, session, want, func(
+		r Request,
+	) (Outcome, error) {
+		return tr.e.Complete(background, r,
+			&proto.CompleteFile{Inode: uint64(tr.inodes[b.node.id]), Version: b.version, Length: length}, nil)
 	}, nil)
 }
 
@@ -489,12 +517,14 @@ func (tr *trial) change(user string, session int, p dfs.Path) {
 		op.Ttl, want = &ttl, tr.model.keep(user, p, ttl > 0)
 	}
 	tr.mutate("set "+string(p), user, session, want, func(r Request) (Outcome, error) {
-		return itself(tr.m, r, p, func(r Request, p dfs.Path) (Outcome, error) { return tr.e.SetAttribute(background, r, p, op, nil) })
+		return itself(tr.m, r, p, func(r Request, p dfs.Path) (Outcome, error) {
+			return tr.e.SetAttribute(background, r, p, op, nil)
+		})
 	}, nil)
 }
 
-// persistOne reports one file of the queue as persisted, which changes nothing that the model knows of. The queue is
-// applied state, and what is proposed may have moved or replaced the file since.
+// persistOne reports one file of the queue as persisted, which changes nothing that the model knows
+// of. The queue is applied state, and what is proposed may have moved or replaced the file since.
 func (tr *trial) persistOne() {
 	queue, err := tr.m.PersistQueue(0, 3)
 	tr.must(err)
@@ -520,7 +550,8 @@ func (tr *trial) tree() string {
 				fmt.Fprintf(&b, "%s/%s leads nowhere\n", path, name)
 				return true
 			}
-			fmt.Fprintf(&b, "%s/%s dir=%v v%d/%d len=%d mode=%o %s:%s writing=%v\n", path, name, n.IsDir(), n.Version, n.LastVersion, n.Length, n.Mode, n.Owner, n.Group, n.Writing)
+			fmt.Fprintf(&b, "%s/%s dir=%v v%d/%d len=%d mode=%o %s:%s writing=%v\n",
+				path, name, n.IsDir(), n.Version, n.LastVersion, n.Length, n.Mode, n.Owner, n.Group, n.Writing)
 			if n.IsDir() {
 				walk(n.ID, path+"/"+name)
 			}
@@ -531,7 +562,8 @@ func (tr *trial) tree() string {
 	return b.String()
 }
 
-// checkRecords: every record that goes along with inodes has its inode, and every inode the records that it needs.
+// checkRecords: every record that goes along with inodes has its inode, and every inode the records
+// that it needs.
 func checkRecords(t *testing.T, m *StateMachine) {
 	t.Helper()
 	root, _ := m.store.Child(0, "")
@@ -546,11 +578,13 @@ func checkRecords(t *testing.T, m *StateMachine) {
 					t.Errorf("inode %d %q: its location says %v, %v", n.ID, n.Name, l, err)
 				}
 			}
-			if value, _ := m.store.Record(inodestore.TableReplicas, idKey(uint64(n.ID))); replicated(n) != (value != nil) {
+			if value, _ := m.store.Record(inodestore.TableReplicas,
+				idKey(uint64(n.ID))); replicated(n) != (value != nil) {
 				t.Errorf("inode %d %q: at least %d copies, and its record is %v", n.ID, n.Name, n.ReplicationMin, value)
 			}
 			if _, found, err := openWriteOf(m.store.Record, n.ID); found != n.Writing || err != nil {
-				t.Errorf("inode %d %q: being written is %v, it has an open write: %v, %v", n.ID, n.Name, n.Writing, found, err)
+				t.Errorf("inode %d %q: being written is %v, it has an open write: %v, %v",
+					n.ID, n.Name, n.Writing, found, err)
 			}
 			if n.IsDir() {
 				walk(n.ID)
@@ -563,7 +597,8 @@ func checkRecords(t *testing.T, m *StateMachine) {
 	for _, n := range located {
 		if id := linkedFile(n); id != 0 {
 			names[id]++
-			if value, _ := m.store.Record(inodestore.TableHardLink, linkKey(id, n.ID)); value == nil || located[id] == nil {
+			if value, _ := m.store.Record(inodestore.TableHardLink, linkKey(id, n.ID)); value == nil ||
+				located[id] == nil {
 				t.Errorf("alias %d %q: its record is %v, its file %+v", n.ID, n.Name, value, located[id])
 			}
 		}
@@ -591,7 +626,8 @@ func checkRecords(t *testing.T, m *StateMachine) {
 		inodestore.TableReplicas: func(n *inodestore.Inode, _ []byte) bool { return replicated(n) },
 		inodestore.TableOpenWrite: func(n *inodestore.Inode, key []byte) bool {
 			open, found, err := openWriteOf(m.store.Record, n.ID)
-			return err == nil && found && n.Writing && open.version == n.LastVersion && open.location == location{n.Parent, n.Name}
+			return err == nil && found && n.Writing && open.version == n.LastVersion &&
+				open.location == location{n.Parent, n.Name}
 		},
 		inodestore.TableDirs: func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
 		inodestore.TableHardLink: func(n *inodestore.Inode, key []byte) bool {
@@ -611,7 +647,8 @@ func checkRecords(t *testing.T, m *StateMachine) {
 	}
 	_ = m.store.Records(inodestore.TableAccess, nil, nil, func(key, _ []byte) bool {
 		id := keyID(key)
-		if n := located[dfs.InodeID(id)]; id != allFiles && m.Mounts().ByID(dfs.MountID(id)) == nil && (n == nil || n.IsDir()) {
+		if n := located[dfs.InodeID(id)]; id != allFiles && m.Mounts().ByID(dfs.MountID(id)) == nil &&
+			(n == nil || n.IsDir()) {
 			t.Errorf("access record %x is of inode %+v", key, n)
 		}
 		return true

@@ -10,8 +10,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// model is the namespace as a person would write it down: a tree of nodes, versions of files, who writes what, and the
-// rules of permission. It shares no code with the package, and is the judge of it in TestModel.
+// model is the namespace as a person would write it down: a tree of nodes, versions of files, who
+// writes what, and the rules of permission. It shares no code with the package, and is the judge of
+// it in TestModel.
 type model struct {
 	root   *node
 	writes map[writeKey]*write
@@ -46,7 +47,10 @@ type writeKey struct {
 type write struct{ session int }
 
 func newModel() *model {
-	return &model{root: &node{children: map[string]*node{}, mode: 0o755, owner: "root", group: "root"}, writes: map[writeKey]*write{}}
+	return &model{
+		root:   &node{children: map[string]*node{}, mode: 0o755, owner: "root", group: "root"},
+		writes: map[writeKey]*write{},
+	}
 }
 
 func (n *node) dir() bool { return n.children != nil }
@@ -65,7 +69,8 @@ func (n *node) may(user string, bits uint32) bool {
 	return mode&bits == bits
 }
 
-// find walks to p. It gives the node (nil when missing), the last directory on the way, and how many names are missing.
+// find walks to p. It gives the node (nil when missing), the last directory on the way, and how
+// many names are missing.
 func (m *model) find(user string, p dfs.Path) (n, last *node, missing int, kind dfs.Kind) {
 	n, last = m.root, m.root
 	for _, name := range p.Components() {
@@ -217,8 +222,8 @@ func (m *model) endWrite(n *node, version uint32) {
 	}
 }
 
-// unlink takes a node out, with all of its names. Writers below a removed directory reach their files until garbage collection has, which the
-// test runs to its end after each removal.
+// unlink takes a node out, with all of its names. Writers below a removed directory reach their
+// files until garbage collection has, which the test runs to its end after each removal.
 func (m *model) unlink(n *node) {
 	for _, h := range slices.Clone(n.names) {
 		n.take(h.parent, h.name)
@@ -395,7 +400,8 @@ func (m *model) String() string {
 		slices.Sort(names)
 		for _, name := range names {
 			c := n.children[name]
-			fmt.Fprintf(&b, "%s/%s dir=%v v%d/%d len=%d mode=%o %s:%s writing=%v\n", path, name, c.dir(), c.version, c.last, c.length, c.mode, c.owner, c.group, c.writing)
+			fmt.Fprintf(&b, "%s/%s dir=%v v%d/%d len=%d mode=%o %s:%s writing=%v\n",
+				path, name, c.dir(), c.version, c.last, c.length, c.mode, c.owner, c.group, c.writing)
 			walk(c, path+"/"+name)
 		}
 	}

@@ -24,7 +24,8 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 			return dfs.Errorf(dfs.PermissionDenied, what, string(m.Path), "only the superuser may mount")
 		}
 		if other := e.m.Mounts().At(m.Path); other != nil {
-			return dfs.Errorf(dfs.AlreadyExists, what, string(m.Path), "%s is mounted here: unmount it first", other.URI)
+			return dfs.Errorf(dfs.AlreadyExists, what, string(m.Path), "%s is mounted here: unmount it first",
+				other.URI)
 		}
 		f, err := lookup(e.view, &r, m.Path)
 		if err != nil {
@@ -67,7 +68,8 @@ func (e *Evaluator) checkMountPoint(dir *inodestore.Inode, p dfs.Path) error {
 	}
 	full, err := e.view.hasChildren(dir.ID)
 	if err == nil && full {
-		err = dfs.Errorf(dfs.NotEmpty, "mount", string(p), "its entries would be hidden: choose a new path or an empty directory")
+		err = dfs.Errorf(dfs.NotEmpty, "mount", string(p),
+			"its entries would be hidden: choose a new path or an empty directory")
 	}
 	return err
 }
@@ -88,7 +90,8 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 			return dfs.Errorf(dfs.NotFound, what, string(p), "it is not a mount point: see 'forebay fs mounts'")
 		}
 		if below := e.m.Mounts().Below(p); len(below) > 0 {
-			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s is below it: unmount that first", below[0].Path)
+			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s is below it: unmount that first",
+				below[0].Path)
 		}
 		f, err := lookup(e.view, &r, p)
 		if err == nil {
@@ -111,7 +114,9 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 // ChangeMount makes the under-store mount at p read-only or writable. If swap is not empty, the
 // mounts at p and swap also exchange their paths. Inodes keep their IDs, so open readers continue
 // in their original store. Neither mount may have another below it.
-func (e *Evaluator) ChangeMount(ctx context.Context, r Request, p dfs.Path, readOnly bool, swap dfs.Path) (Outcome, error) {
+func (e *Evaluator) ChangeMount(
+	ctx context.Context, r Request, p dfs.Path, readOnly bool, swap dfs.Path,
+) (Outcome, error) {
 	const what = "change mount"
 	paths := []dfs.Path{p}
 	if swap != "" {
@@ -160,7 +165,8 @@ func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mo
 			return err
 		}
 		if !bytes.Equal(current, old.Encode()) {
-			return dfs.Errorf(dfs.Conflict, "update mount", string(old.Path), "it was changed or removed at the same time: try again")
+			return dfs.Errorf(dfs.Conflict, "update mount", string(old.Path),
+				"it was changed or removed at the same time: try again")
 		}
 		t.putRecord(inodestore.TableMount, idKey(uint64(old.ID)), updated.Encode())
 		t.result.count = int64(old.ID)
@@ -178,7 +184,8 @@ func (t *txn) swapMountPoints(r *Request, a, b dfs.Path, what string) error {
 			return dfs.Errorf(dfs.InvalidArgument, what, "/", "the root mount cannot be swapped")
 		}
 		if below := t.e.m.Mounts().Below(p); len(below) > 0 {
-			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s is below it: unmount that first", below[0].Path)
+			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s is below it: unmount that first",
+				below[0].Path)
 		}
 		f, err := lookup(t.e.view, r, p)
 		if err == nil {
@@ -212,7 +219,8 @@ func (t *txn) unmountPoint(n *inodestore.Inode) error {
 	full, err := t.e.view.hasChildren(n.ID)
 	if err != nil || full {
 		return errors.Join(err, dfs.Errorf(dfs.NotEmpty, "unmount", "/",
-			"remove its entries from the namespace first: 'forebay fs rm -r --cache-only' leaves the under store unchanged"))
+			"remove its entries from the namespace first: 'forebay fs rm -r --cache-only' leaves the under "+
+				"store unchanged"))
 	}
 	root := *n
 	root.MountID, root.Loaded = 0, false

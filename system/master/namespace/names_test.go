@@ -11,10 +11,12 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// threeNames are those of the file of a namedBed, the first of which is where it lies. Nobody asks by the last one.
+// threeNames are those of the file of a namedBed, the first of which is where it lies. Nobody asks
+// by the last one.
 var threeNames = []dfs.Path{"/m/a/f", "/m/b/g", "/m/c/h"}
 
-// namedBed is a leader whose namespace has a file of ann's with three names, each in a directory of its own, beside a file of bob's. It was eve's before.
+// namedBed is a leader whose namespace has a file of ann's with three names, each in a directory of
+// its own, beside a file of bob's. It was eve's before.
 type namedBed struct {
 	*leader
 	t *testing.T
@@ -80,22 +82,33 @@ func (b *namedBed) set(p dfs.Path, op *proto.SetAttribute) {
 var fileStates = []fileState{
 	{name: "complete"},
 	{name: "never complete", begun: true},
-	{name: "written anew", after: func(b *namedBed, p dfs.Path, _ uint64) { b.begin(b.t, as("ann"), p, dfs.WriteMustCache) }},
-	{name: "with a time to live", after: func(b *namedBed, p dfs.Path, _ uint64) { b.set(p, &proto.SetAttribute{Ttl: new(int64(time.Hour))}) }},
-	{name: "pinned", after: func(b *namedBed, p dfs.Path, _ uint64) { b.set(p, &proto.SetAttribute{Pinned: new(true)}) }},
-	{name: "with copies", after: func(b *namedBed, p dfs.Path, _ uint64) { b.set(p, &proto.SetAttribute{ReplicationMin: new(int32(2))}) }},
+	{name: "written anew", after: func(b *namedBed, p dfs.Path, _ uint64) {
+		b.begin(b.t, as("ann"), p, dfs.WriteMustCache)
+	}},
+	{name: "with a time to live", after: func(b *namedBed, p dfs.Path, _ uint64) {
+		b.set(p, &proto.SetAttribute{Ttl: new(int64(time.Hour))})
+	}},
+	{name: "pinned", after: func(b *namedBed, p dfs.Path, _ uint64) {
+		b.set(p, &proto.SetAttribute{Pinned: new(true)})
+	}},
+	{name: "with copies", after: func(b *namedBed, p dfs.Path, _ uint64) {
+		b.set(p, &proto.SetAttribute{ReplicationMin: new(int32(2))})
+	}},
 	{name: "locked", after: func(b *namedBed, p dfs.Path, id uint64) {
-		if _, err := b.lock(b.sessionOn(b.t, 9, "root"), &proto.LockFile{Path: string(p), Inode: id, Locks: []*proto.FileLock{aLock(false, 0, 9)}}); err != nil {
+		if _, err := b.lock(b.sessionOn(b.t, 9, "root"),
+			&proto.LockFile{Path: string(p), Inode: id, Locks: []*proto.FileLock{aLock(false, 0, 9)}}); err != nil {
 			b.t.Error(err)
 		}
 	}},
 	{name: "to be persisted", create: &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteAsyncThrough)}},
 	{name: "persisted", after: func(b *namedBed, p dfs.Path, id uint64) {
-		if err := b.e.SetPersisted(background, nil, p, dfs.InodeID(id), 1, ufs.Entry{Fingerprint: "print"}); err != nil {
+		if err := b.e.SetPersisted(background, nil, p, dfs.InodeID(id), 1,
+			ufs.Entry{Fingerprint: "print"}); err != nil {
 			b.t.Error(err)
 		}
 	}},
-	{name: "a symbolic link", create: &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache), Symlink: "there"}},
+	{name: "a symbolic link",
+		create: &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache), Symlink: "there"}},
 }
 
 // tells is all that the last name tells of the file, and what the leader's lists have of it.
@@ -110,8 +123,10 @@ func (b *namedBed) tells() string {
 		}
 		s := ToProto(n, at, b.tee.Mounts())
 		held, err := b.tee.Locks(r, &root, threeNames[2])
-		text = fmt.Sprintf("links=%d v%d/%d completed=%v writing=%v length=%d mode=%o %s:%s persist=%d pinned=%v copies=%d ttl=%v xattr=%q locks=%d",
-			s.Links, s.Version, n.LastVersion, s.Completed, n.Writing, s.Length, s.Mode, s.Owner, s.Group, s.Persist, s.Pinned, s.ReplicationMin, s.Ttl, s.Xattr, len(held))
+		text = fmt.Sprintf("links=%d v%d/%d completed=%v writing=%v length=%d mode=%o %s:%s persist=%d pinned=%v "+
+			"copies=%d ttl=%v xattr=%q locks=%d",
+			s.Links, s.Version, n.LastVersion, s.Completed, n.Writing, s.Length, s.Mode, s.Owner, s.Group, s.Persist,
+			s.Pinned, s.ReplicationMin, s.Ttl, s.Xattr, len(held))
 		return err
 	})
 	if err != nil {
@@ -139,7 +154,9 @@ func (b *namedBed) tells() string {
 type nameOp struct {
 	name string
 	do   func(b *namedBed, r Request, p dfs.Path) (Outcome, error)
-	want [4]dfs.Kind // what it answers ann and bob about a complete file, and where the directories have the sticky bit; 0: it succeeds
+	// What it answers ann and bob about a complete file, and where the directories have the sticky
+	// bit; 0: it succeeds.
+	want [4]dfs.Kind
 }
 
 const refused, exists = dfs.PermissionDenied, dfs.AlreadyExists
@@ -148,7 +165,8 @@ var (
 	everybody = [4]dfs.Kind{}
 	annAlone  = [4]dfs.Kind{0, refused, 0, refused}
 	nobody    = always(refused)
-	// Who may write to a directory takes names out of it; with the sticky bit the owner of the file decides, or of what is replaced.
+	// Who may write to a directory takes names out of it; with the sticky bit the owner of the file
+	// decides, or of what is replaced.
 	unlessSticky = [4]dfs.Kind{0, 0, 0, refused}
 	eachHisOwn   = [4]dfs.Kind{0, 0, refused, refused}
 )
@@ -156,7 +174,9 @@ var (
 func always(k dfs.Kind) [4]dfs.Kind { return [4]dfs.Kind{k, k, k, k} }
 
 // aboutIt are operations on the file, whatever its name.
-func aboutIt(op func(b *namedBed, r Request, p dfs.Path) (Outcome, error)) func(*namedBed, Request, dfs.Path) (Outcome, error) {
+func aboutIt(
+	op func(b *namedBed, r Request, p dfs.Path) (Outcome, error),
+) func(*namedBed, Request, dfs.Path) (Outcome, error) {
 	return func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
 		return itself(b.tee.StateMachine, r, p, func(r Request, at dfs.Path) (Outcome, error) { return op(b, r, at) })
 	}
@@ -175,7 +195,9 @@ func removing(op *proto.Remove) func(*namedBed, Request, dfs.Path) (Outcome, err
 }
 
 // renaming gives the two paths from the name that is asked by.
-func renaming(noReplace bool, paths func(p dfs.Path) (from, to dfs.Path)) func(*namedBed, Request, dfs.Path) (Outcome, error) {
+func renaming(
+	noReplace bool, paths func(p dfs.Path) (from, to dfs.Path),
+) func(*namedBed, Request, dfs.Path) (Outcome, error) {
 	return func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
 		from, to := paths(p)
 		return free(b.e, func() (Outcome, error) {
@@ -192,7 +214,8 @@ func linking(paths func(p dfs.Path) (from, to dfs.Path)) func(*namedBed, Request
 }
 
 func overwriting(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
-	return b.e.Create(background, r, p, &proto.CreateFile{Overwrite: true, WriteType: proto.WriteType(dfs.WriteMustCache)})
+	return b.e.Create(background, r, p,
+		&proto.CreateFile{Overwrite: true, WriteType: proto.WriteType(dfs.WriteMustCache)})
 }
 
 var nameOps = []nameOp{
@@ -202,7 +225,9 @@ var nameOps = []nameOp{
 		if err != nil {
 			return out, err
 		}
-		return b.e.Complete(background, r, &proto.CompleteFile{Inode: uint64(out.Inode.ID), Version: out.Inode.LastVersion, Length: 7, Path: string(p)}, nil)
+		return b.e.Complete(background, r, &proto.CompleteFile{
+			Inode: uint64(out.Inode.ID), Version: out.Inode.LastVersion, Length: 7, Path: string(p),
+		}, nil)
 	}), annAlone},
 	{"create", func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
 		return b.e.Create(background, r, p, &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)})
@@ -221,7 +246,8 @@ var nameOps = []nameOp{
 	{"lock it", func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
 		with := b.sessionOn(b.t, 5, r.Identity.User)
 		id := fileID(b.peek(b.t, p))
-		out, err := b.e.LockFile(background, with, &proto.LockFile{Path: string(p), Inode: uint64(id), Locks: []*proto.FileLock{aLock(false, 0, 5)}})
+		out, err := b.e.LockFile(background, with,
+			&proto.LockFile{Path: string(p), Inode: uint64(id), Locks: []*proto.FileLock{aLock(false, 0, 5)}})
 		return Outcome{Proposal: out.Proposal}, err
 	}, everybody},
 	{"remove", removing(&proto.Remove{}), unlessSticky},
@@ -235,13 +261,25 @@ var nameOps = []nameOp{
 	}, eachHisOwn},
 	{"rename", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) { return p, p + "2" }), unlessSticky},
 	{"rename it elsewhere", renaming(true, func(p dfs.Path) (dfs.Path, dfs.Path) { return p, "/m/new" }), unlessSticky},
-	{"rename it over another file", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) { return p, p.Parent().Join("other") }), eachHisOwn},
-	{"rename another file over it", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) { return p.Parent().Join("other"), p }), eachHisOwn},
-	{"rename it over a directory", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) { return p, "/m/c" }), [4]dfs.Kind{dfs.IsDirectory, dfs.IsDirectory, refused, refused}},
-	{"rename it over itself", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) { return p, threeNames[2] }), unlessSticky},
-	{"rename it beside itself", renaming(true, func(p dfs.Path) (dfs.Path, dfs.Path) { return p, threeNames[2] }), [4]dfs.Kind{exists, exists, exists, refused}},
+	{"rename it over another file", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) {
+		return p, p.Parent().Join("other")
+	}), eachHisOwn},
+	{"rename another file over it", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) {
+		return p.Parent().Join("other"), p
+	}), eachHisOwn},
+	{"rename it over a directory", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) {
+		return p, "/m/c"
+	}), [4]dfs.Kind{dfs.IsDirectory, dfs.IsDirectory, refused, refused}},
+	{"rename it over itself", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) {
+		return p, threeNames[2]
+	}), unlessSticky},
+	{"rename it beside itself", renaming(true, func(p dfs.Path) (dfs.Path, dfs.Path) {
+		return p, threeNames[2]
+	}), [4]dfs.Kind{exists, exists, exists, refused}},
 	{"link", linking(func(p dfs.Path) (dfs.Path, dfs.Path) { return p, p + "2" }), annAlone},
-	{"link another file there", linking(func(p dfs.Path) (dfs.Path, dfs.Path) { return p.Parent().Join("other"), p }), always(exists)},
+	{"link another file there", linking(func(p dfs.Path) (dfs.Path, dfs.Path) {
+		return p.Parent().Join("other"), p
+	}), always(exists)},
 	{"make a directory there", func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
 		return b.e.MakeDirectory(background, r, p, &proto.MakeDirectory{Recursive: true}, false)
 	}, always(exists)},
@@ -268,8 +306,9 @@ func (op *nameOp) play(t *testing.T, s fileState, user string, mode uint32, by d
 	return kind, b.tells()
 }
 
-// TestOneFileByEachName: an operation answers and does the same by whichever name of a file it is asked, whatever the file is in, and whether it came into that
-// before it had several names or after.
+// TestOneFileByEachName: an operation answers and does the same by whichever name of a file it is
+// asked, whatever the file is in, and whether it came into that before it had several names or
+// after.
 func TestOneFileByEachName(t *testing.T) {
 	for _, op := range nameOps {
 		t.Run(op.name, func(t *testing.T) {
@@ -289,7 +328,8 @@ func TestOneFileByEachName(t *testing.T) {
 						if tells = fmt.Sprintf("%v: %s", kind, tells); first == "" {
 							first = tells
 						} else if tells != first {
-							t.Errorf("%s, by %s, its state came last: %v\n got  %s\n want %s", s.name, by, late, tells, first)
+							t.Errorf("%s, by %s, its state came last: %v\n got  %s\n want %s",
+								s.name, by, late, tells, first)
 						}
 					}
 				}

@@ -27,7 +27,8 @@ func (e *Evaluator) OpenSession(ctx context.Context, nonce uint64, client string
 			return nil
 		}
 		if e.m.Sessions() >= maxSessions {
-			return dfs.Errorf(dfs.ResourceExhausted, "open session", "", "%d sessions are open: close some clients, or retry later", maxSessions)
+			return dfs.Errorf(dfs.ResourceExhausted, "open session", "",
+				"%d sessions are open: close some clients, or retry later", maxSessions)
 		}
 		id = dfs.SessionID(t.newID())
 		t.putRecord(inodestore.TableSession, idKey(uint64(id)), sessionHead(nonce, client))

@@ -74,7 +74,8 @@ func (o *overlay) record(t inodestore.Table, key []byte) ([]byte, error) {
 func (o *overlay) openWrites(id dfs.SessionID) []dfs.InodeID {
 	var out []dfs.InodeID
 	for k, p := range o.records {
-		if w, err := decodeOpenWrite(p.value); k.table == inodestore.TableOpenWrite && p.value != nil && err == nil && w.session == id {
+		if w, err := decodeOpenWrite(p.value); k.table == inodestore.TableOpenWrite && p.value != nil &&
+			err == nil && w.session == id {
 			out = append(out, dfs.InodeID(keyID([]byte(k.key))))
 		}
 	}

@@ -16,8 +16,9 @@ type proposed struct {
 	effects  []effect
 }
 
-// TestOverlayModel: whatever is applied of what was proposed, and in whatever order that is noticed, the overlay shows the state behind the last
-// proposal; when all is applied nothing is left in it.
+// TestOverlayModel: whatever is applied of what was proposed, and in whatever order that is
+// noticed, the overlay shows the state behind the last proposal; when all is applied nothing is
+// left in it.
 func TestOverlayModel(t *testing.T) {
 	for seed := range uint64(5) {
 		rng, store := rand.New(rand.NewPCG(seed, 2)), newStore(t)
@@ -54,10 +55,15 @@ func TestOverlayModel(t *testing.T) {
 					p.effects = append(p.effects, effect{kind: effectDeleteInode, parent: dir, name: name})
 				case 2:
 					records[name] = idKey(sequence)
-					p.effects = append(p.effects, effect{kind: effectPutRecord, table: inodestore.TableLocation, key: []byte(name), value: records[name]})
+					p.effects = append(p.effects,
+						effect{
+							kind: effectPutRecord, table: inodestore.TableLocation, key: []byte(name),
+							value: records[name],
+						})
 				case 3:
 					delete(records, name)
-					p.effects = append(p.effects, effect{kind: effectDeleteRecord, table: inodestore.TableLocation, key: []byte(name)})
+					p.effects = append(p.effects,
+						effect{kind: effectDeleteRecord, table: inodestore.TableLocation, key: []byte(name)})
 				}
 			}
 			for i := range p.effects {
@@ -77,14 +83,18 @@ func TestOverlayModel(t *testing.T) {
 					want := inodes[fmt.Sprint(dir, "/", name)]
 					full = full || want != nil
 					if n, err := o.Child(dir, name); err != nil || n != want {
-						t.Fatalf("seed %d, entry %d: %d/%s is %+v, want %+v: %v", seed, sequence, dir, name, n, want, err)
+						t.Fatalf("seed %d, entry %d: %d/%s is %+v, want %+v: %v",
+							seed, sequence, dir, name, n, want, err)
 					}
-					if value, err := o.record(inodestore.TableLocation, []byte(name)); err != nil || string(value) != string(records[name]) || (value == nil) != (records[name] == nil) {
-						t.Fatalf("seed %d, entry %d: record %s is %x, want %x: %v", seed, sequence, name, value, records[name], err)
+					if value, err := o.record(inodestore.TableLocation, []byte(name)); err != nil ||
+						string(value) != string(records[name]) || (value == nil) != (records[name] == nil) {
+						t.Fatalf("seed %d, entry %d: record %s is %x, want %x: %v",
+							seed, sequence, name, value, records[name], err)
 					}
 				}
 				if has, err := o.hasChildren(dir); err != nil || has != full {
-					t.Fatalf("seed %d, entry %d: directory %d has children %t, want %t: %v", seed, sequence, dir, has, full, err)
+					t.Fatalf("seed %d, entry %d: directory %d has children %t, want %t: %v",
+						seed, sequence, dir, has, full, err)
 				}
 			}
 		}
@@ -100,7 +110,8 @@ func TestOverlayModel(t *testing.T) {
 	}
 }
 
-// TestPendingWritesOfASession: what a session has begun is found by its id alone, in order, until it is deleted.
+// TestPendingWritesOfASession: what a session has begun is found by its id alone, in order, until
+// it is deleted.
 func TestPendingWritesOfASession(t *testing.T) {
 	o := newOverlay(newStore(t))
 	note := func(sequence uint64, table inodestore.Table, inode uint64, value []byte) {

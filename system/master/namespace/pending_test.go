@@ -9,7 +9,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestProposedAgain: what a pending entry does to a name counts, also once an earlier entry of the same name is applied.
+// TestProposedAgain: what a pending entry does to a name counts, also once an earlier entry of the
+// same name is applied.
 func TestProposedAgain(t *testing.T) {
 	e, j := hanging(t)
 	defer e.Close()

@@ -53,8 +53,10 @@ func checkAccess(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.
 	if allowed(r, n, want) {
 		return nil
 	}
-	words := map[uint32]string{permRead: "read", permWrite: "write to", permWrite | permExecute: "change entries of", permExecute: "search",
-		permRead | permExecute: "list"}
+	words := map[uint32]string{
+		permRead: "read", permWrite: "write to", permWrite | permExecute: "change entries of", permExecute: "search",
+		permRead | permExecute: "list",
+	}
 	return dfs.Errorf(dfs.PermissionDenied, op, string(p), "user %q may not %s %q (mode %04o, owner %s:%s)",
 		r.Identity.User, words[want], nameOf(n), n.Mode, n.Owner, n.Group)
 }
@@ -92,5 +94,6 @@ func checkUnlink(r *Request, parent, n *inodestore.Inode, op string, p dfs.Path)
 	if parent.Mode&modeSticky == 0 || r.super() || r.Identity.User == n.Owner || r.Identity.User == parent.Owner {
 		return nil
 	}
-	return dfs.Errorf(dfs.PermissionDenied, op, string(p), "its directory has the sticky bit: only the owner may remove or rename it")
+	return dfs.Errorf(dfs.PermissionDenied, op, string(p),
+		"its directory has the sticky bit: only the owner may remove or rename it")
 }

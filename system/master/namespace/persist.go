@@ -98,8 +98,12 @@ func (e *Evaluator) persisting(p dfs.Path, id dfs.InodeID, version uint32) (*ino
 // SetPersisted marks a version of the file at p, and its ancestors, as persisted, and waits until
 // that is applied. The caller holds lock on p. It returns Stale if the file was moved, removed or
 // overwritten. It is idempotent and checks no permissions.
-func (e *Evaluator) SetPersisted(ctx context.Context, lock *PathLock, p dfs.Path, id dfs.InodeID, version uint32, stored ufs.Entry) error {
-	t, err := e.do(ctx, Request{Superuser: "", Lock: lock, Identity: dfs.Identity{User: "root"}}, []dfs.Path{p}, func(t *txn) error {
+func (e *Evaluator) SetPersisted(
+	ctx context.Context, lock *PathLock, p dfs.Path, id dfs.InodeID, version uint32, stored ufs.Entry,
+) error {
+	t, err := e.do(ctx, Request{Superuser: "", Lock: lock, Identity: dfs.Identity{User: "root"}}, []dfs.Path{p}, func(
+		t *txn,
+	) error {
 		n, err := e.persisting(p, id, version)
 		if err != nil {
 			return err
@@ -121,8 +125,8 @@ func (e *Evaluator) SetPersisted(ctx context.Context, lock *PathLock, p dfs.Path
 	return t.Wait(ctx)
 }
 
-// Unpersisted examines up to limit location records, starting at inode ID from, and returns the files
-// among them whose content only workers have. next is where to continue, or 0 at the end.
+// Unpersisted examines up to limit location records, starting at inode ID from, and returns the
+// files among them whose content only workers have. next is where to continue, or 0 at the end.
 func (m *StateMachine) Unpersisted(from dfs.InodeID, limit int) (files []File, next dfs.InodeID, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		var fault error
@@ -133,7 +137,8 @@ func (m *StateMachine) Unpersisted(from dfs.InodeID, limit int) (files []File, n
 				return false
 			}
 			var n *inodestore.Inode
-			if n, fault = inodeByID(r, r.Record, id); n == nil || n.IsDir() || n.Persist == dfs.Persisted || n.Length == 0 {
+			if n, fault = inodeByID(r, r.Record, id); n == nil || n.IsDir() ||
+				n.Persist == dfs.Persisted || n.Length == 0 {
 				return fault == nil
 			}
 			if p, err := pathOf(r, r.Record, n); err == nil {

@@ -8,7 +8,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestPositionsFollowTheJournal: they grow in the order of evaluation, within an entry and from one to the next.
+// TestPositionsFollowTheJournal: they grow in the order of evaluation, within an entry and from one
+// to the next.
 func TestPositionsFollowTheJournal(t *testing.T) {
 	l := newLeader(t)
 	r, last := asRoot, uint64(0)
@@ -16,7 +17,8 @@ func TestPositionsFollowTheJournal(t *testing.T) {
 	for entry := range 3 {
 		var together []Outcome
 		for i := range 4 {
-			out, err := l.e.MakeDirectory(background, r, dfs.Path(fmt.Sprintf("/d%d-%d", entry, i)), &proto.MakeDirectory{}, false)
+			out, err := l.e.MakeDirectory(background, r, dfs.Path(fmt.Sprintf("/d%d-%d", entry, i)),
+				&proto.MakeDirectory{}, false)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -33,7 +35,8 @@ func TestPositionsFollowTheJournal(t *testing.T) {
 	}
 }
 
-// TestReplayHasNoPosition: a request that comes again, before its entry is written or after, does not claim a place of its own.
+// TestReplayHasNoPosition: a request that comes again, before its entry is written or after, does
+// not claim a place of its own.
 func TestReplayHasNoPosition(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot

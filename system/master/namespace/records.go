@@ -97,7 +97,9 @@ func (w openWrite) encode() []byte {
 // decodeOpenWrite decodes a value of TableOpenWrite. It returns Corrupted for malformed input.
 func decodeOpenWrite(b []byte) (openWrite, error) {
 	d := decoder{b: b}
-	w := openWrite{version: uint32(d.uvarint()), session: dfs.SessionID(d.uvarint()), writeType: dfs.WriteType(d.byte())}
+	w := openWrite{
+		version: uint32(d.uvarint()), session: dfs.SessionID(d.uvarint()), writeType: dfs.WriteType(d.byte()),
+	}
 	w.parent = dfs.InodeID(d.uvarint())
 	w.name = string(d.b)
 	if d.err != nil {
@@ -110,7 +112,8 @@ func decodeOpenWrite(b []byte) (openWrite, error) {
 // content that something refers to by ID. A file without content is found through its open write,
 // which saves a record per create.
 func needsLocation(n *inodestore.Inode) bool {
-	return n.IsDir() || n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || n.TTL > 0 || replicated(n) || everLinked(n))
+	return n.IsDir() ||
+		n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || n.TTL > 0 || replicated(n) || everLinked(n))
 }
 
 // replicated reports whether n is listed in TableReplicas, as a file with content and replication

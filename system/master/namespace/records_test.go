@@ -13,8 +13,8 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// TestRecordsComeBack: records of every size are read as they were written, with names of any bytes, and what is cut off within its
-// numbers is refused: half a number is another one.
+// TestRecordsComeBack: records of every size are read as they were written, with names of any
+// bytes, and what is cut off within its numbers is refused: half a number is another one.
 func TestRecordsComeBack(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 3))
 	number := func() uint64 { return r.Uint64() >> r.IntN(64) }
@@ -27,7 +27,10 @@ func TestRecordsComeBack(t *testing.T) {
 		if got, err := decodeLocation(l.encode()); err != nil || got != l {
 			t.Fatalf("%+v came back as %+v, %v", l, got, err)
 		}
-		w := openWrite{location: l, version: uint32(number()), session: dfs.SessionID(number()), writeType: dfs.WriteType(r.IntN(4))}
+		w := openWrite{
+			location: l, version: uint32(number()), session: dfs.SessionID(number()),
+			writeType: dfs.WriteType(r.IntN(4)),
+		}
 		b := w.encode()
 		if got, err := decodeOpenWrite(b); err != nil || got != w {
 			t.Fatalf("%+v came back as %+v, %v", w, got, err)
@@ -44,20 +47,24 @@ func TestRecordsComeBack(t *testing.T) {
 	}
 }
 
-// TestDecoderPrimitives: values come back in their order; behind the first fault there are only zeros, and no loop over the rest goes
-// on; bytes that were read cannot be appended to what follows them.
+// TestDecoderPrimitives: values come back in their order; behind the first fault there are only
+// zeros, and no loop over the rest goes on; bytes that were read cannot be appended to what follows
+// them.
 func TestDecoderPrimitives(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 3))
 	for range 500 {
-		u, v, fixed, text := r.Uint64()>>r.IntN(64), int64(r.Uint64())>>r.IntN(64), r.Uint64(), strings.Repeat("x", r.IntN(200))
+		u, v, fixed, text := r.Uint64()>>r.IntN(64), int64(r.Uint64())>>r.IntN(64), r.Uint64(),
+			strings.Repeat("x", r.IntN(200))
 		b := binary.AppendUvarint(nil, u)
 		b = binary.AppendVarint(b, v)
 		b = binary.BigEndian.AppendUint64(b, fixed)
 		b = append(binary.AppendUvarint(b, uint64(len(text))), text...)
 		b = append(b, 'e')
 		d := decoder{b: b}
-		if gu, gv, gf, gt := d.uvarint(), d.varint(), d.uint64(), d.bytes(); gu != u || gv != v || gf != fixed || string(gt) != text {
-			t.Fatalf("%d, %d, %d and %d bytes came back as %d, %d, %d and %d bytes", u, v, fixed, len(text), gu, gv, gf, len(gt))
+		if gu, gv, gf, gt := d.uvarint(), d.varint(), d.uint64(), d.bytes(); gu != u || gv != v || gf != fixed ||
+			string(gt) != text {
+			t.Fatalf("%d, %d, %d and %d bytes came back as %d, %d, %d and %d bytes",
+				u, v, fixed, len(text), gu, gv, gf, len(gt))
 		} else if _ = append(gt, '!'); d.byte() != 'e' || d.err != nil || len(d.b) != 0 {
 			t.Fatalf("an append to what was read changed what follows, or something is left: %v, %x", d.err, d.b)
 		}
@@ -76,7 +83,8 @@ func TestDecoderPrimitives(t *testing.T) {
 	}
 }
 
-// TestExpired: only complete files die, at their moment and not before; a time to live of centuries does not wrap round to the past.
+// TestExpired: only complete files die, at their moment and not before; a time to live of centuries
+// does not wrap round to the past.
 func TestExpired(t *testing.T) {
 	born := time.Unix(1000, 0)
 	file := inodestore.Inode{Version: 1, ModTime: born, TTL: time.Minute}
@@ -101,7 +109,8 @@ func TestExpired(t *testing.T) {
 	}
 }
 
-// TestEveryMode compares all 512 modes, for each class of caller and each set of rights, with what ls would print of them.
+// TestEveryMode compares all 512 modes, for each class of caller and each set of rights, with what
+// ls would print of them.
 func TestEveryMode(t *testing.T) {
 	member := Request{Identity: dfs.Identity{User: "bob", Groups: []string{"staff"}}, Superuser: "root"}
 	both := Request{Identity: dfs.Identity{User: "ann", Groups: []string{"staff"}}, Superuser: "root"}
@@ -145,8 +154,9 @@ func (l listedNames) List(dir dfs.InodeID, _ string, yield func(*inodestore.Inod
 	return nil
 }
 
-// TestAbsenceModel: what is called absent is absent, for directories that were made, learned, dropped and made again, also while names
-// go without a word; and the count, which bounds memory, is that of what is remembered.
+// TestAbsenceModel: what is called absent is absent, for directories that were made, learned,
+// dropped and made again, also while names go without a word; and the count, which bounds memory,
+// is that of what is remembered.
 func TestAbsenceModel(t *testing.T) {
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 4))

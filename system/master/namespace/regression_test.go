@@ -30,13 +30,15 @@ func done(t *testing.T, out Outcome, err error) *inodestore.Inode {
 
 func (l *leader) begin(t *testing.T, r Request, p dfs.Path, w dfs.WriteType) *inodestore.Inode {
 	t.Helper()
-	out, err := l.e.Create(background, r, p, &proto.CreateFile{Mode: 0o644, WriteType: proto.WriteType(w), Overwrite: true})
+	out, err := l.e.Create(background, r, p,
+		&proto.CreateFile{Mode: 0o644, WriteType: proto.WriteType(w), Overwrite: true})
 	return done(t, out, err)
 }
 
 func (l *leader) end(t *testing.T, r Request, n *inodestore.Inode) *inodestore.Inode {
 	t.Helper()
-	out, err := l.e.Complete(background, r, &proto.CompleteFile{Inode: uint64(n.ID), Version: n.LastVersion, Fingerprint: "f"}, nil)
+	out, err := l.e.Complete(background, r,
+		&proto.CompleteFile{Inode: uint64(n.ID), Version: n.LastVersion, Fingerprint: "f"}, nil)
 	return done(t, out, err)
 }
 
@@ -83,8 +85,8 @@ func (l *leader) collect(t *testing.T) {
 	}
 }
 
-// TestFullSessionGetsOut: a session at its bound gets its old answers, and gets out by acknowledging with the very
-// request that the bound would refuse.
+// TestFullSessionGetsOut: a session at its bound gets its old answers, and gets out by
+// acknowledging with the very request that the bound would refuse.
 func TestFullSessionGetsOut(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
@@ -101,7 +103,8 @@ func TestFullSessionGetsOut(t *testing.T) {
 	}
 	done(t, last, nil)
 	r.Sequence = 17
-	if out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{Recursive: true}, false); err != nil || !out.Proposal.Replayed {
+	if out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{Recursive: true}, false); err != nil ||
+		!out.Proposal.Replayed {
 		t.Errorf("the answer of a full session: %+v, %v", out.Proposal, err)
 	}
 	r.Sequence = maxResultsPerSession + 1
@@ -113,12 +116,14 @@ func TestFullSessionGetsOut(t *testing.T) {
 	out, err := l.e.MakeDirectory(background, r, "/e", &proto.MakeDirectory{}, false)
 	done(t, out, err)
 	r.Sequence = 17
-	if _, err := l.e.MakeDirectory(background, r, "/e", &proto.MakeDirectory{}, false); !dfs.IsKind(err, dfs.InvalidArgument) {
+	if _, err := l.e.MakeDirectory(background, r, "/e", &proto.MakeDirectory{}, false); !dfs.IsKind(err,
+		dfs.InvalidArgument) {
 		t.Errorf("a mutation that was acknowledged long ago: %v", err)
 	}
 }
 
-// TestAcknowledgingTooMuch: a client that acknowledges what it has not asked loses nothing of its own.
+// TestAcknowledgingTooMuch: a client that acknowledges what it has not asked loses nothing of its
+// own.
 func TestAcknowledgingTooMuch(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
@@ -131,8 +136,8 @@ func TestAcknowledgingTooMuch(t *testing.T) {
 	}
 }
 
-// TestIDsStayReserved (INV-7): an operation that fails after it took the first id of a new range must not leave the range
-// in use and unlogged.
+// TestIDsStayReserved (INV-7): an operation that fails after it took the first id of a new range
+// must not leave the range in use and unlogged.
 func TestIDsStayReserved(t *testing.T) {
 	l := newLeader(t)
 	l.e.mu.Lock()
@@ -152,8 +157,8 @@ func TestIDsStayReserved(t *testing.T) {
 	}
 }
 
-// TestMkdirMarksItsParents: directories that mkdir -p made in the store count as persisted, or their removal would leave
-// them there to come back.
+// TestMkdirMarksItsParents: directories that mkdir -p made in the store count as persisted, or
+// their removal would leave them there to come back.
 func TestMkdirMarksItsParents(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
@@ -168,7 +173,8 @@ func TestMkdirMarksItsParents(t *testing.T) {
 	}
 }
 
-// TestRepliesNameTheInode: a replay rebuilds the reply from the inode's id, so answers that change nothing carry it too.
+// TestRepliesNameTheInode: a replay rebuilds the reply from the inode's id, so answers that change
+// nothing carry it too.
 func TestRepliesNameTheInode(t *testing.T) {
 	l := newLeader(t)
 	d := l.mkdir(t, "/d")
@@ -184,8 +190,8 @@ func TestRepliesNameTheInode(t *testing.T) {
 	}
 }
 
-// TestGarbageTakesLateRecords: what a writer proposes about a file below a removed directory goes with the file, also
-// when it is not applied yet when the collector comes by.
+// TestGarbageTakesLateRecords: what a writer proposes about a file below a removed directory goes
+// with the file, also when it is not applied yet when the collector comes by.
 func TestGarbageTakesLateRecords(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
@@ -214,8 +220,8 @@ func TestGarbageTakesLateRecords(t *testing.T) {
 	}
 }
 
-// TestCloseSessionTakesPendingWrites: writes that are proposed and not applied end with their session, and after the end
-// is proposed no new one begins.
+// TestCloseSessionTakesPendingWrites: writes that are proposed and not applied end with their
+// session, and after the end is proposed no new one begins.
 func TestCloseSessionTakesPendingWrites(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
@@ -223,7 +229,8 @@ func TestCloseSessionTakesPendingWrites(t *testing.T) {
 		r.Session, r.Sequence = l.session(t, uint64(round+10)), 0
 		for i := range 5 {
 			r.Sequence++
-			if _, err := l.e.Create(background, r, dfs.Path(fmt.Sprintf("/f%d-%d", round, i)), &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}); err != nil {
+			if _, err := l.e.Create(background, r, dfs.Path(fmt.Sprintf("/f%d-%d", round, i)),
+				&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -231,7 +238,8 @@ func TestCloseSessionTakesPendingWrites(t *testing.T) {
 		go func() { closed <- l.e.CloseSession(background, r.Session) }()
 		for { // until it is refused
 			r.Sequence++
-			_, err := l.e.Create(background, r, dfs.Path(fmt.Sprintf("/late%d-%d", round, r.Sequence)), &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)})
+			_, err := l.e.Create(background, r, dfs.Path(fmt.Sprintf("/late%d-%d", round, r.Sequence)),
+				&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)})
 			if dfs.IsKind(err, dfs.SessionExpired) {
 				break
 			}
@@ -267,20 +275,23 @@ func TestWritesBelongToTheirSession(t *testing.T) {
 		if _, err := l.e.Complete(background, r, complete, nil); !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("complete by %s: %v", name, err)
 		}
-		if _, err := l.e.Abandon(background, r, &proto.AbandonFile{Inode: complete.Inode, Version: 1}); !dfs.IsKind(err, dfs.PermissionDenied) {
+		if _, err := l.e.Abandon(background, r,
+			&proto.AbandonFile{Inode: complete.Inode, Version: 1}); !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("abandon by %s: %v", name, err)
 		}
 	}
 	unknown := ann
 	unknown.Session, unknown.Sequence = 4711, 0
-	if _, err := l.e.Create(background, unknown, "/g", &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}); !dfs.IsKind(err, dfs.SessionExpired) {
+	if _, err := l.e.Create(background, unknown, "/g",
+		&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}); !dfs.IsKind(err, dfs.SessionExpired) {
 		t.Errorf("a write in a session that does not exist: %v", err)
 	}
 	ann.Sequence = 2
 	l.end(t, ann, n)
 }
 
-// TestHostileNumbers: each is refused before it is narrowed to a type where it means something else.
+// TestHostileNumbers: each is refused before it is narrowed to a type where it means something
+// else.
 func TestHostileNumbers(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
@@ -303,20 +314,24 @@ func TestHostileNumbers(t *testing.T) {
 	}
 	n := l.begin(t, asRoot, "/m/f", dfs.WriteMustCache)
 	for _, length := range []int64{-1, math.MinInt64, math.MaxInt64, n.BlockSize * MaxFileBlocks} {
-		_, err := l.e.Complete(background, asRoot, &proto.CompleteFile{Inode: uint64(n.ID), Version: 1, Length: length}, nil)
+		_, err := l.e.Complete(background, asRoot,
+			&proto.CompleteFile{Inode: uint64(n.ID), Version: 1, Length: length}, nil)
 		if !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("length %d: %v", length, err)
 		}
 	}
 	l.end(t, asRoot, n)
 	action, ttl, low, mode := proto.TTLAction(256), int64(-5), int32(-1), uint32(0o10000)
-	for name, op := range map[string]*proto.SetAttribute{"action": {TtlAction: &action}, "ttl": {Ttl: &ttl}, "min": {ReplicationMin: &low}, "mode": {Mode: &mode}} {
+	for name, op := range map[string]*proto.SetAttribute{
+		"action": {TtlAction: &action}, "ttl": {Ttl: &ttl}, "min": {ReplicationMin: &low}, "mode": {Mode: &mode},
+	} {
 		if _, err := l.e.SetAttribute(background, asRoot, "/m/f", op, nil); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	year := int64(365 * 24 * time.Hour)
-	if _, err := l.e.SetAttribute(background, asRoot, "/m", &proto.SetAttribute{Ttl: &year}, nil); !dfs.IsKind(err, dfs.InvalidArgument) {
+	if _, err := l.e.SetAttribute(background, asRoot, "/m", &proto.SetAttribute{Ttl: &year}, nil); !dfs.IsKind(err,
+		dfs.InvalidArgument) {
 		t.Errorf("a TTL on a directory: %v", err)
 	}
 }
@@ -324,8 +339,10 @@ func TestHostileNumbers(t *testing.T) {
 // TestTTLKeysSort: expiries at both ends of time come in their order, and none wraps round.
 func TestTTLKeysSort(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
-	times := []time.Time{time.Unix(math.MinInt64/2, 0), time.Unix(0, math.MinInt64), time.Unix(-1, 0), time.Unix(0, 1), now,
-		time.Unix(0, math.MaxInt64), time.Unix(0, math.MaxInt64).Add(math.MaxInt64), time.Unix(math.MaxInt64/2, 0)}
+	times := []time.Time{
+		time.Unix(math.MinInt64/2, 0), time.Unix(0, math.MinInt64), time.Unix(-1, 0), time.Unix(0, 1), now,
+		time.Unix(0, math.MaxInt64), time.Unix(0, math.MaxInt64).Add(math.MaxInt64), time.Unix(math.MaxInt64/2, 0),
+	}
 	for i := range times[1:] {
 		if a, b := ttlKey(times[i], 1), ttlKey(times[i+1], 1); string(a) > string(b) {
 			t.Errorf("%v comes after %v", times[i], times[i+1])
@@ -373,8 +390,8 @@ func TestOnlyIf(t *testing.T) {
 	}
 }
 
-// TestGoneDirectoryKeepsWhatWaits (contract C3): a directory that vanished from the store keeps files that only Forebay
-// has, and goes once they are gone.
+// TestGoneDirectoryKeepsWhatWaits (contract C3): a directory that vanished from the store keeps
+// files that only Forebay has, and goes once they are gone.
 func TestGoneDirectoryKeepsWhatWaits(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
@@ -400,12 +417,14 @@ func TestGoneDirectoryKeepsWhatWaits(t *testing.T) {
 	if queue, err := l.tee.PersistQueue(0, 9); err != nil || len(queue) != 1 {
 		t.Errorf("queue %v, %v", queue, err)
 	}
-	if _, err := l.e.SyncChildren(background, nil, "/m/d/waits", []SyncEntry{asFile}, false, nil); !dfs.IsKind(err, dfs.NotDirectory) {
+	if _, err := l.e.SyncChildren(background, nil, "/m/d/waits", []SyncEntry{asFile}, false, nil); !dfs.IsKind(err,
+		dfs.NotDirectory) {
 		t.Errorf("children below a file: %v", err)
 	}
 }
 
-// TestClosedEvaluatorProposesNothing (INV-6): when Close returns, the next evaluator's Barrier can count on it.
+// TestClosedEvaluatorProposesNothing (INV-6): when Close returns, the next evaluator's Barrier can
+// count on it.
 func TestClosedEvaluatorProposesNothing(t *testing.T) {
 	l := newLeader(t)
 	for i := range 50 {
@@ -415,12 +434,14 @@ func TestClosedEvaluatorProposesNothing(t *testing.T) {
 	if !l.e.stopped.IsSet() {
 		t.Error("the commit loop still runs")
 	}
-	if _, err := l.e.MakeDirectory(background, asRoot, "/late", &proto.MakeDirectory{}, false); !dfs.IsKind(err, dfs.NotLeader) {
+	if _, err := l.e.MakeDirectory(background, asRoot, "/late", &proto.MakeDirectory{},
+		false); !dfs.IsKind(err, dfs.NotLeader) {
 		t.Errorf("after the end: %v", err)
 	}
 }
 
-// TestClaimWaitersShareAnEvent: callers that give up leave nothing behind while a claim is held for long.
+// TestClaimWaitersShareAnEvent: callers that give up leave nothing behind while a claim is held for
+// long.
 func TestClaimWaitersShareAnEvent(t *testing.T) {
 	l := newLeader(t)
 	lock, err := l.e.LockPaths(background, "/a")
@@ -451,7 +472,8 @@ func TestEntriesAreBoundedInBytes(t *testing.T) {
 	for i := range 400 {
 		p := dfs.Path(fmt.Sprintf("/f%d", i))
 		l.begin(t, asRoot, p, dfs.WriteMustCache)
-		out, err := l.e.SetXattr(background, asRoot, p, &proto.SetXattr{Name: "user.x", Value: make([]byte, maxXattrBytes)})
+		out, err := l.e.SetXattr(background, asRoot, p,
+			&proto.SetXattr{Name: "user.x", Value: make([]byte, maxXattrBytes)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -489,7 +511,8 @@ func TestSizesFromStoresAreTamed(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	_, err := l.e.SyncChildren(background, nil, "/m", []SyncEntry{
-		{Entry: ufs.Entry{Name: "huge", Size: 1 << 50, Fingerprint: "a"}}, {Entry: ufs.Entry{Name: "negative", Size: -7, Fingerprint: "b"}},
+		{Entry: ufs.Entry{Name: "huge", Size: 1 << 50, Fingerprint: "a"}},
+		{Entry: ufs.Entry{Name: "negative", Size: -7, Fingerprint: "b"}},
 	}, true, nil)
 	if err != nil {
 		t.Fatal(err)

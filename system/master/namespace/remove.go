@@ -23,7 +23,9 @@ func (e *Evaluator) CheckRemove(r Request, p dfs.Path, op *proto.Remove) (*inode
 // Remove removes an entry. A directory's contents become unreachable at once, and Purge deletes
 // them later. Removing a file revokes its open write. The caller must change the under store first.
 // The result's count is always 1.
-func (e *Evaluator) Remove(ctx context.Context, r Request, p dfs.Path, op *proto.Remove, onRemoved Removed) (Outcome, error) {
+func (e *Evaluator) Remove(
+	ctx context.Context, r Request, p dfs.Path, op *proto.Remove, onRemoved Removed,
+) (Outcome, error) {
 	var out Outcome
 	var err error
 	out.Proposal, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
@@ -99,13 +101,15 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 	mount, _ := table.Resolve(p)
 	switch {
 	case table.At(p) != nil || len(table.Below(p)) > 0:
-		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p), "it is or contains a mount point: run 'forebay fs unmount' first")
+		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p),
+			"it is or contains a mount point: run 'forebay fs unmount' first")
 	case mount != nil && mount.ReadOnly && !op.CacheOnly:
 		return nil, dfs.Errorf(dfs.ReadOnly, what, string(p), "the mount at %s is read-only", mount.Path)
 	case op.Directory && !f.inode.IsDir():
 		return nil, dfs.Errorf(dfs.NotDirectory, what, string(p), "it is a file")
 	case op.CacheOnly && secondaryLinks(f.inode)+int(linkedFile(f.inode)) > 0:
-		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p), "it has hard links, which the under store does not have: remove those first, or run 'forebay fs free'")
+		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p),
+			"it has hard links, which the under store does not have: remove those first, or run 'forebay fs free'")
 	case op.File && f.inode.IsDir():
 		return nil, dfs.Errorf(dfs.IsDirectory, what, string(p), "it is a directory: remove it recursively")
 	}

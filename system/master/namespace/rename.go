@@ -12,7 +12,9 @@ import (
 // write continues at the new path. onReplaced, if not nil, is called for a replaced file.
 //
 // It returns NotFound, AlreadyExists, NotEmpty, IsDirectory, NotDirectory or CrossMount.
-func (e *Evaluator) Rename(ctx context.Context, r Request, from, to dfs.Path, op *proto.Rename, onReplaced Removed) (Outcome, error) {
+func (e *Evaluator) Rename(
+	ctx context.Context, r Request, from, to dfs.Path, op *proto.Rename, onReplaced Removed,
+) (Outcome, error) {
 	var out Outcome
 	var err error
 	out.Proposal, err = e.do(ctx, r, []dfs.Path{from, to}, func(t *txn) error {
@@ -31,7 +33,8 @@ func (e *Evaluator) Rename(ctx context.Context, r Request, from, to dfs.Path, op
 			t.drop(plan.replaced)
 			if id := linkedFile(plan.replaced); id != 0 {
 				if out.Left = t.files[id]; out.Left != nil {
-					if out.LeftPath, err = pathOf(e.view, e.view.record, out.Left); err != nil && !dfs.IsKind(err, dfs.NotFound) {
+					if out.LeftPath, err = pathOf(e.view, e.view.record, out.Left); err != nil &&
+						!dfs.IsKind(err, dfs.NotFound) {
 						return err
 					}
 				}
@@ -223,7 +226,8 @@ func (e *Evaluator) checkRenamePaths(from, to dfs.Path) error {
 	a, _ := table.Resolve(from)
 	b, rel := table.Resolve(to)
 	if a != b {
-		return dfs.Errorf(dfs.CrossMount, what, string(from), "%q is in another under-store mount: copy with 'forebay fs cp' and then remove the source", to)
+		return dfs.Errorf(dfs.CrossMount, what, string(from),
+			"%q is in another under-store mount: copy with 'forebay fs cp' and then remove the source", to)
 	}
 	if a != nil && a.ReadOnly {
 		return dfs.Errorf(dfs.ReadOnly, what, string(from), "the mount at %s is read-only", a.Path)

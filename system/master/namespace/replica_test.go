@@ -80,7 +80,8 @@ func dump(t testing.TB, m *StateMachine) string {
 	var walk func(id dfs.InodeID, path string)
 	walk = func(id dfs.InodeID, path string) {
 		err := m.store.List(id, "", func(n *inodestore.Inode) bool {
-			fmt.Fprintf(&b, "%s/%s %d v%d/%d %v len=%d mode=%o %s xattr=%v writing=%v\n", path, n.Name, n.ID, n.Version, n.LastVersion, n.Persist,
+			fmt.Fprintf(&b, "%s/%s %d v%d/%d %v len=%d mode=%o %s xattr=%v writing=%v\n",
+				path, n.Name, n.ID, n.Version, n.LastVersion, n.Persist,
 				n.Length, n.Mode, n.Owner, slices.Sorted(maps.Keys(n.Xattr)), n.Writing)
 			if n.IsDir() {
 				walk(n.ID, path+"/"+n.Name)
@@ -92,11 +93,16 @@ func dump(t testing.TB, m *StateMachine) string {
 		}
 	}
 	walk(dfs.RootID, "")
-	for _, table := range []inodestore.Table{inodestore.TableMeta, inodestore.TableLocation, inodestore.TableSession, inodestore.TableTTL,
+	for _, table := range []inodestore.Table{
+		inodestore.TableMeta, inodestore.TableLocation, inodestore.TableSession, inodestore.TableTTL,
 		inodestore.TablePersist, inodestore.TableOpenWrite, inodestore.TablePurgeQueue, inodestore.TableIntent,
 		inodestore.TableReplicas, inodestore.TableJob, inodestore.TableLock, inodestore.TableAccess,
-		inodestore.TableHardLink, inodestore.TablePrimarySwap, inodestore.TableDirs} {
-		if err := m.store.Records(table, nil, nil, func(k, v []byte) bool { fmt.Fprintf(&b, "%c %x=%x\n", table, k, v); return true }); err != nil {
+		inodestore.TableHardLink, inodestore.TablePrimarySwap, inodestore.TableDirs,
+	} {
+		if err := m.store.Records(table, nil, nil, func(k, v []byte) bool {
+			fmt.Fprintf(&b, "%c %x=%x\n", table, k, v)
+			return true
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -118,10 +124,12 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 	var err error
 	switch rng.IntN(10) {
 	case 0, 1:
-		out, err = l.e.MakeDirectory(ctx, r, path(), &proto.MakeDirectory{Mode: 0o755, Recursive: rng.IntN(2) == 0}, false)
+		out, err = l.e.MakeDirectory(ctx, r, path(),
+			&proto.MakeDirectory{Mode: 0o755, Recursive: rng.IntN(2) == 0}, false)
 	case 2, 3:
 		p, own := path(), Request{Identity: r.Identity}
-		out, err = l.e.Create(ctx, r, p, &proto.CreateFile{Mode: 0o644, Overwrite: rng.IntN(2) == 0, WriteType: proto.WriteType(dfs.WriteMustCache)})
+		out, err = l.e.Create(ctx, r, p,
+			&proto.CreateFile{Mode: 0o644, Overwrite: rng.IntN(2) == 0, WriteType: proto.WriteType(dfs.WriteMustCache)})
 		if err != nil {
 			break
 		}
@@ -132,14 +140,19 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 			_, _ = l.e.Link(ctx, own, p, path())
 			_, err = l.e.Abandon(ctx, own, &proto.AbandonFile{Inode: uint64(id), Version: v})
 		default:
-			_, err = l.e.Complete(ctx, own, &proto.CompleteFile{Inode: uint64(id), Version: v, Length: int64(rng.IntN(100))}, nil)
+			_, err = l.e.Complete(ctx, own,
+				&proto.CompleteFile{Inode: uint64(id), Version: v, Length: int64(rng.IntN(100))}, nil)
 		}
 	case 4:
 		from, to := path(), path()
-		out, err = free(l.e, func() (Outcome, error) { return l.e.Rename(ctx, r, from, to, &proto.Rename{}, nil) }, from, to)
+		out, err = free(l.e, func() (Outcome, error) {
+			return l.e.Rename(ctx, r, from, to, &proto.Rename{}, nil)
+		}, from, to)
 	case 5:
 		p, recursive := path(), rng.IntN(2) == 0
-		out, err = free(l.e, func() (Outcome, error) { return l.e.Remove(ctx, r, p, &proto.Remove{Recursive: recursive}, nil) }, p)
+		out, err = free(l.e, func() (Outcome, error) {
+			return l.e.Remove(ctx, r, p, &proto.Remove{Recursive: recursive}, nil)
+		}, p)
 	case 8, 9:
 		out, err = l.e.Link(ctx, r, path(), path())
 	case 6:
@@ -159,8 +172,8 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 	return nil // many proposals in flight is what the overlay is for
 }
 
-// TestReplicasConverge: a follower that applies the entries by decoding them, in other groups, ends with the leader's
-// state, and so does a restart in the middle.
+// TestReplicasConverge: a follower that applies the entries by decoding them, in other groups, ends
+// with the leader's state, and so does a restart in the middle.
 func TestReplicasConverge(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 9))
@@ -170,7 +183,10 @@ func TestReplicasConverge(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 400 {
-			r := Request{Identity: dfs.Identity{User: "root"}, Superuser: "root", Session: session, Sequence: uint64(i + 1), AckedBelow: uint64(max(1, i-20))}
+			r := Request{
+				Identity: dfs.Identity{User: "root"}, Superuser: "root", Session: session, Sequence: uint64(i + 1),
+				AckedBelow: uint64(max(1, i-20)),
+			}
 			if err := l.mutateRandomly(rng, r); err != nil {
 				t.Fatalf("seed %d, step %d: %v", seed, i, err)
 			}
@@ -203,7 +219,8 @@ func TestReplicasConverge(t *testing.T) {
 		if got := dump(t, follower); got != want {
 			t.Fatalf("seed %d: the follower differs:\n%s", seed, firstDifference(got, want))
 		}
-		if got, want := len(follower.sessions.byID[session].results), len(l.tee.sessions.byID[session].results); got != want {
+		if got, want := len(follower.sessions.byID[session].results),
+			len(l.tee.sessions.byID[session].results); got != want {
 			t.Errorf("seed %d: the follower remembers %d answers, the leader %d", seed, got, want)
 		}
 	}
@@ -229,14 +246,20 @@ func firstDifference(got, want string) string {
 func TestGapIsRefused(t *testing.T) {
 	m := newMachine(t, host.NewReal())
 	entry := func(index, epoch, sequence uint64) journal.Entry {
-		e := effect{kind: effectPutRecord, table: inodestore.TableMeta, key: []byte("k"), value: binary.BigEndian.AppendUint64(nil, index)}
-		return journal.Entry{Index: index, Data: appendEntry(nil, entryHeader{epoch: epoch, sequence: sequence}, []effect{e})}
+		e := effect{
+			kind: effectPutRecord, table: inodestore.TableMeta, key: []byte("k"),
+			value: binary.BigEndian.AppendUint64(nil, index),
+		}
+		return journal.Entry{
+			Index: index, Data: appendEntry(nil, entryHeader{epoch: epoch, sequence: sequence}, []effect{e}),
+		}
 	}
 	for _, c := range []struct {
 		entry journal.Entry
 		ok    bool
 	}{
-		{entry(1, 7, 1), true}, {entry(2, 7, 2), true}, {entry(3, 7, 4), false}, {entry(4, 7, 2), false}, {entry(5, 7, 3), true},
+		{entry(1, 7, 1), true}, {entry(2, 7, 2), true}, {entry(3, 7, 4), false}, {entry(4, 7, 2), false},
+		{entry(5, 7, 3), true},
 		{entry(6, 8, 2), false}, {entry(7, 8, 1), true}, {entry(8, 7, 4), false}, {entry(9, 8, 2), true},
 	} {
 		err := m.Apply([]journal.Entry{c.entry})[0]
@@ -260,10 +283,13 @@ func TestGapIsRefused(t *testing.T) {
 }
 
 func FuzzDecodeEntry(f *testing.F) {
-	n := &inodestore.Inode{ID: 5, Parent: 1, Name: "n", Owner: "o", Length: 7, BlockSize: 1 << 20, Fingerprint: strings.Repeat("f", 200)}
+	n := &inodestore.Inode{
+		ID: 5, Parent: 1, Name: "n", Owner: "o", Length: 7, BlockSize: 1 << 20, Fingerprint: strings.Repeat("f", 200),
+	}
 	f.Add(appendEntry(nil, entryHeader{1, 2, 3}, []effect{
 		{kind: effectPutInode, inode: n}, {kind: effectDeleteInode, parent: 3, name: "x"},
-		{kind: effectPutRecord, table: 'l', key: []byte("k"), value: []byte("v")}, {kind: effectDeleteRecord, table: 'l', key: []byte("k")},
+		{kind: effectPutRecord, table: 'l', key: []byte("k"), value: []byte("v")},
+		{kind: effectDeleteRecord, table: 'l', key: []byte("k")},
 		{kind: effectResults, results: &sessionResults{session: 9, ackedBelow: 4, results: []result{{5, 6, 7, 8}}}},
 	}))
 	f.Add([]byte{})
@@ -290,8 +316,12 @@ func FuzzDecodeEntry(f *testing.F) {
 // TestLargeInodeInEntry: values beyond the two-byte length come back whole.
 func TestLargeInodeInEntry(t *testing.T) {
 	for _, size := range []int{0, 100, 1 << 14, 1<<14 + 1, 200_000} {
-		n := &inodestore.Inode{ID: 5, Parent: 1, Name: "n", Xattr: map[string][]byte{"user.x": bytes.Repeat([]byte{7}, size)}}
-		_, effects, err := decodeEntry(nil, appendEntry(nil, entryHeader{1, 1, 1}, []effect{{kind: effectPutInode, inode: n}, {kind: effectDeleteInode, name: "after"}}))
+		n := &inodestore.Inode{
+			ID: 5, Parent: 1, Name: "n", Xattr: map[string][]byte{"user.x": bytes.Repeat([]byte{7}, size)},
+		}
+		_, effects, err := decodeEntry(nil,
+			appendEntry(nil, entryHeader{1, 1, 1},
+				[]effect{{kind: effectPutInode, inode: n}, {kind: effectDeleteInode, name: "after"}}))
 		if err != nil || len(effects) != 2 || effects[1].name != "after" {
 			t.Fatalf("xattr of %d bytes: %v, %d effects", size, err, len(effects))
 		}
@@ -315,7 +345,8 @@ func TestAbsenceNeverHidesAName(t *testing.T) {
 	}
 	must(l.e.MakeDirectory(ctx, r, "/d", &proto.MakeDirectory{}, false))
 	for i := range 50 {
-		must(l.e.Create(ctx, r, dfs.Path(fmt.Sprintf("/d/%d", i)), &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}))
+		must(l.e.Create(ctx, r, dfs.Path(fmt.Sprintf("/d/%d", i)),
+			&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}))
 	}
 	l.e.mu.Lock()
 	*l.e.view.absent = *newNameCache() // as after a failover: nothing is known of the directory
@@ -329,7 +360,8 @@ func TestAbsenceNeverHidesAName(t *testing.T) {
 		}
 	}
 	for i := range 2 * learnAfterMisses {
-		if _, err := l.e.CheckRemove(r, dfs.Path(fmt.Sprintf("/d/absent-%d", i)), &proto.Remove{}); !dfs.IsKind(err, dfs.NotFound) {
+		if _, err := l.e.CheckRemove(r, dfs.Path(fmt.Sprintf("/d/absent-%d", i)),
+			&proto.Remove{}); !dfs.IsKind(err, dfs.NotFound) {
 			t.Fatal(err)
 		}
 	}
@@ -350,7 +382,8 @@ func TestAbsenceNeverHidesAName(t *testing.T) {
 	}
 }
 
-// TestClaimsExclude: what a claim covers waits, what it does not goes on, and the holder itself is not stopped.
+// TestClaimsExclude: what a claim covers waits, what it does not goes on, and the holder itself is
+// not stopped.
 func TestClaimsExclude(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
@@ -388,8 +421,8 @@ func TestClaimsExclude(t *testing.T) {
 	}
 }
 
-// TestFailedCommitEndsTheLeadership: when the journal loses an entry, everybody who waits is told, and nothing more is
-// evaluated.
+// TestFailedCommitEndsTheLeadership: when the journal loses an entry, everybody who waits is told,
+// and nothing more is evaluated.
 func TestFailedCommitEndsTheLeadership(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
@@ -418,7 +451,8 @@ func TestSessionBounds(t *testing.T) {
 	var last Outcome
 	for i := range maxResultsPerSession + 1 {
 		r.Sequence = uint64(i + 1)
-		if last, err = l.e.MakeDirectory(ctx, r, dfs.Path(fmt.Sprintf("/%d", i)), &proto.MakeDirectory{}, false); err != nil {
+		if last, err = l.e.MakeDirectory(ctx, r, dfs.Path(fmt.Sprintf("/%d", i)), &proto.MakeDirectory{},
+			false); err != nil {
 			break
 		}
 		if i%512 == 511 {
@@ -432,11 +466,13 @@ func TestSessionBounds(t *testing.T) {
 	}
 	r.AckedBelow, r.Sequence = r.Sequence-1, r.Sequence-1
 	r.Sequence++
-	out, err := l.e.MakeDirectory(ctx, Request{Identity: r.Identity, Superuser: "root"}, "/other", &proto.MakeDirectory{}, false)
+	out, err := l.e.MakeDirectory(ctx, Request{Identity: r.Identity, Superuser: "root"}, "/other",
+		&proto.MakeDirectory{}, false)
 	if err != nil || out.Proposal.Wait(ctx) != nil {
 		t.Errorf("others go on: %v", err)
 	}
-	_, err = l.e.MakeDirectory(ctx, Request{Identity: r.Identity, Session: 12345, Sequence: 1}, "/x", &proto.MakeDirectory{}, false)
+	_, err = l.e.MakeDirectory(ctx, Request{Identity: r.Identity, Session: 12345, Sequence: 1}, "/x",
+		&proto.MakeDirectory{}, false)
 	if !dfs.IsKind(err, dfs.SessionExpired) {
 		t.Errorf("an unknown session: %v", err)
 	}

@@ -24,7 +24,8 @@ type Request struct {
 	MetadataOnly bool        // fail with ErrNeedsStore if an under store may have the files
 	File         dfs.InodeID // if not 0, fail with ErrPrimaryMoved unless the path is this file
 	Removing     dfs.Path    // a directory that is being removed; hard links in it do not count
-	// Stored is the under store's entry for the inode after this mutation, if the caller has seen it.
+	// Stored is the under store's entry for the inode after this mutation, if the caller has seen
+	// it.
 	Stored *ufs.Entry
 	// Operation is the client's operation, for the redo record of an intent.
 	Operation *proto.Operation
@@ -112,7 +113,8 @@ func (e *Evaluator) obstacle(r Request, paths []dfs.Path) host.Event {
 	if e.failed != nil {
 		return nil
 	}
-	if len(e.open.effects) >= maxBatchEffects || len(e.open.effects) > 0 && buggifySmallBatch.Taken(e.h) || e.open.bytes >= maxBatchBytes {
+	if len(e.open.effects) >= maxBatchEffects || len(e.open.effects) > 0 && buggifySmallBatch.Taken(e.h) ||
+		e.open.bytes >= maxBatchBytes {
 		return e.open.done
 	}
 	if len(e.pathLocks) == 0 {

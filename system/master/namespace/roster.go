@@ -8,11 +8,12 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// metaWorker, followed by a worker's ID, is the key of a RosterEntry in TableMeta. The value is LostAt in
-// Unix seconds or 0, followed by the address.
+// metaWorker, followed by a worker's ID, is the key of a RosterEntry in TableMeta. The value is
+// LostAt in Unix seconds or 0, followed by the address.
 const metaWorker = "worker/"
 
-// RosterEntry records that a worker belongs to the cluster, so that a new leader notices its absence.
+// RosterEntry records that a worker belongs to the cluster, so that a new leader notices its
+// absence.
 type RosterEntry struct {
 	ID      dfs.WorkerID
 	Address string    // empty in an update: remove the entry

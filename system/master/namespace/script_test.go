@@ -21,8 +21,9 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// TestScripts runs the scenarios of testdata: each block is a list of operations, each line of the output an answer.
-// `go test ./system/master/namespace -rewrite` writes the answers anew; read the difference before you commit it.
+// TestScripts runs the scenarios of testdata: each block is a list of operations, each line of the
+// output an answer. `go test ./system/master/namespace -rewrite` writes the answers anew; read the
+// difference before you commit it.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := newScript(t)
@@ -40,11 +41,15 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// checkClean holds the records against the inodes after each block, unless removed directories are still being collected.
+// checkClean holds the records against the inodes after each block, unless removed directories are
+// still being collected.
 func (s *script) checkClean(t *testing.T) {
 	t.Helper()
 	garbage := 0
-	if err := s.store.Records(inodestore.TablePurgeQueue, nil, nil, func(_, _ []byte) bool { garbage++; return true }); err != nil {
+	if err := s.store.Records(inodestore.TablePurgeQueue, nil, nil, func(_, _ []byte) bool {
+		garbage++
+		return true
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if garbage == 0 {
@@ -165,9 +170,12 @@ func (s *script) forgotten(n *inodestore.Inode) { s.removed = append(s.removed, 
 func (s *script) run(verb string, args []string, opts map[string]string) (string, error) {
 	p := s.path(args, 0)
 	if f, ok := map[string]func(dfs.Path, []string, map[string]string) (string, error){
-		"mkdir": s.mkdir, "create": s.create, "complete": s.complete, "abandon": s.abandon, "put": s.put, "rm": s.rm, "mv": s.mv, "ln": s.ln,
-		"ls": s.ls, "stat": s.stat, "set": s.set, "xattr": s.xattr, "mount": s.mount, "unmount": s.unmount, "change-mount": s.changeMount, "sync": s.sync,
-		"persisted": s.persisted, "persist": s.persist, "tables": s.tables, "find": s.find, "writes": s.writes, "queue": s.queue,
+		"mkdir": s.mkdir, "create": s.create, "complete": s.complete, "abandon": s.abandon, "put": s.put, "rm": s.rm,
+		"mv": s.mv, "ln": s.ln,
+		"ls": s.ls, "stat": s.stat, "set": s.set, "xattr": s.xattr, "mount": s.mount, "unmount": s.unmount,
+		"change-mount": s.changeMount, "sync": s.sync,
+		"persisted": s.persisted, "persist": s.persist, "tables": s.tables, "find": s.find,
+		"writes": s.writes, "queue": s.queue,
 		"needs-store": s.needsStore, "left": s.left,
 	}[verb]; ok {
 		return f(p, args, opts)
@@ -232,8 +240,10 @@ func (s *script) createOp(args []string, opts map[string]string) *proto.CreateFi
 	if opts["type"] == "" {
 		w = dfs.WriteMustCache
 	}
-	return &proto.CreateFile{Mode: 0o644, Overwrite: flag(args, "-f"), Recursive: flag(args, "-p"), WriteType: proto.WriteType(w),
-		BlockSize: number(opts, "block"), Ttl: number(opts, "ttl")}
+	return &proto.CreateFile{
+		Mode: 0o644, Overwrite: flag(args, "-f"), Recursive: flag(args, "-p"), WriteType: proto.WriteType(w),
+		BlockSize: number(opts, "block"), Ttl: number(opts, "ttl"),
+	}
 }
 
 func (s *script) create(p dfs.Path, args []string, opts map[string]string) (string, error) {
@@ -250,8 +260,10 @@ func (s *script) create(p dfs.Path, args []string, opts map[string]string) (stri
 }
 
 func (s *script) complete(_ dfs.Path, _ []string, opts map[string]string) (string, error) {
-	op := &proto.CompleteFile{Inode: uint64(number(opts, "inode")), Version: uint32(number(opts, "version")), Length: number(opts, "length"),
-		Fingerprint: opts["fingerprint"], Path: opts["path"]}
+	op := &proto.CompleteFile{
+		Inode: uint64(number(opts, "inode")), Version: uint32(number(opts, "version")), Length: number(opts, "length"),
+		Fingerprint: opts["fingerprint"], Path: opts["path"],
+	}
 	_, err := s.wait(s.e.Complete(s.ctx(), s.request(), op, nil))
 	return "", err
 }
@@ -269,13 +281,17 @@ func (s *script) put(p dfs.Path, args []string, opts map[string]string) (string,
 		return "", err
 	}
 	id, version, _ := out.Proposal.Result()
-	_, err = s.wait(s.e.Complete(s.ctx(), s.request(), &proto.CompleteFile{Inode: uint64(id), Version: version, Length: number(opts, "length"),
-		Fingerprint: opts["fingerprint"]}, nil))
+	_, err = s.wait(s.e.Complete(s.ctx(), s.request(),
+		&proto.CompleteFile{Inode: uint64(id), Version: version, Length: number(opts, "length"),
+			Fingerprint: opts["fingerprint"]}, nil))
 	return "", err
 }
 
 func (s *script) rm(p dfs.Path, args []string, _ map[string]string) (string, error) {
-	op := &proto.Remove{Recursive: flag(args, "-r"), Directory: flag(args, "-d"), File: flag(args, "file"), CacheOnly: flag(args, "cache-only")}
+	op := &proto.Remove{
+		Recursive: flag(args, "-r"), Directory: flag(args, "-d"), File: flag(args, "file"),
+		CacheOnly: flag(args, "cache-only"),
+	}
 	_, err := s.wait(s.e.Remove(s.ctx(), s.request(), p, op, s.forgotten))
 	if errors.Is(err, ErrPrimaryLink) {
 		if err = giveWay(s.e, p, ""); err == nil {
@@ -287,7 +303,8 @@ func (s *script) rm(p dfs.Path, args []string, _ map[string]string) (string, err
 
 func (s *script) mv(p dfs.Path, args []string, _ map[string]string) (string, error) {
 	rename := func() error {
-		_, err := s.wait(s.e.Rename(s.ctx(), s.request(), p, s.path(args, 1), &proto.Rename{NoReplace: flag(args, "-n")}, s.forgotten))
+		_, err := s.wait(s.e.Rename(s.ctx(), s.request(), p, s.path(args, 1),
+			&proto.Rename{NoReplace: flag(args, "-n")}, s.forgotten))
 		return err
 	}
 	err := rename()
@@ -356,7 +373,8 @@ func (s *script) stat(p dfs.Path, _ []string, _ map[string]string) (string, erro
 			return err
 		}
 		st := ToProto(n, at, s.m.Mounts())
-		out = fmt.Sprintf("id=%d version=%d/%d length=%d mode=%04o %s:%s %v", n.ID, n.Version, n.LastVersion, n.Length, n.Mode, n.Owner, n.Group, n.Persist)
+		out = fmt.Sprintf("id=%d version=%d/%d length=%d mode=%04o %s:%s %v",
+			n.ID, n.Version, n.LastVersion, n.Length, n.Mode, n.Owner, n.Group, n.Persist)
 		if st.MountId != 0 {
 			out += fmt.Sprintf(" mount=%d ufs=%q", st.MountId, st.UfsPath)
 		}
@@ -414,7 +432,10 @@ func (s *script) set(p dfs.Path, _ []string, opts map[string]string) (string, er
 }
 
 func (s *script) xattr(p dfs.Path, args []string, opts map[string]string) (string, error) {
-	op := &proto.SetXattr{Name: opts["name"], Value: []byte(opts["value"]), Remove: flag(args, "remove"), Create: flag(args, "create"), Replace: flag(args, "replace")}
+	op := &proto.SetXattr{
+		Name: opts["name"], Value: []byte(opts["value"]), Remove: flag(args, "remove"), Create: flag(args, "create"),
+		Replace: flag(args, "replace"),
+	}
 	_, err := s.wait(s.e.SetXattr(s.ctx(), s.request(), p, op))
 	return "", err
 }
@@ -439,7 +460,8 @@ func (s *script) changeMount(p dfs.Path, args []string, opts map[string]string) 
 	return "", err
 }
 
-// sync tells what the under store says of children: name:size:fingerprint, name/ for directories, -name for gone ones.
+// sync tells what the under store says of children: name:size:fingerprint, name/ for directories,
+// -name for gone ones.
 func (s *script) sync(p dfs.Path, args []string, _ map[string]string) (string, error) {
 	var entries []SyncEntry
 	loaded := false
@@ -462,7 +484,8 @@ func (s *script) sync(p dfs.Path, args []string, _ map[string]string) (string, e
 }
 
 func (s *script) persisted(p dfs.Path, _ []string, opts map[string]string) (string, error) {
-	err := s.e.SetPersisted(s.ctx(), nil, p, dfs.InodeID(number(opts, "inode")), uint32(number(opts, "version")), ufs.Entry{Fingerprint: opts["fingerprint"]})
+	err := s.e.SetPersisted(s.ctx(), nil, p, dfs.InodeID(number(opts, "inode")), uint32(number(opts, "version")),
+		ufs.Entry{Fingerprint: opts["fingerprint"]})
 	return "", err
 }
 
@@ -478,7 +501,8 @@ func (s *script) tables(dfs.Path, []string, map[string]string) (string, error) {
 		table inodestore.Table
 		name  string
 	}{{inodestore.TableLocation, "locations"}, {inodestore.TableTTL, "ttls"}, {inodestore.TablePersist, "persist"},
-		{inodestore.TableOpenWrite, "writes"}, {inodestore.TablePurgeQueue, "garbage"}, {inodestore.TableMount, "mounts"}, {inodestore.TableSession, "sessions"}} {
+		{inodestore.TableOpenWrite, "writes"}, {inodestore.TablePurgeQueue, "garbage"},
+		{inodestore.TableMount, "mounts"}, {inodestore.TableSession, "sessions"}} {
 		n := 0
 		if err := s.store.Records(t.table, nil, nil, func(_, _ []byte) bool { n++; return true }); err != nil {
 			return "", err
@@ -540,7 +564,9 @@ func (s *script) needsStore(_ dfs.Path, _ []string, opts map[string]string) (str
 
 // left asks whether a writer may take what it left at a path that its file no longer has.
 func (s *script) left(p dfs.Path, _ []string, _ map[string]string) (string, error) {
-	return "", s.e.CheckOldPath(Request{Identity: dfs.Identity{User: s.user, Groups: []string{s.user}}, Superuser: "root"}, p, "complete")
+	return "", s.e.CheckOldPath(Request{
+		Identity: dfs.Identity{User: s.user, Groups: []string{s.user}}, Superuser: "root",
+	}, p, "complete")
 }
 
 func (s *script) due() (string, error) {

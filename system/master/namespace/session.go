@@ -55,7 +55,9 @@ func (t *sessionTable) observe(key, value []byte) error {
 			return nil
 		}
 		nonce := keyID(value)
-		t.byID[id] = &session{id: id, nonce: nonce, client: string(value[min(8, len(value)):]), results: map[uint64]result{}}
+		t.byID[id] = &session{
+			id: id, nonce: nonce, client: string(value[min(8, len(value)):]), results: map[uint64]result{},
+		}
 		t.byNonce[nonce] = id
 		return nil
 	}

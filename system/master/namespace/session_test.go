@@ -23,8 +23,9 @@ func newStore(t testing.TB) inodestore.Store {
 	return s
 }
 
-// TestAnswersModel: a replica that follows, one that starts again at any moment and a plain table of what was answered and not yet
-// acknowledged remember the same; and the store keeps no record of which all is acknowledged.
+// TestAnswersModel: a replica that follows, one that starts again at any moment and a plain table
+// of what was answered and not yet acknowledged remember the same; and the store keeps no record of
+// which all is acknowledged.
 func TestAnswersModel(t *testing.T) {
 	for seed := range uint64(10) {
 		rng, store := rand.New(rand.NewPCG(seed, 7)), newStore(t)
@@ -50,7 +51,8 @@ func TestAnswersModel(t *testing.T) {
 				if sequence < acked { // refused before it is evaluated
 					continue
 				}
-				a.results = append(a.results, result{sequence, dfs.InodeID(rng.Uint32()), rng.Uint32(), int64(rng.IntN(9)) - 4})
+				a.results = append(a.results,
+					result{sequence, dfs.InodeID(rng.Uint32()), rng.Uint32(), int64(rng.IntN(9)) - 4})
 				if rng.IntN(3) == 0 { // as commit has it: nobody acknowledges what it asks now
 					a.ackedBelow = max(a.ackedBelow, min(acked+uint64(rng.IntN(8)), sequence))
 				}
@@ -76,10 +78,12 @@ func TestAnswersModel(t *testing.T) {
 			}
 			for what, s := range map[string]*session{"follows": table.byID[id], "starts again": again.byID[id]} {
 				if !maps.Equal(s.results, want) || s.ackedBelow != acked || s.nonce != 77 || s.client != "client" {
-					t.Fatalf("seed %d, entry %d: who %s has %d answers from %d on, want %d from %d on", seed, index, what, len(s.results), s.ackedBelow, len(want), acked)
+					t.Fatalf("seed %d, entry %d: who %s has %d answers from %d on, want %d from %d on",
+						seed, index, what, len(s.results), s.ackedBelow, len(want), acked)
 				}
 				if i := slices.IndexFunc(s.records, func(r resultRecord) bool { return r.last < acked }); i >= 0 {
-					t.Fatalf("seed %d, entry %d: who %s keeps %+v, of which all is acknowledged", seed, index, what, s.records[i])
+					t.Fatalf("seed %d, entry %d: who %s keeps %+v, of which all is acknowledged",
+						seed, index, what, s.records[i])
 				}
 			}
 		}
@@ -89,8 +93,8 @@ func TestAnswersModel(t *testing.T) {
 	}
 }
 
-// TestSessionRecords: heads and answers are told apart by their keys, a session's end takes its nonce along, and what belongs to nobody
-// leaves nothing behind.
+// TestSessionRecords: heads and answers are told apart by their keys, a session's end takes its
+// nonce along, and what belongs to nobody leaves nothing behind.
 func TestSessionRecords(t *testing.T) {
 	table := newSessionTable()
 	observe := func(key, value []byte) {
@@ -112,14 +116,18 @@ func TestSessionRecords(t *testing.T) {
 	observe(idKey(7), []byte("cut")) // a head that is cut off names nobody, and must not stop a master
 	observe(resultsKey(5, 3), one)
 	observe(resultsKey(5, 3), nil) // the table forgets by what is acknowledged, and not by this
-	if s := table.byID[5]; s.client != "ann" || len(s.results) != 1 || table.byNonce[50] != 5 || table.byNonce[60] != 6 || table.byID[6].client != "" {
+	if s := table.byID[5]; s.client != "ann" || len(s.results) != 1 || table.byNonce[50] != 5 ||
+		table.byNonce[60] != 6 || table.byID[6].client != "" {
 		t.Errorf("%+v, %v", s, table.byNonce)
 	}
 	observe(idKey(5), nil)
 	if _, there := table.byNonce[50]; there || table.byID[5] != nil || table.byNonce[60] != 6 {
 		t.Errorf("after the end: %v", table.byNonce)
 	}
-	for name, value := range map[string][]byte{"empty": {}, "half an answer": one[:len(one)-1], "a number too long": append(one[:len(one):len(one)], binary.AppendUvarint(nil, 1<<63)[:5]...)} {
+	for name, value := range map[string][]byte{
+		"empty": {}, "half an answer": one[:len(one)-1],
+		"a number too long": append(one[:len(one):len(one)], binary.AppendUvarint(nil, 1<<63)[:5]...),
+	} {
 		if err := table.observe(resultsKey(6, 1), value); !dfs.IsKind(err, dfs.Corrupted) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -129,7 +137,8 @@ func TestSessionRecords(t *testing.T) {
 	}
 }
 
-// TestRoomForAnswers: a session is full at its bound, unless the request that asks makes the room that it needs.
+// TestRoomForAnswers: a session is full at its bound, unless the request that asks makes the room
+// that it needs.
 func TestRoomForAnswers(t *testing.T) {
 	s := &session{results: map[uint64]result{}}
 	for i := range uint64(maxResultsPerSession) {

@@ -40,7 +40,8 @@ func (m *StateMachine) Status(r inodestore.Reader, req *Request, p dfs.Path) (*i
 		return nil, p, dfs.Wrap(err, "status", string(p))
 	}
 	if n == nil {
-		return nil, p, dfs.Errorf(dfs.NotFound, "status", string(p), "it is a hard link to a file that no longer exists: remove the link")
+		return nil, p, dfs.Errorf(dfs.NotFound, "status", string(p),
+			"it is a hard link to a file that no longer exists: remove the link")
 	}
 	return n, at, nil
 }
@@ -72,7 +73,9 @@ func (m *StateMachine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, 
 // List returns one page of the directory at p, starting after the name after, which need not exist.
 // next is the start of the following page, or "" at the end. A file lists as itself. Call it inside
 // View.
-func (m *StateMachine) List(r inodestore.Reader, req *Request, p dfs.Path, after string, limit int) (entries []*inodestore.Inode, next string, err error) {
+func (m *StateMachine) List(
+	r inodestore.Reader, req *Request, p dfs.Path, after string, limit int,
+) (entries []*inodestore.Inode, next string, err error) {
 	const what = "list"
 	f, err := lookup(r, req, p)
 	if err == nil {
@@ -109,7 +112,8 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 	s := &proto.FileStatus{
 		Id: uint64(n.ID), Path: string(p), Type: proto.FileType(n.Type), Length: n.Length, BlockSize: n.BlockSize,
 		Version: n.Version, Completed: n.Completed(), Mode: n.Mode, Owner: n.Owner, Group: n.Group,
-		ModTime: unixNanos(n.ModTime), Persist: proto.PersistState(n.Persist), MountPoint: n.MountID != 0, Pinned: n.Pinned,
+		ModTime: unixNanos(n.ModTime), Persist: proto.PersistState(n.Persist),
+		MountPoint: n.MountID != 0, Pinned: n.Pinned,
 		ReplicationMin: n.ReplicationMin, ReplicationMax: n.ReplicationMax, ReplicationDurable: n.ReplicationDurable,
 		Ttl: int64(n.TTL), TtlAction: proto.TTLAction(n.TTLAction), Fingerprint: n.Fingerprint, Xattr: n.Xattr,
 		ChangeTime:  unixNanos(n.ChangeTime),

@@ -11,11 +11,11 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// An inode's mode and ownership can legitimately differ from its under store's: a server that is not
-// root cannot chown, ACLs exist only in the namespace, and a read-only store is never changed. A
-// sync must not undo such differences, yet it must follow a chmod or chown made in the store. So the
-// inode remembers what the store last had whenever that differs from its own attributes, and a sync
-// adopts only what has changed since.
+// An inode's mode and ownership can legitimately differ from its under store's: a server that is
+// not root cannot chown, ACLs exist only in the namespace, and a read-only store is never changed.
+// A sync must not undo such differences, yet it must follow a chmod or chown made in the store. So
+// the inode remembers what the store last had whenever that differs from its own attributes, and a
+// sync adopts only what has changed since.
 
 func attributesOf(n *inodestore.Inode) ufs.Attributes {
 	return ufs.Attributes{Mode: n.Mode, Owner: n.Owner, Group: n.Group}
@@ -25,7 +25,8 @@ func attributesIn(e ufs.Entry) ufs.Attributes {
 	return ufs.Attributes{Mode: e.Mode, Owner: e.Owner, Group: e.Group}
 }
 
-// StoredAttributes returns the attributes that n had in its under store when it was last seen there.
+// StoredAttributes returns the attributes that n had in its under store when it was last seen
+// there.
 func StoredAttributes(n *inodestore.Inode) ufs.Attributes {
 	fields := strings.SplitN(n.StoredAttributes, "\x00", 3)
 	mode, err := strconv.ParseUint(fields[0], 8, 32)
@@ -49,10 +50,11 @@ func recordStored(n *inodestore.Inode, e *ufs.Entry) {
 	}
 }
 
-// recordOverwritten is recordStored for a completed write. A store keeps the mode of the file that a
-// write replaces, so another program's chmod during the write shows in e and is adopted.
+// recordOverwritten is recordStored for a completed write. A store keeps the mode of the file that
+// a write replaces, so another program's chmod during the write shows in e and is adopted.
 func recordOverwritten(before, n *inodestore.Inode, e *ufs.Entry) {
-	if e != nil && e.Owner != "" && before.Persist == dfs.Persisted && (e.Mode^StoredAttributes(before).Mode)&0o1777 != 0 {
+	if e != nil && e.Owner != "" && before.Persist == dfs.Persisted &&
+		(e.Mode^StoredAttributes(before).Mode)&0o1777 != 0 {
 		chmod(n, e.Mode)
 	}
 	recordStored(n, e)
@@ -107,8 +109,8 @@ func CheckRemoval(r *Request, parent, n *inodestore.Inode, p dfs.Path) error {
 	return checkUnlink(r, parent, n, "remove", p)
 }
 
-// NewAttributes returns the attributes that an entry created by r in parent gets in the under store.
-// With a default ACL, the mode grants no more than the ACL does.
+// NewAttributes returns the attributes that an entry created by r in parent gets in the under
+// store. With a default ACL, the mode grants no more than the ACL does.
 func NewAttributes(r *Request, parent *inodestore.Inode, mode uint32) ufs.Attributes {
 	if a := dfs.ACLIn(parent.Xattr, dfs.DefaultACLXattr); a != nil {
 		mode = a.Plain(a.Limit(mode))
@@ -160,9 +162,9 @@ func Superseded(n *inodestore.Inode, p dfs.Path, e ufs.Entry) bool {
 	return ok && e.Size >= 0 && e.Fingerprint != fingerprint
 }
 
-// replacedInStore reports whether e is another file than n, as opposed to a new version of it: it has
-// other content, and another owner or group or fewer permissions. Rights that were granted on n, such
-// as those of open descriptors, must not carry over to it.
+// replacedInStore reports whether e is another file than n, as opposed to a new version of it: it
+// has other content, and another owner or group or fewer permissions. Rights that were granted on
+// n, such as those of open descriptors, must not carry over to it.
 func replacedInStore(n *inodestore.Inode, e ufs.Entry) bool {
 	was := StoredAttributes(n)
 	return !n.IsDir() && e.Owner != "" && e.Fingerprint != n.Fingerprint &&
@@ -170,7 +172,9 @@ func replacedInStore(n *inodestore.Inode, e ufs.Entry) bool {
 }
 
 // SetUnpublished sets the Unpublished flag of the file id at p and clears its Replaces field.
-func (e *Evaluator) SetUnpublished(ctx context.Context, lock *PathLock, p dfs.Path, id dfs.InodeID, unpublished bool) error {
+func (e *Evaluator) SetUnpublished(
+	ctx context.Context, lock *PathLock, p dfs.Path, id dfs.InodeID, unpublished bool,
+) error {
 	return e.update(ctx, lock, p, func(n *inodestore.Inode) bool {
 		n.Unpublished, n.Replaces = unpublished, ""
 		return n.ID == id

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/cachelease"
 	"github.com/forebay/forebay/system/master/inodestore"
-	"github.com/forebay/forebay/system/master/promise"
 )
 
 // A directory's POSIX link count is 2 plus the number of its subdirectories, and tools such as find
@@ -63,7 +63,7 @@ func Links(r inodestore.Reader, dir *inodestore.Inode) int {
 
 // changedDirectory returns the dentry of the directory whose link count or times e changes. It
 // returns false for other effects, and for directories that no longer exist.
-func (m *StateMachine) changedDirectory(e *effect) (at promise.Dentry, ok bool) {
+func (m *StateMachine) changedDirectory(e *effect) (at cachelease.Dentry, ok bool) {
 	if e.kind != effectPutRecord || e.table != inodestore.TableDirs && e.table != inodestore.TableDirTimes {
 		return at, false
 	}
@@ -72,11 +72,11 @@ func (m *StateMachine) changedDirectory(e *effect) (at promise.Dentry, ok bool) 
 
 // directoryDentry returns the dentry of the directory with the given ID key, or false if it is
 // gone.
-func (m *StateMachine) directoryDentry(key []byte) (at promise.Dentry, ok bool) {
+func (m *StateMachine) directoryDentry(key []byte) (at cachelease.Dentry, ok bool) {
 	value, err := m.store.Record(inodestore.TableLocation, key)
 	if err != nil || value == nil {
 		return at, dfs.InodeID(keyID(key)) == dfs.RootID // The root's dentry is the zero value.
 	}
 	l, err := decodeLocation(value)
-	return promise.Dentry{Parent: l.parent, Name: l.name}, err == nil
+	return cachelease.Dentry{Parent: l.parent, Name: l.name}, err == nil
 }

@@ -21,7 +21,9 @@ type SyncEntry struct {
 //
 // Open writes and unpersisted files are never changed. dir is created if it is missing, and
 // NotDirectory is returned if it is a file. No permissions are checked.
-func (e *Evaluator) SyncChildren(ctx context.Context, lock *PathLock, dir dfs.Path, entries []SyncEntry, loaded bool, onRemoved Removed) (int, error) {
+func (e *Evaluator) SyncChildren(
+	ctx context.Context, lock *PathLock, dir dfs.Path, entries []SyncEntry, loaded bool, onRemoved Removed,
+) (int, error) {
 	r := Request{Identity: dfs.Identity{User: "root"}, Lock: lock}
 	changed := 0
 	// Check only the caller's own locked paths. Waiting for dir could deadlock with the holders of
@@ -69,12 +71,14 @@ func (e *Evaluator) SyncChildren(ctx context.Context, lock *PathLock, dir dfs.Pa
 }
 
 // syncParents creates the missing ancestors of an entry from an object store, with the owner of the
-// directory above. For stores that keep owners and modes, package metasync loads each ancestor first.
+// directory above. For stores that keep owners and modes, package metasync loads each ancestor
+// first.
 func (t *txn) syncParents(f found, dir dfs.Path) *inodestore.Inode {
 	names := dir.Components()
 	up := f.deepest
 	for _, name := range names[len(names)-f.missing:] {
-		up = t.newDirectory(&Request{Identity: dfs.Identity{User: up.Owner, Groups: []string{up.Group}}}, up, name, 0o755, dfs.Persisted, false)
+		up = t.newDirectory(&Request{Identity: dfs.Identity{User: up.Owner, Groups: []string{up.Group}}}, up, name,
+			0o755, dfs.Persisted, false)
 	}
 	return up
 }

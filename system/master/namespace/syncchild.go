@@ -13,7 +13,8 @@ func (t *txn) syncChild(parent *inodestore.Inode, entry SyncEntry, dir dfs.Path,
 	if err != nil {
 		return false, err
 	}
-	if n != nil && linkedFile(n) != 0 && t.fileRemoved(linkedFile(n)) { // The file may have been moved here in the store.
+	if n != nil && linkedFile(n) != 0 && t.fileRemoved(linkedFile(n)) {
+		// The file may have been moved here in the store.
 		t.drop(n)
 		n = nil
 	}
@@ -94,7 +95,8 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) (bool, error) {
 // earlier file at that path are never served for it.
 func (t *txn) addFromStore(parent *inodestore.Inode, entry ufs.Entry) error {
 	n := &inodestore.Inode{
-		ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: entry.Name, Mode: entry.Mode, Owner: entry.Owner, Group: entry.Group,
+		ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: entry.Name, Mode: entry.Mode, Owner: entry.Owner,
+		Group:   entry.Group,
 		ModTime: entry.ModTime, Persist: dfs.Persisted,
 	}
 	if n.Owner == "" {

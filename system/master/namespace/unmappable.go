@@ -31,7 +31,8 @@ func (u *UnmappableList) Add(e ufs.Entry) {
 	}
 	u.list.Count++
 	u.last = e.Name
-	if u.bytes += len(e.Name) + len(e.Unmappable); len(u.list.Entries) < maxUnmappableNames && u.bytes <= maxUnmappableBytes {
+	if u.bytes += len(e.Name) + len(e.Unmappable); len(u.list.Entries) < maxUnmappableNames &&
+		u.bytes <= maxUnmappableBytes {
 		u.list.Entries = append(u.list.Entries, &proto.UnmappableEntry{Name: []byte(e.Name), Reason: e.Unmappable})
 	}
 }

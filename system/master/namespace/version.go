@@ -29,7 +29,8 @@ func CheckVersion(v Version) error {
 		return nil
 	}
 	return dfs.Errorf(dfs.UnsupportedFeature, "follow the cluster", "",
-		"it has cluster version %d, but this build supports only up to %d: restart this master with a newer build, keeping its directories", v, LatestVersion)
+		"it has cluster version %d, but this build supports only up to %d: restart this master with a newer build, "+
+			"keeping its directories", v, LatestVersion)
 }
 
 // Version returns the applied cluster version.
@@ -56,7 +57,8 @@ func (m *StateMachine) RequireVersion(v Version, op string, p dfs.Path) error {
 		return nil
 	}
 	return dfs.Errorf(dfs.UnsupportedFeature, op, string(p),
-		"this needs cluster version %d, and the cluster has %d: run 'forebay admin upgrade' once all masters run the new build", v, m.Version())
+		"this needs cluster version %d, and the cluster has %d: run 'forebay admin upgrade' once all masters run "+
+			"the new build", v, m.Version())
 }
 
 // Upgrade permanently raises the cluster version to LatestVersion, and waits until that is applied.

@@ -8,13 +8,15 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// TestVersionTooNew: a replica follows the cluster's version and has it after a restart. One that it does not know stops it with nothing of that
-// entry applied, and a state that has it is not opened.
+// TestVersionTooNew: a replica follows the cluster's version and has it after a restart. One that
+// it does not know stops it with nothing of that entry applied, and a state that has it is not
+// opened.
 func TestVersionTooNew(t *testing.T) {
 	l := newLeader(t)
 	m := newMachine(t, l.h)
 	m.Apply(l.tee.entries)
-	if again, err := NewStateMachine(l.h, m.store); err != nil || m.Version() != LatestVersion || again.Version() != LatestVersion {
+	if again, err := NewStateMachine(l.h, m.store); err != nil || m.Version() != LatestVersion ||
+		again.Version() != LatestVersion {
 		t.Fatalf("the replica has version %d, and %d after a restart: %v", m.Version(), again.Version(), err)
 	}
 	var newer txn
@@ -26,7 +28,9 @@ func TestVersionTooNew(t *testing.T) {
 				t.Errorf("it ended with %v at index %d, want %d", err, m.AppliedIndex(), applied)
 			}
 		}()
-		m.Apply([]journal.Entry{{Index: applied + 1, Data: appendEntry(nil, entryHeader{epoch: 2, sequence: 1}, newer.effects)}})
+		m.Apply([]journal.Entry{
+			{Index: applied + 1, Data: appendEntry(nil, entryHeader{epoch: 2, sequence: 1}, newer.effects)},
+		})
 	}()
 	store, e := newMachine(t, l.h).store, newer.effects[0]
 	if err := store.Apply(1, func(b inodestore.Batch) { b.PutRecord(e.table, e.key, e.value) }); err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// TestVersionComesWithASnapshot: a replica that never sees the upgrade's entry has the snapshot's version, and refuses one that is too new.
+// TestVersionComesWithASnapshot: a replica that never sees the upgrade's entry has the snapshot's
+// version, and refuses one that is too new.
 func TestVersionComesWithASnapshot(t *testing.T) {
 	h := disk(vfs.NewMem())
 	open := func(dir string) *StateMachine {
@@ -27,7 +28,9 @@ func TestVersionComesWithASnapshot(t *testing.T) {
 	from, to := open("/from"), open("/to")
 	for v := Version1; v <= LatestVersion+1; v++ {
 		dir := fmt.Sprint("/snapshot", v)
-		put := from.store.Apply(uint64(v), func(b inodestore.Batch) { b.PutRecord(inodestore.TableMeta, metaClusterVersion, idKey(uint64(v))) })
+		put := from.store.Apply(uint64(v), func(b inodestore.Batch) {
+			b.PutRecord(inodestore.TableMeta, metaClusterVersion, idKey(uint64(v)))
+		})
 		if _, err := from.Checkpoint(dir); put != nil || err != nil {
 			t.Fatal(put, err)
 		}

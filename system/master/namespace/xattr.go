@@ -31,13 +31,16 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 		_, exists := n.Xattr[op.Name]
 		switch {
 		case op.Name == "" || len(op.Name) > dfs.MaxNameBytes:
-			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "attribute name of %d bytes: want 1 to %d", len(op.Name), dfs.MaxNameBytes)
+			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "attribute name of %d bytes: want 1 to %d",
+				len(op.Name), dfs.MaxNameBytes)
 		case op.Name == linkXattr || op.Name == linkCountXattr:
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "the attribute %q is reserved", op.Name)
 		case !mayMark(&r, n, op):
-			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may set %q, because tiering policies rely on it", op.Name)
+			return dfs.Errorf(dfs.PermissionDenied, what, string(p),
+				"only the superuser may set %q, because tiering policies rely on it", op.Name)
 		case len(op.Value) > maxXattrBytes:
-			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "value of %d bytes, the limit is %d", len(op.Value), maxXattrBytes)
+			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "value of %d bytes, the limit is %d",
+				len(op.Value), maxXattrBytes)
 		case (op.Remove || op.Replace) && !exists:
 			return dfs.Errorf(dfs.NotFound, what, string(p), "no attribute %q", op.Name)
 		case op.Create && exists:
@@ -69,7 +72,8 @@ func changeXattr(n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) error {
 	}
 	if !op.Remove {
 		if total > maxXattrTotal {
-			return dfs.Errorf(dfs.NoSpace, "set xattr", string(p), "%d bytes of attributes, the limit is %d", total, maxXattrTotal)
+			return dfs.Errorf(dfs.NoSpace, "set xattr", string(p), "%d bytes of attributes, the limit is %d",
+				total, maxXattrTotal)
 		}
 		all[op.Name] = append([]byte{}, op.Value...)
 	}

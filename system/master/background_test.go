@@ -1,0 +1,336 @@
+package master
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/persister"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// registration is an in-memory Register stream that delivers a list of requests.
+type registration struct {
+	grpc.ServerStream
+	ctx      context.Context
+	requests []*proto.RegisterRequest
+	before   func(i int) // called before request i is delivered
+	end      error       // returned after the last request; nil means io.EOF
+	given    int
+	answers  []*proto.RegisterResponse
+}
+
+func (s *registration) Context() context.Context { return s.ctx }
+
+func (s *registration) Recv() (*proto.RegisterRequest, error) {
+	if s.given == len(s.requests) {
+		if s.end != nil {
+			return nil, s.end
+		}
+		return nil, io.EOF
+	}
+	if s.before != nil {
+		s.before(s.given)
+	}
+	s.given++
+	return s.requests[s.given-1], nil
+}
+
+func (s *registration) Send(res *proto.RegisterResponse) error {
+	s.answers = append(s.answers, res)
+	return nil
+}
+
+func worker(id string) *proto.WorkerInfo { return &proto.WorkerInfo{Id: id, Address: id + ":1"} }
+
+// join registers a worker that holds files, and returns its lease.
+func (r *rig) join(id string, files []*proto.CachedFile) uint64 {
+	r.t.Helper()
+	s := &registration{
+		ctx: context.Background(), requests: []*proto.RegisterRequest{{Worker: worker(id), Files: files, Last: true}},
+	}
+	if err := r.m.register(s); err != nil || len(s.answers) != 1 {
+		r.t.Fatalf("register %s: %v, %d answers", id, err, len(s.answers))
+	}
+	return s.answers[0].Lease
+}
+
+// heartbeat sends a heartbeat that acknowledges the previous response.
+func (r *rig) heartbeat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse {
+	r.t.Helper()
+	req.AckedSequence = r.heard[req.Lease]
+	res, err := r.m.Heartbeat(context.Background(), req)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	if r.heard == nil {
+		r.heard = map[uint64]uint64{}
+	}
+	r.heard[req.Lease] = res.Sequence
+	return res
+}
+
+// commands sends a heartbeat and returns the commands with the given action.
+func (r *rig) commands(id string, lease uint64, action proto.WorkerCommand_Action) (out []*proto.WorkerCommand) {
+	r.t.Helper()
+	for _, c := range r.heartbeat(&proto.HeartbeatRequest{Worker: id, Lease: lease}).Commands {
+		if c.Action == action {
+			out = append(out, c)
+		}
+	}
+	return out
+}
+
+// async writes an ASYNC_THROUGH file whose block is on holder, or nowhere if that is empty.
+func (r *rig) async(p, holder string, length int64) *proto.FileStatus {
+	r.t.Helper()
+	s := r.must(opCreate(p, dfs.WriteAsyncThrough)).Status
+	return r.must(opComplete(s, dfs.WriteAsyncThrough, length, "", holder)).Status
+}
+
+// wrote executes the PERSIST command c as a worker would, and returns its result.
+func (r *rig) wrote(c *proto.WorkerCommand, content string) []*proto.PersistResult {
+	r.t.Helper()
+	if _, err := r.store(c.Staged, content); err != nil {
+		r.t.Error(err)
+	}
+	return persisted(c, nil)
+}
+
+// stored returns the content at a path of the store mem://a, and whether it exists.
+func (r *rig) stored(path string) (content string, there bool) {
+	o, err := r.space.Open(r.h, "a").Open(context.Background(), path, 0, 1<<20)
+	if err != nil {
+		return "", false
+	}
+	text, err := io.ReadAll(o)
+	return string(text), err == nil
+}
+
+// persisted returns a worker's result for the PERSIST command c.
+func persisted(c *proto.WorkerCommand, err error) []*proto.PersistResult {
+	res := &proto.PersistResult{
+		Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath, Staged: c.Staged,
+	}
+	if err != nil {
+		res.Error = rpc.ErrorToProto(err)
+	}
+	return []*proto.PersistResult{res}
+}
+
+// TestFreeNamesTheVersion checks that a FREE command names its version, so that a late one cannot
+// drop a newer version.
+func TestFreeNamesTheVersion(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		lease := r.join("w1", nil)
+		s := r.must(opCreate("/m/f", dfs.WriteCacheThrough)).Status
+		fingerprint, _ := r.store("f", "data")
+		r.must(opComplete(s, dfs.WriteCacheThrough, 4, fingerprint, "w1"))
+		r.must(&proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m/f"}}})
+		if told := r.commands("w1", lease, proto.WorkerCommand_FREE); len(told) != 1 || told[0].Version != 1 {
+			t.Errorf("told %v", told)
+		}
+	})
+}
+
+// TestReportOfOlderVersion checks that persisting an older version of the same length does not mark
+// the current one persisted.
+func TestReportOfOlderVersion(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		lease := r.join("w1", nil)
+		r.async("/m/f", "w1", 4)
+		r.sleep(time.Second)
+		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
+		again := opCreate("/m/f", dfs.WriteAsyncThrough)
+		again.GetCreateFile().Overwrite = true
+		r.must(opComplete(r.must(again).Status, dfs.WriteAsyncThrough, 4, "", "w1"))
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(c[0], "old!")})
+		r.sleep(time.Second)
+		s := rpc.StatusFromProto(r.must(opStat("/m/f")).Status)
+		if content, there := r.stored("f"); there || s.Persist != dfs.ToBePersisted {
+			t.Errorf("version %d is %v, and the store has %q", s.Version, s.Persist, content)
+		}
+	})
+}
+
+// TestReportAfterUnmount checks that a persist result does not change a store that has been
+// unmounted.
+func TestReportAfterUnmount(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		lease := r.join("w1", nil)
+		r.async("/m/f", "w1", 4)
+		unmount := &proto.Operation{Kind: &proto.Operation_Unmount{Unmount: &proto.UnmountUfs{Path: "/m"}}}
+		if _, err := r.do(unmount); !dfs.IsKind(err, dfs.Conflict) || !strings.Contains(err.Error(), "/m/f") {
+			t.Errorf("unmounting what waits: %v", err)
+		}
+		r.sleep(time.Second)
+		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
+		r.must(opRemove("/m/f", false))
+		r.must(unmount)
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(c[0], "data")})
+		r.sleep(time.Second)
+		if _, there := r.stored(c[0].Staged); !there {
+			t.Error("a store that is no longer ours was changed")
+		}
+	})
+}
+
+// TestSessionsExpireBySilence checks that any request keeps a session alive, and that a silent
+// session expires after its timeout.
+func TestSessionsExpireBySilence(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		open := func(nonce uint64) uint64 { return r.must(opSession(nonce)).Session }
+		keeps, works, silent := open(1), open(2), open(3)
+		as := func(session uint64, op *proto.Operation) error {
+			r.session = session
+			_, err := r.do(op)
+			r.session = 0
+			return err
+		}
+		keep := func() *proto.Operation {
+			return &proto.Operation{Kind: &proto.Operation_KeepAlive{KeepAlive: &proto.KeepAlive{}}}
+		}
+		for minute := range 25 {
+			r.sleep(time.Minute)
+			if err := as(keeps, keep()); err != nil {
+				t.Errorf("minute %d: keeping: %v", minute, err)
+			}
+			if err := as(works, opStat("/")); err != nil {
+				t.Errorf("minute %d: working: %v", minute, err)
+			}
+			if has := r.m.state.HasSession(dfs.SessionID(silent)); minute < 9 && !has || minute > 11 && has {
+				t.Errorf("minute %d: the silent session is there: %v", minute, has)
+			}
+		}
+		if err := as(silent, keep()); !dfs.IsKind(err, dfs.SessionExpired) {
+			t.Errorf("keeping what expired: %v", err)
+		}
+		if err := as(works, opMkdir("/d")); err != nil {
+			t.Errorf("a mutation of the one that works: %v", err)
+		}
+	})
+}
+
+// TestRootIsMountedWhenItCan checks that a new cluster retries mounting its root store until that
+// is reachable.
+func TestRootIsMountedWhenItCan(t *testing.T) {
+	tries := 0
+	onVirtualTime(t, func(r *rig) {
+		if r.m.RootMounted() {
+			t.Error("mounted although the store cannot be opened")
+		}
+		r.must(opStat("/")) // The master serves requests meanwhile.
+		r.sleep(20 * time.Second)
+		if !r.m.RootMounted() || tries != 3 {
+			t.Errorf("mounted %v after %d tries", r.m.RootMounted(), tries)
+		}
+		if s := r.must(opStat("/")).Status; s.MountId == 0 {
+			t.Errorf("the root is %v", s)
+		}
+	}, func(c *Config) {
+		open := c.OpenStore
+		c.RootURI = "mem://a"
+		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
+			if tries++; tries < 3 {
+				return nil, dfs.Errorf(dfs.Unavailable, "open", uri, "not yet")
+			}
+			return open(ctx, uri, o)
+		}
+	})
+}
+
+// TestTTLOfReadOnlyMount checks that a TTL in a read-only mount frees unpinned files instead of
+// deleting them.
+func TestTTLOfReadOnlyMount(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		for _, name := range []string{"f", "pinned"} {
+			if _, err := r.store(name, "data"); err != nil {
+				t.Error(err)
+			}
+		}
+		r.must(opMount("/ro", "mem://a", true))
+		f, pinned := r.must(opStat("/ro/f")).Status, r.must(opStat("/ro/pinned")).Status
+		lease := r.join("w1", append(held(f.Id, 1, false, 0), held(pinned.Id, 1, false, 0)...))
+		ttl, action, pin := int64(time.Millisecond), proto.TTLAction(dfs.TTLDelete), true
+		for p, op := range map[string]*proto.SetAttribute{"/ro/f": {}, "/ro/pinned": {Pinned: &pin}} {
+			op.Path, op.Ttl, op.TtlAction = p, &ttl, &action
+			r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: op}})
+		}
+		r.sleep(3 * time.Second)
+		freed := r.commands("w1", lease, proto.WorkerCommand_FREE)
+		if len(freed) != 1 || freed[0].Inode != f.Id {
+			t.Errorf("told to free %v", freed)
+		}
+		for _, p := range []string{"/ro/f", "/ro/pinned"} {
+			if s := r.must(opStat(p)).Status; s.Ttl != 0 {
+				t.Errorf("%s has a TTL of %v", p, time.Duration(s.Ttl))
+			}
+		}
+	})
+}
+
+// TestFailingTTLDoesNotBlockOthers checks that a file which cannot be removed does not delay the
+// expiry of later files.
+func TestFailingTTLDoesNotBlockOthers(t *testing.T) {
+	refuse := func(c *Config) {
+		open := c.OpenStore
+		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
+			s, err := open(ctx, uri, o)
+			return &refusing{Store: s, op: "remove", path: "stuck"}, err
+		}
+	}
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		ttl, action := int64(time.Millisecond), proto.TTLAction(dfs.TTLDelete)
+		for i, name := range []string{"stuck", "goes"} {
+			if _, err := r.store(name, "data"); err != nil {
+				t.Error(err)
+			}
+			r.must(opStat("/m/" + name))
+			modified := int64(i + 1)
+			r.must(&proto.Operation{
+				Kind: &proto.Operation_SetAttribute{
+					SetAttribute: &proto.SetAttribute{
+						Path: "/m/" + name, ModTime: &modified, Ttl: &ttl, TtlAction: &action,
+					},
+				},
+			})
+		}
+		r.sleep(5 * time.Second)
+		if _, err := r.do(opStat("/m/goes")); !dfs.IsKind(err, dfs.NotFound) {
+			t.Errorf("behind a stuck file: %v", err)
+		}
+		r.must(opStat("/m/stuck"))
+	}, refuse)
+}
+
+// TestUnmountScansWholeQueue checks that an unmount finds an unpersisted file behind a full page of
+// other mounts' files.
+func TestUnmountScansWholeQueue(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		r.must(opMount("/mm", "mem://b", false))
+		r.join("w1", nil)
+		for i := range persister.PageSize + 3 {
+			r.async(fmt.Sprintf("/m/%d", i), "w1", 4)
+		}
+		r.async("/mm/last", "w1", 4)
+		unmount := &proto.Operation{Kind: &proto.Operation_Unmount{Unmount: &proto.UnmountUfs{Path: "/mm"}}}
+		if _, err := r.do(unmount); !dfs.IsKind(err, dfs.Conflict) || !strings.Contains(err.Error(), "/mm/last") {
+			t.Errorf("unmounting what waits behind a page: %v", err)
+		}
+		r.must(opRemove("/mm/last", false))
+		r.must(unmount)
+	})
+}

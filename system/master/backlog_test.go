@@ -1,0 +1,90 @@
+package master
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// fillCommandQueue creates a directory of files on one worker, and fills that worker's command
+// queue so far that one command per file would overflow it.
+func (r *rig) fillCommandQueue(files int) (lease uint64, inodes map[uint64]bool) {
+	const backlog = 19_500 // The registry's limit is 20,000.
+	r.must(opMount("/m", "mem://a", false))
+	for i := range files {
+		if _, err := r.store(fmt.Sprintf("d/%04d", i), "data"); err != nil {
+			r.t.Fatal(err)
+		}
+	}
+	var all []*proto.CachedFile
+	inodes = map[uint64]bool{}
+	for _, s := range r.must(opList("/m/d")).Entries {
+		all, inodes[s.Id] = append(all, held(s.Id, s.Version, false, 0)...), true
+	}
+	lease = r.join("w1", all)
+	for range backlog {
+		r.m.workers.Tell("w1", &proto.WorkerCommand{Action: proto.WorkerCommand_UNPIN})
+	}
+	return lease, inodes
+}
+
+// TestTreesWaitForWorkers checks that recursive operations wait for a worker's full command queue
+// to drain, so that no command is lost.
+func TestTreesWaitForWorkers(t *testing.T) {
+	const files = 900
+	for name, c := range map[string]struct {
+		op   *proto.Operation
+		want proto.WorkerCommand_Action
+	}{
+		"free": {
+			&proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m/d", Recursive: true}}},
+			proto.WorkerCommand_FREE,
+		},
+		"pin": {
+			&proto.Operation{
+				Kind: &proto.Operation_SetAttribute{
+					SetAttribute: &proto.SetAttribute{Path: "/m/d", Recursive: true, Pinned: new(true)},
+				},
+			}, proto.WorkerCommand_PIN,
+		},
+		"remove": {opRemove("/m/d", true), proto.WorkerCommand_FREE},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onVirtualTime(t, func(r *rig) {
+				lease, untold := r.fillCommandQueue(files)
+				if len(untold) != files {
+					t.Errorf("the worker holds %d files", len(untold))
+				}
+				answered := r.start(c.op)
+				for range 15 {
+					r.sleep(500 * time.Millisecond)
+					for _, told := range r.commands("w1", lease, c.want) {
+						delete(untold, told.Inode)
+					}
+				}
+				if len(untold) > 0 || !answered.IsSet() {
+					t.Errorf("the worker has not heard of %d files; answered: %v", len(untold), answered.IsSet())
+				}
+			})
+		})
+	}
+}
+
+// TestFreeAndSilentWorker checks that a silent worker with a full queue delays a free only until
+// the worker is declared lost or the caller's deadline passes.
+func TestFreeAndSilentWorker(t *testing.T) {
+	free := &proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m/d", Recursive: true}}}
+	for lostAfter, want := range map[time.Duration]dfs.Kind{
+		5 * time.Second: dfs.KindOf(nil), time.Hour: dfs.DeadlineExceeded,
+	} {
+		onVirtualTime(t, func(r *rig) {
+			r.fillCommandQueue(3)
+			if _, err := r.do(free); dfs.KindOf(err) != want || (err == nil) != (want != dfs.DeadlineExceeded) {
+				t.Errorf("workers are lost after %v: %v", lostAfter, err)
+			}
+		}, func(c *Config) { c.WorkerLostAfter = lostAfter })
+	}
+}

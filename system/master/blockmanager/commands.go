@@ -1,0 +1,136 @@
+package blockmanager
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// OnComplete returns the callback for an applied CompleteFile. The callback adds the writer's block
+// locations to the block map as provisional, and makes the previous version evictable. It runs
+// before the client gets its reply, so any reader that sees the version can find its blocks.
+func (m *Manager) OnComplete(op *proto.CompleteFile) func(before, after *inodestore.Inode) {
+	return func(before, after *inodestore.Inode) {
+		for _, b := range op.Blocks {
+			for _, w := range b.Workers {
+				if b.Index >= BlockCount(after) {
+					continue
+				}
+				if !m.Workers.Live(dfs.WorkerID(w)) { // The worker will report the block when it registers.
+					m.awaitedFrom.Store(int64(m.Host.Now().Sub(m.Began)))
+					continue
+				}
+				m.Map.Claim(dfs.WorkerID(w), dfs.BlockID{File: FileVersion(after, after.Version), Index: b.Index})
+			}
+		}
+		if before.Version != 0 && before.Persist != dfs.Persisted {
+			// Open readers can use the old version until it is evicted.
+			m.Send(before, before.Version, &proto.WorkerCommand{
+				Action: proto.WorkerCommand_SET_PERSISTED, Inode: uint64(before.ID), Version: before.Version,
+			})
+		}
+	}
+}
+
+// OnSetAttribute returns the callback for an applied SetAttribute, which forwards a change of the
+// pin to the file's workers. It returns nil if op does not change the pin.
+func (m *Manager) OnSetAttribute(op *proto.SetAttribute) func(*inodestore.Inode) {
+	if op.Pinned == nil {
+		return nil
+	}
+	action := proto.WorkerCommand_UNPIN
+	if *op.Pinned {
+		action = proto.WorkerCommand_PIN
+	}
+	return func(n *inodestore.Inode) {
+		m.Send(n, n.Version, &proto.WorkerCommand{Action: action, Inode: uint64(n.ID), Version: n.Version})
+	}
+}
+
+// backlogPoll is the interval for checking the command backlog of workers.
+const backlogPoll = 20 * time.Millisecond
+
+// waitWhile blocks while behind returns true, or until ctx ends.
+func (m *Manager) waitWhile(ctx context.Context, behind func() bool) error {
+	for ctx.Err() == nil && behind() {
+		_ = m.Host.Sleep(ctx, backlogPoll)
+	}
+	return ctx.Err()
+}
+
+// AwaitHolders blocks while a worker that holds n has a full command backlog.
+func (m *Manager) AwaitHolders(ctx context.Context, n *inodestore.Inode) error {
+	return m.waitWhile(ctx, func() bool {
+		return slices.ContainsFunc(m.Map.Holders(FileVersion(n, n.Version), BlockCount(n)), m.Workers.Behind)
+	})
+}
+
+// FreeFile frees all versions of a removed file on its workers. Losing a FREE command wastes cache
+// space but cannot cause a stale read, because version numbers are never reused.
+func (m *Manager) FreeFile(n *inodestore.Inode) {
+	m.Send(n, n.Version, &proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(n.ID)})
+}
+
+// FreeVersion frees n's current version on its workers. The command names the version because, by
+// the time it arrives, a worker may hold the only copy of a newer one.
+func (m *Manager) FreeVersion(n *inodestore.Inode) {
+	m.Send(n, n.Version,
+		&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(n.ID), Version: n.Version})
+}
+
+// maxUnreportedBlocks is the longest run of unreported blocks that FreeUnfinished searches past.
+const maxUnreportedBlocks = 64
+
+// FreeUnfinished frees the blocks of a version whose write will never complete. They are not
+// evictable, and would otherwise stay until the worker registers again. The version's length is
+// unknown, so it searches the block map from the first block on.
+func (m *Manager) FreeUnfinished(f dfs.FileVersion) {
+	var told []dfs.WorkerID
+	for index, missing := uint32(0), 0; missing < maxUnreportedBlocks && index < namespace.MaxFileBlocks; index++ {
+		holders := m.Map.Locate(dfs.BlockID{File: f, Index: index})
+		if missing++; len(holders) > 0 {
+			missing = 0
+		}
+		for _, w := range holders {
+			if !slices.Contains(told, w) {
+				told = append(told, w)
+				m.Workers.Tell(w,
+					&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(f.Inode), Version: f.Version})
+			}
+		}
+	}
+}
+
+// Send queues a command for every live worker that holds a block of the given version of n.
+func (m *Manager) Send(n *inodestore.Inode, version uint32, c *proto.WorkerCommand) {
+	for _, w := range m.Map.Holders(FileVersion(n, version), BlockCount(n)) {
+		m.Workers.Tell(w, c)
+	}
+}
+
+// FileVersion returns the cache key of a version of n.
+func FileVersion(n *inodestore.Inode, version uint32) dfs.FileVersion {
+	return dfs.FileVersion{Inode: n.ID, Version: version}
+}
+
+// BlockCount returns the number of blocks of n, capped at namespace.MaxFileBlocks.
+func BlockCount(n *inodestore.Inode) uint32 {
+	if n.BlockSize <= 0 {
+		return 0
+	}
+	blocks := n.Length / n.BlockSize // Rounding up by addition could overflow.
+	if n.Length%n.BlockSize > 0 {
+		blocks++
+	}
+	return uint32(min(max(blocks, 0), namespace.MaxFileBlocks))
+}
+
+// AwaitBacklog blocks while any worker has a full command backlog.
+func (m *Manager) AwaitBacklog(ctx context.Context) error {
+	return m.waitWhile(ctx, m.Workers.AnyBehind)
+}

@@ -1,0 +1,79 @@
+// Package blockmanager tracks which workers hold which blocks, and sends commands to them.
+//
+// The block map is not logged. A new leader rebuilds it from the workers' registrations and keeps
+// it current from their heartbeats, whose responses carry the commands.
+package blockmanager
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/blockmap"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/leadership"
+	"github.com/forebay/forebay/system/master/workerregistry"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// Config configures a Manager.
+type Config struct {
+	// Map and Workers must be empty. They outlive the epoch, so that metrics can be read at any
+	// time.
+	Map     *blockmap.Map
+	Workers *workerregistry.Registry
+	// WorkerLostAfter is how long a worker may be silent.
+	WorkerLostAfter time.Duration
+	// SafeStart is how long after the start of an epoch the block map counts as incomplete.
+	SafeStart time.Duration
+	// AwaitWorkers is how long an unregistered worker is waited for before its blocks count as
+	// lost.
+	AwaitWorkers time.Duration
+}
+
+// Manager is the leader's view of workers and their blocks. It is safe for concurrent use.
+type Manager struct {
+	*leadership.Epoch
+	Config
+	awaitedFrom atomic.Int64 // when a writer last named an unregistered worker, relative to Began
+}
+
+// New returns a Manager for an epoch.
+func New(epoch *leadership.Epoch, cfg Config) *Manager { return &Manager{Epoch: epoch, Config: cfg} }
+
+// MaxLocateBlocks limits the blocks in one request or response.
+const MaxLocateBlocks = 16_384
+
+// CachedBytes returns how many bytes of n are on some worker. Its cost is proportional to the
+// number of blocks.
+func (m *Manager) CachedBytes(n *inodestore.Inode) int64 {
+	total := int64(0)
+	for i := range BlockCount(n) {
+		if len(m.Map.Locate(dfs.BlockID{File: FileVersion(n, n.Version), Index: i})) > 0 {
+			total += min(n.BlockSize, n.Length-int64(i)*n.BlockSize)
+		}
+	}
+	return total
+}
+
+// Locate returns the live workers that hold b, in the order in which they reported it.
+func (m *Manager) Locate(b dfs.BlockID) *proto.BlockLocations {
+	out := &proto.BlockLocations{Index: b.Index}
+	for _, w := range m.Map.Locate(b) {
+		out.Workers = append(out.Workers, string(w))
+	}
+	return out
+}
+
+// Starting reports whether the block map is still incomplete, because the epoch is younger than
+// SafeStart or a live worker is still registering.
+func (m *Manager) Starting() bool {
+	return m.inSafeStart() || !m.Workers.Settled()
+}
+
+// Awaiting reports whether it is too early to declare a block lost. An unknown worker gets
+// AwaitWorkers to register, measured from the start of the epoch or from the last write that named
+// such a worker.
+func (m *Manager) Awaiting() bool {
+	return m.Starting() || m.Host.Now().Sub(m.Began) < time.Duration(m.awaitedFrom.Load())+m.AwaitWorkers
+}

@@ -1,0 +1,84 @@
+package blockmanager
+
+import (
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// AddRegistered adds one batch of a registration to the block map and extends the worker's lease.
+func (m *Manager) AddRegistered(id dfs.WorkerID, lease uint64, msg *proto.RegisterRequest) error {
+	if m.Ctx.Err() != nil {
+		return m.NotLeader("register worker")
+	}
+	if !m.Workers.Touch(id, lease, m.Host.Now()) {
+		return dfs.Errorf(dfs.Conflict, "register worker", string(id), "its lease has expired: register again")
+	}
+	return m.AddReported(id, msg.Files)
+}
+
+// AddReported adds a worker's blocks to the block map. For files that the worker protects from
+// eviction, it resends any command that the worker missed. Stale evictable copies need no command,
+// because no reader requests their version.
+func (m *Manager) AddReported(id dfs.WorkerID, files []*proto.CachedFile) error {
+	if !m.Map.AddList(id, blockIDs(files)) {
+		return dfs.Errorf(dfs.ResourceExhausted, "register worker", string(id),
+			"this leader has seen more than 65,535 workers: transfer leadership to reset its worker table")
+	}
+	for _, f := range files {
+		if f.Pinned && m.pinEnded(fileVersion(f)) {
+			m.Workers.Tell(id,
+				&proto.WorkerCommand{Action: proto.WorkerCommand_UNPIN, Inode: f.Inode, Version: f.Version})
+		}
+		if !f.Unpersisted {
+			continue
+		}
+		if action := m.reconcile(fileVersion(f)); action != proto.WorkerCommand_NONE {
+			m.Workers.Tell(id, &proto.WorkerCommand{Action: action, Inode: f.Inode, Version: f.Version})
+		}
+	}
+	return nil
+}
+
+// pinEnded reports whether a version that a worker keeps pinned has been unpinned, replaced or
+// removed. The worker misses the command if it is away, or has not reported the file yet.
+func (m *Manager) pinEnded(f dfs.FileVersion) bool {
+	_, n, err := m.State.PathOf(f.Inode)
+	if err != nil {
+		return dfs.IsKind(err, dfs.NotFound) // A pinned file would have a location record.
+	}
+	return !n.Pinned || f.Version != n.Version && !(n.Writing && f.Version == n.LastVersion)
+}
+
+// blockIDs flattens files into a list of blocks.
+func blockIDs(files []*proto.CachedFile) []dfs.BlockID {
+	n := 0
+	for _, f := range files {
+		n += len(f.Blocks)
+	}
+	ids := make([]dfs.BlockID, 0, n)
+	for _, f := range files {
+		for _, index := range f.Blocks {
+			ids = append(ids, dfs.BlockID{File: fileVersion(f), Index: index})
+		}
+	}
+	return ids
+}
+
+func fileVersion(f *proto.CachedFile) dfs.FileVersion {
+	return dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}
+}
+
+// reconcile returns the command for a version that a worker holds as unpersisted. If the file's
+// state cannot be read, the worker keeps the data, because it may have the only copy.
+func (m *Manager) reconcile(f dfs.FileVersion) proto.WorkerCommand_Action {
+	_, n, err := m.State.PathOf(f.Inode)
+	switch {
+	case dfs.IsKind(err, dfs.NotFound):
+		return proto.WorkerCommand_SET_PERSISTED // It was removed or persisted.
+	case err != nil || n.Writing && f.Version == n.LastVersion:
+		return proto.WorkerCommand_NONE // Keep it.
+	case f.Version != n.Version || n.Persist == dfs.Persisted: // It was replaced, abandoned or persisted.
+		return proto.WorkerCommand_SET_PERSISTED
+	}
+	return proto.WorkerCommand_NONE
+}

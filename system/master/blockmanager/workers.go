@@ -1,0 +1,124 @@
+package blockmanager
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// CountInService returns how many of workers are not being decommissioned.
+func (m *Manager) CountInService(workers []dfs.WorkerID) (n int) {
+	for _, id := range workers {
+		if !m.Workers.IsLeaving(id) {
+			n++
+		}
+	}
+	return n
+}
+
+// InServiceWorkers returns the number of live, registered workers that are not being
+// decommissioned.
+func (m *Manager) InServiceWorkers() (n int) {
+	for _, w := range m.Workers.List() {
+		if w.Live && w.Registered && !w.Decommissioning {
+			n++
+		}
+	}
+	return n
+}
+
+// SetDecommissioning replaces the registry's list of decommissioning workers.
+func (m *Manager) SetDecommissioning(all []*proto.DecommissioningWorker) {
+	var ids []dfs.WorkerID
+	for _, w := range all {
+		ids = append(ids, dfs.WorkerID(w.Id))
+	}
+	m.Workers.SetLeaving(ids)
+}
+
+// FindWorkers looks up workers by ID or address, preferring a live worker if several have the
+// address. It also searches the roster and leaving, which may include workers that the registry has
+// forgotten. It fails if any name is unknown.
+func (m *Manager) FindWorkers(
+	op string, names []string, leaving []*proto.DecommissioningWorker,
+) (found []*proto.DecommissioningWorker, err error) {
+	known := m.Workers.List()
+	absent, err := m.absentWorkers(known)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range absent {
+		known = append(known, &proto.WorkerInfo{Id: string(e.ID), Address: e.Address})
+	}
+	slices.SortStableFunc(known, func(a, b *proto.WorkerInfo) int { return cmp.Compare(btoi(b.Live), btoi(a.Live)) })
+	for _, name := range names {
+		var one *proto.DecommissioningWorker
+		if i := slices.IndexFunc(known, func(w *proto.WorkerInfo) bool {
+			return w.Id == name || w.Address == name
+		}); i >= 0 {
+			one = &proto.DecommissioningWorker{Id: known[i].Id, Address: known[i].Address}
+		} else if i := slices.IndexFunc(leaving, func(w *proto.DecommissioningWorker) bool {
+			return w.Id == name || w.Address == name
+		}); i >= 0 {
+			one = leaving[i]
+		} else {
+			return nil, dfs.Errorf(dfs.NotFound, op, name, "no worker has this ID or address: see 'forebay worker ls'")
+		}
+		found = append(found, one)
+	}
+	return found, nil
+}
+
+func btoi(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// ListWorkers returns either the details of all workers or the placement. It omits the placement if
+// the caller has the current version.
+func (m *Manager) ListWorkers(op *proto.ListWorkers) *proto.Result {
+	if !op.Placement {
+		return &proto.Result{Workers: m.WorkerInfos(), WorkersVersion: m.Workers.Version()}
+	}
+	version, placement := m.Workers.Placement()
+	if op.KnownVersion == version {
+		placement = nil
+	}
+	return &proto.Result{Placement: placement, WorkersVersion: version, WorkersPartial: m.inSafeStart()}
+}
+
+// inSafeStart reports whether live workers may not have found this leader yet.
+func (m *Manager) inSafeStart() bool { return m.Host.Now().Sub(m.Began) < m.SafeStart }
+
+// PlacementVersion returns the version of the placement, or 0 during the safe start, when clients
+// know more workers than the leader does.
+func (m *Manager) PlacementVersion() uint64 {
+	if m.inSafeStart() {
+		return 0
+	}
+	return m.Workers.Version()
+}
+
+// WorkerInfos returns all workers in the registry, including lost ones, with their block counts.
+func (m *Manager) WorkerInfos() []*proto.WorkerInfo {
+	infos := m.Workers.List()
+	for _, w := range infos {
+		w.Blocks = m.Map.Blocks(dfs.WorkerID(w.Id))
+	}
+	return infos
+}
+
+// ExpireWorkers removes the blocks of workers that have been silent for too long, and returns those
+// workers.
+func (m *Manager) ExpireWorkers() []dfs.WorkerID {
+	lost := m.Workers.Expire(m.Host.Now())
+	for _, id := range lost {
+		m.Log.Warn("worker lost", "worker", id, "blocks", m.Map.Blocks(id))
+	}
+	m.Map.RemoveWorker(lost...)
+	return lost
+}

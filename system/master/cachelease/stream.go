@@ -1,0 +1,291 @@
+package cachelease
+
+import (
+	"context"
+	"slices"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// Stream is the leader's side of one client's callback stream. The table's lock guards it.
+//
+// Leases are timed with sleeps, because the clock can jump. They can overlap, and the stream has a
+// lease while leases is not 0. A closed stream stays in the table until its last lease expires,
+// because the client may still be using its cache.
+type Stream struct {
+	ID      uint64 // the client passes it in GetStatus
+	Session dfs.SessionID
+	t       *Table
+	opened  int64 // the number of streams opened before it
+	removed host.Event
+
+	held        map[Dentry]*grant
+	filters     []*filter // oldest first
+	leases      int
+	pendingPing uint64 // the ping to respond to once nothing is pending, or 0
+	closed      bool   // it gets no more grants or leases
+	refused     int    // grants refused for lack of space since the last flush
+	flush       uint64 // the number of a pending response that invalidates everything, or 0
+	number      uint64 // of the last response with invalidations
+	out         *proto.CallbackResponse
+	open        *invalidation   // the invalidation of out, or nil
+	pending     []*invalidation // unacknowledged, in order
+	wake        host.Event      // set when out is ready to send
+	onReady     func()          // see OnReady; may be nil
+}
+
+// Open opens a stream for session and closes its previous one. The caller must close the stream.
+// Its ID is random and not 0, so a request with an ID from another epoch gets no lease.
+func (t *Table) Open(session dfs.SessionID) *Stream {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	w := &Stream{
+		ID: t.h.Rand().Uint64() | 1, Session: session, t: t, opened: t.opened, removed: t.h.NewEvent(),
+		held: map[Dentry]*grant{},
+		out:  &proto.CallbackResponse{}, wake: t.h.NewEvent(), closed: t.ended,
+	}
+	t.opened++
+	t.streams[w.ID] = w
+	for _, before := range t.sessions[session] {
+		before.closeLocked()
+	}
+	t.sessions[session] = append(t.sessions[session], w)
+	w.out.StreamId, w.out.LeaseNs = w.ID, int64(t.lease)
+	w.wakeLocked()
+	return w
+}
+
+// HasStream reports whether a session has a stream that is open or still has a lease.
+func (t *Table) HasStream(session dfs.SessionID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.sessions[session]) > 0
+}
+
+// Leased reports whether a stream is open in this epoch and has a lease.
+func (t *Table) Leased(watch uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	w := t.streams[watch]
+	return w != nil && !w.closed && w.leases > 0
+}
+
+// Next blocks until there is a response to send, and returns everything that has accumulated since
+// the last one. It returns NotLeader if the epoch has ended, and DeadlineExceeded if the stream was
+// closed or failed to acknowledge in time.
+func (w *Stream) Next(ctx context.Context) (*proto.CallbackResponse, error) {
+	for {
+		w.t.mu.Lock()
+		wake := w.wake
+		if w.closed {
+			defer w.t.mu.Unlock()
+			if w.t.ended {
+				return nil, errEnded
+			}
+			return nil, dfs.Errorf(dfs.DeadlineExceeded, "watch", "", "the callback stream has ended: open a new one")
+		}
+		if wake.IsSet() {
+			out := w.out
+			w.out, w.open, w.wake = &proto.CallbackResponse{}, nil, w.t.h.NewEvent()
+			w.t.mu.Unlock()
+			return out, nil
+		}
+		w.t.mu.Unlock()
+		if err := wake.Wait(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// OnReady registers a function that is called once each time Next stops blocking. It is called with
+// the table's lock held.
+func (w *Stream) OnReady(news func()) {
+	w.t.mu.Lock()
+	defer w.t.mu.Unlock()
+	if w.onReady = news; w.wake.IsSet() {
+		news()
+	}
+}
+
+func (w *Stream) wakeLocked() {
+	if w.onReady != nil && !w.wake.IsSet() {
+		w.onReady()
+	}
+	w.wake.Set()
+}
+
+// NotifyLocks notifies a session's client that it should reexamine its locks on a file. Delivery is
+// best effort, because waiting clients also poll.
+func (t *Table) NotifyLocks(session dfs.SessionID, locks dfs.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	all := t.sessions[session]
+	if len(all) == 0 {
+		return
+	}
+	w := all[len(all)-1]
+	if w.closed || len(w.out.Locks) >= maxBacklog || slices.Contains(w.out.Locks, uint64(locks)) {
+		return
+	}
+	w.out.Locks = append(w.out.Locks, uint64(locks))
+	w.wakeLocked()
+}
+
+// invalidateLocked queues the invalidation of a path. It returns the invalidation to wait for, or
+// nil if the stream has no lease.
+func (w *Stream) invalidateLocked(path string, tree bool) *invalidation {
+	switch {
+	case !w.hasSpaceLocked():
+	case tree:
+		w.out.Trees = append(w.out.Trees, path)
+	default:
+		w.out.Paths = append(w.out.Paths, path)
+	}
+	if w.leases == 0 {
+		return nil
+	}
+	return w.invalidationLocked()
+}
+
+// hasSpaceLocked reports whether the next response can hold another invalidation. If not, it
+// replaces the response's list with an invalidation of everything.
+func (w *Stream) hasSpaceLocked() bool {
+	if w.numberLocked(); len(w.out.Paths)+len(w.out.Trees)+len(w.out.Filters) < maxBacklog {
+		return true
+	}
+	w.flushLocked()
+	return false
+}
+
+// numberLocked gives the next response a number, so that the client acknowledges it.
+func (w *Stream) numberLocked() {
+	if w.out.Number == 0 {
+		w.number++
+		w.out.Number = w.number
+	}
+	w.wakeLocked()
+}
+
+// flushLocked invalidates the client's whole cache. The grants stay in the table until the client
+// acknowledges that.
+func (w *Stream) flushLocked() {
+	w.numberLocked()
+	w.out.Paths, w.out.Filters, w.out.Trees = nil, nil, []string{string(dfs.Root)}
+	w.flush, w.refused = w.out.Number, 0
+}
+
+// invalidationLocked returns the invalidation that the next response will carry.
+func (w *Stream) invalidationLocked() *invalidation {
+	if w.open == nil {
+		w.open = &invalidation{number: w.out.Number, settled: w.t.h.NewEvent()}
+		w.pending = append(w.pending, w.open)
+		w.t.pending = append(w.t.pending, w.open)
+		w.t.waits.Add(1)
+	}
+	return w.open
+}
+
+// Acknowledge completes the invalidations of all responses up to number.
+func (w *Stream) Acknowledge(number uint64) {
+	w.t.mu.Lock()
+	defer w.t.mu.Unlock()
+	for len(w.pending) > 0 && w.pending[0].number <= number {
+		w.t.completeLocked(w.pending[0])
+		w.pending = w.pending[1:]
+	}
+	if w.flush != 0 && w.flush <= number {
+		w.flush = 0
+		w.dropAllLocked()
+	}
+	w.grantLeaseLocked()
+}
+
+// Renew responds to a ping with a new lease. The caller must have confirmed leadership after
+// receiving the ping. The lease is withheld while invalidations are unacknowledged, or a client
+// could block a change forever.
+func (w *Stream) Renew(ping uint64) {
+	w.t.mu.Lock()
+	defer w.t.mu.Unlock()
+	w.pendingPing = ping
+	w.grantLeaseLocked()
+}
+
+// grantLeaseLocked responds to the pending ping, if there is one and nothing is unacknowledged.
+func (w *Stream) grantLeaseLocked() {
+	if w.pendingPing == 0 || len(w.pending) > 0 || w.closed {
+		return
+	}
+	w.out.Pong, w.pendingPing = w.pendingPing, 0
+	w.leases++
+	w.wakeLocked()
+	w.t.h.Go("promise-lease", func() {
+		_ = w.t.h.Sleep(context.Background(), w.t.lease)
+		w.expireLease()
+	})
+}
+
+// expireLease ends one lease. If it was the last and invalidations are unacknowledged, the client
+// is presumed dead and the stream is closed.
+func (w *Stream) expireLease() {
+	w.t.mu.Lock()
+	defer w.t.mu.Unlock()
+	if w.leases--; w.leases > 0 {
+		return
+	}
+	if len(w.pending) > 0 && !w.closed {
+		w.closed = true
+		w.t.count.Expired.Add(1)
+		w.wakeLocked()
+	}
+	if w.closed {
+		w.removeLocked()
+	}
+}
+
+// Close closes the stream. Its grants stay in force until its last lease expires.
+func (w *Stream) Close() {
+	w.t.mu.Lock()
+	defer w.t.mu.Unlock()
+	w.closeLocked()
+}
+
+func (w *Stream) closeLocked() {
+	w.closed = true
+	w.wakeLocked()
+	if w.leases == 0 {
+		w.removeLocked()
+	}
+}
+
+// WaitRemoved blocks until a closed stream's last lease has expired.
+func (w *Stream) WaitRemoved(ctx context.Context) error { return w.removed.Wait(ctx) }
+
+// removeLocked removes a stream without a lease from the table, and completes its invalidations.
+func (w *Stream) removeLocked() {
+	if w.removed.IsSet() {
+		return
+	}
+	w.dropAllLocked()
+	for _, r := range w.pending {
+		w.t.completeLocked(r)
+	}
+	w.pending = nil
+	delete(w.t.streams, w.ID)
+	left := slices.DeleteFunc(slices.Clone(w.t.sessions[w.Session]), func(o *Stream) bool { return o == w })
+	if w.t.sessions[w.Session] = left; len(left) == 0 {
+		delete(w.t.sessions, w.Session)
+	}
+	w.removed.Set()
+}
+
+// dropAllLocked drops the stream's grants and filters without notifying the client.
+func (w *Stream) dropAllLocked() {
+	for _, p := range w.held {
+		w.t.dropLocked(p)
+	}
+	for len(w.filters) > 0 {
+		w.t.dropFilterLocked(w.filters[0])
+	}
+}

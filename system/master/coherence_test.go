@@ -1,0 +1,471 @@
+package master
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/coherence"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// cachingClient plays a caching client on a callback stream.
+type cachingClient struct {
+	grpc.ServerStream
+	r       *rig
+	ctx     context.Context
+	cancel  context.CancelFunc
+	in      *host.Queue[*proto.CallbackRequest]
+	out     *host.Queue[*proto.CallbackResponse]
+	session uint64
+	id      uint64
+	err     error // the RPC's result; valid once over is set
+	over    host.Event
+}
+
+func (w *cachingClient) Context() context.Context             { return w.ctx }
+func (w *cachingClient) Send(r *proto.CallbackResponse) error { return w.out.Send(w.ctx, r) }
+func (w *cachingClient) Recv() (*proto.CallbackRequest, error) {
+	r, err := w.in.Recv(w.ctx)
+	if errors.Is(err, host.ErrQueueClosed) {
+		err = io.EOF
+	}
+	return r, err
+}
+
+// openStream opens a callback stream for session, or for a new session if that is 0.
+func (r *rig) openStream(session uint64) *cachingClient {
+	if session == 0 {
+		session = r.must(opSession(r.h.Rand().Uint64())).Session
+	}
+	w := &cachingClient{
+		r: r, in: host.NewQueue[*proto.CallbackRequest](r.h, 9), out: host.NewQueue[*proto.CallbackResponse](r.h, 9),
+		session: session, over: r.h.NewEvent(),
+	}
+	w.ctx, w.cancel = r.h.WithCancel(context.Background())
+	r.h.Go("watch", func() {
+		w.err = rpc.FromStatus((&callbacksServer{m: r.m}).Open(w))
+		w.cancel() // as gRPC does
+		w.over.Set()
+	})
+	w.send(&proto.CallbackRequest{Session: session})
+	first := w.receive()
+	w.id = first.StreamId
+	if first.StreamId == 0 || time.Duration(first.LeaseNs) != coherence.StreamLease {
+		r.t.Fatalf("the stream starts with %v", first)
+	}
+	return w
+}
+
+func (w *cachingClient) send(r *proto.CallbackRequest) {
+	if err := w.in.Send(w.ctx, r); err != nil {
+		w.r.t.Fatal(err)
+	}
+}
+
+// receive returns the next response, which must arrive immediately.
+func (w *cachingClient) receive() *proto.CallbackResponse {
+	ctx, cancel := w.r.h.WithTimeout(w.ctx, 50*time.Millisecond)
+	defer cancel()
+	r, err := w.out.Recv(ctx)
+	if err != nil {
+		w.r.t.Fatalf("no response on the stream: %v, %v", err, w.err)
+	}
+	return r
+}
+
+// lease sends a ping and waits for its pong.
+func (w *cachingClient) lease(ping uint64) {
+	w.send(&proto.CallbackRequest{Ping: ping})
+	if r := w.receive(); r.Pong != ping {
+		w.r.t.Fatalf("ping %d is answered by %v", ping, r)
+	}
+}
+
+// ask gets the status of each path, and requires a cache lease for it.
+func (w *cachingClient) ask(paths ...string) {
+	for _, p := range paths {
+		if w.leaseOn(p) == 0 {
+			w.r.t.Fatalf("no cache lease for %s", p)
+		}
+	}
+}
+
+func (w *cachingClient) leaseOn(p string) time.Duration {
+	op := &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, StreamId: w.id}}}
+	return time.Duration(w.r.must(op).LeaseNs)
+}
+
+// opFilter returns a lookup of p that requests a name filter if p is missing.
+func (w *cachingClient) opFilter(p string, id uint64) *proto.Operation {
+	return &proto.Operation{
+		Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, StreamId: w.id, Filter: id}},
+	}
+}
+
+// start runs an operation in the background as another client.
+func (r *rig) start(op *proto.Operation) (answered host.Event) {
+	answered = r.h.NewEvent()
+	other := &rig{t: r.t, h: r.h, m: r.m, user: "root"}
+	r.h.Go("another client", func() {
+		other.must(op)
+		answered.Set()
+	})
+	r.sleep(time.Millisecond)
+	return answered
+}
+
+// files creates directories and empty, world-readable files.
+func (r *rig) files(dirs []string, files ...string) {
+	for _, d := range dirs {
+		r.must(opMkdir(d))
+	}
+	for _, f := range files {
+		op := opCreate(f, dfs.WriteMustCache)
+		op.GetCreateFile().Empty = true
+		r.must(op)
+	}
+}
+
+// TestChangesWaitForInvalidation checks that a change, and every read that would reveal it, waits
+// until the caching client acknowledges the invalidation. Unrelated operations do not wait.
+func TestChangesWaitForInvalidation(t *testing.T) {
+	type ops = []*proto.Operation
+	for _, c := range []struct {
+		what         string
+		change       *proto.Operation
+		paths, trees []string
+		held, free   ops
+	}{
+		{"attribute", opMode("/d/f", 0o600, false), []string{"/d/f"}, nil,
+			ops{opStat("/d/f"), opList("/d"), opMode("/d/f", 0o640, false)},
+			ops{opStat("/d/g"), opStat("/d"), opList("/e"), opMode("/d/g", 0o640, false)}},
+		{"rename away", opRename("/d/f", "/e/h"), []string{"/d/f"}, nil,
+			ops{opStat("/e/h"), opList("/e"), opList("/d"), opRename("/e/h", "/e/i")},
+			ops{opStat("/d/g"), opList("/")}},
+		{"rename over", opRename("/e/x", "/d/f"), []string{"/d/f"}, nil, ops{opStat("/d/f"), opList("/e")},
+			ops{opStat("/d/g")}},
+		{"remove", opRemove("/d/f", false), []string{"/d/f"}, nil, ops{opList("/d")}, ops{opStat("/d/g")}},
+		{"mode of the directory", opMode("/d", 0o700, false), nil, []string{"/d"},
+			ops{opStat("/d/f"), opStat("/d/g"), opStat("/d")}, ops{opStat("/e/x")}},
+		{"rename of the directory", opRename("/d", "/c"), nil, []string{"/d"},
+			ops{opStat("/c/g"), opList("/c"), opList("/")}, ops{opStat("/e/x")}},
+	} {
+		t.Run(c.what, func(t *testing.T) {
+			onVirtualTime(t, func(r *rig) {
+				r.files([]string{"/d", "/e"}, "/d/f", "/d/g", "/e/x")
+				w := r.openStream(0)
+				w.lease(1)
+				w.ask("/d/f")
+				answers := []host.Event{r.start(c.change)}
+				for _, op := range c.held {
+					answers = append(answers, r.start(op))
+				}
+				for i, op := range c.free {
+					if !r.start(op).IsSet() {
+						t.Errorf("free operation %d waits: %v", i, op)
+					}
+				}
+				if broken := w.receive(); !slices.Equal(broken.Paths, c.paths) ||
+					!slices.Equal(broken.Trees, c.trees) || broken.Number != 1 {
+					t.Errorf("the stream received %v", broken)
+				}
+				for i, a := range answers {
+					if a.IsSet() {
+						t.Errorf("answer %d did not wait", i)
+					}
+				}
+				w.send(&proto.CallbackRequest{Acknowledged: 1})
+				r.sleep(time.Millisecond)
+				for i, a := range answers {
+					if !a.IsSet() {
+						t.Errorf("answer %d still waits", i)
+					}
+				}
+				w.cancel()
+			})
+		})
+	}
+}
+
+// TestPendingInvalidationBlocksDependents checks that a name filter does not reveal a removal, and
+// nothing is created below a new directory, while another client's invalidation for it is pending.
+func TestPendingInvalidationBlocksDependents(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.files([]string{"/d", "/e", "/e/below", "/other"}, "/d/f")
+		slow, quick := r.openStream(0), r.openStream(0)
+		slow.lease(1)
+		slow.ask("/d/f")
+		r.start(opRemove("/d/f", false))
+		filtered := r.h.NewEvent()
+		r.h.Go("filter", func() {
+			if res, _ := r.do(quick.opFilter("/d/none", 5)); len(res.GetNames()) != dfs.NameFilterBytes {
+				t.Errorf("no filter is given: %v", res)
+			}
+			filtered.Set()
+		})
+		if r.sleep(time.Millisecond); filtered.IsSet() {
+			t.Error("the filter is given at once")
+		}
+		slow.send(&proto.CallbackRequest{Acknowledged: slow.receive().Number})
+		_ = filtered.Wait(context.Background())
+
+		r.start(opRename("/e", "/d"))
+		made := r.start(opMkdir("/d/below/new"))
+		if made.IsSet() || !r.start(opMkdir("/other/new")).IsSet() {
+			t.Error("what is made below the new directory does not wait, or what is made elsewhere does")
+		}
+		slow.send(&proto.CallbackRequest{Acknowledged: slow.receive().Number})
+		_ = made.Wait(context.Background())
+
+		_, _ = r.do(slow.opFilter("/other/none", 7))
+		r.start(opMkdir("/other/unknown"))
+		if made = r.start(opMkdir("/other/unknown/new")); made.IsSet() {
+			t.Error("what is made below a directory that a filter does not have does not wait")
+		}
+		slow.send(&proto.CallbackRequest{Acknowledged: slow.receive().Number})
+		_ = made.Wait(context.Background())
+		slow.cancel()
+		quick.cancel()
+	})
+}
+
+// TestLeasesWithHardLinks checks that a lease on a linked file is invalidated by changes through
+// any link and by changes to its link count, and that secondary links get no leases.
+func TestLeasesWithHardLinks(t *testing.T) {
+	for _, c := range []struct {
+		what   string
+		change *proto.Operation
+		broken bool
+	}{
+		{"mode, by the first name", opMode("/d/f", 0o600, false), true},
+		{"mode, by another name", opMode("/e/h", 0o600, false), true},
+		{"one more name", opLink("/e/h", "/e/i"), true},
+		{"one name less", opRemove("/e/h", false), true},
+		{"the first name less", opRemove("/d/f", false), true},
+		{"a file over one of its names", opRename("/e/x", "/e/h"), true},
+		{"another name renamed", opRename("/e/h", "/e/i"), false},
+		{"mode of the primary link's directory", opMode("/d", 0o711, false), true},
+		{"another file", opMode("/e/x", 0o600, false), false},
+	} {
+		onVirtualTime(t, func(r *rig) {
+			r.files([]string{"/d", "/e"}, "/d/f", "/e/x")
+			r.must(opLink("/d/f", "/e/g"))
+			r.must(opLink("/d/f", "/e/h"))
+			w := r.openStream(0)
+			w.lease(1)
+			if w.ask("/d/f"); w.leaseOn("/e/g") != 0 {
+				t.Errorf("%s: a secondary link got a lease", c.what)
+			}
+			answered := r.start(c.change)
+			if waits := !answered.IsSet(); waits != c.broken {
+				t.Errorf("%s: invalidated is %v, want %v", c.what, waits, c.broken)
+			} else if waits {
+				told := w.receive()
+				if len(told.Paths)+len(told.Trees) == 0 {
+					t.Errorf("%s: the stream received %v", c.what, told)
+				}
+				w.send(&proto.CallbackRequest{Acknowledged: told.Number})
+				r.sleep(time.Millisecond)
+				if !answered.IsSet() {
+					t.Errorf("%s: it still waits", c.what)
+				}
+			}
+			w.cancel()
+		})
+	}
+}
+
+// TestSilentCachingClient checks that an unresponsive client delays one change by one lease, and
+// then loses its stream and its cache leases.
+func TestSilentCachingClient(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.files(nil, "/f", "/g")
+		w := r.openStream(0)
+		w.lease(1)
+		w.ask("/f", "/g")
+		began := r.h.Now()
+		r.must(opMode("/f", 0o600, false))
+		if d := r.h.Now().Sub(began); d < coherence.StreamLease*9/10 || d > coherence.StreamLease*11/10 {
+			t.Errorf("the change waited %v, want a lease", d)
+		}
+		began = r.h.Now()
+		r.must(opMode("/g", 0o600, false))
+		if d := r.h.Now().Sub(began); d > 10*time.Millisecond {
+			t.Errorf("the second change waited %v", d)
+		}
+		if _ = w.over.Wait(context.Background()); !dfs.IsKind(w.err, dfs.DeadlineExceeded) {
+			t.Errorf("the stream ended with %v", w.err)
+		}
+		if n, watches := r.m.leader.Load().leases.Len(); n != 0 || watches != 0 {
+			t.Errorf("%d leases of %d streams are left", n, watches)
+		}
+	})
+}
+
+// TestPingsWithoutAcknowledgement checks that a client cannot block a change by renewing its lease
+// without acknowledging.
+func TestPingsWithoutAcknowledgement(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.files(nil, "/f")
+		w := r.openStream(0)
+		w.lease(1)
+		w.ask("/f")
+		changed := r.start(opMode("/f", 0o600, false))
+		for ping := range uint64(8) {
+			if !w.over.IsSet() {
+				w.send(&proto.CallbackRequest{Ping: ping + 2})
+			}
+			r.sleep(coherence.StreamLease / 5)
+		}
+		if !changed.IsSet() {
+			t.Error("the change still waits")
+		}
+	})
+}
+
+// TestClientWithoutLease checks that changes do not wait for a client whose stream lease has
+// expired, and that the client receives its invalidations before its next lease.
+func TestClientWithoutLease(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.files(nil, "/f", "/g")
+		w := r.openStream(0)
+		w.lease(1)
+		w.ask("/f", "/g")
+		r.sleep(10 * coherence.StreamLease)
+		if !r.start(opMode("/f", 0o600, false)).IsSet() {
+			t.Error("the change waits for a client without a lease")
+		}
+		w.send(&proto.CallbackRequest{Ping: 2})
+		r.sleep(time.Millisecond)
+		if first := w.receive(); !slices.Equal(first.Paths, []string{"/f"}) {
+			t.Errorf("first it hears %v", first)
+		}
+		if second := w.receive(); second.Pong != 2 {
+			t.Errorf("then it hears %v", second)
+		}
+		if r.start(opMode("/g", 0o600, false)).IsSet() {
+			t.Error("the change does not wait, although the client has a lease again")
+		}
+		w.cancel()
+		r.sleep(2 * coherence.StreamLease)
+	})
+}
+
+// TestRetriedChange checks that a replayed result also waits for the invalidations.
+func TestRetriedChange(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.files(nil, "/f")
+		w := r.openStream(0)
+		w.lease(1)
+		w.ask("/f")
+		other := &rig{t: r.t, h: r.h, m: r.m, user: "root", session: r.must(opSession(77)).Session}
+		op := opMode("/f", 0o600, false)
+		op.Sequence = 1
+		answers := []host.Event{r.h.NewEvent(), r.h.NewEvent()}
+		for _, a := range answers {
+			r.h.Go("try", func() { other.must(op); a.Set() })
+			r.sleep(time.Millisecond)
+		}
+		w.receive()
+		if answers[0].IsSet() || answers[1].IsSet() {
+			t.Error("a try was answered before the change was acknowledged")
+		}
+		w.send(&proto.CallbackRequest{Acknowledged: 1})
+		r.sleep(time.Millisecond)
+		if !answers[0].IsSet() || !answers[1].IsSet() {
+			t.Error("a try still waits")
+		}
+		w.cancel()
+	})
+}
+
+// lead starts a new epoch, as an election would.
+func (r *rig) lead() {
+	l := r.m.leader.Swap(nil)
+	l.end()
+	r.m.lead(l.term)
+}
+
+// TestGracePeriod checks that a new leader replies only after all caching clients have reconnected
+// or one lease has passed, and that it unmarks the clients that did not return.
+func TestGracePeriod(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.files(nil, "/f")
+		r.lead()
+		if !r.start(opStat("/f")).IsSet() || !r.start(opMode("/f", 0o600, false)).IsSet() {
+			t.Error("the new leader waits although no client was caching")
+		}
+		one, two := r.openStream(0), r.openStream(0)
+		gone := r.openStream(0)
+		gone.cancel()
+		r.sleep(2 * coherence.StreamLease) // Wait until its mark is removed.
+		one.lease(1)
+		one.ask("/f")
+		r.lead()
+		read, written := r.start(opStat("/f")), r.start(opMode("/f", 0o640, false))
+		if _ = one.over.Wait(context.Background()); !dfs.IsKind(one.err, dfs.NotLeader) {
+			t.Errorf("the stream at the old leader ended with %v", one.err)
+		}
+		one = r.openStream(one.session)
+		if read.IsSet() || written.IsSet() {
+			t.Error("the new leader answers before all watchers are back")
+		}
+		r.openStream(two.session)
+		r.sleep(time.Millisecond)
+		if !read.IsSet() || !written.IsSet() {
+			t.Error("all watchers are back, and the new leader does not answer")
+		}
+		r.lead()
+		r.openStream(one.session)
+		began := r.h.Now()
+		r.must(opStat("/f"))
+		if d := r.h.Now().Sub(began); d < coherence.StreamLease*9/10 {
+			t.Errorf("the leader answered after %v, and one cachingClient was missing", d)
+		}
+		r.sleep(time.Millisecond)
+		if left, err := r.m.state.CachingSessions(); err != nil ||
+			!slices.Equal(left, []dfs.SessionID{dfs.SessionID(one.session)}) {
+			t.Errorf("marked are %v: %v", left, err)
+		}
+	})
+}
+
+// TestLeaseDuration checks that a cache lease ends when the next sync is due.
+func TestLeaseDuration(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		for i, interval := range []time.Duration{-1, 0, time.Minute} {
+			uri := fmt.Sprint("mem://", i)
+			if w, err := r.space.Open(r.h, fmt.Sprint(i)).Create(context.Background(), "f",
+				ufs.CreateOptions{Mode: 0o644}); err != nil {
+				t.Fatal(err)
+			} else if _, err := w.Commit(context.Background()); err != nil {
+				t.Fatal(err)
+			}
+			op := opMount(fmt.Sprint("/", i), uri, false)
+			op.GetMount().SyncInterval = int64(interval)
+			r.must(op)
+		}
+		w := r.openStream(0)
+		w.leaseOn("/2/f")
+		r.sleep(20 * time.Second)
+		for path, want := range map[string]time.Duration{
+			"/0/f": coherence.MaxLease, "/1/f": 0, "/2/f": 40 * time.Second, "/": coherence.MaxLease,
+		} {
+			if got := w.leaseOn(path); got.Round(time.Second) != want {
+				t.Errorf("%s has a lease of %v, want %v", path, got, want)
+			}
+		}
+		w.cancel()
+	})
+}

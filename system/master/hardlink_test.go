@@ -1,0 +1,302 @@
+package master
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/journal"
+	"github.com/forebay/forebay/system/journal/memjournal"
+	"github.com/forebay/forebay/system/journal/raftjournal"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+func opLink(source, target string) *proto.Operation {
+	return &proto.Operation{Kind: &proto.Operation_LinkFile{LinkFile: &proto.LinkFile{Source: source, Target: target}}}
+}
+
+// linked returns a rig with one persisted file that has all the given names. The first is its
+// primary link.
+func linked(t *testing.T, names ...string) *rig {
+	r := mounted(t)
+	r.mustPut(names[0], "THROUGH")
+	for _, name := range names[1:] {
+		r.must(opLink(names[0], name))
+	}
+	return r
+}
+
+// one checks that names are all links of one file, and that the under store has it.
+func (r *rig) one(names ...string) {
+	r.t.Helper()
+	for _, name := range names {
+		s, err := r.do(opStatNow(name))
+		if err != nil || int(s.Status.Links) != len(names) || r.inStore(s.Status.UfsPath) == "nothing" {
+			r.t.Errorf("%s: %v, %v; want one of %d names", name, s.GetStatus(), err, len(names))
+		}
+	}
+}
+
+// TestSwapOfAnEarlierLeader checks that a new leader finishes a primary link swap without losing a
+// link, whether or not the under store had renamed the file.
+func TestSwapOfAnEarlierLeader(t *testing.T) {
+	for name, moved := range map[string]bool{"before the store's part": false, "after it": true} {
+		t.Run(name, func(t *testing.T) {
+			r := linked(t, "/m/f", "/m/g", "/m/h")
+			e, ctx := r.m.leader.Load().Evaluator, context.Background()
+			s, needed, err := e.PlanSwap("/m/f", "")
+			if err != nil || !needed {
+				t.Fatal(s, needed, err)
+			}
+			if err := e.BeginSwap(ctx, nil, s); err != nil {
+				t.Fatal(err)
+			}
+			if moved {
+				if err := r.space.Open(r.h, "a").Rename(ctx, "f", "g", ufs.RenameOptions{}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			r.lead()
+			r.one("/m/f", "/m/g", "/m/h")
+			r.must(opRemove("/m/g", false))
+			r.must(opRemove("/m/f", false))
+			r.one("/m/h")
+		})
+	}
+}
+
+// TestRenamePrimaryLink checks renaming a primary link, and renaming another file over one of its
+// links.
+func TestRenamePrimaryLink(t *testing.T) {
+	r := linked(t, "/m/f", "/m/g")
+	r.must(opRename("/m/f", "/m/z"))
+	r.one("/m/z", "/m/g")
+	r.mustPut("/m/new", "THROUGH")
+	r.must(opRename("/m/new", "/m/g"))
+	r.one("/m/z")
+	if s := r.must(opStatNow("/m/g")).Status; s.Length != int64(len("/m/new")) {
+		t.Errorf("%v", s)
+	}
+}
+
+// slowly is a state machine that delays Apply while on is set.
+type slowly struct {
+	journal.StateMachine
+	on *atomic.Bool
+}
+
+func (s slowly) Apply(entries []journal.Entry) []error {
+	if s.on.Load() {
+		time.Sleep(20 * time.Millisecond)
+	}
+	return s.StateMachine.Apply(entries)
+}
+
+// TestRemoveDuringFirstLink checks the removal of a primary link while the namespace's first hard
+// link is still being applied.
+func TestRemoveDuringFirstLink(t *testing.T) {
+	late := &atomic.Bool{}
+	r := mounted(t, func(c *Config) {
+		h := c.Host
+		c.OpenJournal = func(sm journal.StateMachine) (journal.Journal, error) {
+			return memjournal.Open(h, slowly{sm, late}), nil
+		}
+	})
+	r.mustPut("/m/f", "THROUGH")
+	late.Store(true)
+	out, err := r.m.leader.Load().Evaluator.Link(context.Background(),
+		r.m.leader.Load().SystemRequest(), "/m/f", "/m/g")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.must(opRemove("/m/f", false))
+	if err := out.Proposal.Wait(context.Background()); err != nil {
+		t.Fatal(err)
+	}
+	r.one("/m/g")
+}
+
+// TestOperationsThroughLinks checks that operations on a file work through any of its links.
+func TestOperationsThroughLinks(t *testing.T) {
+	r := linked(t, "/m/f", "/m/d")
+	id := r.must(opStat("/m/d")).Status.Id
+	mode := uint32(0o600)
+	for _, p := range []string{"/m/f", "/m/d"} {
+		for _, op := range []*proto.Operation{
+			{Kind: &proto.Operation_LockFile{LockFile: &proto.LockFile{Path: p, Inode: id, Delegate: true}}},
+			{Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: p, Recursive: true}}},
+			{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m", Recursive: true}}},
+			{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: p, Mode: &mode}}},
+			{Kind: &proto.Operation_Load{Load: &proto.Load{Path: p}}},
+		} {
+			if err := r.send(within(t), op); err != nil {
+				t.Errorf("%T by %s: %v", op.Kind, p, err)
+			}
+		}
+	}
+	if err := r.send(within(t), &proto.Operation{
+		Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: "/m", Recursive: true}},
+	}); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestRetriedUnlink checks that a retried unlink also returns the file's remaining path.
+func TestRetriedUnlink(t *testing.T) {
+	r := linked(t, "/m/f", "/m/g")
+	for range 2 {
+		op := opRemove("/m/f", false)
+		op.Sequence = 1000
+		if res, err := r.do(op); err != nil || res.Status.Path != "/m/g" {
+			t.Errorf("%v, %v", res, err)
+		}
+	}
+}
+
+// TestFileThatTheStoreLost checks that a file's links disappear when the under store loses or
+// renames the file, and that its directory can still be removed.
+func TestFileThatTheStoreLost(t *testing.T) {
+	r := linked(t, "/m/f", "/m/g", "/m/h")
+	if err := r.space.Open(r.h, "a").Rename(context.Background(), "f", "g", ufs.RenameOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	r.must(opListNow("/m"))
+	r.until("the store's file is seen", func() bool { _, err := r.do(opStat("/m/g")); return err == nil })
+	r.until("the other name goes", func() bool { return names(r.must(opListNow("/m"))) == "g" })
+
+	r.must(opMkdir("/m/d"))
+	r.mustPut("/m/d/x", "THROUGH")
+	r.must(opLink("/m/d/x", "/m/y"))
+	r.remove("d/x")
+	if err := r.send(within(t), opRemove("/m/d", true)); err != nil {
+		t.Error(err)
+	}
+}
+
+// bounded is an in-memory journal with the Raft journal's limit on entry size.
+type bounded struct {
+	journal.Journal
+	refused *atomic.Int64
+}
+
+type refusedEntry struct{ error }
+
+func (r refusedEntry) Wait(context.Context) (uint64, error) { return 0, r.error }
+
+func (b bounded) Propose(ctx context.Context, data []byte) journal.Pending {
+	if len(data) > raftjournal.MaxEntryBytes {
+		b.refused.Add(1)
+		return refusedEntry{dfs.Errorf(dfs.InvalidArgument, "propose", "", "%d bytes", len(data))}
+	}
+	return b.Journal.Propose(ctx, data)
+}
+
+// TestTreeOfManyNames checks that purging directories that share their files, as backups do, never
+// exceeds the journal's entry size.
+func TestTreeOfManyNames(t *testing.T) {
+	const files, snapshots = 300, 100
+	refused := &atomic.Int64{}
+	r := newRig(t, func(c *Config) {
+		h := c.Host
+		c.OpenJournal = func(sm journal.StateMachine) (journal.Journal, error) {
+			return bounded{memjournal.Open(h, sm), refused}, nil
+		}
+	})
+	r.must(opMkdir("/b"))
+	for d := range snapshots {
+		r.must(opMkdir(fmt.Sprintf("/b/%d", d)))
+		var ops []*proto.Operation
+		for f := range files {
+			p := fmt.Sprintf("/b/%d/a-name-that-takes-some-room-in-each-entry-%0100d", d, f)
+			op := opCreate(p, dfs.WriteMustCache)
+			op.GetCreateFile().Empty = true
+			if d > 0 {
+				op = opLink(fmt.Sprintf("/b/0/a-name-that-takes-some-room-in-each-entry-%0100d", f), p)
+			}
+			ops = append(ops, op)
+		}
+		for _, res := range r.batch(ops...) {
+			if res.Error != nil {
+				t.Fatal(res.Error)
+			}
+		}
+	}
+	r.must(opRemove("/b/0", true)) // The files survive at their other links.
+	r.until("the files are at their other names alone", func() bool {
+		res := r.must(opList("/b/1"))
+		return len(res.Entries) == files && res.Entries[files-1].Links == snapshots-1
+	})
+	r.must(opRemove("/b", true))
+	r.until("all of it is collected", func() bool { return r.m.state.Store().Stats().Inodes == 1 })
+	if n := refused.Load(); n > 0 {
+		t.Errorf("%d entries were too large", n)
+	}
+}
+
+// TestExpiredWithAllNames checks that a TTL removes all links of a file and its object, and nothing
+// else.
+func TestExpiredWithAllNames(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		for _, name := range []string{"f", "stays"} {
+			if _, err := r.store(name, "data"); err != nil {
+				t.Error(err)
+			}
+			r.must(opStat("/m/" + name))
+		}
+		r.must(opMkdir("/m/d"))
+		for _, name := range []string{"/m/g", "/m/d/h"} {
+			r.must(opLink("/m/f", name))
+		}
+		ttl, action := int64(time.Second), proto.TTLAction(dfs.TTLDelete)
+		r.must(&proto.Operation{
+			Kind: &proto.Operation_SetAttribute{
+				SetAttribute: &proto.SetAttribute{Path: "/m/d/h", Ttl: &ttl, TtlAction: &action},
+			},
+		})
+		r.sleep(20 * time.Second)
+		if got, below := names(r.must(opListNow("/m"))), names(r.must(opListNow("/m/d"))); got != "d/ stays" ||
+			below != "empty" {
+			t.Errorf("left are %q, and %q in the directory", got, below)
+		}
+		for _, name := range []string{"f", "g", "d/h"} {
+			if got := r.inStore(name); got != "nothing" {
+				t.Errorf("the store has %q at %s", got, name)
+			}
+		}
+	})
+}
+
+// TestSwapWhileTheStoreIsAway checks that removing a primary link during an under-store outage
+// loses no link, with or without a failover.
+func TestSwapWhileTheStoreIsAway(t *testing.T) {
+	for name, change := range map[string]func(*rig){"one leader": func(*rig) {}, "two leaders": func(r *rig) {
+		r.lead()
+	}} {
+		t.Run(name, func(t *testing.T) {
+			r := linked(t, "/m/f", "/m/g")
+			r.down.Store(true)
+			ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
+			defer cancel()
+			if err := r.send(ctx, opRemove("/m/f", false)); err == nil {
+				t.Fatal("it was removed from a store that is away")
+			}
+			change(r)
+			r.down.Store(false)
+			r.until("the file can be asked for by its other name", func() bool {
+				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+				defer cancel()
+				return r.send(ctx, opStatNow("/m/g")) == nil
+			})
+			if _, err := r.do(opRemove("/m/f", false)); err != nil && !dfs.IsKind(err, dfs.NotFound) {
+				// The first removal may have completed.
+				t.Fatal(err)
+			}
+			r.one("/m/g")
+		})
+	}
+}

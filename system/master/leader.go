@@ -1,0 +1,265 @@
+package master
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/accesstime"
+	"github.com/forebay/forebay/system/master/blockmanager"
+	"github.com/forebay/forebay/system/master/cachelease"
+	"github.com/forebay/forebay/system/master/coherence"
+	"github.com/forebay/forebay/system/master/jobmaster"
+	"github.com/forebay/forebay/system/master/leadership"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/ops"
+	"github.com/forebay/forebay/system/master/persister"
+	"github.com/forebay/forebay/system/master/replication"
+	"github.com/forebay/forebay/system/master/sessions"
+	"github.com/forebay/forebay/system/master/understore"
+)
+
+// Timing of starting an epoch.
+const (
+	barrierTimeout = 10 * time.Second
+	retryLeading   = 100 * time.Millisecond
+)
+
+// Intervals of the leader's background work.
+const (
+	purgeInterval   = 200 * time.Millisecond
+	persistInterval = 200 * time.Millisecond
+	scanInterval    = time.Second
+	checksPerExpiry = 10 // sessions and locks are checked this often per timeout
+)
+
+// leader holds the components of one epoch. Each depends only on those above it.
+type leader struct {
+	*leadership.Epoch
+	term   uint64
+	cancel context.CancelFunc
+
+	leases         *cachelease.Table
+	blocks         *blockmanager.Manager
+	stores         *understore.Manager
+	sessions       *sessions.Tracker
+	coherence      *coherence.Service
+	accesses       *accesstime.Recorder
+	persister      *persister.Persister
+	jobs           *jobmaster.Service
+	hotFiles       *replication.HotFiles
+	repairer       *replication.Repairer
+	decommissioner *replication.Decommissioner
+	executor       *ops.Executor
+	validator      *jobmaster.Validator
+}
+
+// newLeader starts an epoch. The journal's Barrier comes first, so that the applied state includes
+// everything that earlier leaders committed. onFatal is called if the journal rejects an entry.
+func (m *Master) newLeader(term uint64, onFatal func(error)) (*leader, error) {
+	ctx, cancel := m.h.WithTimeout(m.ctx, barrierTimeout)
+	defer cancel()
+	if err := m.journal.Barrier(ctx); err != nil {
+		return nil, err
+	}
+	e, err := namespace.NewEvaluator(m.h, m.state, m.journal, onFatal)
+	if err != nil {
+		return nil, err
+	}
+	l := &leader{term: term, leases: cachelease.New(m.h, coherence.StreamLease, &m.leaseCounters)}
+	e.SetLeaseTable(l.leases)
+	if err = e.Bootstrap(ctx, m.cfg.Superuser, m.cfg.Group, m.cfg.ID, m.cfg.Address); err == nil {
+		err = m.establishIdentity(ctx, e)
+	}
+	if err != nil {
+		e.Close()
+		return nil, err
+	}
+	l.Epoch = &leadership.Epoch{
+		Host: m.h, Log: m.log, State: m.state, Evaluator: e,
+		ReadIndex: leadership.NewReadIndex(m.h, m.journal, m.state),
+		Superuser: m.cfg.Superuser, Began: m.h.Now(), Goroutines: m.goroutines, NotLeader: m.notLeader,
+	}
+	l.Ctx, l.cancel = m.h.WithCancel(m.ctx)
+	if err = m.assemble(l); err == nil {
+		err = l.executor.Recover(ctx)
+	}
+	if err != nil {
+		l.end()
+		return nil, err
+	}
+	m.startBackgroundWork(l)
+	if m.cfg.RootURI != "" {
+		l.executor.MountRoot(m.cfg.RootURI, *m.cfg.RootSyncInterval)
+	}
+	return l, nil
+}
+
+// assemble creates the components of l.
+func (m *Master) assemble(l *leader) error {
+	l.jobs = jobmaster.New(l.Epoch, m.cfg.JobHistory, &m.jobTotals)
+	decommissioning, err := m.state.Decommissioning()
+	if err != nil {
+		return err
+	}
+	m.blockMap.Reset()
+	m.workers.Reset()
+	l.blocks = blockmanager.New(l.Epoch, blockmanager.Config{
+		Map: m.blockMap, Workers: m.workers,
+		WorkerLostAfter: m.cfg.WorkerLostAfter, SafeStart: m.cfg.SafeStart, AwaitWorkers: m.cfg.awaitWorkers,
+	})
+	l.blocks.SetDecommissioning(decommissioning) // before any worker registers and accepts writes
+	l.Evaluator.OnUnfinished(l.blocks.FreeUnfinished)
+	l.stores = understore.New(l.Epoch, m.handles, l.blocks.FreeFile)
+	l.sessions = sessions.New(l.Epoch, m.cfg.SessionTimeout, l.leases)
+	if l.coherence, err = coherence.New(l.Epoch, l.leases, l.sessions, l.stores.Syncer); err != nil {
+		return err
+	}
+	l.accesses = accesstime.New(l.Epoch)
+	l.persister = persister.New(l.Epoch, l.blocks, l.stores)
+	l.hotFiles = replication.NewHotFiles(l.Epoch, l.blocks, l.jobs, l.leases)
+	l.repairer = replication.NewRepairer(l.Epoch, l.blocks, l.jobs)
+	l.decommissioner = replication.NewDecommissioner(l.Epoch, l.blocks, l.jobs)
+	l.executor = ops.New(l.Epoch, ops.Config{
+		Stores: l.stores, Blocks: l.blocks, Sessions: l.sessions, Coherence: l.coherence, HotFiles: l.hotFiles,
+		Accesses: l.accesses, BlockSizeBytes: m.cfg.BlockSizeBytes, FromBackup: m.fromBackup,
+	})
+	l.validator = jobmaster.NewValidator(l.Epoch, l.stores, l.executor.Stat)
+	return nil
+}
+
+// fromBackup reports whether a record that was logged at the given time came from a restored
+// backup.
+func (m *Master) fromBackup(logged time.Time) bool {
+	return m.journal.Status().Restored && !logged.After(m.started)
+}
+
+// startBackgroundWork starts the leader's periodic work. Each kind has its own goroutine, so that
+// one that hangs in an under store does not delay the others.
+func (m *Master) startBackgroundWork(l *leader) {
+	l.Every("purge", purgeInterval, l.executor.Purge)
+	l.Every("expire-ttls", scanInterval, l.executor.ExpireTTLs)
+	l.Every("check-workers", scanInterval, l.workerCheck())
+	l.Every("maintain-roster", m.cfg.WorkerLostAfter/3, l.blocks.MaintainRoster())
+	l.Every("expire-provisional-locations", m.cfg.WorkerLostAfter, m.blockMap.ExpireClaims)
+	l.Every("expire-sessions", m.cfg.SessionTimeout/checksPerExpiry, l.sessions.ExpireSessions)
+	l.Every("expire-locks", l.sessions.LockLease()/checksPerExpiry, l.sessions.ExpireLocks)
+	l.Every("persist", persistInterval, l.persister.Schedule)
+	l.Every("decommission", scanInterval, l.decommissioner.Scan)
+	l.Every("update-hot-files", scanInterval, l.hotFiles.Update)
+	l.Every("log-accesses", scanInterval, l.accesses.Flush)
+	l.Every("close-stores", scanInterval, func() { m.handles.Retain(m.state.Mounts()) })
+}
+
+// workerCheck returns the periodic function that expires workers and repairs replicas. Time during
+// which the leader itself was paused, as in a VM migration, does not count as the workers' silence.
+func (l *leader) workerCheck() func() {
+	last := l.Host.Now()
+	return func() {
+		now := l.Host.Now()
+		if now.Sub(last) > 2*scanInterval {
+			l.blocks.Workers.Excuse(now.Sub(last)-scanInterval, now)
+		}
+		last = now
+		l.expireWorkers()
+		l.repairer.Scan()
+	}
+}
+
+// expireWorkers removes lost workers and reassigns the files that they were persisting.
+func (l *leader) expireWorkers() {
+	for _, id := range l.blocks.ExpireWorkers() {
+		l.persister.Requeue(id, "the worker that was writing it was lost")
+	}
+}
+
+// end ends the epoch. It returns once the evaluator has stopped proposing, but does not wait for
+// goroutines, which may be stuck in an under store. It is idempotent.
+func (l *leader) end() {
+	l.cancel()
+	l.leases.End()
+	l.Evaluator.Close()
+	l.jobs.Close()
+}
+
+// followLeadership starts and ends epochs as the journal's leadership changes, until the master
+// stops. restartOnFailure does so too; m.leading serializes the two, and m.term lets
+// restartOnFailure notice that its term has ended.
+func (m *Master) followLeadership() {
+	for {
+		term, err := m.journal.Leadership(m.ctx)
+		if err != nil {
+			return
+		}
+		m.term.Store(term)
+		if m.leading.Lock(m.ctx) != nil {
+			return
+		}
+		if l := m.leader.Swap(nil); l != nil {
+			l.end()
+			m.log.Info("no longer leading", "term", l.term)
+		}
+		if term > 0 {
+			m.lead(term)
+		}
+		m.leading.Unlock()
+	}
+}
+
+// lead starts an epoch, retrying for as long as this master is the journal's leader for term. The
+// caller holds m.leading.
+func (m *Master) lead(term uint64) {
+	for m.ctx.Err() == nil && m.term.Load() == term {
+		failed := m.h.NewEvent()
+		l, err := m.newLeader(term, func(err error) {
+			m.log.Warn("a journal entry was not committed", "term", term, "error", err)
+			m.setLastError(err)
+			failed.Set()
+		})
+		if err == nil {
+			m.leader.Store(l)
+			m.log.Info("leading", "term", term, "applied", m.state.AppliedIndex())
+			l.Go("restart-on-failure", func() { m.restartOnFailure(l, failed) })
+			return
+		}
+		m.log.Warn("cannot start serving as the leader yet", "term", term, "error", err)
+		m.setLastError(err)
+		if m.journal.Leader() != m.cfg.ID || m.h.Sleep(m.ctx, retryLeading) != nil {
+			return
+		}
+	}
+}
+
+// leaderError records why an epoch failed, other than by an election.
+type leaderError struct {
+	err error
+	at  time.Time
+}
+
+// leaderErrorLifetime is how long a leaderError is reported. A new epoch does not clear it, because
+// a nearly full disk can accept small entries and reject large ones.
+const leaderErrorLifetime = 30 * time.Second
+
+// setLastError records err for inclusion in NotLeader errors. It ignores lost elections.
+func (m *Master) setLastError(err error) {
+	if !dfs.IsKind(err, dfs.NotLeader) {
+		m.lastErr.Store(&leaderError{err, m.h.Now()})
+	}
+}
+
+// restartOnFailure replaces an epoch that has failed within its term, for example because a full
+// disk rejected an entry. It pauses first, to avoid a busy loop.
+func (m *Master) restartOnFailure(l *leader, failed host.Event) {
+	if failed.Wait(l.Ctx) != nil || m.leading.Lock(m.ctx) != nil {
+		return
+	}
+	defer m.leading.Unlock()
+	if !m.leader.CompareAndSwap(l, nil) {
+		return // followLeadership has already ended it.
+	}
+	l.end()
+	if m.h.Sleep(m.ctx, retryLeading) == nil && m.journal.Leader() == m.cfg.ID {
+		m.lead(l.term)
+	}
+}

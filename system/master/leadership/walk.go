@@ -1,0 +1,86 @@
+package leadership
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/namespace"
+)
+
+// walkPage is the number of entries that a walk reads at a time.
+const walkPage = 512
+
+// Walk calls visit for p and each of its descendants in the namespace, parents first. It does not
+// load anything from the under store. It stops at the first error.
+//
+// Walk holds no lock between pages, so visit may change the tree. Entries that are added or removed
+// concurrently may or may not be visited.
+func (e *Epoch) Walk(ctx context.Context, p dfs.Path, visit func(dfs.Path, *inodestore.Inode) error) error {
+	n, _, _, err := e.State.Peek(p)
+	if err != nil {
+		return err
+	}
+	if n == nil {
+		return dfs.Errorf(dfs.NotFound, "walk", string(p), "no such file or directory")
+	}
+	return e.walkFrom(ctx, p, n, visit)
+}
+
+// walkFrom walks the tree of n, which was at p when its page was read. A directory that has been
+// renamed or removed since is still walked under its old path.
+func (e *Epoch) walkFrom(
+	ctx context.Context, p dfs.Path, n *inodestore.Inode, visit func(dfs.Path, *inodestore.Inode) error,
+) error {
+	if err := ctx.Err(); err != nil {
+		return dfs.Wrap(err, "walk", string(p))
+	}
+	if err := visit(p, n); err != nil || !n.IsDir() {
+		return err
+	}
+	for after, more := "", true; more; {
+		var page []*inodestore.Inode
+		err := e.State.View(func(r inodestore.Reader) error {
+			return r.List(n.ID, after, func(child *inodestore.Inode) bool {
+				page = append(page, child)
+				return len(page) < walkPage
+			})
+		})
+		if err != nil {
+			return err
+		}
+		more = len(page) == walkPage
+		for _, child := range page {
+			after = child.Name
+			if err := e.walkFrom(ctx, p.Join(child.Name), child, visit); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// WalkAs is Walk with permission checks: r must be able to list every directory, and must have the
+// permissions want on every file. The first denial ends the walk, so that a partial result is not
+// reported as success. A file is visited once per hard link, always at its primary path.
+func (e *Epoch) WalkAs(
+	ctx context.Context, r *namespace.Request, p dfs.Path, want uint32, op string,
+	visit func(dfs.Path, *inodestore.Inode) error,
+) error {
+	return e.Walk(ctx, p, func(at dfs.Path, n *inodestore.Inode) error {
+		if e.State.HasHardLinks() {
+			_ = e.State.View(func(r inodestore.Reader) error { n, at = e.State.Resolve(r, n, at); return nil })
+			if n == nil {
+				return nil // The link's file is gone.
+			}
+		}
+		need := want
+		if n.IsDir() {
+			need = namespace.PermRead | namespace.PermSearch
+		}
+		if err := namespace.CheckAccess(r, n, need, op, at); err != nil {
+			return err
+		}
+		return visit(at, n)
+	})
+}

@@ -1,0 +1,143 @@
+package master
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/persister"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// lossyStore is a store that counts renames and removals, and can lose the reply to one rename.
+type lossyStore struct {
+	ufs.Store
+	changes *int
+	lose    *bool
+}
+
+func (s *lossyStore) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	*s.changes++
+	err := s.Store.Rename(ctx, from, to, o)
+	if *s.lose {
+		*s.lose = false
+		return dfs.Errorf(dfs.Unavailable, "rename", from, "the connection was lost")
+	}
+	return err
+}
+
+func (s *lossyStore) Remove(ctx context.Context, path string) error {
+	*s.changes++
+	return s.Store.Remove(ctx, path)
+}
+
+// TestNewFilesNeedNoStore checks that renaming, replacing or removing a file involves the under
+// store only if the store may have it.
+func TestNewFilesNeedNoStore(t *testing.T) {
+	var changes int
+	var lose bool
+	counted := func(c *Config) {
+		open := c.OpenStore
+		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
+			inner, err := open(ctx, uri, o)
+			return &lossyStore{inner, &changes, &lose}, err
+		}
+	}
+	for name, c := range map[string]struct {
+		before func(r *rig, lease uint64) // runs after /m/f is written to w1
+		needed bool
+	}{
+		"new": {func(*rig, uint64) {}, false},
+		"renamed before": {func(r *rig, _ uint64) {
+			r.must(opRename("/m/f", "/m/e"))
+			r.must(opRename("/m/e", "/m/f"))
+		}, false},
+		"persisted": {func(r *rig, lease uint64) { r.persist("w1", lease) }, true},
+		"perhaps there": {func(r *rig, lease uint64) {
+			lose = true
+			r.persist("w1", lease)
+		}, true},
+		"perhaps there, for all that a new leader knows": {func(r *rig, lease uint64) {
+			lose = true
+			r.persist("w1", lease)
+			r.lead()
+			r.until("the master leads", r.m.Serving)
+		}, true},
+	} {
+		for _, op := range []*proto.Operation{
+			opRename("/m/f", "/m/g"), opRename("/m/new", "/m/f"), opRemove("/m/f", false),
+		} {
+			t.Run(name, func(t *testing.T) {
+				onVirtualTime(t, func(r *rig) {
+					r.must(opMount("/m", "mem://a", false))
+					lease := r.join("w1", nil)
+					r.async("/m/f", "w1", 4)
+					c.before(r, lease)
+					r.async("/m/new", "w1", 4)
+					changes = 0
+					r.must(&proto.Operation{Kind: op.Kind})
+					if changes > 0 != c.needed {
+						t.Errorf("%v: %d changes of the store", op, changes)
+					}
+					if there := r.inStore("f"); there != "nothing" {
+						t.Errorf("%v: the store has a %s at the path", op, there)
+					}
+				}, counted)
+			})
+		}
+	}
+}
+
+// persist makes a worker execute its PERSIST commands and report the results.
+func (r *rig) persist(worker string, lease uint64) {
+	r.t.Helper()
+	r.sleep(time.Second)
+	for _, c := range r.commands(worker, lease, proto.WorkerCommand_PERSIST) {
+		r.heartbeat(&proto.HeartbeatRequest{Worker: worker, Lease: lease, Persisted: r.wrote(c, "data")})
+	}
+	r.sleep(100 * time.Millisecond)
+}
+
+// TestEmptyFilesWait checks that a new empty file is persisted only after a delay, even if its
+// modification time is in the future.
+func TestEmptyFilesWait(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		lease := r.join("w1", nil)
+		told := func() (paths []string) {
+			for _, c := range r.commands("w1", lease, proto.WorkerCommand_PERSIST) {
+				paths = append(paths, c.UfsPath)
+			}
+			return paths
+		}
+		empty := opCreate("/m/written", dfs.WriteAsyncThrough)
+		empty.GetCreateFile().Empty = true
+		r.must(empty)
+		over := opCreate("/m/written", dfs.WriteAsyncThrough)
+		over.GetCreateFile().Overwrite = true
+		writing := r.must(over).Status
+		for _, p := range []string{"/m/gone", "/m/stays", "/m/future"} {
+			r.async(p, "", 0)
+		}
+		future := r.h.Now().Add(time.Hour).UnixNano()
+		r.must(&proto.Operation{
+			Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/m/future", ModTime: &future}},
+		})
+		r.sleep(persister.EmptyFileDelay / 2)
+		r.must(opRemove("/m/gone", false))
+		if p := told(); len(p) != 1 || p[0] != "future" {
+			t.Errorf("at once: %v", p)
+		}
+		r.sleep(2 * persister.EmptyFileDelay)
+		if p := told(); len(p) != 1 || p[0] != "stays" {
+			t.Errorf("after a while: %v", p)
+		}
+		r.must(opComplete(writing, dfs.WriteAsyncThrough, 4, "", "w1"))
+		r.sleep(persister.EmptyFileDelay / 2)
+		if p := told(); len(p) != 1 || p[0] != "written" {
+			t.Errorf("once it is written: %v", p)
+		}
+	})
+}

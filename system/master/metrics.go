@@ -1,0 +1,109 @@
+package master
+
+import (
+	"github.com/forebay/forebay/system/master/namespace"
+)
+
+// Metric is one value that a master exports. A name that ends in _total is a counter, which only
+// grows during the life of the process. All others are gauges.
+type Metric struct {
+	Name, Help string
+	Read       func() float64
+}
+
+func metric[T int | int64 | uint64 | namespace.Version](name, help string, read func() T) Metric {
+	return Metric{name, help, func() float64 { return float64(read()) }}
+}
+
+// leaderMetric returns a metric that is 0 on a follower.
+func (m *Master) leaderMetric(name, help string, read func(*leader) int) Metric {
+	return metric(name, help, func() int {
+		if l := m.leader.Load(); l != nil {
+			return read(l)
+		}
+		return 0
+	})
+}
+
+// Metrics returns the master's metrics. A follower reports the workers and blocks from its last
+// time as the leader, so dashboards should filter those by the metric serving.
+func (m *Master) Metrics() []Metric {
+	store := m.state.Store()
+	return []Metric{
+		m.leaderMetric("serving", "1 if this master is the leader and accepts requests, otherwise 0.",
+			func(*leader) int { return 1 }),
+		metric("term", "Current Raft term.", func() uint64 { return m.journal.Status().Term }),
+		metric("commit_index", "Index of the last committed journal entry.", m.journal.CommitIndex),
+		metric("applied_index", "Index of the last journal entry applied to the inode store.", store.AppliedIndex),
+		metric("flushed_index", "Index up to which the inode store is durable.", store.FlushedIndex),
+		metric("journal_bytes", "Size of the journal on disk.", func() int64 { return m.journal.Status().LogBytes }),
+		metric("cluster_version", "Cluster version; see 'forebay admin upgrade'.", m.state.Version),
+
+		metric("inodes", "Files and directories in the namespace.", func() int64 { return store.Stats().Inodes }),
+		metric("store_bytes", "Size of the inode store on disk.", func() int64 { return store.Stats().DiskBytes }),
+		metric("cache_bytes", "Memory used by the inode cache.", func() int64 { return store.Stats().CacheBytes }),
+		metric("cache_hits_total", "Lookups served by the inode cache.", func() int64 {
+			return store.Stats().CacheHits
+		}),
+		metric("cache_misses_total", "Lookups that missed the inode cache.",
+			func() int64 { return store.Stats().CacheMisses }),
+		metric("follower_reads_total", "Reads served as a follower.", m.follower.Served),
+		metric("sessions", "Open client sessions.", m.state.Sessions),
+
+		m.leaderMetric("blocking_operations", "Client mutations that are waiting for an under store or walking a tree.",
+			func(l *leader) int { return l.executor.Running() }),
+		m.leaderMetric("persisting_files", "Queued files that the leader is trying to persist.",
+			func(l *leader) int { return l.persister.Len() }),
+		metric("unmappable_entries", "Under-store entries whose names are not valid in a path.", m.unmappableEntries),
+		metric("unfinished_renames", "Directory renames in object stores that are in progress or stuck.",
+			func() int { all, _ := m.state.Renames(); return len(all) }),
+
+		metric("blocks", "Distinct cached blocks.", m.blockMap.Len),
+		metric("block_replicas", "Cached blocks, counting each replica.", m.blockMap.Copies),
+		metric("workers", "Known workers, including recently lost ones.", func() int { return len(m.workers.List()) }),
+		metric("registrations_running", "Workers that are sending their block lists.", m.registering.Held),
+		m.leaderMetric("workers_decommissioning", "Live workers that are being decommissioned.",
+			func(l *leader) int { return len(l.decommissioner.Workers()) }),
+		m.leaderMetric("workers_decommissioned", "Live decommissioning workers that can be stopped safely.",
+			(*leader).workersReadyToStop),
+
+		m.leaderMetric("jobs", "Unfinished jobs.", func(l *leader) int { return l.jobs.Stats(l.Ctx).Active }),
+		m.leaderMetric("job_tasks", "Unfinished tasks.", func(l *leader) int { return l.jobs.Stats(l.Ctx).Open }),
+		m.leaderMetric("job_tasks_running", "Tasks leased to executors.",
+			func(l *leader) int { return l.jobs.Stats(l.Ctx).Running }),
+		metric("jobs_done_total", "Jobs that succeeded.", m.jobTotals.Done.Load),
+		metric("jobs_failed_total", "Jobs that failed.", m.jobTotals.Failed.Load),
+		metric("jobs_canceled_total", "Jobs that were canceled.", m.jobTotals.Canceled.Load),
+		metric("job_retries_total", "Tasks that were retried.", m.jobTotals.Retries.Load),
+		metric("job_files_total", "Files processed by jobs.", m.jobTotals.Files.Load),
+		metric("job_bytes_total", "Bytes processed by jobs.", m.jobTotals.Bytes.Load),
+
+		m.leaderMetric("callback_streams", "Clients that cache metadata.",
+			func(l *leader) int { _, streams := l.leases.Len(); return streams }),
+		m.leaderMetric("cache_leases", "Directory entries that clients may cache, counted once per client.",
+			func(l *leader) int { grants, _ := l.leases.Len(); return grants }),
+		metric("cache_invalidations_total", "Cache leases invalidated by changes.", m.leaseCounters.Invalidations.Load),
+		metric("invalidation_waits_total", "Replies that waited for clients to acknowledge an invalidation.",
+			m.leaseCounters.Waits.Load),
+		metric("callback_timeouts_total", "Callback streams closed for not acknowledging an invalidation in time.",
+			m.leaseCounters.Expired.Load),
+	}
+}
+
+// Gauges returns the read functions of Metrics by name.
+func (m *Master) Gauges() map[string]func() float64 {
+	byName := map[string]func() float64{}
+	for _, metric := range m.Metrics() {
+		byName[metric.Name] = metric.Read
+	}
+	return byName
+}
+
+func (l *leader) workersReadyToStop() (n int) {
+	for _, w := range l.decommissioner.Status(l.decommissioner.Workers()) {
+		if w.Ready {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,69 @@
+package namespace
+
+import (
+	"errors"
+	"math"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+)
+
+// Many new files, such as the temporary files of editors and compilers, are renamed or removed
+// within moments. While the under store cannot have such a file, those operations need only a
+// journal entry.
+//
+// That is the case for a file whose only version was created in this epoch and is still queued for
+// persistence, until Publishing is called for it.
+
+// ErrNeedsStore means that a request with MetadataOnly involves a file that an under store may
+// have. Nothing was evaluated; the caller must change the store first.
+var ErrNeedsStore = errors.New("the under store has to be changed first")
+
+// maxPublishing limits the files for which Publishing was called without a following SetPersisted.
+const maxPublishing = 10_000
+
+// Publishing records that a file is about to be renamed into place in its under store, so that
+// later renames and removals involve the store. The caller holds a lock on its path.
+func (e *Evaluator) Publishing(id dfs.InodeID) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if len(e.publishing) >= maxPublishing { // Disable the optimization for the rest of the epoch.
+		e.publishing, e.firstNew = nil, math.MaxUint64
+	}
+	if uint64(id) >= e.firstNew {
+		e.publishing[id] = true
+	}
+}
+
+// published forgets a file that is now Persisted. The caller holds e.mu.
+func (e *Evaluator) published(id dfs.InodeID) { delete(e.publishing, id) }
+
+// neverStored reports whether the under store definitely has nothing of n. The caller holds e.mu.
+func (e *Evaluator) neverStored(n *inodestore.Inode) bool {
+	if linkedFile(n) != 0 { // The store has a file only at its primary link.
+		return true
+	}
+	return uint64(n.ID) >= e.firstNew && !n.IsDir() && n.LastVersion == 1 && !n.Writing &&
+		n.Persist == dfs.ToBePersisted && !e.publishing[n.ID]
+}
+
+// checkMetadataOnly returns ErrNeedsStore if r is MetadataOnly and the under store may have any of
+// files, which can be nil. The caller holds e.mu.
+func (e *Evaluator) checkMetadataOnly(r *Request, files ...*inodestore.Inode) error {
+	for _, n := range files {
+		if r.MetadataOnly && n != nil && !e.neverStored(n) {
+			return ErrNeedsStore
+		}
+	}
+	return nil
+}
+
+// triedInStore reports whether r is MetadataOnly but an earlier attempt logged an intent. The retry
+// must then go through the under store too. The caller holds e.mu.
+func (e *Evaluator) triedInStore(r *Request) bool {
+	if !r.MetadataOnly || r.Session == 0 || r.Sequence == 0 {
+		return false
+	}
+	intent, err := e.view.record(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
+	return intent != nil || err != nil
+}

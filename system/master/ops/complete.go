@@ -1,0 +1,163 @@
+package ops
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// completeFile publishes the version that the caller was writing.
+func completeFile(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) (*proto.Result, error) {
+	r.File = 0 // The operation identifies its file by ID.
+	if op.Staged == 0 && !c.Evaluator.NeedsStore(dfs.InodeID(op.Inode), op.Version) {
+		return c.reply(ctx, op.Path)(c.Evaluator.Complete(ctx, r, op, c.Blocks.OnComplete(op)))
+	}
+	if err := c.mayBlock(); err != nil {
+		return nil, err
+	}
+	return completeThrough(ctx, c, r, op)
+}
+
+// abandonFile ends a write without publishing it.
+func abandonFile(ctx context.Context, c *call, r namespace.Request, op *proto.AbandonFile) (*proto.Result, error) {
+	out, err := c.Evaluator.Abandon(ctx, r, op)
+	if err != nil {
+		return nil, err
+	}
+	return c.await(ctx, out.Proposal, countReply)
+}
+
+// completeThrough publishes a version that a worker has written to the under store, after checking
+// that the store has exactly that content. It logs the store's fingerprint, not the client's.
+//
+// It returns Stale if the write was revoked by a removal, an overwrite or session expiry, and
+// Conflict if the store has other content.
+func completeThrough(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) (*proto.Result, error) {
+	if op.Staged != 0 {
+		return completeStaged(ctx, c, r, op)
+	}
+	written, err := dfs.ParsePath(op.Path)
+	if err != nil {
+		return nil, err
+	}
+	p, lock, err := lockOpenFile(ctx, c, dfs.InodeID(op.Inode), written)
+	if err != nil {
+		return nil, err
+	}
+	defer lock.Unlock()
+	r.Lock = lock
+	began := c.Host.Now()
+	entry, err := confirmWritten(ctx, c, r, written, p, op)
+	if err != nil {
+		return nil, err
+	}
+	r.Stored = &entry
+	c.Stores.Syncer.Seen(p, false, began)
+	confirmed := withFingerprint(op, entry.Fingerprint)
+	return c.reply(ctx, string(p))(c.Evaluator.Complete(ctx, r, confirmed, c.Blocks.OnComplete(confirmed)))
+}
+
+// lockOpenFile locks the current path of the file id and the path at which it was written, and
+// returns the current path. It follows renames that happen while it waits. It returns Stale if the
+// file no longer exists. On success the caller must unlock.
+func lockOpenFile(
+	ctx context.Context, c *call, id dfs.InodeID, written dfs.Path,
+) (dfs.Path, *namespace.PathLock, error) {
+	find := func() (dfs.Path, error) {
+		p, _, err := c.State.PathOf(id)
+		if dfs.IsKind(err, dfs.NotFound) {
+			err = dfs.Errorf(dfs.Stale, "complete", string(written), "the file was removed while it was being written")
+		}
+		return p, err
+	}
+	for {
+		p, err := find()
+		if err != nil {
+			return "", nil, err
+		}
+		lock, err := c.Evaluator.LockPaths(ctx, p, written)
+		if err != nil {
+			return "", nil, err
+		}
+		now, err := find()
+		if err == nil && now == p {
+			return p, lock, nil
+		}
+		lock.Unlock()
+		if err != nil {
+			return "", nil, err
+		}
+	}
+}
+
+// confirmWritten checks that the under store has the writer's object at p, and moves it there if
+// the file was renamed during the write. After a move it compares only the size, because a rename
+// changes the fingerprint in some stores.
+func confirmWritten(
+	ctx context.Context, c *call, r namespace.Request, written, p dfs.Path, op *proto.CompleteFile,
+) (ufs.Entry, error) {
+	at, err := c.Stores.Locate(ctx, p)
+	if err != nil {
+		return ufs.Entry{}, err
+	}
+	if at.Store == nil {
+		return ufs.Entry{}, dfs.Errorf(dfs.Conflict, "complete", string(p),
+			"the mount was removed while the file was being written")
+	}
+	moved := written != p
+	if from, rel := c.State.Mounts().Resolve(written); moved && from == at.Mount {
+		if err := followRename(ctx, c, r, at, written, rel, op.Fingerprint); err != nil {
+			return ufs.Entry{}, err
+		}
+	}
+	entry, err := at.Store.Stat(ctx, at.Rel)
+	if err != nil {
+		return entry, dfs.Wrap(err, "complete: confirm in the under store", string(p))
+	}
+	if entry.Dir || !moved && entry.Fingerprint != op.Fingerprint || entry.Size != op.Length {
+		return entry, dfs.Errorf(dfs.Conflict, "complete", string(p),
+			"another writer replaced the object in the under store meanwhile: write again")
+	}
+	// A chmod or chown during the write has not reached the store if the file was not persisted
+	// yet.
+	if n, err := c.Evaluator.CheckComplete(r, op); err == nil && n.Persist != dfs.Persisted {
+		return at.ApplyAttributes(ctx, n, entry)
+	}
+	return entry, nil
+}
+
+// followRename moves the writer's object from the file's old path to its new one. If the old path
+// is empty, an earlier attempt or a directory rename has already moved it.
+//
+// The old path comes from the client. Checking the fingerprint and calling CheckOldPath prevent a
+// client from having an arbitrary object moved.
+func followRename(
+	ctx context.Context, c *call, r namespace.Request, at understore.Location, written dfs.Path,
+	rel, fingerprint string,
+) error {
+	left, err := at.Store.Stat(ctx, rel)
+	if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
+		return nil
+	}
+	if err != nil {
+		return dfs.Wrap(err, "complete: find the written object", string(written))
+	}
+	if left.Dir || left.Fingerprint != fingerprint {
+		return dfs.Errorf(dfs.Conflict, "complete", string(written),
+			"another writer replaced the object in the under store meanwhile: write again")
+	}
+	if err := c.Evaluator.CheckOldPath(r, written, "complete"); err != nil {
+		return err
+	}
+	if err := c.Stores.PersistAncestors(ctx, r.Lock, at, at.Path()); err != nil {
+		return err
+	}
+	if err := at.Store.Rename(ctx, rel, at.Rel, ufs.RenameOptions{}); err != nil && !dfs.IsKind(err, dfs.NotFound) {
+		return dfs.Wrap(err, "complete: follow the rename in the under store", string(written))
+	}
+	return nil
+}

@@ -1,0 +1,165 @@
+package ops
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// createFile creates a file or opens a new version of one.
+func createFile(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
+) (*proto.Result, error) {
+	if op.BlockSize == 0 {
+		op.BlockSize = c.BlockSizeBytes // Replicas may be configured differently, so log the value.
+	}
+	if r.Lock == nil && c.Stores.Known(p) && planCreate(c, p, op) == (createPlan{}) {
+		return c.reply(ctx, op.Path)(c.Evaluator.Create(ctx, r, p, op))
+	}
+	if err := c.mayBlock(); err != nil {
+		return nil, err
+	}
+	return createThrough(ctx, c, r, p, op)
+}
+
+// createPlan lists what a create needs from the under store before it is evaluated.
+type createPlan struct {
+	discover bool // look for an entry that another program has created at the path
+	refresh  bool // compare the file that is about to be overwritten
+	parents  bool // create the ancestors in the store, with their owners and modes
+	symlink  bool // create a symbolic link in the store
+}
+
+// planCreate decides from the applied state what op needs. It turns a symbolic link that no under
+// store can hold into a MUST_CACHE one.
+func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
+	cacheOnly := dfs.WriteType(op.WriteType) == dfs.WriteMustCache
+	if cacheOnly && !op.Overwrite {
+		return plan
+	}
+	mount, _ := c.State.Mounts().Resolve(p)
+	if op.Symlink != "" && (mount == nil || !mount.POSIX) {
+		op.WriteType = proto.WriteType(dfs.WriteMustCache)
+		return plan
+	}
+	if mount == nil || mount.ReadOnly {
+		return plan
+	}
+	n, deepest, missing, err := c.State.Peek(p)
+	if err != nil {
+		return plan
+	}
+	syncs := mount.SyncInterval >= 0
+	through := !cacheOnly && !op.Empty && dfs.WriteType(op.WriteType) != dfs.WriteAsyncThrough
+	// A delayed overwrite must know which object it is to replace.
+	plan.refresh = n != nil && syncs && (mount.POSIX || !through) && op.Overwrite && n.Persist == dfs.Persisted
+	if cacheOnly {
+		return plan
+	}
+	// A write through to an object store checks the path itself, so a second request would be
+	// wasted.
+	plan.discover = n == nil && syncs && (!through || mount.POSIX || missing > 1)
+	plan.parents = mount.POSIX && (through || op.Symlink != "") && (missing > 1 || deepest.Persist != dfs.Persisted)
+	plan.symlink = op.Symlink != ""
+	return plan
+}
+
+// createThrough creates a file after consulting the under store. A worker writes the content later.
+// That write is exclusive if the file is unpublished, so it cannot replace an entry that another
+// program creates after this point.
+func createThrough(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
+) (*proto.Result, error) {
+	if r.Lock != nil { // A new leader is resuming the creation of a symbolic link.
+		return symlinkLocked(ctx, c, r, p, op)
+	}
+	c.Stores.RefreshAncestors(ctx, &r, p)
+	var err error
+	switch plan := planCreate(c, p, op); {
+	case plan.discover:
+		err = c.Stores.Discover(ctx, p)
+	case plan.refresh:
+		c.Stores.SyncIfReachable(ctx, p, p)
+	default:
+		err = c.Stores.LoadIfUnknown(ctx, p)
+	}
+	if err != nil {
+		return nil, err
+	}
+	plan := planCreate(c, p, op) // The sync may have loaded the path or its ancestors.
+	if plan.parents && op.Recursive {
+		if err := makeMissingParents(ctx, c, r, p); err != nil {
+			return nil, err
+		}
+	}
+	if plan.symlink {
+		return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+			return symlinkLocked(ctx, c, r, p, op)
+		}, p)
+	}
+	if !plan.parents {
+		return c.reply(ctx, op.Path)(c.Evaluator.Create(ctx, r, p, op))
+	}
+	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+		at, err := c.Stores.Locate(ctx, p)
+		if err == nil && c.Evaluator.CheckCreate(r, p, op) == nil { // Otherwise Create returns the error.
+			err = c.Stores.PersistAncestors(ctx, r.Lock, at, p)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return c.reply(ctx, op.Path)(c.Evaluator.Create(ctx, r, p, op))
+	}, p)
+}
+
+// symlinkLocked creates a symbolic link in the under store and then in the namespace. The caller
+// holds the path lock.
+func symlinkLocked(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
+) (*proto.Result, error) {
+	const what = "create symbolic link"
+	if err := c.Evaluator.FindIntent(&r); err != nil {
+		return nil, err
+	}
+	resumed := r.HasIntent
+	if n, _, _, _ := c.State.Peek(p); resumed && n != nil && n.Type == dfs.TypeSymlink && n.Target == op.Symlink {
+		// A sync has loaded the first attempt's link.
+		return c.reply(ctx, op.Path)(c.Evaluator.Acknowledge(ctx, r, p))
+	}
+	if err := c.Evaluator.CheckCreate(r, p, op); err != nil {
+		return nil, err
+	}
+	at, err := c.Stores.Locate(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	if at.Store == nil || !at.Mount.POSIX {
+		return nil, dfs.Errorf(dfs.Conflict, what, string(p), "its under-store mount changed concurrently: try again")
+	}
+	err = c.changeStore(ctx, &r, func() error {
+		if err := c.Stores.PersistAncestors(ctx, r.Lock, at, p); err != nil {
+			return err
+		}
+		linker, ok := ufs.As[ufs.Symlinker](at.Store)
+		if !ok {
+			return dfs.Errorf(dfs.UnsupportedFeature, what, at.Rel, "the under store cannot hold symbolic links")
+		}
+		err := linker.Symlink(ctx, at.Rel, op.Symlink, c.newAttributes(&r, p, op.Mode))
+		if err != nil && !dfs.IsKind(err, dfs.Unavailable) && !(resumed && dfs.IsKind(err, dfs.AlreadyExists)) {
+			return err
+		}
+		entry, statErr := at.Store.Stat(ctx, at.Rel)
+		if err != nil && (statErr != nil || entry.Symlink != op.Symlink) {
+			return err
+		}
+		r.Stored = &entry
+		return nil
+	})
+	if err != nil {
+		return nil, dfs.Wrap(err, what, string(p))
+	}
+	return c.reply(ctx, op.Path)(c.Evaluator.Create(ctx, r, p, op))
+}

@@ -1,0 +1,153 @@
+// Package ops implements the operations of the Metadata service. table.go lists them all, and each
+// has one handler.
+//
+// # Reads
+//
+// The reads of a batch share one leadership check and are served from the applied state. A handler
+// that finds its path due for a sync says so, and is run again after the sync (syncread.go).
+//
+// # Mutations
+//
+// A mutation's handler is first called inline, in the batch's goroutine, so that all metadata-only
+// mutations of a batch commit in one journal entry. Before a handler waits for an under store or
+// walks a tree, it calls mayBlock. That ends an inline call, and the handler is called again in a
+// goroutine of its own (blocking.go). A hung under store therefore delays only the operations that
+// need it.
+//
+// # Writing through
+//
+// A write-through mutation locks its paths, checks that it is allowed, logs an intent, changes the
+// under store, and finally changes the namespace. This order gives the following guarantees:
+//
+//   - A file is marked persisted only with a fingerprint that the leader has read from the store.
+//   - A crash can leave the store ahead of the namespace, but never behind. The next leader
+//     finishes the mutation before it serves requests (intent.go).
+//   - Whatever a removal or rename takes away is gone from the store too, including older versions,
+//     so a sync cannot bring it back.
+package ops
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/accesstime"
+	"github.com/forebay/forebay/system/master/blockmanager"
+	"github.com/forebay/forebay/system/master/coherence"
+	"github.com/forebay/forebay/system/master/leadership"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/replication"
+	"github.com/forebay/forebay/system/master/sessions"
+	"github.com/forebay/forebay/system/master/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// maxBlocking limits the operations that wait for under stores at a time.
+const maxBlocking = 256
+
+// Config holds the components that operations use. All fields are required.
+type Config struct {
+	Stores    *understore.Manager
+	Blocks    *blockmanager.Manager
+	Sessions  *sessions.Tracker
+	Coherence *coherence.Service
+	HotFiles  *replication.HotFiles
+	Accesses  *accesstime.Recorder
+	// BlockSizeBytes is the default block size of new files.
+	BlockSizeBytes int64
+	// FromBackup reports whether a record that was logged at the given time came from a restored
+	// backup.
+	FromBackup func(logged time.Time) bool
+}
+
+// Executor executes operations during one epoch. It is safe for concurrent use.
+type Executor struct {
+	*leadership.Epoch
+	Config
+
+	slots     *host.Semaphore // enforces maxBlocking
+	pages     pageCache
+	renames   renameErrors
+	ttlCursor []byte // used only by ExpireTTLs
+
+	mu      sync.Mutex
+	running map[runKey]*run
+}
+
+// New returns an Executor. Call Recover before Execute.
+func New(epoch *leadership.Epoch, cfg Config) *Executor {
+	return &Executor{
+		Epoch: epoch, Config: cfg, slots: host.NewSemaphore(epoch.Host, maxBlocking), running: map[runKey]*run{},
+	}
+}
+
+// Recover locks the paths of the under-store changes that an earlier leader left unfinished, and
+// continues those changes in the background.
+func (x *Executor) Recover(ctx context.Context) error {
+	if err := x.resumeSwaps(ctx); err != nil {
+		return err
+	}
+	if err := x.resumeRenames(ctx); err != nil {
+		return err
+	}
+	return x.resumeIntents(ctx)
+}
+
+// Stat returns the status of a path as who, after a sync if the last one is older than interval.
+func (x *Executor) Stat(
+	ctx context.Context, path string, who *proto.Identity, interval time.Duration,
+) (*dfs.FileStatus, error) {
+	get := &proto.GetStatus{Path: path, SyncOverride: true, SyncInterval: int64(interval)}
+	ops := []*proto.Operation{{Kind: &proto.Operation_GetStatus{GetStatus: get}}}
+	res := x.Execute(ctx, *x.RequestFor(who), proto.Consistency_LINEARIZABLE, ops)[0]
+	if err := rpc.ErrorFromProto(res.Error); err != nil {
+		return nil, err
+	}
+	return rpc.StatusFromProto(res.Status), nil
+}
+
+// call is the context of a mutation's handler.
+type call struct {
+	*Executor
+	// inline is set while the handler runs in its batch's goroutine. await then stores its
+	// arguments in proposal and build instead of waiting.
+	inline   bool
+	proposal *namespace.Proposal
+	build    replyBuilder
+}
+
+// background returns a call that may block.
+func (x *Executor) background() *call { return &call{Executor: x} }
+
+// errMustBlock ends an inline call of a handler that needs to block.
+var errMustBlock = errors.New("the operation cannot run inline")
+
+// mayBlock returns an error in an inline call. The handler must return that error without having
+// changed anything, and is then called again.
+func (c *call) mayBlock() error {
+	if c.inline {
+		return errMustBlock
+	}
+	return nil
+}
+
+// load makes sure that the namespace knows whether p exists.
+func (c *call) load(ctx context.Context, p dfs.Path) error {
+	if c.Stores.Known(p) {
+		return nil
+	}
+	if err := c.mayBlock(); err != nil {
+		return err
+	}
+	return c.Stores.LoadIfUnknown(ctx, p)
+}
+
+// needsStore reports whether the evaluator rejected a mutation because the under store must change
+// first.
+func needsStore(err error) bool {
+	return errors.Is(err, namespace.ErrNeedsStore) || errors.Is(err, namespace.ErrPrimaryLink)
+}

@@ -1,0 +1,94 @@
+package ops
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// errorResult returns the result of a failed operation.
+func errorResult(err error) *proto.Result { return &proto.Result{Error: rpc.ErrorToProto(err)} }
+
+var buggifyNoWait = host.NewBuggify("a call is abandoned before its entry is applied")
+
+// countReply is the reply builder for mutations that return no status.
+func countReply(t *namespace.Proposal) *proto.Result {
+	_, _, count := t.Result()
+	return &proto.Result{Count: count}
+}
+
+// statusReply returns a reply builder for a mutation that returns the status of its inode, as the
+// mutation proposed it. For a replayed mutation it looks the inode up by ID; if that fails, the
+// status has only the ID and version. Extended attributes are omitted, because a writer may lack
+// read permission.
+func (c *call) statusReply(out namespace.Outcome, text string) replyBuilder {
+	return func(t *namespace.Proposal) *proto.Result {
+		id, version, count := t.Result()
+		res := &proto.Result{Count: count, DirectoryTimes: t.DirectoryTimes()}
+		if out.Path != "" {
+			res.Status = namespace.ToProto(out.Inode, out.Path, c.State.Mounts())
+		} else if out.Inode != nil {
+			res.Status = namespace.ToProto(out.Inode, dfs.Path(cleaned(text)), c.State.Mounts())
+		} else if p, n, err := c.State.PathOf(id); err == nil {
+			res.Status = namespace.ToProto(n, p, c.State.Mounts())
+		} else {
+			res.Status = &proto.FileStatus{Id: uint64(id), Path: cleaned(text), Completed: true}
+		}
+		if version != 0 {
+			res.Status.Version = version
+		}
+		res.Status.Xattr = namespace.PublicXattrs(res.Status.Xattr)
+		if out.Left != nil {
+			left := namespace.ToProto(out.Left, out.LeftPath, c.State.Mounts())
+			left.Xattr = namespace.PublicXattrs(left.Xattr)
+			res.Entries = []*proto.FileStatus{left}
+		}
+		return res
+	}
+}
+
+// replyBuilder builds the result of a mutation from its proposal.
+type replyBuilder func(*namespace.Proposal) *proto.Result
+
+// await completes a mutation with the result of build, once the proposal is applied. A handler must
+// return await's results unchanged: in an inline call they are nil, and the batch supplies the
+// result later. If ctx ends, the mutation may still take effect.
+func (c *call) await(ctx context.Context, p *namespace.Proposal, build replyBuilder) (*proto.Result, error) {
+	if c.inline {
+		c.proposal, c.build = p, build
+		return nil, nil
+	}
+	if buggifyNoWait.Taken(c.Host) {
+		return nil, dfs.Errorf(dfs.Unavailable, "wait for the journal", "", "injected interruption")
+	}
+	if err := p.Wait(ctx); err != nil {
+		return nil, err
+	}
+	res := build(p)
+	res.Position = p.Position()
+	return res, nil
+}
+
+// reply is await for a mutation that returns the status of path. It is curried so that it can take
+// the results of an evaluator method directly.
+func (c *call) reply(ctx context.Context, path string) func(namespace.Outcome, error) (*proto.Result, error) {
+	return func(out namespace.Outcome, err error) (*proto.Result, error) {
+		if err != nil {
+			return nil, err
+		}
+		return c.await(ctx, out.Proposal, c.statusReply(out, path))
+	}
+}
+
+// cleaned returns the canonical form of a path, or text itself if it is invalid.
+func cleaned(text string) string {
+	p, err := dfs.ParsePath(text)
+	if err != nil {
+		return text
+	}
+	return string(p)
+}

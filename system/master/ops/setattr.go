@@ -1,0 +1,176 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// setAttribute changes the attributes of a file or tree.
+func setAttribute(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.SetAttribute,
+) (*proto.Result, error) {
+	if !op.Recursive && c.Stores.OutsideMounts(p) {
+		return c.reply(ctx, op.Path)(c.Evaluator.SetAttribute(ctx, r, p, op, c.Blocks.OnSetAttribute(op)))
+	}
+	if err := c.mayBlock(); err != nil {
+		return nil, err
+	}
+	return setAttributeThrough(ctx, c, r, p, op)
+}
+
+// setAttributeThrough changes p and, if op.Recursive is set, its descendants. The count is the
+// number of paths changed; paths removed during the walk are skipped.
+//
+// p is changed last, and only that mutation carries the client's sequence number. A retry after a
+// failure therefore repeats the whole walk, which is harmless.
+func setAttributeThrough(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.SetAttribute,
+) (*proto.Result, error) {
+	if err := c.Stores.LoadIfUnknown(ctx, p); err != nil {
+		return nil, err
+	}
+	count := int64(0)
+	if op.Recursive {
+		below := r
+		below.Sequence, below.Session = 0, 0
+		err := c.Walk(ctx, p, func(at dfs.Path, n *inodestore.Inode) error {
+			if at == p {
+				return nil
+			}
+			if op.Pinned != nil && !n.IsDir() {
+				if err := c.Blocks.AwaitHolders(ctx, n); err != nil {
+					return dfs.Wrap(err, "wait for workers to pin or unpin", string(at))
+				}
+			}
+			_, err := setOne(ctx, c, below, at, op)
+			if dfs.IsKind(err, dfs.NotFound) {
+				return nil
+			}
+			count++
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	res, err := setOne(ctx, c, r, p, op)
+	if err == nil {
+		res.Count = count + 1
+	}
+	return res, err
+}
+
+// setOne changes the attributes of one path. Each path is locked separately, so a recursive change
+// is not atomic and does not block other clients for long.
+func setOne(
+	ctx context.Context, c *call, r namespace.Request, name dfs.Path, op *proto.SetAttribute,
+) (*proto.Result, error) {
+	find := c.retryOnRelink
+	if r.File != 0 { // The caller has resolved the primary link and retries itself.
+		find = func(_ context.Context, f func() (*proto.Result, error)) (*proto.Result, error) { return f() }
+	}
+	return find(ctx, func() (*proto.Result, error) {
+		r, p := r, name
+		if r.File == 0 {
+			p, r.File = c.State.PrimaryPath(&r, name)
+		}
+		if err := syncBeforeSetAttribute(ctx, c, p, op); err != nil {
+			return nil, err
+		}
+		return setPrimary(ctx, c, r, p, op)
+	})
+}
+
+// syncBeforeSetAttribute syncs a persisted entry before its attributes change in the under store.
+// Setting a time would hide another program's change of the content, and the permission check must
+// apply to the entry that the store has now.
+func syncBeforeSetAttribute(ctx context.Context, c *call, p dfs.Path, op *proto.SetAttribute) error {
+	n, _, _, err := c.State.Peek(p)
+	mount, _ := c.State.Mounts().Resolve(p)
+	if err != nil || n == nil || mount == nil || n.Persist != dfs.Persisted {
+		return nil // The evaluation reports any error.
+	}
+	if op.ModTime != nil && !n.IsDir() ||
+		mount.POSIX && !mount.ReadOnly && (op.Mode != nil || op.Owner != nil || op.Group != nil) {
+		return c.Stores.Syncer.Fresh(ctx, p, false)
+	}
+	return nil
+}
+
+// setPrimary changes the attributes at the primary link p, first in the under store if that keeps
+// them. Pins, TTLs and replication bounds exist only in the namespace.
+func setPrimary(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.SetAttribute,
+) (*proto.Result, error) {
+	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+		n, err := c.Evaluator.CheckSetAttribute(r, p, op)
+		if err != nil {
+			return nil, err
+		}
+		if n.Persist == dfs.Persisted && (op.Mode != nil || op.Owner != nil || op.Group != nil || op.ModTime != nil) {
+			stored, err := setInStore(ctx, c, p, n, op,
+				dfs.ACLIn(n.Xattr, dfs.ACLXattr).Plain(namespace.ModeAfter(&r, n, op)))
+			// A new modification time changes the fingerprint, but not the content.
+			if r.Stored = stored; stored != nil && op.ModTime != nil && stored.Fingerprint != n.Fingerprint &&
+				stored.Size == n.Length && stored.ModTime.Equal(*timeOf(op.ModTime)) {
+				err = c.Evaluator.SetPersisted(ctx, r.Lock, p, n.ID, n.Version,
+					ufs.Entry{Fingerprint: stored.Fingerprint})
+			}
+			if err != nil {
+				return nil, err
+			}
+		}
+		return c.reply(ctx, string(p))(c.Evaluator.SetAttribute(ctx, r, p, op, c.Blocks.OnSetAttribute(op)))
+	}, p)
+}
+
+// setInStore applies the mode, owner, group and time of op to n's entry in the under store. after
+// is the mode that n will have. It returns the entry afterwards, or nil if that is unknown or the
+// store was not changed because it is read-only, keeps no attributes or has lost the entry.
+func setInStore(
+	ctx context.Context, c *call, p dfs.Path, n *inodestore.Inode, op *proto.SetAttribute, after uint32,
+) (*ufs.Entry, error) {
+	at, err := c.Stores.Locate(ctx, p)
+	if err != nil || at.Store == nil || at.Mount.ReadOnly {
+		return nil, err
+	}
+	setter, ok := ufs.As[ufs.AttrSetter](at.Store)
+	if !ok {
+		return nil, nil
+	}
+	var mode *uint32
+	owner, group := op.Owner, op.Group
+	// The driver skips a chown that changes nothing, so the set-ID bits must be cleared explicitly.
+	if op.Mode != nil || (n.Mode^after)&(understore.ModeSetUID|understore.ModeSetGID) != 0 {
+		mode = &after
+		trueOwner, trueGroup := understore.SetIDPrincipals(n, after, namespace.StoredAttributes(n))
+		owner, group = cmp.Or(owner, trueOwner), cmp.Or(group, trueGroup)
+	}
+	err = setter.SetAttr(ctx, at.Rel, mode, owner, group, timeOf(op.ModTime))
+	if dfs.IsKind(err, dfs.UnsupportedFeature) || dfs.IsKind(err, dfs.NotFound) {
+		return nil, nil
+	} else if err != nil {
+		return nil, dfs.Wrap(err, "set attribute in the under store", string(p))
+	}
+	if now, err := at.Store.Stat(ctx, at.Rel); err == nil {
+		return &now, nil
+	}
+	return nil, nil
+}
+
+// timeOf converts optional Unix nanoseconds to a time.
+func timeOf(ns *int64) *time.Time {
+	if ns == nil {
+		return nil
+	}
+	t := time.Unix(0, *ns)
+	return &t
+}

@@ -1,0 +1,168 @@
+package ops
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// A write-through overwrite never writes to the file's own path in the under store. By the time its
+// last byte arrives, the file may have been overwritten, replaced or removed, and committing the
+// object would undo that acknowledged change. The worker writes a staged object instead, and the
+// leader renames it under a path lock after checking that the write is still current.
+
+// completeStaged publishes a staged overwrite. It returns Stale if the write is no longer current,
+// or if it is conditional and another program has changed the object in the store.
+func completeStaged(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) (*proto.Result, error) {
+	written, err := dfs.ParsePath(op.Path)
+	if err != nil {
+		return nil, err
+	}
+	staged := ufs.StagedWrite(op.Inode, op.Version, op.Staged)
+	res, err := publishStaged(ctx, c, r, written, staged, op)
+	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Conflict) ||
+		dfs.IsKind(err, dfs.ReadOnly) ||
+		dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.PermissionDenied) {
+		// A deposed leader could refuse a write that its successor is about to publish.
+		if at, failed := c.Stores.Locate(ctx, written); failed == nil && at.Store != nil && c.Barrier(ctx) == nil {
+			// A leftover object is hidden from listings.
+			_ = understore.RemoveIfExists(ctx, ufs.Writable(at.Store), at.FindStaged(ctx, staged, at.Rel))
+		}
+	}
+	return res, err
+}
+
+func publishStaged(ctx context.Context, c *call, r namespace.Request, written dfs.Path, staged string,
+	op *proto.CompleteFile) (*proto.Result, error) {
+	var p dfs.Path
+	var err error
+	if r.Lock != nil { // A new leader is resuming the intent.
+		p = r.Lock.Paths()[0]
+	} else {
+		if p, r.Lock, err = lockOpenFile(ctx, c, dfs.InodeID(op.Inode), written); err != nil {
+			return nil, err
+		}
+		defer c.unlock(r)
+	}
+	if err := c.Evaluator.FindIntent(&r); err != nil {
+		return nil, err
+	}
+	n, err := c.Evaluator.CheckComplete(r, op)
+	if err != nil {
+		return nil, err
+	}
+	at, err := c.Stores.Locate(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	if at.Store == nil {
+		return nil, dfs.Errorf(dfs.Conflict, "complete", string(p),
+			"the under store was unmounted while the file was being written")
+	}
+	_, writtenRel := c.State.Mounts().Resolve(written)
+	if err := moveStaged(ctx, c, &r, at, at.FindStaged(ctx, staged, writtenRel, at.Rel), n, op); err != nil {
+		return nil, dfs.Wrap(err, "complete", string(p))
+	}
+	began := c.Host.Now()
+	entry, err := at.Store.Stat(ctx, at.Rel)
+	if err != nil {
+		return nil, dfs.Wrap(err, "complete: confirm in the under store", string(p))
+	}
+	if entry.Dir || entry.Size != op.Length {
+		return nil, dfs.Errorf(dfs.Conflict, "complete", string(p),
+			"another writer replaced the object in the under store: write again")
+	}
+	if n.Persist != dfs.Persisted { // An earlier chmod or chown has not reached the store.
+		if entry, err = at.ApplyAttributes(ctx, n, entry); err != nil {
+			return nil, err
+		}
+	}
+	r.Stored = &entry
+	c.Stores.Syncer.Seen(p, false, began)
+	confirmed := withFingerprint(op, entry.Fingerprint)
+	return c.reply(ctx, string(p))(c.Evaluator.Complete(ctx, r, confirmed, c.Blocks.OnComplete(confirmed)))
+}
+
+// moveStaged renames the staged object to the path of n, unless an earlier attempt has done so.
+func moveStaged(ctx context.Context, c *call, r *namespace.Request, at understore.Location, staged string,
+	n *inodestore.Inode, op *proto.CompleteFile) error {
+	entry, err := at.Store.Stat(ctx, staged)
+	switch {
+	case dfs.IsKind(err, dfs.NotFound) && r.HasIntent:
+		// The intent was logged after the object had been seen.
+		return confirmReplaced(ctx, at, n.Fingerprint, op.Fingerprint)
+	case dfs.IsKind(err, dfs.NotFound), err == nil && (entry.Size != op.Length || entry.Fingerprint != op.Fingerprint):
+		return dfs.Errorf(dfs.Conflict, "find the staged object", staged,
+			"the under store does not have what was written: write again")
+	case err != nil:
+		return err
+	}
+	before, err := at.Store.Stat(ctx, at.Rel)
+	if err != nil && !understore.IsAbsent(err) {
+		return err
+	}
+	exists := err == nil
+	mayBeOurs := r.HasIntent && exists && before.Size == op.Length // An earlier attempt may have copied it.
+	if op.Conditional && !mayBeOurs && n.Persist == dfs.Persisted &&
+		(!exists || before.Size >= 0 && (before.Fingerprint != n.Fingerprint || before.Size != n.Length)) {
+		return dfs.Errorf(dfs.Stale, "compare with the under store", at.Rel,
+			"another program has changed or removed the object")
+	}
+	if exists && n.Unpublished {
+		return ufs.ErrExists("publish", at.Rel)
+	}
+	if exists && !r.HasIntent && before.Fingerprint != n.Fingerprint && namespace.AttributesChanged(n, before) &&
+		(n.Persist == dfs.Persisted || namespace.Superseded(n, at.Path(), before)) {
+		// Another program has put its own file here since the writer's permissions were checked.
+		if err := namespace.CheckAccess(r, namespace.AsStored(n, before), namespace.PermWrite, "overwrite",
+			at.Path()); err != nil {
+			return err
+		}
+	}
+	return c.changeStore(ctx, r, func() error {
+		err := c.Stores.RenameStaged(ctx, r.Lock, at, staged, n, before.Fingerprint)
+		if err == nil || dfs.IsKind(err, dfs.AlreadyExists) {
+			return err
+		}
+		// The store may have renamed the object and lost its reply.
+		if _, statErr := at.Store.Stat(ctx, staged); dfs.IsKind(statErr, dfs.NotFound) {
+			return confirmReplaced(ctx, at, before.Fingerprint, op.Fingerprint)
+		}
+		return err
+	})
+}
+
+// confirmReplaced checks, for a staged object that has disappeared, that it went to its target: the
+// target must have the object's fingerprint, or at least no longer have the old one.
+func confirmReplaced(ctx context.Context, at understore.Location, old, staged string) error {
+	now, err := at.Store.Stat(ctx, at.Rel)
+	if understore.IsAbsent(err) || err == nil && now.Fingerprint == old && old != staged {
+		return dfs.Errorf(dfs.Conflict, "publish", at.Rel, "the under store has lost what was written: write again")
+	}
+	return err
+}
+
+// withFingerprint returns a copy of op, which belongs to the caller, with the store's fingerprint.
+func withFingerprint(op *proto.CompleteFile, fingerprint string) *proto.CompleteFile {
+	return &proto.CompleteFile{
+		Inode: op.Inode, Version: op.Version, Length: op.Length, WriteType: op.WriteType, Path: op.Path,
+		Blocks:  op.Blocks,
+		ModTime: op.ModTime, BaseModTime: op.BaseModTime, WrittenTime: op.WrittenTime, Fingerprint: fingerprint,
+		CreateSession: op.CreateSession,
+	}
+}
+
+// timeoutOf returns the timeout of a detached operation, including the time that an object store
+// may need to copy a staged object.
+func timeoutOf(op *proto.Operation) time.Duration {
+	if complete := op.GetCompleteFile(); complete.GetStaged() != 0 {
+		return understore.OperationTimeout + ufs.RenameTime(complete.Length)
+	}
+	return understore.OperationTimeout
+}

@@ -1,0 +1,151 @@
+package ops
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/cachelease"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/metasync"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/understore"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// syncRequest asks for a sync before a read is repeated.
+type syncRequest struct {
+	path     dfs.Path
+	children bool
+	interval *time.Duration // nil selects the mount's
+}
+
+// readSynced syncs a read's path and then repeats the read.
+//
+// If the under store fails or hangs, it returns known, the first result, so that a mount stays
+// readable during an outage. A request with interval 0 gets the store's error instead, because its
+// caller is about to act on what the store has now.
+func (x *Executor) readSynced(
+	ctx context.Context, req namespace.Request, op *proto.Operation, want *syncRequest, known *proto.Result,
+) *proto.Result {
+	system := x.SystemRequest()
+	p, _ := x.State.PrimaryPath(&system, want.path)
+	mount, _ := x.State.Mounts().Resolve(p)
+	every := metasync.Never
+	if want.interval != nil {
+		every = *want.interval
+	} else if mount != nil {
+		every = mount.SyncInterval
+	}
+	sync := func(ctx context.Context) error { return x.Stores.SyncNow(ctx, p, want.children, every) }
+	if mount != nil && (want.interval == nil || every != 0) && x.mayServeStale(p, known, every) {
+		limit := understore.StaleReadLimit
+		if every == 0 {
+			limit = 0
+		}
+		if err := x.Stores.Try(ctx, mount, limit, sync); err != nil && ctx.Err() == nil {
+			// The sync also fails if this master is no longer the leader, which is not an outage.
+			if err := x.ReadIndex.Wait(ctx); err != nil {
+				return errorResult(err)
+			}
+			x.Stores.LogStale(mount, err)
+			return known
+		} else if err != nil {
+			return errorResult(err)
+		}
+	} else {
+		if err := x.slots.Acquire(ctx, 1); err != nil {
+			return errorResult(dfs.Wrap(err, "wait for the under store", string(want.path)))
+		}
+		err := sync(ctx)
+		if x.slots.Release(1); err != nil {
+			return errorResult(err)
+		}
+	}
+	// The first leadership check predates what the sync has logged.
+	if err := x.ReadIndex.Wait(ctx); err != nil {
+		return errorResult(err)
+	}
+	var res *proto.Result
+	var pending cachelease.Invalidations
+	_ = x.State.View(func(r inodestore.Reader) error {
+		v := x.newView(r, &req)
+		res = v.read(op)
+		pending = x.Coherence.Pending(r, v.reveals)
+		return nil
+	})
+	if err := pending.Wait(ctx); err != nil {
+		return errorResult(err)
+	}
+	return res
+}
+
+// mayServeStale reports whether known, the namespace's result for a read of p, may be returned
+// without the under store's confirmation.
+func (x *Executor) mayServeStale(p dfs.Path, known *proto.Result, every time.Duration) bool {
+	switch dfs.Kind(known.GetError().GetKind()) {
+	case dfs.PermissionDenied:
+		return true
+	case dfs.NotFound:
+		_, deepest, _, err := x.State.Peek(p)
+		return every != 0 && err == nil && deepest.Loaded
+	}
+	return known.Error == nil && known.Status != nil
+}
+
+// interval returns a request's sync interval, or nil if the mount's applies.
+func interval(override bool, ns int64) *time.Duration {
+	if !override {
+		return nil
+	}
+	d := time.Duration(ns)
+	return &d
+}
+
+// mustSync reports whether the result of looking up p, which is n or err, needs a sync first: p is
+// unknown and may exist in the under store, or was last synced too long ago.
+//
+// Unpersisted files, the root of an object store and paths outside mounts are never synced. A
+// permission error causes a sync only in a POSIX store, where a directory's mode may have changed.
+func (v *view) mustSync(p dfs.Path, n *inodestore.Inode, err error, override *time.Duration, children bool) bool {
+	mount, rel := v.state.Mounts().Resolve(p)
+	if mount == nil {
+		return false
+	}
+	every := mount.SyncInterval
+	if override != nil {
+		every = *override
+	}
+	if err != nil && !understore.IsAbsent(err) {
+		return dfs.IsKind(err, dfs.PermissionDenied) && mount.POSIX && v.due(p, false, every)
+	}
+	if dfs.IsKind(err, dfs.NotDirectory) { // The file in the path may have become a directory.
+		return rel != "" && v.due(p, false, every)
+	}
+	if n == nil {
+		return rel != "" && (v.due(p, false, every) || !v.absenceKnown(p))
+	}
+	if children && n.IsDir() && !n.Loaded {
+		return true
+	}
+	if n.Persist != dfs.Persisted && !(children && n.IsDir()) {
+		// Another program may have created the same directory.
+		return false
+	}
+	return (rel != "" || children || mount.POSIX) && v.due(p, children, every)
+}
+
+// due reports whether p's sync interval has passed. A follower does not know when the leader last
+// synced, and assumes that it has.
+func (v *view) due(p dfs.Path, children bool, every time.Duration) bool {
+	if v.leader == nil {
+		return every >= 0
+	}
+	return v.leader.Stores.Syncer.Due(p, children, every)
+}
+
+// absenceKnown reports whether p's deepest existing ancestor has been listed completely.
+func (v *view) absenceKnown(p dfs.Path) bool {
+	_, known, _, err := v.state.PeekLocked(p)
+	return err == nil && known != nil && known.Loaded
+}

@@ -1,0 +1,233 @@
+// Package persister writes ASYNC_THROUGH files to their under stores in the background.
+package persister
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/blockmanager"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/leadership"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+var buggifySmallPage = host.NewBuggify("the persist queue is read one file at a time")
+
+// Limits and timing of asynchronous persistence.
+const (
+	MaxInFlight       = 1000 // PERSIST commands without a result
+	PageSize          = 512
+	Lease             = 5 * time.Minute // a command without a result is reissued after this
+	persistBackoffMin = time.Second
+	persistBackoffMax = time.Minute
+	maxPersistResults = 64 // results processed concurrently
+	EmptyFileDelay    = time.Second
+	maxEmptyFileDelay = 10 * time.Second // the longest delay for an empty file that keeps changing
+)
+
+// Persister writes ASYNC_THROUGH files to their under stores by sending PERSIST commands to
+// workers. The queue is in the journal; the Persister holds only the state of the commands, and
+// starts empty in each epoch.
+//
+// A file leaves the queue only in the entry that marks it persisted or removes it, so a failover
+// can repeat a write but cannot lose one. Workers write staged objects. Only the leader renames one
+// to its file's path, and only if that version is still current, so a late write never replaces
+// newer content.
+type Persister struct {
+	*leadership.Epoch
+	blocks  *blockmanager.Manager
+	stores  *understore.Manager
+	results *host.Semaphore
+	nonce   uint64 // makes staged names unique among leaders and clusters
+
+	mu       sync.Mutex
+	commands uint64 // counts commands, so that each gets its own staged name
+	cursor   dfs.InodeID
+	round    uint64
+	attempts map[dfs.InodeID]*attempt // queued files; startPage drops the others
+}
+
+// attempt is the state of persisting one file version.
+type attempt struct {
+	version   uint32
+	worker    dfs.WorkerID // "" between attempts
+	until     time.Time    // the end of the lease or of the backoff
+	failures  int
+	firstSeen time.Time // when the version was first seen in the queue
+	round     uint64    // the last pass over the queue that saw it
+	problem   string    // why it is not persisted yet
+}
+
+// New returns a Persister with no outstanding commands.
+func New(epoch *leadership.Epoch, blocks *blockmanager.Manager, stores *understore.Manager) *Persister {
+	return &Persister{
+		Epoch: epoch, blocks: blocks, stores: stores, results: host.NewSemaphore(epoch.Host, maxPersistResults),
+		nonce: epoch.Host.Rand().Uint64(), attempts: map[dfs.InodeID]*attempt{},
+	}
+}
+
+// Len returns the number of queued files that the Persister is tracking.
+func (p *Persister) Len() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.attempts)
+}
+
+// Schedule issues commands for the next page of the queue, wrapping around at the end. It must not
+// be called concurrently.
+func (p *Persister) Schedule() {
+	from, busy := p.startPage()
+	page := buggifySmallPage.Bound(p.Host, PageSize, 1)
+	queue, err := p.State.PersistQueue(from, page)
+	if err != nil {
+		p.Log.Warn("cannot read the persist queue", "error", err)
+		return
+	}
+	next := dfs.InodeID(0)
+	if len(queue) == page {
+		next = queue[len(queue)-1].Inode.ID + 1
+	}
+	for _, file := range queue {
+		if busy >= MaxInFlight {
+			next = file.Inode.ID // Resume here after workers have reported.
+			break
+		}
+		if p.assign(file) {
+			busy++
+		}
+	}
+	p.mu.Lock()
+	p.cursor = next
+	p.mu.Unlock()
+}
+
+// startPage returns the queue position and the number of outstanding commands. Files in backoff do
+// not count, so they cannot starve the rest. It forgets files that the last pass over the queue did
+// not see.
+func (p *Persister) startPage() (from dfs.InodeID, busy int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.cursor == 0 {
+		p.round++
+	}
+	now := p.Host.Now()
+	for id, state := range p.attempts {
+		switch {
+		case state.round+1 < p.round:
+			delete(p.attempts, id)
+		case state.worker != "" && now.Before(state.until):
+			busy++
+		}
+	}
+	return p.cursor, busy
+}
+
+// assign sends a PERSIST command for file if one is due, and reports whether it did. A new version
+// resets the backoff. The destination is resolved without a path lock; publish detects a concurrent
+// rename.
+func (p *Persister) assign(file namespace.File) bool {
+	now := p.Host.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	state := p.attempts[file.Inode.ID]
+	if state != nil {
+		state.round = p.round
+	}
+	if state != nil && state.version == file.Inode.Version && now.Before(state.until) {
+		return false
+	}
+	if state == nil || state.version != file.Inode.Version {
+		state = &attempt{version: file.Inode.Version, round: p.round, firstSeen: now}
+		p.attempts[file.Inode.ID] = state
+	}
+	if tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay {
+		return false
+	}
+	mount, rel := p.State.Mounts().Resolve(file.Path)
+	worker := p.choose(file)
+	switch {
+	case mount == nil:
+		state.problem = "it is outside all under-store mounts: move it into one, or remove it"
+	case worker == "" && p.blocks.Awaiting():
+		state.problem = "waiting for workers to register"
+	case worker == "" && file.Inode.Length > 0:
+		state.problem = "no live worker holds its data: start the workers that held it"
+	}
+	if mount == nil || worker == "" {
+		state.until = now.Add(persistBackoffMin)
+		return false
+	}
+	state.worker, state.until = worker, now.Add(Lease)
+	p.commands++
+	p.blocks.Workers.Tell(worker, &proto.WorkerCommand{
+		Action: proto.WorkerCommand_PERSIST, Inode: uint64(file.Inode.ID), Version: file.Inode.Version,
+		MountId: uint64(mount.ID),
+		UfsPath: rel, Length: file.Inode.Length, BlockSize: file.Inode.BlockSize,
+		Mode:  dfs.ACLIn(file.Inode.Xattr, dfs.ACLXattr).Plain(file.Inode.Mode),
+		Owner: file.Inode.Owner, Group: file.Inode.Group,
+		Staged: ufs.Staged(fmt.Sprintf("%x-%x-%x-%x", p.nonce, uint64(file.Inode.ID), file.Inode.Version, p.commands)),
+	})
+	return true
+}
+
+// tooEarly reports whether to postpone an empty file. New empty files are usually about to be
+// written, renamed or removed, which is cheaper before the under store has them.
+func tooEarly(n *inodestore.Inode, now time.Time) bool {
+	age := now.Sub(n.ModTime) // Users can set any time, so this may be negative.
+	return n.Length == 0 && (n.Writing || age >= 0 && age < EmptyFileDelay)
+}
+
+// choose returns a live worker that holds the file's first block, or any live worker for an empty
+// file. It returns "" if there is none.
+func (p *Persister) choose(file namespace.File) dfs.WorkerID {
+	for _, w := range p.blocks.Map.Locate(dfs.BlockID{File: blockmanager.FileVersion(file.Inode, file.Inode.Version)}) {
+		if p.blocks.Workers.Live(w) {
+			return w
+		}
+	}
+	if file.Inode.Length > 0 {
+		return ""
+	}
+	for _, w := range p.blocks.Workers.List() {
+		if w.Live {
+			return dfs.WorkerID(w.Id)
+		}
+	}
+	return ""
+}
+
+// Requeue makes the files assigned to a worker due again, after it was lost or has registered
+// again. It does not count as a failure.
+func (p *Persister) Requeue(id dfs.WorkerID, problem string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, state := range p.attempts {
+		if state.worker == id {
+			state.worker, state.until = "", time.Time{}
+			state.problem = problem
+		}
+	}
+}
+
+// Problems describes up to limit files near the head of the queue that could not be persisted.
+func (p *Persister) Problems(limit int) []string {
+	queue, err := p.State.PersistQueue(0, MaxInFlight)
+	if err != nil {
+		return []string{"cannot read the persist queue: " + err.Error()}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var out []string
+	for _, file := range queue {
+		if state := p.attempts[file.Inode.ID]; state != nil && state.problem != "" && len(out) < limit {
+			out = append(out, "not persisted yet: "+string(file.Path)+": "+state.problem)
+		}
+	}
+	return out
+}

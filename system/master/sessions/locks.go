@@ -1,0 +1,106 @@
+package sessions
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// MaxLockLease is how long a silent client keeps its file locks. It is shorter than the session
+// timeout, because an abandoned lock can block other clients.
+const MaxLockLease = 30 * time.Second
+
+// LockLease returns how long a silent client keeps its file locks.
+func (t *Tracker) LockLease() time.Duration { return min(MaxLockLease, t.timeout) }
+
+// Limits on lockWaiters. A client that is not recorded falls back to polling.
+const (
+	maxFilesWaited    = 65536
+	maxWaitingForFile = 256
+)
+
+// lockWaiters records the sessions to notify when a file's locks change.
+type lockWaiters struct {
+	mu    sync.Mutex
+	files map[dfs.InodeID][]dfs.SessionID
+}
+
+// add records a waiter, unless a limit has been reached.
+func (w *lockWaiters) add(id dfs.InodeID, session dfs.SessionID) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.files == nil {
+		w.files = map[dfs.InodeID][]dfs.SessionID{}
+	}
+	waiting := w.files[id]
+	if len(waiting) < maxWaitingForFile && (waiting != nil || len(w.files) < maxFilesWaited) &&
+		!slices.Contains(waiting, session) {
+		w.files[id] = append(waiting, session)
+	}
+}
+
+// take removes and returns the waiters for a file.
+func (w *lockWaiters) take(id dfs.InodeID) []dfs.SessionID {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	waiting := w.files[id]
+	delete(w.files, id)
+	return waiting
+}
+
+// contended returns the files that have waiters, in ascending order.
+func (w *lockWaiters) contended() []dfs.InodeID {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Sorted(maps.Keys(w.files))
+}
+
+// ExpireLocks releases the locks of clients that have been silent for a lock lease. It also
+// notifies the waiters for files whose locks ended without an unlock request.
+func (t *Tracker) ExpireLocks() {
+	for _, id := range t.Evaluator.Lockers() {
+		silent := func() bool { return t.silence(id) > t.LockLease() }
+		if !silent() {
+			continue
+		}
+		lost := false
+		if t.Evaluator.ExpireLocks(t.Ctx, id, func() bool { lost = silent(); return lost }) != nil {
+			return
+		}
+		if lost {
+			t.Log.Warn("released the locks of an unresponsive client", "session", uint64(id), "silent", t.silence(id))
+		}
+	}
+	for _, id := range t.Evaluator.Unlocked(t.waiters.contended()) {
+		t.WakeWaiters(id, 0)
+	}
+}
+
+// silence returns the time since the session's last request in this epoch.
+func (t *Tracker) silence(id dfs.SessionID) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	at, known := t.lastSeen[id]
+	if !known {
+		at = t.Began
+	}
+	return t.Host.Now().Sub(at)
+}
+
+// AddWaiter makes the next change to a file's locks notify a session.
+func (t *Tracker) AddWaiter(id dfs.InodeID, session dfs.SessionID) { t.waiters.add(id, session) }
+
+// Waiting returns the number of files whose locks a session is waiting for.
+func (t *Tracker) Waiting() int { return len(t.waiters.contended()) }
+
+// WakeWaiters notifies all sessions that wait for a file's locks, other than except.
+func (t *Tracker) WakeWaiters(id dfs.InodeID, except dfs.SessionID) {
+	for _, session := range t.waiters.take(id) {
+		if session != except {
+			t.leases.NotifyLocks(session, id)
+		}
+	}
+}

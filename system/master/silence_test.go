@@ -1,0 +1,58 @@
+package master
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// TestProvisionalLocationsExpire checks that a block location from a writer is dropped unless the
+// worker confirms it in time.
+func TestProvisionalLocationsExpire(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		lease := r.join("w1", nil)
+		kept := r.async("/m/kept", "w1", 4)
+		r.async("/m/lost", "w1", 4)
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Added: held(kept.Id, 1, true, 0)})
+		for _, want := range []int64{2, 1, 1} {
+			for range DefaultWorkerLostAfter/time.Second + 1 {
+				r.sleep(time.Second)
+				r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease})
+			}
+			if all, its := r.m.blockMap.Len(), r.m.blockMap.Blocks("w1"); all != want || its != want {
+				t.Errorf("%d blocks are known, %d of the worker, want %d", all, its, want)
+			}
+		}
+		if len(r.m.blockMap.Locate(dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(kept.Id), Version: 1}})) != 1 {
+			t.Error("the block that was reported is forgotten")
+		}
+	})
+}
+
+// pausedHost is a host whose clock jumps forward, as if the process had been paused.
+type pausedHost struct {
+	host.Host
+	lost *time.Duration
+}
+
+func (h pausedHost) Now() time.Time { return h.Host.Now().Add(*h.lost) }
+
+// TestPausedLeader checks that a pause of the leader does not count as silence of its workers.
+func TestPausedLeader(t *testing.T) {
+	var lost time.Duration
+	onVirtualTime(t, func(r *rig) {
+		r.join("w1", nil)
+		r.sleep(1500 * time.Millisecond)
+		lost = 5 * time.Minute
+		if r.sleep(5 * time.Second); !r.m.workers.Live("w1") {
+			t.Error("a worker is lost for the time in which its leader heard nothing")
+		}
+		if r.sleep(DefaultWorkerLostAfter); r.m.workers.Live("w1") {
+			t.Error("a worker that stays silent is not lost")
+		}
+	}, func(c *Config) { c.Host = pausedHost{c.Host, &lost} })
+}

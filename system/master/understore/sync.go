@@ -1,0 +1,185 @@
+package understore
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/namespace"
+)
+
+// OutsideMounts reports whether no under store is mounted at or above p.
+func (m *Manager) OutsideMounts(p dfs.Path) bool {
+	mount, _ := m.State.Mounts().Resolve(p)
+	return mount == nil
+}
+
+// Known reports whether the namespace alone can tell if p exists, because p is outside all mounts,
+// is in the namespace, or has a completely listed ancestor. It also returns true if the lookup
+// fails, which the caller's evaluation then reports.
+func (m *Manager) Known(p dfs.Path) bool {
+	if m.OutsideMounts(p) {
+		return true
+	}
+	n, deepest, _, err := m.State.Peek(p)
+	return err != nil || n != nil || deepest != nil && deepest.Loaded
+}
+
+// MayHideEntry reports whether the namespace has nothing at the path although another program may
+// have created something there. An under-store mount that never syncs is assumed to have no other
+// writers.
+func (m *Manager) MayHideEntry(p dfs.Path) bool {
+	mount, _ := m.State.Mounts().Resolve(p)
+	if mount == nil || mount.SyncInterval < 0 {
+		return false
+	}
+	n, _, _, err := m.State.Peek(p)
+	return err == nil && n == nil
+}
+
+// Discover is LoadIfUnknown for a path that is about to be created. It does not trust even a recent
+// listing of the parent.
+func (m *Manager) Discover(ctx context.Context, p dfs.Path) error {
+	if !m.Known(p) {
+		return m.Syncer.Path(ctx, p)
+	}
+	if m.MayHideEntry(p) {
+		_, _, missing, _ := m.State.Peek(p)
+		first := p
+		for ; missing > 1; missing-- {
+			first = first.Parent()
+		}
+		m.SyncIfReachable(ctx, first, p)
+	}
+	return nil
+}
+
+// SyncIfReachable syncs p if the under store's entry at probe, which is p or an ancestor, differs
+// from the namespace's. It gives up silently if the store fails or hangs, because asynchronous
+// writes must continue during an outage. The conditional write that follows still protects other
+// programs' entries.
+func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) {
+	mount, _ := m.State.Mounts().Resolve(probe)
+	if mount == nil {
+		return
+	}
+	_ = m.Try(ctx, mount, StaleReadLimit, func(ctx context.Context) error {
+		at, err := m.Locate(ctx, probe)
+		if err != nil || at.Store == nil {
+			return err
+		}
+		entry, err := at.Store.Stat(ctx, at.Rel)
+		if err != nil && !IsAbsent(err) {
+			return err
+		}
+		n, _, _, _ := m.State.Peek(probe)
+		if n == nil && err != nil ||
+			n != nil && err == nil && entry.Fingerprint == n.Fingerprint && !namespace.AttributesChanged(n, entry) {
+			return nil
+		}
+		return m.Syncer.Fresh(ctx, p, false)
+	})
+}
+
+// SyncNow compares p, or its children, with the under store. With interval 0 it does not share a
+// comparison that is already running, which may have missed a change that the reader knows about.
+func (m *Manager) SyncNow(ctx context.Context, p dfs.Path, children bool, every time.Duration) error {
+	// Ancestors follow the mount's interval, or a job's walk would compare them once per entry. If
+	// that fails, the known owners and modes apply, as in an outage.
+	if mount, _ := m.State.Mounts().Resolve(p); mount != nil {
+		_ = m.Syncer.Ancestors(ctx, p, children, mount.SyncInterval)
+	}
+	if n, _, _, _ := m.State.Peek(p); every == 0 && (n != nil || !children) {
+		return m.Syncer.Fresh(ctx, p, children && n.IsDir())
+	}
+	return m.Sync(ctx, p, children)
+}
+
+// Sync compares a path with the under store. If children is set and the path is a directory, it
+// compares the directory's entries instead. A path that exists nowhere is not an error.
+func (m *Manager) Sync(ctx context.Context, p dfs.Path, children bool) error {
+	if !children {
+		return m.Syncer.Path(ctx, p)
+	}
+	n, _, _, err := m.State.Peek(p)
+	if err != nil {
+		return err
+	}
+	if n == nil {
+		if err := m.Syncer.Path(ctx, p); err != nil {
+			return err
+		}
+		if n, _, _, err = m.State.Peek(p); err != nil || n == nil {
+			return err
+		}
+	}
+	if !n.IsDir() {
+		return m.Syncer.Path(ctx, p)
+	}
+	return m.Syncer.Children(ctx, p)
+}
+
+// LoadIfUnknown syncs p unless Known(p). A path that does not exist is not an error.
+func (m *Manager) LoadIfUnknown(ctx context.Context, p dfs.Path) error {
+	if m.Known(p) {
+		return nil
+	}
+	return m.Syncer.Path(ctx, p)
+}
+
+// RefreshBeforeUnlink compares the entry at p with the under store before r removes, moves or
+// replaces it, so that conditions and permission checks apply to what the store has now. In an
+// object store, where this costs a request, it does so only for conditional requests and
+// unpersisted overwrites.
+func (m *Manager) RefreshBeforeUnlink(ctx context.Context, r *namespace.Request, p dfs.Path) error {
+	n, _, _, _ := m.State.Peek(p)
+	mount, _ := m.State.Mounts().Resolve(p)
+	if r.Lock != nil || r.HasIntent || mount == nil || mount.ReadOnly {
+		return nil
+	}
+	m.RefreshAncestors(ctx, r, p)
+	switch {
+	case n != nil && n.Replaces != "":
+		return m.disownSuperseded(ctx, p)
+	case n == nil || n.Persist != dfs.Persisted:
+		return nil
+	case r.OnlyIf != nil || mount.POSIX && (mount.SyncInterval >= 0 || !r.Identity.Superuser(m.Superuser)):
+		return m.Syncer.Fresh(ctx, p, false)
+	}
+	return nil
+}
+
+// RefreshAncestors updates the owners and modes of the directories above p from a POSIX store,
+// unless r's user is exempt from them. During an outage it gives up, and the known ones apply.
+func (m *Manager) RefreshAncestors(ctx context.Context, r *namespace.Request, p dfs.Path) {
+	mount, _ := m.State.Mounts().Resolve(p)
+	if mount != nil && mount.POSIX && mount.SyncInterval >= 0 && !r.Identity.Superuser(m.Superuser) {
+		_ = m.Try(ctx, mount, StaleReadLimit, func(ctx context.Context) error {
+			return m.Syncer.Ancestors(ctx, p, false, 0)
+		})
+	}
+}
+
+// disownSuperseded marks the unpersisted overwrite at p as unpublished if another program has
+// written the object since. Removing or renaming the file then leaves that object alone.
+func (m *Manager) disownSuperseded(ctx context.Context, p dfs.Path) error {
+	lock, err := m.Evaluator.LockPaths(ctx, p)
+	if err != nil {
+		return err
+	}
+	defer lock.Unlock()
+	at, err := m.Locate(ctx, p)
+	if err != nil || at.Store == nil {
+		return err
+	}
+	entry, err := at.Store.Stat(ctx, at.Rel)
+	if IsAbsent(err) {
+		return nil
+	} else if err != nil {
+		return dfs.Wrap(err, "look up in the under store", string(p))
+	}
+	if n, _, _, _ := m.State.Peek(p); n != nil && namespace.Superseded(n, p, entry) {
+		return m.Evaluator.SetUnpublished(ctx, lock, p, n.ID, true)
+	}
+	return nil
+}
