@@ -34,7 +34,7 @@ var changes = []struct{ name, file, find, replace string }{
 		"e.queue == inSmall && e.uses > 0"},
 	{"client retry delay", "system/client/retry.go", "backoffFloor   = 5 * time.Millisecond",
 		"backoffFloor   = 6 * time.Millisecond"},
-	{"master persist interval", "system/master/upkeep.go", "persistInterval = 200 * time.Millisecond",
+	{"master persist interval", "system/master/leader.go", "persistInterval = 200 * time.Millisecond",
 		"persistInterval = 210 * time.Millisecond"},
 }
 

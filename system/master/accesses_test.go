@@ -54,7 +54,7 @@ func TestAccesses(t *testing.T) {
 		return unread(all[0]) < access.Slack && unread(all[1]) < access.Slack
 	})
 	if all := list(true); unread(all[2]) < 9*access.Slack {
-		t.Errorf("a file that nobody has read: %v", all[2])
+		t.Errorf("an unread file: %v", all[2])
 	}
 	for _, asked := range []bool{false, true, false} {
 		one := r.must(&proto.Operation{

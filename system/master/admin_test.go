@@ -186,7 +186,7 @@ func TestTransfer(t *testing.T) {
 			j.with(func() { j.leader = "m2" })
 			return nil
 		}, 0, "m2"},
-		"anybody": {"any", func(j *scriptedJournal, _ int) error {
+		"any master": {"any", func(j *scriptedJournal, _ int) error {
 			j.with(func() { j.leader = "m9" })
 			return nil
 		}, 0, ""},
@@ -301,7 +301,7 @@ func TestNotLeaderSaysWhy(t *testing.T) {
 		answer := func() *dfs.Error { return r.m.notLeader("ask") }
 		j.with(func() { j.leader = memjournal.MemberID })
 		if err := answer(); err.Kind != dfs.NotLeader || err.Leader != "" {
-			t.Errorf("nobody leads: %v, named %q", err, err.Leader)
+			t.Errorf("without a leader: %v, named %q", err, err.Leader)
 		}
 		r.m.setLastError(dfs.Errorf(dfs.NotLeader, "propose", "", "lost an election"))
 		if err := answer(); strings.Contains(err.Detail, "election") {
@@ -451,10 +451,10 @@ func TestLocate(t *testing.T) {
 			return strings.Join(out, " "), err
 		}
 		if _, err := locate("", 0, 2); !dfs.IsKind(err, dfs.Unavailable) {
-			t.Errorf("while nobody has registered: %v", err)
+			t.Errorf("before any registration: %v", err)
 		}
 		if got, err := locate("/f", 0, 2); err != nil || got != "0 1" {
-			t.Errorf("by path, while nobody has registered: %q, %v", got, err)
+			t.Errorf("by path, before any registration: %q, %v", got, err)
 		}
 		r.join("w1", held(s.Id, 1, false, 0, 3))
 		r.join("w2", held(s.Id, 1, false, 3))
@@ -490,7 +490,7 @@ func TestLocate(t *testing.T) {
 		})
 		r.user = "bob"
 		if _, err := locate("/f", 0, 1); !dfs.IsKind(err, dfs.PermissionDenied) {
-			t.Errorf("by somebody: %v", err)
+			t.Errorf("by another user: %v", err)
 		}
 	})
 }

@@ -28,10 +28,10 @@ func TestJobRequestsCheckPaths(t *testing.T) {
 		"/closed/f":      dfs.PermissionDenied,
 		"/closed/absent": dfs.PermissionDenied,
 	} {
-		_, shed := r.jobs().DropMisplaced(t.Context(), &proto.DropMisplacedRequest{Identity: r.identity(), Path: p})
+		_, drop := r.jobs().DropMisplaced(t.Context(), &proto.DropMisplacedRequest{Identity: r.identity(), Path: p})
 		_, status := r.jobs().PersistStatus(t.Context(), &proto.PersistStatusRequest{Identity: r.identity(), Path: p})
-		if !dfs.IsKind(rpc.FromStatus(shed), want) || !dfs.IsKind(rpc.FromStatus(status), want) {
-			t.Errorf("%q: %v and %v, want %v", p, shed, status, want)
+		if !dfs.IsKind(rpc.FromStatus(drop), want) || !dfs.IsKind(rpc.FromStatus(status), want) {
+			t.Errorf("%q: %v and %v, want %v", p, drop, status, want)
 		}
 	}
 }

@@ -257,7 +257,7 @@ func TestPermissionsOfWalks(t *testing.T) {
 		"load":    {Kind: &proto.Operation_Load{Load: &proto.Load{Path: "/m", Recursive: true}}},
 	} {
 		if _, err := r.do(op); !dfs.IsKind(err, dfs.PermissionDenied) {
-			t.Errorf("%s by somebody: %v", name, err)
+			t.Errorf("%s by another user: %v", name, err)
 		}
 	}
 	r.user = "root"

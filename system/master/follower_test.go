@@ -128,7 +128,7 @@ func TestLeaderOnlyRequests(t *testing.T) {
 	for call, err := range map[string]error{
 		"ReadIndex": failure(r.m.ReadIndex(within(t), nil)),
 		"Upgrade":   failure(r.m.Upgrade(within(t), &proto.UpgradeRequest{LatestVersions: ready})),
-		"Shed": failure(
+		"DropMisplaced": failure(
 			r.jobs().DropMisplaced(within(t), &proto.DropMisplacedRequest{Identity: r.identity(), Path: "/f"})),
 		"PersistStatus": failure(
 			r.jobs().PersistStatus(within(t), &proto.PersistStatusRequest{Identity: r.identity(), Path: "/"})),

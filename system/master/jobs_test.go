@@ -232,7 +232,7 @@ func TestSubmittedOnce(t *testing.T) {
 	r.user = "ann" // Another user has guessed the nonce.
 	request.Identity = r.identity()
 	if stolen, err := r.jobs().Submit(t.Context(), request); err == nil {
-		t.Errorf("somebody else is told %v", stolen)
+		t.Errorf("another user received %v", stolen)
 	}
 }
 

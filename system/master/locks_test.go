@@ -141,7 +141,7 @@ func TestWaitersOfEndedLocks(t *testing.T) {
 				t.Errorf("removed %v: who waits hears %v", removed, got)
 			}
 			if left := r.m.leader.Load().sessions.Waiting(); left != 0 {
-				t.Errorf("removed %v: somebody waits for %v", removed, left)
+				t.Errorf("removed %v: files with waiters: %v", removed, left)
 			}
 		}
 	})

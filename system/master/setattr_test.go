@@ -121,7 +121,7 @@ func TestRejectedAttributesSkipStore(t *testing.T) {
 		"what is mine": opMode("/m", 0o777, true),
 	} {
 		if _, err := r.do(op); !dfs.IsKind(err, dfs.PermissionDenied) {
-			t.Errorf("%s by somebody: %v", name, err)
+			t.Errorf("%s by another user: %v", name, err)
 		}
 	}
 	r.user = "root"

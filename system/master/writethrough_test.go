@@ -363,7 +363,7 @@ func TestMountChecksFirst(t *testing.T) {
 	}
 	r.user = "bob"
 	if _, err := r.do(opMount("/m", "mem://a", false)); !dfs.IsKind(err, dfs.PermissionDenied) || opened != 2 {
-		t.Errorf("somebody: %v, %d handles", err, opened)
+		t.Errorf("another user: %v, %d handles", err, opened)
 	}
 	if all := r.m.state.Mounts().All(); len(all) != 0 {
 		t.Errorf("mounts %v", all)

@@ -220,7 +220,7 @@ func (w *Stream) grantLeaseLocked() {
 	w.out.Pong, w.pendingPing = w.pendingPing, 0
 	w.leases++
 	w.wakeLocked()
-	w.t.h.Go("promise-lease", func() {
+	w.t.h.Go("stream-lease", func() {
 		_ = w.t.h.Sleep(context.Background(), w.t.lease)
 		w.expireLease()
 	})

@@ -134,7 +134,7 @@ func (t *Table) InvalidatingTrees() bool { return t.trees.Load() != 0 }
 func (t *Table) Crowded() bool { return t.busy.Load() > maxGrants/2 }
 
 // Len returns the number of grants and streams.
-func (t *Table) Len() (promises, watches int) {
+func (t *Table) Len() (grants, watches int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.grants, len(t.streams)

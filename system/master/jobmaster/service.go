@@ -58,12 +58,12 @@ func (j *Service) With(ctx context.Context, f func(now time.Time, s *job.Schedul
 		j.scheduler.ExpireHistory(now)
 		err = f(now, j.scheduler)
 		for _, changes := range j.scheduler.Changes() {
-			ticket, failed := j.Evaluator.PutJobs(j.Ctx, changes) // Not ctx: the scheduler has already changed.
+			proposal, failed := j.Evaluator.PutJobs(j.Ctx, changes) // Not ctx: the scheduler has already changed.
 			if failed != nil {
 				j.lock.Unlock()
 				return failed
 			}
-			j.logged = ticket.Wait
+			j.logged = proposal.Wait
 		}
 	}
 	wake, wait, ended := j.wakeLocked(), j.logged, j.ended
