@@ -13,29 +13,29 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// Records in a worker's directory.
+// Names of the records in a worker's directory.
 const (
-	clusterFile = "cluster.id"   // dfs.Cluster
-	seenFile    = "cluster.seen" // seenPosition
+	clusterFile = "cluster.id"   // holds a dfs.Cluster
+	seenFile    = "cluster.seen" // holds a historyPosition
 )
 
-// seenPosition is the latest position in the masters' history that the worker has been told.
+// historyPosition is the latest position in the journal that a leader has reported to the worker.
 type seenPosition struct {
 	Cluster                 dfs.Cluster
 	Number, Epoch, Sequence uint64
 }
 
-// refusal is why the leader has not admitted the worker.
+// rejection records why the leader rejected the worker's registration.
 type refusal struct {
 	err      error
-	diverged bool // the leader has the worker's cluster identity, but another history
+	diverged bool // the leader has the same cluster identity but a different history
 }
 
 // Cluster returns the cluster that the worker's blocks belong to. It is the zero value until the
 // worker has reached a leader for the first time.
 func (w *Worker) Cluster() dfs.Cluster { return *w.cluster.Load() }
 
-// Refused returns the reason why the leader has refused this worker, or nil if it has not.
+// Rejection returns the reason why the leader rejected this worker, or nil if it did not.
 func (w *Worker) Refused() error {
 	if r := w.refusal.Load(); r != nil {
 		return r.err
@@ -43,7 +43,8 @@ func (w *Worker) Refused() error {
 	return nil
 }
 
-// openStore opens the block store, and makes the worker's directory and its tiers name the same cluster.
+// openStore opens the block store and records the same cluster in the worker's directory and in all
+// tiers.
 func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err error) {
 	if err := w.loadCluster(); err != nil {
 		return err
@@ -53,7 +54,7 @@ func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err e
 		return err
 	}
 	err = w.c.Pin.Observe(w.Cluster())
-	if err == nil && w.Cluster() != recorded { // A tier knew more.
+	if err == nil && w.Cluster() != recorded { // A tier recorded a newer generation.
 		err = tier.Convert(writeRecord(disk.Of(w.h), w.c.Dir, clusterFile, w.Cluster()), "record the cluster ID", w.c.Dir)
 	}
 	if err != nil {
@@ -73,13 +74,14 @@ func (w *Worker) loadCluster() error {
 	}
 	w.cluster.Store(&cluster)
 	if readRecord(disk.Of(w.h), w.c.Dir, seenFile, &w.seen) != nil {
-		w.seen = seenPosition{} // The record is only an additional check.
+		w.seen = seenPosition{} // The position is only an additional check.
 	}
 	return nil
 }
 
-// checkCaller refuses data requests whose inode IDs and versions may name other contents than they
-// do here. A request that names no cluster comes from a tool that talks to this worker directly.
+// checkCaller rejects data requests from another cluster or generation, where the same inode ID and
+// version may identify different content. It accepts requests without a cluster, which come from
+// tools that call the worker directly.
 func (w *Worker) checkCaller(caller dfs.Cluster) error {
 	const op = "check cluster ID"
 	ours := w.Cluster()
@@ -99,8 +101,8 @@ func (w *Worker) checkCaller(caller dfs.Cluster) error {
 		"retry when both have reached the restored masters", caller, ours)
 }
 
-// identify asks a leader whether this worker may register, and joins the leader's cluster or
-// generation if it is new.
+// identify calls the Identify RPC to check that this worker may register, and joins the leader's
+// cluster or generation if it is new.
 func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
 	ctx, cancel := w.h.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -114,7 +116,7 @@ func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
 	}
 	if err := rpc.ErrorFromProto(response.Refusal); err != nil {
 		if old := w.refusal.Swap(&refusal{err, response.Diverged}); old == nil || old.err.Error() != err.Error() {
-			w.log.Error("the leader refuses this worker", "error", err)
+			w.log.Error("the leader rejected this worker", "error", err)
 		}
 		return err
 	}
@@ -136,8 +138,9 @@ func (w *Worker) join(leader *proto.IdentifyResponse) error {
 		return err
 	}
 	if old.Known() {
-		// The new generation numbers files by the clock, above everything in its backup. If two
-		// restores follow each other closely, the discarded generation has used the same numbers.
+		// After a restore, the new generation derives inode IDs from the clock, above all IDs in
+		// the backup. If two restores happen in quick succession, the discarded generation may have
+		// used the same IDs, so free those files.
 		w.store.FreeIf(func(f dfs.FileVersion) bool {
 			return uint64(f.Inode) >= leader.FirstInode || f.Version > leader.BaseVersion
 		})
@@ -151,8 +154,8 @@ func (w *Worker) join(leader *proto.IdentifyResponse) error {
 	return nil
 }
 
-// notePosition remembers a position that a leader has reported. It is written to disk once for each
-// leadership, and when the worker stops. Only the report loop calls it.
+// recordPosition stores a journal position reported by a leader. The position is written to disk
+// once per leader term and when the worker stops. Only the report loop may call it.
 func (w *Worker) notePosition(p *proto.HistoryPosition) {
 	old := w.seen
 	if p == nil || old.Cluster == w.Cluster() && p.Number < old.Number {

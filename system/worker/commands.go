@@ -5,12 +5,12 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// maxCommands bounds the commands that wait to be done.
+// maxCommands is the capacity of the command queue.
 const maxCommands = 4096
 
-// commandLoop does the master's commands in their order; PERSIST, which takes long, in tasks of its own.
-// It ends with the worker's context. A command that fails is logged and not repeated here: what matters is in the
-// next report, and the master tells it again.
+// commandLoop executes the master's commands in order until the worker stops. PERSIST commands are
+// slow and run in separate goroutines. A failed command is logged and not retried: the master sees
+// the result in the next block report and resends the command if it is still needed.
 func (w *Worker) commandLoop() {
 	for {
 		c, err := w.commands.Recv(w.ctx)
@@ -18,13 +18,13 @@ func (w *Worker) commandLoop() {
 			return
 		}
 		if err := w.do(c); err != nil && w.ctx.Err() == nil {
-			w.log.Warn("a command of the master failed", "command", c.Action.String(), "inode", c.Inode, "version", c.Version, "error", err)
+			w.log.Warn("a command from the master failed", "command", c.Action.String(), "inode", c.Inode, "version", c.Version, "error", err)
 		}
 	}
 }
 
-// do does one command. All of them may come twice, late, or for files that are not held, which is no error. A command
-// that this worker does not know is logged and left: the master is newer.
+// execute runs one command. Commands are idempotent, and it is not an error if the worker does not
+// have the file. An unknown command returns UnsupportedFeature.
 func (w *Worker) do(c *proto.WorkerCommand) error {
 	inode := dfs.InodeID(c.Inode)
 	switch c.Action {

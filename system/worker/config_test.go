@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/worker/workertest"
 )
 
-// TestConfig checks that a worker which cannot work says so.
+// TestConfig checks that New rejects invalid configurations and a directory that is in use.
 func TestConfig(t *testing.T) {
 	h := workertest.NewNode()
 	good := worker.Config{Host: h, Dir: "/state", Address: "a:1", Masters: []string{"m:1"}, Tiers: []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 64 * mib}},

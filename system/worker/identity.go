@@ -21,17 +21,17 @@ const (
 	lockFile = "worker.lock"
 )
 
-// identity takes the worker's directory for this process and reads the worker's id, making one at the first start.
-// The lock is held until the worker stops; the caller closes it. It is taken before the id is read, so that two
-// processes never make one each.
+// loadIdentity locks the worker's directory and returns the worker ID, which it generates at the
+// first start. It takes the lock first so that two processes cannot each generate an ID. The caller
+// must close the lock when the worker stops.
 func identity(h host.Host, dir string) (id dfs.WorkerID, lock io.Closer, err error) {
 	const op = "start worker"
 	fs := disk.Of(h)
 	if err := disk.MakePrivateDir(fs, dir); err != nil {
 		return "", nil, tier.Convert(err, op, dir)
 	}
-	// The directory must outlast a power cut as the id in it does: else the worker would come back as another one. It is an
-	// attempt, since a parent that this user may not read is none of ours.
+	// Sync the parent, or a power loss could remove the directory and the worker would restart with
+	// a new ID. This is best effort because the parent may not be readable.
 	_ = syncDir(fs, fs.PathDir(dir))
 	lock, err = fs.Lock(fs.PathJoin(dir, lockFile))
 	if err != nil {
@@ -49,8 +49,9 @@ func identity(h host.Host, dir string) (id dfs.WorkerID, lock io.Closer, err err
 	return id, lock, nil
 }
 
-// readID reads the id. A file that holds something else is Corrupted and left alone: taking a new id would orphan, in
-// the master's eyes, what this worker holds.
+// readID reads the worker ID. If the file has other content, readID returns Corrupted and leaves
+// the file unchanged, because with a new ID the master would no longer associate the worker with
+// its blocks.
 func readID(fs vfs.FS, path string) (dfs.WorkerID, error) {
 	f, err := fs.Open(path)
 	if err != nil {
@@ -60,13 +61,13 @@ func readID(fs vfs.FS, path string) (dfs.WorkerID, error) {
 	text, err := io.ReadAll(io.LimitReader(f, 256))
 	id := strings.TrimSpace(string(text))
 	if err == nil && !strings.HasPrefix(id, "worker-") {
-		err = dfs.Errorf(dfs.Corrupted, "start worker", path, "it holds %q and not a worker's id: write the ID from a tier's "+
-			"tier.id to it, or empty this directory and the tiers to start as a new worker", id)
+		err = dfs.Errorf(dfs.Corrupted, "start worker", path, "the file contains %q, which is not a worker ID: copy the ID from a tier's "+
+			"tier.id into it, or empty this directory and the tiers to start as a new worker", id)
 	}
 	return dfs.WorkerID(id), err
 }
 
-// writeID writes the id so that a crash leaves either all of it or nothing.
+// writeID writes the worker ID atomically and durably.
 func writeID(fs vfs.FS, dir string, id dfs.WorkerID) error {
 	path := fs.PathJoin(dir, idFile)
 	f, err := fs.Create(path+".new", vfs.WriteCategoryUnspecified)
@@ -89,7 +90,7 @@ func writeID(fs vfs.FS, dir string, id dfs.WorkerID) error {
 	return syncDir(fs, dir)
 }
 
-// syncDir makes the names in a directory durable.
+// syncDir makes a directory's entries durable.
 func syncDir(fs vfs.FS, dir string) error {
 	d, err := fs.OpenDir(dir)
 	if err != nil {

@@ -10,12 +10,11 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// callTimeout bounds one call to one master.
+// callTimeout is the timeout of one RPC to one master.
 const callTimeout = 5 * time.Second
 
-// masters finds the leader among the masters, and remembers it.
-// The report loop and the mounts' readers share it: what one finds out of the leader, the others use. Connections stay
-// open in the pool, one for each master that was ever asked.
+// masterClient sends RPCs to the current leader. The report loop and the mount cache share one. It
+// keeps a connection open to every master that it has contacted.
 type masters struct {
 	h        host.Host
 	finder   *rpc.LeaderFinder
@@ -29,11 +28,12 @@ func newMasters(h host.Host, addresses []string, pin *rpc.ClusterPin) *masters {
 	}
 }
 
-func (m *masters) close() { _ = m.pool.Close() } // nothing is in flight any more
+func (m *masters) close() { _ = m.pool.Close() } // no RPCs are in flight
 
-// call asks the leader, trying each master once or twice until one answers as the leader.
-// Errors that another master would not answer otherwise are returned at once; of the others the last one is.
-// UnsupportedFeature counts among the latter, since during an upgrade another master may know the call. ctx bounds all tries together; a bound on each is for do to set.
+// call runs do against the leader, trying each master up to about twice. It moves on to another
+// master after NotLeader, Unavailable, DeadlineExceeded and UnsupportedFeature (during an upgrade
+// another master may support the RPC), and returns any other error immediately. ctx bounds all
+// attempts together; do must set its own timeout for each.
 func (m *masters) call(ctx context.Context, do func(ctx context.Context, stub proto.BlocksClient) error) error {
 	var err error
 	for range m.attempts {
@@ -54,7 +54,7 @@ func (m *masters) call(ctx context.Context, do func(ctx context.Context, stub pr
 	return err
 }
 
-// callOne asks the master at address, whoever leads. Errors come as dfs.Errors.
+// callOne runs do against the master at address and converts the error to a dfs.Error.
 func (m *masters) callOne(ctx context.Context, address string, do func(ctx context.Context, stub proto.BlocksClient) error) error {
 	conn, err := m.pool.Get(address)
 	if err != nil {
@@ -63,7 +63,7 @@ func (m *masters) callOne(ctx context.Context, address string, do func(ctx conte
 	return rpc.FromStatus(do(ctx, proto.NewBlocksClient(conn)))
 }
 
-// mounts asks for the mount table, or for one mount of it.
+// mounts returns the under-store mount with the given ID, or all mounts if id is 0.
 func (m *masters) mounts(ctx context.Context, id dfs.MountID) (mounts []*proto.Mount, err error) {
 	err = m.call(ctx, func(ctx context.Context, stub proto.BlocksClient) error {
 		ctx, cancel := m.h.WithTimeout(ctx, callTimeout)

@@ -14,19 +14,20 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// closeGrace is how long a store whose mount is gone stays open for the reads that have it.
+// closeGrace is how long the under store of a removed mount stays open for reads in progress.
 const closeGrace = time.Minute
 
-// mountCache keeps the under stores of mounts that were used. It has at most as many as the mount table.
-// Lock order: an opening lock first, then mu, which is innermost and held over no call of a store but Close of one
-// that came too late.
+// mountCache opens under stores on first use and keeps them open, at most one per mount.
+//
+// An open lock is acquired before mu. The only under-store call made with mu held is Close of a
+// store that finished opening after the cache was closed.
 type mountCache struct {
 	h     host.Host
 	open  func(context.Context, *proto.Mount) (ufs.Store, error)
 	fetch func(context.Context, dfs.MountID) ([]*proto.Mount, error)
 	log   *slog.Logger
-	// opening lets one task at a time open a mount's store: many readers of a new mount cause one. Mounts share these
-	// locks by their ids, so that clients that invent ids do not make more of them.
+	// openLocks ensure that concurrent readers of a mount open its under store only once. They are
+	// striped by mount ID, so that requests with invalid IDs cannot allocate more locks.
 	opening [64]*host.Mutex
 
 	mu     sync.Mutex
@@ -48,7 +49,7 @@ func newMountCache(h host.Host, open func(context.Context, *proto.Mount) (ufs.St
 	return c
 }
 
-// cached is a mount's store if it is open; nil: it has to be opened, which may take as long as its server does.
+// cached returns a mount's under store, or nil if it is not open.
 func (c *mountCache) cached(id dfs.MountID) ufs.Store {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,10 +59,9 @@ func (c *mountCache) cached(id dfs.MountID) ufs.Store {
 	return nil
 }
 
-// get gives a mount's store, asking the master for the mount at its first use.
-// NotFound says that the mount table does not have it, as the leader knows it; the errors of opening the store are not
-// remembered, so that a mount whose keys were corrected works with the next read. ctx bounds the wait for another
-// reader that is opening it.
+// get returns a mount's under store, fetching the mount from the leader on first use. It returns
+// NotFound if the mount does not exist. Errors are not cached, so corrected credentials take effect
+// with the next read. ctx also bounds the wait for a concurrent open.
 func (c *mountCache) get(ctx context.Context, id dfs.MountID) (ufs.Store, error) {
 	if s := c.cached(id); s != nil {
 		return s, nil
@@ -86,7 +86,8 @@ func (c *mountCache) get(ctx context.Context, id dfs.MountID) (ufs.Store, error)
 	return nil, dfs.Errorf(dfs.NotFound, "find mount", "", "mount %d is not in the mount table: it was unmounted", id)
 }
 
-// add opens the store and keeps it, unless the worker stops meanwhile. The caller holds the mount's opening lock.
+// add opens an under store and caches it, unless the cache was closed in the meantime. The caller
+// must hold the mount's open lock.
 func (c *mountCache) add(ctx context.Context, m *proto.Mount) (ufs.Store, error) {
 	store, err := c.open(ctx, m)
 	if err != nil {
@@ -99,15 +100,15 @@ func (c *mountCache) add(ctx context.Context, m *proto.Mount) (ufs.Store, error)
 	defer c.mu.Unlock()
 	if c.closed {
 		_ = store.Close()
-		return nil, dfs.Errorf(dfs.Unavailable, "open under store", m.Uri, "the worker is stopping: ask another one")
+		return nil, dfs.Errorf(dfs.Unavailable, "open under store", m.Uri, "the worker is stopping: use another worker")
 	}
 	c.stores[dfs.MountID(m.Id)] = &mounted{m, store}
 	return store, nil
 }
 
-// refresh drops the stores whose mounts are gone or have other options, and gives them for closing.
-// Reads that have such a store go on with it: the caller closes it after closeGrace. The next get opens the mount
-// anew, with the options that it has then.
+// refresh removes and returns the under stores whose mounts were removed or changed. Reads in
+// progress may still use them, so the caller should close them after closeGrace. The next get
+// reopens a changed mount with its new options.
 func (c *mountCache) refresh(mounts []*proto.Mount) (dropped []ufs.Store) {
 	current := map[dfs.MountID]*proto.Mount{}
 	for _, m := range mounts {
@@ -117,7 +118,7 @@ func (c *mountCache) refresh(mounts []*proto.Mount) (dropped []ufs.Store) {
 	defer c.mu.Unlock()
 	for id, m := range c.stores {
 		if now := current[id]; now == nil || !sameStore(now, m.mount) {
-			c.log.Info("an under store is closed: its mount is gone or changed", "mount", m.mount.Path, "uri", m.mount.Uri)
+			c.log.Info("closing an under store because its mount was removed or changed", "mount", m.mount.Path, "uri", m.mount.Uri)
 			dropped = append(dropped, m.store)
 			delete(c.stores, id)
 		}
@@ -125,14 +126,15 @@ func (c *mountCache) refresh(mounts []*proto.Mount) (dropped []ufs.Store) {
 	return dropped
 }
 
-// sameStore tells whether two rows of the mount table lead to the same store in the same way.
+// sameStore reports whether two mounts have the same URI, read-only flag and options.
 func sameStore(a, b *proto.Mount) bool {
 	return gproto.Equal(
 		&proto.Mount{Uri: a.Uri, ReadOnly: a.ReadOnly, Options: a.Options},
 		&proto.Mount{Uri: b.Uri, ReadOnly: b.ReadOnly, Options: b.Options})
 }
 
-// close closes all stores; a store that is being opened is closed by whoever opens it. Reads have ended by then.
+// close closes all under stores. All reads must have finished. A store that is still being opened
+// is closed by add.
 func (c *mountCache) close() {
 	c.mu.Lock()
 	stores := c.stores
@@ -143,9 +145,8 @@ func (c *mountCache) close() {
 	}
 }
 
-// mountLoop watches the mount table while any store is open.
-// A worker that has no store open asks nothing: a thousand idle workers cost the leader nothing. The first wait is shorter by
-// chance, so that thousands that were started together do not ask in one moment.
+// mountLoop polls the mount table periodically. The first delay is random so that workers started
+// together do not poll at the same time.
 func (w *Worker) mountLoop() {
 	wait := time.Duration(w.h.Rand().Int64N(int64(w.c.MountRefresh)) + 1)
 	for ; w.h.Sleep(w.ctx, wait) == nil; wait = w.c.MountRefresh {
@@ -153,7 +154,8 @@ func (w *Worker) mountLoop() {
 	}
 }
 
-// refreshMounts closes the open stores whose mounts were removed or changed.
+// refreshMounts closes the open under stores whose mounts were removed or changed. It sends no RPC
+// if none is open.
 func (w *Worker) refreshMounts() {
 	w.mounts.mu.Lock()
 	idle := len(w.mounts.stores) == 0
@@ -163,12 +165,12 @@ func (w *Worker) refreshMounts() {
 	}
 	mounts, err := w.masters.mounts(w.ctx, 0)
 	if err != nil {
-		return // the heartbeat says that no master answers
+		return // The report loop logs unreachable masters.
 	}
 	if dropped := w.mounts.refresh(mounts); len(dropped) > 0 {
-		// A group without a limit always takes a task, and Stop waits for it.
+		// Go cannot fail on an unlimited group. Stop waits for this goroutine.
 		_ = w.tasks.Go(w.ctx, "close-stores", func() error {
-			_ = w.h.Sleep(w.ctx, closeGrace) // or the worker stops
+			_ = w.h.Sleep(w.ctx, closeGrace) // returns early if the worker stops
 			for _, s := range dropped {
 				_ = s.Close()
 			}

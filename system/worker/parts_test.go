@@ -23,7 +23,7 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// diskHost is a host in virtual time on another disk.
+// diskHost is a virtual-time host with a custom file system.
 type diskHost struct {
 	*hosttest.Virtual
 	fs vfs.FS
@@ -31,8 +31,8 @@ type diskHost struct {
 
 func (h diskHost) FileSystem() host.FileSystem { return h.fs }
 
-// TestIdentitySurvives: the id is made once and is the same after a restart; a crash at any moment of the first start leaves
-// all of it or nothing, never a half that the next start would refuse.
+// TestIdentitySurvives checks that the worker ID is stable across restarts, and that a crash at any
+// point of the first start never leaves a partial ID file.
 func TestIdentitySurvives(t *testing.T) {
 	memory := vfs.NewMem()
 	h := diskHost{hosttest.NewVirtual(1), memory}
@@ -84,7 +84,8 @@ func TestIdentitySurvives(t *testing.T) {
 	}
 }
 
-// TestForeignIdentity: a file that holds something else is named and not replaced.
+// TestInvalidIDFile checks that an ID file with invalid content causes an error that names the
+// file.
 func TestForeignIdentity(t *testing.T) {
 	for _, text := range []string{"", "master-1\n", strings.Repeat("x", 1000)} {
 		fs := vfs.NewMem()
@@ -102,27 +103,28 @@ func TestForeignIdentity(t *testing.T) {
 	}
 }
 
-// TestMastersTable: which answers make a worker turn to another master, in which order, and when it gives up.
+// TestMasterClientFailover checks which errors make the worker try another master, in which order,
+// and when it stops.
 func TestMastersTable(t *testing.T) {
-	away := func(kind dfs.Kind) error { return dfs.Errorf(kind, "heartbeat", "", "as the test says") }
+	away := func(kind dfs.Kind) error { return dfs.Errorf(kind, "heartbeat", "", "injected error") }
 	hint := func(leader string) error { return &dfs.Error{Kind: dfs.NotLeader, Op: "heartbeat", Leader: leader} }
 	for _, test := range []struct {
 		name    string
 		answers map[string]error // by address
-		want    string           // whom it asks, in order
+		want    string           // the addresses called, in order
 		kind    dfs.Kind
 	}{
-		{"the first leads", nil, "a", 0},
-		{"the first is away", map[string]error{"a": away(dfs.Unavailable)}, "a b", 0},
-		{"two are away", map[string]error{"a": away(dfs.Unavailable), "b": away(dfs.DeadlineExceeded)}, "a b c", 0},
+		{"first is leader", nil, "a", 0},
+		{"first is down", map[string]error{"a": away(dfs.Unavailable)}, "a b", 0},
+		{"two are down", map[string]error{"a": away(dfs.Unavailable), "b": away(dfs.DeadlineExceeded)}, "a b c", 0},
 		{"a hint", map[string]error{"a": hint("c")}, "a c", 0},
-		{"a hint to nobody in the list", map[string]error{"a": hint("d")}, "a d", 0},
+		{"hint to an unlisted master", map[string]error{"a": hint("d")}, "a d", 0},
 		{"a hint to itself", map[string]error{"a": hint("a")}, "a b", 0},
-		{"a hint to one that is away", map[string]error{"a": hint("c"), "c": away(dfs.Unavailable)}, "a c b", 0},
+		{"hint to a master that is down", map[string]error{"a": hint("c"), "c": away(dfs.Unavailable)}, "a c b", 0},
 		{"an older master", map[string]error{"a": away(dfs.UnsupportedFeature)}, "a b", 0},
 		{"a refusal", map[string]error{"a": away(dfs.PermissionDenied)}, "a", dfs.PermissionDenied},
-		{"all away", map[string]error{"a": away(dfs.Unavailable), "b": away(dfs.Unavailable), "c": hint("")}, "a b c a b c a", dfs.Unavailable},
-		{"two that name each other", map[string]error{"a": hint("b"), "b": hint("a")}, "a b a b a b a", dfs.NotLeader},
+		{"all are down", map[string]error{"a": away(dfs.Unavailable), "b": away(dfs.Unavailable), "c": hint("")}, "a b c a b c a", dfs.Unavailable},
+		{"hints form a cycle", map[string]error{"a": hint("b"), "b": hint("a")}, "a b a b a b a", dfs.NotLeader},
 	} {
 		m := newMasters(host.NewReal(), []string{"a", "b", "c"}, nil)
 		var asked []string
@@ -131,10 +133,10 @@ func TestMastersTable(t *testing.T) {
 			return test.answers[m.finder.Leader()]
 		})
 		if got := strings.Join(asked, " "); got != test.want || (err == nil) != (test.kind == 0) || err != nil && !dfs.IsKind(err, test.kind) {
-			t.Errorf("%s: asked %s, want %s; %v", test.name, got, test.want, err)
+			t.Errorf("%s: called %s, want %s; %v", test.name, got, test.want, err)
 		}
 		if err == nil && m.finder.Leader() != asked[len(asked)-1] {
-			t.Errorf("%s: it forgets who answered", test.name)
+			t.Errorf("%s: the leader was not remembered", test.name)
 		}
 		m.close()
 	}
@@ -143,16 +145,16 @@ func TestMastersTable(t *testing.T) {
 	n := 0
 	err := m.call(ctx, func(context.Context, proto.BlocksClient) error { n++; cancel(); return away(dfs.Unavailable) })
 	if n != 1 || err == nil {
-		t.Errorf("a caller that gave up: %d calls, %v", n, err)
+		t.Errorf("after cancellation: %d calls, %v", n, err)
 	}
 	m.finder.Failed("a", "")
-	m.finder.Failed("a", "") // another task's answer about the same master
+	m.finder.Failed("a", "") // A second goroutine reports the same failure.
 	if m.finder.Leader() != "b" {
-		t.Errorf("two tasks that met the same master turned to %s", m.finder.Leader())
+		t.Errorf("after two reports of one failure the leader is %s, want b", m.finder.Leader())
 	}
 }
 
-// closable is an under store that counts its closing.
+// closable is an under store that counts calls to Close.
 type closable struct {
 	ufs.Store
 	closed *int
@@ -160,8 +162,8 @@ type closable struct {
 
 func (c closable) Close() error { *c.closed++; return nil }
 
-// TestMountCache: a store is opened once for many readers, again when that failed, and when the mount changed; stores of
-// mounts that stay are left open by a refresh, and all are closed in the end.
+// TestMountCache checks that concurrent readers open an under store once, that it is reopened after
+// a failure or a change of the mount, and that close closes all stores.
 func TestMountCache(t *testing.T) {
 	v := hosttest.NewVirtual(1)
 	err := v.Run(func() {
@@ -197,8 +199,9 @@ func TestMountCache(t *testing.T) {
 		began := v.Now()
 		_ = group.Go(ctx, "other", func() error { _, err := c.get(ctx, 2); return err })
 		hurried, cancel := v.WithTimeout(ctx, time.Millisecond)
-		if _, err := c.get(hurried, 65); !dfs.IsKind(err, dfs.DeadlineExceeded) { // it shares a lock with mount 1
-			t.Errorf("a reader whose time is up: %v", err)
+		if _, err := c.get(hurried, 65); !dfs.IsKind(err, dfs.DeadlineExceeded) {
+			// Mount 65 shares a lock with mount 1.
+			t.Errorf("get with an expired deadline: %v", err)
 		}
 		cancel()
 		_ = group.Wait(ctx)
@@ -210,7 +213,7 @@ func TestMountCache(t *testing.T) {
 			t.Errorf("a read-only mount's store: %v", err)
 		}
 		if _, err := c.get(ctx, 9); !dfs.IsKind(err, dfs.NotFound) {
-			t.Errorf("a mount that is not there: %v", err)
+			t.Errorf("get of an unknown mount: %v", err)
 		}
 		for _, test := range []struct {
 			change  func()
@@ -241,7 +244,8 @@ func TestMountCache(t *testing.T) {
 	}
 }
 
-// TestClosedMountCache: a store that was being opened when the worker stopped is closed and not kept.
+// TestClosedMountCache checks that an under store that finishes opening after the cache was closed
+// is closed immediately.
 func TestClosedMountCache(t *testing.T) {
 	closed := 0
 	c := newMountCache(host.NewReal(), nil, func(context.Context, dfs.MountID) ([]*proto.Mount, error) {
@@ -252,14 +256,15 @@ func TestClosedMountCache(t *testing.T) {
 		return closable{closed: &closed}, nil
 	}
 	if _, err := c.get(t.Context(), 1); !dfs.IsKind(err, dfs.Unavailable) {
-		t.Errorf("no master answers: %v", err)
+		t.Errorf("get without a master: %v", err)
 	}
 	if _, err := c.add(t.Context(), &proto.Mount{Id: 1}); !dfs.IsKind(err, dfs.Unavailable) || closed != 1 {
 		t.Errorf("a store opened too late: %v, closed %d times", err, closed)
 	}
 }
 
-// TestCut: messages are cut between files, with at most so many blocks, and one file at least.
+// TestSplitFiles checks that reports are split between files, within the block limit, with at least
+// one file per message.
 func TestCut(t *testing.T) {
 	files := func(blocks ...int) (all []*proto.CachedFile) {
 		for _, n := range blocks {
@@ -288,8 +293,8 @@ func TestCut(t *testing.T) {
 	}
 }
 
-// TestPersisterBounds: over the bound files are refused with ResourceExhausted, which the master hears; outcomes that no
-// master takes are bounded, the oldest go first; what is taken is taken once.
+// TestPersisterBounds checks that files beyond the queue limit fail with ResourceExhausted, that
+// each result is returned once, and that the oldest results are dropped at the limit.
 func TestPersisterBounds(t *testing.T) {
 	block := make(chan struct{})
 	w := &Worker{h: host.NewReal(), log: slog.New(slog.DiscardHandler), c: Config{PersistConcurrency: 1}, tasks: host.NewGroup(host.NewReal(), 0)}
@@ -302,11 +307,12 @@ func TestPersisterBounds(t *testing.T) {
 	p, staged := newPersister(w), ufs.Staged("1")
 	for i := range maxPersistQueue + 5 {
 		p.begin(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged})
-		p.begin(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged}) // told again: the same one, or refused again
+		// A duplicate is ignored, or rejected again.
+		p.begin(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged})
 	}
 	refused := p.takeResults(100)
 	if len(refused) != 10 {
-		t.Fatalf("%d answers, want 10 refusals", len(refused))
+		t.Fatalf("%d results, want 10 rejections", len(refused))
 	}
 	for _, r := range refused {
 		if dfs.Kind(r.Error.GetKind()) != dfs.ResourceExhausted || r.Inode <= maxPersistQueue {
@@ -336,7 +342,7 @@ func TestPersisterBounds(t *testing.T) {
 	w.cancel()
 }
 
-// TestCopyRemote: a worker that gives too little, nothing or an error is told apart from one that gives the rest.
+// TestCopyRemote checks how copyRemote handles complete, long, short and failed remote reads.
 func TestCopyRemote(t *testing.T) {
 	ref := &proto.FileRef{Inode: 1, BlockSize: 10, Length: 10, UfsPath: "f"}
 	for _, test := range []struct {
@@ -345,14 +351,14 @@ func TestCopyRemote(t *testing.T) {
 		done int64
 		kind dfs.Kind
 	}{
-		{"all of it", func(_, n int64) (io.ReadCloser, error) {
+		{"exact", func(_, n int64) (io.ReadCloser, error) {
 			return io.NopCloser(strings.NewReader(strings.Repeat("x", int(n)))), nil
 		}, 10, 0},
 		{"too much", func(int64, int64) (io.ReadCloser, error) {
 			return io.NopCloser(strings.NewReader(strings.Repeat("x", 50))), nil
 		}, 10, 0},
 		{"too little", func(int64, int64) (io.ReadCloser, error) { return io.NopCloser(strings.NewReader("xx")), nil }, 5, dfs.Unavailable},
-		{"nobody has it", func(int64, int64) (io.ReadCloser, error) { return nil, dfs.Errorf(dfs.NotFound, "read", "f", "gone") }, 3, dfs.NotFound},
+		{"not found", func(int64, int64) (io.ReadCloser, error) { return nil, dfs.Errorf(dfs.NotFound, "read", "f", "gone") }, 3, dfs.NotFound},
 	} {
 		w := &Worker{}
 		w.c.ReadRemote = func(_ context.Context, _ *proto.FileRef, offset, length int64) (io.ReadCloser, error) {
@@ -372,7 +378,8 @@ func TestCopyRemote(t *testing.T) {
 	}
 }
 
-// TestUntilNext: a worker heeds the master's patience, within a bound, but not while it has something to tell.
+// TestNextHeartbeatDelay checks that a worker uses the interval requested by the master, up to a
+// cap, unless it has changes to report.
 func TestUntilNext(t *testing.T) {
 	w := &Worker{c: Config{HeartbeatInterval: time.Second}}
 	news := []*proto.CachedFile{{}}

@@ -16,23 +16,24 @@ import (
 
 var pathRefusePersist = host.NewBuggify("a worker refuses to persist a file")
 
-// Bounds of persisting.
+// Limits on persisting files.
 const (
 	maxPersistQueue = 1000
-	// A small file takes the under store's latency and next to no bandwidth, so a batch of them goes out in the place of one large
-	// file. Together they take no more memory than a part of its upload.
+	// Small files are bound by latency rather than bandwidth, so persistBatch of them share the
+	// slot of one large file. Together they use no more memory than one part of a multipart upload.
 	persistBatch      = 16
 	smallPersistBytes = 512 << 10
-	// A file may take persistBase and a second for each persistBytesPerSecond before it is given up; the master tells it
-	// again.
+	// The timeout for a file is persistBase plus one second per persistBytesPerSecond. After a
+	// timeout the master resends the command.
 	persistBase           = 5 * time.Minute
 	persistBytesPerSecond = 1 << 20
 )
 
-// persister writes files that only workers have to their under store. Commands for a file that is being written already
-// are taken for the same one.
-// INV-1: a file is in running from begin until its outcome is noted, so that two uploads of one file version never
-// run here at once. mu is innermost and never held over the under store or the log.
+// persister uploads unpersisted files to their under stores.
+//
+// A file version is in running from start until its result is queued, and further commands for it
+// are ignored during that time, so a worker never uploads one version twice concurrently. mu is
+// never held during I/O or logging.
 type persister struct {
 	w     *Worker
 	slots *host.Semaphore
@@ -46,9 +47,8 @@ func newPersister(w *Worker) *persister {
 	return &persister{w: w, slots: host.NewSemaphore(w.h, int64(w.c.PersistConcurrency)*persistBatch), running: map[dfs.FileVersion]bool{}}
 }
 
-// begin starts to persist a file, or refuses when too many wait.
-// It does not wait, since it is called by the command loop, which all other commands queue behind. A refusal is an
-// outcome like any other and goes to the master with the next heartbeat.
+// start begins to persist a file in the background. It never blocks, because the command loop calls
+// it. If too many files are queued, it reports ResourceExhausted in the next heartbeat.
 func (p *persister) begin(c *proto.WorkerCommand) {
 	id := dfs.FileVersion{Inode: dfs.InodeID(c.Inode), Version: c.Version}
 	p.mu.Lock()
@@ -60,7 +60,7 @@ func (p *persister) begin(c *proto.WorkerCommand) {
 	switch {
 	case again:
 	case full:
-		p.report(c, dfs.Errorf(dfs.ResourceExhausted, "persist", c.UfsPath, "%d files wait on this worker: tell another one, or this one later", maxPersistQueue))
+		p.report(c, dfs.Errorf(dfs.ResourceExhausted, "persist", c.UfsPath, "%d files are already queued on this worker: use another worker or retry later", maxPersistQueue))
 	default:
 		_ = p.w.tasks.Go(p.w.ctx, "persist", func() error {
 			p.run(c)
@@ -72,15 +72,15 @@ func (p *persister) begin(c *proto.WorkerCommand) {
 	}
 }
 
-// run waits for its turn, writes the file, and notes the outcome, unless the worker stops: then the next start hears of
-// the file again (INV-3 of the package).
+// run waits for a slot, uploads the file and queues the result. If the worker is stopping, it
+// reports nothing; the master resends the command after the restart.
 func (p *persister) run(c *proto.WorkerCommand) {
 	slots := int64(persistBatch)
 	if c.Length <= smallPersistBytes {
 		slots = 1
 	}
 	if p.slots.Acquire(p.w.ctx, slots) != nil {
-		return // the worker stops
+		return // The worker is stopping.
 	}
 	defer p.slots.Release(slots)
 	ctx, cancel := p.w.h.WithTimeout(p.w.ctx, persistBase+time.Duration(c.Length/persistBytesPerSecond)*time.Second)
@@ -91,24 +91,23 @@ func (p *persister) run(c *proto.WorkerCommand) {
 	}
 }
 
-// report notes an outcome for the next heartbeat. Over maxPendingResult the oldest are dropped: their files are still
-// reported as unpersisted, and told again.
+// report queues a result for the next heartbeat. Beyond maxPendingResults it drops the oldest
+// result. That file is still reported as unpersisted, so the master resends its command.
 func (p *persister) report(c *proto.WorkerCommand, err error) {
 	if err != nil {
-		p.w.log.Warn("a file could not be persisted; the master will tell it again", "path", c.UfsPath, "inode", c.Inode, "error", err)
+		p.w.log.Warn("cannot persist a file; the master will retry", "path", c.UfsPath, "inode", c.Inode, "error", err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.results) >= maxPendingResult { // no master for long: the oldest will be told again
+	if len(p.results) >= maxPendingResult {
 		p.results = p.results[1:]
 	}
 	p.results = append(p.results, &proto.PersistResult{Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath,
 		Staged: c.Staged, Error: rpc.ErrorToProto(err)})
 }
 
-// takeResults gives the oldest outcomes, and forgets them: the report loop keeps them until a master has them.
-// They come in the order in which they were noted. The caller must not append to the slice: it shares memory with
-// what stays, and its capacity is cut for that.
+// takeResults removes and returns up to limit of the oldest results, in order. The report loop
+// retains them until a master acknowledges them.
 func (p *persister) takeResults(most int) []*proto.PersistResult {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -118,14 +117,15 @@ func (p *persister) takeResults(most int) []*proto.PersistResult {
 	return taken
 }
 
-// persistFile writes the whole file to where it is staged: each block from here, or from a worker that has it. It is the
-// leader that gives it its name, since the path may belong to another content by the time that the last byte is there, and
-// a worker that is cut off would not know.
-// The object appears at Commit, whole; an error at any block leaves the under store as it was. Blocks are copied one
-// after the other, a page at a time.
+// persistFile uploads a whole file to the staging path given in the command, reading each block
+// locally or from another worker. The leader renames the object afterwards, because the final path
+// may belong to other content by then, and a partitioned worker would not know.
+//
+// The staged object appears atomically at Commit; an earlier error leaves the under store
+// unchanged.
 func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) error {
 	if !ufs.IsStaged(c.Staged) {
-		return dfs.Errorf(dfs.InvalidArgument, "persist", c.UfsPath, "the master names %q to write to, which is no staged object: it is of another version", c.Staged)
+		return dfs.Errorf(dfs.InvalidArgument, "persist", c.UfsPath, "the master sent %q, which is not a staging path: check that master and worker run compatible versions", c.Staged)
 	}
 	store, err := w.mounts.get(ctx, dfs.MountID(c.MountId))
 	if err != nil {
@@ -149,11 +149,11 @@ func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) error 
 	return dfs.Wrap(err, "persist", c.UfsPath)
 }
 
-// copyBlock writes [offset, end of its block) and tells how much that was. What this worker has of it comes from here,
-// the rest from elsewhere.
+// copyBlock copies from offset to the end of its block and returns the number of bytes written. It
+// reads from the local cache as far as possible and the rest from another worker.
 func (w *Worker) copyBlock(ctx context.Context, out ufs.Writer, ref *proto.FileRef, offset int64) (written int64, err error) {
 	if ref.BlockSize <= 0 {
-		return 0, dfs.Errorf(dfs.InvalidArgument, "persist", ref.UfsPath, "block size %d in the command", ref.BlockSize)
+		return 0, dfs.Errorf(dfs.InvalidArgument, "persist", ref.UfsPath, "invalid block size %d in the command", ref.BlockSize)
 	}
 	length := min((offset/ref.BlockSize+1)*ref.BlockSize, ref.Length) - offset
 	q := fetch.Request{File: ref, Offset: offset, Length: length, CachedOnly: true}
@@ -169,8 +169,8 @@ func (w *Worker) copyBlock(ctx context.Context, out ufs.Writer, ref *proto.FileR
 	return w.copyRemote(ctx, out, ref, offset, written, length, err)
 }
 
-// copyRemote gets the rest of a block from another worker. DataLost, without a way to others, says that this worker was
-// told to persist what it does not have; the error of the local read goes with it.
+// copyRemote copies the rest of a block, after the first done bytes, from another worker. Without
+// Config.ReadRemote it returns DataLost, which includes the error of the local read.
 func (w *Worker) copyRemote(ctx context.Context, out io.Writer, ref *proto.FileRef, offset, done, length int64, local error) (int64, error) {
 	if w.c.ReadRemote == nil {
 		return done, dfs.Errorf(dfs.DataLost, "persist", ref.UfsPath, "block %d: not on this worker (%s)", offset/ref.BlockSize, dfs.DetailOf(local))
@@ -182,7 +182,7 @@ func (w *Worker) copyRemote(ctx context.Context, out io.Writer, ref *proto.FileR
 	defer func() { _ = body.Close() }()
 	n, err := io.Copy(out, io.LimitReader(body, length-done))
 	if err == nil && done+n < length {
-		err = dfs.Errorf(dfs.Unavailable, "persist", ref.UfsPath, "block %d: another worker gave %d bytes of %d: try again", offset/ref.BlockSize, n, length-done)
+		err = dfs.Errorf(dfs.Unavailable, "persist", ref.UfsPath, "block %d: another worker returned %d of %d bytes: try again", offset/ref.BlockSize, n, length-done)
 	}
 	return done + n, err
 }

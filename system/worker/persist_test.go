@@ -17,7 +17,7 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// staged is where workers are told to write.
+// staged is the staging path used in PERSIST commands.
 var staged = ufs.Staged("1")
 
 func persistCommand(r *proto.FileRef) *proto.WorkerCommand {
@@ -25,7 +25,7 @@ func persistCommand(r *proto.FileRef) *proto.WorkerCommand {
 		UfsPath: r.UfsPath, Length: r.Length, BlockSize: r.BlockSize, Staged: staged}
 }
 
-// broken fails one step of a write to the under store.
+// failingStore fails one step of a write to the under store.
 type broken struct {
 	ufs.Store
 	step string
@@ -33,7 +33,7 @@ type broken struct {
 
 func (b broken) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
 	if b.step == "create" {
-		return nil, dfs.Errorf(dfs.PermissionDenied, "create", path, "read the manual")
+		return nil, dfs.Errorf(dfs.PermissionDenied, "create", path, "injected error")
 	}
 	w, err := b.Store.Create(ctx, path, mode)
 	return brokenWriter{w, b.step}, err
@@ -58,8 +58,8 @@ func (w brokenWriter) Commit(ctx context.Context) (ufs.Entry, error) {
 	return w.Writer.Commit(ctx)
 }
 
-// TestPersistFailures: whatever fails is told to the master with its kind, leaves nothing in the under store and the data
-// where it was; told again, the worker does it.
+// TestPersistFailures checks that each failure is reported to the master with its kind, leaves
+// nothing in the under store and keeps the cached data, and that a repeated command succeeds.
 func TestPersistFailures(t *testing.T) {
 	for _, test := range []struct {
 		name   string
@@ -73,15 +73,15 @@ func TestPersistFailures(t *testing.T) {
 		{"commit", "commit", nil, nil, dfs.UnderStore},
 		{"no such mount", "", func(c *proto.WorkerCommand) { c.MountId = 9 }, nil, dfs.NotFound},
 		{"no block size", "", func(c *proto.WorkerCommand) { c.BlockSize = 0 }, nil, dfs.InvalidArgument},
-		{"a path out of the store", "", func(c *proto.WorkerCommand) { c.Staged = "../x" }, nil, dfs.InvalidArgument},
-		{"more than is anywhere", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib }, nil, dfs.DataLost},
-		{"another worker that is away", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib },
+		{"path outside the under store", "", func(c *proto.WorkerCommand) { c.Staged = "../x" }, nil, dfs.InvalidArgument},
+		{"missing blocks", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib }, nil, dfs.DataLost},
+		{"remote worker is down", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib },
 			func(int64, int64) (io.ReadCloser, error) {
 				return nil, dfs.Errorf(dfs.Unavailable, "read", "", "away")
 			}, dfs.Unavailable},
-		{"another worker that gives too little", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib },
+		{"short remote read", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib },
 			func(int64, int64) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader([]byte("abc"))), nil }, dfs.Unavailable},
-		{"another worker that breaks off", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib },
+		{"remote read fails midway", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib },
 			func(int64, int64) (io.ReadCloser, error) {
 				return io.NopCloser(io.MultiReader(bytes.NewReader([]byte("abc")), failingReader{})), nil
 			}, dfs.Unknown},
@@ -120,7 +120,7 @@ func TestPersistFailures(t *testing.T) {
 			m.tell(persistCommand(r))
 			f.wait("the second result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 2 })
 			if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(1).Error != nil || !bytes.Equal(got, content(1, r.Length)) {
-				t.Errorf("told again: %v, %d bytes", m.result(1), len(got))
+				t.Errorf("second command: %v, %d bytes", m.result(1), len(got))
 			}
 		})
 	}
@@ -153,7 +153,8 @@ type failingReader struct{}
 
 func (failingReader) Read([]byte) (int, error) { return 0, errors.New("cut") }
 
-// TestCommands does each command of the master on a file that is held and on one that is not; none stops the others.
+// TestCommands checks each command on a cached and on an unknown file, and that no command blocks
+// the following ones.
 func TestCommands(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
@@ -163,7 +164,7 @@ func TestCommands(t *testing.T) {
 		inode := uint64(100 + i)
 		f.write(ref(inode, 1000), 0, 1000)
 		m.tell(&proto.WorkerCommand{Action: action, Inode: inode, Version: 1})
-		m.tell(&proto.WorkerCommand{Action: action, Inode: 9999, Version: 3}) // not held
+		m.tell(&proto.WorkerCommand{Action: action, Inode: 9999, Version: 3}) // not cached
 	}
 	unpersisted := func(inode uint64) (held, flag bool) {
 		m.mu.Lock()
@@ -171,7 +172,7 @@ func TestCommands(t *testing.T) {
 		flag, held = m.held[dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(inode), Version: 1}}]
 		return held, flag
 	}
-	f.wait("all commands to show", func() bool {
+	f.wait("all commands to take effect", func() bool {
 		freed, _ := unpersisted(100)
 		_, persisted := unpersisted(103)
 		last, flag := unpersisted(104)
@@ -179,7 +180,7 @@ func TestCommands(t *testing.T) {
 	})
 }
 
-// TestPersistOnce takes repeated commands for a file that is being written for the same one.
+// TestPersistOnce checks that repeated commands for a file that is being uploaded are ignored.
 func TestPersistOnce(t *testing.T) {
 	f := setup(t, 1)
 	f.stop()
@@ -223,7 +224,7 @@ func (w waiting) Create(ctx context.Context, path string, mode ufs.CreateOptions
 	return w.Store.Create(ctx, path, mode)
 }
 
-// TestBatches registers and reports more blocks than one message holds.
+// TestBatches checks registration and heartbeats with more blocks than fit in one message.
 func TestBatches(t *testing.T) {
 	const blocks = 12_000
 	f := setup(t, 1)
@@ -238,7 +239,7 @@ func TestBatches(t *testing.T) {
 	r.BlockSize = 1
 	f.write(r, 0, blocks)
 	f.wait("all blocks to be reported by heartbeats", func() bool { return m.blocks() == blocks })
-	m.with(func() { m.lease += 10 }) // it forgot us
+	m.with(func() { m.lease += 10 }) // Invalidate the worker's lease.
 	f.wait("a registration in batches", func() bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -250,7 +251,7 @@ func TestBatches(t *testing.T) {
 	t.Logf("freed in %v", time.Since(start))
 }
 
-// TestPersistInBatches: sixteen small files are under way in the place of one large one, and no more.
+// TestPersistInBatches checks that one upload slot serves one large file or sixteen small ones.
 func TestPersistInBatches(t *testing.T) {
 	for name, test := range map[string]struct {
 		size     int64
@@ -277,7 +278,7 @@ func TestPersistInBatches(t *testing.T) {
 			beats := m.beatCount()
 			f.wait("some heartbeats", func() bool { return m.beatCount() > beats+5 })
 			if len(begun) != test.together {
-				t.Errorf("%d are under way, want %d", len(begun), test.together)
+				t.Errorf("%d uploads in progress, want %d", len(begun), test.together)
 			}
 			release()
 			f.wait("all results", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == files })

@@ -13,7 +13,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// A record is a small file with one line of JSON, followed by a line with its CRC32.
+// maxRecordBytes is the maximum size of a record, a small file with one line of JSON followed by a
+// line with its CRC32.
 
 const maxRecordBytes = 4096
 
@@ -77,7 +78,7 @@ func writeVerified(fs vfs.FS, path string, data []byte) error {
 	}
 	stored, err := readSmallFile(fs, path)
 	if err == nil && !bytes.Equal(stored, data) {
-		err = errors.New("the disk returned other bytes than were written")
+		err = errors.New("the data read back differs from the data written")
 	}
 	return err
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// late is a store to which a block comes when all that it holds has been listed, and before the master has answered.
+// lateInventory adds a block after the last batch of a registration has been listed.
 type late struct {
 	worker.Inventory
 	comes bool
@@ -29,7 +29,8 @@ func (l *late) TakeChanges() (added, removed []blockstore.Held, overflow bool) {
 	return added, removed, overflow
 }
 
-// TestChangeWhileRegistering (INV-2): what comes behind the list of a registration is in the first heartbeat.
+// TestChangeWhileRegistering checks that a block added after the listing of a registration is
+// reported in the first heartbeat.
 func TestChangeWhileRegistering(t *testing.T) {
 	f := setup(t, 1)
 	f.stop()

@@ -12,49 +12,48 @@ import (
 )
 
 var (
-	stateRegisterAnew = host.NewProbe("a worker is told to register anew")
+	stateRegisterAnew = host.NewProbe("a worker is asked to register again")
 	pathSmallReport   = host.NewBuggify("a report of blocks has one")
 )
 
-// Bounds of reports.
+// Limits on block reports and heartbeats.
 const (
-	batchBlocks      = 10_000 // of one message
+	batchBlocks      = 10_000 // blocks per message
 	registerTimeout  = 5 * time.Minute
 	retryPause       = time.Second
-	maxResults       = 1000 // persist results in one heartbeat
+	maxResults       = 1000 // persist results per heartbeat
 	maxPendingResult = 10_000
-	maxAccessed      = 4096 // files that were read, in one heartbeat
-	manyCommands     = 2000 // in one answer: as many as masters put into one
+	maxAccessed      = 4096 // file accesses per heartbeat
+	manyCommands     = 2000 // the most commands that a master puts in one response
 )
 
-// Inventory is what a worker tells the masters that it holds. Its Store is one; the methods are told there. Another one may
-// list more blocks than are stored, to measure what lists of their length cost.
+// Inventory lists the blocks that a worker reports to the masters. *blockstore.Store implements it
+// and documents the methods. The simulator wraps it to measure the cost of very large block
+// reports.
 type Inventory interface {
 	TakeChanges() (added, removed []blockstore.Held, overflow bool)
 	HeldBatch(from blockstore.Cursor, most int) (batch []blockstore.Held, next blockstore.Cursor, more bool)
 }
 
-// pending is what was taken from the store and not yet acknowledged by the master. It is sent again as it is: the master
-// takes the same change twice without harm.
-// INV-1 of the package: added and removed are replaced only once a heartbeat that carried them was acknowledged, in
-// parts when they are more than a message holds; results likewise.
+// pendingReport holds changes and results that the master has not acknowledged yet. They are resent
+// unchanged, which is safe because applying a change is idempotent, and are removed only after a
+// heartbeat that carried them succeeds.
 type pending struct {
 	added, removed []*proto.CachedFile
 	results        []*proto.PersistResult
-	patience       time.Duration // that the master asked for
-	heard          uint64        // the last answer in this lease whose commands were taken
-	closed         bool          // no write came in after what was taken
-	more           bool          // there are files left that were read
-	hurry          bool          // the master seems to have more commands
+	patience       time.Duration // heartbeat interval requested by the master
+	heard          uint64        // last response of this lease whose commands were queued
+	closed         bool          // writes had stopped before the changes were taken
+	more           bool          // more file accesses are waiting to be reported
+	hurry          bool          // the master probably has more commands
 }
 
-// maxPatience bounds what a master may ask for between two heartbeats.
+// maxHeartbeatInterval caps the interval that a master can request.
 const maxPatience = 10 * time.Second
 
-// reportLoop keeps the master informed: registration when it asks for one, else a heartbeat each interval, or at the longer
-// one that the master asks for, unless there is more to tell.
-// It is one task, so reports never overtake each other. After a failure it waits for about a second, by chance shorter
-// or longer, so that a thousand workers do not come back to a new leader in one moment.
+// reportLoop registers with the leader whenever the worker has no lease, and otherwise sends
+// heartbeats. It runs in a single goroutine, so reports are never reordered. After a failure it
+// sleeps for about a second, with jitter so that workers do not all reach a new leader at once.
 func (w *Worker) reportLoop() {
 	var lease uint64
 	var unsent pending
@@ -62,7 +61,7 @@ func (w *Worker) reportLoop() {
 	for w.ctx.Err() == nil {
 		var err error
 		if lease == 0 {
-			unsent.added, unsent.removed, unsent.heard = nil, nil, 0 // the registration says it all
+			unsent.added, unsent.removed, unsent.heard = nil, nil, 0 // Registration reports all blocks.
 			lease, err = w.register()
 		} else {
 			lease, err = w.heartbeat(lease, &unsent)
@@ -71,15 +70,15 @@ func (w *Worker) reportLoop() {
 		switch {
 		case err != nil:
 			_ = w.h.Sleep(w.ctx, retryPause/2+time.Duration(w.h.Rand().Int64N(int64(retryPause))))
-		case lease != 0: // else the master waits for the registration
+		case lease != 0: // Without a lease, register immediately.
 			_ = w.h.Sleep(w.ctx, w.untilNext(&unsent))
 		}
 	}
 }
 
-// untilNext is how long the next heartbeat may wait.
+// nextHeartbeatDelay returns how long to wait before the next heartbeat.
 func (w *Worker) untilNext(unsent *pending) time.Duration {
-	if unsent.hurry { // the queue of commands sets the pace
+	if unsent.hurry { // The command queue provides back pressure.
 		return 0
 	}
 	if len(unsent.added) > 0 || len(unsent.removed) > 0 || unsent.more {
@@ -88,23 +87,23 @@ func (w *Worker) untilNext(unsent *pending) time.Duration {
 	return max(w.c.HeartbeatInterval, min(unsent.patience, maxPatience))
 }
 
-// noteOutcome logs the first of a row of failures, then every hundredth, and the end of the row.
+// logOutcome logs the first of a series of failures, every hundredth after it, and the recovery. It
+// returns the updated count of consecutive failures.
 func (w *Worker) noteOutcome(err error, failures int) int {
 	switch {
 	case err == nil && failures > 0:
-		w.log.Info("a master answers again", "after_failures", failures)
+		w.log.Info("reached a master again", "after_failures", failures)
 		return 0
 	case err == nil || w.ctx.Err() != nil:
 		return 0
 	case failures%100 == 0:
-		w.log.Warn("no master takes the report; what is cached is served all the same", "masters", w.c.Masters, "error", err)
+		w.log.Warn("cannot send the block report to any master; still serving cached data", "masters", w.c.Masters, "error", err)
 	}
 	return failures + 1
 }
 
-// register tells the leader everything that is held, and answers the lease.
-// Batches are acknowledged one after the other; when the leader changes in the middle, the next one is told
-// everything from the beginning. registerTimeout bounds all tries together.
+// register sends a full block report to the leader and returns the new lease. If the leader
+// changes, the report restarts from the beginning. registerTimeout bounds all attempts together.
 func (w *Worker) register() (lease uint64, err error) {
 	ctx, cancel := w.h.WithTimeout(w.ctx, registerTimeout)
 	defer cancel()
@@ -118,12 +117,13 @@ func (w *Worker) register() (lease uint64, err error) {
 	return lease, err
 }
 
-// registerAt is one registration at one master: who this is, then batches, and their answers in turn, so that neither side
-// has to hold more than one. The first answer comes when the master has room for the list: thousands of workers that wait
-// for it after a failover have sent nothing yet that the master would have to hold. Commands may come with each answer.
+// registerAt registers with one master. It sends the worker's information and then the blocks in
+// batches, waiting for the response to each message so that neither side buffers more than one. The
+// master delays its first response until it has capacity for the report, which limits its memory
+// use when thousands of workers register after a failover.
 func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease uint64, err error) {
 	ctx, cancel := w.h.WithCancel(ctx)
-	defer cancel() // ends the stream on every way out
+	defer cancel() // closes the stream
 	stream, err := stub.Register(ctx)
 	if err != nil {
 		return 0, err
@@ -131,7 +131,7 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 	if _, err := w.say(ctx, stream, &proto.RegisterRequest{Worker: w.info()}); err != nil {
 		return 0, err
 	}
-	w.held.TakeChanges() // from here on changes are kept for the first heartbeat
+	w.held.TakeChanges() // Discard old changes; later ones go in the first heartbeat.
 	var cursor blockstore.Cursor
 	for {
 		batch, next, more := w.held.HeldBatch(cursor, pathSmallReport.Bound(w.h, batchBlocks, 1))
@@ -146,8 +146,8 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 	}
 }
 
-// say sends one message of a registration and does what the answer tells. The end of the stream, which Send knows only as
-// io.EOF, has its reason in Recv.
+// exchange sends one registration message, receives the response and queues its commands. If Send
+// returns io.EOF, Recv returns the reason.
 func (w *Worker) say(ctx context.Context, stream proto.Blocks_RegisterClient, message *proto.RegisterRequest) (*proto.RegisterResponse, error) {
 	if err := stream.Send(message); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
@@ -160,13 +160,12 @@ func (w *Worker) say(ctx context.Context, stream proto.Blocks_RegisterClient, me
 	return response, err
 }
 
-// heartbeat sends what changed. It answers 0 for the lease when the worker must register.
-// With an error unsent stays as it was sent, and the lease stays too: whether the master took it is open, and it
-// is sent again. When the store kept too many changes to tell them one by one (overflow) only a registration is
-// right.
+// heartbeat sends incremental changes and returns the lease, or 0 if the worker must register again
+// because the master requested it or the store's change set overflowed. After an error the master
+// may or may not have applied the changes, so unsent and the lease are kept for a retry.
 func (w *Worker) heartbeat(lease uint64, unsent *pending) (uint64, error) {
 	if len(unsent.added) == 0 && len(unsent.removed) == 0 {
-		unsent.closed = w.data.Closed() // before the changes are taken: what was written until now is in them
+		unsent.closed = w.data.Closed() // Read this first, so that the changes include every finished write.
 		added, removed, overflow := w.held.TakeChanges()
 		if overflow {
 			return 0, nil
@@ -177,7 +176,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pending) (uint64, error) {
 		unsent.results = w.persist.takeResults(maxResults)
 	}
 	request := &proto.HeartbeatRequest{Worker: string(w.id), Lease: lease, Tiers: w.store.Tiers(), Persisted: unsent.results, AckedSequence: unsent.heard,
-		HotFiles: w.data.Heat()} // lost with a call that fails: it is a guess
+		HotFiles: w.data.Heat()} // only a hint, so not resent after a failure
 	request.Started = w.started.UnixNano()
 	request.Accessed, request.AccessesLost = w.data.Accessed().Next(maxAccessed)
 	var restAdded, restRemoved []*proto.CachedFile
@@ -201,14 +200,15 @@ func (w *Worker) heartbeat(lease uint64, unsent *pending) (uint64, error) {
 	w.data.SetLeaving(response.Decommissioning)
 	w.notePosition(response.Position)
 	*unsent = pending{added: restAdded, removed: restRemoved, patience: time.Duration(response.NextNs), heard: response.Sequence, closed: unsent.closed}
-	// A leader that took none of them has more than it can do: it need not hear of them sooner.
+	// If the leader accepted no accesses it is overloaded, so do not send the rest early.
 	unsent.more = w.data.Accessed().Taken(int(response.AccessesTaken), request.AccessesLost) && response.AccessesTaken > 0
 	unsent.hurry = len(response.Commands) >= manyCommands
 	w.obey(w.ctx, response.Commands)
 	return lease, nil
 }
 
-// cut takes files from the front, at most about most blocks of them.
+// splitFiles splits files after at most limit blocks. front has at least one file unless files is
+// empty.
 func cut(files []*proto.CachedFile, most int) (front, rest []*proto.CachedFile) {
 	blocks := 0
 	for i, f := range files {
@@ -219,8 +219,7 @@ func cut(files []*proto.CachedFile, most int) (front, rest []*proto.CachedFile) 
 	return files, nil
 }
 
-// heldFiles makes messages of what the store lists, none of more than batchBlocks blocks: a file with more is in
-// several.
+// filesToProto converts files to messages, splitting those with more than batchBlocks blocks.
 func heldFiles(held []blockstore.Held) []*proto.CachedFile {
 	var files []*proto.CachedFile
 	for _, f := range held {
@@ -234,9 +233,8 @@ func heldFiles(held []blockstore.Held) []*proto.CachedFile {
 	return files
 }
 
-// obey queues the master's commands. When the queue is full it waits, and the next report is late: the master sees a slow
-// worker, which it is.
-// ctx bounds the wait; what was not queued by then is lost here, and told again by the master.
+// enqueueCommands queues the master's commands. It blocks while the queue is full, which delays the
+// next heartbeat. If ctx ends, the remaining commands are dropped, and the master resends them.
 func (w *Worker) obey(ctx context.Context, commands []*proto.WorkerCommand) {
 	for _, c := range commands {
 		if w.commands.Send(ctx, c) != nil {

@@ -28,20 +28,20 @@ const (
 type tierOwner struct {
 	Worker  dfs.WorkerID
 	Cluster dfs.Cluster // zero until the worker has joined a cluster
-	Token   uint64      // random; it reveals a directory that is configured twice under different paths
+	Token   uint64      // random; detects a directory that is configured twice under different paths
 }
 
-// claimedTier is a tier directory that this process owns.
+// ownedTier is a tier directory that this process has locked.
 type claimedTier struct {
 	*tier.Tier
 	lock  io.Closer // nil on a read-only disk
-	token uint64    // 0 if the directory could not be claimed
+	token uint64    // 0 if attachTier failed
 }
 
-// claimTier locks a tier's directory and checks that its blocks are this worker's. It implements
-// blockstore.Config.Claim.
+// attachTier locks a tier's directory and checks that its blocks belong to this worker. It
+// implements blockstore.Config.AttachTier.
 func (w *Worker) claimTier(t *tier.Tier) error {
-	const op = "claim tier"
+	const op = "attach tier"
 	fs, dir := t.FS(), t.Dir()
 	claim := &claimedTier{Tier: t}
 	w.tiers = append(w.tiers, claim)
@@ -87,20 +87,21 @@ func (w *Worker) claimTier(t *tier.Tier) error {
 	return tier.Convert(lockErr, op, dir)
 }
 
-// checkNoBlocks refuses a directory that has the block store's subdirectories but no owner.
+// checkNoBlocks returns Conflict if the directory contains any of the block store's subdirectories.
 func checkNoBlocks(t *tier.Tier) error {
 	names, err := t.FS().List(t.Dir())
 	for _, name := range names {
 		if _, err := strconv.ParseUint(name, 16, 8); err == nil && len(name) == 2 {
-			return dfs.Errorf(dfs.Conflict, "claim tier", t.Dir(), "the directory holds blocks but no %s, so they may "+
+			return dfs.Errorf(dfs.Conflict, "attach tier", t.Dir(), "the directory holds blocks but no %s, so they may "+
 				"be another cluster's: empty the directory", tierOwnerFile)
 		}
 	}
 	return err
 }
 
-// stampTiers records the worker's cluster in the tiers that do not have it yet. A failure is only
-// logged: the tier names this worker, whose directory names the cluster.
+// recordClusterInTiers writes the worker's cluster to the tiers that do not have it yet. A failure
+// is only logged, because the tier still identifies this worker, whose directory identifies the
+// cluster.
 func (w *Worker) stampTiers() {
 	for _, t := range w.tiers {
 		want := tierOwner{Worker: w.id, Cluster: w.Cluster(), Token: t.token}
@@ -148,7 +149,7 @@ func (s dataService) Probe(ctx context.Context, _ *proto.ProbeRequest) (*proto.P
 	return out, nil
 }
 
-// probe checks that the directory is still the one that was claimed, and that it accepts writes.
+// probe checks that the directory is still the one that was attached, and that it accepts writes.
 func (t *claimedTier) probe() error {
 	const op = "probe tier"
 	if err := t.Writable(); err != nil {

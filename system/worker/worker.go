@@ -1,26 +1,28 @@
-// Package worker is a Forebay worker: it keeps pages of files on its tiers, serves them to clients, and does what the
-// master tells it. It owns the worker's identity, its conversation with the masters and its under stores; pages belong to
-// package blockstore, streams to package dataserver. Package node builds one from a configuration.
+// Package worker implements a Forebay worker, which caches file data on its storage tiers, serves
+// it to clients and executes the master's commands. This package manages the worker's identity, its
+// communication with the masters and its under stores. Package blockstore stores the data, package
+// dataserver serves it, and package node builds a worker from a configuration.
 //
-// A worker needs no master to serve what it holds, and needs one only for the mount table to fetch more. What it holds is
-// soft state for the master: it is registered whole when the master asks, and reported by changes in heartbeats.
+// A worker serves cached data without a master, and needs one only to look up under-store mounts.
+// The master treats block locations as soft state: the worker sends a full block report when it
+// registers and incremental changes in heartbeats. It registers again when the master requests it
+// or when the store's change set overflows.
 //
-//	INV-1  What was taken from the store's changes is sent until a master acknowledges it, or a registration takes its
-//	       place. While it waits, further changes stay in the store, under its bound; past that everything is registered.
-//	INV-2  A registration forgets the store's changes before it lists what is held: a change during the listing is in the
-//	       first heartbeat behind it, whichever of the two the listing saw. A change told twice does no harm.
-//	INV-3  The outcome of a PERSIST is sent until a heartbeat that carried it is acknowledged. One that is lost with the
-//	       process is told again by the master, which sees the blocks reported as unpersisted; writing a file a second
-//	       time replaces it by the same content.
-//	INV-4  An under store is closed only once its mount has been gone for closeGrace.
+// # Invariants
 //
-//	starting --New--> unregistered --register--> registered --heartbeat each interval--+
-//	                     ^   ^                       |  ^                              |
-//	                     |   +-- failed: pause ------+  +------------------------------+
-//	                     +------ the master asks for it, or the changes overflowed
+//   - Changes taken from the store are resent until a master acknowledges them or a registration
+//     replaces them. Meanwhile, new changes accumulate in the store.
+//   - A registration discards the pending changes before it lists the blocks, so a change made
+//     during the listing is included in the first heartbeat. Reporting a change twice is harmless.
+//   - The result of a PERSIST command is resent until it is acknowledged. If it is lost in a crash,
+//     the blocks are still reported as unpersisted and the master resends the command.
+//   - An under store is closed only after its mount has been removed for closeGrace.
 //
-// Bounds: maxCommands commands wait (then reports do), maxPersistQueue files wait to be persisted (then the master hears
-// ResourceExhausted), maxPendingResult outcomes wait for a master (then the oldest are told again).
+// # Limits
+//
+// When maxCommands commands are queued, heartbeats block. When maxPersistQueue files are queued,
+// further PERSIST commands fail with ResourceExhausted. Beyond maxPendingResults, the oldest
+// persist results are dropped.
 package worker
 
 import (
@@ -43,35 +45,35 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// Config is what a worker is made of. Zero fields of the second part take the defaults.
-// OpenUFS and ReadRemote are called by several tasks at once; the worker closes the stores that OpenUFS gave.
+// Config configures a worker. Optional fields that are zero take their defaults. OpenUFS and
+// ReadRemote must be safe for concurrent use.
 type Config struct {
 	Host    host.Host
-	Dir     string        // of its identity; kept with its data
-	Address string        // where clients reach its Data service, "host:port"
-	Tiers   []tier.Config // the fastest first
+	Dir     string        // directory for the worker's identity
+	Address string        // "host:port" at which clients reach the Data service
+	Tiers   []tier.Config // fastest first
 	Masters []string      // addresses, in any order
-	// OpenUFS opens a mount's under store.
+	// OpenUFS opens a mount's under store. The worker closes it.
 	OpenUFS func(ctx context.Context, mount *proto.Mount) (ufs.Store, error)
 
-	// ReadRemote reads from other workers, for persisting a file of which this one does not hold every block. Without it
-	// such a file fails to persist.
+	// ReadRemote reads a range from other workers. It is used to persist files whose blocks are not
+	// all on this worker; if it is nil, persisting such files fails.
 	ReadRemote func(ctx context.Context, ref *proto.FileRef, offset, length int64) (io.ReadCloser, error)
-	// Pin is the pin of the client behind ReadRemote, which must use the same cluster as the worker.
+	// Pin is the cluster pin of the client behind ReadRemote, which must use the same cluster as
+	// the worker.
 	Pin *rpc.ClusterPin
-	// Inventory wraps the store's lists for reports. nil: they are told as they are.
+	// Inventory, if not nil, wraps the store for the purpose of block reports.
 	Inventory          func(*blockstore.Store) Inventory
-	HeartbeatInterval  time.Duration // 1 s
-	MountRefresh       time.Duration // how soon a changed or removed mount is noticed; 10 s
-	PersistConcurrency int           // large files, or batches of small ones, written to under stores at a time; 4
-	Version            string        // of the build, for the list of workers
+	HeartbeatInterval  time.Duration // default 1 s
+	MountRefresh       time.Duration // interval for polling the mount table; default 10 s
+	PersistConcurrency int           // concurrent uploads of large files, or batches of small ones; default 4
+	Version            string        // build version, shown in the list of workers
 	Store              blockstore.Config
 	Fetch              fetch.Config
 	Data               dataserver.Config
 	Logger             *slog.Logger
 }
 
-// setDefaults fills in what is zero. Heartbeats are as frequent as masters expect them, and mounts are looked at more rarely: they change by hand.
 func (c *Config) setDefaults() {
 	if c.HeartbeatInterval == 0 {
 		c.HeartbeatInterval = time.Second
@@ -90,12 +92,12 @@ func (c *Config) setDefaults() {
 	}
 }
 
-// check refuses what has no default. It comes before anything is opened or listened to, so that a refused worker leaves nothing behind.
+// check validates the fields that have no default.
 func (c *Config) check() error {
 	const op = "start worker"
 	switch {
 	case c.Host == nil || c.OpenUFS == nil:
-		return dfs.Errorf(dfs.InvalidArgument, op, "", "a worker needs a host and a way to open under stores")
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "Config.Host and Config.OpenUFS are required")
 	case c.Dir == "":
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "a worker needs a directory for its identity")
 	case c.Address == "":
@@ -106,7 +108,8 @@ func (c *Config) check() error {
 	return nil
 }
 
-// Worker is one worker. Make it with New, Register its services, Start it, and Stop it once its server has stopped.
+// Worker is a Forebay worker. Create it with New, call Register and Start, and call Stop after its
+// RPC server has stopped.
 type Worker struct {
 	c       Config
 	h       host.Host
@@ -116,16 +119,16 @@ type Worker struct {
 	started time.Time
 
 	cluster atomic.Pointer[dfs.Cluster] // never nil
-	refusal atomic.Pointer[refusal]     // nil unless the leader refused the last registration
+	refusal atomic.Pointer[refusal]     // nil unless the leader rejected the last registration
 	seen    seenPosition                // owned by the report loop
 	tiers   []*claimedTier
 	probing *host.Mutex // held by Probe
 
 	store   *blockstore.Store
-	held    Inventory // of store
+	held    Inventory // store, or a wrapper of it
 	fetcher *fetch.Fetcher
 	data    *dataserver.Server
-	tickets host.FDServer // nil: no descriptors are passed
+	tickets host.FDServer // nil if the host cannot pass file descriptors
 	mounts  *mountCache
 	masters *masters
 	persist *persister
@@ -136,9 +139,8 @@ type Worker struct {
 	commands *host.Queue[*proto.WorkerCommand]
 }
 
-// New recovers what the tiers hold and makes a worker that is not yet known to any master.
-// An error leaves nothing behind: no task, no lock, no file open. The tiers that fail to open do not make it fail as
-// long as one works.
+// New opens the tiers, recovers their blocks and returns a worker that has not registered yet. It
+// succeeds as long as at least one tier works. On error it releases all resources.
 func New(ctx context.Context, c Config) (*Worker, error) {
 	c.setDefaults()
 	if err := c.check(); err != nil {
@@ -170,7 +172,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	c.Data.Store, c.Data.Fetcher, c.Data.Mount, c.Data.Logger = w.store, w.fetcher, w.mounts.get, w.log
 	if disk, ok := h.(host.SharedDisk); ok {
 		if w.tickets, err = disk.NewFDServer(); err != nil {
-			w.log.Warn("clients on this machine that cannot open the tiers' files will read by streams", "error", err)
+			w.log.Warn("cannot pass file descriptors; local clients without access to the tiers will not use short-circuit reads", "error", err)
 		}
 	}
 	c.Data.Tickets = w.tickets
@@ -179,13 +181,13 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	return w, nil
 }
 
-// ID names the worker, the same after every restart.
+// ID returns the worker's ID, which is stable across restarts.
 func (w *Worker) ID() dfs.WorkerID { return w.id }
 
-// Store is the worker's pages, for counters and tests.
+// Store returns the block store, for metrics and tests.
 func (w *Worker) Store() *blockstore.Store { return w.store }
 
-// Fetcher is the worker's reads, for counters and tests.
+// Fetcher returns the fetcher, for metrics and tests.
 func (w *Worker) Fetcher() *fetch.Fetcher { return w.fetcher }
 
 // Register adds the worker's services to a server. Call it before the server serves.
@@ -193,8 +195,8 @@ func (w *Worker) Register(s grpc.ServiceRegistrar) {
 	proto.RegisterDataServer(rpc.CheckCluster(s, w.checkCaller), dataService{w.data, w})
 }
 
-// Start begins to talk to the masters. It does not wait for one.
-// It is called once. Reads and writes are served before and without it; only no master knows of the worker then.
+// Start starts registration and heartbeats in the background. It must be called at most once. The
+// worker serves reads and writes even before Start.
 func (w *Worker) Start() {
 	for _, loop := range []struct {
 		name string
@@ -204,9 +206,9 @@ func (w *Worker) Start() {
 	}
 }
 
-// Stop ends what the worker does in the background and closes its files. Stop its server first.
-// ctx bounds the wait for tasks only: persists that are cut off, the report that is being sent. What is cached stays on
-// the tiers; what is unpersisted is told again after the next start.
+// Stop cancels background work and closes the worker's files. The RPC server must be stopped first.
+// ctx bounds only the wait for background goroutines. Cached data stays on the tiers, and
+// interrupted uploads are restarted by the master after the next start.
 func (w *Worker) Stop(ctx context.Context) error {
 	w.cancel()
 	w.commands.Close()
@@ -227,7 +229,7 @@ func (w *Worker) Stop(ctx context.Context) error {
 	return dfs.Wrap(err, "stop worker", string(w.id))
 }
 
-// info is the worker as it registers.
+// info returns the description that the worker registers with.
 func (w *Worker) info() *proto.WorkerInfo {
 	return &proto.WorkerInfo{Id: string(w.id), Address: w.c.Address, Tiers: w.store.Tiers(), Started: w.started.UnixNano(), Version: w.c.Version}
 }

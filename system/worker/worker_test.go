@@ -27,28 +27,28 @@ import (
 
 const mib = workertest.MiB
 
-// master is a small true master for workers: leases, a block map, commands and mounts.
+// master is a minimal in-memory master with leases, a block map, commands and mounts.
 type master struct {
 	proto.UnimplementedBlocksServer
 	address string
 
 	mu       sync.Mutex
-	leader   string // when it is another one
+	leader   string // address of the leader, if this is a follower
 	lease    uint64
 	worker   *proto.WorkerInfo
-	held     map[dfs.BlockID]bool // to whether it is unpersisted
+	held     map[dfs.BlockID]bool // true if the block is unpersisted
 	batches  int
 	early    int // files in the first message of a registration
 	commands []*proto.WorkerCommand
-	told     int    // of commands, by the last answer
-	answer   uint64 // how many answers this lease had
+	told     int    // commands sent in the last response
+	answer   uint64 // responses sent under this lease
 	results  []*proto.PersistResult
 	mounts   []*proto.Mount
 	beats    int
-	refused  int // heartbeats with changes that were refused
+	refused  int // blocks in rejected heartbeats
 	leaving  bool
-	closed   bool // as the worker said last
-	room     int  // for files that were read
+	closed   bool // from the last heartbeat
+	room     int  // how many more file accesses are accepted
 	accessed []*proto.FileAccess
 }
 
@@ -192,7 +192,7 @@ type fixture struct {
 	mu      sync.Mutex
 }
 
-// closing counts the stores that were closed.
+// closeCountingStore counts calls to Close.
 type closing struct {
 	ufs.Store
 	f *fixture
@@ -268,7 +268,7 @@ func (f *fixture) wait(what string, done func() bool) {
 
 func content(inode uint64, n int64) []byte { return workertest.Content(inode, n) }
 
-// ref is a file at the top of the under store.
+// ref returns a reference to a file in the root of the under store.
 func ref(inode uint64, length int64) *proto.FileRef {
 	r := workertest.Ref(inode, length)
 	r.UfsPath = fmt.Sprintf("f%d", inode)
@@ -288,7 +288,8 @@ func (f *fixture) read(r *proto.FileRef) ([]byte, error) {
 	return got, err
 }
 
-// TestAccessedFiles: the leader hears of files that were read, each once, as soon as it has room for them.
+// TestAccessedFiles checks that each file that was read is reported to the leader once, as soon as
+// the leader has capacity.
 func TestAccessedFiles(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
@@ -307,13 +308,13 @@ func TestAccessedFiles(t *testing.T) {
 		f.wait("the next heartbeats", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > had+3 })
 		m.with(func() {
 			if len(m.accessed) != want || want == 3 && (m.accessed[0].Inode != 1 || m.accessed[2].Inode != 3 || m.accessed[2].UfsPath != "f3") {
-				t.Errorf("with room for %d the leader knows of %v", room, m.accessed)
+				t.Errorf("with capacity %d the leader received %v", room, m.accessed)
 			}
 		})
 	}
 }
 
-// TestLife follows a file through a worker: written, reported, persisted, marked, freed; then a restart with another.
+// TestFileLifecycle checks writing, reporting, persisting and freeing a file, across a restart.
 func TestLife(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
@@ -344,7 +345,7 @@ func TestLife(t *testing.T) {
 		t.Errorf("result %v; under store %+v, %v", m.result(0), e, err)
 	}
 	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); !bytes.Equal(got, content(1, r.Length)) {
-		t.Error("persisted other bytes")
+		t.Error("the persisted content differs")
 	}
 	m.tell(&proto.WorkerCommand{Action: proto.WorkerCommand_SET_PERSISTED, Inode: 1, Version: 1})
 	f.wait("the new report", holds(3, false))
@@ -366,7 +367,7 @@ func TestLife(t *testing.T) {
 	}
 }
 
-// TestFailover follows the leader's hint, and registers with a leader that does not know the worker.
+// TestFailover checks that the worker follows leader hints and registers with a new leader.
 func TestFailover(t *testing.T) {
 	f := setup(t, 3)
 	for _, m := range f.masters {
@@ -387,21 +388,21 @@ func TestFailover(t *testing.T) {
 		t.Errorf("the new leader knows %d blocks, want 2", n)
 	}
 	if n := f.masters[1].early; n != 0 {
-		t.Errorf("%d files were sent before the master had room for them", n)
+		t.Errorf("%d files were sent before the master's first response", n)
 	}
-	f.masters[1].with(func() { f.masters[1].lease = 77 }) // it forgot us
+	f.masters[1].with(func() { f.masters[1].lease = 77 }) // Invalidate the worker's lease.
 	f.wait("a new registration", func() bool { f.masters[1].mu.Lock(); defer f.masters[1].mu.Unlock(); return f.masters[1].lease == 78 })
 }
 
-// TestOverflow has more changes than are kept between heartbeats: everything is registered anew.
+// TestOverflow checks that the worker registers again when its change set overflows.
 func TestOverflow(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	f.wait("the registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > 0 })
-	m.with(func() { m.leader = "127.0.0.1:1" }) // no heartbeat gets through
+	m.with(func() { m.leader = "127.0.0.1:1" }) // Make all heartbeats fail.
 	f.write(ref(1000, 1000), 0, 1000)
-	// From when a heartbeat with changes has failed until one succeeds, no further changes are taken from the store: they
-	// all count against its bound. (Without this, the test failed when a heartbeat took ten of the sixty.)
+	// After a heartbeat with changes has failed, no more changes are taken from the store, so all
+	// of the following writes count against its limit.
 	f.wait("a refused heartbeat", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.refused > 0 })
 	for inode := uint64(1); inode <= 60; inode++ {
 		f.write(ref(inode, 1000), 0, 1000)
@@ -410,7 +411,7 @@ func TestOverflow(t *testing.T) {
 	f.wait("everything to be known", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.held) == 61 && m.lease >= 2 })
 }
 
-// TestPersistFromElsewhere persists a file of which this worker holds one block of three.
+// TestPersistRemoteBlocks checks persisting a file of which this worker has one of three blocks.
 func TestPersistFromElsewhere(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
@@ -433,7 +434,7 @@ func TestPersistFromElsewhere(t *testing.T) {
 			return io.NopCloser(bytes.NewReader(content(4, 6*mib)[offset : offset+length])), nil
 		}
 	})
-	// A heartbeat of the stopped worker may still be on its way, and would take the command with it.
+	// A heartbeat of the stopped worker may still be in flight and would consume the command.
 	f.wait("the second registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.lease == 2 })
 	m.tell(command)
 	f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 2 })
@@ -441,11 +442,11 @@ func TestPersistFromElsewhere(t *testing.T) {
 		t.Errorf("%v, %d bytes", m.result(1), len(got))
 	}
 	if strings.Join(remote, " ") != "0+2 4+2" {
-		t.Errorf("read from elsewhere: %v", remote)
+		t.Errorf("remote reads: %v", remote)
 	}
 }
 
-// TestMounts opens a mount's store once, and closes it when the mount is gone.
+// TestMounts checks that an under store is opened once and closed after its mount is removed.
 func TestMounts(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]

@@ -12,28 +12,28 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// diskFile is one file of a pair. Files that can punch holes (disk.HolePuncher) give evicted blocks' space back one by
-// one.
+// diskFile is the data file or the meta file of a pair.
 type diskFile = vfs.File
 
-// dirSet is which of a tier's 256 subdirectories are known to exist.
-// Known means that its name is synced in the tier's directory, so that a pair in it cannot vanish with it.
+// dirSet is a bitmap of a tier's 256 subdirectories. A bit is set once the subdirectory exists
+// durably.
 type dirSet [4]uint64
 
 func (d *dirSet) has(i byte) bool { return d[i>>6]&(1<<(i&63)) != 0 }
 
 func (d *dirSet) set(i byte) { d[i>>6] |= 1 << (i & 63) }
 
-// subdir spreads files over 256 directories; consecutive inodes go to different ones.
+// subdir returns the subdirectory of a file. Consecutive inodes map to different subdirectories.
 func subdir(id dfs.FileVersion) byte { return byte(id.Inode ^ id.Inode>>8) }
 
-// dirOf is the directory of one of the 256 subdirectories of a tier.
+// subdirPath returns the path of one of a tier's subdirectories.
 func (s *Store) dirOf(tierIndex int, sub byte) string {
 	t := s.tiers[tierIndex]
 	return t.FS().PathJoin(t.Dir(), fmt.Sprintf("%02x", sub))
 }
 
-// nameOf is the path of a pair without its ending: "%02x/%016x-%08x" of subdirectory, inode and version, in the tier's directory.
+// pairPath returns the path of a pair without its suffix. Relative to the tier's directory it is
+// "%02x/%016x-%08x" of subdirectory, inode and version.
 func (s *Store) nameOf(tierIndex int, id dfs.FileVersion) string {
 	var number [8]byte
 	name := append(hex.AppendEncode(make([]byte, 0, 32), []byte{subdir(id)}), '/')
@@ -48,10 +48,9 @@ const (
 	metaSuffix = ".meta"
 )
 
-// use opens the pair of f on a tier, making it if it is missing, and keeps it open until done is called. The caller holds
-// a block on it (backing.blocks) or pins one, so that the pair is not removed meanwhile.
-// An error is of the disk, converted, or of ctx, which bounds the wait for another task that is opening or removing the
-// pair.
+// acquirePair opens or creates the pair of f on a tier and keeps it open until releasePair. The
+// caller must hold a reference to the pair or to one of its blocks, so that it is not removed. ctx
+// bounds the wait for the file's lock.
 func (s *Store) use(ctx context.Context, f *file, tierIndex int) (*backing, error) {
 	if b := s.useOpen(f, tierIndex); b != nil {
 		return b, nil
@@ -78,8 +77,8 @@ func (s *Store) use(ctx context.Context, f *file, tierIndex int) (*backing, erro
 	return b, nil
 }
 
-// useOpen is the common case of use, without the file's lock; nil when the pair is not open.
-// It costs one lock and no allocation, as it is on the way of every read.
+// acquireOpenPair is the allocation-free fast path of acquirePair. It returns nil if the pair is
+// not open.
 func (s *Store) useOpen(f *file, tierIndex int) *backing {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -92,7 +91,7 @@ func (s *Store) useOpen(f *file, tierIndex int) *backing {
 	return b
 }
 
-// backingOf finds or makes the record of a pair. The caller holds mu.
+// pairFor returns the in-memory state of a pair, creating it if needed. The caller must hold mu.
 func (s *Store) backingOf(f *file, tierIndex int) *backing {
 	if f.backings[tierIndex] == nil {
 		f.backings[tierIndex] = &backing{file: f, tier: tierIndex}
@@ -100,8 +99,8 @@ func (s *Store) backingOf(f *file, tierIndex int) *backing {
 	return f.backings[tierIndex]
 }
 
-// done ends a use.
-// The last one out closes a pair that was removed meanwhile, or a store that was closed.
+// releasePair undoes acquirePair. The last user closes the files if the pair was removed or the
+// store was closed.
 func (s *Store) done(b *backing) {
 	s.mu.Lock()
 	b.users--
@@ -113,9 +112,9 @@ func (s *Store) done(b *backing) {
 	closeAll(idle)
 }
 
-// closeIdle takes pairs out of open over the bound, those that were not used lately first. The caller holds mu and
-// closes what it gets afterwards. When all are in use the bound gives way: it is the number of streams that bounds then.
-// It is the clock algorithm: a pair that was used since the hand passed has one more round.
+// trimOpenPairs uses the CLOCK algorithm to reduce the number of open pairs to the limit. Pairs in
+// use stay open even beyond the limit. The caller must hold mu, and must close the returned files
+// after releasing it.
 func (s *Store) closeIdle() (idle []diskFile) {
 	for steps := 2 * len(s.open); len(s.open) > s.config.MaxOpenFiles && steps > 0; steps-- {
 		if s.hand >= len(s.open) {
@@ -123,7 +122,7 @@ func (s *Store) closeIdle() (idle []diskFile) {
 		}
 		b := s.open[s.hand]
 		switch {
-		case b.data == nil: // closed by its drop
+		case b.data == nil: // already closed
 		case b.users > 0:
 			s.hand++
 			continue
@@ -142,7 +141,8 @@ func (s *Store) closeIdle() (idle []diskFile) {
 	return idle
 }
 
-// takeIdle takes the open files of a pair that nobody uses, for closing. The caller holds mu.
+// detachIfIdle detaches and returns the pair's open files if they are not in use. The caller must
+// hold mu.
 func (b *backing) takeIdle() (files []diskFile) {
 	if b.users == 0 && b.data != nil {
 		files = []diskFile{b.data, b.meta}
@@ -151,15 +151,14 @@ func (b *backing) takeIdle() (files []diskFile) {
 	return files
 }
 
-// closeAll is called without mu: closing may take a disk's time.
+// closeAll closes files. It may block, so the caller must not hold mu.
 func closeAll(files []diskFile) {
 	for _, f := range files {
-		_ = f.Close() // what must last was synced
+		_ = f.Close() // Data that must be durable was already synced.
 	}
 }
 
-// openPair opens or makes the two files. The caller holds file.lock.
-// The meta file comes first: data without records is nothing, so that a crash in between leaves nothing that misleads.
+// openPair opens or creates the two files of a pair. The caller must hold file.lock.
 func (s *Store) openPair(f *file, tierIndex int) (data, meta diskFile, sequence uint64, err error) {
 	fs := s.tiers[tierIndex].FS()
 	if err := s.makeDir(tierIndex, subdir(f.id)); err != nil {
@@ -182,16 +181,15 @@ func (s *Store) openPair(f *file, tierIndex int) (data, meta diskFile, sequence 
 	return data, meta, sequence, nil
 }
 
-// slotBuffers take the header slots, which are read whenever a pair is opened.
+// slotBuffers holds buffers for reading the header slots.
 var slotBuffers = sync.Pool{New: func() any { return new([recordsStart]byte) }}
 
-// initHeader writes the first header of a new meta file, or tells the sequence number of an existing one.
-// It is not synced here: a commit that must last syncs the pair itself, and without a header a crash leaves
-// nothing that counts.
+// initHeader returns the sequence number of the meta file's header, first writing a header if there
+// is none. It does not sync; recovery discards a pair without a header.
 func (s *Store) initHeader(f *file, meta diskFile) (uint64, error) {
 	slots := slotBuffers.Get().(*[recordsStart]byte)
 	defer slotBuffers.Put(slots)
-	n, _ := meta.ReadAt(slots[:], 0) // a short or failed read shows as no header
+	n, _ := meta.ReadAt(slots[:], 0) // A short or failed read counts as no header.
 	if h, ok := newestHeader(slots[:n]); ok && h.id == f.id {
 		return h.sequence, nil
 	}
@@ -203,20 +201,20 @@ func (s *Store) initHeader(f *file, meta diskFile) (uint64, error) {
 	return 1, err
 }
 
-// slotOffset alternates, so that the newest header is never written over.
+// slotOffset returns the offset of the header with the given sequence number. The slots alternate,
+// so the newest header is never overwritten.
 func slotOffset(sequence uint64) int64 { return int64(sequence%2) * slotBytes }
 
-// headerOf is f's header now. The caller holds mu.
+// currentHeader returns a header with f's current state. The caller must hold mu.
 func (s *Store) headerOf(f *file) header {
 	return header{id: f.id, geometry: f.geometry, persisted: f.persisted, pinned: f.pinned}
 }
 
-// writeHeader brings the header of an open pair up to date. persisted says that the file is about to be (a commit sets
-// it in memory only once it has succeeded). It goes to the slot that does not hold the newest one, so that a torn write
-// leaves that.
+// writeHeader updates the header of an open pair. If persisted is true, the header is marked
+// persisted even though the file is not yet; Commit sets the in-memory flag only after it succeeds.
 func (s *Store) writeHeader(ctx context.Context, b *backing, persisted bool) error {
 	if err := s.lockFile(ctx, b.file); err != nil {
-		return dfs.Wrap(err, "write header", b.file.id.String()) // the caller's time, not the disk
+		return dfs.Wrap(err, "write header", b.file.id.String()) // not a disk error
 	}
 	defer s.unlockFile(b.file)
 	s.mu.Lock()

@@ -10,7 +10,7 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// benchStore is on tmpfs, as a MEM tier is.
+// benchStore returns a store on tmpfs, like a MEM tier.
 func benchStore(b *testing.B) *blockstore.Store {
 	dir, err := os.MkdirTemp("/dev/shm", "forebay-bench-")
 	if err != nil {
@@ -26,7 +26,7 @@ func benchStore(b *testing.B) *blockstore.Store {
 	return s
 }
 
-// BenchmarkFillSmall fills a new file of 100 KiB each time, evicting as it goes.
+// BenchmarkFillSmall fills a new 100 KiB file per iteration, with eviction.
 func BenchmarkFillSmall(b *testing.B) {
 	s := benchStore(b)
 	data := make([]byte, 100<<10)
@@ -58,6 +58,6 @@ func benchmarkRead(b *testing.B, bytes int64) {
 	}
 }
 
-// BenchmarkReadPage and BenchmarkRead4K read warm pages and small ranges, with their checksums.
+// BenchmarkReadPage and BenchmarkRead4K measure verified reads of cached data.
 func BenchmarkReadPage(b *testing.B) { benchmarkRead(b, mib) }
 func BenchmarkRead4K(b *testing.B)   { benchmarkRead(b, 4096) }

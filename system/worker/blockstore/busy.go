@@ -1,7 +1,8 @@
 package blockstore
 
-// forgetBlock takes a block out of memory's view. Its bytes are still on the disk. The caller holds mu.
-// Its room stays reserved until vacate has settled it. A block that was forgotten already is left.
+// unlinkBlock removes a block from the index and marks it dead. Its data and its space reservation
+// remain until freeBlockSpace. It does nothing if the block was already unlinked. The caller must
+// hold mu.
 func (s *Store) forgetBlock(f *file, b *block) {
 	if f.blocks.get(b.index) != b {
 		return
@@ -14,17 +15,17 @@ func (s *Store) forgetBlock(f *file, b *block) {
 	b.dead = true
 }
 
-// drop forgets a block and makes its index busy until cleanUp is done. It tells whether nobody pins it: then the caller
-// calls cleanUp after it has left mu; else the last unpin does. The caller holds mu; the index is not busy.
+// dropBlock unlinks a block and marks it busy until reclaimBlock. It reports whether the block is
+// unreferenced. If so, the caller must call reclaimBlock after releasing mu; otherwise the last
+// releaseBlock does. The caller must hold mu, and the block must not be busy.
 func (s *Store) drop(f *file, b *block) (idle bool) {
 	s.forgetBlock(f, b)
 	f.setBusy(b.index, &busy{done: s.h.NewEvent()})
 	return b.pins == 0
 }
 
-// setBusy begins exclusive work on an index that has none. The caller holds mu.
-// Whoever sets the entry ends it, by endBusy or cleanUp, on every way out: readers and writers of the index wait
-// for it.
+// markBusy starts exclusive work on a block that is not busy. The caller must hold mu, and must
+// eventually call clearBusy or reclaimBlock, because readers and writers wait for the marker.
 func (f *file) setBusy(index uint32, w *busy) {
 	if f.busy == nil {
 		f.busy = map[uint32]*busy{}
@@ -32,15 +33,14 @@ func (f *file) setBusy(index uint32, w *busy) {
 	f.busy[index] = w
 }
 
-// cleanUp gives a dropped block's room back.
-// It comes once for each drop, after the last pin, and ends the index's busy entry. It does I/O: the caller holds no
-// lock.
+// reclaimBlock frees the space of a dropped block and clears its busy marker. It must be called
+// exactly once per dropBlock, after the last reference is released, with no locks held.
 func (s *Store) cleanUp(f *file, b *block) {
 	s.vacate(f, b, b.tier)
 	s.endBusy(f, b.index)
 }
 
-// endBusy ends exclusive work on an index and lets waiters look again.
+// clearBusy ends exclusive work on a block and wakes the goroutines waiting for it.
 func (s *Store) endBusy(f *file, index uint32) {
 	s.mu.Lock()
 	end := s.takeBusy(f, index)
@@ -48,9 +48,9 @@ func (s *Store) endBusy(f *file, index uint32) {
 	end()
 }
 
-// takeBusy is endBusy under mu; its result wakes the waiters, without mu.
-// Every end replaces s.room, also that of a write that took no room: whoever waits looks again, which is cheap, and a room that
-// nobody told of would be waited for until the timeout.
+// clearBusyLocked is clearBusy for callers that hold mu. The caller must call wake after releasing
+// mu. It always signals spaceFreed, because a spurious wakeup is cheap and a missed one makes a
+// writer time out.
 func (s *Store) takeBusy(f *file, index uint32) (wake func()) {
 	w, room := f.busy[index], s.room
 	delete(f.busy, index)

@@ -7,13 +7,12 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// CheckResult is what Check found.
-// Pages counts what was looked at, bad ones included; Bytes are of the same pages.
+// CheckResult is the result of Check. Pages and Bytes include the bad pages.
 type CheckResult struct{ Pages, BadPages, Bytes int64 }
 
-// Check reads and verifies everything that is held of a file version. Bad pages are dropped.
-// It waits for nobody: blocks that are being written, moved or dropped are left out. A page that the disk does not give
-// and that only this worker has ends it with the disk's error, with what was found until then.
+// Check verifies the checksums of all cached pages of a file version and drops the bad ones. It
+// skips blocks that are being written, moved or dropped. If an unpersisted page cannot be read,
+// Check returns the disk error along with the results so far.
 func (s *Store) Check(ctx context.Context, id dfs.FileVersion) (r CheckResult, err error) {
 	s.mu.Lock()
 	f, ok := s.files.get(id)
@@ -30,8 +29,8 @@ func (s *Store) Check(ctx context.Context, id dfs.FileVersion) (r CheckResult, e
 	return r, nil
 }
 
-// checkBlock verifies one block's pages, at pace when there is one. It pins the block for a page at a time, so that it
-// does not keep it from being evicted.
+// checkBlock verifies the pages of one block, waiting for ticker after each if it is not nil. It
+// references the block for only one page at a time, so it does not delay eviction.
 func (s *Store) checkBlock(ctx context.Context, f *file, index uint32, pace *host.Ticker, r *CheckResult) error {
 	s.mu.Lock()
 	var pages []int
@@ -55,8 +54,7 @@ func (s *Store) checkBlock(ctx context.Context, f *file, index uint32, pace *hos
 	return nil
 }
 
-// checkPage verifies one page if it is still held. It is not a use, as far as eviction goes.
-// The page is looked up anew under mu, since the block may have been dropped, moved or written anew since its list was made.
+// checkPage verifies one page if it is still cached. It does not count as an access for eviction.
 func (s *Store) checkPage(ctx context.Context, f *file, index uint32, page int, r *CheckResult) error {
 	s.mu.Lock()
 	b := f.blocks.get(index)
@@ -76,7 +74,7 @@ func (s *Store) checkPage(ctx context.Context, f *file, index uint32, page int, 
 	_, err := s.readVerified(ctx, held{f, b}, stored, stored.start, (*room)[:bytes])
 	if s.beyondUse(held{f, b}, err) {
 		r.BadPages++
-		_ = s.dropPage(ctx, held{f, b}, page, &Ref{File: f.id}) // it is counted and logged; who reads it next is told
+		_ = s.dropPage(ctx, held{f, b}, page, &Ref{File: f.id}) // dropPage logs and counts the loss.
 		return nil
 	}
 	return err

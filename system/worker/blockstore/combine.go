@@ -2,10 +2,11 @@ package blockstore
 
 import "hash/crc32"
 
-// chunkShift applies "append chunkBytes zero bytes" to a CRC32C, a byte at a time: the sum of a page is then made of its
-// chunks' sums without reading the page twice. (It is zlib's crc32_combine with the operator for one length precomputed.)
+// chunkShift holds lookup tables that append chunkBytes zero bytes to a CRC32C. With them a page's
+// checksum is computed from those of its chunks without a second pass over the data. This is zlib's
+// crc32_combine with the operator precomputed for one length.
 var chunkShift = func() (tables [4][256]uint32) {
-	var operator [32]uint32 // of one zero bit
+	var operator [32]uint32 // appends one zero bit
 	operator[0] = crc32.Castagnoli
 	for i := 1; i < 32; i++ {
 		operator[i] = 1 << (i - 1)
@@ -25,7 +26,7 @@ var chunkShift = func() (tables [4][256]uint32) {
 	return tables
 }()
 
-// apply multiplies a vector by a matrix over GF(2).
+// gf2Multiply multiplies a vector by a matrix over GF(2).
 func apply(matrix *[32]uint32, v uint32) (out uint32) {
 	for i := 0; v != 0; i++ {
 		if v&1 != 0 {
@@ -36,7 +37,8 @@ func apply(matrix *[32]uint32, v uint32) (out uint32) {
 	return out
 }
 
-// appendChunk is the sum of what before sums, followed by a whole chunk whose sum is chunk.
+// combineChecksums returns the CRC32C of data with checksum before followed by a full chunk with
+// checksum chunk.
 func appendChunk(before, chunk uint32) uint32 {
 	return chunkShift[0][before&0xff] ^ chunkShift[1][before>>8&0xff] ^ chunkShift[2][before>>16&0xff] ^
 		chunkShift[3][before>>24] ^ chunk

@@ -7,15 +7,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Commit makes the write visible. persisted says that the under store has it; if not, it is synced first (INV-3). It
-// answers the indexes of the blocks that are complete, as far as the length is known.
+// Commit makes the write visible and returns the indexes of its complete blocks. persisted
+// indicates that the under store has the data; otherwise Commit syncs the data, then the records
+// and header, and then the directory, before it updates the index. ctx bounds waits for locks but
+// does not interrupt a sync. The caller must call Abort afterwards in any case.
 //
-// That a file is unpersisted is known before anything of it is visible, and that it is persisted only once all has
-// succeeded: what was there before must not become evictable by a commit that fails. A crash before the header leaves
-// data without records, which is nothing; between headers of two tiers, the blocks of one, which the client was not told
-// of, and unpersisted if either header says so.
-// The order is: data synced, then records, then the header, then memory. A failure at any step leaves staged
-// blocks to Abort, which the caller calls in any case; ctx ends the waits for files, not a sync that has begun.
+// The file is marked unpersisted before any data becomes visible, and persisted only after every
+// step has succeeded, so a failed commit never makes existing data evictable. A crash between the
+// headers of two tiers leaves the blocks of one tier, which were never acknowledged.
 func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
 	s := w.s
 	s.mu.Lock()
@@ -54,8 +53,9 @@ func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
 	return w.install(persisted)
 }
 
-// endFile makes w.next the file's end: only a file's last page may be short, and a version's content is what its last
-// writer sent. What is held behind it is of an earlier attempt, which may have come back in a crash.
+// truncate makes w.next the length of the file. Only the last page of a file may be short, so
+// blocks beyond it belong to an earlier write attempt, possibly restored by a crash, and are
+// dropped.
 func (w *Writer) endFile() error {
 	s, f := w.s, w.file
 	last, _ := w.endless().locate(w.next - 1)
@@ -64,7 +64,7 @@ func (w *Writer) endFile() error {
 	for index := range f.busy {
 		if index > last {
 			s.mu.Unlock()
-			return dfs.Errorf(dfs.Conflict, "write", w.ref.describe(), "it ends at %d, and block %d is in use: two writers have one version", w.next, index)
+			return dfs.Errorf(dfs.Conflict, "write", w.ref.describe(), "the write ends at %d, but block %d is in use: two writers are writing the same version", w.next, index)
 		}
 	}
 	for _, index := range f.indexes() {
@@ -80,9 +80,9 @@ func (w *Writer) endFile() error {
 	return nil
 }
 
-// syncAbsence makes durable that the other tiers have nothing of the blocks: an earlier attempt of the same write may have
-// been there, and its erasure is not synced by itself. If a crash brought it back, recovery would take the faster tier's
-// blocks, which were never committed or are older, and erase these.
+// syncOtherTiers makes the erasure of earlier write attempts durable on the tiers that this write
+// did not use. Otherwise a crash could restore stale blocks on a faster tier, and recovery would
+// prefer them to the committed ones.
 func (w *Writer) syncAbsence(ctx context.Context, written []int) error {
 	s := w.s
 	for t := range s.tiers {
@@ -104,9 +104,9 @@ func (w *Writer) syncAbsence(ctx context.Context, written []int) error {
 	return nil
 }
 
-// syncErased syncs a pair's records if there is a pair, and its directory if there is one.
-// The caller has marked the pair as kept, so that it is not removed meanwhile; this gives the mark back.
-// The directory is synced also without a pair: a pair that was removed a moment ago has left names that a crash could bring back.
+// syncErasure syncs the meta file if pair is true, and the subdirectory if dir is true. The
+// subdirectory matters even without a pair, because a crash could restore a recently removed one.
+// If pair is true, the caller must have called retainPair, which syncErasure undoes.
 func (s *Store) syncErased(ctx context.Context, f *file, tierIndex int, pair, dir bool) error {
 	if pair {
 		defer s.unkeep(f, tierIndex)
@@ -127,8 +127,8 @@ func (s *Store) syncErased(ctx context.Context, f *file, tierIndex int, pair, di
 	return s.diskErrorOrNil(tierIndex, syncDir(s.tiers[tierIndex].FS(), path), "sync directory", path)
 }
 
-// record writes the records of what lies on one tier, between the syncs that INV-3 asks for.
-// The header comes behind the records, so that a new file's pages count only when there is somebody to say whose they are.
+// writeRecords writes the page records of the blocks on one tier and then the header. For
+// unpersisted data it syncs the data first and the whole pair afterwards.
 func (w *Writer) record(ctx context.Context, tierIndex int, g geometry, persisted bool) error {
 	s := w.s
 	bk, err := s.use(ctx, w.file, tierIndex)
@@ -159,8 +159,8 @@ func (w *Writer) record(ctx context.Context, tierIndex int, g geometry, persiste
 	return s.syncPair(bk)
 }
 
-// recordsOf is the block's part of a meta file.
-// Pages that the block does not have get zeros, which are no record: what an earlier attempt left there is overwritten.
+// encodeBlockRecords returns a block's part of the meta file. Missing pages get zeros, which
+// overwrite the records of earlier write attempts.
 func recordsOf(id dfs.FileVersion, g geometry, b *block) []byte {
 	all := make([]byte, geometry{g.blockSize, b.end}.pagesIn(b.index)*recordBytes)
 	for _, page := range b.pageList() {
@@ -174,11 +174,11 @@ func recordsOf(id dfs.FileVersion, g geometry, b *block) []byte {
 	return all
 }
 
-// install puts the staged blocks among the others.
-// From here on readers see the blocks, and the evictor may take them if they are persisted. A tier that failed since
-// its blocks were synced makes the commit fail as a whole: part of a write is no write.
-// The busy entries end under the same lock as the blocks appear: Free leaves a busy block to the entry's owner, and this
-// one has nothing left to do with it.
+// publish adds the staged blocks to the index, which makes them readable and, if persisted,
+// evictable. It fails without adding any if one of their tiers is no longer writable.
+//
+// The busy markers must be cleared in the same critical section, because Free leaves a busy block
+// for the marker's owner to reclaim, and the writer does not check again.
 func (w *Writer) install(persisted bool) (complete []uint32, err error) {
 	s := w.s
 	s.mu.Lock()

@@ -9,29 +9,32 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// Config is what a store is made of. Zero fields take the defaults.
+// Config configures a Store. Zero fields take their defaults.
 type Config struct {
-	Tiers        []tier.Config // the fastest first
+	Tiers        []tier.Config // fastest first
 	Policy       string        // see eviction.New
-	MaxOpenFiles int           // backing pairs kept open; 1024 (two descriptors each)
-	// WriteWait is how long a write waits for the evictor when nothing is free, FillWait a cache fill; 5 s and 100 ms. A
-	// fill that finds no room is not kept, a write is refused.
+	MaxOpenFiles int           // limit on open pairs, which use two descriptors each; default 1024
+	// WriteWait and FillWait are how long a write and a cache fill wait for the evictor to free
+	// space. After that, a write fails and a fill is skipped. The defaults are 5 s and 100 ms.
 	WriteWait, FillWait time.Duration
-	// DemoteBytesPerSecond bounds moves to a lower tier; what would exceed it is dropped instead. 256 MiB; negative: none move.
+	// DemoteBytesPerSecond limits moves to a slower tier; victims beyond the limit are dropped. The
+	// default is 256 MiB. A negative value disables demotion.
 	DemoteBytesPerSecond int64
-	// PromoteBytesPerSecond bounds moves to the fastest tier; what would exceed it waits for a later read. 64 MiB; negative: none move.
+	// PromoteBytesPerSecond limits moves to the fastest tier; blocks beyond the limit are promoted
+	// by a later read. The default is 64 MiB. A negative value disables promotion.
 	PromoteBytesPerSecond int64
-	// ScrubBytesPerSecond is the pace of the background check of everything held. 8 MiB; negative: none.
+	// ScrubBytesPerSecond is the rate of background checksum verification. The default is 8 MiB. A
+	// negative value disables scrubbing.
 	ScrubBytesPerSecond int64
-	// MaxChanges bounds the changes kept for the next report; past it everything is reported anew. 100,000 blocks.
+	// MaxChanges limits the block changes buffered for TakeChanges. The default is 100,000.
 	MaxChanges int
-	// Claim, if not nil, is called for each tier before its files are read. A Conflict or Corrupted error makes Open
-	// fail. After a ReadOnly error the tier is only read, and after any other error it counts as failed.
+	// AttachTier, if not nil, is called for each tier before its files are read. A Conflict or
+	// Corrupted error makes Open fail. ReadOnly makes the tier read-only, and any other error marks
+	// it as failed.
 	Claim  func(*tier.Tier) error
 	Logger *slog.Logger
 }
 
-// setDefaults fills in what is zero. The budgets of background work are such that a disk of today hardly notices them.
 func (c *Config) setDefaults() {
 	setDefault(&c.MaxOpenFiles, 1024)
 	setDefault(&c.WriteWait, 5*time.Second)
@@ -45,7 +48,7 @@ func (c *Config) setDefaults() {
 	}
 }
 
-// setDefault sets what is zero, so zero cannot be configured: where none is meant, a negative number says it.
+// setDefault sets *field to value if it is zero.
 func setDefault[T comparable](field *T, value T) {
 	var zero T
 	if *field == zero {
@@ -53,27 +56,27 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// Ref names a file version and says what its owner knows of it.
+// Ref identifies a file version and carries the caller's view of its metadata.
 type Ref struct {
 	File      dfs.FileVersion
-	Length    int64 // bytes; ignored by Writer
+	Length    int64 // in bytes; ignored by Writer
 	BlockSize int64
-	Persisted bool // the under store has it
+	Persisted bool // the under store has this version
 	Pinned    bool
-	Name      string // for messages: where it lies in the namespace or under store
+	Name      string // path, for error messages
 }
 
 func (r *Ref) geometry() geometry { return geometry{r.BlockSize, r.Length} }
 
-// Check tells whether the reference can be used at all: it comes from the network.
+// Check returns InvalidArgument if the reference, which comes from the network, is malformed.
 func (r *Ref) Check(op string) error {
 	if r.File.Inode == 0 || !r.geometry().valid() {
-		return dfs.Errorf(dfs.InvalidArgument, op, r.describe(), "block size %d, length %d: the reference is broken; stat the file again", r.BlockSize, r.Length)
+		return dfs.Errorf(dfs.InvalidArgument, op, r.describe(), "invalid file reference with block size %d and length %d: stat the file again", r.BlockSize, r.Length)
 	}
 	return nil
 }
 
-// describe is how messages name the file: by its path if the reference has it.
+// describe returns the file's path, or its ID if the path is unknown.
 func (r *Ref) describe() string {
 	if r.Name != "" {
 		return r.Name
@@ -81,23 +84,24 @@ func (r *Ref) describe() string {
 	return r.File.String()
 }
 
-// PageSpan is the range [start, end) of the page that holds offset. Pages do not cross blocks, and end with the file.
+// PageSpan returns the range [start, end) of the page that contains offset. A page ends early at
+// the end of a block or of the file.
 func (r *Ref) PageSpan(offset int64) (start, end int64) {
 	g := r.geometry()
 	return g.span(g.locate(offset))
 }
 
-// Counters count what a store did since it was opened.
+// Counters holds statistics since the store was opened.
 type Counters struct {
-	Hits, Misses    atomic.Int64 // pages asked for
-	Filled          atomic.Int64 // pages
-	FillsRefused    atomic.Int64 // pages that found no room
+	Hits, Misses    atomic.Int64 // page lookups
+	Filled          atomic.Int64 // pages cached by Fill
+	FillsRefused    atomic.Int64 // pages that Fill could not cache
 	EvictedBlocks   atomic.Int64
 	EvictedBytes    atomic.Int64
 	DemotedBlocks   atomic.Int64
 	PromotedBlocks  atomic.Int64
-	BadPages        atomic.Int64 // whose checksum failed
-	LostPages       atomic.Int64 // of BadPages, those that only this worker had
+	BadPages        atomic.Int64 // pages that failed verification
+	LostPages       atomic.Int64 // bad pages that were unpersisted
 	ScrubbedPages   atomic.Int64
 	RecoveredBlocks atomic.Int64
 }

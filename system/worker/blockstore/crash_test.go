@@ -18,8 +18,8 @@ const (
 	smallBlock  = 64 << 10
 )
 
-// work is a fixed piece of work in which a store does everything that it does to a disk. acknowledged is what only it has,
-// as its clients know; before is called at each such moment's end.
+// runWorkload exercises every kind of disk operation of the store. It keeps acknowledged up to date
+// with the unpersisted files that must survive a crash.
 func work(t *testing.T, s *blockstore.Store, acknowledged map[dfs.InodeID]bool) {
 	for inode := dfs.InodeID(1); inode <= 3; inode++ {
 		fill(t, s, ref(inode, smallLength, smallBlock), 0, smallLength)
@@ -30,16 +30,16 @@ func work(t *testing.T, s *blockstore.Store, acknowledged map[dfs.InodeID]bool) 
 		}
 		acknowledged[inode] = true
 	}
-	w, err := s.NewWriter(*ref(21, 0, smallBlock)) // one that is given up
+	w, err := s.NewWriter(*ref(21, 0, smallBlock)) // an aborted write
 	must(t, err)
 	must(t, w.Append(t.Context(), 0, content(21, 0, smallLength)))
 	w.Abort()
-	delete(acknowledged, 12) // from here on the under store has it
+	delete(acknowledged, 12) // The file is persisted from here on.
 	must(t, s.SetPersisted(t.Context(), 12, 1))
 	must(t, s.SetPinned(t.Context(), 1, 0, true))
 	delete(acknowledged, 13)
 	s.Free(13, 0)
-	if _, err := write(t, s, ref(13, smallLength, smallBlock), false); err != nil { // and again
+	if _, err := write(t, s, ref(13, smallLength, smallBlock), false); err != nil { // Rewrite the freed file.
 		t.Fatal(err)
 	}
 	acknowledged[13] = true
@@ -47,9 +47,9 @@ func work(t *testing.T, s *blockstore.Store, acknowledged map[dfs.InodeID]bool) 
 	s.Promote(ref(3, smallLength, smallBlock), 0)
 }
 
-// TestCrashAtEveryOperation takes the disk as a power cut would leave it before each operation of a piece of work, with
-// nothing, some or all of what was not synced, and starts on it. What was acknowledged is all there, no wrong byte is
-// served, what is held is what is accounted for, and nothing stays on the disk when all is freed.
+// TestCrashAtEveryOperation simulates a power loss before each disk operation of a workload,
+// keeping none, some or all of the unsynced data. It checks that acknowledged writes survive, no
+// wrong data is served, and freeing all files leaves no space in use.
 func TestCrashAtEveryOperation(t *testing.T) {
 	for at := 1; ; at++ {
 		memory := vfs.NewCrashableMem()
@@ -92,11 +92,11 @@ func TestCrashAtEveryOperation(t *testing.T) {
 			}
 			for _, ti := range after.Tiers() {
 				if ti.UsedBytes != 0 || ti.Failed {
-					t.Errorf("operation %d: all is freed and %v", at, ti)
+					t.Errorf("operation %d: tier after freeing all files: %v", at, ti)
 				}
 			}
 			if left := files(fs); len(left) != 0 {
-				t.Errorf("operation %d: all is freed and %v are left", at, left)
+				t.Errorf("operation %d: left on disk after freeing all files: %v", at, left)
 			}
 			after.Close()
 		}
@@ -106,8 +106,9 @@ func TestCrashAtEveryOperation(t *testing.T) {
 	}
 }
 
-// TestDamageAnywhere flips a bit, or cuts a file off, at a random place of a random file of either sort, and starts on it.
-// No wrong byte is served, every other file is whole, and the scrub's check counts what it drops.
+// TestDamageAnywhere corrupts or truncates a random data or meta file and restarts the store. It
+// checks that no wrong data is served, other files are intact, and Check counts the pages that it
+// drops.
 func TestDamageAnywhere(t *testing.T) {
 	for seed := range uint64(60) {
 		random := rand.New(rand.NewPCG(seed, 21))
@@ -129,7 +130,7 @@ func TestDamageAnywhere(t *testing.T) {
 			hit := strings.Contains(victim, nameOf(inode))
 			n := readable(t, s, ref(inode, smallLength, smallBlock))
 			if !hit && (n != 2 || result.BadPages != 0) || int64(n) != result.Pages-result.BadPages {
-				t.Errorf("seed %d: %s was damaged; of file %d are %d pages readable, check found %+v", seed, victim, inode, n, result)
+				t.Errorf("seed %d: after damaging %s, file %d has %d readable pages; Check returned %+v", seed, victim, inode, n, result)
 			}
 			if n := fill(t, s, ref(inode, smallLength, smallBlock), 0, smallLength); n != 2 || readable(t, s, ref(inode, smallLength, smallBlock)) != 2 {
 				t.Errorf("seed %d: file %d cannot be filled again: %d pages", seed, inode, n)
@@ -139,7 +140,7 @@ func TestDamageAnywhere(t *testing.T) {
 	}
 }
 
-// spoil flips a bit of a file, or writes it anew up to a random place.
+// corruptFile flips a random bit of a file or truncates it at a random offset.
 func spoil(t *testing.T, fs vfs.FS, name string, random *rand.Rand) {
 	t.Helper()
 	info, err := fs.Stat(name)

@@ -9,15 +9,15 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// diskError converts what a disk answered about one file. A read-only disk is only read from then on, one with bad
-// files is given up when there are too many of them (tier.BadFile); a full disk and too many open files say nothing of the disk. What the error
-// means for the file is the caller's to settle: nothing may be believed to be on the disk that was not written.
+// diskError converts an I/O error on one file to a dfs.Error and updates the tier's health. EROFS
+// makes the tier read-only, and errors in too many files fail it (see tier.Tier.RecordFileError). A
+// full disk or a lack of descriptors does not affect the tier. The caller must not hold mu.
 func (s *Store) diskError(tierIndex int, err error, op, path string) error {
 	converted := tier.Convert(err, op, path)
 	switch dfs.KindOf(converted) {
 	case dfs.ReadOnly:
 		if t := s.tiers[tierIndex]; t.Freeze(converted) {
-			s.log.Error("a tier takes no writes and is only read until restart; what it cannot erase comes back then, and may be evicted once the master has heard of it",
+			s.log.Error("a tier is read-only until restart; blocks freed in the meantime will reappear after the restart",
 				"tier", t.Name(), "directory", t.Dir(), "error", converted)
 		}
 	case dfs.Unavailable:
@@ -25,14 +25,15 @@ func (s *Store) diskError(tierIndex int, err error, op, path string) error {
 		if t := s.tiers[tierIndex]; t.BadFile(s.h.Now(), pair) {
 			s.failTier(tierIndex, converted)
 		} else if t.Failed() == nil {
-			s.log.Warn("a disk has an error in a file", "tier", t.Name(), "error", converted)
+			s.log.Warn("I/O error in a cache file", "tier", t.Name(), "error", converted)
 		}
 	}
 	return converted
 }
 
-// fatalDiskError is diskError where one error is enough to give the tier up: what cannot be erased would come back with the
-// next start, in place of what was written since, and a directory that cannot be listed hides what it has.
+// fatalDiskError is like diskError but fails the tier on the first I/O error. It is used when an
+// erase fails, since stale data would reappear after a restart, and when a directory cannot be
+// listed.
 func (s *Store) fatalDiskError(tierIndex int, err error, op, path string) error {
 	converted := s.diskError(tierIndex, err, op, path)
 	if dfs.IsKind(converted, dfs.Unavailable) {
@@ -41,17 +42,15 @@ func (s *Store) fatalDiskError(tierIndex int, err error, op, path string) error 
 	return converted
 }
 
-// failTier gives a tier up: its blocks are forgotten and reported as removed; other tiers go on.
-// It is called by whoever met the error, in any state of its own work, but not with mu held. Blocks that nobody uses go
-// at once. One that is being read goes with its last reader, whose read fails or finds it in the disk's cache and is
-// checked as always. One with a busy entry is found dead by the entry's owner. The tier takes no reservations from the
-// first line on, so what is written meanwhile ends in an error or on another tier.
+// failTier takes a tier out of service, dropping its blocks and reporting them as removed.
+// Referenced blocks are reclaimed by their last reader, and busy blocks by the owner of the marker.
+// Concurrent writes fail or use another tier. The caller must not hold mu.
 func (s *Store) failTier(tierIndex int, cause error) {
 	t := s.tiers[tierIndex]
 	if !t.Fail(cause) {
 		return
 	}
-	s.log.Error("a tier failed and is given up until restart; its pages are fetched again elsewhere", "tier", t.Name(), "directory", t.Dir(), "error", cause)
+	s.log.Error("a tier failed and is out of service until restart; its data will be fetched again", "tier", t.Name(), "directory", t.Dir(), "error", cause)
 	s.mu.Lock()
 	var idle []held
 	for _, f := range s.allFiles() {
@@ -59,7 +58,7 @@ func (s *Store) failTier(tierIndex int, cause error) {
 			b := f.blocks.get(index)
 			switch {
 			case b.tier != tierIndex:
-			case f.busy[index] != nil: // the owner of the busy entry finds it dead
+			case f.busy[index] != nil: // The marker's owner reclaims the block.
 				s.forgetBlock(f, b)
 			case s.drop(f, b):
 				idle = append(idle, held{f, b})
@@ -72,9 +71,8 @@ func (s *Store) failTier(tierIndex int, cause error) {
 	}
 }
 
-// makeDir makes one of a tier's subdirectories, durably, once: which are there is remembered, so that a new pair costs
-// no system call for it.
-// Two tasks may both make it, which does no harm.
+// makeDir durably creates one of a tier's subdirectories unless it is known to exist. Concurrent
+// calls are harmless.
 func (s *Store) makeDir(tierIndex int, sub byte) error {
 	s.mu.Lock()
 	known := s.dirs[tierIndex].has(sub)
@@ -95,7 +93,7 @@ func (s *Store) makeDir(tierIndex int, sub byte) error {
 	return nil
 }
 
-// syncDir makes the names in a directory durable.
+// syncDir makes a directory's entries durable.
 func syncDir(fs vfs.FS, dir string) error {
 	d, err := fs.OpenDir(dir)
 	if err != nil {

@@ -17,14 +17,14 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// trouble is a disk that fails as a test says.
+// faultyDisk injects errors into a file system.
 type trouble struct {
 	mu    sync.Mutex
-	fails func(op errorfs.Op) error // nil: it works
-	met   int                       // errors so far
+	fails func(op errorfs.Op) error // nil for no errors
+	met   int                       // errors injected so far
 }
 
-// on makes a disk of fs that works until set is called.
+// wrap returns fs with error injection, which is off until set is called.
 func (d *trouble) on(fs vfs.FS) vfs.FS {
 	return errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		d.mu.Lock()
@@ -52,7 +52,8 @@ func (d *trouble) count() int {
 	return d.met
 }
 
-// failing fails operations of the kinds, or of every kind without any, on paths that contain part.
+// failing returns an injector that fails the given kinds of operation, or all if none are given, on
+// paths that contain part.
 func failing(err error, part string, kinds ...errorfs.OpKind) func(errorfs.Op) error {
 	return func(op errorfs.Op) error {
 		if !strings.Contains(op.Path, part) {
@@ -70,11 +71,11 @@ func failing(err error, part string, kinds ...errorfs.OpKind) func(errorfs.Op) e
 	}
 }
 
-// nameOf is a part of the paths of a file version's pair.
+// pairName returns a substring of the paths of a file's pair.
 func nameOf(inode dfs.InodeID) string { return fmt.Sprintf("%016x-", uint64(inode)) }
 
-// TestFailedDisk: a disk of which everything fails is given up within a few requests. It loses only its own pages, which
-// are reported as removed; the other disk takes what comes.
+// TestFailedDisk checks that a tier whose disk fails every operation is taken out of service within
+// a few requests, that its blocks are reported as removed, and that the other tier takes over.
 func TestFailedDisk(t *testing.T) {
 	var disk trouble
 	s := open(t, newNode(disk.on(vfs.NewMem())), tiers(20, 20))
@@ -88,11 +89,11 @@ func TestFailedDisk(t *testing.T) {
 			refused++
 		}
 		if inode > 30 {
-			t.Fatal("the disk is not given up")
+			t.Fatal("the tier was not marked as failed")
 		}
 	}
 	if refused > tier.MaxBadFiles {
-		t.Errorf("%d requests were refused before the disk was given up", refused)
+		t.Errorf("%d fills failed before the tier was marked as failed", refused)
 	}
 	if n := readable(t, s, r); n != 0 {
 		t.Errorf("%d pages from a failed disk", n)
@@ -110,12 +111,12 @@ func TestFailedDisk(t *testing.T) {
 	fill(t, s, ref(40, mib, mib), 0, mib)
 	s.Free(1, 0)
 	if n := disk.count(); n != met {
-		t.Errorf("the failed disk was asked %d times more", n-met)
+		t.Errorf("the failed disk received %d more operations", n-met)
 	}
 }
 
-// TestOneBadFile: errors of one file, however many, cost that file's page and nothing else. A cached page is dropped and can
-// be filled again; one that only this worker has stays, in case that the disk gives it later.
+// TestOneBadFile checks that repeated I/O errors in one file do not fail the tier. A persisted page
+// is dropped and can be refilled; an unpersisted page is kept.
 func TestOneBadFile(t *testing.T) {
 	var disk trouble
 	s := open(t, newNode(disk.on(vfs.NewMem())), tiers(40))
@@ -132,7 +133,7 @@ func TestOneBadFile(t *testing.T) {
 	p := make([]byte, mib)
 	for range 3 * tier.MaxBadFiles {
 		if _, hit, err := s.Read(t.Context(), owned, 0, p); hit || !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), nameOf(2)) {
-			t.Fatalf("a page that only this worker has: hit %v, %v", hit, err)
+			t.Fatalf("read of an unpersisted page: hit %v, %v", hit, err)
 		}
 	}
 	if _, err := s.Check(t.Context(), owned.File); !dfs.IsKind(err, dfs.Unavailable) {
@@ -147,21 +148,21 @@ func TestOneBadFile(t *testing.T) {
 	}
 	disk.set(nil)
 	if s.Tiers()[0].Failed {
-		t.Fatal("the tier was given up for two bad files")
+		t.Fatal("two bad files failed the tier")
 	}
 	if n, m := readable(t, s, owned), readable(t, s, other); n != 2 || m != 2 {
-		t.Errorf("%d pages of the worker's own file, %d of another one", n, m)
+		t.Errorf("%d pages of the unpersisted file and %d of the other are readable, want 2 each", n, m)
 	}
 	if n := fill(t, s, cached, 0, cached.Length); n != 2 || readable(t, s, cached) != 2 {
 		t.Errorf("%d pages filled again", n)
 	}
-	if _, removed, _ := s.TakeChanges(); len(removed) != 0 { // removed and added again: the last word counts
+	if _, removed, _ := s.TakeChanges(); len(removed) != 0 { // The refill superseded the removal.
 		t.Errorf("removed %+v", removed)
 	}
 }
 
-// TestFailedWrites fails each kind of step of a client's write once. The client hears Unavailable (another worker may take
-// it) with the file's name, nothing of it is visible or in use, the tier lives, and the same write works afterwards.
+// TestFailedWrites fails each step of a write. It checks that the write returns Unavailable, leaves
+// nothing visible or reserved, does not fail the tier, and succeeds when retried.
 func TestFailedWrites(t *testing.T) {
 	for _, test := range []struct {
 		name      string
@@ -198,7 +199,8 @@ func TestFailedWrites(t *testing.T) {
 	}
 }
 
-// TestCannotErase: a disk that cannot forget is given up at once, since what it has would come back with the next start.
+// TestCannotErase checks that a failed erase fails the tier immediately, because the data would
+// reappear after a restart.
 func TestCannotErase(t *testing.T) {
 	for _, test := range []struct {
 		name string
@@ -206,7 +208,8 @@ func TestCannotErase(t *testing.T) {
 		free func(s *blockstore.Store)
 	}{
 		{"records", errorfs.OpFileWriteAt, func(s *blockstore.Store) {
-			w, err := s.NewWriter(*ref(1, 0, mib)) // drops one block of two: the pair stays, its records are erased
+			// Rewriting one of two blocks erases its records but keeps the pair.
+			w, err := s.NewWriter(*ref(1, 0, mib))
 			must(t, err)
 			defer w.Abort()
 			_ = w.Append(t.Context(), 0, content(1, 0, mib))
@@ -220,14 +223,14 @@ func TestCannotErase(t *testing.T) {
 			disk.set(failing(syscall.EIO, ".meta", test.kind))
 			test.free(s)
 			if !s.Tiers()[0].Failed {
-				t.Error("the tier goes on")
+				t.Error("the tier was not marked as failed")
 			}
 		})
 	}
 }
 
-// TestFullDisk: a disk that is full before its tier is refuses fills and writes, with a kind that says so, and costs neither
-// the tier nor what is on it.
+// TestFullDisk checks that ENOSPC and EDQUOT make fills fail and writes return NoSpace, without
+// failing the tier or losing data.
 func TestFullDisk(t *testing.T) {
 	for _, errno := range []error{syscall.ENOSPC, syscall.EDQUOT} {
 		var disk trouble
@@ -249,12 +252,12 @@ func TestFullDisk(t *testing.T) {
 		}
 		disk.set(nil)
 		if n := fill(t, s, ref(2, mib, mib), 0, mib); n != 1 {
-			t.Error("the disk has room again and takes nothing")
+			t.Error("a fill failed after the disk had space again")
 		}
 	}
 }
 
-// TestReadOnlyDisk: a disk that the kernel has mounted read-only is given up with the first write.
+// TestReadOnlyDisk checks that a tier stops accepting writes after the first EROFS.
 func TestReadOnlyDisk(t *testing.T) {
 	var disk trouble
 	s := open(t, newNode(disk.on(vfs.NewMem())), tiers(20, 20))
@@ -268,8 +271,8 @@ func TestReadOnlyDisk(t *testing.T) {
 	}
 }
 
-// TestRecoverBesideBadFile: a pair that cannot be read at the start stays on the disk; all others are taken in. When the
-// disk gives it again, so is it.
+// TestRecoverBesideBadFile checks that recovery skips an unreadable pair without removing it, and
+// recovers it at a later start.
 func TestRecoverBesideBadFile(t *testing.T) {
 	memory := vfs.NewMem()
 	s := open(t, newNode(memory), tiers(40))
@@ -313,12 +316,12 @@ func TestRecoverBesideBadFile(t *testing.T) {
 	}
 }
 
-// TestOpenBesideFailedTier: a disk that cannot be listed costs its tier; with no other one the store does not open, and
-// says why.
+// TestOpenBesideFailedTier checks that a tier that cannot be listed is marked as failed, and that
+// Open fails only if all tiers are.
 func TestOpenBesideFailedTier(t *testing.T) {
 	for _, test := range []struct {
 		part   string
-		fails  int // tiers
+		fails  int // number of failed tiers
 		opened bool
 	}{{"/MEM", 1, true}, {"/SSD", 1, true}, {"/", 2, false}} {
 		var disk trouble
@@ -343,8 +346,8 @@ func TestOpenBesideFailedTier(t *testing.T) {
 	}
 }
 
-// TestSurvivesEveryFailure fails one operation of the disk after the other, in a fixed piece of work, and checks at each
-// that nothing hangs or panics, no wrong byte is served, nothing acknowledged is lost, and room is not leaked.
+// TestSurvivesEveryFailure fails each disk operation of a workload in turn. It checks that nothing
+// hangs or panics, no wrong data is served, no acknowledged write is lost and no space leaks.
 func TestSurvivesEveryFailure(t *testing.T) {
 	for _, errno := range []error{syscall.EIO, syscall.ENOSPC} {
 		for at := 0; ; at++ {
@@ -358,7 +361,8 @@ func TestSurvivesEveryFailure(t *testing.T) {
 				if n++; n <= at {
 					return nil
 				}
-				if reached || errno == syscall.ENOSPC && op.Kind == errorfs.OpRemove { // which takes no space
+				if reached || errno == syscall.ENOSPC && op.Kind == errorfs.OpRemove {
+					// Remove cannot fail with ENOSPC.
 					return nil
 				}
 				reached = true
@@ -421,7 +425,8 @@ func TestSurvivesEveryFailure(t *testing.T) {
 	}
 }
 
-// TestMisread: what a disk reads wrong once and holds right is no bad page. It may be the only copy there is.
+// TestMisread checks that a transient checksum mismatch is retried rather than treated as
+// corruption.
 func TestMisread(t *testing.T) {
 	const at = 1*mib + 70_000
 	for _, persisted := range []bool{false, true} {
@@ -438,7 +443,7 @@ func TestMisread(t *testing.T) {
 			disk.set(func(op errorfs.Op) error {
 				if op.Kind == errorfs.OpFileReadAt && strings.HasSuffix(op.Path, ".data") {
 					if reads++; reads == 1 && wrong > 0 || reads == wrong+1 && wrong > 0 {
-						damage(t, fs, at, false) // the second time, it is right again
+						damage(t, fs, at, false) // The second call flips the bit back.
 					}
 				}
 				return nil
@@ -448,12 +453,12 @@ func TestMisread(t *testing.T) {
 			disk.set(nil)
 			if wrong < 3 {
 				if want := content(1, at-50, 100); !hit || err != nil || string(p) != string(want) || crc != crc32.Checksum(want, crc32.MakeTable(crc32.Castagnoli)) {
-					t.Errorf("persisted %v, read wrong %d times: hit %v, %v", persisted, wrong, hit, err)
+					t.Errorf("persisted %v, %d corrupt reads: hit %v, %v", persisted, wrong, hit, err)
 				}
 				continue
 			}
 			if hit || dfs.IsKind(err, dfs.Corrupted) == persisted || s.Counters.BadPages.Load() != 1 {
-				t.Errorf("persisted %v, read wrong %d times: hit %v, %v, %d bad pages", persisted, wrong, hit, err, s.Counters.BadPages.Load())
+				t.Errorf("persisted %v, %d corrupt reads: hit %v, %v, %d bad pages", persisted, wrong, hit, err, s.Counters.BadPages.Load())
 			}
 			break
 		}

@@ -9,17 +9,15 @@ import (
 
 var stateEvicted = host.NewProbe("a block is evicted")
 
-// evictInterval is how often the evictor looks without being asked while a tier has not enough room: what a reader lets go of
-// may be evicted then. With room everywhere whoever takes the last of it wakes the evictor.
+// The evictor polls every evictInterval while a tier is above its low watermark, because blocks
+// become evictable when readers release them. Otherwise it polls rarely and relies on being woken.
 const (
 	evictInterval     = time.Second
 	idleEvictInterval = 30 * time.Second
 )
 
-// evictLoop keeps every tier under its high watermark, and gives waiting writers room.
-// It is one task, so that two do not evict twice for the same want; whoever needs room wakes it through kick, which
-// holds one wish: the loop looks at all tiers each time.
-// It ends with the store. An eviction that has begun then is finished or left as a crash would leave it.
+// evictLoop keeps every tier below its high watermark and frees space for waiting writers, until
+// the store is closed. Only one goroutine runs it, so demand is never served twice.
 func (s *Store) evictLoop() {
 	pause := evictInterval
 	for s.ctx.Err() == nil {
@@ -36,9 +34,8 @@ func (s *Store) evictLoop() {
 	}
 }
 
-// evictTier evicts from the high watermark down to the low one, and as far as writers wait for room.
-// The two marks keep it from running for every page: it begins above one and stops below the other. A writer's wish is served
-// also between them, and for no more than it needs.
+// evictTier evicts down to the low watermark if the tier is above the high one. It also evicts as
+// much as waiting writers need.
 func (s *Store) evictTier(tierIndex int) {
 	t := s.tiers[tierIndex]
 	if t.Writable() != nil {
@@ -57,15 +54,13 @@ func (s *Store) evictTier(tierIndex int) {
 			s.recall(tierIndex)
 		}
 		if !s.evictOne(tierIndex) {
-			return // everything is pinned, unpersisted or in use: writers wait, then hear ResourceExhausted
+			return // Everything is pinned, unpersisted or in use; writers will time out.
 		}
 	}
 }
 
-// evictOne moves or drops the policy's next victim.
-// It is false only when nothing may go. A victim is moved down when the tier below has room and the budget allows, else
-// dropped, which costs a fetch if it is wanted again. The policy forgets it in either case; a move gives it a place
-// anew.
+// evictOne demotes or drops the policy's next victim. It demotes if a slower tier has space and the
+// rate limit allows it. It returns false if no block is evictable.
 func (s *Store) evictOne(tierIndex int) bool {
 	s.mu.Lock()
 	key, ok := s.policies[tierIndex].Evict(s.evictable)
@@ -86,7 +81,7 @@ func (s *Store) evictOne(tierIndex int) bool {
 	}
 	if f.blocks.get(key.Index) != b || !s.evictable(key) {
 		s.mu.Unlock()
-		return true // during the attempt to move it, it went by itself, is used again or was pinned: look for another
+		return true // The block was freed, referenced or pinned during the failed move.
 	}
 	stateEvicted.Reached(s.h)
 	s.Counters.EvictedBlocks.Add(1)
@@ -97,7 +92,8 @@ func (s *Store) evictOne(tierIndex int) bool {
 	return true
 }
 
-// evictable is INV-4. The caller holds mu.
+// evictable reports whether a block is persisted and is not pinned, busy, being read or in
+// passthrough. The caller must hold mu.
 func (s *Store) evictable(key dfs.BlockID) bool {
 	f, ok := s.files.get(key.File)
 	if !ok || f.pinned || !f.persisted || f.busy[key.Index] != nil {
@@ -107,9 +103,9 @@ func (s *Store) evictable(key dfs.BlockID) bool {
 	return b != nil && b.pins == 0 && f.backings[b.tier].lent == 0
 }
 
-// demoteTo is the next tier that has room for bytes without evicting for it, or -1. The caller holds mu.
-// It never makes a lower tier evict: what is pushed out there was used more lately than what comes. It spends from the
-// budget for the tier that it answers.
+// demotionTarget returns the next slower tier that can take bytes without evicting, and charges
+// them to the rate limit. It returns -1 if there is none or the limit is reached. The caller must
+// hold mu.
 func (s *Store) demoteTo(tierIndex int, bytes int64) int {
 	if !s.demoted.allows(s.h.Now(), s.config.DemoteBytesPerSecond, bytes) {
 		return -1
@@ -123,9 +119,8 @@ func (s *Store) demoteTo(tierIndex int, bytes int64) int {
 	return -1
 }
 
-// syncPair makes a pair's data, records and names durable, in this order.
-// The order matters for a file that only this worker has: names last, when what they lead to is there. The caller
-// uses the pair (Store.use).
+// syncPair makes a pair's data, records and directory entries durable, in that order. The caller
+// must have acquired the pair.
 func (s *Store) syncPair(b *backing) error {
 	name := s.nameOf(b.tier, b.file.id)
 	if err := b.data.Sync(); err != nil {
@@ -138,7 +133,7 @@ func (s *Store) syncPair(b *backing) error {
 	return s.diskErrorOrNil(b.tier, syncDir(fs, fs.PathDir(name)), "sync directory", name)
 }
 
-// diskErrorOrNil is diskError for calls whose success comes by the same way.
+// diskErrorOrNil is like diskError but accepts a nil error.
 func (s *Store) diskErrorOrNil(tierIndex int, err error, op, path string) error {
 	if err == nil {
 		return nil

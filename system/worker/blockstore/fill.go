@@ -6,11 +6,11 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Fill keeps one page that was read from the under store. stored is false when there is no room for it, when its block
-// is being written, or when its disk fails: the caller has the bytes and goes on.
-// The page's room is reserved before it is written and given back when it was not needed. Two fills of one page at a
-// time both write the same bytes to the same place, and the first to install it counts. ctx bounds the wait for room
-// and for the file's lock; the write itself is not interrupted.
+// Fill caches one page that was read from the under store and reports whether the page is now
+// cached. It returns false if there is no space, the block is busy or the disk fails.
+//
+// Concurrent fills of a page write the same bytes, and the first to finish installs it. ctx bounds
+// the waits for space and for the file's lock, but does not interrupt the write.
 func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (stored bool) {
 	g := ref.geometry()
 	index, page := g.locate(offset)
@@ -23,7 +23,7 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 		return false
 	}
 	if x.block == nil {
-		return true // it was there
+		return true // already cached
 	}
 	sums := sum(data)
 	err := s.writePage(ctx, x, g, page, data, &sums)
@@ -44,12 +44,12 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 	return err == nil
 }
 
-// pinForFill reserves room for a page and pins its block, making it if needed. A nil block with ok says that the page
-// is held already.
-// It tries twice, with a wait for room of at most FillWait in between. It refuses a block with an entry in busy, which
-// is about to be another content (a write) or gone (an eviction): a fill is never worth a wait for either.
-// What it returns with a block is counted already: room reserved, used raised, a pin taken. Every way out of Fill must settle
-// all three.
+// prepareFill reserves space for a page and references its block, creating the block if needed. It
+// returns a nil block and true if the page is already cached. It waits at most FillWait for space,
+// and fails immediately if the block is busy.
+//
+// The caller must release the block, and must undo the reservation and the increase of block.used
+// unless it installs the page.
 func (s *Store) pinForFill(ctx context.Context, ref *Ref, index uint32, page int, bytes int64) (x held, ok bool) {
 	for attempt := range 2 {
 		s.mu.Lock()
@@ -90,8 +90,8 @@ func (s *Store) pinForFill(ctx context.Context, ref *Ref, index uint32, page int
 	return x, false
 }
 
-// install makes a page visible. The caller holds mu and has reserved its room.
-// Its place in the policy is made or grown here, and not when the room was reserved: what has no page yet is nothing to evict.
+// installPage makes a page visible and charges it to the eviction policy. The caller must hold mu
+// and have reserved the page's space.
 func (s *Store) install(f *file, b *block, page int, sums *pageSums, pageBytes int64) {
 	b.set(f.geometry, page, sums, pageBytes)
 	s.policies[b.tier].Add(b.id(f), cost(pageBytes))
@@ -100,16 +100,16 @@ func (s *Store) install(f *file, b *block, page int, sums *pageSums, pageBytes i
 	}
 }
 
-// complete tells whether every page of the block is held. The caller holds mu.
-// Of a file whose length is not known no block is: pagesIn is then 0.
+// isComplete reports whether all pages of the block are cached. It returns false while the file's
+// length is unknown. The caller must hold mu.
 func (s *Store) complete(f *file, b *block) bool {
 	n := f.geometry.pagesIn(b.index)
 	return n > 0 && b.pages >= n
 }
 
-// writePage writes a page's bytes and then its record. The caller pins the block.
-// It does not sync: the under store has the page, and what a crash takes is fetched again. A record whose bytes
-// were lost fails the checksums when it is read.
+// writePage writes a page's data and then its record. The caller must hold a reference to the
+// block. It does not sync: after a crash, a record without its data fails verification and the page
+// is fetched again.
 func (s *Store) writePage(ctx context.Context, x held, g geometry, page int, data []byte, sums *pageSums) error {
 	b, err := s.use(ctx, x.file, x.block.tier)
 	if err != nil {
@@ -123,12 +123,12 @@ func (s *Store) writePage(ctx context.Context, x held, g geometry, page int, dat
 	return s.writeRecord(b, g.recordOffset(x.block.index, page), start, int64(len(data)), sums)
 }
 
-// writeData writes a page's bytes to an open pair. Without a record they are nothing.
-// What a kernel reads past this store is not written to: a mount may have taken it over, and there is no telling from here.
+// writeData writes a page's data to an open pair. It fails if the data file is in passthrough,
+// because a FUSE mount may have adopted the file.
 func (s *Store) writeData(b *backing, start int64, data []byte) error {
 	free, end := b.guard()
 	if !free {
-		return dfs.Errorf(dfs.Unavailable, "write page", s.nameOf(b.tier, b.file.id)+dataSuffix, "a mount of this machine has lent the file to its kernel: another worker can take the data")
+		return dfs.Errorf(dfs.Unavailable, "write page", s.nameOf(b.tier, b.file.id)+dataSuffix, "a FUSE mount on this machine is using the file for passthrough: use another worker")
 	}
 	defer end()
 	if _, err := b.data.WriteAt(data, start); err != nil {
@@ -137,7 +137,7 @@ func (s *Store) writeData(b *backing, start int64, data []byte) error {
 	return nil
 }
 
-// writeRecord writes the record of the page [start, start+length) at its place in the meta file.
+// writeRecord writes the record of the page [start, start+length) at offset at of the meta file.
 func (s *Store) writeRecord(b *backing, at, start, length int64, sums *pageSums) error {
 	r := record(b.file.id, start, length, sums)
 	if _, err := b.meta.WriteAt(r[:], at); err != nil {

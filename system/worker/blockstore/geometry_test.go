@@ -16,8 +16,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestPagesTileTheFile: from 0 to a file's end each page begins where the one before ended, is of its block alone, and has a record
-// of its own, whose place does not depend on how long the file is.
+// TestPagesTileTheFile checks that pages cover a file without gaps, never cross blocks, and have
+// distinct record offsets that do not depend on the file's length.
 func TestPagesTileTheFile(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 4))
 	for _, blockSize := range []int64{1, 1000, chunkBytes, dfs.PageSizeBytes, dfs.PageSizeBytes + 1, 1_500_000, 3*dfs.PageSizeBytes - 1, 64 << 20} {
@@ -30,7 +30,7 @@ func TestPagesTileTheFile(t *testing.T) {
 				start, end := g.span(block, page)
 				blockStart, blockEnd := g.blockSpan(block)
 				if start != at || end <= start || end-start > dfs.PageSizeBytes || start < blockStart || end > blockEnd {
-					t.Fatalf("%+v: page %d of block %d, [%d,%d), is the one at %d", g, page, block, start, end, at)
+					t.Fatalf("%+v: page %d of block %d, [%d,%d), does not start at %d", g, page, block, start, end, at)
 				}
 				if b, p := g.locate(end - 1); b != block || p != page {
 					t.Fatalf("%+v: the last byte of page %d/%d lies in %d/%d", g, block, page, b, p)
@@ -52,8 +52,8 @@ func TestPagesTileTheFile(t *testing.T) {
 	}
 }
 
-// TestGeometriesThatCannotBe: what comes from the network or a disk is refused before anything overflows, and the largest that is
-// taken does not.
+// TestGeometryLimits checks that invalid geometries are rejected and that the largest valid ones do
+// not overflow.
 func TestGeometriesThatCannotBe(t *testing.T) {
 	for _, g := range []geometry{{0, 1}, {-1, 1}, {math.MinInt64, 0}, {maxBlockBytes + 1, 0}, {1, -1}, {1, math.MaxUint32 + 1}, {1 << 30, maxFileBytes + 1}, {1 << 20, math.MaxInt64}} {
 		if g.valid() {
@@ -76,8 +76,8 @@ func TestGeometriesThatCannotBe(t *testing.T) {
 	}
 }
 
-// TestBlockAgainstMap: a block's bitmap, count, list and sums are those of a map of its pages, through any order of pages that come
-// and go; the span of a held page is the file's, also of a short last one (INV-6).
+// TestBlockAgainstMap compares a block's bitmap, page count, spans and checksums with a map, under
+// random insertions and removals.
 func TestBlockAgainstMap(t *testing.T) {
 	for seed := range uint64(40) {
 		random := rand.New(rand.NewPCG(seed, 6))
@@ -116,13 +116,13 @@ func TestBlockAgainstMap(t *testing.T) {
 			}
 		}
 		if _, end := b.span(g, pages-1); b.reach < end {
-			t.Fatalf("seed %d: written up to %d, to be erased up to %d", seed, end, b.reach)
+			t.Fatalf("seed %d: written up to %d, but writtenEnd is %d", seed, end, b.reach)
 		}
 	}
 }
 
-// TestSumsOfWholes: the sum that is made of chunks' sums is that of their bytes, so that a reader gets the same one whether a page
-// was read in one piece or not.
+// TestCombinedChecksums checks that the checksum combined from chunks equals that of the whole
+// data, and that verify detects missing checksums and flipped bits.
 func TestSumsOfWholes(t *testing.T) {
 	random := rand.New(rand.NewPCG(2, 2))
 	data := make([]byte, 5*chunkBytes+17)
@@ -139,18 +139,18 @@ func TestSumsOfWholes(t *testing.T) {
 			continue
 		}
 		if _, ok := verify(data[:n], sums[:(n-1)/chunkBytes]); ok {
-			t.Errorf("%d bytes are trusted with a sum too few", n)
+			t.Errorf("%d bytes passed verification with a missing checksum", n)
 		}
 		at := random.IntN(n)
 		data[at] ^= 4
 		if _, ok := verify(data[:n], sums[:]); ok {
-			t.Errorf("%d bytes with a wrong bit at %d pass", n, at)
+			t.Errorf("%d bytes passed verification with a flipped bit at %d", n, at)
 		}
 		data[at] ^= 4
 	}
 }
 
-// syncs notes which files below a directory are synced, and makes that fail when it is told to.
+// syncCountingFS counts, and optionally fails, the syncs of meta files below a directory.
 type syncs struct {
 	vfs.FS
 	below string
@@ -179,9 +179,9 @@ func (f syncedFile) Sync() error {
 	return f.File.Sync()
 }
 
-// TestAbsenceIsSynced: data that only this worker will have is acknowledged when the other tiers, which had blocks of the file,
-// have synced that they do not have these: else a crash could bring an older attempt back there. When they cannot, there is no
-// acknowledgement and nothing to see.
+// TestErasureIsSynced checks that committing unpersisted data syncs the file's meta file on other
+// tiers, so that a crash cannot restore an older attempt, and that the commit fails if that sync
+// does.
 func TestAbsenceIsSynced(t *testing.T) {
 	for _, broken := range []bool{false, true} {
 		fs := &syncs{FS: vfs.NewMem(), below: "/SSD"}

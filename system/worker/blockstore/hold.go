@@ -7,9 +7,10 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// hold finds or makes the file of ref and keeps it. The caller holds mu, and calls release later. It is nil when the
-// reference disagrees with what is held (another block size, or with create another length): such a file is not cached
-// twice. Readers do not change the length: theirs may be old, or a lie.
+// acquireFile returns the file of ref with a new reference, adding it to the index if create is
+// true. It returns nil if the file is absent, if the block size differs from the cached one, or if
+// create is true and the length conflicts with cached data. Without create the length is never
+// changed, because a reader's reference may be stale or forged. The caller must hold mu.
 func (s *Store) hold(ref *Ref, create bool) *file {
 	f, ok := s.files.get(ref.File)
 	if !ok {
@@ -29,7 +30,7 @@ func (s *Store) hold(ref *Ref, create bool) *file {
 	}
 	if ref.Pinned && !f.pinned {
 		f.pinned = true
-		s.noteAll(f) // the reference may be out of date, which the master corrects
+		s.noteAll(f) // If the reference is stale, the master will send UNPIN.
 	}
 	if ref.Persisted && !f.persisted {
 		f.persisted = true
@@ -39,9 +40,10 @@ func (s *Store) hold(ref *Ref, create bool) *file {
 	return f
 }
 
-// extend takes length for f's, unless what is held says otherwise: then it is false. A file's length may be known only
-// from below (a writer that got some of its blocks), and grows until a short page shows that it has ended. Blocks whose
-// end it was have pages missing by the new length, and are reported as removed. The caller holds mu.
+// updateLength sets f's length and reports whether it is consistent with the cached data. The known
+// length may be a lower bound, because a writer may send only some blocks, so it can grow until a
+// short page marks the end. If growth makes the last block incomplete, the block is reported as
+// removed. The caller must hold mu.
 func (s *Store) extend(f *file, length int64) bool {
 	old := f.geometry.length
 	if length == old || length == 0 {
@@ -69,16 +71,18 @@ func (s *Store) extend(f *file, length int64) bool {
 	return true
 }
 
-// release undoes hold. The caller holds mu. A file of which nothing is left leaves the tree.
-// It must be called exactly once for each hold; the file may be gone when it returns.
+// releaseFile undoes acquireFile and removes the file from the index if it is unused. The caller
+// must hold mu.
 func (s *Store) release(f *file) {
 	f.refs--
 	s.forgetIfEmpty(f)
 }
 
-// forgetIfEmpty takes a file that nothing needs any more out of the tree (INV-7). The caller holds mu.
-// The panic guards INV-7: with two files of one id in memory each would have a lock of its own, and one could remove the names
-// of the pair that the other has just made.
+// removeIfUnused removes a file from the index if it has no references, blocks, busy markers or
+// referenced pairs. The caller must hold mu.
+//
+// It panics if the index has another file with the same ID. The two would have separate locks, and
+// one could unlink the pair that the other has just created.
 func (s *Store) forgetIfEmpty(f *file) {
 	if f.refs > 0 || !f.blocks.empty() || len(f.busy) > 0 {
 		return
@@ -89,18 +93,19 @@ func (s *Store) forgetIfEmpty(f *file) {
 		}
 	}
 	if now, _ := s.files.get(f.id); now != f {
-		panic("blockstore: a file left the tree while it was in use")
+		panic("blockstore: a file was removed from the index while in use")
 	}
 	s.files.remove(f)
 }
 
-// fileLock is a file's lock while it is needed. Of millions of files a few are locked at a time.
+// fileLock is a per-file mutex. It is allocated on demand, because only a few of millions of files
+// are locked at a time.
 type fileLock struct {
 	*host.Mutex
-	users int // that hold it or wait for it; the store's mu guards it
+	users int // holder and waiters; guarded by the index's mu
 }
 
-// lockFile waits for file.lock, or returns ctx.Err(). The caller does not hold mu.
+// lockFile acquires file.lock, or returns ctx.Err(). The caller must not hold mu.
 func (s *Store) lockFile(ctx context.Context, f *file) error {
 	s.mu.Lock()
 	if f.lock == nil {
@@ -116,11 +121,12 @@ func (s *Store) lockFile(ctx context.Context, f *file) error {
 	return err
 }
 
-// unlockFile undoes lockFile. The caller does not hold mu.
-// The next caller may make a new lock before the old one is unlocked: its holder is done by then, and nobody waits for it.
+// unlockFile releases file.lock. The caller must not hold mu. Another goroutine may allocate a new
+// lock before the old one is unlocked, which is safe because the old one has no waiters.
 func (s *Store) unlockFile(f *file) { s.leaveLock(f).Unlock() }
 
-// leaveLock counts a user of f's lock out. The last one takes it off the file.
+// unrefLock removes a user from f's lock and returns the lock. The last user detaches it from the
+// file.
 func (s *Store) leaveLock(f *file) *fileLock {
 	s.mu.Lock()
 	defer s.mu.Unlock()

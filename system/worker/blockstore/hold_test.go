@@ -12,7 +12,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestFileLockComesAndGoes: waiters that give up leave the lock with its holder, and the last user takes it away.
+// TestFileLockIsFreed checks that canceled waiters do not affect a file lock's holder and that the
+// last user frees the lock.
 func TestFileLockComesAndGoes(t *testing.T) {
 	s, f := openInside(t, vfs.NewMem(), 16<<20), &file{}
 	ended, cancel := context.WithCancel(t.Context())
@@ -24,11 +25,11 @@ func TestFileLockComesAndGoes(t *testing.T) {
 	}
 	s.unlockFile(f)
 	if f.lock != nil {
-		t.Error("a lock that nobody uses stays in memory")
+		t.Error("an unused lock was not freed")
 	}
 }
 
-// TestNameOfPair: the names are on disks, and must stay as they are.
+// TestPairPath checks the names of backing files, which are part of the disk format.
 func TestNameOfPair(t *testing.T) {
 	s := openInside(t, vfs.NewMem(), 16<<20)
 	got := s.nameOf(0, dfs.FileVersion{Inode: 0xabc0d01, Version: 0x1f})
@@ -37,7 +38,7 @@ func TestNameOfPair(t *testing.T) {
 	}
 }
 
-// TestFileLockExcludes: there is one holder at a time, also while the lock is taken off the file and made anew.
+// TestFileLockExcludes checks mutual exclusion while the lock is repeatedly freed and reallocated.
 func TestFileLockExcludes(t *testing.T) {
 	s, f := openInside(t, vfs.NewMem(), 16<<20), &file{}
 	var holders atomic.Int32
@@ -50,12 +51,12 @@ func TestFileLockExcludes(t *testing.T) {
 					return
 				}
 				if holders.Add(1) > 1 {
-					t.Error("two hold the lock")
+					t.Error("two goroutines hold the lock")
 				}
 				runtime.Gosched()
 				holders.Add(-1)
 				s.unlockFile(f)
-				for range i % 8 { // so that at times nobody wants it
+				for range i % 8 { // Leave the lock unused at times.
 					runtime.Gosched()
 				}
 			}

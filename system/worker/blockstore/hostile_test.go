@@ -13,9 +13,9 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// References come from the network: these tests hold the store to what they may not do.
+// These tests check that invalid or malicious references, which come from the network, do no harm.
 
-// TestRefLimits checks which references are refused. Behind the limits, offsets of pages and records would overflow.
+// TestRefLimits checks that references whose offsets could overflow are rejected.
 func TestRefLimits(t *testing.T) {
 	for _, test := range []struct {
 		length, blockSize int64
@@ -32,7 +32,7 @@ func TestRefLimits(t *testing.T) {
 	}
 }
 
-// TestHostileAppend sends chunks at absurd places: they are refused, nothing panics, and the tier goes on.
+// TestHostileAppend checks that appends at extreme offsets are rejected without failing the tier.
 func TestHostileAppend(t *testing.T) {
 	s := open(t, newNode(vfs.NewMem()), tiers(20))
 	for _, blockSize := range []int64{1, 1000, mib, 1 << 40} {
@@ -50,8 +50,8 @@ func TestHostileAppend(t *testing.T) {
 	}
 }
 
-// FuzzAppend writes chunks anywhere, of any size, for any block size; what is committed reads back, and Abort leaves
-// nothing.
+// FuzzAppend checks, for arbitrary offsets, lengths and block sizes, that committed data reads back
+// and that no space leaks.
 func FuzzAppend(f *testing.F) {
 	f.Add(int64(1000), int64(0), uint16(5000), int64(9000), uint16(30000), true)
 	f.Add(int64(1), int64(1)<<32, uint16(10), int64(3), uint16(10), true)
@@ -59,7 +59,7 @@ func FuzzAppend(f *testing.F) {
 	f.Add(int64(math.MaxInt64), int64(5), uint16(10), int64(70), uint16(10), false)
 	f.Fuzz(func(t *testing.T, blockSize, at1 int64, n1 uint16, at2 int64, n2 uint16, commit bool) {
 		if blockSize > 0 && blockSize < 500 {
-			blockSize += 500 // tinier blocks only take time
+			blockSize += 500 // Smaller blocks only slow the test down.
 		}
 		s := open(t, newNode(vfs.NewMem()), tiers(20))
 		r := ref(1, 0, blockSize)
@@ -73,12 +73,12 @@ func FuzzAppend(f *testing.F) {
 			at int64
 			n  uint16
 		}{{at1, n1}, {at2, n2}} {
-			if c.at >= 0 && c.at < math.MaxInt64-1<<20 { // content() has to be able to make it
+			if c.at >= 0 && c.at < math.MaxInt64-1<<20 { // content must not overflow.
 				if w.Append(t.Context(), c.at, content(1, c.at, int64(c.n))) == nil {
 					taken = w.Length()
 				}
 			} else if err := w.Append(t.Context(), c.at, make([]byte, c.n)); err == nil {
-				t.Errorf("a chunk at %d was taken", c.at)
+				t.Errorf("a chunk at %d was accepted", c.at)
 			}
 		}
 		if commit && taken < 1<<40 {
@@ -103,9 +103,8 @@ func FuzzAppend(f *testing.F) {
 	})
 }
 
-// TestWrongLength reads a file that only this worker has with references that disagree on its length, as old or forged
-// ones do. Before this test, the last page failed its checksum under such a length, was taken for damaged, and was
-// dropped for good; with a longer one the scrub did that, and a restart lost it.
+// TestWrongLength checks that reading an unpersisted file through a reference with a wrong length
+// never makes its last page fail verification, which would drop the only copy.
 func TestWrongLength(t *testing.T) {
 	for _, delta := range []int64{-200_000, -65536, -1, 1, 100, 65536, mib, 10 * mib} {
 		t.Run(fmt.Sprint(delta), func(t *testing.T) {
@@ -125,7 +124,7 @@ func TestWrongLength(t *testing.T) {
 					t.Errorf("read at %d: %v", start, err)
 				}
 				if hit != s.Has(&wrong, start) {
-					t.Errorf("at %d: hit %v, but Has says otherwise: a reader would turn in a circle", start, hit)
+					t.Errorf("at %d: hit %v, but Has disagrees, so a reader would loop forever", start, hit)
 				}
 				if hit && !bytes.Equal(p, content(1, start, end-start)) {
 					t.Errorf("wrong bytes at %d", start)
@@ -134,12 +133,12 @@ func TestWrongLength(t *testing.T) {
 			}
 			wrong.Persisted = true
 			if start, end := wrong.PageSpan(wrong.Length - 1); s.Fill(t.Context(), &wrong, start, make([]byte, end-start)) {
-				t.Error("a page of another length was taken")
+				t.Error("a page with a conflicting length was cached")
 			}
 			if got, err := s.Check(t.Context(), r.File); err != nil || got.Pages != 3 || got.BadPages != 0 {
 				t.Errorf("check: %+v, %v", got, err)
 			}
-			must(t, s.SetPinned(t.Context(), 1, 0, true)) // writes the header anew
+			must(t, s.SetPinned(t.Context(), 1, 0, true)) // rewrites the header
 			s.Close()
 			s = open(t, newNode(fs), tiers(100))
 			if n := readable(t, s, r); n != 3 {
@@ -149,8 +148,8 @@ func TestWrongLength(t *testing.T) {
 	}
 }
 
-// TestSpill writes a block that the fastest tier cannot hold, as many writers that began at once make of it: the block
-// goes on on the next tier. Before this test the write was refused, with the other tier empty.
+// TestSpill checks that a block that outgrows the fastest tier during a write moves to the next
+// tier.
 func TestSpill(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, newNode(fs), tiers(2, 40))
@@ -184,7 +183,8 @@ func TestSpill(t *testing.T) {
 	}
 }
 
-// TestSpillIsNotRecorded crashes after a spill and before the commit: nothing of the write is there (INV-2).
+// TestSpillIsNotRecorded checks that a crash after a spill and before Commit leaves nothing of the
+// write.
 func TestSpillIsNotRecorded(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, newNode(fs), tiers(2, 40))
@@ -201,7 +201,8 @@ func TestSpillIsNotRecorded(t *testing.T) {
 	}
 }
 
-// FuzzMeta gives the store a meta file of any bytes: it opens, and serves the right bytes or none.
+// FuzzMeta checks that the store opens with an arbitrarily corrupted meta file and never serves
+// wrong data.
 func FuzzMeta(f *testing.F) {
 	f.Add(0, []byte{1}, 1, []byte{1})
 	f.Add(512, []byte("Forebay1"), 1024, bytes.Repeat([]byte{0}, 72))
@@ -241,9 +242,8 @@ func FuzzMeta(f *testing.F) {
 	})
 }
 
-// TestShorterAttempt writes a version again with less content, as after a crash that brought an earlier attempt back: the
-// last writer's short page is kept, and what lay behind it is gone. Before this test the page was left out of a write
-// that was acknowledged.
+// TestShorterAttempt checks that rewriting a version with shorter content keeps its short last page
+// and drops the blocks beyond it.
 func TestShorterAttempt(t *testing.T) {
 	s := open(t, newNode(vfs.NewMem()), tiers(40))
 	long, short := ref(1, 9*mib+7, 2*mib), ref(1, 3*mib+100, 2*mib)

@@ -6,17 +6,16 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// fileTree has files by inode, then version: the versions of an inode lie together (Free of all of them is one range).
-// The store's mu guards it.
+// fileTree orders files by inode and then by version, so all versions of an inode are adjacent. It
+// is guarded by the index's mu.
 type fileTree struct{ tree *btree.BTreeG[fileEntry] }
 
-// fileEntry repeats its file's id, so that a search neither allocates nor touches the files that it passes.
+// fileEntry duplicates the file's ID so that a search neither allocates nor dereferences files.
 type fileEntry struct {
 	id   dfs.FileVersion
 	file *file
 }
 
-// newFileTree orders by inode and then by version, so that the versions of a file are neighbours. The store's lock guards it.
 func newFileTree() fileTree {
 	return fileTree{btree.NewBTreeGOptions(func(a, b fileEntry) bool {
 		if a.id.Inode != b.id.Inode {
@@ -37,19 +36,19 @@ func (t fileTree) remove(f *file) { t.tree.Delete(fileEntry{id: f.id}) }
 
 func (t fileTree) len() int { return t.tree.Len() }
 
-// ascend visits the files from an id on, until visit returns false.
+// ascend calls visit for each file starting at from, until visit returns false.
 func (t fileTree) ascend(from dfs.FileVersion, visit func(*file) bool) {
 	t.tree.Ascend(fileEntry{id: from}, func(e fileEntry) bool { return visit(e.file) })
 }
 
-// blockSet is the blocks that are held of a file, by index. Most files have one block, and a map would be larger than it.
-// The zero value is empty. The store's mu guards it.
+// blockSet maps block indexes to blocks. It avoids allocating a map for the common case of a file
+// with one block. The zero value is empty.
 type blockSet struct {
-	first *block            // of index 0
-	rest  map[uint32]*block // nil until there is one
+	first *block            // block 0
+	rest  map[uint32]*block // allocated on demand
 }
 
-// get is nil for a block that is not held.
+// get returns the block with the given index, or nil.
 func (s *blockSet) get(index uint32) *block {
 	if index == 0 {
 		return s.first
@@ -57,7 +56,7 @@ func (s *blockSet) get(index uint32) *block {
 	return s.rest[index]
 }
 
-// put replaces the block of the same index, if there is one.
+// put adds a block, replacing any with the same index.
 func (s *blockSet) put(b *block) {
 	switch {
 	case b.index == 0:

@@ -9,7 +9,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestBlockSetIsAMap: block 0, which has a place of its own, behaves as the others do.
+// TestBlockSetIsAMap compares blockSet with a map, including the special case of block 0.
 func TestBlockSetIsAMap(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	var f file
@@ -32,7 +32,8 @@ func TestBlockSetIsAMap(t *testing.T) {
 	}
 }
 
-// TestFileTreeOrder: versions of an inode are files of their own, and lie together.
+// TestFileTreeOrder checks that files are ordered by inode and version, and that lookups do not
+// allocate.
 func TestFileTreeOrder(t *testing.T) {
 	ids := []dfs.FileVersion{{Inode: 1, Version: 9}, {Inode: 2, Version: 1}, {Inode: 2, Version: 2}, {Inode: 3, Version: 1}}
 	tree := newFileTree()

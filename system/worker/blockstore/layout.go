@@ -8,42 +8,44 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Sizes. A page is what is filled and counted; a chunk is what is checked: a read of 4 KiB verifies 64 KiB and not 1 MiB.
+// A page is the unit of caching and accounting. A chunk is the unit of checksumming, so that a 4
+// KiB read verifies 64 KiB rather than 1 MiB.
 const (
 	chunkBytes    = 64 << 10
 	chunksPerPage = dfs.PageSizeBytes / chunkBytes
 
-	// The meta file: two header slots, then one record for each page of the file version, at a place computed from its
-	// number, so that records are written in place and a sparse file of a large content stays small.
+	// A meta file has two header slots followed by one record per page, at an offset computed from
+	// the page number. Records are updated in place, and the file is sparse.
 	slotBytes    = 512
 	recordsStart = 2 * slotBytes
 	recordBytes  = 4*chunksPerPage + 8
 
-	// diskBlockBytes is what reservations are rounded up to, as file systems do.
+	// diskBlockBytes is the assumed allocation unit of the file system.
 	diskBlockBytes = 4096
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// geometry says where pages lie. Block sizes need not be multiples of pages: the last page of a block is shorter.
+// geometry maps file offsets to blocks and pages. If the block size is not a multiple of the page
+// size, the last page of each block is short.
 type geometry struct {
 	blockSize int64
-	length    int64 // of the file version; pages end there
+	length    int64 // length of the file version
 }
 
-// Bounds of what a reference, which comes from the network, and a header, which comes from a disk, may say. Within them
-// no offset of a page, a record or a block overflows an int64, and block indexes fit 32 bits.
+// Limits on the geometry of a reference or header. They ensure that offsets fit in an int64 and
+// block indexes in a uint32.
 const (
 	maxBlockBytes = 1 << 40
 	maxFileBytes  = 1 << 60
 )
 
-// valid is asked of every reference and every header before anything is computed from it.
+// valid reports whether g is within the limits. It must be checked before g is used.
 func (g geometry) valid() bool {
 	return g.blockSize > 0 && g.blockSize <= maxBlockBytes && g.length >= 0 && g.length <= g.mostBytes()
 }
 
-// mostBytes is how long a file of this block size may be.
+// maxLength returns the maximum length of a file with this block size.
 func (g geometry) mostBytes() int64 {
 	if g.blockSize > maxFileBytes/math.MaxUint32 {
 		return maxFileBytes
@@ -51,51 +53,51 @@ func (g geometry) mostBytes() int64 {
 	return g.blockSize * math.MaxUint32
 }
 
-// pagesPerBlock is of a whole block: places of records go by it, also in a file's last block, which has fewer
-// pages.
+// pagesPerBlock returns the number of pages in a full block.
 func (g geometry) pagesPerBlock() int {
 	return int((g.blockSize + dfs.PageSizeBytes - 1) / dfs.PageSizeBytes)
 }
 
-// locate finds the page that holds offset.
-// It is for any offset that is not negative, also behind the file's end: a writer does not know the end yet.
+// locate returns the page that contains offset, which must not be negative but may be beyond the
+// end of the file.
 func (g geometry) locate(offset int64) (block uint32, page int) {
 	return uint32(offset / g.blockSize), int(offset % g.blockSize / dfs.PageSizeBytes)
 }
 
-// span is the page's range in the file, [start, end).
-// A page behind the end is empty, and begins and ends where it would lie.
+// span returns the range [start, end) of a page in the file. The range is empty for a page beyond
+// the end.
 func (g geometry) span(block uint32, page int) (start, end int64) {
 	blockStart := int64(block) * g.blockSize
 	start = blockStart + int64(page)*dfs.PageSizeBytes
 	return start, max(start, min(start+dfs.PageSizeBytes, blockStart+g.blockSize, g.length))
 }
 
-// blockSpan is the block's range in the file.
+// blockSpan returns the range [start, end) of a block in the file.
 func (g geometry) blockSpan(block uint32) (start, end int64) {
 	start = int64(block) * g.blockSize
 	return start, max(start, min(start+g.blockSize, g.length))
 }
 
-// pagesIn is how many pages the block has, fewer in the last one.
+// pagesIn returns the number of pages in the given block.
 func (g geometry) pagesIn(block uint32) int {
 	start, end := g.blockSpan(block)
 	return int((end - start + dfs.PageSizeBytes - 1) / dfs.PageSizeBytes)
 }
 
-// recordOffset does not depend on the file's length, so that records stay in their places when a file grows.
+// recordOffset returns the offset of a page's record in the meta file. It does not depend on the
+// file's length, so records do not move when the file grows.
 func (g geometry) recordOffset(block uint32, page int) int64 {
 	return recordsStart + (int64(block)*int64(g.pagesPerBlock())+int64(page))*recordBytes
 }
 
-// cost is what n bytes take on a disk.
-// It is charged for each page by itself, so that what pages give back one by one adds up to what they took.
+// diskUsage returns the disk space that n bytes occupy. It is charged per page, so that freeing
+// pages one by one releases exactly what was reserved.
 func cost(n int64) int64 { return (n + diskBlockBytes - 1) / diskBlockBytes * diskBlockBytes }
 
-// pageSums are the CRC32C of a page's chunks; those past its end are 0.
+// pageChecksums holds the CRC32C of each chunk of a page. Entries beyond the page's end are 0.
 type pageSums [chunksPerPage]uint32
 
-// sum is of a page's bytes, at most dfs.PageSizeBytes of them.
+// checksumPage returns the chunk checksums of data, which must not exceed one page.
 func sum(data []byte) (s pageSums) {
 	for i := 0; len(data) > 0; i++ {
 		n := min(len(data), chunkBytes)
@@ -105,8 +107,8 @@ func sum(data []byte) (s pageSums) {
 	return s
 }
 
-// record is the page's sums as the meta file has them. Its last word binds them to the file version, the place and the
-// length, so that a record that was torn, misplaced or left from another content is not taken for one.
+// encodeRecord returns a page's record. Its last word is a checksum that also covers the file
+// version, offset and length, so that a torn, misplaced or stale record is detected.
 func record(id dfs.FileVersion, start, length int64, s *pageSums) [recordBytes]byte {
 	var r [recordBytes]byte
 	for i, c := range s {
@@ -116,7 +118,7 @@ func record(id dfs.FileVersion, start, length int64, s *pageSums) [recordBytes]b
 	return r
 }
 
-// recordCheck takes the place and the length besides the sums. Zeros, which an erased record has, do not pass it.
+// recordChecksum returns the checksum in the last word of a record.
 func recordCheck(id dfs.FileVersion, start, length int64, sums []byte) uint32 {
 	var where [28]byte
 	binary.LittleEndian.PutUint64(where[0:], uint64(id.Inode))
@@ -126,7 +128,8 @@ func recordCheck(id dfs.FileVersion, start, length int64, sums []byte) uint32 {
 	return crc32.Update(crc32.Checksum(where[:], castagnoli), castagnoli, sums)
 }
 
-// parseRecord is false for a page that is not there.
+// parseRecord decodes a record. ok is false if the record is erased or invalid, which means that
+// the page is absent.
 func parseRecord(id dfs.FileVersion, start, length int64, r []byte) (s pageSums, ok bool) {
 	if binary.LittleEndian.Uint32(r[recordBytes-4:]) != recordCheck(id, start, length, r[:recordBytes-8]) {
 		return s, false
@@ -137,16 +140,24 @@ func parseRecord(id dfs.FileVersion, start, length int64, r []byte) (s pageSums,
 	return s, true
 }
 
-// A header's bytes, little endian, at the beginning of its slot:
+// header describes the file version in a meta file. It is written to the two slots alternately, so
+// that a torn write leaves the previous header intact. The encoding is little endian:
 //
-//	0  magic "Forebay1"    16  inode        28  flags: 1 persisted, 2 pinned   40  length of the file version
-//	8  sequence            24  version      32  block size                     48  CRC32C of what is before
+//	offset  content
+//	0       magic "Forebay1"
+//	8       sequence number
+//	16      inode
+//	24      version
+//	28      flags: 1 persisted, 2 pinned
+//	32      block size
+//	40      file length
+//	48      CRC32C of the preceding bytes
 //
-// A page's record, at recordsStart + number*recordBytes, where number counts pages block by block:
+// The record of page n, counting block by block, is at recordsStart + n*recordBytes:
 //
-//	0  CRC32C of each chunk, 0 behind the page's end      64  0      68  recordCheck
-//
-// header is what a meta file says of its file version. It is written to the two slots in turn: one is always whole.
+//	0       CRC32C of each chunk, or 0 beyond the end of the page
+//	64      zero
+//	68      recordChecksum
 type header struct {
 	sequence  uint64
 	id        dfs.FileVersion
@@ -160,7 +171,7 @@ const (
 	headerDataBytes = 48
 )
 
-// encode is shorter than a slot; the rest of the slot is not written and means nothing.
+// encode returns the encoded header, which is shorter than a slot.
 func (h header) encode() []byte {
 	b := make([]byte, headerDataBytes+4)
 	binary.LittleEndian.PutUint64(b[0:], headerMagic)
@@ -179,7 +190,7 @@ func (h header) encode() []byte {
 	return b
 }
 
-// decodeHeader is false for a slot that was torn, never written, or says what cannot be (geometry.valid).
+// decodeHeader decodes a slot. ok is false if the slot is empty, torn or has an invalid geometry.
 func decodeHeader(b []byte) (h header, ok bool) {
 	if len(b) < headerDataBytes+4 || binary.LittleEndian.Uint64(b) != headerMagic ||
 		binary.LittleEndian.Uint32(b[headerDataBytes:]) != crc32.Checksum(b[:headerDataBytes], castagnoli) {
@@ -193,7 +204,8 @@ func decodeHeader(b []byte) (h header, ok bool) {
 	return h, h.geometry.valid()
 }
 
-// newestHeader picks the newer whole slot of a meta file's first bytes.
+// newestHeader returns the valid header with the higher sequence number from the start of a meta
+// file.
 func newestHeader(b []byte) (h header, ok bool) {
 	for slot := range 2 {
 		if len(b) < slot*slotBytes+headerDataBytes+4 {

@@ -6,7 +6,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// FuzzHeader feeds the header's decoder anything: what it takes encodes to the same bytes, and describes a file.
+// FuzzHeader checks that every header that decodes has a valid geometry and round-trips.
 func FuzzHeader(f *testing.F) {
 	h := header{sequence: 3, id: dfs.FileVersion{Inode: 5, Version: 2}, geometry: geometry{64 << 20, 1 << 40}, persisted: true}
 	slots := make([]byte, recordsStart)
@@ -29,7 +29,8 @@ func FuzzHeader(f *testing.F) {
 	})
 }
 
-// TestTornHeader cuts one slot's write off at every byte: the other slot is still read.
+// TestTornHeader checks that the previous header is used if the write of a slot is torn at any
+// byte.
 func TestTornHeader(t *testing.T) {
 	old := header{sequence: 8, id: dfs.FileVersion{Inode: 5, Version: 2}, geometry: geometry{1 << 20, 100}}
 	newer := old
@@ -49,7 +50,7 @@ func TestTornHeader(t *testing.T) {
 	}
 }
 
-// FuzzRecord changes a record in any way: only the very bytes for the very place are taken.
+// FuzzRecord checks that a record is rejected if its bytes, version or length differ.
 func FuzzRecord(f *testing.F) {
 	f.Add(uint64(1), uint32(1), int64(0), int64(100), 5, byte(1))
 	f.Fuzz(func(t *testing.T, inode uint64, version uint32, start, length int64, at int, flip byte) {
@@ -57,28 +58,28 @@ func FuzzRecord(f *testing.F) {
 		s := sum([]byte("some bytes"))
 		r := record(id, start, length, &s)
 		if got, ok := parseRecord(id, start, length, r[:]); !ok || got != s {
-			t.Fatal("a whole record is refused")
+			t.Fatal("a valid record was rejected")
 		}
 		if _, ok := parseRecord(id, start, length+1, r[:]); ok {
-			t.Error("taken for another length")
+			t.Error("accepted for another length")
 		}
 		if _, ok := parseRecord(dfs.FileVersion{Inode: id.Inode, Version: version + 1}, start, length, r[:]); ok {
-			t.Error("taken for another version")
+			t.Error("accepted for another version")
 		}
 		if n := len(r) - 8; at >= 0 && at < n && flip != 0 {
 			r[at] ^= flip
 			if _, ok := parseRecord(id, start, length, r[:]); ok {
-				t.Error("a damaged record is taken")
+				t.Error("a corrupted record was accepted")
 			}
 		}
 	})
 }
 
-// TestEmptyRecord checks that a hole is not taken for the record of a page.
+// TestEmptyRecord checks that an all-zero record is invalid.
 func TestEmptyRecord(t *testing.T) {
 	for inode := range dfs.InodeID(1000) {
 		if _, ok := parseRecord(dfs.FileVersion{Inode: inode, Version: 1}, 0, 1<<20, make([]byte, recordBytes)); ok {
-			t.Errorf("inode %d: a hole is a record", inode)
+			t.Errorf("inode %d: an all-zero record was accepted", inode)
 		}
 	}
 }

@@ -5,13 +5,8 @@ import (
 	"github.com/forebay/forebay/system/host/disk"
 )
 
-// This file is about data that a mount of this machine has lent to its kernel, which reads it past everybody, without comparing any sum. The mount
-// holds the file's lock meanwhile, and the kernel for it when the mount dies.
-//
-// INV-8: data is changed only by who has the pair guarded, which nobody has while it is lent. So what is lent keeps its bytes, whatever becomes of the
-// block: removing takes the names away and leaves the rest to whoever reads it. And a mount may take what is lent to it over (Free), and write to it.
-
-// guard keeps a pair's data from being lent until end is called. free is false when it is lent.
+// lockForWrite takes the data file's flock, which excludes passthrough, until unlock is called. ok
+// is false if a FUSE mount holds the lock.
 func (b *backing) guard() (free bool, end func()) {
 	data, ok := b.data.(disk.Guarder)
 	if !ok {
@@ -20,9 +15,12 @@ func (b *backing) guard() (free bool, end func()) {
 	return data.Guard(), data.Unguard
 }
 
-// Lend tells where the whole of a file version lies, for a kernel to read. The caller has its file open and locked already: what is held now
-// was not being changed then, and will not be. It is false when it lies in several files, or not all is held, or half of the tier is lent: the other
-// half is for everything else. What is lent is not evicted.
+// AcquirePassthrough returns the path of the data file that holds an entire persisted file version,
+// and protects its blocks from eviction so that the kernel can read the file directly. The FUSE
+// mount must already have opened and locked the file, which prevents the store from modifying it.
+//
+// ok is false if the file is incomplete or spans tiers, or if more than half of the tier would be
+// in passthrough.
 func (s *Store) Lend(ref *Ref) (path string, ok bool) {
 	s.mu.Lock()
 	tierIndex, ok := s.wholeOn(ref)
@@ -54,7 +52,8 @@ func (s *Store) Lend(ref *Ref) (path string, ok bool) {
 	return s.nameOf(tierIndex, f.id) + dataSuffix, true
 }
 
-// wholeOn is the tier that holds all of a file version that can be fetched again. The caller holds mu.
+// passthroughTier returns the tier that holds all blocks of a persisted file version. ok is false
+// if there is none. The caller must hold mu.
 func (s *Store) wholeOn(ref *Ref) (tierIndex int, ok bool) {
 	f, found := s.files.get(ref.File)
 	if !found || !f.persisted || f.geometry != ref.geometry() || ref.Length == 0 || len(f.busy) > 0 {
@@ -70,7 +69,7 @@ func (s *Store) wholeOn(ref *Ref) (tierIndex int, ok bool) {
 	return f.blocks.get(0).tier, true
 }
 
-// lentOn is how many bytes of a tier may be lent. The caller holds mu.
+// passthroughUsage returns the bytes of a tier that may be in passthrough. The caller must hold mu.
 func (s *Store) lentOn(tierIndex int) (bytes int64) {
 	for b, n := range s.lent {
 		if b.tier == tierIndex {
@@ -80,8 +79,9 @@ func (s *Store) lentOn(tierIndex int) (bytes int64) {
 	return bytes
 }
 
-// recall finds out what of a tier is lent no more: mounts do not say so.
-// A pair that is lent again while this looks has another count by then, and stays.
+// refreshPassthrough detects which pairs of a tier are no longer in passthrough by probing their
+// locks, because FUSE mounts do not report it. A pair that is granted again during the probe stays
+// in passthrough.
 func (s *Store) recall(tierIndex int) {
 	type loan struct {
 		pair  *backing
@@ -115,7 +115,8 @@ func (s *Store) recall(tierIndex int) {
 	}
 }
 
-// GiveUp drops what is held of a file version that a mount has lent and is about to write to. What is not in the under store stays.
+// ReleaseForAdoption frees a file version whose data file a FUSE mount is about to adopt as its
+// staging file. It returns false and frees nothing if the version is unpersisted.
 func (s *Store) GiveUp(id dfs.FileVersion) (given bool) {
 	s.mu.Lock()
 	f, ok := s.files.get(id)
@@ -127,7 +128,8 @@ func (s *Store) GiveUp(id dfs.FileVersion) (given bool) {
 	return given
 }
 
-// CloseFile closes what is open of a file version and not in use, until it is needed.
+// CloseIdle closes the descriptors of a file version that are not in use. They are reopened on
+// demand.
 func (s *Store) CloseFile(id dfs.FileVersion) {
 	s.mu.Lock()
 	var idle []diskFile

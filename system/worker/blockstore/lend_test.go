@@ -14,12 +14,12 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// lend does what a mount does that has its kernel read a file: it opens the file, locks it, and asks.
+// startPassthrough opens and locks a data file and calls AcquirePassthrough, as a FUSE mount does.
 func lend(t *testing.T, s *blockstore.Store, r *blockstore.Ref) (*os.File, bool) {
 	t.Helper()
 	part, ok := s.Local(r, 0)
 	if !ok {
-		t.Fatal("it is not held")
+		t.Fatal("the file is not cached")
 	}
 	f, err := os.OpenFile(part.Path, os.O_RDWR, 0)
 	must(t, err)
@@ -27,42 +27,43 @@ func lend(t *testing.T, s *blockstore.Store, r *blockstore.Ref) (*os.File, bool)
 	must(t, syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB))
 	path, ok := s.Lend(r)
 	if ok && path != part.Path {
-		t.Errorf("%s is lent, and not %s", path, part.Path)
+		t.Errorf("passthrough path is %s, want %s", path, part.Path)
 	}
 	return f, ok
 }
 
-// lentStore is a store on the machine's disk.
+// realDiskStore returns a store on the real file system, which supports flock.
 func lentStore(t *testing.T, capacity int64) *blockstore.Store {
 	c := tiers(capacity)
-	c.Tiers[0].Dir, c.Policy = t.TempDir(), "lru" // which has no favourites
+	c.Tiers[0].Dir, c.Policy = t.TempDir(), "lru" // for a predictable eviction order
 	return open(t, host.NewReal(), c)
 }
 
-// unchanged fails unless who was lent a file reads what it was.
+// checkUnchanged checks that an open passthrough file still has its original content.
 func unchanged(t *testing.T, f *os.File, r *blockstore.Ref) {
 	t.Helper()
 	got := make([]byte, r.Length+1)
 	if n, _ := f.ReadAt(got, 0); int64(n) != r.Length || !bytes.Equal(got[:n], content(r.File.Inode, 0, r.Length)) {
-		t.Errorf("what was lent has changed: %d bytes", n)
+		t.Errorf("the passthrough file has changed: read %d bytes", n)
 	}
 }
 
-// TestLend: what is lent keeps its bytes whatever happens to the block, and counts as in use; when it is given back all is as before.
+// TestPassthrough checks that a file in passthrough is neither evicted nor modified, and that both
+// are possible again after it is unlocked.
 func TestLend(t *testing.T) {
 	s := lentStore(t, 32)
 	r := ref(1, 9*mib+5, 4*mib)
 	fill(t, s, r, 0, r.Length)
 	f, ok := lend(t, s, r)
 	if !ok {
-		t.Fatal("it is not lent")
+		t.Fatal("passthrough was denied")
 	}
-	for inode := range 8 { // which have everything else evicted
+	for inode := range 8 { // Evict everything else.
 		other := ref(dfs.InodeID(10+inode), 8*mib, 4*mib)
 		fill(t, s, other, 0, other.Length)
 	}
 	if n := readable(t, s, r); n != 10 {
-		t.Errorf("%d pages of 10 are left of what was lent", n)
+		t.Errorf("%d of 10 pages of the passthrough file are left", n)
 	}
 	unchanged(t, f, r)
 
@@ -72,31 +73,32 @@ func TestLend(t *testing.T) {
 		t.Errorf("%+v, %v", found, err)
 	}
 	if fill(t, s, r, 5*mib, 6*mib) != 0 {
-		t.Error("what is lent was written to")
+		t.Error("a passthrough file was written to")
 	}
 	if _, ok := s.Lend(r); ok {
-		t.Error("what is not whole is lent")
+		t.Error("passthrough was granted for an incomplete file")
 	}
 	_, err = f.WriteAt(content(1, 5*mib, 6), 5*mib)
 	must(t, err)
 	must(t, syscall.Flock(int(f.Fd()), syscall.LOCK_UN))
 	if fill(t, s, r, 5*mib, 6*mib) != 1 || readable(t, s, r) != 10 {
-		t.Error("it cannot be mended after it was given back")
+		t.Error("the page cannot be refilled after passthrough ended")
 	}
 	for inode := range 8 {
 		other := ref(dfs.InodeID(20+inode), 8*mib, 4*mib)
 		fill(t, s, other, 0, other.Length)
 	}
 	if n := readable(t, s, r); n != 0 {
-		t.Errorf("%d pages are kept of what is lent no more", n)
+		t.Errorf("%d pages were not evicted after passthrough ended", n)
 	}
 }
 
-// TestLendFreed: a file that is freed while it is lent loses its name, and the next one of the same version is another.
+// TestPassthroughFreed checks that freeing a file in passthrough unlinks it without changing it,
+// and that caching the version again creates a new file.
 func TestLendFreed(t *testing.T) {
 	for name, free := range map[string]func(*blockstore.Store, *blockstore.Ref){
-		"freed":      func(s *blockstore.Store, r *blockstore.Ref) { s.Free(r.File.Inode, 0) },
-		"taken over": func(s *blockstore.Store, r *blockstore.Ref) { s.GiveUp(r.File) },
+		"freed":   func(s *blockstore.Store, r *blockstore.Ref) { s.Free(r.File.Inode, 0) },
+		"adopted": func(s *blockstore.Store, r *blockstore.Ref) { s.GiveUp(r.File) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := lentStore(t, 64)
@@ -104,29 +106,30 @@ func TestLendFreed(t *testing.T) {
 			fill(t, s, r, 0, r.Length)
 			f, ok := lend(t, s, r)
 			if !ok {
-				t.Fatal("it is not lent")
+				t.Fatal("passthrough was denied")
 			}
 			free(s, r)
 			if readable(t, s, r) != 0 {
-				t.Error("it is still there")
+				t.Error("the file is still cached")
 			}
 			unchanged(t, f, r)
 			_, err := f.WriteAt([]byte("the mount writes to it"), 4*mib)
 			must(t, err)
 			fill(t, s, r, 0, r.Length)
 			if readable(t, s, r) != 6 {
-				t.Error("it cannot be held again")
+				t.Error("the file cannot be cached again")
 			}
-			again, ok := lend(t, s, r) // another file
+			again, ok := lend(t, s, r) // a new data file
 			if !ok {
-				t.Error("it cannot be lent again")
+				t.Error("the second passthrough was denied")
 			}
 			unchanged(t, again, r)
 		})
 	}
 }
 
-// TestLendRefused: only what is whole, and can be fetched again, is lent, and at most half of a tier.
+// TestPassthroughDenied checks that passthrough is granted only for complete, persisted files and
+// for at most half of a tier.
 func TestLendRefused(t *testing.T) {
 	s := lentStore(t, 32)
 	part, most := ref(1, 3*mib, 4*mib), ref(2, 12*mib, 4*mib)
@@ -137,41 +140,42 @@ func TestLendRefused(t *testing.T) {
 	_, err := write(t, s, only, false)
 	must(t, err)
 	if _, ok := lend(t, s, part); ok {
-		t.Error("a part is lent")
+		t.Error("passthrough was granted for an incomplete file")
 	}
 	if _, ok := lend(t, s, only); ok || s.GiveUp(only.File) {
-		t.Error("what only this worker has is lent, or given up")
+		t.Error("an unpersisted file was granted for passthrough or adoption")
 	}
 	f, ok := lend(t, s, most)
 	if !ok {
-		t.Error("less than half of a tier is not lent")
+		t.Error("passthrough was denied below half of the tier")
 	}
 	more := ref(4, 5*mib, 4*mib)
 	fill(t, s, more, 0, more.Length)
 	if _, ok := lend(t, s, more); ok {
-		t.Error("more than half of a tier is lent")
+		t.Error("passthrough was granted beyond half of the tier")
 	}
 	must(t, f.Close())
 	if _, ok := s.Lend(more); !ok {
-		t.Error("what was given back still counts")
+		t.Error("a closed passthrough file still counts against the limit")
 	}
 }
 
-// loan is a file that a mount has open and locked.
+// passthroughFile is a data file that a FUSE mount has opened and locked.
 type loan struct {
 	ref   *blockstore.Ref
 	file  *os.File
-	freed bool // the store has no name for it any more
+	freed bool // the store has unlinked the file
 }
 
-// TestLoans: whatever a store does meanwhile, what is lent keeps its bytes for as long as its mount has it; it stays in the store unless it is freed; and it is never
-// more than half of a tier.
+// TestPassthroughRandom checks, under random operations, that files in passthrough keep their
+// content, stay cached unless freed, and never exceed half of the tier.
 func TestLoans(t *testing.T) {
 	const capacity = 12
 	for seed := range uint64(2) {
 		rnd := rand.New(rand.NewPCG(seed, 31))
 		c := tiers(capacity)
-		c.Tiers[0].Dir, c.FillWait = t.TempDir(), time.Millisecond // what finds no place is not held
+		// Skip fills quickly when the tier is full.
+		c.Tiers[0].Dir, c.FillWait = t.TempDir(), time.Millisecond
 		s := open(t, host.NewReal(), c)
 		var refs []*blockstore.Ref
 		for i := range 8 {
@@ -192,7 +196,8 @@ func TestLoans(t *testing.T) {
 				}
 				f, err := os.OpenFile(part.Path, os.O_RDWR, 0)
 				must(t, err)
-				if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != nil { // the store is at it
+				if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != nil {
+					// The store holds the lock.
 					must(t, f.Close())
 				} else if _, ok := s.Lend(r); ok {
 					loans = append(loans, &loan{ref: r, file: f})
@@ -210,7 +215,7 @@ func TestLoans(t *testing.T) {
 				if rnd.IntN(2) == 0 {
 					s.Free(r.File.Inode, r.File.Version)
 				} else if !s.GiveUp(r.File) {
-					t.Fatalf("seed %d, step %d: what can be fetched again is not given up", seed, step)
+					t.Fatalf("seed %d, step %d: a persisted file was not released for adoption", seed, step)
 				}
 				if current >= 0 {
 					loans[current].freed = true
@@ -226,15 +231,15 @@ func TestLoans(t *testing.T) {
 				}
 				total += l.ref.Length
 				if pages := readable(t, s, l.ref); int64(pages) != (l.ref.Length+mib-1)/mib {
-					t.Fatalf("seed %d, step %d: %d pages are left of the %d bytes of inode %d, which are lent", seed, step, pages, l.ref.Length, l.ref.File.Inode)
+					t.Fatalf("seed %d, step %d: only %d pages are left of the %d bytes of inode %d, which is in passthrough", seed, step, pages, l.ref.Length, l.ref.File.Inode)
 				}
 			}
 			if total > capacity*mib/2 {
-				t.Fatalf("seed %d, step %d: %d bytes are lent", seed, step, total)
+				t.Fatalf("seed %d, step %d: %d bytes are in passthrough", seed, step, total)
 			}
 		}
 		if lent < 5 {
-			t.Errorf("seed %d: %d files were lent: the test shows little", seed, lent)
+			t.Errorf("seed %d: only %d passthrough grants, too few for a meaningful test", seed, lent)
 		}
 	}
 }

@@ -4,24 +4,26 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// maxPartPages bounds what Local tells of at a time: 1 GiB, whose sums take 64 KiB.
+// maxExtentPages limits an extent to 1 GiB, whose checksums take 64 KiB.
 const maxPartPages = 1024
 
-// Part is a part of a file version as it lies on a disk: pages that follow each other, with the sums of their chunks.
+// Extent is a run of consecutive cached pages in one data file.
 type Part struct {
-	Path           string // of the backing file, where bytes lie at their own offsets
+	Path           string // data file, in which bytes are stored at their file offsets
 	Offset, Length int64
-	Sums           []uint32 // CRC32C of each ChunkBytes
+	Sums           []uint32 // CRC32C of each chunk
 }
 
-// ChunkBytes is the size of what one of a Part's sums is of. The last chunk of a part may be shorter.
+// ChunkBytes is the number of bytes covered by each checksum of an Extent. The last chunk may be
+// shorter.
 const ChunkBytes = chunkBytes
 
-// Local tells where the page at offset lies, and those behind it that are held on the same tier; false when it is not held. Nothing keeps
-// them there: a reader who finds other bytes than the sums say has come too late. It counts as a use of their blocks.
+// Locate returns the extent that starts with the page at offset, for a short-circuit read. ok is
+// false if the page is not cached. The call counts as an access, but does not protect the pages
+// from eviction; the reader detects eviction as a checksum mismatch.
 func (s *Store) Local(ref *Ref, offset int64) (part Part, ok bool) {
 	if ref.BlockSize%dfs.PageSizeBytes != 0 || offset < 0 || offset >= ref.Length {
-		return part, false // chunks of other blocks do not lie at multiples of their size
+		return part, false // With such a block size, chunks are not aligned in the file.
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// TestLocal: what Local tells of is there, at the place and with the sums that it says, up to the first page that is not held or lies on
-// another tier.
+// TestLocate checks that an extent has the right location, data and checksums, and ends at the
+// first page that is not cached.
 func TestLocal(t *testing.T) {
 	n := newNode(vfs.NewMem())
 	s := open(t, n, tiers(16, 64))
@@ -27,18 +27,18 @@ func TestLocal(t *testing.T) {
 	for _, tt := range []struct {
 		name             string
 		ref              *blockstore.Ref
-		at, offset, size int64 // size 0: nothing is told
+		at, offset, size int64 // size is 0 if no extent is expected
 	}{
 		{"a small file", short, 0, 0, short.Length},
 		{"from within a page", short, 70_000, 0, short.Length},
 		{"up to a hole", long, 0, 0, 3 * mib},
 		{"the hole", long, 3 * mib, 0, 0},
-		{"over blocks to the end", long, 5*mib + 1, 5 * mib, long.Length - 5*mib},
+		{"across blocks to the end", long, 5*mib + 1, 5 * mib, long.Length - 5*mib},
 		{"the end", long, long.Length, 0, 0},
 		{"before the beginning", long, -1, 0, 0},
-		{"another block size than it is held with", ref(1, short.Length, 8*mib), 0, 0, 0},
-		{"a longer file than is held", ref(1, 200<<10, 4*mib), 0, 0, 0},
-		{"blocks that are no whole pages", odd, 0, 0, 0},
+		{"different block size", ref(1, short.Length, 8*mib), 0, 0, 0},
+		{"length beyond the cached file", ref(1, 200<<10, 4*mib), 0, 0, 0},
+		{"block size not a multiple of the page size", odd, 0, 0, 0},
 		{"an unknown file", ref(9, mib, 4*mib), 0, 0, 0},
 	} {
 		part, ok := s.Local(tt.ref, tt.at)
@@ -57,12 +57,12 @@ func TestLocal(t *testing.T) {
 		}
 		must(t, f.Close())
 		if string(got) != string(content(tt.ref.File.Inode, part.Offset, part.Length)) {
-			t.Errorf("%s: other bytes lie there", tt.name)
+			t.Errorf("%s: the extent has the wrong data", tt.name)
 		}
 		for i, sum := range part.Sums {
 			chunk := got[i*blockstore.ChunkBytes : min((i+1)*blockstore.ChunkBytes, len(got))]
 			if crc32.Checksum(chunk, crc32.MakeTable(crc32.Castagnoli)) != sum {
-				t.Errorf("%s: the sum of chunk %d is another", tt.name, i)
+				t.Errorf("%s: wrong checksum of chunk %d", tt.name, i)
 			}
 		}
 		if want := (tt.size + blockstore.ChunkBytes - 1) / blockstore.ChunkBytes; int64(len(part.Sums)) != want {
@@ -71,8 +71,8 @@ func TestLocal(t *testing.T) {
 	}
 }
 
-// TestLocalGivesSpaceBack: a client that has a worker's file open does not keep its space from the disk once the worker has given it up,
-// else a tier would fill its disk while it counts itself empty.
+// TestFreeWithOpenReader checks that Free releases disk space even while a short-circuit reader has
+// the data file open.
 func TestLocalGivesSpaceBack(t *testing.T) {
 	c := tiers(64)
 	c.Tiers[0].Dir = t.TempDir()
@@ -97,7 +97,8 @@ func TestLocalGivesSpaceBack(t *testing.T) {
 		}
 		before := taken()
 		s.Free(r.File.Inode, 0)
-		if _, err := os.Stat(part.Path); before < r.Length || taken() > 4096 || !os.IsNotExist(err) { // the end of a hole is cleared and stays
+		if _, err := os.Stat(part.Path); before < r.Length || taken() > 4096 || !os.IsNotExist(err) {
+			// The partial last disk block is zeroed, not freed.
 			t.Errorf("%s: %d bytes on the disk, %d after Free; its name: %v", name, before, taken(), err)
 		}
 	}

@@ -6,9 +6,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// versions lists the held versions of an inode; version 0 means all. The caller holds mu.
-// They are in ascending order of versions. The list is the caller's; files may leave the tree as soon as mu is
-// released.
+// versions returns the given version of an inode, or all cached versions in ascending order if
+// version is 0. The caller must hold mu.
 func (s *Store) versions(inode dfs.InodeID, version uint32) (files []*file) {
 	s.files.ascend(dfs.FileVersion{Inode: inode, Version: version}, func(f *file) bool {
 		if f.id.Inode != inode || (version != 0 && f.id.Version != version) {
@@ -20,9 +19,9 @@ func (s *Store) versions(inode dfs.InodeID, version uint32) (files []*file) {
 	return files
 }
 
-// Free drops every block of a file version (0: of all versions), pinned and unpersisted ones too: its owner has said so.
-// Blocks that are being read go when their readers are done; those being written belong to their writers.
-// It returns when the room of what nobody uses is given back. A version that is not held is no error.
+// Free drops all blocks of a file version, or of all versions if version is 0, including pinned and
+// unpersisted blocks. It frees the space of unused blocks before it returns. Blocks that are being
+// read are freed by their last reader, and uncommitted writes are not affected.
 func (s *Store) Free(inode dfs.InodeID, version uint32) {
 	s.mu.Lock()
 	var idle []held
@@ -32,7 +31,7 @@ func (s *Store) Free(inode dfs.InodeID, version uint32) {
 			if f.busy[index] == nil && s.drop(f, b) {
 				idle = append(idle, held{f, b})
 			} else if w := f.busy[index]; w != nil && !b.dead {
-				s.forgetBlock(f, b) // it is being moved: its mover finds it dead
+				s.forgetBlock(f, b) // The goroutine that is moving the block reclaims it.
 			}
 		}
 	}
@@ -42,16 +41,15 @@ func (s *Store) Free(inode dfs.InodeID, version uint32) {
 	}
 }
 
-// SetPinned pins or unpins what is held of a file version (0: of all versions).
-// What comes later of the version is pinned by its own reference. An error says that a header could not be written: the
-// flag holds in memory, until the next start.
+// SetPinned pins or unpins a cached file version, or all versions if version is 0. An error means
+// that a header could not be written; the flag then lasts only until restart.
 func (s *Store) SetPinned(ctx context.Context, inode dfs.InodeID, version uint32, pinned bool) error {
 	return s.mark(ctx, inode, version, func(f *file) { f.pinned = pinned })
 }
 
-// SetPersisted says that the under store has the file version now: its blocks may be evicted.
-// The blocks are reported again, without the mark of being unpersisted. An error says, as for SetPinned, that a
-// header could not be written; after a restart such a file is unpersisted again, which is the safe side.
+// SetPersisted marks a file version as present in the under store, which makes its blocks
+// evictable, and reports the blocks again. An error means that a header could not be written; the
+// file is then unpersisted again after a restart, which is safe.
 func (s *Store) SetPersisted(ctx context.Context, inode dfs.InodeID, version uint32) error {
 	return s.mark(ctx, inode, version, func(f *file) {
 		if !f.persisted {
@@ -61,8 +59,9 @@ func (s *Store) SetPersisted(ctx context.Context, inode dfs.InodeID, version uin
 	})
 }
 
-// mark changes files in memory and then their headers. A header that a crash loses is said again by the master, which
-// sees what the worker reports.
+// updateFlags applies change to the matching files and then rewrites their headers. Headers are not
+// synced: if a crash loses a flag, the master sees that in the block report and sends the command
+// again.
 func (s *Store) mark(ctx context.Context, inode dfs.InodeID, version uint32, change func(*file)) error {
 	s.mu.Lock()
 	var places []*backing
@@ -70,7 +69,7 @@ func (s *Store) mark(ctx context.Context, inode dfs.InodeID, version uint32, cha
 		change(f)
 		for _, b := range f.backings {
 			if b != nil && b.blocks > 0 {
-				s.keep(f, b) // until its header is written
+				s.keep(f, b) // released by rewriteHeader
 				places = append(places, b)
 			}
 		}
@@ -86,9 +85,8 @@ func (s *Store) mark(ctx context.Context, inode dfs.InodeID, version uint32, cha
 	return first
 }
 
-// rewriteHeader brings one pair's header up to date, and ends the keep that mark has begun. On a tier that takes no
-// writes the header stays as it is, and a restart goes by the older state.
-// Headers are not synced. A flag that a crash takes back is set again by the master, which compares what the worker reports.
+// rewriteHeader updates a pair's header, unless its tier is not writable, and undoes the caller's
+// retainPair.
 func (s *Store) rewriteHeader(ctx context.Context, place *backing) error {
 	f := place.file
 	defer s.unkeep(f, place.tier)
@@ -103,15 +101,15 @@ func (s *Store) rewriteHeader(ctx context.Context, place *backing) error {
 	return s.diskErrorOrNil(b.tier, s.writeHeader(ctx, b, false), "write header", s.nameOf(b.tier, f.id))
 }
 
-// keep makes a pair stay though its blocks may go, until unkeep. It holds the file too: while unkeep removes the pair,
-// under the file's lock, there must be no other file in memory of the same id, with a lock of its own, that makes the
-// pair anew and has it removed. The caller holds mu.
+// retainPair prevents a pair from being removed until unretainPair, even if all its blocks are
+// dropped. It also references the file, so that no second file with the same ID and a separate lock
+// can recreate the pair while unretainPair removes it. The caller must hold mu.
 func (s *Store) keep(f *file, b *backing) {
 	f.refs++
 	b.blocks++
 }
 
-// unkeep ends keep. The pair goes now if its last block went meanwhile.
+// unretainPair undoes retainPair, and removes the pair if it has no blocks left.
 func (s *Store) unkeep(f *file, tierIndex int) {
 	s.leave(f, tierIndex, func() {})
 	s.mu.Lock()

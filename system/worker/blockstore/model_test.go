@@ -21,7 +21,7 @@ import (
 	"github.com/forebay/forebay/system/worker/eviction"
 )
 
-// virtualNode is a host in virtual time whose disk can crash.
+// virtualNode is a virtual-time host with a custom file system.
 type virtualNode struct {
 	*hosttest.Virtual
 	fs vfs.FS
@@ -29,24 +29,24 @@ type virtualNode struct {
 
 func (n virtualNode) FileSystem() host.FileSystem { return n.fs }
 
-const modelBlock = 64 << 10 // blocks, and so pages, of the model's files: 48 fill both tiers
+const modelBlock = 64 << 10 // block and page size; 48 blocks fill both tiers
 
-// modelFile is what the model knows of one file. Its content is a function of its inode.
+// modelFile is the expected state of one file. Its content is a function of its inode.
 type modelFile struct {
 	ref   *blockstore.Ref
-	owned bool // only this store has it: every page must be held
+	owned bool // unpersisted, so every page must be cached
 	pins  map[int64]bool
 }
 
-// model is a plain map beside the store: which pages must be readable. What may be readable is decided by the bytes.
+// model tracks which pages of a store must be readable.
 type model struct {
 	*testing.T
 	h        virtualNode
 	r        *rand.Rand
 	s        *blockstore.Store
 	files    map[dfs.InodeID]*modelFile
-	versions [21]uint32           // the latest of each inode
-	reported map[dfs.BlockID]bool // what a master would know, from the changes alone
+	versions [21]uint32           // latest version of each inode
+	reported map[dfs.BlockID]bool // the master's view, built from reported changes
 	config   blockstore.Config
 }
 
@@ -62,7 +62,7 @@ func (m *model) open() {
 	m.scan(func(id dfs.BlockID) { m.reported[id] = true })
 }
 
-// scan lists what is held, in batches of an odd size.
+// scan lists all complete blocks, in small batches.
 func (m *model) scan(visit func(dfs.BlockID)) {
 	var cursor blockstore.Cursor
 	for more := true; more; {
@@ -76,22 +76,22 @@ func (m *model) scan(visit func(dfs.BlockID)) {
 	}
 }
 
-// pick is a random file, made when it is new.
+// pick returns a random file, creating it if needed.
 func (m *model) pick() *modelFile {
 	inode := dfs.InodeID(1 + m.r.IntN(20))
 	if m.files[inode] == nil {
 		r := ref(inode, 1+m.r.Int64N(4*modelBlock), modelBlock)
-		// A version has one length for good. If a freed version were reused, a crash could bring back
-		// its old header, whose length invalidates the record of the new last page.
+		// A version's length never changes. If a freed version were reused, a crash could restore
+		// its old header, whose length would invalidate the record of the new last page.
 		m.versions[inode]++
 		r.File.Version = m.versions[inode]
-		r.Persisted = m.r.IntN(3) > 0 // as far as readers are told
+		r.Persisted = m.r.IntN(3) > 0
 		m.files[inode] = &modelFile{ref: r, pins: map[int64]bool{}}
 	}
 	return m.files[inode]
 }
 
-// held lists the pages of a file that are readable, checking their bytes.
+// cachedPages returns the readable pages of a file and verifies their content.
 func (m *model) held(f *modelFile) map[int64]bool {
 	pages := map[int64]bool{}
 	for at := int64(0); at < f.ref.Length; at += modelBlock {
@@ -111,7 +111,7 @@ func (m *model) held(f *modelFile) map[int64]bool {
 	return pages
 }
 
-// check reads a file and compares it with what must be there.
+// check verifies that all required pages of a file are readable.
 func (m *model) check(f *modelFile) {
 	held := m.held(f)
 	for at := int64(0); at < f.ref.Length; at += modelBlock {
@@ -127,14 +127,14 @@ func (m *model) write(f *modelFile) {
 		m.fail("writer: %v", err)
 	}
 	defer w.Abort()
-	f.owned, f.pins = false, map[int64]bool{} // a write takes the place of what was there, whatever becomes of it
+	f.owned, f.pins = false, map[int64]bool{} // Even a failed write drops the previous data.
 	for at := int64(0); at < f.ref.Length; at += 50_000 {
 		if w.Append(context.Background(), at, content(f.ref.File.Inode, at, min(50_000, f.ref.Length-at))) != nil {
-			return // no room
+			return // no space
 		}
 	}
 	if m.r.IntN(4) == 0 {
-		return // the client died
+		return // Simulate a client crash.
 	}
 	if _, err := w.Commit(context.Background(), f.ref.Persisted); err != nil {
 		m.fail("commit: %v", err)
@@ -191,7 +191,7 @@ func (m *model) step() {
 	}
 }
 
-// settle compares all files, the accounting, and what a master knows with what is held.
+// checkAll verifies all files, the space accounting and the master's view.
 func (m *model) settle() {
 	_ = m.h.Sleep(context.Background(), 3*time.Second)
 	for inode := range dfs.InodeID(21) {
@@ -249,7 +249,7 @@ func (m *model) crashed(fs *vfs.MemFS) *vfs.MemFS {
 			return nil, false
 		}
 		defer f.Close()
-		data, _ = io.ReadAll(f) // in memory
+		data, _ = io.ReadAll(f) // cannot fail in memory
 		return data, true
 	}
 	for _, name := range slices.Sorted(slices.Values(files(all))) {
@@ -277,7 +277,7 @@ func (m *model) crashed(fs *vfs.MemFS) *vfs.MemFS {
 	return after
 }
 
-// restart closes the store, or crashes it, and opens what is left.
+// restart closes or crashes the store and opens it again.
 func (m *model) restart(crash bool) {
 	if crash {
 		fs := m.crashed(m.h.fs.(*vfs.MemFS))
@@ -287,10 +287,10 @@ func (m *model) restart(crash bool) {
 		m.s.Close()
 	}
 	m.open()
-	for inode := range dfs.InodeID(21) { // what headers may have lost, a master says again
+	for inode := range dfs.InodeID(21) { // Resend the commands that a master would.
 		f := m.files[inode]
 		if f == nil {
-			m.s.Free(inode, 0) // a crash may bring back what was freed
+			m.s.Free(inode, 0) // A crash may restore freed files.
 			continue
 		}
 		for version := uint32(1); version < f.ref.File.Version; version++ {
@@ -302,7 +302,7 @@ func (m *model) restart(crash bool) {
 				m.fail("headers")
 			}
 		}
-		if crash && !f.owned { // torn pages of cached data: found, dropped, and not served
+		if crash && !f.owned { // Drop torn pages of persisted data.
 			_, _ = m.s.Check(context.Background(), f.ref.File)
 		}
 		m.check(f)
@@ -338,9 +338,10 @@ func (m *model) run(steps int) {
 	}
 }
 
-// TestModel runs random work against the model, with tiers that are far too small for it, restarts and crashes.
+// TestModel compares the store with the model under random operations, restarts and crashes, with
+// tiers much smaller than the data.
 func TestModel(t *testing.T) {
-	seeds := uint64(4) // 80 were run when the model was written
+	seeds := uint64(4)
 	if testing.Short() {
 		seeds = 1
 	}
@@ -367,8 +368,8 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// TestTogether has everything happen to four files at once, on the machine's clock, for the race detector: no page is
-// ever bad, and when all is freed nothing is left in the accounting or on the disks.
+// TestConcurrentOperations runs all operations concurrently on four files, mainly for the race
+// detector. It checks that no page is bad and that no space or files leak.
 func TestTogether(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, host.Host(newNode(fs)), tiers(1, 2))
@@ -421,7 +422,7 @@ func TestTogether(t *testing.T) {
 		s.Free(inode, 0)
 	}
 	for _, ti := range s.Tiers() {
-		for range 1000 { // a block that was being moved goes when its move ends
+		for range 1000 { // A block that is being moved is freed when the move ends.
 			if ti.UsedBytes == 0 {
 				break
 			}

@@ -4,12 +4,12 @@ import (
 	"context"
 )
 
-// move copies a block to another tier, page by page with its checksums, and frees the old place. The caller owns the
-// index's busy entry, which move ends, and the block has no place in its policy, which move gives it back. False: the
-// block is where it was, or is gone with its tier.
-// The order makes a crash harmless: data and records on the target, then the change in memory, then the erasure at the
-// source. With both on the disk, recovery keeps the faster tier's copy, which is whole or fails its checksums, and
-// erases the other.
+// move copies a block to another tier, frees the source and reports whether it succeeded. The
+// caller must have marked the block busy and removed it from its eviction policy; move undoes both.
+//
+// It writes the target, then updates the index, and then erases the source. If a crash leaves both
+// copies, recovery keeps the one on the faster tier, whose pages are either intact or fail
+// verification.
 func (s *Store) move(x held, target int) bool {
 	f, b := x.file, x.block
 	from := b.tier
@@ -24,7 +24,7 @@ func (s *Store) move(x held, target int) bool {
 		}
 	}
 	s.mu.Lock()
-	dead := b.dead // its tier failed meanwhile
+	dead := b.dead // The block was freed, or its tier failed.
 	if moved && !dead {
 		b.tier = target
 	}
@@ -43,8 +43,9 @@ func (s *Store) move(x held, target int) bool {
 	return moved && !dead
 }
 
-// endMove ends the busy entry of a move. A block that was freed since the mover last looked (cleaned says that it saw it)
-// has nobody else to clean up after it: Free and failTier leave a busy block to the entry's owner.
+// finishMove clears the busy marker of a move. If the block died after move last checked (reclaimed
+// is false), finishMove reclaims it, because Free and failTier leave busy blocks to the marker's
+// owner.
 func (s *Store) endMove(x held, cleaned bool) {
 	s.mu.Lock()
 	late := x.block.dead && !cleaned
@@ -58,11 +59,10 @@ func (s *Store) endMove(x held, cleaned bool) {
 	s.cleanUp(x.file, x.block)
 }
 
-// copyBlock copies a block's pages to another tier, with their records or (of a write that is not committed: INV-2)
-// without; a bad page ends it. The caller owns the busy entry, so that nobody changes the block.
-// It reads and checks each page before it writes it, so damage does not travel. It holds one page of memory. What it
-// has written when it fails is for the caller to vacate.
-// Nothing is synced: a copy that a crash leaves torn fails its checksums, and what is moved can be fetched again.
+// copyBlock verifies each page of a block and copies it to another tier. It also copies the page
+// records if records is true; uncommitted writes must not have any. It stops at the first bad page
+// and does not sync. The caller must own the block's busy marker, and must free the target's space
+// on failure.
 func (s *Store) copyBlock(ctx context.Context, x held, target int, records bool) error {
 	f, b := x.file, x.block
 	s.mu.Lock()

@@ -7,30 +7,29 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// held is a block and its file.
-// It is used where a block outlives the lock under which it was found: the pair stays together, also when the file
-// has left the tree.
+// blockHandle is a block together with its file, for use after mu has been released.
 type held struct {
 	file  *file
 	block *block
 }
 
-// has tells whether a page is held. A page behind the last word of valid is not.
+// has reports whether a page is cached.
 func (b *block) has(page int) bool {
 	return page>>6 < len(b.valid) && b.valid[page>>6]&(1<<(page&63)) != 0
 }
 
-// id names the block in the policies and in reports.
+// id returns the block's key in eviction policies and block reports.
 func (b *block) id(f *file) dfs.BlockID { return dfs.BlockID{File: f.id, Index: b.index} }
 
-// newBlock makes an empty block on a tier, and counts it there. The caller holds mu.
+// newBlock returns an empty block on a tier and adds its reference to the pair. The caller must
+// hold mu.
 func (s *Store) newBlock(f *file, index uint32, tierIndex int) *block {
 	s.backingOf(f, tierIndex).blocks++
 	return &block{index: index, tier: tierIndex}
 }
 
-// set records a page, of which the file has pageBytes: a block whose file's length was not known grows. The caller holds
-// mu, or is the only one who knows the block.
+// set marks a page of pageBytes bytes as cached. The caller must hold mu or have exclusive access
+// to the block.
 func (b *block) set(g geometry, page int, sums *pageSums, pageBytes int64) {
 	start, _ := g.span(b.index, page)
 	b.end = max(b.end, start+pageBytes)
@@ -49,7 +48,7 @@ func (b *block) set(g geometry, page int, sums *pageSums, pageBytes int64) {
 	}
 }
 
-// clear forgets a page. Without its last page a block ends where that began: all others are full.
+// clear marks a page as absent. If it was the last page, the block now ends where the page began.
 func (b *block) clear(g geometry, page int) {
 	if !b.has(page) {
 		return
@@ -61,13 +60,14 @@ func (b *block) clear(g geometry, page int) {
 	}
 }
 
-// span is the range of a page as it was stored, whatever a reference says of the file's length (INV-6).
+// span returns the range of a page as it was stored, regardless of g.length.
 func (b *block) span(g geometry, page int) (start, end int64) {
 	g.length = b.end
 	return g.span(b.index, page)
 }
 
-// covers tells whether all that a reference means by a page is held. The caller holds mu.
+// covers reports whether a page is cached and at least as long as ref requires. b may be nil. The
+// caller must hold mu.
 func (b *block) covers(ref *Ref, page int) bool {
 	if b == nil || !b.has(page) {
 		return false
@@ -77,8 +77,8 @@ func (b *block) covers(ref *Ref, page int) bool {
 	return want <= end
 }
 
-// pageList lists the pages that are held.
-// They ascend. The caller holds mu, or owns the block's busy entry, so that nobody changes it.
+// pageList returns the cached pages in ascending order. The caller must hold mu or own the block's
+// busy marker.
 func (b *block) pageList() (pages []int) {
 	for i, word := range b.valid {
 		for ; word != 0; word &= word - 1 {
@@ -88,7 +88,8 @@ func (b *block) pageList() (pages []int) {
 	return pages
 }
 
-// indexes lists the blocks that are held, ascending, whole or not. The caller holds mu.
+// indexes returns the indexes of the file's blocks, complete or not, in ascending order. The caller
+// must hold mu.
 func (f *file) indexes() []uint32 {
 	indexes := make([]uint32, 0, 1+len(f.blocks.rest))
 	if f.blocks.first != nil {
@@ -101,8 +102,8 @@ func (f *file) indexes() []uint32 {
 	return indexes
 }
 
-// Has tells whether the page at offset is held, without reading it. It may be gone a moment later.
-// A page that is held and shorter than ref means is not: the reference knows of a longer file.
+// Has reports whether the page at offset is cached and as long as ref requires. It does not read
+// the page, which may be evicted at any time.
 func (s *Store) Has(ref *Ref, offset int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,8 +115,7 @@ func (s *Store) Has(ref *Ref, offset int64) bool {
 	return f.blocks.get(index).covers(ref, page)
 }
 
-// TierOf is the index of the tier that holds the page at offset, or -1.
-// It is a hint, as Has is: by the time that the caller acts the block may have moved.
+// TierOf returns the index of the tier that currently holds the page at offset, or -1.
 func (s *Store) TierOf(ref *Ref, offset int64) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

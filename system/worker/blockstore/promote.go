@@ -2,16 +2,17 @@ package blockstore
 
 import "time"
 
-// Heat is counted in shares of the block, so that a small file and a large block earn their move alike: when reads have cost the slow disk more than
-// the move will. One scan never does, nor a pass each minute.
+// Hotness is measured in fractions of the block read, so that small and large blocks alike are
+// promoted once reads have cost the slow tier more than the move would. A single scan, or one pass
+// per minute, never reaches the threshold.
 const (
-	wholeHeat = 1024 // of reading all of a block once
+	wholeHeat = 1024 // hotness added by reading the whole block once
 	hotHeat   = 3 * wholeHeat
 )
 
-// Warm notes that so many bytes of the block at offset were read, and tells whether it is on a lower tier and worth a Promote.
-// It is on the path of every hit, so a store of one tier does not even take the lock. A block that is hot and cannot move now stays hot,
-// and the next read asks again: there is no queue to bound. Heat is not kept over a restart.
+// RecordRead records a read of bytes from the block at offset, and reports whether the caller
+// should call Promote. A hot block that cannot be moved now stays hot, so a later read triggers the
+// promotion. Hotness is not persisted.
 func (s *Store) Warm(ref *Ref, offset, bytes int64) (hot bool) {
 	if len(s.tiers) == 1 {
 		return false
@@ -22,8 +23,9 @@ func (s *Store) Warm(ref *Ref, offset, bytes int64) (hot bool) {
 	return x.block != nil && x.block.warm(s.h.Now(), bytes) && s.mayPromote(x)
 }
 
-// warm halves the heat for each minute that has begun since the last read, and adds this one. Minutes wrap, so that they take no memory
-// of a block's: at worst one moves a read or two early. The caller holds mu.
+// recordRead halves the block's hotness for each minute boundary since the last read, adds this
+// read, and reports whether the block is hot. The minute counter wraps to save memory, which at
+// worst promotes a block slightly early. The caller must hold mu.
 func (b *block) warm(now time.Time, bytes int64) (hot bool) {
 	minute := uint8(now.Unix() / 60)
 	size := max(b.used, 1)
@@ -32,7 +34,8 @@ func (b *block) warm(now time.Time, bytes int64) (hot bool) {
 	return heat >= hotHeat
 }
 
-// below is the block at offset, if it is held and not on the fastest tier. The caller holds mu.
+// slowTierBlock returns the block at offset if it is cached on a tier other than the fastest. The
+// caller must hold mu.
 func (s *Store) below(ref *Ref, offset int64) held {
 	index, _ := ref.geometry().locate(offset)
 	if f, ok := s.files.get(ref.File); ok && f.geometry.blockSize == ref.BlockSize {
@@ -43,7 +46,8 @@ func (s *Store) below(ref *Ref, offset int64) held {
 	return held{}
 }
 
-// mayPromote tells whether what below has found can be moved now, within the budget. The caller holds mu.
+// mayPromote reports whether a block returned by slowTierBlock can be moved now within the rate
+// limit. The caller must hold mu.
 func (s *Store) mayPromote(x held) bool {
 	f, b := x.file, x.block
 	if b == nil || b.pins > 0 || f.backings[b.tier].lent > 0 || !f.persisted || f.busy[b.index] != nil || s.tiers[0].Writable() != nil {
@@ -52,18 +56,13 @@ func (s *Store) mayPromote(x held) bool {
 	return s.promoted.allows(s.h.Now(), s.config.PromoteBytesPerSecond, b.used)
 }
 
-// Promote moves the block at offset to the fastest tier, if nobody uses it now, the budget allows it, and there is room or room can be made in
-// time. It is an attempt: false says that the block stays where it is. Data that only workers have is never moved, so that
-// a crash in the middle cannot leave two half copies of it.
-// It runs in the caller's task, with the store's own context: it reads and writes a whole block, so that callers
-// on the path of a read hand it to a task of its own.
-// Room is made by the fast tier's policy, as for any newcomer. Where more is hot than fits, blocks take turns there, and the budget is what
-// bounds the cost of that. An attempt that finds no room is paid for as well, which bounds the attempts.
+// promote implements Store.Promote. Attempts that find no space also count against the rate limit,
+// which bounds the cost when more data is hot than fits on the fastest tier.
 func (s *Store) Promote(ref *Ref, offset int64) bool {
 	s.mu.Lock()
 	x := s.below(ref, offset)
 	if s.mayPromote(x) && !s.tiers[0].BelowHigh(x.block.used) {
-		// The block is not busy yet: its readers must not wait for room that may never come.
+		// Wait before marking the block busy, so that its readers are not blocked.
 		bytes := x.block.used
 		s.mu.Unlock()
 		s.waitRoom(s.ctx, 0, bytes, s.config.FillWait)
@@ -76,7 +75,7 @@ func (s *Store) Promote(ref *Ref, offset int64) bool {
 	}
 	f, b := x.file, x.block
 	s.promoted.spent += b.used
-	b.heat = 0 // also if it fails, or comes down again: the next attempt has to be earned
+	b.heat = 0 // The block must become hot again before another attempt.
 	f.setBusy(b.index, &busy{done: s.h.NewEvent()})
 	s.policies[b.tier].Remove(b.id(f))
 	s.mu.Unlock()
@@ -87,20 +86,21 @@ func (s *Store) Promote(ref *Ref, offset int64) bool {
 	return true
 }
 
-// meter is a budget of bytes a second. No more than a second's worth is saved up.
-// Each direction has its own, so that promotions cannot use up what keeps their victims from being dropped. The store's mu guards both.
+// moveLimiter limits the bytes moved per second, with a burst of one second. Demotion and promotion
+// have separate limiters, so that promotions cannot starve the demotion of their victims. It is
+// guarded by the index's mu.
 type meter struct {
 	at    time.Time
 	spent int64
 }
 
-// allows tells whether bytes may be added to spent. A block that is larger than a second's worth goes when nothing is owed, and the next
-// seconds pay for it: else a low rate would mean none.
+// allows reports whether bytes may be added to spent. A block larger than one second's allowance is
+// admitted when nothing has been spent, and the following seconds repay it.
 func (m *meter) allows(now time.Time, bytesPerSecond, bytes int64) bool {
 	if bytesPerSecond <= 0 {
 		return false
 	}
-	if elapsed := now.Sub(m.at); elapsed < 0 { // the clock was set back
+	if elapsed := now.Sub(m.at); elapsed < 0 { // The clock was set back.
 		*m = meter{at: now}
 	} else if elapsed >= time.Second {
 		*m = meter{at: now, spent: int64(max(float64(m.spent)-elapsed.Seconds()*float64(bytesPerSecond), 0))}

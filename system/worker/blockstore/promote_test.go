@@ -7,7 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestMeter: over 100 seconds the rate holds, also for blocks that are larger than a second's worth.
+// TestMoveLimiter checks the rate over 100 seconds, including for blocks larger than one second's
+// allowance.
 func TestMeter(t *testing.T) {
 	for _, tt := range []struct{ rate, block, want int64 }{{10, 1, 1000}, {10, 10, 1000}, {10, 50, 1000}, {10, 4, 800}, {-1, 1, 0}} {
 		var m meter
@@ -24,12 +25,12 @@ func TestMeter(t *testing.T) {
 	}
 }
 
-// TestHotness: which read makes a block hot.
+// TestHotness checks after how many reads a block becomes hot.
 func TestHeat(t *testing.T) {
 	for name, tt := range map[string]struct {
 		size, read int64
 		pause      time.Duration
-		want       int // 0: none
+		want       int // 0 for never
 	}{
 		"a small file":       {100, 100, 0, 3},
 		"page by page":       {64 << 20, 1 << 20, 0, 3 * 64},
@@ -49,7 +50,7 @@ func TestHeat(t *testing.T) {
 	}
 }
 
-// onSlowTier is a store whose fast tier is empty, with a page on the other one.
+// onSlowTier returns a store with an empty fast tier and one page on the slow tier.
 func onSlowTier(t *testing.T) (*Store, *Ref) {
 	s, ref := openInside(t, vfs.NewMem(), 4<<20, 64<<20), smallRef(1, 1<<20)
 	if !s.tiers[0].Reserve(4<<20) || !s.Fill(t.Context(), ref, 0, pages(1)) || s.TierOf(ref, 0) != 1 {
@@ -59,7 +60,8 @@ func onSlowTier(t *testing.T) (*Store, *Ref) {
 	return s, ref
 }
 
-// TestHotAndHeld: a hot block that must stay costs no budget, and moves with the first reads after that is over.
+// TestPromotionDeferred checks that a hot block that cannot be moved is not charged to the rate
+// limit, and is promoted once it can be.
 func TestHotAndHeld(t *testing.T) {
 	for name, hold := range map[string]func(f *file, n int){
 		"being read":    func(f *file, n int) { f.blocks.get(0).pins = n },
@@ -72,21 +74,22 @@ func TestHotAndHeld(t *testing.T) {
 		set(1)
 		for range 5 {
 			if s.Warm(ref, 0, ref.Length) || s.Promote(ref, 0) || s.promoted.spent != 0 {
-				t.Fatalf("%s: it moves, or is paid for", name)
+				t.Fatalf("%s: the block was promoted or charged", name)
 			}
 		}
 		set(0)
 		hot := s.Warm(ref, 0, ref.Length)
-		if hot = hot || s.Warm(ref, 0, ref.Length); !hot || !s.Promote(ref, 0) { // a minute may have begun
-			t.Errorf("%s no more: it stays", name)
+		if hot = hot || s.Warm(ref, 0, ref.Length); !hot || !s.Promote(ref, 0) {
+			// A minute boundary may have halved the hotness.
+			t.Errorf("%s: the block was not promoted afterwards", name)
 		}
 		if s.Warm(ref, 0, ref.Length) || f.blocks.get(0).heat != 0 {
-			t.Errorf("%s: it would come down hot", name)
+			t.Errorf("%s: hotness was not reset by the promotion", name)
 		}
 	}
 }
 
-// TestHotStrangers: references come from the network; those to nothing that is held warm and move nothing.
+// TestPromoteUnknownBlocks checks that references to uncached blocks cause no promotion.
 func TestHotStrangers(t *testing.T) {
 	s, ref := onSlowTier(t)
 	otherBlocks := *ref
@@ -100,14 +103,14 @@ func TestHotStrangers(t *testing.T) {
 	}
 }
 
-// TestHotAndVictimsApart: each direction is turned off by itself.
+// TestPromotionWithoutDemotion checks that disabling demotion does not disable promotion.
 func TestHotAndVictimsApart(t *testing.T) {
 	s, ref := onSlowTier(t)
 	s.mu.Lock()
 	s.config.DemoteBytesPerSecond = -1
 	s.mu.Unlock()
 	if !s.Promote(ref, 0) {
-		t.Fatal("nothing moves up")
+		t.Fatal("the block was not promoted")
 	}
 	if !s.evictOne(0) || s.Has(ref, 0) {
 		t.Error("the victim was not dropped")

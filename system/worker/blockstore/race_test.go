@@ -15,7 +15,7 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// Tests of moments between two steps of the store, which only a test inside the package can hold still.
+// memNode is a real host with a custom file system.
 
 type memNode struct {
 	*host.Real
@@ -52,8 +52,8 @@ func (s *Store) fileOf(inode dfs.InodeID) *file {
 	return f
 }
 
-// TestCancelledCommitKeepsTheTier: a client gives up while its commit waits for the file's lock. That says nothing of the
-// disk; before this test, the whole tier was given up, with all that only this worker had.
+// TestCancelledCommitKeepsTheTier checks that a commit that times out waiting for the file's lock
+// does not fail the tier.
 func TestCancelledCommitKeepsTheTier(t *testing.T) {
 	for _, persisted := range []bool{true, false} {
 		s := openInside(t, vfs.NewMem(), 16<<20)
@@ -77,7 +77,7 @@ func TestCancelledCommitKeepsTheTier(t *testing.T) {
 			t.Errorf("the commit: %v", err)
 		}
 		if failed := s.tiers[0].Failed(); failed != nil {
-			t.Errorf("the tier was given up: %v", failed)
+			t.Errorf("the tier was marked as failed: %v", failed)
 		}
 		w.Abort()
 		if used := s.tiers[0].Used(); used != 0 {
@@ -86,7 +86,8 @@ func TestCancelledCommitKeepsTheTier(t *testing.T) {
 	}
 }
 
-// TestFailedCommitDoesNotPersist: a commit that says "persisted" and fails must not let go of what was there before.
+// TestFailedCommitDoesNotPersist checks that a failed commit of persisted data does not make
+// existing unpersisted data evictable.
 func TestFailedCommitDoesNotPersist(t *testing.T) {
 	s := openInside(t, vfs.NewMem(), 16<<20)
 	ref := *smallRef(1, 8*dfs.PageSizeBytes)
@@ -118,17 +119,17 @@ func TestFailedCommitDoesNotPersist(t *testing.T) {
 	}
 }
 
-// TestRoomFreedBeforeTheWait: room that came free between a reservation that failed and the wait for room is seen. Before
-// this test, the write waited until something else was evicted, and was refused when nothing was.
+// TestSpaceFreedBeforeWait checks that waitForSpace notices space freed after the failed
+// reservation but before the wait.
 func TestRoomFreedBeforeTheWait(t *testing.T) {
 	s := openInside(t, vfs.NewMem(), 4<<20)
 	if !s.tiers[0].Reserve(4 << 20) {
-		t.Fatal("no room in an empty tier")
+		t.Fatal("cannot reserve space on an empty tier")
 	}
 	if _, ok := s.reserve(nil, 1<<20); ok {
-		t.Fatal("room in a full tier")
+		t.Fatal("reserved space on a full tier")
 	}
-	s.tiers[0].Release(2 << 20) // here: by another task
+	s.tiers[0].Release(2 << 20) // as another goroutine would
 	done := make(chan bool, 1)
 	go func() { done <- s.waitRoom(t.Context(), 0, 1<<20, time.Minute) }()
 	select {
@@ -137,13 +138,13 @@ func TestRoomFreedBeforeTheWait(t *testing.T) {
 			t.Error("no room")
 		}
 	case <-time.After(10 * time.Second):
-		t.Error("it waits though there is room")
+		t.Error("waitForSpace blocks although there is space")
 	}
 	s.tiers[0].Release(2 << 20)
 }
 
-// TestLeaveTogether: a block's eviction and the end of a header's rewrite leave a pair at the same time: one of them
-// removes it. Before this test, each could leave it to the other.
+// TestConcurrentUnrefPair checks that a pair is removed when Free and header rewrites drop its last
+// references concurrently.
 func TestLeaveTogether(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openInside(t, fs, 64<<20)
@@ -170,12 +171,12 @@ func TestLeaveTogether(t *testing.T) {
 	}
 }
 
-// refusing makes a write wait, and then fail as a full disk does, so that a test can act in the middle of a move.
+// fullDiskFS blocks a write and then fails it with ENOSPC, so that a test can act during a move.
 type refusing struct {
 	vfs.FS
 	mu     sync.Mutex
 	prefix string
-	inside chan struct{} // closed when the write has come
+	inside chan struct{} // closed when the write starts
 	goOn   chan struct{}
 }
 
@@ -202,8 +203,8 @@ func (f refusingFile) WriteAt(p []byte, at int64) (int, error) {
 	return f.File.WriteAt(p, at)
 }
 
-// TestPinnedDuringDemotion pins a file while one of its blocks is being moved down; the move fails. The block must stay:
-// before this test it was dropped, since the victim was chosen before it was pinned (INV-4).
+// TestPinnedDuringDemotion checks that a victim that is pinned during a failing demotion is not
+// dropped.
 func TestPinnedDuringDemotion(t *testing.T) {
 	fs := &refusing{FS: vfs.NewMem(), inside: make(chan struct{}), goOn: make(chan struct{})}
 	s := openInside(t, fs, 16<<20, 64<<20)
@@ -227,7 +228,8 @@ func TestPinnedDuringDemotion(t *testing.T) {
 	}
 }
 
-// TestMoveToFullDisk: the same without the pin. The block is dropped, and nothing is left on the tier that refused it.
+// TestMoveToFullDisk checks that a victim is dropped if its demotion fails, and that no space leaks
+// on the target tier.
 func TestMoveToFullDisk(t *testing.T) {
 	fs := &refusing{FS: vfs.NewMem(), prefix: "/SSD", inside: make(chan struct{}), goOn: make(chan struct{})}
 	s := openInside(t, fs, 16<<20, 64<<20)
@@ -242,8 +244,8 @@ func TestMoveToFullDisk(t *testing.T) {
 	}
 }
 
-// TestAbortPunches: what an aborted write leaves in a file that has other blocks is erased, although the file had no
-// length yet. eraseBlock has to ask what was written, not how long the file is.
+// TestAbortPunches checks that Abort erases the data it wrote to a shared pair even though the
+// file's length is still unknown.
 func TestAbortPunches(t *testing.T) {
 	punched := &punchFS{FS: vfs.NewMem()}
 	s := openInside(t, punched, 64<<20)
@@ -271,7 +273,7 @@ func TestAbortPunches(t *testing.T) {
 	}
 }
 
-// punchFS notes the holes that are asked for.
+// punchFS records calls to PunchHole.
 type punchFS struct {
 	vfs.FS
 	mu    sync.Mutex
@@ -295,8 +297,8 @@ func (f punchFile) PunchHole(offset, length int64) error {
 	return nil
 }
 
-// TestStrays: a crash in the middle of a move leaves a block on two tiers. The slower copy's records and space go, its
-// pair's other blocks stay.
+// TestRecoverDuplicates checks that if a crash during a move leaves a block on two tiers, recovery
+// erases the slower copy and keeps the pair's other blocks.
 func TestStrays(t *testing.T) {
 	fs := &punchFS{FS: vfs.NewMem()}
 	ref := smallRef(1, 8*dfs.PageSizeBytes)
@@ -320,7 +322,7 @@ func TestStrays(t *testing.T) {
 	s.mu.Lock()
 	f.busy = map[uint32]*busy{0: {done: s.h.NewEvent()}}
 	s.mu.Unlock()
-	s.eraseBlock(f, f.blocks.get(0), 0) // block 0's move got to its end, block 1's did not
+	s.eraseBlock(f, f.blocks.get(0), 0) // Only the move of block 0 finished.
 	s.Close()
 	again := openInside(t, fs, 64<<20, 64<<20)
 	if a, b := again.TierOf(ref, 0), again.TierOf(ref, 4*dfs.PageSizeBytes); a != 1 || b != 0 {
@@ -332,7 +334,7 @@ func TestStrays(t *testing.T) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	if last := fs.holes[len(fs.holes)-1]; last != [2]int64{4 << 20, 4 << 20} {
-		t.Errorf("the stray's space was not given back: %v", fs.holes)
+		t.Errorf("the duplicate's space was not freed: %v", fs.holes)
 	}
 	again.Free(1, 0)
 	if a, b := again.tiers[0].Used(), again.tiers[1].Used(); a != 0 || b != 0 {
@@ -340,27 +342,27 @@ func TestStrays(t *testing.T) {
 	}
 }
 
-// TestExtend checks what a file's length may become, by what is held.
+// TestUpdateLength checks which changes of a file's length are accepted, given its cached pages.
 func TestExtend(t *testing.T) {
 	const page = dfs.PageSizeBytes
 	for _, test := range []struct {
 		name     string
 		old      int64
-		held     []int // pages of block 0, with old as their end
+		held     []int // cached pages of block 0
 		length   int64
 		ok       bool
 		becomes  int64
-		reported bool // that the block is not complete any more
+		reported bool // whether the block is reported as removed
 	}{
 		{"same", 2 * page, []int{0, 1}, 2 * page, true, 2 * page, false},
 		{"unsaid", 2 * page, []int{0, 1}, 0, true, 2 * page, false},
-		{"nothing held, shorter", 2 * page, nil, page, true, page, false},
+		{"shorter, nothing cached", 2 * page, nil, page, true, page, false},
 		{"shorter", 2 * page, []int{0, 1}, page, false, 2 * page, false},
-		{"longer behind full pages", 2 * page, []int{0, 1}, 3 * page, true, 3 * page, true},
+		{"longer after full pages", 2 * page, []int{0, 1}, 3 * page, true, 3 * page, true},
 		{"longer, not complete before", 2 * page, []int{1}, 3 * page, true, 3 * page, false},
-		{"longer behind a short page", page + 5, []int{0, 1}, 3 * page, false, page + 5, false},
-		{"longer behind a short page that is not held", page + 5, []int{0}, 3 * page, true, 3 * page, false},
-		{"longer behind a full block", 4 * page, []int{0, 1, 2, 3}, 5 * page, true, 5 * page, false},
+		{"longer after a short page", page + 5, []int{0, 1}, 3 * page, false, page + 5, false},
+		{"longer after an uncached short page", page + 5, []int{0}, 3 * page, true, 3 * page, false},
+		{"longer after a full block", 4 * page, []int{0, 1, 2, 3}, 5 * page, true, 5 * page, false},
 	} {
 		s := openInside(t, vfs.NewMem(), 64<<20)
 		ref := smallRef(1, test.old)

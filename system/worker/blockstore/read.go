@@ -17,16 +17,16 @@ var (
 	stateLostPage = host.NewProbe("a page fails its checksum that only this worker has")
 )
 
-// Read fills p with the bytes at offset, which must lie in one page, and tells their CRC32C. hit is false when the page
-// is not held, or was found bad and has been dropped. Only of data that the under store does not have is a bad page an
-// error: Corrupted.
-// It waits for a block that is being moved or dropped, at most for ctx, and never for a client's write. p may be any
-// part of the page; the checksums of the chunks that it touches are compared, so a small read of a page does not find
-// damage elsewhere in it. InvalidArgument is a mistake of the caller's; Unavailable, that the disk did not give a page
-// that only this worker has, or that its tier is given up.
+// Read fills p with the bytes at offset and returns their CRC32C. The range must lie within one
+// page, and only the chunks that it touches are verified. Read waits for a block that is being
+// moved or dropped, but never for a client's write.
+//
+// hit is false if the page is not cached, or if it was bad and has been dropped. For unpersisted
+// data, a bad page returns Corrupted and an I/O error returns Unavailable. A failed tier also
+// returns Unavailable.
 func (s *Store) Read(ctx context.Context, ref *Ref, offset int64, p []byte) (crc uint32, hit bool, err error) {
 	if start, end := ref.PageSpan(offset); offset < start || offset > end || int64(len(p)) > end-offset {
-		return 0, false, dfs.Errorf(dfs.InvalidArgument, "read page", ref.describe(), "range %d+%d is not in one page of the file", offset, len(p))
+		return 0, false, dfs.Errorf(dfs.InvalidArgument, "read page", ref.describe(), "range %d+%d is not within one page of the file", offset, len(p))
 	}
 	x, page, stored, err := s.pinPage(ctx, ref, offset)
 	if err != nil || x.block == nil {
@@ -44,9 +44,9 @@ func (s *Store) Read(ctx context.Context, ref *Ref, offset int64, p []byte) (crc
 	return 0, false, err
 }
 
-// beyondUse tells whether err, of reading a page, means that the page is better dropped: its bytes are not those that were
-// written, or the disk does not give them and the under store has them too. A page that only this worker has is kept
-// through errors of the disk, which may give it yet.
+// shouldDrop reports whether a page should be dropped after a read error. That is the case after a
+// checksum mismatch, and after an I/O error if the page is persisted. Unpersisted pages survive I/O
+// errors, which may be transient.
 func (s *Store) beyondUse(x held, err error) bool {
 	if errors.Is(err, errBadPage) {
 		return true
@@ -56,18 +56,17 @@ func (s *Store) beyondUse(x held, err error) bool {
 	return dfs.IsKind(err, dfs.Unavailable) && x.file.persisted && s.tiers[x.block.tier].Failed() == nil
 }
 
-// errBadPage says that a page's bytes are not those that were written.
+// errBadPage indicates that a page's data does not match its checksums.
 var errBadPage = errors.New("checksum mismatch")
 
-// storedPage is where a page's bytes lie in the file and what they must sum to: a copy, for use without mu.
-// The page cannot change under it while its block is pinned or its index is busy; the sums are copied since a
-// block's slice grows with other pages.
+// pageInfo is a copy of a page's range and checksums, for use without mu. It stays valid while the
+// block is referenced or busy.
 type storedPage struct {
 	start, end int64
 	sums       []uint32
 }
 
-// stored copies what is known of a page that is held. The caller holds mu.
+// pageInfo returns the range and checksums of a cached page. The caller must hold mu.
 func (b *block) stored(g geometry, page int) (p storedPage) {
 	p.start, p.end = b.span(g, page)
 	first := page * chunksPerPage
@@ -75,11 +74,10 @@ func (b *block) stored(g geometry, page int) (p storedPage) {
 	return p
 }
 
-// pinPage finds the page and keeps its block. The block is nil when it is not held.
-// A page that is being read stays: whoever wants the block's room or its index waits for the last unpin. The
-// reference's flags (pinned, persisted) are noted on the way, since a reader may know more of the file than the store.
-// A hit counts as a use for eviction here, a miss is counted here, and a hit by Read once its bytes were found
-// whole.
+// acquirePage looks up the page at offset and references its block, which the caller must release
+// with releaseBlock. The block is nil on a miss. A hit counts as an access for eviction.
+// acquirePage also applies the pinned and persisted flags of ref, which may be newer than the
+// store's.
 func (s *Store) pinPage(ctx context.Context, ref *Ref, offset int64) (x held, page int, stored storedPage, err error) {
 	index, page := ref.geometry().locate(offset)
 	for {
@@ -108,15 +106,14 @@ func (s *Store) pinPage(ctx context.Context, ref *Ref, offset int64) (x held, pa
 		b.pins++
 		stored = b.stored(f.geometry, page)
 		s.policies[b.tier].Touch(b.id(f))
-		s.release(f) // the block holds it
+		s.release(f) // The block keeps the file in the index.
 		s.mu.Unlock()
 		return held{f, b}, page, stored, nil
 	}
 }
 
-// unpin undoes pinPage.
-// The last unpin of a block that was dropped meanwhile gives its room back, in this task.
-// The room is given back by a reader's task then: it may take a disk's time, after the reader has its bytes.
+// releaseBlock releases a reference to a block. If the block was dropped and this was the last
+// reference, releaseBlock reclaims it, which does I/O.
 func (s *Store) unpin(f *file, b *block) {
 	s.mu.Lock()
 	b.pins--
@@ -127,13 +124,12 @@ func (s *Store) unpin(f *file, b *block) {
 	}
 }
 
-// scratch is for reads that are not aligned to chunks.
+// scratch holds page-sized buffers.
 var scratch = sync.Pool{New: func() any { b := make([]byte, dfs.PageSizeBytes); return &b }}
 
-// readVerified reads [offset, offset+len(p)) of a page, in which it must lie, and checks the chunks that it touches. The
-// caller pins the block, or owns its busy entry.
-// It answers the CRC32C of p, which for whole chunks is made of the sums that were just compared, without reading p
-// twice. An error is errBadPage, or of the disk and converted (diskError), or of ctx while the pair was being opened.
+// readVerified reads [offset, offset+len(p)), which must lie within page, verifies the chunks that
+// it touches and returns the CRC32C of p. The error is errBadPage, a converted disk error or a
+// context error. The caller must reference the block or own its busy marker.
 func (s *Store) readVerified(ctx context.Context, x held, page storedPage, offset int64, p []byte) (uint32, error) {
 	start, end, sums := page.start, page.end, page.sums
 	from := start + (offset-start)/chunkBytes*chunkBytes
@@ -163,12 +159,12 @@ func (s *Store) readVerified(ctx context.Context, x held, page storedPage, offse
 	return crc, nil
 }
 
-// readTries is how often chunks are read before their bytes count as bad: a page that is found bad is dropped, and what was
-// read wrong on its way from the disk is still right there.
+// readAttempts is how often chunks are read before a checksum mismatch counts as corruption. Data
+// may be corrupted in transit and still be intact on the disk.
 const readTries = 3
 
-// readSummed reads whole chunks and checks them. Its error is errBadPage, also for a file that ends too early, or the disk's,
-// not converted.
+// readChunks reads and verifies whole chunks. It returns errBadPage for a mismatch or a truncated
+// file, and otherwise the unconverted disk error.
 func readSummed(data diskFile, p []byte, offset int64, sums []uint32) (crc uint32, err error) {
 	for range readTries {
 		n, err := data.ReadAt(p, offset)
@@ -185,8 +181,8 @@ func readSummed(data diskFile, p []byte, offset int64, sums []uint32) (crc uint3
 	return 0, errBadPage
 }
 
-// verify checks data, whole chunks but for the last, and tells its CRC32C.
-// It fails when sums has fewer entries than data has chunks: bytes that nobody has summed are not trusted.
+// verify checks data against its chunk checksums and returns its CRC32C. It fails if there are
+// fewer checksums than chunks.
 func verify(data []byte, sums []uint32) (crc uint32, ok bool) {
 	for i := 0; len(data) > 0; i++ {
 		n := min(len(data), chunkBytes)
@@ -207,11 +203,9 @@ func verify(data []byte, sums []uint32) (crc uint32, ok bool) {
 	return crc, true
 }
 
-// dropPage forgets a bad page and counts it. The caller pins the block.
-// The page is absent in memory first, so that nobody else meets it, then on the disk. When the record cannot be erased
-// the page comes back with the next start and is found bad again. The error is nil when the under store has the page,
-// else Corrupted: what was lost is named by its bytes, and counted.
-// The block's other pages stay: damage is rarely alone on a disk, but each page can tell for itself.
+// dropPage removes a bad page from the index and then erases its record. If the erase fails, the
+// page is detected again after a restart. dropPage returns nil if the page is persisted and
+// Corrupted otherwise. The caller must hold a reference to the block.
 func (s *Store) dropPage(ctx context.Context, x held, page int, ref *Ref) error {
 	stateBadPage.Reached(s.h)
 	s.Counters.BadPages.Add(1)
@@ -221,7 +215,7 @@ func (s *Store) dropPage(ctx context.Context, x held, page int, ref *Ref) error 
 	start, end := b.span(g, page)
 	s.clearPage(f, b, page)
 	s.mu.Unlock()
-	s.log.Warn("a page cannot be read back, or its checksum is wrong: it is dropped", "file", ref.describe(), "block", b.id(f).String(), "page", page, "persisted", persisted)
+	s.log.Warn("dropping a page that is unreadable or fails its checksum", "file", ref.describe(), "block", b.id(f).String(), "page", page, "persisted", persisted)
 	if bk, err := s.use(ctx, f, b.tier); err == nil {
 		var absent [recordBytes]byte
 		if _, err := bk.meta.WriteAt(absent[:], g.recordOffset(b.index, page)); err != nil {
@@ -238,8 +232,8 @@ func (s *Store) dropPage(ctx context.Context, x held, page int, ref *Ref) error 
 		"have them yet: read from another worker's replica if there is one, else write the file again", start, end, b.id(f))
 }
 
-// clearPage takes a page out of a block, with its room. The caller holds mu.
-// It does nothing to a block that was dropped meanwhile, whose room goes back as a whole.
+// clearPage removes a page from a block and releases its space. It does nothing if the block is
+// dead. The caller must hold mu.
 func (s *Store) clearPage(f *file, b *block, page int) {
 	if b.dead || !b.has(page) {
 		return

@@ -12,27 +12,28 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// readBytes is how much of a meta file is read at a time.
+// recoveryReadBytes is the size of the reads of a meta file during recovery.
 const readBytes = 3640 * recordBytes // whole records, about 256 KiB
 
-// recover takes in what lies on a tier: pages whose records are whole. Their bytes are checked when they are read, and
-// by the scrub. Pairs without a header or a record are removed.
-// It is called once for each tier, before the store serves anybody; ctx ends it between two names. A tier whose
-// directories cannot be listed has failed and is left out; what else is on the other tiers is served.
+// recoverTier adds the pages that have valid records on a tier to the index, and removes pairs
+// without a header or records. It does not verify data; reads and the scrubber do. It runs once per
+// tier, before the store serves requests. A tier whose directories cannot be listed is marked as
+// failed.
 func (s *Store) recover(ctx context.Context, tierIndex int) error {
 	t := s.tiers[tierIndex]
 	subs, err := t.FS().List(t.Dir())
 	if err != nil {
 		return s.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
-	// The subdirectories found count as known below: their names may be of a process that was killed before it synced them.
+	// The subdirectories are recorded as durable below, but a killed process may not have synced
+	// them.
 	if err := syncDir(t.FS(), t.Dir()); err != nil {
 		return s.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
 	slices.Sort(subs)
 	for _, sub := range subs {
 		if len(sub) != 2 {
-			continue // not ours
+			continue // not a subdirectory of the store
 		}
 		if number, err := strconv.ParseUint(sub, 16, 8); err == nil {
 			s.dirs[tierIndex].set(byte(number))
@@ -48,8 +49,8 @@ func (s *Store) recover(ctx context.Context, tierIndex int) error {
 				return err
 			}
 			if err := s.recoverName(tierIndex, dir, name, names); err != nil {
-				// One pair that cannot be read stays on the disk and out of memory: its pages may be all that there is of a
-				// file, and a later start may read them.
+				// Skip an unreadable pair but leave it on disk. It may be the only copy of a file,
+				// and a later start may be able to read it.
 				err = s.diskError(tierIndex, err, "recover", t.FS().PathJoin(dir, name))
 				if !dfs.IsKind(err, dfs.Unavailable) || t.Failed() != nil {
 					return err
@@ -60,8 +61,9 @@ func (s *Store) recover(ctx context.Context, tierIndex int) error {
 	return nil
 }
 
-// recoverName takes in the pair that name is of, or removes what is of no use: data without records, records that say
-// nothing. names are all of the directory, sorted. Its error is the disk's, not converted.
+// recoverEntry recovers the pair that a directory entry belongs to, or removes it if it has no
+// valid records. names is the sorted content of the directory. Disk errors are returned
+// unconverted.
 func (s *Store) recoverName(tierIndex int, dir, name string, names []string) error {
 	fs := s.tiers[tierIndex].FS()
 	base, isMeta := strings.CutSuffix(name, metaSuffix)
@@ -85,9 +87,8 @@ func (s *Store) recoverName(tierIndex int, dir, name string, names []string) err
 	return nil
 }
 
-// recoverPair takes one pair in and tells whether anything of it is of use.
-// Only the header and the records are read: a start costs 72 bytes for each page held, not the pages. A header of
-// another file version, or under another name, says that the pair was copied there by hand: it is not used.
+// recoverPair reads a pair's header and records, and reports whether it added any pages to the
+// index. It ignores a pair whose header does not match its name.
 func (s *Store) recoverPair(tierIndex int, path string) (kept bool, err error) {
 	meta, err := s.tiers[tierIndex].FS().Open(path + metaSuffix)
 	if err != nil {
@@ -114,7 +115,7 @@ func (s *Store) recoverPair(tierIndex int, path string) (kept bool, err error) {
 	return kept, nil
 }
 
-// eraseStrays gives the space of blocks back that another tier has. Their pair stays, for its other blocks.
+// eraseDuplicates erases blocks that were also found on a faster tier.
 func (s *Store) eraseStrays(tierIndex int, id dfs.FileVersion, strays []*block) {
 	f, _ := s.files.get(id)
 	for _, b := range strays {
@@ -122,8 +123,7 @@ func (s *Store) eraseStrays(tierIndex int, id dfs.FileVersion, strays []*block) 
 	}
 }
 
-// found is a page that has a whole record.
-// bytes is the page's length, shorter than a page at the end of a block or file only.
+// recoveredPage is a page with a valid record.
 type found struct {
 	block uint32
 	page  int
@@ -131,9 +131,8 @@ type found struct {
 	sums  pageSums
 }
 
-// readRecords reads the records of a pair up to the file's length, a piece at a time, and gives those that are whole.
-// Records behind the length are of an earlier attempt that was longer, and count for nothing.
-// It stops at the first short read, so that the meta file of a large and nearly empty version costs what it holds.
+// readRecords returns the valid records of a pair. It ignores records beyond the file's length,
+// which belong to an earlier, longer write attempt.
 func (s *Store) readRecords(meta diskFile, h header) (pages []found, err error) {
 	room := make([]byte, readBytes)
 	perBlock := h.geometry.pagesPerBlock()
@@ -164,11 +163,12 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []found, err error) 
 	return pages, nil
 }
 
-// adopt puts recovered pages into memory. A block that a faster tier has as well was being moved when the process ended:
-// the copy there is whole or fails its checksums, so the slower one is a stray, for erasing. (Only cached blocks are moved:
-// a page that had not arrived on the faster tier is fetched again.)
-// The room is reserved by force: what is on the disk is there, whether it fits the capacity or not, and the evictor
-// brings the tier under its watermark afterwards. A file that one header calls unpersisted is unpersisted.
+// addRecovered adds recovered pages to the index. Blocks that a faster tier already has were being
+// moved during a crash, and are returned as duplicates to erase. Only persisted blocks are moved,
+// so pages missing from the faster copy can be fetched again.
+//
+// Space is reserved even beyond the tier's capacity; the evictor corrects that later. A file is
+// unpersisted if any of its headers says so.
 func (s *Store) adopt(tierIndex int, h header, pages []found) (kept bool, strays []*block) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -201,7 +201,8 @@ func (s *Store) adopt(tierIndex int, h header, pages []found) (kept bool, strays
 	return kept, strays
 }
 
-// noteStray adds a page to the block of its index, which is the last of strays if there is one: pages ascend.
+// appendDuplicate adds a page to the last block of duplicates, or to a new block. Pages must be
+// passed in ascending order.
 func noteStray(strays []*block, p *found, g geometry) []*block {
 	if n := len(strays); n == 0 || strays[n-1].index != p.block {
 		strays = append(strays, &block{index: p.block})

@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// removing holds the first removal below a directory still.
+// pausingFS blocks the first Remove below a directory.
 type removing struct {
 	vfs.FS
 	prefix string
@@ -43,8 +43,8 @@ func (r *removing) left() (n int) {
 	return n
 }
 
-// TestFreedAtTheEndOfAMove frees a block whose move is done but for its old place. Before this test nobody cleaned it up:
-// its room on the new tier, and its files, were lost until a restart, which brought the block back.
+// TestFreedAtTheEndOfAMove checks that a block freed while its move is erasing the source is
+// reclaimed on the target tier too.
 func TestFreedAtTheEndOfAMove(t *testing.T) {
 	fs := newRemoving("/MEM")
 	s := openInside(t, fs, 16<<20, 64<<20)
@@ -63,9 +63,8 @@ func TestFreedAtTheEndOfAMove(t *testing.T) {
 	}
 }
 
-// TestMadeAnewWhileRemoved makes a file's pair anew while the end of a header's rewrite removes it. Before this test the
-// file could be forgotten meanwhile: the new pair, made under another lock, then lost its names to the removal, and with
-// them data that was acknowledged.
+// TestRecreateDuringRemoval checks that a pair recreated while unretainPair removes the old one
+// keeps its files.
 func TestMadeAnewWhileRemoved(t *testing.T) {
 	fs := newRemoving("/MEM")
 	s := openInside(t, fs, 16<<20)
@@ -75,7 +74,7 @@ func TestMadeAnewWhileRemoved(t *testing.T) {
 	}
 	f := s.fileOf(1)
 	s.mu.Lock()
-	s.keep(f, f.backings[0]) // as mark does
+	s.keep(f, f.backings[0]) // as updateFlags does
 	s.mu.Unlock()
 	s.Free(1, 0)
 	var wg sync.WaitGroup
@@ -98,7 +97,7 @@ func TestMadeAnewWhileRemoved(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	time.Sleep(20 * time.Millisecond) // the write gets as far as it can
+	time.Sleep(20 * time.Millisecond) // Let the write proceed until it blocks.
 	close(fs.goOn)
 	wg.Wait()
 	if !s.Has(ref, 0) || fs.left() != 2 {
@@ -106,7 +105,7 @@ func TestMadeAnewWhileRemoved(t *testing.T) {
 	}
 }
 
-// onSet calls back when the event is set.
+// onSet calls a function when the event is set.
 type onSet struct {
 	host.Event
 	then func()
@@ -117,9 +116,8 @@ func (e onSet) Set() {
 	e.Event.Set()
 }
 
-// TestFreedAtTheEndOfACommit frees a file at the moment when its commit has shown the blocks and tells the first waiter.
-// Before this test the other blocks still counted as being written then: Free left them to the writer, which was done with
-// them, and their room was lost until a restart, which brought them back.
+// TestFreedAtTheEndOfACommit checks that no space leaks if a file is freed just as Commit wakes the
+// first waiter. All busy markers must have been cleared by then.
 func TestFreedAtTheEndOfACommit(t *testing.T) {
 	fs := newRemoving("nowhere")
 	s := openInside(t, fs, 16<<20)

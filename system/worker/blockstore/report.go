@@ -6,16 +6,16 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Held is what a report says of one file version.
+// CachedFile is the entry for one file version in a block report.
 type Held struct {
 	File        dfs.FileVersion
-	Blocks      []uint32 // complete ones, ascending
+	Blocks      []uint32 // indexes of complete blocks, ascending
 	Unpersisted bool
 	Pinned      bool
 }
 
-// changes are blocks that became complete (true) or stopped being so since the last report.
-// INV-1: at most Config.MaxChanges blocks are remembered; past that nothing is, and the worker registers anew.
+// changeSet holds the blocks that became complete (true) or incomplete (false) since the last
+// report. Beyond Config.MaxChanges it discards them and sets overflow.
 type changes struct {
 	blocks   map[dfs.BlockID]bool
 	overflow bool
@@ -23,8 +23,8 @@ type changes struct {
 
 func (c *changes) reset() { *c = changes{blocks: map[dfs.BlockID]bool{}} }
 
-// note remembers a change for the next report. The caller holds mu.
-// A later change of the same block replaces the earlier one: reports are about states, not about events.
+// recordChange records a block's new state for the next report, replacing any earlier change. The
+// caller must hold mu.
 func (s *Store) note(f *file, index uint32, added bool) {
 	if s.changes.overflow {
 		return
@@ -35,8 +35,8 @@ func (s *Store) note(f *file, index uint32, added bool) {
 	}
 }
 
-// noteAll reports a file's blocks again, since what is said of the file has changed. The caller holds mu.
-// It costs a walk through the file's blocks under mu, and happens once or twice in a file's life.
+// recordAllBlocks reports all complete blocks of a file again after its flags have changed. The
+// caller must hold mu.
 func (s *Store) noteAll(f *file) {
 	for _, index := range f.indexes() {
 		if s.complete(f, f.blocks.get(index)) {
@@ -45,11 +45,9 @@ func (s *Store) noteAll(f *file) {
 	}
 }
 
-// TakeChanges gives what changed since it was last called. With overflow there was more than is kept, and everything
-// must be reported anew; changes from then on are kept again.
-// The lists are in the order of files and blocks. Taking them is final: the caller keeps what it could not deliver
-// (worker,
-// INV-1). A block that went and came back since the last call is told as it is now.
+// TakeChanges returns the blocks added and removed since the last call, sorted by file and index,
+// and clears them. The caller must retain changes that it cannot deliver. If overflow is true,
+// changes were discarded and the caller must send a full report.
 func (s *Store) TakeChanges() (added, removed []Held, overflow bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -75,7 +73,7 @@ func (s *Store) TakeChanges() (added, removed []Held, overflow bool) {
 	return added, removed, overflow
 }
 
-// compareBlocks is the order of reports: by inode, version and index, as the tree has files.
+// compareBlocks orders blocks by inode, version and index.
 func compareBlocks(a, b dfs.BlockID) int {
 	switch {
 	case a.File.Inode != b.File.Inode:
@@ -86,7 +84,6 @@ func compareBlocks(a, b dfs.BlockID) int {
 	return compare(a.Index, b.Index)
 }
 
-// compare orders ids and indexes, as slices' functions want it.
 func compare[T dfs.InodeID | uint32](a, b T) int {
 	if a < b {
 		return -1
@@ -97,15 +94,15 @@ func compare[T dfs.InodeID | uint32](a, b T) int {
 	return 0
 }
 
-// Cursor is a place in the list of everything held; its zero value is the beginning.
+// Cursor is a position for ListBlocks. The zero value is the beginning.
 type Cursor struct {
 	File  dfs.FileVersion
-	Index uint32 // the first that was not told yet
+	Index uint32 // first block not yet listed
 }
 
-// HeldBatch lists complete blocks from a cursor on, at most most of them. It is done when more is false.
-// The store may change between two batches: what changes is in the next report in any case. A cursor whose file is gone
-// goes on behind it. mu is held for a batch, so most bounds how long others wait.
+// ListBlocks returns up to limit complete blocks starting at from, and whether more follow. The
+// store may change between calls; TakeChanges reports those changes. The index is locked during the
+// call, so limit also bounds the delay for other operations.
 func (s *Store) HeldBatch(from Cursor, most int) (batch []Held, next Cursor, more bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -131,9 +128,8 @@ func (s *Store) HeldBatch(from Cursor, most int) (batch []Held, next Cursor, mor
 	return batch, next, more
 }
 
-// Blocks is how many blocks are held, whole or in part.
-//
-// Blocks that are being moved or written are not counted: they have no place in a policy then.
+// NumBlocks returns the number of complete and partial blocks, excluding those being moved or
+// written.
 func (s *Store) Blocks() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -143,7 +139,7 @@ func (s *Store) Blocks() (n int) {
 	return n
 }
 
-// allFiles copies the list of files, for work that may remove some. The caller holds mu.
+// allFiles returns a snapshot of the list of files. The caller must hold mu.
 func (s *Store) allFiles() []*file {
 	files := make([]*file, 0, s.files.len())
 	s.files.ascend(dfs.FileVersion{}, func(f *file) bool { files = append(files, f); return true })

@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// flat writes a report as "inode.version:block", with a star for what the under store does not have.
+// flatten formats a report as "inode.version:block" strings, with a star for unpersisted blocks.
 func flat(all []Held) (out []string) {
 	for _, h := range all {
 		for _, b := range h.Blocks {
@@ -25,7 +25,7 @@ func flat(all []Held) (out []string) {
 	return out
 }
 
-// all reads everything that is held, at most most blocks at a time.
+// listAll lists all complete blocks, in batches of at most limit.
 func all(t *testing.T, s *Store, most int) (out []string) {
 	t.Helper()
 	for cursor := (Cursor{}); ; {
@@ -42,13 +42,13 @@ func all(t *testing.T, s *Store, most int) (out []string) {
 	}
 }
 
-// smallBlocks are files whose blocks are of one short page, so that a test can have many.
+// smallBlocks returns a reference to a file with 100-byte blocks.
 func smallBlocks(inode dfs.InodeID, blocks int64) *Ref {
 	return &Ref{File: dfs.FileVersion{Inode: inode, Version: 1}, Length: 100 * blocks, BlockSize: 100, Persisted: true}
 }
 
-// TestBatchesAreOneList: the same blocks come in the same order, however few are asked for at a time; incomplete ones do not come, and
-// a file that went between two batches does not end the list.
+// TestBatchesAreOneList checks that ListBlocks returns the same blocks for any batch size, omits
+// incomplete blocks, and continues after the cursor's file is freed.
 func TestBatchesAreOneList(t *testing.T) {
 	s := openInside(t, vfs.NewMem(), 16<<20)
 	var want []string
@@ -79,12 +79,12 @@ func TestBatchesAreOneList(t *testing.T) {
 	s.Free(next.File.Inode, 0)
 	rest, _, _ := s.HeldBatch(next, 1000)
 	if got := flat(rest); !more || len(got) == 0 || got[len(got)-1] != want[len(want)-1] {
-		t.Errorf("after file %v was freed there come %v", next.File, got)
+		t.Errorf("after freeing file %v the list continues with %v", next.File, got)
 	}
 }
 
-// TestChangesAddUp: a master that applies each report to what it knew knows what the store holds, whatever happened in between; past
-// the bound a report says that all is to be told anew (INV-1 of changes), and reports go on after it.
+// TestChangesAddUp checks that applying the reported changes reproduces the store's contents, and
+// that reporting resumes after an overflow.
 func TestChangesAddUp(t *testing.T) {
 	s := openInside(t, vfs.NewMem(), 16<<20)
 	s.config.MaxChanges = 40
@@ -108,7 +108,7 @@ func TestChangesAddUp(t *testing.T) {
 		if overflow {
 			overflows++
 			if len(added)+len(removed) > 0 {
-				t.Errorf("round %d: an overflow tells of %d and %d blocks", round, len(added), len(removed))
+				t.Errorf("round %d: an overflow came with %d added and %d removed files", round, len(added), len(removed))
 			}
 			clear(known)
 			for _, b := range all(t, s, 1000) {
@@ -127,6 +127,6 @@ func TestChangesAddUp(t *testing.T) {
 		}
 	}
 	if overflows == 0 || overflows == 60 {
-		t.Errorf("%d of 60 rounds overflowed: the test shows one half only", overflows)
+		t.Errorf("%d of 60 rounds overflowed, want some but not all", overflows)
 	}
 }

@@ -5,11 +5,9 @@ import (
 	"time"
 )
 
-// reserve takes room for bytes: on the block's tier, or for a new block on the fastest that has it. When there is none it
-// names the tier to wait for. The caller holds mu.
-// It kicks the evictor when a reservation passes the high watermark, long before anybody has to wait. The tier to wait
-// for is the fastest that works: what is freed there is what newcomers get.
-// A block that has a tier stays on it: half a block on each would be two places to look for one.
+// reserve reserves bytes on b's tier or, if b is nil, on the fastest tier with space. If that
+// fails, it returns the tier to wait for, which is the fastest writable candidate. It wakes the
+// evictor when a reservation exceeds the high watermark. The caller must hold mu.
 func (s *Store) reserve(b *block, bytes int64) (tierIndex int, ok bool) {
 	first, last := 0, len(s.tiers)-1
 	if b != nil {
@@ -30,14 +28,12 @@ func (s *Store) reserve(b *block, bytes int64) (tierIndex int, ok bool) {
 	return waitFor, false
 }
 
-// waitRoom asks the evictor for bytes on a tier and waits until something was evicted, at most for limit.
+// waitForSpace asks the evictor for bytes on a tier and waits at most limit for space to be freed.
+// It returns true if the caller should retry its reservation, which may still fail because waiters
+// are not served in order. It returns false immediately if the tier is too small or not writable.
 //
-// Room that came free since the caller looked is seen here: whoever gives room back releases it before endBusy takes mu
-// to replace s.room, so that a release not seen below sets the event that is taken below.
-// It is false at once for more than the tier will ever have and for a tier that takes no writes, and after limit or the end
-// of ctx. True says that it is worth another look, not that the room is there: others look, too. demand tells the
-// evictor how much to free below the low watermark if need be; it is given back on every way out.
-// Nothing is promised to who has waited longest: a small page may find room where a large one has to wait on.
+// No wakeup is missed: space is released before clearBusy takes mu to replace spaceFreed, so a
+// release that is not visible below sets the event that is read below.
 func (s *Store) waitRoom(ctx context.Context, tierIndex int, bytes int64, limit time.Duration) bool {
 	t := s.tiers[tierIndex]
 	if t.Writable() != nil || bytes > t.Capacity() {

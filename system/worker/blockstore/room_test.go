@@ -13,7 +13,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// TestEviction fills a store over and over: it stays under its capacity and never gives up pinned or unpersisted data.
+// TestEviction checks that a store under pressure stays within its capacity and never evicts pinned
+// or unpersisted data.
 func TestEviction(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, newNode(fs), tiers(3, 4))
@@ -63,8 +64,8 @@ func TestEviction(t *testing.T) {
 	}
 }
 
-// TestBackPressure fills a store with data that must stay: the next write waits and is refused; once a file is
-// persisted, a waiting write gets its room.
+// TestBackPressure checks that a write to a store full of unpersisted data waits and then fails,
+// and succeeds if a file is persisted while it waits.
 func TestBackPressure(t *testing.T) {
 	s := open(t, newNode(vfs.NewMem()), tiers(6))
 	for inode := dfs.InodeID(1); inode <= 3; inode++ {
@@ -78,7 +79,7 @@ func TestBackPressure(t *testing.T) {
 		t.Errorf("a full store, after %v: %v", time.Since(start), err)
 	}
 	if s.Fill(t.Context(), ref(9, mib, mib), 0, content(9, 0, mib)) {
-		t.Error("a full store took a fill")
+		t.Error("a full store accepted a fill")
 	}
 	done := make(chan error, 1)
 	go func() {
@@ -88,11 +89,11 @@ func TestBackPressure(t *testing.T) {
 	time.Sleep(50 * time.Millisecond)
 	must(t, s.SetPersisted(t.Context(), 1, 1))
 	if err := <-done; err != nil {
-		t.Errorf("a write with room made in time: %v", err)
+		t.Errorf("write after space was freed: %v", err)
 	}
 }
 
-// TestPromote moves a block up and keeps its bytes.
+// TestPromote checks that a promoted block is on the fastest tier with its data intact.
 func TestPromote(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, newNode(fs), tiers(10, 30))
@@ -124,7 +125,7 @@ func TestPromote(t *testing.T) {
 	}
 }
 
-// TestReadersAndFree frees files while they are read: readers see whole pages or none.
+// TestReadersAndFree checks that reads concurrent with Free see either a correct page or a miss.
 func TestReadersAndFree(t *testing.T) {
 	s := open(t, newNode(vfs.NewMem()), tiers(50))
 	r := ref(1, 4*mib, 2*mib)
@@ -152,7 +153,7 @@ func TestReadersAndFree(t *testing.T) {
 	}
 }
 
-// TestRealDisk runs on the machine's file system: holes are punched, and the pairs open at a time are bounded.
+// TestRealDisk checks eviction and recovery on the real file system with a low limit on open files.
 func TestRealDisk(t *testing.T) {
 	c := tiers(64)
 	c.Tiers[0].Dir, c.MaxOpenFiles = t.TempDir(), 4
@@ -172,7 +173,7 @@ func TestRealDisk(t *testing.T) {
 	}
 }
 
-// TestScrub finds damage that nobody reads.
+// TestScrub checks that the scrubber finds corruption in pages that are never read.
 func TestScrub(t *testing.T) {
 	fs := vfs.NewMem()
 	c := tiers(100)

@@ -7,10 +7,9 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// scrubLoop checks everything that is held, over and over, at the configured pace.
-// A round that has come to the end rests for a minute, so that an empty store is not walked in a loop. A page that
-// cannot be read ends its file's turn: the next round comes back to it.
-// The pace is by page and not by byte: short pages are checked as slowly as whole ones, which only files of few bytes notice.
+// scrubLoop verifies all cached pages repeatedly, pausing for a minute between rounds. The rate is
+// counted in pages, so short pages take as long as full ones. After a read error it skips to the
+// next file.
 func (s *Store) scrubLoop() {
 	pace := host.NewTicker(s.h, time.Duration(float64(time.Second)*dfs.PageSizeBytes/float64(s.config.ScrubBytesPerSecond)))
 	var last dfs.FileVersion
@@ -34,8 +33,7 @@ func (s *Store) scrubLoop() {
 	}
 }
 
-// nextFile is the first file behind id.
-// The scrub goes by it: files that come or go meanwhile do not make it begin again, and nothing of the tree is copied.
+// nextFile returns the first file after id and the indexes of its blocks, or nil.
 func (s *Store) nextFile(id dfs.FileVersion) (next *file, indexes []uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

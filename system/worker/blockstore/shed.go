@@ -4,9 +4,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Shed drops blocks of which other workers have enough copies, pinned ones too. Unlike Free it never drops what the under store does not
-// have, whoever says so. A block that is being written or moved, or is lent (INV-8), stays, for the master to name again; one that is being read
-// goes when its readers are done.
+// DropReplicas drops over-replicated blocks, even pinned ones. Unlike Free, it never drops
+// unpersisted data. It skips blocks that are busy or in passthrough; the master resends the command
+// for them. Blocks that are being read are freed by their last reader.
 func (s *Store) Shed(id dfs.FileVersion, blocks []uint32) {
 	s.mu.Lock()
 	var idle []held
@@ -28,7 +28,7 @@ func (s *Store) Shed(id dfs.FileVersion, blocks []uint32) {
 	}
 	for tierIndex := range lent {
 		if lent[tierIndex] {
-			s.recall(tierIndex) // the loan may be over, and then the next command finds it so
+			s.recall(tierIndex) // If passthrough has ended, the next command succeeds.
 		}
 	}
 }

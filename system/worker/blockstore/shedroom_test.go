@@ -18,8 +18,8 @@ func fillBlocks(t *testing.T, s *Store, ref *Ref, indexes ...int64) {
 	}
 }
 
-// TestShedIsAsNeverFilled: whichever blocks of a pinned file are shed, the master is told of just those, and the store has the blocks
-// and the room of one that never had them, also after a restart.
+// TestDropReplicasLeavesNoTrace checks that exactly the dropped blocks of a pinned file are
+// reported, and that the store then equals one that never cached them, also after a restart.
 func TestShedIsAsNeverFilled(t *testing.T) {
 	for _, shed := range [][]uint32{{0}, {1}, {0, 2}, {1, 2}, {0, 1, 2}} {
 		fs, ref := vfs.NewMem(), smallBlocks(1, 3)
@@ -33,20 +33,21 @@ func TestShedIsAsNeverFilled(t *testing.T) {
 		s.TakeChanges()
 		s.Shed(ref.File, shed)
 		if added, removed, _ := s.TakeChanges(); len(added) != 0 || len(removed) != 1 || !slices.Equal(removed[0].Blocks, shed) {
-			t.Errorf("shed %v: told of +%v -%v", shed, added, removed)
+			t.Errorf("dropped %v: reported +%v -%v", shed, added, removed)
 		}
 		state := func(s *Store) string { return fmt.Sprint(all(t, s, 10), s.tiers[0].Used(), s.files.len()) }
 		if got, want := state(s), state(never); got != want {
-			t.Errorf("shed %v: blocks, bytes and files are %s, want %s", shed, got, want)
+			t.Errorf("dropped %v: blocks, bytes and files are %s, want %s", shed, got, want)
 		}
 		s.Close()
 		if got, want := state(openInside(t, fs, 16<<20)), state(never); got != want {
-			t.Errorf("shed %v, and restarted: %s, want %s", shed, got, want)
+			t.Errorf("dropped %v and restarted: %s, want %s", shed, got, want)
 		}
 	}
 }
 
-// TestShedUnderReaders: who is reading a block gets its bytes, and its room comes back once, with the last of them.
+// TestDropReplicasWithReaders checks that readers of a dropped block can finish, and that the last
+// one frees its space.
 func TestShedUnderReaders(t *testing.T) {
 	s, ref := openInside(t, vfs.NewMem(), 16<<20), smallBlocks(1, 1)
 	fillBlocks(t, s, ref, 0)
@@ -67,7 +68,8 @@ func TestShedUnderReaders(t *testing.T) {
 	fillBlocks(t, s, ref, 0)
 }
 
-// TestShedDuringAMove: a block on its way to another tier stays, and goes from there with the next command.
+// TestDropReplicasDuringMove checks that a block being moved is skipped, and dropped by the next
+// command.
 func TestShedDuringAMove(t *testing.T) {
 	fs := newRemoving("/MEM")
 	s, ref := openInside(t, fs, 16<<20, 64<<20), smallBlocks(1, 1)

@@ -7,10 +7,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// stage reserves bytes for the block index, beginning it at its first page.
-// A new block waits for room for its first page alone; one that was begun is moved down (spill) rather than given up.
-// The wait begins short, so that a lower tier with room is found soon, and lasts WriteWait in all, after which the
-// write is refused with ResourceExhausted: the client tries another worker.
+// stagePage reserves bytes for a page of the given block, starting the block if needed. If a
+// started block finds no space, it spills to a slower tier. The first wait is short so that this
+// happens early. After WriteWait in total, stagePage returns ResourceExhausted.
 func (w *Writer) stage(ctx context.Context, index uint32, bytes int64) (*block, error) {
 	var b *block
 	if n := len(w.blocks); n > 0 && w.blocks[n-1].index == index {
@@ -39,8 +38,8 @@ func (w *Writer) stage(ctx context.Context, index uint32, bytes int64) (*block, 
 	}
 }
 
-// grow reserves bytes for b, or for a new block at index when it is nil. Without room it names the tier to wait for.
-// The block joins the writer's list with its first reservation, so that Abort gives back whatever becomes of it.
+// reserve reserves bytes for b, or for a new block at index if b is nil. On failure it returns nil
+// and the tier to wait for. A new block is added to w.blocks so that Abort frees it.
 func (w *Writer) grow(b *block, index uint32, bytes int64) (grown *block, tierIndex int) {
 	w.s.mu.Lock()
 	defer w.s.mu.Unlock()
@@ -56,11 +55,9 @@ func (w *Writer) grow(b *block, index uint32, bytes int64) (grown *block, tierIn
 	return b, tierIndex
 }
 
-// spill moves a block that is being written to a lower tier with room for it and bytes more. A block begins on the tier
-// that has room for its first page, and what is being written cannot be evicted: many writers that began together would
-// else fill the fastest tier with halves of blocks and wait for each other, however empty the others are.
-// True says that the block lies lower now, with bytes more reserved for it. Its old place is given back before it
-// returns.
+// spill moves an uncommitted block to a slower tier, reserves bytes more for it there, and reports
+// whether it succeeded. Uncommitted blocks cannot be evicted, so without spilling, concurrent
+// writers could fill the fastest tier with partial blocks and deadlock while other tiers are empty.
 func (w *Writer) spill(ctx context.Context, b *block, bytes int64) bool {
 	s, from := w.s, b.tier
 	for to := from + 1; to < len(s.tiers); to++ {
@@ -70,7 +67,7 @@ func (w *Writer) spill(ctx context.Context, b *block, bytes int64) bool {
 		s.mu.Lock()
 		s.backingOf(w.file, to).blocks++
 		s.mu.Unlock()
-		left := &block{index: b.index, used: b.used, reach: b.reach} // what stays behind
+		left := &block{index: b.index, used: b.used, reach: b.reach} // describes the copy to free
 		if s.copyBlock(ctx, held{w.file, b}, to, false) != nil {
 			left.used += bytes
 			s.vacate(w.file, left, to)
@@ -86,29 +83,26 @@ func (w *Writer) spill(ctx context.Context, b *block, bytes int64) bool {
 	return false
 }
 
-// noRoom says why there is none, in the order of what the reader of the message can do: nothing (its time was up),
-// replace a disk, or make room.
-// Its kind is what the client goes by: ResourceExhausted and Unavailable send it to another worker.
+// noSpaceError returns the error for a failed reservation. Clients retry on another worker after
+// ResourceExhausted and Unavailable.
 func (w *Writer) noRoom(ctx context.Context, tierIndex int) error {
 	if err := ctx.Err(); err != nil {
 		return dfs.Wrap(err, "write", w.ref.describe())
 	}
 	if err := w.s.tiers[tierIndex].Writable(); err != nil {
-		return dfs.Errorf(dfs.Unavailable, "write", w.ref.describe(), "no tier of this worker takes writes: %v", err)
+		return dfs.Errorf(dfs.Unavailable, "write", w.ref.describe(), "no tier of this worker is writable: %v", err)
 	}
 	return dfs.Errorf(dfs.ResourceExhausted, "write", w.ref.describe(), "tier %s is full of data that is pinned, in use or not yet "+
 		"persisted: wait for persists, unpin or free some, or add workers", w.s.tiers[tierIndex].Name())
 }
 
-// takeoverWait is how long a write waits for an earlier one of the same block, whose client is gone but whose stream was
-// not yet seen to end.
+// busyWriteTimeout is how long a write waits for an earlier write of the same block, whose client
+// may have disconnected without the stream having ended yet.
 const takeoverWait = 5 * time.Second
 
-// claim makes the index busy for this write. What is held of it from an earlier attempt is dropped: a version's content
-// is what its last writer sent.
-// Unavailable after takeoverWait says that the other stream is alive: the client tries again, or another worker.
-// The entry that it sets is ended by install, Abort, or the failure of stage.
-// Waiting holds no lock and no room. The index is looked at anew each time, since between two looks anybody may have taken it.
+// markWriting marks a block busy for this write and drops any data of an earlier attempt. It
+// returns Unavailable if another stream is still writing the block after busyWriteTimeout. The
+// marker is cleared by publish, Abort or a failed stagePage.
 func (w *Writer) claim(ctx context.Context, index uint32) error {
 	s := w.s
 	waitCtx, cancel := s.h.WithTimeout(ctx, takeoverWait)

@@ -1,75 +1,79 @@
-// Package blockstore keeps pages of file versions on a worker's tiers. It owns the backing files, their checksums, the
-// room on each tier and what is evicted; it never talks to an under store or a master, and does not know who reads.
-// Packages fetch, dataserver and worker call it.
+// Package blockstore stores pages of file versions on a worker's tiers. It manages the backing
+// files, their checksums, space accounting and eviction. It never contacts an under store or a
+// master. Packages fetch, dataserver and worker use it.
 //
-// # On disk
+// # Structure
 //
-// A file version has at most one pair of files on each tier: NAME.data, sparse, with every page at its offset in the
-// file, and NAME.meta, with a record of checksums for each page. A block lies on one tier. Eviction punches holes, and
-// removes the pair with its last block.
+// Store implements the API on top of three components, each of which uses only those listed before
+// it:
 //
-// # Rules
+//   - memIndex (index.go) is the in-memory state: files, blocks, reference counts and pending
+//     changes. It does no I/O.
+//   - diskIO (diskio.go) opens, reads, writes and erases backing files, and handles disk errors.
+//   - spaceManager (space.go) reserves space, and evicts, demotes and promotes blocks.
 //
-//	INV-1  A page is served only if its bytes match the record's checksums, which are bound to version, place and length.
-//	       A crash may leave data without record (the page is absent) or a record without its data (the checksum fails, the
-//	       page is dropped and counted). It never makes a torn page look whole.
-//	INV-2  Pages written by a client become visible together, at Commit. Before it nothing of them is recorded.
-//	INV-3  Commit of data that only workers have is synced: data, then records and header, then directory. What the under
-//	       store has too, and cache fills, are not synced: a crash costs a fetch.
-//	INV-4  A block that is pinned, unpersisted, being read or being written is not evicted.
-//	INV-5  A block index of a file with an entry in busy is changed only by the entry's owner.
-//	INV-6  A page is checked, moved and reported by the length with which it was stored. What a reader's reference says of
-//	       the file's length never makes a good page look bad: it makes it a miss.
-//	INV-8  Data that a mount has lent to its kernel is neither changed nor evicted (lend.go).
+// # Disk layout
 //
-// # States of a block index
+// A file version has at most one pair of files per tier. NAME.data is a sparse file with each page
+// at its file offset. NAME.meta has a header and one record of checksums per page (layout.go). All
+// pages of a block are on one tier. Eviction punches holes, and removes the pair with its last
+// block.
 //
-//	           NewWriter.claim                 Commit
-//	absent ----------------------> writing ------------> held
-//	  |  ^                            |                  |  ^
-//	  |  +------- Abort, no room -----+                  |  |
-//	  +-- Fill ------------------------------------------+  |
-//	  ^                                                  |  |
-//	  |         evict, Free, claim, failed tier          v  |
-//	  +-- cleanUp (last unpin) ---- dropped <------ held    |
-//	                                  ^                     |
-//	                  dead meanwhile  |    demote, Promote  |
-//	                                moving <---- held ------+
+// # Invariants
 //
-// Writing, dropped and moving have an entry in busy. Readers take "writing" for absent and wait for the other two, which
-// end by themselves: neither waits for a client.
+//   - A page is served only if it matches the checksums in its record. A crash can leave data
+//     without a record (the page is absent) or a record without data (the page fails verification),
+//     but a torn page is never served.
+//   - The pages of a write become visible together, at Commit. No records are written before that.
+//   - Unpersisted data is synced before Commit returns. Persisted data and cache fills are not
+//     synced, because they can be fetched again.
+//   - A block that is pinned, unpersisted, being read or being written is not evicted.
+//   - Only the owner of a block's busy marker modifies the block.
+//   - A page is verified, moved and reported with the length it was stored with. A reference with a
+//     wrong file length causes a miss, never a checksum failure.
+//   - A data file in passthrough is neither modified nor evicted (passthrough.go).
 //
-// # Bounds
+// # Block states
 //
-// A tier's bytes: fills wait FillWait for the evictor and are then not kept; writes wait, then go on on a lower tier, and
-// are refused (ResourceExhausted) after WriteWait. Open pairs: the clock closes those not used lately; pairs in use may
-// exceed the bound. Changes for the next report: past MaxChanges all is reported anew. Memory of what is held: about 64
-// bytes a page and 300 a block. Lengths, offsets and block sizes of references: see geometry.valid.
+//	absent  -> cached   Fill
+//	absent  -> writing  first page of a Writer
+//	writing -> cached   Commit
+//	writing -> absent   Abort
+//	cached  -> moving   demotion or promotion
+//	moving  -> cached   the move ends
+//	cached  -> dropped  eviction, Free, rewrite or tier failure; also from moving
+//	dropped -> absent   reclaimBlock, after the last reader
 //
-// # Locks
+// Writing, moving and dropped blocks have a busy marker. Readers treat a writing block as absent
+// and wait for the other two states, which never depend on a client.
 //
-// Store.mu guards all memory and is never held during I/O or a wait. file.lock (which may be held while waiting) guards
-// the making and removing of a file's backing pairs and their headers. The order is: busy entry, file.lock, Store.mu,
-// tier's mu; no task waits for a busy entry while it holds file.lock. Reads and page writes hold neither: they pin
-// their block, and exclusive work (evict, move, drop) happens only to blocks that nobody pins, under a busy entry.
+// # Limits
 //
-// # Who cleans up
+// When a tier is full, a fill waits FillWait and is then skipped. A write spills to a slower tier,
+// or fails with ResourceExhausted after WriteWait. The index needs about 64 bytes per page and 300
+// per block. See Config for the other limits.
 //
-// A block that leaves the store takes three steps: it is forgotten (forgetBlock, under mu), its place on the disk is given up
-// (vacate, I/O without mu), and its index is free again (takeBusy, under mu). Exactly one task must do the last two:
+// # Locking
 //
-//   - whoever dropped it, if nobody pinned it then;
-//   - else its last reader, in unpin;
-//   - else, if the index had a busy entry, that entry's owner: a mover looks at block.dead when it is done.
+// memIndex.mu, called mu in comments, guards the mutable state of all three components and is never
+// held during I/O or a wait. file.lock serializes the creation and removal of a file's pairs and
+// the writes of their headers. The lock order is busy marker, file.lock, mu, tier mutex. Reads and
+// fills hold no lock during I/O, only a reference to the block.
 //
-// So a busy entry may only stand while its owner will look again. An entry that outlives its owner's last look loses the
-// block's room until the next start: both faults of this kind that were found (remove_test.go) were such moments.
+// Accounting (block.used, tier reservations and policy sizes) must change in the same critical
+// section as the state that it accounts for.
 //
-// # What to change with care
+// # Reclaiming blocks
 //
-// The order of writes in Commit, move and vacate is what a crash is survived by; TestCrashAtEveryOperation and TestDamageAnywhere
-// go through it step by step. Accounting (block.used, tier's reservations, the policies' sizes) changes in the same critical
-// section as what it accounts for; TestModel and TestTogether compare the sums in the end.
+// A block is removed in three steps: unlinkBlock under mu, freeBlockSpace without mu, and
+// clearBusy. Exactly one goroutine performs the last two:
+//
+//   - the one that dropped the block, if the block had no references;
+//   - otherwise its last reader, in releaseBlock;
+//   - or, if the block was busy, the owner of the marker.
+//
+// The owner of a marker must therefore check block.dead in the critical section in which it clears
+// the marker. Otherwise the block's space leaks until restart; see remove_test.go.
 package blockstore
 
 import (
@@ -84,7 +88,7 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// Store is the pages of one worker. It is safe for concurrent use.
+// Store holds the cached pages of one worker. It is safe for concurrent use.
 type Store struct {
 	h      host.Host
 	config Config
@@ -113,59 +117,60 @@ type Store struct {
 	closed   bool
 }
 
-// file is one file version. The store's mu guards it.
-// INV-7: it is in the tree exactly while something needs it: refs, a block, a busy entry, or a pair that counts a
-// block. There is one file in memory for an id at a time, and so one lock.
+// file is the state of one file version. It is guarded by the index's mu. It is in the index
+// exactly as long as it has references, blocks, busy markers or referenced pairs, so there is only
+// one file, and one lock, per ID.
 type file struct {
 	id        dfs.FileVersion
 	geometry  geometry
 	persisted bool
 	pinned    bool
-	refs      int32 // operations that hold it: it stays in the store's tree
+	refs      int32 // operations in progress
 	blocks    blockSet
-	busy      map[uint32]*busy // INV-5
+	busy      map[uint32]*busy // by block index
 	backings  []*backing       // by tier
-	lock      *fileLock        // nil while nobody holds it or waits for it
+	lock      *fileLock        // nil while not held or awaited
 }
 
-// busy marks a block index under exclusive work.
+// busyMarker marks a block on which exclusive work is in progress.
 type busy struct {
 	done    host.Event
-	writing bool // a client's write: readers do not wait for it
+	writing bool // a client is writing the block; readers do not wait
 }
 
-// block is the pages of one block that are held. The store's mu guards it.
+// block tracks the cached pages of one block. It is guarded by the index's mu.
 type block struct {
 	index  uint32
-	dead   bool   // dropped; the last unpin cleans up
-	minute uint8  // in which heat was last brought up to date
-	heat   uint16 // how much of it was read lately, on a lower tier (promote.go)
+	dead   bool   // removed from the index but possibly not yet reclaimed
+	minute uint8  // when hotness was last updated
+	heat   uint16 // recent reads, counted only on slower tiers
 	tier   int
-	valid  []uint64 // bitmap of pages
-	sums   []uint32 // chunk sums, chunksPerPage for each page, the last page's only as many as it has
-	pages  int      // set bits
-	end    int64    // in the file: behind the last page held. Only that page may be short (INV-6)
-	reach  int64    // in the file: behind what was ever written, which is what erasing has to cover
+	valid  []uint64 // bitmap of cached pages
+	sums   []uint32 // chunksPerPage per page; fewer for a short last page
+	pages  int      // number of cached pages
+	end    int64    // file offset of the end of the last cached page, the only one that may be short
+	reach  int64    // highest file offset ever written, up to which erasure must reach
 	used   int64    // bytes reserved on the tier
 	pins   int
 }
 
-// backing is a pair of files on one tier. The store's mu guards it; file.lock its making and removal.
+// filePair is the data file and meta file of a file version on one tier. Its fields are guarded by
+// the index's mu, and its creation and removal by file.lock.
 type backing struct {
 	file       *file
 	tier       int
 	data, meta diskFile // nil when not open
-	users      int32    // of the open files
-	blocks     int32    // that lie on it or are written to it
-	sequence   uint64   // of its newest header
-	recent     bool     // used since the clock's hand passed
-	dropped    bool     // its names are gone
-	told       bool     // clients may have its data open, past this store (Local)
-	lent       int      // times that it was lent since it was last found not to be any more (Lend)
+	users      int32    // operations using the open files
+	blocks     int32    // blocks stored or being written here, plus retainPair calls
+	sequence   uint64   // sequence number of the newest header
+	recent     bool     // reference bit for trimOpenPairs
+	dropped    bool     // the files have been unlinked
+	told       bool     // clients may have the data file open
+	lent       int      // grants since the pair was last found not to be in passthrough
 }
 
-// Open recovers what the tiers hold and starts the background work. A tier whose disk does not work is marked as failed;
-// it is an error only when none works.
+// Open recovers the contents of the tiers and starts the evictor and the scrubber. A tier with a
+// broken disk is marked as failed; Open fails if all tiers are.
 func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 	c.setDefaults()
 	if len(c.Tiers) == 0 {
@@ -185,7 +190,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 		policy := eviction.New[dfs.BlockID](c.Policy)
 		if policy == nil {
 			s.cancel()
-			return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", c.Policy, "no such eviction policy: use one of %v", eviction.Names())
+			return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", c.Policy, "unknown eviction policy: use one of %v", eviction.Names())
 		}
 		s.tiers, s.policies = append(s.tiers, t), append(s.policies, policy)
 		s.demand, s.dirs = append(s.demand, 0), append(s.dirs, dirSet{})
@@ -211,7 +216,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 		s.cancel()
 		return nil, failure
 	}
-	s.changes.reset() // the first report says everything
+	s.changes.reset() // The first report lists all blocks.
 	_ = s.tasks.Go(s.ctx, "evictor", func() error { s.evictLoop(); return nil })
 	if c.ScrubBytesPerSecond > 0 {
 		_ = s.tasks.Go(s.ctx, "scrub", func() error { s.scrubLoop(); return nil })
@@ -219,7 +224,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 	return s, nil
 }
 
-// claim calls Config.Claim.
+// attachTier calls Config.AttachTier.
 func (s *Store) claim(t *tier.Tier) error {
 	if s.config.Claim == nil {
 		return nil
@@ -247,8 +252,7 @@ func (s *Store) FreeIf(match func(dfs.FileVersion) bool) {
 	}
 }
 
-// anyTierWorks tells whether there is a disk to serve from. A store without one would refuse everything, one by one.
-// A tier that is only read counts: it has pages that somebody may want.
+// anyTierWorks reports whether at least one tier is readable.
 func (s *Store) anyTierWorks() bool {
 	for _, t := range s.tiers {
 		if t.Failed() == nil {
@@ -258,8 +262,8 @@ func (s *Store) anyTierWorks() bool {
 	return false
 }
 
-// Close ends the background work and closes the files. Operations that run meanwhile may fail.
-// What was acknowledged is on the disk by then, so that nothing is flushed here: a kill costs no more than a Close.
+// Close stops background work and closes the files. Concurrent operations may fail. There is
+// nothing to flush, because acknowledged writes are already on disk.
 func (s *Store) Close() {
 	s.cancel()
 	s.kick.Close()
@@ -276,7 +280,7 @@ func (s *Store) Close() {
 	closeAll(idle)
 }
 
-// Tiers describes the tiers, the fastest first.
+// Tiers returns the status of the tiers, fastest first.
 func (s *Store) Tiers() []*proto.TierInfo {
 	var infos []*proto.TierInfo
 	for _, t := range s.tiers {

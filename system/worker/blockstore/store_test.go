@@ -20,7 +20,7 @@ import (
 
 const mib = 1 << 20
 
-// node is a host whose disk the test can crash.
+// node is a real host with a custom file system.
 type node struct {
 	*host.Real
 	fs vfs.FS
@@ -30,7 +30,7 @@ func (n *node) FileSystem() host.FileSystem { return n.fs }
 
 func newNode(fs vfs.FS) *node { return &node{host.NewReal(), fs} }
 
-// tiers are MEM of the given MiB and, if there is a second number, SSD.
+// tiers returns a configuration with a MEM tier and optionally an SSD tier, with sizes in MiB.
 func tiers(sizes ...int64) blockstore.Config {
 	c := blockstore.Config{WriteWait: 200 * time.Millisecond, FillWait: 50 * time.Millisecond, ScrubBytesPerSecond: -1}
 	for i, size := range sizes {
@@ -50,7 +50,8 @@ func open(t *testing.T, n host.Host, c blockstore.Config) *blockstore.Store {
 	return s
 }
 
-// kilobytes are the 256 that content is made of; copying them is much faster than the sums, under the race detector.
+// kilobytes holds the 256 patterns that content copies, which is much faster under the race
+// detector than computing each byte.
 var kilobytes = func() (k [256][1024]byte) {
 	for n := range k {
 		for i := range k[n] {
@@ -60,7 +61,7 @@ var kilobytes = func() (k [256][1024]byte) {
 	return k
 }()
 
-// content is the byte stream of a file version: a function of inode and offset.
+// content returns a range of a file's test data, which is a function of inode and offset.
 func content(inode dfs.InodeID, offset, length int64) []byte {
 	b := make([]byte, length)
 	for n := 0; n < len(b); {
@@ -88,7 +89,7 @@ func fill(t *testing.T, s *blockstore.Store, r *blockstore.Ref, from, to int64) 
 	return stored
 }
 
-// write writes the whole file as a client does, in chunks of an odd size.
+// write writes and commits a whole file in chunks that are not aligned to pages.
 func write(t *testing.T, s *blockstore.Store, r *blockstore.Ref, persisted bool) ([]uint32, error) {
 	t.Helper()
 	w, err := s.NewWriter(*r)
@@ -104,7 +105,7 @@ func write(t *testing.T, s *blockstore.Store, r *blockstore.Ref, persisted bool)
 	return w.Commit(t.Context(), persisted)
 }
 
-// readable counts the pages of a file that are held, checking every byte of them.
+// readable returns the number of cached pages of a file and verifies their content.
 func readable(t *testing.T, s *blockstore.Store, r *blockstore.Ref) (pages int) {
 	t.Helper()
 	for at := int64(0); at < r.Length; {
@@ -162,7 +163,7 @@ func TestReadFill(t *testing.T) {
 	}
 }
 
-// TestWrite checks that a write shows only when it is committed, and leaves no trace when it is not.
+// TestWrite checks that a write is visible only after Commit and that Abort leaves nothing behind.
 func TestWrite(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, newNode(fs), tiers(100))
@@ -197,7 +198,7 @@ func TestWrite(t *testing.T) {
 	if added, _, _ := s.TakeChanges(); len(added) != 1 || !added[0].Unpersisted {
 		t.Errorf("changes: %+v", added)
 	}
-	if blocks, err = write(t, s, r, false); err != nil || len(blocks) != 3 { // a client that tries again
+	if blocks, err = write(t, s, r, false); err != nil || len(blocks) != 3 { // a retry by the client
 		t.Errorf("again: blocks %v, %v", blocks, err)
 	}
 	if n := readable(t, s, r); n != 6 {
@@ -209,7 +210,7 @@ func TestWrite(t *testing.T) {
 	}
 }
 
-// TestWriteWithGaps keeps only what is covered: a worker gets its share of a file's blocks.
+// TestWriteWithGaps checks that a write with gaps stores only the pages that it covers.
 func TestWriteWithGaps(t *testing.T) {
 	s := open(t, newNode(vfs.NewMem()), tiers(100))
 	r := ref(1, 8*mib, 2*mib)
@@ -218,13 +219,13 @@ func TestWriteWithGaps(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Abort()
-	for _, at := range []int64{0, 1, 4, 5, 7} { // blocks 0 and 2 whole, 3 in part
+	for _, at := range []int64{0, 1, 4, 5, 7} { // all of blocks 0 and 2, and part of block 3
 		if err := w.Append(t.Context(), at*mib, content(1, at*mib, mib)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := w.Append(t.Context(), 0, []byte("x")); !dfs.IsKind(err, dfs.InvalidArgument) {
-		t.Errorf("a step back: %v", err)
+		t.Errorf("append at a lower offset: %v", err)
 	}
 	blocks, err := w.Commit(t.Context(), true)
 	if err != nil || fmt.Sprint(blocks) != "[0 2]" {
@@ -249,7 +250,7 @@ func files(fs vfs.FS) (names []string) {
 	return names
 }
 
-// damage changes one byte of a file's data, or cuts it off.
+// damage flips a bit in the data files, or truncates one, at the given offset.
 func damage(t *testing.T, fs vfs.FS, at int64, truncate bool) {
 	t.Helper()
 	for _, name := range files(fs) {
@@ -290,8 +291,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// TestDamage flips a bit, or truncates, in cached and in unpersisted data: the page is never served. Cached pages can be
-// filled again; of unpersisted data the error names the file and the block.
+// TestDamage checks that a corrupted or truncated page is never served. A persisted page can be
+// refilled; for an unpersisted one the error names the file and block.
 func TestDamage(t *testing.T) {
 	for _, test := range []struct{ truncate, persisted bool }{{false, true}, {false, false}, {true, true}, {true, false}} {
 		t.Run(fmt.Sprintf("truncate=%v,persisted=%v", test.truncate, test.persisted), func(t *testing.T) {
@@ -347,7 +348,7 @@ func btoi(b bool) int {
 	return 0
 }
 
-// TestCheckFindsDamage checks the full verification that the doctor and the scrub run.
+// TestCheckFindsDamage checks that Check counts and drops a corrupted page.
 func TestCheckFindsDamage(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, newNode(fs), tiers(100))
@@ -363,7 +364,7 @@ func TestCheckFindsDamage(t *testing.T) {
 	}
 }
 
-// TestRestart checks that a clean restart finds everything, with its flags.
+// TestRestart checks that a clean restart recovers all blocks and their flags.
 func TestRestart(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, newNode(fs), tiers(100))
@@ -390,8 +391,8 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// TestCrash crashes at random moments of random work, keeping a random part of what was not synced. Never is a wrong
-// byte served, and what was committed as unpersisted is all there.
+// TestCrash crashes the store after random operations, keeping a random part of the unsynced data.
+// It checks that no wrong data is served and that committed unpersisted data survives.
 func TestCrash(t *testing.T) {
 	for seed := range uint64(8) {
 		random := rand.New(rand.NewPCG(seed, 1))

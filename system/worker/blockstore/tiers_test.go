@@ -8,8 +8,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestReserveTakesTheFastest: a new block begins on the fastest tier with room, one that has a tier stays there, and without room the
-// tier to wait for is one on which some may come.
+// TestReserveTakesTheFastest checks that a new block uses the fastest tier with space, an existing
+// block stays on its tier, and a failed reservation names a writable tier to wait for.
 func TestReserveTakesTheFastest(t *testing.T) {
 	const mib = 1 << 20
 	broken := errors.New("broken")
@@ -17,7 +17,7 @@ func TestReserveTakesTheFastest(t *testing.T) {
 		name string
 		used [2]int64
 		harm func(s *Store)
-		on   int // the tier of the block; -1: a new one
+		on   int // the block's tier, or -1 for a new block
 		tier int
 		ok   bool
 	}{
@@ -27,7 +27,7 @@ func TestReserveTakesTheFastest(t *testing.T) {
 		{"both full", [2]int64{4 * mib, 4 * mib}, nil, -1, 0, false},
 		{"failed", [2]int64{}, func(s *Store) { s.tiers[0].Fail(broken) }, -1, 1, true},
 		{"failed, the other full", [2]int64{0, 4 * mib}, func(s *Store) { s.tiers[0].Fail(broken) }, -1, 1, false},
-		{"only read, the other full", [2]int64{0, 4 * mib}, func(s *Store) { s.tiers[0].Freeze(broken) }, -1, 1, false},
+		{"read-only, the other full", [2]int64{0, 4 * mib}, func(s *Store) { s.tiers[0].Freeze(broken) }, -1, 1, false},
 		{"on the slow one", [2]int64{}, nil, 1, 1, true},
 		{"on the fast one, which is full", [2]int64{4 * mib, 0}, nil, 0, 0, false},
 	} {
@@ -53,8 +53,8 @@ func TestReserveTakesTheFastest(t *testing.T) {
 	}
 }
 
-// TestDemotionsHaveABudget: so many bytes a second move down, whatever the blocks' sizes; the next second has as many, a clock that was
-// set back does not stop them, and a lower tier without room costs nothing.
+// TestDemotionRateLimit checks that demotion is limited per second for any block size, continues
+// after the clock is set back, and is not charged if the slower tier is full.
 func TestDemotionsHaveABudget(t *testing.T) {
 	const mib = 1 << 20
 	s := openInside(t, vfs.NewMem(), 4*mib, 64*mib)

@@ -8,12 +8,12 @@ import (
 	"github.com/forebay/forebay/system/host/disk"
 )
 
-// vacate frees what a block takes on a tier: its records and data, and the pair's files with the last block. The caller
-// owns the index's busy entry. A crash before the records are erased leaves the block as it was; after it, space without
-// records, which the file's next use or the pair's removal gives back.
-// On a tier that takes no writes only the accounting is settled: its disk is not asked any more.
-// Clients that were told of the pair (Local) may have its data open for as long as they like, and a file's space is free only once nobody
-// has: so it is emptied before it is removed.
+// freeBlockSpace erases a block's records and data from a tier, removes the pair if this was its
+// last block, and releases the reservation. On a tier that is not writable it only releases the
+// reservation. The caller must own the block's busy marker.
+//
+// Short-circuit readers may keep a data file open indefinitely, which would keep its space
+// allocated after an unlink. An exposed pair is therefore erased before it is removed.
 func (s *Store) vacate(f *file, b *block, tierIndex int) {
 	erased := s.tiers[tierIndex].Writable() != nil
 	erase := func() {
@@ -32,9 +32,9 @@ func (s *Store) vacate(f *file, b *block, tierIndex int) {
 	s.tiers[tierIndex].Release(b.used)
 }
 
-// leave takes one from a pair's blocks, and removes the pair with the last one; if others are on it, erase is called
-// first. Two that leave at a time may each find the other there and be the last one when they are done: so both look
-// again, and the count never reaches 0 while the pair has its names.
+// unrefPair drops a reference to a pair. It removes the pair if this was the last reference, and
+// otherwise calls erase first. Two concurrent callers may each see the other's reference, so it
+// checks again after erase; the count never reaches 0 while the files exist.
 func (s *Store) leave(f *file, tierIndex int, erase func()) {
 	for !s.removeIfLast(f, tierIndex) {
 		erase()
@@ -45,16 +45,15 @@ func (s *Store) leave(f *file, tierIndex int, erase func()) {
 			b.blocks--
 		}
 		s.mu.Unlock()
-		if others || s.ctx.Err() != nil { // the store closes: the next start finds what is left
+		if others || s.ctx.Err() != nil { // If the store is closing, the next start recovers the pair.
 			return
 		}
 	}
 }
 
-// removeIfLast removes the pair if one block is all that is on it.
-// It holds the file's lock from the last look to the removal, so that nobody makes the pair anew in between under the
-// same names. It is false, too, when the store closes.
-// A pair that is still open, for a reader whose block was the last, loses its names now and its files with the last close.
+// removeIfLast removes a pair that has exactly one reference and reports whether it did. It holds
+// the file's lock so that the pair cannot be recreated during the removal. Descriptors still in use
+// are closed by their last user. It returns false if the store is closing.
 func (s *Store) removeIfLast(f *file, tierIndex int) bool {
 	if s.lockFile(s.ctx, f) != nil {
 		return false
@@ -76,8 +75,8 @@ func (s *Store) removeIfLast(f *file, tierIndex int) bool {
 	return true
 }
 
-// removePair removes the records first: data without records is nothing.
-// A pair whose data cannot be removed is found by the next start, which removes data that has no records.
+// removePair unlinks a pair, the meta file first. Recovery removes a data file that has no meta
+// file.
 func (s *Store) removePair(tierIndex int, id dfs.FileVersion) {
 	if s.tiers[tierIndex].Writable() != nil {
 		return
@@ -90,11 +89,9 @@ func (s *Store) removePair(tierIndex int, id dfs.FileVersion) {
 	}
 }
 
-// eraseBlock makes a block's pages absent: records first, so that none is left without its data, then the data's space.
-// It covers all that was ever written of the block, also by a write that was aborted before the file had a length.
-// It does not sync: a record that comes back in a crash is of a page whose bytes are there, or fail their
-// checksums. When it cannot erase, the tier is given up (fatalDiskError), since what is free in
-// memory would be there on the disk.
+// eraseBlock zeroes a block's records and then punches a hole for all data ever written to it,
+// including that of aborted writes. It does not sync: a record restored by a crash either has its
+// data or fails verification. If the records cannot be erased, the tier is failed.
 func (s *Store) eraseBlock(f *file, erased *block, tierIndex int) {
 	b, err := s.use(s.ctx, f, tierIndex)
 	if err != nil {
@@ -114,9 +111,9 @@ func (s *Store) eraseBlock(f *file, erased *block, tierIndex int) {
 	s.punch(b, start, end)
 }
 
-// punch gives a range's space back where the host can.
-// A failure costs space and nothing else, so it does not fail the tier.
-// The space of a file that is lent is free when it is lent no more, and has no name.
+// punchHole frees a range of the data file if the file system supports it. A failure only wastes
+// space, so it is logged and does not fail the tier. A file in passthrough is left unchanged; its
+// space is freed when it is unlinked and closed.
 func (s *Store) punch(b *backing, start, end int64) {
 	free, unguard := b.guard()
 	if !free {

@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestWaitForRoom: nobody waits for room that cannot come, and nobody for longer than he said; what a wait asked the evictor for is taken
-// back on every way out, or the tier would be kept emptier than it need be for ever.
+// TestWaitForSpace checks that waitForSpace fails immediately if space cannot become available,
+// respects its timeout, and always withdraws its demand from the evictor.
 func TestWaitForRoom(t *testing.T) {
 	const mib = 1 << 20
 	ended, cancel := context.WithCancel(t.Context())
@@ -24,19 +24,19 @@ func TestWaitForRoom(t *testing.T) {
 		bytes   int64
 		harm    func(s *Store)
 		limit   time.Duration
-		free    int64 // while it waits
+		free    int64 // bytes freed during the wait
 		ok      bool
 		instant bool
 	}{
-		{"more than there is", t.Context(), 5 * mib, nil, time.Minute, 0, false, true},
-		{"on a tier that is only read", t.Context(), mib, func(s *Store) { s.tiers[0].Freeze(errors.New("read-only")) }, time.Minute, 0, false, true},
-		{"with a caller that is gone", ended, mib, nil, time.Minute, 0, false, true},
+		{"more than the capacity", t.Context(), 5 * mib, nil, time.Minute, 0, false, true},
+		{"read-only tier", t.Context(), mib, func(s *Store) { s.tiers[0].Freeze(errors.New("read-only")) }, time.Minute, 0, false, true},
+		{"canceled context", ended, mib, nil, time.Minute, 0, false, true},
 		{"in vain", t.Context(), mib, nil, 10 * time.Millisecond, 0, false, false},
-		{"until some comes", t.Context(), mib, nil, time.Minute, mib, true, false},
+		{"space is freed", t.Context(), mib, nil, time.Minute, mib, true, false},
 	} {
 		s := openInside(t, vfs.NewMem(), 4*mib)
 		if !s.tiers[0].Reserve(4 * mib) {
-			t.Fatal("no room in an empty tier")
+			t.Fatal("cannot reserve space on an empty tier")
 		}
 		if tt.harm != nil {
 			tt.harm(s)
@@ -62,14 +62,13 @@ func TestWaitForRoom(t *testing.T) {
 		}
 		s.mu.Lock()
 		if s.demand[0] != 0 {
-			t.Errorf("%s: the evictor is still asked for %d bytes", tt.name, s.demand[0])
+			t.Errorf("%s: bytesWanted is still %d", tt.name, s.demand[0])
 		}
 		s.mu.Unlock()
 	}
 }
 
-// TestStraysByBlock: pages that another tier has as well, in the order of their records, are gathered into one block each, so that each
-// is erased by one write.
+// TestAppendDuplicate checks that duplicate pages are grouped by block.
 func TestStraysByBlock(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 6))
 	g := geometry{4 * dfs.PageSizeBytes, 100 * dfs.PageSizeBytes}

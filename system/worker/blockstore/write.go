@@ -7,21 +7,22 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Writer receives a client's write of one file version, in ascending order, with gaps where other workers keep the data.
-// One task uses it. Nothing is visible before Commit (INV-2).
+// Writer stores a client's write of one file version. Offsets must ascend but may have gaps for
+// blocks that other workers store. Nothing is visible before Commit. A Writer is not safe for
+// concurrent use.
 type Writer struct {
 	s      *Store
 	ref    Ref
 	file   *file
-	next   int64   // the offset behind what was taken
-	buffer *[]byte // of the page that is being filled
+	next   int64   // end of the data received so far
+	buffer *[]byte // holds the partial current page
 	filled int
-	blocks []*block // staged, in order; each index is busy until Commit or Abort
+	blocks []*block // staged blocks in order, each busy until Commit or Abort
 	ended  bool
 }
 
-// NewWriter begins a write. ref's Length is ignored. Call Abort when done, even after Commit.
-// It reserves nothing and touches no disk: a client that never sends a byte costs an entry in memory.
+// NewWriter starts a write. It ignores ref.Length, reserves no space and does no I/O. The caller
+// must call Abort when done, even after Commit.
 func (s *Store) NewWriter(ref Ref) (*Writer, error) {
 	ref.Length, ref.Persisted = 0, false
 	if err := ref.Check("write"); err != nil {
@@ -31,26 +32,26 @@ func (s *Store) NewWriter(ref Ref) (*Writer, error) {
 	defer s.mu.Unlock()
 	f := s.hold(&ref, true)
 	if f == nil {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "write", ref.describe(), "block size %d, but this version is held with another: "+
-			"use the one that the master gave", ref.BlockSize)
+		return nil, dfs.Errorf(dfs.InvalidArgument, "write", ref.describe(), "block size %d differs from that of the cached version: "+
+			"use the block size assigned by the master", ref.BlockSize)
 	}
 	return &Writer{s: s, ref: ref, file: f}, nil
 }
 
-// endless is the geometry of a file whose length is not known yet.
+// unboundedGeometry returns the file's geometry with an unlimited length.
 func (w *Writer) endless() geometry { return geometry{w.ref.BlockSize, math.MaxInt64} }
 
-// Append takes data at offset, at or behind the end of what was taken before. Of a page that is not covered from its
-// start nothing is kept. An error ends the write: Abort it.
+// Append writes data at offset, which must not be before the end of the previous data. Pages that
+// are not written from their start are discarded. After an error the caller must call Abort.
 func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
 	if most := w.endless().mostBytes(); offset > most-int64(len(data)) {
-		return dfs.Errorf(dfs.InvalidArgument, "write", w.ref.describe(), "%d bytes at %d: a file with blocks of %d bytes ends at %d", len(data), offset, w.ref.BlockSize, most)
+		return dfs.Errorf(dfs.InvalidArgument, "write", w.ref.describe(), "%d bytes at offset %d: a file with block size %d can have at most %d bytes", len(data), offset, w.ref.BlockSize, most)
 	}
 	if offset < w.next {
 		return dfs.Errorf(dfs.InvalidArgument, "write", w.ref.describe(), "offset %d after %d bytes: chunks must ascend", offset, w.next)
 	}
 	if offset > w.next {
-		w.filled = 0 // a gap: the page that was begun stays incomplete
+		w.filled = 0 // After a gap, discard the partial page.
 	}
 	w.next = offset + int64(len(data))
 	for len(data) > 0 {
@@ -61,7 +62,7 @@ func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
 		piece := data[:n]
 		data, offset = data[n:], offset+int64(n)
 		switch {
-		case w.filled == 0 && offset-int64(n) != start: // not from its start
+		case w.filled == 0 && offset-int64(n) != start: // The start of the page is missing.
 		case w.filled == 0 && offset == end:
 			if err := w.flush(ctx, index, page, piece); err != nil {
 				return err
@@ -83,11 +84,8 @@ func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
 	return nil
 }
 
-// flush writes one page's bytes to its block's backing file, without a record.
-// The page counts as staged once its bytes are written; Commit records it. A failure leaves its room reserved with the
-// block, for Abort to give back.
-// The page's bytes lie where they will stay. An earlier attempt's page in the same place is overwritten, which is why claim
-// has dropped its records before.
+// flush writes one page's data to its final location without a record; Commit writes the record. On
+// failure the space stays reserved until Abort.
 func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte) error {
 	s, bytes := w.s, cost(int64(len(data)))
 	b, err := w.stage(ctx, index, bytes)
@@ -108,11 +106,11 @@ func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte)
 	return nil
 }
 
-// Length is the end of what was taken.
+// Length returns the end offset of the data appended so far.
 func (w *Writer) Length() int64 { return w.next }
 
-// Abort drops what was not committed, without trace, and ends the writer.
-// It does I/O with the store's own context, since the client's may have ended: that is why writers abort, most of the time.
+// Abort discards uncommitted data and releases the writer. It takes no context, because it usually
+// runs after the client's has been canceled.
 func (w *Writer) Abort() {
 	if w.ended {
 		return

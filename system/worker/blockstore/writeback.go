@@ -6,8 +6,9 @@ import (
 	"github.com/forebay/forebay/system/host/disk"
 )
 
-// WriteBack has the disk take what was filled of a range within one block, and the machine's memory forget it (disk.WriteBacker). It is advice, and
-// no use of the block. What the under store does not have is left alone: an error of the disk is told once, and must reach the sync that waits for it.
+// WriteBack flushes a range within one block to disk and drops it from the page cache (see
+// disk.WriteBacker). It is advisory and does not count as an access. It skips unpersisted files,
+// because the kernel reports a write error only once and Commit's sync must receive it.
 func (s *Store) WriteBack(ctx context.Context, ref *Ref, offset, length int64) {
 	index, _ := ref.geometry().locate(offset)
 	s.mu.Lock()
@@ -26,6 +27,6 @@ func (s *Store) WriteBack(ctx context.Context, ref *Ref, offset, length int64) {
 	}
 	defer s.done(b)
 	if data, ok := b.data.(disk.WriteBacker); ok {
-		_ = data.WriteBack(offset, length) // what did not arrive fails its checksum, and is fetched again
+		_ = data.WriteBack(offset, length) // Lost data fails verification and is fetched again.
 	}
 }

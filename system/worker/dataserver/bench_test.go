@@ -24,8 +24,8 @@ func BenchmarkRead(b *testing.B) {
 	benchmarkRead(b, 64*mib)
 }
 
-// The store lies in memory (/dev/shm): what is measured is the way from a page to the client. The first round fills
-// the cache.
+// benchmarkRead reads from a store on tmpfs, so it measures the path from a cached page to the
+// client. The first iteration fills the cache.
 func benchmarkRead(b *testing.B, size int64) {
 	h := host.NewReal()
 	store, err := blockstore.Open(b.Context(), h, blockstore.Config{Tiers: []tier.Config{{Name: "MEM", Dir: "/dev/shm/forebay-bench", CapacityBytes: 200 * mib}}, ScrubBytesPerSecond: -1})

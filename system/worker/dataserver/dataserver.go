@@ -1,6 +1,6 @@
-// Package dataserver is the Data service: what clients and other workers ask of a worker. It owns the limits on streams
-// and the order of a write's steps; pages come from package fetch and go to package blockstore. It decides nothing about
-// placement, eviction or metadata.
+// Package dataserver implements a worker's Data service, which clients and other workers call. It
+// limits concurrent streams and orders the steps of a write. It reads through package fetch and
+// writes to package blockstore, and makes no decisions about placement, eviction or metadata.
 package dataserver
 
 import (
@@ -21,25 +21,27 @@ import (
 	"github.com/forebay/forebay/system/worker/heat"
 )
 
-// A simulator may take this path to see that clients go on at another worker; on a machine it is never taken.
+// buggifyReadFails lets the simulator check that clients fail over to another worker.
 var pathReadBreaks = host.NewBuggify("a worker breaks off a read")
 
-// Config is what a server is made of. Zero fields take the defaults.
+// Config configures a Server. Zero fields take their defaults.
 type Config struct {
-	// Store, Fetcher and what Mount gives belong to the caller, who closes them after the last stream has ended.
+	// The caller owns Store, Fetcher and the under stores returned by Mount, and closes them after
+	// the last stream has ended.
 	Store   *blockstore.Store
 	Fetcher *fetch.Fetcher
 	Mount   func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
-	// Tickets are for readers on this machine who cannot open the store's files; nil: those get streams.
+	// FDServer passes file descriptors to local clients that lack permission to open the store's
+	// files. If it is nil, those clients use Read.
 	Tickets host.FDServer
-	// MaxReads and MaxWrites bound the streams served at a time; 4096 and 512. A read holds at most a few pages of
-	// memory, a write two and what its under store's writer, or its read from another worker, buffers. Over the bound a stream waits for its turn.
+	// MaxReads and MaxWrites limit concurrent streams; further streams wait. The defaults are 4096
+	// and 512. A read buffers a few pages; a write buffers two pages plus the buffer of its
+	// under-store writer.
 	MaxReads, MaxWrites int64
 	Logger              *slog.Logger
 }
 
-// Server implements proto.DataServer.
-// It is safe for concurrent use, and owns nothing that must be closed: streams end with their contexts.
+// Server implements proto.DataServer. It is safe for concurrent use and need not be closed.
 type Server struct {
 	proto.UnimplementedDataServer
 	h      host.Host
@@ -52,14 +54,15 @@ type Server struct {
 	leaving atomic.Bool
 }
 
-// Heat tells which files clients have read most since it was last asked.
-// It forgets what it tells, so it has one caller: the heartbeat to the master.
+// TakeHotFiles returns the files read most often since the last call and resets the counts. Only
+// the heartbeat loop should call it.
 func (s *Server) Heat() []*proto.FileReads { return s.heat.Take() }
 
-// Accessed are the notes of files that clients read, by streams or past this worker. They have one reader: the heartbeat to the master.
+// Accesses returns the queue of file accesses, including short-circuit reads. Only the heartbeat
+// loop should consume it.
 func (s *Server) Accessed() *access.Notes { return &s.notes }
 
-// New makes a server. Register it with proto.RegisterDataServer.
+// New returns a server. Register it with proto.RegisterDataServer.
 func New(h host.Host, c Config) *Server {
 	if c.MaxReads == 0 {
 		c.MaxReads = 4096
@@ -73,8 +76,8 @@ func New(h host.Host, c Config) *Server {
 	return &Server{h: h, c: c, reads: host.NewSemaphore(h, c.MaxReads), writes: host.NewSemaphore(h, c.MaxWrites)}
 }
 
-// maxRanges bounds the ranges of one request.
-// It keeps one request from holding its slot without end.
+// maxRanges limits the ranges in one request, so that a request cannot occupy its slot
+// indefinitely.
 const maxRanges = 10_000
 
 // Read implements proto.DataServer.
@@ -82,10 +85,9 @@ func (s *Server) Read(q *proto.ReadRequest, stream grpc.ServerStreamingServer[pr
 	return rpc.ToStatus(s.read(q, stream))
 }
 
-// The ranges are answered in the order of the request, each with its pieces in order; only the last one prefetches. A
-// piece's bytes are sent from the page's buffer, which the codec holds on to until they are on the wire. A client that
-// takes nothing holds its slot and one page; what it holds of the fetcher's memory it loses when others want it (fetch,
-// INV-4).
+// read sends the requested ranges in order, with readahead after the last one only. Data is sent
+// from the page buffer without copying. A client that stops receiving keeps its slot and one page;
+// the fetcher reclaims its other buffers when they are needed.
 func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 	ctx := stream.Context()
 	switch {
@@ -99,22 +101,22 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 	}
 	defer s.reads.Release(1)
 	s.notes.Add(s.h.Now(), q.File)
-	if q.File.Persisted { // of another file only its holders can make copies
+	if q.File.Persisted { // Other workers cannot fetch an unpersisted file, so its hotness is not tracked.
 		s.heat.Add(q.File)
 	}
 	response := &proto.ReadResponse{}
 	page := &rpc.ReadPage{ReadResponse: response}
-	// One response serves all pieces of the stream: SendMsg has taken what it needs when it returns.
+	// The response can be reused, because SendMsg does not retain it.
 	send := func(p fetch.Piece) error {
 		if pathReadBreaks.Taken(s.h) {
-			return dfs.Errorf(dfs.Unavailable, "read", q.File.UfsPath, "as if the worker went away")
+			return dfs.Errorf(dfs.Unavailable, "read", q.File.UfsPath, "injected fault: the worker aborted the read")
 		}
 		response.Reset()
 		response.Offset, response.Cached, response.Crc32C, response.Data = p.Offset, p.Cached, p.CRC32C, p.Data
 		page.Buffer = p.Buffer
 		return stream.SendMsg(page)
 	}
-	// -1 is the range that the request itself names; More are those behind it.
+	// Index -1 is the request's first range, which precedes ExtraRanges.
 	for i := -1; i < len(q.ExtraRanges); i++ {
 		r := fetch.Request{File: q.File, Offset: q.Offset, Length: q.Length, ReadType: dfs.ReadType(q.ReadType), CachedOnly: q.CachedOnly}
 		if i >= 0 {
@@ -130,8 +132,7 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 	return nil
 }
 
-// Check implements proto.DataServer.
-// It holds no slot, and runs as long as the caller's context lets it; the caller gets what is bad by numbers only.
+// Check implements proto.DataServer. It does not take a read slot.
 func (s *Server) Check(ctx context.Context, q *proto.CheckRequest) (*proto.CheckResponse, error) {
 	if q.File == nil {
 		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "check", "", "the request names no file"))
@@ -149,7 +150,8 @@ func (s *Server) Check(ctx context.Context, q *proto.CheckRequest) (*proto.Check
 		return nil, rpc.ToStatus(err)
 	}
 	answer.ComparedBytes, answer.DifferentPages = c.Bytes, c.Different
-	if q.Drop && c.Different > 0 { // the under store has this version: Compare has just read it there
+	if q.Drop && c.Different > 0 {
+		// Compare has just read this version from the under store, so dropping it is safe.
 		s.c.Store.Free(dfs.InodeID(q.File.Inode), q.File.Version)
 	}
 	return answer, nil

@@ -26,20 +26,19 @@ import (
 
 const mib = workertest.MiB
 
-// cluster is one data server over real gRPC on loopback.
+// cluster is one data server with its block store and under store.
 type cluster struct {
 	*testing.T
 	store  *blockstore.Store
 	ufs    *mem.Store
 	server *dataserver.Server
-	client workertest.Client // with start
+	client workertest.Client // set by start
 
-	mounted atomic.Int64 // times that a store was asked for
+	mounted atomic.Int64 // calls of Config.Mount
 }
 
-// serve makes the server without a network.
-// There is one place for writes, so that a write which does not give it back keeps the next one waiting, and shows. A
-// full cache refuses after 50 ms.
+// serve returns a server without a listener. It has one write slot, so that a leaked slot blocks
+// the next write.
 func serve(t *testing.T, capacity int64) *cluster {
 	h := workertest.NewNode()
 	c := &cluster{T: t, ufs: mem.New(h)}
@@ -59,22 +58,23 @@ func serve(t *testing.T, capacity int64) *cluster {
 	return c
 }
 
-// start makes the server and a client of it, over gRPC on loopback.
+// start returns a server and a client connected over loopback gRPC.
 func start(t *testing.T, capacity int64) *cluster {
 	c := serve(t, capacity)
 	c.client = workertest.Serve(t, host.NewReal(), func(s host.Server) { proto.RegisterDataServer(s, c.server) })
 	return c
 }
 
-// upload writes content in chunks. last tells whether the last message is sent; change, if any, may spoil each chunk.
+// upload writes content in chunks, followed by the last message if last is true. change, if not
+// nil, may modify each chunk.
 func (c *cluster) upload(header *proto.WriteHeader, content []byte, chunk int, last bool, change func(*proto.WriteRequest)) (*proto.WriteResponse, error) {
 	return c.client.Upload(header, 0, content, chunk, last, change)
 }
 
-// random is a content that follows from its length: equal lengths are equal bytes.
+// random returns n bytes of test data that depend only on n.
 func random(n int64) []byte { return workertest.Content(uint64(n), n) }
 
-// file is a file of version 1 that is not persisted, at dir/INODE of the under store.
+// file returns a reference to version 1 of an unpersisted file at dir/INODE.
 func file(inode uint64, length int64) *proto.FileRef { return workertest.Ref(inode, length) }
 
 // TestWriteRead writes with each write type and reads it back, from the cache and from the under store.
@@ -103,7 +103,8 @@ func TestWriteRead(t *testing.T) {
 				}
 				ref.Persisted, ref.Fingerprint = true, response.Fingerprint
 			}
-			// The page codec comes first: its read fills the cache, so that only it can tell whether the write had.
+			// Read with the page codec first. That read fills the cache, so only it shows whether
+			// the write was cached.
 			for _, codec := range []bool{true, false} {
 				got, cached, err := c.client.Download(&proto.ReadRequest{File: ref, Length: ref.Length}, codec)
 				if err != nil || !bytes.Equal(got, content) || (codec && cached != test.cache) {
@@ -114,7 +115,8 @@ func TestWriteRead(t *testing.T) {
 	}
 }
 
-// TestBrokenWrites checks that a write that is cut off, damaged or confused leaves no trace and says why.
+// TestBrokenWrites checks that a truncated, corrupted or malformed write fails with the right kind
+// and leaves nothing behind.
 func TestBrokenWrites(t *testing.T) {
 	c := start(t, 100*mib)
 	content := random(3 * mib)
@@ -141,17 +143,18 @@ func TestBrokenWrites(t *testing.T) {
 			}
 		})
 	}
-	workertest.WaitFor(t, "room to be given back", func() bool { return c.store.Tiers()[0].UsedBytes == 0 })
+	workertest.WaitFor(t, "the space to be released", func() bool { return c.store.Tiers()[0].UsedBytes == 0 })
 	for e, err := range c.ufs.List(t.Context(), "", "") {
 		t.Errorf("left in the under store: %+v, %v", e, err)
 	}
 }
 
-// TestFullCache checks that a write through goes on without a copy, and that a write to the cache alone is refused.
+// TestFullCache checks that when the cache is full, a write-through succeeds uncached and a
+// cache-only write fails.
 func TestFullCache(t *testing.T) {
 	c := start(t, 2*mib)
 	over := file(1, 0)
-	over.Persisted = true // the version before it: what is written here is in no other place, and stays
+	over.Persisted = true // This describes the previous version and must not make the new data evictable.
 	if _, err := c.upload(&proto.WriteHeader{File: over, WriteType: proto.WriteType(dfs.WriteMustCache)}, random(2*mib), mib, true, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -165,7 +168,7 @@ func TestFullCache(t *testing.T) {
 	}
 }
 
-// TestRanges reads many small ranges in one request, and checks the doctor's call.
+// TestRanges checks a request with many small ranges, and the Check RPC.
 func TestRanges(t *testing.T) {
 	c := start(t, 100*mib)
 	content := random(9 * mib)
@@ -202,7 +205,7 @@ func TestPrefetchBatch(t *testing.T) {
 		ref.UfsPath, ref.Persisted, ref.Fingerprint = name, true, ufstest.Put(ctx, t, c.ufs, name, random(length)).Fingerprint
 		return &proto.PrefetchRange{File: ref, Length: length}
 	}
-	for _, bad := range []int{-1, 0, 5} { // which one has changed
+	for _, bad := range []int{-1, 0, 5} { // index of the range with a stale fingerprint
 		all := make([]*proto.PrefetchRange, 10)
 		for i := range all {
 			all[i] = request(uint64(100*(bad+2)+i), int64(1000+i))

@@ -16,14 +16,14 @@ import (
 	"github.com/forebay/forebay/system/worker/workertest"
 )
 
-// hostileRequest asks c for a range and tells how many bytes came.
+// hostileRequest sends a read request and returns the number of bytes received.
 func (c *cluster) hostileRequest(q *proto.ReadRequest) (n int, err error) {
 	content, _, err := c.client.Download(q, false)
 	return len(content), err
 }
 
-// TestHostileReads sends requests that no client of ours sends: none ends the server, hangs, or gives a byte too much.
-// The last read is a good one: a request that spoils the server for others is as bad as one that ends it.
+// TestHostileReads checks that malformed requests neither crash nor hang the server, return no
+// extra data, and do not affect later reads.
 func TestHostileReads(t *testing.T) {
 	c := start(t, 20*mib)
 	content := random(3*mib + 9)
@@ -39,7 +39,7 @@ func TestHostileReads(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		change func(*proto.ReadRequest)
-		kind   dfs.Kind // 0: no error
+		kind   dfs.Kind // 0 for no error
 		bytes  int
 	}{
 		{"no file", func(q *proto.ReadRequest) { q.File = nil }, dfs.InvalidArgument, 0},
@@ -51,17 +51,17 @@ func TestHostileReads(t *testing.T) {
 		{"largest length of the file", func(q *proto.ReadRequest) { q.File.Length = math.MaxInt64 }, dfs.InvalidArgument, 0},
 		{"an index past 32 bits", func(q *proto.ReadRequest) { q.File.BlockSize, q.File.Length, q.Offset = 1, 1<<40, 1<<32 }, dfs.InvalidArgument, 0},
 		{"negative offset", func(q *proto.ReadRequest) { q.Offset = -1 }, dfs.InvalidArgument, 0},
-		{"least offset", func(q *proto.ReadRequest) { q.Offset = math.MinInt64 }, dfs.InvalidArgument, 0},
+		{"smallest offset", func(q *proto.ReadRequest) { q.Offset = math.MinInt64 }, dfs.InvalidArgument, 0},
 		{"negative length", func(q *proto.ReadRequest) { q.Length = -1 }, dfs.InvalidArgument, 0},
 		{"largest offset", func(q *proto.ReadRequest) { q.Offset = math.MaxInt64; q.ReadaheadBytes = 1 << 40 }, 0, 0},
 		{"largest offset and length", func(q *proto.ReadRequest) {
 			q.Offset, q.Length, q.ReadaheadBytes = math.MaxInt64-1, math.MaxInt64, math.MaxInt64
 		}, 0, 0},
-		{"negative prefetch", func(q *proto.ReadRequest) { q.Length, q.ReadaheadBytes = 5, math.MinInt64 }, 0, 5},
-		{"endless prefetch", func(q *proto.ReadRequest) { q.Length, q.ReadaheadBytes = 5, math.MaxInt64 }, 0, 5},
+		{"negative readahead", func(q *proto.ReadRequest) { q.Length, q.ReadaheadBytes = 5, math.MinInt64 }, 0, 5},
+		{"largest readahead", func(q *proto.ReadRequest) { q.Length, q.ReadaheadBytes = 5, math.MaxInt64 }, 0, 5},
 		{"unknown read type", func(q *proto.ReadRequest) { q.Length, q.ReadType = 5, math.MaxInt32 }, 0, 5},
-		{"a further range that is broken", func(q *proto.ReadRequest) { q.Length, q.ExtraRanges = 5, []*proto.Range{{Offset: -5, Length: 1}} }, dfs.InvalidArgument, 5},
-		{"further ranges of nothing", func(q *proto.ReadRequest) { q.Length, q.ExtraRanges = 5, make([]*proto.Range, 0, 1) }, 0, 5},
+		{"invalid extra range", func(q *proto.ReadRequest) { q.Length, q.ExtraRanges = 5, []*proto.Range{{Offset: -5, Length: 1}} }, dfs.InvalidArgument, 5},
+		{"empty list of extra ranges", func(q *proto.ReadRequest) { q.Length, q.ExtraRanges = 5, make([]*proto.Range, 0, 1) }, 0, 5},
 		{"too many ranges", func(q *proto.ReadRequest) {
 			for range 10_001 {
 				q.ExtraRanges = append(q.ExtraRanges, &proto.Range{})
@@ -70,14 +70,15 @@ func TestHostileReads(t *testing.T) {
 		{"a longer file", func(q *proto.ReadRequest) { q.Offset, q.Length, q.File.Length = 3*mib, mib, 4*mib }, dfs.Stale, 0},
 		{"a shorter file", func(q *proto.ReadRequest) { q.Offset, q.Length, q.File.Length = 3*mib, mib, 3*mib+4 }, 0, 4},
 		{"another version", func(q *proto.ReadRequest) { q.Length, q.File.Version, q.File.Fingerprint = 5, 9, "x" }, dfs.Stale, 0},
-		{"a path out of the store", func(q *proto.ReadRequest) { q.Length, q.File.Inode, q.File.UfsPath = 5, 9, "../../etc/passwd" }, dfs.InvalidArgument, 0},
-		{"not persisted and not here", func(q *proto.ReadRequest) { q.Length, q.File.Inode, q.File.Persisted = 5, 9, false }, dfs.NotFound, 0},
-		{"cached only and not here", func(q *proto.ReadRequest) { q.Length, q.File.Inode, q.CachedOnly = 5, 9, true }, dfs.NotFound, 0},
+		{"path outside the under store", func(q *proto.ReadRequest) { q.Length, q.File.Inode, q.File.UfsPath = 5, 9, "../../etc/passwd" }, dfs.InvalidArgument, 0},
+		{"unpersisted and not cached", func(q *proto.ReadRequest) { q.Length, q.File.Inode, q.File.Persisted = 5, 9, false }, dfs.NotFound, 0},
+		{"cached only and not cached", func(q *proto.ReadRequest) { q.Length, q.File.Inode, q.CachedOnly = 5, 9, true }, dfs.NotFound, 0},
 	} {
 		q := &proto.ReadRequest{File: good()}
 		test.change(q)
 		n, err := c.hostileRequest(q)
-		// What is really there of a page may come first, if it is still on its way from the reads before.
+		// If an earlier fetch of the page is still in flight, its bytes may arrive before the
+		// error.
 		partly := test.name == "a longer file" && n == len(content)%mib
 		if (test.kind == 0 && err != nil) || (test.kind != 0 && !dfs.IsKind(err, test.kind)) || n != test.bytes && !partly {
 			t.Errorf("%s: %d bytes, %v; want %d, %v", test.name, n, err, test.bytes, test.kind)
@@ -87,11 +88,11 @@ func TestHostileReads(t *testing.T) {
 		t.Errorf("afterwards: %d bytes, %v", n, err)
 	}
 	if c.store.Counters.BadPages.Load() != 0 {
-		t.Error("good pages were taken for bad ones")
+		t.Error("intact pages were counted as bad")
 	}
 }
 
-// answers takes what Read sends, in process.
+// fakeReadStream counts the bytes that Read sends.
 type answers struct {
 	grpc.ServerStream
 	ctx   context.Context
@@ -105,7 +106,8 @@ func (a *answers) SendMsg(m any) error {
 }
 func (a *answers) Send(*proto.ReadResponse) error { return nil }
 
-// FuzzRead answers requests of any numbers: it ends, never panics, and gives no more than was asked for.
+// FuzzRead checks that a read with arbitrary parameters terminates, does not panic and returns no
+// more than was requested.
 func FuzzRead(f *testing.F) {
 	for _, n := range []int64{0, 1, -1, mib, 3*mib + 9, 1 << 32, 1 << 60, math.MaxInt64, math.MinInt64} {
 		f.Add(int64(3*mib+9), int64(2*mib), n, int64(10), n, true)
@@ -114,7 +116,7 @@ func FuzzRead(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, fileLength, blockSize, offset, length, prefetch int64, persisted bool) {
 		if blockSize > 0 && blockSize < 10_000 {
-			blockSize += 10_000 // pages of a few bytes only take time
+			blockSize += 10_000 // Smaller pages only slow the test down.
 		}
 		c := serve(t, 4*mib)
 		ufstest.Put(t.Context(), t, c.ufs, "dir/1", make([]byte, 3*mib+9))
@@ -125,7 +127,7 @@ func FuzzRead(f *testing.F) {
 		a := &answers{ctx: ctx}
 		err := c.server.Read(&proto.ReadRequest{File: r, Offset: offset, Length: length, ReadaheadBytes: prefetch}, a)
 		if ctx.Err() != nil {
-			t.Error("it does not end")
+			t.Error("the read did not finish")
 		}
 		if a.bytes > max(length, 0) || (err == nil && length > 0 && offset >= 0 && offset < fileLength && a.bytes != min(length, fileLength-offset)) {
 			t.Errorf("%d bytes, %v", a.bytes, err)
@@ -133,8 +135,8 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-// TestCutAtEveryMessage cuts write streams off behind each of their messages, in two ways: nothing is kept, nothing is
-// left in use, and the one slot for writes is given back each time.
+// TestCutAtEveryMessage ends write streams after each message, by closing or canceling them. It
+// checks that no data is kept and that space and the write slot are released.
 func TestCutAtEveryMessage(t *testing.T) {
 	c := start(t, 20*mib)
 	content := random(2*mib + 100)
@@ -165,7 +167,7 @@ func TestCutAtEveryMessage(t *testing.T) {
 			}
 		}
 	}
-	workertest.WaitFor(t, "room to be given back", func() bool { return c.store.Tiers()[0].UsedBytes == 0 })
+	workertest.WaitFor(t, "the space to be released", func() bool { return c.store.Tiers()[0].UsedBytes == 0 })
 	for e, err := range c.ufs.List(t.Context(), "", "") {
 		t.Errorf("left in the under store: %+v, %v", e, err)
 	}
@@ -174,12 +176,12 @@ func TestCutAtEveryMessage(t *testing.T) {
 	}
 }
 
-// TestSilentLoss refuses writes of which an answer would acknowledge what nobody keeps.
+// TestSilentLoss checks that a write is rejected if any of its data would not be stored.
 func TestSilentLoss(t *testing.T) {
 	c := start(t, 20*mib)
 	header := &proto.WriteHeader{File: file(1, 0), WriteType: proto.WriteType(dfs.WriteMustCache)}
 	if _, err := c.upload(header, random(mib), mib, true, func(m *proto.WriteRequest) { m.Cache = false }); !dfs.IsKind(err, dfs.InvalidArgument) {
-		t.Errorf("a chunk for nobody: %v", err)
+		t.Errorf("a chunk without a destination: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()

@@ -12,7 +12,8 @@ import (
 	"github.com/forebay/forebay/system/worker/workertest"
 )
 
-// TestHotOnThisMachine: a small file that is only ever read past the worker moves up, and the cold one that filled the fast tier moves down for it.
+// TestShortCircuitReadsPromote checks that short-circuit reads promote a small file and demote the
+// cold file that filled the fast tier.
 func TestHotOnThisMachine(t *testing.T) {
 	h := workertest.NewNode()
 	store, err := blockstore.Open(t.Context(), h, blockstore.Config{ScrubBytesPerSecond: -1, Tiers: []tier.Config{
@@ -35,6 +36,6 @@ func TestHotOnThisMachine(t *testing.T) {
 		r, err := server.OpenLocal(t.Context(), &proto.OpenLocalRequest{Reads: []*proto.LocalRead{{File: f}}})
 		return err == nil && strings.HasPrefix(r.Extents[0].Path, dir)
 	}
-	workertest.WaitFor(t, "the hot file to move up", func() bool { return lies(hot, "/mem") })
-	workertest.WaitFor(t, "the cold file to be below", func() bool { return lies(cold, "/ssd") })
+	workertest.WaitFor(t, "the hot file to be promoted", func() bool { return lies(hot, "/mem") })
+	workertest.WaitFor(t, "the cold file to be demoted", func() bool { return lies(cold, "/ssd") })
 }

@@ -9,11 +9,12 @@ import (
 	"github.com/forebay/forebay/system/worker/workertest"
 )
 
-// TestLeaving: a worker that leaves takes no further write. It is closed once the one under way has ended, whose data it keeps and serves.
+// TestDecommissioning checks that a decommissioning worker rejects new writes, completes the one in
+// progress, and only then reports WritesStopped.
 func TestLeaving(t *testing.T) {
 	c := start(t, 100*mib)
 	if c.server.Closed() {
-		t.Error("closed before it leaves")
+		t.Error("WritesStopped before decommissioning")
 	}
 	content := random(2 * mib)
 	under := make(chan error)
@@ -28,18 +29,18 @@ func TestLeaving(t *testing.T) {
 		under <- err
 	}()
 	<-begun
-	workertest.WaitFor(t, "its header to arrive", func() bool { return c.mounted.Load() > 0 })
+	workertest.WaitFor(t, "the write's header to arrive", func() bool { return c.mounted.Load() > 0 })
 	c.server.SetLeaving(true)
 	if c.server.Closed() {
-		t.Error("closed while a write is under way")
+		t.Error("WritesStopped during a write")
 	}
 	begun <- struct{}{}
 	if err := <-under; err != nil {
-		t.Errorf("the write under way: %v", rpc.FromStatus(err))
+		t.Errorf("the write in progress: %v", rpc.FromStatus(err))
 	}
-	workertest.WaitFor(t, "the write to give its place back", c.server.Closed)
+	workertest.WaitFor(t, "the write to release its slot", c.server.Closed)
 	if _, err := c.upload(&proto.WriteHeader{File: file(2, mib), ToUfs: true}, random(mib), mib, true, nil); !dfs.IsKind(err, dfs.ResourceExhausted) {
-		t.Errorf("a write to a worker that leaves: %v", err)
+		t.Errorf("a write to a decommissioning worker: %v", err)
 	}
 	ref := file(1, 2*mib)
 	if got, _, err := c.client.Download(&proto.ReadRequest{File: ref, Length: ref.Length}, true); err != nil || string(got) != string(content) {
@@ -47,6 +48,6 @@ func TestLeaving(t *testing.T) {
 	}
 	c.server.SetLeaving(false)
 	if _, err := c.upload(&proto.WriteHeader{File: file(3, mib)}, random(mib), mib, true, nil); err != nil || c.server.Closed() {
-		t.Errorf("it stays after all: %v", err)
+		t.Errorf("a write after decommissioning was canceled: %v", err)
 	}
 }

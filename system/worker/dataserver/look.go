@@ -9,13 +9,13 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// lookPage bounds the entries of one answer.
+// maxListEntries limits the entries in one ListUnderStore response.
 const lookPage = 1000
 
-// ListUnderStore implements proto.DataServer.
-// Like a read it asks nobody whether the caller may: that was the master's part, when it showed the directory.
+// ListUnderStore implements proto.DataServer. Like Read, it does not check permissions; the master
+// checks them when it resolves the path.
 func (s *Server) ListUnderStore(ctx context.Context, q *proto.ListUnderStoreRequest) (*proto.ListUnderStoreResponse, error) {
-	const op = "look into the under store"
+	const op = "list under store"
 	if err := s.reads.Acquire(ctx, 1); err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 	}
@@ -34,7 +34,7 @@ func (s *Server) ListUnderStore(ctx context.Context, q *proto.ListUnderStoreRequ
 		if err != nil {
 			return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 		}
-		if e.Unmappable != "" { // the master reports these
+		if e.Unmappable != "" { // The master reports these entries.
 			continue
 		}
 		if answer.Truncated = len(answer.Entries) == lookPage; answer.Truncated {

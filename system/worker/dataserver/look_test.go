@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// put writes a file into the under store, past the worker.
+// put writes a file directly to the under store.
 func (c *cluster) put(path string, content []byte) {
 	c.Helper()
 	w, err := c.ufs.Create(c.Context(), path, ufs.CreateOptions{Mode: 0o644})
@@ -27,7 +27,8 @@ func (c *cluster) put(path string, content []byte) {
 	}
 }
 
-// TestLook: a large directory comes in pages that are together the whole, in order; what is not there is an error of its own.
+// TestListUnderStore checks that a large directory is listed completely and in order across pages,
+// and the errors for missing and invalid paths.
 func TestLook(t *testing.T) {
 	c := start(t, 10*mib)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -66,8 +67,8 @@ func TestLook(t *testing.T) {
 	}
 }
 
-// TestCompare: what is cached is compared, what is not is left out; bytes that differ are found wherever they lie, and dropped only if that was asked
-// for. What the under store does not have as the reference says is never dropped.
+// TestCompare checks that Check compares only cached pages, finds those that differ and drops them
+// only on request. It must never drop a file that is unpersisted or whose fingerprint is stale.
 func TestCompare(t *testing.T) {
 	c := start(t, 100*mib)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -91,27 +92,27 @@ func TestCompare(t *testing.T) {
 		}
 	}
 	const held = 2*mib + 321
-	compare("as it was", true, held, 0)
-	content[3*mib]++ // which is not cached
+	compare("unchanged", true, held, 0)
+	content[3*mib]++ // This page is not cached.
 	c.put(ref.UfsPath, content)
-	compare("another page", true, held, 0)
+	compare("uncached page changed", true, held, 0)
 	content[mib]++
 	content[length-1]++
 	c.put(ref.UfsPath, content)
-	compare("two pages", false, held, 2)
+	compare("two cached pages changed", false, held, 2)
 	e, err := c.ufs.Stat(t.Context(), ref.UfsPath)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ref.Fingerprint = e.Fingerprint + "x"
 	if _, err := c.client.Stub.Check(ctx, &proto.CheckRequest{File: ref, Compare: true, Drop: true}); !dfs.IsKind(rpc.FromStatus(err), dfs.Stale) {
-		t.Errorf("another content than the reference names: %v", rpc.FromStatus(err))
+		t.Errorf("stale fingerprint: %v", rpc.FromStatus(err))
 	}
 	ref.Fingerprint = ""
-	compare("it is still held", true, held, 2)
-	compare("it was dropped", true, 0, 0)
+	compare("still cached", true, held, 2)
+	compare("dropped", true, 0, 0)
 	ref.Persisted = false
 	if _, err := c.client.Stub.Check(ctx, &proto.CheckRequest{File: ref, Compare: true, Drop: true}); !dfs.IsKind(rpc.FromStatus(err), dfs.InvalidArgument) {
-		t.Errorf("a file that only workers have: %v", rpc.FromStatus(err))
+		t.Errorf("unpersisted file: %v", rpc.FromStatus(err))
 	}
 }

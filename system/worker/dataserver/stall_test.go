@@ -22,11 +22,11 @@ import (
 	"github.com/forebay/forebay/system/worker/workertest"
 )
 
-// TestClientsThatReadNothing opens cold streams over real connections and takes nothing from them, until they hold all the
-// memory for fetches. Another client's cold read is answered all the same, and theirs are whole when they take again.
+// TestClientsThatReadNothing checks that a cold read succeeds while stalled streams hold all fetch
+// memory, and that the stalled streams deliver correct data when they resume.
 func TestClientsThatReadNothing(t *testing.T) {
 	const size, stalled = 24 * mib, 3
-	h := host.NewReal() // whose disk is faster than one in memory under the race detector
+	h := host.NewReal() // The real disk is faster than vfs.Mem under the race detector.
 	under := mem.New(h)
 	mount := func(context.Context, dfs.MountID) (ufs.Store, error) { return under, nil }
 	store, err := blockstore.Open(t.Context(), h, blockstore.Config{Tiers: []tier.Config{{Name: "MEM", Dir: t.TempDir(), CapacityBytes: 8 * mib}},
@@ -45,7 +45,7 @@ func TestClientsThatReadNothing(t *testing.T) {
 		r.Version, r.Persisted, r.Fingerprint = version, true, e.Fingerprint
 		return r
 	}
-	// The clients that stall have connections of their own, whose windows fill up with what they do not take.
+	// Each stalled client has its own connection, whose flow-control window fills up.
 	register := func(s host.Server) { proto.RegisterDataServer(s, server) }
 	other := workertest.Serve(t, host.NewReal(), register)
 	stream := func(version uint32) func() ([]byte, error) {
@@ -73,22 +73,22 @@ func TestClientsThatReadNothing(t *testing.T) {
 	for version := range uint32(stalled) {
 		rest = append(rest, stream(version+1))
 	}
-	for range 3 { // whoever stalls meanwhile is another one each time
+	for range 3 { // A different stream may hold the memory each time.
 		got, _, err := other.Download(&proto.ReadRequest{File: ref(9), Length: 4 * mib}, true)
 		if err != nil || !bytes.Equal(got, content[:4*mib]) {
-			t.Fatalf("beside clients that read nothing: %d bytes, %v", len(got), err)
+			t.Fatalf("read alongside stalled clients: %d bytes, %v", len(got), err)
 		}
 		store.Free(1, 9)
 	}
 	for i, read := range rest {
 		if got, err := read(); err != nil || !bytes.Equal(got, content) {
-			t.Errorf("client %d, when it takes again: %d bytes, %v", i, len(got), err)
+			t.Errorf("client %d after resuming: %d bytes, %v", i, len(got), err)
 		}
 	}
 }
 
-// TestReadsWaitForTheirTurn: over MaxReads a stream waits, and hears of its deadline; the slot of one that ended, in
-// whatever way, is given back.
+// TestMaxReads checks that a stream beyond MaxReads waits until its deadline, and that finished
+// streams release their slots.
 func TestReadsWaitForTheirTurn(t *testing.T) {
 	h := workertest.NewNode()
 	under := mem.New(h)

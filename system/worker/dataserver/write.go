@@ -13,9 +13,9 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// Write implements proto.DataServer.
-// Its answer is the acknowledgement: with it the data is where the write's type promises, and without it nothing
-// of it may be relied on. The caller may repeat a failed write as a new stream.
+// Write implements proto.DataServer. A successful response acknowledges that the data is stored as
+// its write type requires. After an error the client must not rely on any of the data, and may
+// retry with a new stream.
 func (s *Server) Write(stream grpc.ClientStreamingServer[proto.WriteRequest, proto.WriteResponse]) error {
 	response, err := s.write(stream)
 	if err != nil {
@@ -24,8 +24,8 @@ func (s *Server) Write(stream grpc.ClientStreamingServer[proto.WriteRequest, pro
 	return stream.SendAndClose(response)
 }
 
-// A slot is taken before the header is read and held to the end, so MaxWrites bounds the buffers of all writes.
-// Whatever ends the stream before its last message, the upload is aborted, and nothing of it is kept.
+// write receives one write stream. It holds a slot throughout, so MaxWrites bounds the memory of
+// all writes. If the stream ends before its last message, the write is aborted.
 func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 	ctx := stream.Context()
 	if err := s.writes.Acquire(ctx, 1); err != nil {
@@ -37,20 +37,20 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 	if err := stream.RecvMsg(page); err != nil {
 		return nil, ended(err, "")
 	}
-	if len(page.Data) > 0 { // it would be dropped without a word
+	if len(page.Data) > 0 { // The data would otherwise be dropped silently.
 		return nil, dfs.Errorf(dfs.InvalidArgument, "write", page.Header.GetFile().GetUfsPath(), "the first message has data besides the header: send it in the next")
 	}
-	if s.leaving.Load() { // looked at while the place is held: see Closed
-		return nil, dfs.Errorf(dfs.ResourceExhausted, "write", page.Header.GetFile().GetUfsPath(), "this worker is being decommissioned and takes nothing new: write to another one")
+	if s.leaving.Load() { // This must be checked while holding the slot; see WritesStopped.
+		return nil, dfs.Errorf(dfs.ResourceExhausted, "write", page.Header.GetFile().GetUfsPath(), "this worker is being decommissioned and accepts no writes: use another worker")
 	}
 	u, err := s.begin(ctx, page.Header)
 	if err != nil {
 		return nil, err
 	}
-	// Also after a commit, when it does nothing (INV-2).
+	// abort does nothing after a successful commit.
 	defer u.abort()
 	for !page.Last {
-		// The buffer is used again for the next message: writers copy what they keep.
+		// The buffer is reused for the next message; the writers copy the data.
 		page.Free()
 		if err := stream.RecvMsg(page); err != nil {
 			return nil, ended(err, u.name)
@@ -65,34 +65,33 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 	return u.commit(ctx)
 }
 
-// ended says why a stream brought no more.
-// A status that the transport or the client gave keeps its kind. A plain end of the stream without the last message is
-// a client that died or gave up: it must not be taken for the end of the file, or half a file would be committed.
+// recvError converts an error from RecvMsg. EOF before the last message means that the client
+// crashed or canceled. It must not be treated as the end of the file, or a partial file would be
+// committed.
 func ended(err error, name string) error {
 	if err := rpc.FromStatus(err); dfs.KindOf(err) != dfs.Unknown {
 		return err
 	}
-	return dfs.Errorf(dfs.Canceled, "write", name, "the stream ended without its last message: nothing of it was kept")
+	return dfs.Errorf(dfs.Canceled, "write", name, "the stream ended before its last message, so the write was discarded")
 }
 
-// upload is one write stream: to the block store, to the under store, or both at once.
-// One task uses it, that of its stream. INV-1: what is in cache is never visible before what is in ufs (commit).
-// INV-2: abort may be called after commit, in any state, and then does nothing to what was committed.
-// A write to the under store holds its bytes from the first to the last without gaps, since an object is written in
-// order. What is for the cache alone may have gaps: a client that spreads a file over workers sends each its blocks.
+// upload is the state of one write stream, which goes to the block store, the under store or both.
+// It is not safe for concurrent use.
+//
+// A write to the under store must be contiguous. A write to the cache alone may have gaps, because
+// a client can distribute the blocks of a file across workers.
 type upload struct {
 	s        *Server
 	header   *proto.WriteHeader
 	name     string
-	cache    *blockstore.Writer // nil once it failed, if the file is whole without it
-	ufs      ufs.Writer         // nil without to_ufs
+	cache    *blockstore.Writer // nil after an optional cache write has failed
+	ufs      ufs.Writer         // nil unless the header has ToUfs
 	received int64
-	next     int64 // with to_ufs: the offset that must come
+	next     int64 // next offset expected by the under store
 }
 
-// begin checks the header and opens what the write goes to. With an error nothing is left open.
-// The block store's writer comes first: it refuses a version with another block size before anything is created in the
-// under store.
+// begin validates the header and opens the writers. It opens the cache writer first, so that a
+// conflicting block size is rejected before anything is created in the under store.
 func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload, error) {
 	if header == nil || header.File == nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "write", "", "the first message of a write must have a header that names the file")
@@ -114,7 +113,7 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload,
 	return u, nil
 }
 
-// Errors of the mount and of the under store keep their kinds: NotFound says that the mount is gone.
+// create opens the under-store writer. It returns NotFound if the mount no longer exists.
 func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (ufs.Writer, error) {
 	store, err := s.c.Mount(ctx, dfs.MountID(header.File.MountId))
 	if err != nil {
@@ -127,7 +126,8 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (ufs.Wri
 		return w, dfs.Wrap(err, "write", path)
 	}
 	w, err := store.Create(ctx, path, o)
-	if header.Resent && dfs.IsKind(err, dfs.AlreadyExists) { // the object may be this write's own
+	if header.Resent && dfs.IsKind(err, dfs.AlreadyExists) {
+		// An earlier attempt of this write may have created the object.
 		w, err = ufs.Compare(ctx, store, path)
 	}
 	return w, dfs.Wrap(err, "write", header.File.UfsPath)
@@ -135,22 +135,21 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (ufs.Wri
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// take takes one chunk. Its checksum is compared before anything keeps it.
-// The under store takes it first: it is what the client's answer is about. A chunk that is for one of the two alone
-// does not go to the other.
-// An error of the cache ends the write when the cache is all there is, when the client went away, and when the request
-// itself is wrong (InvalidArgument), which the client must hear. Else, as with a full disk, the write goes on without
-// it.
+// writeChunk verifies a chunk's checksum and writes the chunk to the under store and then to the
+// cache, as requested.
+//
+// A cache error fails the write if the cache is the only destination, the client has disconnected
+// or the request is invalid. Otherwise the write continues without caching.
 func (u *upload) take(ctx context.Context, m *proto.WriteRequest) error {
 	if got := crc32.Checksum(m.Data, castagnoli); got != m.Crc32C {
-		return dfs.Errorf(dfs.Corrupted, "write", u.name, "the chunk at %d arrived with checksum %08x, sent was %08x: send it again", m.Offset, got, m.Crc32C)
+		return dfs.Errorf(dfs.Corrupted, "write", u.name, "the chunk at %d has checksum %08x, but the client sent %08x: send it again", m.Offset, got, m.Crc32C)
 	}
-	if u.ufs == nil && !m.Cache { // an answer would acknowledge what nobody keeps
+	if u.ufs == nil && !m.Cache { // The write would be acknowledged without being stored.
 		return dfs.Errorf(dfs.InvalidArgument, "write", u.name, "the chunk at %d is for neither the cache nor the under store", m.Offset)
 	}
 	if u.ufs != nil {
 		if m.Offset != u.next {
-			return dfs.Errorf(dfs.InvalidArgument, "write", u.name, "offset %d after %d bytes: a write to the under store has no gaps", m.Offset, u.next)
+			return dfs.Errorf(dfs.InvalidArgument, "write", u.name, "offset %d after %d bytes: a write to the under store must not have gaps", m.Offset, u.next)
 		}
 		if _, err := u.ufs.Write(m.Data); err != nil {
 			return dfs.Wrap(err, "write", u.name)
@@ -169,27 +168,27 @@ func (u *upload) take(ctx context.Context, m *proto.WriteRequest) error {
 	return nil
 }
 
-// cacheIsExtra tells whether the file is whole without this worker's copy.
+// cacheIsOptional reports whether the write can succeed without caching the data.
 func (u *upload) cacheIsExtra() bool { return u.ufs != nil }
 
-// dropCache goes on without this worker's copy: the under store's write decides.
+// dropCache aborts the cache write and continues with the under store only.
 func (u *upload) dropCache(err error) {
-	u.s.c.Logger.Warn("a write through to the under store is not cached", "file", u.name, "error", err)
+	u.s.c.Logger.Warn("cannot cache a write-through; continuing with the under store only", "file", u.name, "error", err)
 	u.cache.Abort()
 	u.cache = nil
 }
 
-// persisted tells whether what is cached here is, or will be, in the under store whatever becomes of this worker: the
-// stream itself writes it there, or another one does (the side copies of a write through). That the file is said to be
-// persisted says nothing: it is of the version before, when a file is overwritten.
+// persisted reports whether the under store receives this data regardless of this worker, either
+// from this stream or, for extra replicas of a write-through, from another one. It ignores
+// FileRef.Persisted, which describes the previous version when a file is overwritten.
 func (u *upload) persisted() bool {
 	t := dfs.WriteType(u.header.WriteType)
 	return u.ufs != nil || t == dfs.WriteCacheThrough || t == dfs.WriteThrough
 }
 
-// commit makes the under store's object visible first: a cached copy of something that is not there must not be.
-// A crash between the two leaves an object without a cached copy; the client got no answer, and may repeat the write.
-// The length is of what arrived, whoever took it.
+// commit commits to the under store first, so that the cache never holds data marked as persisted
+// that the under store lacks. A crash between the two commits leaves an uncached object, and the
+// client may retry.
 func (u *upload) commit(ctx context.Context) (*proto.WriteResponse, error) {
 	response := &proto.WriteResponse{Length: u.received}
 	if u.ufs != nil {
@@ -209,14 +208,12 @@ func (u *upload) commit(ctx context.Context) (*proto.WriteResponse, error) {
 	if err != nil {
 		u.dropCache(err)
 	}
-	// A copy that could not be committed is not told: the blocks are nil then, and the client has its write all
-	// the same.
+	// If the optional cache commit failed, blocks is nil and the write still succeeds.
 	response.Blocks = blocks
 	return response, nil
 }
 
-// abort drops what was not committed.
-// It takes no context: it also cleans up after one that has ended.
+// abort discards uncommitted data. It is safe to call after commit.
 func (u *upload) abort() {
 	if u.cache != nil {
 		u.cache.Abort()

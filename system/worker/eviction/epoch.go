@@ -1,60 +1,64 @@
 package eviction
 
-// Epoch is for training: every epoch reads each file of a data set once, in an order of its own. When the set is larger than the
-// cache, what was just read is what will not be read again for longest, and an LRU throws away all that the next epoch could have
-// found. Keeping any part of the set until its turn comes finds that part in each epoch, which is the most that can be had without
-// knowing the order (the MinIO cache of Mohan et al., "Analyzing and mitigating data stalls in DNN training", VLDB 2021).
+// Epoch is a policy for ML training, where each epoch reads every file of a data set once in random
+// order. If the data set exceeds the cache, LRU evicts files before the next epoch reads them.
+// Retaining any fixed subset instead yields hits on that subset in every epoch, which is optimal
+// without knowing the order (the MinIO cache of Mohan et al., "Analyzing and mitigating data stalls
+// in DNN training", VLDB 2021).
 //
-// That cache never gives anything up, and so knows one data set. This one finds out by itself when an epoch begins: when a key is
-// used again that was used in this one. Then it can tell three sorts of keys:
+// That cache never evicts, so it supports only one data set. Epoch instead detects a new epoch when
+// a key is accessed for the second time in the current one, and evicts in this order:
 //
-//	not used for a whole epoch       another job's, or gone from the set: the oldest of them go first
-//	used in this epoch               not wanted until the next one: the newest go, and so make room for one another
-//	used in the last epoch only      wanted soon: they stay as long as there are others
+//   - Keys not accessed for a whole epoch, oldest first. They belong to another job or have left
+//     the data set.
+//   - Keys accessed in the current epoch, newest first. They are not needed until the next one.
+//   - Keys accessed only in the previous epoch, which will be needed soon.
 //
-// On loads without epochs keys come back all the time, "epochs" are short, nearly all keys are of the first sort, and it is an LRU.
+// On workloads without epochs, the detected epochs are short, nearly all keys are in the first
+// class, and the policy behaves like LRU.
 //
-// INV-1: the queue is in the order of last uses, and so are the stamps.
+// The queue is ordered by last access, as are the stamps.
 type Epoch[K comparable] struct {
 	a     arena[K]
 	q     queue[K]
-	clock uint32 // uses so far; it wraps around, so that stamps are compared by their distance to it
-	// current and last say how many uses ago the epochs began.
+	clock uint32 // access counter; it wraps, so stamps are compared by age
+	// current and last are the number of accesses since the current and the previous epoch began.
 	current, last uint32
 	evictions     int
 }
 
 const (
-	// togetherMost bounds how many uses may lie between two that count as one: a block is used by each read of a part of it, and
-	// readers take turns.
+	// maxCorrelationWindow is the maximum distance between two accesses to a key that count as one.
+	// Concurrent readers interleave their reads of the parts of a block.
 	togetherMost = 64
-	// renewEvery is how many evictions there are for each that takes the oldest key whatever its sort, while the epoch is longer than the
-	// one before was. Without it a cache that is full of one data set would never keep anything of the next, and not notice that one's
-	// epochs.
+	// While the current epoch is longer than the previous one, every renewEvery-th eviction takes
+	// the oldest key regardless of its class. Otherwise a cache filled with one data set would
+	// never admit the next one or detect its epochs.
 	renewEvery = 16
 )
 
-// NewEpoch makes an empty one.
+// NewEpoch returns an empty Epoch policy.
 func NewEpoch[K comparable]() *Epoch[K] {
 	e := &Epoch[K]{a: newArena[K]()}
 	e.q = newQueue(&e.a)
 	return e
 }
 
-// tick counts a use, and answers its stamp. Ages stop growing at half the counter's range, long after they mean anything.
+// tick counts an access and returns its stamp. Epoch ages saturate at half the counter's range.
 func (e *Epoch[K]) tick() uint32 {
 	e.clock++
 	e.current, e.last = min(e.current+1, 1<<31), min(e.last+1, 1<<31)
 	return e.clock
 }
 
-// together is how many uses are taken for the same one; fewer in a small cache, whose data set may be small, too.
+// correlationWindow returns the distance within which accesses to a key count as one. It is smaller
+// for a small cache, whose data set may also be small.
 func (e *Epoch[K]) together() uint32 { return uint32(min(togetherMost, e.q.length/8)) }
 
-// age is how many uses ago an entry was last used.
+// age returns the number of accesses since an entry was last accessed.
 func (e *Epoch[K]) age(i int32) uint32 { return e.clock - e.a.entries[i].stamp }
 
-// Add implements Policy. A newcomer is being read, so that this is its use in this epoch. One that is there grows where it is.
+// Add implements Policy. Adding a new key counts as its access in the current epoch.
 func (e *Epoch[K]) Add(key K, bytes int64) {
 	if i, ok := e.a.index[key]; ok {
 		e.q.grow(i, bytes)
@@ -65,7 +69,8 @@ func (e *Epoch[K]) Add(key K, bytes int64) {
 	e.q.push(i)
 }
 
-// Touch implements Policy. The second use in an epoch is the first of the next one. Uses of a key in a row are one.
+// Touch implements Policy. A key's second access in an epoch starts the next epoch, unless the
+// accesses are correlated.
 func (e *Epoch[K]) Touch(key K) {
 	i, ok := e.a.index[key]
 	if !ok || i == e.q.head {
@@ -90,14 +95,14 @@ func (e *Epoch[K]) Remove(key K) {
 // Len implements Policy.
 func (e *Epoch[K]) Len() int { return e.q.length }
 
-// Evict implements Policy. Each key is asked at most three times.
+// Evict implements Policy. It calls evictable at most three times per key.
 func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 	var zero K
 	if e.q.length == 0 {
 		return zero, false
 	}
 	e.evictions++
-	length := e.last - e.current // of the epoch before
+	length := e.last - e.current // length of the previous epoch
 	renew := e.current > length+length/8 && e.evictions%renewEvery == 0
 	if e.age(e.q.tail) < e.last && !renew {
 		if key, ok := e.newest(evictable); ok {
@@ -113,7 +118,8 @@ func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 	return zero, false
 }
 
-// newest evicts the newest of the keys that were used in this epoch. Those that may still be being read come last. False when there is none.
+// evictNewest evicts the newest key accessed in the current epoch, preferring keys outside the
+// correlation window, which are unlikely to be in use. It returns false if there is none.
 func (e *Epoch[K]) newest(evictable func(K) bool) (K, bool) {
 	for _, least := range []uint32{e.together(), 0} {
 		for i := e.q.head; i != none && e.age(i) < e.current; i = e.a.entries[i].next {

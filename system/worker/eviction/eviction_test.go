@@ -9,7 +9,7 @@ import (
 
 func all(int) bool { return true }
 
-// TestOrder checks who goes first in each policy, after scripts of uses.
+// TestOrder checks each policy's eviction order after a sequence of accesses.
 func TestOrder(t *testing.T) {
 	tests := []struct {
 		policy string
@@ -29,13 +29,13 @@ func TestOrder(t *testing.T) {
 		{"sieve", []int{1, 3}, nil, []int{2, 4, 1, 3}},
 		{"sieve", []int{3, 1, 1}, map[int]bool{2: true}, []int{4, 1, 3}},
 		{"sieve", []int{1}, map[int]bool{1: true, 2: true, 3: true, 4: true}, nil},
-		{"epoch", nil, nil, []int{4, 3, 2, 1}},                              // nothing was used twice: one epoch, the newest first
-		{"epoch", []int{1, 2}, nil, []int{2, 1, 3, 4}},                      // a second epoch: 3 and 4 are still to come
-		{"epoch", []int{1, 2, 3, 4, 1}, nil, []int{1, 2, 3, 4}},             // and a third
+		{"epoch", nil, nil, []int{4, 3, 2, 1}},                              // one epoch, so newest first
+		{"epoch", []int{1, 2}, nil, []int{2, 1, 3, 4}},                      // second epoch, in which 3 and 4 are still needed
+		{"epoch", []int{1, 2, 3, 4, 1}, nil, []int{1, 2, 3, 4}},             // third epoch
 		{"epoch", []int{1, 2, 1, 2, 1, 2}, nil, []int{3, 4, 2, 1}},          // two epochs without 3 and 4
-		{"epoch", []int{1, 2}, map[int]bool{2: true, 4: true}, []int{1, 3}}, // refused
-		{"w-tinylfu", nil, nil, []int{4, 1, 2, 3}},                          // 4 is in the window, and was used no more than 1
-		{"w-tinylfu", []int{4}, nil, []int{1, 2, 3, 4}},                     // more than 1
+		{"epoch", []int{1, 2}, map[int]bool{2: true, 4: true}, []int{1, 3}}, // with pinned keys
+		{"w-tinylfu", nil, nil, []int{4, 1, 2, 3}},                          // 4 is in the window and no more frequent than 1
+		{"w-tinylfu", []int{4}, nil, []int{1, 2, 3, 4}},                     // 4 is more frequent than 1
 		{"w-tinylfu", []int{4, 1, 1}, nil, []int{2, 3, 4, 1}},               // 1 is protected
 		{"w-tinylfu", nil, map[int]bool{4: true, 1: true}, []int{2, 3}},
 	}
@@ -71,7 +71,8 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// TestModel runs random operations against a set: no key is lost, invented, or evicted though refused.
+// TestModel checks, under random operations, that no key is lost or invented and that only
+// evictable keys are evicted.
 func TestModel(t *testing.T) {
 	for _, name := range policies {
 		r := rand.New(rand.NewPCG(1, 1))
@@ -131,12 +132,13 @@ func missRatio(p eviction.Policy[int], capacity, accesses int, next func(i int) 
 	return float64(misses) / float64(accesses)
 }
 
-// TestBetterThanLRU replays Zipf accesses, with and without a scan through cold keys as every epoch's first pass makes.
+// TestBetterThanLRU checks that S3-FIFO misses less than LRU on Zipf accesses, with and without
+// scans.
 func TestBetterThanLRU(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		scan bool
-		gain float64 // least fraction of LRU's misses that must be gone
+		gain float64 // minimum relative reduction of misses
 	}{{"zipf", false, .05}, {"zipf with scans", true, .1}} {
 		ratio := map[string]float64{}
 		for _, name := range []string{"lru", "s3-fifo"} {

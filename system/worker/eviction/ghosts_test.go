@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// check holds S3FIFO to its invariants and its queues to their sums.
+// check verifies that each key is in one queue and that the queues' totals are correct.
 func (s *S3FIFO[K]) check(t *testing.T) {
 	t.Helper()
 	seen := map[K]bool{}
@@ -17,7 +17,7 @@ func (s *S3FIFO[K]) check(t *testing.T) {
 				t.Fatalf("INV-1: key %v", e.key)
 			}
 			if _, ghost := s.ghosts[e.key]; ghost {
-				t.Fatalf("INV-1: key %v is a ghost too", e.key)
+				t.Fatalf("key %v is both cached and a ghost", e.key)
 			}
 			seen[e.key] = true
 			length++
@@ -32,11 +32,11 @@ func (s *S3FIFO[K]) check(t *testing.T) {
 	}
 }
 
-// checkGhosts holds it to INV-2, which is restored by each eviction.
+// checkGhosts verifies the limits on ghosts.
 func (s *S3FIFO[K]) checkGhosts(t *testing.T) {
 	t.Helper()
 	if most := max(s.Len(), ghostsMin); len(s.ghosts) > most || len(s.ghostOrder) > 2*most {
-		t.Fatalf("INV-2: %d ghosts, %d notes for %d keys", len(s.ghosts), len(s.ghostOrder), s.Len())
+		t.Fatalf("%d ghosts and %d entries in ghostOrder for %d keys", len(s.ghosts), len(s.ghostOrder), s.Len())
 	}
 }
 
@@ -65,7 +65,8 @@ func TestInvariants(t *testing.T) {
 	}
 }
 
-// TestArenaReuse: entries of keys that went are used again, so that memory is bounded by the keys held at a time.
+// TestArenaReuse checks that entries are reused, so that memory is bounded by the number of cached
+// keys.
 func TestArenaReuse(t *testing.T) {
 	s := NewS3FIFO[int]()
 	for key := range 100_000 {
@@ -75,6 +76,6 @@ func TestArenaReuse(t *testing.T) {
 		}
 	}
 	if len(s.a.entries) > 102 || len(s.ghosts) > 101 || cap(s.ghostOrder) > 2000 {
-		t.Errorf("%d entries, %d ghosts, room for %d notes", len(s.a.entries), len(s.ghosts), cap(s.ghostOrder))
+		t.Errorf("%d entries, %d ghosts, ghostOrder capacity %d", len(s.a.entries), len(s.ghosts), cap(s.ghostOrder))
 	}
 }

@@ -1,10 +1,10 @@
 package eviction
 
-// none is the end of a list.
+// none is the nil entry index.
 const none = int32(-1)
 
-// entry is a key's place in a queue. stamp, uses and queue are the policy's own. In a free entry next links the free
-// ones.
+// entry is a key's node in a queue. The policy defines the meaning of stamp, uses and queue. In a
+// free entry, next links the free list.
 type entry[K comparable] struct {
 	key        K
 	bytes      int64
@@ -14,10 +14,8 @@ type entry[K comparable] struct {
 	queue      uint8
 }
 
-// arena holds the entries of all queues of a policy in one slice, linked by index: no allocation for each key, and
-// little for the garbage collector to follow.
-//
-// It never shrinks: a cache that was full once will be again. An index has 31 bits, for two billion keys.
+// arena stores the entries of all queues of a policy in one slice, linked by index, which avoids
+// per-key allocations and garbage collector work. It never shrinks, and holds up to 2^31 keys.
 type arena[K comparable] struct {
 	entries []entry[K]
 	free    int32
@@ -26,7 +24,7 @@ type arena[K comparable] struct {
 
 func newArena[K comparable]() arena[K] { return arena[K]{free: none, index: map[K]int32{}} }
 
-// alloc makes an entry that is in no queue yet.
+// alloc returns a new entry that is not in any queue.
 func (a *arena[K]) alloc(key K, bytes int64) int32 {
 	i := a.free
 	if i != none {
@@ -40,16 +38,15 @@ func (a *arena[K]) alloc(key K, bytes int64) int32 {
 	return i
 }
 
-// release forgets a key and keeps its entry for the next one. It must be in no queue.
+// release frees an entry, which must not be in a queue.
 func (a *arena[K]) release(i int32) {
 	delete(a.index, a.entries[i].key)
 	a.entries[i] = entry[K]{next: a.free}
 	a.free = i
 }
 
-// queue is a doubly linked list through the arena: pushed at the head, evicted at the tail.
-// INV-1: length and bytes are the number and the sum of the entries between head and tail. An entry is in one
-// queue at most, since it has one pair of links.
+// queue is a doubly linked list of arena entries, with the newest at the head. length and bytes are
+// the number and total size of its entries. An entry can be in at most one queue.
 type queue[K comparable] struct {
 	a          *arena[K]
 	head, tail int32
@@ -59,7 +56,7 @@ type queue[K comparable] struct {
 
 func newQueue[K comparable](a *arena[K]) queue[K] { return queue[K]{a: a, head: none, tail: none} }
 
-// push puts an entry at the head. It must be in no queue.
+// push inserts an entry at the head. The entry must not be in a queue.
 func (q *queue[K]) push(i int32) {
 	e := &q.a.entries[i]
 	e.prev, e.next = none, q.head
@@ -73,7 +70,7 @@ func (q *queue[K]) push(i int32) {
 	q.bytes += e.bytes
 }
 
-// remove takes an entry out; it stays in the arena.
+// remove unlinks an entry without freeing it.
 func (q *queue[K]) remove(i int32) {
 	e := &q.a.entries[i]
 	if e.prev != none {
@@ -90,7 +87,7 @@ func (q *queue[K]) remove(i int32) {
 	q.bytes -= e.bytes
 }
 
-// grow changes the size of an entry where it is; bytes may be negative.
+// grow adds bytes, which may be negative, to an entry's size without moving it.
 func (q *queue[K]) grow(i int32, bytes int64) {
 	q.a.entries[i].bytes += bytes
 	q.bytes += bytes

@@ -6,14 +6,14 @@ import (
 	"testing"
 )
 
-// walk is the keys of a queue from its head, after checking the links both ways.
+// walk returns the keys of a queue from head to tail and verifies its links.
 func (q *queue[K]) walk(t *testing.T) (keys []K) {
 	t.Helper()
 	before, bytes := none, int64(0)
 	for i := q.head; i != none; i = q.a.entries[i].next {
 		e := q.a.entries[i]
 		if e.prev != before || q.a.index[e.key] != i {
-			t.Fatalf("entry %d of %v: behind %d, want %d; the index says %d", i, e.key, e.prev, before, q.a.index[e.key])
+			t.Fatalf("entry %d of %v: prev is %d, want %d; the index has %d", i, e.key, e.prev, before, q.a.index[e.key])
 		}
 		keys, bytes, before = append(keys, e.key), bytes+e.bytes, i
 	}
@@ -23,8 +23,8 @@ func (q *queue[K]) walk(t *testing.T) (keys []K) {
 	return keys
 }
 
-// TestQueuesAreLists compares two queues in one arena with slices, over random pushes, moves, removals and growth (INV-1), and
-// checks that the arena is no larger than the most keys that there ever were.
+// TestQueuesAreLists compares two queues in one arena with slices under random operations, and
+// checks that the arena never exceeds the peak number of keys.
 func TestQueuesAreLists(t *testing.T) {
 	for seed := range uint64(10) {
 		r := rand.New(rand.NewPCG(seed, 9))
@@ -39,13 +39,13 @@ func TestQueuesAreLists(t *testing.T) {
 			case pick < 2 || len(*model) == 0:
 				q.push(a.alloc(step, r.Int64N(100)))
 				*model = slices.Insert(*model, 0, step)
-			case pick == 2: // away
+			case pick == 2: // Remove a key.
 				at := r.IntN(len(*model))
 				i := a.index[(*model)[at]]
 				q.remove(i)
 				a.release(i)
 				*model = slices.Delete(*model, at, at+1)
-			case pick == 3: // to the other queue's head
+			case pick == 3: // Move a key to the other queue.
 				at := r.IntN(len(*model))
 				key := (*model)[at]
 				q.remove(a.index[key])
@@ -70,7 +70,7 @@ func TestQueuesAreLists(t *testing.T) {
 	}
 }
 
-// TestNames: each name that a configuration may give leads to its policy, and no other leads to one.
+// TestNames checks that New maps valid names to their policies and rejects others.
 func TestNames(t *testing.T) {
 	for _, name := range []string{"", "s3-fifo"} {
 		if _, ok := New[int](name).(*S3FIFO[int]); !ok {
@@ -87,8 +87,8 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestGhostsReturnToMain: a newcomer that was dropped lately comes back into the main queue, one that its owner removed does
-// not, and a key is never both a ghost and known (INV-1).
+// TestGhostsReturnToMain checks that a recently evicted key re-enters in the main queue, a removed
+// key does not, and neither remains a ghost.
 func TestGhostsReturnToMain(t *testing.T) {
 	s := NewS3FIFO[string]()
 	s.Add("dropped", 10)
@@ -103,7 +103,7 @@ func TestGhostsReturnToMain(t *testing.T) {
 			t.Errorf("%s is in queue %d, want %d", key, got, want)
 		}
 		if _, ghost := s.ghosts[key]; ghost {
-			t.Errorf("%s is known and a ghost", key)
+			t.Errorf("%s is both cached and a ghost", key)
 		}
 	}
 }

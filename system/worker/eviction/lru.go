@@ -1,12 +1,12 @@
 package eviction
 
-// LRU evicts what was used longest ago: the baseline that the others are measured against.
+// LRU evicts the least recently used key. It is the baseline for the other policies.
 type LRU[K comparable] struct {
 	a arena[K]
 	q queue[K]
 }
 
-// NewLRU makes an empty LRU.
+// NewLRU returns an empty LRU policy.
 func NewLRU[K comparable]() *LRU[K] {
 	l := &LRU[K]{a: newArena[K]()}
 	l.q = newQueue(&l.a)
@@ -14,7 +14,6 @@ func NewLRU[K comparable]() *LRU[K] {
 }
 
 // Add implements Policy.
-// A key that is there grows and keeps its place.
 func (l *LRU[K]) Add(key K, bytes int64) {
 	if i, ok := l.a.index[key]; ok {
 		l.q.grow(i, bytes)
@@ -39,8 +38,8 @@ func (l *LRU[K]) Remove(key K) {
 	}
 }
 
-// Evict implements Policy. Refused keys keep their places.
-// It walks past all that is refused, which is slow when nearly everything is pinned.
+// Evict implements Policy. It scans past keys that are not evictable, which is slow when nearly all
+// are pinned.
 func (l *LRU[K]) Evict(evictable func(K) bool) (K, bool) {
 	for i := l.q.tail; i != none; i = l.a.entries[i].prev {
 		if key := l.a.entries[i].key; evictable(key) {

@@ -8,7 +8,7 @@ import (
 	"github.com/forebay/forebay/system/worker/eviction"
 )
 
-// item is a key in a model's queue; the queue's oldest is first.
+// item is an element of a model's queue, which is ordered oldest first.
 type item struct {
 	key   int
 	bytes int64
@@ -19,7 +19,7 @@ func find(queue []item, key int) int {
 	return slices.IndexFunc(queue, func(i item) bool { return i.key == key })
 }
 
-// lruModel is LRU as one would explain it.
+// lruModel is a reference implementation of LRU.
 type lruModel struct{ queue []item }
 
 func (m *lruModel) Add(key int, bytes int64) {
@@ -51,7 +51,8 @@ func (m *lruModel) Evict(evictable func(int) bool) (int, bool) {
 
 func (m *lruModel) Len() int { return len(m.queue) }
 
-// s3Model is S3-FIFO on plain slices, after the paper's pseudo code and this package's bounds.
+// s3Model is a reference implementation of S3-FIFO that follows the paper's pseudocode, with this
+// package's limits.
 type s3Model struct {
 	small, main []item
 	ghosts      []struct {
@@ -157,7 +158,7 @@ func (m *s3Model) remember(key int) {
 	}
 }
 
-// sieveModel is SIEVE with its hand as an index from the oldest.
+// sieveModel is a reference implementation of SIEVE.
 type sieveModel struct {
 	queue []item
 	hand  int
@@ -205,12 +206,12 @@ func (m *sieveModel) Evict(evictable func(int) bool) (int, bool) {
 	return 0, false
 }
 
-// epochModel keeps the number of the epoch in which each key was used, and the time, on a list with the newest last.
+// epochModel is a reference implementation of Epoch that stores each key's epoch number explicitly.
 type epochModel struct {
-	queue                 []item // uses is the time of the last one
+	queue                 []item // uses holds the time of the last access
 	epochs                map[int]int
 	now, epoch, evictions int
-	began, lastBegan      int // the times of the last two beginnings
+	began, lastBegan      int // start times of the last two epochs
 }
 
 func (m *epochModel) Len() int { return len(m.queue) }
@@ -276,8 +277,8 @@ func (m *epochModel) Evict(evictable func(int) bool) (int, bool) {
 	return 0, false
 }
 
-// TestAgainstModels does random operations on each policy and on its model: they evict the same keys in the same order,
-// whatever is refused, whatever the sizes, and with ghosts that come back.
+// TestAgainstModels checks that each policy evicts the same keys as its reference implementation
+// under random operations.
 func TestAgainstModels(t *testing.T) {
 	models := map[string]func() eviction.Policy[int]{
 		"lru": func() eviction.Policy[int] { return &lruModel{} }, "s3-fifo": func() eviction.Policy[int] { return &s3Model{} },
@@ -288,12 +289,12 @@ func TestAgainstModels(t *testing.T) {
 		for seed := range uint64(30) {
 			r := rand.New(rand.NewPCG(seed, 11))
 			p, m := eviction.New[int](name), models[name]()
-			keys, pinned := 20+r.IntN(300), r.IntN(4) // of ten
+			keys, pinned := 20+r.IntN(300), r.IntN(4) // pinned keys per ten
 			evictable := func(k int) bool { return (k*7+int(seed))%10 >= pinned }
 			for step := range 1500 {
 				key := r.IntN(keys)
 				if r.IntN(3) == 0 {
-					key = r.IntN(1 + keys/10) // a few are hot
+					key = r.IntN(1 + keys/10) // a few hot keys
 				}
 				switch r.IntN(9) {
 				case 0, 1, 2, 3:

@@ -1,37 +1,43 @@
-// Package eviction decides what a full cache gives up: pure, deterministic policies over keys and their sizes, without
-// clocks, tasks or disks. The block store uses them on a worker; the simulator and trace runs use the same code.
+// Package eviction implements cache eviction policies. They are deterministic and use no clocks,
+// goroutines or I/O, so the block store, the simulator and trace replays share the same code.
 package eviction
 
 import "slices"
 
-// Policy orders the keys of one tier. It is not safe for concurrent use: its owner's lock guards it. A key is added
-// when its first bytes arrive and removed when its owner drops it by itself; Evict removes the key that it answers.
+// Policy chooses which keys of one tier to evict. Implementations are not safe for concurrent use.
 type Policy[K comparable] interface {
-	// Add makes key known, or grows one that is, by bytes. Adding is not a use.
+	// Add inserts key with the given size, or adds bytes to the size of an existing key. bytes may
+	// then be negative. Resizing does not count as an access.
 	Add(key K, bytes int64)
-	// Touch notes a use. An unknown key is ignored.
+	// Touch records an access. It ignores unknown keys.
 	Touch(key K)
-	// Remove forgets key, which its owner dropped for a reason of its own. An unknown key is ignored.
+	// Remove removes a key that the caller dropped for another reason than eviction. It ignores
+	// unknown keys.
 	Remove(key K)
-	// Evict picks the next victim among those that evictable allows, and removes it. It is false when there is none. Keys
-	// that are refused keep a place; every key is asked a bounded number of times.
-	// evictable must not call the policy, whose queues are being walked.
+	// Evict removes and returns the next victim for which evictable returns true, or returns false
+	// if there is none. It calls evictable a bounded number of times per key. evictable must not
+	// call the policy.
 	Evict(evictable func(K) bool) (K, bool)
-	// Len is the number of keys.
+	// Len returns the number of keys.
 	Len() int
 }
 
-// names is what New knows, the default first.
+// names lists the policies that New accepts, the default first.
 var names = []string{"s3-fifo", "lru", "sieve", "w-tinylfu", "epoch"}
 
-// Names lists the policies, the default first.
+// Names returns the names of the policies, the default first.
 func Names() []string { return slices.Clone(names) }
 
-// New makes the policy called name, one of Names; "" is the default. It is nil for any other name.
+// New returns the named policy, the default if name is empty, or nil if name is unknown.
 //
-// Which to take: s3-fifo for mixed loads; sieve when the same few are read again and again; w-tinylfu when how often counts more than
-// how lately, as for tables; epoch for training on more than the cache holds, where the others keep next to nothing until it is
-// wanted again; lru to compare with. `forebay-lab cache` shows their hit ratios on a trace.
+//   - s3-fifo suits mixed workloads.
+//   - sieve suits a small set of files that is read repeatedly.
+//   - w-tinylfu suits workloads in which frequency matters more than recency, such as table
+//     queries.
+//   - epoch suits ML training on a data set larger than the cache.
+//   - lru is a baseline.
+//
+// The command `forebay-lab cache` compares their hit ratios on a trace.
 func New[K comparable](name string) Policy[K] {
 	switch name {
 	case "", "s3-fifo":

@@ -9,7 +9,7 @@ import (
 
 var policies = eviction.Names()
 
-// TestEveryKeyOnce adds keys with random uses and growth, then drains: every key is evicted exactly once.
+// TestEveryKeyOnce checks that draining a policy evicts every key exactly once.
 func TestEveryKeyOnce(t *testing.T) {
 	for _, name := range policies {
 		for seed := range uint64(20) {
@@ -21,7 +21,7 @@ func TestEveryKeyOnce(t *testing.T) {
 				for range r.IntN(4) {
 					p.Touch(r.IntN(n))
 				}
-				p.Add(r.IntN(key+1), 5) // grows one that is known
+				p.Add(r.IntN(key+1), 5) // resizes an existing key
 			}
 			evicted := map[int]int{}
 			for {
@@ -43,8 +43,8 @@ func TestEveryKeyOnce(t *testing.T) {
 	}
 }
 
-// TestBoundedQuestions: when nearly everything is pinned, the one key that may go is found, and each key is asked a
-// bounded number of times, however often it was used.
+// TestEvictIsBounded checks that Evict finds the only evictable key with a bounded number of calls
+// to evictable.
 func TestBoundedQuestions(t *testing.T) {
 	for _, name := range policies {
 		for _, free := range []int{-1, 0, 499, 999} {
@@ -58,10 +58,10 @@ func TestBoundedQuestions(t *testing.T) {
 			asked := 0
 			key, ok := p.Evict(func(k int) bool { asked++; return k == free })
 			if ok != (free >= 0) || ok && key != free {
-				t.Errorf("%s: evicted %d, %v; only %d may go", name, key, ok, free)
+				t.Errorf("%s: evicted %d, %v; only %d is evictable", name, key, ok, free)
 			}
 			if asked > 6*1000 {
-				t.Errorf("%s: %d questions for 1000 keys", name, asked)
+				t.Errorf("%s: %d calls of evictable for 1000 keys", name, asked)
 			}
 			if want := 1000; !ok && p.Len() != want {
 				t.Errorf("%s: %d keys after an eviction that found none", name, p.Len())
@@ -70,14 +70,14 @@ func TestBoundedQuestions(t *testing.T) {
 	}
 }
 
-// TestUnknownKeys: uses and removals of keys that are not there change nothing.
+// TestUnknownKeys checks that Touch and Remove ignore unknown keys.
 func TestUnknownKeys(t *testing.T) {
 	for _, name := range policies {
 		p := eviction.New[string](name)
 		p.Touch("x")
 		p.Remove("x")
 		if _, ok := p.Evict(func(string) bool { return true }); ok || p.Len() != 0 {
-			t.Errorf("%s: something from nothing", name)
+			t.Errorf("%s: an empty policy evicted a key", name)
 		}
 		p.Add("a", 1)
 		p.Remove("a")
@@ -88,11 +88,11 @@ func TestUnknownKeys(t *testing.T) {
 		}
 	}
 	if eviction.New[int]("fifo") != nil {
-		t.Error("a policy that is not there")
+		t.Error("New accepted an unknown name")
 	}
 }
 
-// TestUsedAgainStays: in a cache under a scan, keys that are used again outlive those that are not.
+// TestScanResistance checks that frequently accessed keys survive a scan.
 func TestUsedAgainStays(t *testing.T) {
 	for _, name := range policies {
 		p := eviction.New[int](name)
@@ -100,13 +100,13 @@ func TestUsedAgainStays(t *testing.T) {
 			p.Add(key, 1)
 		}
 		for scan := 1000; scan < 1800; scan++ {
-			for hot := range 10 { // twice: S3-FIFO takes the first use for part of a scan
+			for hot := range 10 { // S3-FIFO needs two accesses to promote a key.
 				p.Touch(hot)
 				p.Touch(hot)
 			}
 			p.Add(scan, 1)
 			if victim, _ := p.Evict(all); victim < 10 {
-				t.Errorf("%s: hot key %d went during a scan", name, victim)
+				t.Errorf("%s: hot key %d was evicted during a scan", name, victim)
 			}
 		}
 	}

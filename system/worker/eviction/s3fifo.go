@@ -1,24 +1,19 @@
 package eviction
 
-// S3FIFO is the algorithm of Yang et al., "FIFO queues are all you need for cache eviction" (SOSP 2023): a small queue
-// for newcomers, a main queue for what was used again, and a ghost queue that remembers which newcomers were dropped. A
-// scan passes through the small queue and leaves the main one alone, which is what training epochs and table scans do to
-// an LRU. Sizes are bytes; the ghosts are as many as there are keys.
+// S3FIFO implements the algorithm of Yang et al., "FIFO queues are all you need for cache eviction"
+// (SOSP 2023). New keys enter a small queue. At its tail, keys accessed more than once move to the
+// main queue, and the others are evicted and remembered as ghosts. A ghost that is added again goes
+// directly to the main queue. At the tail of the main queue, a key with recorded accesses loses one
+// and is reinserted. Scans therefore do not displace the main queue.
 //
-// INV-1: a key is in exactly one of small and main, or is a ghost, or is unknown.
-// INV-2: after an eviction that made a ghost there are at most as many ghosts as keys (ghostsMin are always allowed), and
-// at most twice as many notes of their order. Keys that are removed leave their ghosts until then.
-//
-//	newcomer --> small --(tail, used more than once)--> main --(tail, used)--> main's head, a use less
-//	   |           |                                      |
-//	   |           +--(tail, used at most once)--> ghost   +--(tail, not used)--> gone
-//	   +--(a ghost)--> main
+// A key is in at most one of small, main and ghosts. After an eviction that creates a ghost, there
+// are at most max(Len, minGhosts) ghosts and twice as many entries in ghostOrder.
 type S3FIFO[K comparable] struct {
 	a           arena[K]
 	small, main queue[K]
 
-	ghosts     map[K]uint64 // to the sequence number under which it stands in ghostOrder
-	ghostOrder []ghost[K]   // a FIFO; entries whose number is not the map's are dead
+	ghosts     map[K]uint64 // maps each ghost to its sequence number in ghostOrder
+	ghostOrder []ghost[K]   // FIFO; entries whose number differs from the map's are stale
 	sequence   uint64
 }
 
@@ -27,15 +22,16 @@ type ghost[K comparable] struct {
 	sequence uint64
 }
 
-// uses saturates at maxUses, so that a key which was hot once leaves after as many passes of the main queue.
+// The access count saturates at maxUses, so that a formerly hot key is evicted after that many
+// passes through the main queue.
 const (
 	inSmall, inMain = 0, 1
 	maxUses         = 3
-	smallShare      = 10 // the small queue's share of bytes is 1/smallShare
+	smallShare      = 10 // the small queue's target is 1/smallShare of the bytes
 	ghostsMin       = 64
 )
 
-// NewS3FIFO makes an empty one.
+// NewS3FIFO returns an empty S3FIFO policy.
 func NewS3FIFO[K comparable]() *S3FIFO[K] {
 	s := &S3FIFO[K]{a: newArena[K](), ghosts: map[K]uint64{}}
 	s.small, s.main = newQueue(&s.a), newQueue(&s.a)
@@ -49,8 +45,7 @@ func (s *S3FIFO[K]) queueOf(i int32) *queue[K] {
 	return &s.small
 }
 
-// Add implements Policy. A newcomer that was dropped lately goes to the main queue at once.
-// A key that is there grows where it is: that more of it came is not a use. bytes may be negative.
+// Add implements Policy. A key that is a ghost goes directly to the main queue.
 func (s *S3FIFO[K]) Add(key K, bytes int64) {
 	if i, ok := s.a.index[key]; ok {
 		s.queueOf(i).grow(i, bytes)
@@ -64,16 +59,14 @@ func (s *S3FIFO[K]) Add(key K, bytes int64) {
 	s.queueOf(i).push(i)
 }
 
-// Touch implements Policy.
-// It moves nothing, which makes a hit cheap; a key that is not there is ignored.
+// Touch implements Policy. It only increments a counter.
 func (s *S3FIFO[K]) Touch(key K) {
 	if i, ok := s.a.index[key]; ok && s.a.entries[i].uses < maxUses {
 		s.a.entries[i].uses++
 	}
 }
 
-// Remove implements Policy.
-// It leaves no ghost: what was freed by its owner says nothing of how useful it was.
+// Remove implements Policy. It creates no ghost.
 func (s *S3FIFO[K]) Remove(key K) {
 	if i, ok := s.a.index[key]; ok {
 		s.queueOf(i).remove(i)
@@ -84,8 +77,9 @@ func (s *S3FIFO[K]) Remove(key K) {
 // Len implements Policy.
 func (s *S3FIFO[K]) Len() int { return s.small.length + s.main.length }
 
-// Evict implements Policy. A refused key goes to the head of its queue. Each step that yields no victim moves a key to
-// main, takes a use away, or refuses one, so that (maxUses+2) steps for each key are enough to have asked all.
+// Evict implements Policy. A key that is not evictable moves to the head of its queue. Every step
+// without a victim promotes a key, decrements its count or skips it, so maxUses+2 steps per key
+// suffice to consider them all.
 func (s *S3FIFO[K]) Evict(evictable func(K) bool) (K, bool) {
 	refused := 0
 	for range (maxUses + 2) * (s.Len() + 1) {
@@ -120,9 +114,8 @@ func (s *S3FIFO[K]) Evict(evictable func(K) bool) (K, bool) {
 	return s.any(evictable)
 }
 
-// oldest is the tail of the queue whose turn it is.
-//
-// The small queue gives way while it has its share of bytes or more, so that the main queue keeps nine tenths.
+// oldest returns the next eviction candidate: the tail of the small queue if that has at least its
+// share of the bytes, and otherwise the tail of the main queue.
 func (s *S3FIFO[K]) oldest() (int32, bool) {
 	smallFirst := s.small.bytes*smallShare >= s.small.bytes+s.main.bytes
 	if s.small.length > 0 && (smallFirst || s.main.length == 0) {
@@ -131,7 +124,7 @@ func (s *S3FIFO[K]) oldest() (int32, bool) {
 	return s.main.tail, s.main.length > 0
 }
 
-// remember makes key a ghost and forgets the oldest ghosts over the bound.
+// addGhost records key as a ghost and discards the oldest ghosts beyond the limit.
 func (s *S3FIFO[K]) remember(key K) {
 	s.sequence++
 	s.ghosts[key] = s.sequence
@@ -146,7 +139,8 @@ func (s *S3FIFO[K]) remember(key K) {
 	}
 }
 
-// any is the oldest key that may go, wherever it stands: for caches of which nearly everything is refused.
+// evictAny evicts the oldest evictable key regardless of its access count. It is the fallback when
+// nearly all keys are pinned.
 func (s *S3FIFO[K]) any(evictable func(K) bool) (K, bool) {
 	for _, q := range []*queue[K]{&s.small, &s.main} {
 		for i := q.tail; i != none; i = s.a.entries[i].prev {

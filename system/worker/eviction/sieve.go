@@ -1,24 +1,24 @@
 package eviction
 
-// Sieve is the algorithm of Zhang et al., "SIEVE is simpler than LRU" (NSDI 2024): one queue in the order of arrival, and a hand
-// that goes from the oldest to the newest, takes the mark off keys that were used, and evicts the first that was not. What is
-// used stays where it is, so that newcomers, which stand before the hand, are sifted soon and the old and useful are left alone.
+// Sieve implements the algorithm of Zhang et al., "SIEVE is simpler than LRU" (NSDI 2024). Keys
+// stay in insertion order. A hand moves from the oldest to the newest, clears the visited bit of
+// accessed keys and evicts the first key without it.
 //
-// INV-1: hand is a key of the queue, or none, which stands for the tail.
+// hand is an entry of the queue, or none to start at the tail.
 type Sieve[K comparable] struct {
 	a    arena[K]
 	q    queue[K]
 	hand int32
 }
 
-// NewSieve makes an empty one.
+// NewSieve returns an empty Sieve policy.
 func NewSieve[K comparable]() *Sieve[K] {
 	s := &Sieve[K]{a: newArena[K](), hand: none}
 	s.q = newQueue(&s.a)
 	return s
 }
 
-// Add implements Policy. A key that is there grows and keeps its place and its mark.
+// Add implements Policy.
 func (s *Sieve[K]) Add(key K, bytes int64) {
 	if i, ok := s.a.index[key]; ok {
 		s.q.grow(i, bytes)
@@ -27,14 +27,14 @@ func (s *Sieve[K]) Add(key K, bytes int64) {
 	s.q.push(s.a.alloc(key, bytes))
 }
 
-// Touch implements Policy. It sets the mark, and moves nothing.
+// Touch implements Policy. It only sets the visited bit.
 func (s *Sieve[K]) Touch(key K) {
 	if i, ok := s.a.index[key]; ok {
 		s.a.entries[i].uses = 1
 	}
 }
 
-// Remove implements Policy. The hand steps off a key that goes.
+// Remove implements Policy.
 func (s *Sieve[K]) Remove(key K) {
 	if i, ok := s.a.index[key]; ok {
 		if s.hand == i {
@@ -45,7 +45,8 @@ func (s *Sieve[K]) Remove(key K) {
 	}
 }
 
-// Evict implements Policy. Two rounds are enough: after the first no mark is left. The hand passes a refused key as one that was used.
+// Evict implements Policy. The hand skips keys that are not evictable. Two passes suffice, because
+// the first clears all visited bits.
 func (s *Sieve[K]) Evict(evictable func(K) bool) (K, bool) {
 	for range 2 * s.q.length {
 		if s.hand == none {

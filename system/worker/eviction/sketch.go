@@ -6,20 +6,19 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// sketch estimates how often keys were used lately, also those that are not cached: a count-min sketch with small counters that are
-// halved from time to time (Einziger, Friedman and Manes, "TinyLFU: A highly efficient cache admission policy", 2017). It takes 4 bytes
-// for each key that the cache holds.
-//
-// INV-1: an estimate is never below the true count since the last halving, up to sketchMost.
+// sketch is a count-min sketch with periodic halving that estimates the recent access frequency of
+// keys, cached or not (Einziger, Friedman and Manes, "TinyLFU: A highly efficient cache admission
+// policy", 2017). It uses 4 bytes per cached key. An estimate is never below the true count since
+// the last halving, capped at sketchMaxCount.
 type sketch struct {
-	rows [4][]uint8 // of one length, a power of two
-	uses int        // since the last halving
+	rows [4][]uint8 // all of the same length, a power of two
+	uses int        // accesses since the last halving
 }
 
 const (
-	sketchLeast = 64 // counters a row
+	sketchLeast = 64 // counters per row
 	sketchMost  = 15
-	// sketchSample is how many uses for each counter of a row lie between halvings: the paper's W/C.
+	// sketchSample is the number of accesses per counter between halvings, W/C in the paper.
 	sketchSample = 10
 )
 
@@ -31,12 +30,12 @@ func newSketch() sketch {
 	return s
 }
 
-// place is where a key's counter is in a row. Rows take different bits of the hash, spread again.
+// slot returns the index of a key's counter in a row.
 func (s *sketch) place(row int, hash uint64) int {
 	return int(spread(hash+uint64(row)*0x9e3779b97f4a7c15) & uint64(len(s.rows[row])-1))
 }
 
-// add counts a use.
+// add counts an access.
 func (s *sketch) add(hash uint64) {
 	for i := range s.rows {
 		if c := &s.rows[i][s.place(i, hash)]; *c < sketchMost {
@@ -54,7 +53,7 @@ func (s *sketch) add(hash uint64) {
 	}
 }
 
-// estimate is how often a key was used.
+// estimate returns a key's estimated access count.
 func (s *sketch) estimate(hash uint64) uint8 {
 	least := uint8(sketchMost)
 	for i := range s.rows {
@@ -63,8 +62,8 @@ func (s *sketch) estimate(hash uint64) uint8 {
 	return least
 }
 
-// grow makes room for so many keys. A place is the low bits of a hash, so that a row twice as long which has the old one in both halves
-// gives every key the estimate that it had.
+// grow widens the rows to at least keys counters. A slot is the low bits of a hash, so duplicating
+// each row preserves all estimates.
 func (s *sketch) grow(keys int) {
 	for len(s.rows[0]) < keys {
 		for i, row := range s.rows {
@@ -73,15 +72,15 @@ func (s *sketch) grow(keys int) {
 	}
 }
 
-// spread is the finalizer of splitmix64: every bit of x changes every bit of the result with even odds.
+// mix is the finalizer of splitmix64.
 func spread(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31
 }
 
-// hashOf is the hash of the keys that policies are used with. Go's own has a seed of each process, with which equal runs would evict
-// different keys. Another type of key needs a case here.
+// hashOf returns a hash function for keys of type K, and panics for unsupported types. Go's
+// built-in hash is seeded per process, which would make eviction nondeterministic.
 func hashOf[K comparable]() func(K) uint64 {
 	var hash any
 	var zero K

@@ -2,33 +2,30 @@ package eviction
 
 import "math"
 
-// TinyLFU is W-TinyLFU (Einziger, Friedman and Manes, 2017): newcomers wait in a small window, an LRU. What leaves the window gets into
-// the main part only if it was used more often lately than what the main part would give up for it. The main part is a segmented LRU:
-// keys that were used there are protected from those that were not.
+// TinyLFU implements W-TinyLFU (Einziger, Friedman and Manes, 2017). New keys enter a small LRU
+// window. A key leaving the window is admitted to the main cache only if its estimated frequency
+// exceeds that of the main cache's victim. The main cache is a segmented LRU: an access moves a key
+// from probation to protected, and the overflow of protected returns to probation. Each key is in
+// exactly one of the three queues.
 //
-//	newcomer --> window --(tail; used more than the victim)--> probation --(used)--> protected
-//	               |                                               ^                     |
-//	               +--(tail; not more)--> gone       gone <--(tail)+--(tail, over its share)
-//
-// Its owner says when something must go, and not how much it can hold. So the cache counts as full from what was left after the last
-// eviction: below that, what leaves the window gets into the main part freely.
-//
-// INV-1: a key is in exactly one of the three queues.
+// The policy is not given a capacity, so it uses the size after the last eviction. Below that size,
+// keys leaving the window are admitted unconditionally.
 type TinyLFU[K comparable] struct {
 	a                            arena[K]
 	window, probation, protected queue[K]
 	uses                         sketch
 	hash                         func(K) uint64
-	full                         int64 // bytes
+	full                         int64 // estimated capacity in bytes
 }
 
 const (
 	inWindow, inProbation, inProtected = 0, 1, 2
 	windowShare                        = 100 // the window has 1/windowShare of the bytes
-	protectedShare                     = .8  // of the main part's bytes
+	protectedShare                     = .8  // fraction of the main cache's bytes
 )
 
-// NewTinyLFU makes an empty one. The hash must be the same in each process for runs to be the same.
+// NewTinyLFU returns an empty TinyLFU policy. For reproducible runs, hash must be the same in every
+// process.
 func NewTinyLFU[K comparable](hash func(K) uint64) *TinyLFU[K] {
 	t := &TinyLFU[K]{a: newArena[K](), uses: newSketch(), hash: hash, full: math.MaxInt64}
 	t.window, t.probation, t.protected = newQueue(&t.a), newQueue(&t.a), newQueue(&t.a)
@@ -48,12 +45,12 @@ func (t *TinyLFU[K]) moveTo(i int32, queue uint8) {
 	t.queueOf(i).push(i)
 }
 
-// windowFull tells whether the window's oldest must leave it for a newcomer.
+// windowFull reports whether the window has reached its share of the bytes.
 func (t *TinyLFU[K]) windowFull() bool {
 	return t.window.length > 0 && t.window.bytes*windowShare >= t.bytes()
 }
 
-// Add implements Policy. That a newcomer was asked for counts, since it may have been here before; growing does not.
+// Add implements Policy. Adding a new key counts as an access in the sketch.
 func (t *TinyLFU[K]) Add(key K, bytes int64) {
 	if i, ok := t.a.index[key]; ok {
 		t.queueOf(i).grow(i, bytes)
@@ -84,7 +81,7 @@ func (t *TinyLFU[K]) Touch(key K) {
 	}
 }
 
-// Remove implements Policy. How often the key was used is remembered.
+// Remove implements Policy. The sketch retains the key's frequency.
 func (t *TinyLFU[K]) Remove(key K) {
 	if i, ok := t.a.index[key]; ok {
 		t.queueOf(i).remove(i)
@@ -95,10 +92,9 @@ func (t *TinyLFU[K]) Remove(key K) {
 // Len implements Policy.
 func (t *TinyLFU[K]) Len() int { return t.window.length + t.probation.length + t.protected.length }
 
-// Evict implements Policy. Each key is asked at most once.
-//
-// The newcomer and the victim are compared by their estimates; with equal ones the newcomer goes, so that a scan of
-// keys that are used once changes nothing.
+// Evict implements Policy. It calls evictable at most once per key. If the window's candidate and
+// the main cache's victim have equal frequencies, it evicts the candidate, so that a scan does not
+// change the main cache.
 func (t *TinyLFU[K]) Evict(evictable func(K) bool) (K, bool) {
 	candidate, victim := none, t.oldest(evictable, &t.probation, &t.protected)
 	if t.windowFull() || victim == none {
@@ -125,7 +121,7 @@ func (t *TinyLFU[K]) Evict(evictable func(K) bool) (K, bool) {
 
 func (t *TinyLFU[K]) frequency(i int32) uint8 { return t.uses.estimate(t.hash(t.a.entries[i].key)) }
 
-// oldest is the entry nearest to the tail of the first queue that has one which may go.
+// oldest returns the oldest evictable entry of the first queue that has one, or none.
 func (t *TinyLFU[K]) oldest(evictable func(K) bool, queues ...*queue[K]) int32 {
 	for _, q := range queues {
 		for i := q.tail; i != none; i = t.a.entries[i].prev {

@@ -7,7 +7,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestSketch: estimates are never too low (INV-1), seldom too high, the same after the sketch has grown, and half after many uses.
+// TestSketch checks that estimates are never too low, rarely too high, unchanged by grow and halved
+// after many accesses.
 func TestSketch(t *testing.T) {
 	s, r := newSketch(), rand.New(rand.NewPCG(5, 5))
 	s.grow(1000)
@@ -43,7 +44,7 @@ func TestSketch(t *testing.T) {
 		}
 	}
 	often := spread(1)
-	for uses := 0; uses <= s.uses; s.add(often) { // until it falls
+	for uses := 0; uses <= s.uses; s.add(often) { // until the sketch is halved
 		uses = s.uses
 	}
 	if got := s.estimate(often); got != sketchMost/2 {
@@ -51,7 +52,7 @@ func TestSketch(t *testing.T) {
 	}
 }
 
-// TestHashes: each field of a block's name counts, and equal keys have equal hashes in every process.
+// TestHashes checks that the hash covers every field of a BlockID and is the same in every process.
 func TestHashes(t *testing.T) {
 	hash := hashOf[dfs.BlockID]()
 	seen := map[uint64]dfs.BlockID{}
@@ -71,14 +72,14 @@ func TestHashes(t *testing.T) {
 	}
 	defer func() {
 		if recover() == nil {
-			t.Error("a type without a hash is no panic")
+			t.Error("no panic for an unsupported key type")
 		}
 	}()
 	hashOf[float64]()
 }
 
-// TestTinyLFUInvariants runs random operations and checks after each that every key is in one queue, that the protected part has its
-// share at most, and that memory follows the keys.
+// TestTinyLFUInvariants checks, under random operations, that every key is in exactly one queue and
+// that the sketch's size follows the number of keys.
 func TestTinyLFUInvariants(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 3))
 	l := NewTinyLFU(hashOf[int]())
@@ -99,7 +100,7 @@ func TestTinyLFUInvariants(t *testing.T) {
 			for _, key := range q.walk(t) {
 				total++
 				if int(l.a.entries[l.a.index[key]].queue) != number {
-					t.Fatalf("INV-1: key %d is in queue %d", key, number)
+					t.Fatalf("key %d is in the wrong queue, %d", key, number)
 				}
 			}
 		}
@@ -112,7 +113,7 @@ func TestTinyLFUInvariants(t *testing.T) {
 	}
 }
 
-// TestSieveHand: the hand survives that its key is removed, at both ends (INV-1).
+// TestSieveHand checks that the hand stays valid when the key that it points to is removed.
 func TestSieveHand(t *testing.T) {
 	for _, removed := range [][]int{{2}, {3}, {2, 3}, {3, 2}, {0, 1, 2, 3}} {
 		s := NewSieve[int]()
@@ -135,7 +136,8 @@ func TestSieveHand(t *testing.T) {
 	}
 }
 
-// TestEpochClockWraps: the counter of uses passes its end without a key being taken for another sort.
+// TestEpochClockWraps checks that wraparound of the access counter does not change the eviction
+// order.
 func TestEpochClockWraps(t *testing.T) {
 	run := func(start uint32) (victims []int) {
 		e := NewEpoch[int]()
@@ -156,11 +158,11 @@ func TestEpochClockWraps(t *testing.T) {
 	}
 	want, got := run(0), run(^uint32(0)-1000)
 	if len(want) != len(got) || len(want) < 500 {
-		t.Fatalf("%d evictions, and %d over the counter's end", len(want), len(got))
+		t.Fatalf("%d evictions, but %d with wraparound", len(want), len(got))
 	}
 	for i := range want {
 		if want[i] != got[i] {
-			t.Fatalf("eviction %d: %d, and %d over the counter's end", i, want[i], got[i])
+			t.Fatalf("eviction %d: key %d, but %d with wraparound", i, want[i], got[i])
 		}
 	}
 }

@@ -1,11 +1,10 @@
-// Package heat finds the files that a worker is asked for most, in little memory however many there are. It knows counts alone: what
-// they mean is for the master to say, which adds up those of all workers.
+// Package hotness finds the files that a worker serves most often, in constant memory. The master
+// adds up the counts of all workers and decides on replication.
 //
-// It is the stream summary of Space-Saving (Metwally, Agrawal and El Abbadi, ICDT 2005): a file that has no counter takes the place of the
-// one with the lowest, and goes on from its count.
-//
-//	INV-1  A file that is in more than one read of each Counters has a counter.
-//	INV-2  A count without what was taken over is never more than the file's reads.
+// It implements Space-Saving (Metwally, Agrawal and El Abbadi, ICDT 2005): a file without a counter
+// replaces the file with the lowest count and inherits that count. Every file that receives more
+// than 1/Counters of the reads has a counter, and a count minus its inherited part never exceeds
+// the file's true count.
 package heat
 
 import (
@@ -16,14 +15,15 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Bounds of a sketch and of what it tells.
+// Limits of a Sketch.
 const (
 	Counters = 64
-	Told     = 16 // files, at most
-	MinReads = 5  // of a file that is told
+	Told     = 16 // maximum number of files returned by Take
+	MinReads = 5  // minimum reads of a file returned by Take
 )
 
-// Sketch counts reads since it was last asked. The zero one is ready; it is safe for concurrent use.
+// Sketch counts reads since the last call of Take. The zero value is ready to use. It is safe for
+// concurrent use.
 type Sketch struct {
 	mu     sync.Mutex
 	counts []counter
@@ -32,10 +32,10 @@ type Sketch struct {
 type counter struct {
 	file  *proto.FileRef
 	count int64
-	over  int64 // of count, what was taken over from other files
+	over  int64 // part of count inherited from replaced files
 }
 
-// Add counts one read. file must not change any more.
+// Add counts one read. The caller must not modify file afterwards.
 func (s *Sketch) Add(file *proto.FileRef) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -58,9 +58,8 @@ func (s *Sketch) Add(file *proto.FileRef) {
 	*c = counter{file: file, count: c.count + 1, over: c.count}
 }
 
-// Take tells the files that were surely read most, the first one most, and begins anew.
-//
-// What is taken and does not reach the master is lost: heat is a hint, and the next interval has its own.
+// Take returns the most frequently read files in descending order, with a lower bound of each one's
+// reads, and resets the sketch.
 func (s *Sketch) Take() []*proto.FileReads {
 	s.mu.Lock()
 	counts := s.counts

@@ -7,7 +7,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestSketch: what is read much is found among any number of files that are read once, in order, and never with more reads than it had.
+// TestSketch checks that hot files are found among many cold ones, in order, and that counts are
+// never overestimated.
 func TestSketch(t *testing.T) {
 	for name, tt := range map[string]struct {
 		hot  map[uint64]int
@@ -41,16 +42,16 @@ func TestSketch(t *testing.T) {
 		}
 		for i, h := range got {
 			if h.Inode != tt.want[i] || h.Reads > int64(tt.hot[h.Inode]) || h.Reads < int64(tt.hot[h.Inode])/3 || h.MountId != 7 || h.UfsPath != "f" {
-				t.Errorf("%s: place %d is %v of %d reads", name, i, h, tt.hot[h.Inode])
+				t.Errorf("%s: entry %d is %v, but the file had %d reads", name, i, h, tt.hot[h.Inode])
 			}
 		}
 		if again := s.Take(); again != nil {
-			t.Errorf("%s: told twice: %v", name, again)
+			t.Errorf("%s: the second Take returned %v", name, again)
 		}
 	}
 }
 
-// TestSketchIsBounded: no more than Counters are kept, and no more than Told are told.
+// TestSketchIsBounded checks the limits Counters and MaxReported.
 func TestSketchIsBounded(t *testing.T) {
 	var s Sketch
 	for i := range 100_000 {
@@ -60,6 +61,6 @@ func TestSketchIsBounded(t *testing.T) {
 		t.Errorf("%d counters", len(s.counts))
 	}
 	if got := s.Take(); len(got) != Told {
-		t.Errorf("%d files are told", len(got))
+		t.Errorf("Take returned %d files", len(got))
 	}
 }

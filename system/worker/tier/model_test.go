@@ -18,8 +18,7 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// TestWatermarks: what is not configured takes the defaults, a high watermark below the default low one takes the low one with
-// it, and each mark is met just where it says.
+// TestWatermarks checks the default watermarks and the exact usage at which each is exceeded.
 func TestWatermarks(t *testing.T) {
 	for _, test := range []struct{ high, low, wantHigh, wantLow float64 }{
 		{0, 0, tier.DefaultHigh, tier.DefaultLow}, {.5, 0, .5, .5}, {0, .1, tier.DefaultHigh, .1}, {1, 1, 1, 1}, {.9, .2, .9, .2},
@@ -52,8 +51,7 @@ func TestWatermarks(t *testing.T) {
 	}
 }
 
-// TestBadFilesModel compares which error is one too many with the plain rule, over random histories: as soon as MaxBadFiles
-// files had an error within BadWindow.
+// TestBadFilesModel compares RecordFileError with a reference implementation on random histories.
 func TestBadFilesModel(t *testing.T) {
 	for seed := range uint64(30) {
 		r := rand.New(rand.NewPCG(seed, 3))
@@ -71,14 +69,14 @@ func TestBadFilesModel(t *testing.T) {
 			if got := tr.BadFile(now, file); got != want {
 				t.Fatalf("seed %d, step %d: %v with %d bad files", seed, step, got, len(last))
 			}
-			if want { // the tier is given up; what it says from here on nobody asks
+			if want { // The tier would be failed now.
 				break
 			}
 		}
 	}
 }
 
-// failingDir is a file system in which no directory can be made.
+// failingDir is a file system whose MkdirAll fails.
 type failingDir struct {
 	vfs.FS
 	err error
@@ -86,7 +84,7 @@ type failingDir struct {
 
 func (f failingDir) MkdirAll(string, os.FileMode) error { return f.err }
 
-// failingHost has that file system.
+// failingHost is a host with a failingDir.
 type failingHost struct {
 	*hosttest.Virtual
 	err error
@@ -94,7 +92,7 @@ type failingHost struct {
 
 func (h failingHost) FileSystem() host.FileSystem { return failingDir{disk.Of(h.Virtual), h.err} }
 
-// TestOpenOnABadDisk: a directory that cannot be made is an error with the kind of its cause, and no tier.
+// TestOpenOnABadDisk checks the error kind when the directory cannot be created.
 func TestOpenOnABadDisk(t *testing.T) {
 	for cause, kind := range map[error]dfs.Kind{
 		errors.New("broken"): dfs.Unavailable, context.Canceled: dfs.Canceled, dfs.Errorf(dfs.NoSpace, "mkdir", "/d", "full"): dfs.NoSpace,
@@ -106,7 +104,7 @@ func TestOpenOnABadDisk(t *testing.T) {
 	}
 }
 
-// TestInfo: what is reported is what was configured and reserved, also of a tier that holds more than it may.
+// TestInfo checks the status and reservations of a tier that is over its capacity.
 func TestInfo(t *testing.T) {
 	tr := open(t, 10*mib)
 	tr.ForceReserve(12 * mib)
@@ -114,9 +112,9 @@ func TestInfo(t *testing.T) {
 		t.Errorf("reported %v", i)
 	}
 	if tr.Reserve(0) || tr.BelowHigh(0) || !tr.OverHigh() {
-		t.Error("an overdrawn tier has room")
+		t.Error("an overcommitted tier has space")
 	}
 	if tr.Release(2 * mib); !tr.Reserve(0) || tr.Reserve(1) {
-		t.Error("a tier that is just full has no room for nothing, or for more")
+		t.Error("an exactly full tier must accept 0 bytes and reject 1")
 	}
 }

@@ -1,6 +1,6 @@
-// Package tier is one storage medium of a worker: a directory with a capacity. It owns the accounting of that capacity
-// and whether the disk still works, never what is stored; the block store reserves before it writes. A MEM tier is a
-// directory too, on tmpfs (/dev/shm) on a machine.
+// Package tier represents one storage medium of a worker: a directory with a capacity. It tracks
+// reserved space and the health of the disk; package blockstore manages the contents. A MEM tier is
+// a directory on tmpfs.
 package tier
 
 import (
@@ -19,48 +19,45 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Watermarks where a configuration names none: eviction begins at the high one and ends at the low one.
+// Default watermarks, as fractions of the capacity. Eviction starts above the high watermark and
+// stops at the low one.
 const (
 	DefaultHigh = 0.95
 	DefaultLow  = 0.85
 )
 
-// Config describes one tier.
-// Two tiers must not share a directory: each takes what it finds there for its own.
+// Config describes a tier. Tiers must not share a directory.
 type Config struct {
-	Name          string // MEM, SSD, HDD
+	Name          string // MEM, SSD or HDD
 	Dir           string
 	CapacityBytes int64
-	High, Low     float64 // fractions of the capacity; 0: the defaults
+	High, Low     float64 // watermarks as fractions of the capacity; 0 for the defaults
 }
 
-// Tier is safe for concurrent use.
-//
-// INV-1: 0 <= used <= capacity.
-// INV-2: bad has at most MaxBadFiles entries.
+// Tier tracks the space and health of one storage directory. It is safe for concurrent use.
 type Tier struct {
 	config    Config
 	fs        vfs.FS
-	high, low int64 // bytes
+	high, low int64 // watermarks in bytes
 
 	mu     sync.Mutex
 	used   int64
 	failed error
-	frozen error                // why it takes no writes, while it can be read
-	bad    map[string]time.Time // files that had an error, to when; INV-2
+	frozen error                // why the tier is read-only, or nil
+	bad    map[string]time.Time // time of each file's last error; at most MaxBadFiles entries
 }
 
-// An error of one file says that a sector is bad, errors of many that the disk is: giving a whole tier up for a sector
-// loses what only this worker has on it, and going on with a dead disk makes every request pay for an error first.
+// Errors in one file indicate a bad sector, and errors in many a bad disk. Failing a tier for one
+// sector would lose its unpersisted data, while keeping a dead disk would make every request hit an
+// error first.
 const (
-	// MaxBadFiles is how many files of a tier may have errors within BadWindow before the tier is given up. On a disk that
-	// is dead as many requests fail, which takes no time; a disk that collects them in minutes is about to follow.
+	// MaxBadFiles is the number of files with errors within BadWindow at which a tier is failed.
 	MaxBadFiles = 5
-	// BadWindow is how long an error of a file counts.
+	// BadWindow is how long a file's error counts towards MaxBadFiles.
 	BadWindow = 10 * time.Minute
 )
 
-// Open makes the directory if it is missing and checks the configuration.
+// Open validates the configuration and creates the tier's directory if needed.
 func Open(h host.Host, c Config) (*Tier, error) {
 	const op = "open tier"
 	if c.High == 0 {
@@ -73,34 +70,35 @@ func Open(h host.Host, c Config) (*Tier, error) {
 	case c.Name == "" || c.Dir == "":
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name, "a tier needs a name and a directory")
 	case c.CapacityBytes < dfs.PageSizeBytes:
-		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name, "a capacity of %d bytes: give at least a page, %d", c.CapacityBytes, dfs.PageSizeBytes)
+		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name, "capacity of %d bytes is less than one page (%d bytes)", c.CapacityBytes, dfs.PageSizeBytes)
 	case c.Low > c.High || c.High > 1 || c.Low < 0:
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name, "watermarks low %v, high %v: want 0 <= low <= high <= 1", c.Low, c.High)
 	}
 	if err := disk.MakePrivateDir(disk.Of(h), c.Dir); err != nil {
 		return nil, Convert(err, op, c.Dir)
 	}
-	if parent, err := disk.Of(h).OpenDir(disk.Of(h).PathDir(c.Dir)); err == nil { // so that the directory outlasts a power cut
+	if parent, err := disk.Of(h).OpenDir(disk.Of(h).PathDir(c.Dir)); err == nil {
+		// Make the new directory durable.
 		_ = parent.Sync()
 		_ = parent.Close()
 	}
 	return &Tier{config: c, fs: disk.Of(h), high: int64(c.High * float64(c.CapacityBytes)), low: int64(c.Low * float64(c.CapacityBytes))}, nil
 }
 
-// Name is MEM, SSD or HDD.
+// Name returns MEM, SSD or HDD.
 func (t *Tier) Name() string { return t.config.Name }
 
-// Dir is the tier's directory.
+// Dir returns the tier's directory.
 func (t *Tier) Dir() string { return t.config.Dir }
 
-// Capacity is in bytes.
+// Capacity returns the capacity in bytes.
 func (t *Tier) Capacity() int64 { return t.config.CapacityBytes }
 
-// FS is the file system that the directory lies on.
+// FS returns the file system of the directory.
 func (t *Tier) FS() vfs.FS { return t.fs }
 
-// Reserve takes bytes of the capacity, or nothing when they are not there or the disk takes no writes.
-// It never waits: the block store does, and decides on what.
+// Reserve reserves bytes and reports whether it succeeded. It fails without blocking if the tier is
+// full or not writable.
 func (t *Tier) Reserve(bytes int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -111,44 +109,43 @@ func (t *Tier) Reserve(bytes int64) bool {
 	return true
 }
 
-// ForceReserve is Reserve for what already lies on the disk, found at a start: a capacity that was made smaller is
-// overdrawn until eviction has caught up. It is the one exception to INV-1.
+// ForceReserve reserves bytes even beyond the capacity. Recovery uses it for data that is already
+// on disk.
 func (t *Tier) ForceReserve(bytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.used += bytes
 }
 
-// Release gives bytes back.
-// Too much of it is a fault of the caller's accounting, which would let the disk overflow later, so it panics at
-// once. It works on a failed tier, too.
+// Release releases reserved bytes, also on a failed tier. It panics if more is released than was
+// reserved.
 func (t *Tier) Release(bytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.used -= bytes; t.used < 0 {
-		panic("tier " + t.config.Name + ": released more than was reserved (INV-1)")
+		panic("tier " + t.config.Name + ": released more than was reserved")
 	}
 }
 
-// Used is the number of bytes reserved.
+// Used returns the number of reserved bytes.
 func (t *Tier) Used() int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.used
 }
 
-// OverHigh tells whether eviction should begin, BelowHigh whether bytes more would not make it begin.
+// OverHigh reports whether usage exceeds the high watermark.
 func (t *Tier) OverHigh() bool { return t.Used() > t.high }
 
-// BelowHigh tells whether bytes more leave the tier under its high watermark.
+// BelowHigh reports whether the tier is writable and can take bytes more without exceeding its high
+// watermark.
 func (t *Tier) BelowHigh(bytes int64) bool { return t.Writable() == nil && t.Used()+bytes <= t.high }
 
-// OverLow tells whether eviction that has begun should go on.
-// Between the two watermarks a tier is left alone unless an eviction is under way, so that evictions come in batches.
+// OverLow reports whether usage exceeds the low watermark.
 func (t *Tier) OverLow() bool { return t.Used() > t.low }
 
-// Fail marks the disk as failed for good: nothing is reserved on it any more. The first cause is kept.
-// first is true for one caller, which sees to what lay on the disk. There is no way back but a restart.
+// Fail marks the tier as failed until restart. It returns true only for the first call, whose
+// caller must drop the tier's blocks.
 func (t *Tier) Fail(cause error) (first bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -159,8 +156,8 @@ func (t *Tier) Fail(cause error) (first bool) {
 	return true
 }
 
-// Freeze marks the disk as one that takes no writes: nothing is reserved on it any more, and what it holds is still read.
-// That is what a kernel makes of a disk with errors. The first cause is kept.
+// SetReadOnly makes the tier read-only until restart, as after the kernel has remounted a faulty
+// disk. It returns false if the tier was already read-only or failed.
 func (t *Tier) Freeze(cause error) (first bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -171,14 +168,15 @@ func (t *Tier) Freeze(cause error) (first bool) {
 	return true
 }
 
-// Writable is why the disk takes no writes, failed or frozen; nil while it does.
+// Writable returns nil if the tier accepts writes, and otherwise the reason why it is failed or
+// read-only.
 func (t *Tier) Writable() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.refusal()
 }
 
-// refusal is Writable with mu held.
+// writableLocked is Writable for callers that hold mu.
 func (t *Tier) refusal() error {
 	if t.failed != nil {
 		return t.failed
@@ -186,8 +184,9 @@ func (t *Tier) refusal() error {
 	return t.frozen
 }
 
-// BadFile notes an error of a file and tells whether it is one too many: then the caller gives the tier up (Fail). However
-// often one file fails, it counts once: clients that ask for a bad page over and over must not cost the others their tier.
+// RecordFileError records an I/O error in a file and reports whether MaxBadFiles has been reached,
+// in which case the caller should call Fail. Repeated errors in one file count once, so that
+// retries of a bad page do not fail the tier.
 func (t *Tier) BadFile(now time.Time, path string) (tooMany bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -206,24 +205,24 @@ func (t *Tier) BadFile(now time.Time, path string) (tooMany bool) {
 	return len(t.bad) >= MaxBadFiles
 }
 
-// Failed is why the disk was given up, or nil.
+// Failed returns the reason why the tier failed, or nil.
 func (t *Tier) Failed() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.failed
 }
 
-// Info is the tier as workers report it.
+// Info returns the tier's status for heartbeats.
 func (t *Tier) Info() *proto.TierInfo {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return &proto.TierInfo{Name: t.config.Name, CapacityBytes: t.config.CapacityBytes, UsedBytes: t.used, Failed: t.refusal() != nil}
 }
 
-// Convert makes a dfs.Error of what a disk answered. NoSpace and ReadOnly have their kinds; the rest says that the disk
-// is bad (Unavailable: other replicas and the under store may still serve). It returns nil for nil.
-// The caller's own errors and contexts pass through. Errors in the table say what the operator can do; op and path say
-// where it happened.
+// Convert converts a file system error to a dfs.Error. A full disk becomes NoSpace, a read-only
+// disk ReadOnly and a lack of descriptors ResourceExhausted. Other I/O errors become Unavailable,
+// since another replica or the under store may still serve the data. nil, context errors and
+// dfs.Errors keep their meaning.
 func Convert(err error, op, path string) error {
 	var already *dfs.Error
 	switch {
@@ -231,12 +230,12 @@ func Convert(err error, op, path string) error {
 		return nil
 	case errors.As(err, &already):
 		return err
-	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded): // the caller gave up: no fault of the disk
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded): // not a disk fault
 		return dfs.Wrap(err, op, path)
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return &dfs.Error{Kind: dfs.NoSpace, Op: op, Path: path, Err: err,
-			Detail: "the disk is full before the tier's capacity is: lower the capacity or free space on the disk"}
-	case errors.Is(err, syscall.EFBIG): // an offset that a client chose must not cost the tier
+			Detail: "the disk filled up before the tier reached its capacity: lower the capacity or free space on the disk"}
+	case errors.Is(err, syscall.EFBIG): // An offset chosen by a client must not fail the tier.
 		return &dfs.Error{Kind: dfs.NoSpace, Op: op, Path: path, Err: err, Detail: "the disk's file system cannot hold a file of this length"}
 	case errors.Is(err, syscall.EROFS):
 		return &dfs.Error{Kind: dfs.ReadOnly, Op: op, Path: path, Err: err, Detail: "the disk is mounted read-only: see the kernel's log"}

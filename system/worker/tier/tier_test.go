@@ -41,7 +41,7 @@ func TestAccounting(t *testing.T) {
 		}
 	}
 	if !tr.Fail(errors.New("bad")) || tr.Fail(errors.New("worse")) || tr.Reserve(1) || !tr.Info().Failed || tr.Failed().Error() != "bad" {
-		t.Error("a failed tier still serves")
+		t.Error("wrong state after Fail")
 	}
 }
 
@@ -68,7 +68,8 @@ func TestConvert(t *testing.T) {
 	}
 }
 
-// TestBadFiles: a file counts once however often it fails, errors age, and the last one that is allowed gives the tier up.
+// TestBadFiles checks that a file counts once, that errors expire, and that the limit is reached at
+// MaxBadFiles files.
 func TestBadFiles(t *testing.T) {
 	start := time.Unix(1_700_000_000, 0)
 	type step struct {
@@ -81,42 +82,42 @@ func TestBadFiles(t *testing.T) {
 		"many files": {{0, "a", false}, {0, "b", false}, {time.Minute, "c", false}, {0, "d", false}, {time.Minute, "e", true}, {0, "f", true}},
 		"slowly": {{0, "a", false}, {6 * time.Minute, "b", false}, {6 * time.Minute, "c", false}, {6 * time.Minute, "d", false},
 			{6 * time.Minute, "e", false}, {6 * time.Minute, "f", false}},
-		"an old file fails on": {{0, "a", false}, {9 * time.Minute, "a", false}, {0, "b", false}, {0, "c", false}, {0, "d", false}, {2 * time.Minute, "e", true}},
-		"a clock set back":     {{0, "a", false}, {-time.Hour, "b", false}, {0, "c", false}, {0, "d", false}, {0, "e", true}},
+		"repeated error renews a file": {{0, "a", false}, {9 * time.Minute, "a", false}, {0, "b", false}, {0, "c", false}, {0, "d", false}, {2 * time.Minute, "e", true}},
+		"a clock set back":             {{0, "a", false}, {-time.Hour, "b", false}, {0, "c", false}, {0, "d", false}, {0, "e", true}},
 	} {
 		tr := open(t, 2*mib)
 		now := start
 		for i, s := range steps {
 			now = now.Add(s.after)
 			if got := tr.BadFile(now, s.file); got != s.give {
-				t.Errorf("%s, step %d (%s): give up %v, want %v", name, i, s.file, got, s.give)
+				t.Errorf("%s, step %d (%s): got %v, want %v", name, i, s.file, got, s.give)
 			}
 		}
 	}
 }
 
-// TestFreeze: a frozen tier takes no reservation and says why, is not failed, and gives back what was reserved; the first
-// cause counts, and a failure outranks it.
+// TestSetReadOnly checks that a read-only tier rejects reservations but allows releases, keeps the
+// first cause, and can still fail.
 func TestFreeze(t *testing.T) {
 	tr, err := tier.Open(host.NewReal(), tier.Config{Name: "SSD", Dir: t.TempDir() + "/t", CapacityBytes: 4 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !tr.Reserve(1<<20) || tr.Writable() != nil {
-		t.Fatal("a new tier takes nothing")
+		t.Fatal("a new tier is not writable")
 	}
 	first, second := errors.New("first"), errors.New("second")
 	if !tr.Freeze(first) || tr.Freeze(second) {
-		t.Error("freezing counts once")
+		t.Error("SetReadOnly must return true only the first time")
 	}
 	if tr.Reserve(1) || tr.BelowHigh(1) || !errors.Is(tr.Writable(), first) || tr.Failed() != nil || !tr.Info().Failed {
-		t.Errorf("frozen: writable %v, failed %v, info %v", tr.Writable(), tr.Failed(), tr.Info())
+		t.Errorf("read-only tier: writable %v, failed %v, info %v", tr.Writable(), tr.Failed(), tr.Info())
 	}
 	tr.Release(1 << 20)
 	if tr.Used() != 0 {
 		t.Errorf("%d bytes are still taken", tr.Used())
 	}
 	if !tr.Fail(second) || !errors.Is(tr.Writable(), second) || tr.Freeze(first) {
-		t.Errorf("failed after frozen: %v", tr.Writable())
+		t.Errorf("Fail after SetReadOnly: %v", tr.Writable())
 	}
 }

@@ -25,7 +25,8 @@ func open(t *testing.T, capacity int64) *tier.Tier {
 	return tr
 }
 
-// TestTogether reserves and releases from many tasks: never over the capacity, and nothing is left at the end (INV-1).
+// TestConcurrentReservations checks that concurrent reservations never exceed the capacity and are
+// all released.
 func TestTogether(t *testing.T) {
 	tr := open(t, 10*mib)
 	var wg sync.WaitGroup
@@ -56,32 +57,33 @@ func TestTogether(t *testing.T) {
 	}
 }
 
-// TestSmallerCapacity finds more on the disk than the capacity is now: nothing is reserved until enough was released.
+// TestSmallerCapacity checks that a tier over its capacity rejects reservations until enough is
+// released.
 func TestSmallerCapacity(t *testing.T) {
 	tr := open(t, 2*mib)
 	tr.ForceReserve(5 * mib)
 	if tr.Reserve(1) || !tr.OverHigh() || !tr.OverLow() || tr.BelowHigh(0) {
-		t.Error("an overdrawn tier has room")
+		t.Error("an overcommitted tier has space")
 	}
 	tr.Release(4 * mib)
 	if !tr.Reserve(mib) || tr.Reserve(1) {
-		t.Error("room is not what was released")
+		t.Error("free space does not match what was released")
 	}
 }
 
-// TestReleaseTooMuch panics: the accounting is broken.
+// TestReleaseTooMuch checks that releasing more than was reserved panics.
 func TestReleaseTooMuch(t *testing.T) {
 	tr := open(t, 2*mib)
 	tr.Reserve(5)
 	defer func() {
 		if recover() == nil {
-			t.Error("it went below 0 without a word")
+			t.Error("Release did not panic")
 		}
 	}()
 	tr.Release(6)
 }
 
-// TestConvertTable checks which errors blame the disk (Unavailable, ReadOnly: the tier is given up) and which do not.
+// TestConvertTable checks the kinds of plain and wrapped errors.
 func TestConvertTable(t *testing.T) {
 	mine := dfs.Errorf(dfs.Stale, "read", "x", "mine")
 	for _, test := range []struct {

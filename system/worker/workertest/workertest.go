@@ -1,6 +1,5 @@
-// Package workertest is what tests of the worker's packages share: a host on a disk of the test's own, content that is a
-// function of its file and place, and one data server over real gRPC with a client that checks what it gets. It is imported
-// by tests only.
+// Package workertest provides helpers for tests of the worker's packages: a host with an in-memory
+// disk, deterministic file content, and a Data service client that verifies checksums.
 package workertest
 
 import (
@@ -22,22 +21,22 @@ import (
 // MiB is the size of a page.
 const MiB = 1 << 20
 
-// Table is the polynomial of the data service's checksums.
+// Table is the CRC32C table of the Data service's checksums.
 var Table = crc32.MakeTable(crc32.Castagnoli)
 
-// Node is the real host on another disk.
+// Node is a real host with a custom file system.
 type Node struct {
 	*host.Real
 	Disk vfs.FS
 }
 
-// NewNode is a host on an empty disk in memory.
+// NewNode returns a host with an empty in-memory disk.
 func NewNode() Node { return Node{host.NewReal(), vfs.NewMem()} }
 
 // FileSystem implements host.Host.
 func (n Node) FileSystem() host.FileSystem { return n.Disk }
 
-// Content is the first n bytes of a file.
+// Content returns the first n bytes of a file's test data.
 func Content(inode uint64, n int64) []byte {
 	b := make([]byte, n)
 	for i := range b {
@@ -46,13 +45,13 @@ func Content(inode uint64, n int64) []byte {
 	return b
 }
 
-// Ref is version 1 of a file of blocks of 2 MiB on mount 1, at "dir/INODE".
+// Ref returns a reference to version 1 of a file with 2 MiB blocks at "dir/INODE" on mount 1.
 func Ref(inode uint64, length int64) *proto.FileRef {
 	return &proto.FileRef{Inode: inode, Version: 1, Length: length, BlockSize: 2 * MiB, MountId: 1, UfsPath: fmt.Sprintf("dir/%d", inode)}
 }
 
-// Serve serves a data service on loopback until the test ends, and gives a client and the server's address. register is
-// called before it serves.
+// Serve starts a loopback server that runs until the test ends, and returns a client for it. It
+// calls register before serving.
 func Serve(t testing.TB, h host.Host, register func(host.Server)) Client {
 	t.Helper()
 	server, err := h.Listen("127.0.0.1:0")
@@ -65,14 +64,14 @@ func Serve(t testing.TB, h host.Host, register func(host.Server)) Client {
 	return Dial(t, h, server.Addr())
 }
 
-// Stop stops a server and gives its streams a second.
+// Stop stops a server, allowing its streams one second to finish.
 func Stop(server host.Server) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	server.Stop(ctx)
 }
 
-// Dial is a client of the data service at address.
+// Dial returns a client of the Data service at address.
 func Dial(t testing.TB, h host.Host, address string) Client {
 	t.Helper()
 	conn, err := h.Dial(address)
@@ -83,14 +82,14 @@ func Dial(t testing.TB, h host.Host, address string) Client {
 	return Client{t, proto.NewDataClient(conn)}
 }
 
-// Client speaks to one data service. Its calls end after ten seconds.
+// Client calls one Data service, with a timeout of ten seconds per call.
 type Client struct {
 	testing.TB
 	Stub proto.DataClient
 }
 
-// Upload writes content from offset in chunks of the given size, and says that it is whole if last. change may edit each
-// chunk's message.
+// Upload writes content at offset in chunks of the given size, followed by the last message if last
+// is true. change, if not nil, may modify each chunk.
 func (c Client) Upload(header *proto.WriteHeader, offset int64, content []byte, chunk int, last bool, change func(*proto.WriteRequest)) (*proto.WriteResponse, error) {
 	ctx, cancel := context.WithTimeout(c.Context(), 10*time.Second)
 	defer cancel()
@@ -107,7 +106,7 @@ func (c Client) Upload(header *proto.WriteHeader, offset int64, content []byte, 
 			change(m)
 		}
 		if err := stream.Send(m); err != nil {
-			break // the answer says why
+			break // CloseAndRecv returns the reason.
 		}
 	}
 	if last {
@@ -117,13 +116,14 @@ func (c Client) Upload(header *proto.WriteHeader, offset int64, content []byte, 
 	return response, rpc.FromStatus(err)
 }
 
-// Chunk is the message that carries data, for the cache.
+// Chunk returns a write message that caches data at offset.
 func Chunk(offset int64, data []byte) *proto.WriteRequest {
 	return &proto.WriteRequest{Offset: offset, Cache: true, Crc32C: crc32.Checksum(data, Table), Data: data}
 }
 
-// Download reads what q asks for, with or without the page codec, checking each piece's sum. cached tells whether all of it
-// came from the worker's pages. With an error, content is what came before it.
+// Download performs a read, with the page codec if codec is true, and verifies each piece's
+// checksum. cached reports whether all data came from the cache. On error, content is the data
+// received so far.
 func (c Client) Download(q *proto.ReadRequest, codec bool) (content []byte, cached bool, err error) {
 	ctx, cancel := context.WithTimeout(c.Context(), 10*time.Second)
 	defer cancel()
@@ -151,7 +151,7 @@ func (c Client) Download(q *proto.ReadRequest, codec bool) (content []byte, cach
 	}
 }
 
-// WaitFor polls until done, and ends the test when that takes half a minute.
+// WaitFor polls until done returns true, and fails the test after 30 seconds.
 func WaitFor(t testing.TB, what string, done func() bool) {
 	t.Helper()
 	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
@@ -159,5 +159,5 @@ func WaitFor(t testing.TB, what string, done func() bool) {
 			return
 		}
 	}
-	t.Fatalf("waited in vain for %s", what)
+	t.Fatalf("timed out waiting for %s", what)
 }

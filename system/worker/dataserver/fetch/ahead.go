@@ -6,13 +6,12 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// sequence is what is remembered of the last read of a file.
-// It is kept by file, not by reader: a file that several read in order at a time looks random, and is then fetched by
-// runs.
+// readaheadState is the end offset and readahead window of the last read of a file. It is kept per
+// file rather than per reader, so several concurrent sequential readers look like random access.
 type sequence struct{ next, window int64 }
 
-// window is how many bytes behind end are worth fetching ahead: what the request says, or twice as much each time that
-// reads follow each other.
+// readaheadWindow returns how many bytes after end to read ahead. The window doubles with each
+// sequential read, is at least the request's hint, and is at most MaxWindow.
 func (f *Fetcher) window(q *Request, ref *blockstore.Ref, end int64) int64 {
 	if q.ReadType == dfs.ReadNoCache || q.CachedOnly || !ref.Persisted || end >= ref.Length {
 		return 0
@@ -31,12 +30,12 @@ func (f *Fetcher) window(q *Request, ref *blockstore.Ref, end int64) int64 {
 	return min(max(window, q.Prefetch), f.c.MaxWindow)
 }
 
-// prefetch fetches what is missing of [from, to) for nobody yet. It does not wait, and does nothing when enough of it
-// is under way, or when the store has had no room lately: what is fetched ahead and not kept is fetched twice.
-// A prefetch holds a place among MaxPrefetches until it has ended; pages are claimed a run at a time, so a long window
-// takes several.
-// Nobody waits for its pages, and so it takes no memory of the readers' (memory.go): at most MaxPrefetches runs hold one page
-// each. A reader that comes for one of them boards its flight as any other.
+// readahead starts fetching the missing pages of [from, to) without blocking. It stops when
+// MaxReadaheads runs are in progress, and does nothing if the store was recently full, since the
+// pages would be fetched twice.
+//
+// Readahead does not use reader memory: each run buffers only one page at a time. A reader that
+// needs one of the pages waits for its fetch like for any other.
 func (f *Fetcher) prefetch(m *proto.FileRef, ref *blockstore.Ref, from, to int64) {
 	if f.h.Now().UnixNano()-f.refused.Load() < int64(prefetchPause) {
 		return
@@ -53,11 +52,9 @@ func (f *Fetcher) prefetch(m *proto.FileRef, ref *blockstore.Ref, from, to int64
 	}
 }
 
-// claim makes flights for the first run of pages in [from, to) that are neither held nor in flight, of at most most bytes. next is
-// where to look for more.
-//
-// It stops at the first page that is there or under way, and not behind it: one ranged read would fetch that page again,
-// and two would be two requests to the under store.
+// registerRun registers fetches for the first contiguous run of pages in [from, to) that are
+// neither cached nor in flight, up to limit bytes. It returns the run, which the caller must start,
+// and the offset at which to continue.
 func (f *Fetcher) claim(ref *blockstore.Ref, from, to, most int64) (run []*flight, next int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -81,8 +78,8 @@ func (f *Fetcher) claim(ref *blockstore.Ref, from, to, most int64) (run []*fligh
 	return run, to
 }
 
-// Used notes that so many cached bytes of the block at offset were read. The block moves up if the reader asks for that, or if it has become
-// hot. Reads that are to leave the cache alone, such as those that persist a file, count for nothing.
+// RecordHit records a read of cached bytes at offset. It promotes the block if the read type
+// requests that or the block has become hot. NO_CACHE reads are ignored.
 func (f *Fetcher) Used(ref *blockstore.Ref, readType dfs.ReadType, offset, bytes int64) {
 	asked := readType == dfs.ReadCachePromote && f.c.Store.TierOf(ref, offset) > 0
 	if asked || readType == dfs.ReadCache && f.c.Store.Warm(ref, offset, bytes) {
@@ -90,9 +87,8 @@ func (f *Fetcher) Used(ref *blockstore.Ref, readType dfs.ReadType, offset, bytes
 	}
 }
 
-// promote moves the block at offset up, beside the read. At most a few at a time: what finds no place is promoted by a
-// later read.
-// The reader that asked has its bytes already. A promotion that is not made costs the next reader a slower disk and nothing else.
+// promote promotes the block at offset in the background. If too many promotions are running it
+// does nothing, and a later read tries again.
 func (f *Fetcher) promote(ref blockstore.Ref, offset int64) {
 	if !f.moves.TryAcquire(1) {
 		return

@@ -10,7 +10,7 @@ import (
 	"github.com/forebay/forebay/system/worker/workertest"
 )
 
-// lateDisk takes nothing that is written back until it is opened.
+// slowDisk blocks WriteBack until open is closed.
 type lateDisk struct {
 	vfs.FS
 	open  chan struct{}
@@ -33,7 +33,8 @@ func (f lateFile) WriteBack(_, length int64) error {
 	return nil
 }
 
-// TestKeepGoesAheadOfTheDisk: a long range is kept, and can be read, while the disk is busy; it is written back later. A short one stays in memory.
+// TestPrefetchDoesNotWaitForWriteBack checks that a long range is cached and readable before its
+// write-back completes, and that a short range is not written back.
 func TestKeepGoesAheadOfTheDisk(t *testing.T) {
 	const short, long = 4 * mib, 32 * mib
 	h := workertest.NewNode()
@@ -42,9 +43,9 @@ func TestKeepGoesAheadOfTheDisk(t *testing.T) {
 	f := setupOn(t, h, short+long, nil)
 	for _, r := range []fetch.Request{{Length: short}, {Offset: short, Length: long}} {
 		if n, err := f.fetcher.Keep(t.Context(), f.ref, r.Offset, r.Length); n != r.Length || err != nil || f.ok(r) != n {
-			t.Errorf("kept %d bytes of %d, %v", n, r.Length, err)
+			t.Errorf("prefetched %d of %d bytes, %v", n, r.Length, err)
 		}
 	}
 	close(disk.open)
-	workertest.WaitFor(t, "the disk has it", func() bool { return disk.taken.Load() == long })
+	workertest.WaitFor(t, "the write-back", func() bool { return disk.taken.Load() == long })
 }

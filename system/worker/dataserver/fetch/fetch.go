@@ -1,16 +1,19 @@
-// Package fetch is how a worker answers reads: from its block store, and on a miss from the under store, keeping what it
-// fetched. It owns the reads in flight, which are shared: however many readers want a page, the under store is asked for
-// it once. It never decides what is cached for how long (blockstore does) nor speaks to clients (dataserver does).
+// Package fetch implements a worker's read-through cache. It serves reads from the block store, and
+// on a miss fetches the pages from the under store and caches them. Concurrent readers of a page
+// share one fetch. Eviction is the job of package blockstore, and RPCs that of package dataserver.
 //
-// A miss asks for the run of missing pages behind it in one ranged read. Readers that go through a file in order, and
-// readers that say so, have the pages behind their range fetched ahead.
+// A miss fetches a run of contiguous missing pages with one ranged read. Sequential reads, and
+// reads with a hint, also trigger readahead.
 //
-//	INV-1  A page of a file version has at most one flight at a time, and is looked for in the store before one is made.
-//	INV-2  Bytes of another content than the one that the reference names are never answered: each read from the under
-//	       store is compared with the reference's fingerprint.
-//	INV-3  The memory of buffers that readers hold is bounded by Config.MaxBytes, what tasks hold by their number.
-//	INV-4  While somebody waits for that memory, a reader whose consumer has taken nothing for Config.StallTimeout keeps
-//	       none of it: only the page that is being handed over, as a reader of cached pages does (memory.go).
+// # Invariants
+//
+//   - A page has at most one fetch in flight, and none is started for a cached page.
+//   - Every read from the under store is checked against the reference's fingerprint, so data of
+//     another version is never returned.
+//   - Config.MaxBytes bounds the buffers held for readers. Each fetch goroutine holds one more
+//     page.
+//   - While readers wait for that memory, a reader that has been stalled for Config.StallTimeout
+//     loses all its buffers except the page being sent (memory.go).
 package fetch
 
 import (
@@ -28,50 +31,51 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// Config is what a fetcher is made of. Zero fields take the defaults.
+// Config configures a Fetcher. Zero fields take their defaults.
 type Config struct {
 	Store *blockstore.Store
-	// Mount gives the under store of a mount.
+	// Mount returns the under store of a mount.
 	Mount         func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
-	MaxFetches    int           // ranged reads at a time; 32
-	MaxPrefetches int           // of them for nobody yet; 8
-	MaxRunBytes   int64         // of one ranged read; 8 MiB
-	MaxBytes      int64         // buffered for readers; 256 MiB
-	MaxWindow     int64         // fetched ahead of one reader; 16 MiB
-	Timeout       time.Duration // of one ranged read; 60 s
-	StallTimeout  time.Duration // see INV-4; 5 s
+	MaxFetches    int           // concurrent ranged reads; default 32
+	MaxPrefetches int           // how many of those may be readahead; default 8
+	MaxRunBytes   int64         // size of one ranged read; default 8 MiB
+	MaxBytes      int64         // memory buffered for all readers; default 256 MiB
+	MaxWindow     int64         // readahead window of one file; default 16 MiB
+	Timeout       time.Duration // timeout of one ranged read; default 60 s
+	StallTimeout  time.Duration // when a stalled reader's buffers may be reclaimed; default 5 s
 	Logger        *slog.Logger
 }
 
-// Counters count what a fetcher did.
+// Counters holds a fetcher's statistics.
 type Counters struct {
 	Reads, BytesCached, BytesFetched atomic.Int64
 	Fetches                          atomic.Int64 // ranged reads of the under store
-	SharedPages                      atomic.Int64 // pages that a reader got from another one's flight
+	SharedPages                      atomic.Int64 // pages for which a reader joined a fetch in flight
 	PrefetchedPages                  atomic.Int64
-	StaleReads                       atomic.Int64 // refused, since the under store has another content
-	ReclaimedBytes                   atomic.Int64 // taken back from readers whose consumers stood still
+	StaleReads                       atomic.Int64 // reads that failed because the file changed in the under store
+	ReclaimedBytes                   atomic.Int64 // buffer memory reclaimed from stalled readers
 }
 
-// Fetcher is safe for concurrent use.
-// Locks: mu guards flights, streams and the readers' accounts. The block store is asked under it (Has), so the
-// store's lock is inside of this one and the store never calls back. Semaphores are waited for without mu.
+// Fetcher serves reads from the cache and the under store. It is safe for concurrent use.
+//
+// mu guards the fields below it and the readers' memory accounting. It is acquired before the block
+// store's lock, and is not held while waiting for a semaphore.
 type Fetcher struct {
 	h       host.Host
 	c       Config
 	ctx     context.Context
 	cancel  context.CancelFunc
 	tasks   *host.Group
-	slots   *host.Semaphore // fetches
-	ahead   *host.Semaphore // prefetches
-	bulk    *host.Semaphore // calls of Keep: three quarters of the fetches
-	behind  *host.Semaphore // bytes that were kept and wait for the disk
-	writing *host.Mutex     // held by who hands some to it
-	memory  *host.Semaphore // bytes held for readers
-	moves   *host.Semaphore // promotions
+	slots   *host.Semaphore // limits ranged reads
+	ahead   *host.Semaphore // limits readahead runs
+	bulk    *host.Semaphore // limits Prefetch calls to three quarters of fetchSlots
+	behind  *host.Semaphore // limits prefetched bytes awaiting write-back
+	writing *host.Mutex     // serializes write-back
+	memory  *host.Semaphore // limits bytes buffered for readers
+	moves   *host.Semaphore // limits concurrent promotions
 
-	// Written without mu by the tasks that store pages.
-	refused atomic.Int64 // when the store last had no room for a page; Unix nanoseconds
+	// lastFillFailure is when the store last failed to cache a page, in Unix nanoseconds.
+	refused atomic.Int64
 
 	// Counters may be read at any time.
 	Counters Counters
@@ -79,22 +83,22 @@ type Fetcher struct {
 	mu       sync.Mutex
 	flights  map[pageKey]*flight
 	streams  map[dfs.FileVersion]sequence
-	holders  []*reader // that hold memory
-	waiting  int       // readers that wait for memory
-	watching bool      // a task reclaims while waiting is not 0
+	holders  []*reader // readers that hold memory
+	waiting  int       // readers that are waiting for memory
+	watching bool      // whether the reclaim goroutine is running
 }
 
-// prefetchPause is how long nothing is fetched ahead after the store had no room.
+// readaheadPause is how long readahead is suspended after the store failed to cache a page.
 const prefetchPause = time.Second
 
-// minFlightBytes is what a page counts for at least, against the bounds on a run: files of tiny blocks have tiny pages, and
-// each takes a flight.
+// minFetchBytes is the minimum size charged for a page in a run. It bounds the number of pages per
+// run for files with tiny blocks.
 const minFlightBytes = 64 << 10
 
-// maxRemembered bounds the map of what is remembered of files; it starts anew when it is met.
+// maxReadaheadStates limits the files with readahead state. At the limit, all state is cleared.
 const maxRemembered = 4096
 
-// New makes a fetcher; Close ends it.
+// New returns a fetcher. The caller must close it.
 func New(h host.Host, c Config) *Fetcher {
 	setDefault(&c.MaxFetches, 32)
 	setDefault(&c.MaxPrefetches, 8)
@@ -115,7 +119,7 @@ func New(h host.Host, c Config) *Fetcher {
 	return f
 }
 
-// setDefault takes a zero for "not given"; a bound of zero cannot be asked for.
+// setDefault sets *field to value if it is zero.
 func setDefault[T comparable](field *T, value T) {
 	var zero T
 	if *field == zero {
@@ -123,15 +127,14 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// Close cuts off what is being fetched and waits for it to end.
-// Readers that wait for a flight are told Unavailable, and may ask another worker. Reads that begin afterwards
-// fail when they miss.
+// Close cancels all fetches and waits for them to end. Waiting readers, and later reads that miss,
+// fail with Unavailable.
 func (f *Fetcher) Close() {
 	f.cancel()
-	_ = f.tasks.Wait(context.WithoutCancel(f.ctx)) // they end with f.ctx
+	_ = f.tasks.Wait(context.WithoutCancel(f.ctx)) // The goroutines end with f.ctx.
 }
 
-// Ref turns a message into the block store's reference, after checking it.
+// Ref validates a FileRef and converts it to a block store reference.
 func Ref(m *proto.FileRef) (*blockstore.Ref, error) {
 	if m == nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "read", "", "the request names no file")
@@ -141,29 +144,30 @@ func Ref(m *proto.FileRef) (*blockstore.Ref, error) {
 	return r, r.Check("read")
 }
 
-// Piece is part of an answer, within one page.
+// Piece is a part of a read's result that lies within one page.
 type Piece struct {
 	Offset int64
 	Data   []byte
-	Buffer *rpc.PageBuffer // in which Data lies; the fetcher frees it when the piece was taken
+	Buffer *rpc.PageBuffer // backs Data; freed by the fetcher when the consumer returns
 	CRC32C uint32
 	Cached bool
 }
 
-// Request is one read.
-// Prefetch is a hint: how much is really fetched is bounded by MaxWindow and by what memory and the store have
-// room for.
+// Request describes one read.
 type Request struct {
 	File           *proto.FileRef
 	Offset, Length int64
 	ReadType       dfs.ReadType
 	CachedOnly     bool
-	Prefetch       int64 // bytes behind the range that will probably be read next
+	Prefetch       int64 // hint: bytes after the range that will probably be read next
 }
 
-// Read hands the range's bytes to take, in order, in pieces of at most a page. A range past the end is cut short.
-// NotFound says that this worker does not have the data and cannot get it (CachedOnly, or not persisted); Stale that the
-// under store has another content by now; Corrupted and DataLost that the only copy is bad.
+// Read passes the bytes of a range to consume, in order and in pieces of at most one page. A range
+// beyond the end of the file is truncated.
+//
+// It returns NotFound if the data is not cached and the request is CachedOnly or the file is
+// unpersisted, Stale if the file has changed in the under store, and Corrupted or DataLost if the
+// only copy is bad.
 func (f *Fetcher) Read(ctx context.Context, q Request, take func(Piece) error) error {
 	ref, err := Ref(q.File)
 	if err != nil {
@@ -176,11 +180,11 @@ func (f *Fetcher) Read(ctx context.Context, q Request, take func(Piece) error) e
 	if q.Offset >= ref.Length {
 		return nil
 	}
-	end := q.Offset + min(q.Length, ref.Length-q.Offset) // neither overflows
+	end := q.Offset + min(q.Length, ref.Length-q.Offset) // cannot overflow
 	r := &reader{f: f, ctx: ctx, q: &q, ref: ref, next: q.Offset, end: end, take: take}
 	defer r.drop()
 	window := f.window(&q, ref, end)
-	if window > 0 && q.Length <= f.c.MaxRunBytes { // beside the read; a long one is its own read-ahead
+	if window > 0 && q.Length <= f.c.MaxRunBytes { // For a long read, readahead starts afterwards instead.
 		f.prefetch(q.File, ref, end, min(end+window, ref.Length))
 	}
 	if err := r.run(); err != nil {

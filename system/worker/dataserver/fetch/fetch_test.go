@@ -26,7 +26,7 @@ import (
 
 const mib = workertest.MiB
 
-// counting counts ranged reads and how often each page was read.
+// countingStore counts ranged reads and the reads of each page.
 type counting struct {
 	ufs.Store
 	delay time.Duration
@@ -80,7 +80,8 @@ func setupOn(t *testing.T, h host.Host, size int64, change func(*fetch.Config, *
 	return f
 }
 
-// read reads a range and checks its bytes and sums. It tells how many came from the cache.
+// read reads a range, verifies its data and checksums, and returns how many bytes came from the
+// cache.
 func (f *fixture) read(q fetch.Request) (cached int64, err error) {
 	f.Helper()
 	q.File = f.ref
@@ -113,7 +114,8 @@ func (f *fixture) ok(q fetch.Request) (cached int64) {
 	return cached
 }
 
-// TestColdWarm reads a file twice: in a few ranged reads, then from the cache.
+// TestColdWarm checks that the first read of a file takes a few ranged reads and that the second is
+// served from the cache.
 func TestColdWarm(t *testing.T) {
 	const size = 20*mib + 777
 	f := setup(t, size, nil)
@@ -137,14 +139,14 @@ func TestColdWarm(t *testing.T) {
 	}
 }
 
-// settle waits until fills and prefetches are done.
+// waitIdle waits until no fetches are in flight.
 func (f *fixture) settle() {
 	for f.fetcher.InFlight() > 0 {
 		time.Sleep(5 * time.Millisecond)
 	}
 }
 
-// TestSingleFlight has many readers of one cold file: each page is read once.
+// TestSingleFlight checks that concurrent readers of a cold file fetch each page once.
 func TestSingleFlight(t *testing.T) {
 	f := setup(t, 10*mib, nil)
 	f.ufs.delay = 20 * time.Millisecond
@@ -169,7 +171,7 @@ func TestSingleFlight(t *testing.T) {
 	}
 }
 
-// TestFullStore reads through a store that keeps nothing: still no page is read twice for one reader.
+// TestFullStore checks that a reader fetches each page once even if nothing can be cached.
 func TestFullStore(t *testing.T) {
 	f := setup(t, 18*mib, func(_ *fetch.Config, c *blockstore.Config) { c.Tiers[0].CapacityBytes = mib })
 	w, err := f.store.NewWriter(blockstore.Ref{File: dfs.FileVersion{Inode: 99, Version: 1}, BlockSize: mib})
@@ -188,7 +190,7 @@ func TestFullStore(t *testing.T) {
 	}
 }
 
-// TestNoCache leaves the cache as it is, and uses what it has.
+// TestNoCache checks that a NO_CACHE read uses cached pages but adds none.
 func TestNoCache(t *testing.T) {
 	f := setup(t, 6*mib, nil)
 	f.ok(fetch.Request{Offset: 2 * mib, Length: mib})
@@ -203,7 +205,7 @@ func TestNoCache(t *testing.T) {
 	}
 }
 
-// TestPrefetch checks both kinds: what the request announces, and what reads in order promise.
+// TestReadahead checks that hints and sequential reads trigger readahead, and random reads do not.
 func TestPrefetch(t *testing.T) {
 	f := setup(t, 24*mib, nil)
 	f.ok(fetch.Request{Length: mib, Prefetch: 5 * mib})
@@ -234,7 +236,7 @@ func TestPrefetch(t *testing.T) {
 	}
 }
 
-// TestRefusals checks the kinds of what cannot be answered.
+// TestErrorKinds checks the error kinds of reads that cannot be served.
 func TestRefusals(t *testing.T) {
 	f := setup(t, 3*mib, nil)
 	want := func(what string, kind dfs.Kind, q fetch.Request) {
@@ -260,10 +262,10 @@ func TestRefusals(t *testing.T) {
 	f.ref.Length, f.ref.Version = 3*mib, 3
 	ufstest.Put(t.Context(), t, f.ufs.Store, "dir/file", make([]byte, 3*mib))
 	want("changed", dfs.Stale, fetch.Request{Length: 10})
-	want("changed, past the cache", dfs.Stale, fetch.Request{Length: 10, ReadType: dfs.ReadNoCache})
+	want("changed, NO_CACHE", dfs.Stale, fetch.Request{Length: 10, ReadType: dfs.ReadNoCache})
 }
 
-// plain hides what a store's readers know.
+// noFingerprintStore hides the fingerprints of an under store's readers.
 type plain struct{ ufs.Store }
 
 func (p plain) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
@@ -282,7 +284,7 @@ func TestFingerprintByStat(t *testing.T) {
 	}
 }
 
-// TestFaults reads through an under store that fails often, with the retry wrapper: every byte is right.
+// TestFaults checks that reads return correct data from a faulty under store wrapped with retries.
 func TestFaults(t *testing.T) {
 	f := setup(t, 12*mib, nil)
 	h := host.NewReal()
@@ -291,8 +293,8 @@ func TestFaults(t *testing.T) {
 	f.ok(fetch.Request{Length: 12 * mib})
 }
 
-// TestCloseIsNotTheUnderStore: a fetch that Close cuts off says Unavailable, so that clients ask another worker. Before this
-// test it blamed the under store, which ends a client's attempts.
+// TestCloseIsNotTheUnderStore checks that a fetch interrupted by Close returns Unavailable, so that
+// clients try another worker, rather than UnderStore.
 func TestCloseIsNotTheUnderStore(t *testing.T) {
 	f := setup(t, 2*mib, nil)
 	f.ufs.Store = hanging{f.ufs.Store}
@@ -307,7 +309,7 @@ func TestCloseIsNotTheUnderStore(t *testing.T) {
 	}
 }
 
-// hanging answers when its caller gives up.
+// hangingStore blocks in Open until the context ends.
 type hanging struct{ ufs.Store }
 
 func (hanging) Open(ctx context.Context, path string, _, _ int64) (io.ReadCloser, error) {
@@ -315,8 +317,8 @@ func (hanging) Open(ctx context.Context, path string, _, _ int64) (io.ReadCloser
 	return nil, dfs.Wrap(ctx.Err(), "open", path)
 }
 
-// TestFingerprintEachTime: a store whose readers have no fingerprint is asked for each read, not once for each version:
-// the content may change between two reads.
+// TestFingerprintEachTime checks that Stat is called for every read if the under store's readers
+// have no fingerprint.
 func TestFingerprintEachTime(t *testing.T) {
 	f := setup(t, 8*mib, nil)
 	inner := f.ufs.Store
@@ -329,7 +331,8 @@ func TestFingerprintEachTime(t *testing.T) {
 	}
 }
 
-// TestCanceledReader checks that a reader which gives up cuts nobody else off and holds nothing.
+// TestCanceledReader checks that a canceled reader does not affect other readers and releases its
+// memory.
 func TestCanceledReader(t *testing.T) {
 	f := setup(t, 8*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxBytes = 8 * mib })
 	f.ufs.delay = 50 * time.Millisecond

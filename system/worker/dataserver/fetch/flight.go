@@ -10,19 +10,19 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// pageKey names a page: start is its offset in the file, which is the same for all references of one version.
+// pageKey identifies a page by file version and start offset.
 type pageKey struct {
 	file  dfs.FileVersion
 	start int64
 }
 
-// flight is one page on its way from the under store. The fetcher's mu guards it.
+// pageFetch is an in-flight read of one page from the under store. It is guarded by the fetcher's
+// mu.
 //
-// A flight is in the map from its making until its page is in the store (or could not be kept). Once landed, its buffer
-// has one reference for the flight while it is in the map and one for each waiter.
-//
-// References of the buffer are what is easily lost: land takes one for each waiter under the same lock under which board
-// decides whether it is a waiter or takes a reference itself, so that none is counted twice or not at all.
+// It stays in Fetcher.inFlight until the page has been cached, or caching has failed. Once it is
+// done, its buffer has one reference for the map entry and one per waiter. complete takes the
+// references of existing waiters and addWaiter those of later ones, both under mu, so each waiter
+// gets exactly one.
 type flight struct {
 	key     pageKey
 	end     int64
@@ -31,26 +31,24 @@ type flight struct {
 	waiters int
 	buffer  *rpc.PageBuffer
 	err     error
-	gone    host.Event // set when it leaves the map; nil while nobody waits for that
+	gone    host.Event // set on removal from inFlight; allocated on demand
 }
 
-// InFlight is how many pages are on their way or being stored.
-// It is for reports and tests: the number may be another one when it is returned.
+// InFlight returns the number of pages being fetched or cached, for metrics and tests.
 func (f *Fetcher) InFlight() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.flights)
 }
 
-// newFlight puts a flight into the map. The caller holds mu.
-// Somebody must start it: a flight that nobody fetches would be waited for until its readers give up.
+// newPageFetch registers a fetch. The caller must hold mu, and must later start or fail the fetch.
 func (f *Fetcher) newFlight(key pageKey, end int64) *flight {
 	fl := &flight{key: key, end: end, landing: f.h.NewEvent()}
 	f.flights[key] = fl
 	return fl
 }
 
-// board joins a flight as a waiter. The caller holds mu.
+// addWaiter registers a reader of the page. The caller must hold mu.
 func (fl *flight) board() {
 	if fl.landed {
 		fl.buffer.Ref()
@@ -59,9 +57,8 @@ func (fl *flight) board() {
 	fl.waiters++
 }
 
-// wait returns the page's buffer, of which the caller has a reference.
-// With an error it has left the flight, and there is no buffer. A failed flight has none either: its error is that of
-// the fetch, the same for all who wait.
+// wait blocks until the page arrives and returns its buffer, which the caller must free. After an
+// error there is no buffer, and the caller is no longer a waiter.
 func (f *Fetcher) wait(ctx context.Context, fl *flight) (*rpc.PageBuffer, error) {
 	if err := fl.landing.Wait(ctx); err != nil {
 		f.leave(fl)
@@ -72,7 +69,7 @@ func (f *Fetcher) wait(ctx context.Context, fl *flight) (*rpc.PageBuffer, error)
 	return fl.buffer, fl.err
 }
 
-// leave undoes board, landed or not.
+// removeWaiter undoes addWaiter.
 func (f *Fetcher) leave(fl *flight) {
 	f.mu.Lock()
 	landed := fl.landed
@@ -85,7 +82,8 @@ func (f *Fetcher) leave(fl *flight) {
 	}
 }
 
-// land hands the page, or why there is none, to everyone who waits. A failed flight leaves the map at once.
+// complete delivers the page or an error to all waiters. A failed fetch is unregistered
+// immediately, so that the next read retries.
 func (f *Fetcher) land(fl *flight, buffer *rpc.PageBuffer, err error) {
 	f.mu.Lock()
 	fl.landed, fl.buffer, fl.err = true, buffer, err
@@ -105,8 +103,8 @@ func (f *Fetcher) land(fl *flight, buffer *rpc.PageBuffer, err error) {
 	}
 }
 
-// retire takes a flight whose page was stored, or could not be, out of the map.
-// Readers that have boarded keep their references; who comes later finds the page in the store, or begins a new flight.
+// unregister removes a successful fetch from inFlight after the attempt to cache its page. Waiters
+// keep their references to the buffer.
 func (f *Fetcher) retire(fl *flight) {
 	f.mu.Lock()
 	delete(f.flights, fl.key)
@@ -118,10 +116,9 @@ func (f *Fetcher) retire(fl *flight) {
 	}
 }
 
-// start fetches a run of flights, which are contiguous pages, in a task of its own: readers that give up do not cut
-// others off. after is called at its end.
-// It takes its own copy of ref, as the reader's may be gone before the task begins. Every flight of the run
-// lands, with a page or with an error, whatever becomes of the task.
+// start fetches a run of contiguous pages in a new goroutine, so that a canceled reader does not
+// affect others, and then calls after. Every fetch of the run is completed, with a page or an
+// error.
 func (f *Fetcher) start(name string, m *proto.FileRef, ref *blockstore.Ref, run []*flight, after func()) {
 	own := *ref
 	err := f.tasks.Go(f.ctx, name, func() error {
@@ -142,19 +139,20 @@ func (f *Fetcher) start(name string, m *proto.FileRef, ref *blockstore.Ref, run 
 	}
 }
 
-// closing is what readers are told by a worker that stops. Unavailable sends them on; the under store has done nothing wrong.
+// stoppingError returns the error for reads on a closed fetcher. Unavailable makes clients try
+// another worker.
 func closing() error {
-	return dfs.Errorf(dfs.Unavailable, "fetch", "", "the worker is stopping: ask another one")
+	return dfs.Errorf(dfs.Unavailable, "fetch", "", "the worker is stopping: use another worker")
 }
 
-// failRun lands flights without a page. That the fetch's own time ran out says nothing of the readers' deadlines, and
-// another worker would fare no better: it is the under store's fault.
+// failRun completes a run with an error. A timeout of the fetch is reported as UnderStore, because
+// it is unrelated to the readers' deadlines and another worker would not do better.
 func (f *Fetcher) failRun(run []*flight, err error) {
 	switch k := dfs.KindOf(err); {
-	case f.ctx.Err() != nil: // Close cut it off: another worker may well answer
+	case f.ctx.Err() != nil: // The fetcher was closed.
 		err = closing()
 	case k == dfs.DeadlineExceeded || k == dfs.Canceled:
-		err = dfs.Errorf(dfs.UnderStore, "fetch", "", "the under store did not answer within %v: try again", f.c.Timeout)
+		err = dfs.Errorf(dfs.UnderStore, "fetch", "", "the under store did not respond within %v: try again", f.c.Timeout)
 	}
 	for _, fl := range run {
 		f.land(fl, nil, err)

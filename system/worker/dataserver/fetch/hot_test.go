@@ -12,7 +12,8 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// onTwoTiers runs a test in virtual time. File 1 is pinned and fills the fast tier; pass reads the four blocks of file 2, which begin on the slow one.
+// onTwoTiers runs test in virtual time. File 1 is pinned and fills the fast tier. pass reads the
+// four blocks of file 2, which start on the slow tier.
 func onTwoTiers(t *testing.T, rate int64, test func(s *blockstore.Store, pass func(dfs.ReadType))) {
 	const page = dfs.PageSizeBytes
 	v, ctx := hosttest.NewVirtual(1), t.Context()
@@ -54,26 +55,27 @@ func onTwoTiers(t *testing.T, rate int64, test func(s *blockstore.Store, pass fu
 	}
 }
 
-// TestHotBlocksMoveUp: plain reads promote what they come back to, and no kind of read more than the budget has.
+// TestHotBlocksMoveUp checks which read types and repetitions promote blocks, and that promotion is
+// rate limited.
 func TestHotBlocksMoveUp(t *testing.T) {
 	for name, tt := range map[string]struct {
 		readType           dfs.ReadType
 		passes, rate, want int64
 	}{
-		"twice":             {dfs.ReadCache, 2, 0, 0},
-		"three times":       {dfs.ReadCache, 3, 0, 4},
-		"past the cache":    {dfs.ReadNoCache, 5, 0, 0},
-		"asked for":         {dfs.ReadCachePromote, 1, 0, 4},
-		"over budget":       {dfs.ReadCache, 5, 3 << 20, 3},
-		"asked over budget": {dfs.ReadCachePromote, 5, 1 << 20, 1},
-		"turned off":        {dfs.ReadCachePromote, 5, -1, 0},
+		"twice":                       {dfs.ReadCache, 2, 0, 0},
+		"three times":                 {dfs.ReadCache, 3, 0, 4},
+		"NO_CACHE":                    {dfs.ReadNoCache, 5, 0, 0},
+		"CACHE_PROMOTE":               {dfs.ReadCachePromote, 1, 0, 4},
+		"rate limited":                {dfs.ReadCache, 5, 3 << 20, 3},
+		"CACHE_PROMOTE, rate limited": {dfs.ReadCachePromote, 5, 1 << 20, 1},
+		"turned off":                  {dfs.ReadCachePromote, 5, -1, 0},
 	} {
 		onTwoTiers(t, tt.rate, func(s *blockstore.Store, pass func(dfs.ReadType)) {
 			s.Free(1, 0)
 			for range tt.passes {
 				pass(tt.readType)
 			}
-			pass(dfs.ReadNoCache) // what has moved has its bytes
+			pass(dfs.ReadNoCache) // Verify the data of promoted blocks.
 			if got := s.Counters.PromotedBlocks.Load(); got != tt.want {
 				t.Errorf("%s: %d blocks moved up, want %d", name, got, tt.want)
 			}
@@ -81,14 +83,15 @@ func TestHotBlocksMoveUp(t *testing.T) {
 	}
 }
 
-// TestHotWithoutRoom: a fast tier that can give nothing up does not make readers of hot blocks wait.
+// TestPromotionWithoutSpace checks that readers of hot blocks are not delayed when the fast tier
+// has nothing to evict.
 func TestHotWithoutRoom(t *testing.T) {
 	onTwoTiers(t, 0, func(s *blockstore.Store, pass func(dfs.ReadType)) {
 		for range 30 {
 			pass(dfs.ReadCache)
 		}
 		if got := s.Counters.PromotedBlocks.Load(); got != 0 {
-			t.Errorf("%d blocks took the place of pinned ones", got)
+			t.Errorf("%d blocks displaced pinned ones", got)
 		}
 	})
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// Keep caches a range and gives its bytes to nobody. It returns once all of it is in the store, with the number of bytes
-// that had to be fetched. ResourceExhausted says that the store has no room for it: a reader would still get the bytes, but
-// who asks to keep them has to know. Otherwise the errors are those of Read.
+// Prefetch caches a range and returns the number of bytes fetched. It blocks until the whole range
+// is cached. It returns ResourceExhausted if the store has no space, and otherwise the same errors
+// as Read.
 func (f *Fetcher) Keep(ctx context.Context, file *proto.FileRef, offset, length int64) (fetched int64, err error) {
 	ref, err := Ref(file)
 	if err != nil {
@@ -23,9 +23,9 @@ func (f *Fetcher) Keep(ctx context.Context, file *proto.FileRef, offset, length 
 	if offset >= ref.Length {
 		return 0, nil
 	}
-	end := offset + min(length, ref.Length-offset) // neither overflows
-	// A job asks for hundreds of blocks at once. Without a bound of their own they would have every fetch, and
-	// readers would queue behind all of them. The wait comes before pages are claimed, which readers would wait for, too.
+	end := offset + min(length, ref.Length-offset) // cannot overflow
+	// Load jobs request hundreds of blocks at once, so they get only a share of the fetch slots.
+	// Wait before registering any fetches, or readers of those pages would wait too.
 	weight := int64(1)
 	if end-offset >= keptRunBytes {
 		weight = longKeepWeight
@@ -58,27 +58,31 @@ func (f *Fetcher) Keep(ctx context.Context, file *proto.FileRef, offset, length 
 	return fetched, noRoom(file)
 }
 
-// longKeepWeight is for how many short ranges a long one counts. It waits for bandwidth and not for latency, so that fewer fill wire and disk.
+// longPrefetchWeight is the number of slots that a long range takes. Long ranges are bound by
+// bandwidth, so fewer of them saturate the network and disk.
 const longKeepWeight = 3
 
-// keepTries is how often missing pages are looked for: another reader's flight, which was relied on, may have failed.
+// prefetchAttempts is how often Prefetch looks for missing pages. A fetch started by another reader
+// may have failed.
 const keepTries = 3
 
-// keptRunBytes is how much Keep asks the under store for at a time: more than readers, since nobody waits for its first page. Each
-// request costs the store and the wire a pause; in runs of 8 MiB large files came a sixth slower.
+// prefetchRunBytes is the size of Prefetch's ranged reads. It is larger than for readers because
+// latency does not matter; with 8 MiB, large files loaded about a sixth slower.
 const keptRunBytes = 32 << 20
 
-// behindBytes is how far loads may be ahead of the disk, so that neither the wire nor the disk waits for the other's bad moments.
+// maxWriteBackBytes is how far prefetching may run ahead of write-back. It absorbs variations in
+// network and disk speed.
 const behindBytes = 1 << 30
 
-// writeBehind has a long range handed to the disk and then dropped from the machine's memory: a load of terabytes would else push out what is being read.
-// Ranges go whole, one after the other, which disks take faster than pieces of many in turns. It waits only while the disk is too far behind; an error is ctx's.
+// writeBehind flushes a range to disk and drops it from the page cache in the background, so that a
+// large load does not displace data that is being read. Ranges are flushed one at a time, which is
+// faster than interleaving them. It blocks only at maxWriteBackBytes, and fails only if ctx ends.
 func (f *Fetcher) writeBehind(ctx context.Context, ref *blockstore.Ref, offset, length int64) error {
 	weight := min(length, behindBytes)
 	if err := f.behind.Acquire(ctx, weight); err != nil {
 		return dfs.Wrap(err, "cache", ref.Name)
 	}
-	_ = f.tasks.Go(f.ctx, "write-back", func() error { // a worker that stops leaves it to the kernel
+	_ = f.tasks.Go(f.ctx, "write-back", func() error { // If the worker stops, the kernel flushes the data.
 		defer f.behind.Release(weight)
 		if f.writing.Lock(f.ctx) == nil {
 			defer f.writing.Unlock()
@@ -90,11 +94,12 @@ func (f *Fetcher) writeBehind(ctx context.Context, ref *blockstore.Ref, offset, 
 }
 
 func noRoom(file *proto.FileRef) error {
-	return dfs.Errorf(dfs.ResourceExhausted, "cache", file.UfsPath, "this worker has no room for it: free some files, or give it a larger tier")
+	return dfs.Errorf(dfs.ResourceExhausted, "cache", file.UfsPath, "this worker has no space for the file: free some files, or configure a larger tier")
 }
 
-// keepMissing fetches the pages of a range that are neither held nor in flight, run by run, and waits until they are stored. It holds no
-// page itself: so a few buffers go round, and what is written is still in the processor's cache.
+// prefetchMissing fetches the pages of a range that are neither cached nor in flight, run by run,
+// and waits until they are cached. It does not reference the page buffers, so they are reused while
+// still in the CPU cache.
 func (f *Fetcher) keepMissing(ctx context.Context, file *proto.FileRef, ref *blockstore.Ref, from, end int64) (fetched int64, err error) {
 	for at := from; at < end; {
 		var run []*flight
@@ -102,7 +107,7 @@ func (f *Fetcher) keepMissing(ctx context.Context, file *proto.FileRef, ref *blo
 			continue
 		}
 		if !ref.Persisted {
-			err := dfs.Errorf(dfs.NotFound, "cache", file.UfsPath, "the under store does not have it yet: persist it first")
+			err := dfs.Errorf(dfs.NotFound, "cache", file.UfsPath, "the file is not in the under store yet: persist it first")
 			f.failRun(run, err)
 			return fetched, err
 		}
@@ -129,7 +134,8 @@ func (f *Fetcher) keepMissing(ctx context.Context, file *proto.FileRef, ref *blo
 	return fetched, nil
 }
 
-// settled waits until a page is not in flight any more: it is in the store then, or could not be kept.
+// waitUnregistered blocks until a page is no longer in flight, which means that it was cached or
+// caching failed.
 func (f *Fetcher) settled(ctx context.Context, key pageKey) error {
 	var gone host.Event
 	f.mu.Lock()

@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// held is how many bytes of the file the store has now.
+// cachedBytes returns how many bytes of the file are cached.
 func (f *fixture) held() (n int64) {
 	f.Helper()
 	ref, err := fetch.Ref(f.ref)
@@ -31,7 +31,8 @@ func (f *fixture) held() (n int64) {
 	return n
 }
 
-// TestKeep: what was asked for is in the store at the moment of the answer, and only what was missing was fetched.
+// TestPrefetch checks that the range is cached when Prefetch returns, and that only missing pages
+// are fetched.
 func TestKeep(t *testing.T) {
 	const size = 20*mib + 777
 	f := setup(t, size, nil)
@@ -57,15 +58,16 @@ func TestKeep(t *testing.T) {
 	}
 }
 
-// TestKeepAsksSeldom: nobody waits for the first page of what is kept, so that one request may fetch more of it than for a reader.
+// TestPrefetchUsesLongRuns checks that Prefetch uses larger ranged reads than readers do.
 func TestKeepAsksSeldom(t *testing.T) {
 	f := setup(t, 30*mib, nil)
 	if n, err := f.fetcher.Keep(t.Context(), f.ref, 0, 30*mib); n != 30*mib || err != nil || f.ufs.opens.Load() != 1 {
-		t.Errorf("kept %d bytes with %d ranged reads, want one for all 30 MiB; %v", n, f.ufs.opens.Load(), err)
+		t.Errorf("prefetched %d bytes with %d ranged reads, want one for all 30 MiB; %v", n, f.ufs.opens.Load(), err)
 	}
 }
 
-// TestKeepTogether: many who ask for the same at the same time cost the under store one read, and all get what they were promised.
+// TestConcurrentPrefetch checks that concurrent prefetches of a range all succeed and fetch each
+// page once.
 func TestKeepTogether(t *testing.T) {
 	const size = 12 * mib
 	f := setup(t, size, nil)
@@ -86,14 +88,15 @@ func TestKeepTogether(t *testing.T) {
 	}
 }
 
-// TestKeepRefuses: no room, another content and a range that cannot be are told, and not taken for done.
+// TestPrefetchErrors checks the errors for a full store, an invalid request, a changed file and an
+// unpersisted file.
 func TestKeepRefuses(t *testing.T) {
 	const size = 20 * mib
 	f := setup(t, size, func(_ *fetch.Config, c *blockstore.Config) {
 		c.Tiers = []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 6 * mib}}
 	})
 	if n, err := f.fetcher.Keep(t.Context(), f.ref, 0, size); !dfs.IsKind(err, dfs.ResourceExhausted) {
-		t.Errorf("more than there is room for: %d, %v", n, err)
+		t.Errorf("range larger than the store: %d, %v", n, err)
 	}
 	if _, err := f.fetcher.Keep(t.Context(), f.ref, -1, 5); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a negative offset: %v", err)
@@ -103,15 +106,15 @@ func TestKeepRefuses(t *testing.T) {
 	}
 	f.ref.Version, f.ref.Fingerprint = 2, "another"
 	if _, err := f.fetcher.Keep(t.Context(), f.ref, 0, 5); !dfs.IsKind(err, dfs.Stale) {
-		t.Errorf("another content: %v", err)
+		t.Errorf("stale fingerprint: %v", err)
 	}
 	f.ref.Version, f.ref.Persisted = 3, false
 	if _, err := f.fetcher.Keep(t.Context(), f.ref, 0, 5); !dfs.IsKind(err, dfs.NotFound) {
-		t.Errorf("what the under store does not have: %v", err)
+		t.Errorf("unpersisted file: %v", err)
 	}
 }
 
-// slowBeyond is a store that answers for the first page alone, and tells of each other request.
+// firstPageStore serves reads at offset 0. It signals all other reads on a channel and blocks them.
 type slowBeyond struct {
 	ufs.Store
 	asked chan struct{}
@@ -125,7 +128,8 @@ func (s slowBeyond) Open(ctx context.Context, path string, offset, length int64)
 	return hanging{}.Open(ctx, path, offset, length)
 }
 
-// TestKeepLeavesFetchesToReaders: of four fetches a load has three for short ranges, or one for a long one; the rest of it waits.
+// TestPrefetchLeavesSlotsForReaders checks that of four fetch slots, Prefetch uses at most three
+// for short ranges or one for a long range.
 func TestKeepLeavesFetchesToReaders(t *testing.T) {
 	for _, test := range []struct{ ranges, pages int64 }{{3, 1}, {1, 32}} {
 		f := setup(t, 37*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxFetches = 4 })
@@ -145,12 +149,12 @@ func TestKeepLeavesFetchesToReaders(t *testing.T) {
 	}
 }
 
-// TestKeepLong: what was handed to the disk on the way is read from there, and not fetched again.
+// TestPrefetchLong checks that data remains cached after its write-back.
 func TestKeepLong(t *testing.T) {
 	const size = 33*mib + 5
 	f := setup(t, size, nil)
 	if n, err := f.fetcher.Keep(t.Context(), f.ref, 0, size); n != size || err != nil {
-		t.Fatalf("kept %d bytes: %v", n, err)
+		t.Fatalf("prefetched %d bytes: %v", n, err)
 	}
 	opens := f.ufs.opens.Load()
 	if f.ok(fetch.Request{Length: size}); f.ufs.opens.Load() != opens {

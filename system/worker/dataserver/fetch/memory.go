@@ -5,18 +5,17 @@ import (
 	"time"
 )
 
-// The memory for readers is a semaphore of bytes. A reader takes a run's worth when it misses, and gives it back when the
-// last page of the run was taken. In between it depends on its consumer, which is a client's stream: a client that keeps
-// its stream open and reads nothing would keep the memory as long, and MaxBytes/MaxRunBytes of those (32 by default) would
-// end all cold reads of the worker.
+// Reader memory is a semaphore of bytes. On a miss a reader acquires enough for one run, and
+// releases it after its consumer has received the last page. A client that keeps its stream open
+// without reading would hold that memory indefinitely, and MaxBytes/MaxRunBytes such clients (32 by
+// default) would block all cold reads.
 //
-// So while anybody waits for memory, one task looks at those who hold it, and takes back what stalled readers hold
-// (INV-4). Such a reader's stream goes on when its client does: what it had boarded it finds in the store, or asks the
-// under store for once more. Ending the stream instead would need a send that can be cut off from outside, and would hurt
-// clients that are only slow. What is bounded then by the number of streams is the one page that each is sending.
+// So while any reader waits for memory, a goroutine reclaims the buffers of stalled readers. When
+// such a client resumes, its reader finds the pages in the store or fetches them again. Closing the
+// stream instead would require an interruptible send and would penalize clients that are merely
+// slow.
 
-// acquire waits for memory for r, at most for r.ctx, and notes it as a holder.
-// want may be more than all there is: it is cut to MaxBytes.
+// acquire blocks until want bytes, capped at MaxBytes, are available for r, or r.ctx ends.
 func (f *Fetcher) acquire(r *reader, want int64) error {
 	if !f.memory.TryAcquire(want) {
 		f.mu.Lock()
@@ -42,7 +41,7 @@ func (f *Fetcher) acquire(r *reader, want int64) error {
 	return nil
 }
 
-// release gives back what r holds, if anything. The reader's own task calls it, and not during take.
+// release releases r's memory, if any. Only r's goroutine may call it, and not during consume.
 func (f *Fetcher) release(r *reader) {
 	f.mu.Lock()
 	held := f.forgetHolder(r)
@@ -50,7 +49,8 @@ func (f *Fetcher) release(r *reader) {
 	f.memory.Release(held)
 }
 
-// forgetHolder takes r from the holders and tells what it held, for the caller to release. The caller holds mu.
+// removeHolder removes r from holders and returns the bytes that the caller must release. The
+// caller must hold mu.
 func (f *Fetcher) forgetHolder(r *reader) (held int64) {
 	held, r.held = r.held, 0
 	if i := slices.Index(f.holders, r); i >= 0 {
@@ -59,7 +59,7 @@ func (f *Fetcher) forgetHolder(r *reader) (held int64) {
 	return held
 }
 
-// beginTake and endTake frame the time in which reclaim may empty r.
+// beginConsume and endConsume delimit the period in which reclaim may take r's memory.
 func (f *Fetcher) beginTake(r *reader) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -72,8 +72,8 @@ func (f *Fetcher) endTake(r *reader) {
 	r.taking = time.Time{}
 }
 
-// watch reclaims in a task of its own until nobody waits any more. The waiters keep their places in the semaphore's queue
-// meanwhile, which they would lose if they gave up to look for themselves.
+// startReclaimer runs reclaim periodically until no reader is waiting. A separate goroutine does
+// this so that the waiters keep their positions in the semaphore's queue.
 func (f *Fetcher) watch() {
 	err := f.tasks.Go(f.ctx, "reclaim memory", func() error {
 		for f.h.Sleep(f.ctx, f.c.StallTimeout/2) == nil {
@@ -90,16 +90,15 @@ func (f *Fetcher) watch() {
 		}
 		return nil
 	})
-	if err != nil { // the fetcher is closed
+	if err != nil { // The fetcher is closed.
 		f.mu.Lock()
 		f.watching = false
 		f.mu.Unlock()
 	}
 }
 
-// reclaim takes the memory of readers that have stood still for StallTimeout, and leaves their flights for them.
-// It takes everything of a stalled reader or nothing. The reader finds its list of flights empty when its consumer goes on, and
-// looks in the store as if it had just begun.
+// reclaim releases all memory and pending fetches of readers that have been stalled for
+// StallTimeout.
 func (f *Fetcher) reclaim() {
 	f.mu.Lock()
 	now := f.h.Now()
@@ -125,5 +124,5 @@ func (f *Fetcher) reclaim() {
 	}
 	f.memory.Release(bytes)
 	f.Counters.ReclaimedBytes.Add(bytes)
-	f.c.Logger.Warn("readers that take nothing lose their read-ahead, since others wait for its memory", "readers", len(stalled), "bytes", bytes)
+	f.c.Logger.Warn("reclaimed the buffers of stalled readers because other readers are waiting for memory", "readers", len(stalled), "bytes", bytes)
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// unit is the size of a block, and so of a page: vfs.Mem is slow with large ones under the race detector.
+// unit is the block and page size. It is small because vfs.Mem is slow under the race detector.
 const unit = 64 << 10
 
-// stalls is a fetcher in virtual time with room for two readers' runs, over files of content(inode).
+// stallFixture is a fetcher in virtual time with memory for two readers' runs.
 type stalls struct {
 	t       *testing.T
 	v       *hosttest.Virtual
@@ -34,7 +34,8 @@ func content(inode uint64) []byte {
 	return bytes.Repeat([]byte(fmt.Sprintf("%07d\n", inode)), 8*unit/8)
 }
 
-// inVirtualTime runs main with a fetcher, and checks at its end that nothing is held, nothing flies and nobody waits.
+// inVirtualTime runs main with a fetcher, and then checks that no memory, fetches or waiters
+// remain.
 func inVirtualTime(t *testing.T, capacity int64, main func(s *stalls)) {
 	t.Helper()
 	v := hosttest.NewVirtual(1)
@@ -71,7 +72,7 @@ func inVirtualTime(t *testing.T, capacity int64, main func(s *stalls)) {
 		_ = v.Sleep(context.Background(), s.fetcher.c.StallTimeout)
 		f := s.fetcher
 		if f.memory.Held() != 0 || len(f.holders) != 0 || f.waiting != 0 || f.watching {
-			t.Errorf("at the end: %d bytes held by %d readers, %d wait, watched: %v", f.memory.Held(), len(f.holders), f.waiting, f.watching)
+			t.Errorf("at the end: %d bytes held by %d readers, %d waiting, reclaimer running: %v", f.memory.Held(), len(f.holders), f.waiting, f.watching)
 		}
 		f.Close()
 		s.store.Close()
@@ -81,7 +82,8 @@ func inVirtualTime(t *testing.T, capacity int64, main func(s *stalls)) {
 	}
 }
 
-// read reads a whole file in a task of its own, calling pause before each piece is taken, and checks every byte.
+// read reads and verifies a whole file in a new goroutine, calling pause before it consumes each
+// piece.
 func (s *stalls) read(ctx context.Context, inode uint64, pause func(piece int)) (done host.Event, result *error) {
 	done, result = s.v.NewEvent(), new(error)
 	_ = s.tasks.Go(context.Background(), "reader", func() error {
@@ -107,9 +109,9 @@ func (s *stalls) read(ctx context.Context, inode uint64, pause func(piece int)) 
 	return done, result
 }
 
-// TestStalledReadersLoseTheirHold: readers that take nothing hold all of the memory; another one gets it soon after
-// StallTimeout, and theirs go on with the right bytes when they take again (INV-4). So it is with a store that has room
-// for what they had under way, and with one that has none.
+// TestStalledReadersLoseMemory checks that when stalled readers hold all memory, another reader
+// gets it soon after StallTimeout, and the stalled readers resume with correct data. It runs with a
+// large and a small store.
 func TestStalledReadersLoseTheirHold(t *testing.T) {
 	for _, capacity := range []int64{64 * unit, 16 * unit} {
 		inVirtualTime(t, capacity, func(s *stalls) {
@@ -123,7 +125,7 @@ func TestStalledReadersLoseTheirHold(t *testing.T) {
 			_, second := s.read(context.Background(), 2, stall)
 			_ = s.v.Sleep(context.Background(), time.Second)
 			if free := s.fetcher.memory.TryAcquire(unit); free {
-				t.Error("the stalled readers do not hold all")
+				t.Error("the stalled readers do not hold all memory")
 				s.fetcher.memory.Release(unit)
 			}
 			began := s.v.Now()
@@ -146,8 +148,8 @@ func TestStalledReadersLoseTheirHold(t *testing.T) {
 	}
 }
 
-// TestSlowReadersKeepTheirHold: who takes a piece now and then is slow and not stalled, however many wait; and who stalls
-// while nobody wants the memory keeps it.
+// TestSlowReadersKeepMemory checks that memory is not reclaimed from readers that make slow
+// progress, nor from a stalled reader while no other is waiting.
 func TestSlowReadersKeepTheirHold(t *testing.T) {
 	inVirtualTime(t, 64*unit, func(s *stalls) {
 		slow := func(int) { _ = s.v.Sleep(context.Background(), 3*time.Second) }
@@ -165,7 +167,7 @@ func TestSlowReadersKeepTheirHold(t *testing.T) {
 		})
 		_ = s.v.Sleep(context.Background(), time.Minute)
 		if s.fetcher.memory.Held() != 2*unit || s.fetcher.watching {
-			t.Errorf("alone, a stalled reader holds %d bytes, watched: %v", s.fetcher.memory.Held(), s.fetcher.watching)
+			t.Errorf("a lone stalled reader holds %d bytes, reclaimer running: %v", s.fetcher.memory.Held(), s.fetcher.watching)
 		}
 		if waitErr := done.Wait(context.Background()); waitErr != nil || *err != nil {
 			t.Error(waitErr, *err)
@@ -173,7 +175,8 @@ func TestSlowReadersKeepTheirHold(t *testing.T) {
 	})
 }
 
-// TestWaiterGivesUp: a reader whose time is up while it waits for memory says so, and leaves nothing behind.
+// TestMemoryWaitTimesOut checks that a reader whose deadline passes while it waits for memory
+// returns DeadlineExceeded and leaks nothing.
 func TestWaiterGivesUp(t *testing.T) {
 	inVirtualTime(t, 64*unit, func(s *stalls) {
 		goOn := s.v.NewEvent()
@@ -192,8 +195,8 @@ func TestWaiterGivesUp(t *testing.T) {
 	})
 }
 
-// TestStallsAtRandom: readers that stall, hurry and give up in any order get the right bytes or their own deadline, and
-// the memory is whole at the end.
+// TestStallsAtRandom checks that readers with random stalls and deadlines get correct data or
+// DeadlineExceeded, and leak no memory.
 func TestStallsAtRandom(t *testing.T) {
 	for seed := range uint64(4) {
 		inVirtualTime(t, []int64{64, 16}[seed%2]*unit, func(s *stalls) {

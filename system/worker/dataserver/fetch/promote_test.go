@@ -11,8 +11,8 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// TestPromotionsAreFew: blocks that are read with leave to promote move up beside the read, two at a time; those that find no place
-// stay where they are for a later read, and nobody waits.
+// TestPromotionConcurrency checks that at most two promotions run at a time, and that the others
+// are skipped without blocking the reader.
 func TestPromotionsAreFew(t *testing.T) {
 	const page = dfs.PageSizeBytes
 	v := hosttest.NewVirtual(1)
@@ -27,10 +27,10 @@ func TestPromotionsAreFew(t *testing.T) {
 		refOf := func(inode dfs.InodeID) *blockstore.Ref {
 			return &blockstore.Ref{File: dfs.FileVersion{Inode: inode, Version: 1}, Length: 4 * page, BlockSize: page, Persisted: true}
 		}
-		for inode := dfs.InodeID(1); inode <= 2; inode++ { // the first fills the fast tier
+		for inode := dfs.InodeID(1); inode <= 2; inode++ { // File 1 fills the fast tier.
 			for at := int64(0); at < 4*page; at += page {
 				if !store.Fill(context.Background(), refOf(inode), at, make([]byte, page)) {
-					t.Errorf("page %d of file %d is not kept", at/page, inode)
+					t.Errorf("page %d of file %d was not cached", at/page, inode)
 				}
 			}
 		}

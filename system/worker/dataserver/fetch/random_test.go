@@ -13,11 +13,11 @@ import (
 	"github.com/forebay/forebay/system/worker/dataserver/fetch"
 )
 
-// errEnough is a consumer's that wants no more.
+// errEnough is returned by a consumer that stops early.
 var errEnough = errors.New("enough")
 
-// TestReadersAtRandom: many readers of one file at once, of all types, some of which give up in the middle, with little memory and a store
-// that keeps a part of the file: whoever gets bytes gets the right ones, no reader waits for ever, and nothing is held by anybody at the end.
+// TestReadersAtRandom runs concurrent readers of all types, some of which stop early, with little
+// memory and a small store. It checks that data is correct, no reader hangs and nothing leaks.
 func TestReadersAtRandom(t *testing.T) {
 	const size, readers, each = 24*mib + 5, 6, 6
 	f := setup(t, size, func(fc *fetch.Config, bc *blockstore.Config) {
@@ -47,7 +47,7 @@ func TestReadersAtRandom(t *testing.T) {
 					if rnd.IntN(2) == 0 {
 						return errEnough
 					}
-					cancel() // the client is gone, and its stream has not noticed
+					cancel() // The client disconnected without a send error.
 					return nil
 				})
 				cancel()
@@ -62,10 +62,10 @@ func TestReadersAtRandom(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	if err := f.fetcher.Read(ctx, fetch.Request{File: f.ref, Length: size}, func(fetch.Piece) error { return nil }); err != nil {
-		t.Errorf("a reader who comes last: %v", err)
+		t.Errorf("final read: %v", err)
 	}
 	f.settle()
 	if n := f.fetcher.InFlight(); n != 0 {
-		t.Errorf("%d pages are on their way for nobody", n)
+		t.Errorf("%d fetches are still in flight", n)
 	}
 }

@@ -15,9 +15,8 @@ var stateShared = host.NewProbe("two readers share one fetch")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// reader answers one range. One task uses it.
-//
-// INV-3 in detail: a reader waits for memory only while it holds none, so that readers never wait for each other.
+// reader serves one range in one goroutine. It waits for memory only while it holds none, so
+// readers cannot deadlock.
 type reader struct {
 	f         *Fetcher
 	ctx       context.Context
@@ -26,20 +25,19 @@ type reader struct {
 	next, end int64
 	take      func(Piece) error
 
-	flights []*flight // boarded, for the pages from next on, without gaps
-	joined  int64     // the end of the last of them
+	flights []*flight // fetches awaited, for contiguous pages from next on
+	joined  int64     // end offset of the last of them
 	held    int64     // bytes of memory
-	bypass  bool      // the store holds the next page but cannot read it
+	bypass  bool      // the next page is cached but unreadable
 
-	// taking is when take was called while memory was held; zero when it is not being called. The fetcher's mu guards it.
-	// From then until take has returned, flights and held belong to whoever has that mu: reclaim may empty them (INV-4).
+	// consumingSince is when the current call of consume began, if the reader holds memory, and
+	// otherwise zero. It is guarded by the fetcher's mu. While it is set, mu also guards fetches
+	// and held, which reclaim may clear.
 	taking time.Time
 }
 
-// run answers page by page until the range ends. Each turn has either flights to take from, or looks in the store and
-// begins some: what the store gained or lost in between is seen at the next page.
-// The context is looked at for each page: a hit in memory waits for nothing, and a client that is gone would else be served to
-// the end of its range.
+// run serves the range page by page. It checks the context for each page, because cache hits never
+// block and would otherwise continue after the client has disconnected.
 func (r *reader) run() error {
 	for r.next < r.end {
 		if err := r.ctx.Err(); err != nil {
@@ -65,9 +63,8 @@ func (r *reader) run() error {
 	return nil
 }
 
-// fromStore answers the next page's part from the block store.
-// A page that is persisted and cannot be read is a miss: it is fetched, once, past the store (bypass). The error
-// is the caller's only when there is no other copy to be had. The buffer is the consumer's until take returns.
+// fromStore serves the next piece from the block store. If a persisted page cannot be read, it
+// counts as a miss and is fetched again.
 func (r *reader) fromStore() (hit bool, err error) {
 	start, pageEnd := r.ref.PageSpan(r.next)
 	end := min(pageEnd, r.end)
@@ -75,7 +72,7 @@ func (r *reader) fromStore() (hit bool, err error) {
 	defer buffer.Free()
 	crc, hit, err := r.f.c.Store.Read(r.ctx, r.ref, r.next, buffer.Bytes())
 	if err != nil && r.ref.Persisted && !r.q.CachedOnly && r.ctx.Err() == nil {
-		r.f.c.Logger.Warn("a cached page cannot be read: it is fetched", "file", r.q.File.UfsPath, "error", err)
+		r.f.c.Logger.Warn("cannot read a cached page; fetching it from the under store", "file", r.q.File.UfsPath, "error", err)
 		r.bypass = true
 		return false, nil
 	}
@@ -87,8 +84,8 @@ func (r *reader) fromStore() (hit bool, err error) {
 	return true, r.give(Piece{Offset: r.next, Data: buffer.Bytes(), Buffer: buffer, CRC32C: crc, Cached: true})
 }
 
-// give hands a piece over. Whoever takes it may take as long as it likes; what the reader holds it does not keep for ever
-// (INV-4), so flights and held may be gone when give returns.
+// deliver passes a piece to the consumer, which may block indefinitely. reclaim may have cleared
+// fetches and held by the time deliver returns.
 func (r *reader) give(p Piece) error {
 	r.next = p.Offset + int64(len(p.Data))
 	if r.held == 0 {
@@ -100,15 +97,15 @@ func (r *reader) give(p Piece) error {
 	return err
 }
 
-// miss begins to fetch what the store does not have.
-// NotFound is for clients to ask another worker; nothing was asked of the under store then.
+// miss starts fetching the next pages. It returns NotFound, which makes the client try another
+// worker, if they may not or cannot be fetched.
 func (r *reader) miss() error {
 	switch {
 	case r.q.CachedOnly:
 		return dfs.Errorf(dfs.NotFound, "read", r.q.File.UfsPath, "bytes at %d are not cached on this worker", r.next)
 	case !r.ref.Persisted:
 		return dfs.Errorf(dfs.NotFound, "read", r.q.File.UfsPath, "bytes at %d are not on this worker and the under store does not have "+
-			"them yet: ask a worker that holds the block", r.next)
+			"them yet: read from a worker that has the block", r.next)
 	case r.q.ReadType == dfs.ReadNoCache:
 		return r.passThrough()
 	}
@@ -118,20 +115,18 @@ func (r *reader) miss() error {
 	}
 	start, _ := r.ref.PageSpan(r.next)
 	r.join(start, want)
-	if len(r.flights) == 0 { // it was stored meanwhile
+	if len(r.flights) == 0 { // The page was cached in the meantime.
 		r.f.release(r)
 	}
 	return nil
 }
 
-// join boards flights for pages from at on, making those that are missing, for at most room bytes and up to the first
-// page that the store has.
-//
-// It is one step under the fetcher's lock: whether a page is in the store, in flight, or to be fetched is looked at and
-// settled before anybody else can look. Runs are begun behind it, since starting a task may wait.
+// join becomes a waiter for the pages from at on, registering new fetches where needed, for up to
+// limit bytes or up to the first cached page. The lookups and registrations happen in one critical
+// section. The fetches are started afterwards, because that may block.
 func (r *reader) join(at, room int64) {
-	var runs [][]*flight // new flights, each run contiguous
-	fresh := false       // the last run can be continued
+	var runs [][]*flight // new fetches, in contiguous runs
+	fresh := false       // whether the last run can be extended
 	r.f.mu.Lock()
 	for at < r.end && room > 0 {
 		start, end := r.ref.PageSpan(at)
@@ -164,9 +159,8 @@ func (r *reader) join(at, room int64) {
 	}
 }
 
-// fromFlight answers the next page's part from the first flight, after having more join behind the last.
-// Memory is given back as soon as no flight is left, so that a reader in the last page does not keep others
-// waiting. With an error the flight is left already (Fetcher.wait), and drop leaves the rest.
+// fromFetch serves the next piece from the first awaited fetch. It releases the reader's memory as
+// soon as no fetches remain, and joins more once half of a run has been consumed.
 func (r *reader) fromFlight() error {
 	fl := r.flights[0]
 	buffer, err := r.f.wait(r.ctx, fl)
@@ -187,7 +181,8 @@ func (r *reader) fromFlight() error {
 	return err
 }
 
-// joinMore keeps a long read's fetches ahead of its consumer, in the memory that the reader holds already.
+// joinMore keeps the fetches of a long read ahead of its consumer, within the memory that the
+// reader already holds.
 func (r *reader) joinMore() {
 	room := r.held - int64(len(r.flights))*dfs.PageSizeBytes
 	if room >= dfs.PageSizeBytes && r.joined < r.end && !r.f.c.Store.Has(r.ref, r.joined) {
@@ -195,9 +190,8 @@ func (r *reader) joinMore() {
 	}
 }
 
-// passThrough streams from the under store without keeping anything, up to the next page that is held.
-// Nothing of it is shared: NO_CACHE says that nobody else will want it. It holds one page, and no memory of the
-// fetcher's.
+// readUncached serves a NO_CACHE read directly from the under store, up to the next cached page.
+// The read is not shared with other readers and buffers only one page.
 func (r *reader) passThrough() error {
 	end := r.end
 	for at := r.next; at < r.end; {
@@ -230,9 +224,8 @@ func (r *reader) passThrough() error {
 	return nil
 }
 
-// drop leaves the flights that were not used.
-// It is called on every way out of Read. Flights go on without their readers, since their pages are wanted by the
-// store.
+// close stops waiting for the remaining fetches and releases the reader's memory. The fetches
+// continue and fill the cache.
 func (r *reader) drop() {
 	for _, fl := range r.flights {
 		r.f.leave(fl)

@@ -18,11 +18,9 @@ var (
 	pathFetchFails = host.NewBuggify("a fetch fails")
 )
 
-// fetch reads a run in one ranged read and stores it page by page.
-// Each page is handed to its readers as soon as it is there, and stored behind that: the store's disk does not make
-// them wait. It holds one page of memory at a time, besides what readers have a reference of.
-// An error in the middle fails the flights that have not landed; pages before it are good, since the fingerprint
-// was compared at the opening and the body is of one content.
+// fetch reads a run with one ranged read. It delivers each page to its waiters before caching it,
+// so they do not wait for the disk. An error fails only the remaining pages; earlier ones are valid
+// because the fingerprint was checked when the read was opened.
 func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*flight) {
 	start, end := run[0].key.start, run[len(run)-1].end
 	body, err := f.open(ctx, m, start, end-start)
@@ -47,33 +45,32 @@ func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.R
 	}
 }
 
-// readFull fills p. An object that ends early is another content than the reference names.
+// readFull fills p. It returns Stale if the object is shorter than the reference says.
 func (f *Fetcher) readFull(r io.Reader, p []byte, m *proto.FileRef, offset int64) error {
 	n, err := io.ReadFull(r, p)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		f.Counters.StaleReads.Add(1)
-		return stale(m, "it ends at %d, expected were %d bytes", offset+int64(n), m.Length)
+		return stale(m, "it ends at %d, expected %d bytes", offset+int64(n), m.Length)
 	}
 	return dfs.Wrap(err, "fetch", m.UfsPath)
 }
 
-// stale says that the under store has another content than the reference names. Only a new reference helps, so the
-// words say how to get one.
+// staleError returns a Stale error that explains how to obtain a current reference.
 func stale(m *proto.FileRef, format string, args ...any) error {
 	e := dfs.Errorf(dfs.Stale, "fetch", m.UfsPath, format, args...)
 	e.Detail = "the file changed in the under store (" + e.Detail + "): run `forebay fs load` on it, or sync its mount, and open it again"
 	return e
 }
 
-// open begins a ranged read and compares the fingerprint of what it reads with the reference's (INV-2).
-// The body is the caller's to close. With an error there is none.
+// open starts a ranged read and checks the object's fingerprint against the reference. The caller
+// must close the result.
 func (f *Fetcher) open(ctx context.Context, m *proto.FileRef, offset, length int64) (io.ReadCloser, error) {
 	store, err := f.c.Mount(ctx, dfs.MountID(m.MountId))
 	if err != nil {
 		return nil, dfs.Wrap(err, "fetch", m.UfsPath)
 	}
 	if pathFetchFails.Taken(f.h) {
-		return nil, dfs.Errorf(dfs.Unavailable, "fetch", m.UfsPath, "as if the under store did not answer")
+		return nil, dfs.Errorf(dfs.Unavailable, "fetch", m.UfsPath, "injected fault: the under store did not respond")
 	}
 	f.Counters.Fetches.Add(1)
 	body, err := store.Open(ctx, m.UfsPath, offset, length)
@@ -87,8 +84,9 @@ func (f *Fetcher) open(ctx context.Context, m *proto.FileRef, offset, length int
 	return body, nil
 }
 
-// checkFingerprint compares the reader's fingerprint, or for stores whose readers have none, that of Stat, asked after the
-// reader was opened: each time, since a content may change between two reads of the same version.
+// checkFingerprint compares got with the reference's fingerprint. If the under store's reader
+// provides none, it calls Stat. That must happen after every open, because the object may change
+// between reads.
 func (f *Fetcher) checkFingerprint(ctx context.Context, store ufs.Store, got string, m *proto.FileRef) error {
 	if m.Fingerprint == "" {
 		return nil
@@ -103,7 +101,7 @@ func (f *Fetcher) checkFingerprint(ctx context.Context, store ufs.Store, got str
 	if got != m.Fingerprint {
 		stateStale.Reached(f.h)
 		f.Counters.StaleReads.Add(1)
-		return stale(m, "fingerprint %s, expected was %s", got, m.Fingerprint)
+		return stale(m, "fingerprint %s, expected %s", got, m.Fingerprint)
 	}
 	return nil
 }

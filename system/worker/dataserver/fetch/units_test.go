@@ -14,8 +14,8 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// TestWindow: reads that follow each other double what is fetched ahead, up to MaxWindow; a jump begins anew, a hint counts at
-// once, and what cannot be fetched or kept has none.
+// TestReadaheadWindow checks that sequential reads double the window up to MaxWindow, a seek resets
+// it, a hint applies immediately, and uncacheable reads have none.
 func TestWindow(t *testing.T) {
 	const page = dfs.PageSizeBytes
 	f := New(hosttest.NewVirtual(1), Config{MaxWindow: 4 * page})
@@ -34,30 +34,30 @@ func TestWindow(t *testing.T) {
 	}
 	own := *ref
 	own.Persisted = false
-	for name, q := range map[string]*Request{"not kept": {ReadType: dfs.ReadNoCache, Prefetch: page}, "cached only": {CachedOnly: true, Prefetch: page}} {
+	for name, q := range map[string]*Request{"NO_CACHE": {ReadType: dfs.ReadNoCache, Prefetch: page}, "cached only": {CachedOnly: true, Prefetch: page}} {
 		if got := f.window(q, ref, page); got != 0 {
 			t.Errorf("%s: %d", name, got)
 		}
 	}
 	if got := f.window(&Request{Prefetch: page}, &own, page); got != 0 {
-		t.Errorf("of what no under store has: %d", got)
+		t.Errorf("unpersisted file: %d", got)
 	}
 }
 
-// TestRememberedFilesAreBounded: reads of ever new files do not grow what is remembered of them.
+// TestReadaheadStateIsBounded checks the limit on the number of files with readahead state.
 func TestRememberedFilesAreBounded(t *testing.T) {
 	f := New(hosttest.NewVirtual(1), Config{})
 	for i := range 3 * maxRemembered {
 		ref := &blockstore.Ref{File: dfs.FileVersion{Inode: dfs.InodeID(i), Version: 1}, Length: 100 * dfs.PageSizeBytes, Persisted: true}
 		f.window(&Request{}, ref, dfs.PageSizeBytes)
 		if len(f.streams) > maxRemembered {
-			t.Fatalf("%d files are remembered", len(f.streams))
+			t.Fatalf("%d files have readahead state", len(f.streams))
 		}
 	}
 }
 
-// TestFailedRunKinds: what a failed fetch tells its readers: their own deadline is never meant by the fetch's, an error of the
-// store passes as it is, and a fetcher that is being closed sends them to another worker. No flight stays in the map.
+// TestFailedRunKinds checks that a fetch timeout becomes UnderStore, other errors pass through, a
+// closed fetcher returns Unavailable, and failed fetches are unregistered.
 func TestFailedRunKinds(t *testing.T) {
 	for _, test := range []struct {
 		name   string
@@ -66,11 +66,11 @@ func TestFailedRunKinds(t *testing.T) {
 		want   dfs.Kind
 		word   string
 	}{
-		{"time is up", false, dfs.Errorf(dfs.DeadlineExceeded, "read", "o", "late"), dfs.UnderStore, "within 3s"},
+		{"timeout", false, dfs.Errorf(dfs.DeadlineExceeded, "read", "o", "late"), dfs.UnderStore, "within 3s"},
 		{"canceled inside", false, dfs.Errorf(dfs.Canceled, "read", "o", "late"), dfs.UnderStore, "within 3s"},
-		{"the store's own", false, dfs.Errorf(dfs.PermissionDenied, "read", "o", "no"), dfs.PermissionDenied, "no"},
-		{"closing", true, dfs.Errorf(dfs.Canceled, "read", "o", "cut off"), dfs.Unavailable, "another one"},
-		{"closing hides all", true, dfs.Errorf(dfs.PermissionDenied, "read", "o", "no"), dfs.Unavailable, "another one"},
+		{"under store error", false, dfs.Errorf(dfs.PermissionDenied, "read", "o", "no"), dfs.PermissionDenied, "no"},
+		{"closing", true, dfs.Errorf(dfs.Canceled, "read", "o", "cut off"), dfs.Unavailable, "another worker"},
+		{"closing overrides other errors", true, dfs.Errorf(dfs.PermissionDenied, "read", "o", "no"), dfs.Unavailable, "another worker"},
 	} {
 		v := hosttest.NewVirtual(1)
 		err := v.Run(func() {
@@ -93,7 +93,7 @@ func TestFailedRunKinds(t *testing.T) {
 				}
 			}
 			if n := f.InFlight(); n != 0 {
-				t.Errorf("%s: %d flights are left", test.name, n)
+				t.Errorf("%s: %d fetches are left", test.name, n)
 			}
 		})
 		if err != nil {
@@ -102,8 +102,8 @@ func TestFailedRunKinds(t *testing.T) {
 	}
 }
 
-// TestReadFull: pages are filled through short reads; an object that ends early is another content (Stale, and counted), and
-// any other error is the store's.
+// TestReadFull checks that readFull handles short reads, returns Stale for a truncated object and
+// passes other errors through.
 func TestReadFull(t *testing.T) {
 	f := New(hosttest.NewVirtual(1), Config{})
 	m := &proto.FileRef{UfsPath: "dir/o", Length: 10}
@@ -124,7 +124,7 @@ func TestReadFull(t *testing.T) {
 	}
 }
 
-// TestRefOfAMessage: a reference that makes no sense is refused before anything is looked at.
+// TestRef checks that Ref rejects invalid references and converts valid ones.
 func TestRefOfAMessage(t *testing.T) {
 	const block = 4 * dfs.PageSizeBytes
 	for name, m := range map[string]*proto.FileRef{
