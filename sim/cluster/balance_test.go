@@ -130,7 +130,7 @@ func newUnbalancedCluster(t *testing.T) *testCluster {
 // map.
 func (b *testCluster) blocksOnWorkers() (n int) {
 	for i := range b.c.Workers {
-		n += b.c.Worker(i).Store().Blocks()
+		n += b.c.Worker(i).Store().NumBlocks()
 	}
 	return n
 }

@@ -33,12 +33,12 @@ func (c *Cluster) inventory(i int) func(*blockstore.Store) worker.Inventory {
 	}
 }
 
-// HeldBatch implements worker.Inventory.
-func (l *syntheticInventory) HeldBatch(
+// ListBlocks implements worker.Inventory.
+func (l *syntheticInventory) ListBlocks(
 	from blockstore.Cursor, limit int,
-) (batch []blockstore.Held, next blockstore.Cursor, more bool) {
+) (batch []blockstore.CachedFile, next blockstore.Cursor, more bool) {
 	if from.File.Inode < firstSyntheticInode {
-		if batch, next, more = l.Store.HeldBatch(from, limit); more {
+		if batch, next, more = l.Store.ListBlocks(from, limit); more {
 			return batch, next, more
 		}
 	}
@@ -51,7 +51,7 @@ func (l *syntheticInventory) HeldBatch(
 	}
 	end := min(at+limit, l.blocks)
 	for ; at < end; at++ {
-		batch = append(batch, blockstore.Held{File: l.file(at), Blocks: firstBlock})
+		batch = append(batch, blockstore.CachedFile{File: l.file(at), Blocks: firstBlock})
 	}
 	return batch, blockstore.Cursor{File: l.file(end)}, end < l.blocks
 }

@@ -18,8 +18,8 @@ func TestSyntheticInventory(t *testing.T) {
 			l := &syntheticInventory{Store: emptyStore(t), blocks: 100, worker: i, workers: 3}
 			var from blockstore.Cursor
 			for more := true; more; {
-				var batch []blockstore.Held
-				batch, from, more = l.HeldBatch(from, limit)
+				var batch []blockstore.CachedFile
+				batch, from, more = l.ListBlocks(from, limit)
 				n := 0
 				for _, f := range batch {
 					for _, index := range f.Blocks {

@@ -136,8 +136,8 @@ func (b *testCluster) checkTwoReplicas(ctx context.Context, p dfs.Path) error {
 		return err
 	}
 	died := b.c.Worker(1).Store()
-	had := died.Blocks()
-	if _, err = b.client.Cache(ctx, s, 2); err == nil && len(blocks[0].Workers)+died.Blocks()-had != 2 {
+	had := died.NumBlocks()
+	if _, err = b.client.Cache(ctx, s, 2); err == nil && len(blocks[0].Workers)+died.NumBlocks()-had != 2 {
 		return fmt.Errorf("%s is only on %v", p, blocks[0].Workers)
 	}
 	return err

@@ -93,7 +93,7 @@ func TestFailoverReportsNoLostFiles(t *testing.T) {
 	})
 	// One worker stays up, because a leader with no workers waits indefinitely.
 	for i, w := range b.c.Workers {
-		if b.c.Worker(i).Store().Blocks() > 0 {
+		if b.c.Worker(i).Store().NumBlocks() > 0 {
 			w.Crash()
 		}
 	}

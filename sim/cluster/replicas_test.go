@@ -103,7 +103,7 @@ func TestUnpersistedReplicasAreKept(t *testing.T) {
 			return err
 		}
 		_, err = b.client.Spread(ctx, s, 3)
-		b.c.Workers[0].Go("drop", func() { b.c.Worker(0).Store().Shed(s.File(), []uint32{0}) })
+		b.c.Workers[0].Go("drop", func() { b.c.Worker(0).Store().DropReplicas(s.File(), []uint32{0}) })
 		return err
 	})
 	b.advance(30 * time.Second)

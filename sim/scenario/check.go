@@ -463,7 +463,7 @@ var leaveCachedBlocks = []string{
 // unpersisted blocks are never evicted, so they must be dropped when their file is removed or
 // overwritten, even under faults. Other blocks of a removed file must be dropped only if the run
 // had no fault and none of leaveCachedBlocks, and the file was not read just before its removal.
-func (r *run) mustBeDropped(f blockstore.Held, there map[dfs.InodeID]uint32) bool {
+func (r *run) mustBeDropped(f blockstore.CachedFile, there map[dfs.InodeID]uint32) bool {
 	version, ok := there[f.File.Inode]
 	if f.Unpersisted || f.Pinned {
 		return !ok || version != beingWritten && version != f.File.Version
@@ -476,10 +476,10 @@ func (r *run) mustBeDropped(f blockstore.Held, there map[dfs.InodeID]uint32) boo
 
 // heldBlocks returns the complete blocks on all running workers. No goroutine runs meanwhile, so
 // the result is a consistent snapshot.
-func (r *run) heldBlocks() (all []blockstore.Held) {
+func (r *run) heldBlocks() (all []blockstore.CachedFile) {
 	for i := range r.cluster.Workers {
 		if w := r.cluster.Worker(i); w != nil {
-			batch, _, _ := w.Store().HeldBatch(blockstore.Cursor{}, 1<<30)
+			batch, _, _ := w.Store().ListBlocks(blockstore.Cursor{}, 1<<30)
 			all = append(all, batch...)
 		}
 	}

@@ -104,7 +104,7 @@ func (r *run) blockOn(worker int, b dfs.BlockID) (held, protected bool) {
 	if w == nil {
 		return false, false
 	}
-	next, _, _ := w.Store().HeldBatch(blockstore.Cursor{File: b.File, Index: b.Index}, 1)
+	next, _, _ := w.Store().ListBlocks(blockstore.Cursor{File: b.File, Index: b.Index}, 1)
 	held = len(next) > 0 && next[0].File == b.File && next[0].Blocks[0] == b.Index
 	return held, held && next[0].Unpersisted
 }

@@ -226,7 +226,7 @@ func cloneWorker(r *run, f Fault, n int) func() {
 	r.restart(j)
 	return func() {
 		clone := r.cluster.Worker(j)
-		refused := clone != nil && clone.Refused() != nil && original.Refused() == nil
+		refused := clone != nil && clone.Rejection() != nil && original.Rejection() == nil
 		if refused {
 			probeCloneRefused.Reached(node)
 		} else if alone && r.report.Faults == faults && r.w.Sched.Elapsed()-began > time.Second {

@@ -202,7 +202,7 @@ func TestWipedMaster(t *testing.T) {
 	s.stop(w)
 	s.must(os.Remove(s.path("w1/cluster.id")))
 	w = s.worker(0)
-	workertest.WaitFor(t, "a refusal", func() bool { return w.worker.Refused() != nil })
+	workertest.WaitFor(t, "a refusal", func() bool { return w.worker.Rejection() != nil })
 	s.stop(w)
 	s.must(os.Remove(s.path("w1/ssd/tier.id")))
 	_, err = s.tryWorker(0, nil)
@@ -350,7 +350,7 @@ func TestRestoreTwice(t *testing.T) {
 		if now := w.worker.Cluster(); now.ID != before.ID || now.Generation <= before.Generation {
 			t.Fatalf("cluster %v after %v", now, before)
 		}
-		held, _, _ := w.worker.Store().HeldBatch(blockstore.Cursor{}, 100)
+		held, _, _ := w.worker.Store().ListBlocks(blockstore.Cursor{}, 100)
 		for _, h := range held {
 			for _, old := range discarded {
 				if h.File.Inode == old.ID && h.File.Version == old.Version && old.Version > m.baseVersion(s) {

@@ -105,7 +105,7 @@ func (w *Worker) open(c *config.Worker, stores *opener, reg *metrics.Registry, l
 		return err
 	}
 	exportWorker(reg.Part("worker"), w.worker)
-	w.http, err = startHTTP(c.HTTP, reg, nil, w.worker.Refused)
+	w.http, err = startHTTP(c.HTTP, reg, nil, w.worker.Rejection)
 	return err
 }
 

@@ -15,18 +15,18 @@ import (
 
 // Names of the records in a worker's directory.
 const (
-	clusterFile = "cluster.id"   // holds a dfs.Cluster
-	seenFile    = "cluster.seen" // holds a historyPosition
+	clusterFile  = "cluster.id"   // holds a dfs.Cluster
+	positionFile = "cluster.seen" // holds a historyPosition
 )
 
 // historyPosition is the latest position in the journal that a leader has reported to the worker.
-type seenPosition struct {
+type historyPosition struct {
 	Cluster                 dfs.Cluster
 	Number, Epoch, Sequence uint64
 }
 
 // rejection records why the leader rejected the worker's registration.
-type refusal struct {
+type rejection struct {
 	err      error
 	diverged bool // the leader has the same cluster identity but a different history
 }
@@ -36,8 +36,8 @@ type refusal struct {
 func (w *Worker) Cluster() dfs.Cluster { return *w.cluster.Load() }
 
 // Rejection returns the reason why the leader rejected this worker, or nil if it did not.
-func (w *Worker) Refused() error {
-	if r := w.refusal.Load(); r != nil {
+func (w *Worker) Rejection() error {
+	if r := w.rejection.Load(); r != nil {
 		return r.err
 	}
 	return nil
@@ -61,7 +61,7 @@ func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err e
 		w.store.Close()
 		return err
 	}
-	w.stampTiers()
+	w.recordClusterInTiers()
 	return nil
 }
 
@@ -73,8 +73,8 @@ func (w *Worker) loadCluster() error {
 		return tier.Convert(err, "start worker", w.c.Dir)
 	}
 	w.cluster.Store(&cluster)
-	if readRecord(disk.Of(w.h), w.c.Dir, seenFile, &w.seen) != nil {
-		w.seen = seenPosition{} // The position is only an additional check.
+	if readRecord(disk.Of(w.h), w.c.Dir, positionFile, &w.lastPosition) != nil {
+		w.lastPosition = historyPosition{} // The position is only an additional check.
 	}
 	return nil
 }
@@ -85,7 +85,7 @@ func (w *Worker) loadCluster() error {
 func (w *Worker) checkCaller(caller dfs.Cluster) error {
 	const op = "check cluster ID"
 	ours := w.Cluster()
-	if r := w.refusal.Load(); r != nil && r.diverged {
+	if r := w.rejection.Load(); r != nil && r.diverged {
 		return r.err
 	}
 	switch {
@@ -107,7 +107,7 @@ func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
 	ctx, cancel := w.h.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	request := &proto.IdentifyRequest{Worker: w.info(), Cluster: rpc.ClusterToProto(w.Cluster())}
-	if s := w.seen; s.Number > 0 && s.Cluster == w.Cluster() {
+	if s := w.lastPosition; s.Number > 0 && s.Cluster == w.Cluster() {
 		request.Seen = &proto.HistoryPosition{Number: s.Number, Epoch: s.Epoch, Sequence: s.Sequence}
 	}
 	response, err := stub.Identify(ctx, request)
@@ -115,7 +115,7 @@ func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
 		return err
 	}
 	if err := rpc.ErrorFromProto(response.Refusal); err != nil {
-		if old := w.refusal.Swap(&refusal{err, response.Diverged}); old == nil || old.err.Error() != err.Error() {
+		if old := w.rejection.Swap(&rejection{err, response.Diverged}); old == nil || old.err.Error() != err.Error() {
 			w.log.Error("the leader rejected this worker", "error", err)
 		}
 		return err
@@ -123,8 +123,8 @@ func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
 	if err := w.join(response); err != nil {
 		return err
 	}
-	w.refusal.Store(nil)
-	w.notePosition(response.Position)
+	w.rejection.Store(nil)
+	w.recordPosition(response.Position)
 	return nil
 }
 
@@ -149,26 +149,26 @@ func (w *Worker) join(leader *proto.IdentifyResponse) error {
 		return tier.Convert(err, "record the cluster ID", w.c.Dir)
 	}
 	w.cluster.Store(&cluster)
-	w.stampTiers()
+	w.recordClusterInTiers()
 	w.log.Info("joined the cluster", "cluster", cluster.String())
 	return nil
 }
 
 // recordPosition stores a journal position reported by a leader. The position is written to disk
 // once per leader term and when the worker stops. Only the report loop may call it.
-func (w *Worker) notePosition(p *proto.HistoryPosition) {
-	old := w.seen
+func (w *Worker) recordPosition(p *proto.HistoryPosition) {
+	old := w.lastPosition
 	if p == nil || old.Cluster == w.Cluster() && p.Number < old.Number {
 		return
 	}
-	w.seen = seenPosition{w.Cluster(), p.Number, p.Epoch, p.Sequence}
-	if old.Cluster != w.seen.Cluster || old.Number != p.Number {
-		w.saveSeen()
+	w.lastPosition = historyPosition{w.Cluster(), p.Number, p.Epoch, p.Sequence}
+	if old.Cluster != w.lastPosition.Cluster || old.Number != p.Number {
+		w.savePosition()
 	}
 }
 
-func (w *Worker) saveSeen() {
-	if err := writeRecord(disk.Of(w.h), w.c.Dir, seenFile, w.seen); err != nil {
+func (w *Worker) savePosition() {
+	if err := writeRecord(disk.Of(w.h), w.c.Dir, positionFile, w.lastPosition); err != nil {
 		w.log.Warn("cannot record the masters' position", "directory", w.c.Dir, "error", err)
 	}
 }

@@ -17,7 +17,7 @@ func (w *Worker) commandLoop() {
 		if err != nil {
 			return
 		}
-		if err := w.do(c); err != nil && w.ctx.Err() == nil {
+		if err := w.execute(c); err != nil && w.ctx.Err() == nil {
 			w.log.Warn("a command from the master failed", "command", c.Action.String(), "inode", c.Inode, "version", c.Version, "error", err)
 		}
 	}
@@ -25,13 +25,13 @@ func (w *Worker) commandLoop() {
 
 // execute runs one command. Commands are idempotent, and it is not an error if the worker does not
 // have the file. An unknown command returns UnsupportedFeature.
-func (w *Worker) do(c *proto.WorkerCommand) error {
+func (w *Worker) execute(c *proto.WorkerCommand) error {
 	inode := dfs.InodeID(c.Inode)
 	switch c.Action {
 	case proto.WorkerCommand_FREE:
 		w.store.Free(inode, c.Version)
 	case proto.WorkerCommand_DROP:
-		w.store.Shed(dfs.FileVersion{Inode: inode, Version: c.Version}, c.Blocks)
+		w.store.DropReplicas(dfs.FileVersion{Inode: inode, Version: c.Version}, c.Blocks)
 	case proto.WorkerCommand_PIN:
 		return w.store.SetPinned(w.ctx, inode, c.Version, true)
 	case proto.WorkerCommand_UNPIN:
@@ -39,9 +39,9 @@ func (w *Worker) do(c *proto.WorkerCommand) error {
 	case proto.WorkerCommand_SET_PERSISTED:
 		return w.store.SetPersisted(w.ctx, inode, c.Version)
 	case proto.WorkerCommand_PERSIST:
-		w.persist.begin(c)
+		w.persist.start(c)
 	case proto.WorkerCommand_REFRESH_MOUNTS:
-		return w.tasks.Go(w.ctx, "refresh-mounts", func() error { w.refreshMounts(); return nil })
+		return w.group.Go(w.ctx, "refresh-mounts", func() error { w.refreshMounts(); return nil })
 	default:
 		return dfs.Errorf(dfs.UnsupportedFeature, "do command", c.Action.String(), "the master is newer than this worker: upgrade it")
 	}

@@ -24,7 +24,7 @@ const (
 // loadIdentity locks the worker's directory and returns the worker ID, which it generates at the
 // first start. It takes the lock first so that two processes cannot each generate an ID. The caller
 // must close the lock when the worker stops.
-func identity(h host.Host, dir string) (id dfs.WorkerID, lock io.Closer, err error) {
+func loadIdentity(h host.Host, dir string) (id dfs.WorkerID, lock io.Closer, err error) {
 	const op = "start worker"
 	fs := disk.Of(h)
 	if err := disk.MakePrivateDir(fs, dir); err != nil {

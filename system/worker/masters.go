@@ -15,26 +15,26 @@ const callTimeout = 5 * time.Second
 
 // masterClient sends RPCs to the current leader. The report loop and the mount cache share one. It
 // keeps a connection open to every master that it has contacted.
-type masters struct {
+type masterClient struct {
 	h        host.Host
 	finder   *rpc.LeaderFinder
 	pool     *rpc.Pool
 	attempts int // per call
 }
 
-func newMasters(h host.Host, addresses []string, pin *rpc.ClusterPin) *masters {
-	return &masters{
+func newMasterClient(h host.Host, addresses []string, pin *rpc.ClusterPin) *masterClient {
+	return &masterClient{
 		h: h, finder: rpc.NewLeaderFinder(addresses), pool: rpc.NewPinnedPool(h, pin), attempts: 2*len(addresses) + 1,
 	}
 }
 
-func (m *masters) close() { _ = m.pool.Close() } // no RPCs are in flight
+func (m *masterClient) close() { _ = m.pool.Close() } // no RPCs are in flight
 
 // call runs do against the leader, trying each master up to about twice. It moves on to another
 // master after NotLeader, Unavailable, DeadlineExceeded and UnsupportedFeature (during an upgrade
 // another master may support the RPC), and returns any other error immediately. ctx bounds all
 // attempts together; do must set its own timeout for each.
-func (m *masters) call(ctx context.Context, do func(ctx context.Context, stub proto.BlocksClient) error) error {
+func (m *masterClient) call(ctx context.Context, do func(ctx context.Context, stub proto.BlocksClient) error) error {
 	var err error
 	for range m.attempts {
 		address := m.finder.Leader()
@@ -55,7 +55,7 @@ func (m *masters) call(ctx context.Context, do func(ctx context.Context, stub pr
 }
 
 // callOne runs do against the master at address and converts the error to a dfs.Error.
-func (m *masters) callOne(ctx context.Context, address string, do func(ctx context.Context, stub proto.BlocksClient) error) error {
+func (m *masterClient) callOne(ctx context.Context, address string, do func(ctx context.Context, stub proto.BlocksClient) error) error {
 	conn, err := m.pool.Get(address)
 	if err != nil {
 		return err
@@ -64,7 +64,7 @@ func (m *masters) callOne(ctx context.Context, address string, do func(ctx conte
 }
 
 // mounts returns the under-store mount with the given ID, or all mounts if id is 0.
-func (m *masters) mounts(ctx context.Context, id dfs.MountID) (mounts []*proto.Mount, err error) {
+func (m *masterClient) mounts(ctx context.Context, id dfs.MountID) (mounts []*proto.Mount, err error) {
 	err = m.call(ctx, func(ctx context.Context, stub proto.BlocksClient) error {
 		ctx, cancel := m.h.WithTimeout(ctx, callTimeout)
 		defer cancel()

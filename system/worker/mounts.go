@@ -28,23 +28,23 @@ type mountCache struct {
 	log   *slog.Logger
 	// openLocks ensure that concurrent readers of a mount open its under store only once. They are
 	// striped by mount ID, so that requests with invalid IDs cannot allocate more locks.
-	opening [64]*host.Mutex
+	openLocks [64]*host.Mutex
 
 	mu     sync.Mutex
-	stores map[dfs.MountID]*mounted
+	stores map[dfs.MountID]*mountEntry
 	closed bool
 }
 
-type mounted struct {
+type mountEntry struct {
 	mount *proto.Mount
 	store ufs.Store
 }
 
 func newMountCache(h host.Host, open func(context.Context, *proto.Mount) (ufs.Store, error),
 	fetch func(context.Context, dfs.MountID) ([]*proto.Mount, error), log *slog.Logger) *mountCache {
-	c := &mountCache{h: h, open: open, fetch: fetch, log: log, stores: map[dfs.MountID]*mounted{}}
-	for i := range c.opening {
-		c.opening[i] = host.NewMutex(h)
+	c := &mountCache{h: h, open: open, fetch: fetch, log: log, stores: map[dfs.MountID]*mountEntry{}}
+	for i := range c.openLocks {
+		c.openLocks[i] = host.NewMutex(h)
 	}
 	return c
 }
@@ -66,7 +66,7 @@ func (c *mountCache) get(ctx context.Context, id dfs.MountID) (ufs.Store, error)
 	if s := c.cached(id); s != nil {
 		return s, nil
 	}
-	one := c.opening[id%dfs.MountID(len(c.opening))]
+	one := c.openLocks[id%dfs.MountID(len(c.openLocks))]
 	if err := one.Lock(ctx); err != nil {
 		return nil, dfs.Wrap(err, "open under store", "")
 	}
@@ -102,7 +102,7 @@ func (c *mountCache) add(ctx context.Context, m *proto.Mount) (ufs.Store, error)
 		_ = store.Close()
 		return nil, dfs.Errorf(dfs.Unavailable, "open under store", m.Uri, "the worker is stopping: use another worker")
 	}
-	c.stores[dfs.MountID(m.Id)] = &mounted{m, store}
+	c.stores[dfs.MountID(m.Id)] = &mountEntry{m, store}
 	return store, nil
 }
 
@@ -169,7 +169,7 @@ func (w *Worker) refreshMounts() {
 	}
 	if dropped := w.mounts.refresh(mounts); len(dropped) > 0 {
 		// Go cannot fail on an unlimited group. Stop waits for this goroutine.
-		_ = w.tasks.Go(w.ctx, "close-stores", func() error {
+		_ = w.group.Go(w.ctx, "close-stores", func() error {
 			_ = w.h.Sleep(w.ctx, closeGrace) // returns early if the worker stops
 			for _, s := range dropped {
 				_ = s.Close()

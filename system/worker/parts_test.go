@@ -36,17 +36,17 @@ func (h diskHost) FileSystem() host.FileSystem { return h.fs }
 func TestIdentitySurvives(t *testing.T) {
 	memory := vfs.NewMem()
 	h := diskHost{hosttest.NewVirtual(1), memory}
-	first, lock, err := identity(h, "/state")
+	first, lock, err := loadIdentity(h, "/state")
 	if err != nil || !strings.HasPrefix(string(first), "worker-") {
 		t.Fatalf("%q, %v", first, err)
 	}
-	if _, _, err := identity(h, "/state"); !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), "in use") {
+	if _, _, err := loadIdentity(h, "/state"); !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("a second worker in the directory: %v", err)
 	}
 	if err := lock.Close(); err != nil {
 		t.Fatal(err)
 	}
-	again, lock, err := identity(h, "/state")
+	again, lock, err := loadIdentity(h, "/state")
 	if err != nil || again != first {
 		t.Errorf("after a restart: %q, %v; it was %q", again, err, first)
 	}
@@ -61,7 +61,7 @@ func TestIdentitySurvives(t *testing.T) {
 			}
 			return nil
 		}))}
-		id, lock, err := identity(broken, "/state")
+		id, lock, err := loadIdentity(broken, "/state")
 		if err != nil && !failed {
 			t.Errorf("operation %d: %v", at, err)
 		}
@@ -71,7 +71,7 @@ func TestIdentitySurvives(t *testing.T) {
 		if lock != nil && err == nil {
 			_ = lock.Close()
 		}
-		next, lock, err2 := identity(diskHost{hosttest.NewVirtual(99), fs.CrashClone(vfs.CrashCloneCfg{})}, "/state")
+		next, lock, err2 := loadIdentity(diskHost{hosttest.NewVirtual(99), fs.CrashClone(vfs.CrashCloneCfg{})}, "/state")
 		if err2 != nil || !failed && next != id {
 			t.Errorf("operation %d: after a crash %q, %v; it was %q", at, next, err2, id)
 		}
@@ -86,7 +86,7 @@ func TestIdentitySurvives(t *testing.T) {
 
 // TestInvalidIDFile checks that an ID file with invalid content causes an error that names the
 // file.
-func TestForeignIdentity(t *testing.T) {
+func TestInvalidIDFile(t *testing.T) {
 	for _, text := range []string{"", "master-1\n", strings.Repeat("x", 1000)} {
 		fs := vfs.NewMem()
 		_ = fs.MkdirAll("/state", 0o755)
@@ -96,7 +96,7 @@ func TestForeignIdentity(t *testing.T) {
 		}
 		_, _ = f.Write([]byte(text))
 		_ = f.Close()
-		_, _, err = identity(diskHost{hosttest.NewVirtual(1), fs}, "/state")
+		_, _, err = loadIdentity(diskHost{hosttest.NewVirtual(1), fs}, "/state")
 		if !dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), "/state/"+idFile) {
 			t.Errorf("%.10q: %v", text, err)
 		}
@@ -105,8 +105,8 @@ func TestForeignIdentity(t *testing.T) {
 
 // TestMasterClientFailover checks which errors make the worker try another master, in which order,
 // and when it stops.
-func TestMastersTable(t *testing.T) {
-	away := func(kind dfs.Kind) error { return dfs.Errorf(kind, "heartbeat", "", "injected error") }
+func TestMasterClientFailover(t *testing.T) {
+	failure := func(kind dfs.Kind) error { return dfs.Errorf(kind, "heartbeat", "", "injected error") }
 	hint := func(leader string) error { return &dfs.Error{Kind: dfs.NotLeader, Op: "heartbeat", Leader: leader} }
 	for _, test := range []struct {
 		name    string
@@ -115,18 +115,18 @@ func TestMastersTable(t *testing.T) {
 		kind    dfs.Kind
 	}{
 		{"first is leader", nil, "a", 0},
-		{"first is down", map[string]error{"a": away(dfs.Unavailable)}, "a b", 0},
-		{"two are down", map[string]error{"a": away(dfs.Unavailable), "b": away(dfs.DeadlineExceeded)}, "a b c", 0},
+		{"first is down", map[string]error{"a": failure(dfs.Unavailable)}, "a b", 0},
+		{"two are down", map[string]error{"a": failure(dfs.Unavailable), "b": failure(dfs.DeadlineExceeded)}, "a b c", 0},
 		{"a hint", map[string]error{"a": hint("c")}, "a c", 0},
 		{"hint to an unlisted master", map[string]error{"a": hint("d")}, "a d", 0},
 		{"a hint to itself", map[string]error{"a": hint("a")}, "a b", 0},
-		{"hint to a master that is down", map[string]error{"a": hint("c"), "c": away(dfs.Unavailable)}, "a c b", 0},
-		{"an older master", map[string]error{"a": away(dfs.UnsupportedFeature)}, "a b", 0},
-		{"a refusal", map[string]error{"a": away(dfs.PermissionDenied)}, "a", dfs.PermissionDenied},
-		{"all are down", map[string]error{"a": away(dfs.Unavailable), "b": away(dfs.Unavailable), "c": hint("")}, "a b c a b c a", dfs.Unavailable},
+		{"hint to a master that is down", map[string]error{"a": hint("c"), "c": failure(dfs.Unavailable)}, "a c b", 0},
+		{"an older master", map[string]error{"a": failure(dfs.UnsupportedFeature)}, "a b", 0},
+		{"a refusal", map[string]error{"a": failure(dfs.PermissionDenied)}, "a", dfs.PermissionDenied},
+		{"all are down", map[string]error{"a": failure(dfs.Unavailable), "b": failure(dfs.Unavailable), "c": hint("")}, "a b c a b c a", dfs.Unavailable},
 		{"hints form a cycle", map[string]error{"a": hint("b"), "b": hint("a")}, "a b a b a b a", dfs.NotLeader},
 	} {
-		m := newMasters(host.NewReal(), []string{"a", "b", "c"}, nil)
+		m := newMasterClient(host.NewReal(), []string{"a", "b", "c"}, nil)
 		var asked []string
 		err := m.call(t.Context(), func(context.Context, proto.BlocksClient) error {
 			asked = append(asked, m.finder.Leader())
@@ -140,10 +140,10 @@ func TestMastersTable(t *testing.T) {
 		}
 		m.close()
 	}
-	m := newMasters(host.NewReal(), []string{"a", "b"}, nil)
+	m := newMasterClient(host.NewReal(), []string{"a", "b"}, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	n := 0
-	err := m.call(ctx, func(context.Context, proto.BlocksClient) error { n++; cancel(); return away(dfs.Unavailable) })
+	err := m.call(ctx, func(context.Context, proto.BlocksClient) error { n++; cancel(); return failure(dfs.Unavailable) })
 	if n != 1 || err == nil {
 		t.Errorf("after cancellation: %d calls, %v", n, err)
 	}
@@ -198,8 +198,8 @@ func TestMountCache(t *testing.T) {
 		}
 		began := v.Now()
 		_ = group.Go(ctx, "other", func() error { _, err := c.get(ctx, 2); return err })
-		hurried, cancel := v.WithTimeout(ctx, time.Millisecond)
-		if _, err := c.get(hurried, 65); !dfs.IsKind(err, dfs.DeadlineExceeded) {
+		shortCtx, cancel := v.WithTimeout(ctx, time.Millisecond)
+		if _, err := c.get(shortCtx, 65); !dfs.IsKind(err, dfs.DeadlineExceeded) {
 			// Mount 65 shares a lock with mount 1.
 			t.Errorf("get with an expired deadline: %v", err)
 		}
@@ -265,7 +265,7 @@ func TestClosedMountCache(t *testing.T) {
 
 // TestSplitFiles checks that reports are split between files, within the block limit, with at least
 // one file per message.
-func TestCut(t *testing.T) {
+func TestSplitFiles(t *testing.T) {
 	files := func(blocks ...int) (all []*proto.CachedFile) {
 		for _, n := range blocks {
 			all = append(all, &proto.CachedFile{Blocks: make([]uint32, n)})
@@ -273,19 +273,19 @@ func TestCut(t *testing.T) {
 		return all
 	}
 	for _, test := range []struct {
-		blocks      []int
-		most, front int
+		blocks       []int
+		limit, front int
 	}{
 		{nil, 10, 0}, {[]int{3}, 10, 1}, {[]int{30}, 10, 1}, {[]int{5, 5}, 10, 2}, {[]int{5, 6}, 10, 1}, {[]int{11, 1}, 10, 1}, {[]int{1, 1, 1, 20}, 3, 3},
 	} {
-		front, rest := cut(files(test.blocks...), test.most)
+		front, rest := splitFiles(files(test.blocks...), test.limit)
 		if len(front) != test.front || len(front)+len(rest) != len(test.blocks) {
-			t.Errorf("%v by %d: %d and %d files, want %d in front", test.blocks, test.most, len(front), len(rest), test.front)
+			t.Errorf("%v by %d: %d and %d files, want %d in front", test.blocks, test.limit, len(front), len(rest), test.front)
 		}
 	}
-	big := []blockstore.Held{{File: dfs.FileVersion{Inode: 1, Version: 2}, Blocks: make([]uint32, 2*batchBlocks+1), Unpersisted: true}, {File: dfs.FileVersion{Inode: 3}, Blocks: make([]uint32, 1)}}
+	big := []blockstore.CachedFile{{File: dfs.FileVersion{Inode: 1, Version: 2}, Blocks: make([]uint32, 2*batchBlocks+1), Unpersisted: true}, {File: dfs.FileVersion{Inode: 3}, Blocks: make([]uint32, 1)}}
 	sizes := ""
-	for _, f := range heldFiles(big) {
+	for _, f := range filesToProto(big) {
 		sizes += fmt.Sprintf("%d:%d%v ", f.Inode, len(f.Blocks), f.Unpersisted)
 	}
 	if want := fmt.Sprintf("1:%dtrue 1:%dtrue 1:1true 3:1false ", batchBlocks, batchBlocks); sizes != want {
@@ -297,7 +297,7 @@ func TestCut(t *testing.T) {
 // each result is returned once, and that the oldest results are dropped at the limit.
 func TestPersisterBounds(t *testing.T) {
 	block := make(chan struct{})
-	w := &Worker{h: host.NewReal(), log: slog.New(slog.DiscardHandler), c: Config{PersistConcurrency: 1}, tasks: host.NewGroup(host.NewReal(), 0)}
+	w := &Worker{h: host.NewReal(), log: slog.New(slog.DiscardHandler), c: Config{PersistConcurrency: 1}, group: host.NewGroup(host.NewReal(), 0)}
 	w.ctx, w.cancel = context.WithCancel(t.Context())
 	var once sync.Once
 	w.mounts = newMountCache(w.h, nil, func(ctx context.Context, _ dfs.MountID) ([]*proto.Mount, error) {
@@ -306,9 +306,9 @@ func TestPersisterBounds(t *testing.T) {
 	}, w.log)
 	p, staged := newPersister(w), ufs.Staged("1")
 	for i := range maxPersistQueue + 5 {
-		p.begin(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged})
+		p.start(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged})
 		// A duplicate is ignored, or rejected again.
-		p.begin(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged})
+		p.start(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged})
 	}
 	refused := p.takeResults(100)
 	if len(refused) != 10 {
@@ -320,7 +320,7 @@ func TestPersisterBounds(t *testing.T) {
 		}
 	}
 	close(block)
-	if err := w.tasks.Wait(t.Context()); err != nil {
+	if err := w.group.Wait(t.Context()); err != nil {
 		t.Error(err)
 	}
 	if n := len(p.running); n != 0 {
@@ -332,11 +332,11 @@ func TestPersisterBounds(t *testing.T) {
 			t.Fatalf("%d outcomes in a batch, %d in all", len(batch), got)
 		}
 	}
-	for i := range maxPendingResult + 7 {
+	for i := range maxPendingResults + 7 {
 		p.report(&proto.WorkerCommand{Inode: uint64(i + 1)}, nil)
 	}
-	all := p.takeResults(2 * maxPendingResult)
-	if len(all) != maxPendingResult || all[0].Inode != 8 {
+	all := p.takeResults(2 * maxPendingResults)
+	if len(all) != maxPendingResults || all[0].Inode != 8 {
 		t.Errorf("%d outcomes are kept, from inode %d", len(all), all[0].Inode)
 	}
 	w.cancel()
@@ -380,22 +380,22 @@ func TestCopyRemote(t *testing.T) {
 
 // TestNextHeartbeatDelay checks that a worker uses the interval requested by the master, up to a
 // cap, unless it has changes to report.
-func TestUntilNext(t *testing.T) {
+func TestNextHeartbeatDelay(t *testing.T) {
 	w := &Worker{c: Config{HeartbeatInterval: time.Second}}
-	news := []*proto.CachedFile{{}}
+	changes := []*proto.CachedFile{{}}
 	for _, test := range []struct {
-		unsent pending
+		unsent pendingReport
 		want   time.Duration
 	}{
-		{pending{}, time.Second},
-		{pending{patience: 300 * time.Millisecond}, time.Second},
-		{pending{patience: 3 * time.Second}, 3 * time.Second},
-		{pending{patience: time.Hour}, maxPatience},
-		{pending{patience: 3 * time.Second, added: news}, time.Second},
-		{pending{patience: 3 * time.Second, removed: news}, time.Second},
-		{pending{patience: 3 * time.Second, added: news, hurry: true}, 0},
+		{pendingReport{}, time.Second},
+		{pendingReport{interval: 300 * time.Millisecond}, time.Second},
+		{pendingReport{interval: 3 * time.Second}, 3 * time.Second},
+		{pendingReport{interval: time.Hour}, maxHeartbeatInterval},
+		{pendingReport{interval: 3 * time.Second, added: changes}, time.Second},
+		{pendingReport{interval: 3 * time.Second, removed: changes}, time.Second},
+		{pendingReport{interval: 3 * time.Second, added: changes, moreCommands: true}, 0},
 	} {
-		if got := w.untilNext(&test.unsent); got != test.want {
+		if got := w.nextHeartbeatDelay(&test.unsent); got != test.want {
 			t.Errorf("%+v: %v, want %v", test.unsent, got, test.want)
 		}
 	}

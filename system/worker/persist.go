@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/worker/dataserver/fetch"
 )
 
-var pathRefusePersist = host.NewBuggify("a worker refuses to persist a file")
+var buggifyRejectPersist = host.NewBuggify("a worker refuses to persist a file")
 
 // Limits on persisting files.
 const (
@@ -49,10 +49,10 @@ func newPersister(w *Worker) *persister {
 
 // start begins to persist a file in the background. It never blocks, because the command loop calls
 // it. If too many files are queued, it reports ResourceExhausted in the next heartbeat.
-func (p *persister) begin(c *proto.WorkerCommand) {
+func (p *persister) start(c *proto.WorkerCommand) {
 	id := dfs.FileVersion{Inode: dfs.InodeID(c.Inode), Version: c.Version}
 	p.mu.Lock()
-	again, full := p.running[id], len(p.running) >= pathRefusePersist.Bound(p.w.h, maxPersistQueue, 0)
+	again, full := p.running[id], len(p.running) >= buggifyRejectPersist.Bound(p.w.h, maxPersistQueue, 0)
 	if !again && !full {
 		p.running[id] = true
 	}
@@ -62,7 +62,7 @@ func (p *persister) begin(c *proto.WorkerCommand) {
 	case full:
 		p.report(c, dfs.Errorf(dfs.ResourceExhausted, "persist", c.UfsPath, "%d files are already queued on this worker: use another worker or retry later", maxPersistQueue))
 	default:
-		_ = p.w.tasks.Go(p.w.ctx, "persist", func() error {
+		_ = p.w.group.Go(p.w.ctx, "persist", func() error {
 			p.run(c)
 			p.mu.Lock()
 			delete(p.running, id)
@@ -99,7 +99,7 @@ func (p *persister) report(c *proto.WorkerCommand, err error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.results) >= maxPendingResult {
+	if len(p.results) >= maxPendingResults {
 		p.results = p.results[1:]
 	}
 	p.results = append(p.results, &proto.PersistResult{Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath,
@@ -108,10 +108,10 @@ func (p *persister) report(c *proto.WorkerCommand, err error) {
 
 // takeResults removes and returns up to limit of the oldest results, in order. The report loop
 // retains them until a master acknowledges them.
-func (p *persister) takeResults(most int) []*proto.PersistResult {
+func (p *persister) takeResults(limit int) []*proto.PersistResult {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	n := min(most, len(p.results))
+	n := min(limit, len(p.results))
 	taken := p.results[:n:n]
 	p.results = p.results[n:]
 	return taken

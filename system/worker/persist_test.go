@@ -26,32 +26,32 @@ func persistCommand(r *proto.FileRef) *proto.WorkerCommand {
 }
 
 // failingStore fails one step of a write to the under store.
-type broken struct {
+type failingStore struct {
 	ufs.Store
 	step string
 }
 
-func (b broken) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
+func (b failingStore) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
 	if b.step == "create" {
 		return nil, dfs.Errorf(dfs.PermissionDenied, "create", path, "injected error")
 	}
 	w, err := b.Store.Create(ctx, path, mode)
-	return brokenWriter{w, b.step}, err
+	return failingWriter{w, b.step}, err
 }
 
-type brokenWriter struct {
+type failingWriter struct {
 	ufs.Writer
 	step string
 }
 
-func (w brokenWriter) Write(p []byte) (int, error) {
+func (w failingWriter) Write(p []byte) (int, error) {
 	if w.step == "write" {
 		return len(p) / 2, dfs.Errorf(dfs.NoSpace, "write", "", "full")
 	}
 	return w.Writer.Write(p)
 }
 
-func (w brokenWriter) Commit(ctx context.Context) (ufs.Entry, error) {
+func (w failingWriter) Commit(ctx context.Context) (ufs.Entry, error) {
 	if w.step == "commit" {
 		return ufs.Entry{}, dfs.Errorf(dfs.UnderStore, "commit", "", "down")
 	}
@@ -90,7 +90,7 @@ func TestPersistFailures(t *testing.T) {
 			f := setup(t, 1)
 			f.stop()
 			f.start(func(c *worker.Config) {
-				c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) { return broken{f.under, test.step}, nil }
+				c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) { return failingStore{f.under, test.step}, nil }
 				if test.remote != nil {
 					c.ReadRemote = func(_ context.Context, _ *proto.FileRef, offset, length int64) (io.ReadCloser, error) {
 						return test.remote(offset, length)
@@ -103,7 +103,7 @@ func TestPersistFailures(t *testing.T) {
 			if test.change != nil {
 				test.change(c)
 			}
-			m.tell(c)
+			m.enqueue(c)
 			f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
 			if e := m.result(0).Error; e == nil || dfs.Kind(e.Kind) != test.kind || m.result(0).Staged != c.Staged {
 				t.Errorf("got %v, want %v", m.result(0), test.kind)
@@ -117,7 +117,7 @@ func TestPersistFailures(t *testing.T) {
 			if test.step != "" {
 				return
 			}
-			m.tell(persistCommand(r))
+			m.enqueue(persistCommand(r))
 			f.wait("the second result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 2 })
 			if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(1).Error != nil || !bytes.Equal(got, content(1, r.Length)) {
 				t.Errorf("second command: %v, %d bytes", m.result(1), len(got))
@@ -142,7 +142,7 @@ func TestPersistContinuesBlockRemotely(t *testing.T) {
 		t.Fatal("the first page was not cached")
 	}
 	m := f.masters[0]
-	m.tell(persistCommand(r))
+	m.enqueue(persistCommand(r))
 	f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
 	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(0).Error != nil || !bytes.Equal(got, want) {
 		t.Errorf("%v: the object has %d bytes, which differ from the file's", m.result(0), len(got))
@@ -163,8 +163,8 @@ func TestCommands(t *testing.T) {
 		proto.WorkerCommand_SET_PERSISTED, 77} {
 		inode := uint64(100 + i)
 		f.write(ref(inode, 1000), 0, 1000)
-		m.tell(&proto.WorkerCommand{Action: action, Inode: inode, Version: 1})
-		m.tell(&proto.WorkerCommand{Action: action, Inode: 9999, Version: 3}) // not cached
+		m.enqueue(&proto.WorkerCommand{Action: action, Inode: inode, Version: 1})
+		m.enqueue(&proto.WorkerCommand{Action: action, Inode: 9999, Version: 3}) // not cached
 	}
 	unpersisted := func(inode uint64) (held, flag bool) {
 		m.mu.Lock()
@@ -184,25 +184,27 @@ func TestCommands(t *testing.T) {
 func TestPersistOnce(t *testing.T) {
 	f := setup(t, 1)
 	f.stop()
-	begun, goOn := make(chan struct{}, 10), make(chan struct{})
+	started, proceed := make(chan struct{}, 10), make(chan struct{})
 	f.start(func(c *worker.Config) {
-		c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) { return waiting{f.under, begun, goOn}, nil }
+		c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) {
+			return blockingStore{f.under, started, proceed}, nil
+		}
 	})
 	m, r := f.masters[0], ref(1, mib)
 	f.write(r, 0, r.Length)
 	for range 5 {
-		m.tell(persistCommand(r))
+		m.enqueue(persistCommand(r))
 	}
-	<-begun
+	<-started
 	beats := m.beatCount()
 	f.wait("some heartbeats", func() bool { return m.beatCount() > beats+5 })
-	close(goOn)
+	close(proceed)
 	f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) > 0 })
 	beats = m.beatCount()
 	f.wait("some heartbeats more", func() bool { return m.beatCount() > beats+5 })
 	m.with(func() {
-		if len(m.results) != 1 || len(begun) != 0 {
-			t.Errorf("%d results, %d more writes", len(m.results), len(begun))
+		if len(m.results) != 1 || len(started) != 0 {
+			t.Errorf("%d results, %d more writes", len(m.results), len(started))
 		}
 	})
 }
@@ -213,14 +215,14 @@ func (m *master) beatCount() int {
 	return m.beats
 }
 
-type waiting struct {
+type blockingStore struct {
 	ufs.Store
-	begun, goOn chan struct{}
+	started, proceed chan struct{}
 }
 
-func (w waiting) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
-	w.begun <- struct{}{}
-	<-w.goOn
+func (w blockingStore) Create(ctx context.Context, path string, mode ufs.CreateOptions) (ufs.Writer, error) {
+	w.started <- struct{}{}
+	<-w.proceed
 	return w.Store.Create(ctx, path, mode)
 }
 
@@ -246,7 +248,7 @@ func TestBatches(t *testing.T) {
 		return m.batches == 2 && len(m.held) == blocks
 	})
 	start := time.Now()
-	m.tell(&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: 1})
+	m.enqueue(&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: 1})
 	f.wait("all to be freed", func() bool { return m.blocks() == 0 })
 	t.Logf("freed in %v", time.Since(start))
 }
@@ -254,31 +256,33 @@ func TestBatches(t *testing.T) {
 // TestPersistInBatches checks that one upload slot serves one large file or sixteen small ones.
 func TestPersistInBatches(t *testing.T) {
 	for name, test := range map[string]struct {
-		size     int64
-		together int
+		size       int64
+		concurrent int
 	}{"small": {1000, 16}, "large": {mib, 1}} {
 		t.Run(name, func(t *testing.T) {
 			f := setup(t, 1)
 			f.stop()
-			files := test.together + 2
-			begun, goOn := make(chan struct{}, files), make(chan struct{})
-			release := sync.OnceFunc(func() { close(goOn) })
+			files := test.concurrent + 2
+			started, proceed := make(chan struct{}, files), make(chan struct{})
+			release := sync.OnceFunc(func() { close(proceed) })
 			defer release()
 			f.start(func(c *worker.Config) {
 				c.PersistConcurrency = 1
-				c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) { return waiting{f.under, begun, goOn}, nil }
+				c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) {
+					return blockingStore{f.under, started, proceed}, nil
+				}
 			})
 			m := f.masters[0]
 			for i := range files {
 				r := ref(uint64(i+1), test.size)
 				f.write(r, 0, r.Length)
-				m.tell(persistCommand(r))
+				m.enqueue(persistCommand(r))
 			}
-			f.wait("a batch", func() bool { return len(begun) >= test.together })
+			f.wait("a batch", func() bool { return len(started) >= test.concurrent })
 			beats := m.beatCount()
 			f.wait("some heartbeats", func() bool { return m.beatCount() > beats+5 })
-			if len(begun) != test.together {
-				t.Errorf("%d uploads in progress, want %d", len(begun), test.together)
+			if len(started) != test.concurrent {
+				t.Errorf("%d uploads in progress, want %d", len(started), test.concurrent)
 			}
 			release()
 			f.wait("all results", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == files })

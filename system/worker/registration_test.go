@@ -9,22 +9,22 @@ import (
 )
 
 // lateInventory adds a block after the last batch of a registration has been listed.
-type late struct {
+type lateInventory struct {
 	worker.Inventory
-	comes bool
+	addBlock bool
 }
 
-func (l *late) HeldBatch(from blockstore.Cursor, most int) (batch []blockstore.Held, next blockstore.Cursor, more bool) {
-	batch, next, more = l.Inventory.HeldBatch(from, most)
-	l.comes = !more
+func (l *lateInventory) ListBlocks(from blockstore.Cursor, limit int) (batch []blockstore.CachedFile, next blockstore.Cursor, more bool) {
+	batch, next, more = l.Inventory.ListBlocks(from, limit)
+	l.addBlock = !more
 	return batch, next, more
 }
 
-func (l *late) TakeChanges() (added, removed []blockstore.Held, overflow bool) {
+func (l *lateInventory) TakeChanges() (added, removed []blockstore.CachedFile, overflow bool) {
 	added, removed, overflow = l.Inventory.TakeChanges()
-	if l.comes {
-		l.comes = false
-		added = append(added, blockstore.Held{File: dfs.FileVersion{Inode: 7, Version: 1}, Blocks: []uint32{0}})
+	if l.addBlock {
+		l.addBlock = false
+		added = append(added, blockstore.CachedFile{File: dfs.FileVersion{Inode: 7, Version: 1}, Blocks: []uint32{0}})
 	}
 	return added, removed, overflow
 }
@@ -35,7 +35,7 @@ func TestChangeWhileRegistering(t *testing.T) {
 	f := setup(t, 1)
 	f.stop()
 	f.start(func(c *worker.Config) {
-		c.Inventory = func(s *blockstore.Store) worker.Inventory { return &late{Inventory: s} }
+		c.Inventory = func(s *blockstore.Store) worker.Inventory { return &lateInventory{Inventory: s} }
 	})
 	f.wait("the block to be known", func() bool { return f.masters[0].blocks() == 1 })
 }

@@ -12,84 +12,84 @@ import (
 )
 
 var (
-	stateRegisterAnew = host.NewProbe("a worker is asked to register again")
-	pathSmallReport   = host.NewBuggify("a report of blocks has one")
+	probeReregister    = host.NewProbe("a worker is asked to register again")
+	buggifySmallReport = host.NewBuggify("a report of blocks has one")
 )
 
 // Limits on block reports and heartbeats.
 const (
-	batchBlocks      = 10_000 // blocks per message
-	registerTimeout  = 5 * time.Minute
-	retryPause       = time.Second
-	maxResults       = 1000 // persist results per heartbeat
-	maxPendingResult = 10_000
-	maxAccessed      = 4096 // file accesses per heartbeat
-	manyCommands     = 2000 // the most commands that a master puts in one response
+	batchBlocks       = 10_000 // blocks per message
+	registerTimeout   = 5 * time.Minute
+	retryDelay        = time.Second
+	maxResults        = 1000 // persist results per heartbeat
+	maxPendingResults = 10_000
+	maxAccessed       = 4096 // file accesses per heartbeat
+	fullCommandBatch  = 2000 // the most commands that a master puts in one response
 )
 
 // Inventory lists the blocks that a worker reports to the masters. *blockstore.Store implements it
 // and documents the methods. The simulator wraps it to measure the cost of very large block
 // reports.
 type Inventory interface {
-	TakeChanges() (added, removed []blockstore.Held, overflow bool)
-	HeldBatch(from blockstore.Cursor, most int) (batch []blockstore.Held, next blockstore.Cursor, more bool)
+	TakeChanges() (added, removed []blockstore.CachedFile, overflow bool)
+	ListBlocks(from blockstore.Cursor, limit int) (batch []blockstore.CachedFile, next blockstore.Cursor, more bool)
 }
 
 // pendingReport holds changes and results that the master has not acknowledged yet. They are resent
 // unchanged, which is safe because applying a change is idempotent, and are removed only after a
 // heartbeat that carried them succeeds.
-type pending struct {
+type pendingReport struct {
 	added, removed []*proto.CachedFile
 	results        []*proto.PersistResult
-	patience       time.Duration // heartbeat interval requested by the master
-	heard          uint64        // last response of this lease whose commands were queued
-	closed         bool          // writes had stopped before the changes were taken
-	more           bool          // more file accesses are waiting to be reported
-	hurry          bool          // the master probably has more commands
+	interval       time.Duration // heartbeat interval requested by the master
+	ackedSequence  uint64        // last response of this lease whose commands were queued
+	writesStopped  bool          // writes had stopped before the changes were taken
+	moreAccesses   bool          // more file accesses are waiting to be reported
+	moreCommands   bool          // the master probably has more commands
 }
 
 // maxHeartbeatInterval caps the interval that a master can request.
-const maxPatience = 10 * time.Second
+const maxHeartbeatInterval = 10 * time.Second
 
 // reportLoop registers with the leader whenever the worker has no lease, and otherwise sends
 // heartbeats. It runs in a single goroutine, so reports are never reordered. After a failure it
 // sleeps for about a second, with jitter so that workers do not all reach a new leader at once.
 func (w *Worker) reportLoop() {
 	var lease uint64
-	var unsent pending
+	var unsent pendingReport
 	failures := 0
 	for w.ctx.Err() == nil {
 		var err error
 		if lease == 0 {
-			unsent.added, unsent.removed, unsent.heard = nil, nil, 0 // Registration reports all blocks.
+			unsent.added, unsent.removed, unsent.ackedSequence = nil, nil, 0 // Registration reports all blocks.
 			lease, err = w.register()
 		} else {
 			lease, err = w.heartbeat(lease, &unsent)
 		}
-		failures = w.noteOutcome(err, failures)
+		failures = w.logOutcome(err, failures)
 		switch {
 		case err != nil:
-			_ = w.h.Sleep(w.ctx, retryPause/2+time.Duration(w.h.Rand().Int64N(int64(retryPause))))
+			_ = w.h.Sleep(w.ctx, retryDelay/2+time.Duration(w.h.Rand().Int64N(int64(retryDelay))))
 		case lease != 0: // Without a lease, register immediately.
-			_ = w.h.Sleep(w.ctx, w.untilNext(&unsent))
+			_ = w.h.Sleep(w.ctx, w.nextHeartbeatDelay(&unsent))
 		}
 	}
 }
 
 // nextHeartbeatDelay returns how long to wait before the next heartbeat.
-func (w *Worker) untilNext(unsent *pending) time.Duration {
-	if unsent.hurry { // The command queue provides back pressure.
+func (w *Worker) nextHeartbeatDelay(unsent *pendingReport) time.Duration {
+	if unsent.moreCommands { // The command queue provides back pressure.
 		return 0
 	}
-	if len(unsent.added) > 0 || len(unsent.removed) > 0 || unsent.more {
+	if len(unsent.added) > 0 || len(unsent.removed) > 0 || unsent.moreAccesses {
 		return w.c.HeartbeatInterval
 	}
-	return max(w.c.HeartbeatInterval, min(unsent.patience, maxPatience))
+	return max(w.c.HeartbeatInterval, min(unsent.interval, maxHeartbeatInterval))
 }
 
 // logOutcome logs the first of a series of failures, every hundredth after it, and the recovery. It
 // returns the updated count of consecutive failures.
-func (w *Worker) noteOutcome(err error, failures int) int {
+func (w *Worker) logOutcome(err error, failures int) int {
 	switch {
 	case err == nil && failures > 0:
 		w.log.Info("reached a master again", "after_failures", failures)
@@ -128,14 +128,14 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 	if err != nil {
 		return 0, err
 	}
-	if _, err := w.say(ctx, stream, &proto.RegisterRequest{Worker: w.info()}); err != nil {
+	if _, err := w.exchange(ctx, stream, &proto.RegisterRequest{Worker: w.info()}); err != nil {
 		return 0, err
 	}
-	w.held.TakeChanges() // Discard old changes; later ones go in the first heartbeat.
+	w.inventory.TakeChanges() // Discard old changes; later ones go in the first heartbeat.
 	var cursor blockstore.Cursor
 	for {
-		batch, next, more := w.held.HeldBatch(cursor, pathSmallReport.Bound(w.h, batchBlocks, 1))
-		response, err := w.say(ctx, stream, &proto.RegisterRequest{Files: heldFiles(batch), Last: !more})
+		batch, next, more := w.inventory.ListBlocks(cursor, buggifySmallReport.Bound(w.h, batchBlocks, 1))
+		response, err := w.exchange(ctx, stream, &proto.RegisterRequest{Files: filesToProto(batch), Last: !more})
 		if err != nil {
 			return 0, err
 		}
@@ -148,14 +148,14 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 
 // exchange sends one registration message, receives the response and queues its commands. If Send
 // returns io.EOF, Recv returns the reason.
-func (w *Worker) say(ctx context.Context, stream proto.Blocks_RegisterClient, message *proto.RegisterRequest) (*proto.RegisterResponse, error) {
+func (w *Worker) exchange(ctx context.Context, stream proto.Blocks_RegisterClient, message *proto.RegisterRequest) (*proto.RegisterResponse, error) {
 	if err := stream.Send(message); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
 	response, err := stream.Recv()
 	if err == nil {
-		w.data.SetLeaving(response.Decommissioning)
-		w.obey(ctx, response.Commands)
+		w.data.SetDecommissioning(response.Decommissioning)
+		w.enqueueCommands(ctx, response.Commands)
 	}
 	return response, err
 }
@@ -163,26 +163,26 @@ func (w *Worker) say(ctx context.Context, stream proto.Blocks_RegisterClient, me
 // heartbeat sends incremental changes and returns the lease, or 0 if the worker must register again
 // because the master requested it or the store's change set overflowed. After an error the master
 // may or may not have applied the changes, so unsent and the lease are kept for a retry.
-func (w *Worker) heartbeat(lease uint64, unsent *pending) (uint64, error) {
+func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) {
 	if len(unsent.added) == 0 && len(unsent.removed) == 0 {
-		unsent.closed = w.data.Closed() // Read this first, so that the changes include every finished write.
-		added, removed, overflow := w.held.TakeChanges()
+		unsent.writesStopped = w.data.WritesStopped() // Read this first, so that the changes include every finished write.
+		added, removed, overflow := w.inventory.TakeChanges()
 		if overflow {
 			return 0, nil
 		}
-		unsent.added, unsent.removed = heldFiles(added), heldFiles(removed)
+		unsent.added, unsent.removed = filesToProto(added), filesToProto(removed)
 	}
 	if len(unsent.results) == 0 {
 		unsent.results = w.persist.takeResults(maxResults)
 	}
-	request := &proto.HeartbeatRequest{Worker: string(w.id), Lease: lease, Tiers: w.store.Tiers(), Persisted: unsent.results, AckedSequence: unsent.heard,
-		HotFiles: w.data.Heat()} // only a hint, so not resent after a failure
+	request := &proto.HeartbeatRequest{Worker: string(w.id), Lease: lease, Tiers: w.store.Tiers(), Persisted: unsent.results, AckedSequence: unsent.ackedSequence,
+		HotFiles: w.data.TakeHotFiles()} // only a hint, so not resent after a failure
 	request.Started = w.started.UnixNano()
-	request.Accessed, request.AccessesLost = w.data.Accessed().Next(maxAccessed)
+	request.Accessed, request.AccessesLost = w.data.Accesses().Next(maxAccessed)
 	var restAdded, restRemoved []*proto.CachedFile
-	request.Removed, restRemoved = cut(unsent.removed, pathSmallReport.Bound(w.h, batchBlocks, 1))
-	request.Added, restAdded = cut(unsent.added, pathSmallReport.Bound(w.h, batchBlocks, 1))
-	request.WritesStopped = unsent.closed && len(restAdded) == 0
+	request.Removed, restRemoved = splitFiles(unsent.removed, buggifySmallReport.Bound(w.h, batchBlocks, 1))
+	request.Added, restAdded = splitFiles(unsent.added, buggifySmallReport.Bound(w.h, batchBlocks, 1))
+	request.WritesStopped = unsent.writesStopped && len(restAdded) == 0
 	var response *proto.HeartbeatResponse
 	err := w.masters.call(w.ctx, func(ctx context.Context, stub proto.BlocksClient) (err error) {
 		ctx, cancel := w.h.WithTimeout(ctx, callTimeout)
@@ -194,25 +194,25 @@ func (w *Worker) heartbeat(lease uint64, unsent *pending) (uint64, error) {
 		return lease, err
 	}
 	if response.Register {
-		stateRegisterAnew.Reached(w.h)
+		probeReregister.Reached(w.h)
 		return 0, nil
 	}
-	w.data.SetLeaving(response.Decommissioning)
-	w.notePosition(response.Position)
-	*unsent = pending{added: restAdded, removed: restRemoved, patience: time.Duration(response.NextNs), heard: response.Sequence, closed: unsent.closed}
+	w.data.SetDecommissioning(response.Decommissioning)
+	w.recordPosition(response.Position)
+	*unsent = pendingReport{added: restAdded, removed: restRemoved, interval: time.Duration(response.NextNs), ackedSequence: response.Sequence, writesStopped: unsent.writesStopped}
 	// If the leader accepted no accesses it is overloaded, so do not send the rest early.
-	unsent.more = w.data.Accessed().Taken(int(response.AccessesTaken), request.AccessesLost) && response.AccessesTaken > 0
-	unsent.hurry = len(response.Commands) >= manyCommands
-	w.obey(w.ctx, response.Commands)
+	unsent.moreAccesses = w.data.Accesses().Taken(int(response.AccessesTaken), request.AccessesLost) && response.AccessesTaken > 0
+	unsent.moreCommands = len(response.Commands) >= fullCommandBatch
+	w.enqueueCommands(w.ctx, response.Commands)
 	return lease, nil
 }
 
 // splitFiles splits files after at most limit blocks. front has at least one file unless files is
 // empty.
-func cut(files []*proto.CachedFile, most int) (front, rest []*proto.CachedFile) {
+func splitFiles(files []*proto.CachedFile, limit int) (front, rest []*proto.CachedFile) {
 	blocks := 0
 	for i, f := range files {
-		if blocks += len(f.Blocks); blocks > most && i > 0 {
+		if blocks += len(f.Blocks); blocks > limit && i > 0 {
 			return files[:i], files[i:]
 		}
 	}
@@ -220,7 +220,7 @@ func cut(files []*proto.CachedFile, most int) (front, rest []*proto.CachedFile) 
 }
 
 // filesToProto converts files to messages, splitting those with more than batchBlocks blocks.
-func heldFiles(held []blockstore.Held) []*proto.CachedFile {
+func filesToProto(held []blockstore.CachedFile) []*proto.CachedFile {
 	var files []*proto.CachedFile
 	for _, f := range held {
 		for blocks := f.Blocks; len(blocks) > 0; {
@@ -235,7 +235,7 @@ func heldFiles(held []blockstore.Held) []*proto.CachedFile {
 
 // enqueueCommands queues the master's commands. It blocks while the queue is full, which delays the
 // next heartbeat. If ctx ends, the remaining commands are dropped, and the master resends them.
-func (w *Worker) obey(ctx context.Context, commands []*proto.WorkerCommand) {
+func (w *Worker) enqueueCommands(ctx context.Context, commands []*proto.WorkerCommand) {
 	for _, c := range commands {
 		if w.commands.Send(ctx, c) != nil {
 			return

@@ -32,7 +32,7 @@ type tierOwner struct {
 }
 
 // ownedTier is a tier directory that this process has locked.
-type claimedTier struct {
+type ownedTier struct {
 	*tier.Tier
 	lock  io.Closer // nil on a read-only disk
 	token uint64    // 0 if attachTier failed
@@ -40,16 +40,16 @@ type claimedTier struct {
 
 // attachTier locks a tier's directory and checks that its blocks belong to this worker. It
 // implements blockstore.Config.AttachTier.
-func (w *Worker) claimTier(t *tier.Tier) error {
+func (w *Worker) attachTier(t *tier.Tier) error {
 	const op = "attach tier"
 	fs, dir := t.FS(), t.Dir()
-	claim := &claimedTier{Tier: t}
-	w.tiers = append(w.tiers, claim)
+	owned := &ownedTier{Tier: t}
+	w.tiers = append(w.tiers, owned)
 	lock, lockErr := fs.Lock(fs.PathJoin(dir, tierLockFile))
 	var errno syscall.Errno
 	switch {
 	case lockErr == nil:
-		claim.lock = lock
+		owned.lock = lock
 	case !errors.As(lockErr, &errno) || errno == syscall.EAGAIN:
 		return dfs.Errorf(dfs.Conflict, op, dir, "the directory is in use (%v): give every tier of every worker a "+
 			"directory of its own", lockErr)
@@ -77,13 +77,13 @@ func (w *Worker) claimTier(t *tier.Tier) error {
 		return dfs.Errorf(dfs.Conflict, op, dir, "the directory belongs to %s of cluster %v, but this is %s: correct "+
 			"worker.tiers or worker.dir, or empty the directory; if that worker's own directory was lost, write its "+
 			"ID to %s", owner.Worker, owner.Cluster.ID, w.id, fs.PathJoin(w.c.Dir, idFile))
-	case slices.ContainsFunc(w.tiers, func(other *claimedTier) bool { return other.token == owner.Token }):
+	case slices.ContainsFunc(w.tiers, func(other *ownedTier) bool { return other.token == owner.Token }):
 		return dfs.Errorf(dfs.Conflict, op, dir, "the directory is another tier of this worker, or a copy of one: "+
 			"correct worker.tiers, or empty the copy")
 	case owner.Cluster.Generation > ours.Generation: // The worker's own record is missing, or an older copy.
 		w.cluster.Store(&owner.Cluster)
 	}
-	claim.token = owner.Token
+	owned.token = owner.Token
 	return tier.Convert(lockErr, op, dir)
 }
 
@@ -102,7 +102,7 @@ func checkNoBlocks(t *tier.Tier) error {
 // recordClusterInTiers writes the worker's cluster to the tiers that do not have it yet. A failure
 // is only logged, because the tier still identifies this worker, whose directory identifies the
 // cluster.
-func (w *Worker) stampTiers() {
+func (w *Worker) recordClusterInTiers() {
 	for _, t := range w.tiers {
 		want := tierOwner{Worker: w.id, Cluster: w.Cluster(), Token: t.token}
 		var have tierOwner
@@ -150,7 +150,7 @@ func (s dataService) Probe(ctx context.Context, _ *proto.ProbeRequest) (*proto.P
 }
 
 // probe checks that the directory is still the one that was attached, and that it accepts writes.
-func (t *claimedTier) probe() error {
+func (t *ownedTier) probe() error {
 	const op = "probe tier"
 	if err := t.Writable(); err != nil {
 		return err

@@ -118,24 +118,24 @@ type Worker struct {
 	lock    io.Closer
 	started time.Time
 
-	cluster atomic.Pointer[dfs.Cluster] // never nil
-	refusal atomic.Pointer[refusal]     // nil unless the leader rejected the last registration
-	seen    seenPosition                // owned by the report loop
-	tiers   []*claimedTier
-	probing *host.Mutex // held by Probe
+	cluster      atomic.Pointer[dfs.Cluster] // never nil
+	rejection    atomic.Pointer[rejection]   // nil unless the leader rejected the last registration
+	lastPosition historyPosition             // owned by the report loop
+	tiers        []*ownedTier
+	probing      *host.Mutex // held by Probe
 
-	store   *blockstore.Store
-	held    Inventory // store, or a wrapper of it
-	fetcher *fetch.Fetcher
-	data    *dataserver.Server
-	tickets host.FDServer // nil if the host cannot pass file descriptors
-	mounts  *mountCache
-	masters *masters
-	persist *persister
+	store     *blockstore.Store
+	inventory Inventory // store, or a wrapper of it
+	fetcher   *fetch.Fetcher
+	data      *dataserver.Server
+	fdServer  host.FDServer // nil if the host cannot pass file descriptors
+	mounts    *mountCache
+	masters   *masterClient
+	persist   *persister
 
 	ctx      context.Context
 	cancel   context.CancelFunc
-	tasks    *host.Group
+	group    *host.Group
 	commands *host.Queue[*proto.WorkerCommand]
 }
 
@@ -147,35 +147,35 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 		return nil, err
 	}
 	h := c.Host
-	w := &Worker{c: c, h: h, log: c.Logger, started: h.Now(), tasks: host.NewGroup(h, 0),
+	w := &Worker{c: c, h: h, log: c.Logger, started: h.Now(), group: host.NewGroup(h, 0),
 		commands: host.NewQueue[*proto.WorkerCommand](h, maxCommands)}
 	var err error
-	if w.id, w.lock, err = identity(h, c.Dir); err != nil {
+	if w.id, w.lock, err = loadIdentity(h, c.Dir); err != nil {
 		return nil, err
 	}
 	w.log = w.log.With("worker", string(w.id))
 	c.Store.Tiers, c.Store.Logger = c.Tiers, w.log
-	c.Store.Claim, w.probing = w.claimTier, host.NewMutex(h)
+	c.Store.AttachTier, w.probing = w.attachTier, host.NewMutex(h)
 	if err := w.openStore(ctx, c.Store); err != nil {
 		_ = w.releaseDirectories()
 		return nil, err
 	}
-	w.held = w.store
+	w.inventory = w.store
 	if c.Inventory != nil {
-		w.held = c.Inventory(w.store)
+		w.inventory = c.Inventory(w.store)
 	}
 	w.ctx, w.cancel = h.WithCancel(context.Background())
-	w.masters = newMasters(h, c.Masters, c.Pin)
+	w.masters = newMasterClient(h, c.Masters, c.Pin)
 	w.mounts = newMountCache(h, c.OpenUFS, w.masters.mounts, w.log)
 	c.Fetch.Store, c.Fetch.Mount, c.Fetch.Logger = w.store, w.mounts.get, w.log
 	w.fetcher = fetch.New(h, c.Fetch)
 	c.Data.Store, c.Data.Fetcher, c.Data.Mount, c.Data.Logger = w.store, w.fetcher, w.mounts.get, w.log
 	if disk, ok := h.(host.SharedDisk); ok {
-		if w.tickets, err = disk.NewFDServer(); err != nil {
+		if w.fdServer, err = disk.NewFDServer(); err != nil {
 			w.log.Warn("cannot pass file descriptors; local clients without access to the tiers will not use short-circuit reads", "error", err)
 		}
 	}
-	c.Data.Tickets = w.tickets
+	c.Data.FDServer = w.fdServer
 	w.data = dataserver.New(h, c.Data)
 	w.persist = newPersister(w)
 	return w, nil
@@ -202,7 +202,7 @@ func (w *Worker) Start() {
 		name string
 		run  func()
 	}{{"heartbeat", w.reportLoop}, {"commands", w.commandLoop}, {"mounts", w.mountLoop}} {
-		_ = w.tasks.Go(w.ctx, loop.name, func() error { loop.run(); return nil })
+		_ = w.group.Go(w.ctx, loop.name, func() error { loop.run(); return nil })
 	}
 }
 
@@ -212,12 +212,12 @@ func (w *Worker) Start() {
 func (w *Worker) Stop(ctx context.Context) error {
 	w.cancel()
 	w.commands.Close()
-	err := w.tasks.Wait(ctx)
-	if err == nil && w.seen.Number > 0 {
-		w.saveSeen()
+	err := w.group.Wait(ctx)
+	if err == nil && w.lastPosition.Number > 0 {
+		w.savePosition()
 	}
-	if w.tickets != nil {
-		_ = w.tickets.Close()
+	if w.fdServer != nil {
+		_ = w.fdServer.Close()
 	}
 	w.fetcher.Close()
 	w.store.Close()

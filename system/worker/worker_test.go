@@ -32,24 +32,24 @@ type master struct {
 	proto.UnimplementedBlocksServer
 	address string
 
-	mu       sync.Mutex
-	leader   string // address of the leader, if this is a follower
-	lease    uint64
-	worker   *proto.WorkerInfo
-	held     map[dfs.BlockID]bool // true if the block is unpersisted
-	batches  int
-	early    int // files in the first message of a registration
-	commands []*proto.WorkerCommand
-	told     int    // commands sent in the last response
-	answer   uint64 // responses sent under this lease
-	results  []*proto.PersistResult
-	mounts   []*proto.Mount
-	beats    int
-	refused  int // blocks in rejected heartbeats
-	leaving  bool
-	closed   bool // from the last heartbeat
-	room     int  // how many more file accesses are accepted
-	accessed []*proto.FileAccess
+	mu              sync.Mutex
+	leader          string // address of the leader, if this is a follower
+	lease           uint64
+	worker          *proto.WorkerInfo
+	held            map[dfs.BlockID]bool // true if the block is unpersisted
+	batches         int
+	early           int // files in the first message of a registration
+	commands        []*proto.WorkerCommand
+	sent            int    // commands sent in the last response
+	sequence        uint64 // responses sent under this lease
+	results         []*proto.PersistResult
+	mounts          []*proto.Mount
+	beats           int
+	refused         int // blocks in rejected heartbeats
+	decommissioning bool
+	writesStopped   bool // from the last heartbeat
+	accessCapacity  int  // how many more file accesses are accepted
+	accessed        []*proto.FileAccess
 }
 
 func startMaster(t *testing.T) *master {
@@ -65,7 +65,7 @@ func startMaster(t *testing.T) *master {
 	return m
 }
 
-func (m *master) refuse() error {
+func (m *master) notLeader() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.leader == "" {
@@ -75,11 +75,11 @@ func (m *master) refuse() error {
 }
 
 func (m *master) Identify(context.Context, *proto.IdentifyRequest) (*proto.IdentifyResponse, error) {
-	return &proto.IdentifyResponse{Cluster: &proto.Cluster{Id: 1, Generation: 1}}, m.refuse()
+	return &proto.IdentifyResponse{Cluster: &proto.Cluster{Id: 1, Generation: 1}}, m.notLeader()
 }
 
 func (m *master) Register(stream grpc.BidiStreamingServer[proto.RegisterRequest, proto.RegisterResponse]) error {
-	if err := m.refuse(); err != nil {
+	if err := m.notLeader(); err != nil {
 		return err
 	}
 	for first := true; ; first = false {
@@ -90,12 +90,12 @@ func (m *master) Register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 		m.mu.Lock()
 		if first {
 			m.lease++
-			m.answer, m.told = 0, 0
+			m.sequence, m.sent = 0, 0
 			m.worker, m.held, m.batches = q.Worker, map[dfs.BlockID]bool{}, 0
 			m.early += len(q.Files)
 		}
 		m.batches++
-		m.note(q.Files, true)
+		m.applyReport(q.Files, true)
 		lease := m.lease
 		m.mu.Unlock()
 		if err := stream.Send(&proto.RegisterResponse{Lease: lease}); err != nil || q.Last {
@@ -104,7 +104,7 @@ func (m *master) Register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 	}
 }
 
-func (m *master) note(files []*proto.CachedFile, added bool) {
+func (m *master) applyReport(files []*proto.CachedFile, added bool) {
 	for _, f := range files {
 		for _, index := range f.Blocks {
 			id := dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}, Index: index}
@@ -118,7 +118,7 @@ func (m *master) note(files []*proto.CachedFile, added bool) {
 }
 
 func (m *master) Heartbeat(ctx context.Context, q *proto.HeartbeatRequest) (*proto.HeartbeatResponse, error) {
-	if err := m.refuse(); err != nil {
+	if err := m.notLeader(); err != nil {
 		m.with(func() { m.refused += len(q.Added) })
 		return nil, err
 	}
@@ -128,22 +128,22 @@ func (m *master) Heartbeat(ctx context.Context, q *proto.HeartbeatRequest) (*pro
 		return &proto.HeartbeatResponse{Register: true}, nil
 	}
 	m.beats++
-	m.closed = q.WritesStopped
-	taken := min(m.room, len(q.Accessed))
-	m.room -= taken
+	m.writesStopped = q.WritesStopped
+	taken := min(m.accessCapacity, len(q.Accessed))
+	m.accessCapacity -= taken
 	m.accessed = append(m.accessed, q.Accessed[:taken]...)
-	m.note(q.Removed, false)
-	m.note(q.Added, true)
+	m.applyReport(q.Removed, false)
+	m.applyReport(q.Added, true)
 	m.results = append(m.results, q.Persisted...)
-	if q.AckedSequence == m.answer {
-		m.commands, m.told = m.commands[m.told:], 0
+	if q.AckedSequence == m.sequence {
+		m.commands, m.sent = m.commands[m.sent:], 0
 	}
-	m.answer, m.told = m.answer+1, len(m.commands)
-	return &proto.HeartbeatResponse{Commands: m.commands, Sequence: m.answer, Decommissioning: m.leaving, AccessesTaken: int32(taken)}, nil
+	m.sequence, m.sent = m.sequence+1, len(m.commands)
+	return &proto.HeartbeatResponse{Commands: m.commands, Sequence: m.sequence, Decommissioning: m.decommissioning, AccessesTaken: int32(taken)}, nil
 }
 
 func (m *master) Mounts(ctx context.Context, q *proto.MountsRequest) (*proto.MountsResponse, error) {
-	if err := m.refuse(); err != nil {
+	if err := m.notLeader(); err != nil {
 		return nil, err
 	}
 	m.mu.Lock()
@@ -158,7 +158,9 @@ func (m *master) with(f func()) {
 	f()
 }
 
-func (m *master) tell(c *proto.WorkerCommand) { m.with(func() { m.commands = append(m.commands, c) }) }
+func (m *master) enqueue(c *proto.WorkerCommand) {
+	m.with(func() { m.commands = append(m.commands, c) })
+}
 
 func (m *master) result(i int) *proto.PersistResult {
 	m.mu.Lock()
@@ -193,12 +195,12 @@ type fixture struct {
 }
 
 // closeCountingStore counts calls to Close.
-type closing struct {
+type closeCountingStore struct {
 	ufs.Store
 	f *fixture
 }
 
-func (c closing) Close() error {
+func (c closeCountingStore) Close() error {
 	c.f.mu.Lock()
 	defer c.f.mu.Unlock()
 	c.f.closed++
@@ -233,7 +235,7 @@ func (f *fixture) start(change func(*worker.Config)) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.opened++
-		return closing{f.under, f}, nil
+		return closeCountingStore{f.under, f}, nil
 	}
 	if change != nil {
 		change(&c)
@@ -304,7 +306,7 @@ func TestAccessedFiles(t *testing.T) {
 	}
 	for _, room := range []int{0, 2, 10} {
 		had, want := 0, 0
-		m.with(func() { m.room, had, want = room, m.beats, min(len(m.accessed)+room, 3) })
+		m.with(func() { m.accessCapacity, had, want = room, m.beats, min(len(m.accessed)+room, 3) })
 		f.wait("the next heartbeats", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > had+3 })
 		m.with(func() {
 			if len(m.accessed) != want || want == 3 && (m.accessed[0].Inode != 1 || m.accessed[2].Inode != 3 || m.accessed[2].UfsPath != "f3") {
@@ -315,7 +317,7 @@ func TestAccessedFiles(t *testing.T) {
 }
 
 // TestFileLifecycle checks writing, reporting, persisting and freeing a file, across a restart.
-func TestLife(t *testing.T) {
+func TestFileLifecycle(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	f.wait("the registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.worker != nil })
@@ -338,7 +340,7 @@ func TestLife(t *testing.T) {
 		}
 	}
 	f.wait("the blocks' report", holds(3, true))
-	m.tell(&proto.WorkerCommand{Action: proto.WorkerCommand_PERSIST, Inode: 1, Version: 1, MountId: 1, UfsPath: r.UfsPath, Length: r.Length, BlockSize: r.BlockSize, Mode: 0o640, Staged: staged})
+	m.enqueue(&proto.WorkerCommand{Action: proto.WorkerCommand_PERSIST, Inode: 1, Version: 1, MountId: 1, UfsPath: r.UfsPath, Length: r.Length, BlockSize: r.BlockSize, Mode: 0o640, Staged: staged})
 	f.wait("the persist result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
 	e, err := f.under.Stat(t.Context(), staged)
 	if err != nil || m.result(0).Error != nil || m.result(0).Staged != staged || e.Mode != 0o640 {
@@ -347,7 +349,7 @@ func TestLife(t *testing.T) {
 	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); !bytes.Equal(got, content(1, r.Length)) {
 		t.Error("the persisted content differs")
 	}
-	m.tell(&proto.WorkerCommand{Action: proto.WorkerCommand_SET_PERSISTED, Inode: 1, Version: 1})
+	m.enqueue(&proto.WorkerCommand{Action: proto.WorkerCommand_SET_PERSISTED, Inode: 1, Version: 1})
 	f.wait("the new report", holds(3, false))
 
 	f.stop()
@@ -360,7 +362,7 @@ func TestLife(t *testing.T) {
 	if got, err := f.read(r); err != nil || !bytes.Equal(got, content(1, r.Length)) {
 		t.Errorf("after the restart: %d bytes, %v", len(got), err)
 	}
-	m.tell(&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: 1})
+	m.enqueue(&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: 1})
 	f.wait("the blocks to be freed", holds(0, false))
 	if used := f.w.Store().Tiers()[0].UsedBytes; used != 0 {
 		t.Errorf("%d bytes used after FREE", used)
@@ -412,13 +414,13 @@ func TestOverflow(t *testing.T) {
 }
 
 // TestPersistRemoteBlocks checks persisting a file of which this worker has one of three blocks.
-func TestPersistFromElsewhere(t *testing.T) {
+func TestPersistRemoteBlocks(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	r := ref(4, 6*mib)
 	command := &proto.WorkerCommand{Action: proto.WorkerCommand_PERSIST, Inode: 4, Version: 1, MountId: 1, UfsPath: r.UfsPath, Length: r.Length, BlockSize: r.BlockSize, Staged: staged}
 	f.write(r, 2*mib, 4*mib)
-	m.tell(command)
+	m.enqueue(command)
 	f.wait("the failure", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
 	if e := m.result(0).Error; e == nil || dfs.Kind(e.Kind) != dfs.DataLost {
 		t.Errorf("without other workers: %v", m.result(0))
@@ -436,7 +438,7 @@ func TestPersistFromElsewhere(t *testing.T) {
 	})
 	// A heartbeat of the stopped worker may still be in flight and would consume the command.
 	f.wait("the second registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.lease == 2 })
-	m.tell(command)
+	m.enqueue(command)
 	f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 2 })
 	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(1).Error != nil || !bytes.Equal(got, content(4, r.Length)) {
 		t.Errorf("%v, %d bytes", m.result(1), len(got))

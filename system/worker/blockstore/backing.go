@@ -27,14 +27,14 @@ func (d *dirSet) set(i byte) { d[i>>6] |= 1 << (i & 63) }
 func subdir(id dfs.FileVersion) byte { return byte(id.Inode ^ id.Inode>>8) }
 
 // subdirPath returns the path of one of a tier's subdirectories.
-func (s *Store) dirOf(tierIndex int, sub byte) string {
+func (s *Store) subdirPath(tierIndex int, sub byte) string {
 	t := s.tiers[tierIndex]
 	return t.FS().PathJoin(t.Dir(), fmt.Sprintf("%02x", sub))
 }
 
 // pairPath returns the path of a pair without its suffix. Relative to the tier's directory it is
 // "%02x/%016x-%08x" of subdirectory, inode and version.
-func (s *Store) nameOf(tierIndex int, id dfs.FileVersion) string {
+func (s *Store) pairPath(tierIndex int, id dfs.FileVersion) string {
 	var number [8]byte
 	name := append(hex.AppendEncode(make([]byte, 0, 32), []byte{subdir(id)}), '/')
 	name = append(hex.AppendEncode(name, binary.BigEndian.AppendUint64(number[:0], uint64(id.Inode))), '-')
@@ -51,27 +51,27 @@ const (
 // acquirePair opens or creates the pair of f on a tier and keeps it open until releasePair. The
 // caller must hold a reference to the pair or to one of its blocks, so that it is not removed. ctx
 // bounds the wait for the file's lock.
-func (s *Store) use(ctx context.Context, f *file, tierIndex int) (*backing, error) {
-	if b := s.useOpen(f, tierIndex); b != nil {
+func (s *Store) acquirePair(ctx context.Context, f *file, tierIndex int) (*filePair, error) {
+	if b := s.acquireOpenPair(f, tierIndex); b != nil {
 		return b, nil
 	}
 	if err := s.lockFile(ctx, f); err != nil {
 		return nil, dfs.Wrap(err, "open backing file", f.id.String())
 	}
 	defer s.unlockFile(f)
-	if b := s.useOpen(f, tierIndex); b != nil {
+	if b := s.acquireOpenPair(f, tierIndex); b != nil {
 		return b, nil
 	}
 	data, meta, sequence, err := s.openPair(f, tierIndex)
 	if err != nil {
-		return nil, s.diskError(tierIndex, err, "open backing file", s.nameOf(tierIndex, f.id))
+		return nil, s.diskError(tierIndex, err, "open backing file", s.pairPath(tierIndex, f.id))
 	}
 	s.mu.Lock()
-	b := s.backingOf(f, tierIndex)
+	b := s.pairFor(f, tierIndex)
 	b.data, b.meta, b.users, b.recent = data, meta, b.users+1, true
 	b.sequence = max(b.sequence, sequence)
 	s.open = append(s.open, b)
-	idle := s.closeIdle()
+	idle := s.trimOpenPairs()
 	s.mu.Unlock()
 	closeAll(idle)
 	return b, nil
@@ -79,10 +79,10 @@ func (s *Store) use(ctx context.Context, f *file, tierIndex int) (*backing, erro
 
 // acquireOpenPair is the allocation-free fast path of acquirePair. It returns nil if the pair is
 // not open.
-func (s *Store) useOpen(f *file, tierIndex int) *backing {
+func (s *Store) acquireOpenPair(f *file, tierIndex int) *filePair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	b := f.backings[tierIndex]
+	b := f.pairs[tierIndex]
 	if b == nil || b.data == nil {
 		return nil
 	}
@@ -92,21 +92,21 @@ func (s *Store) useOpen(f *file, tierIndex int) *backing {
 }
 
 // pairFor returns the in-memory state of a pair, creating it if needed. The caller must hold mu.
-func (s *Store) backingOf(f *file, tierIndex int) *backing {
-	if f.backings[tierIndex] == nil {
-		f.backings[tierIndex] = &backing{file: f, tier: tierIndex}
+func (s *Store) pairFor(f *file, tierIndex int) *filePair {
+	if f.pairs[tierIndex] == nil {
+		f.pairs[tierIndex] = &filePair{file: f, tier: tierIndex}
 	}
-	return f.backings[tierIndex]
+	return f.pairs[tierIndex]
 }
 
 // releasePair undoes acquirePair. The last user closes the files if the pair was removed or the
 // store was closed.
-func (s *Store) done(b *backing) {
+func (s *Store) releasePair(b *filePair) {
 	s.mu.Lock()
 	b.users--
 	var idle []diskFile
 	if b.dropped || s.closed {
-		idle = b.takeIdle()
+		idle = b.detachIfIdle()
 	}
 	s.mu.Unlock()
 	closeAll(idle)
@@ -115,7 +115,7 @@ func (s *Store) done(b *backing) {
 // trimOpenPairs uses the CLOCK algorithm to reduce the number of open pairs to the limit. Pairs in
 // use stay open even beyond the limit. The caller must hold mu, and must close the returned files
 // after releasing it.
-func (s *Store) closeIdle() (idle []diskFile) {
+func (s *Store) trimOpenPairs() (idle []diskFile) {
 	for steps := 2 * len(s.open); len(s.open) > s.config.MaxOpenFiles && steps > 0; steps-- {
 		if s.hand >= len(s.open) {
 			s.hand = 0
@@ -131,7 +131,7 @@ func (s *Store) closeIdle() (idle []diskFile) {
 			s.hand++
 			continue
 		default:
-			idle = append(idle, b.takeIdle()...)
+			idle = append(idle, b.detachIfIdle()...)
 		}
 		last := len(s.open) - 1
 		s.open[s.hand] = s.open[last]
@@ -143,7 +143,7 @@ func (s *Store) closeIdle() (idle []diskFile) {
 
 // detachIfIdle detaches and returns the pair's open files if they are not in use. The caller must
 // hold mu.
-func (b *backing) takeIdle() (files []diskFile) {
+func (b *filePair) detachIfIdle() (files []diskFile) {
 	if b.users == 0 && b.data != nil {
 		files = []diskFile{b.data, b.meta}
 		b.data, b.meta = nil, nil
@@ -164,7 +164,7 @@ func (s *Store) openPair(f *file, tierIndex int) (data, meta diskFile, sequence 
 	if err := s.makeDir(tierIndex, subdir(f.id)); err != nil {
 		return nil, nil, 0, err
 	}
-	name := s.nameOf(tierIndex, f.id)
+	name := s.pairPath(tierIndex, f.id)
 	if meta, err = fs.OpenReadWrite(name+metaSuffix, vfs.WriteCategoryUnspecified); err != nil {
 		return nil, nil, 0, err
 	}
@@ -194,7 +194,7 @@ func (s *Store) initHeader(f *file, meta diskFile) (uint64, error) {
 		return h.sequence, nil
 	}
 	s.mu.Lock()
-	h := s.headerOf(f)
+	h := s.currentHeader(f)
 	s.mu.Unlock()
 	h.sequence = 1
 	_, err := meta.WriteAt(h.encode(), slotOffset(h.sequence))
@@ -206,20 +206,20 @@ func (s *Store) initHeader(f *file, meta diskFile) (uint64, error) {
 func slotOffset(sequence uint64) int64 { return int64(sequence%2) * slotBytes }
 
 // currentHeader returns a header with f's current state. The caller must hold mu.
-func (s *Store) headerOf(f *file) header {
+func (s *Store) currentHeader(f *file) header {
 	return header{id: f.id, geometry: f.geometry, persisted: f.persisted, pinned: f.pinned}
 }
 
 // writeHeader updates the header of an open pair. If persisted is true, the header is marked
 // persisted even though the file is not yet; Commit sets the in-memory flag only after it succeeds.
-func (s *Store) writeHeader(ctx context.Context, b *backing, persisted bool) error {
+func (s *Store) writeHeader(ctx context.Context, b *filePair, persisted bool) error {
 	if err := s.lockFile(ctx, b.file); err != nil {
 		return dfs.Wrap(err, "write header", b.file.id.String()) // not a disk error
 	}
 	defer s.unlockFile(b.file)
 	s.mu.Lock()
 	b.sequence++
-	h := s.headerOf(b.file)
+	h := s.currentHeader(b.file)
 	h.sequence = b.sequence
 	h.persisted = h.persisted || persisted
 	meta := b.meta

@@ -31,7 +31,7 @@ func (s *Store) Check(ctx context.Context, id dfs.FileVersion) (r CheckResult, e
 
 // checkBlock verifies the pages of one block, waiting for ticker after each if it is not nil. It
 // references the block for only one page at a time, so it does not delay eviction.
-func (s *Store) checkBlock(ctx context.Context, f *file, index uint32, pace *host.Ticker, r *CheckResult) error {
+func (s *Store) checkBlock(ctx context.Context, f *file, index uint32, ticker *host.Ticker, r *CheckResult) error {
 	s.mu.Lock()
 	var pages []int
 	if b := f.blocks.get(index); b != nil {
@@ -45,8 +45,8 @@ func (s *Store) checkBlock(ctx context.Context, f *file, index uint32, pace *hos
 		if err := s.checkPage(ctx, f, index, page, r); err != nil {
 			return err
 		}
-		if pace != nil {
-			if err := pace.Wait(ctx); err != nil {
+		if ticker != nil {
+			if err := ticker.Wait(ctx); err != nil {
 				return err
 			}
 		}
@@ -62,19 +62,19 @@ func (s *Store) checkPage(ctx context.Context, f *file, index uint32, page int, 
 		s.mu.Unlock()
 		return nil
 	}
-	b.pins++
-	stored := b.stored(f.geometry, page)
+	b.refs++
+	stored := b.pageInfo(f.geometry, page)
 	s.mu.Unlock()
-	defer s.unpin(f, b)
+	defer s.releaseBlock(f, b)
 	room := scratch.Get().(*[]byte)
 	defer scratch.Put(room)
 	bytes := stored.end - stored.start
 	r.Pages++
 	r.Bytes += bytes
-	_, err := s.readVerified(ctx, held{f, b}, stored, stored.start, (*room)[:bytes])
-	if s.beyondUse(held{f, b}, err) {
+	_, err := s.readVerified(ctx, blockHandle{f, b}, stored, stored.start, (*room)[:bytes])
+	if s.shouldDrop(blockHandle{f, b}, err) {
 		r.BadPages++
-		_ = s.dropPage(ctx, held{f, b}, page, &Ref{File: f.id}) // dropPage logs and counts the loss.
+		_ = s.dropPage(ctx, blockHandle{f, b}, page, &Ref{File: f.id}) // dropPage logs and counts the loss.
 		return nil
 	}
 	return err

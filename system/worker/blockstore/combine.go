@@ -14,20 +14,20 @@ var chunkShift = func() (tables [4][256]uint32) {
 	for bits := 1; bits < chunkBytes*8; bits *= 2 {
 		var squared [32]uint32
 		for i := range squared {
-			squared[i] = apply(&operator, operator[i])
+			squared[i] = gf2Multiply(&operator, operator[i])
 		}
 		operator = squared
 	}
 	for k := range tables {
 		for b := range tables[k] {
-			tables[k][b] = apply(&operator, uint32(b)<<(8*k))
+			tables[k][b] = gf2Multiply(&operator, uint32(b)<<(8*k))
 		}
 	}
 	return tables
 }()
 
 // gf2Multiply multiplies a vector by a matrix over GF(2).
-func apply(matrix *[32]uint32, v uint32) (out uint32) {
+func gf2Multiply(matrix *[32]uint32, v uint32) (out uint32) {
 	for i := 0; v != 0; i++ {
 		if v&1 != 0 {
 			out ^= matrix[i]
@@ -39,7 +39,7 @@ func apply(matrix *[32]uint32, v uint32) (out uint32) {
 
 // combineChecksums returns the CRC32C of data with checksum before followed by a full chunk with
 // checksum chunk.
-func appendChunk(before, chunk uint32) uint32 {
+func combineChecksums(before, chunk uint32) uint32 {
 	return chunkShift[0][before&0xff] ^ chunkShift[1][before>>8&0xff] ^ chunkShift[2][before>>16&0xff] ^
 		chunkShift[3][before>>24] ^ chunk
 }

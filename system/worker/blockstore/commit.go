@@ -23,12 +23,12 @@ func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
 	w.file.persisted = w.file.persisted && persisted
 	s.mu.Unlock()
 	if w.filled > 0 && w.next < length {
-		if err := w.endFile(); err != nil {
+		if err := w.truncate(); err != nil {
 			return nil, err
 		}
 	}
 	if w.filled > 0 {
-		index, page := w.endless().locate(w.next - 1)
+		index, page := w.unboundedGeometry().locate(w.next - 1)
 		if err := w.flush(ctx, index, page, (*w.buffer)[:w.filled]); err != nil {
 			return nil, err
 		}
@@ -41,25 +41,25 @@ func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
 		}
 	}
 	for _, t := range tiers {
-		if err := w.record(ctx, t, w.endless(), persisted); err != nil {
+		if err := w.writeRecords(ctx, t, w.unboundedGeometry(), persisted); err != nil {
 			return nil, err
 		}
 	}
 	if !persisted {
-		if err := w.syncAbsence(ctx, tiers); err != nil {
+		if err := w.syncOtherTiers(ctx, tiers); err != nil {
 			return nil, err
 		}
 	}
-	return w.install(persisted)
+	return w.publish(persisted)
 }
 
 // truncate makes w.next the length of the file. Only the last page of a file may be short, so
 // blocks beyond it belong to an earlier write attempt, possibly restored by a crash, and are
 // dropped.
-func (w *Writer) endFile() error {
+func (w *Writer) truncate() error {
 	s, f := w.s, w.file
-	last, _ := w.endless().locate(w.next - 1)
-	var idle []held
+	last, _ := w.unboundedGeometry().locate(w.next - 1)
+	var idle []blockHandle
 	s.mu.Lock()
 	for index := range f.busy {
 		if index > last {
@@ -68,14 +68,14 @@ func (w *Writer) endFile() error {
 		}
 	}
 	for _, index := range f.indexes() {
-		if b := f.blocks.get(index); index > last && s.drop(f, b) {
-			idle = append(idle, held{f, b})
+		if b := f.blocks.get(index); index > last && s.dropBlock(f, b) {
+			idle = append(idle, blockHandle{f, b})
 		}
 	}
 	f.geometry.length = w.next
 	s.mu.Unlock()
 	for _, x := range idle {
-		s.cleanUp(x.file, x.block)
+		s.reclaimBlock(x.file, x.block)
 	}
 	return nil
 }
@@ -83,21 +83,21 @@ func (w *Writer) endFile() error {
 // syncOtherTiers makes the erasure of earlier write attempts durable on the tiers that this write
 // did not use. Otherwise a crash could restore stale blocks on a faster tier, and recovery would
 // prefer them to the committed ones.
-func (w *Writer) syncAbsence(ctx context.Context, written []int) error {
+func (w *Writer) syncOtherTiers(ctx context.Context, written []int) error {
 	s := w.s
 	for t := range s.tiers {
 		if slices.Contains(written, t) || s.tiers[t].Writable() != nil {
 			continue
 		}
 		s.mu.Lock()
-		b, known := w.file.backings[t], s.dirs[t].has(subdir(w.file.id))
-		if kept := b != nil && b.blocks > 0; kept {
-			s.keep(w.file, b)
+		b, known := w.file.pairs[t], s.dirs[t].has(subdir(w.file.id))
+		if kept := b != nil && b.refs > 0; kept {
+			s.retainPair(w.file, b)
 		} else {
 			b = nil
 		}
 		s.mu.Unlock()
-		if err := s.syncErased(ctx, w.file, t, b != nil, known); err != nil {
+		if err := s.syncErasure(ctx, w.file, t, b != nil, known); err != nil {
 			return err
 		}
 	}
@@ -107,36 +107,36 @@ func (w *Writer) syncAbsence(ctx context.Context, written []int) error {
 // syncErasure syncs the meta file if pair is true, and the subdirectory if dir is true. The
 // subdirectory matters even without a pair, because a crash could restore a recently removed one.
 // If pair is true, the caller must have called retainPair, which syncErasure undoes.
-func (s *Store) syncErased(ctx context.Context, f *file, tierIndex int, pair, dir bool) error {
+func (s *Store) syncErasure(ctx context.Context, f *file, tierIndex int, pair, dir bool) error {
 	if pair {
-		defer s.unkeep(f, tierIndex)
-		b, err := s.use(ctx, f, tierIndex)
+		defer s.unretainPair(f, tierIndex)
+		b, err := s.acquirePair(ctx, f, tierIndex)
 		if err != nil {
 			return err
 		}
 		err = b.meta.Sync()
-		s.done(b)
+		s.releasePair(b)
 		if err != nil {
-			return s.diskError(tierIndex, err, "sync", s.nameOf(tierIndex, f.id)+metaSuffix)
+			return s.diskError(tierIndex, err, "sync", s.pairPath(tierIndex, f.id)+metaSuffix)
 		}
 	}
 	if !dir {
 		return nil
 	}
-	path := s.dirOf(tierIndex, subdir(f.id))
+	path := s.subdirPath(tierIndex, subdir(f.id))
 	return s.diskErrorOrNil(tierIndex, syncDir(s.tiers[tierIndex].FS(), path), "sync directory", path)
 }
 
 // writeRecords writes the page records of the blocks on one tier and then the header. For
 // unpersisted data it syncs the data first and the whole pair afterwards.
-func (w *Writer) record(ctx context.Context, tierIndex int, g geometry, persisted bool) error {
+func (w *Writer) writeRecords(ctx context.Context, tierIndex int, g geometry, persisted bool) error {
 	s := w.s
-	bk, err := s.use(ctx, w.file, tierIndex)
+	bk, err := s.acquirePair(ctx, w.file, tierIndex)
 	if err != nil {
 		return err
 	}
-	defer s.done(bk)
-	name := s.nameOf(tierIndex, w.file.id)
+	defer s.releasePair(bk)
+	name := s.pairPath(tierIndex, w.file.id)
 	if !persisted {
 		if err := bk.data.Sync(); err != nil {
 			return s.diskError(tierIndex, err, "sync", name+dataSuffix)
@@ -146,7 +146,7 @@ func (w *Writer) record(ctx context.Context, tierIndex int, g geometry, persiste
 		if b.tier != tierIndex {
 			continue
 		}
-		if _, err := bk.meta.WriteAt(recordsOf(w.file.id, g, b), g.recordOffset(b.index, 0)); err != nil {
+		if _, err := bk.meta.WriteAt(encodeBlockRecords(w.file.id, g, b), g.recordOffset(b.index, 0)); err != nil {
 			return s.diskError(tierIndex, err, "write records", name+metaSuffix)
 		}
 	}
@@ -161,14 +161,14 @@ func (w *Writer) record(ctx context.Context, tierIndex int, g geometry, persiste
 
 // encodeBlockRecords returns a block's part of the meta file. Missing pages get zeros, which
 // overwrite the records of earlier write attempts.
-func recordsOf(id dfs.FileVersion, g geometry, b *block) []byte {
+func encodeBlockRecords(id dfs.FileVersion, g geometry, b *block) []byte {
 	all := make([]byte, geometry{g.blockSize, b.end}.pagesIn(b.index)*recordBytes)
 	for _, page := range b.pageList() {
-		var sums pageSums
+		var checksums pageChecksums
 		first := page * chunksPerPage
-		copy(sums[:], b.sums[first:min(first+chunksPerPage, len(b.sums))])
+		copy(checksums[:], b.checksums[first:min(first+chunksPerPage, len(b.checksums))])
 		start, end := b.span(g, page)
-		r := record(id, start, end-start, &sums)
+		r := encodeRecord(id, start, end-start, &checksums)
 		copy(all[page*recordBytes:], r[:])
 	}
 	return all
@@ -179,7 +179,7 @@ func recordsOf(id dfs.FileVersion, g geometry, b *block) []byte {
 //
 // The busy markers must be cleared in the same critical section, because Free leaves a busy block
 // for the marker's owner to reclaim, and the writer does not check again.
-func (w *Writer) install(persisted bool) (complete []uint32, err error) {
+func (w *Writer) publish(persisted bool) (complete []uint32, err error) {
 	s := w.s
 	s.mu.Lock()
 	for _, b := range w.blocks {
@@ -192,17 +192,17 @@ func (w *Writer) install(persisted bool) (complete []uint32, err error) {
 	w.blocks = nil
 	if persisted && !w.file.persisted {
 		w.file.persisted = true
-		s.noteAll(w.file)
+		s.recordAllBlocks(w.file)
 	}
 	var wake []func()
 	for _, b := range blocks {
 		w.file.blocks.put(b)
 		s.policies[b.tier].Add(b.id(w.file), b.used)
-		if s.complete(w.file, b) {
-			s.note(w.file, b.index, true)
+		if s.isComplete(w.file, b) {
+			s.recordChange(w.file, b.index, true)
 			complete = append(complete, b.index)
 		}
-		wake = append(wake, s.takeBusy(w.file, b.index))
+		wake = append(wake, s.clearBusyLocked(w.file, b.index))
 	}
 	s.mu.Unlock()
 	for _, end := range wake {

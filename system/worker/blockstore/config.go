@@ -31,8 +31,8 @@ type Config struct {
 	// AttachTier, if not nil, is called for each tier before its files are read. A Conflict or
 	// Corrupted error makes Open fail. ReadOnly makes the tier read-only, and any other error marks
 	// it as failed.
-	Claim  func(*tier.Tier) error
-	Logger *slog.Logger
+	AttachTier func(*tier.Tier) error
+	Logger     *slog.Logger
 }
 
 func (c *Config) setDefaults() {

@@ -20,7 +20,7 @@ const (
 
 // runWorkload exercises every kind of disk operation of the store. It keeps acknowledged up to date
 // with the unpersisted files that must survive a crash.
-func work(t *testing.T, s *blockstore.Store, acknowledged map[dfs.InodeID]bool) {
+func runWorkload(t *testing.T, s *blockstore.Store, acknowledged map[dfs.InodeID]bool) {
 	for inode := dfs.InodeID(1); inode <= 3; inode++ {
 		fill(t, s, ref(inode, smallLength, smallBlock), 0, smallLength)
 	}
@@ -57,8 +57,8 @@ func TestCrashAtEveryOperation(t *testing.T) {
 		var expected map[dfs.InodeID]bool
 		var crashed []*vfs.MemFS
 		n := 0
-		var disk trouble
-		s := open(t, newNode(disk.on(memory)), tiers(8, 8))
+		var disk faultyDisk
+		s := open(t, newNode(disk.wrap(memory)), tiers(8, 8))
 		disk.set(func(errorfs.Op) error {
 			if n++; n == at {
 				expected = maps.Clone(acknowledged)
@@ -68,7 +68,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 			}
 			return nil
 		})
-		work(t, s, acknowledged)
+		runWorkload(t, s, acknowledged)
 		disk.set(nil)
 		s.Close()
 		if crashed == nil {
@@ -122,12 +122,12 @@ func TestDamageAnywhere(t *testing.T) {
 		s.Close()
 		names := files(fs)
 		victim := names[random.IntN(len(names))]
-		spoil(t, fs, victim, random)
+		corruptFile(t, fs, victim, random)
 		s = open(t, newNode(fs), tiers(8))
 		for inode := dfs.InodeID(1); inode <= 4; inode++ {
 			result, err := s.Check(t.Context(), ref(inode, 0, smallBlock).File)
 			must(t, err)
-			hit := strings.Contains(victim, nameOf(inode))
+			hit := strings.Contains(victim, pairName(inode))
 			n := readable(t, s, ref(inode, smallLength, smallBlock))
 			if !hit && (n != 2 || result.BadPages != 0) || int64(n) != result.Pages-result.BadPages {
 				t.Errorf("seed %d: after damaging %s, file %d has %d readable pages; Check returned %+v", seed, victim, inode, n, result)
@@ -141,7 +141,7 @@ func TestDamageAnywhere(t *testing.T) {
 }
 
 // corruptFile flips a random bit of a file or truncates it at a random offset.
-func spoil(t *testing.T, fs vfs.FS, name string, random *rand.Rand) {
+func corruptFile(t *testing.T, fs vfs.FS, name string, random *rand.Rand) {
 	t.Helper()
 	info, err := fs.Stat(name)
 	must(t, err)

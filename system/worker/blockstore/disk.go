@@ -16,13 +16,13 @@ func (s *Store) diskError(tierIndex int, err error, op, path string) error {
 	converted := tier.Convert(err, op, path)
 	switch dfs.KindOf(converted) {
 	case dfs.ReadOnly:
-		if t := s.tiers[tierIndex]; t.Freeze(converted) {
+		if t := s.tiers[tierIndex]; t.SetReadOnly(converted) {
 			s.log.Error("a tier is read-only until restart; blocks freed in the meantime will reappear after the restart",
 				"tier", t.Name(), "directory", t.Dir(), "error", converted)
 		}
 	case dfs.Unavailable:
 		pair := strings.TrimSuffix(strings.TrimSuffix(path, dataSuffix), metaSuffix)
-		if t := s.tiers[tierIndex]; t.BadFile(s.h.Now(), pair) {
+		if t := s.tiers[tierIndex]; t.RecordFileError(s.h.Now(), pair) {
 			s.failTier(tierIndex, converted)
 		} else if t.Failed() == nil {
 			s.log.Warn("I/O error in a cache file", "tier", t.Name(), "error", converted)
@@ -52,22 +52,22 @@ func (s *Store) failTier(tierIndex int, cause error) {
 	}
 	s.log.Error("a tier failed and is out of service until restart; its data will be fetched again", "tier", t.Name(), "directory", t.Dir(), "error", cause)
 	s.mu.Lock()
-	var idle []held
+	var idle []blockHandle
 	for _, f := range s.allFiles() {
 		for _, index := range f.indexes() {
 			b := f.blocks.get(index)
 			switch {
 			case b.tier != tierIndex:
 			case f.busy[index] != nil: // The marker's owner reclaims the block.
-				s.forgetBlock(f, b)
-			case s.drop(f, b):
-				idle = append(idle, held{f, b})
+				s.unlinkBlock(f, b)
+			case s.dropBlock(f, b):
+				idle = append(idle, blockHandle{f, b})
 			}
 		}
 	}
 	s.mu.Unlock()
 	for _, x := range idle {
-		s.cleanUp(x.file, x.block)
+		s.reclaimBlock(x.file, x.block)
 	}
 }
 
@@ -81,7 +81,7 @@ func (s *Store) makeDir(tierIndex int, sub byte) error {
 		return nil
 	}
 	fs := s.tiers[tierIndex].FS()
-	if err := fs.MkdirAll(s.dirOf(tierIndex, sub), 0o755); err != nil {
+	if err := fs.MkdirAll(s.subdirPath(tierIndex, sub), 0o755); err != nil {
 		return err
 	}
 	if err := syncDir(fs, s.tiers[tierIndex].Dir()); err != nil {

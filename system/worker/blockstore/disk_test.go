@@ -18,14 +18,14 @@ import (
 )
 
 // faultyDisk injects errors into a file system.
-type trouble struct {
-	mu    sync.Mutex
-	fails func(op errorfs.Op) error // nil for no errors
-	met   int                       // errors injected so far
+type faultyDisk struct {
+	mu       sync.Mutex
+	fails    func(op errorfs.Op) error // nil for no errors
+	injected int                       // errors injected so far
 }
 
 // wrap returns fs with error injection, which is off until set is called.
-func (d *trouble) on(fs vfs.FS) vfs.FS {
+func (d *faultyDisk) wrap(fs vfs.FS) vfs.FS {
 	return errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -34,22 +34,22 @@ func (d *trouble) on(fs vfs.FS) vfs.FS {
 		}
 		err := d.fails(op)
 		if err != nil {
-			d.met++
+			d.injected++
 		}
 		return err
 	}))
 }
 
-func (d *trouble) set(fails func(op errorfs.Op) error) {
+func (d *faultyDisk) set(fails func(op errorfs.Op) error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.fails, d.met = fails, 0
+	d.fails, d.injected = fails, 0
 }
 
-func (d *trouble) count() int {
+func (d *faultyDisk) count() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.met
+	return d.injected
 }
 
 // failing returns an injector that fails the given kinds of operation, or all if none are given, on
@@ -72,13 +72,13 @@ func failing(err error, part string, kinds ...errorfs.OpKind) func(errorfs.Op) e
 }
 
 // pairName returns a substring of the paths of a file's pair.
-func nameOf(inode dfs.InodeID) string { return fmt.Sprintf("%016x-", uint64(inode)) }
+func pairName(inode dfs.InodeID) string { return fmt.Sprintf("%016x-", uint64(inode)) }
 
 // TestFailedDisk checks that a tier whose disk fails every operation is taken out of service within
 // a few requests, that its blocks are reported as removed, and that the other tier takes over.
 func TestFailedDisk(t *testing.T) {
-	var disk trouble
-	s := open(t, newNode(disk.on(vfs.NewMem())), tiers(20, 20))
+	var disk faultyDisk
+	s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(20, 20))
 	r := ref(1, 2*mib, 2*mib)
 	fill(t, s, r, 0, r.Length)
 	s.TakeChanges()
@@ -118,8 +118,8 @@ func TestFailedDisk(t *testing.T) {
 // TestOneBadFile checks that repeated I/O errors in one file do not fail the tier. A persisted page
 // is dropped and can be refilled; an unpersisted page is kept.
 func TestOneBadFile(t *testing.T) {
-	var disk trouble
-	s := open(t, newNode(disk.on(vfs.NewMem())), tiers(40))
+	var disk faultyDisk
+	s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(40))
 	cached, owned, other := ref(1, 2*mib, 2*mib), ref(2, 2*mib, 2*mib), ref(3, 2*mib, 2*mib)
 	fill(t, s, cached, 0, cached.Length)
 	fill(t, s, other, 0, other.Length)
@@ -129,17 +129,17 @@ func TestOneBadFile(t *testing.T) {
 	owned.Persisted = false
 	s.TakeChanges()
 
-	disk.set(failing(syscall.EIO, nameOf(2), errorfs.OpFileReadAt))
+	disk.set(failing(syscall.EIO, pairName(2), errorfs.OpFileReadAt))
 	p := make([]byte, mib)
 	for range 3 * tier.MaxBadFiles {
-		if _, hit, err := s.Read(t.Context(), owned, 0, p); hit || !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), nameOf(2)) {
+		if _, hit, err := s.Read(t.Context(), owned, 0, p); hit || !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), pairName(2)) {
 			t.Fatalf("read of an unpersisted page: hit %v, %v", hit, err)
 		}
 	}
 	if _, err := s.Check(t.Context(), owned.File); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("check: %v", err)
 	}
-	disk.set(failing(syscall.EIO, nameOf(1), errorfs.OpFileReadAt))
+	disk.set(failing(syscall.EIO, pairName(1), errorfs.OpFileReadAt))
 	if _, hit, err := s.Read(t.Context(), cached, mib, p); hit || err != nil {
 		t.Errorf("a cached page: hit %v, %v", hit, err)
 	}
@@ -170,15 +170,15 @@ func TestFailedWrites(t *testing.T) {
 		part      string
 		persisted bool
 	}{
-		{"open", []errorfs.OpKind{errorfs.OpCreate, errorfs.OpOpen}, nameOf(1), false},
+		{"open", []errorfs.OpKind{errorfs.OpCreate, errorfs.OpOpen}, pairName(1), false},
 		{"data", []errorfs.OpKind{errorfs.OpFileWriteAt}, ".data", false},
 		{"data's sync", []errorfs.OpKind{errorfs.OpFileSync, errorfs.OpFileSyncData}, ".data", false},
 		{"directory", []errorfs.OpKind{errorfs.OpMkdirAll}, "/MEM/", false},
 		{"data of a write through", []errorfs.OpKind{errorfs.OpFileWriteAt}, ".data", true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			var disk trouble
-			s := open(t, newNode(disk.on(vfs.NewMem())), tiers(20))
+			var disk faultyDisk
+			s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(20))
 			r := ref(1, 3*mib, 2*mib)
 			disk.set(failing(syscall.EIO, test.part, test.kinds...))
 			_, err := write(t, s, r, test.persisted)
@@ -217,8 +217,8 @@ func TestCannotErase(t *testing.T) {
 		{"pair", errorfs.OpRemove, func(s *blockstore.Store) { s.Free(1, 0) }},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			var disk trouble
-			s := open(t, newNode(disk.on(vfs.NewMem())), tiers(20))
+			var disk faultyDisk
+			s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(20))
 			fill(t, s, ref(1, 2*mib, mib), 0, 2*mib)
 			disk.set(failing(syscall.EIO, ".meta", test.kind))
 			test.free(s)
@@ -233,8 +233,8 @@ func TestCannotErase(t *testing.T) {
 // failing the tier or losing data.
 func TestFullDisk(t *testing.T) {
 	for _, errno := range []error{syscall.ENOSPC, syscall.EDQUOT} {
-		var disk trouble
-		s := open(t, newNode(disk.on(vfs.NewMem())), tiers(60))
+		var disk faultyDisk
+		s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(60))
 		held := ref(1, 2*mib, 2*mib)
 		fill(t, s, held, 0, held.Length)
 		used := s.Tiers()[0].UsedBytes
@@ -259,8 +259,8 @@ func TestFullDisk(t *testing.T) {
 
 // TestReadOnlyDisk checks that a tier stops accepting writes after the first EROFS.
 func TestReadOnlyDisk(t *testing.T) {
-	var disk trouble
-	s := open(t, newNode(disk.on(vfs.NewMem())), tiers(20, 20))
+	var disk faultyDisk
+	s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(20, 20))
 	disk.set(failing(syscall.EROFS, "/MEM", errorfs.OpFileWriteAt, errorfs.OpCreate, errorfs.OpMkdirAll))
 	fill(t, s, ref(1, mib, mib), 0, mib)
 	if !s.Tiers()[0].Failed || s.Tiers()[1].Failed {
@@ -283,16 +283,16 @@ func TestRecoverBesideBadFile(t *testing.T) {
 	}
 	s.Close()
 	pages := func(bad ...dfs.InodeID) (n int, failed bool, err error) {
-		var disk trouble
+		var disk faultyDisk
 		disk.set(func(op errorfs.Op) error {
 			for _, inode := range bad {
-				if err := failing(syscall.EIO, nameOf(inode), errorfs.OpFileReadAt)(op); err != nil && strings.HasSuffix(op.Path, ".meta") {
+				if err := failing(syscall.EIO, pairName(inode), errorfs.OpFileReadAt)(op); err != nil && strings.HasSuffix(op.Path, ".meta") {
 					return err
 				}
 			}
 			return nil
 		})
-		s, err := blockstore.Open(t.Context(), newNode(disk.on(memory)), tiers(40))
+		s, err := blockstore.Open(t.Context(), newNode(disk.wrap(memory)), tiers(40))
 		if err != nil {
 			return 0, true, err
 		}
@@ -324,9 +324,9 @@ func TestOpenBesideFailedTier(t *testing.T) {
 		fails  int // number of failed tiers
 		opened bool
 	}{{"/MEM", 1, true}, {"/SSD", 1, true}, {"/", 2, false}} {
-		var disk trouble
+		var disk faultyDisk
 		disk.set(failing(syscall.EIO, test.part, errorfs.OpList))
-		s, err := blockstore.Open(t.Context(), newNode(disk.on(vfs.NewMem())), tiers(20, 20))
+		s, err := blockstore.Open(t.Context(), newNode(disk.wrap(vfs.NewMem())), tiers(20, 20))
 		if (err == nil) != test.opened || err != nil && !dfs.IsKind(err, dfs.Unavailable) {
 			t.Errorf("%s: %v", test.part, err)
 		}
@@ -351,11 +351,11 @@ func TestOpenBesideFailedTier(t *testing.T) {
 func TestSurvivesEveryFailure(t *testing.T) {
 	for _, errno := range []error{syscall.EIO, syscall.ENOSPC} {
 		for at := 0; ; at++ {
-			var disk trouble
+			var disk faultyDisk
 			memory := vfs.NewMem()
 			c := tiers(4, 4)
 			c.FillWait, c.WriteWait = 1, 1
-			s := open(t, newNode(disk.on(memory)), c)
+			s := open(t, newNode(disk.wrap(memory)), c)
 			n, reached := 0, false
 			disk.set(func(op errorfs.Op) error {
 				if n++; n <= at {
@@ -430,9 +430,9 @@ func TestSurvivesEveryFailure(t *testing.T) {
 func TestMisread(t *testing.T) {
 	const at = 1*mib + 70_000
 	for _, persisted := range []bool{false, true} {
-		var disk trouble
+		var disk faultyDisk
 		fs := vfs.NewMem()
-		s := open(t, newNode(disk.on(fs)), tiers(40))
+		s := open(t, newNode(disk.wrap(fs)), tiers(40))
 		r := ref(1, 2*mib, 2*mib)
 		if _, err := write(t, s, r, persisted); err != nil {
 			t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-var stateEvicted = host.NewProbe("a block is evicted")
+var probeEvicted = host.NewProbe("a block is evicted")
 
 // The evictor polls every evictInterval while a tier is above its low watermark, because blocks
 // become evictable when readers release them. Otherwise it polls rarely and relies on being woken.
@@ -22,7 +22,7 @@ func (s *Store) evictLoop() {
 	pause := evictInterval
 	for s.ctx.Err() == nil {
 		ctx, cancel := s.h.WithTimeout(s.ctx, pause)
-		_, _ = s.kick.Recv(ctx)
+		_, _ = s.wakeEvictor.Recv(ctx)
 		cancel()
 		pause = idleEvictInterval
 		for i, t := range s.tiers {
@@ -41,17 +41,17 @@ func (s *Store) evictTier(tierIndex int) {
 	if t.Writable() != nil {
 		return
 	}
-	begun, recalled := t.OverHigh(), false
+	begun, refreshed := t.OverHigh(), false
 	for s.ctx.Err() == nil {
 		s.mu.Lock()
-		wanted := t.Used()+s.demand[tierIndex] > t.Capacity()
+		wanted := t.Used()+s.bytesWanted[tierIndex] > t.Capacity()
 		s.mu.Unlock()
 		if !wanted && !(begun && t.OverLow()) {
 			return
 		}
-		if !recalled {
-			recalled = true
-			s.recall(tierIndex)
+		if !refreshed {
+			refreshed = true
+			s.refreshPassthrough(tierIndex)
 		}
 		if !s.evictOne(tierIndex) {
 			return // Everything is pinned, unpersisted or in use; writers will time out.
@@ -70,10 +70,10 @@ func (s *Store) evictOne(tierIndex int) bool {
 	}
 	f, _ := s.files.get(key.File)
 	b := f.blocks.get(key.Index)
-	if below := s.demoteTo(tierIndex, b.used); below >= 0 {
-		f.setBusy(b.index, &busy{done: s.h.NewEvent()})
+	if below := s.demotionTarget(tierIndex, b.used); below >= 0 {
+		f.markBusy(b.index, &busyMarker{done: s.h.NewEvent()})
 		s.mu.Unlock()
-		if s.move(held{f, b}, below) {
+		if s.move(blockHandle{f, b}, below) {
 			s.Counters.DemotedBlocks.Add(1)
 			return true
 		}
@@ -83,12 +83,12 @@ func (s *Store) evictOne(tierIndex int) bool {
 		s.mu.Unlock()
 		return true // The block was freed, referenced or pinned during the failed move.
 	}
-	stateEvicted.Reached(s.h)
+	probeEvicted.Reached(s.h)
 	s.Counters.EvictedBlocks.Add(1)
 	s.Counters.EvictedBytes.Add(b.used)
-	s.drop(f, b)
+	s.dropBlock(f, b)
 	s.mu.Unlock()
-	s.cleanUp(f, b)
+	s.reclaimBlock(f, b)
 	return true
 }
 
@@ -100,19 +100,19 @@ func (s *Store) evictable(key dfs.BlockID) bool {
 		return false
 	}
 	b := f.blocks.get(key.Index)
-	return b != nil && b.pins == 0 && f.backings[b.tier].lent == 0
+	return b != nil && b.refs == 0 && f.pairs[b.tier].passthroughGrants == 0
 }
 
 // demotionTarget returns the next slower tier that can take bytes without evicting, and charges
 // them to the rate limit. It returns -1 if there is none or the limit is reached. The caller must
 // hold mu.
-func (s *Store) demoteTo(tierIndex int, bytes int64) int {
-	if !s.demoted.allows(s.h.Now(), s.config.DemoteBytesPerSecond, bytes) {
+func (s *Store) demotionTarget(tierIndex int, bytes int64) int {
+	if !s.demoteLimiter.allows(s.h.Now(), s.config.DemoteBytesPerSecond, bytes) {
 		return -1
 	}
 	for i := tierIndex + 1; i < len(s.tiers); i++ {
 		if s.tiers[i].BelowHigh(bytes) {
-			s.demoted.spent += bytes
+			s.demoteLimiter.spent += bytes
 			return i
 		}
 	}
@@ -121,8 +121,8 @@ func (s *Store) demoteTo(tierIndex int, bytes int64) int {
 
 // syncPair makes a pair's data, records and directory entries durable, in that order. The caller
 // must have acquired the pair.
-func (s *Store) syncPair(b *backing) error {
-	name := s.nameOf(b.tier, b.file.id)
+func (s *Store) syncPair(b *filePair) error {
+	name := s.pairPath(b.tier, b.file.id)
 	if err := b.data.Sync(); err != nil {
 		return s.diskError(b.tier, err, "sync", name+dataSuffix)
 	}

@@ -17,7 +17,7 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 	if start, end := g.span(index, page); start != offset || end-start != int64(len(data)) || len(data) == 0 {
 		return false
 	}
-	x, ok := s.pinForFill(ctx, ref, index, page, cost(int64(len(data))))
+	x, ok := s.prepareFill(ctx, ref, index, page, diskUsage(int64(len(data))))
 	if !ok {
 		s.Counters.FillsRefused.Add(1)
 		return false
@@ -25,22 +25,22 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 	if x.block == nil {
 		return true // already cached
 	}
-	sums := sum(data)
-	err := s.writePage(ctx, x, g, page, data, &sums)
+	checksums := checksumPage(data)
+	err := s.writePage(ctx, x, g, page, data, &checksums)
 	s.mu.Lock()
 	if err != nil || x.block.dead || x.block.has(page) {
-		x.block.used -= cost(int64(len(data)))
-		s.tiers[x.block.tier].Release(cost(int64(len(data))))
+		x.block.used -= diskUsage(int64(len(data)))
+		s.tiers[x.block.tier].Release(diskUsage(int64(len(data))))
 	} else {
-		s.install(x.file, x.block, page, &sums, int64(len(data)))
+		s.installPage(x.file, x.block, page, &checksums, int64(len(data)))
 		s.Counters.Filled.Add(1)
 	}
-	empty := err != nil && x.block.pages == 0 && x.block.pins == 1 && !x.block.dead && x.file.busy[index] == nil
+	empty := err != nil && x.block.pages == 0 && x.block.refs == 1 && !x.block.dead && x.file.busy[index] == nil
 	if empty {
-		s.drop(x.file, x.block)
+		s.dropBlock(x.file, x.block)
 	}
 	s.mu.Unlock()
-	s.unpin(x.file, x.block)
+	s.releaseBlock(x.file, x.block)
 	return err == nil
 }
 
@@ -50,10 +50,10 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 //
 // The caller must release the block, and must undo the reservation and the increase of block.used
 // unless it installs the page.
-func (s *Store) pinForFill(ctx context.Context, ref *Ref, index uint32, page int, bytes int64) (x held, ok bool) {
+func (s *Store) prepareFill(ctx context.Context, ref *Ref, index uint32, page int, bytes int64) (x blockHandle, ok bool) {
 	for attempt := range 2 {
 		s.mu.Lock()
-		f := s.hold(ref, true)
+		f := s.acquireFile(ref, true)
 		if f == nil {
 			s.mu.Unlock()
 			return x, false
@@ -61,11 +61,11 @@ func (s *Store) pinForFill(ctx context.Context, ref *Ref, index uint32, page int
 		b := f.blocks.get(index)
 		switch {
 		case f.busy[index] != nil:
-			s.release(f)
+			s.releaseFile(f)
 			s.mu.Unlock()
 			return x, false
 		case b != nil && b.has(page):
-			s.release(f)
+			s.releaseFile(f)
 			s.mu.Unlock()
 			return x, true
 		}
@@ -75,15 +75,15 @@ func (s *Store) pinForFill(ctx context.Context, ref *Ref, index uint32, page int
 				b = s.newBlock(f, index, tierIndex)
 				f.blocks.put(b)
 			}
-			b.pins++
+			b.refs++
 			b.used += bytes
 		}
-		s.release(f)
+		s.releaseFile(f)
 		s.mu.Unlock()
 		if reserved {
-			return held{f, b}, true
+			return blockHandle{f, b}, true
 		}
-		if attempt > 0 || !s.waitRoom(ctx, tierIndex, bytes, s.config.FillWait) {
+		if attempt > 0 || !s.waitForSpace(ctx, tierIndex, bytes, s.config.FillWait) {
 			break
 		}
 	}
@@ -92,17 +92,17 @@ func (s *Store) pinForFill(ctx context.Context, ref *Ref, index uint32, page int
 
 // installPage makes a page visible and charges it to the eviction policy. The caller must hold mu
 // and have reserved the page's space.
-func (s *Store) install(f *file, b *block, page int, sums *pageSums, pageBytes int64) {
-	b.set(f.geometry, page, sums, pageBytes)
-	s.policies[b.tier].Add(b.id(f), cost(pageBytes))
-	if s.complete(f, b) {
-		s.note(f, b.index, true)
+func (s *Store) installPage(f *file, b *block, page int, checksums *pageChecksums, pageBytes int64) {
+	b.set(f.geometry, page, checksums, pageBytes)
+	s.policies[b.tier].Add(b.id(f), diskUsage(pageBytes))
+	if s.isComplete(f, b) {
+		s.recordChange(f, b.index, true)
 	}
 }
 
 // isComplete reports whether all pages of the block are cached. It returns false while the file's
 // length is unknown. The caller must hold mu.
-func (s *Store) complete(f *file, b *block) bool {
+func (s *Store) isComplete(f *file, b *block) bool {
 	n := f.geometry.pagesIn(b.index)
 	return n > 0 && b.pages >= n
 }
@@ -110,38 +110,38 @@ func (s *Store) complete(f *file, b *block) bool {
 // writePage writes a page's data and then its record. The caller must hold a reference to the
 // block. It does not sync: after a crash, a record without its data fails verification and the page
 // is fetched again.
-func (s *Store) writePage(ctx context.Context, x held, g geometry, page int, data []byte, sums *pageSums) error {
-	b, err := s.use(ctx, x.file, x.block.tier)
+func (s *Store) writePage(ctx context.Context, x blockHandle, g geometry, page int, data []byte, checksums *pageChecksums) error {
+	b, err := s.acquirePair(ctx, x.file, x.block.tier)
 	if err != nil {
 		return err
 	}
-	defer s.done(b)
+	defer s.releasePair(b)
 	start, _ := g.span(x.block.index, page)
 	if err := s.writeData(b, start, data); err != nil {
 		return err
 	}
-	return s.writeRecord(b, g.recordOffset(x.block.index, page), start, int64(len(data)), sums)
+	return s.writeRecord(b, g.recordOffset(x.block.index, page), start, int64(len(data)), checksums)
 }
 
 // writeData writes a page's data to an open pair. It fails if the data file is in passthrough,
 // because a FUSE mount may have adopted the file.
-func (s *Store) writeData(b *backing, start int64, data []byte) error {
-	free, end := b.guard()
+func (s *Store) writeData(b *filePair, start int64, data []byte) error {
+	free, end := b.lockForWrite()
 	if !free {
-		return dfs.Errorf(dfs.Unavailable, "write page", s.nameOf(b.tier, b.file.id)+dataSuffix, "a FUSE mount on this machine is using the file for passthrough: use another worker")
+		return dfs.Errorf(dfs.Unavailable, "write page", s.pairPath(b.tier, b.file.id)+dataSuffix, "a FUSE mount on this machine is using the file for passthrough: use another worker")
 	}
 	defer end()
 	if _, err := b.data.WriteAt(data, start); err != nil {
-		return s.diskError(b.tier, err, "write page", s.nameOf(b.tier, b.file.id)+dataSuffix)
+		return s.diskError(b.tier, err, "write page", s.pairPath(b.tier, b.file.id)+dataSuffix)
 	}
 	return nil
 }
 
 // writeRecord writes the record of the page [start, start+length) at offset at of the meta file.
-func (s *Store) writeRecord(b *backing, at, start, length int64, sums *pageSums) error {
-	r := record(b.file.id, start, length, sums)
+func (s *Store) writeRecord(b *filePair, at, start, length int64, checksums *pageChecksums) error {
+	r := encodeRecord(b.file.id, start, length, checksums)
 	if _, err := b.meta.WriteAt(r[:], at); err != nil {
-		return s.diskError(b.tier, err, "write page", s.nameOf(b.tier, b.file.id)+metaSuffix)
+		return s.diskError(b.tier, err, "write page", s.pairPath(b.tier, b.file.id)+metaSuffix)
 	}
 	return nil
 }

@@ -54,7 +54,7 @@ func TestPagesTileTheFile(t *testing.T) {
 
 // TestGeometryLimits checks that invalid geometries are rejected and that the largest valid ones do
 // not overflow.
-func TestGeometriesThatCannotBe(t *testing.T) {
+func TestGeometryLimits(t *testing.T) {
 	for _, g := range []geometry{{0, 1}, {-1, 1}, {math.MinInt64, 0}, {maxBlockBytes + 1, 0}, {1, -1}, {1, math.MaxUint32 + 1}, {1 << 30, maxFileBytes + 1}, {1 << 20, math.MaxInt64}} {
 		if g.valid() {
 			t.Errorf("%+v is taken", g)
@@ -62,7 +62,7 @@ func TestGeometriesThatCannotBe(t *testing.T) {
 	}
 	for _, blockSize := range []int64{1, 1000, 1 << 20, 64<<20 + 1, maxBlockBytes} {
 		g := geometry{blockSize: blockSize}
-		g.length = g.mostBytes()
+		g.length = g.maxLength()
 		if !g.valid() {
 			t.Errorf("%+v is refused", g)
 		}
@@ -85,7 +85,7 @@ func TestBlockAgainstMap(t *testing.T) {
 		g := geometry{200 * dfs.PageSizeBytes, 0}
 		index := uint32(random.IntN(3))
 		g.length = int64(index)*g.blockSize + int64(pages)*dfs.PageSizeBytes - random.Int64N(dfs.PageSizeBytes)
-		b, model := &block{index: index}, map[int]pageSums{}
+		b, model := &block{index: index}, map[int]pageChecksums{}
 		for range 400 {
 			page := random.IntN(pages)
 			start, end := g.span(index, page)
@@ -93,12 +93,12 @@ func TestBlockAgainstMap(t *testing.T) {
 				b.clear(g, page)
 				delete(model, page)
 			} else if _, held := model[page]; !held {
-				var sums pageSums
+				var checksums pageChecksums
 				for i := range (end - start + chunkBytes - 1) / chunkBytes {
-					sums[i] = random.Uint32()
+					checksums[i] = random.Uint32()
 				}
-				b.set(g, page, &sums, end-start)
-				model[page] = sums
+				b.set(g, page, &checksums, end-start)
+				model[page] = checksums
 			}
 			if want := slices.Sorted(maps.Keys(model)); b.pages != len(model) || !slices.Equal(b.pageList(), want) {
 				t.Fatalf("seed %d: %d pages %v, want %v", seed, b.pages, b.pageList(), want)
@@ -107,43 +107,43 @@ func TestBlockAgainstMap(t *testing.T) {
 				t.Fatalf("seed %d: page %d is held: %v", seed, page, b.has(page))
 			}
 		}
-		for page, sums := range model {
+		for page, checksums := range model {
 			start, end := g.span(index, page)
-			stored := b.stored(g, page)
+			stored := b.pageInfo(g, page)
 			chunks := int(end-start+chunkBytes-1) / chunkBytes
-			if stored.start != start || stored.end != end || len(stored.sums) < chunks || !slices.Equal(stored.sums[:chunks], sums[:chunks]) {
-				t.Fatalf("seed %d: page %d is [%d,%d) with %d sums, want [%d,%d) with %d", seed, page, stored.start, stored.end, len(stored.sums), start, end, chunks)
+			if stored.start != start || stored.end != end || len(stored.checksums) < chunks || !slices.Equal(stored.checksums[:chunks], checksums[:chunks]) {
+				t.Fatalf("seed %d: page %d is [%d,%d) with %d sums, want [%d,%d) with %d", seed, page, stored.start, stored.end, len(stored.checksums), start, end, chunks)
 			}
 		}
-		if _, end := b.span(g, pages-1); b.reach < end {
-			t.Fatalf("seed %d: written up to %d, but writtenEnd is %d", seed, end, b.reach)
+		if _, end := b.span(g, pages-1); b.writtenEnd < end {
+			t.Fatalf("seed %d: written up to %d, but writtenEnd is %d", seed, end, b.writtenEnd)
 		}
 	}
 }
 
 // TestCombinedChecksums checks that the checksum combined from chunks equals that of the whole
 // data, and that verify detects missing checksums and flipped bits.
-func TestSumsOfWholes(t *testing.T) {
+func TestCombinedChecksums(t *testing.T) {
 	random := rand.New(rand.NewPCG(2, 2))
 	data := make([]byte, 5*chunkBytes+17)
 	for i := range data {
 		data[i] = byte(random.Uint32())
 	}
 	for _, n := range []int{0, 1, chunkBytes - 1, chunkBytes, chunkBytes + 1, 3 * chunkBytes, len(data)} {
-		sums := sum(data[:n])
-		got, ok := verify(data[:n], sums[:(n+chunkBytes-1)/chunkBytes])
+		checksums := checksumPage(data[:n])
+		got, ok := verify(data[:n], checksums[:(n+chunkBytes-1)/chunkBytes])
 		if want := crc32.Checksum(data[:n], castagnoli); !ok || got != want {
 			t.Errorf("%d bytes: %08x, %v, want %08x", n, got, ok, want)
 		}
 		if n == 0 {
 			continue
 		}
-		if _, ok := verify(data[:n], sums[:(n-1)/chunkBytes]); ok {
+		if _, ok := verify(data[:n], checksums[:(n-1)/chunkBytes]); ok {
 			t.Errorf("%d bytes passed verification with a missing checksum", n)
 		}
 		at := random.IntN(n)
 		data[at] ^= 4
-		if _, ok := verify(data[:n], sums[:]); ok {
+		if _, ok := verify(data[:n], checksums[:]); ok {
 			t.Errorf("%d bytes passed verification with a flipped bit at %d", n, at)
 		}
 		data[at] ^= 4
@@ -151,14 +151,14 @@ func TestSumsOfWholes(t *testing.T) {
 }
 
 // syncCountingFS counts, and optionally fails, the syncs of meta files below a directory.
-type syncs struct {
+type syncCountingFS struct {
 	vfs.FS
 	below string
 	count atomic.Int64
 	fail  atomic.Bool
 }
 
-func (s *syncs) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
+func (s *syncCountingFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
 	f, err := s.FS.OpenReadWrite(name, c, o...)
 	if err == nil && strings.HasPrefix(name, s.below) && strings.HasSuffix(name, metaSuffix) {
 		f = syncedFile{f, s}
@@ -168,7 +168,7 @@ func (s *syncs) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.Ope
 
 type syncedFile struct {
 	vfs.File
-	s *syncs
+	s *syncCountingFS
 }
 
 func (f syncedFile) Sync() error {
@@ -182,10 +182,10 @@ func (f syncedFile) Sync() error {
 // TestErasureIsSynced checks that committing unpersisted data syncs the file's meta file on other
 // tiers, so that a crash cannot restore an older attempt, and that the commit fails if that sync
 // does.
-func TestAbsenceIsSynced(t *testing.T) {
+func TestErasureIsSynced(t *testing.T) {
 	for _, broken := range []bool{false, true} {
-		fs := &syncs{FS: vfs.NewMem(), below: "/SSD"}
-		s := openInside(t, fs, 64<<20, 64<<20)
+		fs := &syncCountingFS{FS: vfs.NewMem(), below: "/SSD"}
+		s := openStore(t, fs, 64<<20, 64<<20)
 		ref := smallRef(1, 8*dfs.PageSizeBytes)
 		if !s.Fill(t.Context(), ref, 0, pages(1)) || !s.evictOne(0) || s.TierOf(ref, 0) != 1 {
 			t.Fatalf("block 0 lies on tier %d, want it on the lower one", s.TierOf(ref, 0))

@@ -11,30 +11,30 @@ import (
 // true. It returns nil if the file is absent, if the block size differs from the cached one, or if
 // create is true and the length conflicts with cached data. Without create the length is never
 // changed, because a reader's reference may be stale or forged. The caller must hold mu.
-func (s *Store) hold(ref *Ref, create bool) *file {
+func (s *Store) acquireFile(ref *Ref, create bool) *file {
 	f, ok := s.files.get(ref.File)
 	if !ok {
 		if !create {
 			return nil
 		}
 		f = &file{id: ref.File, geometry: geometry{blockSize: ref.BlockSize}, persisted: ref.Persisted, pinned: ref.Pinned,
-			backings: make([]*backing, len(s.tiers))}
+			pairs: make([]*filePair, len(s.tiers))}
 		s.files.put(f)
 	}
 	if f.geometry.blockSize != ref.BlockSize {
 		return nil
 	}
-	if create && !s.extend(f, ref.Length) {
-		s.forgetIfEmpty(f)
+	if create && !s.updateLength(f, ref.Length) {
+		s.removeIfUnused(f)
 		return nil
 	}
 	if ref.Pinned && !f.pinned {
 		f.pinned = true
-		s.noteAll(f) // If the reference is stale, the master will send UNPIN.
+		s.recordAllBlocks(f) // If the reference is stale, the master will send UNPIN.
 	}
 	if ref.Persisted && !f.persisted {
 		f.persisted = true
-		s.noteAll(f)
+		s.recordAllBlocks(f)
 	}
 	f.refs++
 	return f
@@ -44,7 +44,7 @@ func (s *Store) hold(ref *Ref, create bool) *file {
 // length may be a lower bound, because a writer may send only some blocks, so it can grow until a
 // short page marks the end. If growth makes the last block incomplete, the block is reported as
 // removed. The caller must hold mu.
-func (s *Store) extend(f *file, length int64) bool {
+func (s *Store) updateLength(f *file, length int64) bool {
 	old := f.geometry.length
 	if length == old || length == 0 {
 		return true
@@ -63,19 +63,19 @@ func (s *Store) extend(f *file, length int64) bool {
 	if b != nil && b.end == old && old < full {
 		return false
 	}
-	was := b != nil && s.complete(f, b)
+	was := b != nil && s.isComplete(f, b)
 	f.geometry.length = length
-	if was && !s.complete(f, b) {
-		s.note(f, index, false)
+	if was && !s.isComplete(f, b) {
+		s.recordChange(f, index, false)
 	}
 	return true
 }
 
 // releaseFile undoes acquireFile and removes the file from the index if it is unused. The caller
 // must hold mu.
-func (s *Store) release(f *file) {
+func (s *Store) releaseFile(f *file) {
 	f.refs--
-	s.forgetIfEmpty(f)
+	s.removeIfUnused(f)
 }
 
 // removeIfUnused removes a file from the index if it has no references, blocks, busy markers or
@@ -83,12 +83,12 @@ func (s *Store) release(f *file) {
 //
 // It panics if the index has another file with the same ID. The two would have separate locks, and
 // one could unlink the pair that the other has just created.
-func (s *Store) forgetIfEmpty(f *file) {
+func (s *Store) removeIfUnused(f *file) {
 	if f.refs > 0 || !f.blocks.empty() || len(f.busy) > 0 {
 		return
 	}
-	for _, b := range f.backings {
-		if b != nil && b.blocks > 0 {
+	for _, b := range f.pairs {
+		if b != nil && b.refs > 0 {
 			return
 		}
 	}
@@ -116,18 +116,18 @@ func (s *Store) lockFile(ctx context.Context, f *file) error {
 	s.mu.Unlock()
 	err := l.Lock(ctx)
 	if err != nil {
-		s.leaveLock(f)
+		s.unrefLock(f)
 	}
 	return err
 }
 
 // unlockFile releases file.lock. The caller must not hold mu. Another goroutine may allocate a new
 // lock before the old one is unlocked, which is safe because the old one has no waiters.
-func (s *Store) unlockFile(f *file) { s.leaveLock(f).Unlock() }
+func (s *Store) unlockFile(f *file) { s.unrefLock(f).Unlock() }
 
 // unrefLock removes a user from f's lock and returns the lock. The last user detaches it from the
 // file.
-func (s *Store) leaveLock(f *file) *fileLock {
+func (s *Store) unrefLock(f *file) *fileLock {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := f.lock

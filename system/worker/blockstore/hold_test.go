@@ -14,8 +14,8 @@ import (
 
 // TestFileLockIsFreed checks that canceled waiters do not affect a file lock's holder and that the
 // last user frees the lock.
-func TestFileLockComesAndGoes(t *testing.T) {
-	s, f := openInside(t, vfs.NewMem(), 16<<20), &file{}
+func TestFileLockIsFreed(t *testing.T) {
+	s, f := openStore(t, vfs.NewMem(), 16<<20), &file{}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	for i := range 3 {
@@ -30,17 +30,17 @@ func TestFileLockComesAndGoes(t *testing.T) {
 }
 
 // TestPairPath checks the names of backing files, which are part of the disk format.
-func TestNameOfPair(t *testing.T) {
-	s := openInside(t, vfs.NewMem(), 16<<20)
-	got := s.nameOf(0, dfs.FileVersion{Inode: 0xabc0d01, Version: 0x1f})
-	if want := s.dirOf(0, 0x0c) + "/000000000abc0d01-0000001f"; got != want {
+func TestPairPath(t *testing.T) {
+	s := openStore(t, vfs.NewMem(), 16<<20)
+	got := s.pairPath(0, dfs.FileVersion{Inode: 0xabc0d01, Version: 0x1f})
+	if want := s.subdirPath(0, 0x0c) + "/000000000abc0d01-0000001f"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }
 
 // TestFileLockExcludes checks mutual exclusion while the lock is repeatedly freed and reallocated.
 func TestFileLockExcludes(t *testing.T) {
-	s, f := openInside(t, vfs.NewMem(), 16<<20), &file{}
+	s, f := openStore(t, vfs.NewMem(), 16<<20), &file{}
 	var holders atomic.Int32
 	var all sync.WaitGroup
 	for range 3 {

@@ -42,11 +42,11 @@ const (
 
 // valid reports whether g is within the limits. It must be checked before g is used.
 func (g geometry) valid() bool {
-	return g.blockSize > 0 && g.blockSize <= maxBlockBytes && g.length >= 0 && g.length <= g.mostBytes()
+	return g.blockSize > 0 && g.blockSize <= maxBlockBytes && g.length >= 0 && g.length <= g.maxLength()
 }
 
 // maxLength returns the maximum length of a file with this block size.
-func (g geometry) mostBytes() int64 {
+func (g geometry) maxLength() int64 {
 	if g.blockSize > maxFileBytes/math.MaxUint32 {
 		return maxFileBytes
 	}
@@ -92,13 +92,13 @@ func (g geometry) recordOffset(block uint32, page int) int64 {
 
 // diskUsage returns the disk space that n bytes occupy. It is charged per page, so that freeing
 // pages one by one releases exactly what was reserved.
-func cost(n int64) int64 { return (n + diskBlockBytes - 1) / diskBlockBytes * diskBlockBytes }
+func diskUsage(n int64) int64 { return (n + diskBlockBytes - 1) / diskBlockBytes * diskBlockBytes }
 
 // pageChecksums holds the CRC32C of each chunk of a page. Entries beyond the page's end are 0.
-type pageSums [chunksPerPage]uint32
+type pageChecksums [chunksPerPage]uint32
 
 // checksumPage returns the chunk checksums of data, which must not exceed one page.
-func sum(data []byte) (s pageSums) {
+func checksumPage(data []byte) (s pageChecksums) {
 	for i := 0; len(data) > 0; i++ {
 		n := min(len(data), chunkBytes)
 		s[i] = crc32.Checksum(data[:n], castagnoli)
@@ -109,29 +109,29 @@ func sum(data []byte) (s pageSums) {
 
 // encodeRecord returns a page's record. Its last word is a checksum that also covers the file
 // version, offset and length, so that a torn, misplaced or stale record is detected.
-func record(id dfs.FileVersion, start, length int64, s *pageSums) [recordBytes]byte {
+func encodeRecord(id dfs.FileVersion, start, length int64, s *pageChecksums) [recordBytes]byte {
 	var r [recordBytes]byte
 	for i, c := range s {
 		binary.LittleEndian.PutUint32(r[4*i:], c)
 	}
-	binary.LittleEndian.PutUint32(r[recordBytes-4:], recordCheck(id, start, length, r[:recordBytes-8]))
+	binary.LittleEndian.PutUint32(r[recordBytes-4:], recordChecksum(id, start, length, r[:recordBytes-8]))
 	return r
 }
 
 // recordChecksum returns the checksum in the last word of a record.
-func recordCheck(id dfs.FileVersion, start, length int64, sums []byte) uint32 {
+func recordChecksum(id dfs.FileVersion, start, length int64, checksums []byte) uint32 {
 	var where [28]byte
 	binary.LittleEndian.PutUint64(where[0:], uint64(id.Inode))
 	binary.LittleEndian.PutUint32(where[8:], id.Version)
 	binary.LittleEndian.PutUint64(where[12:], uint64(start))
 	binary.LittleEndian.PutUint64(where[20:], uint64(length))
-	return crc32.Update(crc32.Checksum(where[:], castagnoli), castagnoli, sums)
+	return crc32.Update(crc32.Checksum(where[:], castagnoli), castagnoli, checksums)
 }
 
 // parseRecord decodes a record. ok is false if the record is erased or invalid, which means that
 // the page is absent.
-func parseRecord(id dfs.FileVersion, start, length int64, r []byte) (s pageSums, ok bool) {
-	if binary.LittleEndian.Uint32(r[recordBytes-4:]) != recordCheck(id, start, length, r[:recordBytes-8]) {
+func parseRecord(id dfs.FileVersion, start, length int64, r []byte) (s pageChecksums, ok bool) {
+	if binary.LittleEndian.Uint32(r[recordBytes-4:]) != recordChecksum(id, start, length, r[:recordBytes-8]) {
 		return s, false
 	}
 	for i := range s {

@@ -55,8 +55,8 @@ func FuzzRecord(f *testing.F) {
 	f.Add(uint64(1), uint32(1), int64(0), int64(100), 5, byte(1))
 	f.Fuzz(func(t *testing.T, inode uint64, version uint32, start, length int64, at int, flip byte) {
 		id := dfs.FileVersion{Inode: dfs.InodeID(inode), Version: version}
-		s := sum([]byte("some bytes"))
-		r := record(id, start, length, &s)
+		s := checksumPage([]byte("some bytes"))
+		r := encodeRecord(id, start, length, &s)
 		if got, ok := parseRecord(id, start, length, r[:]); !ok || got != s {
 			t.Fatal("a valid record was rejected")
 		}

@@ -5,13 +5,13 @@ import (
 )
 
 // maxExtentPages limits an extent to 1 GiB, whose checksums take 64 KiB.
-const maxPartPages = 1024
+const maxExtentPages = 1024
 
 // Extent is a run of consecutive cached pages in one data file.
-type Part struct {
+type Extent struct {
 	Path           string // data file, in which bytes are stored at their file offsets
 	Offset, Length int64
-	Sums           []uint32 // CRC32C of each chunk
+	Checksums      []uint32 // CRC32C of each chunk
 }
 
 // ChunkBytes is the number of bytes covered by each checksum of an Extent. The last chunk may be
@@ -21,7 +21,7 @@ const ChunkBytes = chunkBytes
 // Locate returns the extent that starts with the page at offset, for a short-circuit read. ok is
 // false if the page is not cached. The call counts as an access, but does not protect the pages
 // from eviction; the reader detects eviction as a checksum mismatch.
-func (s *Store) Local(ref *Ref, offset int64) (part Part, ok bool) {
+func (s *Store) Locate(ref *Ref, offset int64) (part Extent, ok bool) {
 	if ref.BlockSize%dfs.PageSizeBytes != 0 || offset < 0 || offset >= ref.Length {
 		return part, false // With such a block size, chunks are not aligned in the file.
 	}
@@ -33,23 +33,23 @@ func (s *Store) Local(ref *Ref, offset int64) (part Part, ok bool) {
 	}
 	on := -1
 	var last *block
-	for at := offset / dfs.PageSizeBytes * dfs.PageSizeBytes; at < ref.Length && part.Length < maxPartPages*dfs.PageSizeBytes; at += dfs.PageSizeBytes {
+	for at := offset / dfs.PageSizeBytes * dfs.PageSizeBytes; at < ref.Length && part.Length < maxExtentPages*dfs.PageSizeBytes; at += dfs.PageSizeBytes {
 		index, page := ref.geometry().locate(at)
 		b := f.blocks.get(index)
 		if w := f.busy[index]; w != nil && !w.writing || !b.covers(ref, page) || on >= 0 && b.tier != on {
 			break
 		}
 		if on < 0 {
-			on, part.Offset, part.Path = b.tier, at, s.nameOf(b.tier, f.id)+dataSuffix
-			f.backings[on].told = true
+			on, part.Offset, part.Path = b.tier, at, s.pairPath(b.tier, f.id)+dataSuffix
+			f.pairs[on].exposed = true
 		}
 		if b != last {
 			s.policies[b.tier].Touch(b.id(f))
 			last = b
 		}
-		stored := b.stored(f.geometry, page)
+		stored := b.pageInfo(f.geometry, page)
 		part.Length += stored.end - stored.start
-		part.Sums = append(part.Sums, stored.sums[:(stored.end-stored.start+chunkBytes-1)/chunkBytes]...)
+		part.Checksums = append(part.Checksums, stored.checksums[:(stored.end-stored.start+chunkBytes-1)/chunkBytes]...)
 		if stored.end-stored.start < dfs.PageSizeBytes {
 			break
 		}

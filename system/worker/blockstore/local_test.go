@@ -15,7 +15,7 @@ import (
 
 // TestLocate checks that an extent has the right location, data and checksums, and ends at the
 // first page that is not cached.
-func TestLocal(t *testing.T) {
+func TestLocate(t *testing.T) {
 	n := newNode(vfs.NewMem())
 	s := open(t, n, tiers(16, 64))
 	short, long := ref(1, 100<<10, 4*mib), ref(2, 9*mib+70_000, 4*mib)
@@ -41,7 +41,7 @@ func TestLocal(t *testing.T) {
 		{"block size not a multiple of the page size", odd, 0, 0, 0},
 		{"an unknown file", ref(9, mib, 4*mib), 0, 0, 0},
 	} {
-		part, ok := s.Local(tt.ref, tt.at)
+		part, ok := s.Locate(tt.ref, tt.at)
 		if ok != (tt.size > 0) || part.Length != tt.size || part.Offset != tt.offset {
 			t.Errorf("%s: %v, %d bytes at %d; want %d at %d", tt.name, ok, part.Length, part.Offset, tt.size, tt.offset)
 			continue
@@ -59,27 +59,27 @@ func TestLocal(t *testing.T) {
 		if string(got) != string(content(tt.ref.File.Inode, part.Offset, part.Length)) {
 			t.Errorf("%s: the extent has the wrong data", tt.name)
 		}
-		for i, sum := range part.Sums {
+		for i, sum := range part.Checksums {
 			chunk := got[i*blockstore.ChunkBytes : min((i+1)*blockstore.ChunkBytes, len(got))]
 			if crc32.Checksum(chunk, crc32.MakeTable(crc32.Castagnoli)) != sum {
 				t.Errorf("%s: wrong checksum of chunk %d", tt.name, i)
 			}
 		}
-		if want := (tt.size + blockstore.ChunkBytes - 1) / blockstore.ChunkBytes; int64(len(part.Sums)) != want {
-			t.Errorf("%s: %d sums, want %d", tt.name, len(part.Sums), want)
+		if want := (tt.size + blockstore.ChunkBytes - 1) / blockstore.ChunkBytes; int64(len(part.Checksums)) != want {
+			t.Errorf("%s: %d sums, want %d", tt.name, len(part.Checksums), want)
 		}
 	}
 }
 
 // TestFreeWithOpenReader checks that Free releases disk space even while a short-circuit reader has
 // the data file open.
-func TestLocalGivesSpaceBack(t *testing.T) {
+func TestFreeWithOpenReader(t *testing.T) {
 	c := tiers(64)
 	c.Tiers[0].Dir = t.TempDir()
 	s := open(t, host.NewReal(), c)
 	for name, r := range map[string]*blockstore.Ref{"a block": ref(1, 3*mib+5, 4*mib), "blocks": ref(2, 9*mib, 4*mib)} {
 		fill(t, s, r, 0, r.Length)
-		part, ok := s.Local(r, 0)
+		part, ok := s.Locate(r, 0)
 		if !ok {
 			t.Fatalf("%s: not held", name)
 		}

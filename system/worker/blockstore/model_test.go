@@ -66,8 +66,8 @@ func (m *model) open() {
 func (m *model) scan(visit func(dfs.BlockID)) {
 	var cursor blockstore.Cursor
 	for more := true; more; {
-		var batch []blockstore.Held
-		batch, cursor, more = m.s.HeldBatch(cursor, 7)
+		var batch []blockstore.CachedFile
+		batch, cursor, more = m.s.ListBlocks(cursor, 7)
 		for _, h := range batch {
 			for _, index := range h.Blocks {
 				visit(dfs.BlockID{File: h.File, Index: index})
@@ -92,7 +92,7 @@ func (m *model) pick() *modelFile {
 }
 
 // cachedPages returns the readable pages of a file and verifies their content.
-func (m *model) held(f *modelFile) map[int64]bool {
+func (m *model) cachedPages(f *modelFile) map[int64]bool {
 	pages := map[int64]bool{}
 	for at := int64(0); at < f.ref.Length; at += modelBlock {
 		start, end := f.ref.PageSpan(at)
@@ -113,7 +113,7 @@ func (m *model) held(f *modelFile) map[int64]bool {
 
 // check verifies that all required pages of a file are readable.
 func (m *model) check(f *modelFile) {
-	held := m.held(f)
+	held := m.cachedPages(f)
 	for at := int64(0); at < f.ref.Length; at += modelBlock {
 		if (f.owned || f.pins[at]) && !held[at] {
 			m.fail("%v at %d is gone: owned %v, pinned %v", f.ref.File, at, f.owned, f.pins[at])
@@ -156,7 +156,7 @@ func (m *model) step() {
 		m.write(f)
 	case 6:
 		m.s.Free(inode, 0)
-		if n := len(m.held(f)); n > 0 {
+		if n := len(m.cachedPages(f)); n > 0 {
 			m.fail("%d pages of %v after Free", n, f.ref.File)
 		}
 		delete(m.files, inode)
@@ -164,7 +164,7 @@ func (m *model) step() {
 		if err := m.s.SetPinned(ctx, inode, 0, true); err != nil {
 			m.fail("pin: %v", err)
 		}
-		if held := m.held(f); len(held) > 0 {
+		if held := m.cachedPages(f); len(held) > 0 {
 			f.pins = held
 			f.ref.Pinned = true
 		}
@@ -192,7 +192,7 @@ func (m *model) step() {
 }
 
 // checkAll verifies all files, the space accounting and the master's view.
-func (m *model) settle() {
+func (m *model) checkAll() {
 	_ = m.h.Sleep(context.Background(), 3*time.Second)
 	for inode := range dfs.InodeID(21) {
 		if f := m.files[inode]; f != nil {
@@ -204,7 +204,7 @@ func (m *model) settle() {
 		m.fail("overflow")
 	}
 	for _, change := range []struct {
-		held []blockstore.Held
+		held []blockstore.CachedFile
 		in   bool
 	}{{removed, false}, {added, true}} {
 		for _, h := range change.held {
@@ -320,7 +320,7 @@ func (m *model) run(steps int) {
 		m.step()
 		switch {
 		case i%40 == 39:
-			m.settle()
+			m.checkAll()
 		case i%97 == 96:
 			m.restart(i%2 == 0)
 		}
@@ -370,7 +370,7 @@ func TestModel(t *testing.T) {
 
 // TestConcurrentOperations runs all operations concurrently on four files, mainly for the race
 // detector. It checks that no page is bad and that no space or files leak.
-func TestTogether(t *testing.T) {
+func TestConcurrentOperations(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, host.Host(newNode(fs)), tiers(1, 2))
 	ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
@@ -411,7 +411,7 @@ func TestTogether(t *testing.T) {
 				case 10:
 					_, _ = s.Check(bg, rf.File)
 				case 11:
-					s.HeldBatch(blockstore.Cursor{}, 3)
+					s.ListBlocks(blockstore.Cursor{}, 3)
 					s.TakeChanges()
 				}
 			}

@@ -8,7 +8,7 @@ import (
 )
 
 // blockHandle is a block together with its file, for use after mu has been released.
-type held struct {
+type blockHandle struct {
 	file  *file
 	block *block
 }
@@ -24,24 +24,24 @@ func (b *block) id(f *file) dfs.BlockID { return dfs.BlockID{File: f.id, Index: 
 // newBlock returns an empty block on a tier and adds its reference to the pair. The caller must
 // hold mu.
 func (s *Store) newBlock(f *file, index uint32, tierIndex int) *block {
-	s.backingOf(f, tierIndex).blocks++
+	s.pairFor(f, tierIndex).refs++
 	return &block{index: index, tier: tierIndex}
 }
 
 // set marks a page of pageBytes bytes as cached. The caller must hold mu or have exclusive access
 // to the block.
-func (b *block) set(g geometry, page int, sums *pageSums, pageBytes int64) {
+func (b *block) set(g geometry, page int, checksums *pageChecksums, pageBytes int64) {
 	start, _ := g.span(b.index, page)
 	b.end = max(b.end, start+pageBytes)
-	b.reach = max(b.reach, b.end)
+	b.writtenEnd = max(b.writtenEnd, b.end)
 	for page>>6 >= len(b.valid) {
 		b.valid = append(b.valid, 0)
 	}
 	chunks := int(pageBytes+chunkBytes-1) / chunkBytes
-	if need := page*chunksPerPage + chunks; need > len(b.sums) {
-		b.sums = slices.Grow(b.sums, need-len(b.sums))[:need]
+	if need := page*chunksPerPage + chunks; need > len(b.checksums) {
+		b.checksums = slices.Grow(b.checksums, need-len(b.checksums))[:need]
 	}
-	copy(b.sums[page*chunksPerPage:], sums[:chunks])
+	copy(b.checksums[page*chunksPerPage:], checksums[:chunks])
 	if !b.has(page) {
 		b.valid[page>>6] |= 1 << (page & 63)
 		b.pages++

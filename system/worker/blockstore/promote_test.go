@@ -9,9 +9,9 @@ import (
 
 // TestMoveLimiter checks the rate over 100 seconds, including for blocks larger than one second's
 // allowance.
-func TestMeter(t *testing.T) {
+func TestMoveLimiter(t *testing.T) {
 	for _, tt := range []struct{ rate, block, want int64 }{{10, 1, 1000}, {10, 10, 1000}, {10, 50, 1000}, {10, 4, 800}, {-1, 1, 0}} {
-		var m meter
+		var m moveLimiter
 		moved := int64(0)
 		for tick := range int64(1000) {
 			for m.allows(time.UnixMilli(tick*100), tt.rate, tt.block) {
@@ -26,7 +26,7 @@ func TestMeter(t *testing.T) {
 }
 
 // TestHotness checks after how many reads a block becomes hot.
-func TestHeat(t *testing.T) {
+func TestHotness(t *testing.T) {
 	for name, tt := range map[string]struct {
 		size, read int64
 		pause      time.Duration
@@ -34,13 +34,13 @@ func TestHeat(t *testing.T) {
 	}{
 		"a small file":       {100, 100, 0, 3},
 		"page by page":       {64 << 20, 1 << 20, 0, 3 * 64},
-		"small reads":        {64 << 20, 1, 0, hotHeat},
+		"small reads":        {64 << 20, 1, 0, hotThreshold},
 		"a pass each minute": {1 << 20, 1 << 20, time.Minute, 0},
 		"a pass each hour":   {1 << 20, 1 << 20, time.Hour, 0},
 	} {
-		b, got := &block{used: cost(tt.size)}, 0
+		b, got := &block{used: diskUsage(tt.size)}, 0
 		for i := 1; i < 5000 && got == 0; i++ {
-			if b.warm(time.Unix(0, 0).Add(time.Duration(i)*tt.pause), tt.read) {
+			if b.recordRead(time.Unix(0, 0).Add(time.Duration(i)*tt.pause), tt.read) {
 				got = i
 			}
 		}
@@ -52,7 +52,7 @@ func TestHeat(t *testing.T) {
 
 // onSlowTier returns a store with an empty fast tier and one page on the slow tier.
 func onSlowTier(t *testing.T) (*Store, *Ref) {
-	s, ref := openInside(t, vfs.NewMem(), 4<<20, 64<<20), smallRef(1, 1<<20)
+	s, ref := openStore(t, vfs.NewMem(), 4<<20, 64<<20), smallRef(1, 1<<20)
 	if !s.tiers[0].Reserve(4<<20) || !s.Fill(t.Context(), ref, 0, pages(1)) || s.TierOf(ref, 0) != 1 {
 		t.Fatal("the page is not on the slow tier")
 	}
@@ -62,10 +62,10 @@ func onSlowTier(t *testing.T) (*Store, *Ref) {
 
 // TestPromotionDeferred checks that a hot block that cannot be moved is not charged to the rate
 // limit, and is promoted once it can be.
-func TestHotAndHeld(t *testing.T) {
+func TestPromotionDeferred(t *testing.T) {
 	for name, hold := range map[string]func(f *file, n int){
-		"being read":    func(f *file, n int) { f.blocks.get(0).pins = n },
-		"lent":          func(f *file, n int) { f.backings[1].lent = n },
+		"being read":    func(f *file, n int) { f.blocks.get(0).refs = n },
+		"lent":          func(f *file, n int) { f.pairs[1].passthroughGrants = n },
 		"not persisted": func(f *file, n int) { f.persisted = n == 0 },
 	} {
 		s, ref := onSlowTier(t)
@@ -73,38 +73,38 @@ func TestHotAndHeld(t *testing.T) {
 		set := func(n int) { s.mu.Lock(); defer s.mu.Unlock(); hold(f, n) }
 		set(1)
 		for range 5 {
-			if s.Warm(ref, 0, ref.Length) || s.Promote(ref, 0) || s.promoted.spent != 0 {
+			if s.RecordRead(ref, 0, ref.Length) || s.Promote(ref, 0) || s.promoteLimiter.spent != 0 {
 				t.Fatalf("%s: the block was promoted or charged", name)
 			}
 		}
 		set(0)
-		hot := s.Warm(ref, 0, ref.Length)
-		if hot = hot || s.Warm(ref, 0, ref.Length); !hot || !s.Promote(ref, 0) {
+		hot := s.RecordRead(ref, 0, ref.Length)
+		if hot = hot || s.RecordRead(ref, 0, ref.Length); !hot || !s.Promote(ref, 0) {
 			// A minute boundary may have halved the hotness.
 			t.Errorf("%s: the block was not promoted afterwards", name)
 		}
-		if s.Warm(ref, 0, ref.Length) || f.blocks.get(0).heat != 0 {
+		if s.RecordRead(ref, 0, ref.Length) || f.blocks.get(0).hotness != 0 {
 			t.Errorf("%s: hotness was not reset by the promotion", name)
 		}
 	}
 }
 
 // TestPromoteUnknownBlocks checks that references to uncached blocks cause no promotion.
-func TestHotStrangers(t *testing.T) {
+func TestPromoteUnknownBlocks(t *testing.T) {
 	s, ref := onSlowTier(t)
 	otherBlocks := *ref
 	otherBlocks.BlockSize *= 2
-	for stranger, offset := range map[*Ref]int64{smallRef(2, 1<<20): 0, &otherBlocks: 0, smallRef(1, 8<<20): 4 << 20} {
+	for unknown, offset := range map[*Ref]int64{smallRef(2, 1<<20): 0, &otherBlocks: 0, smallRef(1, 8<<20): 4 << 20} {
 		for range 5 {
-			if s.Warm(stranger, offset, 1<<20) || s.Promote(stranger, offset) {
-				t.Errorf("%+v at %d", stranger, offset)
+			if s.RecordRead(unknown, offset, 1<<20) || s.Promote(unknown, offset) {
+				t.Errorf("%+v at %d", unknown, offset)
 			}
 		}
 	}
 }
 
 // TestPromotionWithoutDemotion checks that disabling demotion does not disable promotion.
-func TestHotAndVictimsApart(t *testing.T) {
+func TestPromotionWithoutDemotion(t *testing.T) {
 	s, ref := onSlowTier(t)
 	s.mu.Lock()
 	s.config.DemoteBytesPerSecond = -1

@@ -24,7 +24,7 @@ type memNode struct {
 
 func (n memNode) FileSystem() host.FileSystem { return n.fs }
 
-func openInside(t *testing.T, fs vfs.FS, capacities ...int64) *Store {
+func openStore(t *testing.T, fs vfs.FS, capacities ...int64) *Store {
 	t.Helper()
 	c := Config{WriteWait: 5 * time.Second, FillWait: 20 * time.Millisecond, ScrubBytesPerSecond: -1}
 	for i, capacity := range capacities {
@@ -56,7 +56,7 @@ func (s *Store) fileOf(inode dfs.InodeID) *file {
 // does not fail the tier.
 func TestCancelledCommitKeepsTheTier(t *testing.T) {
 	for _, persisted := range []bool{true, false} {
-		s := openInside(t, vfs.NewMem(), 16<<20)
+		s := openStore(t, vfs.NewMem(), 16<<20)
 		ref := smallRef(1, dfs.PageSizeBytes)
 		w, err := s.NewWriter(*ref)
 		if err != nil {
@@ -89,7 +89,7 @@ func TestCancelledCommitKeepsTheTier(t *testing.T) {
 // TestFailedCommitDoesNotPersist checks that a failed commit of persisted data does not make
 // existing unpersisted data evictable.
 func TestFailedCommitDoesNotPersist(t *testing.T) {
-	s := openInside(t, vfs.NewMem(), 16<<20)
+	s := openStore(t, vfs.NewMem(), 16<<20)
 	ref := *smallRef(1, 8*dfs.PageSizeBytes)
 	write := func(ctx context.Context, offset int64, persisted bool, unlock func()) error {
 		w, err := s.NewWriter(ref)
@@ -121,8 +121,8 @@ func TestFailedCommitDoesNotPersist(t *testing.T) {
 
 // TestSpaceFreedBeforeWait checks that waitForSpace notices space freed after the failed
 // reservation but before the wait.
-func TestRoomFreedBeforeTheWait(t *testing.T) {
-	s := openInside(t, vfs.NewMem(), 4<<20)
+func TestSpaceFreedBeforeWait(t *testing.T) {
+	s := openStore(t, vfs.NewMem(), 4<<20)
 	if !s.tiers[0].Reserve(4 << 20) {
 		t.Fatal("cannot reserve space on an empty tier")
 	}
@@ -131,7 +131,7 @@ func TestRoomFreedBeforeTheWait(t *testing.T) {
 	}
 	s.tiers[0].Release(2 << 20) // as another goroutine would
 	done := make(chan bool, 1)
-	go func() { done <- s.waitRoom(t.Context(), 0, 1<<20, time.Minute) }()
+	go func() { done <- s.waitForSpace(t.Context(), 0, 1<<20, time.Minute) }()
 	select {
 	case ok := <-done:
 		if !ok {
@@ -145,9 +145,9 @@ func TestRoomFreedBeforeTheWait(t *testing.T) {
 
 // TestConcurrentUnrefPair checks that a pair is removed when Free and header rewrites drop its last
 // references concurrently.
-func TestLeaveTogether(t *testing.T) {
+func TestConcurrentUnrefPair(t *testing.T) {
 	fs := vfs.NewMem()
-	s := openInside(t, fs, 64<<20)
+	s := openStore(t, fs, 64<<20)
 	for inode := dfs.InodeID(1); inode <= 300; inode++ {
 		ref := smallRef(inode, 1000)
 		if !s.Fill(t.Context(), ref, 0, make([]byte, 1000)) {
@@ -172,32 +172,32 @@ func TestLeaveTogether(t *testing.T) {
 }
 
 // fullDiskFS blocks a write and then fails it with ENOSPC, so that a test can act during a move.
-type refusing struct {
+type fullDiskFS struct {
 	vfs.FS
-	mu     sync.Mutex
-	prefix string
-	inside chan struct{} // closed when the write starts
-	goOn   chan struct{}
+	mu      sync.Mutex
+	prefix  string
+	entered chan struct{} // closed when the write starts
+	proceed chan struct{}
 }
 
-func (r *refusing) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
+func (r *fullDiskFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
 	f, err := r.FS.OpenReadWrite(name, c, o...)
-	return refusingFile{f, r, name}, err
+	return fullDiskFile{f, r, name}, err
 }
 
-type refusingFile struct {
+type fullDiskFile struct {
 	vfs.File
-	r    *refusing
+	r    *fullDiskFS
 	name string
 }
 
-func (f refusingFile) WriteAt(p []byte, at int64) (int, error) {
+func (f fullDiskFile) WriteAt(p []byte, at int64) (int, error) {
 	f.r.mu.Lock()
 	hit := f.r.prefix != "" && len(f.name) > len(f.r.prefix) && f.name[:len(f.r.prefix)] == f.r.prefix && len(p) > 1<<10
 	f.r.mu.Unlock()
 	if hit {
-		close(f.r.inside)
-		<-f.r.goOn
+		close(f.r.entered)
+		<-f.r.proceed
 		return 0, syscall.ENOSPC
 	}
 	return f.File.WriteAt(p, at)
@@ -206,8 +206,8 @@ func (f refusingFile) WriteAt(p []byte, at int64) (int, error) {
 // TestPinnedDuringDemotion checks that a victim that is pinned during a failing demotion is not
 // dropped.
 func TestPinnedDuringDemotion(t *testing.T) {
-	fs := &refusing{FS: vfs.NewMem(), inside: make(chan struct{}), goOn: make(chan struct{})}
-	s := openInside(t, fs, 16<<20, 64<<20)
+	fs := &fullDiskFS{FS: vfs.NewMem(), entered: make(chan struct{}), proceed: make(chan struct{})}
+	s := openStore(t, fs, 16<<20, 64<<20)
 	ref := smallRef(1, dfs.PageSizeBytes)
 	if !s.Fill(t.Context(), ref, 0, pages(1)) {
 		t.Fatal("not filled")
@@ -217,11 +217,11 @@ func TestPinnedDuringDemotion(t *testing.T) {
 	fs.mu.Unlock()
 	done := make(chan bool)
 	go func() { done <- s.evictOne(0) }()
-	<-fs.inside
+	<-fs.entered
 	if err := s.SetPinned(t.Context(), 1, 0, true); err != nil {
 		t.Error(err)
 	}
-	close(fs.goOn)
+	close(fs.proceed)
 	<-done
 	if !s.Has(ref, 0) || s.Counters.EvictedBlocks.Load() != 0 {
 		t.Error("a pinned block was evicted")
@@ -231,11 +231,11 @@ func TestPinnedDuringDemotion(t *testing.T) {
 // TestMoveToFullDisk checks that a victim is dropped if its demotion fails, and that no space leaks
 // on the target tier.
 func TestMoveToFullDisk(t *testing.T) {
-	fs := &refusing{FS: vfs.NewMem(), prefix: "/SSD", inside: make(chan struct{}), goOn: make(chan struct{})}
-	s := openInside(t, fs, 16<<20, 64<<20)
+	fs := &fullDiskFS{FS: vfs.NewMem(), prefix: "/SSD", entered: make(chan struct{}), proceed: make(chan struct{})}
+	s := openStore(t, fs, 16<<20, 64<<20)
 	ref := smallRef(1, dfs.PageSizeBytes)
 	s.Fill(t.Context(), ref, 0, pages(1))
-	close(fs.goOn)
+	close(fs.proceed)
 	if !s.evictOne(0) || s.Has(ref, 0) || s.Counters.EvictedBlocks.Load() != 1 || s.Counters.DemotedBlocks.Load() != 0 {
 		t.Error("the block was not dropped")
 	}
@@ -248,7 +248,7 @@ func TestMoveToFullDisk(t *testing.T) {
 // file's length is still unknown.
 func TestAbortPunches(t *testing.T) {
 	punched := &punchFS{FS: vfs.NewMem()}
-	s := openInside(t, punched, 64<<20)
+	s := openStore(t, punched, 64<<20)
 	ref := *smallRef(1, 0)
 	first, err := s.NewWriter(ref)
 	if err != nil {
@@ -299,7 +299,7 @@ func (f punchFile) PunchHole(offset, length int64) error {
 
 // TestRecoverDuplicates checks that if a crash during a move leaves a block on two tiers, recovery
 // erases the slower copy and keeps the pair's other blocks.
-func TestStrays(t *testing.T) {
+func TestRecoverDuplicates(t *testing.T) {
 	fs := &punchFS{FS: vfs.NewMem()}
 	ref := smallRef(1, 8*dfs.PageSizeBytes)
 	fillBoth := func(s *Store) {
@@ -307,24 +307,24 @@ func TestStrays(t *testing.T) {
 			s.Fill(context.Background(), ref, at, pages(1))
 		}
 	}
-	s := openInside(t, fs, 64<<20, 64<<20)
+	s := openStore(t, fs, 64<<20, 64<<20)
 	fillBoth(s)
 	s.mu.Lock()
 	f, _ := s.files.get(ref.File)
 	b := f.blocks.get(1)
-	s.backingOf(f, 1).blocks += 2 // as if blocks 0 and 1 were being moved
+	s.pairFor(f, 1).refs += 2 // as if blocks 0 and 1 were being moved
 	s.mu.Unlock()
 	for _, b := range []*block{f.blocks.get(0), b} {
-		if err := s.copyBlock(t.Context(), held{f, b}, 1, true); err != nil {
+		if err := s.copyBlock(t.Context(), blockHandle{f, b}, 1, true); err != nil {
 			t.Fatal(err)
 		}
 	}
 	s.mu.Lock()
-	f.busy = map[uint32]*busy{0: {done: s.h.NewEvent()}}
+	f.busy = map[uint32]*busyMarker{0: {done: s.h.NewEvent()}}
 	s.mu.Unlock()
 	s.eraseBlock(f, f.blocks.get(0), 0) // Only the move of block 0 finished.
 	s.Close()
-	again := openInside(t, fs, 64<<20, 64<<20)
+	again := openStore(t, fs, 64<<20, 64<<20)
 	if a, b := again.TierOf(ref, 0), again.TierOf(ref, 4*dfs.PageSizeBytes); a != 1 || b != 0 {
 		t.Errorf("block 0 on tier %d, block 1 on tier %d", a, b)
 	}
@@ -343,7 +343,7 @@ func TestStrays(t *testing.T) {
 }
 
 // TestUpdateLength checks which changes of a file's length are accepted, given its cached pages.
-func TestExtend(t *testing.T) {
+func TestUpdateLength(t *testing.T) {
 	const page = dfs.PageSizeBytes
 	for _, test := range []struct {
 		name     string
@@ -364,7 +364,7 @@ func TestExtend(t *testing.T) {
 		{"longer after an uncached short page", page + 5, []int{0}, 3 * page, true, 3 * page, false},
 		{"longer after a full block", 4 * page, []int{0, 1, 2, 3}, 5 * page, true, 5 * page, false},
 	} {
-		s := openInside(t, vfs.NewMem(), 64<<20)
+		s := openStore(t, vfs.NewMem(), 64<<20)
 		ref := smallRef(1, test.old)
 		for _, p := range test.held {
 			start, end := ref.PageSpan(int64(p) * page)
@@ -374,13 +374,13 @@ func TestExtend(t *testing.T) {
 		}
 		s.TakeChanges()
 		s.mu.Lock()
-		f := s.hold(smallRef(1, 0), true)
+		f := s.acquireFile(smallRef(1, 0), true)
 		if len(test.held) == 0 {
 			f.geometry.length = test.old
 		}
-		ok := s.extend(f, test.length)
+		ok := s.updateLength(f, test.length)
 		became := f.geometry.length
-		s.release(f)
+		s.releaseFile(f)
 		s.mu.Unlock()
 		_, removed, _ := s.TakeChanges()
 		if ok != test.ok || became != test.becomes || (len(removed) > 0) != test.reported {

@@ -13,8 +13,8 @@ import (
 )
 
 var (
-	stateBadPage  = host.NewProbe("a page fails its checksum")
-	stateLostPage = host.NewProbe("a page fails its checksum that only this worker has")
+	probeBadPage  = host.NewProbe("a page fails its checksum")
+	probeLostPage = host.NewProbe("a page fails its checksum that only this worker has")
 )
 
 // Read fills p with the bytes at offset and returns their CRC32C. The range must lie within one
@@ -28,17 +28,17 @@ func (s *Store) Read(ctx context.Context, ref *Ref, offset int64, p []byte) (crc
 	if start, end := ref.PageSpan(offset); offset < start || offset > end || int64(len(p)) > end-offset {
 		return 0, false, dfs.Errorf(dfs.InvalidArgument, "read page", ref.describe(), "range %d+%d is not within one page of the file", offset, len(p))
 	}
-	x, page, stored, err := s.pinPage(ctx, ref, offset)
+	x, page, stored, err := s.acquirePage(ctx, ref, offset)
 	if err != nil || x.block == nil {
 		return 0, false, err
 	}
-	defer s.unpin(x.file, x.block)
+	defer s.releaseBlock(x.file, x.block)
 	crc, err = s.readVerified(ctx, x, stored, offset, p)
 	if err == nil {
 		s.Counters.Hits.Add(1)
 		return crc, true, nil
 	}
-	if s.beyondUse(x, err) {
+	if s.shouldDrop(x, err) {
 		return 0, false, s.dropPage(ctx, x, page, ref)
 	}
 	return 0, false, err
@@ -47,7 +47,7 @@ func (s *Store) Read(ctx context.Context, ref *Ref, offset int64, p []byte) (crc
 // shouldDrop reports whether a page should be dropped after a read error. That is the case after a
 // checksum mismatch, and after an I/O error if the page is persisted. Unpersisted pages survive I/O
 // errors, which may be transient.
-func (s *Store) beyondUse(x held, err error) bool {
+func (s *Store) shouldDrop(x blockHandle, err error) bool {
 	if errors.Is(err, errBadPage) {
 		return true
 	}
@@ -61,16 +61,16 @@ var errBadPage = errors.New("checksum mismatch")
 
 // pageInfo is a copy of a page's range and checksums, for use without mu. It stays valid while the
 // block is referenced or busy.
-type storedPage struct {
+type pageInfo struct {
 	start, end int64
-	sums       []uint32
+	checksums  []uint32
 }
 
 // pageInfo returns the range and checksums of a cached page. The caller must hold mu.
-func (b *block) stored(g geometry, page int) (p storedPage) {
+func (b *block) pageInfo(g geometry, page int) (p pageInfo) {
 	p.start, p.end = b.span(g, page)
 	first := page * chunksPerPage
-	p.sums = slices.Clone(b.sums[first:min(first+chunksPerPage, len(b.sums))])
+	p.checksums = slices.Clone(b.checksums[first:min(first+chunksPerPage, len(b.checksums))])
 	return p
 }
 
@@ -78,49 +78,49 @@ func (b *block) stored(g geometry, page int) (p storedPage) {
 // with releaseBlock. The block is nil on a miss. A hit counts as an access for eviction.
 // acquirePage also applies the pinned and persisted flags of ref, which may be newer than the
 // store's.
-func (s *Store) pinPage(ctx context.Context, ref *Ref, offset int64) (x held, page int, stored storedPage, err error) {
+func (s *Store) acquirePage(ctx context.Context, ref *Ref, offset int64) (x blockHandle, page int, stored pageInfo, err error) {
 	index, page := ref.geometry().locate(offset)
 	for {
 		s.mu.Lock()
-		f := s.hold(ref, false)
+		f := s.acquireFile(ref, false)
 		if f == nil {
 			s.mu.Unlock()
 			s.Counters.Misses.Add(1)
-			return held{}, page, stored, nil
+			return blockHandle{}, page, stored, nil
 		}
 		if w := f.busy[index]; w != nil && !w.writing {
-			s.release(f)
+			s.releaseFile(f)
 			s.mu.Unlock()
 			if err := w.done.Wait(ctx); err != nil {
-				return held{}, page, stored, dfs.Wrap(err, "read page", ref.describe())
+				return blockHandle{}, page, stored, dfs.Wrap(err, "read page", ref.describe())
 			}
 			continue
 		}
 		b := f.blocks.get(index)
 		if !b.covers(ref, page) {
-			s.release(f)
+			s.releaseFile(f)
 			s.mu.Unlock()
 			s.Counters.Misses.Add(1)
-			return held{}, page, stored, nil
+			return blockHandle{}, page, stored, nil
 		}
-		b.pins++
-		stored = b.stored(f.geometry, page)
+		b.refs++
+		stored = b.pageInfo(f.geometry, page)
 		s.policies[b.tier].Touch(b.id(f))
-		s.release(f) // The block keeps the file in the index.
+		s.releaseFile(f) // The block keeps the file in the index.
 		s.mu.Unlock()
-		return held{f, b}, page, stored, nil
+		return blockHandle{f, b}, page, stored, nil
 	}
 }
 
 // releaseBlock releases a reference to a block. If the block was dropped and this was the last
 // reference, releaseBlock reclaims it, which does I/O.
-func (s *Store) unpin(f *file, b *block) {
+func (s *Store) releaseBlock(f *file, b *block) {
 	s.mu.Lock()
-	b.pins--
-	last := b.dead && b.pins == 0
+	b.refs--
+	last := b.dead && b.refs == 0
 	s.mu.Unlock()
 	if last {
-		s.cleanUp(f, b)
+		s.reclaimBlock(f, b)
 	}
 }
 
@@ -130,8 +130,8 @@ var scratch = sync.Pool{New: func() any { b := make([]byte, dfs.PageSizeBytes); 
 // readVerified reads [offset, offset+len(p)), which must lie within page, verifies the chunks that
 // it touches and returns the CRC32C of p. The error is errBadPage, a converted disk error or a
 // context error. The caller must reference the block or own its busy marker.
-func (s *Store) readVerified(ctx context.Context, x held, page storedPage, offset int64, p []byte) (uint32, error) {
-	start, end, sums := page.start, page.end, page.sums
+func (s *Store) readVerified(ctx context.Context, x blockHandle, page pageInfo, offset int64, p []byte) (uint32, error) {
+	start, end, checksums := page.start, page.end, page.checksums
 	from := start + (offset-start)/chunkBytes*chunkBytes
 	to := min(start+(offset+int64(len(p))-start+chunkBytes-1)/chunkBytes*chunkBytes, end)
 	whole := p
@@ -140,14 +140,14 @@ func (s *Store) readVerified(ctx context.Context, x held, page storedPage, offse
 		defer scratch.Put(room)
 		whole = (*room)[:to-from]
 	}
-	b, err := s.use(ctx, x.file, x.block.tier)
+	b, err := s.acquirePair(ctx, x.file, x.block.tier)
 	if err != nil {
 		return 0, err
 	}
-	crc, err := readSummed(b.data, whole, from, sums[min(int((from-start)/chunkBytes), len(sums)):])
-	s.done(b)
+	crc, err := readChunks(b.data, whole, from, checksums[min(int((from-start)/chunkBytes), len(checksums)):])
+	s.releasePair(b)
 	if err != nil && !errors.Is(err, errBadPage) {
-		err = s.diskError(x.block.tier, err, "read page", s.nameOf(x.block.tier, x.file.id)+dataSuffix)
+		err = s.diskError(x.block.tier, err, "read page", s.pairPath(x.block.tier, x.file.id)+dataSuffix)
 	}
 	if err != nil {
 		return 0, err
@@ -161,12 +161,12 @@ func (s *Store) readVerified(ctx context.Context, x held, page storedPage, offse
 
 // readAttempts is how often chunks are read before a checksum mismatch counts as corruption. Data
 // may be corrupted in transit and still be intact on the disk.
-const readTries = 3
+const readAttempts = 3
 
 // readChunks reads and verifies whole chunks. It returns errBadPage for a mismatch or a truncated
 // file, and otherwise the unconverted disk error.
-func readSummed(data diskFile, p []byte, offset int64, sums []uint32) (crc uint32, err error) {
-	for range readTries {
+func readChunks(data diskFile, p []byte, offset int64, checksums []uint32) (crc uint32, err error) {
+	for range readAttempts {
 		n, err := data.ReadAt(p, offset)
 		if err != nil && !errors.Is(err, io.EOF) {
 			return 0, err
@@ -174,7 +174,7 @@ func readSummed(data diskFile, p []byte, offset int64, sums []uint32) (crc uint3
 		if n < len(p) {
 			break // truncated
 		}
-		if crc, ok := verify(p, sums); ok {
+		if crc, ok := verify(p, checksums); ok {
 			return crc, nil
 		}
 	}
@@ -183,18 +183,18 @@ func readSummed(data diskFile, p []byte, offset int64, sums []uint32) (crc uint3
 
 // verify checks data against its chunk checksums and returns its CRC32C. It fails if there are
 // fewer checksums than chunks.
-func verify(data []byte, sums []uint32) (crc uint32, ok bool) {
+func verify(data []byte, checksums []uint32) (crc uint32, ok bool) {
 	for i := 0; len(data) > 0; i++ {
 		n := min(len(data), chunkBytes)
 		c := crc32.Checksum(data[:n], castagnoli)
-		if i >= len(sums) || sums[i] != c {
+		if i >= len(checksums) || checksums[i] != c {
 			return 0, false
 		}
 		switch {
 		case i == 0:
 			crc = c
 		case n == chunkBytes:
-			crc = appendChunk(crc, c)
+			crc = combineChecksums(crc, c)
 		default:
 			crc = crc32.Update(crc, castagnoli, data[:n])
 		}
@@ -206,8 +206,8 @@ func verify(data []byte, sums []uint32) (crc uint32, ok bool) {
 // dropPage removes a bad page from the index and then erases its record. If the erase fails, the
 // page is detected again after a restart. dropPage returns nil if the page is persisted and
 // Corrupted otherwise. The caller must hold a reference to the block.
-func (s *Store) dropPage(ctx context.Context, x held, page int, ref *Ref) error {
-	stateBadPage.Reached(s.h)
+func (s *Store) dropPage(ctx context.Context, x blockHandle, page int, ref *Ref) error {
+	probeBadPage.Reached(s.h)
 	s.Counters.BadPages.Add(1)
 	f, b := x.file, x.block
 	s.mu.Lock()
@@ -216,17 +216,17 @@ func (s *Store) dropPage(ctx context.Context, x held, page int, ref *Ref) error 
 	s.clearPage(f, b, page)
 	s.mu.Unlock()
 	s.log.Warn("dropping a page that is unreadable or fails its checksum", "file", ref.describe(), "block", b.id(f).String(), "page", page, "persisted", persisted)
-	if bk, err := s.use(ctx, f, b.tier); err == nil {
+	if bk, err := s.acquirePair(ctx, f, b.tier); err == nil {
 		var absent [recordBytes]byte
 		if _, err := bk.meta.WriteAt(absent[:], g.recordOffset(b.index, page)); err != nil {
-			_ = s.diskError(b.tier, err, "drop page", s.nameOf(b.tier, f.id)+metaSuffix)
+			_ = s.diskError(b.tier, err, "drop page", s.pairPath(b.tier, f.id)+metaSuffix)
 		}
-		s.done(bk)
+		s.releasePair(bk)
 	}
 	if persisted {
 		return nil
 	}
-	stateLostPage.Reached(s.h)
+	probeLostPage.Reached(s.h)
 	s.Counters.LostPages.Add(1)
 	return dfs.Errorf(dfs.Corrupted, "read page", ref.describe(), "bytes %d to %d (block %v) fail their checksum and the under store does not "+
 		"have them yet: read from another worker's replica if there is one, else write the file again", start, end, b.id(f))
@@ -238,12 +238,12 @@ func (s *Store) clearPage(f *file, b *block, page int) {
 	if b.dead || !b.has(page) {
 		return
 	}
-	if s.complete(f, b) {
-		s.note(f, b.index, false)
+	if s.isComplete(f, b) {
+		s.recordChange(f, b.index, false)
 	}
 	start, end := b.span(f.geometry, page)
 	b.clear(f.geometry, page)
-	b.used -= cost(end - start)
-	s.tiers[b.tier].Release(cost(end - start))
-	s.policies[b.tier].Add(b.id(f), -cost(end-start))
+	b.used -= diskUsage(end - start)
+	s.tiers[b.tier].Release(diskUsage(end - start))
+	s.policies[b.tier].Add(b.id(f), -diskUsage(end-start))
 }

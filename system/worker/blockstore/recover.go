@@ -13,13 +13,13 @@ import (
 )
 
 // recoveryReadBytes is the size of the reads of a meta file during recovery.
-const readBytes = 3640 * recordBytes // whole records, about 256 KiB
+const recoveryReadBytes = 3640 * recordBytes // whole records, about 256 KiB
 
 // recoverTier adds the pages that have valid records on a tier to the index, and removes pairs
 // without a header or records. It does not verify data; reads and the scrubber do. It runs once per
 // tier, before the store serves requests. A tier whose directories cannot be listed is marked as
 // failed.
-func (s *Store) recover(ctx context.Context, tierIndex int) error {
+func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 	t := s.tiers[tierIndex]
 	subs, err := t.FS().List(t.Dir())
 	if err != nil {
@@ -48,7 +48,7 @@ func (s *Store) recover(ctx context.Context, tierIndex int) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			if err := s.recoverName(tierIndex, dir, name, names); err != nil {
+			if err := s.recoverEntry(tierIndex, dir, name, names); err != nil {
 				// Skip an unreadable pair but leave it on disk. It may be the only copy of a file,
 				// and a later start may be able to read it.
 				err = s.diskError(tierIndex, err, "recover", t.FS().PathJoin(dir, name))
@@ -64,7 +64,7 @@ func (s *Store) recover(ctx context.Context, tierIndex int) error {
 // recoverEntry recovers the pair that a directory entry belongs to, or removes it if it has no
 // valid records. names is the sorted content of the directory. Disk errors are returned
 // unconverted.
-func (s *Store) recoverName(tierIndex int, dir, name string, names []string) error {
+func (s *Store) recoverEntry(tierIndex int, dir, name string, names []string) error {
 	fs := s.tiers[tierIndex].FS()
 	base, isMeta := strings.CutSuffix(name, metaSuffix)
 	if !isMeta {
@@ -101,62 +101,62 @@ func (s *Store) recoverPair(tierIndex int, path string) (kept bool, err error) {
 		return false, err
 	}
 	h, ok := newestHeader(slots[:n])
-	if !ok || s.nameOf(tierIndex, h.id) != path {
+	if !ok || s.pairPath(tierIndex, h.id) != path {
 		return false, nil
 	}
 	pages, err := s.readRecords(meta, h)
 	if err != nil || len(pages) == 0 {
 		return false, err
 	}
-	kept, strays := s.adopt(tierIndex, h, pages)
+	kept, duplicates := s.addRecovered(tierIndex, h, pages)
 	if kept {
-		s.eraseStrays(tierIndex, h.id, strays)
+		s.eraseDuplicates(tierIndex, h.id, duplicates)
 	}
 	return kept, nil
 }
 
 // eraseDuplicates erases blocks that were also found on a faster tier.
-func (s *Store) eraseStrays(tierIndex int, id dfs.FileVersion, strays []*block) {
+func (s *Store) eraseDuplicates(tierIndex int, id dfs.FileVersion, duplicates []*block) {
 	f, _ := s.files.get(id)
-	for _, b := range strays {
+	for _, b := range duplicates {
 		s.eraseBlock(f, b, tierIndex)
 	}
 }
 
 // recoveredPage is a page with a valid record.
-type found struct {
-	block uint32
-	page  int
-	bytes int64
-	sums  pageSums
+type recoveredPage struct {
+	block     uint32
+	page      int
+	bytes     int64
+	checksums pageChecksums
 }
 
 // readRecords returns the valid records of a pair. It ignores records beyond the file's length,
 // which belong to an earlier, longer write attempt.
-func (s *Store) readRecords(meta diskFile, h header) (pages []found, err error) {
-	room := make([]byte, readBytes)
+func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err error) {
+	room := make([]byte, recoveryReadBytes)
 	perBlock := h.geometry.pagesPerBlock()
 	total := int64(0)
 	if h.geometry.length > 0 {
 		block, page := h.geometry.locate(h.geometry.length - 1)
 		total = int64(block)*int64(perBlock) + int64(page) + 1
 	}
-	for first := int64(0); first < total; first += readBytes / recordBytes {
+	for first := int64(0); first < total; first += recoveryReadBytes / recordBytes {
 		n, err := meta.ReadAt(room, recordsStart+first*recordBytes)
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
 		for i := 0; (i+1)*recordBytes <= n && first+int64(i) < total; i++ {
 			number := first + int64(i)
-			p := found{block: uint32(number / int64(perBlock)), page: int(number % int64(perBlock))}
+			p := recoveredPage{block: uint32(number / int64(perBlock)), page: int(number % int64(perBlock))}
 			start, end := h.geometry.span(p.block, p.page)
 			p.bytes = end - start
 			var whole bool
-			if p.sums, whole = parseRecord(h.id, start, p.bytes, room[i*recordBytes:(i+1)*recordBytes]); whole {
+			if p.checksums, whole = parseRecord(h.id, start, p.bytes, room[i*recordBytes:(i+1)*recordBytes]); whole {
 				pages = append(pages, p)
 			}
 		}
-		if n < readBytes {
+		if n < recoveryReadBytes {
 			break
 		}
 	}
@@ -169,13 +169,13 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []found, err error) 
 //
 // Space is reserved even beyond the tier's capacity; the evictor corrects that later. A file is
 // unpersisted if any of its headers says so.
-func (s *Store) adopt(tierIndex int, h header, pages []found) (kept bool, strays []*block) {
+func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (kept bool, duplicates []*block) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f, ok := s.files.get(h.id)
 	if !ok {
 		f = &file{id: h.id, geometry: h.geometry, persisted: h.persisted, pinned: h.pinned,
-			backings: make([]*backing, len(s.config.Tiers))}
+			pairs: make([]*filePair, len(s.config.Tiers))}
 		s.files.put(f)
 	}
 	f.geometry.length = max(f.geometry.length, h.geometry.length)
@@ -184,7 +184,7 @@ func (s *Store) adopt(tierIndex int, h header, pages []found) (kept bool, strays
 		p := &pages[i]
 		b := f.blocks.get(p.block)
 		if b != nil && b.tier != tierIndex {
-			strays = noteStray(strays, p, f.geometry)
+			duplicates = appendDuplicate(duplicates, p, f.geometry)
 			continue
 		}
 		if b == nil {
@@ -192,21 +192,21 @@ func (s *Store) adopt(tierIndex int, h header, pages []found) (kept bool, strays
 			f.blocks.put(b)
 			s.Counters.RecoveredBlocks.Add(1)
 		}
-		b.set(f.geometry, p.page, &p.sums, p.bytes)
-		b.used += cost(p.bytes)
-		s.tiers[tierIndex].ForceReserve(cost(p.bytes))
-		s.policies[tierIndex].Add(b.id(f), cost(p.bytes))
+		b.set(f.geometry, p.page, &p.checksums, p.bytes)
+		b.used += diskUsage(p.bytes)
+		s.tiers[tierIndex].ForceReserve(diskUsage(p.bytes))
+		s.policies[tierIndex].Add(b.id(f), diskUsage(p.bytes))
 		kept = true
 	}
-	return kept, strays
+	return kept, duplicates
 }
 
 // appendDuplicate adds a page to the last block of duplicates, or to a new block. Pages must be
 // passed in ascending order.
-func noteStray(strays []*block, p *found, g geometry) []*block {
-	if n := len(strays); n == 0 || strays[n-1].index != p.block {
-		strays = append(strays, &block{index: p.block})
+func appendDuplicate(duplicates []*block, p *recoveredPage, g geometry) []*block {
+	if n := len(duplicates); n == 0 || duplicates[n-1].index != p.block {
+		duplicates = append(duplicates, &block{index: p.block})
 	}
-	strays[len(strays)-1].set(g, p.page, &p.sums, p.bytes)
-	return strays
+	duplicates[len(duplicates)-1].set(g, p.page, &p.checksums, p.bytes)
+	return duplicates
 }

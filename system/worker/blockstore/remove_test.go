@@ -13,26 +13,26 @@ import (
 )
 
 // pausingFS blocks the first Remove below a directory.
-type removing struct {
+type pausingFS struct {
 	vfs.FS
-	prefix string
-	once   sync.Once
-	inside chan struct{}
-	goOn   chan struct{}
+	prefix  string
+	once    sync.Once
+	entered chan struct{}
+	proceed chan struct{}
 }
 
-func newRemoving(prefix string) *removing {
-	return &removing{FS: vfs.NewMem(), prefix: prefix, inside: make(chan struct{}), goOn: make(chan struct{})}
+func newPausingFS(prefix string) *pausingFS {
+	return &pausingFS{FS: vfs.NewMem(), prefix: prefix, entered: make(chan struct{}), proceed: make(chan struct{})}
 }
 
-func (r *removing) Remove(name string) error {
+func (r *pausingFS) Remove(name string) error {
 	if strings.HasPrefix(name, r.prefix) {
-		r.once.Do(func() { close(r.inside); <-r.goOn })
+		r.once.Do(func() { close(r.entered); <-r.proceed })
 	}
 	return r.FS.Remove(name)
 }
 
-func (r *removing) left() (n int) {
+func (r *pausingFS) left() (n int) {
 	for _, root := range []string{"/MEM", "/SSD"} {
 		subs, _ := r.List(root)
 		for _, sub := range subs {
@@ -46,17 +46,17 @@ func (r *removing) left() (n int) {
 // TestFreedAtTheEndOfAMove checks that a block freed while its move is erasing the source is
 // reclaimed on the target tier too.
 func TestFreedAtTheEndOfAMove(t *testing.T) {
-	fs := newRemoving("/MEM")
-	s := openInside(t, fs, 16<<20, 64<<20)
+	fs := newPausingFS("/MEM")
+	s := openStore(t, fs, 16<<20, 64<<20)
 	ref := smallRef(1, dfs.PageSizeBytes)
 	if !s.Fill(t.Context(), ref, 0, pages(1)) {
 		t.Fatal("not filled")
 	}
 	done := make(chan bool)
 	go func() { done <- s.evictOne(0) }()
-	<-fs.inside
+	<-fs.entered
 	s.Free(1, 0)
-	close(fs.goOn)
+	close(fs.proceed)
 	<-done
 	if a, b := s.tiers[0].Used(), s.tiers[1].Used(); a != 0 || b != 0 || fs.left() != 0 || s.files.len() != 0 {
 		t.Errorf("%d and %d bytes used, %d files on the disks, %d in memory", a, b, fs.left(), s.files.len())
@@ -65,21 +65,21 @@ func TestFreedAtTheEndOfAMove(t *testing.T) {
 
 // TestRecreateDuringRemoval checks that a pair recreated while unretainPair removes the old one
 // keeps its files.
-func TestMadeAnewWhileRemoved(t *testing.T) {
-	fs := newRemoving("/MEM")
-	s := openInside(t, fs, 16<<20)
+func TestRecreateDuringRemoval(t *testing.T) {
+	fs := newPausingFS("/MEM")
+	s := openStore(t, fs, 16<<20)
 	ref := smallRef(1, dfs.PageSizeBytes)
 	if !s.Fill(t.Context(), ref, 0, pages(1)) {
 		t.Fatal("not filled")
 	}
 	f := s.fileOf(1)
 	s.mu.Lock()
-	s.keep(f, f.backings[0]) // as updateFlags does
+	s.retainPair(f, f.pairs[0]) // as updateFlags does
 	s.mu.Unlock()
 	s.Free(1, 0)
 	var wg sync.WaitGroup
-	wg.Go(func() { s.unkeep(f, 0) })
-	<-fs.inside
+	wg.Go(func() { s.unretainPair(f, 0) })
+	<-fs.entered
 	if s.Has(ref, 0) {
 		t.Error("held after Free")
 	}
@@ -98,7 +98,7 @@ func TestMadeAnewWhileRemoved(t *testing.T) {
 		}
 	})
 	time.Sleep(20 * time.Millisecond) // Let the write proceed until it blocks.
-	close(fs.goOn)
+	close(fs.proceed)
 	wg.Wait()
 	if !s.Has(ref, 0) || fs.left() != 2 {
 		t.Errorf("held %v, %d files on the disk, want 2", s.Has(ref, 0), fs.left())
@@ -119,8 +119,8 @@ func (e onSet) Set() {
 // TestFreedAtTheEndOfACommit checks that no space leaks if a file is freed just as Commit wakes the
 // first waiter. All busy markers must have been cleared by then.
 func TestFreedAtTheEndOfACommit(t *testing.T) {
-	fs := newRemoving("nowhere")
-	s := openInside(t, fs, 16<<20)
+	fs := newPausingFS("nowhere")
+	s := openStore(t, fs, 16<<20)
 	w, err := s.NewWriter(*smallRef(1, 0))
 	if err != nil {
 		t.Fatal(err)
@@ -130,7 +130,7 @@ func TestFreedAtTheEndOfACommit(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.mu.Lock()
-	s.room = onSet{s.room, func() { s.Free(1, 0) }}
+	s.spaceFreed = onSet{s.spaceFreed, func() { s.Free(1, 0) }}
 	s.mu.Unlock()
 	if complete, err := w.Commit(t.Context(), true); err != nil || len(complete) != 3 {
 		t.Fatalf("%v complete, %v", complete, err)

@@ -7,7 +7,7 @@ import (
 )
 
 // CachedFile is the entry for one file version in a block report.
-type Held struct {
+type CachedFile struct {
 	File        dfs.FileVersion
 	Blocks      []uint32 // indexes of complete blocks, ascending
 	Unpersisted bool
@@ -16,31 +16,31 @@ type Held struct {
 
 // changeSet holds the blocks that became complete (true) or incomplete (false) since the last
 // report. Beyond Config.MaxChanges it discards them and sets overflow.
-type changes struct {
+type changeSet struct {
 	blocks   map[dfs.BlockID]bool
 	overflow bool
 }
 
-func (c *changes) reset() { *c = changes{blocks: map[dfs.BlockID]bool{}} }
+func (c *changeSet) reset() { *c = changeSet{blocks: map[dfs.BlockID]bool{}} }
 
 // recordChange records a block's new state for the next report, replacing any earlier change. The
 // caller must hold mu.
-func (s *Store) note(f *file, index uint32, added bool) {
+func (s *Store) recordChange(f *file, index uint32, added bool) {
 	if s.changes.overflow {
 		return
 	}
 	s.changes.blocks[dfs.BlockID{File: f.id, Index: index}] = added
 	if len(s.changes.blocks) > s.config.MaxChanges {
-		s.changes = changes{overflow: true}
+		s.changes = changeSet{overflow: true}
 	}
 }
 
 // recordAllBlocks reports all complete blocks of a file again after its flags have changed. The
 // caller must hold mu.
-func (s *Store) noteAll(f *file) {
+func (s *Store) recordAllBlocks(f *file) {
 	for _, index := range f.indexes() {
-		if s.complete(f, f.blocks.get(index)) {
-			s.note(f, index, true)
+		if s.isComplete(f, f.blocks.get(index)) {
+			s.recordChange(f, index, true)
 		}
 	}
 }
@@ -48,7 +48,7 @@ func (s *Store) noteAll(f *file) {
 // TakeChanges returns the blocks added and removed since the last call, sorted by file and index,
 // and clears them. The caller must retain changes that it cannot deliver. If overflow is true,
 // changes were discarded and the caller must send a full report.
-func (s *Store) TakeChanges() (added, removed []Held, overflow bool) {
+func (s *Store) TakeChanges() (added, removed []CachedFile, overflow bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	overflow = s.changes.overflow
@@ -64,7 +64,7 @@ func (s *Store) TakeChanges() (added, removed []Held, overflow bool) {
 		}
 		if n := len(*list); n == 0 || (*list)[n-1].File != id.File {
 			f, ok := s.files.get(id.File)
-			*list = append(*list, Held{File: id.File, Unpersisted: ok && !f.persisted, Pinned: ok && f.pinned})
+			*list = append(*list, CachedFile{File: id.File, Unpersisted: ok && !f.persisted, Pinned: ok && f.pinned})
 		}
 		last := &(*list)[len(*list)-1]
 		last.Blocks = append(last.Blocks, id.Index)
@@ -103,17 +103,17 @@ type Cursor struct {
 // ListBlocks returns up to limit complete blocks starting at from, and whether more follow. The
 // store may change between calls; TakeChanges reports those changes. The index is locked during the
 // call, so limit also bounds the delay for other operations.
-func (s *Store) HeldBatch(from Cursor, most int) (batch []Held, next Cursor, more bool) {
+func (s *Store) ListBlocks(from Cursor, limit int) (batch []CachedFile, next Cursor, more bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	count := 0
 	s.files.ascend(from.File, func(f *file) bool {
 		var indexes []uint32
 		for _, index := range f.indexes() {
-			if (f.id == from.File && index < from.Index) || !s.complete(f, f.blocks.get(index)) {
+			if (f.id == from.File && index < from.Index) || !s.isComplete(f, f.blocks.get(index)) {
 				continue
 			}
-			if count == most {
+			if count == limit {
 				next, more = Cursor{f.id, index}, true
 				break
 			}
@@ -121,7 +121,7 @@ func (s *Store) HeldBatch(from Cursor, most int) (batch []Held, next Cursor, mor
 			count++
 		}
 		if len(indexes) > 0 {
-			batch = append(batch, Held{File: f.id, Blocks: indexes, Unpersisted: !f.persisted, Pinned: f.pinned})
+			batch = append(batch, CachedFile{File: f.id, Blocks: indexes, Unpersisted: !f.persisted, Pinned: f.pinned})
 		}
 		return !more
 	})
@@ -130,7 +130,7 @@ func (s *Store) HeldBatch(from Cursor, most int) (batch []Held, next Cursor, mor
 
 // NumBlocks returns the number of complete and partial blocks, excluding those being moved or
 // written.
-func (s *Store) Blocks() (n int) {
+func (s *Store) NumBlocks() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.policies {

@@ -12,7 +12,7 @@ import (
 )
 
 // flatten formats a report as "inode.version:block" strings, with a star for unpersisted blocks.
-func flat(all []Held) (out []string) {
+func flatten(all []CachedFile) (out []string) {
 	for _, h := range all {
 		for _, b := range h.Blocks {
 			star := ""
@@ -26,13 +26,13 @@ func flat(all []Held) (out []string) {
 }
 
 // listAll lists all complete blocks, in batches of at most limit.
-func all(t *testing.T, s *Store, most int) (out []string) {
+func listAll(t *testing.T, s *Store, limit int) (out []string) {
 	t.Helper()
 	for cursor := (Cursor{}); ; {
-		batch, next, more := s.HeldBatch(cursor, most)
-		got := flat(batch)
-		if len(got) > most || more && len(got) == 0 {
-			t.Fatalf("a batch of %d blocks, at most %d", len(got), most)
+		batch, next, more := s.ListBlocks(cursor, limit)
+		got := flatten(batch)
+		if len(got) > limit || more && len(got) == 0 {
+			t.Fatalf("a batch of %d blocks, at most %d", len(got), limit)
 		}
 		out = append(out, got...)
 		if !more {
@@ -50,7 +50,7 @@ func smallBlocks(inode dfs.InodeID, blocks int64) *Ref {
 // TestBatchesAreOneList checks that ListBlocks returns the same blocks for any batch size, omits
 // incomplete blocks, and continues after the cursor's file is freed.
 func TestBatchesAreOneList(t *testing.T) {
-	s := openInside(t, vfs.NewMem(), 16<<20)
+	s := openStore(t, vfs.NewMem(), 16<<20)
 	var want []string
 	for inode := dfs.InodeID(1); inode <= 6; inode++ {
 		ref := smallBlocks(inode, int64(inode))
@@ -67,18 +67,18 @@ func TestBatchesAreOneList(t *testing.T) {
 	if !s.Fill(t.Context(), smallRef(9, 2*dfs.PageSizeBytes), 0, pages(1)) { // half a block
 		t.Fatal("not filled")
 	}
-	for _, most := range []int{1, 2, 3, 7, 1000} {
-		if got := all(t, s, most); !slices.Equal(got, want) {
-			t.Errorf("%d at a time: %v, want %v", most, got, want)
+	for _, limit := range []int{1, 2, 3, 7, 1000} {
+		if got := listAll(t, s, limit); !slices.Equal(got, want) {
+			t.Errorf("%d at a time: %v, want %v", limit, got, want)
 		}
 	}
-	if n := s.Blocks(); n != len(want)+1 {
+	if n := s.NumBlocks(); n != len(want)+1 {
 		t.Errorf("%d blocks are counted, want %d and the incomplete one", n, len(want))
 	}
-	_, next, more := s.HeldBatch(Cursor{}, 4) // up to file 3
+	_, next, more := s.ListBlocks(Cursor{}, 4) // up to file 3
 	s.Free(next.File.Inode, 0)
-	rest, _, _ := s.HeldBatch(next, 1000)
-	if got := flat(rest); !more || len(got) == 0 || got[len(got)-1] != want[len(want)-1] {
+	rest, _, _ := s.ListBlocks(next, 1000)
+	if got := flatten(rest); !more || len(got) == 0 || got[len(got)-1] != want[len(want)-1] {
 		t.Errorf("after freeing file %v the list continues with %v", next.File, got)
 	}
 }
@@ -86,7 +86,7 @@ func TestBatchesAreOneList(t *testing.T) {
 // TestChangesAddUp checks that applying the reported changes reproduces the store's contents, and
 // that reporting resumes after an overflow.
 func TestChangesAddUp(t *testing.T) {
-	s := openInside(t, vfs.NewMem(), 16<<20)
+	s := openStore(t, vfs.NewMem(), 16<<20)
 	s.config.MaxChanges = 40
 	random := rand.New(rand.NewPCG(1, 2))
 	known, overflows := map[string]bool{}, 0
@@ -111,17 +111,17 @@ func TestChangesAddUp(t *testing.T) {
 				t.Errorf("round %d: an overflow came with %d added and %d removed files", round, len(added), len(removed))
 			}
 			clear(known)
-			for _, b := range all(t, s, 1000) {
+			for _, b := range listAll(t, s, 1000) {
 				known[b] = true
 			}
 		}
-		for _, b := range flat(removed) {
+		for _, b := range flatten(removed) {
 			delete(known, b)
 		}
-		for _, b := range flat(added) {
+		for _, b := range flatten(added) {
 			known[b] = true
 		}
-		held := all(t, s, 1000)
+		held := listAll(t, s, 1000)
 		if len(held) != len(known) || slices.ContainsFunc(held, func(b string) bool { return !known[b] }) {
 			t.Fatalf("round %d: the master knows %d blocks, %d are held", round, len(known), len(held))
 		}

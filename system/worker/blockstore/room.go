@@ -17,7 +17,7 @@ func (s *Store) reserve(b *block, bytes int64) (tierIndex int, ok bool) {
 	for i := first; i <= last; i++ {
 		if s.tiers[i].Reserve(bytes) {
 			if s.tiers[i].OverHigh() {
-				s.kick.TrySend(struct{}{})
+				s.wakeEvictor.TrySend(struct{}{})
 			}
 			return i, true
 		}
@@ -34,7 +34,7 @@ func (s *Store) reserve(b *block, bytes int64) (tierIndex int, ok bool) {
 //
 // No wakeup is missed: space is released before clearBusy takes mu to replace spaceFreed, so a
 // release that is not visible below sets the event that is read below.
-func (s *Store) waitRoom(ctx context.Context, tierIndex int, bytes int64, limit time.Duration) bool {
+func (s *Store) waitForSpace(ctx context.Context, tierIndex int, bytes int64, limit time.Duration) bool {
 	t := s.tiers[tierIndex]
 	if t.Writable() != nil || bytes > t.Capacity() {
 		return false
@@ -44,15 +44,15 @@ func (s *Store) waitRoom(ctx context.Context, tierIndex int, bytes int64, limit 
 		s.mu.Unlock()
 		return ctx.Err() == nil
 	}
-	room := s.room
-	s.demand[tierIndex] += bytes
+	room := s.spaceFreed
+	s.bytesWanted[tierIndex] += bytes
 	s.mu.Unlock()
-	s.kick.TrySend(struct{}{})
+	s.wakeEvictor.TrySend(struct{}{})
 	waitCtx, cancel := s.h.WithTimeout(ctx, limit)
 	defer cancel()
 	err := room.Wait(waitCtx)
 	s.mu.Lock()
-	s.demand[tierIndex] -= bytes
+	s.bytesWanted[tierIndex] -= bytes
 	s.mu.Unlock()
 	return err == nil
 }

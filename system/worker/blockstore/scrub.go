@@ -11,7 +11,7 @@ import (
 // counted in pages, so short pages take as long as full ones. After a read error it skips to the
 // next file.
 func (s *Store) scrubLoop() {
-	pace := host.NewTicker(s.h, time.Duration(float64(time.Second)*dfs.PageSizeBytes/float64(s.config.ScrubBytesPerSecond)))
+	ticker := host.NewTicker(s.h, time.Duration(float64(time.Second)*dfs.PageSizeBytes/float64(s.config.ScrubBytesPerSecond)))
 	var last dfs.FileVersion
 	for s.ctx.Err() == nil {
 		f, indexes := s.nextFile(last)
@@ -25,7 +25,7 @@ func (s *Store) scrubLoop() {
 		last = f.id
 		for _, index := range indexes {
 			var r CheckResult
-			if s.checkBlock(s.ctx, f, index, pace, &r) != nil {
+			if s.checkBlock(s.ctx, f, index, ticker, &r) != nil {
 				break
 			}
 			s.Counters.ScrubbedPages.Add(r.Pages)

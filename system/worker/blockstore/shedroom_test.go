@@ -20,47 +20,47 @@ func fillBlocks(t *testing.T, s *Store, ref *Ref, indexes ...int64) {
 
 // TestDropReplicasLeavesNoTrace checks that exactly the dropped blocks of a pinned file are
 // reported, and that the store then equals one that never cached them, also after a restart.
-func TestShedIsAsNeverFilled(t *testing.T) {
-	for _, shed := range [][]uint32{{0}, {1}, {0, 2}, {1, 2}, {0, 1, 2}} {
+func TestDropReplicasLeavesNoTrace(t *testing.T) {
+	for _, dropped := range [][]uint32{{0}, {1}, {0, 2}, {1, 2}, {0, 1, 2}} {
 		fs, ref := vfs.NewMem(), smallBlocks(1, 3)
 		ref.Pinned = true
-		s, never := openInside(t, fs, 16<<20), openInside(t, vfs.NewMem(), 16<<20)
+		s, never := openStore(t, fs, 16<<20), openStore(t, vfs.NewMem(), 16<<20)
 		for i := range int64(3) {
-			if fillBlocks(t, s, ref, i); !slices.Contains(shed, uint32(i)) {
+			if fillBlocks(t, s, ref, i); !slices.Contains(dropped, uint32(i)) {
 				fillBlocks(t, never, ref, i)
 			}
 		}
 		s.TakeChanges()
-		s.Shed(ref.File, shed)
-		if added, removed, _ := s.TakeChanges(); len(added) != 0 || len(removed) != 1 || !slices.Equal(removed[0].Blocks, shed) {
-			t.Errorf("dropped %v: reported +%v -%v", shed, added, removed)
+		s.DropReplicas(ref.File, dropped)
+		if added, removed, _ := s.TakeChanges(); len(added) != 0 || len(removed) != 1 || !slices.Equal(removed[0].Blocks, dropped) {
+			t.Errorf("dropped %v: reported +%v -%v", dropped, added, removed)
 		}
-		state := func(s *Store) string { return fmt.Sprint(all(t, s, 10), s.tiers[0].Used(), s.files.len()) }
+		state := func(s *Store) string { return fmt.Sprint(listAll(t, s, 10), s.tiers[0].Used(), s.files.len()) }
 		if got, want := state(s), state(never); got != want {
-			t.Errorf("dropped %v: blocks, bytes and files are %s, want %s", shed, got, want)
+			t.Errorf("dropped %v: blocks, bytes and files are %s, want %s", dropped, got, want)
 		}
 		s.Close()
-		if got, want := state(openInside(t, fs, 16<<20)), state(never); got != want {
-			t.Errorf("dropped %v and restarted: %s, want %s", shed, got, want)
+		if got, want := state(openStore(t, fs, 16<<20)), state(never); got != want {
+			t.Errorf("dropped %v and restarted: %s, want %s", dropped, got, want)
 		}
 	}
 }
 
 // TestDropReplicasWithReaders checks that readers of a dropped block can finish, and that the last
 // one frees its space.
-func TestShedUnderReaders(t *testing.T) {
-	s, ref := openInside(t, vfs.NewMem(), 16<<20), smallBlocks(1, 1)
+func TestDropReplicasWithReaders(t *testing.T) {
+	s, ref := openStore(t, vfs.NewMem(), 16<<20), smallBlocks(1, 1)
 	fillBlocks(t, s, ref, 0)
-	x, _, page, err := s.pinPage(t.Context(), ref, 0)
-	if _, _, _, second := s.pinPage(t.Context(), ref, 0); err != nil || second != nil {
+	x, _, page, err := s.acquirePage(t.Context(), ref, 0)
+	if _, _, _, second := s.acquirePage(t.Context(), ref, 0); err != nil || second != nil {
 		t.Fatal(err, second)
 	}
 	for reader := range 2 {
-		s.Shed(ref.File, []uint32{0})
+		s.DropReplicas(ref.File, []uint32{0})
 		if _, err := s.readVerified(t.Context(), x, page, 0, make([]byte, ref.Length)); err != nil || s.tiers[0].Used() == 0 {
 			t.Fatalf("reader %d: %v, with %d bytes in use", reader, err, s.tiers[0].Used())
 		}
-		s.unpin(x.file, x.block)
+		s.releaseBlock(x.file, x.block)
 	}
 	if s.tiers[0].Used() != 0 || s.files.len() != 0 {
 		t.Errorf("%d bytes of %d files are left", s.tiers[0].Used(), s.files.len())
@@ -70,19 +70,19 @@ func TestShedUnderReaders(t *testing.T) {
 
 // TestDropReplicasDuringMove checks that a block being moved is skipped, and dropped by the next
 // command.
-func TestShedDuringAMove(t *testing.T) {
-	fs := newRemoving("/MEM")
-	s, ref := openInside(t, fs, 16<<20, 64<<20), smallBlocks(1, 1)
+func TestDropReplicasDuringMove(t *testing.T) {
+	fs := newPausingFS("/MEM")
+	s, ref := openStore(t, fs, 16<<20, 64<<20), smallBlocks(1, 1)
 	fillBlocks(t, s, ref, 0)
 	done := make(chan bool)
 	go func() { done <- s.evictOne(0) }()
-	<-fs.inside
-	s.Shed(ref.File, []uint32{0})
-	close(fs.goOn)
+	<-fs.entered
+	s.DropReplicas(ref.File, []uint32{0})
+	close(fs.proceed)
 	if <-done; s.TierOf(ref, 0) != 1 {
 		t.Errorf("it is on tier %d", s.TierOf(ref, 0))
 	}
-	s.Shed(ref.File, []uint32{0})
+	s.DropReplicas(ref.File, []uint32{0})
 	if a, b := s.tiers[0].Used(), s.tiers[1].Used(); a != 0 || b != 0 || fs.left() != 0 {
 		t.Errorf("%d and %d bytes used, %d files on the disks", a, b, fs.left())
 	}

@@ -10,20 +10,20 @@ import (
 // stagePage reserves bytes for a page of the given block, starting the block if needed. If a
 // started block finds no space, it spills to a slower tier. The first wait is short so that this
 // happens early. After WriteWait in total, stagePage returns ResourceExhausted.
-func (w *Writer) stage(ctx context.Context, index uint32, bytes int64) (*block, error) {
+func (w *Writer) stagePage(ctx context.Context, index uint32, bytes int64) (*block, error) {
 	var b *block
 	if n := len(w.blocks); n > 0 && w.blocks[n-1].index == index {
 		b = w.blocks[n-1]
-	} else if err := w.claim(ctx, index); err != nil {
+	} else if err := w.markWriting(ctx, index); err != nil {
 		return nil, err
 	}
 	deadline := w.s.h.Now().Add(w.s.config.WriteWait)
 	for wait := min(w.s.config.FillWait, w.s.config.WriteWait); ; wait = deadline.Sub(w.s.h.Now()) {
-		grown, tierIndex := w.grow(b, index, bytes)
+		grown, tierIndex := w.reserve(b, index, bytes)
 		if grown != nil {
 			return grown, nil
 		}
-		if wait > 0 && ctx.Err() == nil && w.s.waitRoom(ctx, tierIndex, bytes, wait) {
+		if wait > 0 && ctx.Err() == nil && w.s.waitForSpace(ctx, tierIndex, bytes, wait) {
 			continue
 		}
 		if b != nil && w.spill(ctx, b, bytes) {
@@ -31,16 +31,16 @@ func (w *Writer) stage(ctx context.Context, index uint32, bytes int64) (*block, 
 		}
 		if left := deadline.Sub(w.s.h.Now()); left <= 0 || ctx.Err() != nil || w.s.tiers[tierIndex].Writable() != nil {
 			if b == nil {
-				w.s.endBusy(w.file, index)
+				w.s.clearBusy(w.file, index)
 			}
-			return nil, w.noRoom(ctx, tierIndex)
+			return nil, w.noSpaceError(ctx, tierIndex)
 		}
 	}
 }
 
 // reserve reserves bytes for b, or for a new block at index if b is nil. On failure it returns nil
 // and the tier to wait for. A new block is added to w.blocks so that Abort frees it.
-func (w *Writer) grow(b *block, index uint32, bytes int64) (grown *block, tierIndex int) {
+func (w *Writer) reserve(b *block, index uint32, bytes int64) (grown *block, tierIndex int) {
 	w.s.mu.Lock()
 	defer w.s.mu.Unlock()
 	tierIndex, ok := w.s.reserve(b, bytes)
@@ -65,19 +65,19 @@ func (w *Writer) spill(ctx context.Context, b *block, bytes int64) bool {
 			continue
 		}
 		s.mu.Lock()
-		s.backingOf(w.file, to).blocks++
+		s.pairFor(w.file, to).refs++
 		s.mu.Unlock()
-		left := &block{index: b.index, used: b.used, reach: b.reach} // describes the copy to free
-		if s.copyBlock(ctx, held{w.file, b}, to, false) != nil {
+		left := &block{index: b.index, used: b.used, writtenEnd: b.writtenEnd} // describes the copy to free
+		if s.copyBlock(ctx, blockHandle{w.file, b}, to, false) != nil {
 			left.used += bytes
-			s.vacate(w.file, left, to)
+			s.freeBlockSpace(w.file, left, to)
 			continue
 		}
 		s.mu.Lock()
 		b.tier = to
 		b.used += bytes
 		s.mu.Unlock()
-		s.vacate(w.file, left, from)
+		s.freeBlockSpace(w.file, left, from)
 		return true
 	}
 	return false
@@ -85,7 +85,7 @@ func (w *Writer) spill(ctx context.Context, b *block, bytes int64) bool {
 
 // noSpaceError returns the error for a failed reservation. Clients retry on another worker after
 // ResourceExhausted and Unavailable.
-func (w *Writer) noRoom(ctx context.Context, tierIndex int) error {
+func (w *Writer) noSpaceError(ctx context.Context, tierIndex int) error {
 	if err := ctx.Err(); err != nil {
 		return dfs.Wrap(err, "write", w.ref.describe())
 	}
@@ -98,14 +98,14 @@ func (w *Writer) noRoom(ctx context.Context, tierIndex int) error {
 
 // busyWriteTimeout is how long a write waits for an earlier write of the same block, whose client
 // may have disconnected without the stream having ended yet.
-const takeoverWait = 5 * time.Second
+const busyWriteTimeout = 5 * time.Second
 
 // markWriting marks a block busy for this write and drops any data of an earlier attempt. It
 // returns Unavailable if another stream is still writing the block after busyWriteTimeout. The
 // marker is cleared by publish, Abort or a failed stagePage.
-func (w *Writer) claim(ctx context.Context, index uint32) error {
+func (w *Writer) markWriting(ctx context.Context, index uint32) error {
 	s := w.s
-	waitCtx, cancel := s.h.WithTimeout(ctx, takeoverWait)
+	waitCtx, cancel := s.h.WithTimeout(ctx, busyWriteTimeout)
 	defer cancel()
 	for {
 		s.mu.Lock()
@@ -118,13 +118,13 @@ func (w *Writer) claim(ctx context.Context, index uint32) error {
 				return dfs.Errorf(dfs.Unavailable, "write", w.ref.describe(), "block %d is being written by another stream: try again", index)
 			}
 		case old != nil:
-			idle := s.drop(w.file, old)
+			idle := s.dropBlock(w.file, old)
 			s.mu.Unlock()
 			if idle {
-				s.cleanUp(w.file, old)
+				s.reclaimBlock(w.file, old)
 			}
 		default:
-			w.file.setBusy(index, &busy{done: s.h.NewEvent(), writing: true})
+			w.file.markBusy(index, &busyMarker{done: s.h.NewEvent(), writing: true})
 			s.mu.Unlock()
 			return nil
 		}

@@ -90,31 +90,31 @@ import (
 
 // Store holds the cached pages of one worker. It is safe for concurrent use.
 type Store struct {
-	h      host.Host
-	config Config
-	log    *slog.Logger
-	tiers  []*tier.Tier
-	ctx    context.Context // of its background tasks
-	cancel context.CancelFunc
-	tasks  *host.Group
-	kick   *host.Queue[struct{}] // wakes the evictor
+	h           host.Host
+	config      Config
+	log         *slog.Logger
+	tiers       []*tier.Tier
+	ctx         context.Context // of its background tasks
+	cancel      context.CancelFunc
+	group       *host.Group
+	wakeEvictor *host.Queue[struct{}] // wakes the evictor
 
 	// Counters may be read at any time.
 	Counters Counters
 
-	mu       sync.Mutex
-	files    fileTree // by inode and version: ordered, so that reports and scrubs are
-	policies []eviction.Policy[dfs.BlockID]
-	demand   []int64            // bytes that writers wait for, by tier
-	room     host.Event         // set, and replaced, when something was evicted
-	open     []*backing         // open pairs, for closing the least useful
-	hand     int                // of the clock over open
-	dirs     []dirSet           // subdirectories that exist, by tier
-	changes  changes            // since the last report
-	demoted  meter              // what demotion has spent
-	promoted meter              // and promotion
-	lent     map[*backing]int64 // bytes of pairs that may be lent
-	closed   bool
+	mu             sync.Mutex
+	files          fileTree // by inode and version: ordered, so that reports and scrubs are
+	policies       []eviction.Policy[dfs.BlockID]
+	bytesWanted    []int64             // bytes that writers wait for, by tier
+	spaceFreed     host.Event          // set, and replaced, when something was evicted
+	open           []*filePair         // open pairs, for closing the least useful
+	hand           int                 // of the clock over open
+	dirs           []dirSet            // subdirectories that exist, by tier
+	changes        changeSet           // since the last report
+	demoteLimiter  moveLimiter         // what demotion has spent
+	promoteLimiter moveLimiter         // and promotion
+	passthrough    map[*filePair]int64 // bytes of pairs that may be lent
+	closed         bool
 }
 
 // file is the state of one file version. It is guarded by the index's mu. It is in the index
@@ -127,46 +127,46 @@ type file struct {
 	pinned    bool
 	refs      int32 // operations in progress
 	blocks    blockSet
-	busy      map[uint32]*busy // by block index
-	backings  []*backing       // by tier
-	lock      *fileLock        // nil while not held or awaited
+	busy      map[uint32]*busyMarker // by block index
+	pairs     []*filePair            // by tier
+	lock      *fileLock              // nil while not held or awaited
 }
 
 // busyMarker marks a block on which exclusive work is in progress.
-type busy struct {
+type busyMarker struct {
 	done    host.Event
 	writing bool // a client is writing the block; readers do not wait
 }
 
 // block tracks the cached pages of one block. It is guarded by the index's mu.
 type block struct {
-	index  uint32
-	dead   bool   // removed from the index but possibly not yet reclaimed
-	minute uint8  // when hotness was last updated
-	heat   uint16 // recent reads, counted only on slower tiers
-	tier   int
-	valid  []uint64 // bitmap of cached pages
-	sums   []uint32 // chunksPerPage per page; fewer for a short last page
-	pages  int      // number of cached pages
-	end    int64    // file offset of the end of the last cached page, the only one that may be short
-	reach  int64    // highest file offset ever written, up to which erasure must reach
-	used   int64    // bytes reserved on the tier
-	pins   int
+	index      uint32
+	dead       bool   // removed from the index but possibly not yet reclaimed
+	minute     uint8  // when hotness was last updated
+	hotness    uint16 // recent reads, counted only on slower tiers
+	tier       int
+	valid      []uint64 // bitmap of cached pages
+	checksums  []uint32 // chunksPerPage per page; fewer for a short last page
+	pages      int      // number of cached pages
+	end        int64    // file offset of the end of the last cached page, the only one that may be short
+	writtenEnd int64    // highest file offset ever written, up to which erasure must reach
+	used       int64    // bytes reserved on the tier
+	refs       int
 }
 
 // filePair is the data file and meta file of a file version on one tier. Its fields are guarded by
 // the index's mu, and its creation and removal by file.lock.
-type backing struct {
-	file       *file
-	tier       int
-	data, meta diskFile // nil when not open
-	users      int32    // operations using the open files
-	blocks     int32    // blocks stored or being written here, plus retainPair calls
-	sequence   uint64   // sequence number of the newest header
-	recent     bool     // reference bit for trimOpenPairs
-	dropped    bool     // the files have been unlinked
-	told       bool     // clients may have the data file open
-	lent       int      // grants since the pair was last found not to be in passthrough
+type filePair struct {
+	file              *file
+	tier              int
+	data, meta        diskFile // nil when not open
+	users             int32    // operations using the open files
+	refs              int32    // blocks stored or being written here, plus retainPair calls
+	sequence          uint64   // sequence number of the newest header
+	recent            bool     // reference bit for trimOpenPairs
+	dropped           bool     // the files have been unlinked
+	exposed           bool     // clients may have the data file open
+	passthroughGrants int      // grants since the pair was last found not to be in passthrough
 }
 
 // Open recovers the contents of the tiers and starts the evictor and the scrubber. A tier with a
@@ -176,8 +176,8 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 	if len(c.Tiers) == 0 {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", "", "no tiers: configure at least one directory")
 	}
-	s := &Store{h: h, config: c, log: c.Logger, tasks: host.NewGroup(h, 0), kick: host.NewQueue[struct{}](h, 1),
-		room: h.NewEvent(), lent: make(map[*backing]int64), files: newFileTree()}
+	s := &Store{h: h, config: c, log: c.Logger, group: host.NewGroup(h, 0), wakeEvictor: host.NewQueue[struct{}](h, 1),
+		spaceFreed: h.NewEvent(), passthrough: make(map[*filePair]int64), files: newFileTree()}
 	s.ctx, s.cancel = h.WithCancel(context.Background())
 	s.changes.reset()
 	var failure error
@@ -193,8 +193,8 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 			return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", c.Policy, "unknown eviction policy: use one of %v", eviction.Names())
 		}
 		s.tiers, s.policies = append(s.tiers, t), append(s.policies, policy)
-		s.demand, s.dirs = append(s.demand, 0), append(s.dirs, dirSet{})
-		switch err := s.claim(t); {
+		s.bytesWanted, s.dirs = append(s.bytesWanted, 0), append(s.dirs, dirSet{})
+		switch err := s.attachTier(t); {
 		case dfs.IsKind(err, dfs.Conflict), dfs.IsKind(err, dfs.Corrupted):
 			s.cancel()
 			return nil, err
@@ -203,7 +203,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 			s.failTier(len(s.tiers)-1, err)
 			continue
 		}
-		if err := s.recover(ctx, len(s.tiers)-1); err != nil {
+		if err := s.recoverTier(ctx, len(s.tiers)-1); err != nil {
 			if ctx.Err() != nil {
 				s.cancel()
 				return nil, dfs.Wrap(ctx.Err(), "open block store", t.Dir())
@@ -217,21 +217,21 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 		return nil, failure
 	}
 	s.changes.reset() // The first report lists all blocks.
-	_ = s.tasks.Go(s.ctx, "evictor", func() error { s.evictLoop(); return nil })
+	_ = s.group.Go(s.ctx, "evictor", func() error { s.evictLoop(); return nil })
 	if c.ScrubBytesPerSecond > 0 {
-		_ = s.tasks.Go(s.ctx, "scrub", func() error { s.scrubLoop(); return nil })
+		_ = s.group.Go(s.ctx, "scrub", func() error { s.scrubLoop(); return nil })
 	}
 	return s, nil
 }
 
 // attachTier calls Config.AttachTier.
-func (s *Store) claim(t *tier.Tier) error {
-	if s.config.Claim == nil {
+func (s *Store) attachTier(t *tier.Tier) error {
+	if s.config.AttachTier == nil {
 		return nil
 	}
-	err := s.config.Claim(t)
+	err := s.config.AttachTier(t)
 	if dfs.IsKind(err, dfs.ReadOnly) {
-		t.Freeze(err)
+		t.SetReadOnly(err)
 		return nil
 	}
 	return err
@@ -266,15 +266,15 @@ func (s *Store) anyTierWorks() bool {
 // nothing to flush, because acknowledged writes are already on disk.
 func (s *Store) Close() {
 	s.cancel()
-	s.kick.Close()
-	_ = s.tasks.Wait(context.WithoutCancel(s.ctx))
+	s.wakeEvictor.Close()
+	_ = s.group.Wait(context.WithoutCancel(s.ctx))
 	s.mu.Lock()
 	s.closed = true
 	open := s.open
 	s.open = nil
 	var idle []diskFile
 	for _, b := range open {
-		idle = append(idle, b.takeIdle()...)
+		idle = append(idle, b.detachIfIdle()...)
 	}
 	s.mu.Unlock()
 	closeAll(idle)

@@ -385,7 +385,7 @@ func TestRestart(t *testing.T) {
 	if n := readable(t, s, cached); n != 4 {
 		t.Errorf("%d cached pages", n)
 	}
-	batch, _, more := s.HeldBatch(blockstore.Cursor{}, 100)
+	batch, _, more := s.ListBlocks(blockstore.Cursor{}, 100)
 	if more || len(batch) != 2 || batch[0].Unpersisted || !batch[1].Unpersisted || fmt.Sprint(batch[0].Blocks) != "[1 2]" {
 		t.Errorf("held: %+v", batch)
 	}
@@ -433,7 +433,7 @@ func TestCrash(t *testing.T) {
 				readable(t, check, ref(dfs.InodeID(round*100+i+1), 0, mib/4))
 			}
 			all := []dfs.FileVersion{}
-			batch, _, _ := check.HeldBatch(blockstore.Cursor{}, 1000)
+			batch, _, _ := check.ListBlocks(blockstore.Cursor{}, 1000)
 			for _, h := range batch {
 				all = append(all, h.File)
 			}

@@ -14,12 +14,12 @@ func TestReserveTakesTheFastest(t *testing.T) {
 	const mib = 1 << 20
 	broken := errors.New("broken")
 	for _, tt := range []struct {
-		name string
-		used [2]int64
-		harm func(s *Store)
-		on   int // the block's tier, or -1 for a new block
-		tier int
-		ok   bool
+		name  string
+		used  [2]int64
+		setup func(s *Store)
+		on    int // the block's tier, or -1 for a new block
+		tier  int
+		ok    bool
 	}{
 		{"empty", [2]int64{}, nil, -1, 0, true},
 		{"exactly full", [2]int64{3 * mib, 0}, nil, -1, 0, true},
@@ -27,18 +27,18 @@ func TestReserveTakesTheFastest(t *testing.T) {
 		{"both full", [2]int64{4 * mib, 4 * mib}, nil, -1, 0, false},
 		{"failed", [2]int64{}, func(s *Store) { s.tiers[0].Fail(broken) }, -1, 1, true},
 		{"failed, the other full", [2]int64{0, 4 * mib}, func(s *Store) { s.tiers[0].Fail(broken) }, -1, 1, false},
-		{"read-only, the other full", [2]int64{0, 4 * mib}, func(s *Store) { s.tiers[0].Freeze(broken) }, -1, 1, false},
+		{"read-only, the other full", [2]int64{0, 4 * mib}, func(s *Store) { s.tiers[0].SetReadOnly(broken) }, -1, 1, false},
 		{"on the slow one", [2]int64{}, nil, 1, 1, true},
 		{"on the fast one, which is full", [2]int64{4 * mib, 0}, nil, 0, 0, false},
 	} {
-		s := openInside(t, vfs.NewMem(), 4*mib, 4*mib)
+		s := openStore(t, vfs.NewMem(), 4*mib, 4*mib)
 		for i, used := range tt.used {
 			if !s.tiers[i].Reserve(used) {
 				t.Fatal(tt.name)
 			}
 		}
-		if tt.harm != nil {
-			tt.harm(s)
+		if tt.setup != nil {
+			tt.setup(s)
 		}
 		var b *block
 		if tt.on >= 0 {
@@ -55,33 +55,33 @@ func TestReserveTakesTheFastest(t *testing.T) {
 
 // TestDemotionRateLimit checks that demotion is limited per second for any block size, continues
 // after the clock is set back, and is not charged if the slower tier is full.
-func TestDemotionsHaveABudget(t *testing.T) {
+func TestDemotionRateLimit(t *testing.T) {
 	const mib = 1 << 20
-	s := openInside(t, vfs.NewMem(), 4*mib, 64*mib)
+	s := openStore(t, vfs.NewMem(), 4*mib, 64*mib)
 	s.config.DemoteBytesPerSecond = 10 * mib
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	move := func(bytes int64) (moved int64) {
 		for range 50 {
-			if s.demoteTo(0, bytes) == 1 {
+			if s.demotionTarget(0, bytes) == 1 {
 				moved += bytes
 			}
 		}
 		return moved
 	}
-	s.demoted = meter{at: s.h.Now().Add(time.Minute)} // as after the clock was set back
+	s.demoteLimiter = moveLimiter{at: s.h.Now().Add(time.Minute)} // as after the clock was set back
 	if moved := move(3*mib) + move(mib); moved != 10*mib {
 		t.Errorf("%d MiB in the first second", moved/mib)
 	}
-	s.demoted.at = s.demoted.at.Add(-time.Minute)
+	s.demoteLimiter.at = s.demoteLimiter.at.Add(-time.Minute)
 	if moved := move(4 * mib); moved != 8*mib {
 		t.Errorf("%d MiB in the next", moved/mib)
 	}
-	if s.demoteTo(1, mib) != -1 {
+	if s.demotionTarget(1, mib) != -1 {
 		t.Error("there is a tier below the last")
 	}
-	s.demoted.at = s.demoted.at.Add(-time.Minute)
-	if !s.tiers[1].Reserve(64*mib) || move(mib) != 0 || s.demoted.spent != 0 {
-		t.Errorf("to a full tier: %d bytes of the budget are spent", s.demoted.spent)
+	s.demoteLimiter.at = s.demoteLimiter.at.Add(-time.Minute)
+	if !s.tiers[1].Reserve(64*mib) || move(mib) != 0 || s.demoteLimiter.spent != 0 {
+		t.Errorf("to a full tier: %d bytes of the budget are spent", s.demoteLimiter.spent)
 	}
 }

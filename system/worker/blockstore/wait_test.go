@@ -14,7 +14,7 @@ import (
 
 // TestWaitForSpace checks that waitForSpace fails immediately if space cannot become available,
 // respects its timeout, and always withdraws its demand from the evictor.
-func TestWaitForRoom(t *testing.T) {
+func TestWaitForSpace(t *testing.T) {
 	const mib = 1 << 20
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -22,73 +22,73 @@ func TestWaitForRoom(t *testing.T) {
 		name    string
 		ctx     context.Context
 		bytes   int64
-		harm    func(s *Store)
+		setup   func(s *Store)
 		limit   time.Duration
 		free    int64 // bytes freed during the wait
 		ok      bool
 		instant bool
 	}{
 		{"more than the capacity", t.Context(), 5 * mib, nil, time.Minute, 0, false, true},
-		{"read-only tier", t.Context(), mib, func(s *Store) { s.tiers[0].Freeze(errors.New("read-only")) }, time.Minute, 0, false, true},
+		{"read-only tier", t.Context(), mib, func(s *Store) { s.tiers[0].SetReadOnly(errors.New("read-only")) }, time.Minute, 0, false, true},
 		{"canceled context", ended, mib, nil, time.Minute, 0, false, true},
 		{"in vain", t.Context(), mib, nil, 10 * time.Millisecond, 0, false, false},
 		{"space is freed", t.Context(), mib, nil, time.Minute, mib, true, false},
 	} {
-		s := openInside(t, vfs.NewMem(), 4*mib)
+		s := openStore(t, vfs.NewMem(), 4*mib)
 		if !s.tiers[0].Reserve(4 * mib) {
 			t.Fatal("cannot reserve space on an empty tier")
 		}
-		if tt.harm != nil {
-			tt.harm(s)
+		if tt.setup != nil {
+			tt.setup(s)
 		}
 		if tt.free > 0 {
 			go func() {
 				for waits := false; !waits; time.Sleep(time.Millisecond) {
 					s.mu.Lock()
-					waits = s.demand[0] > 0
+					waits = s.bytesWanted[0] > 0
 					s.mu.Unlock()
 				}
 				s.tiers[0].Release(tt.free)
 				s.mu.Lock()
-				room := s.room
+				room := s.spaceFreed
 				s.mu.Unlock()
 				room.Set()
 			}()
 		}
 		began := time.Now()
-		ok := s.waitRoom(tt.ctx, 0, tt.bytes, tt.limit)
+		ok := s.waitForSpace(tt.ctx, 0, tt.bytes, tt.limit)
 		if took := time.Since(began); ok != tt.ok || took > 20*time.Second || !tt.instant && !tt.ok && took < tt.limit {
 			t.Errorf("%s: %v after %v", tt.name, ok, took)
 		}
 		s.mu.Lock()
-		if s.demand[0] != 0 {
-			t.Errorf("%s: bytesWanted is still %d", tt.name, s.demand[0])
+		if s.bytesWanted[0] != 0 {
+			t.Errorf("%s: bytesWanted is still %d", tt.name, s.bytesWanted[0])
 		}
 		s.mu.Unlock()
 	}
 }
 
 // TestAppendDuplicate checks that duplicate pages are grouped by block.
-func TestStraysByBlock(t *testing.T) {
+func TestAppendDuplicate(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 6))
 	g := geometry{4 * dfs.PageSizeBytes, 100 * dfs.PageSizeBytes}
-	var strays []*block
+	var duplicates []*block
 	want := map[uint32]int{}
 	for block := range uint32(25) {
 		for page := range 4 {
 			if r.IntN(3) > 0 {
 				continue
 			}
-			strays = noteStray(strays, &found{block: block, page: page, bytes: dfs.PageSizeBytes}, g)
+			duplicates = appendDuplicate(duplicates, &recoveredPage{block: block, page: page, bytes: dfs.PageSizeBytes}, g)
 			want[block]++
 		}
 	}
-	if len(strays) != len(want) {
-		t.Fatalf("%d blocks of pages, want %d", len(strays), len(want))
+	if len(duplicates) != len(want) {
+		t.Fatalf("%d blocks of pages, want %d", len(duplicates), len(want))
 	}
-	for i, b := range strays {
-		if _, end := g.blockSpan(b.index); b.pages != want[b.index] || b.reach > end || i > 0 && b.index <= strays[i-1].index {
-			t.Errorf("block %d has %d pages up to %d, want %d", b.index, b.pages, b.reach, want[b.index])
+	for i, b := range duplicates {
+		if _, end := g.blockSpan(b.index); b.pages != want[b.index] || b.writtenEnd > end || i > 0 && b.index <= duplicates[i-1].index {
+			t.Errorf("block %d has %d pages up to %d, want %d", b.index, b.pages, b.writtenEnd, want[b.index])
 		}
 	}
 }

@@ -30,7 +30,7 @@ func (s *Store) NewWriter(ref Ref) (*Writer, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f := s.hold(&ref, true)
+	f := s.acquireFile(&ref, true)
 	if f == nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "write", ref.describe(), "block size %d differs from that of the cached version: "+
 			"use the block size assigned by the master", ref.BlockSize)
@@ -39,13 +39,13 @@ func (s *Store) NewWriter(ref Ref) (*Writer, error) {
 }
 
 // unboundedGeometry returns the file's geometry with an unlimited length.
-func (w *Writer) endless() geometry { return geometry{w.ref.BlockSize, math.MaxInt64} }
+func (w *Writer) unboundedGeometry() geometry { return geometry{w.ref.BlockSize, math.MaxInt64} }
 
 // Append writes data at offset, which must not be before the end of the previous data. Pages that
 // are not written from their start are discarded. After an error the caller must call Abort.
 func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
-	if most := w.endless().mostBytes(); offset > most-int64(len(data)) {
-		return dfs.Errorf(dfs.InvalidArgument, "write", w.ref.describe(), "%d bytes at offset %d: a file with block size %d can have at most %d bytes", len(data), offset, w.ref.BlockSize, most)
+	if limit := w.unboundedGeometry().maxLength(); offset > limit-int64(len(data)) {
+		return dfs.Errorf(dfs.InvalidArgument, "write", w.ref.describe(), "%d bytes at offset %d: a file with block size %d can have at most %d bytes", len(data), offset, w.ref.BlockSize, limit)
 	}
 	if offset < w.next {
 		return dfs.Errorf(dfs.InvalidArgument, "write", w.ref.describe(), "offset %d after %d bytes: chunks must ascend", offset, w.next)
@@ -55,7 +55,7 @@ func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
 	}
 	w.next = offset + int64(len(data))
 	for len(data) > 0 {
-		g := w.endless()
+		g := w.unboundedGeometry()
 		index, page := g.locate(offset)
 		start, end := g.span(index, page)
 		n := int(min(end-offset, int64(len(data))))
@@ -87,22 +87,22 @@ func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
 // flush writes one page's data to its final location without a record; Commit writes the record. On
 // failure the space stays reserved until Abort.
 func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte) error {
-	s, bytes := w.s, cost(int64(len(data)))
-	b, err := w.stage(ctx, index, bytes)
+	s, bytes := w.s, diskUsage(int64(len(data)))
+	b, err := w.stagePage(ctx, index, bytes)
 	if err != nil {
 		return err
 	}
-	sums := sum(data)
-	bk, err := s.use(ctx, w.file, b.tier)
+	checksums := checksumPage(data)
+	bk, err := s.acquirePair(ctx, w.file, b.tier)
 	if err != nil {
 		return err
 	}
-	defer s.done(bk)
-	start, _ := w.endless().span(index, page)
+	defer s.releasePair(bk)
+	start, _ := w.unboundedGeometry().span(index, page)
 	if err := s.writeData(bk, start, data); err != nil {
 		return err
 	}
-	b.set(w.endless(), page, &sums, int64(len(data)))
+	b.set(w.unboundedGeometry(), page, &checksums, int64(len(data)))
 	return nil
 }
 
@@ -117,8 +117,8 @@ func (w *Writer) Abort() {
 	}
 	w.ended = true
 	for _, b := range w.blocks {
-		w.s.vacate(w.file, b, b.tier)
-		w.s.endBusy(w.file, b.index)
+		w.s.freeBlockSpace(w.file, b, b.tier)
+		w.s.clearBusy(w.file, b.index)
 	}
 	w.blocks = nil
 	if w.buffer != nil {
@@ -126,6 +126,6 @@ func (w *Writer) Abort() {
 		w.buffer = nil
 	}
 	w.s.mu.Lock()
-	w.s.release(w.file)
+	w.s.releaseFile(w.file)
 	w.s.mu.Unlock()
 }

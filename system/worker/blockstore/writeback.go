@@ -18,14 +18,14 @@ func (s *Store) WriteBack(ctx context.Context, ref *Ref, offset, length int64) {
 		return
 	}
 	block := f.blocks.get(index)
-	block.pins++
+	block.refs++
 	s.mu.Unlock()
-	defer s.unpin(f, block)
-	b, err := s.use(ctx, f, block.tier)
+	defer s.releaseBlock(f, block)
+	b, err := s.acquirePair(ctx, f, block.tier)
 	if err != nil {
 		return
 	}
-	defer s.done(b)
+	defer s.releasePair(b)
 	if data, ok := b.data.(disk.WriteBacker); ok {
 		_ = data.WriteBack(offset, length) // Lost data fails verification and is fetched again.
 	}

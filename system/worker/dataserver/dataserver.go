@@ -22,7 +22,7 @@ import (
 )
 
 // buggifyReadFails lets the simulator check that clients fail over to another worker.
-var pathReadBreaks = host.NewBuggify("a worker breaks off a read")
+var buggifyReadFails = host.NewBuggify("a worker breaks off a read")
 
 // Config configures a Server. Zero fields take their defaults.
 type Config struct {
@@ -33,7 +33,7 @@ type Config struct {
 	Mount   func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
 	// FDServer passes file descriptors to local clients that lack permission to open the store's
 	// files. If it is nil, those clients use Read.
-	Tickets host.FDServer
+	FDServer host.FDServer
 	// MaxReads and MaxWrites limit concurrent streams; further streams wait. The defaults are 4096
 	// and 512. A read buffers a few pages; a write buffers two pages plus the buffer of its
 	// under-store writer.
@@ -44,23 +44,23 @@ type Config struct {
 // Server implements proto.DataServer. It is safe for concurrent use and need not be closed.
 type Server struct {
 	proto.UnimplementedDataServer
-	h      host.Host
-	c      Config
-	reads  *host.Semaphore
-	writes *host.Semaphore
-	heat   heat.Sketch
-	notes  access.Notes
+	h        host.Host
+	c        Config
+	reads    *host.Semaphore
+	writes   *host.Semaphore
+	hotFiles heat.Sketch
+	accesses access.Notes
 
-	leaving atomic.Bool
+	decommissioning atomic.Bool
 }
 
 // TakeHotFiles returns the files read most often since the last call and resets the counts. Only
 // the heartbeat loop should call it.
-func (s *Server) Heat() []*proto.FileReads { return s.heat.Take() }
+func (s *Server) TakeHotFiles() []*proto.FileReads { return s.hotFiles.Take() }
 
 // Accesses returns the queue of file accesses, including short-circuit reads. Only the heartbeat
 // loop should consume it.
-func (s *Server) Accessed() *access.Notes { return &s.notes }
+func (s *Server) Accesses() *access.Notes { return &s.accesses }
 
 // New returns a server. Register it with proto.RegisterDataServer.
 func New(h host.Host, c Config) *Server {
@@ -100,15 +100,15 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 		return dfs.Wrap(err, "read", q.File.UfsPath)
 	}
 	defer s.reads.Release(1)
-	s.notes.Add(s.h.Now(), q.File)
+	s.accesses.Add(s.h.Now(), q.File)
 	if q.File.Persisted { // Other workers cannot fetch an unpersisted file, so its hotness is not tracked.
-		s.heat.Add(q.File)
+		s.hotFiles.Add(q.File)
 	}
 	response := &proto.ReadResponse{}
 	page := &rpc.ReadPage{ReadResponse: response}
 	// The response can be reused, because SendMsg does not retain it.
 	send := func(p fetch.Piece) error {
-		if pathReadBreaks.Taken(s.h) {
+		if buggifyReadFails.Taken(s.h) {
 			return dfs.Errorf(dfs.Unavailable, "read", q.File.UfsPath, "injected fault: the worker aborted the read")
 		}
 		response.Reset()
@@ -123,7 +123,7 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 			r.Offset, r.Length = q.ExtraRanges[i].Offset, q.ExtraRanges[i].Length
 		}
 		if i == len(q.ExtraRanges)-1 {
-			r.Prefetch = q.ReadaheadBytes
+			r.Readahead = q.ReadaheadBytes
 		}
 		if err := s.c.Fetcher.Read(ctx, r, send); err != nil {
 			return err
@@ -141,18 +141,18 @@ func (s *Server) Check(ctx context.Context, q *proto.CheckRequest) (*proto.Check
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}
-	answer := &proto.CheckResponse{Pages: r.Pages, BadPages: r.BadPages, Bytes: r.Bytes, Tiers: s.c.Store.Tiers()}
+	response := &proto.CheckResponse{Pages: r.Pages, BadPages: r.BadPages, Bytes: r.Bytes, Tiers: s.c.Store.Tiers()}
 	if !q.Compare {
-		return answer, nil
+		return response, nil
 	}
 	c, err := s.c.Fetcher.Compare(ctx, q.File)
 	if err != nil {
 		return nil, rpc.ToStatus(err)
 	}
-	answer.ComparedBytes, answer.DifferentPages = c.Bytes, c.Different
+	response.ComparedBytes, response.DifferentPages = c.Bytes, c.Different
 	if q.Drop && c.Different > 0 {
 		// Compare has just read this version from the under store, so dropping it is safe.
 		s.c.Store.Free(dfs.InodeID(q.File.Inode), q.File.Version)
 	}
-	return answer, nil
+	return response, nil
 }

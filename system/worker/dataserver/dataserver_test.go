@@ -213,11 +213,11 @@ func TestPrefetchBatch(t *testing.T) {
 		if bad >= 0 {
 			all[bad].File.Fingerprint = "another"
 		}
-		answer, err := c.client.Stub.Prefetch(ctx, &proto.PrefetchRequest{Ranges: all})
-		if err != nil || len(answer.Results) != 10 {
-			t.Fatalf("%v, %v", answer, err)
+		response, err := c.client.Stub.Prefetch(ctx, &proto.PrefetchRequest{Ranges: all})
+		if err != nil || len(response.Results) != 10 {
+			t.Fatalf("%v, %v", response, err)
 		}
-		for i, one := range answer.Results {
+		for i, one := range response.Results {
 			err := rpc.ErrorFromProto(one.Error)
 			if i == bad && dfs.IsKind(err, dfs.Stale) {
 				continue

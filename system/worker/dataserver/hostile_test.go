@@ -93,18 +93,18 @@ func TestHostileReads(t *testing.T) {
 }
 
 // fakeReadStream counts the bytes that Read sends.
-type answers struct {
+type fakeReadStream struct {
 	grpc.ServerStream
 	ctx   context.Context
 	bytes int64
 }
 
-func (a *answers) Context() context.Context { return a.ctx }
-func (a *answers) SendMsg(m any) error {
+func (a *fakeReadStream) Context() context.Context { return a.ctx }
+func (a *fakeReadStream) SendMsg(m any) error {
 	a.bytes += int64(len(m.(*rpc.ReadPage).Data))
 	return nil
 }
-func (a *answers) Send(*proto.ReadResponse) error { return nil }
+func (a *fakeReadStream) Send(*proto.ReadResponse) error { return nil }
 
 // FuzzRead checks that a read with arbitrary parameters terminates, does not panic and returns no
 // more than was requested.
@@ -124,7 +124,7 @@ func FuzzRead(f *testing.F) {
 		r.BlockSize, r.Persisted = blockSize, persisted
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
-		a := &answers{ctx: ctx}
+		a := &fakeReadStream{ctx: ctx}
 		err := c.server.Read(&proto.ReadRequest{File: r, Offset: offset, Length: length, ReadaheadBytes: prefetch}, a)
 		if ctx.Err() != nil {
 			t.Error("the read did not finish")
@@ -141,7 +141,7 @@ func TestCutAtEveryMessage(t *testing.T) {
 	c := start(t, 20*mib)
 	content := random(2*mib + 100)
 	for messages := range 5 {
-		for _, polite := range []bool{true, false} {
+		for _, halfClose := range []bool{true, false} {
 			for _, toUfs := range []bool{true, false} {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 				stream, err := c.client.Stub.Write(ctx, rpc.PageCodec())
@@ -157,7 +157,7 @@ func TestCutAtEveryMessage(t *testing.T) {
 					data := content[at:min(at+mib, len(content))]
 					_ = stream.Send(workertest.Chunk(int64(at), data))
 				}
-				if polite {
+				if halfClose {
 					_, err = stream.CloseAndRecv()
 					if err := rpc.FromStatus(err); !dfs.IsKind(err, dfs.Canceled) {
 						t.Errorf("%d messages: %v", messages, err)

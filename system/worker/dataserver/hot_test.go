@@ -14,7 +14,7 @@ import (
 
 // TestShortCircuitReadsPromote checks that short-circuit reads promote a small file and demote the
 // cold file that filled the fast tier.
-func TestHotOnThisMachine(t *testing.T) {
+func TestShortCircuitReadsPromote(t *testing.T) {
 	h := workertest.NewNode()
 	store, err := blockstore.Open(t.Context(), h, blockstore.Config{ScrubBytesPerSecond: -1, Tiers: []tier.Config{
 		{Name: "MEM", Dir: "/mem", CapacityBytes: mib, High: 1, Low: 1}, {Name: "SSD", Dir: "/ssd", CapacityBytes: 64 * mib}}})
@@ -32,10 +32,10 @@ func TestHotOnThisMachine(t *testing.T) {
 			t.Fatalf("file %d is not on tier %d", f.Inode, want)
 		}
 	}
-	lies := func(f *proto.FileRef, dir string) bool {
+	isOn := func(f *proto.FileRef, dir string) bool {
 		r, err := server.OpenLocal(t.Context(), &proto.OpenLocalRequest{Reads: []*proto.LocalRead{{File: f}}})
 		return err == nil && strings.HasPrefix(r.Extents[0].Path, dir)
 	}
-	workertest.WaitFor(t, "the hot file to be promoted", func() bool { return lies(hot, "/mem") })
-	workertest.WaitFor(t, "the cold file to be demoted", func() bool { return lies(cold, "/ssd") })
+	workertest.WaitFor(t, "the hot file to be promoted", func() bool { return isOn(hot, "/mem") })
+	workertest.WaitFor(t, "the cold file to be demoted", func() bool { return isOn(cold, "/ssd") })
 }

@@ -11,9 +11,9 @@ import (
 
 // TestDecommissioning checks that a decommissioning worker rejects new writes, completes the one in
 // progress, and only then reports WritesStopped.
-func TestLeaving(t *testing.T) {
+func TestDecommissioning(t *testing.T) {
 	c := start(t, 100*mib)
-	if c.server.Closed() {
+	if c.server.WritesStopped() {
 		t.Error("WritesStopped before decommissioning")
 	}
 	content := random(2 * mib)
@@ -30,15 +30,15 @@ func TestLeaving(t *testing.T) {
 	}()
 	<-begun
 	workertest.WaitFor(t, "the write's header to arrive", func() bool { return c.mounted.Load() > 0 })
-	c.server.SetLeaving(true)
-	if c.server.Closed() {
+	c.server.SetDecommissioning(true)
+	if c.server.WritesStopped() {
 		t.Error("WritesStopped during a write")
 	}
 	begun <- struct{}{}
 	if err := <-under; err != nil {
 		t.Errorf("the write in progress: %v", rpc.FromStatus(err))
 	}
-	workertest.WaitFor(t, "the write to release its slot", c.server.Closed)
+	workertest.WaitFor(t, "the write to release its slot", c.server.WritesStopped)
 	if _, err := c.upload(&proto.WriteHeader{File: file(2, mib), ToUfs: true}, random(mib), mib, true, nil); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("a write to a decommissioning worker: %v", err)
 	}
@@ -46,8 +46,8 @@ func TestLeaving(t *testing.T) {
 	if got, _, err := c.client.Download(&proto.ReadRequest{File: ref, Length: ref.Length}, true); err != nil || string(got) != string(content) {
 		t.Errorf("read %d bytes, %v", len(got), err)
 	}
-	c.server.SetLeaving(false)
-	if _, err := c.upload(&proto.WriteHeader{File: file(3, mib)}, random(mib), mib, true, nil); err != nil || c.server.Closed() {
+	c.server.SetDecommissioning(false)
+	if _, err := c.upload(&proto.WriteHeader{File: file(3, mib)}, random(mib), mib, true, nil); err != nil || c.server.WritesStopped() {
 		t.Errorf("a write after decommissioning was canceled: %v", err)
 	}
 }

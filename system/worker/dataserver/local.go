@@ -42,23 +42,23 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 	if err != nil || readType == dfs.ReadCachePromote && s.c.Store.TierOf(ref, read.Offset) > 0 {
 		return &proto.LocalExtent{}
 	}
-	part, ok := s.c.Store.Local(ref, read.Offset)
-	if !ok || !filepath.IsAbs(part.Path) {
+	cached, ok := s.c.Store.Locate(ref, read.Offset)
+	if !ok || !filepath.IsAbs(cached.Path) {
 		return &proto.LocalExtent{}
 	}
 	// The worker cannot know how much will be read, so it counts one page. That covers a small
 	// file, and leaves a large one on a single tier, as passthrough requires.
-	s.c.Fetcher.Used(ref, readType, read.Offset, min(part.Length, dfs.PageSizeBytes))
+	s.c.Fetcher.RecordHit(ref, readType, read.Offset, min(cached.Length, dfs.PageSizeBytes))
 	if !speculative {
 		// The worker does not see short-circuit reads, so clients repeat this call periodically.
-		s.notes.Add(s.h.Now(), read.File)
+		s.accesses.Add(s.h.Now(), read.File)
 	}
 	extent := &proto.LocalExtent{
-		Path: part.Path, Offset: part.Offset, Length: part.Length,
-		ChunkBytes: blockstore.ChunkBytes, Checksums: part.Sums,
+		Path: cached.Path, Offset: cached.Offset, Length: cached.Length,
+		ChunkBytes: blockstore.ChunkBytes, Checksums: cached.Checksums,
 	}
-	if s.c.Tickets != nil {
-		extent.DescriptorToken = s.c.Tickets.Token(part.Path)
+	if s.c.FDServer != nil {
+		extent.DescriptorToken = s.c.FDServer.Token(cached.Path)
 	}
 	return extent
 }
@@ -73,15 +73,15 @@ func (s *Server) UpdateBackingFile(
 	}
 	switch q.Action {
 	case proto.BackingFileAction_BACKING_FILE_ACQUIRE:
-		path, ok := s.c.Store.Lend(ref)
+		path, ok := s.c.Store.AcquirePassthrough(ref)
 		if ok {
-			s.notes.Add(s.h.Now(), q.File)
+			s.accesses.Add(s.h.Now(), q.File)
 		}
 		return &proto.UpdateBackingFileResponse{Accepted: ok, Path: path}, nil
 	case proto.BackingFileAction_BACKING_FILE_ADOPT:
-		return &proto.UpdateBackingFileResponse{Accepted: s.c.Store.GiveUp(ref.File)}, nil
+		return &proto.UpdateBackingFileResponse{Accepted: s.c.Store.ReleaseForAdoption(ref.File)}, nil
 	case proto.BackingFileAction_BACKING_FILE_CLOSE_IDLE:
-		s.c.Store.CloseFile(ref.File)
+		s.c.Store.CloseIdle(ref.File)
 		return &proto.UpdateBackingFileResponse{Accepted: true}, nil
 	}
 	return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "update backing file", q.File.UfsPath,

@@ -10,7 +10,7 @@ import (
 )
 
 // maxListEntries limits the entries in one ListUnderStore response.
-const lookPage = 1000
+const maxListEntries = 1000
 
 // ListUnderStore implements proto.DataServer. Like Read, it does not check permissions; the master
 // checks them when it resolves the path.
@@ -24,11 +24,11 @@ func (s *Server) ListUnderStore(ctx context.Context, q *proto.ListUnderStoreRequ
 	if err != nil {
 		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 	}
-	answer := &proto.ListUnderStoreResponse{}
+	response := &proto.ListUnderStoreResponse{}
 	if !q.Children {
 		e, err := store.Stat(ctx, q.Path)
-		answer.Entries = append(answer.Entries, entryOf(e))
-		return answer, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
+		response.Entries = append(response.Entries, entryOf(e))
+		return response, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 	}
 	for e, err := range store.List(ctx, q.Path, q.StartAfter) {
 		if err != nil {
@@ -37,12 +37,12 @@ func (s *Server) ListUnderStore(ctx context.Context, q *proto.ListUnderStoreRequ
 		if e.Unmappable != "" { // The master reports these entries.
 			continue
 		}
-		if answer.Truncated = len(answer.Entries) == lookPage; answer.Truncated {
+		if response.Truncated = len(response.Entries) == maxListEntries; response.Truncated {
 			break
 		}
-		answer.Entries = append(answer.Entries, entryOf(e))
+		response.Entries = append(response.Entries, entryOf(e))
 	}
-	return answer, nil
+	return response, nil
 }
 
 func entryOf(e ufs.Entry) *proto.UnderStoreEntry {

@@ -29,7 +29,7 @@ func (c *cluster) put(path string, content []byte) {
 
 // TestListUnderStore checks that a large directory is listed completely and in order across pages,
 // and the errors for missing and invalid paths.
-func TestLook(t *testing.T) {
+func TestListUnderStore(t *testing.T) {
 	c := start(t, 10*mib)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -39,17 +39,17 @@ func TestLook(t *testing.T) {
 	}
 	met, q := 0, &proto.ListUnderStoreRequest{Path: "d", Children: true}
 	for more, pages := true, 0; more; pages++ {
-		answer, err := c.client.Stub.ListUnderStore(ctx, q)
+		response, err := c.client.Stub.ListUnderStore(ctx, q)
 		if err != nil || pages > 3 {
 			t.Fatalf("page %d: %v", pages, rpc.FromStatus(err))
 		}
-		for _, e := range answer.Entries {
+		for _, e := range response.Entries {
 			if e.Name != fmt.Sprintf("%05d", met) || e.Size != 4 || e.Directory || e.Fingerprint == "" {
 				t.Fatalf("entry %d is %v", met, e)
 			}
 			met, q.StartAfter = met+1, e.Name
 		}
-		more = answer.Truncated
+		more = response.Truncated
 	}
 	if met != files {
 		t.Errorf("%d files, want %d", met, files)
@@ -62,8 +62,8 @@ func TestLook(t *testing.T) {
 			t.Errorf("%s: %v, want %v", path, rpc.FromStatus(err), want.kind)
 		}
 	}
-	if answer, err := c.client.Stub.ListUnderStore(ctx, &proto.ListUnderStoreRequest{Path: "d"}); err != nil || len(answer.Entries) != 1 || !answer.Entries[0].Directory {
-		t.Errorf("the directory itself: %v, %v", answer, err)
+	if response, err := c.client.Stub.ListUnderStore(ctx, &proto.ListUnderStoreRequest{Path: "d"}); err != nil || len(response.Entries) != 1 || !response.Entries[0].Directory {
+		t.Errorf("the directory itself: %v, %v", response, err)
 	}
 }
 

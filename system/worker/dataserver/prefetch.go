@@ -27,7 +27,7 @@ func (s *Server) Prefetch(ctx context.Context, q *proto.PrefetchRequest) (*proto
 	results := make([]*proto.PrefetchResult, len(q.Ranges))
 	prefetch := func(i int) {
 		r := q.Ranges[i]
-		fetched, err := s.c.Fetcher.Keep(ctx, r.File, r.Offset, r.Length)
+		fetched, err := s.c.Fetcher.Prefetch(ctx, r.File, r.Offset, r.Length)
 		results[i] = &proto.PrefetchResult{FetchedBytes: fetched, Error: rpc.ErrorToProto(err)}
 	}
 	g := host.NewGroup(s.h, 0)

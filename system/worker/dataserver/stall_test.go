@@ -89,15 +89,15 @@ func TestClientsThatReadNothing(t *testing.T) {
 
 // TestMaxReads checks that a stream beyond MaxReads waits until its deadline, and that finished
 // streams release their slots.
-func TestReadsWaitForTheirTurn(t *testing.T) {
+func TestMaxReads(t *testing.T) {
 	h := workertest.NewNode()
 	under := mem.New(h)
 	ufstest.Put(t.Context(), t, under, "dir/1", workertest.Content(1, mib))
-	entered, goOn := make(chan struct{}, 10), make(chan struct{})
+	entered, proceed := make(chan struct{}, 10), make(chan struct{})
 	mount := func(ctx context.Context, _ dfs.MountID) (ufs.Store, error) {
 		entered <- struct{}{}
 		select {
-		case <-goOn:
+		case <-proceed:
 			return under, nil
 		case <-ctx.Done():
 			return nil, dfs.Wrap(ctx.Err(), "mount", "")
@@ -114,7 +114,7 @@ func TestReadsWaitForTheirTurn(t *testing.T) {
 	read := func(ctx context.Context) error {
 		r := file(1, mib)
 		r.Persisted = true
-		return rpc.FromStatus(server.Read(&proto.ReadRequest{File: r, Length: 10}, &answers{ctx: ctx}))
+		return rpc.FromStatus(server.Read(&proto.ReadRequest{File: r, Length: 10}, &fakeReadStream{ctx: ctx}))
 	}
 	first := make(chan error, 1)
 	go func() { first <- read(t.Context()) }()
@@ -124,7 +124,7 @@ func TestReadsWaitForTheirTurn(t *testing.T) {
 	if err := read(short); !dfs.IsKind(err, dfs.DeadlineExceeded) {
 		t.Errorf("over the bound: %v", err)
 	}
-	close(goOn)
+	close(proceed)
 	if err := <-first; err != nil {
 		t.Errorf("the first: %v", err)
 	}

@@ -35,12 +35,12 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 	page := rpc.NewWritePage()
 	defer page.Free()
 	if err := stream.RecvMsg(page); err != nil {
-		return nil, ended(err, "")
+		return nil, recvError(err, "")
 	}
 	if len(page.Data) > 0 { // The data would otherwise be dropped silently.
 		return nil, dfs.Errorf(dfs.InvalidArgument, "write", page.Header.GetFile().GetUfsPath(), "the first message has data besides the header: send it in the next")
 	}
-	if s.leaving.Load() { // This must be checked while holding the slot; see WritesStopped.
+	if s.decommissioning.Load() { // This must be checked while holding the slot; see WritesStopped.
 		return nil, dfs.Errorf(dfs.ResourceExhausted, "write", page.Header.GetFile().GetUfsPath(), "this worker is being decommissioned and accepts no writes: use another worker")
 	}
 	u, err := s.begin(ctx, page.Header)
@@ -53,12 +53,12 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		// The buffer is reused for the next message; the writers copy the data.
 		page.Free()
 		if err := stream.RecvMsg(page); err != nil {
-			return nil, ended(err, u.name)
+			return nil, recvError(err, u.name)
 		}
 		if len(page.Data) == 0 {
 			continue
 		}
-		if err := u.take(ctx, page.WriteRequest); err != nil {
+		if err := u.writeChunk(ctx, page.WriteRequest); err != nil {
 			return nil, err
 		}
 	}
@@ -68,7 +68,7 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 // recvError converts an error from RecvMsg. EOF before the last message means that the client
 // crashed or canceled. It must not be treated as the end of the file, or a partial file would be
 // committed.
-func ended(err error, name string) error {
+func recvError(err error, name string) error {
 	if err := rpc.FromStatus(err); dfs.KindOf(err) != dfs.Unknown {
 		return err
 	}
@@ -140,7 +140,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //
 // A cache error fails the write if the cache is the only destination, the client has disconnected
 // or the request is invalid. Otherwise the write continues without caching.
-func (u *upload) take(ctx context.Context, m *proto.WriteRequest) error {
+func (u *upload) writeChunk(ctx context.Context, m *proto.WriteRequest) error {
 	if got := crc32.Checksum(m.Data, castagnoli); got != m.Crc32C {
 		return dfs.Errorf(dfs.Corrupted, "write", u.name, "the chunk at %d has checksum %08x, but the client sent %08x: send it again", m.Offset, got, m.Crc32C)
 	}
@@ -158,7 +158,7 @@ func (u *upload) take(ctx context.Context, m *proto.WriteRequest) error {
 	}
 	if m.Cache && u.cache != nil {
 		if err := u.cache.Append(ctx, m.Offset, m.Data); err != nil {
-			if !u.cacheIsExtra() || ctx.Err() != nil || dfs.IsKind(err, dfs.InvalidArgument) {
+			if !u.cacheIsOptional() || ctx.Err() != nil || dfs.IsKind(err, dfs.InvalidArgument) {
 				return err
 			}
 			u.dropCache(err)
@@ -169,7 +169,7 @@ func (u *upload) take(ctx context.Context, m *proto.WriteRequest) error {
 }
 
 // cacheIsOptional reports whether the write can succeed without caching the data.
-func (u *upload) cacheIsExtra() bool { return u.ufs != nil }
+func (u *upload) cacheIsOptional() bool { return u.ufs != nil }
 
 // dropCache aborts the cache write and continues with the under store only.
 func (u *upload) dropCache(err error) {
@@ -202,7 +202,7 @@ func (u *upload) commit(ctx context.Context) (*proto.WriteResponse, error) {
 		return response, nil
 	}
 	blocks, err := u.cache.Commit(ctx, u.persisted())
-	if err != nil && !u.cacheIsExtra() {
+	if err != nil && !u.cacheIsOptional() {
 		return nil, err
 	}
 	if err != nil {

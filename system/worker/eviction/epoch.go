@@ -30,7 +30,7 @@ type Epoch[K comparable] struct {
 const (
 	// maxCorrelationWindow is the maximum distance between two accesses to a key that count as one.
 	// Concurrent readers interleave their reads of the parts of a block.
-	togetherMost = 64
+	maxCorrelationWindow = 64
 	// While the current epoch is longer than the previous one, every renewEvery-th eviction takes
 	// the oldest key regardless of its class. Otherwise a cache filled with one data set would
 	// never admit the next one or detect its epochs.
@@ -53,7 +53,7 @@ func (e *Epoch[K]) tick() uint32 {
 
 // correlationWindow returns the distance within which accesses to a key count as one. It is smaller
 // for a small cache, whose data set may also be small.
-func (e *Epoch[K]) together() uint32 { return uint32(min(togetherMost, e.q.length/8)) }
+func (e *Epoch[K]) correlationWindow() uint32 { return uint32(min(maxCorrelationWindow, e.q.length/8)) }
 
 // age returns the number of accesses since an entry was last accessed.
 func (e *Epoch[K]) age(i int32) uint32 { return e.clock - e.a.entries[i].stamp }
@@ -76,7 +76,7 @@ func (e *Epoch[K]) Touch(key K) {
 	if !ok || i == e.q.head {
 		return
 	}
-	if age := e.age(i); age > e.together() && age < e.current {
+	if age := e.age(i); age > e.correlationWindow() && age < e.current {
 		e.current, e.last = 0, e.current
 	}
 	e.a.entries[i].stamp = e.tick()
@@ -105,7 +105,7 @@ func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 	length := e.last - e.current // length of the previous epoch
 	renew := e.current > length+length/8 && e.evictions%renewEvery == 0
 	if e.age(e.q.tail) < e.last && !renew {
-		if key, ok := e.newest(evictable); ok {
+		if key, ok := e.evictNewest(evictable); ok {
 			return key, true
 		}
 	}
@@ -120,10 +120,10 @@ func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 
 // evictNewest evicts the newest key accessed in the current epoch, preferring keys outside the
 // correlation window, which are unlikely to be in use. It returns false if there is none.
-func (e *Epoch[K]) newest(evictable func(K) bool) (K, bool) {
-	for _, least := range []uint32{e.together(), 0} {
+func (e *Epoch[K]) evictNewest(evictable func(K) bool) (K, bool) {
+	for _, minimum := range []uint32{e.correlationWindow(), 0} {
 		for i := e.q.head; i != none && e.age(i) < e.current; i = e.a.entries[i].next {
-			if key := e.a.entries[i].key; e.age(i) >= least && evictable(key) {
+			if key := e.a.entries[i].key; e.age(i) >= minimum && evictable(key) {
 				e.Remove(key)
 				return key, true
 			}

@@ -35,7 +35,7 @@ func (s *S3FIFO[K]) check(t *testing.T) {
 // checkGhosts verifies the limits on ghosts.
 func (s *S3FIFO[K]) checkGhosts(t *testing.T) {
 	t.Helper()
-	if most := max(s.Len(), ghostsMin); len(s.ghosts) > most || len(s.ghostOrder) > 2*most {
+	if maximum := max(s.Len(), minGhosts); len(s.ghosts) > maximum || len(s.ghostOrder) > 2*maximum {
 		t.Fatalf("%d ghosts and %d entries in ghostOrder for %d keys", len(s.ghosts), len(s.ghostOrder), s.Len())
 	}
 }

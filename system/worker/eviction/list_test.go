@@ -31,7 +31,7 @@ func TestQueuesAreLists(t *testing.T) {
 		a := newArena[int]()
 		queues := []queue[int]{newQueue(&a), newQueue(&a)}
 		models := make([][]int, 2)
-		most := 0
+		maximum := 0
 		for step := range 2000 {
 			which := r.IntN(2)
 			q, model := &queues[which], &models[which]
@@ -55,7 +55,7 @@ func TestQueuesAreLists(t *testing.T) {
 			default:
 				q.grow(a.index[(*model)[r.IntN(len(*model))]], r.Int64N(50)-20)
 			}
-			most = max(most, len(models[0])+len(models[1]))
+			maximum = max(maximum, len(models[0])+len(models[1]))
 			if step%50 == 0 {
 				for i := range queues {
 					if got := queues[i].walk(t); !slices.Equal(got, models[i]) {
@@ -64,8 +64,8 @@ func TestQueuesAreLists(t *testing.T) {
 				}
 			}
 		}
-		if len(a.entries) > most || len(a.index) != len(models[0])+len(models[1]) {
-			t.Errorf("seed %d: %d entries for %d keys, %d of them known", seed, len(a.entries), most, len(a.index))
+		if len(a.entries) > maximum || len(a.index) != len(models[0])+len(models[1]) {
+			t.Errorf("seed %d: %d entries for %d keys, %d of them known", seed, len(a.entries), maximum, len(a.index))
 		}
 	}
 }

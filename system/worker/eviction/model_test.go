@@ -261,9 +261,9 @@ func (m *epochModel) Evict(evictable func(int) bool) (int, bool) {
 	length := m.began - m.lastBegan
 	late := m.now-m.began > length+length/8
 	if m.epochs[m.queue[0].key] >= m.epoch-1 && !(late && m.evictions%16 == 0) {
-		for _, least := range []int{min(64, len(m.queue)/8), 0} {
+		for _, minimum := range []int{min(64, len(m.queue)/8), 0} {
 			for i := len(m.queue) - 1; i >= 0 && m.epochs[m.queue[i].key] == m.epoch; i-- {
-				if m.now-m.queue[i].uses >= least && evictable(m.queue[i].key) {
+				if m.now-m.queue[i].uses >= minimum && evictable(m.queue[i].key) {
 					return m.take(i)
 				}
 			}

@@ -45,7 +45,7 @@ func TestEveryKeyOnce(t *testing.T) {
 
 // TestEvictIsBounded checks that Evict finds the only evictable key with a bounded number of calls
 // to evictable.
-func TestBoundedQuestions(t *testing.T) {
+func TestEvictIsBounded(t *testing.T) {
 	for _, name := range policies {
 		for _, free := range []int{-1, 0, 499, 999} {
 			p := eviction.New[int](name)
@@ -93,7 +93,7 @@ func TestUnknownKeys(t *testing.T) {
 }
 
 // TestScanResistance checks that frequently accessed keys survive a scan.
-func TestUsedAgainStays(t *testing.T) {
+func TestScanResistance(t *testing.T) {
 	for _, name := range policies {
 		p := eviction.New[int](name)
 		for key := range 100 {

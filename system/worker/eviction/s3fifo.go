@@ -28,7 +28,7 @@ const (
 	inSmall, inMain = 0, 1
 	maxUses         = 3
 	smallShare      = 10 // the small queue's target is 1/smallShare of the bytes
-	ghostsMin       = 64
+	minGhosts       = 64
 )
 
 // NewS3FIFO returns an empty S3FIFO policy.
@@ -100,18 +100,18 @@ func (s *S3FIFO[K]) Evict(evictable func(K) bool) (K, bool) {
 		case !evictable(e.key):
 			q.push(i)
 			if refused++; refused > s.Len() {
-				return s.any(evictable)
+				return s.evictAny(evictable)
 			}
 		default:
 			key, wasSmall := e.key, e.queue == inSmall
 			s.a.release(i)
 			if wasSmall {
-				s.remember(key)
+				s.addGhost(key)
 			}
 			return key, true
 		}
 	}
-	return s.any(evictable)
+	return s.evictAny(evictable)
 }
 
 // oldest returns the next eviction candidate: the tail of the small queue if that has at least its
@@ -125,11 +125,11 @@ func (s *S3FIFO[K]) oldest() (int32, bool) {
 }
 
 // addGhost records key as a ghost and discards the oldest ghosts beyond the limit.
-func (s *S3FIFO[K]) remember(key K) {
+func (s *S3FIFO[K]) addGhost(key K) {
 	s.sequence++
 	s.ghosts[key] = s.sequence
 	s.ghostOrder = append(s.ghostOrder, ghost[K]{key, s.sequence})
-	limit := max(s.Len(), ghostsMin)
+	limit := max(s.Len(), minGhosts)
 	for len(s.ghosts) > limit || len(s.ghostOrder) > 2*limit {
 		oldest := s.ghostOrder[0]
 		s.ghostOrder = s.ghostOrder[1:]
@@ -141,7 +141,7 @@ func (s *S3FIFO[K]) remember(key K) {
 
 // evictAny evicts the oldest evictable key regardless of its access count. It is the fallback when
 // nearly all keys are pinned.
-func (s *S3FIFO[K]) any(evictable func(K) bool) (K, bool) {
+func (s *S3FIFO[K]) evictAny(evictable func(K) bool) (K, bool) {
 	for _, q := range []*queue[K]{&s.small, &s.main} {
 		for i := q.tail; i != none; i = s.a.entries[i].prev {
 			if key := s.a.entries[i].key; evictable(key) {

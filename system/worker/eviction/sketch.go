@@ -16,8 +16,8 @@ type sketch struct {
 }
 
 const (
-	sketchLeast = 64 // counters per row
-	sketchMost  = 15
+	sketchMinWidth = 64 // counters per row
+	sketchMaxCount = 15
 	// sketchSample is the number of accesses per counter between halvings, W/C in the paper.
 	sketchSample = 10
 )
@@ -25,20 +25,20 @@ const (
 func newSketch() sketch {
 	var s sketch
 	for i := range s.rows {
-		s.rows[i] = make([]uint8, sketchLeast)
+		s.rows[i] = make([]uint8, sketchMinWidth)
 	}
 	return s
 }
 
 // slot returns the index of a key's counter in a row.
-func (s *sketch) place(row int, hash uint64) int {
-	return int(spread(hash+uint64(row)*0x9e3779b97f4a7c15) & uint64(len(s.rows[row])-1))
+func (s *sketch) slot(row int, hash uint64) int {
+	return int(mix(hash+uint64(row)*0x9e3779b97f4a7c15) & uint64(len(s.rows[row])-1))
 }
 
 // add counts an access.
 func (s *sketch) add(hash uint64) {
 	for i := range s.rows {
-		if c := &s.rows[i][s.place(i, hash)]; *c < sketchMost {
+		if c := &s.rows[i][s.slot(i, hash)]; *c < sketchMaxCount {
 			*c++
 		}
 	}
@@ -55,11 +55,11 @@ func (s *sketch) add(hash uint64) {
 
 // estimate returns a key's estimated access count.
 func (s *sketch) estimate(hash uint64) uint8 {
-	least := uint8(sketchMost)
+	minimum := uint8(sketchMaxCount)
 	for i := range s.rows {
-		least = min(least, s.rows[i][s.place(i, hash)])
+		minimum = min(minimum, s.rows[i][s.slot(i, hash)])
 	}
-	return least
+	return minimum
 }
 
 // grow widens the rows to at least keys counters. A slot is the low bits of a hash, so duplicating
@@ -73,7 +73,7 @@ func (s *sketch) grow(keys int) {
 }
 
 // mix is the finalizer of splitmix64.
-func spread(x uint64) uint64 {
+func mix(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31
@@ -87,17 +87,17 @@ func hashOf[K comparable]() func(K) uint64 {
 	switch any(zero).(type) {
 	case dfs.BlockID:
 		hash = func(b dfs.BlockID) uint64 {
-			return spread(spread(uint64(b.File.Inode)) + uint64(b.File.Version)<<32 + uint64(b.Index))
+			return mix(mix(uint64(b.File.Inode)) + uint64(b.File.Version)<<32 + uint64(b.Index))
 		}
 	case int:
-		hash = func(i int) uint64 { return spread(uint64(i)) }
+		hash = func(i int) uint64 { return mix(uint64(i)) }
 	case string:
 		hash = func(s string) uint64 { // FNV-1a
 			h := uint64(0xcbf29ce484222325)
 			for i := range len(s) {
 				h = (h ^ uint64(s[i])) * 0x100000001b3
 			}
-			return spread(h)
+			return mix(h)
 		}
 	default:
 		panic(fmt.Sprintf("eviction: no hash for keys of type %T: add it to hashOf", zero))

@@ -15,7 +15,7 @@ type TinyLFU[K comparable] struct {
 	window, probation, protected queue[K]
 	uses                         sketch
 	hash                         func(K) uint64
-	full                         int64 // estimated capacity in bytes
+	capacity                     int64 // estimated capacity in bytes
 }
 
 const (
@@ -27,7 +27,7 @@ const (
 // NewTinyLFU returns an empty TinyLFU policy. For reproducible runs, hash must be the same in every
 // process.
 func NewTinyLFU[K comparable](hash func(K) uint64) *TinyLFU[K] {
-	t := &TinyLFU[K]{a: newArena[K](), uses: newSketch(), hash: hash, full: math.MaxInt64}
+	t := &TinyLFU[K]{a: newArena[K](), uses: newSketch(), hash: hash, capacity: math.MaxInt64}
 	t.window, t.probation, t.protected = newQueue(&t.a), newQueue(&t.a), newQueue(&t.a)
 	return t
 }
@@ -57,7 +57,7 @@ func (t *TinyLFU[K]) Add(key K, bytes int64) {
 		return
 	}
 	t.uses.add(t.hash(key))
-	for t.windowFull() && t.bytes() < t.full {
+	for t.windowFull() && t.bytes() < t.capacity {
 		t.moveTo(t.window.tail, inProbation)
 	}
 	t.window.push(t.a.alloc(key, bytes))
@@ -115,7 +115,7 @@ func (t *TinyLFU[K]) Evict(evictable func(K) bool) (K, bool) {
 	}
 	key := t.a.entries[victim].key
 	t.Remove(key)
-	t.full = t.bytes()
+	t.capacity = t.bytes()
 	return key, true
 }
 

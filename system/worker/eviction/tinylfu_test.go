@@ -15,7 +15,7 @@ func TestSketch(t *testing.T) {
 	counts := map[uint64]int{}
 	zipf := rand.NewZipf(r, 1.1, 1, 5000)
 	for range 5000 {
-		hash := spread(zipf.Uint64())
+		hash := mix(zipf.Uint64())
 		counts[hash]++
 		s.add(hash)
 	}
@@ -23,7 +23,7 @@ func TestSketch(t *testing.T) {
 	before := map[uint64]uint8{}
 	for hash, count := range counts {
 		got := int(s.estimate(hash))
-		if got < min(count, sketchMost) {
+		if got < min(count, sketchMaxCount) {
 			t.Errorf("%d uses are estimated as %d", count, got)
 		}
 		if got > count+1 {
@@ -43,12 +43,12 @@ func TestSketch(t *testing.T) {
 			t.Fatalf("%d became %d when the sketch grew", want, got)
 		}
 	}
-	often := spread(1)
+	often := mix(1)
 	for uses := 0; uses <= s.uses; s.add(often) { // until the sketch is halved
 		uses = s.uses
 	}
-	if got := s.estimate(often); got != sketchMost/2 {
-		t.Errorf("after a halving %d, want %d", got, sketchMost/2)
+	if got := s.estimate(often); got != sketchMaxCount/2 {
+		t.Errorf("after a halving %d, want %d", got, sketchMaxCount/2)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestHashes(t *testing.T) {
 			}
 		}
 	}
-	if got := hashOf[string]()("a"); got != spread(0xaf63dc4c8601ec8c) { // FNV-1a of "a"
+	if got := hashOf[string]()("a"); got != mix(0xaf63dc4c8601ec8c) { // FNV-1a of "a"
 		t.Errorf("%x", got)
 	}
 	defer func() {

@@ -17,9 +17,9 @@ import (
 
 // Limits of a Sketch.
 const (
-	Counters = 64
-	Told     = 16 // maximum number of files returned by Take
-	MinReads = 5  // minimum reads of a file returned by Take
+	Counters    = 64
+	MaxReported = 16 // maximum number of files returned by Take
+	MinReads    = 5  // minimum reads of a file returned by Take
 )
 
 // Sketch counts reads since the last call of Take. The zero value is ready to use. It is safe for
@@ -30,32 +30,32 @@ type Sketch struct {
 }
 
 type counter struct {
-	file  *proto.FileRef
-	count int64
-	over  int64 // part of count inherited from replaced files
+	file      *proto.FileRef
+	count     int64
+	inherited int64 // part of count inherited from replaced files
 }
 
 // Add counts one read. The caller must not modify file afterwards.
 func (s *Sketch) Add(file *proto.FileRef) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	least := 0
+	lowest := 0
 	for i := range s.counts {
 		c := &s.counts[i]
 		if c.file.Inode == file.Inode {
 			c.count++
 			return
 		}
-		if c.count < s.counts[least].count {
-			least = i
+		if c.count < s.counts[lowest].count {
+			lowest = i
 		}
 	}
 	if len(s.counts) < Counters {
 		s.counts = append(s.counts, counter{file: file, count: 1})
 		return
 	}
-	c := &s.counts[least]
-	*c = counter{file: file, count: c.count + 1, over: c.count}
+	c := &s.counts[lowest]
+	*c = counter{file: file, count: c.count + 1, inherited: c.count}
 }
 
 // Take returns the most frequently read files in descending order, with a lower bound of each one's
@@ -67,12 +67,12 @@ func (s *Sketch) Take() []*proto.FileReads {
 	s.mu.Unlock()
 	var out []*proto.FileReads
 	for _, c := range counts {
-		if n := c.count - c.over; n >= MinReads {
+		if n := c.count - c.inherited; n >= MinReads {
 			out = append(out, &proto.FileReads{Inode: c.file.Inode, MountId: c.file.MountId, UfsPath: c.file.UfsPath, Reads: n})
 		}
 	}
 	slices.SortFunc(out, func(a, b *proto.FileReads) int {
 		return cmp.Or(cmp.Compare(b.Reads, a.Reads), cmp.Compare(a.Inode, b.Inode))
 	})
-	return out[:min(len(out), Told)]
+	return out[:min(len(out), MaxReported)]
 }

@@ -60,7 +60,7 @@ func TestSketchIsBounded(t *testing.T) {
 	if len(s.counts) != Counters {
 		t.Errorf("%d counters", len(s.counts))
 	}
-	if got := s.Take(); len(got) != Told {
+	if got := s.Take(); len(got) != MaxReported {
 		t.Errorf("Take returned %d files", len(got))
 	}
 }

@@ -66,7 +66,7 @@ func TestBadFilesModel(t *testing.T) {
 			}
 			last[file] = now
 			want := len(last) >= tier.MaxBadFiles
-			if got := tr.BadFile(now, file); got != want {
+			if got := tr.RecordFileError(now, file); got != want {
 				t.Fatalf("seed %d, step %d: %v with %d bad files", seed, step, got, len(last))
 			}
 			if want { // The tier would be failed now.

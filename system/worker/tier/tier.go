@@ -40,11 +40,11 @@ type Tier struct {
 	fs        vfs.FS
 	high, low int64 // watermarks in bytes
 
-	mu     sync.Mutex
-	used   int64
-	failed error
-	frozen error                // why the tier is read-only, or nil
-	bad    map[string]time.Time // time of each file's last error; at most MaxBadFiles entries
+	mu       sync.Mutex
+	used     int64
+	failed   error
+	readOnly error                // why the tier is read-only, or nil
+	bad      map[string]time.Time // time of each file's last error; at most MaxBadFiles entries
 }
 
 // Errors in one file indicate a bad sector, and errors in many a bad disk. Failing a tier for one
@@ -102,7 +102,7 @@ func (t *Tier) FS() vfs.FS { return t.fs }
 func (t *Tier) Reserve(bytes int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.refusal() != nil || t.used+bytes > t.config.CapacityBytes {
+	if t.writableLocked() != nil || t.used+bytes > t.config.CapacityBytes {
 		return false
 	}
 	t.used += bytes
@@ -158,13 +158,13 @@ func (t *Tier) Fail(cause error) (first bool) {
 
 // SetReadOnly makes the tier read-only until restart, as after the kernel has remounted a faulty
 // disk. It returns false if the tier was already read-only or failed.
-func (t *Tier) Freeze(cause error) (first bool) {
+func (t *Tier) SetReadOnly(cause error) (first bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.failed != nil || t.frozen != nil {
+	if t.failed != nil || t.readOnly != nil {
 		return false
 	}
-	t.frozen = cause
+	t.readOnly = cause
 	return true
 }
 
@@ -173,21 +173,21 @@ func (t *Tier) Freeze(cause error) (first bool) {
 func (t *Tier) Writable() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.refusal()
+	return t.writableLocked()
 }
 
 // writableLocked is Writable for callers that hold mu.
-func (t *Tier) refusal() error {
+func (t *Tier) writableLocked() error {
 	if t.failed != nil {
 		return t.failed
 	}
-	return t.frozen
+	return t.readOnly
 }
 
 // RecordFileError records an I/O error in a file and reports whether MaxBadFiles has been reached,
 // in which case the caller should call Fail. Repeated errors in one file count once, so that
 // retries of a bad page do not fail the tier.
-func (t *Tier) BadFile(now time.Time, path string) (tooMany bool) {
+func (t *Tier) RecordFileError(now time.Time, path string) (tooMany bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for other, at := range t.bad {
@@ -216,7 +216,7 @@ func (t *Tier) Failed() error {
 func (t *Tier) Info() *proto.TierInfo {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return &proto.TierInfo{Name: t.config.Name, CapacityBytes: t.config.CapacityBytes, UsedBytes: t.used, Failed: t.refusal() != nil}
+	return &proto.TierInfo{Name: t.config.Name, CapacityBytes: t.config.CapacityBytes, UsedBytes: t.used, Failed: t.writableLocked() != nil}
 }
 
 // Convert converts a file system error to a dfs.Error. A full disk becomes NoSpace, a read-only

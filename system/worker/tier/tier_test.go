@@ -89,7 +89,7 @@ func TestBadFiles(t *testing.T) {
 		now := start
 		for i, s := range steps {
 			now = now.Add(s.after)
-			if got := tr.BadFile(now, s.file); got != s.give {
+			if got := tr.RecordFileError(now, s.file); got != s.give {
 				t.Errorf("%s, step %d (%s): got %v, want %v", name, i, s.file, got, s.give)
 			}
 		}
@@ -98,7 +98,7 @@ func TestBadFiles(t *testing.T) {
 
 // TestSetReadOnly checks that a read-only tier rejects reservations but allows releases, keeps the
 // first cause, and can still fail.
-func TestFreeze(t *testing.T) {
+func TestSetReadOnly(t *testing.T) {
 	tr, err := tier.Open(host.NewReal(), tier.Config{Name: "SSD", Dir: t.TempDir() + "/t", CapacityBytes: 4 << 20})
 	if err != nil {
 		t.Fatal(err)
@@ -107,7 +107,7 @@ func TestFreeze(t *testing.T) {
 		t.Fatal("a new tier is not writable")
 	}
 	first, second := errors.New("first"), errors.New("second")
-	if !tr.Freeze(first) || tr.Freeze(second) {
+	if !tr.SetReadOnly(first) || tr.SetReadOnly(second) {
 		t.Error("SetReadOnly must return true only the first time")
 	}
 	if tr.Reserve(1) || tr.BelowHigh(1) || !errors.Is(tr.Writable(), first) || tr.Failed() != nil || !tr.Info().Failed {
@@ -117,7 +117,7 @@ func TestFreeze(t *testing.T) {
 	if tr.Used() != 0 {
 		t.Errorf("%d bytes are still taken", tr.Used())
 	}
-	if !tr.Fail(second) || !errors.Is(tr.Writable(), second) || tr.Freeze(first) {
+	if !tr.Fail(second) || !errors.Is(tr.Writable(), second) || tr.SetReadOnly(first) {
 		t.Errorf("Fail after SetReadOnly: %v", tr.Writable())
 	}
 }

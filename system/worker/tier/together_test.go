@@ -27,7 +27,7 @@ func open(t *testing.T, capacity int64) *tier.Tier {
 
 // TestConcurrentReservations checks that concurrent reservations never exceed the capacity and are
 // all released.
-func TestTogether(t *testing.T) {
+func TestConcurrentReservations(t *testing.T) {
 	tr := open(t, 10*mib)
 	var wg sync.WaitGroup
 	for g := range uint64(8) {

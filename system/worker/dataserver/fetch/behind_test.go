@@ -11,23 +11,23 @@ import (
 )
 
 // slowDisk blocks WriteBack until open is closed.
-type lateDisk struct {
+type slowDisk struct {
 	vfs.FS
 	open  chan struct{}
 	taken atomic.Int64
 }
 
-type lateFile struct {
+type slowFile struct {
 	vfs.File
-	disk *lateDisk
+	disk *slowDisk
 }
 
-func (d *lateDisk) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+func (d *slowDisk) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
 	f, err := d.FS.OpenReadWrite(name, category, opts...)
-	return lateFile{f, d}, err
+	return slowFile{f, d}, err
 }
 
-func (f lateFile) WriteBack(_, length int64) error {
+func (f slowFile) WriteBack(_, length int64) error {
 	<-f.disk.open
 	f.disk.taken.Add(length)
 	return nil
@@ -35,14 +35,14 @@ func (f lateFile) WriteBack(_, length int64) error {
 
 // TestPrefetchDoesNotWaitForWriteBack checks that a long range is cached and readable before its
 // write-back completes, and that a short range is not written back.
-func TestKeepGoesAheadOfTheDisk(t *testing.T) {
+func TestPrefetchDoesNotWaitForWriteBack(t *testing.T) {
 	const short, long = 4 * mib, 32 * mib
 	h := workertest.NewNode()
-	disk := &lateDisk{FS: h.Disk, open: make(chan struct{})}
+	disk := &slowDisk{FS: h.Disk, open: make(chan struct{})}
 	h.Disk = disk
 	f := setupOn(t, h, short+long, nil)
 	for _, r := range []fetch.Request{{Length: short}, {Offset: short, Length: long}} {
-		if n, err := f.fetcher.Keep(t.Context(), f.ref, r.Offset, r.Length); n != r.Length || err != nil || f.ok(r) != n {
+		if n, err := f.fetcher.Prefetch(t.Context(), f.ref, r.Offset, r.Length); n != r.Length || err != nil || f.ok(r) != n {
 			t.Errorf("prefetched %d of %d bytes, %v", n, r.Length, err)
 		}
 	}

@@ -57,12 +57,12 @@ func (f *Fetcher) compareRun(ctx context.Context, file *proto.FileRef, ref *bloc
 		_, next := ref.PageSpan(start)
 		next = min(next, end)
 		// Read the under store's page even if the cached one was evicted, to advance the stream.
-		there, here := make([]byte, next-start), make([]byte, 0, next-start)
-		if err := f.readFull(body, there, file, start); err != nil {
+		stored, cached := make([]byte, next-start), make([]byte, 0, next-start)
+		if err := f.readFull(body, stored, file, start); err != nil {
 			return err
 		}
 		err := f.Read(ctx, Request{File: file, Offset: start, Length: next - start, ReadType: dfs.ReadNoCache, CachedOnly: true}, func(p Piece) error {
-			here = append(here, p.Data...)
+			cached = append(cached, p.Data...)
 			return nil
 		})
 		switch {
@@ -70,7 +70,7 @@ func (f *Fetcher) compareRun(ctx context.Context, file *proto.FileRef, ref *bloc
 			return ctx.Err()
 		case err == nil:
 			c.Bytes += next - start
-			if !bytes.Equal(there, here) {
+			if !bytes.Equal(stored, cached) {
 				c.Different++
 			}
 		case !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.Corrupted):

@@ -37,7 +37,7 @@ type Config struct {
 	// Mount returns the under store of a mount.
 	Mount         func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
 	MaxFetches    int           // concurrent ranged reads; default 32
-	MaxPrefetches int           // how many of those may be readahead; default 8
+	MaxReadaheads int           // how many of those may be readahead; default 8
 	MaxRunBytes   int64         // size of one ranged read; default 8 MiB
 	MaxBytes      int64         // memory buffered for all readers; default 256 MiB
 	MaxWindow     int64         // readahead window of one file; default 16 MiB
@@ -51,7 +51,7 @@ type Counters struct {
 	Reads, BytesCached, BytesFetched atomic.Int64
 	Fetches                          atomic.Int64 // ranged reads of the under store
 	SharedPages                      atomic.Int64 // pages for which a reader joined a fetch in flight
-	PrefetchedPages                  atomic.Int64
+	ReadaheadPages                   atomic.Int64
 	StaleReads                       atomic.Int64 // reads that failed because the file changed in the under store
 	ReclaimedBytes                   atomic.Int64 // buffer memory reclaimed from stalled readers
 }
@@ -61,47 +61,47 @@ type Counters struct {
 // mu guards the fields below it and the readers' memory accounting. It is acquired before the block
 // store's lock, and is not held while waiting for a semaphore.
 type Fetcher struct {
-	h       host.Host
-	c       Config
-	ctx     context.Context
-	cancel  context.CancelFunc
-	tasks   *host.Group
-	slots   *host.Semaphore // limits ranged reads
-	ahead   *host.Semaphore // limits readahead runs
-	bulk    *host.Semaphore // limits Prefetch calls to three quarters of fetchSlots
-	behind  *host.Semaphore // limits prefetched bytes awaiting write-back
-	writing *host.Mutex     // serializes write-back
-	memory  *host.Semaphore // limits bytes buffered for readers
-	moves   *host.Semaphore // limits concurrent promotions
+	h              host.Host
+	c              Config
+	ctx            context.Context
+	cancel         context.CancelFunc
+	group          *host.Group
+	fetchSlots     *host.Semaphore // limits ranged reads
+	readaheadSlots *host.Semaphore // limits readahead runs
+	prefetchSlots  *host.Semaphore // limits Prefetch calls to three quarters of fetchSlots
+	writeBackBytes *host.Semaphore // limits prefetched bytes awaiting write-back
+	writeBackMu    *host.Mutex     // serializes write-back
+	memory         *host.Semaphore // limits bytes buffered for readers
+	promotionSlots *host.Semaphore // limits concurrent promotions
 
 	// lastFillFailure is when the store last failed to cache a page, in Unix nanoseconds.
-	refused atomic.Int64
+	lastFillFailure atomic.Int64
 
 	// Counters may be read at any time.
 	Counters Counters
 
-	mu       sync.Mutex
-	flights  map[pageKey]*flight
-	streams  map[dfs.FileVersion]sequence
-	holders  []*reader // readers that hold memory
-	waiting  int       // readers that are waiting for memory
-	watching bool      // whether the reclaim goroutine is running
+	mu              sync.Mutex
+	inFlight        map[pageKey]*pageFetch
+	readaheadStates map[dfs.FileVersion]readaheadState
+	holders         []*reader // readers that hold memory
+	waiting         int       // readers that are waiting for memory
+	reclaiming      bool      // whether the reclaim goroutine is running
 }
 
 // readaheadPause is how long readahead is suspended after the store failed to cache a page.
-const prefetchPause = time.Second
+const readaheadPause = time.Second
 
 // minFetchBytes is the minimum size charged for a page in a run. It bounds the number of pages per
 // run for files with tiny blocks.
-const minFlightBytes = 64 << 10
+const minFetchBytes = 64 << 10
 
 // maxReadaheadStates limits the files with readahead state. At the limit, all state is cleared.
-const maxRemembered = 4096
+const maxReadaheadStates = 4096
 
 // New returns a fetcher. The caller must close it.
 func New(h host.Host, c Config) *Fetcher {
 	setDefault(&c.MaxFetches, 32)
-	setDefault(&c.MaxPrefetches, 8)
+	setDefault(&c.MaxReadaheads, 8)
 	setDefault(&c.MaxRunBytes, 8<<20)
 	setDefault(&c.MaxBytes, 256<<20)
 	setDefault(&c.MaxWindow, 16<<20)
@@ -110,11 +110,11 @@ func New(h host.Host, c Config) *Fetcher {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	f := &Fetcher{h: h, c: c, tasks: host.NewGroup(h, 0), slots: host.NewSemaphore(h, int64(c.MaxFetches)),
-		behind: host.NewSemaphore(h, behindBytes), writing: host.NewMutex(h),
-		bulk:  host.NewSemaphore(h, int64(max(c.MaxFetches*3/4, 1))),
-		ahead: host.NewSemaphore(h, int64(c.MaxPrefetches)), memory: host.NewSemaphore(h, c.MaxBytes), moves: host.NewSemaphore(h, 2),
-		flights: map[pageKey]*flight{}, streams: map[dfs.FileVersion]sequence{}}
+	f := &Fetcher{h: h, c: c, group: host.NewGroup(h, 0), fetchSlots: host.NewSemaphore(h, int64(c.MaxFetches)),
+		writeBackBytes: host.NewSemaphore(h, maxWriteBackBytes), writeBackMu: host.NewMutex(h),
+		prefetchSlots:  host.NewSemaphore(h, int64(max(c.MaxFetches*3/4, 1))),
+		readaheadSlots: host.NewSemaphore(h, int64(c.MaxReadaheads)), memory: host.NewSemaphore(h, c.MaxBytes), promotionSlots: host.NewSemaphore(h, 2),
+		inFlight: map[pageKey]*pageFetch{}, readaheadStates: map[dfs.FileVersion]readaheadState{}}
 	f.ctx, f.cancel = h.WithCancel(context.Background())
 	return f
 }
@@ -131,7 +131,7 @@ func setDefault[T comparable](field *T, value T) {
 // fail with Unavailable.
 func (f *Fetcher) Close() {
 	f.cancel()
-	_ = f.tasks.Wait(context.WithoutCancel(f.ctx)) // The goroutines end with f.ctx.
+	_ = f.group.Wait(context.WithoutCancel(f.ctx)) // The goroutines end with f.ctx.
 }
 
 // Ref validates a FileRef and converts it to a block store reference.
@@ -159,7 +159,7 @@ type Request struct {
 	Offset, Length int64
 	ReadType       dfs.ReadType
 	CachedOnly     bool
-	Prefetch       int64 // hint: bytes after the range that will probably be read next
+	Readahead      int64 // hint: bytes after the range that will probably be read next
 }
 
 // Read passes the bytes of a range to consume, in order and in pieces of at most one page. A range
@@ -168,7 +168,7 @@ type Request struct {
 // It returns NotFound if the data is not cached and the request is CachedOnly or the file is
 // unpersisted, Stale if the file has changed in the under store, and Corrupted or DataLost if the
 // only copy is bad.
-func (f *Fetcher) Read(ctx context.Context, q Request, take func(Piece) error) error {
+func (f *Fetcher) Read(ctx context.Context, q Request, consume func(Piece) error) error {
 	ref, err := Ref(q.File)
 	if err != nil {
 		return err
@@ -181,17 +181,17 @@ func (f *Fetcher) Read(ctx context.Context, q Request, take func(Piece) error) e
 		return nil
 	}
 	end := q.Offset + min(q.Length, ref.Length-q.Offset) // cannot overflow
-	r := &reader{f: f, ctx: ctx, q: &q, ref: ref, next: q.Offset, end: end, take: take}
-	defer r.drop()
-	window := f.window(&q, ref, end)
+	r := &reader{f: f, ctx: ctx, q: &q, ref: ref, next: q.Offset, end: end, consume: consume}
+	defer r.close()
+	window := f.readaheadWindow(&q, ref, end)
 	if window > 0 && q.Length <= f.c.MaxRunBytes { // For a long read, readahead starts afterwards instead.
-		f.prefetch(q.File, ref, end, min(end+window, ref.Length))
+		f.readahead(q.File, ref, end, min(end+window, ref.Length))
 	}
 	if err := r.run(); err != nil {
 		return err
 	}
 	if window > 0 && q.Length > f.c.MaxRunBytes {
-		f.prefetch(q.File, ref, end, min(end+window, ref.Length))
+		f.readahead(q.File, ref, end, min(end+window, ref.Length))
 	}
 	return nil
 }

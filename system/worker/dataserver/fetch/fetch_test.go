@@ -27,7 +27,7 @@ import (
 const mib = workertest.MiB
 
 // countingStore counts ranged reads and the reads of each page.
-type counting struct {
+type countingStore struct {
 	ufs.Store
 	delay time.Duration
 	opens atomic.Int64
@@ -35,7 +35,7 @@ type counting struct {
 	pages map[int64]int
 }
 
-func (c *counting) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+func (c *countingStore) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	c.opens.Add(1)
 	c.mu.Lock()
 	for at := offset; at < offset+length; at += mib {
@@ -49,7 +49,7 @@ func (c *counting) Open(ctx context.Context, path string, offset, length int64) 
 type fixture struct {
 	*testing.T
 	store   *blockstore.Store
-	ufs     *counting
+	ufs     *countingStore
 	fetcher *fetch.Fetcher
 	ref     *proto.FileRef
 	content []byte
@@ -60,7 +60,7 @@ func setup(t *testing.T, size int64, change func(*fetch.Config, *blockstore.Conf
 }
 
 func setupOn(t *testing.T, h host.Host, size int64, change func(*fetch.Config, *blockstore.Config)) *fixture {
-	f := &fixture{T: t, ufs: &counting{Store: mem.New(h), pages: map[int64]int{}}, content: make([]byte, size)}
+	f := &fixture{T: t, ufs: &countingStore{Store: mem.New(h), pages: map[int64]int{}}, content: make([]byte, size)}
 	_, _ = rand.NewChaCha8([32]byte{}).Read(f.content)
 	e := ufstest.Put(t.Context(), t, f.ufs.Store, "dir/file", f.content)
 	f.ref = &proto.FileRef{Inode: 5, Version: 1, Length: size, BlockSize: 4 * mib, MountId: 1, UfsPath: "dir/file",
@@ -125,7 +125,7 @@ func TestColdWarm(t *testing.T) {
 	if n := f.ufs.opens.Load(); n < 3 || n > 6 {
 		t.Errorf("%d ranged reads for 21 pages, want about 3", n)
 	}
-	f.settle()
+	f.waitIdle()
 	if cached := f.ok(fetch.Request{Length: size}); cached != size {
 		t.Errorf("%d of %d bytes cached", cached, size)
 	}
@@ -140,7 +140,7 @@ func TestColdWarm(t *testing.T) {
 }
 
 // waitIdle waits until no fetches are in flight.
-func (f *fixture) settle() {
+func (f *fixture) waitIdle() {
 	for f.fetcher.InFlight() > 0 {
 		time.Sleep(5 * time.Millisecond)
 	}
@@ -160,7 +160,7 @@ func TestSingleFlight(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	f.settle()
+	f.waitIdle()
 	for page, n := range f.ufs.pages {
 		if n != 1 {
 			t.Errorf("page %d was read %d times", page, n)
@@ -194,31 +194,31 @@ func TestFullStore(t *testing.T) {
 func TestNoCache(t *testing.T) {
 	f := setup(t, 6*mib, nil)
 	f.ok(fetch.Request{Offset: 2 * mib, Length: mib})
-	f.settle()
+	f.waitIdle()
 	filled := f.store.Counters.Filled.Load()
 	if cached := f.ok(fetch.Request{Length: 6 * mib, ReadType: dfs.ReadNoCache}); cached != mib {
 		t.Errorf("%d bytes from the cache, want one page", cached)
 	}
-	f.settle()
+	f.waitIdle()
 	if f.store.Counters.Filled.Load() != filled {
 		t.Error("a NO_CACHE read filled the cache")
 	}
 }
 
 // TestReadahead checks that hints and sequential reads trigger readahead, and random reads do not.
-func TestPrefetch(t *testing.T) {
+func TestReadahead(t *testing.T) {
 	f := setup(t, 24*mib, nil)
-	f.ok(fetch.Request{Length: mib, Prefetch: 5 * mib})
-	f.settle()
+	f.ok(fetch.Request{Length: mib, Readahead: 5 * mib})
+	f.waitIdle()
 	if n := f.store.Counters.Filled.Load(); n != 6 {
 		t.Errorf("%d pages held, want 6", n)
 	}
 	for at := int64(0); at < 24*mib; at += mib / 2 {
 		f.ok(fetch.Request{Offset: at, Length: mib / 2})
 	}
-	f.settle()
-	if f.fetcher.Counters.PrefetchedPages.Load() < 14 {
-		t.Errorf("%d pages prefetched of a file read in order", f.fetcher.Counters.PrefetchedPages.Load())
+	f.waitIdle()
+	if f.fetcher.Counters.ReadaheadPages.Load() < 14 {
+		t.Errorf("%d pages prefetched of a file read in order", f.fetcher.Counters.ReadaheadPages.Load())
 	}
 	for page, n := range f.ufs.pages {
 		if n != 1 {
@@ -231,13 +231,13 @@ func TestPrefetch(t *testing.T) {
 	for range 10 {
 		g.ok(fetch.Request{Offset: 1 + r.Int64N(23*mib), Length: 100})
 	}
-	if g.fetcher.Counters.PrefetchedPages.Load() != 0 {
-		t.Errorf("%d pages prefetched for random reads (%d)", g.fetcher.Counters.PrefetchedPages.Load(), before)
+	if g.fetcher.Counters.ReadaheadPages.Load() != 0 {
+		t.Errorf("%d pages prefetched for random reads (%d)", g.fetcher.Counters.ReadaheadPages.Load(), before)
 	}
 }
 
 // TestErrorKinds checks the error kinds of reads that cannot be served.
-func TestRefusals(t *testing.T) {
+func TestErrorKinds(t *testing.T) {
 	f := setup(t, 3*mib, nil)
 	want := func(what string, kind dfs.Kind, q fetch.Request) {
 		t.Helper()
@@ -266,9 +266,9 @@ func TestRefusals(t *testing.T) {
 }
 
 // noFingerprintStore hides the fingerprints of an under store's readers.
-type plain struct{ ufs.Store }
+type noFingerprintStore struct{ ufs.Store }
 
-func (p plain) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+func (p noFingerprintStore) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	r, err := p.Store.Open(ctx, path, offset, length)
 	return struct{ io.ReadCloser }{r}, err
 }
@@ -276,7 +276,7 @@ func (p plain) Open(ctx context.Context, path string, offset, length int64) (io.
 // TestFingerprintByStat checks the comparison for stores whose readers have no fingerprint.
 func TestFingerprintByStat(t *testing.T) {
 	f := setup(t, mib, nil)
-	f.ufs.Store = plain{f.ufs.Store}
+	f.ufs.Store = noFingerprintStore{f.ufs.Store}
 	f.ok(fetch.Request{Length: 10})
 	f.ref.Version, f.ref.Fingerprint = 2, "other"
 	if _, err := f.read(fetch.Request{Length: 10}); !dfs.IsKind(err, dfs.Stale) {
@@ -297,7 +297,7 @@ func TestFaults(t *testing.T) {
 // clients try another worker, rather than UnderStore.
 func TestCloseIsNotTheUnderStore(t *testing.T) {
 	f := setup(t, 2*mib, nil)
-	f.ufs.Store = hanging{f.ufs.Store}
+	f.ufs.Store = hangingStore{f.ufs.Store}
 	done := make(chan error, 1)
 	go func() { _, err := f.read(fetch.Request{Length: mib}); done <- err }()
 	for f.ufs.opens.Load() == 0 {
@@ -310,9 +310,9 @@ func TestCloseIsNotTheUnderStore(t *testing.T) {
 }
 
 // hangingStore blocks in Open until the context ends.
-type hanging struct{ ufs.Store }
+type hangingStore struct{ ufs.Store }
 
-func (hanging) Open(ctx context.Context, path string, _, _ int64) (io.ReadCloser, error) {
+func (hangingStore) Open(ctx context.Context, path string, _, _ int64) (io.ReadCloser, error) {
 	<-ctx.Done()
 	return nil, dfs.Wrap(ctx.Err(), "open", path)
 }
@@ -322,9 +322,9 @@ func (hanging) Open(ctx context.Context, path string, _, _ int64) (io.ReadCloser
 func TestFingerprintEachTime(t *testing.T) {
 	f := setup(t, 8*mib, nil)
 	inner := f.ufs.Store
-	f.ufs.Store = plain{inner}
+	f.ufs.Store = noFingerprintStore{inner}
 	f.ok(fetch.Request{Length: 10})
-	f.settle()
+	f.waitIdle()
 	ufstest.Put(t.Context(), t, inner, "dir/file", make([]byte, 8*mib))
 	if _, err := f.read(fetch.Request{Offset: 7 * mib, Length: 10}); !dfs.IsKind(err, dfs.Stale) {
 		t.Errorf("got %v", err)

@@ -85,7 +85,7 @@ func TestHotBlocksMoveUp(t *testing.T) {
 
 // TestPromotionWithoutSpace checks that readers of hot blocks are not delayed when the fast tier
 // has nothing to evict.
-func TestHotWithoutRoom(t *testing.T) {
+func TestPromotionWithoutSpace(t *testing.T) {
 	onTwoTiers(t, 0, func(s *blockstore.Store, pass func(dfs.ReadType)) {
 		for range 30 {
 			pass(dfs.ReadCache)

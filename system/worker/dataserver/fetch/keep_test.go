@@ -15,7 +15,7 @@ import (
 )
 
 // cachedBytes returns how many bytes of the file are cached.
-func (f *fixture) held() (n int64) {
+func (f *fixture) cachedBytes() (n int64) {
 	f.Helper()
 	ref, err := fetch.Ref(f.ref)
 	if err != nil {
@@ -31,14 +31,14 @@ func (f *fixture) held() (n int64) {
 	return n
 }
 
-// TestPrefetch checks that the range is cached when Prefetch returns, and that only missing pages
+// TestReadahead checks that the range is cached when Prefetch returns, and that only missing pages
 // are fetched.
-func TestKeep(t *testing.T) {
+func TestPrefetch(t *testing.T) {
 	const size = 20*mib + 777
 	f := setup(t, size, nil)
 	f.ok(fetch.Request{Offset: 6 * mib, Length: 1})
-	f.settle()
-	before := f.held()
+	f.waitIdle()
+	before := f.cachedBytes()
 	for _, test := range []struct{ offset, length, fetched, held int64 }{
 		{0, 4 * mib, 4 * mib, 4*mib + before},
 		{0, size + 5, size - 4*mib - before, size},
@@ -46,8 +46,8 @@ func TestKeep(t *testing.T) {
 		{size, 10, 0, size},
 		{size - 1, 1 << 62, 0, size},
 	} {
-		n, err := f.fetcher.Keep(t.Context(), f.ref, test.offset, test.length)
-		if held := f.held(); err != nil || n != test.fetched || held != test.held {
+		n, err := f.fetcher.Prefetch(t.Context(), f.ref, test.offset, test.length)
+		if held := f.cachedBytes(); err != nil || n != test.fetched || held != test.held {
 			t.Errorf("%d+%d: fetched %d, want %d; %d are held, want %d; %v", test.offset, test.length, n, test.fetched, held, test.held, err)
 		}
 	}
@@ -59,24 +59,24 @@ func TestKeep(t *testing.T) {
 }
 
 // TestPrefetchUsesLongRuns checks that Prefetch uses larger ranged reads than readers do.
-func TestKeepAsksSeldom(t *testing.T) {
+func TestPrefetchUsesLongRuns(t *testing.T) {
 	f := setup(t, 30*mib, nil)
-	if n, err := f.fetcher.Keep(t.Context(), f.ref, 0, 30*mib); n != 30*mib || err != nil || f.ufs.opens.Load() != 1 {
+	if n, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, 30*mib); n != 30*mib || err != nil || f.ufs.opens.Load() != 1 {
 		t.Errorf("prefetched %d bytes with %d ranged reads, want one for all 30 MiB; %v", n, f.ufs.opens.Load(), err)
 	}
 }
 
 // TestConcurrentPrefetch checks that concurrent prefetches of a range all succeed and fetch each
 // page once.
-func TestKeepTogether(t *testing.T) {
+func TestConcurrentPrefetch(t *testing.T) {
 	const size = 12 * mib
 	f := setup(t, size, nil)
 	f.ufs.delay = 5 * time.Millisecond
 	var all sync.WaitGroup
 	for range 8 {
 		all.Go(func() {
-			if _, err := f.fetcher.Keep(t.Context(), f.ref, 0, size); err != nil || f.held() != size {
-				t.Errorf("%d of %d bytes are held, %v", f.held(), size, err)
+			if _, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, size); err != nil || f.cachedBytes() != size {
+				t.Errorf("%d of %d bytes are held, %v", f.cachedBytes(), size, err)
 			}
 		})
 	}
@@ -90,57 +90,57 @@ func TestKeepTogether(t *testing.T) {
 
 // TestPrefetchErrors checks the errors for a full store, an invalid request, a changed file and an
 // unpersisted file.
-func TestKeepRefuses(t *testing.T) {
+func TestPrefetchErrors(t *testing.T) {
 	const size = 20 * mib
 	f := setup(t, size, func(_ *fetch.Config, c *blockstore.Config) {
 		c.Tiers = []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 6 * mib}}
 	})
-	if n, err := f.fetcher.Keep(t.Context(), f.ref, 0, size); !dfs.IsKind(err, dfs.ResourceExhausted) {
+	if n, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, size); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("range larger than the store: %d, %v", n, err)
 	}
-	if _, err := f.fetcher.Keep(t.Context(), f.ref, -1, 5); !dfs.IsKind(err, dfs.InvalidArgument) {
+	if _, err := f.fetcher.Prefetch(t.Context(), f.ref, -1, 5); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a negative offset: %v", err)
 	}
-	if _, err := f.fetcher.Keep(t.Context(), nil, 0, 5); !dfs.IsKind(err, dfs.InvalidArgument) {
+	if _, err := f.fetcher.Prefetch(t.Context(), nil, 0, 5); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("no file: %v", err)
 	}
 	f.ref.Version, f.ref.Fingerprint = 2, "another"
-	if _, err := f.fetcher.Keep(t.Context(), f.ref, 0, 5); !dfs.IsKind(err, dfs.Stale) {
+	if _, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, 5); !dfs.IsKind(err, dfs.Stale) {
 		t.Errorf("stale fingerprint: %v", err)
 	}
 	f.ref.Version, f.ref.Persisted = 3, false
-	if _, err := f.fetcher.Keep(t.Context(), f.ref, 0, 5); !dfs.IsKind(err, dfs.NotFound) {
+	if _, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, 5); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("unpersisted file: %v", err)
 	}
 }
 
 // firstPageStore serves reads at offset 0. It signals all other reads on a channel and blocks them.
-type slowBeyond struct {
+type firstPageStore struct {
 	ufs.Store
 	asked chan struct{}
 }
 
-func (s slowBeyond) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+func (s firstPageStore) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	if offset == 0 {
 		return s.Store.Open(ctx, path, offset, length)
 	}
 	s.asked <- struct{}{}
-	return hanging{}.Open(ctx, path, offset, length)
+	return hangingStore{}.Open(ctx, path, offset, length)
 }
 
 // TestPrefetchLeavesSlotsForReaders checks that of four fetch slots, Prefetch uses at most three
 // for short ranges or one for a long range.
-func TestKeepLeavesFetchesToReaders(t *testing.T) {
+func TestPrefetchLeavesSlotsForReaders(t *testing.T) {
 	for _, test := range []struct{ ranges, pages int64 }{{3, 1}, {1, 32}} {
 		f := setup(t, 37*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxFetches = 4 })
 		asked := make(chan struct{}, 8)
-		f.ufs.Store = slowBeyond{f.ufs.Store, asked}
+		f.ufs.Store = firstPageStore{f.ufs.Store, asked}
 		for i := range test.ranges {
-			go func() { _, _ = f.fetcher.Keep(t.Context(), f.ref, (4+i)*mib, test.pages*mib) }()
+			go func() { _, _ = f.fetcher.Prefetch(t.Context(), f.ref, (4+i)*mib, test.pages*mib) }()
 			<-asked
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		_, err := f.fetcher.Keep(ctx, f.ref, 36*mib, mib)
+		_, err := f.fetcher.Prefetch(ctx, f.ref, 36*mib, mib)
 		cancel()
 		if !dfs.IsKind(err, dfs.DeadlineExceeded) || int64(f.fetcher.InFlight()) != test.ranges*test.pages {
 			t.Fatalf("%+v: %d pages are in flight: %v", test, f.fetcher.InFlight(), err)
@@ -150,10 +150,10 @@ func TestKeepLeavesFetchesToReaders(t *testing.T) {
 }
 
 // TestPrefetchLong checks that data remains cached after its write-back.
-func TestKeepLong(t *testing.T) {
+func TestPrefetchLong(t *testing.T) {
 	const size = 33*mib + 5
 	f := setup(t, size, nil)
-	if n, err := f.fetcher.Keep(t.Context(), f.ref, 0, size); n != size || err != nil {
+	if n, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, size); n != size || err != nil {
 		t.Fatalf("prefetched %d bytes: %v", n, err)
 	}
 	opens := f.ufs.opens.Load()

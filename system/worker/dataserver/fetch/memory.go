@@ -20,11 +20,11 @@ func (f *Fetcher) acquire(r *reader, want int64) error {
 	if !f.memory.TryAcquire(want) {
 		f.mu.Lock()
 		f.waiting++
-		watch := !f.watching
-		f.watching = true
+		watch := !f.reclaiming
+		f.reclaiming = true
 		f.mu.Unlock()
 		if watch {
-			f.watch()
+			f.startReclaimer()
 		}
 		err := f.memory.Acquire(r.ctx, want)
 		f.mu.Lock()
@@ -44,14 +44,14 @@ func (f *Fetcher) acquire(r *reader, want int64) error {
 // release releases r's memory, if any. Only r's goroutine may call it, and not during consume.
 func (f *Fetcher) release(r *reader) {
 	f.mu.Lock()
-	held := f.forgetHolder(r)
+	held := f.removeHolder(r)
 	f.mu.Unlock()
 	f.memory.Release(held)
 }
 
 // removeHolder removes r from holders and returns the bytes that the caller must release. The
 // caller must hold mu.
-func (f *Fetcher) forgetHolder(r *reader) (held int64) {
+func (f *Fetcher) removeHolder(r *reader) (held int64) {
 	held, r.held = r.held, 0
 	if i := slices.Index(f.holders, r); i >= 0 {
 		f.holders = slices.Delete(f.holders, i, i+1)
@@ -60,28 +60,28 @@ func (f *Fetcher) forgetHolder(r *reader) (held int64) {
 }
 
 // beginConsume and endConsume delimit the period in which reclaim may take r's memory.
-func (f *Fetcher) beginTake(r *reader) {
+func (f *Fetcher) beginConsume(r *reader) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r.taking = f.h.Now()
+	r.consumingSince = f.h.Now()
 }
 
-func (f *Fetcher) endTake(r *reader) {
+func (f *Fetcher) endConsume(r *reader) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r.taking = time.Time{}
+	r.consumingSince = time.Time{}
 }
 
 // startReclaimer runs reclaim periodically until no reader is waiting. A separate goroutine does
 // this so that the waiters keep their positions in the semaphore's queue.
-func (f *Fetcher) watch() {
-	err := f.tasks.Go(f.ctx, "reclaim memory", func() error {
+func (f *Fetcher) startReclaimer() {
+	err := f.group.Go(f.ctx, "reclaim memory", func() error {
 		for f.h.Sleep(f.ctx, f.c.StallTimeout/2) == nil {
 			f.reclaim()
 			f.mu.Lock()
 			done := f.waiting == 0
 			if done {
-				f.watching = false
+				f.reclaiming = false
 			}
 			f.mu.Unlock()
 			if done {
@@ -92,7 +92,7 @@ func (f *Fetcher) watch() {
 	})
 	if err != nil { // The fetcher is closed.
 		f.mu.Lock()
-		f.watching = false
+		f.reclaiming = false
 		f.mu.Unlock()
 	}
 }
@@ -102,25 +102,25 @@ func (f *Fetcher) watch() {
 func (f *Fetcher) reclaim() {
 	f.mu.Lock()
 	now := f.h.Now()
-	var flights []*flight
+	var flights []*pageFetch
 	var stalled []*reader
 	for _, r := range f.holders {
-		if !r.taking.IsZero() && now.Sub(r.taking) >= f.c.StallTimeout {
+		if !r.consumingSince.IsZero() && now.Sub(r.consumingSince) >= f.c.StallTimeout {
 			stalled = append(stalled, r)
 		}
 	}
 	var bytes int64
 	for _, r := range stalled {
-		bytes += f.forgetHolder(r)
-		flights = append(flights, r.flights...)
-		r.flights = nil
+		bytes += f.removeHolder(r)
+		flights = append(flights, r.fetches...)
+		r.fetches = nil
 	}
 	f.mu.Unlock()
 	if len(stalled) == 0 {
 		return
 	}
-	for _, fl := range flights {
-		f.leave(fl)
+	for _, pf := range flights {
+		f.removeWaiter(pf)
 	}
 	f.memory.Release(bytes)
 	f.Counters.ReclaimedBytes.Add(bytes)

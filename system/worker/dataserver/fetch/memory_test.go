@@ -22,7 +22,7 @@ import (
 const unit = 64 << 10
 
 // stallFixture is a fetcher in virtual time with memory for two readers' runs.
-type stalls struct {
+type stallFixture struct {
 	t       *testing.T
 	v       *hosttest.Virtual
 	fetcher *Fetcher
@@ -36,11 +36,11 @@ func content(inode uint64) []byte {
 
 // inVirtualTime runs main with a fetcher, and then checks that no memory, fetches or waiters
 // remain.
-func inVirtualTime(t *testing.T, capacity int64, main func(s *stalls)) {
+func inVirtualTime(t *testing.T, capacity int64, main func(s *stallFixture)) {
 	t.Helper()
 	v := hosttest.NewVirtual(1)
 	err := v.Run(func() {
-		s := &stalls{t: t, v: v, tasks: host.NewGroup(v, 0)}
+		s := &stallFixture{t: t, v: v, tasks: host.NewGroup(v, 0)}
 		under := mem.New(v)
 		for inode := uint64(1); inode <= 8; inode++ {
 			w, err := under.Create(context.Background(), fmt.Sprint("f", inode), ufs.CreateOptions{Mode: 0o644})
@@ -71,8 +71,8 @@ func inVirtualTime(t *testing.T, capacity int64, main func(s *stalls)) {
 		}
 		_ = v.Sleep(context.Background(), s.fetcher.c.StallTimeout)
 		f := s.fetcher
-		if f.memory.Held() != 0 || len(f.holders) != 0 || f.waiting != 0 || f.watching {
-			t.Errorf("at the end: %d bytes held by %d readers, %d waiting, reclaimer running: %v", f.memory.Held(), len(f.holders), f.waiting, f.watching)
+		if f.memory.Held() != 0 || len(f.holders) != 0 || f.waiting != 0 || f.reclaiming {
+			t.Errorf("at the end: %d bytes held by %d readers, %d waiting, reclaimer running: %v", f.memory.Held(), len(f.holders), f.waiting, f.reclaiming)
 		}
 		f.Close()
 		s.store.Close()
@@ -84,7 +84,7 @@ func inVirtualTime(t *testing.T, capacity int64, main func(s *stalls)) {
 
 // read reads and verifies a whole file in a new goroutine, calling pause before it consumes each
 // piece.
-func (s *stalls) read(ctx context.Context, inode uint64, pause func(piece int)) (done host.Event, result *error) {
+func (s *stallFixture) read(ctx context.Context, inode uint64, pause func(piece int)) (done host.Event, result *error) {
 	done, result = s.v.NewEvent(), new(error)
 	_ = s.tasks.Go(context.Background(), "reader", func() error {
 		want := content(inode)
@@ -112,13 +112,13 @@ func (s *stalls) read(ctx context.Context, inode uint64, pause func(piece int)) 
 // TestStalledReadersLoseMemory checks that when stalled readers hold all memory, another reader
 // gets it soon after StallTimeout, and the stalled readers resume with correct data. It runs with a
 // large and a small store.
-func TestStalledReadersLoseTheirHold(t *testing.T) {
+func TestStalledReadersLoseMemory(t *testing.T) {
 	for _, capacity := range []int64{64 * unit, 16 * unit} {
-		inVirtualTime(t, capacity, func(s *stalls) {
-			goOn := s.v.NewEvent()
+		inVirtualTime(t, capacity, func(s *stallFixture) {
+			proceed := s.v.NewEvent()
 			stall := func(piece int) {
 				if piece == 0 {
-					_ = goOn.Wait(context.Background())
+					_ = proceed.Wait(context.Background())
 				}
 			}
 			_, first := s.read(context.Background(), 1, stall)
@@ -139,7 +139,7 @@ func TestStalledReadersLoseTheirHold(t *testing.T) {
 			if n := s.fetcher.Counters.ReclaimedBytes.Load(); n != 4*unit {
 				t.Errorf("%d bytes reclaimed, want all", n)
 			}
-			goOn.Set()
+			proceed.Set()
 			_ = s.tasks.Wait(context.Background())
 			if *first != nil || *second != nil {
 				t.Errorf("the stalled readers: %v, %v", *first, *second)
@@ -150,8 +150,8 @@ func TestStalledReadersLoseTheirHold(t *testing.T) {
 
 // TestSlowReadersKeepMemory checks that memory is not reclaimed from readers that make slow
 // progress, nor from a stalled reader while no other is waiting.
-func TestSlowReadersKeepTheirHold(t *testing.T) {
-	inVirtualTime(t, 64*unit, func(s *stalls) {
+func TestSlowReadersKeepMemory(t *testing.T) {
+	inVirtualTime(t, 64*unit, func(s *stallFixture) {
 		slow := func(int) { _ = s.v.Sleep(context.Background(), 3*time.Second) }
 		for inode := uint64(1); inode <= 5; inode++ {
 			s.read(context.Background(), inode, slow)
@@ -166,8 +166,8 @@ func TestSlowReadersKeepTheirHold(t *testing.T) {
 			}
 		})
 		_ = s.v.Sleep(context.Background(), time.Minute)
-		if s.fetcher.memory.Held() != 2*unit || s.fetcher.watching {
-			t.Errorf("a lone stalled reader holds %d bytes, reclaimer running: %v", s.fetcher.memory.Held(), s.fetcher.watching)
+		if s.fetcher.memory.Held() != 2*unit || s.fetcher.reclaiming {
+			t.Errorf("a lone stalled reader holds %d bytes, reclaimer running: %v", s.fetcher.memory.Held(), s.fetcher.reclaiming)
 		}
 		if waitErr := done.Wait(context.Background()); waitErr != nil || *err != nil {
 			t.Error(waitErr, *err)
@@ -177,11 +177,11 @@ func TestSlowReadersKeepTheirHold(t *testing.T) {
 
 // TestMemoryWaitTimesOut checks that a reader whose deadline passes while it waits for memory
 // returns DeadlineExceeded and leaks nothing.
-func TestWaiterGivesUp(t *testing.T) {
-	inVirtualTime(t, 64*unit, func(s *stalls) {
-		goOn := s.v.NewEvent()
+func TestMemoryWaitTimesOut(t *testing.T) {
+	inVirtualTime(t, 64*unit, func(s *stallFixture) {
+		proceed := s.v.NewEvent()
 		for inode := uint64(1); inode <= 2; inode++ {
-			s.read(context.Background(), inode, func(int) { _ = goOn.Wait(context.Background()) })
+			s.read(context.Background(), inode, func(int) { _ = proceed.Wait(context.Background()) })
 		}
 		_ = s.v.Sleep(context.Background(), time.Second)
 		ctx, cancel := s.v.WithTimeout(context.Background(), time.Second)
@@ -191,7 +191,7 @@ func TestWaiterGivesUp(t *testing.T) {
 		if !dfs.IsKind(*err, dfs.DeadlineExceeded) {
 			t.Errorf("got %v", *err)
 		}
-		goOn.Set()
+		proceed.Set()
 	})
 }
 
@@ -199,7 +199,7 @@ func TestWaiterGivesUp(t *testing.T) {
 // DeadlineExceeded, and leak no memory.
 func TestStallsAtRandom(t *testing.T) {
 	for seed := range uint64(4) {
-		inVirtualTime(t, []int64{64, 16}[seed%2]*unit, func(s *stalls) {
+		inVirtualTime(t, []int64{64, 16}[seed%2]*unit, func(s *stallFixture) {
 			r := rand.New(rand.NewPCG(seed, 5))
 			for range 12 {
 				limit := time.Duration(1+r.IntN(120)) * time.Second

@@ -13,7 +13,7 @@ import (
 
 // TestPromotionConcurrency checks that at most two promotions run at a time, and that the others
 // are skipped without blocking the reader.
-func TestPromotionsAreFew(t *testing.T) {
+func TestPromotionConcurrency(t *testing.T) {
 	const page = dfs.PageSizeBytes
 	v := hosttest.NewVirtual(1)
 	err := v.Run(func() {

@@ -21,7 +21,7 @@ var errEnough = errors.New("enough")
 func TestReadersAtRandom(t *testing.T) {
 	const size, readers, each = 24*mib + 5, 6, 6
 	f := setup(t, size, func(fc *fetch.Config, bc *blockstore.Config) {
-		fc.MaxBytes, fc.MaxRunBytes, fc.MaxFetches, fc.MaxPrefetches, fc.MaxWindow = 6*mib, 3*mib, 3, 2, 4*mib
+		fc.MaxBytes, fc.MaxRunBytes, fc.MaxFetches, fc.MaxReadaheads, fc.MaxWindow = 6*mib, 3*mib, 3, 2, 4*mib
 		bc.Tiers[0].CapacityBytes = 10 * mib
 	})
 	var all sync.WaitGroup
@@ -29,7 +29,7 @@ func TestReadersAtRandom(t *testing.T) {
 		all.Go(func() {
 			rnd := rand.New(rand.NewPCG(uint64(who), 3))
 			for range each {
-				q := fetch.Request{Offset: rnd.Int64N(size), Length: 1 + rnd.Int64N(6*mib), Prefetch: rnd.Int64N(2) * 3 * mib,
+				q := fetch.Request{Offset: rnd.Int64N(size), Length: 1 + rnd.Int64N(6*mib), Readahead: rnd.Int64N(2) * 3 * mib,
 					ReadType: []dfs.ReadType{dfs.ReadCache, dfs.ReadCachePromote, dfs.ReadNoCache}[rnd.IntN(3)], CachedOnly: rnd.IntN(8) == 0}
 				if rnd.IntN(4) > 0 {
 					if _, err := f.read(q); err != nil && (!q.CachedOnly || !dfs.IsKind(err, dfs.NotFound)) {
@@ -58,13 +58,13 @@ func TestReadersAtRandom(t *testing.T) {
 		})
 	}
 	all.Wait()
-	f.settle()
+	f.waitIdle()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	if err := f.fetcher.Read(ctx, fetch.Request{File: f.ref, Length: size}, func(fetch.Piece) error { return nil }); err != nil {
 		t.Errorf("final read: %v", err)
 	}
-	f.settle()
+	f.waitIdle()
 	if n := f.fetcher.InFlight(); n != 0 {
 		t.Errorf("%d fetches are still in flight", n)
 	}

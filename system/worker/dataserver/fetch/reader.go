@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-var stateShared = host.NewProbe("two readers share one fetch")
+var probeShared = host.NewProbe("two readers share one fetch")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -23,17 +23,17 @@ type reader struct {
 	q         *Request
 	ref       *blockstore.Ref
 	next, end int64
-	take      func(Piece) error
+	consume   func(Piece) error
 
-	flights []*flight // fetches awaited, for contiguous pages from next on
-	joined  int64     // end offset of the last of them
-	held    int64     // bytes of memory
-	bypass  bool      // the next page is cached but unreadable
+	fetches []*pageFetch // fetches awaited, for contiguous pages from next on
+	joined  int64        // end offset of the last of them
+	held    int64        // bytes of memory
+	bypass  bool         // the next page is cached but unreadable
 
 	// consumingSince is when the current call of consume began, if the reader holds memory, and
 	// otherwise zero. It is guarded by the fetcher's mu. While it is set, mu also guards fetches
 	// and held, which reclaim may clear.
-	taking time.Time
+	consumingSince time.Time
 }
 
 // run serves the range page by page. It checks the context for each page, because cache hits never
@@ -43,7 +43,7 @@ func (r *reader) run() error {
 		if err := r.ctx.Err(); err != nil {
 			return dfs.Wrap(err, "read", r.q.File.UfsPath)
 		}
-		if len(r.flights) == 0 {
+		if len(r.fetches) == 0 {
 			hit, err := r.fromStore()
 			if err != nil {
 				return err
@@ -56,7 +56,7 @@ func (r *reader) run() error {
 			}
 			continue
 		}
-		if err := r.fromFlight(); err != nil {
+		if err := r.fromFetch(); err != nil {
 			return err
 		}
 	}
@@ -79,21 +79,21 @@ func (r *reader) fromStore() (hit bool, err error) {
 	if err != nil || !hit {
 		return false, err
 	}
-	r.f.Used(r.ref, r.q.ReadType, start, end-r.next)
+	r.f.RecordHit(r.ref, r.q.ReadType, start, end-r.next)
 	r.f.Counters.BytesCached.Add(end - r.next)
-	return true, r.give(Piece{Offset: r.next, Data: buffer.Bytes(), Buffer: buffer, CRC32C: crc, Cached: true})
+	return true, r.deliver(Piece{Offset: r.next, Data: buffer.Bytes(), Buffer: buffer, CRC32C: crc, Cached: true})
 }
 
 // deliver passes a piece to the consumer, which may block indefinitely. reclaim may have cleared
 // fetches and held by the time deliver returns.
-func (r *reader) give(p Piece) error {
+func (r *reader) deliver(p Piece) error {
 	r.next = p.Offset + int64(len(p.Data))
 	if r.held == 0 {
-		return r.take(p)
+		return r.consume(p)
 	}
-	r.f.beginTake(r)
-	err := r.take(p)
-	r.f.endTake(r)
+	r.f.beginConsume(r)
+	err := r.consume(p)
+	r.f.endConsume(r)
 	return err
 }
 
@@ -107,7 +107,7 @@ func (r *reader) miss() error {
 		return dfs.Errorf(dfs.NotFound, "read", r.q.File.UfsPath, "bytes at %d are not on this worker and the under store does not have "+
 			"them yet: read from a worker that has the block", r.next)
 	case r.q.ReadType == dfs.ReadNoCache:
-		return r.passThrough()
+		return r.readUncached()
 	}
 	want := min(r.end-r.next+dfs.PageSizeBytes, r.f.c.MaxRunBytes)
 	if err := r.f.acquire(r, want); err != nil {
@@ -115,7 +115,7 @@ func (r *reader) miss() error {
 	}
 	start, _ := r.ref.PageSpan(r.next)
 	r.join(start, want)
-	if len(r.flights) == 0 { // The page was cached in the meantime.
+	if len(r.fetches) == 0 { // The page was cached in the meantime.
 		r.f.release(r)
 	}
 	return nil
@@ -124,33 +124,33 @@ func (r *reader) miss() error {
 // join becomes a waiter for the pages from at on, registering new fetches where needed, for up to
 // limit bytes or up to the first cached page. The lookups and registrations happen in one critical
 // section. The fetches are started afterwards, because that may block.
-func (r *reader) join(at, room int64) {
-	var runs [][]*flight // new fetches, in contiguous runs
-	fresh := false       // whether the last run can be extended
+func (r *reader) join(at, limit int64) {
+	var runs [][]*pageFetch // new fetches, in contiguous runs
+	extendRun := false      // whether the last run can be extended
 	r.f.mu.Lock()
-	for at < r.end && room > 0 {
+	for at < r.end && limit > 0 {
 		start, end := r.ref.PageSpan(at)
 		key := pageKey{r.ref.File, start}
-		fl := r.f.flights[key]
+		pf := r.f.inFlight[key]
 		switch {
-		case fl != nil:
-			stateShared.Reached(r.f.h)
+		case pf != nil:
+			probeShared.Reached(r.f.h)
 			r.f.Counters.SharedPages.Add(1)
-			fresh = false
+			extendRun = false
 		case !r.bypass && r.f.c.Store.Has(r.ref, start):
-			room = 0
+			limit = 0
 			continue
 		default:
-			fl = r.f.newFlight(key, end)
-			if !fresh {
+			pf = r.f.newPageFetch(key, end)
+			if !extendRun {
 				runs = append(runs, nil)
 			}
-			runs[len(runs)-1] = append(runs[len(runs)-1], fl)
-			fresh, r.bypass = true, false
+			runs[len(runs)-1] = append(runs[len(runs)-1], pf)
+			extendRun, r.bypass = true, false
 		}
-		fl.board()
-		r.flights = append(r.flights, fl)
-		room -= max(end-start, minFlightBytes)
+		pf.addWaiter()
+		r.fetches = append(r.fetches, pf)
+		limit -= max(end-start, minFetchBytes)
 		at, r.joined = end, end
 	}
 	r.f.mu.Unlock()
@@ -161,21 +161,21 @@ func (r *reader) join(at, room int64) {
 
 // fromFetch serves the next piece from the first awaited fetch. It releases the reader's memory as
 // soon as no fetches remain, and joins more once half of a run has been consumed.
-func (r *reader) fromFlight() error {
-	fl := r.flights[0]
-	buffer, err := r.f.wait(r.ctx, fl)
-	r.flights = r.flights[1:]
+func (r *reader) fromFetch() error {
+	pf := r.fetches[0]
+	buffer, err := r.f.wait(r.ctx, pf)
+	r.fetches = r.fetches[1:]
 	if err != nil {
 		return dfs.Wrap(err, "read", r.q.File.UfsPath)
 	}
 	defer buffer.Free()
-	end := min(fl.end, r.end)
-	data := buffer.Bytes()[r.next-fl.key.start : end-fl.key.start]
-	err = r.give(Piece{Offset: r.next, Data: data, Buffer: buffer, CRC32C: crc32.Checksum(data, castagnoli)})
-	if err == nil && len(r.flights) == 0 {
+	end := min(pf.end, r.end)
+	data := buffer.Bytes()[r.next-pf.key.start : end-pf.key.start]
+	err = r.deliver(Piece{Offset: r.next, Data: data, Buffer: buffer, CRC32C: crc32.Checksum(data, castagnoli)})
+	if err == nil && len(r.fetches) == 0 {
 		r.f.release(r)
 	}
-	if err == nil && r.held > 0 && int64(len(r.flights))*2*dfs.PageSizeBytes <= r.f.c.MaxRunBytes {
+	if err == nil && r.held > 0 && int64(len(r.fetches))*2*dfs.PageSizeBytes <= r.f.c.MaxRunBytes {
 		r.joinMore()
 	}
 	return err
@@ -184,15 +184,15 @@ func (r *reader) fromFlight() error {
 // joinMore keeps the fetches of a long read ahead of its consumer, within the memory that the
 // reader already holds.
 func (r *reader) joinMore() {
-	room := r.held - int64(len(r.flights))*dfs.PageSizeBytes
-	if room >= dfs.PageSizeBytes && r.joined < r.end && !r.f.c.Store.Has(r.ref, r.joined) {
-		r.join(r.joined, room)
+	limit := r.held - int64(len(r.fetches))*dfs.PageSizeBytes
+	if limit >= dfs.PageSizeBytes && r.joined < r.end && !r.f.c.Store.Has(r.ref, r.joined) {
+		r.join(r.joined, limit)
 	}
 }
 
 // readUncached serves a NO_CACHE read directly from the under store, up to the next cached page.
 // The read is not shared with other readers and buffers only one page.
-func (r *reader) passThrough() error {
+func (r *reader) readUncached() error {
 	end := r.end
 	for at := r.next; at < r.end; {
 		_, pageEnd := r.ref.PageSpan(at)
@@ -214,7 +214,7 @@ func (r *reader) passThrough() error {
 		if err == nil {
 			r.f.Counters.BytesFetched.Add(int64(len(buffer.Bytes())))
 			data := buffer.Bytes()
-			err = r.give(Piece{Offset: r.next, Data: data, Buffer: buffer, CRC32C: crc32.Checksum(data, castagnoli)})
+			err = r.deliver(Piece{Offset: r.next, Data: data, Buffer: buffer, CRC32C: crc32.Checksum(data, castagnoli)})
 		}
 		buffer.Free()
 		if err != nil {
@@ -226,10 +226,10 @@ func (r *reader) passThrough() error {
 
 // close stops waiting for the remaining fetches and releases the reader's memory. The fetches
 // continue and fill the cache.
-func (r *reader) drop() {
-	for _, fl := range r.flights {
-		r.f.leave(fl)
+func (r *reader) close() {
+	for _, pf := range r.fetches {
+		r.f.removeWaiter(pf)
 	}
-	r.flights = nil
+	r.fetches = nil
 	r.f.release(r)
 }

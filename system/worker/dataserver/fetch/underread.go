@@ -14,14 +14,14 @@ import (
 )
 
 var (
-	stateStale     = host.NewProbe("a fetch finds another content than its reader knows")
-	pathFetchFails = host.NewBuggify("a fetch fails")
+	probeStale        = host.NewProbe("a fetch finds another content than its reader knows")
+	buggifyFetchFails = host.NewBuggify("a fetch fails")
 )
 
 // fetch reads a run with one ranged read. It delivers each page to its waiters before caching it,
 // so they do not wait for the disk. An error fails only the remaining pages; earlier ones are valid
 // because the fingerprint was checked when the read was opened.
-func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*flight) {
+func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch) {
 	start, end := run[0].key.start, run[len(run)-1].end
 	body, err := f.open(ctx, m, start, end-start)
 	if err != nil {
@@ -29,19 +29,19 @@ func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.R
 		return
 	}
 	defer func() { _ = body.Close() }()
-	for i, fl := range run {
-		buffer := rpc.NewPageBuffer(int(fl.end - fl.key.start))
-		if err := f.readFull(body, buffer.Bytes(), m, fl.key.start); err != nil {
+	for i, pf := range run {
+		buffer := rpc.NewPageBuffer(int(pf.end - pf.key.start))
+		if err := f.readFull(body, buffer.Bytes(), m, pf.key.start); err != nil {
 			buffer.Free()
 			f.failRun(run[i:], err)
 			return
 		}
-		f.Counters.BytesFetched.Add(fl.end - fl.key.start)
-		f.land(fl, buffer, nil)
-		if !f.c.Store.Fill(ctx, ref, fl.key.start, buffer.Bytes()) {
-			f.refused.Store(f.h.Now().UnixNano())
+		f.Counters.BytesFetched.Add(pf.end - pf.key.start)
+		f.complete(pf, buffer, nil)
+		if !f.c.Store.Fill(ctx, ref, pf.key.start, buffer.Bytes()) {
+			f.lastFillFailure.Store(f.h.Now().UnixNano())
 		}
-		f.retire(fl)
+		f.unregister(pf)
 	}
 }
 
@@ -50,13 +50,13 @@ func (f *Fetcher) readFull(r io.Reader, p []byte, m *proto.FileRef, offset int64
 	n, err := io.ReadFull(r, p)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		f.Counters.StaleReads.Add(1)
-		return stale(m, "it ends at %d, expected %d bytes", offset+int64(n), m.Length)
+		return staleError(m, "it ends at %d, expected %d bytes", offset+int64(n), m.Length)
 	}
 	return dfs.Wrap(err, "fetch", m.UfsPath)
 }
 
 // staleError returns a Stale error that explains how to obtain a current reference.
-func stale(m *proto.FileRef, format string, args ...any) error {
+func staleError(m *proto.FileRef, format string, args ...any) error {
 	e := dfs.Errorf(dfs.Stale, "fetch", m.UfsPath, format, args...)
 	e.Detail = "the file changed in the under store (" + e.Detail + "): run `forebay fs load` on it, or sync its mount, and open it again"
 	return e
@@ -69,7 +69,7 @@ func (f *Fetcher) open(ctx context.Context, m *proto.FileRef, offset, length int
 	if err != nil {
 		return nil, dfs.Wrap(err, "fetch", m.UfsPath)
 	}
-	if pathFetchFails.Taken(f.h) {
+	if buggifyFetchFails.Taken(f.h) {
 		return nil, dfs.Errorf(dfs.Unavailable, "fetch", m.UfsPath, "injected fault: the under store did not respond")
 	}
 	f.Counters.Fetches.Add(1)
@@ -99,9 +99,9 @@ func (f *Fetcher) checkFingerprint(ctx context.Context, store ufs.Store, got str
 		got = e.Fingerprint
 	}
 	if got != m.Fingerprint {
-		stateStale.Reached(f.h)
+		probeStale.Reached(f.h)
 		f.Counters.StaleReads.Add(1)
-		return stale(m, "fingerprint %s, expected %s", got, m.Fingerprint)
+		return staleError(m, "fingerprint %s, expected %s", got, m.Fingerprint)
 	}
 	return nil
 }

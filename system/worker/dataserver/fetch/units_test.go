@@ -16,7 +16,7 @@ import (
 
 // TestReadaheadWindow checks that sequential reads double the window up to MaxWindow, a seek resets
 // it, a hint applies immediately, and uncacheable reads have none.
-func TestWindow(t *testing.T) {
+func TestReadaheadWindow(t *testing.T) {
 	const page = dfs.PageSizeBytes
 	f := New(hosttest.NewVirtual(1), Config{MaxWindow: 4 * page})
 	ref := &blockstore.Ref{File: dfs.FileVersion{Inode: 1, Version: 1}, Length: 100 * page, Persisted: true}
@@ -27,31 +27,31 @@ func TestWindow(t *testing.T) {
 		{50 * page, page, 0, 0}, {51 * page, 10, 0, page}, {51*page + 10, 10, 3 * page, 3 * page}, {51*page + 20, 10, 100 * page, 4 * page},
 		{51*page + 20, 10, 0, 0}, {0, page, 2 * page, 2 * page}, {0, page, 0, 0}, {99 * page, page, 4 * page, 0},
 	} {
-		q := &Request{Offset: step.offset, Length: step.length, Prefetch: step.hint}
-		if got := f.window(q, ref, step.offset+step.length); got != step.want {
+		q := &Request{Offset: step.offset, Length: step.length, Readahead: step.hint}
+		if got := f.readaheadWindow(q, ref, step.offset+step.length); got != step.want {
 			t.Errorf("step %d, %+v: %d", i, step, got)
 		}
 	}
 	own := *ref
 	own.Persisted = false
-	for name, q := range map[string]*Request{"NO_CACHE": {ReadType: dfs.ReadNoCache, Prefetch: page}, "cached only": {CachedOnly: true, Prefetch: page}} {
-		if got := f.window(q, ref, page); got != 0 {
+	for name, q := range map[string]*Request{"NO_CACHE": {ReadType: dfs.ReadNoCache, Readahead: page}, "cached only": {CachedOnly: true, Readahead: page}} {
+		if got := f.readaheadWindow(q, ref, page); got != 0 {
 			t.Errorf("%s: %d", name, got)
 		}
 	}
-	if got := f.window(&Request{Prefetch: page}, &own, page); got != 0 {
+	if got := f.readaheadWindow(&Request{Readahead: page}, &own, page); got != 0 {
 		t.Errorf("unpersisted file: %d", got)
 	}
 }
 
 // TestReadaheadStateIsBounded checks the limit on the number of files with readahead state.
-func TestRememberedFilesAreBounded(t *testing.T) {
+func TestReadaheadStateIsBounded(t *testing.T) {
 	f := New(hosttest.NewVirtual(1), Config{})
-	for i := range 3 * maxRemembered {
+	for i := range 3 * maxReadaheadStates {
 		ref := &blockstore.Ref{File: dfs.FileVersion{Inode: dfs.InodeID(i), Version: 1}, Length: 100 * dfs.PageSizeBytes, Persisted: true}
-		f.window(&Request{}, ref, dfs.PageSizeBytes)
-		if len(f.streams) > maxRemembered {
-			t.Fatalf("%d files have readahead state", len(f.streams))
+		f.readaheadWindow(&Request{}, ref, dfs.PageSizeBytes)
+		if len(f.readaheadStates) > maxReadaheadStates {
+			t.Fatalf("%d files have readahead state", len(f.readaheadStates))
 		}
 	}
 }
@@ -75,19 +75,19 @@ func TestFailedRunKinds(t *testing.T) {
 		v := hosttest.NewVirtual(1)
 		err := v.Run(func() {
 			f := New(v, Config{Timeout: 3 * time.Second})
-			run := []*flight{}
+			run := []*pageFetch{}
 			f.mu.Lock()
 			for i := range int64(3) {
-				run = append(run, f.newFlight(pageKey{start: i}, i+1))
-				run[i].board()
+				run = append(run, f.newPageFetch(pageKey{start: i}, i+1))
+				run[i].addWaiter()
 			}
 			f.mu.Unlock()
 			if test.closed {
 				f.cancel()
 			}
 			f.failRun(run, test.err)
-			for _, fl := range run {
-				buffer, err := f.wait(t.Context(), fl)
+			for _, pf := range run {
+				buffer, err := f.wait(t.Context(), pf)
 				if buffer != nil || !dfs.IsKind(err, test.want) || !strings.Contains(err.Error(), test.word) {
 					t.Errorf("%s: %v, want %v with %q", test.name, err, test.want, test.word)
 				}
@@ -125,7 +125,7 @@ func TestReadFull(t *testing.T) {
 }
 
 // TestRef checks that Ref rejects invalid references and converts valid ones.
-func TestRefOfAMessage(t *testing.T) {
+func TestRef(t *testing.T) {
 	const block = 4 * dfs.PageSizeBytes
 	for name, m := range map[string]*proto.FileRef{
 		"none": nil, "no block size": {Inode: 1, Version: 1, Length: 1}, "a negative length": {Inode: 1, Version: 1, Length: -1, BlockSize: block},
