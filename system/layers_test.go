@@ -20,7 +20,7 @@ var layers = [][]string{
 	{"system/rpc", "system/placement", "system/access"},
 	{"system/journal", "system/ufs", "system/master/inodestore", "system/master/mounttable", "system/master/blockmap",
 		"system/master/workerregistry", "system/master/cachelease", "system/worker/eviction",
-		"system/worker/heat", "system/job"},
+		"system/worker/hotness", "system/job"},
 	{"system/journal/raftjournal", "system/journal/memjournal", "system/journal/journaltest", "system/ufs/local",
 		"system/ufs/s3", "system/ufs/mem",
 		"system/ufs/ufstest", "system/worker/tier", "system/master/namespace",

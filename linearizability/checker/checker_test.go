@@ -57,7 +57,7 @@ func TestLinearizable(t *testing.T) {
 	}
 }
 
-// TestReadaheadWindow checks that a stale read among 1,500 operations is minimized and shown with its
+// TestWindow checks that a stale read among 1,500 operations is minimized and shown with its
 // concurrent fault.
 func TestWindow(t *testing.T) {
 	h := registerHistory(500, 300)

@@ -55,7 +55,8 @@ func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err e
 	}
 	err = w.c.Pin.Observe(w.Cluster())
 	if err == nil && w.Cluster() != recorded { // A tier recorded a newer generation.
-		err = tier.Convert(writeRecord(disk.Of(w.h), w.c.Dir, clusterFile, w.Cluster()), "record the cluster ID", w.c.Dir)
+		err = tier.Convert(writeRecord(disk.Of(w.h), w.c.Dir, clusterFile, w.Cluster()),
+			"record the cluster ID", w.c.Dir)
 	}
 	if err != nil {
 		w.store.Close()
@@ -95,7 +96,8 @@ func (w *Worker) checkCaller(caller dfs.Cluster) error {
 		return dfs.Errorf(dfs.Unavailable, op, w.c.Address, "the worker has not joined a cluster yet: retry")
 	case caller.ID != ours.ID:
 		return dfs.Errorf(dfs.Unavailable, op, w.c.Address, "the client uses cluster %v, but the worker belongs to "+
-			"cluster %v: restart the client if its cluster was replaced, or run 'forebay admin doctor'", caller.ID, ours.ID)
+			"cluster %v: restart the client if its cluster was replaced, or run 'forebay admin doctor'",
+			caller.ID, ours.ID)
 	}
 	return dfs.Errorf(dfs.Unavailable, op, w.c.Address, "the client uses cluster %v, but the worker belongs to %v: "+
 		"retry when both have reached the restored masters", caller, ours)
@@ -128,7 +130,8 @@ func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
 	return nil
 }
 
-// join durably binds the worker to the leader's cluster, before it serves a request of that cluster.
+// join durably binds the worker to the leader's cluster, before it serves a request of that
+// cluster.
 func (w *Worker) join(leader *proto.IdentifyResponse) error {
 	old, cluster := w.Cluster(), rpc.ClusterFromProto(leader.Cluster)
 	if cluster == old {

@@ -18,7 +18,8 @@ func (w *Worker) commandLoop() {
 			return
 		}
 		if err := w.execute(c); err != nil && w.ctx.Err() == nil {
-			w.log.Warn("a command from the master failed", "command", c.Action.String(), "inode", c.Inode, "version", c.Version, "error", err)
+			w.log.Warn("a command from the master failed", "command", c.Action.String(), "inode", c.Inode, "version",
+				c.Version, "error", err)
 		}
 	}
 }
@@ -43,7 +44,8 @@ func (w *Worker) execute(c *proto.WorkerCommand) error {
 	case proto.WorkerCommand_REFRESH_MOUNTS:
 		return w.group.Go(w.ctx, "refresh-mounts", func() error { w.refreshMounts(); return nil })
 	default:
-		return dfs.Errorf(dfs.UnsupportedFeature, "do command", c.Action.String(), "the master is newer than this worker: upgrade it")
+		return dfs.Errorf(dfs.UnsupportedFeature, "do command", c.Action.String(),
+			"the master is newer than this worker: upgrade it")
 	}
 	return nil
 }

@@ -35,7 +35,8 @@ func loadIdentity(h host.Host, dir string) (id dfs.WorkerID, lock io.Closer, err
 	_ = syncDir(fs, fs.PathDir(dir))
 	lock, err = fs.Lock(fs.PathJoin(dir, lockFile))
 	if err != nil {
-		return "", nil, dfs.Errorf(dfs.Unavailable, op, dir, "the directory is in use (%v): stop the other worker, or give this one a directory of its own", err)
+		return "", nil, dfs.Errorf(dfs.Unavailable, op, dir,
+			"the directory is in use (%v): stop the other worker, or give this one a directory of its own", err)
 	}
 	id, err = readID(fs, fs.PathJoin(dir, idFile))
 	if errors.Is(err, os.ErrNotExist) {
@@ -61,8 +62,9 @@ func readID(fs vfs.FS, path string) (dfs.WorkerID, error) {
 	text, err := io.ReadAll(io.LimitReader(f, 256))
 	id := strings.TrimSpace(string(text))
 	if err == nil && !strings.HasPrefix(id, "worker-") {
-		err = dfs.Errorf(dfs.Corrupted, "start worker", path, "the file contains %q, which is not a worker ID: copy the ID from a tier's "+
-			"tier.id into it, or empty this directory and the tiers to start as a new worker", id)
+		err = dfs.Errorf(dfs.Corrupted, "start worker", path,
+			"the file contains %q, which is not a worker ID: copy the ID from a tier's "+
+				"tier.id into it, or empty this directory and the tiers to start as a new worker", id)
 	}
 	return dfs.WorkerID(id), err
 }

@@ -118,7 +118,8 @@ func (c *mountCache) refresh(mounts []*proto.Mount) (dropped []ufs.Store) {
 	defer c.mu.Unlock()
 	for id, m := range c.stores {
 		if now := current[id]; now == nil || !sameStore(now, m.mount) {
-			c.log.Info("closing an under store because its mount was removed or changed", "mount", m.mount.Path, "uri", m.mount.Uri)
+			c.log.Info("closing an under store because its mount was removed or changed", "mount", m.mount.Path,
+				"uri", m.mount.Uri)
 			dropped = append(dropped, m.store)
 			delete(c.stores, id)
 		}

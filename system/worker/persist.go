@@ -44,7 +44,10 @@ type persister struct {
 }
 
 func newPersister(w *Worker) *persister {
-	return &persister{w: w, slots: host.NewSemaphore(w.h, int64(w.c.PersistConcurrency)*persistBatch), running: map[dfs.FileVersion]bool{}}
+	return &persister{
+		w: w, slots: host.NewSemaphore(w.h, int64(w.c.PersistConcurrency)*persistBatch),
+		running: map[dfs.FileVersion]bool{},
+	}
 }
 
 // start begins to persist a file in the background. It never blocks, because the command loop calls
@@ -60,7 +63,9 @@ func (p *persister) start(c *proto.WorkerCommand) {
 	switch {
 	case again:
 	case full:
-		p.report(c, dfs.Errorf(dfs.ResourceExhausted, "persist", c.UfsPath, "%d files are already queued on this worker: use another worker or retry later", maxPersistQueue))
+		p.report(c,
+			dfs.Errorf(dfs.ResourceExhausted, "persist", c.UfsPath,
+				"%d files are already queued on this worker: use another worker or retry later", maxPersistQueue))
 	default:
 		_ = p.w.group.Go(p.w.ctx, "persist", func() error {
 			p.run(c)
@@ -102,8 +107,9 @@ func (p *persister) report(c *proto.WorkerCommand, err error) {
 	if len(p.results) >= maxPendingResults {
 		p.results = p.results[1:]
 	}
-	p.results = append(p.results, &proto.PersistResult{Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath,
-		Staged: c.Staged, Error: rpc.ErrorToProto(err)})
+	p.results = append(p.results,
+		&proto.PersistResult{Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath,
+			Staged: c.Staged, Error: rpc.ErrorToProto(err)})
 }
 
 // takeResults removes and returns up to limit of the oldest results, in order. The report loop
@@ -125,7 +131,9 @@ func (p *persister) takeResults(limit int) []*proto.PersistResult {
 // unchanged.
 func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) error {
 	if !ufs.IsStaged(c.Staged) {
-		return dfs.Errorf(dfs.InvalidArgument, "persist", c.UfsPath, "the master sent %q, which is not a staging path: check that master and worker run compatible versions", c.Staged)
+		return dfs.Errorf(dfs.InvalidArgument, "persist", c.UfsPath,
+			"the master sent %q, which is not a staging path: check that master and worker run compatible versions",
+			c.Staged)
 	}
 	store, err := w.mounts.get(ctx, dfs.MountID(c.MountId))
 	if err != nil {
@@ -137,7 +145,10 @@ func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) error 
 		return dfs.Wrap(err, "persist", c.UfsPath)
 	}
 	defer out.Abort()
-	ref := &proto.FileRef{Inode: c.Inode, Version: c.Version, Length: c.Length, BlockSize: c.BlockSize, MountId: c.MountId, UfsPath: c.UfsPath}
+	ref := &proto.FileRef{
+		Inode: c.Inode, Version: c.Version, Length: c.Length, BlockSize: c.BlockSize, MountId: c.MountId,
+		UfsPath: c.UfsPath,
+	}
 	for offset := int64(0); offset < c.Length; {
 		n, err := w.copyBlock(ctx, out, ref, offset)
 		if err != nil {
@@ -151,9 +162,12 @@ func (w *Worker) persistFile(ctx context.Context, c *proto.WorkerCommand) error 
 
 // copyBlock copies from offset to the end of its block and returns the number of bytes written. It
 // reads from the local cache as far as possible and the rest from another worker.
-func (w *Worker) copyBlock(ctx context.Context, out ufs.Writer, ref *proto.FileRef, offset int64) (written int64, err error) {
+func (w *Worker) copyBlock(
+	ctx context.Context, out ufs.Writer, ref *proto.FileRef, offset int64,
+) (written int64, err error) {
 	if ref.BlockSize <= 0 {
-		return 0, dfs.Errorf(dfs.InvalidArgument, "persist", ref.UfsPath, "invalid block size %d in the command", ref.BlockSize)
+		return 0, dfs.Errorf(dfs.InvalidArgument, "persist", ref.UfsPath, "invalid block size %d in the command",
+			ref.BlockSize)
 	}
 	length := min((offset/ref.BlockSize+1)*ref.BlockSize, ref.Length) - offset
 	q := fetch.Request{File: ref, Offset: offset, Length: length, CachedOnly: true}
@@ -171,9 +185,12 @@ func (w *Worker) copyBlock(ctx context.Context, out ufs.Writer, ref *proto.FileR
 
 // copyRemote copies the rest of a block, after the first done bytes, from another worker. Without
 // Config.ReadRemote it returns DataLost, which includes the error of the local read.
-func (w *Worker) copyRemote(ctx context.Context, out io.Writer, ref *proto.FileRef, offset, done, length int64, local error) (int64, error) {
+func (w *Worker) copyRemote(
+	ctx context.Context, out io.Writer, ref *proto.FileRef, offset, done, length int64, local error,
+) (int64, error) {
 	if w.c.ReadRemote == nil {
-		return done, dfs.Errorf(dfs.DataLost, "persist", ref.UfsPath, "block %d: not on this worker (%s)", offset/ref.BlockSize, dfs.DetailOf(local))
+		return done, dfs.Errorf(dfs.DataLost, "persist", ref.UfsPath, "block %d: not on this worker (%s)",
+			offset/ref.BlockSize, dfs.DetailOf(local))
 	}
 	body, err := w.c.ReadRemote(ctx, ref, offset+done, length-done)
 	if err != nil {
@@ -182,7 +199,8 @@ func (w *Worker) copyRemote(ctx context.Context, out io.Writer, ref *proto.FileR
 	defer func() { _ = body.Close() }()
 	n, err := io.Copy(out, io.LimitReader(body, length-done))
 	if err == nil && done+n < length {
-		err = dfs.Errorf(dfs.Unavailable, "persist", ref.UfsPath, "block %d: another worker returned %d of %d bytes: try again", offset/ref.BlockSize, n, length-done)
+		err = dfs.Errorf(dfs.Unavailable, "persist", ref.UfsPath,
+			"block %d: another worker returned %d of %d bytes: try again", offset/ref.BlockSize, n, length-done)
 	}
 	return done + n, err
 }

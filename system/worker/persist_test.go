@@ -21,8 +21,10 @@ import (
 var staged = ufs.Staged("1")
 
 func persistCommand(r *proto.FileRef) *proto.WorkerCommand {
-	return &proto.WorkerCommand{Action: proto.WorkerCommand_PERSIST, Inode: r.Inode, Version: r.Version, MountId: r.MountId,
-		UfsPath: r.UfsPath, Length: r.Length, BlockSize: r.BlockSize, Staged: staged}
+	return &proto.WorkerCommand{
+		Action: proto.WorkerCommand_PERSIST, Inode: r.Inode, Version: r.Version, MountId: r.MountId,
+		UfsPath: r.UfsPath, Length: r.Length, BlockSize: r.BlockSize, Staged: staged,
+	}
 }
 
 // failingStore fails one step of a write to the under store.
@@ -73,14 +75,18 @@ func TestPersistFailures(t *testing.T) {
 		{"commit", "commit", nil, nil, dfs.UnderStore},
 		{"no such mount", "", func(c *proto.WorkerCommand) { c.MountId = 9 }, nil, dfs.NotFound},
 		{"no block size", "", func(c *proto.WorkerCommand) { c.BlockSize = 0 }, nil, dfs.InvalidArgument},
-		{"path outside the under store", "", func(c *proto.WorkerCommand) { c.Staged = "../x" }, nil, dfs.InvalidArgument},
+		{"path outside the under store", "", func(c *proto.WorkerCommand) {
+			c.Staged = "../x"
+		}, nil, dfs.InvalidArgument},
 		{"missing blocks", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib }, nil, dfs.DataLost},
 		{"remote worker is down", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib },
 			func(int64, int64) (io.ReadCloser, error) {
 				return nil, dfs.Errorf(dfs.Unavailable, "read", "", "away")
 			}, dfs.Unavailable},
 		{"short remote read", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib },
-			func(int64, int64) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader([]byte("abc"))), nil }, dfs.Unavailable},
+			func(int64, int64) (io.ReadCloser, error) {
+				return io.NopCloser(bytes.NewReader([]byte("abc"))), nil
+			}, dfs.Unavailable},
 		{"remote read fails midway", "", func(c *proto.WorkerCommand) { c.Length += 2 * mib },
 			func(int64, int64) (io.ReadCloser, error) {
 				return io.NopCloser(io.MultiReader(bytes.NewReader([]byte("abc")), failingReader{})), nil
@@ -90,9 +96,13 @@ func TestPersistFailures(t *testing.T) {
 			f := setup(t, 1)
 			f.stop()
 			f.start(func(c *worker.Config) {
-				c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) { return failingStore{f.under, test.step}, nil }
+				c.OpenUFS = func(context.Context, *proto.Mount) (ufs.Store, error) {
+					return failingStore{f.under, test.step}, nil
+				}
 				if test.remote != nil {
-					c.ReadRemote = func(_ context.Context, _ *proto.FileRef, offset, length int64) (io.ReadCloser, error) {
+					c.ReadRemote = func(
+						_ context.Context, _ *proto.FileRef, offset, length int64,
+					) (io.ReadCloser, error) {
 						return test.remote(offset, length)
 					}
 				}
@@ -119,7 +129,8 @@ func TestPersistFailures(t *testing.T) {
 			}
 			m.enqueue(persistCommand(r))
 			f.wait("the second result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 2 })
-			if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(1).Error != nil || !bytes.Equal(got, content(1, r.Length)) {
+			if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(1).Error != nil ||
+				!bytes.Equal(got, content(1, r.Length)) {
 				t.Errorf("second command: %v, %d bytes", m.result(1), len(got))
 			}
 		})
@@ -137,14 +148,17 @@ func TestPersistContinuesBlockRemotely(t *testing.T) {
 			return io.NopCloser(bytes.NewReader(want[offset : offset+length])), nil
 		}
 	})
-	page := &blockstore.Ref{File: dfs.FileVersion{Inode: 1, Version: r.Version}, Length: r.Length, BlockSize: r.BlockSize, Persisted: true}
+	page := &blockstore.Ref{
+		File: dfs.FileVersion{Inode: 1, Version: r.Version}, Length: r.Length, BlockSize: r.BlockSize, Persisted: true,
+	}
 	if !f.w.Store().Fill(t.Context(), page, 0, want[:mib]) {
 		t.Fatal("the first page was not cached")
 	}
 	m := f.masters[0]
 	m.enqueue(persistCommand(r))
 	f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
-	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(0).Error != nil || !bytes.Equal(got, want) {
+	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(0).Error != nil ||
+		!bytes.Equal(got, want) {
 		t.Errorf("%v: the object has %d bytes, which differ from the file's", m.result(0), len(got))
 	}
 }
@@ -159,8 +173,10 @@ func TestCommands(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	f.wait("the registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > 0 })
-	for i, action := range []proto.WorkerCommand_Action{proto.WorkerCommand_FREE, proto.WorkerCommand_PIN, proto.WorkerCommand_UNPIN,
-		proto.WorkerCommand_SET_PERSISTED, 77} {
+	for i, action := range []proto.WorkerCommand_Action{
+		proto.WorkerCommand_FREE, proto.WorkerCommand_PIN, proto.WorkerCommand_UNPIN,
+		proto.WorkerCommand_SET_PERSISTED, 77,
+	} {
 		inode := uint64(100 + i)
 		f.write(ref(inode, 1000), 0, 1000)
 		m.enqueue(&proto.WorkerCommand{Action: action, Inode: inode, Version: 1})

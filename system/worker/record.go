@@ -42,8 +42,9 @@ func readRecord(fs vfs.FS, dir, name string, value any) error {
 	path := fs.PathJoin(dir, name)
 	data, err := readSmallFile(fs, path)
 	if err == nil && !decodeRecord(data, value) {
-		return dfs.Errorf(dfs.Corrupted, "read", path, "the file is damaged, so the owner of the data in this directory "+
-			"is unknown: check the disk, and empty the directory")
+		return dfs.Errorf(dfs.Corrupted, "read", path,
+			"the file is damaged, so the owner of the data in this directory "+
+				"is unknown: check the disk, and empty the directory")
 	}
 	return err
 }

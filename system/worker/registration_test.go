@@ -14,7 +14,9 @@ type lateInventory struct {
 	addBlock bool
 }
 
-func (l *lateInventory) ListBlocks(from blockstore.Cursor, limit int) (batch []blockstore.CachedFile, next blockstore.Cursor, more bool) {
+func (l *lateInventory) ListBlocks(
+	from blockstore.Cursor, limit int,
+) (batch []blockstore.CachedFile, next blockstore.Cursor, more bool) {
 	batch, next, more = l.Inventory.ListBlocks(from, limit)
 	l.addBlock = !more
 	return batch, next, more

@@ -97,7 +97,8 @@ func (w *Worker) logOutcome(err error, failures int) int {
 	case err == nil || w.ctx.Err() != nil:
 		return 0
 	case failures%100 == 0:
-		w.log.Warn("cannot send the block report to any master; still serving cached data", "masters", w.c.Masters, "error", err)
+		w.log.Warn("cannot send the block report to any master; still serving cached data", "masters",
+			w.c.Masters, "error", err)
 	}
 	return failures + 1
 }
@@ -148,7 +149,9 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 
 // exchange sends one registration message, receives the response and queues its commands. If Send
 // returns io.EOF, Recv returns the reason.
-func (w *Worker) exchange(ctx context.Context, stream proto.Blocks_RegisterClient, message *proto.RegisterRequest) (*proto.RegisterResponse, error) {
+func (w *Worker) exchange(
+	ctx context.Context, stream proto.Blocks_RegisterClient, message *proto.RegisterRequest,
+) (*proto.RegisterResponse, error) {
 	if err := stream.Send(message); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
@@ -165,7 +168,8 @@ func (w *Worker) exchange(ctx context.Context, stream proto.Blocks_RegisterClien
 // may or may not have applied the changes, so unsent and the lease are kept for a retry.
 func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) {
 	if len(unsent.added) == 0 && len(unsent.removed) == 0 {
-		unsent.writesStopped = w.data.WritesStopped() // Read this first, so that the changes include every finished write.
+		// Read this first, so that the changes include every finished write.
+		unsent.writesStopped = w.data.WritesStopped()
 		added, removed, overflow := w.inventory.TakeChanges()
 		if overflow {
 			return 0, nil
@@ -175,8 +179,11 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	if len(unsent.results) == 0 {
 		unsent.results = w.persist.takeResults(maxResults)
 	}
-	request := &proto.HeartbeatRequest{Worker: string(w.id), Lease: lease, Tiers: w.store.Tiers(), Persisted: unsent.results, AckedSequence: unsent.ackedSequence,
-		HotFiles: w.data.TakeHotFiles()} // only a hint, so not resent after a failure
+	request := &proto.HeartbeatRequest{
+		Worker: string(w.id), Lease: lease, Tiers: w.store.Tiers(), Persisted: unsent.results,
+		AckedSequence: unsent.ackedSequence,
+		HotFiles:      w.data.TakeHotFiles(),
+	} // only a hint, so not resent after a failure
 	request.Started = w.started.UnixNano()
 	request.Accessed, request.AccessesLost = w.data.Accesses().Next(maxAccessed)
 	var restAdded, restRemoved []*proto.CachedFile
@@ -199,9 +206,13 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	}
 	w.data.SetDecommissioning(response.Decommissioning)
 	w.recordPosition(response.Position)
-	*unsent = pendingReport{added: restAdded, removed: restRemoved, interval: time.Duration(response.NextNs), ackedSequence: response.Sequence, writesStopped: unsent.writesStopped}
+	*unsent = pendingReport{
+		added: restAdded, removed: restRemoved, interval: time.Duration(response.NextNs),
+		ackedSequence: response.Sequence, writesStopped: unsent.writesStopped,
+	}
 	// If the leader accepted no accesses it is overloaded, so do not send the rest early.
-	unsent.moreAccesses = w.data.Accesses().Taken(int(response.AccessesTaken), request.AccessesLost) && response.AccessesTaken > 0
+	unsent.moreAccesses = w.data.Accesses().Taken(int(response.AccessesTaken), request.AccessesLost) &&
+		response.AccessesTaken > 0
 	unsent.moreCommands = len(response.Commands) >= fullCommandBatch
 	w.enqueueCommands(w.ctx, response.Commands)
 	return lease, nil
@@ -225,8 +236,10 @@ func filesToProto(held []blockstore.CachedFile) []*proto.CachedFile {
 	for _, f := range held {
 		for blocks := f.Blocks; len(blocks) > 0; {
 			n := min(len(blocks), batchBlocks)
-			files = append(files, &proto.CachedFile{Inode: uint64(f.File.Inode), Version: f.File.Version, Blocks: blocks[:n], Unpersisted: f.Unpersisted,
-				Pinned: f.Pinned})
+			files = append(files, &proto.CachedFile{
+				Inode: uint64(f.File.Inode), Version: f.File.Version, Blocks: blocks[:n], Unpersisted: f.Unpersisted,
+				Pinned: f.Pinned,
+			})
 			blocks = blocks[n:]
 		}
 	}

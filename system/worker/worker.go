@@ -172,7 +172,8 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	c.Data.Store, c.Data.Fetcher, c.Data.Mount, c.Data.Logger = w.store, w.fetcher, w.mounts.get, w.log
 	if disk, ok := h.(host.SharedDisk); ok {
 		if w.fdServer, err = disk.NewFDServer(); err != nil {
-			w.log.Warn("cannot pass file descriptors; local clients without access to the tiers will not use short-circuit reads", "error", err)
+			w.log.Warn("cannot pass file descriptors; local clients without access to the tiers will not use "+
+				"short-circuit reads", "error", err)
 		}
 	}
 	c.Data.FDServer = w.fdServer
@@ -231,5 +232,8 @@ func (w *Worker) Stop(ctx context.Context) error {
 
 // info returns the description that the worker registers with.
 func (w *Worker) info() *proto.WorkerInfo {
-	return &proto.WorkerInfo{Id: string(w.id), Address: w.c.Address, Tiers: w.store.Tiers(), Started: w.started.UnixNano(), Version: w.c.Version}
+	return &proto.WorkerInfo{
+		Id: string(w.id), Address: w.c.Address, Tiers: w.store.Tiers(), Started: w.started.UnixNano(),
+		Version: w.c.Version,
+	}
 }

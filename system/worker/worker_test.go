@@ -139,7 +139,9 @@ func (m *master) Heartbeat(ctx context.Context, q *proto.HeartbeatRequest) (*pro
 		m.commands, m.sent = m.commands[m.sent:], 0
 	}
 	m.sequence, m.sent = m.sequence+1, len(m.commands)
-	return &proto.HeartbeatResponse{Commands: m.commands, Sequence: m.sequence, Decommissioning: m.decommissioning, AccessesTaken: int32(taken)}, nil
+	return &proto.HeartbeatResponse{
+		Commands: m.commands, Sequence: m.sequence, Decommissioning: m.decommissioning, AccessesTaken: int32(taken),
+	}, nil
 }
 
 func (m *master) Mounts(ctx context.Context, q *proto.MountsRequest) (*proto.MountsResponse, error) {
@@ -225,9 +227,12 @@ func (f *fixture) start(change func(*worker.Config)) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	c := worker.Config{Host: f.h, Dir: "/state", Address: server.Addr(), HeartbeatInterval: 10 * time.Millisecond, MountRefresh: 20 * time.Millisecond,
-		Tiers: []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 64 * mib}}, Version: "test",
-		Store: blockstore.Config{ScrubBytesPerSecond: -1, MaxChanges: 50}}
+	c := worker.Config{
+		Host: f.h, Dir: "/state", Address: server.Addr(), HeartbeatInterval: 10 * time.Millisecond,
+		MountRefresh: 20 * time.Millisecond,
+		Tiers:        []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 64 * mib}}, Version: "test",
+		Store: blockstore.Config{ScrubBytesPerSecond: -1, MaxChanges: 50},
+	}
 	for _, m := range f.masters {
 		c.Masters = append(c.Masters, m.address)
 	}
@@ -309,7 +314,8 @@ func TestAccessedFiles(t *testing.T) {
 		m.with(func() { m.accessCapacity, had, want = room, m.beats, min(len(m.accessed)+room, 3) })
 		f.wait("the next heartbeats", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > had+3 })
 		m.with(func() {
-			if len(m.accessed) != want || want == 3 && (m.accessed[0].Inode != 1 || m.accessed[2].Inode != 3 || m.accessed[2].UfsPath != "f3") {
+			if len(m.accessed) != want ||
+				want == 3 && (m.accessed[0].Inode != 1 || m.accessed[2].Inode != 3 || m.accessed[2].UfsPath != "f3") {
 				t.Errorf("with capacity %d the leader received %v", room, m.accessed)
 			}
 		})
@@ -340,7 +346,10 @@ func TestFileLifecycle(t *testing.T) {
 		}
 	}
 	f.wait("the blocks' report", holds(3, true))
-	m.enqueue(&proto.WorkerCommand{Action: proto.WorkerCommand_PERSIST, Inode: 1, Version: 1, MountId: 1, UfsPath: r.UfsPath, Length: r.Length, BlockSize: r.BlockSize, Mode: 0o640, Staged: staged})
+	m.enqueue(&proto.WorkerCommand{
+		Action: proto.WorkerCommand_PERSIST, Inode: 1, Version: 1, MountId: 1, UfsPath: r.UfsPath, Length: r.Length,
+		BlockSize: r.BlockSize, Mode: 0o640, Staged: staged,
+	})
 	f.wait("the persist result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
 	e, err := f.under.Stat(t.Context(), staged)
 	if err != nil || m.result(0).Error != nil || m.result(0).Staged != staged || e.Mode != 0o640 {
@@ -393,7 +402,11 @@ func TestFailover(t *testing.T) {
 		t.Errorf("%d files were sent before the master's first response", n)
 	}
 	f.masters[1].with(func() { f.masters[1].lease = 77 }) // Invalidate the worker's lease.
-	f.wait("a new registration", func() bool { f.masters[1].mu.Lock(); defer f.masters[1].mu.Unlock(); return f.masters[1].lease == 78 })
+	f.wait("a new registration", func() bool {
+		f.masters[1].mu.Lock()
+		defer f.masters[1].mu.Unlock()
+		return f.masters[1].lease == 78
+	})
 }
 
 // TestOverflow checks that the worker registers again when its change set overflows.
@@ -410,7 +423,11 @@ func TestOverflow(t *testing.T) {
 		f.write(ref(inode, 1000), 0, 1000)
 	}
 	m.with(func() { m.leader = "" })
-	f.wait("everything to be known", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.held) == 61 && m.lease >= 2 })
+	f.wait("everything to be known", func() bool {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return len(m.held) == 61 && m.lease >= 2
+	})
 }
 
 // TestPersistRemoteBlocks checks persisting a file of which this worker has one of three blocks.
@@ -418,7 +435,10 @@ func TestPersistRemoteBlocks(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	r := ref(4, 6*mib)
-	command := &proto.WorkerCommand{Action: proto.WorkerCommand_PERSIST, Inode: 4, Version: 1, MountId: 1, UfsPath: r.UfsPath, Length: r.Length, BlockSize: r.BlockSize, Staged: staged}
+	command := &proto.WorkerCommand{
+		Action: proto.WorkerCommand_PERSIST, Inode: 4, Version: 1, MountId: 1, UfsPath: r.UfsPath, Length: r.Length,
+		BlockSize: r.BlockSize, Staged: staged,
+	}
 	f.write(r, 2*mib, 4*mib)
 	m.enqueue(command)
 	f.wait("the failure", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 1 })
@@ -440,7 +460,8 @@ func TestPersistRemoteBlocks(t *testing.T) {
 	f.wait("the second registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.lease == 2 })
 	m.enqueue(command)
 	f.wait("the result", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return len(m.results) == 2 })
-	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(1).Error != nil || !bytes.Equal(got, content(4, r.Length)) {
+	if got := ufstest.Get(t.Context(), t, f.under, staged, 0, 1<<40); m.result(1).Error != nil ||
+		!bytes.Equal(got, content(4, r.Length)) {
 		t.Errorf("%v, %d bytes", m.result(1), len(got))
 	}
 	if strings.Join(remote, " ") != "0+2 4+2" {
@@ -472,7 +493,10 @@ func TestMounts(t *testing.T) {
 	m.with(func() { m.mounts = nil })
 	other := ref(10, mib)
 	other.Persisted = true
-	f.wait("the mount to be gone", func() bool { _, err := f.read(other); return err != nil && strings.Contains(err.Error(), "unmounted") })
+	f.wait("the mount to be gone", func() bool {
+		_, err := f.read(other)
+		return err != nil && strings.Contains(err.Error(), "unmounted")
+	})
 	f.stop()
 	f.mu.Lock()
 	defer f.mu.Unlock()

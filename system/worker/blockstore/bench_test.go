@@ -34,7 +34,11 @@ func BenchmarkFillSmall(b *testing.B) {
 	b.SetBytes(int64(len(data)))
 	for b.Loop() {
 		inode++
-		s.Fill(b.Context(), &blockstore.Ref{File: dfs.FileVersion{Inode: inode, Version: 1}, Length: int64(len(data)), BlockSize: 64 << 20, Persisted: true}, 0, data)
+		s.Fill(b.Context(),
+			&blockstore.Ref{
+				File: dfs.FileVersion{Inode: inode, Version: 1}, Length: int64(len(data)),
+				BlockSize: 64 << 20, Persisted: true,
+			}, 0, data)
 	}
 	b.ReportMetric(float64(s.Counters.FillsRefused.Load())/float64(b.N), "refused/op")
 }

@@ -71,7 +71,8 @@ func (r *Ref) geometry() geometry { return geometry{r.BlockSize, r.Length} }
 // Check returns InvalidArgument if the reference, which comes from the network, is malformed.
 func (r *Ref) Check(op string) error {
 	if r.File.Inode == 0 || !r.geometry().valid() {
-		return dfs.Errorf(dfs.InvalidArgument, op, r.describe(), "invalid file reference with block size %d and length %d: stat the file again", r.BlockSize, r.Length)
+		return dfs.Errorf(dfs.InvalidArgument, op, r.describe(),
+			"invalid file reference with block size %d and length %d: stat the file again", r.BlockSize, r.Length)
 	}
 	return nil
 }

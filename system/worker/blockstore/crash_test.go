@@ -63,7 +63,10 @@ func TestCrashAtEveryOperation(t *testing.T) {
 			if n++; n == at {
 				expected = maps.Clone(acknowledged)
 				for _, percent := range []int{0, 40, 100} {
-					crashed = append(crashed, memory.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rand.New(rand.NewPCG(uint64(at), 6))}))
+					crashed = append(crashed,
+						memory.CrashClone(vfs.CrashCloneCfg{
+							UnsyncedDataPercent: percent, RNG: rand.New(rand.NewPCG(uint64(at), 6)),
+						}))
 				}
 			}
 			return nil
@@ -130,9 +133,11 @@ func TestDamageAnywhere(t *testing.T) {
 			hit := strings.Contains(victim, pairName(inode))
 			n := readable(t, s, ref(inode, smallLength, smallBlock))
 			if !hit && (n != 2 || result.BadPages != 0) || int64(n) != result.Pages-result.BadPages {
-				t.Errorf("seed %d: after damaging %s, file %d has %d readable pages; Check returned %+v", seed, victim, inode, n, result)
+				t.Errorf("seed %d: after damaging %s, file %d has %d readable pages; Check returned %+v",
+					seed, victim, inode, n, result)
 			}
-			if n := fill(t, s, ref(inode, smallLength, smallBlock), 0, smallLength); n != 2 || readable(t, s, ref(inode, smallLength, smallBlock)) != 2 {
+			if n := fill(t, s, ref(inode, smallLength, smallBlock), 0, smallLength); n != 2 ||
+				readable(t, s, ref(inode, smallLength, smallBlock)) != 2 {
 				t.Errorf("seed %d: file %d cannot be filled again: %d pages", seed, inode, n)
 			}
 		}

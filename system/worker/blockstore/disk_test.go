@@ -132,7 +132,8 @@ func TestOneBadFile(t *testing.T) {
 	disk.set(failing(syscall.EIO, pairName(2), errorfs.OpFileReadAt))
 	p := make([]byte, mib)
 	for range 3 * tier.MaxBadFiles {
-		if _, hit, err := s.Read(t.Context(), owned, 0, p); hit || !dfs.IsKind(err, dfs.Unavailable) || !strings.Contains(err.Error(), pairName(2)) {
+		if _, hit, err := s.Read(t.Context(), owned, 0, p); hit || !dfs.IsKind(err, dfs.Unavailable) ||
+			!strings.Contains(err.Error(), pairName(2)) {
 			t.Fatalf("read of an unpersisted page: hit %v, %v", hit, err)
 		}
 	}
@@ -243,7 +244,8 @@ func TestFullDisk(t *testing.T) {
 			if n := fill(t, s, ref(inode, mib, mib), 0, mib); n != 0 {
 				t.Errorf("%d pages stored on a full disk", n)
 			}
-			if _, err := write(t, s, ref(100+inode, mib, mib), false); !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), "lower the capacity") {
+			if _, err := write(t, s, ref(100+inode, mib, mib), false); !dfs.IsKind(err, dfs.NoSpace) ||
+				!strings.Contains(err.Error(), "lower the capacity") {
 				t.Fatalf("a write to a full disk: %v", err)
 			}
 		}
@@ -286,7 +288,8 @@ func TestRecoverBesideBadFile(t *testing.T) {
 		var disk faultyDisk
 		disk.set(func(op errorfs.Op) error {
 			for _, inode := range bad {
-				if err := failing(syscall.EIO, pairName(inode), errorfs.OpFileReadAt)(op); err != nil && strings.HasSuffix(op.Path, ".meta") {
+				if err := failing(syscall.EIO, pairName(inode), errorfs.OpFileReadAt)(op); err != nil &&
+					strings.HasSuffix(op.Path, ".meta") {
 					return err
 				}
 			}
@@ -452,13 +455,15 @@ func TestMisread(t *testing.T) {
 			crc, hit, err := s.Read(t.Context(), r, at-50, p)
 			disk.set(nil)
 			if wrong < 3 {
-				if want := content(1, at-50, 100); !hit || err != nil || string(p) != string(want) || crc != crc32.Checksum(want, crc32.MakeTable(crc32.Castagnoli)) {
+				if want := content(1, at-50, 100); !hit || err != nil || string(p) != string(want) ||
+					crc != crc32.Checksum(want, crc32.MakeTable(crc32.Castagnoli)) {
 					t.Errorf("persisted %v, %d corrupt reads: hit %v, %v", persisted, wrong, hit, err)
 				}
 				continue
 			}
 			if hit || dfs.IsKind(err, dfs.Corrupted) == persisted || s.Counters.BadPages.Load() != 1 {
-				t.Errorf("persisted %v, %d corrupt reads: hit %v, %v, %d bad pages", persisted, wrong, hit, err, s.Counters.BadPages.Load())
+				t.Errorf("persisted %v, %d corrupt reads: hit %v, %v, %d bad pages",
+					persisted, wrong, hit, err, s.Counters.BadPages.Load())
 			}
 			break
 		}

@@ -3,7 +3,7 @@ package blockstore
 import (
 	"context"
 
-	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // Fill caches one page that was read from the under store and reports whether the page is now
@@ -26,21 +26,21 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 		return true // already cached
 	}
 	checksums := checksumPage(data)
-	err := s.writePage(ctx, x, g, page, data, &checksums)
-	s.mu.Lock()
+	err := s.disk.writePage(ctx, x, g, page, data, &checksums)
+	s.index.mu.Lock()
 	if err != nil || x.block.dead || x.block.has(page) {
 		x.block.used -= diskUsage(int64(len(data)))
 		s.tiers[x.block.tier].Release(diskUsage(int64(len(data))))
 	} else {
-		s.installPage(x.file, x.block, page, &checksums, int64(len(data)))
+		s.index.installPage(x.file, x.block, page, &checksums, int64(len(data)))
 		s.Counters.Filled.Add(1)
 	}
 	empty := err != nil && x.block.pages == 0 && x.block.refs == 1 && !x.block.dead && x.file.busy[index] == nil
 	if empty {
-		s.dropBlock(x.file, x.block)
+		s.index.dropBlock(x.file, x.block)
 	}
-	s.mu.Unlock()
-	s.releaseBlock(x.file, x.block)
+	s.index.mu.Unlock()
+	s.disk.releaseBlock(x.file, x.block)
 	return err == nil
 }
 
@@ -50,98 +50,69 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 //
 // The caller must release the block, and must undo the reservation and the increase of block.used
 // unless it installs the page.
-func (s *Store) prepareFill(ctx context.Context, ref *Ref, index uint32, page int, bytes int64) (x blockHandle, ok bool) {
+func (s *Store) prepareFill(
+	ctx context.Context, ref *Ref, index uint32, page int, bytes int64,
+) (x blockHandle, ok bool) {
 	for attempt := range 2 {
-		s.mu.Lock()
-		f := s.acquireFile(ref, true)
+		s.index.mu.Lock()
+		f := s.index.acquireFile(ref, true)
 		if f == nil {
-			s.mu.Unlock()
+			s.index.mu.Unlock()
 			return x, false
 		}
 		b := f.blocks.get(index)
 		switch {
 		case f.busy[index] != nil:
-			s.releaseFile(f)
-			s.mu.Unlock()
+			s.index.releaseFile(f)
+			s.index.mu.Unlock()
 			return x, false
 		case b != nil && b.has(page):
-			s.releaseFile(f)
-			s.mu.Unlock()
+			s.index.releaseFile(f)
+			s.index.mu.Unlock()
 			return x, true
 		}
-		tierIndex, reserved := s.reserve(b, bytes)
+		tierIndex, reserved := s.space.reserve(b, bytes)
 		if reserved {
 			if b == nil {
-				b = s.newBlock(f, index, tierIndex)
+				b = s.index.newBlock(f, index, tierIndex)
 				f.blocks.put(b)
 			}
 			b.refs++
 			b.used += bytes
 		}
-		s.releaseFile(f)
-		s.mu.Unlock()
+		s.index.releaseFile(f)
+		s.index.mu.Unlock()
 		if reserved {
 			return blockHandle{f, b}, true
 		}
-		if attempt > 0 || !s.waitForSpace(ctx, tierIndex, bytes, s.config.FillWait) {
+		if attempt > 0 || !s.space.waitForSpace(ctx, tierIndex, bytes, s.config.FillWait) {
 			break
 		}
 	}
 	return x, false
 }
 
-// installPage makes a page visible and charges it to the eviction policy. The caller must hold mu
-// and have reserved the page's space.
-func (s *Store) installPage(f *file, b *block, page int, checksums *pageChecksums, pageBytes int64) {
-	b.set(f.geometry, page, checksums, pageBytes)
-	s.policies[b.tier].Add(b.id(f), diskUsage(pageBytes))
-	if s.isComplete(f, b) {
-		s.recordChange(f, b.index, true)
+// WriteBack flushes a range within one block to disk and drops it from the page cache (see
+// disk.WriteBacker). It is advisory and does not count as an access. It skips unpersisted files,
+// because the kernel reports a write error only once and Commit's sync must receive it.
+func (s *Store) WriteBack(ctx context.Context, ref *Ref, offset, length int64) {
+	index, _ := ref.geometry().locate(offset)
+	s.index.mu.Lock()
+	f, found := s.index.files.get(ref.File)
+	if !found || !f.persisted || f.busy[index] != nil || f.blocks.get(index) == nil {
+		s.index.mu.Unlock()
+		return
 	}
-}
-
-// isComplete reports whether all pages of the block are cached. It returns false while the file's
-// length is unknown. The caller must hold mu.
-func (s *Store) isComplete(f *file, b *block) bool {
-	n := f.geometry.pagesIn(b.index)
-	return n > 0 && b.pages >= n
-}
-
-// writePage writes a page's data and then its record. The caller must hold a reference to the
-// block. It does not sync: after a crash, a record without its data fails verification and the page
-// is fetched again.
-func (s *Store) writePage(ctx context.Context, x blockHandle, g geometry, page int, data []byte, checksums *pageChecksums) error {
-	b, err := s.acquirePair(ctx, x.file, x.block.tier)
+	block := f.blocks.get(index)
+	block.refs++
+	s.index.mu.Unlock()
+	defer s.disk.releaseBlock(f, block)
+	b, err := s.disk.acquirePair(ctx, f, block.tier)
 	if err != nil {
-		return err
+		return
 	}
-	defer s.releasePair(b)
-	start, _ := g.span(x.block.index, page)
-	if err := s.writeData(b, start, data); err != nil {
-		return err
+	defer s.disk.releasePair(b)
+	if data, ok := b.data.(disk.WriteBacker); ok {
+		_ = data.WriteBack(offset, length) // Lost data fails verification and is fetched again.
 	}
-	return s.writeRecord(b, g.recordOffset(x.block.index, page), start, int64(len(data)), checksums)
-}
-
-// writeData writes a page's data to an open pair. It fails if the data file is in passthrough,
-// because a FUSE mount may have adopted the file.
-func (s *Store) writeData(b *filePair, start int64, data []byte) error {
-	free, end := b.lockForWrite()
-	if !free {
-		return dfs.Errorf(dfs.Unavailable, "write page", s.pairPath(b.tier, b.file.id)+dataSuffix, "a FUSE mount on this machine is using the file for passthrough: use another worker")
-	}
-	defer end()
-	if _, err := b.data.WriteAt(data, start); err != nil {
-		return s.diskError(b.tier, err, "write page", s.pairPath(b.tier, b.file.id)+dataSuffix)
-	}
-	return nil
-}
-
-// writeRecord writes the record of the page [start, start+length) at offset at of the meta file.
-func (s *Store) writeRecord(b *filePair, at, start, length int64, checksums *pageChecksums) error {
-	r := encodeRecord(b.file.id, start, length, checksums)
-	if _, err := b.meta.WriteAt(r[:], at); err != nil {
-		return s.diskError(b.tier, err, "write page", s.pairPath(b.tier, b.file.id)+metaSuffix)
-	}
-	return nil
 }

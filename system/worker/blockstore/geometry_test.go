@@ -20,7 +20,9 @@ import (
 // distinct record offsets that do not depend on the file's length.
 func TestPagesTileTheFile(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 4))
-	for _, blockSize := range []int64{1, 1000, chunkBytes, dfs.PageSizeBytes, dfs.PageSizeBytes + 1, 1_500_000, 3*dfs.PageSizeBytes - 1, 64 << 20} {
+	for _, blockSize := range []int64{
+		1, 1000, chunkBytes, dfs.PageSizeBytes, dfs.PageSizeBytes + 1, 1_500_000, 3*dfs.PageSizeBytes - 1, 64 << 20,
+	} {
 		for range 20 {
 			g := geometry{blockSize, 1 + random.Int64N(min(50*blockSize, 100<<20))}
 			longer := geometry{blockSize, g.length + random.Int64N(1<<30)}
@@ -29,7 +31,8 @@ func TestPagesTileTheFile(t *testing.T) {
 				block, page := g.locate(at)
 				start, end := g.span(block, page)
 				blockStart, blockEnd := g.blockSpan(block)
-				if start != at || end <= start || end-start > dfs.PageSizeBytes || start < blockStart || end > blockEnd {
+				if start != at || end <= start || end-start > dfs.PageSizeBytes ||
+					start < blockStart || end > blockEnd {
 					t.Fatalf("%+v: page %d of block %d, [%d,%d), does not start at %d", g, page, block, start, end, at)
 				}
 				if b, p := g.locate(end - 1); b != block || p != page {
@@ -37,7 +40,8 @@ func TestPagesTileTheFile(t *testing.T) {
 				}
 				next := g.recordOffset(block, page)
 				if next <= record || (next-recordsStart)%recordBytes != 0 || next != longer.recordOffset(block, page) {
-					t.Fatalf("%+v: the record of page %d/%d is at %d, the one before at %d", g, block, page, next, record)
+					t.Fatalf("%+v: the record of page %d/%d is at %d, the one before at %d",
+						g, block, page, next, record)
 				}
 				record = next
 				pages[block]++
@@ -45,7 +49,8 @@ func TestPagesTileTheFile(t *testing.T) {
 			}
 			for block, n := range pages {
 				if g.pagesIn(block) != n || n > g.pagesPerBlock() {
-					t.Fatalf("%+v: block %d has %d pages, it says %d of %d", g, block, n, g.pagesIn(block), g.pagesPerBlock())
+					t.Fatalf("%+v: block %d has %d pages, it says %d of %d",
+						g, block, n, g.pagesIn(block), g.pagesPerBlock())
 				}
 			}
 		}
@@ -55,7 +60,10 @@ func TestPagesTileTheFile(t *testing.T) {
 // TestGeometryLimits checks that invalid geometries are rejected and that the largest valid ones do
 // not overflow.
 func TestGeometryLimits(t *testing.T) {
-	for _, g := range []geometry{{0, 1}, {-1, 1}, {math.MinInt64, 0}, {maxBlockBytes + 1, 0}, {1, -1}, {1, math.MaxUint32 + 1}, {1 << 30, maxFileBytes + 1}, {1 << 20, math.MaxInt64}} {
+	for _, g := range []geometry{
+		{0, 1}, {-1, 1}, {math.MinInt64, 0}, {maxBlockBytes + 1, 0}, {1, -1}, {1, math.MaxUint32 + 1},
+		{1 << 30, maxFileBytes + 1}, {1 << 20, math.MaxInt64},
+	} {
 		if g.valid() {
 			t.Errorf("%+v is taken", g)
 		}
@@ -111,8 +119,10 @@ func TestBlockAgainstMap(t *testing.T) {
 			start, end := g.span(index, page)
 			stored := b.pageInfo(g, page)
 			chunks := int(end-start+chunkBytes-1) / chunkBytes
-			if stored.start != start || stored.end != end || len(stored.checksums) < chunks || !slices.Equal(stored.checksums[:chunks], checksums[:chunks]) {
-				t.Fatalf("seed %d: page %d is [%d,%d) with %d sums, want [%d,%d) with %d", seed, page, stored.start, stored.end, len(stored.checksums), start, end, chunks)
+			if stored.start != start || stored.end != end || len(stored.checksums) < chunks ||
+				!slices.Equal(stored.checksums[:chunks], checksums[:chunks]) {
+				t.Fatalf("seed %d: page %d is [%d,%d) with %d sums, want [%d,%d) with %d",
+					seed, page, stored.start, stored.end, len(stored.checksums), start, end, chunks)
 			}
 		}
 		if _, end := b.span(g, pages-1); b.writtenEnd < end {
@@ -187,7 +197,7 @@ func TestErasureIsSynced(t *testing.T) {
 		fs := &syncCountingFS{FS: vfs.NewMem(), below: "/SSD"}
 		s := openStore(t, fs, 64<<20, 64<<20)
 		ref := smallRef(1, 8*dfs.PageSizeBytes)
-		if !s.Fill(t.Context(), ref, 0, pages(1)) || !s.evictOne(0) || s.TierOf(ref, 0) != 1 {
+		if !s.Fill(t.Context(), ref, 0, pages(1)) || !s.space.evictOne(0) || s.TierOf(ref, 0) != 1 {
 			t.Fatalf("block 0 lies on tier %d, want it on the lower one", s.TierOf(ref, 0))
 		}
 		before := fs.count.Load()

@@ -1,10 +1,33 @@
 package blockstore
 
 import (
+	"context"
+	"math"
+	"sync"
+
 	"github.com/tidwall/btree"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/worker/eviction"
+	"github.com/forebay/forebay/system/worker/tier"
 )
+
+// memIndex is the in-memory state of a store. It does no I/O.
+type memIndex struct {
+	h      host.Host
+	config *Config
+	tiers  []*tier.Tier
+
+	// mu guards the fields below, everything reachable from them, and the mutable fields of diskIO
+	// and spaceManager.
+	mu          sync.Mutex
+	files       fileTree
+	policies    []eviction.Policy[dfs.BlockID] // by tier
+	changes     changeSet                      // since the last call of TakeChanges
+	passthrough map[*filePair]int64            // sizes of the pairs that may be in passthrough
+	spaceFreed  host.Event                     // set and replaced whenever a busy marker is cleared
+}
 
 // fileTree orders files by inode and then by version, so all versions of an inode are adjacent. It
 // is guarded by the index's mu.
@@ -76,3 +99,358 @@ func (s *blockSet) remove(index uint32) {
 }
 
 func (s *blockSet) empty() bool { return s.first == nil && len(s.rest) == 0 }
+
+// acquireFile returns the file of ref with a new reference, adding it to the index if create is
+// true. It returns nil if the file is absent, if the block size differs from the cached one, or if
+// create is true and the length conflicts with cached data. Without create the length is never
+// changed, because a reader's reference may be stale or forged. The caller must hold mu.
+func (ix *memIndex) acquireFile(ref *Ref, create bool) *file {
+	f, ok := ix.files.get(ref.File)
+	if !ok {
+		if !create {
+			return nil
+		}
+		f = &file{
+			id: ref.File, geometry: geometry{blockSize: ref.BlockSize}, persisted: ref.Persisted, pinned: ref.Pinned,
+			pairs: make([]*filePair, len(ix.tiers)),
+		}
+		ix.files.put(f)
+	}
+	if f.geometry.blockSize != ref.BlockSize {
+		return nil
+	}
+	if create && !ix.updateLength(f, ref.Length) {
+		ix.removeIfUnused(f)
+		return nil
+	}
+	if ref.Pinned && !f.pinned {
+		f.pinned = true
+		ix.recordAllBlocks(f) // If the reference is stale, the master will send UNPIN.
+	}
+	if ref.Persisted && !f.persisted {
+		f.persisted = true
+		ix.recordAllBlocks(f)
+	}
+	f.refs++
+	return f
+}
+
+// updateLength sets f's length and reports whether it is consistent with the cached data. The known
+// length may be a lower bound, because a writer may send only some blocks, so it can grow until a
+// short page marks the end. If growth makes the last block incomplete, the block is reported as
+// removed. The caller must hold mu.
+func (ix *memIndex) updateLength(f *file, length int64) bool {
+	old := f.geometry.length
+	if length == old || length == 0 {
+		return true
+	}
+	if f.blocks.empty() && len(f.busy) == 0 {
+		f.geometry.length = length
+		return true
+	}
+	if length < old || old == 0 {
+		f.geometry.length = max(old, length)
+		return length > old
+	}
+	index, page := f.geometry.locate(old - 1)
+	b := f.blocks.get(index)
+	_, full := geometry{f.geometry.blockSize, math.MaxInt64}.span(index, page)
+	if b != nil && b.end == old && old < full {
+		return false
+	}
+	was := b != nil && ix.isComplete(f, b)
+	f.geometry.length = length
+	if was && !ix.isComplete(f, b) {
+		ix.recordChange(f, index, false)
+	}
+	return true
+}
+
+// releaseFile undoes acquireFile and removes the file from the index if it is unused. The caller
+// must hold mu.
+func (ix *memIndex) releaseFile(f *file) {
+	f.refs--
+	ix.removeIfUnused(f)
+}
+
+// removeIfUnused removes a file from the index if it has no references, blocks, busy markers or
+// referenced pairs. The caller must hold mu.
+//
+// It panics if the index has another file with the same ID. The two would have separate locks, and
+// one could unlink the pair that the other has just created.
+func (ix *memIndex) removeIfUnused(f *file) {
+	if f.refs > 0 || !f.blocks.empty() || len(f.busy) > 0 {
+		return
+	}
+	for _, b := range f.pairs {
+		if b != nil && b.refs > 0 {
+			return
+		}
+	}
+	if now, _ := ix.files.get(f.id); now != f {
+		panic("blockstore: a file was removed from the index while in use")
+	}
+	ix.files.remove(f)
+}
+
+// fileLock is a per-file mutex. It is allocated on demand, because only a few of millions of files
+// are locked at a time.
+type fileLock struct {
+	*host.Mutex
+	users int // holder and waiters; guarded by the index's mu
+}
+
+// lockFile acquires file.lock, or returns ctx.Err(). The caller must not hold mu.
+func (ix *memIndex) lockFile(ctx context.Context, f *file) error {
+	ix.mu.Lock()
+	if f.lock == nil {
+		f.lock = &fileLock{Mutex: host.NewMutex(ix.h)}
+	}
+	l := f.lock
+	l.users++
+	ix.mu.Unlock()
+	err := l.Lock(ctx)
+	if err != nil {
+		ix.unrefLock(f)
+	}
+	return err
+}
+
+// unlockFile releases file.lock. The caller must not hold mu. Another goroutine may allocate a new
+// lock before the old one is unlocked, which is safe because the old one has no waiters.
+func (ix *memIndex) unlockFile(f *file) { ix.unrefLock(f).Unlock() }
+
+// unrefLock removes a user from f's lock and returns the lock. The last user detaches it from the
+// file.
+func (ix *memIndex) unrefLock(f *file) *fileLock {
+	ix.mu.Lock()
+	defer ix.mu.Unlock()
+	l := f.lock
+	if l.users--; l.users == 0 {
+		f.lock = nil
+	}
+	return l
+}
+
+// unlinkBlock removes a block from the index and marks it dead. Its data and its space reservation
+// remain until freeBlockSpace. It does nothing if the block was already unlinked. The caller must
+// hold mu.
+func (ix *memIndex) unlinkBlock(f *file, b *block) {
+	if f.blocks.get(b.index) != b {
+		return
+	}
+	if ix.isComplete(f, b) {
+		ix.recordChange(f, b.index, false)
+	}
+	f.blocks.remove(b.index)
+	ix.policies[b.tier].Remove(b.id(f))
+	b.dead = true
+}
+
+// dropBlock unlinks a block and marks it busy until reclaimBlock. It reports whether the block is
+// unreferenced. If so, the caller must call reclaimBlock after releasing mu; otherwise the last
+// releaseBlock does. The caller must hold mu, and the block must not be busy.
+func (ix *memIndex) dropBlock(f *file, b *block) (idle bool) {
+	ix.unlinkBlock(f, b)
+	f.markBusy(b.index, &busyMarker{done: ix.h.NewEvent()})
+	return b.refs == 0
+}
+
+// clearBusy ends exclusive work on a block and wakes the goroutines waiting for it.
+func (ix *memIndex) clearBusy(f *file, index uint32) {
+	ix.mu.Lock()
+	end := ix.clearBusyLocked(f, index)
+	ix.mu.Unlock()
+	end()
+}
+
+// clearBusyLocked is clearBusy for callers that hold mu. The caller must call wake after releasing
+// mu. It always signals spaceFreed, because a spurious wakeup is cheap and a missed one makes a
+// writer time out.
+func (ix *memIndex) clearBusyLocked(f *file, index uint32) (wake func()) {
+	w, freed := f.busy[index], ix.spaceFreed
+	delete(f.busy, index)
+	ix.removeIfUnused(f)
+	ix.spaceFreed = ix.h.NewEvent()
+	return func() {
+		if w != nil {
+			w.done.Set()
+		}
+		freed.Set()
+	}
+}
+
+// newBlock returns an empty block on a tier and adds its reference to the pair. The caller must
+// hold mu.
+func (ix *memIndex) newBlock(f *file, index uint32, tierIndex int) *block {
+	ix.pairFor(f, tierIndex).refs++
+	return &block{index: index, tier: tierIndex}
+}
+
+// pairFor returns the in-memory state of a pair, creating it if needed. The caller must hold mu.
+func (ix *memIndex) pairFor(f *file, tierIndex int) *filePair {
+	if f.pairs[tierIndex] == nil {
+		f.pairs[tierIndex] = &filePair{file: f, tier: tierIndex}
+	}
+	return f.pairs[tierIndex]
+}
+
+// currentHeader returns a header with f's current state. The caller must hold mu.
+func (ix *memIndex) currentHeader(f *file) header {
+	return header{id: f.id, geometry: f.geometry, persisted: f.persisted, pinned: f.pinned}
+}
+
+// evictable reports whether a block is persisted and is not pinned, busy, being read or in
+// passthrough. The caller must hold mu.
+func (ix *memIndex) evictable(key dfs.BlockID) bool {
+	f, ok := ix.files.get(key.File)
+	if !ok || f.pinned || !f.persisted || f.busy[key.Index] != nil {
+		return false
+	}
+	b := f.blocks.get(key.Index)
+	return b != nil && b.refs == 0 && f.pairs[b.tier].passthroughGrants == 0
+}
+
+// slowTierBlock returns the block at offset if it is cached on a tier other than the fastest. The
+// caller must hold mu.
+func (ix *memIndex) slowTierBlock(ref *Ref, offset int64) blockHandle {
+	index, _ := ref.geometry().locate(offset)
+	if f, ok := ix.files.get(ref.File); ok && f.geometry.blockSize == ref.BlockSize {
+		if b := f.blocks.get(index); b != nil && b.tier > 0 {
+			return blockHandle{f, b}
+		}
+	}
+	return blockHandle{}
+}
+
+// nextFile returns the first file after id and the indexes of its blocks, or nil.
+func (ix *memIndex) nextFile(id dfs.FileVersion) (next *file, indexes []uint32) {
+	ix.mu.Lock()
+	defer ix.mu.Unlock()
+	ix.files.ascend(id, func(f *file) bool {
+		if f.id != id {
+			next, indexes = f, f.indexes()
+		}
+		return next == nil
+	})
+	return next, indexes
+}
+
+// versions returns the given version of an inode, or all cached versions in ascending order if
+// version is 0. The caller must hold mu.
+func (ix *memIndex) versions(inode dfs.InodeID, version uint32) (files []*file) {
+	ix.files.ascend(dfs.FileVersion{Inode: inode, Version: version}, func(f *file) bool {
+		if f.id.Inode != inode || (version != 0 && f.id.Version != version) {
+			return false
+		}
+		files = append(files, f)
+		return true
+	})
+	return files
+}
+
+// retainPair prevents a pair from being removed until unretainPair, even if all its blocks are
+// dropped. It also references the file, so that no second file with the same ID and a separate lock
+// can recreate the pair while unretainPair removes it. The caller must hold mu.
+func (ix *memIndex) retainPair(f *file, b *filePair) {
+	f.refs++
+	b.refs++
+}
+
+// installPage makes a page visible and charges it to the eviction policy. The caller must hold mu
+// and have reserved the page's space.
+func (ix *memIndex) installPage(f *file, b *block, page int, checksums *pageChecksums, pageBytes int64) {
+	b.set(f.geometry, page, checksums, pageBytes)
+	ix.policies[b.tier].Add(b.id(f), diskUsage(pageBytes))
+	if ix.isComplete(f, b) {
+		ix.recordChange(f, b.index, true)
+	}
+}
+
+// isComplete reports whether all pages of the block are cached. It returns false while the file's
+// length is unknown. The caller must hold mu.
+func (ix *memIndex) isComplete(f *file, b *block) bool {
+	n := f.geometry.pagesIn(b.index)
+	return n > 0 && b.pages >= n
+}
+
+// passthroughTier returns the tier that holds all blocks of a persisted file version. ok is false
+// if there is none. The caller must hold mu.
+func (ix *memIndex) passthroughTier(ref *Ref) (tierIndex int, ok bool) {
+	f, found := ix.files.get(ref.File)
+	if !found || !f.persisted || f.geometry != ref.geometry() || ref.Length == 0 || len(f.busy) > 0 {
+		return 0, false
+	}
+	last, _ := f.geometry.locate(ref.Length - 1)
+	for index := range last + 1 {
+		b := f.blocks.get(index)
+		if b == nil || !ix.isComplete(f, b) || b.tier != f.blocks.get(0).tier {
+			return 0, false
+		}
+	}
+	return f.blocks.get(0).tier, true
+}
+
+// passthroughUsage returns the bytes of a tier that may be in passthrough. The caller must hold mu.
+func (ix *memIndex) passthroughUsage(tierIndex int) (bytes int64) {
+	for b, n := range ix.passthrough {
+		if b.tier == tierIndex {
+			bytes += n
+		}
+	}
+	return bytes
+}
+
+// clearPage removes a page from a block and releases its space. It does nothing if the block is
+// dead. The caller must hold mu.
+func (ix *memIndex) clearPage(f *file, b *block, page int) {
+	if b.dead || !b.has(page) {
+		return
+	}
+	if ix.isComplete(f, b) {
+		ix.recordChange(f, b.index, false)
+	}
+	start, end := b.span(f.geometry, page)
+	b.clear(f.geometry, page)
+	b.used -= diskUsage(end - start)
+	ix.tiers[b.tier].Release(diskUsage(end - start))
+	ix.policies[b.tier].Add(b.id(f), -diskUsage(end-start))
+}
+
+// changeSet holds the blocks that became complete (true) or incomplete (false) since the last
+// report. Beyond Config.MaxChanges it discards them and sets overflow.
+type changeSet struct {
+	blocks   map[dfs.BlockID]bool
+	overflow bool
+}
+
+func (c *changeSet) reset() { *c = changeSet{blocks: map[dfs.BlockID]bool{}} }
+
+// recordChange records a block's new state for the next report, replacing any earlier change. The
+// caller must hold mu.
+func (ix *memIndex) recordChange(f *file, index uint32, added bool) {
+	if ix.changes.overflow {
+		return
+	}
+	ix.changes.blocks[dfs.BlockID{File: f.id, Index: index}] = added
+	if len(ix.changes.blocks) > ix.config.MaxChanges {
+		ix.changes = changeSet{overflow: true}
+	}
+}
+
+// recordAllBlocks reports all complete blocks of a file again after its flags have changed. The
+// caller must hold mu.
+func (ix *memIndex) recordAllBlocks(f *file) {
+	for _, index := range f.indexes() {
+		if ix.isComplete(f, f.blocks.get(index)) {
+			ix.recordChange(f, index, true)
+		}
+	}
+}
+
+// allFiles returns a snapshot of the list of files. The caller must hold mu.
+func (ix *memIndex) allFiles() []*file {
+	files := make([]*file, 0, ix.files.len())
+	ix.files.ascend(dfs.FileVersion{}, func(f *file) bool { files = append(files, f); return true })
+	return files
+}

@@ -35,7 +35,9 @@ func TestBlockSetIsAMap(t *testing.T) {
 // TestFileTreeOrder checks that files are ordered by inode and version, and that lookups do not
 // allocate.
 func TestFileTreeOrder(t *testing.T) {
-	ids := []dfs.FileVersion{{Inode: 1, Version: 9}, {Inode: 2, Version: 1}, {Inode: 2, Version: 2}, {Inode: 3, Version: 1}}
+	ids := []dfs.FileVersion{
+		{Inode: 1, Version: 9}, {Inode: 2, Version: 1}, {Inode: 2, Version: 2}, {Inode: 3, Version: 1},
+	}
 	tree := newFileTree()
 	for _, id := range slices.Backward(ids) {
 		tree.put(&file{id: id})

@@ -197,7 +197,9 @@ func decodeHeader(b []byte) (h header, ok bool) {
 		return h, false
 	}
 	h.sequence = binary.LittleEndian.Uint64(b[8:])
-	h.id = dfs.FileVersion{Inode: dfs.InodeID(binary.LittleEndian.Uint64(b[16:])), Version: binary.LittleEndian.Uint32(b[24:])}
+	h.id = dfs.FileVersion{
+		Inode: dfs.InodeID(binary.LittleEndian.Uint64(b[16:])), Version: binary.LittleEndian.Uint32(b[24:]),
+	}
 	h.persisted, h.pinned = b[28]&1 != 0, b[28]&2 != 0
 	h.geometry.blockSize = int64(binary.LittleEndian.Uint64(b[32:]))
 	h.geometry.length = int64(binary.LittleEndian.Uint64(b[40:]))

@@ -8,7 +8,9 @@ import (
 
 // FuzzHeader checks that every header that decodes has a valid geometry and round-trips.
 func FuzzHeader(f *testing.F) {
-	h := header{sequence: 3, id: dfs.FileVersion{Inode: 5, Version: 2}, geometry: geometry{64 << 20, 1 << 40}, persisted: true}
+	h := header{
+		sequence: 3, id: dfs.FileVersion{Inode: 5, Version: 2}, geometry: geometry{64 << 20, 1 << 40}, persisted: true,
+	}
 	slots := make([]byte, recordsStart)
 	copy(slots[slotOffset(3):], h.encode())
 	h.sequence = 4

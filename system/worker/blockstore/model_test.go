@@ -298,7 +298,8 @@ func (m *model) restart(crash bool) {
 		}
 		if crash {
 			f.pins, f.ref.Pinned = map[int64]bool{}, false
-			if m.s.SetPinned(context.Background(), inode, 0, false) != nil || f.ref.Persisted && m.s.SetPersisted(context.Background(), inode, 0) != nil {
+			if m.s.SetPinned(context.Background(), inode, 0, false) != nil ||
+				f.ref.Persisted && m.s.SetPersisted(context.Background(), inode, 0) != nil {
 				m.fail("headers")
 			}
 		}
@@ -347,8 +348,11 @@ func TestModel(t *testing.T) {
 	}
 	for seed := range seeds {
 		for _, policy := range eviction.Names() {
-			m := &model{T: t, h: virtualNode{hosttest.NewVirtual(seed), vfs.NewCrashableMem()}, r: rand.New(rand.NewPCG(seed, 99)),
-				files: map[dfs.InodeID]*modelFile{}, config: tiers(1, 2)}
+			m := &model{
+				T: t, h: virtualNode{hosttest.NewVirtual(seed), vfs.NewCrashableMem()},
+				r:     rand.New(rand.NewPCG(seed, 99)),
+				files: map[dfs.InodeID]*modelFile{}, config: tiers(1, 2),
+			}
 			m.config.Policy = policy
 			err := m.h.Run(func() {
 				defer func() {
@@ -388,7 +392,8 @@ func TestConcurrentOperations(t *testing.T) {
 					s.Fill(bg, rf, start, content(rf.File.Inode, start, end-start))
 				case 3, 4:
 					p := make([]byte, end-start)
-					if _, hit, err := s.Read(bg, rf, start, p); err != nil || hit && !bytes.Equal(p, content(rf.File.Inode, start, end-start)) {
+					if _, hit, err := s.Read(bg, rf, start, p); err != nil ||
+						hit && !bytes.Equal(p, content(rf.File.Inode, start, end-start)) {
 						t.Errorf("read: %v, %v", hit, err)
 					}
 				case 5:

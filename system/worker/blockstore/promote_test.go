@@ -10,7 +10,9 @@ import (
 // TestMoveLimiter checks the rate over 100 seconds, including for blocks larger than one second's
 // allowance.
 func TestMoveLimiter(t *testing.T) {
-	for _, tt := range []struct{ rate, block, want int64 }{{10, 1, 1000}, {10, 10, 1000}, {10, 50, 1000}, {10, 4, 800}, {-1, 1, 0}} {
+	for _, tt := range []struct{ rate, block, want int64 }{
+		{10, 1, 1000}, {10, 10, 1000}, {10, 50, 1000}, {10, 4, 800}, {-1, 1, 0},
+	} {
 		var m moveLimiter
 		moved := int64(0)
 		for tick := range int64(1000) {
@@ -64,16 +66,16 @@ func onSlowTier(t *testing.T) (*Store, *Ref) {
 // limit, and is promoted once it can be.
 func TestPromotionDeferred(t *testing.T) {
 	for name, hold := range map[string]func(f *file, n int){
-		"being read":    func(f *file, n int) { f.blocks.get(0).refs = n },
-		"lent":          func(f *file, n int) { f.pairs[1].passthroughGrants = n },
-		"not persisted": func(f *file, n int) { f.persisted = n == 0 },
+		"being read":     func(f *file, n int) { f.blocks.get(0).refs = n },
+		"in passthrough": func(f *file, n int) { f.pairs[1].passthroughGrants = n },
+		"not persisted":  func(f *file, n int) { f.persisted = n == 0 },
 	} {
 		s, ref := onSlowTier(t)
 		f := s.fileOf(1)
-		set := func(n int) { s.mu.Lock(); defer s.mu.Unlock(); hold(f, n) }
+		set := func(n int) { s.index.mu.Lock(); defer s.index.mu.Unlock(); hold(f, n) }
 		set(1)
 		for range 5 {
-			if s.RecordRead(ref, 0, ref.Length) || s.Promote(ref, 0) || s.promoteLimiter.spent != 0 {
+			if s.RecordRead(ref, 0, ref.Length) || s.Promote(ref, 0) || s.space.promoteLimiter.spent != 0 {
 				t.Fatalf("%s: the block was promoted or charged", name)
 			}
 		}
@@ -106,13 +108,13 @@ func TestPromoteUnknownBlocks(t *testing.T) {
 // TestPromotionWithoutDemotion checks that disabling demotion does not disable promotion.
 func TestPromotionWithoutDemotion(t *testing.T) {
 	s, ref := onSlowTier(t)
-	s.mu.Lock()
+	s.index.mu.Lock()
 	s.config.DemoteBytesPerSecond = -1
-	s.mu.Unlock()
+	s.index.mu.Unlock()
 	if !s.Promote(ref, 0) {
 		t.Fatal("the block was not promoted")
 	}
-	if !s.evictOne(0) || s.Has(ref, 0) {
+	if !s.space.evictOne(0) || s.Has(ref, 0) {
 		t.Error("the victim was not dropped")
 	}
 }

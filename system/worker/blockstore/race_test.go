@@ -42,13 +42,16 @@ func openStore(t *testing.T, fs vfs.FS, capacities ...int64) *Store {
 func pages(n int) []byte { return make([]byte, n*dfs.PageSizeBytes) }
 
 func smallRef(inode dfs.InodeID, length int64) *Ref {
-	return &Ref{File: dfs.FileVersion{Inode: inode, Version: 1}, Length: length, BlockSize: 4 * dfs.PageSizeBytes, Persisted: true}
+	return &Ref{
+		File: dfs.FileVersion{Inode: inode, Version: 1}, Length: length,
+		BlockSize: 4 * dfs.PageSizeBytes, Persisted: true,
+	}
 }
 
 func (s *Store) fileOf(inode dfs.InodeID) *file {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	f, _ := s.files.get(dfs.FileVersion{Inode: inode, Version: 1})
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+	f, _ := s.index.files.get(dfs.FileVersion{Inode: inode, Version: 1})
 	return f
 }
 
@@ -66,13 +69,13 @@ func TestCancelledCommitKeepsTheTier(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := s.fileOf(1)
-		if err := s.lockFile(t.Context(), f); err != nil {
+		if err := s.index.lockFile(t.Context(), f); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		_, err = w.Commit(ctx, persisted)
 		cancel()
-		s.unlockFile(f)
+		s.index.unlockFile(f)
 		if !dfs.IsKind(err, dfs.DeadlineExceeded) {
 			t.Errorf("the commit: %v", err)
 		}
@@ -108,12 +111,12 @@ func TestFailedCommitDoesNotPersist(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := s.fileOf(1)
-	_ = s.lockFile(t.Context(), f)
+	_ = s.index.lockFile(t.Context(), f)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	err := write(ctx, 4*dfs.PageSizeBytes, true, func() { s.unlockFile(f) })
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	err := write(ctx, 4*dfs.PageSizeBytes, true, func() { s.index.unlockFile(f) })
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
 	if err == nil || f.persisted {
 		t.Errorf("commit: %v, persisted: %v", err, f.persisted)
 	}
@@ -126,12 +129,12 @@ func TestSpaceFreedBeforeWait(t *testing.T) {
 	if !s.tiers[0].Reserve(4 << 20) {
 		t.Fatal("cannot reserve space on an empty tier")
 	}
-	if _, ok := s.reserve(nil, 1<<20); ok {
+	if _, ok := s.space.reserve(nil, 1<<20); ok {
 		t.Fatal("reserved space on a full tier")
 	}
 	s.tiers[0].Release(2 << 20) // as another goroutine would
 	done := make(chan bool, 1)
-	go func() { done <- s.waitForSpace(t.Context(), 0, 1<<20, time.Minute) }()
+	go func() { done <- s.space.waitForSpace(t.Context(), 0, 1<<20, time.Minute) }()
 	select {
 	case ok := <-done:
 		if !ok {
@@ -160,7 +163,7 @@ func TestConcurrentUnrefPair(t *testing.T) {
 		}
 		wg.Wait()
 	}
-	if n := s.files.len(); n != 0 {
+	if n := s.index.files.len(); n != 0 {
 		t.Errorf("%d files in memory", n)
 	}
 	subs, _ := fs.List("/MEM")
@@ -216,7 +219,7 @@ func TestPinnedDuringDemotion(t *testing.T) {
 	fs.prefix = "/SSD"
 	fs.mu.Unlock()
 	done := make(chan bool)
-	go func() { done <- s.evictOne(0) }()
+	go func() { done <- s.space.evictOne(0) }()
 	<-fs.entered
 	if err := s.SetPinned(t.Context(), 1, 0, true); err != nil {
 		t.Error(err)
@@ -236,7 +239,8 @@ func TestMoveToFullDisk(t *testing.T) {
 	ref := smallRef(1, dfs.PageSizeBytes)
 	s.Fill(t.Context(), ref, 0, pages(1))
 	close(fs.proceed)
-	if !s.evictOne(0) || s.Has(ref, 0) || s.Counters.EvictedBlocks.Load() != 1 || s.Counters.DemotedBlocks.Load() != 0 {
+	if !s.space.evictOne(0) || s.Has(ref, 0) || s.Counters.EvictedBlocks.Load() != 1 ||
+		s.Counters.DemotedBlocks.Load() != 0 {
 		t.Error("the block was not dropped")
 	}
 	if a, b := s.tiers[0].Used(), s.tiers[1].Used(); a != 0 || b != 0 || s.tiers[1].Failed() != nil {
@@ -309,20 +313,20 @@ func TestRecoverDuplicates(t *testing.T) {
 	}
 	s := openStore(t, fs, 64<<20, 64<<20)
 	fillBoth(s)
-	s.mu.Lock()
-	f, _ := s.files.get(ref.File)
+	s.index.mu.Lock()
+	f, _ := s.index.files.get(ref.File)
 	b := f.blocks.get(1)
-	s.pairFor(f, 1).refs += 2 // as if blocks 0 and 1 were being moved
-	s.mu.Unlock()
+	s.index.pairFor(f, 1).refs += 2 // as if blocks 0 and 1 were being moved
+	s.index.mu.Unlock()
 	for _, b := range []*block{f.blocks.get(0), b} {
-		if err := s.copyBlock(t.Context(), blockHandle{f, b}, 1, true); err != nil {
+		if err := s.disk.copyBlock(t.Context(), blockHandle{f, b}, 1, true); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s.mu.Lock()
+	s.index.mu.Lock()
 	f.busy = map[uint32]*busyMarker{0: {done: s.h.NewEvent()}}
-	s.mu.Unlock()
-	s.eraseBlock(f, f.blocks.get(0), 0) // Only the move of block 0 finished.
+	s.index.mu.Unlock()
+	s.disk.eraseBlock(f, f.blocks.get(0), 0) // Only the move of block 0 finished.
 	s.Close()
 	again := openStore(t, fs, 64<<20, 64<<20)
 	if a, b := again.TierOf(ref, 0), again.TierOf(ref, 4*dfs.PageSizeBytes); a != 1 || b != 0 {
@@ -373,15 +377,15 @@ func TestUpdateLength(t *testing.T) {
 			}
 		}
 		s.TakeChanges()
-		s.mu.Lock()
-		f := s.acquireFile(smallRef(1, 0), true)
+		s.index.mu.Lock()
+		f := s.index.acquireFile(smallRef(1, 0), true)
 		if len(test.held) == 0 {
 			f.geometry.length = test.old
 		}
-		ok := s.updateLength(f, test.length)
+		ok := s.index.updateLength(f, test.length)
 		became := f.geometry.length
-		s.releaseFile(f)
-		s.mu.Unlock()
+		s.index.releaseFile(f)
+		s.index.mu.Unlock()
 		_, removed, _ := s.TakeChanges()
 		if ok != test.ok || became != test.becomes || (len(removed) > 0) != test.reported {
 			t.Errorf("%s: %v, length %d, removed %v", test.name, ok, became, removed)

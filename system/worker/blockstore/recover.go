@@ -23,12 +23,12 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 	t := s.tiers[tierIndex]
 	subs, err := t.FS().List(t.Dir())
 	if err != nil {
-		return s.fatalDiskError(tierIndex, err, "recover", t.Dir())
+		return s.disk.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
 	// The subdirectories are recorded as durable below, but a killed process may not have synced
 	// them.
 	if err := syncDir(t.FS(), t.Dir()); err != nil {
-		return s.fatalDiskError(tierIndex, err, "recover", t.Dir())
+		return s.disk.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
 	slices.Sort(subs)
 	for _, sub := range subs {
@@ -36,12 +36,12 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 			continue // not a subdirectory of the store
 		}
 		if number, err := strconv.ParseUint(sub, 16, 8); err == nil {
-			s.dirs[tierIndex].set(byte(number))
+			s.disk.dirs[tierIndex].set(byte(number))
 		}
 		dir := t.FS().PathJoin(t.Dir(), sub)
 		names, err := t.FS().List(dir)
 		if err != nil {
-			return s.fatalDiskError(tierIndex, err, "recover", dir)
+			return s.disk.fatalDiskError(tierIndex, err, "recover", dir)
 		}
 		slices.Sort(names)
 		for _, name := range names {
@@ -51,7 +51,7 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 			if err := s.recoverEntry(tierIndex, dir, name, names); err != nil {
 				// Skip an unreadable pair but leave it on disk. It may be the only copy of a file,
 				// and a later start may be able to read it.
-				err = s.diskError(tierIndex, err, "recover", t.FS().PathJoin(dir, name))
+				err = s.disk.diskError(tierIndex, err, "recover", t.FS().PathJoin(dir, name))
 				if !dfs.IsKind(err, dfs.Unavailable) || t.Failed() != nil {
 					return err
 				}
@@ -101,7 +101,7 @@ func (s *Store) recoverPair(tierIndex int, path string) (kept bool, err error) {
 		return false, err
 	}
 	h, ok := newestHeader(slots[:n])
-	if !ok || s.pairPath(tierIndex, h.id) != path {
+	if !ok || s.disk.pairPath(tierIndex, h.id) != path {
 		return false, nil
 	}
 	pages, err := s.readRecords(meta, h)
@@ -117,9 +117,9 @@ func (s *Store) recoverPair(tierIndex int, path string) (kept bool, err error) {
 
 // eraseDuplicates erases blocks that were also found on a faster tier.
 func (s *Store) eraseDuplicates(tierIndex int, id dfs.FileVersion, duplicates []*block) {
-	f, _ := s.files.get(id)
+	f, _ := s.index.files.get(id)
 	for _, b := range duplicates {
-		s.eraseBlock(f, b, tierIndex)
+		s.disk.eraseBlock(f, b, tierIndex)
 	}
 }
 
@@ -134,7 +134,7 @@ type recoveredPage struct {
 // readRecords returns the valid records of a pair. It ignores records beyond the file's length,
 // which belong to an earlier, longer write attempt.
 func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err error) {
-	room := make([]byte, recoveryReadBytes)
+	buffer := make([]byte, recoveryReadBytes)
 	perBlock := h.geometry.pagesPerBlock()
 	total := int64(0)
 	if h.geometry.length > 0 {
@@ -142,7 +142,7 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err
 		total = int64(block)*int64(perBlock) + int64(page) + 1
 	}
 	for first := int64(0); first < total; first += recoveryReadBytes / recordBytes {
-		n, err := meta.ReadAt(room, recordsStart+first*recordBytes)
+		n, err := meta.ReadAt(buffer, recordsStart+first*recordBytes)
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
@@ -152,7 +152,7 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err
 			start, end := h.geometry.span(p.block, p.page)
 			p.bytes = end - start
 			var whole bool
-			if p.checksums, whole = parseRecord(h.id, start, p.bytes, room[i*recordBytes:(i+1)*recordBytes]); whole {
+			if p.checksums, whole = parseRecord(h.id, start, p.bytes, buffer[i*recordBytes:(i+1)*recordBytes]); whole {
 				pages = append(pages, p)
 			}
 		}
@@ -170,13 +170,13 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err
 // Space is reserved even beyond the tier's capacity; the evictor corrects that later. A file is
 // unpersisted if any of its headers says so.
 func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (kept bool, duplicates []*block) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	f, ok := s.files.get(h.id)
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+	f, ok := s.index.files.get(h.id)
 	if !ok {
 		f = &file{id: h.id, geometry: h.geometry, persisted: h.persisted, pinned: h.pinned,
 			pairs: make([]*filePair, len(s.config.Tiers))}
-		s.files.put(f)
+		s.index.files.put(f)
 	}
 	f.geometry.length = max(f.geometry.length, h.geometry.length)
 	f.persisted = f.persisted && h.persisted
@@ -188,14 +188,14 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 			continue
 		}
 		if b == nil {
-			b = s.newBlock(f, p.block, tierIndex)
+			b = s.index.newBlock(f, p.block, tierIndex)
 			f.blocks.put(b)
 			s.Counters.RecoveredBlocks.Add(1)
 		}
 		b.set(f.geometry, p.page, &p.checksums, p.bytes)
 		b.used += diskUsage(p.bytes)
 		s.tiers[tierIndex].ForceReserve(diskUsage(p.bytes))
-		s.policies[tierIndex].Add(b.id(f), diskUsage(p.bytes))
+		s.index.policies[tierIndex].Add(b.id(f), diskUsage(p.bytes))
 		kept = true
 	}
 	return kept, duplicates

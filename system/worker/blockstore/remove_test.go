@@ -53,13 +53,13 @@ func TestFreedAtTheEndOfAMove(t *testing.T) {
 		t.Fatal("not filled")
 	}
 	done := make(chan bool)
-	go func() { done <- s.evictOne(0) }()
+	go func() { done <- s.space.evictOne(0) }()
 	<-fs.entered
 	s.Free(1, 0)
 	close(fs.proceed)
 	<-done
-	if a, b := s.tiers[0].Used(), s.tiers[1].Used(); a != 0 || b != 0 || fs.left() != 0 || s.files.len() != 0 {
-		t.Errorf("%d and %d bytes used, %d files on the disks, %d in memory", a, b, fs.left(), s.files.len())
+	if a, b := s.tiers[0].Used(), s.tiers[1].Used(); a != 0 || b != 0 || fs.left() != 0 || s.index.files.len() != 0 {
+		t.Errorf("%d and %d bytes used, %d files on the disks, %d in memory", a, b, fs.left(), s.index.files.len())
 	}
 }
 
@@ -73,12 +73,12 @@ func TestRecreateDuringRemoval(t *testing.T) {
 		t.Fatal("not filled")
 	}
 	f := s.fileOf(1)
-	s.mu.Lock()
-	s.retainPair(f, f.pairs[0]) // as updateFlags does
-	s.mu.Unlock()
+	s.index.mu.Lock()
+	s.index.retainPair(f, f.pairs[0]) // as updateFlags does
+	s.index.mu.Unlock()
 	s.Free(1, 0)
 	var wg sync.WaitGroup
-	wg.Go(func() { s.unretainPair(f, 0) })
+	wg.Go(func() { s.disk.unretainPair(f, 0) })
 	<-fs.entered
 	if s.Has(ref, 0) {
 		t.Error("held after Free")
@@ -129,14 +129,14 @@ func TestFreedAtTheEndOfACommit(t *testing.T) {
 	if err := w.Append(t.Context(), 0, pages(12)); err != nil {
 		t.Fatal(err)
 	}
-	s.mu.Lock()
-	s.spaceFreed = onSet{s.spaceFreed, func() { s.Free(1, 0) }}
-	s.mu.Unlock()
+	s.index.mu.Lock()
+	s.index.spaceFreed = onSet{s.index.spaceFreed, func() { s.Free(1, 0) }}
+	s.index.mu.Unlock()
 	if complete, err := w.Commit(t.Context(), true); err != nil || len(complete) != 3 {
 		t.Fatalf("%v complete, %v", complete, err)
 	}
 	w.Abort()
-	if used := s.tiers[0].Used(); used != 0 || fs.left() != 0 || s.files.len() != 0 {
-		t.Errorf("%d bytes used, %d files on the disk, %d in memory", used, fs.left(), s.files.len())
+	if used := s.tiers[0].Used(); used != 0 || fs.left() != 0 || s.index.files.len() != 0 {
+		t.Errorf("%d bytes used, %d files on the disk, %d in memory", used, fs.left(), s.index.files.len())
 	}
 }

@@ -108,7 +108,8 @@ func TestChangesAddUp(t *testing.T) {
 		if overflow {
 			overflows++
 			if len(added)+len(removed) > 0 {
-				t.Errorf("round %d: an overflow came with %d added and %d removed files", round, len(added), len(removed))
+				t.Errorf("round %d: an overflow came with %d added and %d removed files",
+					round, len(added), len(removed))
 			}
 			clear(known)
 			for _, b := range listAll(t, s, 1000) {

@@ -79,7 +79,6 @@ package blockstore
 import (
 	"context"
 	"log/slog"
-	"sync"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -90,83 +89,42 @@ import (
 
 // Store holds the cached pages of one worker. It is safe for concurrent use.
 type Store struct {
-	h           host.Host
-	config      Config
-	log         *slog.Logger
-	tiers       []*tier.Tier
-	ctx         context.Context // of its background tasks
-	cancel      context.CancelFunc
-	group       *host.Group
-	wakeEvictor *host.Queue[struct{}] // wakes the evictor
-
 	// Counters may be read at any time.
 	Counters Counters
 
-	mu             sync.Mutex
-	files          fileTree // by inode and version: ordered, so that reports and scrubs are
-	policies       []eviction.Policy[dfs.BlockID]
-	bytesWanted    []int64             // bytes that writers wait for, by tier
-	spaceFreed     host.Event          // set, and replaced, when something was evicted
-	open           []*filePair         // open pairs, for closing the least useful
-	hand           int                 // of the clock over open
-	dirs           []dirSet            // subdirectories that exist, by tier
-	changes        changeSet           // since the last report
-	demoteLimiter  moveLimiter         // what demotion has spent
-	promoteLimiter moveLimiter         // and promotion
-	passthrough    map[*filePair]int64 // bytes of pairs that may be lent
-	closed         bool
+	h      host.Host
+	config Config
+	log    *slog.Logger
+	tiers  []*tier.Tier
+
+	index *memIndex
+	disk  *diskIO
+	space *spaceManager
+
+	ctx    context.Context // canceled by Close
+	cancel context.CancelFunc
+	group  *host.Group // the evictor and the scrubber
 }
 
-// file is the state of one file version. It is guarded by the index's mu. It is in the index
-// exactly as long as it has references, blocks, busy markers or referenced pairs, so there is only
-// one file, and one lock, per ID.
-type file struct {
-	id        dfs.FileVersion
-	geometry  geometry
-	persisted bool
-	pinned    bool
-	refs      int32 // operations in progress
-	blocks    blockSet
-	busy      map[uint32]*busyMarker // by block index
-	pairs     []*filePair            // by tier
-	lock      *fileLock              // nil while not held or awaited
-}
-
-// busyMarker marks a block on which exclusive work is in progress.
-type busyMarker struct {
-	done    host.Event
-	writing bool // a client is writing the block; readers do not wait
-}
-
-// block tracks the cached pages of one block. It is guarded by the index's mu.
-type block struct {
-	index      uint32
-	dead       bool   // removed from the index but possibly not yet reclaimed
-	minute     uint8  // when hotness was last updated
-	hotness    uint16 // recent reads, counted only on slower tiers
-	tier       int
-	valid      []uint64 // bitmap of cached pages
-	checksums  []uint32 // chunksPerPage per page; fewer for a short last page
-	pages      int      // number of cached pages
-	end        int64    // file offset of the end of the last cached page, the only one that may be short
-	writtenEnd int64    // highest file offset ever written, up to which erasure must reach
-	used       int64    // bytes reserved on the tier
-	refs       int
-}
-
-// filePair is the data file and meta file of a file version on one tier. Its fields are guarded by
-// the index's mu, and its creation and removal by file.lock.
-type filePair struct {
-	file              *file
-	tier              int
-	data, meta        diskFile // nil when not open
-	users             int32    // operations using the open files
-	refs              int32    // blocks stored or being written here, plus retainPair calls
-	sequence          uint64   // sequence number of the newest header
-	recent            bool     // reference bit for trimOpenPairs
-	dropped           bool     // the files have been unlinked
-	exposed           bool     // clients may have the data file open
-	passthroughGrants int      // grants since the pair was last found not to be in passthrough
+// newStore returns a store whose tiers and eviction policies are still nil. The components share
+// the slice of tiers.
+func newStore(h host.Host, c Config) *Store {
+	n := len(c.Tiers)
+	s := &Store{h: h, config: c, log: c.Logger, tiers: make([]*tier.Tier, n), group: host.NewGroup(h, 0)}
+	s.ctx, s.cancel = h.WithCancel(context.Background())
+	s.index = &memIndex{
+		h: h, config: &s.config, tiers: s.tiers, files: newFileTree(),
+		policies: make([]eviction.Policy[dfs.BlockID], n), passthrough: map[*filePair]int64{}, spaceFreed: h.NewEvent(),
+	}
+	s.index.changes.reset()
+	s.disk = &diskIO{
+		h: h, config: &s.config, log: s.log, tiers: s.tiers, ctx: s.ctx, index: s.index, dirs: make([]dirSet, n),
+	}
+	s.space = &spaceManager{
+		h: h, config: &s.config, tiers: s.tiers, ctx: s.ctx, counters: &s.Counters, index: s.index, disk: s.disk,
+		wakeEvictor: host.NewQueue[struct{}](h, 1), bytesWanted: make([]int64, n),
+	}
+	return s
 }
 
 // Open recovers the contents of the tiers and starts the evictor and the scrubber. A tier with a
@@ -174,14 +132,12 @@ type filePair struct {
 func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 	c.setDefaults()
 	if len(c.Tiers) == 0 {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", "", "no tiers: configure at least one directory")
+		return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", "",
+			"no tiers: configure at least one directory")
 	}
-	s := &Store{h: h, config: c, log: c.Logger, group: host.NewGroup(h, 0), wakeEvictor: host.NewQueue[struct{}](h, 1),
-		spaceFreed: h.NewEvent(), passthrough: make(map[*filePair]int64), files: newFileTree()}
-	s.ctx, s.cancel = h.WithCancel(context.Background())
-	s.changes.reset()
+	s := newStore(h, c)
 	var failure error
-	for _, tc := range c.Tiers {
+	for i, tc := range c.Tiers {
 		t, err := tier.Open(h, tc)
 		if err != nil {
 			s.cancel()
@@ -190,34 +146,34 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 		policy := eviction.New[dfs.BlockID](c.Policy)
 		if policy == nil {
 			s.cancel()
-			return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", c.Policy, "unknown eviction policy: use one of %v", eviction.Names())
+			return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", c.Policy,
+				"unknown eviction policy: use one of %v", eviction.Names())
 		}
-		s.tiers, s.policies = append(s.tiers, t), append(s.policies, policy)
-		s.bytesWanted, s.dirs = append(s.bytesWanted, 0), append(s.dirs, dirSet{})
+		s.tiers[i], s.index.policies[i] = t, policy
 		switch err := s.attachTier(t); {
 		case dfs.IsKind(err, dfs.Conflict), dfs.IsKind(err, dfs.Corrupted):
 			s.cancel()
 			return nil, err
 		case err != nil:
 			failure = err
-			s.failTier(len(s.tiers)-1, err)
+			s.disk.failTier(i, err)
 			continue
 		}
-		if err := s.recoverTier(ctx, len(s.tiers)-1); err != nil {
+		if err := s.recoverTier(ctx, i); err != nil {
 			if ctx.Err() != nil {
 				s.cancel()
 				return nil, dfs.Wrap(ctx.Err(), "open block store", t.Dir())
 			}
 			failure = err
-			s.failTier(len(s.tiers)-1, err)
+			s.disk.failTier(i, err)
 		}
 	}
 	if !s.anyTierWorks() {
 		s.cancel()
 		return nil, failure
 	}
-	s.changes.reset() // The first report lists all blocks.
-	_ = s.group.Go(s.ctx, "evictor", func() error { s.evictLoop(); return nil })
+	s.index.changes.reset() // The first report lists all blocks.
+	_ = s.group.Go(s.ctx, "evictor", func() error { s.space.evictLoop(); return nil })
 	if c.ScrubBytesPerSecond > 0 {
 		_ = s.group.Go(s.ctx, "scrub", func() error { s.scrubLoop(); return nil })
 	}
@@ -239,14 +195,14 @@ func (s *Store) attachTier(t *tier.Tier) error {
 
 // FreeIf calls Free for every file version for which match returns true. match must not block.
 func (s *Store) FreeIf(match func(dfs.FileVersion) bool) {
-	s.mu.Lock()
+	s.index.mu.Lock()
 	var ids []dfs.FileVersion
-	for _, f := range s.allFiles() {
+	for _, f := range s.index.allFiles() {
 		if match(f.id) {
 			ids = append(ids, f.id)
 		}
 	}
-	s.mu.Unlock()
+	s.index.mu.Unlock()
 	for _, id := range ids {
 		s.Free(id.Inode, id.Version)
 	}
@@ -266,17 +222,17 @@ func (s *Store) anyTierWorks() bool {
 // nothing to flush, because acknowledged writes are already on disk.
 func (s *Store) Close() {
 	s.cancel()
-	s.wakeEvictor.Close()
+	s.space.wakeEvictor.Close()
 	_ = s.group.Wait(context.WithoutCancel(s.ctx))
-	s.mu.Lock()
-	s.closed = true
-	open := s.open
-	s.open = nil
+	s.index.mu.Lock()
+	s.disk.closed = true
+	open := s.disk.open
+	s.disk.open = nil
 	var idle []diskFile
 	for _, b := range open {
 		idle = append(idle, b.detachIfIdle()...)
 	}
-	s.mu.Unlock()
+	s.index.mu.Unlock()
 	closeAll(idle)
 }
 
@@ -287,4 +243,104 @@ func (s *Store) Tiers() []*proto.TierInfo {
 		infos = append(infos, t.Info())
 	}
 	return infos
+}
+
+// Promote moves the block at offset to the fastest tier and reports whether it did. It does nothing
+// if the block is in use or unpersisted, the rate limit is reached, or no space is freed in time.
+// It copies the whole block synchronously, so callers on the read path should use a goroutine.
+func (s *Store) Promote(ref *Ref, offset int64) bool { return s.space.promote(ref, offset) }
+
+// Free drops all blocks of a file version, or of all versions if version is 0, including pinned and
+// unpersisted blocks. It frees the space of unused blocks before it returns. Blocks that are being
+// read are freed by their last reader, and uncommitted writes are not affected.
+func (s *Store) Free(inode dfs.InodeID, version uint32) {
+	s.index.mu.Lock()
+	var idle []blockHandle
+	for _, f := range s.index.versions(inode, version) {
+		for _, index := range f.indexes() {
+			b := f.blocks.get(index)
+			if f.busy[index] == nil && s.index.dropBlock(f, b) {
+				idle = append(idle, blockHandle{f, b})
+			} else if w := f.busy[index]; w != nil && !b.dead {
+				s.index.unlinkBlock(f, b) // The goroutine that is moving the block reclaims it.
+			}
+		}
+	}
+	s.index.mu.Unlock()
+	for _, x := range idle {
+		s.disk.reclaimBlock(x.file, x.block)
+	}
+}
+
+// SetPinned pins or unpins a cached file version, or all versions if version is 0. An error means
+// that a header could not be written; the flag then lasts only until restart.
+func (s *Store) SetPinned(ctx context.Context, inode dfs.InodeID, version uint32, pinned bool) error {
+	return s.updateFlags(ctx, inode, version, func(f *file) { f.pinned = pinned })
+}
+
+// SetPersisted marks a file version as present in the under store, which makes its blocks
+// evictable, and reports the blocks again. An error means that a header could not be written; the
+// file is then unpersisted again after a restart, which is safe.
+func (s *Store) SetPersisted(ctx context.Context, inode dfs.InodeID, version uint32) error {
+	return s.updateFlags(ctx, inode, version, func(f *file) {
+		if !f.persisted {
+			f.persisted = true
+			s.index.recordAllBlocks(f)
+		}
+	})
+}
+
+// updateFlags applies change to the matching files and then rewrites their headers. Headers are not
+// synced: if a crash loses a flag, the master sees that in the block report and sends the command
+// again.
+func (s *Store) updateFlags(ctx context.Context, inode dfs.InodeID, version uint32, change func(*file)) error {
+	s.index.mu.Lock()
+	var pairs []*filePair
+	for _, f := range s.index.versions(inode, version) {
+		change(f)
+		for _, b := range f.pairs {
+			if b != nil && b.refs > 0 {
+				s.index.retainPair(f, b) // released by rewriteHeader
+				pairs = append(pairs, b)
+			}
+		}
+	}
+	s.index.mu.Unlock()
+	var first error
+	for _, b := range pairs {
+		if err := s.disk.rewriteHeader(ctx, b); err != nil && first == nil {
+			first = err
+		}
+	}
+	s.space.wakeEvictor.TrySend(struct{}{})
+	return first
+}
+
+// DropReplicas drops over-replicated blocks, even pinned ones. Unlike Free, it never drops
+// unpersisted data. It skips blocks that are busy or in passthrough; the master resends the command
+// for them. Blocks that are being read are freed by their last reader.
+func (s *Store) DropReplicas(id dfs.FileVersion, blocks []uint32) {
+	s.index.mu.Lock()
+	var idle []blockHandle
+	inPassthrough := make([]bool, len(s.tiers))
+	if f, ok := s.index.files.get(id); ok && f.persisted {
+		for _, index := range blocks {
+			switch b := f.blocks.get(index); {
+			case b == nil || f.busy[index] != nil:
+			case f.pairs[b.tier].passthroughGrants > 0:
+				inPassthrough[b.tier] = true
+			case s.index.dropBlock(f, b):
+				idle = append(idle, blockHandle{f, b})
+			}
+		}
+	}
+	s.index.mu.Unlock()
+	for _, x := range idle {
+		s.disk.reclaimBlock(x.file, x.block)
+	}
+	for tierIndex := range inPassthrough {
+		if inPassthrough[tierIndex] {
+			s.disk.refreshPassthrough(tierIndex) // If passthrough has ended, the next command succeeds.
+		}
+	}
 }

@@ -35,7 +35,8 @@ func tiers(sizes ...int64) blockstore.Config {
 	c := blockstore.Config{WriteWait: 200 * time.Millisecond, FillWait: 50 * time.Millisecond, ScrubBytesPerSecond: -1}
 	for i, size := range sizes {
 		name := []string{"MEM", "SSD"}[i]
-		c.Tiers = append(c.Tiers, tier.Config{Name: name, Dir: "/" + name, CapacityBytes: size * mib, High: .8, Low: .6})
+		c.Tiers = append(c.Tiers,
+			tier.Config{Name: name, Dir: "/" + name, CapacityBytes: size * mib, High: .8, Low: .6})
 	}
 	return c
 }
@@ -72,8 +73,10 @@ func content(inode dfs.InodeID, offset, length int64) []byte {
 }
 
 func ref(inode dfs.InodeID, length, blockSize int64) *blockstore.Ref {
-	return &blockstore.Ref{File: dfs.FileVersion{Inode: inode, Version: 1}, Length: length, BlockSize: blockSize, Persisted: true,
-		Name: fmt.Sprintf("/file%d", inode)}
+	return &blockstore.Ref{
+		File: dfs.FileVersion{Inode: inode, Version: 1}, Length: length, BlockSize: blockSize, Persisted: true,
+		Name: fmt.Sprintf("/file%d", inode),
+	}
 }
 
 // fill puts the pages of [from, to) into the store.
@@ -129,10 +132,12 @@ func readable(t *testing.T, s *blockstore.Store, r *blockstore.Ref) (pages int) 
 	return pages
 }
 
-// TestReadFill checks pages of all shapes: block sizes that are not multiples of pages, short tails, unaligned reads.
+// TestReadFill checks pages of all shapes: block sizes that are not multiples of pages, short
+// tails, unaligned reads.
 func TestReadFill(t *testing.T) {
 	for _, test := range []struct{ length, blockSize int64 }{
-		{1, 64 * mib}, {100_000, 64 * mib}, {mib, mib}, {3*mib + 5, 2 * mib}, {5 * mib, 1_500_000}, {200_000, 1000}, {10*mib - 1, 4 * mib},
+		{1, 64 * mib}, {100_000, 64 * mib}, {mib, mib}, {3*mib + 5, 2 * mib}, {5 * mib, 1_500_000}, {200_000, 1000},
+		{10*mib - 1, 4 * mib},
 	} {
 		t.Run(fmt.Sprintf("%d by %d", test.length, test.blockSize), func(t *testing.T) {
 			s := open(t, newNode(vfs.NewMem()), tiers(100))
@@ -147,10 +152,12 @@ func TestReadFill(t *testing.T) {
 			random := rand.New(rand.NewPCG(1, 1))
 			for range 200 {
 				at := random.Int64N(r.Length)
-				pageEnd := min((at%r.BlockSize/mib+1)*mib+at/r.BlockSize*r.BlockSize, (at/r.BlockSize+1)*r.BlockSize, r.Length)
+				pageEnd := min((at%r.BlockSize/mib+1)*mib+at/r.BlockSize*r.BlockSize,
+					(at/r.BlockSize+1)*r.BlockSize, r.Length)
 				p := make([]byte, 1+random.Int64N(pageEnd-at))
 				crc, hit, err := s.Read(t.Context(), r, at, p)
-				if err != nil || !hit || !bytes.Equal(p, content(7, at, int64(len(p)))) || crc != crc32.Checksum(p, crc32.MakeTable(crc32.Castagnoli)) {
+				if err != nil || !hit || !bytes.Equal(p, content(7, at, int64(len(p)))) ||
+					crc != crc32.Checksum(p, crc32.MakeTable(crc32.Castagnoli)) {
 					t.Fatalf("read %d+%d: hit %v, %v", at, len(p), hit, err)
 				}
 			}
@@ -294,7 +301,9 @@ func must(t *testing.T, err error) {
 // TestDamage checks that a corrupted or truncated page is never served. A persisted page can be
 // refilled; for an unpersisted one the error names the file and block.
 func TestDamage(t *testing.T) {
-	for _, test := range []struct{ truncate, persisted bool }{{false, true}, {false, false}, {true, true}, {true, false}} {
+	for _, test := range []struct{ truncate, persisted bool }{
+		{false, true}, {false, false}, {true, true}, {true, false},
+	} {
 		t.Run(fmt.Sprintf("truncate=%v,persisted=%v", test.truncate, test.persisted), func(t *testing.T) {
 			fs := vfs.NewMem()
 			s := open(t, newNode(fs), tiers(100))
@@ -319,7 +328,9 @@ func TestDamage(t *testing.T) {
 			if test.persisted && err != nil {
 				t.Errorf("cached: %v", err)
 			}
-			if !test.persisted && (!dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), "/file1") || !strings.Contains(err.Error(), "1.1/1")) {
+			if !test.persisted &&
+				(!dfs.IsKind(err, dfs.Corrupted) || !strings.Contains(err.Error(), "/file1") ||
+					!strings.Contains(err.Error(), "1.1/1")) {
 				t.Errorf("unpersisted: %v", err)
 			}
 			if n := s.Counters.BadPages.Load(); n != 1 {
@@ -386,7 +397,8 @@ func TestRestart(t *testing.T) {
 		t.Errorf("%d cached pages", n)
 	}
 	batch, _, more := s.ListBlocks(blockstore.Cursor{}, 100)
-	if more || len(batch) != 2 || batch[0].Unpersisted || !batch[1].Unpersisted || fmt.Sprint(batch[0].Blocks) != "[1 2]" {
+	if more || len(batch) != 2 || batch[0].Unpersisted || !batch[1].Unpersisted ||
+		fmt.Sprint(batch[0].Blocks) != "[1 2]" {
 		t.Errorf("held: %+v", batch)
 	}
 }
@@ -425,7 +437,9 @@ func TestCrash(t *testing.T) {
 					must(t, w.Append(t.Context(), 0, content(inode, 0, r.Length)))
 				}
 			}
-			crashed := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: random.IntN(101), RNG: rand.New(rand.NewPCG(seed, uint64(round)))})
+			crashed := fs.CrashClone(vfs.CrashCloneCfg{
+				UnsyncedDataPercent: random.IntN(101), RNG: rand.New(rand.NewPCG(seed, uint64(round))),
+			})
 			s.Close()
 			fs = crashed
 			check := open(t, newNode(fs), tiers(20, 20))

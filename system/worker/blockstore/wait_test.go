@@ -29,9 +29,11 @@ func TestWaitForSpace(t *testing.T) {
 		instant bool
 	}{
 		{"more than the capacity", t.Context(), 5 * mib, nil, time.Minute, 0, false, true},
-		{"read-only tier", t.Context(), mib, func(s *Store) { s.tiers[0].SetReadOnly(errors.New("read-only")) }, time.Minute, 0, false, true},
+		{"read-only tier", t.Context(), mib, func(s *Store) {
+			s.tiers[0].SetReadOnly(errors.New("read-only"))
+		}, time.Minute, 0, false, true},
 		{"canceled context", ended, mib, nil, time.Minute, 0, false, true},
-		{"in vain", t.Context(), mib, nil, 10 * time.Millisecond, 0, false, false},
+		{"timeout", t.Context(), mib, nil, 10 * time.Millisecond, 0, false, false},
 		{"space is freed", t.Context(), mib, nil, time.Minute, mib, true, false},
 	} {
 		s := openStore(t, vfs.NewMem(), 4*mib)
@@ -44,27 +46,27 @@ func TestWaitForSpace(t *testing.T) {
 		if tt.free > 0 {
 			go func() {
 				for waits := false; !waits; time.Sleep(time.Millisecond) {
-					s.mu.Lock()
-					waits = s.bytesWanted[0] > 0
-					s.mu.Unlock()
+					s.index.mu.Lock()
+					waits = s.space.bytesWanted[0] > 0
+					s.index.mu.Unlock()
 				}
 				s.tiers[0].Release(tt.free)
-				s.mu.Lock()
-				room := s.spaceFreed
-				s.mu.Unlock()
+				s.index.mu.Lock()
+				room := s.index.spaceFreed
+				s.index.mu.Unlock()
 				room.Set()
 			}()
 		}
 		began := time.Now()
-		ok := s.waitForSpace(tt.ctx, 0, tt.bytes, tt.limit)
+		ok := s.space.waitForSpace(tt.ctx, 0, tt.bytes, tt.limit)
 		if took := time.Since(began); ok != tt.ok || took > 20*time.Second || !tt.instant && !tt.ok && took < tt.limit {
 			t.Errorf("%s: %v after %v", tt.name, ok, took)
 		}
-		s.mu.Lock()
-		if s.bytesWanted[0] != 0 {
-			t.Errorf("%s: bytesWanted is still %d", tt.name, s.bytesWanted[0])
+		s.index.mu.Lock()
+		if s.space.bytesWanted[0] != 0 {
+			t.Errorf("%s: bytesWanted is still %d", tt.name, s.space.bytesWanted[0])
 		}
-		s.mu.Unlock()
+		s.index.mu.Unlock()
 	}
 }
 
@@ -79,7 +81,8 @@ func TestAppendDuplicate(t *testing.T) {
 			if r.IntN(3) > 0 {
 				continue
 			}
-			duplicates = appendDuplicate(duplicates, &recoveredPage{block: block, page: page, bytes: dfs.PageSizeBytes}, g)
+			duplicates = appendDuplicate(duplicates,
+				&recoveredPage{block: block, page: page, bytes: dfs.PageSizeBytes}, g)
 			want[block]++
 		}
 	}
@@ -87,7 +90,8 @@ func TestAppendDuplicate(t *testing.T) {
 		t.Fatalf("%d blocks of pages, want %d", len(duplicates), len(want))
 	}
 	for i, b := range duplicates {
-		if _, end := g.blockSpan(b.index); b.pages != want[b.index] || b.writtenEnd > end || i > 0 && b.index <= duplicates[i-1].index {
+		if _, end := g.blockSpan(b.index); b.pages != want[b.index] || b.writtenEnd > end ||
+			i > 0 && b.index <= duplicates[i-1].index {
 			t.Errorf("block %d has %d pages up to %d, want %d", b.index, b.pages, b.writtenEnd, want[b.index])
 		}
 	}

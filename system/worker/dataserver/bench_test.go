@@ -28,7 +28,11 @@ func BenchmarkRead(b *testing.B) {
 // client. The first iteration fills the cache.
 func benchmarkRead(b *testing.B, size int64) {
 	h := host.NewReal()
-	store, err := blockstore.Open(b.Context(), h, blockstore.Config{Tiers: []tier.Config{{Name: "MEM", Dir: "/dev/shm/forebay-bench", CapacityBytes: 200 * mib}}, ScrubBytesPerSecond: -1})
+	store, err := blockstore.Open(b.Context(), h,
+		blockstore.Config{
+			Tiers:               []tier.Config{{Name: "MEM", Dir: "/dev/shm/forebay-bench", CapacityBytes: 200 * mib}},
+			ScrubBytesPerSecond: -1,
+		})
 	if err != nil {
 		b.Fatal(err)
 	}

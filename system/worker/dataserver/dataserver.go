@@ -18,7 +18,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/dataserver/fetch"
-	"github.com/forebay/forebay/system/worker/heat"
+	"github.com/forebay/forebay/system/worker/hotness"
 )
 
 // buggifyReadFails lets the simulator check that clients fail over to another worker.
@@ -48,7 +48,7 @@ type Server struct {
 	c        Config
 	reads    *host.Semaphore
 	writes   *host.Semaphore
-	hotFiles heat.Sketch
+	hotFiles hotness.Sketch
 	accesses access.Notes
 
 	decommissioning atomic.Bool
@@ -94,7 +94,8 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 	case q.File == nil:
 		return dfs.Errorf(dfs.InvalidArgument, "read", "", "the request names no file")
 	case len(q.ExtraRanges) > maxRanges:
-		return dfs.Errorf(dfs.InvalidArgument, "read", q.File.UfsPath, "%d ranges in one request, the limit is %d: send several", len(q.ExtraRanges), maxRanges)
+		return dfs.Errorf(dfs.InvalidArgument, "read", q.File.UfsPath,
+			"%d ranges in one request, the limit is %d: send several", len(q.ExtraRanges), maxRanges)
 	}
 	if err := s.reads.Acquire(ctx, 1); err != nil {
 		return dfs.Wrap(err, "read", q.File.UfsPath)
@@ -118,7 +119,10 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 	}
 	// Index -1 is the request's first range, which precedes ExtraRanges.
 	for i := -1; i < len(q.ExtraRanges); i++ {
-		r := fetch.Request{File: q.File, Offset: q.Offset, Length: q.Length, ReadType: dfs.ReadType(q.ReadType), CachedOnly: q.CachedOnly}
+		r := fetch.Request{
+			File: q.File, Offset: q.Offset, Length: q.Length, ReadType: dfs.ReadType(q.ReadType),
+			CachedOnly: q.CachedOnly,
+		}
 		if i >= 0 {
 			r.Offset, r.Length = q.ExtraRanges[i].Offset, q.ExtraRanges[i].Length
 		}

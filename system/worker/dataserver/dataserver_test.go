@@ -46,8 +46,9 @@ func serve(t *testing.T, capacity int64) *cluster {
 		c.mounted.Add(1)
 		return c.ufs, nil
 	}
-	store, err := blockstore.Open(t.Context(), h, blockstore.Config{Tiers: []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: capacity}},
-		WriteWait: 50 * time.Millisecond, ScrubBytesPerSecond: -1})
+	store, err := blockstore.Open(t.Context(), h,
+		blockstore.Config{Tiers: []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: capacity}},
+			WriteWait: 50 * time.Millisecond, ScrubBytesPerSecond: -1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +68,9 @@ func start(t *testing.T, capacity int64) *cluster {
 
 // upload writes content in chunks, followed by the last message if last is true. change, if not
 // nil, may modify each chunk.
-func (c *cluster) upload(header *proto.WriteHeader, content []byte, chunk int, last bool, change func(*proto.WriteRequest)) (*proto.WriteResponse, error) {
+func (c *cluster) upload(
+	header *proto.WriteHeader, content []byte, chunk int, last bool, change func(*proto.WriteRequest),
+) (*proto.WriteResponse, error) {
 	return c.client.Upload(header, 0, content, chunk, last, change)
 }
 
@@ -77,7 +80,8 @@ func random(n int64) []byte { return workertest.Content(uint64(n), n) }
 // file returns a reference to version 1 of an unpersisted file at dir/INODE.
 func file(inode uint64, length int64) *proto.FileRef { return workertest.Ref(inode, length) }
 
-// TestWriteRead writes with each write type and reads it back, from the cache and from the under store.
+// TestWriteRead writes with each write type and reads it back, from the cache and from the under
+// store.
 func TestWriteRead(t *testing.T) {
 	c := start(t, 100*mib)
 	content := random(5*mib + 321)
@@ -91,9 +95,14 @@ func TestWriteRead(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			ref := file(uint64(i+1), int64(len(content)))
-			header := &proto.WriteHeader{File: ref, ToUfs: test.toUfs, WriteType: proto.WriteType(test.writeType), Mode: 0o640}
-			response, err := c.upload(header, content, 700_000, true, func(m *proto.WriteRequest) { m.Cache = test.cache })
-			if err != nil || response.Length != int64(len(content)) || (len(response.Blocks) == 3) != test.cache || (response.Fingerprint != "") != header.ToUfs {
+			header := &proto.WriteHeader{
+				File: ref, ToUfs: test.toUfs, WriteType: proto.WriteType(test.writeType), Mode: 0o640,
+			}
+			response, err := c.upload(header, content, 700_000, true, func(m *proto.WriteRequest) {
+				m.Cache = test.cache
+			})
+			if err != nil || response.Length != int64(len(content)) || (len(response.Blocks) == 3) != test.cache ||
+				(response.Fingerprint != "") != header.ToUfs {
 				t.Fatalf("response %v, %v", response, err)
 			}
 			if header.ToUfs {
@@ -128,12 +137,19 @@ func TestBrokenWrites(t *testing.T) {
 		kind   dfs.Kind
 	}{
 		{"no last message", &proto.WriteHeader{File: file(1, 0), ToUfs: true}, false, nil, dfs.Canceled},
-		{"damaged", &proto.WriteHeader{File: file(2, 0), ToUfs: true}, true, func(m *proto.WriteRequest) { m.Crc32C++ }, dfs.Corrupted},
-		{"gap", &proto.WriteHeader{File: file(3, 0), ToUfs: true}, true, func(m *proto.WriteRequest) { m.Offset *= 2 }, dfs.InvalidArgument},
-		{"backwards", &proto.WriteHeader{File: file(4, 0)}, true, func(m *proto.WriteRequest) { m.Offset = 10 - m.Offset/mib }, dfs.InvalidArgument},
+		{"damaged", &proto.WriteHeader{File: file(2, 0), ToUfs: true}, true, func(m *proto.WriteRequest) {
+			m.Crc32C++
+		}, dfs.Corrupted},
+		{"gap", &proto.WriteHeader{File: file(3, 0), ToUfs: true}, true, func(m *proto.WriteRequest) {
+			m.Offset *= 2
+		}, dfs.InvalidArgument},
+		{"backwards", &proto.WriteHeader{File: file(4, 0)}, true, func(m *proto.WriteRequest) {
+			m.Offset = 10 - m.Offset/mib
+		}, dfs.InvalidArgument},
 		{"no header", nil, true, nil, dfs.InvalidArgument},
 		{"no block size", &proto.WriteHeader{File: &proto.FileRef{Inode: 1}}, true, nil, dfs.InvalidArgument},
-		{"outside", &proto.WriteHeader{File: &proto.FileRef{Inode: 9, BlockSize: mib, UfsPath: "../x"}, ToUfs: true}, true, nil, dfs.InvalidArgument},
+		{"outside", &proto.WriteHeader{File: &proto.FileRef{Inode: 9, BlockSize: mib, UfsPath: "../x"}, ToUfs: true},
+			true, nil, dfs.InvalidArgument},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -155,10 +171,12 @@ func TestFullCache(t *testing.T) {
 	c := start(t, 2*mib)
 	over := file(1, 0)
 	over.Persisted = true // This describes the previous version and must not make the new data evictable.
-	if _, err := c.upload(&proto.WriteHeader{File: over, WriteType: proto.WriteType(dfs.WriteMustCache)}, random(2*mib), mib, true, nil); err != nil {
+	if _, err := c.upload(&proto.WriteHeader{File: over, WriteType: proto.WriteType(dfs.WriteMustCache)},
+		random(2*mib), mib, true, nil); err != nil {
 		t.Fatal(err)
 	}
-	_, err := c.upload(&proto.WriteHeader{File: file(2, 0), WriteType: proto.WriteType(dfs.WriteMustCache)}, random(2*mib), mib, true, nil)
+	_, err := c.upload(&proto.WriteHeader{File: file(2, 0), WriteType: proto.WriteType(dfs.WriteMustCache)},
+		random(2*mib), mib, true, nil)
 	if !dfs.IsKind(err, dfs.ResourceExhausted) || !strings.Contains(err.Error(), "dir/2") {
 		t.Errorf("a full cache: %v", err)
 	}
@@ -202,7 +220,8 @@ func TestPrefetchBatch(t *testing.T) {
 	request := func(inode uint64, length int64) *proto.PrefetchRange {
 		name := "dir/" + strconv.FormatUint(inode, 10)
 		ref := file(inode, length)
-		ref.UfsPath, ref.Persisted, ref.Fingerprint = name, true, ufstest.Put(ctx, t, c.ufs, name, random(length)).Fingerprint
+		ref.UfsPath, ref.Persisted, ref.Fingerprint = name, true,
+			ufstest.Put(ctx, t, c.ufs, name, random(length)).Fingerprint
 		return &proto.PrefetchRange{File: ref, Length: length}
 	}
 	for _, bad := range []int{-1, 0, 5} { // index of the range with a stale fingerprint
@@ -222,7 +241,8 @@ func TestPrefetchBatch(t *testing.T) {
 			if i == bad && dfs.IsKind(err, dfs.Stale) {
 				continue
 			}
-			if check, e := c.client.Stub.Check(ctx, &proto.CheckRequest{File: all[i].File}); err != nil || one.FetchedBytes != all[i].Length || e != nil || check.Pages != 1 {
+			if check, e := c.client.Stub.Check(ctx, &proto.CheckRequest{File: all[i].File}); err != nil ||
+				one.FetchedBytes != all[i].Length || e != nil || check.Pages != 1 {
 				t.Errorf("range %d with %d bad: %v, %v, %v", i, bad, one, check, e)
 			}
 		}

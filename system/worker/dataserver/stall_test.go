@@ -29,13 +29,18 @@ func TestClientsThatReadNothing(t *testing.T) {
 	h := host.NewReal() // The real disk is faster than vfs.Mem under the race detector.
 	under := mem.New(h)
 	mount := func(context.Context, dfs.MountID) (ufs.Store, error) { return under, nil }
-	store, err := blockstore.Open(t.Context(), h, blockstore.Config{Tiers: []tier.Config{{Name: "MEM", Dir: t.TempDir(), CapacityBytes: 8 * mib}},
-		ScrubBytesPerSecond: -1, FillWait: time.Millisecond})
+	store, err := blockstore.Open(t.Context(), h,
+		blockstore.Config{Tiers: []tier.Config{{Name: "MEM", Dir: t.TempDir(), CapacityBytes: 8 * mib}},
+			ScrubBytesPerSecond: -1, FillWait: time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer store.Close()
-	fetcher := fetch.New(h, fetch.Config{Store: store, Mount: mount, MaxBytes: stalled * 2 * mib, MaxRunBytes: 2 * mib, StallTimeout: 100 * time.Millisecond})
+	fetcher := fetch.New(h,
+		fetch.Config{
+			Store: store, Mount: mount, MaxBytes: stalled * 2 * mib, MaxRunBytes: 2 * mib,
+			StallTimeout: 100 * time.Millisecond,
+		})
 	defer fetcher.Close()
 	server := dataserver.New(h, dataserver.Config{Store: store, Fetcher: fetcher, Mount: mount})
 	content := workertest.Content(1, size)
@@ -103,7 +108,9 @@ func TestMaxReads(t *testing.T) {
 			return nil, dfs.Wrap(ctx.Err(), "mount", "")
 		}
 	}
-	store, err := blockstore.Open(t.Context(), h, blockstore.Config{Tiers: []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 8 * mib}}, ScrubBytesPerSecond: -1})
+	store, err := blockstore.Open(t.Context(), h, blockstore.Config{
+		Tiers: []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 8 * mib}}, ScrubBytesPerSecond: -1,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -38,10 +38,12 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		return nil, recvError(err, "")
 	}
 	if len(page.Data) > 0 { // The data would otherwise be dropped silently.
-		return nil, dfs.Errorf(dfs.InvalidArgument, "write", page.Header.GetFile().GetUfsPath(), "the first message has data besides the header: send it in the next")
+		return nil, dfs.Errorf(dfs.InvalidArgument, "write", page.Header.GetFile().GetUfsPath(),
+			"the first message has data besides the header: send it in the next")
 	}
 	if s.decommissioning.Load() { // This must be checked while holding the slot; see WritesStopped.
-		return nil, dfs.Errorf(dfs.ResourceExhausted, "write", page.Header.GetFile().GetUfsPath(), "this worker is being decommissioned and accepts no writes: use another worker")
+		return nil, dfs.Errorf(dfs.ResourceExhausted, "write", page.Header.GetFile().GetUfsPath(),
+			"this worker is being decommissioned and accepts no writes: use another worker")
 	}
 	u, err := s.begin(ctx, page.Header)
 	if err != nil {
@@ -72,7 +74,8 @@ func recvError(err error, name string) error {
 	if err := rpc.FromStatus(err); dfs.KindOf(err) != dfs.Unknown {
 		return err
 	}
-	return dfs.Errorf(dfs.Canceled, "write", name, "the stream ended before its last message, so the write was discarded")
+	return dfs.Errorf(dfs.Canceled, "write", name,
+		"the stream ended before its last message, so the write was discarded")
 }
 
 // upload is the state of one write stream, which goes to the block store, the under store or both.
@@ -94,12 +97,15 @@ type upload struct {
 // conflicting block size is rejected before anything is created in the under store.
 func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload, error) {
 	if header == nil || header.File == nil {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "write", "", "the first message of a write must have a header that names the file")
+		return nil, dfs.Errorf(dfs.InvalidArgument, "write", "",
+			"the first message of a write must have a header that names the file")
 	}
 	file := header.File
 	u := &upload{s: s, header: header, name: file.UfsPath}
-	ref := blockstore.Ref{File: dfs.FileVersion{Inode: dfs.InodeID(file.Inode), Version: file.Version}, BlockSize: file.BlockSize,
-		Pinned: file.Pinned, Name: file.UfsPath}
+	ref := blockstore.Ref{
+		File: dfs.FileVersion{Inode: dfs.InodeID(file.Inode), Version: file.Version}, BlockSize: file.BlockSize,
+		Pinned: file.Pinned, Name: file.UfsPath,
+	}
 	var err error
 	if u.cache, err = s.c.Store.NewWriter(ref); err != nil {
 		return nil, err
@@ -122,7 +128,8 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (ufs.Wri
 	path := header.File.UfsPath
 	o := ufs.CreateOptions{Mode: header.Mode, Owner: header.Owner, Group: header.Group, Exclusive: header.Exclusive}
 	if header.Staged != 0 {
-		w, _, err := ufs.CreateStaged(ctx, store, ufs.StagedWrite(header.File.Inode, header.File.Version, header.Staged), path, o)
+		w, _, err := ufs.CreateStaged(ctx, store,
+			ufs.StagedWrite(header.File.Inode, header.File.Version, header.Staged), path, o)
 		return w, dfs.Wrap(err, "write", path)
 	}
 	w, err := store.Create(ctx, path, o)
@@ -142,14 +149,17 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // or the request is invalid. Otherwise the write continues without caching.
 func (u *upload) writeChunk(ctx context.Context, m *proto.WriteRequest) error {
 	if got := crc32.Checksum(m.Data, castagnoli); got != m.Crc32C {
-		return dfs.Errorf(dfs.Corrupted, "write", u.name, "the chunk at %d has checksum %08x, but the client sent %08x: send it again", m.Offset, got, m.Crc32C)
+		return dfs.Errorf(dfs.Corrupted, "write", u.name,
+			"the chunk at %d has checksum %08x, but the client sent %08x: send it again", m.Offset, got, m.Crc32C)
 	}
 	if u.ufs == nil && !m.Cache { // The write would be acknowledged without being stored.
-		return dfs.Errorf(dfs.InvalidArgument, "write", u.name, "the chunk at %d is for neither the cache nor the under store", m.Offset)
+		return dfs.Errorf(dfs.InvalidArgument, "write", u.name,
+			"the chunk at %d is for neither the cache nor the under store", m.Offset)
 	}
 	if u.ufs != nil {
 		if m.Offset != u.next {
-			return dfs.Errorf(dfs.InvalidArgument, "write", u.name, "offset %d after %d bytes: a write to the under store must not have gaps", m.Offset, u.next)
+			return dfs.Errorf(dfs.InvalidArgument, "write", u.name,
+				"offset %d after %d bytes: a write to the under store must not have gaps", m.Offset, u.next)
 		}
 		if _, err := u.ufs.Write(m.Data); err != nil {
 			return dfs.Wrap(err, "write", u.name)
@@ -173,7 +183,8 @@ func (u *upload) cacheIsOptional() bool { return u.ufs != nil }
 
 // dropCache aborts the cache write and continues with the under store only.
 func (u *upload) dropCache(err error) {
-	u.s.c.Logger.Warn("cannot cache a write-through; continuing with the under store only", "file", u.name, "error", err)
+	u.s.c.Logger.Warn("cannot cache a write-through; continuing with the under store only", "file",
+		u.name, "error", err)
 	u.cache.Abort()
 	u.cache = nil
 }

@@ -14,7 +14,7 @@ func (s *S3FIFO[K]) check(t *testing.T) {
 		for i := q.tail; i != none; i = s.a.entries[i].prev {
 			e := s.a.entries[i]
 			if seen[e.key] || int(e.queue) != number || s.a.index[e.key] != i {
-				t.Fatalf("INV-1: key %v", e.key)
+				t.Fatalf("key %v is in the wrong queue", e.key)
 			}
 			if _, ghost := s.ghosts[e.key]; ghost {
 				t.Fatalf("key %v is both cached and a ghost", e.key)

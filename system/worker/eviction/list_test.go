@@ -13,12 +13,14 @@ func (q *queue[K]) walk(t *testing.T) (keys []K) {
 	for i := q.head; i != none; i = q.a.entries[i].next {
 		e := q.a.entries[i]
 		if e.prev != before || q.a.index[e.key] != i {
-			t.Fatalf("entry %d of %v: prev is %d, want %d; the index has %d", i, e.key, e.prev, before, q.a.index[e.key])
+			t.Fatalf("entry %d of %v: prev is %d, want %d; the index has %d",
+				i, e.key, e.prev, before, q.a.index[e.key])
 		}
 		keys, bytes, before = append(keys, e.key), bytes+e.bytes, i
 	}
 	if q.tail != before || q.length != len(keys) || q.bytes != bytes {
-		t.Fatalf("tail %d, want %d; length %d, want %d; %d bytes, want %d", q.tail, before, q.length, len(keys), q.bytes, bytes)
+		t.Fatalf("tail %d, want %d; length %d, want %d; %d bytes, want %d",
+			q.tail, before, q.length, len(keys), q.bytes, bytes)
 	}
 	return keys
 }

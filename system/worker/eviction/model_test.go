@@ -281,7 +281,9 @@ func (m *epochModel) Evict(evictable func(int) bool) (int, bool) {
 // under random operations.
 func TestAgainstModels(t *testing.T) {
 	models := map[string]func() eviction.Policy[int]{
-		"lru": func() eviction.Policy[int] { return &lruModel{} }, "s3-fifo": func() eviction.Policy[int] { return &s3Model{} },
+		"lru": func() eviction.Policy[int] { return &lruModel{} }, "s3-fifo": func() eviction.Policy[int] {
+			return &s3Model{}
+		},
 		"sieve": func() eviction.Policy[int] { return &sieveModel{} },
 		"epoch": func() eviction.Policy[int] { return &epochModel{epochs: map[int]int{}} },
 	}
@@ -311,7 +313,8 @@ func TestAgainstModels(t *testing.T) {
 					got, ok := p.Evict(evictable)
 					want, wantOK := m.Evict(evictable)
 					if got != want || ok != wantOK {
-						t.Fatalf("%s, seed %d, step %d: evicted %d, %v; the model %d, %v", name, seed, step, got, ok, want, wantOK)
+						t.Fatalf("%s, seed %d, step %d: evicted %d, %v; the model %d, %v",
+							name, seed, step, got, ok, want, wantOK)
 					}
 				}
 				if p.Len() != m.Len() {

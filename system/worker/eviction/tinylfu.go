@@ -76,7 +76,8 @@ func (t *TinyLFU[K]) Touch(key K) {
 		return
 	}
 	t.moveTo(i, inProtected)
-	for t.protected.length > 1 && float64(t.protected.bytes) > protectedShare*float64(t.protected.bytes+t.probation.bytes) {
+	for t.protected.length > 1 &&
+		float64(t.protected.bytes) > protectedShare*float64(t.protected.bytes+t.probation.bytes) {
 		t.moveTo(t.protected.tail, inProbation)
 	}
 }

@@ -21,9 +21,11 @@ import (
 // TestWatermarks checks the default watermarks and the exact usage at which each is exceeded.
 func TestWatermarks(t *testing.T) {
 	for _, test := range []struct{ high, low, wantHigh, wantLow float64 }{
-		{0, 0, tier.DefaultHigh, tier.DefaultLow}, {.5, 0, .5, .5}, {0, .1, tier.DefaultHigh, .1}, {1, 1, 1, 1}, {.9, .2, .9, .2},
+		{0, 0, tier.DefaultHigh, tier.DefaultLow}, {.5, 0, .5, .5}, {0, .1, tier.DefaultHigh, .1},
+		{1, 1, 1, 1}, {.9, .2, .9, .2},
 	} {
-		tr, err := tier.Open(hosttest.NewVirtual(1), tier.Config{Name: "SSD", Dir: "/d", CapacityBytes: 100 * mib, High: test.high, Low: test.low})
+		tr, err := tier.Open(hosttest.NewVirtual(1),
+			tier.Config{Name: "SSD", Dir: "/d", CapacityBytes: 100 * mib, High: test.high, Low: test.low})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -95,9 +97,11 @@ func (h failingHost) FileSystem() host.FileSystem { return failingDir{disk.Of(h.
 // TestOpenOnABadDisk checks the error kind when the directory cannot be created.
 func TestOpenOnABadDisk(t *testing.T) {
 	for cause, kind := range map[error]dfs.Kind{
-		errors.New("broken"): dfs.Unavailable, context.Canceled: dfs.Canceled, dfs.Errorf(dfs.NoSpace, "mkdir", "/d", "full"): dfs.NoSpace,
+		errors.New("broken"): dfs.Unavailable, context.Canceled: dfs.Canceled,
+		dfs.Errorf(dfs.NoSpace, "mkdir", "/d", "full"): dfs.NoSpace,
 	} {
-		tr, err := tier.Open(failingHost{hosttest.NewVirtual(1), cause}, tier.Config{Name: "SSD", Dir: "/d", CapacityBytes: mib})
+		tr, err := tier.Open(failingHost{hosttest.NewVirtual(1), cause},
+			tier.Config{Name: "SSD", Dir: "/d", CapacityBytes: mib})
 		if tr != nil || !dfs.IsKind(err, kind) {
 			t.Errorf("%v: %v, %v, want %v", cause, tr, err, kind)
 		}

@@ -70,9 +70,11 @@ func Open(h host.Host, c Config) (*Tier, error) {
 	case c.Name == "" || c.Dir == "":
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name, "a tier needs a name and a directory")
 	case c.CapacityBytes < dfs.PageSizeBytes:
-		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name, "capacity of %d bytes is less than one page (%d bytes)", c.CapacityBytes, dfs.PageSizeBytes)
+		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name,
+			"capacity of %d bytes is less than one page (%d bytes)", c.CapacityBytes, dfs.PageSizeBytes)
 	case c.Low > c.High || c.High > 1 || c.Low < 0:
-		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name, "watermarks low %v, high %v: want 0 <= low <= high <= 1", c.Low, c.High)
+		return nil, dfs.Errorf(dfs.InvalidArgument, op, c.Name,
+			"watermarks low %v, high %v: want 0 <= low <= high <= 1", c.Low, c.High)
 	}
 	if err := disk.MakePrivateDir(disk.Of(h), c.Dir); err != nil {
 		return nil, Convert(err, op, c.Dir)
@@ -82,7 +84,10 @@ func Open(h host.Host, c Config) (*Tier, error) {
 		_ = parent.Sync()
 		_ = parent.Close()
 	}
-	return &Tier{config: c, fs: disk.Of(h), high: int64(c.High * float64(c.CapacityBytes)), low: int64(c.Low * float64(c.CapacityBytes))}, nil
+	return &Tier{
+		config: c, fs: disk.Of(h), high: int64(c.High * float64(c.CapacityBytes)),
+		low: int64(c.Low * float64(c.CapacityBytes)),
+	}, nil
 }
 
 // Name returns MEM, SSD or HDD.
@@ -216,7 +221,10 @@ func (t *Tier) Failed() error {
 func (t *Tier) Info() *proto.TierInfo {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return &proto.TierInfo{Name: t.config.Name, CapacityBytes: t.config.CapacityBytes, UsedBytes: t.used, Failed: t.writableLocked() != nil}
+	return &proto.TierInfo{
+		Name: t.config.Name, CapacityBytes: t.config.CapacityBytes, UsedBytes: t.used,
+		Failed: t.writableLocked() != nil,
+	}
 }
 
 // Convert converts a file system error to a dfs.Error. A full disk becomes NoSpace, a read-only
@@ -234,13 +242,23 @@ func Convert(err error, op, path string) error {
 		return dfs.Wrap(err, op, path)
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return &dfs.Error{Kind: dfs.NoSpace, Op: op, Path: path, Err: err,
-			Detail: "the disk filled up before the tier reached its capacity: lower the capacity or free space on the disk"}
+			Detail: "the disk filled up before the tier reached its capacity: lower the capacity or free space " +
+				"on the disk"}
 	case errors.Is(err, syscall.EFBIG): // An offset chosen by a client must not fail the tier.
-		return &dfs.Error{Kind: dfs.NoSpace, Op: op, Path: path, Err: err, Detail: "the disk's file system cannot hold a file of this length"}
+		return &dfs.Error{
+			Kind: dfs.NoSpace, Op: op, Path: path, Err: err,
+			Detail: "the disk's file system cannot hold a file of this length",
+		}
 	case errors.Is(err, syscall.EROFS):
-		return &dfs.Error{Kind: dfs.ReadOnly, Op: op, Path: path, Err: err, Detail: "the disk is mounted read-only: see the kernel's log"}
+		return &dfs.Error{
+			Kind: dfs.ReadOnly, Op: op, Path: path, Err: err,
+			Detail: "the disk is mounted read-only: see the kernel's log",
+		}
 	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
-		return &dfs.Error{Kind: dfs.ResourceExhausted, Op: op, Path: path, Err: err, Detail: "too many open files: raise the limit (ulimit -n)"}
+		return &dfs.Error{
+			Kind: dfs.ResourceExhausted, Op: op, Path: path, Err: err,
+			Detail: "too many open files: raise the limit (ulimit -n)",
+		}
 	}
 	return &dfs.Error{Kind: dfs.Unavailable, Op: op, Path: path, Err: err, Detail: err.Error() + ": check the disk"}
 }

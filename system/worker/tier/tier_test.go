@@ -14,7 +14,8 @@ import (
 // TestAccounting checks reservations against the capacity, the watermarks, and a failed disk.
 func TestAccounting(t *testing.T) {
 	const mib = 1 << 20
-	tr, err := tier.Open(host.NewReal(), tier.Config{Name: "MEM", Dir: t.TempDir() + "/new", CapacityBytes: 10 * mib, High: .8, Low: .5})
+	tr, err := tier.Open(host.NewReal(),
+		tier.Config{Name: "MEM", Dir: t.TempDir() + "/new", CapacityBytes: 10 * mib, High: .8, Low: .5})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,10 +38,12 @@ func TestAccounting(t *testing.T) {
 			ok = tr.Reserve(s.reserve)
 		}
 		if ok != s.ok || tr.OverHigh() != s.overHigh || tr.OverLow() != s.overLow || tr.BelowHigh(3*mib) != s.big {
-			t.Errorf("step %d: ok %v, over high %v, over low %v, below %v", i, ok, tr.OverHigh(), tr.OverLow(), tr.BelowHigh(3*mib))
+			t.Errorf("step %d: ok %v, over high %v, over low %v, below %v",
+				i, ok, tr.OverHigh(), tr.OverLow(), tr.BelowHigh(3*mib))
 		}
 	}
-	if !tr.Fail(errors.New("bad")) || tr.Fail(errors.New("worse")) || tr.Reserve(1) || !tr.Info().Failed || tr.Failed().Error() != "bad" {
+	if !tr.Fail(errors.New("bad")) || tr.Fail(errors.New("worse")) || tr.Reserve(1) || !tr.Info().Failed ||
+		tr.Failed().Error() != "bad" {
 		t.Error("wrong state after Fail")
 	}
 }
@@ -49,8 +52,10 @@ func TestAccounting(t *testing.T) {
 func TestConfig(t *testing.T) {
 	dir := t.TempDir()
 	for _, c := range []tier.Config{
-		{Dir: dir, CapacityBytes: 1 << 20}, {Name: "MEM", CapacityBytes: 1 << 20}, {Name: "MEM", Dir: dir, CapacityBytes: 5},
-		{Name: "MEM", Dir: dir, CapacityBytes: 1 << 20, High: .5, Low: .6}, {Name: "MEM", Dir: dir, CapacityBytes: 1 << 20, High: 1.5},
+		{Dir: dir, CapacityBytes: 1 << 20}, {Name: "MEM", CapacityBytes: 1 << 20},
+		{Name: "MEM", Dir: dir, CapacityBytes: 5},
+		{Name: "MEM", Dir: dir, CapacityBytes: 1 << 20, High: .5, Low: .6},
+		{Name: "MEM", Dir: dir, CapacityBytes: 1 << 20, High: 1.5},
 	} {
 		if _, err := tier.Open(host.NewReal(), c); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%+v: %v", c, err)
@@ -78,12 +83,26 @@ func TestBadFiles(t *testing.T) {
 		give  bool
 	}
 	for name, steps := range map[string][]step{
-		"one file":   {{0, "a", false}, {0, "a", false}, {time.Second, "a", false}, {0, "a", false}, {0, "a", false}, {0, "a", false}, {0, "a", false}},
-		"many files": {{0, "a", false}, {0, "b", false}, {time.Minute, "c", false}, {0, "d", false}, {time.Minute, "e", true}, {0, "f", true}},
-		"slowly": {{0, "a", false}, {6 * time.Minute, "b", false}, {6 * time.Minute, "c", false}, {6 * time.Minute, "d", false},
-			{6 * time.Minute, "e", false}, {6 * time.Minute, "f", false}},
-		"repeated error renews a file": {{0, "a", false}, {9 * time.Minute, "a", false}, {0, "b", false}, {0, "c", false}, {0, "d", false}, {2 * time.Minute, "e", true}},
-		"a clock set back":             {{0, "a", false}, {-time.Hour, "b", false}, {0, "c", false}, {0, "d", false}, {0, "e", true}},
+		"one file": {
+			{0, "a", false}, {0, "a", false}, {time.Second, "a", false}, {0, "a", false}, {0, "a", false},
+			{0, "a", false}, {0, "a", false},
+		},
+		"many files": {
+			{0, "a", false}, {0, "b", false}, {time.Minute, "c", false}, {0, "d", false},
+			{time.Minute, "e", true}, {0, "f", true},
+		},
+		"slowly": {
+			{0, "a", false}, {6 * time.Minute, "b", false}, {6 * time.Minute, "c", false},
+			{6 * time.Minute, "d", false},
+			{6 * time.Minute, "e", false}, {6 * time.Minute, "f", false},
+		},
+		"repeated error renews a file": {
+			{0, "a", false}, {9 * time.Minute, "a", false}, {0, "b", false}, {0, "c", false}, {0, "d", false},
+			{2 * time.Minute, "e", true},
+		},
+		"a clock set back": {
+			{0, "a", false}, {-time.Hour, "b", false}, {0, "c", false}, {0, "d", false}, {0, "e", true},
+		},
 	} {
 		tr := open(t, 2*mib)
 		now := start

@@ -47,7 +47,9 @@ func Content(inode uint64, n int64) []byte {
 
 // Ref returns a reference to version 1 of a file with 2 MiB blocks at "dir/INODE" on mount 1.
 func Ref(inode uint64, length int64) *proto.FileRef {
-	return &proto.FileRef{Inode: inode, Version: 1, Length: length, BlockSize: 2 * MiB, MountId: 1, UfsPath: fmt.Sprintf("dir/%d", inode)}
+	return &proto.FileRef{
+		Inode: inode, Version: 1, Length: length, BlockSize: 2 * MiB, MountId: 1, UfsPath: fmt.Sprintf("dir/%d", inode),
+	}
 }
 
 // Serve starts a loopback server that runs until the test ends, and returns a client for it. It
@@ -90,7 +92,9 @@ type Client struct {
 
 // Upload writes content at offset in chunks of the given size, followed by the last message if last
 // is true. change, if not nil, may modify each chunk.
-func (c Client) Upload(header *proto.WriteHeader, offset int64, content []byte, chunk int, last bool, change func(*proto.WriteRequest)) (*proto.WriteResponse, error) {
+func (c Client) Upload(
+	header *proto.WriteHeader, offset int64, content []byte, chunk int, last bool, change func(*proto.WriteRequest),
+) (*proto.WriteResponse, error) {
 	ctx, cancel := context.WithTimeout(c.Context(), 10*time.Second)
 	defer cancel()
 	stream, err := c.Stub.Write(ctx, rpc.PageCodec())

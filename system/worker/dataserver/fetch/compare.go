@@ -47,7 +47,9 @@ func (f *Fetcher) Compare(ctx context.Context, file *proto.FileRef) (c Compariso
 
 // compareRun compares a run of contiguous pages, using one ranged read of the under store and
 // buffering one page of each side.
-func (f *Fetcher) compareRun(ctx context.Context, file *proto.FileRef, ref *blockstore.Ref, start, end int64, c *Comparison) error {
+func (f *Fetcher) compareRun(
+	ctx context.Context, file *proto.FileRef, ref *blockstore.Ref, start, end int64, c *Comparison,
+) error {
 	body, err := f.open(ctx, file, start, end-start)
 	if err != nil {
 		return err
@@ -61,10 +63,12 @@ func (f *Fetcher) compareRun(ctx context.Context, file *proto.FileRef, ref *bloc
 		if err := f.readFull(body, stored, file, start); err != nil {
 			return err
 		}
-		err := f.Read(ctx, Request{File: file, Offset: start, Length: next - start, ReadType: dfs.ReadNoCache, CachedOnly: true}, func(p Piece) error {
-			cached = append(cached, p.Data...)
-			return nil
-		})
+		err := f.Read(ctx,
+			Request{File: file, Offset: start, Length: next - start, ReadType: dfs.ReadNoCache, CachedOnly: true},
+			func(p Piece) error {
+				cached = append(cached, p.Data...)
+				return nil
+			})
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()

@@ -113,8 +113,9 @@ func New(h host.Host, c Config) *Fetcher {
 	f := &Fetcher{h: h, c: c, group: host.NewGroup(h, 0), fetchSlots: host.NewSemaphore(h, int64(c.MaxFetches)),
 		writeBackBytes: host.NewSemaphore(h, maxWriteBackBytes), writeBackMu: host.NewMutex(h),
 		prefetchSlots:  host.NewSemaphore(h, int64(max(c.MaxFetches*3/4, 1))),
-		readaheadSlots: host.NewSemaphore(h, int64(c.MaxReadaheads)), memory: host.NewSemaphore(h, c.MaxBytes), promotionSlots: host.NewSemaphore(h, 2),
-		inFlight: map[pageKey]*pageFetch{}, readaheadStates: map[dfs.FileVersion]readaheadState{}}
+		readaheadSlots: host.NewSemaphore(h, int64(c.MaxReadaheads)), memory: host.NewSemaphore(h, c.MaxBytes),
+		promotionSlots: host.NewSemaphore(h, 2),
+		inFlight:       map[pageKey]*pageFetch{}, readaheadStates: map[dfs.FileVersion]readaheadState{}}
 	f.ctx, f.cancel = h.WithCancel(context.Background())
 	return f
 }
@@ -174,7 +175,8 @@ func (f *Fetcher) Read(ctx context.Context, q Request, consume func(Piece) error
 		return err
 	}
 	if q.Offset < 0 || q.Length < 0 {
-		return dfs.Errorf(dfs.InvalidArgument, "read", q.File.UfsPath, "range %d+%d: both must be at least 0", q.Offset, q.Length)
+		return dfs.Errorf(dfs.InvalidArgument, "read", q.File.UfsPath, "range %d+%d: both must be at least 0",
+			q.Offset, q.Length)
 	}
 	f.Counters.Reads.Add(1)
 	if q.Offset >= ref.Length {

@@ -65,7 +65,10 @@ func setupOn(t *testing.T, h host.Host, size int64, change func(*fetch.Config, *
 	e := ufstest.Put(t.Context(), t, f.ufs.Store, "dir/file", f.content)
 	f.ref = &proto.FileRef{Inode: 5, Version: 1, Length: size, BlockSize: 4 * mib, MountId: 1, UfsPath: "dir/file",
 		Fingerprint: e.Fingerprint, Persisted: true}
-	bc := blockstore.Config{Tiers: []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 64 * mib}}, ScrubBytesPerSecond: -1, FillWait: time.Millisecond}
+	bc := blockstore.Config{
+		Tiers: []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 64 * mib}}, ScrubBytesPerSecond: -1,
+		FillWait: time.Millisecond,
+	}
 	fc := fetch.Config{Mount: func(context.Context, dfs.MountID) (ufs.Store, error) { return f.ufs, nil }}
 	if change != nil {
 		change(&fc, &bc)
@@ -134,7 +137,10 @@ func TestColdWarm(t *testing.T) {
 			t.Errorf("page %d was read %d times", page, n)
 		}
 	}
-	for _, q := range []fetch.Request{{Offset: 5, Length: 10}, {Offset: mib - 3, Length: 6}, {Offset: size - 1, Length: 50}, {Offset: size + 5, Length: 1}, {Length: 0}} {
+	for _, q := range []fetch.Request{
+		{Offset: 5, Length: 10}, {Offset: mib - 3, Length: 6}, {Offset: size - 1, Length: 50},
+		{Offset: size + 5, Length: 1}, {Length: 0},
+	} {
 		f.ok(q)
 	}
 }
@@ -218,7 +224,7 @@ func TestReadahead(t *testing.T) {
 	}
 	f.waitIdle()
 	if f.fetcher.Counters.ReadaheadPages.Load() < 14 {
-		t.Errorf("%d pages prefetched of a file read in order", f.fetcher.Counters.ReadaheadPages.Load())
+		t.Errorf("%d pages read ahead of a file read in order", f.fetcher.Counters.ReadaheadPages.Load())
 	}
 	for page, n := range f.ufs.pages {
 		if n != 1 {
@@ -232,7 +238,7 @@ func TestReadahead(t *testing.T) {
 		g.ok(fetch.Request{Offset: 1 + r.Int64N(23*mib), Length: 100})
 	}
 	if g.fetcher.Counters.ReadaheadPages.Load() != 0 {
-		t.Errorf("%d pages prefetched for random reads (%d)", g.fetcher.Counters.ReadaheadPages.Load(), before)
+		t.Errorf("%d pages read ahead for random reads (%d)", g.fetcher.Counters.ReadaheadPages.Load(), before)
 	}
 }
 
@@ -288,7 +294,8 @@ func TestFingerprintByStat(t *testing.T) {
 func TestFaults(t *testing.T) {
 	f := setup(t, 12*mib, nil)
 	h := host.NewReal()
-	f.ufs.Store = ufs.Retry(h, ufs.Faults(h, f.ufs.Store, ufs.FaultOptions{Seed: 3, ErrorRate: .2, BrokenReadRate: .05, ShortReadRate: .2}),
+	f.ufs.Store = ufs.Retry(h,
+		ufs.Faults(h, f.ufs.Store, ufs.FaultOptions{Seed: 3, ErrorRate: .2, BrokenReadRate: .05, ShortReadRate: .2}),
 		ufs.RetryOptions{Base: time.Microsecond, Attempts: 20, Budget: 1e6})
 	f.ok(fetch.Request{Length: 12 * mib})
 }
@@ -344,7 +351,9 @@ func TestCanceledReader(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	}
-	err := f.fetcher.Read(t.Context(), fetch.Request{File: f.ref, Length: 8 * mib}, func(fetch.Piece) error { return fmt.Errorf("receiver went away") })
+	err := f.fetcher.Read(t.Context(), fetch.Request{File: f.ref, Length: 8 * mib}, func(fetch.Piece) error {
+		return fmt.Errorf("receiver went away")
+	})
 	if err == nil {
 		t.Error("no error from the receiver")
 	}

@@ -124,5 +124,6 @@ func (f *Fetcher) reclaim() {
 	}
 	f.memory.Release(bytes)
 	f.Counters.ReclaimedBytes.Add(bytes)
-	f.c.Logger.Warn("reclaimed the buffers of stalled readers because other readers are waiting for memory", "readers", len(stalled), "bytes", bytes)
+	f.c.Logger.Warn("reclaimed the buffers of stalled readers because other readers are waiting for memory",
+		"readers", len(stalled), "bytes", bytes)
 }

@@ -55,15 +55,18 @@ func inVirtualTime(t *testing.T, capacity int64, main func(s *stallFixture)) {
 			}
 		}
 		var err error
-		s.store, err = blockstore.Open(context.Background(), v, blockstore.Config{ScrubBytesPerSecond: -1, FillWait: time.Millisecond,
-			Tiers: []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: capacity}}})
+		s.store, err = blockstore.Open(context.Background(), v,
+			blockstore.Config{ScrubBytesPerSecond: -1, FillWait: time.Millisecond,
+				Tiers: []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: capacity}}})
 		if err != nil {
 			t.Error(err)
 			return
 		}
-		slow := ufs.Faults(v, under, ufs.FaultOptions{LatencyMin: 20 * time.Millisecond, LatencyMax: 20 * time.Millisecond})
-		s.fetcher = New(v, Config{Store: s.store, MaxBytes: 4 * unit, MaxRunBytes: 2 * unit, StallTimeout: 4 * time.Second,
-			Mount: func(context.Context, dfs.MountID) (ufs.Store, error) { return slow, nil }})
+		slow := ufs.Faults(v, under,
+			ufs.FaultOptions{LatencyMin: 20 * time.Millisecond, LatencyMax: 20 * time.Millisecond})
+		s.fetcher = New(v,
+			Config{Store: s.store, MaxBytes: 4 * unit, MaxRunBytes: 2 * unit, StallTimeout: 4 * time.Second,
+				Mount: func(context.Context, dfs.MountID) (ufs.Store, error) { return slow, nil }})
 		main(s)
 		_ = s.tasks.Wait(context.Background())
 		for s.fetcher.InFlight() > 0 {
@@ -72,7 +75,8 @@ func inVirtualTime(t *testing.T, capacity int64, main func(s *stallFixture)) {
 		_ = v.Sleep(context.Background(), s.fetcher.c.StallTimeout)
 		f := s.fetcher
 		if f.memory.Held() != 0 || len(f.holders) != 0 || f.waiting != 0 || f.reclaiming {
-			t.Errorf("at the end: %d bytes held by %d readers, %d waiting, reclaimer running: %v", f.memory.Held(), len(f.holders), f.waiting, f.reclaiming)
+			t.Errorf("at the end: %d bytes held by %d readers, %d waiting, reclaimer running: %v",
+				f.memory.Held(), len(f.holders), f.waiting, f.reclaiming)
 		}
 		f.Close()
 		s.store.Close()
@@ -88,7 +92,10 @@ func (s *stallFixture) read(ctx context.Context, inode uint64, pause func(piece 
 	done, result = s.v.NewEvent(), new(error)
 	_ = s.tasks.Go(context.Background(), "reader", func() error {
 		want := content(inode)
-		ref := &proto.FileRef{Inode: inode, Version: 1, Length: int64(len(want)), BlockSize: unit, MountId: 1, UfsPath: fmt.Sprint("f", inode), Persisted: true}
+		ref := &proto.FileRef{
+			Inode: inode, Version: 1, Length: int64(len(want)), BlockSize: unit, MountId: 1,
+			UfsPath: fmt.Sprint("f", inode), Persisted: true,
+		}
 		next, pieces := int64(0), 0
 		*result = s.fetcher.Read(ctx, Request{File: ref, Length: ref.Length}, func(p Piece) error {
 			if pause != nil {
@@ -167,7 +174,8 @@ func TestSlowReadersKeepMemory(t *testing.T) {
 		})
 		_ = s.v.Sleep(context.Background(), time.Minute)
 		if s.fetcher.memory.Held() != 2*unit || s.fetcher.reclaiming {
-			t.Errorf("a lone stalled reader holds %d bytes, reclaimer running: %v", s.fetcher.memory.Held(), s.fetcher.reclaiming)
+			t.Errorf("a lone stalled reader holds %d bytes, reclaimer running: %v",
+				s.fetcher.memory.Held(), s.fetcher.reclaiming)
 		}
 		if waitErr := done.Wait(context.Background()); waitErr != nil || *err != nil {
 			t.Error(waitErr, *err)

@@ -17,15 +17,19 @@ func TestPromotionConcurrency(t *testing.T) {
 	const page = dfs.PageSizeBytes
 	v := hosttest.NewVirtual(1)
 	err := v.Run(func() {
-		store, err := blockstore.Open(context.Background(), v, blockstore.Config{ScrubBytesPerSecond: -1, FillWait: time.Millisecond, Tiers: []tier.Config{
-			{Name: "MEM", Dir: "/mem", CapacityBytes: 4 * page, High: 1, Low: 1}, {Name: "SSD", Dir: "/ssd", CapacityBytes: 64 * page}}})
+		store, err := blockstore.Open(context.Background(), v,
+			blockstore.Config{ScrubBytesPerSecond: -1, FillWait: time.Millisecond, Tiers: []tier.Config{
+				{Name: "MEM", Dir: "/mem", CapacityBytes: 4 * page, High: 1, Low: 1},
+				{Name: "SSD", Dir: "/ssd", CapacityBytes: 64 * page}}})
 		if err != nil {
 			t.Error(err)
 			return
 		}
 		defer store.Close()
 		refOf := func(inode dfs.InodeID) *blockstore.Ref {
-			return &blockstore.Ref{File: dfs.FileVersion{Inode: inode, Version: 1}, Length: 4 * page, BlockSize: page, Persisted: true}
+			return &blockstore.Ref{
+				File: dfs.FileVersion{Inode: inode, Version: 1}, Length: 4 * page, BlockSize: page, Persisted: true,
+			}
 		}
 		for inode := dfs.InodeID(1); inode <= 2; inode++ { // File 1 fills the fast tier.
 			for at := int64(0); at < 4*page; at += page {

@@ -29,8 +29,11 @@ func TestReadersAtRandom(t *testing.T) {
 		all.Go(func() {
 			rnd := rand.New(rand.NewPCG(uint64(who), 3))
 			for range each {
-				q := fetch.Request{Offset: rnd.Int64N(size), Length: 1 + rnd.Int64N(6*mib), Readahead: rnd.Int64N(2) * 3 * mib,
-					ReadType: []dfs.ReadType{dfs.ReadCache, dfs.ReadCachePromote, dfs.ReadNoCache}[rnd.IntN(3)], CachedOnly: rnd.IntN(8) == 0}
+				q := fetch.Request{
+					Offset: rnd.Int64N(size), Length: 1 + rnd.Int64N(6*mib), Readahead: rnd.Int64N(2) * 3 * mib,
+					ReadType:   []dfs.ReadType{dfs.ReadCache, dfs.ReadCachePromote, dfs.ReadNoCache}[rnd.IntN(3)],
+					CachedOnly: rnd.IntN(8) == 0,
+				}
 				if rnd.IntN(4) > 0 {
 					if _, err := f.read(q); err != nil && (!q.CachedOnly || !dfs.IsKind(err, dfs.NotFound)) {
 						t.Errorf("%+v: %v", q, err)
@@ -51,7 +54,8 @@ func TestReadersAtRandom(t *testing.T) {
 					return nil
 				})
 				cancel()
-				if err != nil && !errors.Is(err, errEnough) && !errors.Is(err, context.Canceled) && !dfs.IsKind(err, dfs.Canceled) && !dfs.IsKind(err, dfs.NotFound) {
+				if err != nil && !errors.Is(err, errEnough) && !errors.Is(err, context.Canceled) &&
+					!dfs.IsKind(err, dfs.Canceled) && !dfs.IsKind(err, dfs.NotFound) {
 					t.Errorf("given up: %v", err)
 				}
 			}
@@ -61,7 +65,9 @@ func TestReadersAtRandom(t *testing.T) {
 	f.waitIdle()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := f.fetcher.Read(ctx, fetch.Request{File: f.ref, Length: size}, func(fetch.Piece) error { return nil }); err != nil {
+	if err := f.fetcher.Read(ctx, fetch.Request{File: f.ref, Length: size}, func(fetch.Piece) error {
+		return nil
+	}); err != nil {
 		t.Errorf("final read: %v", err)
 	}
 	f.waitIdle()

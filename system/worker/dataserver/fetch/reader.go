@@ -72,7 +72,8 @@ func (r *reader) fromStore() (hit bool, err error) {
 	defer buffer.Free()
 	crc, hit, err := r.f.c.Store.Read(r.ctx, r.ref, r.next, buffer.Bytes())
 	if err != nil && r.ref.Persisted && !r.q.CachedOnly && r.ctx.Err() == nil {
-		r.f.c.Logger.Warn("cannot read a cached page; fetching it from the under store", "file", r.q.File.UfsPath, "error", err)
+		r.f.c.Logger.Warn("cannot read a cached page; fetching it from the under store", "file",
+			r.q.File.UfsPath, "error", err)
 		r.bypass = true
 		return false, nil
 	}
@@ -104,8 +105,9 @@ func (r *reader) miss() error {
 	case r.q.CachedOnly:
 		return dfs.Errorf(dfs.NotFound, "read", r.q.File.UfsPath, "bytes at %d are not cached on this worker", r.next)
 	case !r.ref.Persisted:
-		return dfs.Errorf(dfs.NotFound, "read", r.q.File.UfsPath, "bytes at %d are not on this worker and the under store does not have "+
-			"them yet: read from a worker that has the block", r.next)
+		return dfs.Errorf(dfs.NotFound, "read", r.q.File.UfsPath,
+			"bytes at %d are not on this worker and the under store does not have "+
+				"them yet: read from a worker that has the block", r.next)
 	case r.q.ReadType == dfs.ReadNoCache:
 		return r.readUncached()
 	}

@@ -1,0 +1,76 @@
+package blockstore
+
+import (
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// With FUSE passthrough, the kernel reads a data file directly, without verifying checksums. The
+// FUSE mount holds an flock on the file for that time, and the store takes the same lock for every
+// write and hole punch. A file in passthrough therefore never changes: freeing it only unlinks it.
+// The mount may also adopt the file and write to it; see ReleaseForAdoption.
+
+// AcquirePassthrough returns the path of the data file that holds an entire persisted file version,
+// and protects its blocks from eviction so that the kernel can read the file directly. The FUSE
+// mount must already have opened and locked the file, which prevents the store from modifying it.
+//
+// ok is false if the file is incomplete or spans tiers, or if more than half of the tier would be
+// in passthrough.
+func (s *Store) AcquirePassthrough(ref *Ref) (path string, ok bool) {
+	s.index.mu.Lock()
+	tierIndex, ok := s.index.passthroughTier(ref)
+	full := ok && s.index.passthroughUsage(tierIndex)+ref.Length > s.tiers[tierIndex].Capacity()/2
+	s.index.mu.Unlock()
+	if !ok {
+		return "", false
+	}
+	if full {
+		s.disk.refreshPassthrough(tierIndex)
+	}
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+	again, ok := s.index.passthroughTier(ref)
+	if !ok || again != tierIndex {
+		return "", false
+	}
+	f, _ := s.index.files.get(ref.File)
+	b := f.pairs[tierIndex]
+	if b.passthroughGrants == 0 && s.index.passthroughUsage(tierIndex)+ref.Length > s.tiers[tierIndex].Capacity()/2 {
+		return "", false
+	}
+	b.passthroughGrants++
+	b.exposed = true
+	s.index.passthrough[b] = ref.Length
+	for _, index := range f.indexes() {
+		s.index.policies[tierIndex].Touch(dfs.BlockID{File: f.id, Index: index})
+	}
+	return s.disk.pairPath(tierIndex, f.id) + dataSuffix, true
+}
+
+// ReleaseForAdoption frees a file version whose data file a FUSE mount is about to adopt as its
+// staging file. It returns false and frees nothing if the version is unpersisted.
+func (s *Store) ReleaseForAdoption(id dfs.FileVersion) (released bool) {
+	s.index.mu.Lock()
+	f, ok := s.index.files.get(id)
+	released = !ok || f.persisted
+	s.index.mu.Unlock()
+	if released {
+		s.Free(id.Inode, id.Version)
+	}
+	return released
+}
+
+// CloseIdle closes the descriptors of a file version that are not in use. They are reopened on
+// demand.
+func (s *Store) CloseIdle(id dfs.FileVersion) {
+	s.index.mu.Lock()
+	var idle []diskFile
+	if f, ok := s.index.files.get(id); ok {
+		for _, b := range f.pairs {
+			if b != nil {
+				idle = append(idle, b.detachIfIdle()...)
+			}
+		}
+	}
+	s.index.mu.Unlock()
+	closeAll(idle)
+}

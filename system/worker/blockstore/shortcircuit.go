@@ -1,0 +1,61 @@
+package blockstore
+
+import (
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// maxExtentPages limits an extent to 1 GiB, whose checksums take 64 KiB.
+const maxExtentPages = 1024
+
+// Extent is a run of consecutive cached pages in one data file.
+type Extent struct {
+	Path           string // data file, in which bytes are stored at their file offsets
+	Offset, Length int64
+	Checksums      []uint32 // CRC32C of each chunk
+}
+
+// ChunkBytes is the number of bytes covered by each checksum of an Extent. The last chunk may be
+// shorter.
+const ChunkBytes = chunkBytes
+
+// Locate returns the extent that starts with the page at offset, for a short-circuit read. ok is
+// false if the page is not cached. The call counts as an access, but does not protect the pages
+// from eviction; the reader detects eviction as a checksum mismatch.
+func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
+	if ref.BlockSize%dfs.PageSizeBytes != 0 || offset < 0 || offset >= ref.Length {
+		return extent, false // With such a block size, chunks are not aligned in the file.
+	}
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+	f, found := s.index.files.get(ref.File)
+	if !found || f.geometry.blockSize != ref.BlockSize {
+		return extent, false
+	}
+	on := -1
+	var last *block
+	for at := offset / dfs.PageSizeBytes * dfs.PageSizeBytes; at < ref.Length &&
+		extent.Length < maxExtentPages*dfs.PageSizeBytes; at += dfs.PageSizeBytes {
+		index, page := ref.geometry().locate(at)
+		b := f.blocks.get(index)
+		if w := f.busy[index]; w != nil && !w.writing || !b.covers(ref, page) || on >= 0 && b.tier != on {
+			break
+		}
+		if on < 0 {
+			on, extent.Offset, extent.Path = b.tier, at, s.disk.pairPath(b.tier, f.id)+dataSuffix
+			f.pairs[on].exposed = true
+		}
+		if b != last {
+			s.index.policies[b.tier].Touch(b.id(f))
+			last = b
+		}
+		stored := b.pageInfo(f.geometry, page)
+		extent.Length += stored.end - stored.start
+		extent.Checksums = append(extent.Checksums,
+			stored.checksums[:(stored.end-stored.start+chunkBytes-1)/chunkBytes]...)
+		if stored.end-stored.start < dfs.PageSizeBytes {
+			break
+		}
+	}
+	s.Counters.Hits.Add((extent.Length + dfs.PageSizeBytes - 1) / dfs.PageSizeBytes)
+	return extent, extent.Length > 0
+}

@@ -1,0 +1,317 @@
+package blockstore
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/worker/tier"
+)
+
+// spaceManager reserves space on the tiers, evicts blocks and moves them between tiers.
+type spaceManager struct {
+	h        host.Host
+	config   *Config
+	tiers    []*tier.Tier
+	ctx      context.Context // canceled when the store closes
+	counters *Counters
+	index    *memIndex
+	disk     *diskIO
+
+	wakeEvictor *host.Queue[struct{}]
+
+	// The following fields are guarded by index.mu.
+	bytesWanted    []int64 // bytes that writers are waiting for, by tier
+	demoteLimiter  moveLimiter
+	promoteLimiter moveLimiter
+}
+
+// reserve reserves bytes on b's tier or, if b is nil, on the fastest tier with space. If that
+// fails, it returns the tier to wait for, which is the fastest writable candidate. It wakes the
+// evictor when a reservation exceeds the high watermark. The caller must hold mu.
+func (m *spaceManager) reserve(b *block, bytes int64) (tierIndex int, ok bool) {
+	first, last := 0, len(m.tiers)-1
+	if b != nil {
+		first, last = b.tier, b.tier
+	}
+	waitFor := first
+	for i := first; i <= last; i++ {
+		if m.tiers[i].Reserve(bytes) {
+			if m.tiers[i].OverHigh() {
+				m.wakeEvictor.TrySend(struct{}{})
+			}
+			return i, true
+		}
+		if m.tiers[i].Writable() == nil && m.tiers[waitFor].Writable() != nil {
+			waitFor = i
+		}
+	}
+	return waitFor, false
+}
+
+// waitForSpace asks the evictor for bytes on a tier and waits at most limit for space to be freed.
+// It returns true if the caller should retry its reservation, which may still fail because waiters
+// are not served in order. It returns false immediately if the tier is too small or not writable.
+//
+// No wakeup is missed: space is released before clearBusy takes mu to replace spaceFreed, so a
+// release that is not visible below sets the event that is read below.
+func (m *spaceManager) waitForSpace(ctx context.Context, tierIndex int, bytes int64, limit time.Duration) bool {
+	t := m.tiers[tierIndex]
+	if t.Writable() != nil || bytes > t.Capacity() {
+		return false
+	}
+	m.index.mu.Lock()
+	if t.Used()+bytes <= t.Capacity() {
+		m.index.mu.Unlock()
+		return ctx.Err() == nil
+	}
+	freed := m.index.spaceFreed
+	m.bytesWanted[tierIndex] += bytes
+	m.index.mu.Unlock()
+	m.wakeEvictor.TrySend(struct{}{})
+	waitCtx, cancel := m.h.WithTimeout(ctx, limit)
+	defer cancel()
+	err := freed.Wait(waitCtx)
+	m.index.mu.Lock()
+	m.bytesWanted[tierIndex] -= bytes
+	m.index.mu.Unlock()
+	return err == nil
+}
+
+var probeEvicted = host.NewProbe("a block is evicted")
+
+// The evictor polls every evictInterval while a tier is above its low watermark, because blocks
+// become evictable when readers release them. Otherwise it polls rarely and relies on being woken.
+const (
+	evictInterval     = time.Second
+	idleEvictInterval = 30 * time.Second
+)
+
+// evictLoop keeps every tier below its high watermark and frees space for waiting writers, until
+// the store is closed. Only one goroutine runs it, so demand is never served twice.
+func (m *spaceManager) evictLoop() {
+	pause := evictInterval
+	for m.ctx.Err() == nil {
+		ctx, cancel := m.h.WithTimeout(m.ctx, pause)
+		_, _ = m.wakeEvictor.Recv(ctx)
+		cancel()
+		pause = idleEvictInterval
+		for i, t := range m.tiers {
+			m.evictTier(i)
+			if t.OverLow() {
+				pause = evictInterval
+			}
+		}
+	}
+}
+
+// evictTier evicts down to the low watermark if the tier is above the high one. It also evicts as
+// much as waiting writers need.
+func (m *spaceManager) evictTier(tierIndex int) {
+	t := m.tiers[tierIndex]
+	if t.Writable() != nil {
+		return
+	}
+	begun, refreshed := t.OverHigh(), false
+	for m.ctx.Err() == nil {
+		m.index.mu.Lock()
+		wanted := t.Used()+m.bytesWanted[tierIndex] > t.Capacity()
+		m.index.mu.Unlock()
+		if !wanted && !(begun && t.OverLow()) {
+			return
+		}
+		if !refreshed {
+			refreshed = true
+			m.disk.refreshPassthrough(tierIndex)
+		}
+		if !m.evictOne(tierIndex) {
+			return // Everything is pinned, unpersisted or in use; writers will time out.
+		}
+	}
+}
+
+// evictOne demotes or drops the policy's next victim. It demotes if a slower tier has space and the
+// rate limit allows it. It returns false if no block is evictable.
+func (m *spaceManager) evictOne(tierIndex int) bool {
+	m.index.mu.Lock()
+	key, ok := m.index.policies[tierIndex].Evict(m.index.evictable)
+	if !ok {
+		m.index.mu.Unlock()
+		return false
+	}
+	f, _ := m.index.files.get(key.File)
+	b := f.blocks.get(key.Index)
+	if below := m.demotionTarget(tierIndex, b.used); below >= 0 {
+		f.markBusy(b.index, &busyMarker{done: m.h.NewEvent()})
+		m.index.mu.Unlock()
+		if m.move(blockHandle{f, b}, below) {
+			m.counters.DemotedBlocks.Add(1)
+			return true
+		}
+		m.index.mu.Lock()
+	}
+	if f.blocks.get(key.Index) != b || !m.index.evictable(key) {
+		m.index.mu.Unlock()
+		return true // The block was freed, referenced or pinned during the failed move.
+	}
+	probeEvicted.Reached(m.h)
+	m.counters.EvictedBlocks.Add(1)
+	m.counters.EvictedBytes.Add(b.used)
+	m.index.dropBlock(f, b)
+	m.index.mu.Unlock()
+	m.disk.reclaimBlock(f, b)
+	return true
+}
+
+// demotionTarget returns the next slower tier that can take bytes without evicting, and charges
+// them to the rate limit. It returns -1 if there is none or the limit is reached. The caller must
+// hold mu.
+func (m *spaceManager) demotionTarget(tierIndex int, bytes int64) int {
+	if !m.demoteLimiter.allows(m.h.Now(), m.config.DemoteBytesPerSecond, bytes) {
+		return -1
+	}
+	for i := tierIndex + 1; i < len(m.tiers); i++ {
+		if m.tiers[i].BelowHigh(bytes) {
+			m.demoteLimiter.spent += bytes
+			return i
+		}
+	}
+	return -1
+}
+
+// move copies a block to another tier, frees the source and reports whether it succeeded. The
+// caller must have marked the block busy and removed it from its eviction policy; move undoes both.
+//
+// It writes the target, then updates the index, and then erases the source. If a crash leaves both
+// copies, recovery keeps the one on the faster tier, whose pages are either intact or fail
+// verification.
+func (m *spaceManager) move(x blockHandle, target int) bool {
+	f, b := x.file, x.block
+	from := b.tier
+	moved := false
+	if m.tiers[target].Reserve(b.used) {
+		m.index.mu.Lock()
+		m.index.pairFor(f, target).refs++
+		m.index.mu.Unlock()
+		moved = m.disk.copyBlock(m.ctx, x, target, true) == nil
+		if !moved {
+			m.disk.freeBlockSpace(f, b, target)
+		}
+	}
+	m.index.mu.Lock()
+	dead := b.dead // The block was freed, or its tier failed.
+	if moved && !dead {
+		b.tier = target
+	}
+	if !dead {
+		m.index.policies[b.tier].Add(b.id(f), b.used)
+		m.index.policies[b.tier].Touch(b.id(f))
+	}
+	m.index.mu.Unlock()
+	if dead && moved {
+		m.disk.freeBlockSpace(f, b, target)
+	}
+	if dead || moved {
+		m.disk.freeBlockSpace(f, b, from)
+	}
+	m.finishMove(x, dead)
+	return moved && !dead
+}
+
+// finishMove clears the busy marker of a move. If the block died after move last checked (reclaimed
+// is false), finishMove reclaims it, because Free and failTier leave busy blocks to the marker's
+// owner.
+func (m *spaceManager) finishMove(x blockHandle, reclaimed bool) {
+	m.index.mu.Lock()
+	late := x.block.dead && !reclaimed
+	if !late {
+		end := m.index.clearBusyLocked(x.file, x.block.index)
+		m.index.mu.Unlock()
+		end()
+		return
+	}
+	m.index.mu.Unlock()
+	m.disk.reclaimBlock(x.file, x.block)
+}
+
+// Hotness is measured in fractions of the block read, so that small and large blocks alike are
+// promoted once reads have cost the slow tier more than the move would. A single scan, or one pass
+// per minute, never reaches the threshold.
+const (
+	fullReadHotness = 1024 // hotness added by reading the whole block once
+	hotThreshold    = 3 * fullReadHotness
+)
+
+// recordRead halves the block's hotness for each minute boundary since the last read, adds this
+// read, and reports whether the block is hot. The minute counter wraps to save memory, which at
+// worst promotes a block slightly early. The caller must hold mu.
+func (b *block) recordRead(now time.Time, bytes int64) (hot bool) {
+	minute := uint8(now.Unix() / 60)
+	size := max(b.used, 1)
+	hotness := int64(b.hotness>>(minute-b.minute)) + (min(diskUsage(bytes), size)*fullReadHotness+size-1)/size
+	b.hotness, b.minute = uint16(min(hotness, hotThreshold)), minute
+	return hotness >= hotThreshold
+}
+
+// mayPromote reports whether a block returned by slowTierBlock can be moved now within the rate
+// limit. The caller must hold mu.
+func (m *spaceManager) mayPromote(x blockHandle) bool {
+	f, b := x.file, x.block
+	if b == nil || b.refs > 0 || f.pairs[b.tier].passthroughGrants > 0 || !f.persisted || f.busy[b.index] != nil ||
+		m.tiers[0].Writable() != nil {
+		return false
+	}
+	return m.promoteLimiter.allows(m.h.Now(), m.config.PromoteBytesPerSecond, b.used)
+}
+
+// promote implements Store.Promote. Attempts that find no space also count against the rate limit,
+// which bounds the cost when more data is hot than fits on the fastest tier.
+func (m *spaceManager) promote(ref *Ref, offset int64) bool {
+	m.index.mu.Lock()
+	x := m.index.slowTierBlock(ref, offset)
+	if m.mayPromote(x) && !m.tiers[0].BelowHigh(x.block.used) {
+		// Wait before marking the block busy, so that its readers are not blocked.
+		bytes := x.block.used
+		m.index.mu.Unlock()
+		m.waitForSpace(m.ctx, 0, bytes, m.config.FillWait)
+		m.index.mu.Lock()
+		x = m.index.slowTierBlock(ref, offset)
+	}
+	if !m.mayPromote(x) {
+		m.index.mu.Unlock()
+		return false
+	}
+	f, b := x.file, x.block
+	m.promoteLimiter.spent += b.used
+	b.hotness = 0 // The block must become hot again before another attempt.
+	f.markBusy(b.index, &busyMarker{done: m.h.NewEvent()})
+	m.index.policies[b.tier].Remove(b.id(f))
+	m.index.mu.Unlock()
+	if !m.move(x, 0) {
+		return false
+	}
+	m.counters.PromotedBlocks.Add(1)
+	return true
+}
+
+// moveLimiter limits the bytes moved per second, with a burst of one second. Demotion and promotion
+// have separate limiters, so that promotions cannot starve the demotion of their victims. It is
+// guarded by the index's mu.
+type moveLimiter struct {
+	at    time.Time
+	spent int64
+}
+
+// allows reports whether bytes may be added to spent. A block larger than one second's allowance is
+// admitted when nothing has been spent, and the following seconds repay it.
+func (m *moveLimiter) allows(now time.Time, bytesPerSecond, bytes int64) bool {
+	if bytesPerSecond <= 0 {
+		return false
+	}
+	if elapsed := now.Sub(m.at); elapsed < 0 { // The clock was set back.
+		*m = moveLimiter{at: now}
+	} else if elapsed >= time.Second {
+		*m = moveLimiter{at: now, spent: int64(max(float64(m.spent)-elapsed.Seconds()*float64(bytesPerSecond), 0))}
+	}
+	return m.spent == 0 || m.spent+bytes <= bytesPerSecond
+}

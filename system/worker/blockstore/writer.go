@@ -1,0 +1,446 @@
+package blockstore
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// Writer stores a client's write of one file version. Offsets must ascend but may have gaps for
+// blocks that other workers store. Nothing is visible before Commit. A Writer is not safe for
+// concurrent use.
+type Writer struct {
+	s      *Store
+	ref    Ref
+	file   *file
+	next   int64   // end of the data received so far
+	buffer *[]byte // holds the partial current page
+	filled int
+	blocks []*block // staged blocks in order, each busy until Commit or Abort
+	ended  bool
+}
+
+// NewWriter starts a write. It ignores ref.Length, reserves no space and does no I/O. The caller
+// must call Abort when done, even after Commit.
+func (s *Store) NewWriter(ref Ref) (*Writer, error) {
+	ref.Length, ref.Persisted = 0, false
+	if err := ref.Check("write"); err != nil {
+		return nil, err
+	}
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+	f := s.index.acquireFile(&ref, true)
+	if f == nil {
+		return nil, dfs.Errorf(dfs.InvalidArgument, "write", ref.describe(),
+			"block size %d differs from that of the cached version: "+
+				"use the block size assigned by the master", ref.BlockSize)
+	}
+	return &Writer{s: s, ref: ref, file: f}, nil
+}
+
+// unboundedGeometry returns the file's geometry with an unlimited length.
+func (w *Writer) unboundedGeometry() geometry { return geometry{w.ref.BlockSize, math.MaxInt64} }
+
+// Append writes data at offset, which must not be before the end of the previous data. Pages that
+// are not written from their start are discarded. After an error the caller must call Abort.
+func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
+	if limit := w.unboundedGeometry().maxLength(); offset > limit-int64(len(data)) {
+		return dfs.Errorf(dfs.InvalidArgument, "write", w.ref.describe(),
+			"%d bytes at offset %d: a file with block size %d can have at most %d bytes",
+			len(data), offset, w.ref.BlockSize, limit)
+	}
+	if offset < w.next {
+		return dfs.Errorf(dfs.InvalidArgument, "write", w.ref.describe(),
+			"offset %d after %d bytes: chunks must ascend", offset, w.next)
+	}
+	if offset > w.next {
+		w.filled = 0 // After a gap, discard the partial page.
+	}
+	w.next = offset + int64(len(data))
+	for len(data) > 0 {
+		g := w.unboundedGeometry()
+		index, page := g.locate(offset)
+		start, end := g.span(index, page)
+		n := int(min(end-offset, int64(len(data))))
+		piece := data[:n]
+		data, offset = data[n:], offset+int64(n)
+		switch {
+		case w.filled == 0 && offset-int64(n) != start: // The start of the page is missing.
+		case w.filled == 0 && offset == end:
+			if err := w.flush(ctx, index, page, piece); err != nil {
+				return err
+			}
+		default:
+			if w.buffer == nil {
+				w.buffer = scratch.Get().(*[]byte)
+			}
+			w.filled += copy((*w.buffer)[w.filled:], piece)
+			if offset < end {
+				continue
+			}
+			if err := w.flush(ctx, index, page, (*w.buffer)[:w.filled]); err != nil {
+				return err
+			}
+			w.filled = 0
+		}
+	}
+	return nil
+}
+
+// flush writes one page's data to its final location without a record; Commit writes the record. On
+// failure the space stays reserved until Abort.
+func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte) error {
+	s, bytes := w.s, diskUsage(int64(len(data)))
+	b, err := w.stagePage(ctx, index, bytes)
+	if err != nil {
+		return err
+	}
+	checksums := checksumPage(data)
+	bk, err := s.disk.acquirePair(ctx, w.file, b.tier)
+	if err != nil {
+		return err
+	}
+	defer s.disk.releasePair(bk)
+	start, _ := w.unboundedGeometry().span(index, page)
+	if err := s.disk.writeData(bk, start, data); err != nil {
+		return err
+	}
+	b.set(w.unboundedGeometry(), page, &checksums, int64(len(data)))
+	return nil
+}
+
+// Length returns the end offset of the data appended so far.
+func (w *Writer) Length() int64 { return w.next }
+
+// Abort discards uncommitted data and releases the writer. It takes no context, because it usually
+// runs after the client's has been canceled.
+func (w *Writer) Abort() {
+	if w.ended {
+		return
+	}
+	w.ended = true
+	for _, b := range w.blocks {
+		w.s.disk.freeBlockSpace(w.file, b, b.tier)
+		w.s.index.clearBusy(w.file, b.index)
+	}
+	w.blocks = nil
+	if w.buffer != nil {
+		scratch.Put(w.buffer)
+		w.buffer = nil
+	}
+	w.s.index.mu.Lock()
+	w.s.index.releaseFile(w.file)
+	w.s.index.mu.Unlock()
+}
+
+// stagePage reserves bytes for a page of the given block, starting the block if needed. If a
+// started block finds no space, it spills to a slower tier. The first wait is short so that this
+// happens early. After WriteWait in total, stagePage returns ResourceExhausted.
+func (w *Writer) stagePage(ctx context.Context, index uint32, bytes int64) (*block, error) {
+	var b *block
+	if n := len(w.blocks); n > 0 && w.blocks[n-1].index == index {
+		b = w.blocks[n-1]
+	} else if err := w.markWriting(ctx, index); err != nil {
+		return nil, err
+	}
+	deadline := w.s.h.Now().Add(w.s.config.WriteWait)
+	for wait := min(w.s.config.FillWait, w.s.config.WriteWait); ; wait = deadline.Sub(w.s.h.Now()) {
+		grown, tierIndex := w.reserve(b, index, bytes)
+		if grown != nil {
+			return grown, nil
+		}
+		if wait > 0 && ctx.Err() == nil && w.s.space.waitForSpace(ctx, tierIndex, bytes, wait) {
+			continue
+		}
+		if b != nil && w.spill(ctx, b, bytes) {
+			return b, nil
+		}
+		if left := deadline.Sub(w.s.h.Now()); left <= 0 || ctx.Err() != nil || w.s.tiers[tierIndex].Writable() != nil {
+			if b == nil {
+				w.s.index.clearBusy(w.file, index)
+			}
+			return nil, w.noSpaceError(ctx, tierIndex)
+		}
+	}
+}
+
+// reserve reserves bytes for b, or for a new block at index if b is nil. On failure it returns nil
+// and the tier to wait for. A new block is added to w.blocks so that Abort frees it.
+func (w *Writer) reserve(b *block, index uint32, bytes int64) (grown *block, tierIndex int) {
+	w.s.index.mu.Lock()
+	defer w.s.index.mu.Unlock()
+	tierIndex, ok := w.s.space.reserve(b, bytes)
+	if !ok {
+		return nil, tierIndex
+	}
+	if b == nil {
+		b = w.s.index.newBlock(w.file, index, tierIndex)
+		w.blocks = append(w.blocks, b)
+	}
+	b.used += bytes
+	return b, tierIndex
+}
+
+// spill moves an uncommitted block to a slower tier, reserves bytes more for it there, and reports
+// whether it succeeded. Uncommitted blocks cannot be evicted, so without spilling, concurrent
+// writers could fill the fastest tier with partial blocks and deadlock while other tiers are empty.
+func (w *Writer) spill(ctx context.Context, b *block, bytes int64) bool {
+	s, from := w.s, b.tier
+	for to := from + 1; to < len(s.tiers); to++ {
+		if !s.tiers[to].Reserve(b.used + bytes) {
+			continue
+		}
+		s.index.mu.Lock()
+		s.index.pairFor(w.file, to).refs++
+		s.index.mu.Unlock()
+		left := &block{index: b.index, used: b.used, writtenEnd: b.writtenEnd} // describes the copy to free
+		if s.disk.copyBlock(ctx, blockHandle{w.file, b}, to, false) != nil {
+			left.used += bytes
+			s.disk.freeBlockSpace(w.file, left, to)
+			continue
+		}
+		s.index.mu.Lock()
+		b.tier = to
+		b.used += bytes
+		s.index.mu.Unlock()
+		s.disk.freeBlockSpace(w.file, left, from)
+		return true
+	}
+	return false
+}
+
+// noSpaceError returns the error for a failed reservation. Clients retry on another worker after
+// ResourceExhausted and Unavailable.
+func (w *Writer) noSpaceError(ctx context.Context, tierIndex int) error {
+	if err := ctx.Err(); err != nil {
+		return dfs.Wrap(err, "write", w.ref.describe())
+	}
+	if err := w.s.tiers[tierIndex].Writable(); err != nil {
+		return dfs.Errorf(dfs.Unavailable, "write", w.ref.describe(), "no tier of this worker is writable: %v", err)
+	}
+	return dfs.Errorf(dfs.ResourceExhausted, "write", w.ref.describe(),
+		"tier %s is full of data that is pinned, in use or not yet "+
+			"persisted: wait for persists, unpin or free some, or add workers", w.s.tiers[tierIndex].Name())
+}
+
+// busyWriteTimeout is how long a write waits for an earlier write of the same block, whose client
+// may have disconnected without the stream having ended yet.
+const busyWriteTimeout = 5 * time.Second
+
+// markWriting marks a block busy for this write and drops any data of an earlier attempt. It
+// returns Unavailable if another stream is still writing the block after busyWriteTimeout. The
+// marker is cleared by publish, Abort or a failed stagePage.
+func (w *Writer) markWriting(ctx context.Context, index uint32) error {
+	s := w.s
+	waitCtx, cancel := s.h.WithTimeout(ctx, busyWriteTimeout)
+	defer cancel()
+	for {
+		s.index.mu.Lock()
+		other := w.file.busy[index]
+		old := w.file.blocks.get(index)
+		switch {
+		case other != nil:
+			s.index.mu.Unlock()
+			if err := other.done.Wait(waitCtx); err != nil {
+				return dfs.Errorf(dfs.Unavailable, "write", w.ref.describe(),
+					"block %d is being written by another stream: try again", index)
+			}
+		case old != nil:
+			idle := s.index.dropBlock(w.file, old)
+			s.index.mu.Unlock()
+			if idle {
+				s.disk.reclaimBlock(w.file, old)
+			}
+		default:
+			w.file.markBusy(index, &busyMarker{done: s.h.NewEvent(), writing: true})
+			s.index.mu.Unlock()
+			return nil
+		}
+	}
+}
+
+// Commit makes the write visible and returns the indexes of its complete blocks. persisted
+// indicates that the under store has the data; otherwise Commit syncs the data, then the records
+// and header, and then the directory, before it updates the index. ctx bounds waits for locks but
+// does not interrupt a sync. The caller must call Abort afterwards in any case.
+//
+// The file is marked unpersisted before any data becomes visible, and persisted only after every
+// step has succeeded, so a failed commit never makes existing data evictable. A crash between the
+// headers of two tiers leaves the blocks of one tier, which were never acknowledged.
+func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
+	s := w.s
+	s.index.mu.Lock()
+	length := max(w.file.geometry.length, w.next)
+	w.file.geometry.length = length
+	w.file.persisted = w.file.persisted && persisted
+	s.index.mu.Unlock()
+	if w.filled > 0 && w.next < length {
+		if err := w.truncate(); err != nil {
+			return nil, err
+		}
+	}
+	if w.filled > 0 {
+		index, page := w.unboundedGeometry().locate(w.next - 1)
+		if err := w.flush(ctx, index, page, (*w.buffer)[:w.filled]); err != nil {
+			return nil, err
+		}
+		w.filled = 0
+	}
+	var tiers []int
+	for _, b := range w.blocks {
+		if !slices.Contains(tiers, b.tier) {
+			tiers = append(tiers, b.tier)
+		}
+	}
+	for _, t := range tiers {
+		if err := w.writeRecords(ctx, t, w.unboundedGeometry(), persisted); err != nil {
+			return nil, err
+		}
+	}
+	if !persisted {
+		if err := w.syncOtherTiers(ctx, tiers); err != nil {
+			return nil, err
+		}
+	}
+	return w.publish(persisted)
+}
+
+// truncate makes w.next the length of the file. Only the last page of a file may be short, so
+// blocks beyond it belong to an earlier write attempt, possibly restored by a crash, and are
+// dropped.
+func (w *Writer) truncate() error {
+	s, f := w.s, w.file
+	last, _ := w.unboundedGeometry().locate(w.next - 1)
+	var idle []blockHandle
+	s.index.mu.Lock()
+	for index := range f.busy {
+		if index > last {
+			s.index.mu.Unlock()
+			return dfs.Errorf(dfs.Conflict, "write", w.ref.describe(),
+				"the write ends at %d, but block %d is in use: two writers are writing the same version", w.next, index)
+		}
+	}
+	for _, index := range f.indexes() {
+		if b := f.blocks.get(index); index > last && s.index.dropBlock(f, b) {
+			idle = append(idle, blockHandle{f, b})
+		}
+	}
+	f.geometry.length = w.next
+	s.index.mu.Unlock()
+	for _, x := range idle {
+		s.disk.reclaimBlock(x.file, x.block)
+	}
+	return nil
+}
+
+// syncOtherTiers makes the erasure of earlier write attempts durable on the tiers that this write
+// did not use. Otherwise a crash could restore stale blocks on a faster tier, and recovery would
+// prefer them to the committed ones.
+func (w *Writer) syncOtherTiers(ctx context.Context, written []int) error {
+	s := w.s
+	for t := range s.tiers {
+		if slices.Contains(written, t) || s.tiers[t].Writable() != nil {
+			continue
+		}
+		s.index.mu.Lock()
+		b, known := w.file.pairs[t], s.disk.dirs[t].has(subdir(w.file.id))
+		if kept := b != nil && b.refs > 0; kept {
+			s.index.retainPair(w.file, b)
+		} else {
+			b = nil
+		}
+		s.index.mu.Unlock()
+		if err := s.disk.syncErasure(ctx, w.file, t, b != nil, known); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeRecords writes the page records of the blocks on one tier and then the header. For
+// unpersisted data it syncs the data first and the whole pair afterwards.
+func (w *Writer) writeRecords(ctx context.Context, tierIndex int, g geometry, persisted bool) error {
+	s := w.s
+	bk, err := s.disk.acquirePair(ctx, w.file, tierIndex)
+	if err != nil {
+		return err
+	}
+	defer s.disk.releasePair(bk)
+	name := s.disk.pairPath(tierIndex, w.file.id)
+	if !persisted {
+		if err := bk.data.Sync(); err != nil {
+			return s.disk.diskError(tierIndex, err, "sync", name+dataSuffix)
+		}
+	}
+	for _, b := range w.blocks {
+		if b.tier != tierIndex {
+			continue
+		}
+		if _, err := bk.meta.WriteAt(encodeBlockRecords(w.file.id, g, b), g.recordOffset(b.index, 0)); err != nil {
+			return s.disk.diskError(tierIndex, err, "write records", name+metaSuffix)
+		}
+	}
+	if err := s.disk.writeHeader(ctx, bk, persisted); err != nil {
+		return s.disk.diskError(tierIndex, err, "write header", name+metaSuffix)
+	}
+	if persisted {
+		return nil
+	}
+	return s.disk.syncPair(bk)
+}
+
+// encodeBlockRecords returns a block's part of the meta file. Missing pages get zeros, which
+// overwrite the records of earlier write attempts.
+func encodeBlockRecords(id dfs.FileVersion, g geometry, b *block) []byte {
+	all := make([]byte, geometry{g.blockSize, b.end}.pagesIn(b.index)*recordBytes)
+	for _, page := range b.pageList() {
+		var checksums pageChecksums
+		first := page * chunksPerPage
+		copy(checksums[:], b.checksums[first:min(first+chunksPerPage, len(b.checksums))])
+		start, end := b.span(g, page)
+		r := encodeRecord(id, start, end-start, &checksums)
+		copy(all[page*recordBytes:], r[:])
+	}
+	return all
+}
+
+// publish adds the staged blocks to the index, which makes them readable and, if persisted,
+// evictable. It fails without adding any if one of their tiers is no longer writable.
+//
+// The busy markers must be cleared in the same critical section, because Free leaves a busy block
+// for the marker's owner to reclaim, and the writer does not check again.
+func (w *Writer) publish(persisted bool) (complete []uint32, err error) {
+	s := w.s
+	s.index.mu.Lock()
+	for _, b := range w.blocks {
+		if failed := s.tiers[b.tier].Writable(); failed != nil {
+			s.index.mu.Unlock()
+			return nil, dfs.Errorf(dfs.Unavailable, "write", w.ref.describe(), "tier %s failed during the write: %v",
+				s.tiers[b.tier].Name(), failed)
+		}
+	}
+	blocks := w.blocks
+	w.blocks = nil
+	if persisted && !w.file.persisted {
+		w.file.persisted = true
+		s.index.recordAllBlocks(w.file)
+	}
+	var wake []func()
+	for _, b := range blocks {
+		w.file.blocks.put(b)
+		s.index.policies[b.tier].Add(b.id(w.file), b.used)
+		if s.index.isComplete(w.file, b) {
+			s.index.recordChange(w.file, b.index, true)
+			complete = append(complete, b.index)
+		}
+		wake = append(wake, s.index.clearBusyLocked(w.file, b.index))
+	}
+	s.index.mu.Unlock()
+	for _, end := range wake {
+		end()
+	}
+	return complete, nil
+}

@@ -1,0 +1,161 @@
+package fetch
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/worker/blockstore"
+)
+
+// pageKey identifies a page by file version and start offset.
+type pageKey struct {
+	file  dfs.FileVersion
+	start int64
+}
+
+// pageFetch is an in-flight read of one page from the under store. It is guarded by the fetcher's
+// mu.
+//
+// It stays in Fetcher.inFlight until the page has been cached, or caching has failed. Once it is
+// done, its buffer has one reference for the map entry and one per waiter. complete takes the
+// references of existing waiters and addWaiter those of later ones, both under mu, so each waiter
+// gets exactly one.
+type pageFetch struct {
+	key          pageKey
+	end          int64
+	ready        host.Event
+	done         bool
+	waiters      int
+	buffer       *rpc.PageBuffer
+	err          error
+	unregistered host.Event // set on removal from inFlight; allocated on demand
+}
+
+// InFlight returns the number of pages being fetched or cached, for metrics and tests.
+func (f *Fetcher) InFlight() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.inFlight)
+}
+
+// newPageFetch registers a fetch. The caller must hold mu, and must later start or fail the fetch.
+func (f *Fetcher) newPageFetch(key pageKey, end int64) *pageFetch {
+	pf := &pageFetch{key: key, end: end, ready: f.h.NewEvent()}
+	f.inFlight[key] = pf
+	return pf
+}
+
+// addWaiter registers a reader of the page. The caller must hold mu.
+func (pf *pageFetch) addWaiter() {
+	if pf.done {
+		pf.buffer.Ref()
+		return
+	}
+	pf.waiters++
+}
+
+// wait blocks until the page arrives and returns its buffer, which the caller must free. After an
+// error there is no buffer, and the caller is no longer a waiter.
+func (f *Fetcher) wait(ctx context.Context, pf *pageFetch) (*rpc.PageBuffer, error) {
+	if err := pf.ready.Wait(ctx); err != nil {
+		f.removeWaiter(pf)
+		return nil, err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return pf.buffer, pf.err
+}
+
+// removeWaiter undoes addWaiter.
+func (f *Fetcher) removeWaiter(pf *pageFetch) {
+	f.mu.Lock()
+	landed := pf.done
+	if !landed {
+		pf.waiters--
+	}
+	f.mu.Unlock()
+	if landed {
+		pf.buffer.Free()
+	}
+}
+
+// complete delivers the page or an error to all waiters. A failed fetch is unregistered
+// immediately, so that the next read retries.
+func (f *Fetcher) complete(pf *pageFetch, buffer *rpc.PageBuffer, err error) {
+	f.mu.Lock()
+	pf.done, pf.buffer, pf.err = true, buffer, err
+	var unregistered host.Event
+	if err != nil {
+		delete(f.inFlight, pf.key)
+		unregistered = pf.unregistered
+	} else {
+		for range pf.waiters {
+			buffer.Ref()
+		}
+	}
+	f.mu.Unlock()
+	pf.ready.Set()
+	if unregistered != nil {
+		unregistered.Set()
+	}
+}
+
+// unregister removes a successful fetch from inFlight after the attempt to cache its page. Waiters
+// keep their references to the buffer.
+func (f *Fetcher) unregister(pf *pageFetch) {
+	f.mu.Lock()
+	delete(f.inFlight, pf.key)
+	unregistered := pf.unregistered
+	f.mu.Unlock()
+	pf.buffer.Free()
+	if unregistered != nil {
+		unregistered.Set()
+	}
+}
+
+// start fetches a run of contiguous pages in a new goroutine, so that a canceled reader does not
+// affect others, and then calls after. Every fetch of the run is completed, with a page or an
+// error.
+func (f *Fetcher) start(name string, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, after func()) {
+	own := *ref
+	err := f.group.Go(f.ctx, name, func() error {
+		defer after()
+		if err := f.fetchSlots.Acquire(f.ctx, 1); err != nil {
+			f.failRun(run, stoppingError())
+			return nil
+		}
+		defer f.fetchSlots.Release(1)
+		ctx, cancel := f.h.WithTimeout(f.ctx, f.c.Timeout)
+		defer cancel()
+		f.fetch(ctx, m, &own, run)
+		return nil
+	})
+	if err != nil {
+		f.failRun(run, stoppingError())
+		after()
+	}
+}
+
+// stoppingError returns the error for reads on a closed fetcher. Unavailable makes clients try
+// another worker.
+func stoppingError() error {
+	return dfs.Errorf(dfs.Unavailable, "fetch", "", "the worker is stopping: use another worker")
+}
+
+// failRun completes a run with an error. A timeout of the fetch is reported as UnderStore, because
+// it is unrelated to the readers' deadlines and another worker would not do better.
+func (f *Fetcher) failRun(run []*pageFetch, err error) {
+	switch k := dfs.KindOf(err); {
+	case f.ctx.Err() != nil: // The fetcher was closed.
+		err = stoppingError()
+	case k == dfs.DeadlineExceeded || k == dfs.Canceled:
+		err = dfs.Errorf(dfs.UnderStore, "fetch", "", "the under store did not respond within %v: try again",
+			f.c.Timeout)
+	}
+	for _, pf := range run {
+		f.complete(pf, nil, err)
+	}
+}

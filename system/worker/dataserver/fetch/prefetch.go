@@ -1,0 +1,158 @@
+package fetch
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/worker/blockstore"
+)
+
+// Prefetch caches a range and returns the number of bytes fetched. It blocks until the whole range
+// is cached. It returns ResourceExhausted if the store has no space, and otherwise the same errors
+// as Read.
+func (f *Fetcher) Prefetch(ctx context.Context, file *proto.FileRef, offset, length int64) (fetched int64, err error) {
+	ref, err := Ref(file)
+	if err != nil {
+		return 0, err
+	}
+	if offset < 0 || length < 0 {
+		return 0, dfs.Errorf(dfs.InvalidArgument, "cache", file.UfsPath, "range %d+%d: both must be at least 0",
+			offset, length)
+	}
+	if offset >= ref.Length {
+		return 0, nil
+	}
+	end := offset + min(length, ref.Length-offset) // cannot overflow
+	// Load jobs request hundreds of blocks at once, so they get only a share of the fetch slots.
+	// Wait before registering any fetches, or readers of those pages would wait too.
+	weight := int64(1)
+	if end-offset >= prefetchRunBytes {
+		weight = longPrefetchWeight
+	}
+	if err := f.prefetchSlots.Acquire(ctx, weight); err != nil {
+		return 0, dfs.Wrap(err, "cache", file.UfsPath)
+	}
+	defer f.prefetchSlots.Release(weight)
+	for range prefetchAttempts {
+		n, err := f.prefetchMissing(ctx, file, ref, offset, end)
+		fetched += n
+		if err != nil {
+			return fetched, dfs.Wrap(err, "cache", file.UfsPath)
+		}
+		missing := false
+		for at := offset; at < end && !missing; {
+			page, next := ref.PageSpan(at)
+			if err := f.waitUnregistered(ctx, pageKey{ref.File, page}); err != nil {
+				return fetched, err
+			}
+			missing = !f.c.Store.Has(ref, page)
+			at = next
+		}
+		if !missing && fetched >= prefetchRunBytes {
+			return fetched, f.writeBehind(ctx, ref, offset, end-offset)
+		} else if !missing {
+			return fetched, nil
+		}
+	}
+	return fetched, noSpaceError(file)
+}
+
+// longPrefetchWeight is the number of slots that a long range takes. Long ranges are bound by
+// bandwidth, so fewer of them saturate the network and disk.
+const longPrefetchWeight = 3
+
+// prefetchAttempts is how often Prefetch looks for missing pages. A fetch started by another reader
+// may have failed.
+const prefetchAttempts = 3
+
+// prefetchRunBytes is the size of Prefetch's ranged reads. It is larger than for readers because
+// latency does not matter; with 8 MiB, large files loaded about a sixth slower.
+const prefetchRunBytes = 32 << 20
+
+// maxWriteBackBytes is how far prefetching may run ahead of write-back. It absorbs variations in
+// network and disk speed.
+const maxWriteBackBytes = 1 << 30
+
+// writeBehind flushes a range to disk and drops it from the page cache in the background, so that a
+// large load does not displace data that is being read. Ranges are flushed one at a time, which is
+// faster than interleaving them. It blocks only at maxWriteBackBytes, and fails only if ctx ends.
+func (f *Fetcher) writeBehind(ctx context.Context, ref *blockstore.Ref, offset, length int64) error {
+	weight := min(length, maxWriteBackBytes)
+	if err := f.writeBackBytes.Acquire(ctx, weight); err != nil {
+		return dfs.Wrap(err, "cache", ref.Name)
+	}
+	_ = f.group.Go(f.ctx, "write-back", func() error { // If the worker stops, the kernel flushes the data.
+		defer f.writeBackBytes.Release(weight)
+		if f.writeBackMu.Lock(f.ctx) == nil {
+			defer f.writeBackMu.Unlock()
+			f.c.Store.WriteBack(f.ctx, ref, offset, length)
+		}
+		return nil
+	})
+	return nil
+}
+
+func noSpaceError(file *proto.FileRef) error {
+	return dfs.Errorf(dfs.ResourceExhausted, "cache", file.UfsPath,
+		"this worker has no space for the file: free some files, or configure a larger tier")
+}
+
+// prefetchMissing fetches the pages of a range that are neither cached nor in flight, run by run,
+// and waits until they are cached. It does not reference the page buffers, so they are reused while
+// still in the CPU cache.
+func (f *Fetcher) prefetchMissing(
+	ctx context.Context, file *proto.FileRef, ref *blockstore.Ref, from, end int64,
+) (fetched int64, err error) {
+	for at := from; at < end; {
+		var run []*pageFetch
+		if run, at = f.registerRun(ref, at, end, max(f.c.MaxRunBytes, prefetchRunBytes)); len(run) == 0 {
+			continue
+		}
+		if !ref.Persisted {
+			err := dfs.Errorf(dfs.NotFound, "cache", file.UfsPath,
+				"the file is not in the under store yet: persist it first")
+			f.failRun(run, err)
+			return fetched, err
+		}
+		f.start("keep", file, ref, run, func() {})
+		for _, pf := range run {
+			if err := pf.ready.Wait(ctx); err != nil {
+				return fetched, err
+			}
+			f.mu.Lock()
+			err := pf.err
+			f.mu.Unlock()
+			if err != nil {
+				return fetched, err
+			}
+			fetched += pf.end - pf.key.start
+			if err := f.waitUnregistered(ctx, pf.key); err != nil {
+				return fetched, err
+			}
+			if !f.c.Store.Has(ref, pf.key.start) {
+				return fetched, noSpaceError(file)
+			}
+		}
+	}
+	return fetched, nil
+}
+
+// waitUnregistered blocks until a page is no longer in flight, which means that it was cached or
+// caching failed.
+func (f *Fetcher) waitUnregistered(ctx context.Context, key pageKey) error {
+	var unregistered host.Event
+	f.mu.Lock()
+	if pf := f.inFlight[key]; pf != nil {
+		if pf.unregistered == nil {
+			pf.unregistered = f.h.NewEvent()
+		}
+		unregistered = pf.unregistered
+	}
+	f.mu.Unlock()
+	if unregistered == nil {
+		return nil
+	}
+	return unregistered.Wait(ctx)
+}

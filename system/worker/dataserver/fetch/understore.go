@@ -1,0 +1,108 @@
+package fetch
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/worker/blockstore"
+)
+
+var (
+	probeStale        = host.NewProbe("a fetch finds another content than its reader knows")
+	buggifyFetchFails = host.NewBuggify("a fetch fails")
+)
+
+// fetch reads a run with one ranged read. It delivers each page to its waiters before caching it,
+// so they do not wait for the disk. An error fails only the remaining pages; earlier ones are valid
+// because the fingerprint was checked when the read was opened.
+func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch) {
+	start, end := run[0].key.start, run[len(run)-1].end
+	body, err := f.open(ctx, m, start, end-start)
+	if err != nil {
+		f.failRun(run, err)
+		return
+	}
+	defer func() { _ = body.Close() }()
+	for i, pf := range run {
+		buffer := rpc.NewPageBuffer(int(pf.end - pf.key.start))
+		if err := f.readFull(body, buffer.Bytes(), m, pf.key.start); err != nil {
+			buffer.Free()
+			f.failRun(run[i:], err)
+			return
+		}
+		f.Counters.BytesFetched.Add(pf.end - pf.key.start)
+		f.complete(pf, buffer, nil)
+		if !f.c.Store.Fill(ctx, ref, pf.key.start, buffer.Bytes()) {
+			f.lastFillFailure.Store(f.h.Now().UnixNano())
+		}
+		f.unregister(pf)
+	}
+}
+
+// readFull fills p. It returns Stale if the object is shorter than the reference says.
+func (f *Fetcher) readFull(r io.Reader, p []byte, m *proto.FileRef, offset int64) error {
+	n, err := io.ReadFull(r, p)
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		f.Counters.StaleReads.Add(1)
+		return staleError(m, "it ends at %d, expected %d bytes", offset+int64(n), m.Length)
+	}
+	return dfs.Wrap(err, "fetch", m.UfsPath)
+}
+
+// staleError returns a Stale error that explains how to obtain a current reference.
+func staleError(m *proto.FileRef, format string, args ...any) error {
+	e := dfs.Errorf(dfs.Stale, "fetch", m.UfsPath, format, args...)
+	e.Detail = "the file changed in the under store (" + e.Detail +
+		"): run `forebay fs load` on it, or sync its mount, and open it again"
+	return e
+}
+
+// open starts a ranged read and checks the object's fingerprint against the reference. The caller
+// must close the result.
+func (f *Fetcher) open(ctx context.Context, m *proto.FileRef, offset, length int64) (io.ReadCloser, error) {
+	store, err := f.c.Mount(ctx, dfs.MountID(m.MountId))
+	if err != nil {
+		return nil, dfs.Wrap(err, "fetch", m.UfsPath)
+	}
+	if buggifyFetchFails.Taken(f.h) {
+		return nil, dfs.Errorf(dfs.Unavailable, "fetch", m.UfsPath, "injected fault: the under store did not respond")
+	}
+	f.Counters.Fetches.Add(1)
+	body, err := store.Open(ctx, m.UfsPath, offset, length)
+	if err != nil {
+		return nil, dfs.Wrap(err, "fetch", m.UfsPath)
+	}
+	if err := f.checkFingerprint(ctx, store, ufs.FingerprintOf(body), m); err != nil {
+		_ = body.Close()
+		return nil, err
+	}
+	return body, nil
+}
+
+// checkFingerprint compares got with the reference's fingerprint. If the under store's reader
+// provides none, it calls Stat. That must happen after every open, because the object may change
+// between reads.
+func (f *Fetcher) checkFingerprint(ctx context.Context, store ufs.Store, got string, m *proto.FileRef) error {
+	if m.Fingerprint == "" {
+		return nil
+	}
+	if got == "" {
+		e, err := store.Stat(ctx, m.UfsPath)
+		if err != nil {
+			return dfs.Wrap(err, "fetch", m.UfsPath)
+		}
+		got = e.Fingerprint
+	}
+	if got != m.Fingerprint {
+		probeStale.Reached(f.h)
+		f.Counters.StaleReads.Add(1)
+		return staleError(m, "fingerprint %s, expected %s", got, m.Fingerprint)
+	}
+	return nil
+}

@@ -1,0 +1,54 @@
+package dataserver
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// maxListEntries limits the entries in one ListUnderStore response.
+const maxListEntries = 1000
+
+// ListUnderStore implements proto.DataServer. Like Read, it does not check permissions; the master
+// checks them when it resolves the path.
+func (s *Server) ListUnderStore(
+	ctx context.Context, q *proto.ListUnderStoreRequest,
+) (*proto.ListUnderStoreResponse, error) {
+	const op = "list under store"
+	if err := s.reads.Acquire(ctx, 1); err != nil {
+		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
+	}
+	defer s.reads.Release(1)
+	store, err := s.c.Mount(ctx, dfs.MountID(q.MountId))
+	if err != nil {
+		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
+	}
+	response := &proto.ListUnderStoreResponse{}
+	if !q.Children {
+		e, err := store.Stat(ctx, q.Path)
+		response.Entries = append(response.Entries, entryOf(e))
+		return response, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
+	}
+	for e, err := range store.List(ctx, q.Path, q.StartAfter) {
+		if err != nil {
+			return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
+		}
+		if e.Unmappable != "" { // The master reports these entries.
+			continue
+		}
+		if response.Truncated = len(response.Entries) == maxListEntries; response.Truncated {
+			break
+		}
+		response.Entries = append(response.Entries, entryOf(e))
+	}
+	return response, nil
+}
+
+func entryOf(e ufs.Entry) *proto.UnderStoreEntry {
+	return &proto.UnderStoreEntry{
+		Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint, Symlink: []byte(e.Symlink),
+	}
+}

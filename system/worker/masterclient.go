@@ -1,0 +1,78 @@
+package worker
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// callTimeout is the timeout of one RPC to one master.
+const callTimeout = 5 * time.Second
+
+// masterClient sends RPCs to the current leader. The report loop and the mount cache share one. It
+// keeps a connection open to every master that it has contacted.
+type masterClient struct {
+	h        host.Host
+	finder   *rpc.LeaderFinder
+	pool     *rpc.Pool
+	attempts int // per call
+}
+
+func newMasterClient(h host.Host, addresses []string, pin *rpc.ClusterPin) *masterClient {
+	return &masterClient{
+		h: h, finder: rpc.NewLeaderFinder(addresses), pool: rpc.NewPinnedPool(h, pin), attempts: 2*len(addresses) + 1,
+	}
+}
+
+func (m *masterClient) close() { _ = m.pool.Close() } // no RPCs are in flight
+
+// call runs do against the leader, trying each master up to about twice. It moves on to another
+// master after NotLeader, Unavailable, DeadlineExceeded and UnsupportedFeature (during an upgrade
+// another master may support the RPC), and returns any other error immediately. ctx bounds all
+// attempts together; do must set its own timeout for each.
+func (m *masterClient) call(ctx context.Context, do func(ctx context.Context, stub proto.BlocksClient) error) error {
+	var err error
+	for range m.attempts {
+		address := m.finder.Leader()
+		if err = m.callOne(ctx, address, do); err == nil {
+			return nil
+		}
+		switch dfs.KindOf(err) {
+		case dfs.NotLeader, dfs.Unavailable, dfs.DeadlineExceeded, dfs.UnsupportedFeature:
+		default:
+			return err
+		}
+		if ctx.Err() != nil {
+			return err
+		}
+		m.finder.Failed(address, rpc.LeaderHint(err))
+	}
+	return err
+}
+
+// callOne runs do against the master at address and converts the error to a dfs.Error.
+func (m *masterClient) callOne(
+	ctx context.Context, address string, do func(ctx context.Context, stub proto.BlocksClient) error,
+) error {
+	conn, err := m.pool.Get(address)
+	if err != nil {
+		return err
+	}
+	return rpc.FromStatus(do(ctx, proto.NewBlocksClient(conn)))
+}
+
+// mounts returns the under-store mount with the given ID, or all mounts if id is 0.
+func (m *masterClient) mounts(ctx context.Context, id dfs.MountID) (mounts []*proto.Mount, err error) {
+	err = m.call(ctx, func(ctx context.Context, stub proto.BlocksClient) error {
+		ctx, cancel := m.h.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		response, err := stub.Mounts(ctx, &proto.MountsRequest{Id: uint64(id)})
+		mounts = response.GetMounts()
+		return err
+	})
+	return mounts, err
+}

@@ -1,0 +1,176 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"syscall"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/worker/dataserver"
+	"github.com/forebay/forebay/system/worker/tier"
+)
+
+// Files in a tier's directory, besides those of the block store.
+const (
+	tierOwnerFile = "tier.id"
+	tierLockFile  = "tier.lock"
+	tierProbeFile = "tier.probe"
+)
+
+// tierOwner is the content of tierOwnerFile.
+type tierOwner struct {
+	Worker  dfs.WorkerID
+	Cluster dfs.Cluster // zero until the worker has joined a cluster
+	Token   uint64      // random; detects a directory that is configured twice under different paths
+}
+
+// ownedTier is a tier directory that this process has locked.
+type ownedTier struct {
+	*tier.Tier
+	lock  io.Closer // nil on a read-only disk
+	token uint64    // 0 if attachTier failed
+}
+
+// attachTier locks a tier's directory and checks that its blocks belong to this worker. It
+// implements blockstore.Config.AttachTier.
+func (w *Worker) attachTier(t *tier.Tier) error {
+	const op = "attach tier"
+	fs, dir := t.FS(), t.Dir()
+	owned := &ownedTier{Tier: t}
+	w.tiers = append(w.tiers, owned)
+	lock, lockErr := fs.Lock(fs.PathJoin(dir, tierLockFile))
+	var errno syscall.Errno
+	switch {
+	case lockErr == nil:
+		owned.lock = lock
+	case !errors.As(lockErr, &errno) || errno == syscall.EAGAIN:
+		return dfs.Errorf(dfs.Conflict, op, dir, "the directory is in use (%v): give every tier of every worker a "+
+			"directory of its own", lockErr)
+	case errno != syscall.EROFS:
+		return tier.Convert(lockErr, op, dir)
+	}
+
+	var owner tierOwner
+	err := readRecord(fs, dir, tierOwnerFile, &owner)
+	if errors.Is(err, os.ErrNotExist) || err == nil && owner.Worker != w.id && checkNoBlocks(t) == nil {
+		owner = tierOwner{Worker: w.id, Cluster: w.Cluster(), Token: w.h.Rand().Uint64() | 1}
+		if err = checkNoBlocks(t); err == nil {
+			err = writeRecord(fs, dir, tierOwnerFile, owner)
+		}
+	}
+	if err != nil {
+		return tier.Convert(err, op, dir)
+	}
+	ours := w.Cluster()
+	switch {
+	case owner.Cluster.Known() && ours.Known() && owner.Cluster.ID != ours.ID:
+		return dfs.Errorf(dfs.Conflict, op, dir, "the directory holds data of cluster %v, but this worker belongs to "+
+			"cluster %v: correct worker.tiers, or empty the directory", owner.Cluster.ID, ours.ID)
+	case owner.Worker != w.id:
+		return dfs.Errorf(dfs.Conflict, op, dir, "the directory belongs to %s of cluster %v, but this is %s: correct "+
+			"worker.tiers or worker.dir, or empty the directory; if that worker's own directory was lost, write its "+
+			"ID to %s", owner.Worker, owner.Cluster.ID, w.id, fs.PathJoin(w.c.Dir, idFile))
+	case slices.ContainsFunc(w.tiers, func(other *ownedTier) bool { return other.token == owner.Token }):
+		return dfs.Errorf(dfs.Conflict, op, dir, "the directory is another tier of this worker, or a copy of one: "+
+			"correct worker.tiers, or empty the copy")
+	case owner.Cluster.Generation > ours.Generation: // The worker's own record is missing, or an older copy.
+		w.cluster.Store(&owner.Cluster)
+	}
+	owned.token = owner.Token
+	return tier.Convert(lockErr, op, dir)
+}
+
+// checkNoBlocks returns Conflict if the directory contains any of the block store's subdirectories.
+func checkNoBlocks(t *tier.Tier) error {
+	names, err := t.FS().List(t.Dir())
+	for _, name := range names {
+		if _, err := strconv.ParseUint(name, 16, 8); err == nil && len(name) == 2 {
+			return dfs.Errorf(dfs.Conflict, "attach tier", t.Dir(),
+				"the directory holds blocks but no %s, so they may "+
+					"be another cluster's: empty the directory", tierOwnerFile)
+		}
+	}
+	return err
+}
+
+// recordClusterInTiers writes the worker's cluster to the tiers that do not have it yet. A failure
+// is only logged, because the tier still identifies this worker, whose directory identifies the
+// cluster.
+func (w *Worker) recordClusterInTiers() {
+	for _, t := range w.tiers {
+		want := tierOwner{Worker: w.id, Cluster: w.Cluster(), Token: t.token}
+		var have tierOwner
+		if t.Writable() != nil || readRecord(t.FS(), t.Dir(), tierOwnerFile, &have) != nil || have == want ||
+			have.Token != t.token {
+			continue
+		}
+		if err := writeRecord(t.FS(), t.Dir(), tierOwnerFile, want); err != nil {
+			w.log.Warn("cannot record the cluster ID in a tier", "directory", t.Dir(), "error", err)
+		}
+	}
+}
+
+// releaseDirectories unlocks the tiers and the worker's directory.
+func (w *Worker) releaseDirectories() error {
+	var err error
+	for _, t := range w.tiers {
+		if t.lock != nil {
+			err = errors.Join(err, t.lock.Close())
+		}
+	}
+	return errors.Join(err, w.lock.Close())
+}
+
+// dataService adds the RPCs about the worker as a whole to the data server.
+type dataService struct {
+	*dataserver.Server
+	w *Worker
+}
+
+// Probe implements proto.DataServer.
+func (s dataService) Probe(ctx context.Context, _ *proto.ProbeRequest) (*proto.ProbeResponse, error) {
+	w := s.w
+	if err := w.probing.Lock(ctx); err != nil {
+		return nil, rpc.ToStatus(dfs.Wrap(err, "probe tiers", ""))
+	}
+	defer w.probing.Unlock()
+	out := &proto.ProbeResponse{Worker: string(w.id), Cluster: rpc.ClusterToProto(w.Cluster())}
+	for _, t := range w.tiers {
+		if err := t.probe(); err != nil {
+			out.Problems = append(out.Problems,
+				fmt.Sprintf("its %s tier at %s: %s", t.Name(), t.Dir(), dfs.DetailOf(err)))
+		}
+	}
+	return out, nil
+}
+
+// probe checks that the directory is still the one that was attached, and that it accepts writes.
+func (t *ownedTier) probe() error {
+	const op = "probe tier"
+	if err := t.Writable(); err != nil {
+		return err
+	}
+	fs := t.FS()
+	var owner tierOwner
+	err := readRecord(fs, t.Dir(), tierOwnerFile, &owner)
+	if errors.Is(err, os.ErrNotExist) || err == nil && owner.Token != t.token {
+		return dfs.Errorf(dfs.Conflict, op, t.Dir(),
+			"the directory was emptied, unmounted or replaced while the worker "+
+				"was running: put it back, or empty it and restart the worker")
+	}
+	if err == nil {
+		path := fs.PathJoin(t.Dir(), tierProbeFile)
+		err = writeVerified(fs, path, make([]byte, maxRecordBytes))
+		if removeErr := fs.Remove(path); err == nil {
+			err = removeErr
+		}
+	}
+	return tier.Convert(err, op, t.Dir())
+}
