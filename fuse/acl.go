@@ -14,11 +14,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// With Options.ACL the kernel checks access control lists, which it reads and sets as attributes. Inheritance, the umask and keeping the mode
-// in step are then the file system's. The kernel forgets a list whenever it forgets the file's attributes or looks its name up again.
+// With Options.ACL the kernel checks access control lists, which it reads and sets as attributes.
+// Inheritance, the umask and keeping the mode in step are then the file system's. The kernel
+// forgets a list whenever it forgets the file's attributes or looks its name up again.
 
 // aclNames are the cluster's names for the kernel's.
-var aclNames = map[string]string{"system.posix_acl_access": dfs.ACLXattr, "system.posix_acl_default": dfs.DefaultACLXattr}
+var aclNames = map[string]string{
+	"system.posix_acl_access": dfs.ACLXattr, "system.posix_acl_default": dfs.DefaultACLXattr,
+}
 
 // aclName is "" for other attributes, and on a mount without lists.
 func (f *fileSystem) aclName(name string) string {
@@ -28,7 +31,8 @@ func (f *fileSystem) aclName(name string) string {
 	return aclNames[name]
 }
 
-// kernelEntry is struct posix_acl_xattr_entry of linux/posix_acl_xattr.h. A list is its version and these, little-endian.
+// kernelEntry is struct posix_acl_xattr_entry of linux/posix_acl_xattr.h. A list is its version and
+// these, little-endian.
 type kernelEntry struct {
 	Tag, Rights uint16
 	ID          uint32
@@ -42,7 +46,8 @@ const (
 // aclTags are those of entries without a name, by class.
 var aclTags = []uint16{0x01, 0x04, 0x10, 0x20}
 
-// encodeACL sorts by numbers, as libacl does. Those whom this machine does not know are left out: as nobody they would give their rights to him.
+// encodeACL sorts by numbers, as libacl does. Those whom this machine does not know are left out:
+// as nobody they would give their rights to him.
 func (i *ids) encodeACL(a dfs.ACL) []byte {
 	var all []kernelEntry
 	for _, e := range a {
@@ -60,8 +65,11 @@ func (i *ids) encodeACL(a dfs.ACL) []byte {
 			all = append(all, k)
 		}
 	}
-	slices.SortFunc(all, func(a, b kernelEntry) int { return cmp.Or(cmp.Compare(a.Tag, b.Tag), cmp.Compare(a.ID, b.ID)) })
-	value, _ := binary.Append(binary.LittleEndian.AppendUint32(nil, aclVersion), binary.LittleEndian, all) // of a fixed size
+	slices.SortFunc(all, func(a, b kernelEntry) int {
+		return cmp.Or(cmp.Compare(a.Tag, b.Tag), cmp.Compare(a.ID, b.ID))
+	})
+	// Of a fixed size.
+	value, _ := binary.Append(binary.LittleEndian.AppendUint32(nil, aclVersion), binary.LittleEndian, all)
 	return value
 }
 
@@ -89,8 +97,8 @@ func (i *ids) decodeACL(value []byte) (dfs.ACL, error) {
 	return dfs.ParseACL(a.String())
 }
 
-// acl asks as the mount's own user: the kernel keeps the answer for all callers. The list is the cluster's and the mode this mount's, which
-// may not have sent it yet.
+// acl asks as the mount's own user: the kernel keeps the answer for all callers. The list is the
+// cluster's and the mode this mount's, which may not have sent it yet.
 func (f *fileSystem) acl(header *fuse.InHeader, name string) (dfs.ACL, error) {
 	n := f.tree.get(header.NodeId)
 	if n == nil {
@@ -102,7 +110,7 @@ func (f *fileSystem) acl(header *fuse.InHeader, name string) (dfs.ACL, error) {
 	}
 	theirs := s
 	if path, err := f.tree.path(n); err == nil && !gone && f.o.Profile == General {
-		if now, err := f.c.Stat(context.Background(), path); err == nil && now.ID == s.ID {
+		if now, err := f.c.Stat(context.Background(), string(path)); err == nil && now.ID == s.ID {
 			theirs = now
 		} else if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 			return nil, err
@@ -115,7 +123,8 @@ func (f *fileSystem) acl(header *fuse.InHeader, name string) (dfs.ACL, error) {
 	return a, nil
 }
 
-// getACL is GetXAttr for a list. An error is never "no list", by which the kernel would go on with the mode.
+// getACL is GetXAttr for a list. An error is never "no list", by which the kernel would go on with
+// the mode.
 func (f *fileSystem) getACL(header *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
 	a, err := f.acl(header, name)
 	if err != nil {
@@ -144,23 +153,28 @@ func (f *fileSystem) setACL(header *fuse.InHeader, name string, value []byte) er
 	}
 	if name == dfs.DefaultACLXattr {
 		f.tree.touch(n, changed)
-		return c.SetXattr(context.Background(), path, name, []byte(a.String()), client.XattrAny)
+		return c.SetXattr(context.Background(), string(path), name, []byte(a.String()), client.XattrAny)
 	}
 	s, _, err := f.freshStatus(header.Caller, n)
 	if err == nil {
-		err = c.SetXattr(context.Background(), path, name, []byte(a.String()), client.XattrAny)
+		err = c.SetXattr(context.Background(), string(path), name, []byte(a.String()), client.XattrAny)
 	}
 	if err != nil {
 		return err
 	}
-	chmod := fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: *header, Valid: fuse.FATTR_MODE, Mode: s.Mode&^0o777 | a.Mode()}}
+	chmod := fuse.SetAttrIn{
+		SetAttrInCommon: fuse.SetAttrInCommon{
+			InHeader: *header, Valid: fuse.FATTR_MODE, Mode: s.Mode&^0o777 | a.Mode(),
+		},
+	}
 	if header.Uid != 0 && !c.Identity().MemberOf(s.Group) { // as the kernel does for chmod(2)
 		chmod.Mode &^= syscall.S_ISGID
 	}
 	return f.change(&chmod, n)
 }
 
-// mask takes from the mode of what is made in a directory what its default list denies, or else the umask. Without lists the kernel has done so.
+// mask takes from the mode of what is made in a directory what its default list denies, or else the
+// umask. Without lists the kernel has done so.
 func (f *fileSystem) mask(header *fuse.InHeader, mode *uint32, umask uint32) error {
 	if !f.o.ACL {
 		return nil

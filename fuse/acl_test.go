@@ -26,12 +26,16 @@ func TestPosixACL(t *testing.T) {
 	tables(t, Options{AllowOther: true, ACL: true}, "testdata/posix/acl/*.txt")
 }
 
-// TestPosixRandomACL: with any lists, modes and umasks, kernel and master together allow what the local disk does, and no less.
+// TestPosixRandomACL: with any lists, modes and umasks, kernel and master together allow what the
+// local disk does, and no less.
 func TestPosixRandomACL(t *testing.T) {
 	needsLists(t)
-	calls := strings.Split("setacl NAME access LIST|setacl NAME default LIST|setacl d access LIST|setacl d default LIST|getacl NAME access|"+
-		"getacl NAME default|removexattr NAME system.posix_acl_access|removexattr d system.posix_acl_default|listxattr NAME|chmod NAME MODE|"+
-		"umask MODE|open NAME RDWR|open NAME CREAT MODE|mkdir NAME MODE|stat NAME mode|unlink NAME|rmdir NAME|digest NAME|ls NAME|truncate NAME AT", "|")
+	calls := strings.Split("setacl NAME access LIST|setacl NAME default LIST|setacl d access LIST|setacl d default "+
+		"LIST|getacl NAME access|"+
+		"getacl NAME default|removexattr NAME system.posix_acl_access|removexattr d "+
+		"system.posix_acl_default|listxattr NAME|chmod NAME MODE|"+
+		"umask MODE|open NAME RDWR|open NAME CREAT MODE|mkdir NAME MODE|stat NAME mode|unlink NAME|rmdir "+
+		"NAME|digest NAME|ls NAME|truncate NAME AT", "|")
 	for _, call := range slices.Clone(calls) {
 		calls = append(calls, "ann: "+call)
 	}
@@ -56,18 +60,21 @@ func drawACL(rnd *rand.Rand) dfs.ACL {
 	return a
 }
 
-// TestListsHoldOnEveryMount: who is shut out is so also where the kernel knows no lists, or has the pages of another reader. An entry for
-// somebody whom this machine does not know lets nobody else in.
+// TestListsHoldOnEveryMount: who is shut out is so also where the kernel knows no lists, or has the
+// pages of another reader. An entry for somebody whom this machine does not know lets nobody else
+// in.
 func TestListsHoldOnEveryMount(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root runs programs as somebody else")
 	}
 	c, name := cluster(t), newIDs().user(nobody)
 	for p, entries := range map[dfs.Path]string{
-		"/open": "user:unknown-here:r--,other::r--", "/shut": "user:" + name + ":---,other::r--", "/foreign": "user:unknown-here:r--,other::---",
+		"/open": "user:unknown-here:r--,other::r--", "/shut": "user:" + name + ":---,other::r--",
+		"/foreign": "user:unknown-here:r--,other::---",
 	} {
-		ok(t, c.WriteFile(t.Context(), p, []byte("text")),
-			c.SetXattr(t.Context(), p, dfs.ACLXattr, []byte("user::rw-,group::r--,mask::r--,"+entries), client.XattrAny))
+		ok(t, c.WriteFile(t.Context(), string(p), []byte("text")),
+			c.SetXattr(t.Context(), string(p), dfs.ACLXattr,
+				[]byte("user::rw-,group::r--,mask::r--,"+entries), client.XattrAny))
 	}
 	for _, o := range []Options{{}, {ACL: true}, {Profile: Dataset}, {Profile: Dataset, ACL: true}} {
 		o.AllowOther = true

@@ -5,11 +5,12 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/host"
 )
 
-// TestSuccessorKeepsCluster checks that the process that takes over a mount is bound to the cluster that
-// its predecessor used, and does not resume with a client of another one.
+// TestSuccessorKeepsCluster checks that the process that takes over a mount is bound to the cluster
+// that its predecessor used, and does not resume with a client of another one.
 func TestSuccessorKeepsCluster(t *testing.T) {
 	c := cluster(t)
 	f := apart(t, c)
@@ -17,7 +18,8 @@ func TestSuccessorKeepsCluster(t *testing.T) {
 	ok(t, err)
 	defer fresh.Close()
 	newFileSystem(fresh, f.o).keepIn(ledgerIn(f.noted()))
-	if got, want := fresh.ClusterPin().Cluster().ID, c.ClusterPin().Cluster().ID; got != want || want == 0 {
+	if got, want := fuseclient.For(fresh).ClusterPin().Cluster().ID,
+		fuseclient.For(c).ClusterPin().Cluster().ID; got != want || want == 0 {
 		t.Errorf("the successor is bound to cluster %v, want %v", got, want)
 	}
 

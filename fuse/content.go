@@ -13,18 +13,21 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/filelock"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
 // content is what all handles of one file share.
 //
 // INV-1: with a local copy, that is the file for this mount; status tells its length and time.
-// INV-2: dirty is only set with a local copy, and cleared once the cluster has it.
-// INV-3: without handles there is neither a copy nor an open version, but for what the kernel may still read by itself (passthrough.go).
-// INV-4: status never goes back to an older version: answers of the master overtake each other, and a copy made from an old one
-// would undo what was written since.
-// INV-5: a program that has bytes of a version gets none of another one's, until it opens the file again or somebody else does, or a lock
-// is taken for which others had to give theirs back (locks.go), or a write is merged into a newer version (flush.go).
+// INV-2: dirty is only set with a local copy, and cleared once the cluster has it. INV-3: without
+// handles there is neither a copy nor an open version, but for what the kernel may still read by
+// itself (passthrough.go). INV-4: status never goes back to an older version: answers of the master
+// overtake each other, and a copy made from an old one would undo what was written since. INV-5: a
+// program that has bytes of a version gets none of another one's, until it opens the file again or
+// somebody else does, or a lock is taken for which others had to give theirs back (locks.go), or a
+// write is merged into a newer version (flush.go).
 type content struct {
 	appended appended // so that a request which comes again is known (resent.go)
 
@@ -46,8 +49,9 @@ type content struct {
 	superseded image           // the copy before a merge, for as long as the kernel may have its pages
 	dropping   sync.Mutex      // held by dropOutdated; taken before mu
 
-	// Of a file that was locked here (lostlocks.go). distrusted: the copy was written under a lock that is lost, and is not sent. doubted: a lock was passed on
-	// before what was written under it could be sent.
+	// Of a file that was locked here (lostlocks.go). distrusted: the copy was written under a lock
+	// that is lost, and is not sent. doubted: a lock was passed on before what was written under it
+	// could be sent.
 	distrusted, doubted bool
 	losses              int           // how often this mount had lost its locks when the copy was made dirty
 	copies              atomic.Uint64 // that were sent or set aside
@@ -55,18 +59,20 @@ type content struct {
 	listed              atomic.Bool
 }
 
-// open notes a handle that the kernel will read through. keep says whether the pages that it has are right; else it drops them while it makes the
-// handle, and dropped must be called when it has. Until then others who open the file may not keep them either.
+// open notes a handle that the kernel will read through. keep says whether the pages that it has
+// are right; else it drops them while it makes the handle, and dropped must be called when it has.
+// Until then others who open the file may not keep them either.
 //
-// A copy means that pages are dropped each time: its bytes change and its version does not, so that the version does
-// not say which bytes the pages have.
+// A copy means that pages are dropped each time: its bytes change and its version does not, so that
+// the version does not say which bytes the pages have.
 func (c *content) open(f *fileSystem, status *dfs.FileStatus) (opened dfs.FileVersion, keep bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.openLocked(f, status)
 }
 
-// openLocked tells which version is opened, and whether the kernel may keep its pages: they are of that version, and nobody writes here.
+// openLocked tells which version is opened, and whether the kernel may keep its pages: they are of
+// that version, and nobody writes here.
 func (c *content) openLocked(f *fileSystem, status *dfs.FileStatus) (opened dfs.FileVersion, keep bool) {
 	c.holdLocked(f, status)
 	c.mergeEarly(f, status)
@@ -92,9 +98,10 @@ func (c *content) hold(f *fileSystem, status *dfs.FileStatus) {
 
 // holdLocked notes a handle, of the version that status tells of unless a copy is there.
 //
-// A copy that was sent and is still the cluster's version stays: it saves the next writer from fetching the file again.
-// One that others have written over goes, and with it the right to the old bytes (INV-5: somebody has opened the file
-// again). A dirty one stays, to be merged with what the cluster has.
+// A copy that was sent and is still the cluster's version stays: it saves the next writer from
+// fetching the file again. One that others have written over goes, and with it the right to the old
+// bytes (INV-5: somebody has opened the file again). A dirty one stays, to be merged with what the
+// cluster has.
 func (c *content) holdLocked(f *fileSystem, status *dfs.FileStatus) {
 	c.handles++
 	c.checked = time.Now()
@@ -105,7 +112,8 @@ func (c *content) holdLocked(f *fileSystem, status *dfs.FileStatus) {
 		c.takeAttributes(status)
 		return // it stays with its version (passthrough.go)
 	}
-	if c.status != nil && status.Version < c.status.Version { // INV-4: asked for before this mount sent the version that it has
+	if c.status != nil && status.Version < c.status.Version {
+		// INV-4: asked for before this mount sent the version that it has.
 		status = c.status
 	}
 	if c.distrusted && status != c.status {
@@ -129,7 +137,8 @@ func (c *content) holdLocked(f *fileSystem, status *dfs.FileStatus) {
 // withAttributes returns a copy of own with the attributes of s that do not describe the content.
 func withAttributes(own, s *dfs.FileStatus) *dfs.FileStatus {
 	both := *own
-	both.Mode, both.Owner, both.Group, both.Xattr, both.Links, both.ChangeTime = s.Mode, s.Owner, s.Group, s.Xattr, s.Links, s.ChangeTime
+	both.Mode, both.Owner, both.Group, both.Xattr, both.Links, both.ChangeTime = s.Mode, s.Owner, s.Group, s.Xattr,
+		s.Links, s.ChangeTime
 	return &both
 }
 
@@ -152,8 +161,9 @@ func (c *content) shown() (*dfs.FileStatus, time.Duration) {
 	return &s, time.Since(c.checked)
 }
 
-// newest is what to tell of a file of which the cluster said s: what this mount has not sent yet, or has sent since it asked. An answer that was
-// overtaken by a version of this mount's own would have the kernel cut the file to its former length.
+// newest is what to tell of a file of which the cluster said s: what this mount has not sent yet,
+// or has sent since it asked. An answer that was overtaken by a version of this mount's own would
+// have the kernel cut the file to its former length.
 func (c *content) newest(s *dfs.FileStatus) *dfs.FileStatus {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -169,8 +179,8 @@ func (c *content) newest(s *dfs.FileStatus) *dfs.FileStatus {
 
 // last is what was known of a file that has no path any more; nil when nobody ever opened it.
 //
-// It stays after the last handle is gone, since the kernel may ask for a node's attributes for as long as it knows the
-// node.
+// It stays after the last handle is gone, since the kernel may ask for a node's attributes for as
+// long as it knows the node.
 func (c *content) last() *dfs.FileStatus {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -194,8 +204,8 @@ func (c *content) held() *dfs.FileStatus {
 
 // read fills p from offset on. It returns less than that only at the end of the file.
 //
-// The kernel asks for whole pages, also beyond the end. A short answer is the end of the file to it, and it fills the
-// page with zeros: nothing but the end may ever be short.
+// The kernel asks for whole pages, also beyond the end. A short answer is the end of the file to
+// it, and it fills the page with zeros: nothing but the end may ever be short.
 func (c *content) read(ctx context.Context, f *fileSystem, node *node, p []byte, offset int64) (int, error) {
 	const renewals = 5 // of a file that others replace all the time
 	for again := 0; ; again++ {
@@ -207,9 +217,12 @@ func (c *content) read(ctx context.Context, f *fileSystem, node *node, p []byte,
 }
 
 // readVersion is read of what is readable now, and tells which version that was.
-func (c *content) readVersion(ctx context.Context, f *fileSystem, p []byte, offset int64) (int, dfs.FileVersion, error) {
+func (c *content) readVersion(
+	ctx context.Context, f *fileSystem, p []byte, offset int64,
+) (int, dfs.FileVersion, error) {
 	c.mu.RLock()
-	if c.local == nil && c.remote == nil && c.handles > 0 && c.status.Length < f.o.minLent && offset == 0 && f.c.ReadNearby(ctx, c.status, p, nil) {
+	if c.local == nil && c.remote == nil && c.handles > 0 && c.status.Length < f.o.minLent && offset == 0 &&
+		fuseclient.For(f.c).ReadSmallFile(ctx, c.status, p, nil) {
 		defer c.mu.RUnlock()
 		c.given.Store(true)
 		return int(c.status.Length), c.status.File(), nil
@@ -230,16 +243,17 @@ func (c *content) readVersion(ctx context.Context, f *fileSystem, p []byte, offs
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
-	// Looked at before it is set: all readers of the file have this word, and writing it each time would take it from
-	// the others' caches.
+	// Looked at before it is set: all readers of the file have this word, and writing it each time
+	// would take it from the others' caches.
 	if err == nil && !c.given.Load() {
 		c.given.Store(true)
 	}
 	return n, c.status.File(), err
 }
 
-// renew puts the version that is there now in the place of one that another client replaced before anybody here had a byte of it (INV-5). It
-// is false when there is none, or when it is another file with other rights, which the openers may not have.
+// renew puts the version that is there now in the place of one that another client replaced before
+// anybody here had a byte of it (INV-5). It is false when there is none, or when it is another file
+// with other rights, which the openers may not have.
 func (c *content) renew(ctx context.Context, f *fileSystem, n *node, stale dfs.FileVersion) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -250,7 +264,7 @@ func (c *content) renew(ctx context.Context, f *fileSystem, n *node, stale dfs.F
 	if err != nil || c.given.Load() {
 		return false
 	}
-	s, err := f.c.Stat(ctx, path, client.WithSyncInterval(0))
+	s, err := f.c.Stat(ctx, string(path), client.WithSyncInterval(0))
 	if err != nil || s.File() == stale || s.IsDir() || !s.Completed || s.Symlink()+s.Special() != "" {
 		return false
 	}
@@ -264,8 +278,8 @@ func (c *content) renew(ctx context.Context, f *fileSystem, n *node, stale dfs.F
 	return true
 }
 
-// within reads an open version with a context.
-// The context ends the wait of one reader. The version that is open belongs to all readers of the file, and outlives it.
+// within reads an open version with a context. The context ends the wait of one reader. The version
+// that is open belongs to all readers of the file, and outlives it.
 type within struct {
 	ctx  context.Context
 	file *client.File
@@ -286,14 +300,16 @@ func (c *content) openRemote(ctx context.Context, f *fileSystem) error {
 		return dfs.Errorf(dfs.Stale, "read", "", "the file is not open")
 	}
 	var err error
-	c.remote, err = f.c.OpenStatus(context.WithoutCancel(ctx), c.status, client.WithThisVersion(), client.WithChecks(f.checksOf(c.status)))
+	c.remote, err = f.c.OpenStatus(context.WithoutCancel(ctx), c.status, client.WithThisVersion(),
+		fuseclient.WithVerifiedSet(f.checksOf(c.status)))
 	return err
 }
 
-// stage makes the local copy, of the first keep bytes, if there is none. mu is held.
-// Whoever writes needs all bytes that it does not replace, since the cluster takes whole versions only (contract C4). A
-// truncation to nothing needs none, which makes the most frequent way to write a file free. Room is asked for before
-// anything is fetched: a copy that does not fit is refused at once, and not after minutes.
+// stage makes the local copy, of the first keep bytes, if there is none. mu is held. Whoever writes
+// needs all bytes that it does not replace, since the cluster takes whole versions only (contract
+// C4). A truncation to nothing needs none, which makes the most frequent way to write a file free.
+// Room is asked for before anything is fetched: a copy that does not fit is refused at once, and
+// not after minutes.
 func (c *content) stage(ctx context.Context, f *fileSystem, keep int64) error {
 	if c.local != nil {
 		return nil
@@ -326,13 +342,13 @@ func (c *content) stage(ctx context.Context, f *fileSystem, keep int64) error {
 	return nil
 }
 
-// fetch copies the first n bytes of the version that status describes.
-// It reads by a handle of its own: the shared one may be in the middle of other reads, and its read-ahead would mix with
+// fetch copies the first n bytes of the version that status describes. It reads by a handle of its
+// own: the shared one may be in the middle of other reads, and its read-ahead would mix with
 // theirs.
 func fetch(ctx context.Context, cl *client.Client, status *dfs.FileStatus, to io.Writer, n int64) error {
 	s := *status
 	if s.Unreadable { // to who writes it; the mount itself may have the right, and the kernel lets him read nothing
-		own, err := cl.Stat(ctx, s.Path)
+		own, err := cl.Stat(ctx, string(s.Path))
 		s.Unreadable = err != nil || own.ID != s.ID || own.Unreadable
 	}
 	from, err := cl.OpenStatus(ctx, &s, client.WithThisVersion())
@@ -342,7 +358,8 @@ func fetch(ctx context.Context, cl *client.Client, status *dfs.FileStatus, to io
 	defer from.Close()
 	_, err = io.CopyN(to, from, n)
 	if errors.Is(err, io.EOF) {
-		return dfs.Errorf(dfs.Stale, "copy", s.Name, "the file changed while it was being copied for writing: open it again")
+		return dfs.Errorf(dfs.Stale, "copy", s.Name,
+			"the file changed while it was being copied for writing: open it again")
 	}
 	return err
 }
@@ -350,7 +367,7 @@ func fetch(ctx context.Context, cl *client.Client, status *dfs.FileStatus, to io
 // resized notes a new length of the copy, after the staging folder has agreed to it. mu is held.
 func (c *content) resized(f *fileSystem, length int64) {
 	if !c.dirty {
-		c.losses = f.c.LockLosses()
+		c.losses = filelock.For(f.c).Losses()
 	}
 	c.status.Length, c.status.ModTime, c.dirty = length, time.Now(), true
 	c.changes.written, c.changes.timeSet = c.status.ModTime, false
@@ -358,8 +375,9 @@ func (c *content) resized(f *fileSystem, length int64) {
 
 // write puts p at offset; a negative one means the end.
 //
-// Room is taken for all of p before anything is written, and given back for what the disk did not take: two files that
-// grow at once cannot both have the last of it. What was written before an error stays, and is told as a short write.
+// Room is taken for all of p before anything is written, and given back for what the disk did not
+// take: two files that grow at once cannot both have the last of it. What was written before an
+// error stays, and is told as a short write.
 func (c *content) write(ctx context.Context, f *fileSystem, p []byte, offset int64) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -409,8 +427,8 @@ func noSpace(err error) error {
 
 // truncate cuts the file, or lengthens it with zeros.
 //
-// A length beyond the end takes no space on the disk, and counts all the same: what counts is what the cluster will be
-// sent.
+// A length beyond the end takes no space on the disk, and counts all the same: what counts is what
+// the cluster will be sent.
 //
 // current is the file's status in the cluster, or nil. Versions up to that one come before the
 // truncation, and so do not conflict with it.
@@ -440,18 +458,19 @@ func (c *content) truncate(ctx context.Context, f *fileSystem, length int64, cur
 	return nil
 }
 
-// send brings the copy to the cluster as the file's next version, if it has changed. The copy stays, for handles that go on.
-// If this mount has removed the file, nothing is sent, and the copy is discarded with its last
-// handle. If another client has removed or replaced it, send returns Stale and keeps the copy. See
-// flush.go.
+// send brings the copy to the cluster as the file's next version, if it has changed. The copy
+// stays, for handles that go on. If this mount has removed the file, nothing is sent, and the copy
+// is discarded with its last handle. If another client has removed or replaced it, send returns
+// Stale and keeps the copy. See flush.go.
 //
-// The lock is held while the bytes travel. Writers of the same file wait, as they would for a disk that syncs; without
-// it the version could hold half of a write. Others read meanwhile from what the kernel has, or wait as well.
+// The lock is held while the bytes travel. Writers of the same file wait, as they would for a disk
+// that syncs; without it the version could hold half of a write. Others read meanwhile from what
+// the kernel has, or wait as well.
 //
 // A crash on the way leaves the version before: a new one is there when it is whole.
 //
-// After an error the copy is as dirty as before, so that the next close or fsync tries again. The exception is a
-// conflict with another client's changes, which sets the copy aside.
+// After an error the copy is as dirty as before, so that the next close or fsync tries again. The
+// exception is a conflict with another client's changes, which sets the copy aside.
 func (c *content) send(ctx context.Context, f *fileSystem, n *node) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -474,7 +493,8 @@ func (c *content) sendLocked(ctx context.Context, f *fileSystem, n *node) error 
 
 // own restores the owner, group and mode of an O_TMPFILE file that has just been linked.
 //
-// An error is no reason to fail the close: the bytes are safe, and the log says whose rights to look at.
+// An error is no reason to fail the close: the bytes are safe, and the log says whose rights to
+// look at.
 func (c *content) own(ctx context.Context, f *fileSystem, path dfs.Path, made *dfs.FileStatus) {
 	a := client.Attributes{Mode: new(c.status.PlainMode())}
 	if made.Owner != c.status.Owner {
@@ -483,7 +503,7 @@ func (c *content) own(ctx context.Context, f *fileSystem, path dfs.Path, made *d
 	if made.Group != c.status.Group {
 		a.Group = &c.status.Group
 	}
-	if err := f.c.SetAttr(ctx, path, a); err != nil {
+	if err := f.c.SetAttr(ctx, string(path), a); err != nil {
 		f.o.Log.Warn("a temporary file got its name, but not its owner and mode", "file", path, "error", err)
 	}
 }
@@ -496,10 +516,12 @@ func (c *content) releaseWriter(ctx context.Context, f *fileSystem, n *node) {
 	c.release(ctx, f, n)
 }
 
-// release ends a handle. With the last one the copy goes; a copy that the cluster still does not have is kept for people.
+// release ends a handle. With the last one the copy goes; a copy that the cluster still does not
+// have is kept for people.
 //
-// What others are writing by now is theirs to send: the kernel tells of a close long after the next program has opened the file, and may have cut it.
-// Nobody can be told of an error here, as close(2) has returned; the log has it.
+// What others are writing by now is theirs to send: the kernel tells of a close long after the next
+// program has opened the file, and may have cut it. Nobody can be told of an error here, as
+// close(2) has returned; the log has it.
 func (c *content) release(ctx context.Context, f *fileSystem, n *node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -535,9 +557,9 @@ func (c *content) release(ctx context.Context, f *fileSystem, n *node) {
 
 // preserve makes a file that is open independent of the cluster, which is about to forget it.
 //
-// Readers keep a version that is open, but not beyond its file: when that goes, workers drop its pages, and a part that
-// was never read could be read no more. It costs a whole copy, of files alone that are removed or replaced while they
-// are open.
+// Readers keep a version that is open, but not beyond its file: when that goes, workers drop its
+// pages, and a part that was never read could be read no more. It costs a whole copy, of files
+// alone that are removed or replaced while they are open.
 func (c *content) preserve(ctx context.Context, f *fileSystem) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -582,7 +604,8 @@ func (c *content) allocate(ctx context.Context, f *fileSystem, mode uint32, offs
 
 // alone tells whether there is one handle.
 //
-// It is for truncate(2), which holds the file itself: with one handle nobody else would ever send the new length.
+// It is for truncate(2), which holds the file itself: with one handle nobody else would ever send
+// the new length.
 func (c *content) alone() bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

@@ -20,7 +20,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// unmounted is a file system that no kernel asks: tests do, in orders that a kernel rarely has. Its caller is the cluster's root.
+// unmounted is a file system that no kernel asks: tests do, in orders that a kernel rarely has. Its
+// caller is the cluster's root.
 func unmounted(t testing.TB, c *client.Client) *fileSystem {
 	t.Helper()
 	o, err := Options{StagingDir: t.TempDir(), Log: slog.New(slog.NewTextHandler(t.Output(), nil))}.withDefaults()
@@ -76,16 +77,21 @@ func (f *fileSystem) idle(t testing.TB) {
 	}
 }
 
-// TestUnmounted: what a kernel never, or only under load, asks for in that order. All run on one cluster.
+// TestUnmounted: what a kernel never, or only under load, asks for in that order. All run on one
+// cluster.
 func TestUnmounted(t *testing.T) {
 	c := cluster(t)
 	for name, test := range map[string]func(*testing.T, *fileSystem){
-		"late status": testLateStatus, "late lookup": testLateLookup, "failed create": testFailedCreate, "refused": testRefused, "full staging": testFullStaging,
-		"removed while written": testRemovedWhileWritten, "unsent": testUnsent, "unsent when its lock went": testUnsentWhenItsLockWent, "distrusted": testDistrusted, "concurrent": testConcurrent, "fallocate": testFallocate,
+		"late status": testLateStatus, "late lookup": testLateLookup, "failed create": testFailedCreate,
+		"refused": testRefused, "full staging": testFullStaging,
+		"removed while written": testRemovedWhileWritten, "unsent": testUnsent,
+		"unsent when its lock went": testUnsentWhenItsLockWent, "distrusted": testDistrusted,
+		"concurrent": testConcurrent, "fallocate": testFallocate,
 		"removed elsewhere": testRemovedElsewhere, "renamed meanwhile": testRenamedMeanwhile,
 		"released late": testReleasedLate, "cut to read": testCutToRead,
 		"rotated": testRotated, "supplanted": testSupplanted,
-		"old pages": testOldPages, "replaced before open": testReplacedBeforeOpen, "renewed": testRenewed, "warm": testWarm,
+		"old pages": testOldPages, "replaced before open": testReplacedBeforeOpen,
+		"renewed": testRenewed, "warm": testWarm,
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := noting(t, c)
@@ -96,8 +102,8 @@ func TestUnmounted(t *testing.T) {
 	}
 }
 
-// testLateStatus: INV-4. An open that asked the master before this mount sent a version, and goes on after it, brings the old one
-// back neither to readers nor under the next write.
+// testLateStatus: INV-4. An open that asked the master before this mount sent a version, and goes
+// on after it, brings the old one back neither to readers nor under the next write.
 func testLateStatus(t *testing.T, f *fileSystem) {
 	file := f.create(t, "late", 0)
 	n := f.tree.get(file.NodeId)
@@ -133,8 +139,8 @@ func (f *fileSystem) cut(file *fuse.OpenOut, node uint64) fuse.Status {
 	}}, &fuse.AttrOut{})
 }
 
-// testReleasedLate: the kernel tells of the end of a handle long after its close. Somebody else may have cut the file by then, and others must not find it
-// empty before he has written and closed it.
+// testReleasedLate: the kernel tells of the end of a handle long after its close. Somebody else may
+// have cut the file by then, and others must not find it empty before he has written and closed it.
 func testReleasedLate(t *testing.T, f *fileSystem) {
 	has := func(want string) {
 		t.Helper()
@@ -148,7 +154,8 @@ func testReleasedLate(t *testing.T, f *fileSystem) {
 		t.Fatal(status)
 	}
 	second := &fuse.OpenOut{}
-	if status := f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: first.NodeId}, Flags: syscall.O_WRONLY}, second); status != fuse.OK {
+	if status := f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: first.NodeId}, Flags: syscall.O_WRONLY},
+		second); status != fuse.OK {
 		t.Fatal(status)
 	}
 	if status := f.cut(second, first.NodeId); status != fuse.OK {
@@ -165,7 +172,8 @@ func testReleasedLate(t *testing.T, f *fileSystem) {
 	has("new")
 }
 
-// testCutToRead: who opens a file to read, and cuts it, has nothing to close that the kernel would tell of. The file is empty for all when open(2) returns.
+// testCutToRead: who opens a file to read, and cuts it, has nothing to close that the kernel would
+// tell of. The file is empty for all when open(2) returns.
 func testCutToRead(t *testing.T, f *fileSystem) {
 	file := f.create(t, "cut", 0)
 	f.write(file.Fh, 0, "content")
@@ -191,7 +199,8 @@ func (f *fileSystem) openNode(id uint64) (*fuse.OpenOut, fuse.Status) {
 	return out, status
 }
 
-// testOldPages: the kernel drops the pages of an old version when it takes the answer to an opening. Until it has, nobody else may keep them.
+// testOldPages: the kernel drops the pages of an old version when it takes the answer to an
+// opening. Until it has, nobody else may keep them.
 func testOldPages(t *testing.T, f *fileSystem) {
 	made := f.create(t, "pages", 0)
 	f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
@@ -216,19 +225,22 @@ func testOldPages(t *testing.T, f *fileSystem) {
 		out, _ := f.openNode(made.NodeId)
 		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 		if keeps[0] || keeps[1] || out.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 {
-			t.Errorf("%s: pages are kept %v before the first read, %v after it", version, keeps, out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0)
+			t.Errorf("%s: pages are kept %v before the first read, %v after it",
+				version, keeps, out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0)
 		}
 	}
 }
 
-// testReplacedBeforeOpen: the kernel looks a name up, then this mount puts another file there, then the kernel opens what it has found. It must
-// look again: what is known of the old file may be older than what other clients have written to it since.
+// testReplacedBeforeOpen: the kernel looks a name up, then this mount puts another file there, then
+// the kernel opens what it has found. It must look again: what is known of the old file may be
+// older than what other clients have written to it since.
 func testReplacedBeforeOpen(t *testing.T, f *fileSystem) {
 	for _, name := range []string{"old", "new"} {
 		f.Release(nil, &fuse.ReleaseIn{Fh: f.create(t, name, 0).Fh})
 	}
 	old := f.tree.at(rootNode, "old")
-	if status := f.Rename(nil, &fuse.RenameIn{InHeader: fuse.InHeader{NodeId: rootNode}, Newdir: rootNode}, "new", "old"); status != fuse.OK {
+	if status := f.Rename(nil, &fuse.RenameIn{InHeader: fuse.InHeader{NodeId: rootNode}, Newdir: rootNode}, "new",
+		"old"); status != fuse.OK {
 		t.Fatal(status)
 	}
 	if _, status := f.openNode(old.id); status != fuse.Status(syscall.ESTALE) {
@@ -236,8 +248,8 @@ func testReplacedBeforeOpen(t *testing.T, f *fileSystem) {
 	}
 }
 
-// testRenewed: INV-5. A version that goes before its first byte was read is followed by the next one, with its length; afterwards the
-// program hears of it.
+// testRenewed: INV-5. A version that goes before its first byte was read is followed by the next
+// one, with its length; afterwards the program hears of it.
 func testRenewed(t *testing.T, f *fileSystem) {
 	write := func(text string) {
 		t.Helper()
@@ -271,13 +283,16 @@ func testRenewed(t *testing.T, f *fileSystem) {
 	}
 }
 
-// testFailedCreate: the kernel forgets a file whose creation failed, and so must the mount: nothing else ever ends that handle. It fails after
-// the cluster has answered: another client has made the file, and truncating it needs a copy.
+// testFailedCreate: the kernel forgets a file whose creation failed, and so must the mount: nothing
+// else ever ends that handle. It fails after the cluster has answered: another client has made the
+// file, and truncating it needs a copy.
 func testFailedCreate(t *testing.T, f *fileSystem) {
 	ok(t, f.c.WriteFile(t.Context(), "/failed", []byte("theirs")))
 	dir := f.staging.dir
 	f.staging.dir = filepath.Join(dir, "missing")
-	in := &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o444, Flags: syscall.O_WRONLY | syscall.O_TRUNC}
+	in := &fuse.CreateIn{
+		InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o444, Flags: syscall.O_WRONLY | syscall.O_TRUNC,
+	}
 	if status := f.Create(nil, in, "failed", &fuse.CreateOut{}); status != fuse.Status(syscall.ENOSPC) {
 		t.Errorf("without a staging folder: %v", status)
 	}
@@ -287,7 +302,8 @@ func testFailedCreate(t *testing.T, f *fileSystem) {
 	f.staging.dir = dir
 }
 
-// testRefused: requests about what is not there, or cannot be, have the number that the kernel's documentation says.
+// testRefused: requests about what is not there, or cannot be, have the number that the kernel's
+// documentation says.
 func testRefused(t *testing.T, f *fileSystem) {
 	file := f.create(t, "plain", 0)
 	defer f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
@@ -303,32 +319,64 @@ func testRefused(t *testing.T, f *fileSystem) {
 		got  fuse.Status
 		want syscall.Errno
 	}{
-		"read of no handle":       {read, syscall.EBADF},
-		"write of no handle":      {f.write(999, 0, "x"), syscall.EBADF},
-		"flush of no handle":      {f.Flush(nil, &fuse.FlushIn{Fh: 999}), syscall.EBADF},
-		"fallocate of no handle":  {f.Fallocate(nil, &fuse.FallocateIn{Fh: 999}), syscall.EBADF},
-		"listing of a file":       {f.ReadDir(nil, &fuse.ReadIn{Fh: file.Fh}, nil), syscall.EBADF},
-		"collapsing a range":      {f.Fallocate(nil, &fuse.FallocateIn{Fh: file.Fh, Mode: unix.FALLOC_FL_COLLAPSE_RANGE}), syscall.ENOTSUP},
-		"open of no node":         {f.Open(nil, &fuse.OpenIn{InHeader: missing}, &fuse.OpenOut{}), syscall.ENOENT},
-		"opendir of no node":      {f.OpenDir(nil, &fuse.OpenIn{InHeader: missing}, &fuse.OpenOut{}), syscall.ENOENT},
-		"getattr of no node":      {f.GetAttr(nil, &fuse.GetAttrIn{InHeader: missing}, &fuse.AttrOut{}), syscall.ENOENT},
+		"read of no handle":      {read, syscall.EBADF},
+		"write of no handle":     {f.write(999, 0, "x"), syscall.EBADF},
+		"flush of no handle":     {f.Flush(nil, &fuse.FlushIn{Fh: 999}), syscall.EBADF},
+		"fallocate of no handle": {f.Fallocate(nil, &fuse.FallocateIn{Fh: 999}), syscall.EBADF},
+		"listing of a file":      {f.ReadDir(nil, &fuse.ReadIn{Fh: file.Fh}, nil), syscall.EBADF},
+		"collapsing a range": {
+			f.Fallocate(nil, &fuse.FallocateIn{Fh: file.Fh, Mode: unix.FALLOC_FL_COLLAPSE_RANGE}), syscall.ENOTSUP,
+		},
+		"open of no node":    {f.Open(nil, &fuse.OpenIn{InHeader: missing}, &fuse.OpenOut{}), syscall.ENOENT},
+		"opendir of no node": {f.OpenDir(nil, &fuse.OpenIn{InHeader: missing}, &fuse.OpenOut{}), syscall.ENOENT},
+		"getattr of no node": {
+			f.GetAttr(nil, &fuse.GetAttrIn{InHeader: missing}, &fuse.AttrOut{}), syscall.ENOENT,
+		},
 		"lookup in no node":       {f.Lookup(nil, &missing, "x", &fuse.EntryOut{}), syscall.ENOENT},
 		"readlink of a file":      {notLink, syscall.EINVAL},
 		"readlink of no node":     {noNode, syscall.ENOENT},
 		"an attribute not set":    {noAttr, syscall.ENODATA},
 		"an attribute of Linux's": {notOurs, syscall.ENODATA},
-		"setting one of Linux's":  {f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: of}, "security.x", nil), syscall.ENOTSUP},
-		"a kind without a name":   {f.Mknod(nil, &fuse.MknodIn{InHeader: here, Mode: syscall.S_IFDIR}, "x", &fuse.EntryOut{}), syscall.EINVAL},
-		"a name that is taken":    {f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: file.NodeId}, "plain", &fuse.EntryOut{}), syscall.EEXIST},
-		"a name for no node":      {f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: 999}, "x", &fuse.EntryOut{}), syscall.ENOENT},
-		"seeking in no handle":    {f.Lseek(nil, &fuse.LseekIn{Fh: 999, Whence: unix.SEEK_HOLE}, &fuse.LseekOut{}), syscall.EBADF},
-		"seeking by the kernel's": {f.Lseek(nil, &fuse.LseekIn{Fh: file.Fh, Whence: unix.SEEK_END}, &fuse.LseekOut{}), syscall.EINVAL},
-		"exchanging names":        {f.Rename(nil, &fuse.RenameIn{InHeader: here, Newdir: rootNode, Flags: unix.RENAME_EXCHANGE}, "plain", "b"), syscall.EINVAL},
-		"rename over, refused":    {f.Rename(nil, &fuse.RenameIn{InHeader: here, Newdir: rootNode, Flags: unix.RENAME_NOREPLACE}, "source", "plain"), syscall.EEXIST},
-		"truncating a directory":  {f.SetAttr(nil, &fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: here, Valid: fuse.FATTR_SIZE}}, &fuse.AttrOut{}), syscall.EISDIR},
-		"rmdir of a file":         {f.Rmdir(nil, &here, "plain"), syscall.ENOTDIR},
-		"mkdir over a file":       {f.Mkdir(nil, &fuse.MkdirIn{InHeader: here}, "plain", &fuse.EntryOut{}), syscall.EEXIST},
-		"exclusive, over a file":  {f.Create(nil, &fuse.CreateIn{InHeader: here, Flags: syscall.O_EXCL}, "plain", &fuse.CreateOut{}), syscall.EEXIST},
+		"setting one of Linux's": {
+			f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: of}, "security.x", nil), syscall.ENOTSUP,
+		},
+		"a kind without a name": {
+			f.Mknod(nil, &fuse.MknodIn{InHeader: here, Mode: syscall.S_IFDIR}, "x", &fuse.EntryOut{}), syscall.EINVAL,
+		},
+		"a name that is taken": {
+			f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: file.NodeId}, "plain", &fuse.EntryOut{}),
+			syscall.EEXIST,
+		},
+		"a name for no node": {
+			f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: 999}, "x", &fuse.EntryOut{}), syscall.ENOENT,
+		},
+		"seeking in no handle": {
+			f.Lseek(nil, &fuse.LseekIn{Fh: 999, Whence: unix.SEEK_HOLE}, &fuse.LseekOut{}), syscall.EBADF,
+		},
+		"seeking by the kernel's": {
+			f.Lseek(nil, &fuse.LseekIn{Fh: file.Fh, Whence: unix.SEEK_END}, &fuse.LseekOut{}), syscall.EINVAL,
+		},
+		"exchanging names": {
+			f.Rename(nil, &fuse.RenameIn{InHeader: here, Newdir: rootNode, Flags: unix.RENAME_EXCHANGE}, "plain",
+				"b"), syscall.EINVAL,
+		},
+		"rename over, refused": {
+			f.Rename(nil, &fuse.RenameIn{InHeader: here, Newdir: rootNode, Flags: unix.RENAME_NOREPLACE}, "source",
+				"plain"), syscall.EEXIST,
+		},
+		"truncating a directory": {
+			f.SetAttr(nil,
+				&fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: here, Valid: fuse.FATTR_SIZE}},
+				&fuse.AttrOut{}), syscall.EISDIR,
+		},
+		"rmdir of a file": {f.Rmdir(nil, &here, "plain"), syscall.ENOTDIR},
+		"mkdir over a file": {
+			f.Mkdir(nil, &fuse.MkdirIn{InHeader: here}, "plain", &fuse.EntryOut{}), syscall.EEXIST,
+		},
+		"exclusive, over a file": {
+			f.Create(nil, &fuse.CreateIn{InHeader: here, Flags: syscall.O_EXCL}, "plain", &fuse.CreateOut{}),
+			syscall.EEXIST,
+		},
 	} {
 		if c.got != fuse.Status(c.want) {
 			t.Errorf("%s: %v, want %v", what, c.got, c.want)
@@ -336,7 +384,8 @@ func testRefused(t *testing.T, f *fileSystem) {
 	}
 }
 
-// testFullStaging: what does not fit is refused whole, programs go on within the limit, and what they wrote before is sent.
+// testFullStaging: what does not fit is refused whole, programs go on within the limit, and what
+// they wrote before is sent.
 func testFullStaging(t *testing.T, f *fileSystem) {
 	f.staging.limit = 10
 	file := f.create(t, "full", 0)
@@ -344,7 +393,8 @@ func testFullStaging(t *testing.T, f *fileSystem) {
 		offset int
 		data   string
 		want   fuse.Status
-	}{{0, "12345678", fuse.OK}, {8, "9AB", fuse.Status(syscall.ENOSPC)}, {8, "9A", fuse.OK}, {0, "changed", fuse.OK}, {1 << 40, "x", fuse.Status(syscall.ENOSPC)}}
+	}{{0, "12345678", fuse.OK}, {8, "9AB", fuse.Status(syscall.ENOSPC)}, {8, "9A", fuse.OK}, {0, "changed", fuse.OK},
+		{1 << 40, "x", fuse.Status(syscall.ENOSPC)}}
 	for _, s := range steps {
 		if got := f.write(file.Fh, s.offset, s.data); got != s.want {
 			t.Errorf("%d bytes at %d: %v, want %v", len(s.data), s.offset, got, s.want)
@@ -353,7 +403,11 @@ func testFullStaging(t *testing.T, f *fileSystem) {
 	if got := f.Fallocate(nil, &fuse.FallocateIn{Fh: file.Fh, Length: 11}); got != fuse.Status(syscall.ENOSPC) {
 		t.Errorf("room beyond the limit: %v", got)
 	}
-	size := &fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: fuse.InHeader{NodeId: file.NodeId}, Valid: fuse.FATTR_SIZE, Size: 11}}
+	size := &fuse.SetAttrIn{
+		SetAttrInCommon: fuse.SetAttrInCommon{
+			InHeader: fuse.InHeader{NodeId: file.NodeId}, Valid: fuse.FATTR_SIZE, Size: 11,
+		},
+	}
 	if got := f.SetAttr(nil, size, &fuse.AttrOut{}); got != fuse.Status(syscall.ENOSPC) {
 		t.Errorf("a length beyond the limit: %v", got)
 	}
@@ -363,7 +417,8 @@ func testFullStaging(t *testing.T, f *fileSystem) {
 	}
 }
 
-// testRemovedWhileWritten: a file without a name goes on for who has it open, as often as it is asked, and leaves nothing behind.
+// testRemovedWhileWritten: a file without a name goes on for who has it open, as often as it is
+// asked, and leaves nothing behind.
 func testRemovedWhileWritten(t *testing.T, f *fileSystem) {
 	file := f.create(t, "removed", 0)
 	f.write(file.Fh, 0, "one")
@@ -378,7 +433,8 @@ func testRemovedWhileWritten(t *testing.T, f *fileSystem) {
 	})
 	for range 200 {
 		out := &fuse.AttrOut{}
-		if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: file.NodeId}}, out); status != fuse.OK || out.Nlink != 0 {
+		if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: file.NodeId}},
+			out); status != fuse.OK || out.Nlink != 0 {
 			t.Fatalf("%v, with %d links", status, out.Nlink)
 		}
 	}
@@ -392,7 +448,8 @@ func testRemovedWhileWritten(t *testing.T, f *fileSystem) {
 	}
 }
 
-// testUnsent: a program hears at close that the cluster does not have its bytes; and they are kept, each time anew.
+// testUnsent: a program hears at close that the cluster does not have its bytes; and they are kept,
+// each time anew.
 func testUnsent(t *testing.T, f *fileSystem) {
 	const times = 2
 	for i := range times {
@@ -423,13 +480,16 @@ func testUnsent(t *testing.T, f *fileSystem) {
 	}
 }
 
-// testUnsentWhenItsLockWent: what could not be sent before its lock was passed on is not sent later over what the next holder wrote; but it is if there was none.
+// testUnsentWhenItsLockWent: what could not be sent before its lock was passed on is not sent later
+// over what the next holder wrote; but it is if there was none.
 func testUnsentWhenItsLockWent(t *testing.T, f *fileSystem) {
 	for name, next := range map[string]string{"taken": "next", "free": ""} {
 		made := f.create(t, name, 0)
 		f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
 		file, status := f.openNode(made.NodeId)
-		lock := &fuse.LkIn{Fh: file.Fh, LkFlags: fuse.LK_FLOCK, Lk: fuse.FileLock{Typ: syscall.F_WRLCK, End: dfs.LockEnd}}
+		lock := &fuse.LkIn{
+			Fh: file.Fh, LkFlags: fuse.LK_FLOCK, Lk: fuse.FileLock{Typ: syscall.F_WRLCK, End: dfs.LockEnd},
+		}
 		if status |= f.SetLk(nil, lock); status != fuse.OK {
 			t.Fatal(status)
 		}
@@ -444,7 +504,8 @@ func testUnsentWhenItsLockWent(t *testing.T, f *fileSystem) {
 		want, wantStatus := "first", fuse.OK
 		if next != "" {
 			want, wantStatus = next, fuse.EIO
-			if err := f.c.WriteFile(t.Context(), "/"+dfs.Path(name), []byte(next), client.WithOverwrite()); err != nil {
+			if err := f.c.WriteFile(t.Context(), string("/"+dfs.Path(name)), []byte(next),
+				client.WithOverwrite()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -467,7 +528,8 @@ func testUnsentWhenItsLockWent(t *testing.T, f *fileSystem) {
 	}
 }
 
-// testDistrusted: who opens a file of which there is a copy that must not be sent reads what the cluster has, also if the copy is longer.
+// testDistrusted: who opens a file of which there is a copy that must not be sent reads what the
+// cluster has, also if the copy is longer.
 func testDistrusted(t *testing.T, f *fileSystem) {
 	if err := f.c.WriteFile(t.Context(), "/distrusted", []byte("old")); err != nil {
 		t.Fatal(err)
@@ -492,14 +554,17 @@ func testDistrusted(t *testing.T, f *fileSystem) {
 	}
 }
 
-// testRemovedElsewhere: the cluster knows files by their paths. When another mount has removed the directory in which a file is
-// being written, the program hears of it at close, and what it wrote is kept.
+// testRemovedElsewhere: the cluster knows files by their paths. When another mount has removed the
+// directory in which a file is being written, the program hears of it at close, and what it wrote
+// is kept.
 func testRemovedElsewhere(t *testing.T, f *fileSystem) {
 	dir, out := &fuse.EntryOut{}, &fuse.CreateOut{}
-	if status := f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "dir", dir); status != fuse.OK {
+	if status := f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "dir",
+		dir); status != fuse.OK {
 		t.Fatal(status)
 	}
-	if status := f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "f", out); status != fuse.OK {
+	if status := f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "f",
+		out); status != fuse.OK {
 		t.Fatal(status)
 	}
 	f.write(out.Fh, 0, "kept")
@@ -518,16 +583,19 @@ func testRemovedElsewhere(t *testing.T, f *fileSystem) {
 	_ = os.Remove(kept[0])
 }
 
-// testRenamedMeanwhile: a file is sent between the moment at which the cluster has renamed it and that at which this mount knows. Its bytes are in
-// the file under its new name, and nothing comes back under the old one; so it is when its directory was renamed.
+// testRenamedMeanwhile: a file is sent between the moment at which the cluster has renamed it and
+// that at which this mount knows. Its bytes are in the file under its new name, and nothing comes
+// back under the old one; so it is when its directory was renamed.
 func testRenamedMeanwhile(t *testing.T, f *fileSystem) {
 	for _, above := range []bool{false, true} {
 		dir := &fuse.EntryOut{}
-		if status := f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, fmt.Sprint("logs", above), dir); status != fuse.OK {
+		if status := f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755},
+			fmt.Sprint("logs", above), dir); status != fuse.OK {
 			t.Fatal(status)
 		}
 		out := &fuse.CreateOut{}
-		if status := f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log", out); status != fuse.OK {
+		if status := f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log",
+			out); status != fuse.OK {
 			t.Fatal(status)
 		}
 		f.write(out.Fh, 0, "content")
@@ -538,7 +606,7 @@ func testRenamedMeanwhile(t *testing.T, f *fileSystem) {
 			moved, parent, name = f.tree.get(dir.NodeId), rootNode, "moved-logs"
 		}
 		f.renames.RLock()
-		if err := f.c.Rename(t.Context(), from, to); err != nil {
+		if err := f.c.Rename(t.Context(), string(from), string(to)); err != nil {
 			t.Fatal(err)
 		}
 		sent := make(chan fuse.Status, 1)
@@ -557,16 +625,17 @@ func testRenamedMeanwhile(t *testing.T, f *fileSystem) {
 		if above {
 			at = to.Join("log")
 		}
-		if got, err := f.c.ReadFile(t.Context(), at); err != nil || string(got) != "content" {
+		if got, err := f.c.ReadFile(t.Context(), string(at)); err != nil || string(got) != "content" {
 			t.Errorf("%s has %q: %v", at, got, err)
 		}
-		if s, err := f.c.Stat(t.Context(), from); !dfs.IsKind(err, dfs.NotFound) {
+		if s, err := f.c.Stat(t.Context(), string(from)); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("%s is back: %+v, %v", from, s, err)
 		}
 	}
 }
 
-// closed runs do while the file system's client is one whose requests all fail, and gives the good one back.
+// closed runs do while the file system's client is one whose requests all fail, and gives the good
+// one back.
 func closed(t *testing.T, good *client.Client, do func(), f *fileSystem) *client.Client {
 	t.Helper()
 	f.c = good.As(dfs.Identity{User: "stranger", Groups: []string{"strangers"}})
@@ -574,8 +643,8 @@ func closed(t *testing.T, good *client.Client, do func(), f *fileSystem) *client
 	return good
 }
 
-// testConcurrent: many handles of one file write and read their own bytes, while others open and close it: none is lost, and no
-// reader meets an error that is only the mount's own doing.
+// testConcurrent: many handles of one file write and read their own bytes, while others open and
+// close it: none is lost, and no reader meets an error that is only the mount's own doing.
 func testConcurrent(t *testing.T, f *fileSystem) {
 	const writers, each = 6, 20
 	first := f.create(t, "shared", 0)
@@ -584,7 +653,8 @@ func testConcurrent(t *testing.T, f *fileSystem) {
 		wg.Go(func() {
 			for i := range each {
 				out := &fuse.OpenOut{}
-				if status := f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: first.NodeId}}, out); status != fuse.OK {
+				if status := f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: first.NodeId}},
+					out); status != fuse.OK {
 					t.Errorf("open: %v", status)
 					return
 				}
@@ -637,7 +707,8 @@ func testFallocate(t *testing.T, f *fileSystem) {
 	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
 }
 
-// TestListingFails: a directory whose listing breaks off is not a short one, neither at once nor when the program tries again.
+// TestListingFails: a directory whose listing breaks off is not a short one, neither at once nor
+// when the program tries again.
 func TestListingFails(t *testing.T) {
 	began := 0
 	broken := func() *listing {
@@ -661,8 +732,8 @@ func TestListingFails(t *testing.T) {
 	}
 }
 
-// testLateLookup: INV-4. A look at a name that asked the master before this mount sent a version, and is answered after it, does not give the file its
-// former length.
+// testLateLookup: INV-4. A look at a name that asked the master before this mount sent a version,
+// and is answered after it, does not give the file its former length.
 func testLateLookup(t *testing.T, f *fileSystem) {
 	file := f.create(t, "overtaken", 0)
 	f.write(file.Fh, 0, "short")

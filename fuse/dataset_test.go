@@ -10,7 +10,6 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/dfs"
 )
 
 // dataset is a mount of a data set that no kernel asks.
@@ -33,7 +32,8 @@ func (f *fileSystem) named(t *testing.T, name string) (node, length uint64) {
 
 // readNode reads as the kernel does of files that it has opened by itself: by the node alone.
 func (f *fileSystem) readNode(node uint64, offset, room int) (string, fuse.Status) {
-	r, status := f.Read(nil, &fuse.ReadIn{InHeader: fuse.InHeader{NodeId: node}, Offset: uint64(offset)}, make([]byte, room))
+	r, status := f.Read(nil, &fuse.ReadIn{InHeader: fuse.InHeader{NodeId: node}, Offset: uint64(offset)},
+		make([]byte, room))
 	if status != fuse.OK {
 		return "", status
 	}
@@ -41,8 +41,9 @@ func (f *fileSystem) readNode(node uint64, offset, room int) (string, fuse.Statu
 	return string(got), status
 }
 
-// TestDatasetVersions: a node is one version. Who has it open reads on in it, and is told of its length, after another client has
-// written the file anew; who looks the name up gets the new one, also when an answer of before comes late.
+// TestDatasetVersions: a node is one version. Who has it open reads on in it, and is told of its
+// length, after another client has written the file anew; who looks the name up gets the new one,
+// also when an answer of before comes late.
 func TestDatasetVersions(t *testing.T) {
 	c := cluster(t)
 	f := dataset(t, c)
@@ -68,10 +69,12 @@ func TestDatasetVersions(t *testing.T) {
 		t.Errorf("node %d of %d bytes holds %q", now, length, got)
 	}
 	out := &fuse.AttrOut{}
-	if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: old}}, out); status != fuse.OK || out.Size != 5 || out.Nlink != 0 {
+	if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: old}}, out); status != fuse.OK ||
+		out.Size != 5 || out.Nlink != 0 {
 		t.Errorf("the old node has %d bytes and %d names: %v", out.Size, out.Nlink, status)
 	}
-	if f.tell(rootNode, "a", before, f.tree.now(), false, &fuse.EntryOut{}); f.tree.get(now).content.last().Length != 10 {
+	if f.tell(rootNode, "a", before, f.tree.now(), false,
+		&fuse.EntryOut{}); f.tree.get(now).content.last().Length != 10 {
 		t.Error("a late answer brought the old version back")
 	}
 	if status := f.Open(nil, &fuse.OpenIn{}, &fuse.OpenOut{}); status != fuse.ENOSYS {
@@ -79,8 +82,8 @@ func TestDatasetVersions(t *testing.T) {
 	}
 }
 
-// TestDatasetStale: a version that is gone everywhere is an error for who reads on in it, never bytes of the next one, and the name
-// leads to that at once.
+// TestDatasetStale: a version that is gone everywhere is an error for who reads on in it, never
+// bytes of the next one, and the name leads to that at once.
 func TestDatasetStale(t *testing.T) {
 	c := cluster(t)
 	f := dataset(t, c)
@@ -111,7 +114,8 @@ func TestDatasetStale(t *testing.T) {
 	}
 }
 
-// TestDatasetUnfinished: a file that is being written for the first time is not there yet, neither by name nor in a listing.
+// TestDatasetUnfinished: a file that is being written for the first time is not there yet, neither
+// by name nor in a listing.
 func TestDatasetUnfinished(t *testing.T) {
 	c := cluster(t)
 	w, err := c.Create(t.Context(), "/new")
@@ -137,7 +141,7 @@ func TestDatasetReads(t *testing.T) {
 		for i := range want {
 			want[i] = byte(i>>12 + i)
 		}
-		ok(t, c.WriteFile(t.Context(), dfs.Path("/"+name), want))
+		ok(t, c.WriteFile(t.Context(), "/"+name, want))
 		for range 2 {
 			if got, err := os.ReadFile(point + "/" + name); err != nil || !bytes.Equal(got, want) {
 				t.Errorf("%s: %d bytes of %d, %v", name, len(got), size, err)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -22,14 +23,16 @@ func patterned(file, version, size int) []byte {
 	return bytes.Repeat(fmt.Appendf(nil, "%07d/%07d;", file, version), size/16+1)[:size]
 }
 
-// manyFiles writes files of all sorts of lengths, whose last pages are full, nearly full and nearly empty, and waits until the under store has them.
+// manyFiles writes files of all sorts of lengths, whose last pages are full, nearly full and nearly
+// empty, and waits until the under store has them.
 func manyFiles(t *testing.T, c *client.Client, n int) (want [][]byte) {
 	t.Helper()
 	ok(t, c.Mkdir(t.Context(), "/set"))
 	for i := range n {
 		size := []int{1, 4095, 4096, 4097, 64 << 10, 64<<10 + 1, 100 << 10, 131071, 300_001}[i%9]
 		want = append(want, patterned(i, 0, size))
-		ok(t, c.WriteFile(t.Context(), dfs.Path(fmt.Sprintf("/set/%04d", i)), want[i], client.WithWriteType(dfs.WriteCacheThrough)))
+		ok(t,
+			c.WriteFile(t.Context(), fmt.Sprintf("/set/%04d", i), want[i], client.WithWriteType(dfs.WriteCacheThrough)))
 	}
 	return want
 }
@@ -76,15 +79,17 @@ func TestDatasetEpochs(t *testing.T) {
 	}
 }
 
-// TestDatasetWithWriters: while another client replaces files again and again, and the kernel forgets pages and names, each reader gets one version whole: no bytes of
-// another one, and not its length.
+// TestDatasetWithWriters: while another client replaces files again and again, and the kernel
+// forgets pages and names, each reader gets one version whole: no bytes of another one, and not its
+// length.
 func TestDatasetWithWriters(t *testing.T) {
 	const files, versions, readers = 25, 4, 8
 	clients, _ := clusterOf(t, 1, 2)
 	size := func(file, version int) int { return 20_000 + 977*file + 4099*version }
 	write := func(file, version int) {
-		ok(t, clients[1].WriteFile(t.Context(), dfs.Path(fmt.Sprintf("/%04d", file)), patterned(file, version, size(file, version)),
-			client.WithOverwrite(), client.WithWriteType(dfs.WriteCacheThrough)))
+		ok(t,
+			clients[1].WriteFile(t.Context(), fmt.Sprintf("/%04d", file), patterned(file, version, size(file, version)),
+				client.WithOverwrite(), client.WithWriteType(dfs.WriteCacheThrough)))
 	}
 	for i := range files {
 		write(i, 0)
@@ -108,7 +113,8 @@ func TestDatasetWithWriters(t *testing.T) {
 						continue // a version that is gone everywhere: the next opening finds the new one
 					}
 					var file, version int
-					if n, _ := fmt.Sscanf(string(got[:min(len(got), 16)]), "%d/%d;", &file, &version); n != 2 || !bytes.Equal(got, patterned(i, version, size(i, version))) {
+					if n, _ := fmt.Sscanf(string(got[:min(len(got), 16)]), "%d/%d;", &file, &version); n != 2 ||
+						!bytes.Equal(got, patterned(i, version, size(i, version))) {
 						t.Errorf("%s: %d bytes are of no version, they begin with %.16q", path, len(got), got)
 						return
 					}
@@ -154,9 +160,11 @@ func TestDatasetByIndex(t *testing.T) {
 	(&lending{T: t}).until("a file is read with a batched lookup", func() bool {
 		files++
 		name, want := fmt.Sprint(files), patterned(files, 0, 30_000)
-		ok(t, c[1].WriteFile(t.Context(), dfs.Root.Join(name), want, client.WithWriteType(dfs.WriteCacheThrough)))
+		ok(t,
+			c[1].WriteFile(t.Context(), string(dfs.Root.Join(name)), want, client.WithWriteType(dfs.WriteCacheThrough)))
 		for range 200 { // reach the read rate that enables batching, however slow the machine is
-			c[0].ReadNearby(t.Context(), &dfs.FileStatus{Length: 1, Persist: dfs.Persisted}, make([]byte, 1), nil)
+			fuseclient.For(c[0]).ReadSmallFile(t.Context(), &dfs.FileStatus{Length: 1, Persist: dfs.Persisted},
+				make([]byte, 1), nil)
 		}
 		holds(t, filepath.Join(point, name), string(want))
 		return c[0].Stats().AccessesNoted > 0 // no other path reports a file's first read

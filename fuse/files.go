@@ -12,12 +12,14 @@ import (
 
 	"github.com/forebay/forebay/system/access"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/filelock"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// handles are the open files and directories, by the numbers that the kernel has for them.
-// Numbers are never used again: a request that comes late for a handle that was released finds nothing, and not somebody
-// else's file.
+// handles are the open files and directories, by the numbers that the kernel has for them. Numbers
+// are never used again: a request that comes late for a handle that was released finds nothing, and
+// not somebody else's file.
 //
 // Their number is bounded by the descriptors that the machine's processes may have open.
 type handles struct {
@@ -34,19 +36,20 @@ type handle struct {
 	writes bool
 	opened dfs.FileVersion // for which the kernel dropped its pages; zero: it kept them
 	used   sync.Once
-	locker atomic.Pointer[client.Locker] // nil: it never took a lock
-	wrote  atomic.Uint64                 // to which of the content's copies, last; 0: never
-	failed atomic.Bool                   // what it wrote was set aside
+	locker atomic.Pointer[filelock.Handle] // nil: it never took a lock
+	wrote  atomic.Uint64                   // to which of the content's copies, last; 0: never
+	failed atomic.Bool                     // what it wrote was set aside
 
 	// The lock of handles guards these; see noteLocks.
 	owners []lockOwner // at most the processes that share it
 	locks  bool        // there are some
 }
 
-// use is each request that the kernel sends for a handle. The first one tells that it has finished to open it.
+// use is each request that the kernel sends for a handle. The first one tells that it has finished
+// to open it.
 //
-// The kernel drops a file's pages after it has the answer to open and before open(2) returns, and sends no word of it.
-// A request for the handle can only come after that.
+// The kernel drops a file's pages after it has the answer to open and before open(2) returns, and
+// sends no word of it. A request for the handle can only come after that.
 func (h *handle) use() *content {
 	c := &h.node.content
 	if h.opened != (dfs.FileVersion{}) {
@@ -101,7 +104,8 @@ func (h *handles) take(id uint64) opened {
 	return what
 }
 
-// Create makes a file and opens it. It is there at once for everybody, empty; its first bytes come with close or fsync.
+// Create makes a file and opens it. It is there at once for everybody, empty; its first bytes come
+// with close or fsync.
 func (f *fileSystem) Create(_ <-chan struct{}, input *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
 	defer f.releaseUntold(&input.InHeader)
 	path, err := f.tree.child(input.NodeId, name)
@@ -122,8 +126,9 @@ func (f *fileSystem) Create(_ <-chan struct{}, input *fuse.CreateIn, name string
 		// believes to be new. Unless this is a regular file that the caller may open, ESTALE makes
 		// the kernel start over with a lookup.
 		asked = f.tree.now()
-		s, err = f.as(input.Caller).Stat(context.Background(), path)
-		if dfs.IsKind(err, dfs.NotFound) || err == nil && (typeOf(s) != syscall.S_IFREG || !f.permits(input.Caller, s, flags)) {
+		s, err = f.as(input.Caller).Stat(context.Background(), string(path))
+		if dfs.IsKind(err, dfs.NotFound) ||
+			err == nil && (typeOf(s) != syscall.S_IFREG || !f.permits(input.Caller, s, flags)) {
 			return fuse.Status(syscall.ESTALE)
 		}
 	}
@@ -131,7 +136,8 @@ func (f *fileSystem) Create(_ <-chan struct{}, input *fuse.CreateIn, name string
 		return status
 	}
 	n := f.tree.get(out.NodeId)
-	// made has counted a lookup for the kernel, which is taken back below if the answer becomes an error.
+	// made has counted a lookup for the kernel, which is taken back below if the answer becomes an
+	// error.
 	status := fuse.Status(syscall.ESTALE)
 	if f.tree.is(n, s.ID) {
 		status = f.open(&input.InHeader, n, s, flags, &out.OpenOut)
@@ -149,18 +155,19 @@ func (f *fileSystem) Create(_ <-chan struct{}, input *fuse.CreateIn, name string
 
 // make makes an empty file. AlreadyExists: there is one.
 func (f *fileSystem) make(header *fuse.InHeader, path dfs.Path, mode uint32) (*dfs.FileStatus, error) {
-	s, err := f.as(header.Caller).CreateEmpty(context.Background(), path, client.WithMode(mode&0o7777))
+	s, err := f.as(header.Caller).CreateEmpty(context.Background(), string(path), client.WithMode(mode&0o7777))
 	if err != nil {
 		return f.madeBefore(header, path, err, func(s *dfs.FileStatus) bool { return newborn(s, mode) })
 	}
 	return s, nil
 }
 
-// Open opens a file as it is now: who opens after another mount's close sees what that wrote. When another mount has put another
-// file there, the answer is Stale and the kernel opens what it finds at the name; handles of the old file keep it.
+// Open opens a file as it is now: who opens after another mount's close sees what that wrote. When
+// another mount has put another file there, the answer is Stale and the kernel opens what it finds
+// at the name; handles of the old file keep it.
 //
-// An opening costs one question to the cluster. That is the price of close-to-open, and what the profile Dataset is
-// there to avoid.
+// An opening costs one question to the cluster. That is the price of close-to-open, and what the
+// profile Dataset is there to avoid.
 func (f *fileSystem) Open(_ <-chan struct{}, input *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if f.o.Profile == Dataset {
 		return fuse.ENOSYS // the kernel opens all files by itself from now on
@@ -175,14 +182,16 @@ func (f *fileSystem) Open(_ <-chan struct{}, input *fuse.OpenIn, out *fuse.OpenO
 		f.forgetAttributes(input.NodeId)
 	}
 	if input.Flags&(syscall.O_ACCMODE|syscall.O_TRUNC) == syscall.O_RDONLY && n.lockedAs() == nil {
-		out.OpenFlags |= fuse.FOPEN_NOFLUSH // who has written nothing has nothing to send, and who locks nothing nothing to free
+		// Who has written nothing has nothing to send, and who locks nothing nothing to free.
+		out.OpenFlags |= fuse.FOPEN_NOFLUSH
 	}
 	return status
 }
 
-// forgetAttributes has the kernel ask for the length anew before it reads. It reads no further than the length that it was told last,
-// which it believes for a while (Options.valid): a file that another mount has made longer meanwhile would end too early. No page is
-// touched, so that this waits for nobody, and a node that the kernel does not know yet is no error.
+// forgetAttributes has the kernel ask for the length anew before it reads. It reads no further than
+// the length that it was told last, which it believes for a while (Options.valid): a file that
+// another mount has made longer meanwhile would end too early. No page is touched, so that this
+// waits for nobody, and a node that the kernel does not know yet is no error.
 func (f *fileSystem) forgetAttributes(id uint64) {
 	if f.server != nil {
 		_ = f.server.InodeNotify(id, -1, 0)
@@ -190,7 +199,9 @@ func (f *fileSystem) forgetAttributes(id uint64) {
 }
 
 // open opens a node. known is its status, of this request; nil: the cluster is asked.
-func (f *fileSystem) open(header *fuse.InHeader, n *node, known *dfs.FileStatus, flags uint32, out *fuse.OpenOut) fuse.Status {
+func (f *fileSystem) open(
+	header *fuse.InHeader, n *node, known *dfs.FileStatus, flags uint32, out *fuse.OpenOut,
+) fuse.Status {
 	caller := header.Caller
 	hung, s, gone, err := f.tree.hangs(n), known, false, error(nil)
 	if known == nil {
@@ -232,10 +243,10 @@ func (f *fileSystem) open(header *fuse.InHeader, n *node, known *dfs.FileStatus,
 		return f.statusOf(err)
 	}
 	if lent {
-		f.c.NoteAccess(s)
+		fuseclient.For(f.c).NoteAccess(s)
 	}
 	if keep {
-		f.c.NoteAccess(s) // no worker may hear of what is read from the kernel's pages
+		fuseclient.For(f.c).NoteAccess(s) // no worker may hear of what is read from the kernel's pages
 		out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
 		opened = dfs.FileVersion{}
 	}
@@ -253,7 +264,8 @@ func (f *fileSystem) open(header *fuse.InHeader, n *node, known *dfs.FileStatus,
 	return fuse.OK
 }
 
-// noteOpen tells the cluster again and again of files that stay open: a program may read one for weeks from the kernel's pages.
+// noteOpen tells the cluster again and again of files that stay open: a program may read one for
+// weeks from the kernel's pages.
 func (f *fileSystem) noteOpen(ended <-chan struct{}) {
 	ticker := time.NewTicker(access.Interval)
 	defer ticker.Stop()
@@ -265,15 +277,14 @@ func (f *fileSystem) noteOpen(ended <-chan struct{}) {
 		}
 		for _, h := range f.handles.files() {
 			if s := h.node.content.last(); s != nil {
-				f.c.NoteAccess(s)
+				fuseclient.For(f.c).NoteAccess(s)
 			}
 		}
 	}
 }
 
-// Read reads from the local copy or from workers.
-// Whose handle it is does not matter: rights were checked at the opening, as POSIX has it, also when they were taken
-// away since.
+// Read reads from the local copy or from workers. Whose handle it is does not matter: rights were
+// checked at the opening, as POSIX has it, also when they were taken away since.
 func (f *fileSystem) Read(_ <-chan struct{}, input *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	if f.o.Profile == Dataset {
 		return f.readFixed(input, buf)
@@ -292,11 +303,12 @@ func (f *fileSystem) Read(_ <-chan struct{}, input *fuse.ReadIn, buf []byte) (fu
 	return fuse.ReadResultData(buf[:n]), fuse.OK
 }
 
-// Write writes to the local copy. Appending goes to the end as it is now, whatever the kernel believes that to be; but pages that a program has
-// changed through a map belong where they are, and the kernel may send them by any handle.
+// Write writes to the local copy. Appending goes to the end as it is now, whatever the kernel
+// believes that to be; but pages that a program has changed through a map belong where they are,
+// and the kernel may send them by any handle.
 //
-// The kernel has no write-back cache here: each write(2) comes at once, in pieces of at most maxTransfer, and its error
-// is that of the call. Only mapped pages come later.
+// The kernel has no write-back cache here: each write(2) comes at once, in pieces of at most
+// maxTransfer, and its error is that of the call. Only mapped pages come later.
 func (f *fileSystem) Write(_ <-chan struct{}, input *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	h := f.handles.file(input.Fh)
 	if h == nil {
@@ -329,11 +341,12 @@ func (f *fileSystem) Write(_ <-chan struct{}, input *fuse.WriteIn, data []byte) 
 	return uint32(n), f.statusOf(err)
 }
 
-// Flush is each close(2): what was written is in the cluster when it returns, or the program hears why not.
-// Programs call close for each descriptor of a file, also for copies made by dup or fork: only the first one after a
-// write has anything to send.
+// Flush is each close(2): what was written is in the cluster when it returns, or the program hears
+// why not. Programs call close for each descriptor of a file, also for copies made by dup or fork:
+// only the first one after a write has anything to send.
 //
-// An error is what close(2) returns. The descriptor is closed all the same, so that the program cannot try again.
+// An error is what close(2) returns. The descriptor is closed all the same, so that the program
+// cannot try again.
 func (f *fileSystem) Flush(_ <-chan struct{}, input *fuse.FlushIn) fuse.Status {
 	status := f.send(input.Fh)
 	if h := f.handles.file(input.Fh); h != nil {
@@ -347,7 +360,8 @@ func (f *fileSystem) Fsync(_ <-chan struct{}, input *fuse.FsyncIn) fuse.Status {
 	return f.send(input.Fh)
 }
 
-// send is what close(2) and fsync(2) wait for. Its error is the program's to hear, and the copy stays as dirty as it was.
+// send is what close(2) and fsync(2) wait for. Its error is the program's to hear, and the copy
+// stays as dirty as it was.
 func (f *fileSystem) send(id uint64) fuse.Status {
 	if f.o.Profile == Dataset {
 		return fuse.ENOSYS // there is nothing to send, nor a handle: the kernel need not ask
@@ -363,9 +377,8 @@ func (f *fileSystem) send(id uint64) fuse.Status {
 	return f.statusOf(h.use().send(context.Background(), f, h.node))
 }
 
-// Release is the end of a handle, after its last close.
-// Nobody waits for it, and nobody hears of an error: close(2) has returned after Flush. What Flush could not send is
-// tried once more here.
+// Release is the end of a handle, after its last close. Nobody waits for it, and nobody hears of an
+// error: close(2) has returned after Flush. What Flush could not send is tried once more here.
 func (f *fileSystem) Release(_ <-chan struct{}, input *fuse.ReleaseIn) {
 	if h, ok := f.handles.take(input.Fh).(*handle); ok {
 		_ = f.checkLocks(h) // what it has written is not sent then
@@ -378,7 +391,8 @@ func (f *fileSystem) Release(_ <-chan struct{}, input *fuse.ReleaseIn) {
 	}
 }
 
-// Fallocate makes room or holes, as the staging folder's file system can. What moves the bytes behind is refused.
+// Fallocate makes room or holes, as the staging folder's file system can. What moves the bytes
+// behind is refused.
 //
 // The refusal is ENOTSUP and not ENOSYS, after which the kernel would ask for no other mode either.
 func (f *fileSystem) Fallocate(_ <-chan struct{}, input *fuse.FallocateIn) fuse.Status {
@@ -401,10 +415,12 @@ func (f *fileSystem) Fallocate(_ <-chan struct{}, input *fuse.FallocateIn) fuse.
 }
 
 // Symlink makes a symbolic link.
-func (f *fileSystem) Symlink(_ <-chan struct{}, header *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
+func (f *fileSystem) Symlink(
+	_ <-chan struct{}, header *fuse.InHeader, target, name string, out *fuse.EntryOut,
+) fuse.Status {
 	path, err := f.tree.child(header.NodeId, name)
 	if target = spelled(target); err == nil {
-		err = f.as(header.Caller).Symlink(context.Background(), target, path)
+		err = f.as(header.Caller).Symlink(context.Background(), target, string(path))
 		_, err = f.madeBefore(header, path, err, func(s *dfs.FileStatus) bool { return s.Symlink() == target })
 	}
 	return f.made(header, name, nil, 0, err, out)

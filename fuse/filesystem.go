@@ -10,17 +10,18 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// fileSystem answers the kernel. What it does not implement is ENOSYS by its embedded default, after which the kernel does not ask
-// again.
+// fileSystem answers the kernel. What it does not implement is ENOSYS by its embedded default,
+// after which the kernel does not ask again.
 //
-// Requests are not cut short when a program gets a signal: local file systems are not either, and programs are not written for it.
-// Each ends by the client's timeout.
+// Requests are not cut short when a program gets a signal: local file systems are not either, and
+// programs are not written for it. Each ends by the client's timeout.
 //
-// Locks are taken in this order: a listing's, a content's, renames, the tree's. Those of handles, ids, groups and views
-// guard one map each, and nothing but the ledger is locked under them.
+// Locks are taken in this order: a listing's, a content's, renames, the tree's. Those of handles,
+// ids, groups and views guard one map each, and nothing but the ledger is locked under them.
 type fileSystem struct {
 	fuse.RawFileSystem
 	c       *client.Client
@@ -56,12 +57,15 @@ func (f *fileSystem) OnUnmount() {
 // String names the file system in go-fuse's messages.
 func (f *fileSystem) String() string { return "forebay" }
 
-// tell answers with what lies at a name: its node, and its attributes. It is false, and answers nothing, when s is older than what
-// this mount knows (see tree.look), or when the file of a data set has another version than the node, which then gives up its name.
+// tell answers with what lies at a name: its node, and its attributes. It is false, and answers
+// nothing, when s is older than what this mount knows (see tree.look), or when the file of a data
+// set has another version than the node, which then gives up its name.
 //
-// Each answer that is given counts as a lookup of the node, which the kernel takes back with Forget. One that is not
-// given must not count: the node would stay for ever.
-func (f *fileSystem) tell(dir uint64, name string, s *dfs.FileStatus, asked uint64, listed bool, out *fuse.EntryOut) bool {
+// Each answer that is given counts as a lookup of the node, which the kernel takes back with
+// Forget. One that is not given must not count: the node would stay for ever.
+func (f *fileSystem) tell(
+	dir uint64, name string, s *dfs.FileStatus, asked uint64, listed bool, out *fuse.EntryOut,
+) bool {
 	linked := s.Links > 1 && f.o.Profile == General
 	n := f.tree.look(dir, name, s.ID, asked, listed, linked)
 	if n == nil {
@@ -79,17 +83,20 @@ func (f *fileSystem) tell(dir uint64, name string, s *dfs.FileStatus, asked uint
 		if listed {
 			n.content.listed.Store(true)
 		} else if n.content.given.Load() {
-			f.c.NoteAccess(s) // who looks up what was read before may open it again, and the kernel does not say so
+			// Who looks up what was read before may open it again, and the kernel does not say so.
+			fuseclient.For(f.c).NoteAccess(s)
 		}
 	}
-	// It may have been found to be a former version by fstat(2), of a program that has closed it since: no loan tells that any more.
+	// It may have been found to be a former version by fstat(2), of a program that has closed it
+	// since: no loan tells that any more.
 	if old := n; f.outgrown(old, s) || old.old.Load() {
 		n = f.tree.succeed(old)
 		f.Forget(old.id, 1)
 	}
 	s = n.content.newest(s)
 	out.NodeId = n.id
-	// Else an opening would not tell by which of its names a program came, and whether that still leads here. A directory's links are no names.
+	// Else an opening would not tell by which of its names a program came, and whether that still
+	// leads here. A directory's links are no names.
 	if !linked || s.IsDir() {
 		out.SetEntryTimeout(f.o.valid)
 	}
@@ -98,10 +105,11 @@ func (f *fileSystem) tell(dir uint64, name string, s *dfs.FileStatus, asked uint
 	return true
 }
 
-// Lookup finds a name in a directory. It asks anew as often as this mount hangs another file there between question and answer.
+// Lookup finds a name in a directory. It asks anew as often as this mount hangs another file there
+// between question and answer.
 //
-// A name that is not there is an error and no negative entry, which the kernel would believe for a while: so a file
-// that another mount has made is found by the next look.
+// A name that is not there is an error and no negative entry, which the kernel would believe for a
+// while: so a file that another mount has made is found by the next look.
 func (f *fileSystem) Lookup(_ <-chan struct{}, header *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	if f.replaced(header.Caller, f.tree.get(header.NodeId)) {
 		return fuse.Status(unix.ESTALE)
@@ -116,7 +124,7 @@ func (f *fileSystem) lookup(header *fuse.InHeader, name string, out *fuse.EntryO
 			return f.statusOf(err)
 		}
 		c, asked := f.as(header.Caller), f.tree.now()
-		s, err := c.Stat(context.Background(), path)
+		s, err := c.Stat(context.Background(), string(path))
 		if err == nil && f.hidden(s) {
 			return fuse.ENOENT
 		}
@@ -137,18 +145,21 @@ func (f *fileSystem) Forget(id, lookups uint64) {
 		if f.o.Profile == Dataset {
 			n.content.unfix()
 		} else if f.loans.has(n) {
-			// What was written through maps is sent first, which may take long, and go-fuse starts nobody else to answer the kernel while it
-			// handles this. The end of the mount waits for the loan (endLoans).
+			// What was written through maps is sent first, which may take long, and go-fuse starts
+			// nobody else to answer the kernel while it handles this. The end of the mount waits
+			// for the loan (endLoans).
 			go f.endLoan(n)
 		}
 	}
 }
 
-// status is what stat says of a node, open or not, there or gone. Another mount may have removed or replaced the file since the
-// kernel heard of its name: who has it open keeps what was known of it; for all others the answer is Stale, upon which the kernel
-// looks the name up again, and the program never hears of it.
+// status is what stat says of a node, open or not, there or gone. Another mount may have removed or
+// replaced the file since the kernel heard of its name: who has it open keeps what was known of it;
+// for all others the answer is Stale, upon which the kernel looks the name up again, and the
+// program never hears of it.
 //
-// For a short while after a file was opened, its dirty copy answers without a request to the master.
+// For a short while after a file was opened, its dirty copy answers without a request to the
+// master.
 func (f *fileSystem) status(caller fuse.Caller, n *node) (s *dfs.FileStatus, gone bool, err error) {
 	if s, age := n.content.shown(); s != nil && age < f.o.valid {
 		_, err := f.tree.path(n)
@@ -185,9 +196,9 @@ func (f *fileSystem) clusterStatus(caller fuse.Caller, n *node) (s *dfs.FileStat
 		ctx, cancel = context.WithTimeout(ctx, statPatience)
 		defer cancel()
 	}
-	s, err = f.as(caller).Stat(ctx, path)
+	s, err = f.as(caller).Stat(ctx, string(path))
 	if dfs.IsKind(err, dfs.PermissionDenied) && f.tree.several(n) { // he came by another name
-		s, err = f.c.Stat(ctx, path)
+		s, err = f.c.Stat(ctx, string(path))
 	}
 	if dirty != nil && err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return dirty, false, nil
@@ -234,8 +245,8 @@ func (f *fileSystem) attributes(caller fuse.Caller, id uint64, out *fuse.AttrOut
 
 // SetAttr changes mode, owner, time and length.
 //
-// One request can have several changes. To the cluster the length is one and all others together are another: after an
-// error the first may have taken effect.
+// One request can have several changes. To the cluster the length is one and all others together
+// are another: after an error the first may have taken effect.
 func (f *fileSystem) SetAttr(_ <-chan struct{}, input *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
 	n := f.tree.get(input.NodeId)
 	if n == nil {
@@ -261,8 +272,9 @@ func (f *fileSystem) SetAttr(_ <-chan struct{}, input *fuse.SetAttrIn, out *fuse
 	return f.attributes(input.Caller, input.NodeId, out)
 }
 
-// resizeOpen is ftruncate(2), and the second half of an open(2) with O_TRUNC. The new length is sent with what the program writes then, so that others
-// never find the file empty meanwhile. One who cannot write, and yet has cut the file, sends it now: the kernel does not tell of his close.
+// resizeOpen is ftruncate(2), and the second half of an open(2) with O_TRUNC. The new length is
+// sent with what the program writes then, so that others never find the file empty meanwhile. One
+// who cannot write, and yet has cut the file, sends it now: the kernel does not tell of his close.
 func (f *fileSystem) resizeOpen(h *handle, size int64) error {
 	c := &h.node.content
 	err := c.truncate(context.Background(), f, size, f.current(h.node))
@@ -274,8 +286,8 @@ func (f *fileSystem) resizeOpen(h *handle, size int64) error {
 
 // resize is truncate(2). Without a handle the new length is sent at once.
 //
-// It holds the file for the time of the change, as if it had opened it, so that copy and version have an owner. With
-// other handles there the new length is sent with what those write.
+// It holds the file for the time of the change, as if it had opened it, so that copy and version
+// have an owner. With other handles there the new length is sent with what those write.
 func (f *fileSystem) resize(caller fuse.Caller, n *node, size int64) error {
 	s, gone, err := f.clusterStatus(caller, n)
 	n.content.mu.RLock()
@@ -301,7 +313,8 @@ func (f *fileSystem) resize(caller fuse.Caller, n *node, size int64) error {
 
 // change sets what the request names beside the length.
 //
-// The cluster checks the caller's rights once more, but for one change that is the kernel's own; see lendsLess.
+// The cluster checks the caller's rights once more, but for one change that is the kernel's own;
+// see lendsLess.
 func (f *fileSystem) change(input *fuse.SetAttrIn, n *node) error {
 	f.tree.setTimes(n, input)
 	var a client.Attributes
@@ -353,17 +366,17 @@ func (f *fileSystem) setInCluster(input *fuse.SetAttrIn, n *node, now client.Att
 	if n.id != rootNode {
 		now.Only = f.tree.inodeOf(n)
 	}
-	err = f.as(input.Caller).SetAttr(context.Background(), path, now)
+	err = f.as(input.Caller).SetAttr(context.Background(), string(path), now)
 	for (dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Stale)) && f.tree.next(n) {
 		if path, err = f.tree.path(n); err == nil {
-			err = f.as(input.Caller).SetAttr(context.Background(), path, now)
+			err = f.as(input.Caller).SetAttr(context.Background(), string(path), now)
 		}
 	}
 	if !dfs.IsKind(err, dfs.PermissionDenied) || !f.o.AllowOther {
 		return err
 	}
-	if s, failed := f.c.Stat(context.Background(), path); failed == nil && lendsLess(s, now) {
-		return f.asOwner(s).SetAttr(context.Background(), path, now)
+	if s, failed := f.c.Stat(context.Background(), string(path)); failed == nil && lendsLess(s, now) {
+		return f.asOwner(s).SetAttr(context.Background(), string(path), now)
 	}
 	return err
 }
@@ -376,8 +389,9 @@ func withoutSetID(mode uint32) uint32 {
 	return mode &^ unix.S_ISUID
 }
 
-// lendLess takes these bits from a file, since a caller without privileges has written to it. The kernel leaves that to the mount, which spares it a
-// question for each write (CAP_HANDLE_KILLPRIV_V2); it is told that it knows the mode no more.
+// lendLess takes these bits from a file, since a caller without privileges has written to it. The
+// kernel leaves that to the mount, which spares it a question for each write
+// (CAP_HANDLE_KILLPRIV_V2); it is told that it knows the mode no more.
 func (f *fileSystem) lendLess(caller fuse.Caller, n *node) error {
 	s := n.content.last() // who writes has the file open
 	if s == nil || withoutSetID(s.Mode) == s.Mode {
@@ -393,9 +407,12 @@ func (f *fileSystem) lendLess(caller fuse.Caller, n *node) error {
 	return err
 }
 
-// made ends a call that makes a name: it tells what lies there now, or why nothing does. s is what the cluster said that it has made, asked
-// when the tree had so many changes; nil: it is asked again.
-func (f *fileSystem) made(header *fuse.InHeader, name string, s *dfs.FileStatus, asked uint64, err error, out *fuse.EntryOut) fuse.Status {
+// made ends a call that makes a name: it tells what lies there now, or why nothing does. s is what
+// the cluster said that it has made, asked when the tree had so many changes; nil: it is asked
+// again.
+func (f *fileSystem) made(
+	header *fuse.InHeader, name string, s *dfs.FileStatus, asked uint64, err error, out *fuse.EntryOut,
+) fuse.Status {
 	if err != nil {
 		return f.statusOf(err)
 	}
@@ -412,7 +429,7 @@ func (f *fileSystem) Mkdir(_ <-chan struct{}, input *fuse.MkdirIn, name string, 
 		err = f.mask(&input.InHeader, &input.Mode, input.Umask)
 	}
 	if err == nil {
-		err = f.as(input.Caller).Mkdir(context.Background(), path, client.WithMode(input.Mode&0o7777))
+		err = f.as(input.Caller).Mkdir(context.Background(), string(path), client.WithMode(input.Mode&0o7777))
 		_, err = f.madeBefore(&input.InHeader, path, err, (*dfs.FileStatus).IsDir)
 	}
 	return f.made(&input.InHeader, name, nil, 0, err, out)
@@ -428,8 +445,8 @@ func (f *fileSystem) Rmdir(_ <-chan struct{}, header *fuse.InHeader, name string
 	return f.remove(header, name, client.RemoveOptions{DirectoryOnly: true})
 }
 
-// A name goes from the tree after it went from the cluster: the other way round a refusal would leave a file without a
-// path here.
+// A name goes from the tree after it went from the cluster: the other way round a refusal would
+// leave a file without a path here.
 func (f *fileSystem) remove(header *fuse.InHeader, name string, o client.RemoveOptions) fuse.Status {
 	path, err := f.tree.child(header.NodeId, name)
 	if err != nil {
@@ -446,8 +463,9 @@ func (f *fileSystem) remove(header *fuse.InHeader, name string, o client.RemoveO
 	}
 	f.renames.RLock() // a file that is sent meanwhile must not count as removed by another client
 	defer f.renames.RUnlock()
-	left, err := f.as(header.Caller).Unlink(context.Background(), path, o)
-	if resent(header) && dfs.IsKind(err, dfs.NotFound) { // the previous process's request was still running at the master
+	left, err := fuseclient.For(f.as(header.Caller)).Unlink(context.Background(), path, o)
+	if resent(header) && dfs.IsKind(err, dfs.NotFound) {
+		// The previous process's request was still running at the master.
 		f.tree.unnameBlindly(place{header.NodeId, name})
 		return fuse.OK
 	}
@@ -458,8 +476,8 @@ func (f *fileSystem) remove(header *fuse.InHeader, name string, o client.RemoveO
 	return fuse.OK
 }
 
-// preserve makes what is about to go independent of the cluster, for programs that have it open: a file's bytes, and what stat says of a
-// directory, which may be where a program works.
+// preserve makes what is about to go independent of the cluster, for programs that have it open: a
+// file's bytes, and what stat says of a directory, which may be where a program works.
 //
 // A directory is held and released at once: what stays is its last status, without a handle.
 func (f *fileSystem) preserve(caller fuse.Caller, n *node) error {
@@ -476,13 +494,15 @@ func (f *fileSystem) preserve(caller fuse.Caller, n *node) error {
 	return nil
 }
 
-// Rename moves a name, over what is there unless it must not. Exchanging two names is EINVAL, as on file systems that cannot.
+// Rename moves a name, over what is there unless it must not. Exchanging two names is EINVAL, as on
+// file systems that cannot.
 //
-// What is replaced is made independent first if somebody has it open. If the cluster refuses then, that was for nothing
-// and harms nobody. The tree changes last: a request between the two finds the old name gone and is told Stale, or the
-// new one and is told the same file.
+// What is replaced is made independent first if somebody has it open. If the cluster refuses then,
+// that was for nothing and harms nobody. The tree changes last: a request between the two finds the
+// old name gone and is told Stale, or the new one and is told the same file.
 //
-// The kernel holds the locks of both directories meanwhile: no other change of names in them comes through this mount.
+// The kernel holds the locks of both directories meanwhile: no other change of names in them comes
+// through this mount.
 func (f *fileSystem) Rename(_ <-chan struct{}, input *fuse.RenameIn, oldName, newName string) fuse.Status {
 	if input.Flags&^unix.RENAME_NOREPLACE != 0 {
 		return fuse.EINVAL
@@ -507,21 +527,24 @@ func (f *fileSystem) Rename(_ <-chan struct{}, input *fuse.RenameIn, oldName, ne
 		}
 	}
 	f.renames.RLock()
-	left, err := f.as(input.Caller).Move(context.Background(), from, to, input.Flags&unix.RENAME_NOREPLACE != 0)
+	left, err := fuseclient.For(f.as(input.Caller)).Move(context.Background(), from, to,
+		input.Flags&unix.RENAME_NOREPLACE != 0)
 	if err == nil {
 		f.tree.touch(f.tree.at(source.parent, source.name), changed)
 		f.unname(target, left)
 		f.tree.move(source, target)
 	}
 	f.renames.RUnlock()
-	// The previous process's request may still have been running at the master during the first check.
+	// The previous process's request may still have been running at the master during the first
+	// check.
 	if err != nil && !f.renamedBefore(&input.InHeader, source, target, to) {
 		return f.statusOf(err)
 	}
 	return fuse.OK
 }
 
-// StatFs tells of room without end: the under stores keep the files, and do not say how much they can take.
+// StatFs tells of room without end: the under stores keep the files, and do not say how much they
+// can take.
 func (f *fileSystem) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
 	const room, files = 1 << 50, 1 << 40
 	out.Bsize, out.Frsize, out.NameLen = blockSize, blockSize, dfs.MaxNameBytes
@@ -530,7 +553,8 @@ func (f *fileSystem) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.Statf
 	return fuse.OK
 }
 
-// validFor is how long the kernel may believe what it was told, without asking again, unless it was promised (trust.go).
+// validFor is how long the kernel may believe what it was told, without asking again, unless it was
+// promised (trust.go).
 func validFor(p Profile) time.Duration {
 	if p == Dataset {
 		return time.Minute

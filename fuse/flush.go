@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/filelock"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -20,12 +22,13 @@ import (
 const (
 	// maxFlushRounds bounds how often one flush starts over because its write was taken over.
 	maxFlushRounds = 32
-	// writerPatience is how long a flush waits for another client's open write before taking it over.
-	// That client may be dead, and its session lasts for minutes. A takeover loses nothing: the other
-	// write fails, and a mount then starts over.
+	// writerPatience is how long a flush waits for another client's open write before taking it
+	// over. That client may be dead, and its session lasts for minutes. A takeover loses nothing:
+	// the other write fails, and a mount then starts over.
 	writerPatience = 5 * time.Second
 	maxFlushPause  = 50 * time.Millisecond
-	// statPatience bounds lookups that an open file can do without while the masters are unreachable.
+	// statPatience bounds lookups that an open file can do without while the masters are
+	// unreachable.
 	statPatience = 2 * time.Second
 	// maxSearchedEntries bounds the search of one directory for a file that another client renamed.
 	maxSearchedEntries = 1 << 16
@@ -56,21 +59,23 @@ func (c *content) publishCopy(ctx context.Context, f *fileSystem, n *node) error
 		switch {
 		case errors.Is(err, errConflict):
 			return dfs.Errorf(dfs.Stale, "write", string(path),
-				"another client changed the file, and the changes cannot be merged: these are kept in the staging folder")
+				"another client changed the file, and the changes cannot be merged: these are kept in the "+
+					"staging folder")
 		case err == nil || round == maxFlushRounds:
 			return err
 		case dfs.IsKind(err, dfs.Stale):
-			// Wait longer than an upload takes, or two mounts could take over from each other forever.
+			// Wait longer than an upload takes, or two mounts could take over from each other
+			// forever.
 			fl.patience = writerPatience + 2*time.Since(began)
-			_, _ = f.c.Stat(ctx, path, client.WithSyncInterval(0)) // the change may be in the under store
+			_, _ = f.c.Stat(ctx, string(path), client.WithSyncInterval(0)) // the change may be in the under store
 		default:
 			return err
 		}
 	}
 }
 
-// beginWrite opens a write of the file, wherever it is now. It returns no writer and no error if this
-// mount has removed the file. mu is held.
+// beginWrite opens a write of the file, wherever it is now. It returns no writer and no error if
+// this mount has removed the file. mu is held.
 func (c *content) beginWrite(ctx context.Context, f *fileSystem, n *node, fl *flush) (*client.Writer, dfs.Path, error) {
 	deadline, pause := time.Now().Add(fl.patience), time.Millisecond
 	for searches := 0; ; {
@@ -104,14 +109,17 @@ func (c *content) beginWrite(ctx context.Context, f *fileSystem, n *node, fl *fl
 				return nil, path, err
 			}
 			if c.movedTo == "" || searches > maxFlushRounds {
-				return nil, path, dfs.Errorf(dfs.Stale, "write", c.status.Name, "another client has removed, replaced or moved the file")
+				return nil, path, dfs.Errorf(dfs.Stale, "write", c.status.Name,
+					"another client has removed, replaced or moved the file")
 			}
 		}
 	}
 }
 
 // create is one attempt of beginWrite.
-func (c *content) create(ctx context.Context, f *fileSystem, path dfs.Path, fl *flush, waits bool) (*client.Writer, error) {
+func (c *content) create(
+	ctx context.Context, f *fileSystem, path dfs.Path, fl *flush, waits bool,
+) (*client.Writer, error) {
 	base := c.status.File()
 	if fl.behind {
 		base.Version = 0
@@ -120,7 +128,7 @@ func (c *content) create(ctx context.Context, f *fileSystem, path dfs.Path, fl *
 	if waits {
 		o = append(o, client.WithoutTakeover())
 	}
-	w, err := f.c.Create(ctx, path, o...)
+	w, err := f.c.Create(ctx, string(path), o...)
 	if !fl.asked {
 		fl.asked, fl.concurrent = true, !dfs.IsKind(err, dfs.Stale)
 	}
@@ -128,7 +136,9 @@ func (c *content) create(ctx context.Context, f *fileSystem, path dfs.Path, fl *
 }
 
 // finishWrite merges if necessary, sends the copy through w and closes w. mu is held.
-func (c *content) finishWrite(ctx context.Context, f *fileSystem, n *node, w *client.Writer, path dfs.Path, fl *flush) error {
+func (c *content) finishWrite(
+	ctx context.Context, f *fileSystem, n *node, w *client.Writer, path dfs.Path, fl *flush,
+) error {
 	if fl.behind {
 		if err := c.mergeCurrent(ctx, f, path, fl.concurrent); err != nil {
 			return w.CloseWithError(err)
@@ -165,7 +175,7 @@ func (c *content) finishWrite(ctx context.Context, f *fileSystem, n *node, w *cl
 // mergeCurrent merges the copy into the file's readable version. On a conflict it sets the copy
 // aside, so that programs that open the file later do not inherit it. mu is held.
 func (c *content) mergeCurrent(ctx context.Context, f *fileSystem, path dfs.Path, concurrent bool) error {
-	s, err := f.c.Stat(ctx, path)
+	s, err := f.c.Stat(ctx, string(path))
 	if dfs.IsKind(err, dfs.NotFound) || err == nil && s.ID != c.status.ID {
 		return dfs.Errorf(dfs.Stale, "write", string(path), "the file was renamed or removed during the flush")
 	}
@@ -173,8 +183,8 @@ func (c *content) mergeCurrent(ctx context.Context, f *fileSystem, path dfs.Path
 		return err
 	}
 	if err = c.merge(ctx, f, s, concurrent); errors.Is(err, errConflict) {
-		// Any writer may be the one that truncated. A shell ignores the error of this close, and would go
-		// on to write into a file that was not truncated.
+		// Any writer may be the one that truncated. A shell ignores the error of this close, and
+		// would go on to write into a file that was not truncated.
 		for _, h := range f.handles.files() {
 			if &h.node.content == c && h.writes && (c.changes.cut >= 0 || c.changes.rewrite) {
 				h.noteWrite()
@@ -284,11 +294,12 @@ func (c *content) rebase(s *dfs.FileStatus, length int64) {
 // file sees what other clients have written. It reports whether it did; conflicts and errors are
 // left for the flush. mu is held.
 func (c *content) mergeEarly(f *fileSystem, s *dfs.FileStatus) bool {
-	return c.dirty && c.loan == nil && !c.distrusted && !c.doubted && c.losses == f.c.LockLosses() &&
+	return c.dirty && c.loan == nil && !c.distrusted && !c.doubted && c.losses == filelock.For(f.c).Losses() &&
 		s.ID == c.status.ID && s.Version > c.status.Version && c.merge(context.Background(), f, s, false) == nil
 }
 
-// track begins to record changes if the copy is clean. Call it before changing the copy. mu is held.
+// track begins to record changes if the copy is clean. Call it before changing the copy. mu is
+// held.
 func (c *content) track() {
 	if !c.dirty {
 		c.changes = newChanges(c.status)
@@ -337,7 +348,7 @@ func (f *fileSystem) current(n *node, o ...client.Option) *dfs.FileStatus {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), statPatience)
 	defer cancel()
-	s, _ := f.c.Stat(ctx, path, o...)
+	s, _ := f.c.Stat(ctx, string(path), o...)
 	return s
 }
 
@@ -429,7 +440,8 @@ func (f *fileSystem) discardImage(old image) {
 	}
 }
 
-// settledPath returns n's path, or "", after this mount's renames and removals in flight have ended.
+// settledPath returns n's path, or "", after this mount's renames and removals in flight have
+// ended.
 func (f *fileSystem) settledPath(n *node) dfs.Path {
 	f.renames.Lock()
 	defer f.renames.Unlock()
@@ -441,13 +453,13 @@ func (f *fileSystem) settledPath(n *node) dfs.Path {
 // leader knows where directories and recently renamed files are. After a failover, a file is still
 // found if it has stayed in its directory, as a rotated log does.
 func (f *fileSystem) search(ctx context.Context, n *node, inode dfs.InodeID) (dfs.Path, error) {
-	s, err := f.c.StatInode(ctx, inode)
+	s, err := fuseclient.For(f.c).StatInode(ctx, inode)
 	if err == nil {
 		return s.Path, nil
 	}
 	dir, last := f.tree.root, f.tree.lastHook(n)
 	if dfs.IsKind(err, dfs.NotFound) && last.parent.id != rootNode {
-		if s, err = f.c.StatInode(ctx, f.tree.inodeOf(last.parent)); err != nil {
+		if s, err = fuseclient.For(f.c).StatInode(ctx, f.tree.inodeOf(last.parent)); err != nil {
 			return "", unlessNotFound(err)
 		}
 		dir = s.Path
@@ -459,7 +471,7 @@ func (f *fileSystem) search(ctx context.Context, n *node, inode dfs.InodeID) (df
 		return path, nil
 	}
 	seen := 0
-	for s, err := range f.c.List(ctx, dir) {
+	for s, err := range f.c.List(ctx, string(dir)) {
 		if seen++; err != nil || seen > maxSearchedEntries {
 			return "", unlessNotFound(err)
 		}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -49,7 +50,7 @@ func (w writers) all(want string) {
 	holds(w.T, w.a, want)
 	holds(w.T, w.b, want)
 	holds(w.T, w.stored, want)
-	if got, err := w.c.ReadFile(w.Context(), w.path); err != nil || string(got) != want {
+	if got, err := w.c.ReadFile(w.Context(), string(w.path)); err != nil || string(got) != want {
 		w.Errorf("the cluster has %q: %v; want %q", got, err, want)
 	}
 }
@@ -174,10 +175,12 @@ var twoWriterCases = map[string]func(writers){
 	"attributes": func(w writers) {
 		x, when := w.open(w.a, os.O_RDWR), time.Unix(1_000_000, 0)
 		w.pwrite(x, 0, "A")
-		ok(w.T, x.Chmod(0o600), os.Chmod(w.b, 0o440), os.Chtimes(w.b, when, when), unix.Setxattr(w.b, "user.k", []byte("v"), 0))
+		ok(w.T, x.Chmod(0o600), os.Chmod(w.b, 0o440), os.Chtimes(w.b, when, when),
+			unix.Setxattr(w.b, "user.k", []byte("v"), 0))
 		ok(w.T, os.Chown(w.b, 1234, 1234), x.Close())
-		s, err := w.c.Stat(w.Context(), w.path)
-		if err != nil || s.Mode != 0o440 || s.Owner != "1234" || !s.ModTime.Equal(when) || string(s.Xattr["user.k"]) != "v" {
+		s, err := w.c.Stat(w.Context(), string(w.path))
+		if err != nil || s.Mode != 0o440 || s.Owner != "1234" || !s.ModTime.Equal(when) ||
+			string(s.Xattr["user.k"]) != "v" {
 			w.Errorf("the cluster has %+v: %v", s, err)
 		}
 		w.all("A.......")
@@ -187,14 +190,14 @@ var twoWriterCases = map[string]func(writers){
 		ok(w.T, os.Chtimes(w.b, when, when))
 		w.pwrite(x, 0, "A")
 		ok(w.T, x.Chmod(0o600), x.Close())
-		if s, err := w.c.Stat(w.Context(), w.path); err != nil || s.ModTime.Equal(when) {
+		if s, err := w.c.Stat(w.Context(), string(w.path)); err != nil || s.ModTime.Equal(when) {
 			w.Errorf("the cluster has %+v: %v", s, err)
 		}
 	},
 	"a client that is no mount": func(w writers) {
 		x := w.open(w.a, os.O_WRONLY|os.O_APPEND)
 		w.pwrite(x, 0, "a")
-		ok(w.T, w.c.WriteFile(w.Context(), w.path, []byte("put")), x.Close())
+		ok(w.T, w.c.WriteFile(w.Context(), string(w.path), []byte("put")), x.Close())
 		w.all("puta")
 	},
 	"a program that writes to the under store": func(w writers) {
@@ -205,7 +208,7 @@ var twoWriterCases = map[string]func(writers){
 		w.all("foreigna")
 	},
 	"an upload that ends after it was superseded": func(w writers) {
-		late, err := w.c.Create(w.Context(), w.path, client.WithOverwrite())
+		late, err := w.c.Create(w.Context(), string(w.path), client.WithOverwrite())
 		ok(w.T, err)
 		_, err = late.Write([]byte("late"))
 		ok(w.T, err)
@@ -245,7 +248,8 @@ var twoWriterCases = map[string]func(writers){
 		wg.Wait()
 		text, err := os.ReadFile(w.a)
 		ok(w.T, err)
-		if got := strings.Fields(string(text)); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
+		if got := strings.Fields(string(text)); !slices.Equal(slices.Sorted(slices.Values(got)),
+			slices.Sorted(slices.Values(want))) {
 			w.Errorf("%d lines of %d", len(got), len(want))
 		}
 		w.all(string(text))
@@ -259,12 +263,15 @@ func TestTwoWriters(t *testing.T) {
 	}
 	c, _ := clusterOf(t, 1, 3)
 	store, staging := t.TempDir(), t.TempDir()
-	ok(t, c[2].Mount(t.Context(), client.Mount{Path: "/s", URI: "file://" + store, SyncInterval: -1}))
+	ok(t, admin.For(c[2]).Mount(t.Context(), admin.Mount{Path: "/s", URI: "file://" + store, SyncInterval: -1}))
 	one, two := mount(t, c[0], Options{Root: "/s", StagingDir: staging}), mount(t, c[1], Options{Root: "/s"})
 	for name, test := range twoWriterCases {
 		t.Run(name, func(t *testing.T) {
 			file := strings.NewReplacer(" ", "-", "'", "").Replace(name)
-			w := writers{t, filepath.Join(one, file), filepath.Join(two, file), dfs.Path("/s/" + file), c[2], filepath.Join(store, file), staging}
+			w := writers{
+				t, filepath.Join(one, file), filepath.Join(two, file), dfs.Path("/s/" + file), c[2],
+				filepath.Join(store, file), staging,
+			}
 			put(t, w.a, "........")
 			test(w)
 		})
@@ -274,8 +281,8 @@ func TestTwoWriters(t *testing.T) {
 	}
 }
 
-// TestMappedPagesMerge: the kernel writes whole mapped pages back. Their unchanged bytes do not undo
-// another client's write, also when the page is older than a merge.
+// TestMappedPagesMerge: the kernel writes whole mapped pages back. Their unchanged bytes do not
+// undo another client's write, also when the page is older than a merge.
 func TestMappedPagesMerge(t *testing.T) {
 	f := apart(t, cluster(t))
 	file, path := f.create(t, "f", syscall.O_RDWR), f.o.Root.Join("f")
@@ -286,7 +293,7 @@ func TestMappedPagesMerge(t *testing.T) {
 		_, err := c.writeMapped(t.Context(), f, []byte(page), 0)
 		ok(t, err, c.send(t.Context(), f, c.mu.node))
 	}
-	ok(t, f.c.WriteFile(t.Context(), path, []byte("..B.")))
+	ok(t, f.c.WriteFile(t.Context(), string(path), []byte("..B.")))
 	mapped("A...")
 	f.sent(t, "f", "A.B.")
 	mapped("AA..") // the kernel has not dropped its page yet
@@ -296,9 +303,9 @@ func TestMappedPagesMerge(t *testing.T) {
 	f.sent(t, "f", "AA..")
 }
 
-// TestChangesReplay: merging random changes into a newer version gives what the same calls give when
-// they are made on that version, or a conflict. Without truncation or writes to the appended part
-// there is no conflict.
+// TestChangesReplay: merging random changes into a newer version gives what the same calls give
+// when they are made on that version, or a conflict. Without truncation or writes to the appended
+// part there is no conflict.
 func TestChangesReplay(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name string, content []byte) image {

@@ -21,7 +21,8 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// portsOfCluster is more than an embedded cluster of one master and one worker takes from its first port on.
+// portsOfCluster is more than an embedded cluster of one master and one worker takes from its first
+// port on.
 const portsOfCluster = 62
 
 // cluster starts a cluster in this process, and gives a client of it, as mounts have them.
@@ -31,7 +32,8 @@ func cluster(t testing.TB) *client.Client {
 	return c[0]
 }
 
-// clusterOf is a cluster with so many masters, and so many clients: mounts of several machines share none.
+// clusterOf is a cluster with so many masters, and so many clients: mounts of several machines
+// share none.
 func clusterOf(t testing.TB, masters, clients int) (all []*client.Client, addresses []string) {
 	t.Helper()
 	port, err := hosttest.FreePorts(portsOfCluster)
@@ -39,7 +41,8 @@ func clusterOf(t testing.TB, masters, clients int) (all []*client.Client, addres
 		t.Fatal(err)
 	}
 	h := host.NewReal()
-	c, err := processes.StartCluster(h, processes.UpConfig{Dir: t.TempDir(), Masters: masters, Workers: 1, Port: port, Capacity: "512MiB"})
+	c, err := processes.StartCluster(h,
+		processes.UpConfig{Dir: t.TempDir(), Masters: masters, Workers: 1, Port: port, Capacity: "512MiB"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +58,8 @@ func clusterOf(t testing.TB, masters, clients int) (all []*client.Client, addres
 	}
 	for range clients {
 		cl, err := client.New(client.Config{
-			Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}}, Timeout: 20 * time.Second, KeepStatuses: true,
+			Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+			Timeout: 20 * time.Second, MetadataCache: true,
 			Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger},
 		})
 		if err != nil {
@@ -108,7 +112,8 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	t.Cleanup(func() {
 		if err := m.Unmount(); err != nil {
 			t.Error(err)
-			_ = syscall.Unmount(point, syscall.MNT_DETACH) // a test that has failed leaves files open, and is to say why
+			// A test that has failed leaves files open, and is to say why.
+			_ = syscall.Unmount(point, syscall.MNT_DETACH)
 			return
 		}
 		m.Wait()
@@ -154,7 +159,8 @@ func TestWritten(t *testing.T) {
 	}
 }
 
-// TestCloseToOpen: who opens a file after another mount's close sees what that wrote, also while an older handle is open here.
+// TestCloseToOpen: who opens a file after another mount's close sees what that wrote, also while an
+// older handle is open here.
 func TestCloseToOpen(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	a, b := filepath.Join(mount(t, c[0], Options{}), "f"), filepath.Join(mount(t, c[1], Options{}), "f")

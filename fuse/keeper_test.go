@@ -18,8 +18,9 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// keptHelper has this program be a keeper, or the process that it keeps. The test's own process cannot be the keeper: a child closes its copies of the
-// test's files as it starts, and would wait for the mount that it is to serve.
+// keptHelper has this program be a keeper, or the process that it keeps. The test's own process
+// cannot be the keeper: a child closes its copies of the test's files as it starts, and would wait
+// for the mount that it is to serve.
 const keptHelper = "FOREBAY_TEST_KEEPER"
 
 // keptPlan is what the helpers are to mount.
@@ -68,11 +69,13 @@ func keepServing() (err error) {
 	return err
 }
 
-// serve tells its process's number when it serves, or 0 if the kernel is too old, and then obeys the test.
+// serve tells its process's number when it serves, or 0 if the kernel is too old, and then obeys
+// the test.
 func (p keptPlan) serve(kept *Kept) error {
 	c, err := client.New(client.Config{
-		Host: host.NewReal(), Masters: p.Masters, Identity: dfs.Identity{User: "root", Groups: []string{"root"}}, KeepStatuses: p.Profile != Dataset,
-		Timeout: p.Timeout,
+		Host: host.NewReal(), Masters: p.Masters, Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+		MetadataCache: p.Profile != Dataset,
+		Timeout:       p.Timeout,
 	})
 	if err != nil {
 		return err
@@ -110,7 +113,7 @@ func obey(f *fileSystem, order string) int {
 		clear(f.loans.refused)
 		return len(f.loans.lent)
 	case "statuses":
-		return int(f.c.Stats().StatusesAsked + f.c.Stats().StatusesKept)
+		return int(f.c.Stats().MetadataCacheMisses + f.c.Stats().MetadataCacheHits)
 	case "void":
 		f.ledger.void()
 	case "hang": // whoever removes a name
@@ -146,7 +149,7 @@ func mountMortal(t *testing.T, c *client.Client, plan keptPlan) *mortal {
 	}
 	plan.Point, plan.Staging, plan.Root = t.TempDir(), t.TempDir(), dfs.Path("/"+t.Name())
 	text, err := json.Marshal(plan)
-	ok(t, err, c.Mkdir(t.Context(), plan.Root, client.WithParents()))
+	ok(t, err, c.Mkdir(t.Context(), string(plan.Root), client.WithParents()))
 	in, orders, err := os.Pipe()
 	ok(t, err)
 	says, out, err := os.Pipe()
@@ -201,7 +204,8 @@ func TestNotStuck(t *testing.T) {
 	_ = cmd.Wait()
 }
 
-// TestKeeperHolds: the keeper has what it was told to hold and not to drop, and a process whose keeper is gone leaves no ledger to go on with.
+// TestKeeperHolds: the keeper has what it was told to hold and not to drop, and a process whose
+// keeper is gone leaves no ledger to go on with.
 func TestKeeperHolds(t *testing.T) {
 	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_SEQPACKET|syscall.SOCK_CLOEXEC, 0)
 	var k Keeper

@@ -9,18 +9,23 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// This file has hard links. All names of a file that the kernel knows are one node, so that programs see at once by each what was written by another.
-// A name that another mount has made before this one had heard of any is a node of its own until the kernel forgets it: what is written by one of the two is
-// seen by the other as files of other mounts are, by who opens it after it was closed.
+// This file has hard links. All names of a file that the kernel knows are one node, so that
+// programs see at once by each what was written by another. A name that another mount has made
+// before this one had heard of any is a node of its own until the kernel forgets it: what is
+// written by one of the two is seen by the other as files of other mounts are, by who opens it
+// after it was closed.
 
-// What the kernel does with such a node is what it does with any inode of several names: one set of pages, one lock, one count of writers. That is what makes
-// `git`, package managers and databases find what they expect. The price is a look at the cluster for each opening by such a name, since an opening tells of a node and not
-// of the name by which the program came: without it the kernel would go on to open what another mount has replaced.
+// What the kernel does with such a node is what it does with any inode of several names: one set of
+// pages, one lock, one count of writers. That is what makes `git`, package managers and databases
+// find what they expect. The price is a look at the cluster for each opening by such a name, since
+// an opening tells of a node and not of the name by which the program came: without it the kernel
+// would go on to open what another mount has replaced.
 
 // hooks are all names of a node that is not gone.
 func (n *node) hooks() []hook { return append([]hook{n.hook}, n.also...) }
 
-// several tells whether a file has several names, or had and lies at one that the kernel does not know.
+// several tells whether a file has several names, or had and lies at one that the kernel does not
+// know.
 func (t *tree) several(n *node) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -28,7 +33,8 @@ func (t *tree) several(n *node) bool {
 	return len(n.also) > 0 || n.left != "" || t.linked[n.inode] == n
 }
 
-// prefer has a node go by the name that it is surely at, since the cluster has just said so. The tree's mu is held.
+// prefer has a node go by the name that it is surely at, since the cluster has just said so. The
+// tree's mu is held.
 func (n *node) prefer(at place) {
 	for i := range n.also {
 		if n.also[i].place() == at {
@@ -37,7 +43,8 @@ func (n *node) prefer(at place) {
 	}
 }
 
-// next tells that the file of n is not at the name that it goes by, and whether it may be at another one.
+// next tells that the file of n is not at the name that it goes by, and whether it may be at
+// another one.
 func (t *tree) next(n *node) bool {
 	t.mu.Lock()
 	defer t.unlock()
@@ -118,9 +125,11 @@ func (f *fileSystem) Link(_ <-chan struct{}, input *fuse.LinkIn, name string, ou
 		if err != nil {
 			return f.statusOf(err)
 		}
-		s, err := f.as(input.Caller).Link(context.Background(), from, path)
+		s, err := f.as(input.Caller).Link(context.Background(), string(from), string(path))
 		if err != nil {
-			s, err = f.madeBefore(&input.InHeader, path, err, func(s *dfs.FileStatus) bool { return f.tree.is(n, s.ID) })
+			s, err = f.madeBefore(&input.InHeader, path, err, func(s *dfs.FileStatus) bool {
+				return f.tree.is(n, s.ID)
+			})
 		}
 		if dfs.IsKind(err, dfs.NoSpace) {
 			return fuse.Status(syscall.EMLINK)
@@ -143,8 +152,9 @@ func (f *fileSystem) Link(_ <-chan struct{}, input *fuse.LinkIn, name string, ou
 	return fuse.OK
 }
 
-// A program may have the file open whose name went. Its node goes on by another name that the kernel knows, or by the path at which the cluster says that the file lies
-// now, so that what is written is sent there.
+// A program may have the file open whose name went. Its node goes on by another name that the
+// kernel knows, or by the path at which the cluster says that the file lies now, so that what is
+// written is sent there.
 
 // unname notes that a name went, and what is left of its file; nil: nothing.
 func (f *fileSystem) unname(at place, left *dfs.FileStatus) {
@@ -169,7 +179,8 @@ func (c *content) counted(now *dfs.FileStatus) {
 	}
 }
 
-// keepsName tells whether a file will still have a name when one of them goes: then who has it open needs nothing of his own.
+// keepsName tells whether a file will still have a name when one of them goes: then who has it open
+// needs nothing of his own.
 func (f *fileSystem) keepsName(caller fuse.Caller, n *node) bool {
 	if s := n.content.last(); s == nil || s.Links < 2 {
 		return false

@@ -9,16 +9,18 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/filelock"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// This file is flock(2) and fcntl(2). The kernel keeps nothing of locks here: each call comes as a request, and the client answers most of them from memory
-// (system/client/locks.go). Who gets a lock sees what others have written under theirs: it is sent before they can be given to
-// anybody else. Locks that are lost are lostlocks.go's.
+// This file is flock(2) and fcntl(2). The kernel keeps nothing of locks here: each call comes as a
+// request, and the client answers most of them from memory (system/client/locks.go). Who gets a
+// lock sees what others have written under theirs: it is sent before they can be given to anybody
+// else. Locks that are lost are lostlocks.go's.
 //
-// A file's locks are ended by the kernel's messages that a descriptor was closed (Flush, with the process) and that an opening was (Release). Who has opened
-// a file only to read sends no Flush, unless the file was locked here before: such a reader's first lock ends with Release.
+// A file's locks are ended by the kernel's messages that a descriptor was closed (Flush, with the
+// process) and that an opening was (Release). Who has opened a file only to read sends no Flush,
+// unless the file was locked here before: such a reader's first lock ends with Release.
 
 // GetLk tells who holds a lock that would stand in the way.
 func (f *fileSystem) GetLk(_ <-chan struct{}, input *fuse.LkIn, out *fuse.LkOut) fuse.Status {
@@ -30,7 +32,7 @@ func (f *fileSystem) GetLk(_ <-chan struct{}, input *fuse.LkIn, out *fuse.LkOut)
 	if err != nil {
 		return f.lockStatus(err)
 	}
-	holder, err := f.c.LockHolder(context.Background(), r)
+	holder, err := filelock.For(f.c).Holder(context.Background(), r)
 	if err != nil {
 		return f.lockStatus(err)
 	}
@@ -65,10 +67,11 @@ func (f *fileSystem) SetLkw(cancel <-chan struct{}, input *fuse.LkIn) fuse.Statu
 	return f.lock(ctx, input, true)
 }
 
-// lock takes a lock, or gives one back. A program that waits for one holds a goroutine and nothing else: no lock of this package.
+// lock takes a lock, or gives one back. A program that waits for one holds a goroutine and nothing
+// else: no lock of this package.
 //
-// What the kernel is told last, it goes by. So a lock that came with the news that what its program had written is set aside is given back at once, and the program
-// hears EIO.
+// What the kernel is told last, it goes by. So a lock that came with the news that what its program
+// had written is set aside is given back at once, and the program hears EIO.
 func (f *fileSystem) lock(ctx context.Context, input *fuse.LkIn, wait bool) fuse.Status {
 	h := f.handles.file(input.Fh)
 	if h == nil {
@@ -80,7 +83,7 @@ func (f *fileSystem) lock(ctx context.Context, input *fuse.LkIn, wait bool) fuse
 			f.noteLocks(h, lockOwner{l.Owner, l.Flock}, false)
 		}
 		for _, id := range h.node.lockedAs() {
-			f.c.Unlock(context.WithoutCancel(ctx), id, l)
+			filelock.For(f.c).Unlock(context.WithoutCancel(ctx), id, l)
 		}
 		return fuse.OK
 	}
@@ -89,14 +92,14 @@ func (f *fileSystem) lock(ctx context.Context, input *fuse.LkIn, wait bool) fuse
 		return f.lockStatus(err)
 	}
 	r.Wait, r.Refresh, r.Lost = wait, func() { f.refresh(h.node) }, func() { f.lostLocks(h.node) }
-	h.locker.CompareAndSwap(nil, &client.Locker{})
+	h.locker.CompareAndSwap(nil, &filelock.Handle{})
 	r.By = h.locker.Load()
 	h.node.lockAs(r.File)
-	if _, err := f.c.Lock(ctx, r); err != nil {
+	if _, err := filelock.For(f.c).Lock(ctx, r); err != nil {
 		return f.lockStatus(err)
 	}
 	if h.failed.Load() { // what it wrote before is not there any more
-		f.c.Unlock(context.WithoutCancel(ctx), r.File, r.Lock)
+		filelock.For(f.c).Unlock(context.WithoutCancel(ctx), r.File, r.Lock)
 		return fuse.EIO
 	}
 	f.noteLocks(h, lockOwner{r.Owner, r.Flock}, true)
@@ -106,22 +109,25 @@ func (f *fileSystem) lock(ctx context.Context, input *fuse.LkIn, wait bool) fuse
 // lockOf is what a request is about.
 func lockOf(input *fuse.LkIn) dfs.Lock {
 	return dfs.Lock{
-		Flock: input.LkFlags&fuse.LK_FLOCK != 0, Exclusive: input.Lk.Typ == syscall.F_WRLCK, Owner: input.Owner, PID: input.Lk.Pid,
+		Flock: input.LkFlags&fuse.LK_FLOCK != 0, Exclusive: input.Lk.Typ == syscall.F_WRLCK, Owner: input.Owner,
+		PID:   input.Lk.Pid,
 		Start: input.Lk.Start, End: input.Lk.End,
 	}
 }
 
-// lockRequest names the file as the cluster knows it. One that was removed here has no path: only programs of this mount can lock it.
-func (f *fileSystem) lockRequest(h *handle, input *fuse.LkIn) (client.LockRequest, error) {
+// lockRequest names the file as the cluster knows it. One that was removed here has no path: only
+// programs of this mount can lock it.
+func (f *fileSystem) lockRequest(h *handle, input *fuse.LkIn) (filelock.Request, error) {
 	n := h.node
 	path, err := f.tree.path(n)
 	if dfs.IsKind(err, dfs.NotFound) {
 		path, err = "", nil
 	}
-	return client.LockRequest{Lock: lockOf(input), File: f.tree.inodeOf(n), Path: path, Sync: func() {
+	return filelock.Request{Lock: lockOf(input), File: f.tree.inodeOf(n), Path: path, Sync: func() {
 		if err := n.content.send(context.Background(), f, n); err != nil {
 			n.content.doubt()
-			f.o.Log.Warn("a lock is given to another client, and what was written under it could not be sent", "file", n.name, "error", err)
+			f.o.Log.Warn("a lock is given to another client, and what was written under it could not be sent", "file",
+				n.name, "error", err)
 		}
 	}}, err
 }
@@ -129,7 +135,7 @@ func (f *fileSystem) lockRequest(h *handle, input *fuse.LkIn) (client.LockReques
 // lockStatus is statusOf with the numbers that programs expect of locks.
 func (f *fileSystem) lockStatus(err error) fuse.Status {
 	switch kind := dfs.KindOf(err); {
-	case errors.Is(err, client.ErrDeadlock):
+	case errors.Is(err, filelock.ErrDeadlock):
 		return fuse.Status(syscall.EDEADLK)
 	case kind == dfs.Conflict:
 		return fuse.EAGAIN
@@ -143,15 +149,15 @@ func (f *fileSystem) lockStatus(err error) fuse.Status {
 	return f.statusOf(err)
 }
 
-// refresh has programs that have a file open see what others have written, as if they had opened it anew. What was written here and not sent stays,
-// unless others have had a lock of it since.
+// refresh has programs that have a file open see what others have written, as if they had opened it
+// anew. What was written here and not sent stays, unless others have had a lock of it since.
 func (f *fileSystem) refresh(n *node) {
 	path, err := f.tree.path(n)
 	if err != nil {
 		return
 	}
 	aside := n.content.settled(f, n)
-	s, err := f.c.Stat(context.Background(), path)
+	s, err := f.c.Stat(context.Background(), string(path))
 	if err != nil || !f.tree.is(n, s.ID) || !s.Completed {
 		return
 	}
@@ -176,7 +182,8 @@ func (c *content) follow(f *fileSystem, s *dfs.FileStatus) bool {
 	if c.loan != nil {
 		caughtUp, err := c.catchUp(f, s)
 		if err != nil { // who locks the file must not read what was there before
-			f.o.Log.Warn("a file was locked, and what others have written to it cannot be read", "file", s.Path, "error", err)
+			f.o.Log.Warn("a file was locked, and what others have written to it cannot be read", "file",
+				s.Path, "error", err)
 			for _, h := range f.handles.files() {
 				if &h.node.content == c {
 					f.handles.fail(h)
@@ -198,8 +205,8 @@ func (n *node) lockedAs() []dfs.InodeID {
 	return nil
 }
 
-// lockAs notes that programs have locks of this inode by the node. They keep them when the node comes to stand for another one (tree.adopt), which is why
-// there can be several.
+// lockAs notes that programs have locks of this inode by the node. They keep them when the node
+// comes to stand for another one (tree.adopt), which is why there can be several.
 func (n *node) lockAs(id dfs.InodeID) {
 	for {
 		before := n.locked.Load()
@@ -214,11 +221,12 @@ func (n *node) lockAs(id dfs.InodeID) {
 	}
 }
 
-// unlockOwner ends the locks of ranges that a process has of a file: it has closed a descriptor of it, whichever.
+// unlockOwner ends the locks of ranges that a process has of a file: it has closed a descriptor of
+// it, whichever.
 func (f *fileSystem) unlockOwner(h *handle, owner uint64) {
 	f.noteLocks(h, lockOwner{id: owner}, false)
 	for _, id := range h.node.lockedAs() {
-		f.c.UnlockOwner(context.Background(), id, false, owner)
+		filelock.For(f.c).UnlockOwner(context.Background(), id, false, owner)
 	}
 }
 
@@ -226,7 +234,7 @@ func (f *fileSystem) unlockOwner(h *handle, owner uint64) {
 func (f *fileSystem) unlockHandle(h *handle) {
 	if by := h.locker.Load(); by != nil {
 		for _, id := range h.node.lockedAs() {
-			f.c.UnlockAll(context.Background(), id, by)
+			filelock.For(f.c).UnlockAll(context.Background(), id, by)
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/filelock"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -50,7 +51,8 @@ func wantErr(t *testing.T, what string, err, want error) {
 	}
 }
 
-// TestLocksOfTwoMounts: programs on two mounts exclude each other as on one, by both kinds of locks; close frees them; who waits gets its turn.
+// TestLocksOfTwoMounts: programs on two mounts exclude each other as on one, by both kinds of
+// locks; close frees them; who waits gets its turn.
 func TestLocksOfTwoMounts(t *testing.T) {
 	_, a, b := twoMounts(t)
 	fa, fb := openFile(t, a), openFile(t, b)
@@ -59,18 +61,24 @@ func TestLocksOfTwoMounts(t *testing.T) {
 	wantErr(t, "flock of the other mount", unix.Flock(int(fb.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EAGAIN)
 	wantErr(t, "fcntl, which is another kind", setLock(fb, unix.F_SETLK, unix.F_WRLCK, 0, 10), nil)
 	wantErr(t, "fcntl of the same bytes", setLock(fa, unix.F_SETLK, unix.F_RDLCK, 9, 1), unix.EAGAIN)
-	wantErr(t, "fcntl of others, to write to them at the same time", setLock(fa, unix.F_SETLK, unix.F_WRLCK, 10, 0), unix.EAGAIN)
+	wantErr(t, "fcntl of others, to write to them at the same time",
+		setLock(fa, unix.F_SETLK, unix.F_WRLCK, 10, 0), unix.EAGAIN)
 	wantErr(t, "fcntl of others, to read", setLock(fa, unix.F_SETLK, unix.F_RDLCK, 10, 0), nil)
 	holder := unix.Flock_t{Type: unix.F_RDLCK}
-	if err := unix.FcntlFlock(fa.Fd(), unix.F_GETLK, &holder); err != nil || holder.Type != unix.F_WRLCK || holder.Start != 0 || holder.Len != 10 || int(holder.Pid) != os.Getpid() {
+	if err := unix.FcntlFlock(fa.Fd(), unix.F_GETLK, &holder); err != nil || holder.Type != unix.F_WRLCK ||
+		holder.Start != 0 || holder.Len != 10 || int(holder.Pid) != os.Getpid() {
 		t.Errorf("F_GETLK: %+v, %v", holder, err)
 	}
 	wantErr(t, "flock, shared now", unix.Flock(int(fa.Fd()), unix.LOCK_SH), nil)
 	wantErr(t, "flock, shared by both", unix.Flock(int(fb.Fd()), unix.LOCK_SH|unix.LOCK_NB), nil)
 
 	for what, wait := range map[string]struct{ wait, free func() error }{
-		"flock": {func() error { return unix.Flock(int(fb.Fd()), unix.LOCK_EX) }, func() error { return unix.Flock(int(fa.Fd()), unix.LOCK_UN) }},
-		"fcntl": {func() error { return setLock(fb, unix.F_SETLKW, unix.F_WRLCK, 5, 10) }, func() error { return setLock(fa, unix.F_SETLK, unix.F_UNLCK, 10, 0) }},
+		"flock": {func() error { return unix.Flock(int(fb.Fd()), unix.LOCK_EX) }, func() error {
+			return unix.Flock(int(fa.Fd()), unix.LOCK_UN)
+		}},
+		"fcntl": {func() error { return setLock(fb, unix.F_SETLKW, unix.F_WRLCK, 5, 10) }, func() error {
+			return setLock(fa, unix.F_SETLK, unix.F_UNLCK, 10, 0)
+		}},
 	} {
 		got := make(chan error, 1)
 		go func() { got <- wait.wait() }()
@@ -95,7 +103,8 @@ func TestLocksOfTwoMounts(t *testing.T) {
 	wantErr(t, "fcntl after the other's close", setLock(fa, unix.F_SETLK, unix.F_WRLCK, 0, 0), nil)
 }
 
-// TestLockedCounter: a file that is open all the time is read, changed and written under locks by two mounts, and no change is lost.
+// TestLockedCounter: a file that is open all the time is read, changed and written under locks by
+// two mounts, and no change is lost.
 func TestLockedCounter(t *testing.T) {
 	_, a, b := twoMounts(t)
 	const each = 30
@@ -124,7 +133,8 @@ func TestLockedCounter(t *testing.T) {
 	}
 }
 
-// TestPartsOfTwoMounts: programs on two mounts write to parts of a file that is open all the time, each under a lock of its own part, and no change is lost.
+// TestPartsOfTwoMounts: programs on two mounts write to parts of a file that is open all the time,
+// each under a lock of its own part, and no change is lost.
 func TestPartsOfTwoMounts(t *testing.T) {
 	_, a, b := twoMounts(t)
 	put(t, a, "........")
@@ -156,11 +166,12 @@ func TestPartsOfTwoMounts(t *testing.T) {
 	}
 }
 
-// TestLocksOfOneMountAskNobody: a database on one mount locks for each transaction. Only its first lock is the masters' business, and the ones after others have gone.
+// TestLocksOfOneMountAskNobody: a database on one mount locks for each transaction. Only its first
+// lock is the masters' business, and the ones after others have gone.
 func TestLocksOfOneMountAskNobody(t *testing.T) {
 	c, a, b := twoMounts(t)
 	one, two := openFile(t, a), openFile(t, a)
-	asked := c[0].Stats().LocksAsked
+	asked := c[0].Stats().LockRequests
 	for i := range 500 {
 		ok(t, setLock(one, unix.F_SETLK, unix.F_RDLCK, 1<<30, 1))
 		ok(t, setLock(one, unix.F_SETLK, unix.F_WRLCK, 1<<30+1, 510))
@@ -174,7 +185,7 @@ func TestLocksOfOneMountAskNobody(t *testing.T) {
 			return
 		}
 	}
-	if got := c[0].Stats().LocksAsked - asked; got != 1 {
+	if got := c[0].Stats().LockRequests - asked; got != 1 {
 		t.Errorf("the masters were asked for %d locks", got)
 	}
 	other := openFile(t, b)
@@ -200,7 +211,8 @@ func TestLocksOfFilesWithoutName(t *testing.T) {
 	ok(t, unix.Flock(int(two.Fd()), unix.LOCK_EX|unix.LOCK_NB))
 }
 
-// lockHelper makes this test's binary a program that waits for the lock of a file, and tells when it got it.
+// lockHelper makes this test's binary a program that waits for the lock of a file, and tells when
+// it got it.
 const lockHelper = "FOREBAY_TEST_LOCKS"
 
 func init() {
@@ -220,7 +232,8 @@ func init() {
 	select {}
 }
 
-// TestKilledWhileItWaits: a program that waits for a lock can be killed, whoever holds the lock; what a killed program held is free.
+// TestKilledWhileItWaits: a program that waits for a lock can be killed, whoever holds the lock;
+// what a killed program held is free.
 func TestKilledWhileItWaits(t *testing.T) {
 	_, a, b := twoMounts(t)
 	f := openFile(t, a)
@@ -263,7 +276,8 @@ func TestKilledWhileItWaits(t *testing.T) {
 	ok(t, setLock(f, unix.F_SETLKW, unix.F_WRLCK, 0, 0))
 }
 
-// TestDeadlock: of two that would wait for each other the later one hears so, and the other one gets its lock when he gives up.
+// TestDeadlock: of two that would wait for each other the later one hears so, and the other one
+// gets its lock when he gives up.
 func TestDeadlock(t *testing.T) {
 	_, a, _ := twoMounts(t)
 	one, two := openFile(t, a), openFile(t, a)
@@ -292,7 +306,9 @@ func TestDatabaseOfTwoMounts(t *testing.T) {
 	}
 	_, a, b := twoMounts(t)
 	run := func(path, script string) (string, error) {
-		out, err := exec.CommandContext(t.Context(), python, "-c", "import sqlite3, sys\ndb = sqlite3.connect(sys.argv[1], timeout=60, isolation_level=None)\n"+script, path+".db").CombinedOutput()
+		out, err := exec.CommandContext(t.Context(), python, "-c",
+			"import sqlite3, sys\ndb = sqlite3.connect(sys.argv[1], timeout=60, isolation_level=None)\n"+script,
+			path+".db").CombinedOutput()
 		return strings.TrimSpace(string(out)), err
 	}
 	if out, err := run(a, "db.execute('CREATE TABLE t(n)'); db.execute('INSERT INTO t VALUES(0)')"); err != nil {
@@ -301,14 +317,18 @@ func TestDatabaseOfTwoMounts(t *testing.T) {
 	var all sync.WaitGroup
 	for _, path := range []string{a, b} {
 		all.Go(func() {
-			if out, err := run(path, "for i in range(25):\n  db.execute('BEGIN IMMEDIATE')\n  db.execute('UPDATE t SET n=n+1')\n  db.execute('COMMIT')"); err != nil {
+			if out, err := run(path, "for i in range(25):\n  db.execute('BEGIN IMMEDIATE')\n  db.execute('UPDATE t "+
+				"SET n=n+1')\n  db.execute('COMMIT')"); err != nil {
 				t.Errorf("%v: %s", err, out)
 			}
 		})
 	}
 	all.Wait()
 	for _, path := range []string{a, b} {
-		if out, err := run(path, "print(db.execute('SELECT n FROM t').fetchone(), db.execute('PRAGMA integrity_check').fetchone())"); err != nil || out != "(50,) ('ok',)" {
+		if out, err := run(path,
+			"print(db.execute('SELECT n FROM t').fetchone(), db.execute('PRAGMA integrity_check').fetchone())"); err !=
+			nil ||
+			out != "(50,) ('ok',)" {
 			t.Errorf("it has %s: %v", out, err)
 		}
 	}
@@ -322,11 +342,14 @@ type jumping struct {
 
 func (j *jumping) Now() time.Time { return j.Host.Now().Add(time.Duration(j.ahead.Load())) }
 
-// TestLostLocks: who has lost a lock writes no more, and what he wrote and did not close is not sent. Others are not concerned, and who opens the file anew can lock it.
+// TestLostLocks: who has lost a lock writes no more, and what he wrote and did not close is not
+// sent. Others are not concerned, and who opens the file anew can lock it.
 func TestLostLocks(t *testing.T) {
 	_, masters := clusterOf(t, 1, 0)
 	h := &jumping{Host: host.NewReal()}
-	c, err := client.New(client.Config{Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, KeepStatuses: true})
+	c, err := client.New(client.Config{
+		Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	path := filepath.Join(mount(t, c, Options{}), "f")
@@ -350,7 +373,8 @@ func TestLostLocks(t *testing.T) {
 		again := openFile(t, path)
 		text := make([]byte, 5)
 		n, _ := again.ReadAt(text, 0)
-		if err := errors.Join(unix.Flock(int(again.Fd()), unix.LOCK_EX|unix.LOCK_NB), again.Close()); err == nil && string(text[:n]) == "old" {
+		if err := errors.Join(unix.Flock(int(again.Fd()), unix.LOCK_EX|unix.LOCK_NB), again.Close()); err == nil &&
+			string(text[:n]) == "old" {
 			break
 		}
 		if time.Now().After(end) {
@@ -366,7 +390,9 @@ func TestLostLocks(t *testing.T) {
 func TestReadsUnderLostLocks(t *testing.T) {
 	_, masters := clusterOf(t, 1, 0)
 	h := &jumping{Host: host.NewReal()}
-	c, err := client.New(client.Config{Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, KeepStatuses: true})
+	c, err := client.New(client.Config{
+		Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	path := filepath.Join(mount(t, c, Options{}), "f")
@@ -376,7 +402,7 @@ func TestReadsUnderLostLocks(t *testing.T) {
 	_, err = f.ReadAt(text, 0)
 	ok(t, err)
 	h.ahead.Store(int64(time.Minute))
-	c.LockLosses()
+	filelock.For(c).Losses()
 	h.ahead.Store(0)
 	for end := time.Now().Add(5 * time.Second); err == nil && time.Now().Before(end); {
 		_, err = f.ReadAt(text, 0)
@@ -384,8 +410,9 @@ func TestReadsUnderLostLocks(t *testing.T) {
 	wantErr(t, "read under a lost lock", err, unix.EIO)
 }
 
-// TestWhenLocksEnd: which close ends which locks, as POSIX has it: those of fcntl(2) with any descriptor of the file that the process closes, those of flock(2) and of an
-// open file description with its last one.
+// TestWhenLocksEnd: which close ends which locks, as POSIX has it: those of fcntl(2) with any
+// descriptor of the file that the process closes, those of flock(2) and of an open file description
+// with its last one.
 func TestWhenLocksEnd(t *testing.T) {
 	_, a, b := twoMounts(t)
 	other := openFile(t, b)
@@ -393,7 +420,8 @@ func TestWhenLocksEnd(t *testing.T) {
 		t.Helper()
 		end := time.Now().Add(5 * time.Second)
 		for { // the last close of a description is told after it has returned
-			err := errors.Join(unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB), setLock(other, unix.F_SETLK, unix.F_WRLCK, 0, 0))
+			err := errors.Join(unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB),
+				setLock(other, unix.F_SETLK, unix.F_WRLCK, 0, 0))
 			ok(t, unix.Flock(int(other.Fd()), unix.LOCK_UN), setLock(other, unix.F_SETLK, unix.F_UNLCK, 0, 0))
 			if err == nil && !want || err != nil && !errors.Is(err, unix.EAGAIN) {
 				t.Errorf("%s: %v", what, err)
@@ -444,7 +472,8 @@ func TestWhenLocksEnd(t *testing.T) {
 	free("fcntl of a reader, closed", true)
 }
 
-// TestLocalLocks: a mount that keeps its locks to itself asks nobody, and excludes programs of its own.
+// TestLocalLocks: a mount that keeps its locks to itself asks nobody, and excludes programs of its
+// own.
 func TestLocalLocks(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	a, b := filepath.Join(mount(t, c[0], Options{LocalLocks: true}), "f"), filepath.Join(mount(t, c[1], Options{}), "f")
@@ -453,17 +482,19 @@ func TestLocalLocks(t *testing.T) {
 	ok(t, unix.Flock(int(one.Fd()), unix.LOCK_EX))
 	wantErr(t, "a program of the same mount", unix.Flock(int(two.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EAGAIN)
 	ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB))
-	if got := c[0].Stats().LocksAsked; got != 0 {
+	if got := c[0].Stats().LockRequests; got != 0 {
 		t.Errorf("the masters were asked for %d locks", got)
 	}
 }
 
-// TestUnsentCopiesOfLostLocks: what was written under a lock, and not sent before another mount may have got one, never takes the place of what that has written. It
-// is sent if nobody has.
+// TestUnsentCopiesOfLostLocks: what was written under a lock, and not sent before another mount may
+// have got one, never takes the place of what that has written. It is sent if nobody has.
 func TestUnsentCopiesOfLostLocks(t *testing.T) {
 	good, masters := clusterOf(t, 1, 1)
 	h := &jumping{Host: host.NewReal()}
-	c, err := client.New(client.Config{Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, KeepStatuses: true})
+	c, err := client.New(client.Config{
+		Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	staging := t.TempDir()
@@ -483,7 +514,7 @@ func TestUnsentCopiesOfLostLocks(t *testing.T) {
 				ok(t, unix.Flock(int(writer.Fd()), unix.LOCK_UN))
 			}
 			h.ahead.Store(int64(time.Minute))
-			c.LockLosses()
+			filelock.For(c).Losses()
 			h.ahead.Store(0)
 			want := "one"
 			if test.overtaken {

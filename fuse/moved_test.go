@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestArchivedFiles: what a policy has moved to another place is read through a mount at its path as before, also after it was renamed, and by who
-// was in the middle of it.
+// TestArchivedFiles: what a policy has moved to another place is read through a mount at its path
+// as before, also after it was renamed, and by who was in the middle of it.
 func TestMovedFiles(t *testing.T) {
 	c := cluster(t)
 	point := mount(t, c, Options{})
@@ -32,10 +32,11 @@ func TestMovedFiles(t *testing.T) {
 	if _, err := io.ReadFull(f, make([]byte, 100)); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.Mount(t.Context(), client.Mount{Path: "/cold", URI: "file://" + t.TempDir()}); err != nil {
+	if err := admin.For(c).Mount(t.Context(), admin.Mount{Path: "/cold", URI: "file://" + t.TempDir()}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.PutPolicy(t.Context(), &proto.Policy{Name: "old", Pattern: "/hot", MoveTo: "/cold"}, ""); err != nil {
+	if _, err := admin.For(c).PutPolicy(t.Context(),
+		&proto.Policy{Name: "old", Pattern: "/hot", MoveTo: "/cold"}, ""); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -14,11 +14,11 @@ import (
 // namelessInode is the lowest number that a file is shown with while the cluster does not know it.
 const namelessInode = 1 << 62
 
-// Tmpfile opens a file without a name (O_TMPFILE). It is a copy in the staging folder and nothing else, until Link gives it a name: then
-// others see it, whole.
+// Tmpfile opens a file without a name (O_TMPFILE). It is a copy in the staging folder and nothing
+// else, until Link gives it a name: then others see it, whole.
 //
-// Nothing of it is sent by close or fsync: it has no path, as a file that was removed has none. With its last handle it
-// is gone.
+// Nothing of it is sent by close or fsync: it has no path, as a file that was removed has none.
+// With its last handle it is gone.
 func (f *fileSystem) Tmpfile(_ <-chan struct{}, input *fuse.CreateIn, out *fuse.CreateOut) fuse.Status {
 	defer f.releaseUntold(&input.InHeader)
 	if err := f.mask(&input.InHeader, &input.Mode, input.Umask); err != nil {
@@ -26,7 +26,8 @@ func (f *fileSystem) Tmpfile(_ <-chan struct{}, input *fuse.CreateIn, out *fuse.
 	}
 	n := f.tree.nameless()
 	s := &dfs.FileStatus{
-		ID: n.inode, Type: dfs.TypeFile, BlockSize: dfs.DefaultBlockSizeBytes, Completed: true, Mode: input.Mode & 0o7777,
+		ID: n.inode, Type: dfs.TypeFile, BlockSize: dfs.DefaultBlockSizeBytes, Completed: true,
+		Mode:  input.Mode & 0o7777,
 		Owner: f.ids.user(input.Uid), Group: f.ids.group(input.Gid), ModTime: time.Now(),
 	}
 	n.content.open(f, s)
@@ -46,15 +47,18 @@ func (f *fileSystem) Tmpfile(_ <-chan struct{}, input *fuse.CreateIn, out *fuse.
 
 // publish sends the copy as a new file. AlreadyExists: the name has another one, which stays.
 //
-// Until all bytes are there others find a file that is being written. After an error this one goes on without a name,
-// and link may be called again.
-func (c *content) publish(ctx context.Context, f *fileSystem, as *client.Client, path dfs.Path, o ...client.Option) error {
+// Until all bytes are there others find a file that is being written. After an error this one goes
+// on without a name, and link may be called again.
+func (c *content) publish(
+	ctx context.Context, f *fileSystem, as *client.Client, path dfs.Path, o ...client.Option,
+) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.local == nil {
 		return dfs.Errorf(dfs.NotFound, "link", string(path), "the file was closed")
 	}
-	w, err := as.Create(ctx, path, append(o, client.WithMode(c.status.Mode), client.WithModTime(c.status.ModTime))...)
+	w, err := as.Create(ctx, string(path),
+		append(o, client.WithMode(c.status.Mode), client.WithModTime(c.status.ModTime))...)
 	if err != nil {
 		return err
 	}
@@ -72,12 +76,16 @@ func (c *content) publish(ctx context.Context, f *fileSystem, as *client.Client,
 
 // nameless makes a node that hangs nowhere.
 //
-// It has a parent, since a node without one is the root; being gone is what keeps it out of places (tree, INV-2).
+// It has a parent, since a node without one is the root; being gone is what keeps it out of places
+// (tree, INV-2).
 func (t *tree) nameless() *node {
 	t.mu.Lock()
 	defer t.unlock()
 	t.last++
-	n := &node{hook: hook{parent: t.nodes[rootNode]}, id: t.last, inode: dfs.InodeID(namelessInode + t.last), gone: true, lookups: 1}
+	n := &node{
+		hook: hook{parent: t.nodes[rootNode]}, id: t.last, inode: dfs.InodeID(namelessInode + t.last),
+		gone: true, lookups: 1,
+	}
 	t.addLocked(n)
 	t.noteLocked(n)
 	return n

@@ -9,16 +9,18 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 )
 
-// TestNestedMounts: other under stores lie in the tree as other file systems do. Between them a rename is refused with the number upon which
-// programs copy, one that is read-only says so, and what others change in a store is seen here.
+// TestNestedMounts: other under stores lie in the tree as other file systems do. Between them a
+// rename is refused with the number upon which programs copy, one that is read-only says so, and
+// what others change in a store is seen here.
 func TestNestedMounts(t *testing.T) {
 	c, outside, archive := cluster(t), t.TempDir(), t.TempDir()
 	put(t, archive+"/old", "from before")
-	ok(t, c.Mount(t.Context(), client.Mount{Path: "/other", URI: "file://" + outside, SyncInterval: 0}),
-		c.Mount(t.Context(), client.Mount{Path: "/archive", URI: "file://" + archive, ReadOnly: true, SyncInterval: -1}))
+	ok(t, admin.For(c).Mount(t.Context(), admin.Mount{Path: "/other", URI: "file://" + outside, SyncInterval: 0}),
+		admin.For(c).Mount(t.Context(),
+			admin.Mount{Path: "/archive", URI: "file://" + archive, ReadOnly: true, SyncInterval: -1}))
 	point := mount(t, c, Options{})
 
 	put(t, point+"/f", "content")
@@ -63,7 +65,8 @@ func appendTo(path, text string) error {
 	return errors.Join(err, f.Close())
 }
 
-// TestTools: what people do with a tree all day, by the programs that they do it with, leaves the same tree as on a local disk.
+// TestTools: what people do with a tree all day, by the programs that they do it with, leaves the
+// same tree as on a local disk.
 func TestTools(t *testing.T) {
 	point := mount(t, cluster(t), Options{})
 	local := t.TempDir()

@@ -14,34 +14,40 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
 
-// This file lends the files of workers on this machine to the kernel, which then reads them without a word to anybody (FUSE passthrough): at the speed
-// of the local disk, and past all checksums. So only what was compared with them is lent, and only while nobody changes it (client.Checks, and INV-8
-// of package blockstore).
+// This file lends the files of workers on this machine to the kernel, which then reads them without
+// a word to anybody (FUSE passthrough): at the speed of the local disk, and past all checksums. So
+// only what was compared with them is lent, and only while nobody changes it (client.Checks, and
+// INV-8 of package blockstore).
 //
 // # What the kernel asks for
 //
-// While it reads one opening of a node by itself, it must for all, from the same file. And a map of such a file is one of the worker's file: the kernel
-// tells of the end of its opening, and nothing of the map. Hence
+// While it reads one opening of a node by itself, it must for all, from the same file. And a map of
+// such a file is one of the worker's file: the kernel tells of the end of its opening, and nothing
+// of the map. Hence
 //
-// INV-6: a loan lasts until nobody has the worker's file open or mapped, or the kernel has forgotten the node, which it does not while there are maps. Every
-// opening until then is of the loan.
+// INV-6: a loan lasts until nobody has the worker's file open or mapped, or the kernel has
+// forgotten the node, which it does not while there are maps. Every opening until then is of the
+// loan.
 //
-// Who opens a file to write has it taken over (takeover.go). Small files are lent by other rules (small.go).
+// Who opens a file to write has it taken over (takeover.go). Small files are lent by other rules
+// (small.go).
 //
 // # Other mounts
 //
-// A version that another mount has written is another node, which the kernel finds when it looks the name up again, with the same inode number. Who has the
-// old one open keeps it. Only where programs write or lock the file is the new version written over the old one, for all to see (replace).
+// A version that another mount has written is another node, which the kernel finds when it looks
+// the name up again, with the same inode number. Who has the old one open keeps it. Only where
+// programs write or lock the file is the new version written over the old one, for all to see
+// (replace).
 type loans struct {
 	on atomic.Bool
 
 	mu      sync.Mutex
-	checks  map[dfs.FileVersion]*client.Checks
+	checks  map[dfs.FileVersion]*fuseclient.VerifiedSet
 	refused map[dfs.FileVersion]time.Time // until when not to ask again
 	lent    map[*node]bool                // with a descriptor
 }
@@ -54,7 +60,8 @@ const (
 	maxChecks    = 1 << 16 // files of which is known what was compared; beyond it all is forgotten
 )
 
-// When loans that nobody has open are looked at. The worker cannot evict them, and what was written through a map is not sent until then.
+// When loans that nobody has open are looked at. The worker cannot evict them, and what was written
+// through a map is not sent until then.
 const (
 	idleLoan       = 10 * time.Second
 	idleMapped     = time.Second
@@ -65,7 +72,7 @@ const (
 type loan struct {
 	file     *os.File // locked: for as long as this or the kernel has it open
 	id       int32    // the kernel's name for it
-	checks   *client.Checks
+	checks   *fuseclient.VerifiedSet
 	taken    bool      // it is the content's copy, and the worker's no more
 	spoiled  bool      // it is of no version: nobody may open it any more
 	torn     bool      // another version is being written over it
@@ -113,8 +120,9 @@ func (f *fileSystem) lendable() error {
 }
 
 // checksOf notes what of a version is compared; nil: it is not to be lent.
-func (f *fileSystem) checksOf(s *dfs.FileStatus) *client.Checks {
-	if !f.loans.on.Load() || s.Persist != dfs.Persisted || s.Unreadable || s.Length < f.o.minLent || s.Length > maxLentBytes {
+func (f *fileSystem) checksOf(s *dfs.FileStatus) *fuseclient.VerifiedSet {
+	if !f.loans.on.Load() || s.Persist != dfs.Persisted || s.Unreadable || s.Length < f.o.minLent ||
+		s.Length > maxLentBytes {
 		return nil
 	}
 	f.loans.mu.Lock()
@@ -125,13 +133,14 @@ func (f *fileSystem) checksOf(s *dfs.FileStatus) *client.Checks {
 			clear(f.loans.checks)
 			clear(f.loans.refused)
 		}
-		checks = &client.Checks{}
+		checks = &fuseclient.VerifiedSet{}
 		f.loans.checks[s.File()] = checks
 	}
 	return checks
 }
 
-// lend lends the kernel what the content's version is, if all of it lies in one file here and was compared; else nil. The content's mu is held.
+// lend lends the kernel what the content's version is, if all of it lies in one file here and was
+// compared; else nil. The content's mu is held.
 func (f *fileSystem) lend(n *node, s *dfs.FileStatus) *loan {
 	if f.o.prepare != nil {
 		f.o.prepare(f, n, s)
@@ -146,7 +155,8 @@ func (f *fileSystem) lend(n *node, s *dfs.FileStatus) *loan {
 	}
 	if fd, ok := openCompared(path, stamp, s.Length); ok {
 		l := &loan{checks: checks, file: os.NewFile(uintptr(fd), path)}
-		if l.learnFileSystem(); f.c.Lend(context.Background(), s, checks) && f.register(l, fd) {
+		if l.learnFileSystem(); fuseclient.For(f.c).AcquireBackingFile(context.Background(), s, checks) &&
+			f.register(l, fd) {
 			return l
 		}
 		_ = l.file.Close()
@@ -155,7 +165,8 @@ func (f *fileSystem) lend(n *node, s *dfs.FileStatus) *loan {
 	return nil
 }
 
-// register gives the kernel a loan's file by its descriptor, and the keeper unless the loan is bare.
+// register gives the kernel a loan's file by its descriptor, and the keeper unless the loan is
+// bare.
 func (f *fileSystem) register(l *loan, fd int) bool {
 	id, no := f.server.RegisterBackingFd(&fuse.BackingMap{Fd: int32(fd)})
 	if no != 0 {
@@ -174,7 +185,8 @@ func (l *loan) learnFileSystem() {
 	l.timeless = err != nil || fs.Type == unix.TMPFS_MAGIC || fs.Type == unix.RAMFS_MAGIC
 }
 
-// beginLoan makes the loan of a file that nobody has open, if its first opening can have one. The content's mu is held.
+// beginLoan makes the loan of a file that nobody has open, if its first opening can have one. The
+// content's mu is held.
 func (f *fileSystem) beginLoan(n *node, s *dfs.FileStatus, flags uint32) {
 	c := &n.content
 	if c.status != nil && s.Version < c.status.Version { // INV-4
@@ -188,7 +200,8 @@ func (f *fileSystem) beginLoan(n *node, s *dfs.FileStatus, flags uint32) {
 	}
 }
 
-// openCompared opens a worker's file and takes its lock, if it is what it was when its bytes were compared.
+// openCompared opens a worker's file and takes its lock, if it is what it was when its bytes were
+// compared.
 func openCompared(path string, stamp host.FileStamp, length int64) (fd int, ok bool) {
 	fd, err := unix.Open(path, unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -215,14 +228,16 @@ func (l *loans) add(n *node, version dfs.FileVersion) bool {
 	return true
 }
 
-// keep notes a loan that is there already, however many there are: one of the process before, or a bare one that a writer needs a descriptor of.
+// keep notes a loan that is there already, however many there are: one of the process before, or a
+// bare one that a writer needs a descriptor of.
 func (l *loans) keep(n *node) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lent[n] = true
 }
 
-// refuse ends what add has begun, for a while: another mount may have the file, or the worker has lent enough.
+// refuse ends what add has begun, for a while: another mount may have the file, or the worker has
+// lent enough.
 func (l *loans) refuse(n *node, version dfs.FileVersion) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -243,18 +258,21 @@ func (l *loans) remove(n *node) {
 	delete(l.lent, n)
 }
 
-// nodes are those with a loan that is not bare. It is a copy, since each is looked at under its content's lock, which comes before this one.
+// nodes are those with a loan that is not bare. It is a copy, since each is looked at under its
+// content's lock, which comes before this one.
 func (l *loans) nodes() []*node {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Collect(maps.Keys(l.lent))
 }
 
-// openLent opens a file that the kernel reads by itself, or can from now on. It is false for all others. The content's mu is held.
+// openLent opens a file that the kernel reads by itself, or can from now on. It is false for all
+// others. The content's mu is held.
 func (f *fileSystem) openLent(n *node, s *dfs.FileStatus, flags uint32, out *fuse.OpenOut) (bool, error) {
 	c, writes := &n.content, writing(flags)
-	// With nobody at it the loan can end. Who writes does better with the kernel's pages, needs no room for what he cuts off, and a newer version can be lent in the
-	// place of this one, in place of being written over it.
+	// With nobody at it the loan can end. Who writes does better with the kernel's pages, needs no
+	// room for what he cuts off, and a newer version can be lent in the place of this one, in place
+	// of being written over it.
 	if c.loan != nil && c.handles == 0 && (writes || c.newer(s)) {
 		f.recall(n)
 	}
@@ -273,7 +291,8 @@ func (f *fileSystem) openLent(n *node, s *dfs.FileStatus, flags uint32, out *fus
 	if _, err := c.catchUp(f, s); err != nil {
 		return false, err
 	}
-	// A map needs the copy now. Who only writes cannot have one that writes, and may cut the file before he writes to it.
+	// A map needs the copy now. Who only writes cannot have one that writes, and may cut the file
+	// before he writes to it.
 	if flags&syscall.O_ACCMODE == syscall.O_RDWR {
 		err := c.stage(context.Background(), f, c.status.Length)
 		if err == nil && !c.loan.mapped {
@@ -305,13 +324,15 @@ func (c *content) takeAttributes(s *dfs.FileStatus) {
 	}
 }
 
-// newer tells whether s is of a version that others have put in the place of the content's. mu is held.
+// newer tells whether s is of a version that others have put in the place of the content's. mu is
+// held.
 func (c *content) newer(s *dfs.FileStatus) bool {
 	return !c.dirty && s.ID == c.status.ID && s.Version > c.status.Version
 }
 
-// outgrown tells whether a node stands for a version that is not the file's any more, since the kernel has it lent: then another node is to stand for
-// the file. Not where programs write to it or lock it, who go on with the file as it is (replace).
+// outgrown tells whether a node stands for a version that is not the file's any more, since the
+// kernel has it lent: then another node is to stand for the file. Not where programs write to it or
+// lock it, who go on with the file as it is (replace).
 func (f *fileSystem) outgrown(n *node, s *dfs.FileStatus) bool {
 	c := &n.content
 	c.mu.RLock()
@@ -326,10 +347,12 @@ func (f *fileSystem) outgrown(n *node, s *dfs.FileStatus) bool {
 	return spoiled
 }
 
-// lookAgain has the kernel look up which node stands for the file now, before it opens or cuts a former version. A thread that comes back with the same node did
-// not come by a name, but by what a program has open (/proc/self/fd), and gets that.
+// lookAgain has the kernel look up which node stands for the file now, before it opens or cuts a
+// former version. A thread that comes back with the same node did not come by a name, but by what a
+// program has open (/proc/self/fd), and gets that.
 func (f *fileSystem) lookAgain(caller fuse.Caller, n *node) error {
-	// Programs outside of the mount's PID namespace all have the number 0: none of them can be told from another, and so they are always sent to look again.
+	// Programs outside of the mount's PID namespace all have the number 0: none of them can be told
+	// from another, and so they are always sent to look again.
 	if !n.old.Load() || caller.Pid != 0 && n.refused.CompareAndSwap(caller.Pid, 0) {
 		return nil
 	}
@@ -337,9 +360,11 @@ func (f *fileSystem) lookAgain(caller fuse.Caller, n *node) error {
 	return dfs.Errorf(dfs.Stale, "open", n.name, "another client has written to it")
 }
 
-// unmapped tells whether nobody has the file open but this loan: no program has it mapped. mu is held.
+// unmapped tells whether nobody has the file open but this loan: no program has it mapped. mu is
+// held.
 //
-// The kernel grants a lease for writing only to who is alone with a file. The worker may be the other one, and is asked to close it.
+// The kernel grants a lease for writing only to who is alone with a file. The worker may be the
+// other one, and is asked to close it.
 func (c *content) unmapped(f *fileSystem) bool {
 	l := c.loan
 	if l.unshared() {
@@ -348,7 +373,7 @@ func (c *content) unmapped(f *fileSystem) bool {
 	if l.taken {
 		return false
 	}
-	f.c.CloseHere(context.Background(), c.status, l.checks)
+	fuseclient.For(f.c).CloseBackingFile(context.Background(), c.status, l.checks)
 	return l.unshared()
 }
 
@@ -360,7 +385,8 @@ func (l *loan) unshared() bool {
 	return err == nil
 }
 
-// endLoan ends the loan of a node that the kernel has forgotten, or that is forgotten with the mount.
+// endLoan ends the loan of a node that the kernel has forgotten, or that is forgotten with the
+// mount.
 func (f *fileSystem) endLoan(n *node) {
 	c := &n.content
 	c.mu.RLock()
@@ -378,7 +404,8 @@ func (f *fileSystem) endLoan(n *node) {
 	f.giveBack(n)
 }
 
-// recall ends a loan that nobody has open or mapped, unless something has to be sent before. The content's mu is held.
+// recall ends a loan that nobody has open or mapped, unless something has to be sent before. The
+// content's mu is held.
 func (f *fileSystem) recall(n *node) bool {
 	c := &n.content
 	if c.dirty || !c.unmapped(f) || c.noteMapped(f) != nil || c.dirty {
@@ -430,7 +457,8 @@ func (f *fileSystem) recallLoans(ended <-chan struct{}) {
 	}
 }
 
-// recallLoan looks at a file less and less often while somebody has it mapped. What he writes is sent each time.
+// recallLoan looks at a file less and less often while somebody has it mapped. What he writes is
+// sent each time.
 func (f *fileSystem) recallLoan(n *node, now time.Time) {
 	c := &n.content
 	c.mu.RLock()

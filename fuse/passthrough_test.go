@@ -14,13 +14,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
 	processes "github.com/forebay/forebay/system/node"
 )
 
-// lendAll has the kernel read every file by itself that may be: it is compared when it is opened, in place of when it was read.
+// lendAll has the kernel read every file by itself that may be: it is compared when it is opened,
+// in place of when it was read.
 func lendAll(o Options) Options {
 	o.minLent = 1
 	o.prepare = func(f *fileSystem, _ *node, s *dfs.FileStatus) { compare(f.c, s, f.checksOf(s)) }
@@ -28,12 +30,13 @@ func lendAll(o Options) Options {
 }
 
 // compare reads a file until all of it was compared, if it can be.
-func compare(c *client.Client, s *dfs.FileStatus, checks *client.Checks) {
+func compare(c *client.Client, s *dfs.FileStatus, checks *fuseclient.VerifiedSet) {
 	for i := 0; i < 10 && checks != nil; i++ {
 		if _, _, whole := checks.Whole(); whole {
 			return
 		}
-		if file, err := c.OpenStatus(context.Background(), s, client.WithThisVersion(), client.WithChecks(checks)); err == nil {
+		if file, err := c.OpenStatus(context.Background(), s, client.WithThisVersion(),
+			fuseclient.WithVerifiedSet(checks)); err == nil {
 			_, _ = io.Copy(io.Discard, file)
 			_ = file.Close()
 		}
@@ -53,7 +56,8 @@ func mountLending(t testing.TB, c *client.Client, o Options) (string, *fileSyste
 	return point, made
 }
 
-// lending is a directory of a mount whose kernel reads by itself, and the same one on another mount of the machine.
+// lending is a directory of a mount whose kernel reads by itself, and the same one on another mount
+// of the machine.
 type lending struct {
 	*testing.T
 	f           *fileSystem
@@ -159,7 +163,8 @@ func (l *lending) given(name string) {
 	})
 }
 
-// TestLent: whatever happens to a file that the kernel reads by itself, programs read what they would on a local disk.
+// TestLent: whatever happens to a file that the kernel reads by itself, programs read what they
+// would on a local disk.
 func TestLent(t *testing.T) {
 	o := lendAll(Options{})
 	c, _ := clusterOf(t, 1, 2)
@@ -264,7 +269,8 @@ func writtenByMap(l *lending) {
 	})
 }
 
-// mappedAndClosed: the kernel tells nobody that a map is there, and the worker keeps its bytes all the same.
+// mappedAndClosed: the kernel tells nobody that a map is there, and the worker keeps its bytes all
+// the same.
 func mappedAndClosed(l *lending) {
 	want, reader := l.write("library", "0123456789abcdef")
 	mapped, err := unix.Mmap(int(reader.Fd()), 0, len(want), unix.PROT_READ, unix.MAP_SHARED)
@@ -319,7 +325,8 @@ func replacedUnder(l *lending) {
 	l.has(l.here+"/old", []byte("another"))
 }
 
-// freedUnder: `forebay fs free` takes a worker's copy away from the cluster and not from who reads it.
+// freedUnder: `forebay fs free` takes a worker's copy away from the cluster and not from who reads
+// it.
 func freedUnder(l *lending) {
 	want, reader := l.write("free", "0123456789abcdef")
 	_, err := l.c.Free(l.Context(), "/free", false, false)
@@ -357,7 +364,8 @@ func writtenElsewhere(l *lending) {
 	l.reads("the reader", reader, want)
 }
 
-// readByTwo: only one of them can lend a file, and the other one never sees what is being written there.
+// readByTwo: only one of them can lend a file, and the other one never sees what is being written
+// there.
 func readByTwo(l *lending) {
 	want, reader := l.write("both", "0123456789abcdef")
 	other, err := os.Open(l.there + "/both")
@@ -374,7 +382,8 @@ func readByTwo(l *lending) {
 	l.has(l.there+"/both", want)
 }
 
-// lockedUnder: who gets a lock after another mount had it reads what was written under that one, by the descriptor that it has.
+// lockedUnder: who gets a lock after another mount had it reads what was written under that one, by
+// the descriptor that it has.
 func lockedUnder(l *lending) {
 	_, reader := l.write("locked", "0123456789abcdef")
 	for i, length := range []int{2 << 20, 4 << 20, 100} {
@@ -439,14 +448,18 @@ func reopenedByNumber(l *lending) {
 	ok(l.T, f.Close())
 }
 
-// TestLentWithoutCluster: who reads a file of a worker's past everybody goes on when nobody is left, and nothing of it is kept open in the end.
+// TestLentWithoutCluster: who reads a file of a worker's past everybody goes on when nobody is
+// left, and nothing of it is kept open in the end.
 func TestLentWithoutCluster(t *testing.T) {
 	port, err := hosttest.FreePorts(portsOfCluster)
 	ok(t, err)
-	cl, err := processes.StartCluster(host.NewReal(), processes.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "512MiB"})
+	cl, err := processes.StartCluster(host.NewReal(),
+		processes.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "512MiB"})
 	ok(t, err)
 	ok(t, cl.Ready(t.Context()))
-	c, err := client.New(client.Config{Host: host.NewReal(), Masters: cl.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: time.Second})
+	c, err := client.New(client.Config{
+		Host: host.NewReal(), Masters: cl.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: time.Second,
+	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	here, f := mountLending(t, c, lendAll(Options{}))
@@ -467,7 +480,7 @@ func TestPassthroughAllSizes(t *testing.T) {
 	for _, size := range []int{999, 1000, 100_000, 5 << 20} {
 		name, want := fmt.Sprint(size), patterned(size, 0, size)
 		path := filepath.Join(here, name)
-		ok(t, c.WriteFile(t.Context(), dfs.Root.Join(name), want, client.WithWriteType(dfs.WriteCacheThrough)))
+		ok(t, c.WriteFile(t.Context(), string(dfs.Root.Join(name)), want, client.WithWriteType(dfs.WriteCacheThrough)))
 		read := func() bool {
 			drop(t, path)
 			l.has(path, want)

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -36,7 +37,8 @@ func TestPermissionsFollowPOSIX(t *testing.T) {
 		{bound, work, "d\ng\nx\ny"},
 		{rooted, work, "d\ng\nx\ny"},
 		{point + "/home", "mkdir -p p/q && cd p/q && chmod 0 .. && " + work, "d\ng\nx\ny"},
-		{point + "/home", "echo one > f && exec 3<f 4>>f && chmod 0 f && echo two >&4 && exec 4>&- && cat <&3", "one\ntwo"},
+		{point + "/home",
+			"echo one > f && exec 3<f 4>>f && chmod 0 f && echo two >&4 && exec 4>&- && cat <&3", "one\ntwo"},
 		{point + "/home", "echo x > r && chmod 444 r && touch -d @86400 r && stat -c %Y r", "86400"},
 		{point + "/home", "umask 777 && echo x > born && stat -c '%a %s' born", "0 2"},
 	} {
@@ -51,7 +53,10 @@ func TestPermissionsFollowPOSIX(t *testing.T) {
 		t.Fatal(got, err)
 	}
 	ok(t, c[1].SetAttr(t.Context(), "/home/shared", client.Attributes{Mode: new(uint32(0o600))}))
-	for _, line := range []string{"echo y >> home/shared", "cat home/shared", "cat team/vol/secret", "ls team/vol", "cat home/f", "echo y >> home/r"} {
+	for _, line := range []string{
+		"echo y >> home/shared", "cat home/shared", "cat team/vol/secret", "ls team/vol", "cat home/f",
+		"echo y >> home/r",
+	} {
 		if got, err := stranger(t, point, line); err == nil {
 			t.Errorf("%s is allowed: %q", line, got)
 		}
@@ -65,8 +70,9 @@ func TestMountOfAnOrdinaryUser(t *testing.T) {
 	ann := root.As(dfs.Identity{User: "ann", Groups: []string{"ann"}})
 	ctx := t.Context()
 	ok(t, root.Mkdir(ctx, "/all", client.WithMode(0o777)), root.Mkdir(ctx, "/private", client.WithMode(0o700)),
-		root.WriteFile(ctx, "/private/f", []byte("x"), client.WithMode(0o666)), root.WriteFile(ctx, "/all/roots", []byte("x"), client.WithMode(0o600)))
-	f := unmounted(t, ann.AsGateway())
+		root.WriteFile(ctx, "/private/f", []byte("x"), client.WithMode(0o666)),
+		root.WriteFile(ctx, "/all/roots", []byte("x"), client.WithMode(0o600)))
+	f := unmounted(t, fuseclient.For(ann).AsGateway())
 	f.tree.root, f.o.Root = "/all", "/all"
 	file := f.create(t, "f", syscall.O_RDWR)
 	ok(t, ann.SetAttr(ctx, "/all/f", client.Attributes{Mode: new(uint32(0))}))
@@ -86,7 +92,8 @@ func TestMountOfAnOrdinaryUser(t *testing.T) {
 		"a mount writes root's file":        f.c.WriteFile(ctx, "/all/roots", nil, client.WithIfVersion(roots.File())),
 		"a client reads despite the mode":   readOwn,
 		"a client writes despite the mode":  ann.WriteFile(ctx, "/all/f", nil, client.WithIfVersion(own.File())),
-		"a client sets root's time":         ann.SetAttr(ctx, "/all/roots", client.Attributes{ModTime: new(time.Now())}),
+		"a client sets root's time": ann.SetAttr(ctx, "/all/roots",
+			client.Attributes{ModTime: new(time.Now())}),
 	} {
 		if !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("%s: %v", what, err)
@@ -130,7 +137,8 @@ func TestDirectoryTimes(t *testing.T) {
 	}
 	before := times(a)
 	put(t, a+"/f", "content")
-	if s, err := c[1].Stat(t.Context(), "/d", client.WithSyncInterval(-1)); err != nil || s.ModTime.UnixNano() != before[0] {
+	if s, err := c[1].Stat(t.Context(), "/d", client.WithSyncInterval(-1)); err != nil ||
+		s.ModTime.UnixNano() != before[0] {
 		t.Errorf("writing to a file changed its directory: %+v, %v", s, err)
 	}
 }
@@ -140,7 +148,9 @@ func TestDirectoryTimes(t *testing.T) {
 func TestTimesAreClamped(t *testing.T) {
 	c := cluster(t)
 	path := mount(t, c, Options{}) + "/f"
-	for seconds, want := range map[int64]time.Time{0: time.Unix(0, 0), 1 << 36: dfs.MaxTime, -1 << 36: dfs.MinTime, math.MaxInt64: dfs.MaxTime} {
+	for seconds, want := range map[int64]time.Time{
+		0: time.Unix(0, 0), 1 << 36: dfs.MaxTime, -1 << 36: dfs.MinTime, math.MaxInt64: dfs.MaxTime,
+	} {
 		for _, dirty := range []bool{false, true} {
 			f, err := os.Create(path)
 			ok(t, err)

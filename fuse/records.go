@@ -10,15 +10,18 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/filelock"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// This file is what a mount notes for the process that follows it (resume.go). Who changes a layout raises ledgerFormat.
+// This file is what a mount notes for the process that follows it (resume.go). Who changes a layout
+// raises ledgerFormat.
 //
-// INV-9: what an answer tells the kernel is in the ledger before the answer is sent. So a successor may know more than the kernel, and never less.
+// INV-9: what an answer tells the kernel is in the ledger before the answer is sent. So a successor
+// may know more than the kernel, and never less.
 
 // recordKind says what a record is of.
 type recordKind uint8
@@ -81,7 +84,8 @@ func (t *tree) note(n *node) {
 	t.noteLocked(n)
 }
 
-// unlock ends a change of the tree. It is one of the ledger, so that no successor finds two nodes at one name.
+// unlock ends a change of the tree. It is one of the ledger, so that no successor finds two nodes
+// at one name.
 func (t *tree) unlock() {
 	defer t.mu.Unlock()
 	if len(t.unnoted) == 0 {
@@ -113,8 +117,9 @@ func (t *tree) recordLocked(n *node) nodeRecord {
 	return nodeRecord{n, t.scratch, t.linked[n.inode] == n}
 }
 
-// contentLock has a content written down whenever somebody has had it to change it. So no change can be forgotten, and a successor finds it as it
-// was between two of them. The bytes of its copy may be ahead of that by one request, which the kernel sends again.
+// contentLock has a content written down whenever somebody has had it to change it. So no change
+// can be forgotten, and a successor finds it as it was between two of them. The bytes of its copy
+// may be ahead of that by one request, which the kernel sends again.
 type contentLock struct {
 	sync.RWMutex
 	node    *node
@@ -159,13 +164,14 @@ func (r *contentRecord) layout(f *fields) {
 		f.flags(&l.taken, &l.spoiled, &l.mapped, &l.torn)
 		holder := l.checks.Holder()
 		if f.text(&holder); f.reads {
-			l.checks = client.HeldBy(holder)
+			l.checks = fuseclient.HeldBy(holder)
 		}
 	}
 }
 
-// noteContent writes down what the cluster cannot tell again: the version that somebody has open, or may have without a word (Dataset), and what a
-// directory was that is removed. The content's mu is held.
+// noteContent writes down what the cluster cannot tell again: the version that somebody has open,
+// or may have without a word (Dataset), and what a directory was that is removed. The content's mu
+// is held.
 func (f *fileSystem) noteContent(n *node) {
 	c := &n.content
 	if c.status == nil || c.handles == 0 && c.loan == nil && f.o.Profile == General && !c.status.IsDir() {
@@ -265,9 +271,10 @@ type lockOwner struct {
 	flock bool
 }
 
-// noteLocks notes that somebody has a lock by an opening, or surely has none any more. Locks end with this process, and who counts on one must hear of that.
+// noteLocks notes that somebody has a lock by an opening, or surely has none any more. Locks end
+// with this process, and who counts on one must hear of that.
 func (f *fileSystem) noteLocks(h *handle, who lockOwner, has bool) {
-	if by := h.locker.Load(); f.ledger == nil || by == nil || !has && f.c.LocksLost(by) {
+	if by := h.locker.Load(); f.ledger == nil || by == nil || !has && filelock.For(f.c).Lost(by) {
 		return
 	}
 	f.handles.mu.Lock()
@@ -296,7 +303,8 @@ func (f *fields) time(t *time.Time) {
 	}
 }
 
-// status is kept as masters send it, so that what is added to it is kept too. Attributes that programs have set are left out: they can be large, and are asked for each time.
+// status is kept as masters send it, so that what is added to it is kept too. Attributes that
+// programs have set are left out: they can be large, and are asked for each time.
 func (f *fields) status(s **dfs.FileStatus) {
 	if f.reads {
 		m, n := &pb.FileStatus{}, f.count(0)

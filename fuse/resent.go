@@ -10,11 +10,13 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// This file is about requests that a process took and did not answer before it died. The kernel sends them again, and each may have been done wholly, in
-// part or not at all. Most can be done twice. For the others it is looked what became of them.
+// This file is about requests that a process took and did not answer before it died. The kernel
+// sends them again, and each may have been done wholly, in part or not at all. Most can be done
+// twice. For the others it is looked what became of them.
 //
-// The kernel has held its locks of their files and directories all the time, and had looked at the names just before. So what is found is the request's
-// own work, or that of another mount which has done the same to the same name in that moment. The two cannot be told apart.
+// The kernel has held its locks of their files and directories all the time, and had looked at the
+// names just before. So what is found is the request's own work, or that of another mount which has
+// done the same to the same name in that moment. The two cannot be told apart.
 
 // resentBit is FUSE_UNIQUE_RESEND, in the number of a request.
 const resentBit = 1 << 63
@@ -24,7 +26,8 @@ func resent(h *fuse.InHeader) bool { return h.Unique&resentBit != 0 }
 // requestOf is the same each time that a request is sent.
 func requestOf(h *fuse.InHeader) uint64 { return h.Unique &^ resentBit }
 
-// releaseUntold ends what a request had opened before: the kernel never heard of it, and so never releases it.
+// releaseUntold ends what a request had opened before: the kernel never heard of it, and so never
+// releases it.
 func (f *fileSystem) releaseUntold(h *fuse.InHeader) {
 	if !resent(h) {
 		return
@@ -44,7 +47,8 @@ type appended struct {
 	bytes   int
 }
 
-// append writes at the end, once. The request is written down in one change with the length that it has led to.
+// append writes at the end, once. The request is written down in one change with the length that it
+// has led to.
 func (c *content) append(f *fileSystem, h *fuse.InHeader, p []byte, kernelEnd int64) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -63,18 +67,21 @@ func (c *content) append(f *fileSystem, h *fuse.InHeader, p []byte, kernelEnd in
 
 // lies is the status of an inode if that is at path; else nil.
 func (f *fileSystem) lies(ctx context.Context, path dfs.Path, inode dfs.InodeID) *dfs.FileStatus {
-	if s, err := f.c.Stat(ctx, path); err == nil && s.ID == inode {
+	if s, err := f.c.Stat(ctx, string(path)); err == nil && s.ID == inode {
 		return s
 	}
 	return nil
 }
 
-// madeBefore is what a request has made itself that was refused since the name is taken; else nil and the refusal.
-func (f *fileSystem) madeBefore(h *fuse.InHeader, path dfs.Path, refusal error, fits func(*dfs.FileStatus) bool) (*dfs.FileStatus, error) {
+// madeBefore is what a request has made itself that was refused since the name is taken; else nil
+// and the refusal.
+func (f *fileSystem) madeBefore(
+	h *fuse.InHeader, path dfs.Path, refusal error, fits func(*dfs.FileStatus) bool,
+) (*dfs.FileStatus, error) {
 	if !resent(h) || !dfs.IsKind(refusal, dfs.AlreadyExists) {
 		return nil, refusal
 	}
-	s, err := f.as(h.Caller).Stat(context.Background(), path)
+	s, err := f.as(h.Caller).Stat(context.Background(), string(path))
 	if err != nil || !fits(s) {
 		return nil, refusal
 	}
@@ -86,14 +93,15 @@ func newborn(s *dfs.FileStatus, mode uint32) bool {
 	return typeOf(s) == syscall.S_IFREG && s.Completed && s.Length == 0 && s.Mode&0o777 == mode&0o777
 }
 
-// removedBefore tells whether the file that a request is to remove has gone from its name. What lies there then is somebody else's, and stays.
+// removedBefore tells whether the file that a request is to remove has gone from its name. What
+// lies there then is somebody else's, and stays.
 func (f *fileSystem) removedBefore(h *fuse.InHeader, at place, path dfs.Path) bool {
 	if !resent(h) {
 		return false
 	}
 	f.renames.RLock()
 	n := f.tree.at(at.parent, at.name)
-	s, err := f.as(h.Caller).Stat(context.Background(), path)
+	s, err := f.as(h.Caller).Stat(context.Background(), string(path))
 	done := n == nil || dfs.IsKind(err, dfs.NotFound) || err == nil && !f.tree.is(n, s.ID)
 	if done {
 		f.tree.unnameBlindly(at)
@@ -102,18 +110,21 @@ func (f *fileSystem) removedBefore(h *fuse.InHeader, at place, path dfs.Path) bo
 	return done
 }
 
-// renamedBefore tells whether the file that a request is to move is at its target, and has the tree follow.
+// renamedBefore tells whether the file that a request is to move is at its target, and has the tree
+// follow.
 func (f *fileSystem) renamedBefore(h *fuse.InHeader, source, target place, to dfs.Path) bool {
 	if !resent(h) {
 		return false
 	}
-	f.renames.RLock() // before the question: a close that was sent again as well must not take the file for one that others have moved
+	// Before the question: a close that was sent again as well must not take the file for one that
+	// others have moved.
+	f.renames.RLock()
 	defer f.renames.RUnlock()
 	n := f.tree.at(source.parent, source.name)
 	if n == nil { // the kernel holds the node, so that the tree has followed already
 		return f.tree.at(target.parent, target.name) != nil
 	}
-	s, err := f.as(h.Caller).Stat(context.Background(), to)
+	s, err := f.as(h.Caller).Stat(context.Background(), string(to))
 	if err != nil || !f.tree.is(n, s.ID) {
 		return false
 	}
@@ -122,8 +133,8 @@ func (f *fileSystem) renamedBefore(h *fuse.InHeader, source, target place, to df
 	return true
 }
 
-// unnameBlindly takes a name down without the cluster's word of what is left. A file with other names may lie at one that nobody knows here: who
-// writes to it must hear that it cannot be sent.
+// unnameBlindly takes a name down without the cluster's word of what is left. A file with other
+// names may lie at one that nobody knows here: who writes to it must hear that it cannot be sent.
 func (t *tree) unnameBlindly(at place) {
 	t.mu.Lock()
 	defer t.unlock()
@@ -132,12 +143,14 @@ func (t *tree) unnameBlindly(at place) {
 	}
 }
 
-// publishOnce is publish for a request that may have begun the file before, or sent all of it: then it is sent over that.
+// publishOnce is publish for a request that may have begun the file before, or sent all of it: then
+// it is sent over that.
 func (f *fileSystem) publishOnce(h *fuse.InHeader, n *node, path dfs.Path) error {
 	as, own := f.as(h.Caller), n.content.last()
 	err := n.content.publish(context.Background(), f, as, path)
 	begun, err := f.madeBefore(h, path, err, func(s *dfs.FileStatus) bool {
-		return !s.IsDir() && (s.Version == 0 && s.Mode == own.Mode || s.Length == own.Length && s.ModTime.Equal(own.ModTime))
+		return !s.IsDir() &&
+			(s.Version == 0 && s.Mode == own.Mode || s.Length == own.Length && s.ModTime.Equal(own.ModTime))
 	})
 	if begun == nil {
 		return err

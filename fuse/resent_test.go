@@ -11,7 +11,8 @@ import (
 	"github.com/forebay/forebay/system/client"
 )
 
-// scene is a directory with the file f, which is open to append and has "ab" unsent, the closed file g, the directory d, and a file without a name.
+// scene is a directory with the file f, which is open to append and has "ab" unsent, the closed
+// file g, the directory d, and a file without a name.
 type scene struct {
 	*fileSystem
 	in             fuse.InHeader
@@ -24,7 +25,8 @@ func newScene(t *testing.T, c *client.Client) *scene {
 	s.file = s.create(t, "f", syscall.O_RDWR|syscall.O_APPEND)
 	s.Release(nil, &fuse.ReleaseIn{Fh: s.create(t, "g", 0).Fh})
 	answers(t, fuse.OK, s.Tmpfile(nil, &fuse.CreateIn{Mode: 0o600}, s.nameless), s.write(s.file.Fh, 0, "ab"))
-	answers(t, fuse.OK, s.write(s.nameless.Fh, 0, "tmp"), s.Mkdir(nil, &fuse.MkdirIn{InHeader: s.in, Mode: 0o755}, "d", &s.out.EntryOut))
+	answers(t, fuse.OK, s.write(s.nameless.Fh, 0, "tmp"),
+		s.Mkdir(nil, &fuse.MkdirIn{InHeader: s.in, Mode: 0o755}, "d", &s.out.EntryOut))
 	answers(t, fuse.OK, s.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: s.in}, "user.old", []byte("x")))
 	s.in.Unique = 42
 	return s
@@ -44,10 +46,10 @@ func (s *scene) ends(t *testing.T) string {
 		t.Errorf("%d handles and %d bytes are left", len(s.handles.open), s.staging.used.Load())
 	}
 	var all []string
-	for e, err := range s.c.List(t.Context(), s.o.Root) {
+	for e, err := range s.c.List(t.Context(), string(s.o.Root)) {
 		ok(t, err)
 		if e.Length > 0 {
-			text, err := s.c.ReadFile(t.Context(), e.Path)
+			text, err := s.c.ReadFile(t.Context(), string(e.Path))
 			ok(t, err)
 			e.Name += "=" + string(text)
 		}
@@ -61,7 +63,8 @@ var resendable = map[string]struct {
 	do   func(*scene) fuse.Status
 }{
 	"append": {"d f=abc g", func(s *scene) fuse.Status {
-		_, status := s.Write(nil, &fuse.WriteIn{InHeader: s.ofFile(), Fh: s.file.Fh, Flags: syscall.O_APPEND}, []byte("c"))
+		_, status := s.Write(nil,
+			&fuse.WriteIn{InHeader: s.ofFile(), Fh: s.file.Fh, Flags: syscall.O_APPEND}, []byte("c"))
 		return status
 	}},
 	"cut": {"d f=a g", func(s *scene) fuse.Status {
@@ -72,10 +75,15 @@ var resendable = map[string]struct {
 	"open": {"d f=ab g", func(s *scene) fuse.Status {
 		return s.Open(nil, &fuse.OpenIn{InHeader: s.ofFile(), Flags: syscall.O_RDWR}, &s.out.OpenOut)
 	}},
-	"opendir": {"d f=ab g", func(s *scene) fuse.Status { return s.OpenDir(nil, &fuse.OpenIn{InHeader: s.in}, &s.out.OpenOut) }},
-	"tmpfile": {"d f=ab g", func(s *scene) fuse.Status { return s.Tmpfile(nil, &fuse.CreateIn{InHeader: s.in}, &s.out) }},
+	"opendir": {"d f=ab g", func(s *scene) fuse.Status {
+		return s.OpenDir(nil, &fuse.OpenIn{InHeader: s.in}, &s.out.OpenOut)
+	}},
+	"tmpfile": {"d f=ab g", func(s *scene) fuse.Status {
+		return s.Tmpfile(nil, &fuse.CreateIn{InHeader: s.in}, &s.out)
+	}},
 	"create": {"d f=ab g n", func(s *scene) fuse.Status {
-		return s.Create(nil, &fuse.CreateIn{InHeader: s.in, Mode: 0o444, Flags: syscall.O_RDWR | syscall.O_EXCL}, "n", &s.out)
+		return s.Create(nil,
+			&fuse.CreateIn{InHeader: s.in, Mode: 0o444, Flags: syscall.O_RDWR | syscall.O_EXCL}, "n", &s.out)
 	}},
 	"mkdir": {"d f=ab g n", func(s *scene) fuse.Status {
 		return s.Mkdir(nil, &fuse.MkdirIn{InHeader: s.in, Mode: 0o755}, "n", &s.out.EntryOut)
@@ -101,7 +109,8 @@ var resendable = map[string]struct {
 	"removexattr": {"d f=ab g", func(s *scene) fuse.Status { return s.RemoveXAttr(nil, &s.in, "user.old") }},
 }
 
-// TestResent: a request takes effect once, whether its first process had not begun it, had done it and not written that down, or had only not answered.
+// TestResent: a request takes effect once, whether its first process had not begun it, had done it
+// and not written that down, or had only not answered.
 func TestResent(t *testing.T) {
 	c := cluster(t)
 	for name, request := range resendable {
@@ -126,13 +135,14 @@ func TestResent(t *testing.T) {
 	}
 }
 
-// TestResentBesideOthers: what another mount has put at a name in the pause is neither taken for the request's own work nor removed.
+// TestResentBesideOthers: what another mount has put at a name in the pause is neither taken for
+// the request's own work nor removed.
 func TestResentBesideOthers(t *testing.T) {
 	s := newScene(t, cluster(t))
 	memory := s.noted()
 	answers(t, fuse.OK, s.Unlink(nil, &s.in, "g"))
 	for _, name := range []string{"g", "n"} {
-		ok(t, s.c.WriteFile(t.Context(), s.o.Root.Join(name), []byte("its")))
+		ok(t, s.c.WriteFile(t.Context(), string(s.o.Root.Join(name)), []byte("its")))
 	}
 	s.fileSystem = s.successor(t, memory)
 	s.in.Unique |= resentBit

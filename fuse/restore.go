@@ -4,10 +4,13 @@ import (
 	"context"
 	"os"
 
+	"github.com/forebay/forebay/system/client/filelock"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// This file makes a mount's memory anew from the ledger. Nobody is answered meanwhile, so that nothing needs a lock.
+// This file makes a mount's memory anew from the ledger. Nobody is answered meanwhile, so that
+// nothing needs a lock.
 
 // restoring is what was read of a ledger, and has not found its place yet.
 type restoring struct {
@@ -23,15 +26,19 @@ type restoring struct {
 
 // keepIn has everything written down from now on.
 //
-// Each number that was given to a node, a handle or a copy has cost a change of the ledger, so that none is given twice in the life of a mount.
+// Each number that was given to a node, a handle or a copy has cost a change of the ledger, so that
+// none is given twice in the life of a mount.
 func (f *fileSystem) keepIn(l *ledger) {
 	f.ledger, f.tree.ledger, f.handles.ledger, f.staging.ledger = l, l, l, l
 	f.tree.noteContent = f.noteContent
 	f.staging.noted = make(map[*os.File]*stagedFile)
 	last := l.head.changes.Load()
 	f.tree.last, f.handles.last, f.staging.uses = rootNode+last, last, last
-	// A successor must not use the kernel's nodes and the staged files with a cluster that replaced this one.
-	pin, recorded := f.c.ClusterPin(), dfs.Cluster{ID: dfs.ClusterID(l.head.cluster.Load()), Generation: l.head.generation.Load()}
+	// A successor must not use the kernel's nodes and the staged files with a cluster that replaced
+	// this one.
+	pin, recorded := fuseclient.For(f.c).ClusterPin(), dfs.Cluster{
+		ID: dfs.ClusterID(l.head.cluster.Load()), Generation: l.head.generation.Load(),
+	}
 	if pin.Cluster().ID != recorded.ID && pin.Observe(recorded) != nil {
 		l.head.format.Store(0)
 	}
@@ -40,17 +47,22 @@ func (f *fileSystem) keepIn(l *ledger) {
 		l.head.cluster.Store(uint64(c.ID))
 	})
 	l.full = func() {
-		f.o.Log.Warn("the mount cannot note all that the kernel knows of it: if its process dies, programs have to open their files anew")
+		f.o.Log.Warn("the mount cannot note all that the kernel knows of it: if its process dies, programs have to " +
+			"open their files anew")
 	}
 }
 
-// restore reads the ledger. It asks the cluster nothing, which may be away. lent are the files that the keeper has held.
+// restore reads the ledger. It asks the cluster nothing, which may be away. lent are the files that
+// the keeper has held.
 func (f *fileSystem) restore(lent map[int32]*os.File) (*restoring, error) {
 	found, err := f.ledger.recover()
 	if err != nil {
 		return nil, err
 	}
-	r := &restoring{f: f, found: found, lent: lent, copies: make(map[uint64]*stagedFile), lost: make(map[*node]bool), failed: make(map[*node]bool)}
+	r := &restoring{
+		f: f, found: found, lent: lent, copies: make(map[uint64]*stagedFile), lost: make(map[*node]bool),
+		failed: make(map[*node]bool),
+	}
 	f.handles.open, f.inherited = make(map[uint64]opened), make(map[uint64][]uint64)
 	r.nodes()
 	r.each(ofCopy, r.copy)
@@ -95,7 +107,8 @@ func (r *restoring) nodes() {
 	}
 }
 
-// rehang gives a node its names, but for those in directories that the kernel has forgotten. With none left it is Stale.
+// rehang gives a node its names, but for those in directories that the kernel has forgotten. With
+// none left it is Stale.
 func (t *tree) rehang(r nodeRecord) {
 	n := r.node
 	var hooks []hook
@@ -140,12 +153,13 @@ func (r *restoring) content(at cell, in *fields) {
 	if c.mu.cell = at; in.bad || f.o.Profile == Dataset {
 		return
 	}
-	c.handles, c.losses = 1, f.c.LockLosses()
+	c.handles, c.losses = 1, filelock.For(f.c).Losses()
 	c.given.Store(true) // nobody knows (INV-5)
 	r.contents = append(r.contents, n)
 	r.loan(n)
 	if err := r.local(c, record.copy); err != nil {
-		f.o.Log.Error("the copy of a file that was open is gone: it answers EIO until it is opened again", "file", n.name, "error", err)
+		f.o.Log.Error("the copy of a file that was open is gone: it answers EIO until it is opened again", "file",
+			n.name, "error", err)
 		c.local, r.lost[n] = nil, true
 	}
 	if c.local == nil && c.dirty { // or it was being set aside, or sent by its last handle
@@ -178,8 +192,9 @@ func (r *restoring) loan(n *node) {
 	}
 }
 
-// local opens a content's copy, if it has one. Another length than was noted is the work of a request that comes again: what that has added is
-// taken back, since it may append, and what it has cut off is gone. What the kernel has written by itself stays.
+// local opens a content's copy, if it has one. Another length than was noted is the work of a
+// request that comes again: what that has added is taken back, since it may append, and what it has
+// cut off is gone. What the kernel has written by itself stays.
 func (r *restoring) local(c *content, use uint64) (err error) {
 	if s := r.copies[use]; s != nil {
 		delete(r.copies, use)
@@ -221,7 +236,8 @@ func (r *restoring) handle(at cell, in *fields) {
 		h.noteWrite() // it may have
 	}
 	if h.locks {
-		r.f.o.Log.Error("a lock has ended with the mount's process: the file answers EIO until it is opened again", "file", h.node.name)
+		r.f.o.Log.Error("a lock has ended with the mount's process: the file answers EIO until it is opened again",
+			"file", h.node.name)
 		h.node.lockAs(h.node.inode)
 		c.distrusted = c.dirty
 	}
@@ -269,14 +285,17 @@ func (r *restoring) replaceAgain(n *node) {
 	if err == nil {
 		return
 	}
-	r.f.o.Log.Error("a file was being written over with another mount's version, and has some of both until it is opened again", "file", n.name, "error", err)
+	r.f.o.Log.Error(
+		"a file was being written over with another mount's version, and has some of both until it is opened again",
+		"file", n.name, "error", err)
 	if c.loan.taken {
 		_ = r.f.staging.resize(c.status.Length, 0)
 	}
 	c.local, c.loan.taken, c.loan.spoiled, c.loan.torn = nil, false, true, false
 }
 
-// finish lets go of the contents, which ends those whose last handle was being released. Requests are answered by now: to drop pages waits for reads.
+// finish lets go of the contents, which ends those whose last handle was being released. Requests
+// are answered by now: to drop pages waits for reads.
 func (r *restoring) finish() {
 	for _, n := range r.contents {
 		if r.failed[n] {

@@ -40,13 +40,15 @@ func (f *fileSystem) successor(t *testing.T, memory []byte) *fileSystem {
 	return next
 }
 
-// checkLedger fails unless the ledger has the tree as it is: it finds who changes a node and does not say so.
+// checkLedger fails unless the ledger has the tree as it is: it finds who changes a node and does
+// not say so.
 func (f *fileSystem) checkLedger(t testing.TB) {
 	t.Helper()
 	f.tree.mu.Lock()
 	defer f.tree.mu.Unlock()
 	for _, n := range f.tree.nodes {
-		if n.id == rootNode && n.times == nil || n.old.Load() { // the first is as ever, and the second is found out again
+		if n.id == rootNode && n.times == nil || n.old.Load() {
+			// The first is as ever, and the second is found out again.
 			continue
 		}
 		want, r := &fields{}, f.tree.recordLocked(n)
@@ -75,7 +77,7 @@ func (f *fileSystem) reads(t *testing.T, fh uint64, want string) {
 // sent fails unless the cluster has that at a name of the mount's root.
 func (f *fileSystem) sent(t *testing.T, name, want string) {
 	t.Helper()
-	if got, err := f.c.ReadFile(t.Context(), f.o.Root.Join(name)); err != nil || string(got) != want {
+	if got, err := f.c.ReadFile(t.Context(), string(f.o.Root.Join(name))); err != nil || string(got) != want {
 		t.Errorf("the cluster has %q at %s: %v; want %q", got, name, err, want)
 	}
 }
@@ -85,11 +87,12 @@ func apart(t *testing.T, c *client.Client) *fileSystem {
 	f := noting(t, c)
 	f.o.Root = dfs.Path("/" + t.Name())
 	f.tree.root = f.o.Root
-	ok(t, c.Mkdir(t.Context(), f.o.Root, client.WithParents()))
+	ok(t, c.Mkdir(t.Context(), string(f.o.Root), client.WithParents()))
 	return f
 }
 
-// TestRestored: deaths at moments that a signal rarely meets. Each begins with the file f, which is open and has "unsent".
+// TestRestored: deaths at moments that a signal rarely meets. Each begins with the file f, which is
+// open and has "unsent".
 func TestRestored(t *testing.T) {
 	c := cluster(t)
 	for name, test := range map[string]func(*testing.T, *fileSystem, *fuse.CreateOut){
@@ -127,7 +130,8 @@ func diedInRelease(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
 	f.idle(t)
 }
 
-// copyIsGone: somebody has cleaned up the staging folder. The writer hears of it, from every successor.
+// copyIsGone: somebody has cleaned up the staging folder. The writer hears of it, from every
+// successor.
 func copyIsGone(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
 	ok(t, os.Remove(f.tree.get(file.NodeId).content.local.Name()))
 	for range 2 {
@@ -140,7 +144,8 @@ func copyIsGone(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
 	f.idle(t)
 }
 
-// copyIsAnothers: a content was about to note that it has no copy any more, whose file has another one's bytes by now.
+// copyIsAnothers: a content was about to note that it has no copy any more, whose file has another
+// one's bytes by now.
 func copyIsAnothers(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
 	f.tree.get(file.NodeId).content.mu.changed = nil
 	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
@@ -154,8 +159,9 @@ func copyIsAnothers(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
 	f.reads(t, other.Fh, "secret")
 }
 
-// diedAfterFlush: a flush has reached the cluster, and the process died before it could record that.
-// The successor does not append the same bytes again, whether or not another client wrote since.
+// diedAfterFlush: a flush has reached the cluster, and the process died before it could record
+// that. The successor does not append the same bytes again, whether or not another client wrote
+// since.
 func diedAfterFlush(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
 	answers(t, fuse.OK, f.send(file.Fh))
 	want := "unsent"
@@ -169,7 +175,7 @@ func diedAfterFlush(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
 		}
 		answers(t, fuse.OK, status, f.send(file.Fh))
 		if want += " more" + other; other != "" {
-			ok(t, f.c.WriteFile(t.Context(), f.o.Root.Join("f"), []byte(want)))
+			ok(t, f.c.WriteFile(t.Context(), string(f.o.Root.Join("f")), []byte(want)))
 		}
 		f = f.successor(t, first)
 		answers(t, fuse.OK, f.send(file.Fh))
@@ -192,12 +198,14 @@ func nothingStays(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
 	}
 }
 
-// directoryIsForgotten: a file goes on by the name that is left when the directory of its other one is unknown.
+// directoryIsForgotten: a file goes on by the name that is left when the directory of its other one
+// is unknown.
 func directoryIsForgotten(t *testing.T, f *fileSystem, file *fuse.CreateOut) {
 	dir := &fuse.EntryOut{}
 	answers(t, fuse.OK, f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "d", dir))
 	in := fuse.InHeader{NodeId: dir.NodeId}
-	answers(t, fuse.OK, f.Link(nil, &fuse.LinkIn{InHeader: in, Oldnodeid: file.NodeId}, "g", &fuse.EntryOut{}), f.Lookup(nil, &in, "g", &fuse.EntryOut{}))
+	answers(t, fuse.OK, f.Link(nil, &fuse.LinkIn{InHeader: in, Oldnodeid: file.NodeId}, "g", &fuse.EntryOut{}),
+		f.Lookup(nil, &in, "g", &fuse.EntryOut{}))
 	f.Forget(dir.NodeId, 1)
 	f = f.successor(t, f.noted())
 	answers(t, fuse.OK, f.send(file.Fh))

@@ -48,9 +48,11 @@ func TestResumed(t *testing.T) {
 		plan keptPlan
 		run  func(*mortal)
 	}{
-		"files": {run: filesGoOn}, "directories": {run: directoriesGoOn}, "locks": {run: locksEnd}, "stuck": {run: killedInNotify},
-		"void": {run: mountedAnew}, "storm": {run: killedAtWork}, "large writes": {run: killedInCopy}, "versions": {run: versionsStay},
-		"dataset": {keptPlan{Profile: Dataset}, versionsStay}, "loans": {keptPlan{Lends: true}, loansGoOn},
+		"files": {run: filesGoOn}, "directories": {run: directoriesGoOn}, "locks": {run: locksEnd},
+		"stuck": {run: killedInNotify},
+		"void":  {run: mountedAnew}, "storm": {run: killedAtWork}, "large writes": {run: killedInCopy},
+		"versions": {run: versionsStay},
+		"dataset":  {keptPlan{Profile: Dataset}, versionsStay}, "loans": {keptPlan{Lends: true}, loansGoOn},
 		"passthrough storm": {keptPlan{Lends: true}, killedAtWork},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -60,13 +62,16 @@ func TestResumed(t *testing.T) {
 	}
 }
 
-// filesGoOn: what was written and not sent is all there, of files with a name and without, and nobody else sees it before it is closed.
+// filesGoOn: what was written and not sent is all there, of files with a name and without, and
+// nobody else sees it before it is closed.
 func filesGoOn(m *mortal) {
 	t := m.T
 	put(t, m.at("read"), "to be read")
 	put(t, m.at("removed"), "has no name")
 	reader, removed := m.reader("read"), m.reader("removed")
-	writers := []*os.File{both(t, m.at("w"), os.O_CREATE), both(t, m.at("a"), os.O_CREATE|os.O_APPEND), both(t, m.Point, unix.O_TMPFILE)}
+	writers := []*os.File{
+		both(t, m.at("w"), os.O_CREATE), both(t, m.at("a"), os.O_CREATE|os.O_APPEND), both(t, m.Point, unix.O_TMPFILE),
+	}
 	ok(t, os.Remove(m.at("removed")), os.Rename(m.at("w"), m.at("moved")))
 	for i := 1; i <= 3; i++ {
 		for _, w := range writers {
@@ -107,13 +112,15 @@ func directoriesGoOn(m *mortal) {
 	ok(m.T, os.Remove(m.at("b/d")))
 }
 
-// locksEnd: who had a lock hears that it is lost, and what he wrote under it is kept for people. Who had given his back goes on.
+// locksEnd: who had a lock hears that it is lost, and what he wrote under it is kept for people.
+// Who had given his back goes on.
 func locksEnd(m *mortal) {
 	t := m.T
 	put(t, m.at("held"), "old")
 	put(t, m.at("free"), "old")
 	held, free := openFile(t, m.at("held")), openFile(t, m.at("free"))
-	ok(t, unix.Flock(int(held.Fd()), unix.LOCK_EX), setLock(free, unix.F_SETLK, unix.F_WRLCK, 1, 1), setLock(free, unix.F_SETLK, unix.F_UNLCK, 0, 0))
+	ok(t, unix.Flock(int(held.Fd()), unix.LOCK_EX), setLock(free, unix.F_SETLK, unix.F_WRLCK, 1, 1),
+		setLock(free, unix.F_SETLK, unix.F_UNLCK, 0, 0))
 	say(t, held, "new")
 	m.kill()
 	_, err := held.WriteString("more")
@@ -128,7 +135,8 @@ func locksEnd(m *mortal) {
 	m.sent("free", "new")
 }
 
-// killedInNotify: the process cannot end, since a thread of it waits for a directory that is locked for a request which it has taken.
+// killedInNotify: the process cannot end, since a thread of it waits for a directory that is locked
+// for a request which it has taken.
 func killedInNotify(m *mortal) {
 	put(m.T, m.at("f"), "")
 	m.order("hang")
@@ -166,20 +174,22 @@ func mountedAnew(m *mortal) {
 func versionsStay(m *mortal) {
 	first := patterned(1, 1, 100_000)
 	for _, name := range []string{"same", "changed"} {
-		ok(m.T, m.c.WriteFile(m.Context(), m.Root.Join(name), first))
+		ok(m.T, m.c.WriteFile(m.Context(), string(m.Root.Join(name)), first))
 	}
 	same, changed := m.reader("same"), m.reader("changed")
 	m.reads(changed, string(first))
 	m.kill()
 	m.reads(same, string(first))
-	ok(m.T, m.c.WriteFile(m.Context(), m.Root.Join("next"), patterned(1, 2, len(first))), m.c.Rename(m.Context(), m.Root.Join("next"), m.Root.Join("changed")))
+	ok(m.T, m.c.WriteFile(m.Context(), string(m.Root.Join("next")), patterned(1, 2, len(first))),
+		m.c.Rename(m.Context(), string(m.Root.Join("next")), string(m.Root.Join("changed"))))
 	ok(m.T, unix.Fadvise(int(changed.Fd()), 0, 0, unix.FADV_DONTNEED))
 	if got, err := io.ReadAll(changed); !bytes.HasPrefix(first, got) || err != nil && !errors.Is(err, unix.ESTALE) {
 		m.Errorf("read %.16q: %v", got, err)
 	}
 }
 
-// loansGoOn: a file that the kernel reads by itself is opened again, taken over, and written by calls and by a map, with a death between each two.
+// loansGoOn: a file that the kernel reads by itself is opened again, taken over, and written by
+// calls and by a map, with a death between each two.
 func loansGoOn(m *mortal) {
 	t, want := m.T, strings.Repeat("lent", 1<<10)
 	put(t, m.at("f"), want)
@@ -204,7 +214,7 @@ func loansGoOn(m *mortal) {
 	ok(t, unix.Munmap(mapped), writer.Sync())
 	m.sent("f", want)
 	want = strings.Repeat("next", 1<<10)
-	ok(t, m.c.WriteFile(t.Context(), m.Root.Join("f"), []byte(want), client.WithOverwrite()))
+	ok(t, m.c.WriteFile(t.Context(), string(m.Root.Join("f")), []byte(want), client.WithOverwrite()))
 	holds(t, m.at("f"), want)
 	m.order("tear")
 	m.kill()
@@ -249,7 +259,8 @@ func killedAtWork(m *mortal) {
 	m.reads(log, lines.String())
 }
 
-// killedInCopy: the kernel is copying a write into a young process, whose memory is new, when that is killed.
+// killedInCopy: the kernel is copying a write into a young process, whose memory is new, when that
+// is killed.
 func killedInCopy(m *mortal) {
 	const deaths = 50
 	var programs sync.WaitGroup

@@ -29,12 +29,15 @@ func (f *fileSystem) find(t testing.TB, name string) (id uint64) {
 func testRotated(t *testing.T, f *fileSystem) {
 	dir, log := &fuse.EntryOut{}, &fuse.CreateOut{}
 	answers(t, fuse.OK, f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "var", dir))
-	answers(t, fuse.OK, f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log", log))
+	answers(t, fuse.OK,
+		f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log", log))
 	ok(t, f.c.Mkdir(t.Context(), "/archive"))
-	for i, rename := range [][2]dfs.Path{{"/var/log", "/var/log.1"}, {"/var/log.1", "/archive/log"}, {"/archive", "/var/archive"}} {
-		ok(t, f.c.Rename(t.Context(), rename[0], rename[1]))
+	for i, rename := range [][2]dfs.Path{
+		{"/var/log", "/var/log.1"}, {"/var/log.1", "/archive/log"}, {"/archive", "/var/archive"},
+	} {
+		ok(t, f.c.Rename(t.Context(), string(rename[0]), string(rename[1])))
 		answers(t, fuse.OK, f.write(log.Fh, i, fmt.Sprint(i)), f.send(log.Fh))
-		if s, err := f.c.Stat(t.Context(), rename[0]); !dfs.IsKind(err, dfs.NotFound) {
+		if s, err := f.c.Stat(t.Context(), string(rename[0])); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("%s is back: %+v, %v", rename[0], s, err)
 		}
 	}
@@ -44,18 +47,19 @@ func testRotated(t *testing.T, f *fileSystem) {
 	}
 }
 
-// testSupplanted: another client has put another file under the name of one that is being written. That file keeps its bytes, whether
-// or not somebody has looked the name up since; the writer hears of it at close, and what was written is kept.
+// testSupplanted: another client has put another file under the name of one that is being written.
+// That file keeps its bytes, whether or not somebody has looked the name up since; the writer hears
+// of it at close, and what was written is kept.
 func testSupplanted(t *testing.T, f *fileSystem) {
 	for _, looked := range []bool{false, true} {
 		name := fmt.Sprint("conf", looked)
 		path := dfs.Path("/" + name)
 		file := f.create(t, name, 0)
 		f.write(file.Fh, 0, "mine")
-		if err := f.c.Remove(t.Context(), path, client.RemoveOptions{}); err != nil {
+		if err := f.c.Remove(t.Context(), string(path), client.RemoveOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		if err := f.c.WriteFile(t.Context(), path, []byte("theirs")); err != nil {
+		if err := f.c.WriteFile(t.Context(), string(path), []byte("theirs")); err != nil {
 			t.Fatal(err)
 		}
 		if looked {
@@ -65,7 +69,7 @@ func testSupplanted(t *testing.T, f *fileSystem) {
 			t.Errorf("close: %v", status)
 		}
 		f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
-		if got, err := f.c.ReadFile(t.Context(), path); err != nil || string(got) != "theirs" {
+		if got, err := f.c.ReadFile(t.Context(), string(path)); err != nil || string(got) != "theirs" {
 			t.Errorf("the other file holds %q: %v", got, err)
 		}
 		kept, _ := filepath.Glob(filepath.Join(f.staging.dir, "unsent-*-"+name+".*"))

@@ -11,23 +11,29 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// trust lets the kernel believe names and attributes for as long as the leader has promised to tell of their changes, and passes that word on.
+// trust lets the kernel believe names and attributes for as long as the leader has promised to tell
+// of their changes, and passes that word on.
 //
-// The leader does not wait for the kernel, which may be waiting for the leader. So stat(2) can be a moment behind; openings ask the client, and never are.
+// The leader does not wait for the kernel, which may be waiting for the leader. So stat(2) can be a
+// moment behind; openings ask the client, and never are.
 //
-// INV-10: a path is noted here before the client is asked for its promise: a recall finds it, or there is no promise any more.
+// INV-10: a path is noted here before the client is asked for its promise: a recall finds it, or
+// there is no promise any more.
 //
-// It takes a keeper: without a successor, a process that is killed while it waits in the kernel would hang with its mount (ErrStuck).
+// It takes a keeper: without a successor, a process that is killed while it waits in the kernel
+// would hang with its mount (ErrStuck).
 type trust struct {
 	on atomic.Bool
 
 	mu    sync.Mutex // taken under the client's
 	given map[dfs.Path]belief
 
-	// Apart, since a name waits for its directory's lock, and so for requests that may wait for a master. Attributes wait for nobody.
+	// Apart, since a name waits for its directory's lock, and so for requests that may wait for a
+	// master. Attributes wait for nobody.
 	names, attributes doubts
 }
 
@@ -41,7 +47,9 @@ type belief struct {
 const (
 	maxBeliefs = 1 << 18 // beyond it the kernel is told Options.valid, as without a promise
 	maxTrust   = 30 * time.Second
-	gathering  = 10 * time.Millisecond // of recalls. Most are of this mount's own changes: by then the directory is free, and what was removed forgotten
+	// Of recalls. Most are of this mount's own changes: by then the directory is free, and what was
+	// removed forgotten.
+	gathering = 10 * time.Millisecond
 )
 
 // startTrust works until the mount has ended.
@@ -58,7 +66,7 @@ func (f *fileSystem) startTrust(ended <-chan struct{}) {
 			f.forgetAttributes(id)
 		}
 	})
-	go t.age(ended, f.c.OnRecall(t.recall))
+	go t.age(ended, fuseclient.For(f.c).OnInvalidate(t.recall))
 	if f.o.Kept.Resumes() {
 		f.doubtAll()
 	}
@@ -75,7 +83,8 @@ func (f *fileSystem) doubtAll() {
 	}
 }
 
-// believable is for how long the kernel may believe that n is at path, and as s says. c has asked for s.
+// believable is for how long the kernel may believe that n is at path, and as s says. c has asked
+// for s.
 func (f *fileSystem) believable(c *client.Client, n *node, path dfs.Path, s *dfs.FileStatus) time.Duration {
 	if s.Links > 1 && !s.IsDir() { // it can be changed by another path
 		return f.o.valid
@@ -83,7 +92,7 @@ func (f *fileSystem) believable(c *client.Client, n *node, path dfs.Path, s *dfs
 	if at, known := f.tree.placeOf(n.id); !known || !f.trust.give(path, belief{n, at, time.Now()}) {
 		return f.o.valid
 	}
-	return max(f.o.valid, min(c.Promised(path, s), maxTrust)) // INV-10
+	return max(f.o.valid, min(fuseclient.For(c).LeaseRemaining(path, s), maxTrust)) // INV-10
 }
 
 // prolong has the kernel believe the answer to a lookup for longer, if it can.
@@ -138,7 +147,8 @@ func (t *trust) doubt(b belief) {
 	t.attributes.add(b.node.id, b.at)
 }
 
-// renamed is for a node that this mount has moved, or nil: the kernel takes its belief along to the new name, of which nothing was promised.
+// renamed is for a node that this mount has moved, or nil: the kernel takes its belief along to the
+// new name, of which nothing was promised.
 func (t *trust) renamed(n *node) {
 	if n != nil && n.trusted.Load() {
 		t.names.add(n.id, place{})
@@ -166,7 +176,8 @@ func (t *trust) sweep(now time.Time) {
 	maps.DeleteFunc(t.given, func(_ dfs.Path, b belief) bool { return now.Sub(b.since) > 2*maxTrust })
 }
 
-// placeOf is where a node hangs, or did last; zero for the root. It is false for one that the kernel has forgotten.
+// placeOf is where a node hangs, or did last; zero for the root. It is false for one that the
+// kernel has forgotten.
 func (t *tree) placeOf(id uint64) (place, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -188,8 +199,8 @@ func (f *fileSystem) expireNames(device *os.File, id uint64, had place) {
 	}
 }
 
-// expire is not go-fuse's EntryNotify, which takes the name away: getcwd(3) would fail below a directory that has merely got another mode, and what is
-// mounted there would go.
+// expire is not go-fuse's EntryNotify, which takes the name away: getcwd(3) would fail below a
+// directory that has merely got another mode, and what is mounted there would go.
 func expire(device *os.File, at place) {
 	const expireOnly = 1 // FUSE_EXPIRE_ONLY
 	if at.name == "" {
@@ -198,10 +209,12 @@ func expire(device *os.File, at place) {
 	body := binary.NativeEndian.AppendUint64(nil, at.parent)
 	body = binary.NativeEndian.AppendUint32(body, uint32(len(at.name)))
 	body = binary.NativeEndian.AppendUint32(body, expireOnly)
-	_ = notify(device, fuse.NOTIFY_INVAL_ENTRY, append(body, at.name+"\x00"...)) // a name that it has forgotten is as good
+	// A name that it has forgotten is as good.
+	_ = notify(device, fuse.NOTIFY_INVAL_ENTRY, append(body, at.name+"\x00"...))
 }
 
-// doubts are nodes that the kernel is to be told of, each once. None is ever dropped: while they are too many, no more are trusted.
+// doubts are nodes that the kernel is to be told of, each once. None is ever dropped: while they
+// are too many, no more are trusted.
 type doubts struct {
 	mu    sync.Mutex
 	nodes map[uint64]place
@@ -236,8 +249,9 @@ func (d *doubts) take() (nodes map[uint64]place) {
 	return nodes
 }
 
-// work tells the kernel, and holds no lock while it does. It tells once more after a second or two: an answer that was on its way makes the kernel believe
-// again, and nothing says when it has arrived.
+// work tells the kernel, and holds no lock while it does. It tells once more after a second or two:
+// an answer that was on its way makes the kernel believe again, and nothing says when it has
+// arrived.
 func (d *doubts) work(ended <-chan struct{}, tell func(uint64, place)) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()

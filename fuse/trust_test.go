@@ -17,8 +17,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// believed returns when the kernel answers stat(2) of a name by itself. On mounts with Brief it does that only with a promise, and then for longer than
-// until waits.
+// believed returns when the kernel answers stat(2) of a name by itself. On mounts with Brief it
+// does that only with a promise, and then for longer than until waits.
 func (m *mortal) believed(name string) {
 	m.Helper()
 	before := -1
@@ -56,33 +56,39 @@ func TestRecalls(t *testing.T) {
 		"written": func(m *mortal, _, file dfs.Path) {
 			f := m.reader("d/f")
 			m.believed("d/f")
-			ok(m.T, c.WriteFile(m.Context(), file, []byte("longer"), client.WithOverwrite()))
+			ok(m.T, c.WriteFile(m.Context(), string(file), []byte("longer"), client.WithOverwrite()))
 			m.until("fstat tells", func() bool { info, err := f.Stat(); return err == nil && info.Size() == 6 })
 		},
 		"opened at once": func(m *mortal, dir, file dfs.Path) {
-			ok(m.T, c.WriteFile(m.Context(), dir.Join("g"), []byte("another")), c.Rename(m.Context(), dir.Join("g"), file))
+			ok(m.T, c.WriteFile(m.Context(), string(dir.Join("g")), []byte("another")),
+				c.Rename(m.Context(), string(dir.Join("g")), string(file)))
 			holds(m.T, m.at("d/f"), "another")
 		},
 		"moved": func(m *mortal, dir, file dfs.Path) {
-			ok(m.T, c.Rename(m.Context(), file, dir.Join("g")))
+			ok(m.T, c.Rename(m.Context(), string(file), string(dir.Join("g"))))
 			m.vanishes("d/f")
 		},
 		"moved here first": func(m *mortal, dir, file dfs.Path) {
-			ok(m.T, unix.Rename(m.at("d/f"), m.at("d/g")), c.Rename(m.Context(), dir.Join("g"), file))
+			ok(m.T, unix.Rename(m.at("d/f"), m.at("d/g")), c.Rename(m.Context(), string(dir.Join("g")), string(file)))
 			m.vanishes("d/g")
 		},
 		"directory moved here first": func(m *mortal, _, _ dfs.Path) {
-			ok(m.T, unix.Rename(m.at("d"), m.at("e")), c.Rename(m.Context(), m.Root.Join("e").Join("f"), m.Root.Join("g")))
+			ok(m.T, unix.Rename(m.at("d"), m.at("e")),
+				c.Rename(m.Context(), string(m.Root.Join("e").Join("f")), string(m.Root.Join("g"))))
 			m.vanishes("e/f")
 		},
 		"directory stays": func(m *mortal, dir, _ dfs.Path) {
 			d := m.reader("d")
-			ok(m.T, c.SetAttr(m.Context(), dir, client.Attributes{Mode: new(uint32(0o700))}))
-			// Not by its path, which would give it its name back. A later recall shows that the kernel was told of this one.
-			m.until("fstat tells", func() bool { info, err := d.Stat(); return err == nil && info.Mode().Perm() == 0o700 })
-			ok(m.T, c.Mkdir(m.Context(), m.Root.Join("later")))
+			ok(m.T, c.SetAttr(m.Context(), string(dir), client.Attributes{Mode: new(uint32(0o700))}))
+			// Not by its path, which would give it its name back. A later recall shows that the
+			// kernel was told of this one.
+			m.until("fstat tells", func() bool {
+				info, err := d.Stat()
+				return err == nil && info.Mode().Perm() == 0o700
+			})
+			ok(m.T, c.Mkdir(m.Context(), string(m.Root.Join("later"))))
 			m.believed("later")
-			ok(m.T, c.Rename(m.Context(), m.Root.Join("later"), m.Root.Join("gone")))
+			ok(m.T, c.Rename(m.Context(), string(m.Root.Join("later")), string(m.Root.Join("gone"))))
 			m.vanishes("later")
 			if at, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", d.Fd())); at != m.at("d") {
 				m.Errorf("who is in it is at %q: %v", at, err)
@@ -90,21 +96,22 @@ func TestRecalls(t *testing.T) {
 		},
 		"promised to the dead": func(m *mortal, dir, file dfs.Path) {
 			m.kill()
-			ok(m.T, c.Rename(m.Context(), file, dir.Join("g")))
+			ok(m.T, c.Rename(m.Context(), string(file), string(dir.Join("g"))))
 			m.vanishes("d/f")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := mountMortal(t, c, keptPlan{Masters: masters, Brief: true})
 			dir := m.Root.Join("d")
-			ok(t, c.WriteFile(t.Context(), dir.Join("f"), []byte("old"), client.WithParents()))
+			ok(t, c.WriteFile(t.Context(), string(dir.Join("f")), []byte("old"), client.WithParents()))
 			m.believed("d/f")
 			test(m, dir, dir.Join("f"))
 		})
 	}
 }
 
-// wire leads to a master, and carries nothing while it is locked. Connections stay open then, as in a real partition.
+// wire leads to a master, and carries nothing while it is locked. Connections stay open then, as in
+// a real partition.
 type wire struct{ sync.RWMutex }
 
 func (w *wire) Write(p []byte) (int, error) {
@@ -132,18 +139,19 @@ func (w *wire) to(t *testing.T, address string) string {
 	return l.Addr().String()
 }
 
-// TestPartitioned: a mount that hears no master opens nothing old, soon tells nothing old either, and is right when it hears one again.
+// TestPartitioned: a mount that hears no master opens nothing old, soon tells nothing old either,
+// and is right when it hears one again.
 func TestPartitioned(t *testing.T) {
 	c, masters := clusterOf(t, 1, 1)
 	var w wire
 	m := mountMortal(t, c[0], keptPlan{Masters: []string{w.to(t, masters[0])}, Brief: true, Timeout: 2 * time.Second})
-	ok(t, m.c.WriteFile(t.Context(), m.Root.Join("f"), []byte("old")))
+	ok(t, m.c.WriteFile(t.Context(), string(m.Root.Join("f")), []byte("old")))
 	holds(t, m.at("f"), "old")
 	m.believed("f")
 	w.Lock()
 	heal := sync.OnceFunc(w.Unlock)
 	defer heal()
-	ok(t, m.c.WriteFile(t.Context(), m.Root.Join("f"), []byte("longer"), client.WithOverwrite()))
+	ok(t, m.c.WriteFile(t.Context(), string(m.Root.Join("f")), []byte("longer"), client.WithOverwrite()))
 	_, err := os.ReadFile(m.at("f"))
 	wantErr(t, "open", err, unix.ETIMEDOUT)
 	_, err = os.Stat(m.at("f"))
@@ -153,11 +161,13 @@ func TestPartitioned(t *testing.T) {
 	holds(t, m.at("f"), "longer")
 }
 
-// TestTrustIsBounded: neither many files nor a kernel that takes no word fill the memory, and no recall is lost over it.
+// TestTrustIsBounded: neither many files nor a kernel that takes no word fill the memory, and no
+// recall is lost over it.
 func TestTrustIsBounded(t *testing.T) {
 	tr, now := &trust{given: make(map[dfs.Path]belief)}, time.Now()
 	fill := func() (given int) {
-		for given <= maxBeliefs && tr.give(dfs.Path(fmt.Sprint("/", given)), belief{node: &node{id: uint64(given)}, since: now}) {
+		for given <= maxBeliefs &&
+			tr.give(dfs.Path(fmt.Sprint("/", given)), belief{node: &node{id: uint64(given)}, since: now}) {
 			given++
 		}
 		return given
@@ -198,7 +208,8 @@ func TestNotBelieved(t *testing.T) {
 	}
 	f.create(t, "plain", 0)
 	answers(t, fuse.OK, f.write(f.create(t, "unsent", 0).Fh, 0, "x"))
-	answers(t, fuse.OK, f.Link(nil, &fuse.LinkIn{InHeader: root, Oldnodeid: f.create(t, "linked", 0).NodeId}, "too", &fuse.EntryOut{}))
+	answers(t, fuse.OK,
+		f.Link(nil, &fuse.LinkIn{InHeader: root, Oldnodeid: f.create(t, "linked", 0).NodeId}, "too", &fuse.EntryOut{}))
 	(&lending{T: t}).until("a file is promised", func() bool { return long("plain") })
 	if long("unsent") || long("linked") {
 		t.Error("a file is believed whose changes may not be told")

@@ -10,8 +10,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestFilesOfOtherWriters: a file whose first version another client is writing cannot be opened yet, and is there at once when that is done;
-// one whose next version is being written is read as it was, to its old end.
+// TestFilesOfOtherWriters: a file whose first version another client is writing cannot be opened
+// yet, and is there at once when that is done; one whose next version is being written is read as
+// it was, to its old end.
 func TestFilesOfOtherWriters(t *testing.T) {
 	c := cluster(t)
 	point := mount(t, c, Options{})
@@ -36,7 +37,8 @@ func TestFilesOfOtherWriters(t *testing.T) {
 	holds(t, point+"/f", "written by a client")
 }
 
-// TestMknod: files can be made without opening them. Pipes, sockets and devices are for mounts: nobody writes to one through the cluster.
+// TestMknod: files can be made without opening them. Pipes, sockets and devices are for mounts:
+// nobody writes to one through the cluster.
 func TestMknod(t *testing.T) {
 	c := cluster(t)
 	point := mount(t, c, Options{})
@@ -47,9 +49,12 @@ func TestMknod(t *testing.T) {
 	if err := syscall.Mknod(point+"/f", syscall.S_IFREG|0o640, 0); !errors.Is(err, syscall.EEXIST) {
 		t.Errorf("made twice: %v", err)
 	}
-	for what, mode := range map[string]uint32{"a pipe": syscall.S_IFIFO, "a socket": syscall.S_IFSOCK, "a device": syscall.S_IFCHR} {
+	for what, mode := range map[string]uint32{
+		"a pipe": syscall.S_IFIFO, "a socket": syscall.S_IFSOCK, "a device": syscall.S_IFCHR,
+	} {
 		ok(t, syscall.Mknod(point+"/"+what, mode|0o600, 259))
-		if _, err := c.Create(t.Context(), dfs.Path("/"+what), client.WithOverwrite(), client.WithWriteType(dfs.WriteMustCache)); !dfs.IsKind(err, dfs.AlreadyExists) {
+		if _, err := c.Create(t.Context(), "/"+what, client.WithOverwrite(),
+			client.WithWriteType(dfs.WriteMustCache)); !dfs.IsKind(err, dfs.AlreadyExists) {
 			t.Errorf("%s, written over: %v", what, err)
 		}
 	}
@@ -62,8 +67,8 @@ func TestMknod(t *testing.T) {
 	}
 }
 
-// TestRemovedByOthers: what another client removes while a program reads it stays readable through that handle, as far as it was read, and its
-// name is free at once.
+// TestRemovedByOthers: what another client removes while a program reads it stays readable through
+// that handle, as far as it was read, and its name is free at once.
 func TestRemovedByOthers(t *testing.T) {
 	c := cluster(t)
 	point := mount(t, c, Options{})

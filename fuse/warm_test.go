@@ -10,14 +10,16 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// testWarm: a file that nobody has changed is looked up, opened and closed again without a question to a master, and without a word to the
-// kernel, which keeps its pages. As soon as another client has changed it the next opening sees that.
+// testWarm: a file that nobody has changed is looked up, opened and closed again without a question
+// to a master, and without a word to the kernel, which keeps its pages. As soon as another client
+// has changed it the next opening sees that.
 func testWarm(t *testing.T, f *fileSystem) {
 	made := f.create(t, "warm", 0)
 	f.write(made.Fh, 0, "old")
 	f.send(made.Fh)
 	f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
-	for s := (&dfs.FileStatus{}); s.Persist != dfs.Persisted || f.c.Stats().StatusesKept == 0; { // the last change of it
+	// The last change of it.
+	for s := (&dfs.FileStatus{}); s.Persist != dfs.Persisted || f.c.Stats().MetadataCacheHits == 0; {
 		var err error
 		if s, err = f.c.Stat(t.Context(), "/warm"); err != nil {
 			t.Fatal(err)
@@ -38,13 +40,13 @@ func testWarm(t *testing.T, f *fileSystem) {
 	}
 	noted := f.c.Stats().AccessesNoted // of other files, perhaps
 	again()
-	asked := f.c.Stats().StatusesAsked
+	asked := f.c.Stats().MetadataCacheMisses
 	for range 10 {
 		if out := again(); out.OpenFlags != fuse.FOPEN_KEEP_CACHE|fuse.FOPEN_NOFLUSH {
 			t.Errorf("it is opened with flags %x", out.OpenFlags)
 		}
 	}
-	if more := f.c.Stats().StatusesAsked - asked; more != 0 {
+	if more := f.c.Stats().MetadataCacheMisses - asked; more != 0 {
 		t.Errorf("ten openings cost %d questions", more)
 	}
 	if more := f.c.Stats().AccessesNoted - noted; more != 1 {

@@ -15,17 +15,18 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// chosen tells whether programs may choose the name. Of those that begin with trusted. the kernel has checked that the superuser asks.
-// It asks for others of its own accord, such as security.capability before every write: there are none.
+// chosen tells whether programs may choose the name. Of those that begin with trusted. the kernel
+// has checked that the superuser asks. It asks for others of its own accord, such as
+// security.capability before every write: there are none.
 //
-// For the others, lists of access rights without Options.ACL above all, programs take the refusal for "not on this file system" and go on
-// by the modes.
+// For the others, lists of access rights without Options.ACL above all, programs take the refusal
+// for "not on this file system" and go on by the modes.
 func chosen(name string) bool {
 	return strings.HasPrefix(name, "user.") || strings.HasPrefix(name, "trusted.")
 }
 
-// A file that was removed while it was open has no attributes any more. A local disk would still have them; nothing was
-// found that asks.
+// A file that was removed while it was open has no attributes any more. A local disk would still
+// have them; nothing was found that asks.
 //
 // nodePath returns Stale if another file has taken the path, because the kernel checked the
 // permissions of the original file.
@@ -38,13 +39,14 @@ func (f *fileSystem) nodePath(header *fuse.InHeader) (dfs.Path, error) {
 	if err != nil || n.id == rootNode {
 		return path, err
 	}
-	if s, err := f.as(header.Caller).Stat(context.Background(), path); err == nil && !f.tree.is(n, s.ID) {
+	if s, err := f.as(header.Caller).Stat(context.Background(), string(path)); err == nil && !f.tree.is(n, s.ID) {
 		return "", dfs.Errorf(dfs.Stale, "find", string(path), "another client has replaced it")
 	}
 	return path, nil
 }
 
-// attrStatus is statusOf for a request about one attribute, which may be missing while its file is there.
+// attrStatus is statusOf for a request about one attribute, which may be missing while its file is
+// there.
 func (f *fileSystem) attrStatus(err error) fuse.Status {
 	if dfs.IsKind(err, dfs.NotFound) {
 		return fuse.ENOATTR
@@ -53,7 +55,9 @@ func (f *fileSystem) attrStatus(err error) fuse.Status {
 }
 
 // GetXAttr reads an attribute, or tells its size when there is no room for it.
-func (f *fileSystem) GetXAttr(_ <-chan struct{}, header *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
+func (f *fileSystem) GetXAttr(
+	_ <-chan struct{}, header *fuse.InHeader, name string, dest []byte,
+) (uint32, fuse.Status) {
 	if ours := f.aclName(name); ours != "" {
 		return f.getACL(header, ours, dest)
 	}
@@ -64,7 +68,7 @@ func (f *fileSystem) GetXAttr(_ <-chan struct{}, header *fuse.InHeader, name str
 	if err != nil {
 		return 0, f.attrStatus(err)
 	}
-	value, err := f.as(header.Caller).Xattr(context.Background(), path, spelled(name))
+	value, err := f.as(header.Caller).Xattr(context.Background(), string(path), spelled(name))
 	if err != nil {
 		return 0, f.attrStatus(err)
 	}
@@ -85,7 +89,7 @@ func (f *fileSystem) ListXAttr(_ <-chan struct{}, header *fuse.InHeader, dest []
 	if err != nil {
 		return 0, f.statusOf(err)
 	}
-	s, err := f.as(header.Caller).Stat(context.Background(), path)
+	s, err := f.as(header.Caller).Stat(context.Background(), string(path))
 	if err != nil {
 		return 0, f.statusOf(err)
 	}
@@ -105,8 +109,9 @@ func (f *fileSystem) ListXAttr(_ <-chan struct{}, header *fuse.InHeader, dest []
 
 // SetXAttr sets an attribute.
 //
-// The value is copied: its buffer belongs to the next request when this returns, and one that was given up may still be
-// on its way. The time of change moves also when the cluster refuses, which makes somebody look once too often.
+// The value is copied: its buffer belongs to the next request when this returns, and one that was
+// given up may still be on its way. The time of change moves also when the cluster refuses, which
+// makes somebody look once too often.
 func (f *fileSystem) SetXAttr(_ <-chan struct{}, input *fuse.SetXAttrIn, name string, value []byte) fuse.Status {
 	if ours := f.aclName(name); ours != "" {
 		return f.statusOf(f.setACL(&input.InHeader, ours, value))
@@ -123,10 +128,11 @@ func (f *fileSystem) SetXAttr(_ <-chan struct{}, input *fuse.SetXAttrIn, name st
 	}
 	path, err := f.nodePath(&input.InHeader)
 	if err == nil {
-		err = f.as(input.Caller).SetXattr(context.Background(), path, spelled(name), slices.Clone(value), mode)
+		err = f.as(input.Caller).SetXattr(context.Background(), string(path), spelled(name), slices.Clone(value), mode)
 	}
 	if resent(&input.InHeader) && dfs.IsKind(err, dfs.AlreadyExists) {
-		if there, failed := f.as(input.Caller).Xattr(context.Background(), path, spelled(name)); failed == nil && slices.Equal(there, value) {
+		if there, failed := f.as(input.Caller).Xattr(context.Background(), string(path),
+			spelled(name)); failed == nil && slices.Equal(there, value) {
 			err = nil
 		}
 	}
@@ -138,7 +144,8 @@ func (f *fileSystem) SetXAttr(_ <-chan struct{}, input *fuse.SetXAttrIn, name st
 func (f *fileSystem) RemoveXAttr(_ <-chan struct{}, header *fuse.InHeader, name string) fuse.Status {
 	path, err := f.nodePath(header)
 	if err == nil {
-		err = f.as(header.Caller).RemoveXattr(context.Background(), path, cmp.Or(f.aclName(name), spelled(name)))
+		err = f.as(header.Caller).RemoveXattr(context.Background(), string(path),
+			cmp.Or(f.aclName(name), spelled(name)))
 		if resent(header) && dfs.IsKind(err, dfs.NotFound) {
 			err = nil
 		}

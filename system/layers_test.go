@@ -33,7 +33,7 @@ var layers = [][]string{
 	{"system/master/replication"},
 	{"system/master/ops"},
 	{"system/client", "system/worker/dataserver"},
-	{"system/client/admin"},
+	{"system/client/admin", "system/client/filelock", "system/client/fuseclient", "system/client/jobclient"},
 	{"system/master", "system/worker", "system/job/executor"},
 	{"system/gateway", "fuse"},
 	{"system/node"},

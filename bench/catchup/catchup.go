@@ -231,7 +231,7 @@ func (r *run) caller(ctx context.Context, dir dfs.Path) error {
 			path = dfs.Path(fmt.Sprintf("%s/%d", dir, i))
 		}
 		start := time.Now()
-		if err := cl.Mkdir(context.WithoutCancel(ctx), path); err != nil {
+		if err := cl.Mkdir(context.WithoutCancel(ctx), string(path)); err != nil {
 			return fmt.Errorf("operation failed although a majority is up: %w", err)
 		}
 		r.samples.add(start, time.Since(start))

@@ -213,17 +213,17 @@ func (f *fleet) prepare() error {
 	}
 	defer c.Close()
 	for _, dir := range []dfs.Path{"/shared", "/own"} {
-		if err := c.Mkdir(f.ctx, dir); err != nil {
+		if err := c.Mkdir(f.ctx, string(dir)); err != nil {
 			return err
 		}
 	}
 	for i := range f.cfg.Clients/clientsPerDir + 1 {
-		if err := c.Mkdir(f.ctx, dfs.Path(fmt.Sprintf("/own/%03d", i))); err != nil {
+		if err := c.Mkdir(f.ctx, fmt.Sprintf("/own/%03d", i)); err != nil {
 			return err
 		}
 	}
 	return forEach(f.files(), 16, func(i int) error {
-		return c.WriteFile(f.ctx, filePath(i), content(i), client.WithWriteType(dfs.WriteMustCache))
+		return c.WriteFile(f.ctx, string(filePath(i)), content(i), client.WithWriteType(dfs.WriteMustCache))
 	})
 }
 
@@ -263,8 +263,8 @@ func (f *fleet) createClients() error {
 	for i := range f.cfg.Clients {
 		c, err := f.c.Client(func(cfg *client.Config) {
 			cfg.Host, cfg.Name, cfg.Timeout = f.shared.host(i), fmt.Sprintf("client %d", i), opTimeout
-			if cfg.KeepStatuses = i < f.cfg.CachingClients; f.carriers != nil {
-				cfg.Carrier = f.carriers[i%len(f.carriers)]
+			if cfg.MetadataCache = i < f.cfg.CachingClients; f.carriers != nil {
+				cfg.SharedTransport = f.carriers[i%len(f.carriers)]
 			}
 		})
 		if err != nil {
@@ -410,7 +410,7 @@ func (m *member) do(operation func(context.Context) error, ctx context.Context) 
 
 // arrive opens the session and creates the client's file.
 func (m *member) arrive(ctx context.Context) error {
-	return m.c.WriteFile(ctx, m.path, nil, client.WithWriteType(dfs.WriteMustCache), client.WithMode(m.mode))
+	return m.c.WriteFile(ctx, string(m.path), nil, client.WithWriteType(dfs.WriteMustCache), client.WithMode(m.mode))
 }
 
 // operation performs the next step of a cycle: change the own file's mode, stat it, and read two
@@ -421,16 +421,16 @@ func (m *member) operation(ctx context.Context) error {
 	switch m.step % 4 {
 	case 0:
 		m.mode = 0o600 | uint32(m.step+m.number)%0o100
-		return m.c.SetAttr(ctx, m.path, client.Attributes{Mode: &m.mode})
+		return m.c.SetAttr(ctx, string(m.path), client.Attributes{Mode: &m.mode})
 	case 1:
-		s, err := m.c.Stat(ctx, m.path)
+		s, err := m.c.Stat(ctx, string(m.path))
 		if err == nil && (s.Path != m.path || s.Mode&0o777 != m.mode) {
 			err = fmt.Errorf("%s has mode %o, not %o: %+v", m.path, s.Mode, m.mode, s)
 		}
 		return err
 	}
 	i := (m.number*7919 + m.step*31) % m.files
-	got, err := m.c.ReadFile(ctx, filePath(i))
+	got, err := m.c.ReadFile(ctx, string(filePath(i)))
 	if err == nil && !bytes.Equal(got, content(i)) {
 		err = fmt.Errorf("%s: %d wrong bytes", filePath(i), len(got))
 	}

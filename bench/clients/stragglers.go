@@ -32,7 +32,8 @@ const (
 // cache lease that a mutation must wait for.
 func (f *fleet) runWithStragglers() (Phase, error) {
 	long := bytes.Repeat(content(0), longBytes/fileBytes)
-	if err := f.all[0].c.WriteFile(f.ctx, longPath, long, client.WithWriteType(dfs.WriteMustCache)); err != nil {
+	if err := f.all[0].c.WriteFile(f.ctx, string(longPath), long,
+		client.WithWriteType(dfs.WriteMustCache)); err != nil {
 		return Phase{}, err
 	}
 	ctx, stop := context.WithCancel(f.ctx)
@@ -63,13 +64,13 @@ func (f *fleet) runWithStragglers() (Phase, error) {
 // straggler creates a client that holds every kind of server resource: a session, a cache lease on
 // a file that a member will change, an unfinished write and an unfinished read.
 func (f *fleet) straggler(ctx context.Context, h host.Host, i int) (*client.Client, *client.File, error) {
-	c, err := f.c.Client(func(cfg *client.Config) { cfg.Host, cfg.Timeout, cfg.KeepStatuses = h, opTimeout, true })
+	c, err := f.c.Client(func(cfg *client.Config) { cfg.Host, cfg.Timeout, cfg.MetadataCache = h, opTimeout, true })
 	if err != nil {
 		return nil, nil, err
 	}
 	file, err := startPartialIO(ctx, c, dfs.Path(fmt.Sprintf("/unfinished%d", i)))
 	if err == nil {
-		_, err = c.Stat(ctx, f.all[i%len(f.all)].path)
+		_, err = c.Stat(ctx, string(f.all[i%len(f.all)].path))
 	}
 	if err != nil {
 		_ = c.Close()
@@ -80,11 +81,11 @@ func (f *fleet) straggler(ctx context.Context, h host.Host, i int) (*client.Clie
 
 // startPartialIO starts a write and a read, and leaves both unfinished until ctx is done.
 func startPartialIO(ctx context.Context, c *client.Client, path dfs.Path) (*client.File, error) {
-	file, err := c.Open(ctx, longPath)
+	file, err := c.Open(ctx, string(longPath))
 	if err != nil {
 		return nil, err
 	}
-	w, err := c.Create(ctx, path, client.WithWriteType(dfs.WriteMustCache))
+	w, err := c.Create(ctx, string(path), client.WithWriteType(dfs.WriteMustCache))
 	if err == nil {
 		_, err = w.Write(make([]byte, dfs.PageSizeBytes))
 	}

@@ -89,10 +89,10 @@ func TestReadSlowly(t *testing.T) {
 	ended, end := context.WithCancel(t.Context())
 	end()
 	for _, data := range [][]byte{content(1), content(0)[:9], nil} {
-		if err := c.WriteFile(t.Context(), longPath, data); err != nil {
+		if err := c.WriteFile(t.Context(), string(longPath), data); err != nil {
 			t.Fatal(err)
 		}
-		f, err := c.Open(t.Context(), longPath)
+		f, err := c.Open(t.Context(), string(longPath))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -43,6 +43,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/testcluster"
 )
@@ -156,7 +157,7 @@ func (l *load) run(ctx context.Context) error {
 	}
 	defer l.client.Close()
 	for _, t := range types {
-		if err := l.client.Mkdir(ctx, dfs.Path("/"+t.String())); err != nil {
+		if err := l.client.Mkdir(ctx, "/"+t.String()); err != nil {
 			return err
 		}
 	}
@@ -267,7 +268,7 @@ func (l *load) write(ctx context.Context, id int) {
 		t := types[rng.IntN(len(types))]
 		p := dfs.Path(fmt.Sprintf("/%s/%d-%06d", t, id, i))
 		data := content(p, rng.IntN(200_000))
-		if err := l.client.WriteFile(ctx, p, data, client.WithWriteType(t),
+		if err := l.client.WriteFile(ctx, string(p), data, client.WithWriteType(t),
 			client.WithDurableReplicas(copies)); err != nil {
 			l.failed.Add(1)
 			continue
@@ -275,14 +276,14 @@ func (l *load) write(ctx context.Context, id int) {
 		switch rng.IntN(10) {
 		case 0:
 			q := p + moved
-			if err := l.client.Rename(ctx, p, q); err != nil {
+			if err := l.client.Rename(ctx, string(p), string(q)); err != nil {
 				l.failed.Add(1)
 				continue
 			}
 			l.rememberRemoved(p)
 			p = q
 		case 1:
-			if err := l.client.Remove(ctx, p, client.RemoveOptions{}); err != nil {
+			if err := l.client.Remove(ctx, string(p), client.RemoveOptions{}); err != nil {
 				l.failed.Add(1)
 			} else {
 				l.rememberRemoved(p)
@@ -354,7 +355,7 @@ func (l *load) waitPersisted(ctx context.Context, from int) (int, error) {
 			continue
 		}
 		for {
-			s, err := l.client.Stat(ctx, p)
+			s, err := l.client.Stat(ctx, string(p))
 			if err == nil && s.Persist == dfs.Persisted {
 				break
 			}
@@ -388,7 +389,7 @@ func (l *load) readBack(ctx context.Context, id int) {
 		p := l.order[rng.IntN(len(l.order))]
 		want := l.files[p]
 		l.mu.Unlock()
-		got, err := l.client.ReadFile(ctx, p)
+		got, err := l.client.ReadFile(ctx, string(p))
 		switch {
 		case dfs.IsKind(err, dfs.NotFound):
 			l.addViolation("%s was acknowledged and is gone: %w", p, err)
@@ -416,14 +417,14 @@ func difference(got, want []byte) string {
 // describeFile returns the cluster's view of a file for a violation report. Errors are included in
 // the text.
 func (l *load) describeFile(ctx context.Context, p dfs.Path) string {
-	s, err := l.client.Stat(ctx, p)
+	s, err := l.client.Stat(ctx, string(p))
 	if err != nil {
 		return err.Error()
 	}
-	locations, err := l.client.Locate(ctx, p)
+	locations, err := l.client.Locate(ctx, string(p))
 	text := fmt.Sprintf("inode %d version %d, %d bytes, %v, located at %v, %v",
 		s.ID, s.Version, s.Length, s.Persist, locations, err)
-	workers, err := l.client.Workers(ctx)
+	workers, err := admin.For(l.client).Workers(ctx)
 	if err != nil {
 		return text + ", " + err.Error()
 	}
@@ -462,7 +463,7 @@ func (l *load) compare(ctx context.Context) error {
 		l.addViolation("nothing was acknowledged: %d operations failed, so nothing was checked", l.failed.Load())
 	}
 	for _, p := range l.order {
-		got, err := l.client.ReadFile(ctx, p)
+		got, err := l.client.ReadFile(ctx, string(p))
 		if err != nil {
 			l.addViolation("%s was acknowledged and cannot be read: %w; %s", p, err, l.describeFile(ctx, p))
 		} else if digestOf(got) != l.files[p] {

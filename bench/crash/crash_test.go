@@ -69,7 +69,7 @@ func TestVerifyDetectsViolations(t *testing.T) {
 	}
 	defer l.client.Close()
 	for p, data := range map[dfs.Path]string{"/right": "same", "/changed": "new"} {
-		if err := l.client.WriteFile(ctx, p, []byte(data)); err != nil {
+		if err := l.client.WriteFile(ctx, string(p), []byte(data)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -22,7 +22,7 @@ func newEmbeddedLoad(t *testing.T) (l *load, under string) {
 	c, under := nodetest.Embedded(t)
 	l = &load{cfg: Config{Seed: 1, Out: io.Discard}, client: c, files: map[dfs.Path]digest{}, report: &Report{}}
 	for _, wt := range types {
-		if err := c.Mkdir(t.Context(), dfs.Path("/"+wt.String())); err != nil {
+		if err := c.Mkdir(t.Context(), "/"+wt.String()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -76,7 +76,7 @@ func TestLoadOnAHealthyCluster(t *testing.T) {
 		t.Errorf("files by type %v, %d moved", kept, moved)
 	}
 	for _, wt := range types {
-		for s, err := range l.client.List(t.Context(), dfs.Path("/"+wt.String())) {
+		for s, err := range l.client.List(t.Context(), "/"+wt.String()) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -96,18 +96,18 @@ func TestReadersDetectViolations(t *testing.T) {
 		want   string
 	}{
 		"gone": {func(p dfs.Path) error {
-			return l.client.Remove(t.Context(), p, client.RemoveOptions{})
+			return l.client.Remove(t.Context(), string(p), client.RemoveOptions{})
 		}, "acknowledged and is gone"},
 		"changed": {func(p dfs.Path) error {
-			return l.client.WriteFile(t.Context(), p, append(content(p, 12)[:11], '?'), client.WithOverwrite())
+			return l.client.WriteFile(t.Context(), string(p), append(content(p, 12)[:11], '?'), client.WithOverwrite())
 		}, "wrong bytes: first at 11 of 12"},
 		"short": {func(p dfs.Path) error {
-			return l.client.WriteFile(t.Context(), p, content(p, 12)[:3], client.WithOverwrite())
+			return l.client.WriteFile(t.Context(), string(p), content(p, 12)[:3], client.WithOverwrite())
 		}, "3 bytes, want 12"},
 	} {
 		l := &load{cfg: l.cfg, client: l.client, files: map[dfs.Path]digest{}, report: &Report{}}
 		p := dfs.Path("/" + strings.ReplaceAll(name, " ", "-"))
-		if err := l.client.WriteFile(t.Context(), p, content(p, 12)[:12]); err != nil {
+		if err := l.client.WriteFile(t.Context(), string(p), content(p, 12)[:12]); err != nil {
 			t.Fatal(err)
 		}
 		l.remember(p, content(p, 12)[:12])
@@ -140,7 +140,7 @@ func TestCompareDetectsViolations(t *testing.T) {
 		if i >= 5 {
 			data = []byte("something else")
 		}
-		if err := l.client.WriteFile(t.Context(), p, data); err != nil {
+		if err := l.client.WriteFile(t.Context(), string(p), data); err != nil {
 			t.Fatal(err)
 		}
 		l.remember(p, []byte("acknowledged"))

@@ -141,7 +141,7 @@ func (b *bench) measure(name string, run int, work func() (ops, size int64, err 
 // round reads this round's source files cold and warm, and then measures writes.
 func (b *bench) round(run int) error {
 	root := dfs.Path(fmt.Sprintf("/round%d", run))
-	if _, err := b.client.LoadMetadata(b.ctx, root, true); err != nil {
+	if _, err := b.client.LoadMetadata(b.ctx, string(root), true); err != nil {
 		return err
 	}
 	large := func() (int64, int64, error) { return b.readLarge(root + "/large") }
@@ -162,7 +162,7 @@ func (b *bench) round(run int) error {
 
 // readLarge reads and verifies the large file.
 func (b *bench) readLarge(p dfs.Path) (int64, int64, error) {
-	f, err := b.client.Open(b.ctx, p)
+	f, err := b.client.Open(b.ctx, string(p))
 	if err != nil {
 		return 0, 0, err
 	}
@@ -217,7 +217,7 @@ func (b *bench) parallel(n int, fn func(i int) error) error {
 // readSmall opens, reads and closes each small file, as a data loader does.
 func (b *bench) readSmall(dir dfs.Path) (int64, int64, error) {
 	err := b.parallel(b.files, func(i int) error {
-		got, err := b.client.ReadFile(b.ctx, dir.Join(fmt.Sprintf("%05d", i)))
+		got, err := b.client.ReadFile(b.ctx, string(dir.Join(fmt.Sprintf("%05d", i))))
 		if err == nil && !bytes.Equal(got, b.bytes.small) {
 			err = fmt.Errorf("file %d differs from the original", i)
 		}
@@ -233,11 +233,11 @@ func (b *bench) writes(run int) error {
 		dfs.WriteMustCache, dfs.WriteCacheThrough, dfs.WriteThrough, dfs.WriteAsyncThrough,
 	} {
 		dir := dfs.Path(fmt.Sprintf("/%s-%d", t, run))
-		if err := b.client.Mkdir(b.ctx, dir); err != nil {
+		if err := b.client.Mkdir(b.ctx, string(dir)); err != nil {
 			return err
 		}
 		err := b.measure("write 64 MiB "+t.String(), run, func() (int64, int64, error) {
-			return 1, int64(b.written), b.client.WriteFile(b.ctx, dir+"/large", b.bytes.large[:b.written],
+			return 1, int64(b.written), b.client.WriteFile(b.ctx, string(dir+"/large"), b.bytes.large[:b.written],
 				client.WithWriteType(t))
 		})
 		if err != nil {
@@ -246,14 +246,14 @@ func (b *bench) writes(run int) error {
 		err = b.measure("write 100 KiB files "+t.String()+", 8 threads", run, func() (int64, int64, error) {
 			n := b.files / 4
 			return int64(n), int64(n) * int64(b.small), b.parallel(n, func(i int) error {
-				return b.client.WriteFile(b.ctx, dir.Join(fmt.Sprintf("%05d", i)), b.bytes.small,
+				return b.client.WriteFile(b.ctx, string(dir.Join(fmt.Sprintf("%05d", i))), b.bytes.small,
 					client.WithWriteType(t))
 			})
 		})
 		if err != nil {
 			return err
 		}
-		if err := b.client.Remove(b.ctx, dir, client.RemoveOptions{Recursive: true}); err != nil {
+		if err := b.client.Remove(b.ctx, string(dir), client.RemoveOptions{Recursive: true}); err != nil {
 			return err
 		}
 	}

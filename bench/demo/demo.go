@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/testcluster"
 )
@@ -233,8 +234,8 @@ const mountPoint = dfs.Path("/data")
 
 // mount adds the source as a read-only under-store mount, with metadata sync disabled.
 func (d *demo) mount() error {
-	return d.client.Mount(d.ctx,
-		client.Mount{Path: mountPoint, URI: d.cfg.Source, ReadOnly: true, Shared: true, SyncInterval: -1})
+	return admin.For(d.client).Mount(d.ctx,
+		admin.Mount{Path: mountPoint, URI: d.cfg.Source, ReadOnly: true, Shared: true, SyncInterval: -1})
 }
 
 // list walks the under-store mount and compares names and sizes with the source. It ignores files
@@ -242,7 +243,8 @@ func (d *demo) mount() error {
 func (d *demo) list() error {
 	start := time.Now()
 	sizes := map[string]int64{}
-	err := d.client.WalkDir(d.ctx, mountPoint, func(p dfs.Path, s *dfs.FileStatus, err error) error {
+	err := d.client.WalkDir(d.ctx, string(mountPoint), func(visited string, s *dfs.FileStatus, err error) error {
+		p := dfs.Path(visited)
 		if err == nil && !s.IsDir() {
 			sizes[mountPoint.Relative(p)] = s.Length
 		}
@@ -269,7 +271,7 @@ func (d *demo) read() (time.Duration, error) {
 		if err != nil {
 			return nil, err
 		}
-		return d.client.Open(d.ctx, p)
+		return d.client.Open(d.ctx, string(p))
 	}, func(f *file, checksum [sha256.Size]byte, n int64) error {
 		if checksum != f.checksum || n != f.size {
 			return fmt.Errorf("%s: the bytes differ from the original (%d of %d bytes)", f.rel, n, f.size)

@@ -64,7 +64,7 @@ func (d *demo) write(stop *atomic.Bool) ([]written, error) {
 		w := written{
 			path: dfs.Path(fmt.Sprintf("/demo/%06d", i)), data: fmt.Appendf(nil, "record %d of the failover demo\n", i),
 		}
-		if err := d.client.WriteFile(d.ctx, w.path, w.data); err != nil {
+		if err := d.client.WriteFile(d.ctx, string(w.path), w.data); err != nil {
 			return acked, err
 		}
 		w.at = time.Now()
@@ -84,7 +84,7 @@ func (d *demo) verifyFailover(acked []written, killed time.Time) error {
 		if i > 0 && w.at.After(killed) {
 			d.report.FailoverGap = max(d.report.FailoverGap, w.at.Sub(acked[i-1].at))
 		}
-		got, err := d.client.ReadFile(d.ctx, w.path)
+		got, err := d.client.ReadFile(d.ctx, string(w.path))
 		if err != nil || !bytes.Equal(got, w.data) {
 			return fmt.Errorf("failover: %s was acknowledged and now reads %q, %v", w.path, got, err)
 		}

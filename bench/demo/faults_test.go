@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/node/testcluster"
@@ -89,11 +90,11 @@ func (d *demo) mountAndList(t *testing.T) error {
 		return err
 	}
 	t.Cleanup(func() {
-		if err := d.client.Unmount(context.Background(), mountPoint); err != nil {
+		if err := admin.For(d.client).Unmount(context.Background(), mountPoint); err != nil {
 			t.Error(err)
 		}
 	})
-	if err := d.client.WriteFile(d.ctx, mountPoint+"/harm", []byte("x")); !dfs.IsKind(err, dfs.ReadOnly) {
+	if err := d.client.WriteFile(d.ctx, string(mountPoint+"/harm"), []byte("x")); !dfs.IsKind(err, dfs.ReadOnly) {
 		t.Errorf("a write into the source: %v", err)
 	}
 	return d.list()
@@ -221,7 +222,7 @@ func TestFailoverGap(t *testing.T) {
 		var acked []written
 		for _, ms := range tt.acked {
 			w := written{path: dfs.Path(fmt.Sprintf("/%d", ms)), data: []byte("x"), at: at(ms)}
-			if err := c.WriteFile(t.Context(), w.path, w.data, client.WithOverwrite()); err != nil {
+			if err := c.WriteFile(t.Context(), string(w.path), w.data, client.WithOverwrite()); err != nil {
 				t.Fatal(err)
 			}
 			acked = append(acked, w)

@@ -155,7 +155,7 @@ func TestVerify(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	w := &writer{dir: "/writer", client: c}
-	if err := c.Mkdir(ctx, w.dir); err != nil {
+	if err := c.Mkdir(ctx, string(w.dir)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 2*kinds - 1 {

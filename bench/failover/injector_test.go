@@ -100,31 +100,33 @@ func TestCheckDetectsEachViolation(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	remove := func(p dfs.Path) { t.Helper(); must(c.Remove(ctx, p, client.RemoveOptions{})) }
+	remove := func(p dfs.Path) { t.Helper(); must(c.Remove(ctx, string(p), client.RemoveOptions{})) }
 	for name, fault := range map[string]struct {
 		corrupt func(w *writer)
 		at      int
 		wantErr string
 	}{
-		"nothing":             {func(*writer) {}, -1, ""},
-		"the old name exists": {func(w *writer) { must(c.WriteFile(ctx, w.path(0), []byte("x"))) }, 0, "still exists"},
+		"nothing": {func(*writer) {}, -1, ""},
+		"the old name exists": {func(w *writer) {
+			must(c.WriteFile(ctx, string(w.path(0)), []byte("x")))
+		}, 0, "still exists"},
 		"wrong content": {func(w *writer) {
 			remove(w.path(1))
-			must(c.WriteFile(ctx, w.path(1), content(w.path(5))))
+			must(c.WriteFile(ctx, string(w.path(1)), content(w.path(5))))
 		}, 1, "wrong content"},
 		"wrong directory mode": {func(w *writer) {
 			mode := uint32(0o700)
-			must(c.SetAttr(ctx, w.path(2), client.Attributes{Mode: &mode}))
+			must(c.SetAttr(ctx, string(w.path(2)), client.Attributes{Mode: &mode}))
 		}, 2, "mode 700"},
 		"a directory is a file": {func(w *writer) {
 			remove(w.path(2))
-			must(c.WriteFile(ctx, w.path(2), nil))
+			must(c.WriteFile(ctx, string(w.path(2)), nil))
 		}, 2, "mode"},
 		"the new name is gone":  {func(w *writer) { remove(w.path(3)) }, 3, ""},
 		"the last file is gone": {func(w *writer) { remove(w.path(4)) }, 4, ""},
 	} {
 		w := &writer{dir: dfs.Path("/" + strings.ReplaceAll(name, " ", "-")), client: c}
-		must(c.Mkdir(ctx, w.dir))
+		must(c.Mkdir(ctx, string(w.dir)))
 		for i := range 6 {
 			must(w.step(ctx, i))
 		}

@@ -47,7 +47,7 @@ func startLoad(ctx context.Context, c *testcluster.Cluster, n int) (*load, error
 		}
 		w := &writer{dir: dfs.Path(fmt.Sprintf("/writer-%d", i)), client: cl}
 		l.writers = append(l.writers, w)
-		if err := cl.Mkdir(ctx, w.dir); err != nil {
+		if err := cl.Mkdir(ctx, string(w.dir)); err != nil {
 			return nil, errors.Join(err, l.close())
 		}
 	}
@@ -81,13 +81,13 @@ func (w *writer) step(ctx context.Context, i int) error {
 	p := w.path(i)
 	switch i % kinds {
 	case 0:
-		return w.client.WriteFile(ctx, p, content(p), client.WithWriteType(dfs.WriteMustCache))
+		return w.client.WriteFile(ctx, string(p), content(p), client.WithWriteType(dfs.WriteMustCache))
 	case 1:
-		return w.client.WriteFile(ctx, p, content(p))
+		return w.client.WriteFile(ctx, string(p), content(p))
 	case 2:
-		return w.client.Mkdir(ctx, p, client.WithMode(directoryMode))
+		return w.client.Mkdir(ctx, string(p), client.WithMode(directoryMode))
 	}
-	return w.client.RenameNoReplace(ctx, w.path(i-3), p)
+	return w.client.Rename(ctx, string(w.path(i-3)), string(p), client.WithNoReplace())
 }
 
 const directoryMode = 0o750
@@ -102,7 +102,7 @@ func (w *writer) check(ctx context.Context, i, n int) error {
 	p := w.path(i)
 	switch {
 	case i%kinds == 2:
-		s, err := w.client.Stat(ctx, p)
+		s, err := w.client.Stat(ctx, string(p))
 		if err == nil && (!s.IsDir() || s.Mode != directoryMode) {
 			err = fmt.Errorf("want a directory with the original mode, found mode %o", s.Mode)
 		}
@@ -110,7 +110,7 @@ func (w *writer) check(ctx context.Context, i, n int) error {
 	case i%kinds == 3:
 		return w.checkContent(ctx, p, content(w.path(i-3)))
 	case i%kinds == 0 && i+3 < n:
-		exists, err := w.client.Exists(ctx, p)
+		exists, err := w.client.Exists(ctx, string(p))
 		if err == nil && exists {
 			err = errors.New("the file was renamed but still exists")
 		}
@@ -121,7 +121,7 @@ func (w *writer) check(ctx context.Context, i, n int) error {
 
 // checkContent verifies a file's contents.
 func (w *writer) checkContent(ctx context.Context, p dfs.Path, want []byte) error {
-	got, err := w.client.ReadFile(ctx, p)
+	got, err := w.client.ReadFile(ctx, string(p))
 	if err == nil && !bytes.Equal(got, want) {
 		err = fmt.Errorf("wrong content: %.60q", got)
 	}

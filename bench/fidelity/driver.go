@@ -77,7 +77,7 @@ func (d *driver) run(ctx context.Context, callers int, j job) (slice, error) {
 func (d *driver) dir(ctx context.Context) (dfs.Path, error) {
 	d.dirs++
 	p := dfs.Path(fmt.Sprintf("/fidelity-%d", d.dirs))
-	return p, d.c.Mkdir(ctx, p, client.WithWriteType(dfs.WriteMustCache))
+	return p, d.c.Mkdir(ctx, string(p), client.WithWriteType(dfs.WriteMustCache))
 }
 
 // prepare sets up a workload. The returned function prepares the job for one slice, which is not
@@ -126,7 +126,7 @@ func (d *driver) lookups(ctx context.Context, w Workload) (func(context.Context)
 		// The stride of 31 is coprime to the file count, so it visits every file in a scattered
 		// order.
 		p := name(dir, i*31%files)
-		s, err := d.c.Stat(ctx, p)
+		s, err := d.c.Stat(ctx, string(p))
 		if err == nil && s.Path != p {
 			err = fmt.Errorf("stat of %s returned %s", p, s.Path)
 		}
@@ -141,7 +141,7 @@ func (d *driver) lookups(ctx context.Context, w Workload) (func(context.Context)
 // list lists a directory and verifies the number of entries.
 func (d *driver) list(ctx context.Context, dir dfs.Path, want int) error {
 	n := 0
-	for _, err := range d.c.List(ctx, dir) {
+	for _, err := range d.c.List(ctx, string(dir)) {
 		if err != nil {
 			return err
 		}
@@ -159,15 +159,15 @@ func name(dir dfs.Path, i int) dfs.Path { return dir.Join(fmt.Sprintf("sample-%0
 func (d *driver) mutate(ctx context.Context, w Workload, dir dfs.Path, i int, data []byte) error {
 	switch w.Op {
 	case opMkdir:
-		return d.c.Mkdir(ctx, name(dir, i), client.WithWriteType(dfs.WriteMustCache))
+		return d.c.Mkdir(ctx, string(name(dir, i)), client.WithWriteType(dfs.WriteMustCache))
 	case opCreate:
-		f, err := d.c.Create(ctx, name(dir, i), client.WithWriteType(dfs.WriteMustCache))
+		f, err := d.c.Create(ctx, string(name(dir, i)), client.WithWriteType(dfs.WriteMustCache))
 		if err != nil {
 			return err
 		}
 		return f.Close()
 	}
-	return d.c.WriteFile(ctx, name(dir, i), data, client.WithWriteType(w.Type))
+	return d.c.WriteFile(ctx, string(name(dir, i)), data, client.WithWriteType(w.Type))
 }
 
 // load writes files to a new directory in the under store and loads only their metadata, so that
@@ -178,7 +178,7 @@ func (d *driver) load(ctx context.Context, files, size int) (func(int) dfs.Path,
 	if err := d.writeSource(dir, files, size); err != nil {
 		return nil, err
 	}
-	_, err := d.c.LoadMetadata(ctx, dfs.Path("/"+dir), true)
+	_, err := d.c.LoadMetadata(ctx, "/"+dir, true)
 	return func(i int) dfs.Path { return dfs.Path("/" + dir).Join(sourceName(i)) }, err
 }
 
@@ -224,7 +224,7 @@ var buffers = sync.Pool{New: func() any { b := make([]byte, 0); return &b }}
 // read opens a file, reads it in one call and closes it, as a data loader does. The client verifies
 // the checksums.
 func (d *driver) read(ctx context.Context, p dfs.Path, size int) error {
-	f, err := d.c.Open(ctx, p)
+	f, err := d.c.Open(ctx, string(p))
 	if err != nil {
 		return err
 	}

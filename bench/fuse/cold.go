@@ -132,7 +132,7 @@ func (b *bench) free(ctx context.Context) error {
 			return true, nil
 		}
 		if polls++; polls%10 == 1 {
-			_, err = b.client.Free(ctx, dfs.Root, true, false)
+			_, err = b.client.Free(ctx, "/", true, false)
 		}
 		return false, err
 	}), "wait for the worker to free its cache in", dir)
@@ -165,7 +165,7 @@ func (b *bench) listings(ctx context.Context, servers []server) error {
 			return os.WriteFile(filepath.Join(b.under, "huge", name(i)), nil, 0o644)
 		}),
 		partitioned(b.cfg.Entries, callers, func(i int) error {
-			_, err := b.client.CreateEmpty(ctx, dfs.Path("/ours/"+name(i)), client.WithWriteType(dfs.WriteMustCache))
+			_, err := b.client.CreateEmpty(ctx, "/ours/"+name(i), client.WithWriteType(dfs.WriteMustCache))
 			return err
 		}),
 	); err != nil {

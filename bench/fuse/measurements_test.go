@@ -63,7 +63,7 @@ func checkFurtherRows(t *testing.T, rec *record.Recorder, files int64) {
 func TestDrain(t *testing.T) {
 	c, under := nodetest.Embedded(t)
 	for i := range 5 {
-		if _, err := c.CreateEmpty(t.Context(), dfs.Path("/"+name(i))); err != nil {
+		if _, err := c.CreateEmpty(t.Context(), "/"+name(i)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -174,7 +174,7 @@ func TestLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, path := range []string{"/large", "/small/" + name(0), "/small/" + name(1)} {
-		_, err := c.ReadFile(t.Context(), dfs.Path(path))
+		_, err := c.ReadFile(t.Context(), path)
 		if s := c.Stats(); err != nil || s.BytesFromCache != s.BytesRead {
 			t.Errorf("%s: %+v, %v", path, s, err)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -138,7 +139,7 @@ func (b *bench) drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, backgroundTimeout)
 	defer cancel()
 	return dfs.Wrap(poll(ctx, func() (bool, error) {
-		for _, err := range b.client.PersistStatus(ctx, dfs.Root) {
+		for _, err := range admin.For(b.client).PersistStatus(ctx, dfs.Root) {
 			return false, err
 		}
 		return true, nil

@@ -25,7 +25,7 @@ import (
 
 	"github.com/forebay/forebay/bench/record"
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/node/testcluster"
@@ -186,7 +186,7 @@ func (b *loadBench) byForebay(ctx context.Context, run int) error {
 		return err
 	}
 	defer cl.Close()
-	if err := cl.Mount(ctx, client.Mount{
+	if err := admin.For(cl).Mount(ctx, admin.Mount{
 		Path: "/" + bucket, URI: "s3://" + bucket, Options: server.Options(), SyncInterval: -1,
 	}); err != nil {
 		return err
@@ -206,7 +206,7 @@ func (b *loadBench) byForebay(ctx context.Context, run int) error {
 	}
 	stop()
 	return b.each(func(s Set, i int) error {
-		f, err := cl.Open(ctx, dfs.Path("/"+bucket+"/"+s.name(i)))
+		f, err := cl.Open(ctx, "/"+bucket+"/"+s.name(i))
 		if err != nil {
 			return err
 		}
@@ -258,11 +258,11 @@ func (b *loadBench) capacity() int64 {
 // load submits a load job for one set and polls until it finishes, which limits the timing's
 // precision to pollInterval. It verifies that the job counted every file and byte.
 func (b *loadBench) load(ctx context.Context, cl *client.Client, s Set) error {
-	j, err := cl.SubmitJob(ctx, &proto.JobSpec{Kind: job.Load, Paths: []string{"/" + bucket + "/" + s.Name}})
+	j, err := admin.For(cl).SubmitJob(ctx, &proto.JobSpec{Kind: job.Load, Paths: []string{"/" + bucket + "/" + s.Name}})
 	for err == nil && j.Finished == 0 {
 		time.Sleep(pollInterval)
 		if err = ctx.Err(); err == nil {
-			j, err = cl.Job(ctx, j.Id)
+			j, err = admin.For(cl).Job(ctx, j.Id)
 		}
 	}
 	if err != nil {

@@ -25,7 +25,7 @@ func (b *bench) local(readers int) (int64, error) {
 // pages reads every step-th page, starting at first. The client verifies checksums, so this
 // compares only the start of each page; a full comparison would cost as much as the read.
 func (b *bench) pages(first, step int64) error {
-	f, err := b.localClient.Open(b.ctx, path)
+	f, err := b.localClient.Open(b.ctx, string(path))
 	if err != nil {
 		return err
 	}

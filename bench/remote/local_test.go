@@ -16,7 +16,8 @@ func TestLocalCounts(t *testing.T) {
 	cluster, _ := nodetest.Cluster(t)
 	for streams, want := range map[bool]int64{false: size, true: 0} {
 		c, err := client.New(client.Config{
-			Host: host.NewReal(), Masters: cluster.Masters(), Identity: dfs.Identity{User: "root"}, NotLocal: streams,
+			Host: host.NewReal(), Masters: cluster.Masters(), Identity: dfs.Identity{User: "root"},
+			DisableShortCircuit: streams,
 		})
 		if err != nil {
 			t.Fatal(err)

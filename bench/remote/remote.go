@@ -257,11 +257,11 @@ func Run(ctx context.Context, cfg Config) error {
 func (b *bench) write() error {
 	rng := rand.NewChaCha8([32]byte{3})
 	_, _ = rng.Read(b.content) // cannot fail
-	if err := b.client.WriteFile(b.ctx, path, b.content, client.WithWriteType(dfs.WriteMustCache)); err != nil {
+	if err := b.client.WriteFile(b.ctx, string(path), b.content, client.WithWriteType(dfs.WriteMustCache)); err != nil {
 		return err
 	}
 	var err error
-	b.status, err = b.client.Stat(b.ctx, path)
+	b.status, err = b.client.Stat(b.ctx, string(path))
 	return err
 }
 
@@ -306,13 +306,13 @@ func (b *bench) run() error {
 		}
 	}
 	b.cfg.Rec.Note("the Go client used at most %d MiB for readahead, with a limit of %d",
-		b.client.Stats().MostReadBufferBytes>>20, client.DefaultReadBufferBytes>>20)
+		b.client.Stats().PeakReadBufferBytes>>20, client.DefaultReadBufferBytes>>20)
 	return b.check()
 }
 
 // check reads the file once more, untimed, and compares every byte.
 func (b *bench) check() error {
-	got, err := b.client.ReadFile(b.ctx, path)
+	got, err := b.client.ReadFile(b.ctx, string(path))
 	if err == nil && !bytes.Equal(got, b.content) {
 		err = errors.New("remote: the data that was read differs from what was written")
 	}
@@ -348,7 +348,7 @@ func (b *bench) stream(address string, checksums bool) (n int64, err error) {
 
 // whole reads the file through the Go client, as an application does.
 func (b *bench) whole() (int64, error) {
-	f, err := b.client.Open(b.ctx, path)
+	f, err := b.client.Open(b.ctx, string(path))
 	if err != nil {
 		return 0, err
 	}

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/bench/record"
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
@@ -164,8 +164,8 @@ func (r *run) start(ctx context.Context, dir string) (stop func(), err error) {
 		return stop, err
 	}
 	defer cl.Close()
-	if err := cl.Mount(ready,
-		client.Mount{
+	if err := admin.For(cl).Mount(ready,
+		admin.Mount{
 			Path: "/data", URI: "s3://data", ReadOnly: true, Options: store.Options(), SyncInterval: time.Minute,
 		}); err != nil {
 		return stop, err

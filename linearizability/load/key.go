@@ -23,7 +23,7 @@ func (w *worker) keyOp(ctx context.Context, s *subject) {
 	switch n := w.roll(); {
 	case n < readPercent:
 		w.do(ctx, s, &history.Op{Kind: history.Get}, func(ctx context.Context) (string, error) {
-			all, err := w.c.Xattrs(ctx, s.dir)
+			all, err := w.c.Xattrs(ctx, string(s.dir))
 			return attributes(all), err
 		})
 	case n < 53:
@@ -36,7 +36,7 @@ func (w *worker) keyOp(ctx context.Context, s *subject) {
 		w.set(ctx, s, &history.Op{Path: register, Value: value, Only: history.OnlyOld}, client.XattrReplace)
 	default:
 		w.do(ctx, s, &history.Op{Kind: history.Unset, Path: register}, func(ctx context.Context) (string, error) {
-			return "", w.c.RemoveXattr(ctx, s.dir, register)
+			return "", w.c.RemoveXattr(ctx, string(s.dir), register)
 		})
 	}
 }
@@ -45,7 +45,7 @@ func (w *worker) keyOp(ctx context.Context, s *subject) {
 func (w *worker) set(ctx context.Context, s *subject, o *history.Op, mode client.XattrMode) {
 	o.Kind = history.Set
 	w.do(ctx, s, o, func(ctx context.Context) (string, error) {
-		return "", w.c.SetXattr(ctx, s.dir, o.Path, []byte(o.Value), mode)
+		return "", w.c.SetXattr(ctx, string(s.dir), o.Path, []byte(o.Value), mode)
 	})
 }
 

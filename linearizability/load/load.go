@@ -181,7 +181,7 @@ func Run(ctx context.Context, cfg Config) error {
 // run performs operations until ctx is done. If no subject can be created it retries; group.subject
 // provides the delay.
 func (w *worker) run(ctx context.Context) {
-	ctx = client.NotingPosition(ctx, &w.position)
+	ctx = client.WithJournalPosition(ctx, &w.position)
 	for ctx.Err() == nil {
 		s := w.subject(ctx, w.c)
 		if s == nil {
@@ -218,7 +218,7 @@ func (g *group) subject(ctx context.Context, c *client.Client) *subject {
 	s.dir = dfs.Root.Join(s.name)
 	ctx, cancel := g.cfg.Host.WithTimeout(ctx, defaultDeadline)
 	defer cancel()
-	if err := c.Mkdir(ctx, s.dir, client.WithWriteType(dfs.WriteMustCache)); err != nil {
+	if err := c.Mkdir(ctx, string(s.dir), client.WithWriteType(dfs.WriteMustCache)); err != nil {
 		g.sleep(ctx, retryDelay)
 		return nil
 	}
@@ -240,7 +240,7 @@ func (w *worker) connect(first int) error {
 		_ = w.c.Close() // no operation is in flight
 	}
 	if w.behavior == followerReading {
-		c = c.Reading(client.Followers)
+		c = c.WithConsistency(client.Followers)
 	}
 	w.c = c
 	return nil

@@ -142,7 +142,7 @@ func TestSubjectLimits(t *testing.T) {
 		if s == nil || g.subject(t.Context(), c) != s {
 			t.Fatalf("%v: subject was replaced before it was exhausted", s)
 		}
-		if info, err := c.Stat(t.Context(), s.dir); err != nil || !info.IsDir() {
+		if info, err := c.Stat(t.Context(), string(s.dir)); err != nil || !info.IsDir() {
 			t.Errorf("%s: %v", s.dir, err)
 		}
 		names = append(names, s.name)

@@ -42,7 +42,7 @@ func (w *worker) treeOp(ctx context.Context, s *subject) {
 	case n < 64:
 		o.Kind = history.Mkdir
 		w.do(ctx, s, o, func(ctx context.Context) (string, error) {
-			return "", w.c.Mkdir(ctx, p, client.WithWriteType(dfs.WriteMustCache))
+			return "", w.c.Mkdir(ctx, string(p), client.WithWriteType(dfs.WriteMustCache))
 		})
 	case n < 75:
 		w.create(ctx, s, o)
@@ -53,7 +53,7 @@ func (w *worker) treeOp(ctx context.Context, s *subject) {
 	default:
 		o.Kind, o.Mode = history.Chmod, uint32(0o400+w.rng.IntN(0o400))
 		w.do(ctx, s, o, func(ctx context.Context) (string, error) {
-			return "", w.c.SetAttr(ctx, p, client.Attributes{Mode: &o.Mode})
+			return "", w.c.SetAttr(ctx, string(p), client.Attributes{Mode: &o.Mode})
 		})
 	}
 }
@@ -62,7 +62,7 @@ func (w *worker) treeOp(ctx context.Context, s *subject) {
 func (w *worker) stat(ctx context.Context, s *subject, o *history.Op) {
 	o.Kind = history.Stat
 	w.do(ctx, s, o, func(ctx context.Context) (string, error) {
-		found, err := w.c.Stat(ctx, s.at(o.Path))
+		found, err := w.c.Stat(ctx, string(s.at(o.Path)))
 		if err != nil {
 			return "", err
 		}
@@ -79,7 +79,7 @@ func (w *worker) list(ctx context.Context, s *subject, o *history.Op) {
 	}
 	w.do(ctx, s, o, func(ctx context.Context) (string, error) {
 		var all []string
-		for e, err := range w.c.List(ctx, s.at(o.Path)) {
+		for e, err := range w.c.List(ctx, string(s.at(o.Path))) {
 			if err != nil {
 				return "", err
 			}
@@ -96,15 +96,15 @@ func entry(s *dfs.FileStatus) string {
 
 // rename renames between random paths, including onto the source, below it, and over existing
 // entries. Most renames fail, and the errors are checked like any other result. A quarter use
-// RenameNoReplace.
+// WithNoReplace.
 func (w *worker) rename(ctx context.Context, s *subject, o *history.Op) {
 	o.Kind, o.To = history.Rename, w.path()
-	rename := w.c.Rename
+	var opts []client.Option
 	if w.rng.IntN(4) == 0 {
-		o.Only, rename = history.OnlyNew, w.c.RenameNoReplace
+		o.Only, opts = history.OnlyNew, append(opts, client.WithNoReplace())
 	}
 	w.do(ctx, s, o, func(ctx context.Context) (string, error) {
-		return "", rename(ctx, s.at(o.Path), s.at(o.To))
+		return "", w.c.Rename(ctx, string(s.at(o.Path)), string(s.at(o.To)), opts...)
 	})
 }
 
@@ -117,7 +117,7 @@ func (w *worker) remove(ctx context.Context, s *subject, o *history.Op) {
 		o.Only = history.OnlyEmpty
 	}
 	w.do(ctx, s, o, func(ctx context.Context) (string, error) {
-		return "", w.c.Remove(ctx, s.at(o.Path), client.RemoveOptions{Recursive: recursive})
+		return "", w.c.Remove(ctx, string(s.at(o.Path)), client.RemoveOptions{Recursive: recursive})
 	})
 }
 
@@ -131,7 +131,7 @@ func (w *worker) create(ctx context.Context, s *subject, o *history.Op) {
 	o.Kind, o.Token = history.Create, w.seq<<12|w.id+1
 	var file *client.Writer
 	w.timed(ctx, s, o, func(ctx context.Context) (_ string, err error) {
-		file, err = w.c.Create(ctx, s.at(o.Path), client.WithWriteType(dfs.WriteMustCache))
+		file, err = w.c.Create(ctx, string(s.at(o.Path)), client.WithWriteType(dfs.WriteMustCache))
 		return "", err
 	})
 	if o.Result != history.OK {

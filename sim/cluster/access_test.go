@@ -8,7 +8,7 @@ import (
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -33,10 +33,10 @@ func TestUnreadFilesMove(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.step("mount", func(ctx context.Context) error {
-		return b.client.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI})
+		return admin.For(b.client).Mount(ctx, admin.Mount{Path: "/cold", URI: storeURI})
 	})
 	b.step("add policy", func(ctx context.Context) error {
-		_, err := b.client.PutPolicy(ctx, &proto.Policy{
+		_, err := admin.For(b.client).PutPolicy(ctx, &proto.Policy{
 			Name: "unread", Pattern: "/data", UnreadNs: int64(3 * 24 * time.Hour), MoveTo: "/cold/archive",
 		}, "")
 		return err
@@ -45,7 +45,7 @@ func TestUnreadFilesMove(t *testing.T) {
 		b.jumpToDay(today)
 		b.step("read every other file", func(ctx context.Context) error {
 			for i := 0; i < files; i += 2 {
-				if _, err := b.client.ReadFile(ctx, dfs.Path("/"+set.Path(i))); err != nil {
+				if _, err := b.client.ReadFile(ctx, "/"+set.Path(i)); err != nil {
 					return err
 				}
 			}
@@ -61,7 +61,7 @@ func TestUnreadFilesMove(t *testing.T) {
 		}
 		var id uint64
 		b.step("run policies", func(ctx context.Context) error {
-			all, err := b.client.RunPolicies(ctx)
+			all, err := admin.For(b.client).RunPolicies(ctx)
 			id = all.GetJob()
 			return err
 		})
@@ -70,7 +70,7 @@ func TestUnreadFilesMove(t *testing.T) {
 		}
 		b.step("look", func(ctx context.Context) error {
 			for i := range files {
-				s, err := b.client.Stat(ctx, dfs.Path("/"+set.Path(i)), client.WithAccess())
+				s, err := b.client.Stat(ctx, "/"+set.Path(i), client.WithAccess())
 				if err != nil {
 					return err
 				}

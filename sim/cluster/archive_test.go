@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -27,20 +28,21 @@ func TestArchiveWhileRead(t *testing.T) {
 	}
 	same := func(ctx context.Context, c *client.Client, i int) error {
 		p := dfs.Path("/" + set.Path(i))
-		got, err := c.ReadFile(ctx, p)
+		got, err := c.ReadFile(ctx, string(p))
 		if err == nil && !bytes.Equal(got, set.Content(i).Bytes(int(set.Size))) {
 			err = dfs.Errorf(dfs.Corrupted, "compare", string(p), "read %d bytes with the wrong content", len(got))
 		}
 		return err
 	}
 	b.step("mount", func(ctx context.Context) error {
-		return b.client.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI})
+		return admin.For(b.client).Mount(ctx, admin.Mount{Path: "/cold", URI: storeURI})
 	})
 	if err := b.c.Store.SetFaults(store.Faults{Errors: 0.1}); err != nil {
 		t.Fatal(err)
 	}
 	b.step("add policy", func(ctx context.Context) error {
-		_, err := b.client.PutPolicy(ctx, &proto.Policy{Name: "old", Pattern: "/data", MoveTo: "/cold/archive"}, "")
+		_, err := admin.For(b.client).PutPolicy(ctx,
+			&proto.Policy{Name: "old", Pattern: "/data", MoveTo: "/cold/archive"}, "")
 		return err
 	})
 	reads, stop := 0, false
@@ -75,7 +77,7 @@ func TestArchiveWhileRead(t *testing.T) {
 		moved = 0
 		b.step("count", func(ctx context.Context) error {
 			for i := range files {
-				s, err := b.client.Stat(ctx, dfs.Path("/"+set.Path(i)))
+				s, err := b.client.Stat(ctx, "/"+set.Path(i))
 				if err != nil {
 					return err
 				}
@@ -105,7 +107,8 @@ func TestArchiveWhileRead(t *testing.T) {
 		return nil
 	})
 	b.step("check for duplicate copies", func(ctx context.Context) error {
-		return b.client.WalkDir(ctx, "/cold/archive", func(p dfs.Path, _ *dfs.FileStatus, err error) error {
+		return b.client.WalkDir(ctx, "/cold/archive", func(visited string, _ *dfs.FileStatus, err error) error {
+			p := dfs.Path(visited)
 			if strings.Contains(p.Name(), "~") {
 				t.Errorf("found duplicate %s", p)
 			}
@@ -124,15 +127,15 @@ func TestReadContinuesAfterArchive(t *testing.T) {
 	content := bytes.Repeat([]byte("0123456789abcdef"), 3<<16) // 3 MiB
 	files := map[dfs.Path]*client.File{"/data/kept": nil, "/data/changed": nil}
 	b.step("start reading", func(ctx context.Context) error {
-		if err := b.client.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI}); err != nil {
+		if err := admin.For(b.client).Mount(ctx, admin.Mount{Path: "/cold", URI: storeURI}); err != nil {
 			return err
 		}
 		for p := range files {
-			if err := b.client.WriteFile(ctx, p, content, client.WithParents(),
+			if err := b.client.WriteFile(ctx, string(p), content, client.WithParents(),
 				client.WithWriteType(dfs.WriteThrough)); err != nil {
 				return err
 			}
-			f, err := b.client.Open(context.Background(), p)
+			f, err := b.client.Open(context.Background(), string(p))
 			if err != nil {
 				return err
 			}
@@ -141,7 +144,8 @@ func TestReadContinuesAfterArchive(t *testing.T) {
 				return err
 			}
 		}
-		_, err := b.client.PutPolicy(ctx, &proto.Policy{Name: "old", Pattern: "/data", MoveTo: "/cold/archive"}, "")
+		_, err := admin.For(b.client).PutPolicy(ctx,
+			&proto.Policy{Name: "old", Pattern: "/data", MoveTo: "/cold/archive"}, "")
 		return err
 	})
 	b.advance(20 * time.Second)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
@@ -53,11 +54,12 @@ func TestBalance(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if _, _, err := b.client.As(dfs.Identity{User: "ann"}).Balance(ctx, s, 0, nil); !dfs.IsKind(err,
+			if _, _, err := jobclient.For(b.client.As(dfs.Identity{User: "ann"})).Balance(ctx, s, 0,
+				nil); !dfs.IsKind(err,
 				dfs.PermissionDenied) {
 				t.Errorf("Balance without write permission = %v, want PermissionDenied", err)
 			}
-			if _, settled, _ := b.client.Balance(ctx, s, 0, nil); settled {
+			if _, settled, _ := jobclient.For(b.client).Balance(ctx, s, 0, nil); settled {
 				t.Error("Balance reported completion during the outage")
 			}
 			return nil
@@ -149,7 +151,7 @@ func (b *testCluster) startBalance() (id uint64) {
 func (b *testCluster) wantContent(p dfs.Path, want []byte) {
 	b.t.Helper()
 	b.step("read", func(ctx context.Context) error {
-		got, err := b.client.ReadFile(ctx, p)
+		got, err := b.client.ReadFile(ctx, string(p))
 		if err == nil && !bytes.Equal(got, want) {
 			return fmt.Errorf("%s has %d bytes that differ from the %d written", p, len(got), len(want))
 		}
@@ -231,7 +233,8 @@ func TestBalanceStaleStatus(t *testing.T) {
 			return err
 		}
 		s.Length = 0
-		if n, settled, err := b.client.Balance(ctx, s, 0, nil); n != 0 || settled || !dfs.IsKind(err, dfs.Stale) {
+		if n, settled, err := jobclient.For(b.client).Balance(ctx, s, 0, nil); n != 0 || settled ||
+			!dfs.IsKind(err, dfs.Stale) {
 			t.Errorf("%d bytes, settled %v, %v", n, settled, err)
 		}
 		return nil

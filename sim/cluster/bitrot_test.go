@@ -52,7 +52,7 @@ func (r *bitRotCluster) writeAll(prefix string, n int, as dfs.WriteType) {
 			for at := range data {
 				data[at] = byte(at>>8) ^ byte(at) ^ byte(i*31)
 			}
-			if err := r.client.WriteFile(ctx, p, data, client.WithWriteType(as)); err != nil {
+			if err := r.client.WriteFile(ctx, string(p), data, client.WithWriteType(as)); err != nil {
 				return fmt.Errorf("%s: %w", p, err)
 			}
 			r.paths, r.types[p], r.want[p] = append(r.paths, p), as, data
@@ -85,7 +85,7 @@ func (r *bitRotCluster) readAll() {
 		for _, p := range r.paths {
 			want := r.want[p]
 			if r.rng.IntN(2) == 0 {
-				got, err := r.client.ReadFile(ctx, p)
+				got, err := r.client.ReadFile(ctx, string(p))
 				if err := r.check(p, got, want, err); err != nil {
 					return err
 				}
@@ -100,7 +100,7 @@ func (r *bitRotCluster) readAll() {
 }
 
 func (r *bitRotCluster) readRange(ctx context.Context, p dfs.Path, want []byte) error {
-	f, err := r.client.Open(ctx, p)
+	f, err := r.client.Open(ctx, string(p))
 	if err != nil {
 		return r.check(p, nil, want, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/store/content"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
@@ -47,7 +48,7 @@ func (b *testCluster) runCheckJob(
 func (b *testCluster) submitJob(spec *proto.JobSpec) (id uint64) {
 	b.t.Helper()
 	b.step("submit", func(ctx context.Context) error {
-		j, err := b.client.SubmitJob(ctx, spec)
+		j, err := admin.For(b.client).SubmitJob(ctx, spec)
 		id = j.GetId()
 		return err
 	})
@@ -79,7 +80,7 @@ func TestCheckJob(t *testing.T) {
 
 	lost, gone, changed := jobData.Path(3), jobData.Path(4), jobData.Path(900)
 	b.step("free", func(ctx context.Context) error {
-		_, err := b.client.Free(ctx, dfs.Path("/"+gone), false, false)
+		_, err := b.client.Free(ctx, "/"+gone, false, false)
 		return err
 	})
 	b.advance(2 * time.Second)
@@ -104,10 +105,10 @@ func TestCheckJob(t *testing.T) {
 		"/"+lost+": the under store does not have it, and [worker-",
 		"repaired: /data/0000/", "repaired: /data/0001/new", "repaired: /"+changed, "repaired: /data/newdir")
 	b.step("read the last copy, and remove it", func(ctx context.Context) error {
-		if got, err := b.client.ReadFile(ctx, dfs.Path("/"+lost)); err != nil || len(got) != 1000 {
+		if got, err := b.client.ReadFile(ctx, "/"+lost); err != nil || len(got) != 1000 {
 			t.Errorf("the last copy has %d bytes, %v", len(got), err)
 		}
-		return b.client.Remove(ctx, dfs.Path("/"+lost), client.RemoveOptions{})
+		return b.client.Remove(ctx, "/"+lost, client.RemoveOptions{})
 	})
 	b.runCheckJob(&proto.JobSpec{Repair: true, Data: true}, proto.JobState_JOB_DONE, all-1, 0, 0)
 	b.step("read the unpersisted file", func(ctx context.Context) error {
@@ -131,15 +132,15 @@ func TestCheckConcurrentChanges(t *testing.T) {
 			for i := 0; !stop; i++ {
 				p := name(writer*10 + i%10)
 				how := []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough}[i%3]
-				if err := b.client.WriteFile(ctx, p, data(i % 200)[:1000+i], client.WithWriteType(how),
+				if err := b.client.WriteFile(ctx, string(p), data(i % 200)[:1000+i], client.WithWriteType(how),
 					client.WithOverwrite()); err != nil {
 					t.Errorf("%s: %v", p, err)
 				}
 				if i%4 == 3 {
-					_ = b.client.Rename(ctx, p, p+"x")
+					_ = b.client.Rename(ctx, string(p), string(p+"x"))
 				}
 				if i%5 == 4 {
-					_ = b.client.Remove(ctx, p+"x", client.RemoveOptions{})
+					_ = b.client.Remove(ctx, string(p+"x"), client.RemoveOptions{})
 				}
 				changes++
 			}

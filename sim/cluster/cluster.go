@@ -38,6 +38,7 @@ import (
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job/executor"
@@ -278,7 +279,7 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 		OpenUFS:    func(context.Context, *proto.Mount) (ufs.Store, error) { return c.openStore(n), nil },
 		Inventory:  c.inventory(i),
 		ReadRemote: node.ReadRemote(peers),
-		Pin:        peers.ClusterPin(),
+		Pin:        fuseclient.For(peers).ClusterPin(),
 	})
 	if err != nil {
 		return err

@@ -31,11 +31,11 @@ func TestProductionCodeRuns(t *testing.T) {
 			for i := range 20 {
 				p := dfs.Path(fmt.Sprintf("/f%d", i))
 				data := bytes.Repeat([]byte{byte(i)}, 100_000)
-				if err := cl.WriteFile(ctx, p, data); err != nil {
+				if err := cl.WriteFile(ctx, string(p), data); err != nil {
 					t.Errorf("write %s at %v: %v", p, w.Sched.Elapsed(), err)
 					return
 				}
-				if got, err := cl.ReadFile(ctx, p); err != nil || !bytes.Equal(got, data) {
+				if got, err := cl.ReadFile(ctx, string(p)); err != nil || !bytes.Equal(got, data) {
 					t.Errorf("read %s: %d bytes, %v", p, len(got), err)
 					return
 				}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -23,7 +24,7 @@ func (b *testCluster) waitForDecommission(
 	b.t.Helper()
 	for range 120 {
 		b.step("get decommission status", func(ctx context.Context) error {
-			all, err := b.client.Decommission(ctx)
+			all, err := admin.For(b.client).Decommission(ctx)
 			for _, w := range all {
 				if w.Id == id {
 					last = w
@@ -43,7 +44,7 @@ func (b *testCluster) waitForDecommission(
 func (b *testCluster) decommission(workers ...string) {
 	b.t.Helper()
 	b.step("decommission", func(ctx context.Context) error {
-		_, err := b.client.Decommission(ctx, workers...)
+		_, err := admin.For(b.client).Decommission(ctx, workers...)
 		return err
 	})
 }
@@ -53,7 +54,7 @@ func (b *testCluster) writeUnpersisted(from, to int) {
 	b.t.Helper()
 	b.step("write", func(ctx context.Context) error {
 		for i := from; i < to; i++ {
-			if err := b.client.WriteFile(ctx, name(i), data(i), client.WithWriteType(dfs.WriteAsyncThrough),
+			if err := b.client.WriteFile(ctx, string(name(i)), data(i), client.WithWriteType(dfs.WriteAsyncThrough),
 				client.WithDurableReplicas(int32(1+i%2))); err != nil {
 				return err
 			}
@@ -133,9 +134,9 @@ func TestDecommissionTooFewWorkers(t *testing.T) {
 	}
 	b.advance(10 * time.Second)
 	for i := range 40 { // single-replica files must move even though the others are blocked
-		blocks := []client.BlockLocation(nil)
+		blocks := []dfs.BlockLocation(nil)
 		b.step("locate", func(ctx context.Context) (err error) {
-			blocks, err = b.client.Locate(ctx, name(i))
+			blocks, err = b.client.Locate(ctx, string(name(i)))
 			return err
 		})
 		if len(blocks) != 1 || !slices.Contains(blocks[0].Workers, dfs.WorkerID(other)) {
@@ -146,12 +147,12 @@ func TestDecommissionTooFewWorkers(t *testing.T) {
 	b.advance(15 * time.Second)
 	b.read(40) // both workers are decommissioning
 	b.step("recommission one", func(ctx context.Context) error {
-		_, err := b.client.Recommission(ctx, other)
+		_, err := admin.For(b.client).Recommission(ctx, other)
 		return err
 	})
 	b.step("remove", func(ctx context.Context) error {
 		for i := 1; i < 40; i += 2 {
-			if err := b.client.Remove(ctx, name(i), client.RemoveOptions{}); err != nil {
+			if err := b.client.Remove(ctx, string(name(i)), client.RemoveOptions{}); err != nil {
 				return err
 			}
 		}
@@ -159,7 +160,7 @@ func TestDecommissionTooFewWorkers(t *testing.T) {
 	})
 	b.waitForDecommission(id, canStop)
 	b.step("recommission both", func(ctx context.Context) error {
-		left, err := b.client.Recommission(ctx, id)
+		left, err := admin.For(b.client).Recommission(ctx, id)
 		if len(left) != 0 {
 			t.Errorf("%v are still decommissioning", left)
 		}
@@ -177,7 +178,7 @@ func TestDecommissionNoFreeSpace(t *testing.T) {
 	b.step("fill the workers", func(ctx context.Context) error {
 		for ; ; written++ {
 			bounded, cancel := b.n.WithTimeout(ctx, 3*time.Second)
-			err := b.client.WriteFile(bounded, name(written), bytes.Repeat(data(written), 20),
+			err := b.client.WriteFile(bounded, string(name(written)), bytes.Repeat(data(written), 20),
 				client.WithWriteType(dfs.WriteMustCache))
 			cancel()
 			if err != nil && written < 10 {
@@ -197,7 +198,7 @@ func TestDecommissionNoFreeSpace(t *testing.T) {
 	}
 	b.step("free space", func(ctx context.Context) error {
 		for i := range written / 2 {
-			if err := b.client.Remove(ctx, name(i), client.RemoveOptions{}); err != nil {
+			if err := b.client.Remove(ctx, string(name(i)), client.RemoveOptions{}); err != nil {
 				return err
 			}
 		}
@@ -208,7 +209,8 @@ func TestDecommissionNoFreeSpace(t *testing.T) {
 	b.c.Workers[0].Wipe()
 	b.step("read", func(ctx context.Context) error {
 		for i := written / 2; i < written; i++ {
-			if got, err := b.client.ReadFile(ctx, name(i)); err != nil || !bytes.Equal(got, bytes.Repeat(data(i), 20)) {
+			if got, err := b.client.ReadFile(ctx, string(name(i))); err != nil ||
+				!bytes.Equal(got, bytes.Repeat(data(i), 20)) {
 				return fmt.Errorf("%s: %d bytes, %w", name(i), len(got), err)
 			}
 		}
@@ -223,7 +225,7 @@ func TestDecommissionLargeFiles(t *testing.T) {
 	b := newTestCluster(t, 21, Config{Masters: 1, Workers: 3, Jobs: true})
 	whole := func(i int) []byte { return bytes.Repeat(data(i), 50+i*3) } // 2 to 6 MB
 	write := func(ctx context.Context, p dfs.Path, i int) error {
-		return b.client.WriteFile(ctx, p, whole(i), client.WithWriteType(dfs.WriteMustCache),
+		return b.client.WriteFile(ctx, string(p), whole(i), client.WithWriteType(dfs.WriteMustCache),
 			client.WithBlockSize(1<<20), client.WithOverwrite())
 	}
 	b.step("write", func(ctx context.Context) error {
@@ -242,9 +244,9 @@ func TestDecommissionLargeFiles(t *testing.T) {
 			err, p := error(nil), name(i)
 			switch i % 4 {
 			case 0:
-				err = b.client.Remove(ctx, p, client.RemoveOptions{})
+				err = b.client.Remove(ctx, string(p), client.RemoveOptions{})
 			case 1:
-				err = b.client.Rename(ctx, p, p+"-moved")
+				err = b.client.Rename(ctx, string(p), string(p+"-moved"))
 				want[p+"-moved"] = i
 			case 2:
 				err = write(ctx, p, i+1)
@@ -266,7 +268,7 @@ func TestDecommissionLargeFiles(t *testing.T) {
 	b.c.Workers[2].Wipe()
 	b.step("read", func(ctx context.Context) error {
 		for p, i := range want {
-			if got, err := b.client.ReadFile(ctx, p); err != nil || !bytes.Equal(got, whole(i)) {
+			if got, err := b.client.ReadFile(ctx, string(p)); err != nil || !bytes.Equal(got, whole(i)) {
 				return fmt.Errorf("%s: %d bytes of %d, %w", p, len(got), len(whole(i)), err)
 			}
 		}

@@ -73,7 +73,7 @@ func (b *testCluster) write(from, to int) {
 	b.t.Helper()
 	b.step("write", func(ctx context.Context) error {
 		for i := from; i < to; i++ {
-			if err := b.client.WriteFile(ctx, name(i), data(i)); err != nil {
+			if err := b.client.WriteFile(ctx, string(name(i)), data(i)); err != nil {
 				return fmt.Errorf("%s: %w", name(i), err)
 			}
 		}
@@ -86,7 +86,7 @@ func (b *testCluster) read(to int) {
 	b.t.Helper()
 	b.step("read", func(ctx context.Context) error {
 		for i := range to {
-			if got, err := b.client.ReadFile(ctx, name(i)); err != nil || !bytes.Equal(got, data(i)) {
+			if got, err := b.client.ReadFile(ctx, string(name(i))); err != nil || !bytes.Equal(got, data(i)) {
 				return fmt.Errorf("%s: %d bytes, %w", name(i), len(got), err)
 			}
 		}
@@ -175,7 +175,7 @@ func TestAllWorkersDie(t *testing.T) {
 	b.step("read without workers", func(ctx context.Context) error {
 		short, cancel := b.n.WithTimeout(ctx, 20*time.Second)
 		defer cancel()
-		if got, err := b.client.ReadFile(short, name(0)); err == nil && !bytes.Equal(got, data(0)) {
+		if got, err := b.client.ReadFile(short, string(name(0))); err == nil && !bytes.Equal(got, data(0)) {
 			return fmt.Errorf("%d wrong bytes", len(got))
 		}
 		return nil

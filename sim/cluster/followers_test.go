@@ -25,13 +25,13 @@ func (b *testCluster) followerReads() (n int) {
 // chmodAndStat changes a file's mode n times and checks that a follower read sees each change.
 func (b *testCluster) chmodAndStat(n uint32) {
 	b.t.Helper()
-	reader := b.client.Reading(client.Followers)
+	reader := b.client.WithConsistency(client.Followers)
 	b.step("chmod and stat", func(ctx context.Context) error {
 		for mode := range n {
-			if err := b.client.SetAttr(ctx, name(0), client.Attributes{Mode: &mode}); err != nil {
+			if err := b.client.SetAttr(ctx, string(name(0)), client.Attributes{Mode: &mode}); err != nil {
 				return err
 			}
-			if s, err := reader.Stat(ctx, name(0)); err != nil || s.Mode != mode {
+			if s, err := reader.Stat(ctx, string(name(0))); err != nil || s.Mode != mode {
 				return fmt.Errorf("after mode %o was acknowledged: %+v, %v", mode, s, err)
 			}
 		}
@@ -80,12 +80,13 @@ func TestFollowerReads(t *testing.T) {
 func TestLeaderOnlyReads(t *testing.T) {
 	b := newTestCluster(t, 1, Config{Masters: 3, Workers: 1})
 	b.write(0, 1)
-	reader := b.client.Reading(client.Followers)
+	reader := b.client.WithConsistency(client.Followers)
 	b.step("ask", func(ctx context.Context) error {
-		if s, err := reader.Stat(ctx, name(0), client.WithLocations()); err != nil || s.CachedBytes == 0 {
+		if s, err := reader.Stat(ctx, string(name(0)), client.WithLocations()); err != nil || s.CachedBytes == 0 {
 			return fmt.Errorf("with locations: %+v, %v", s, err)
 		}
-		if _, err := reader.Stat(ctx, name(0), client.WithSyncInterval(0)); err != nil || b.followerReads() != 0 {
+		if _, err := reader.Stat(ctx, string(name(0)), client.WithSyncInterval(0)); err != nil ||
+			b.followerReads() != 0 {
 			return fmt.Errorf("with a metadata sync: %v; followers served %d", err, b.followerReads())
 		}
 		for range b.client.List(ctx, "/") { // loads the complete directory
@@ -122,17 +123,17 @@ func TestFollowersMatchLeader(t *testing.T) {
 		"/closed", "/closed/f",
 	}
 	observe := func(ctx context.Context, c *client.Client, p dfs.Path) (seen []any) {
-		for s, err := range c.List(ctx, p) {
+		for s, err := range c.List(ctx, string(p)) {
 			seen = append(seen, s, fmt.Sprint(err))
 		}
-		s, err := c.Stat(ctx, p)
+		s, err := c.Stat(ctx, string(p))
 		return append(seen, s, fmt.Sprint(err))
 	}
 	b.step("compare", func(ctx context.Context) error {
 		for _, c := range []*client.Client{b.client, b.client.As(dfs.Identity{User: "guest"})} {
 			for _, p := range paths {
 				if want, got := observe(ctx, c, p),
-					observe(ctx, c.Reading(client.Followers), p); !reflect.DeepEqual(got, want) {
+					observe(ctx, c.WithConsistency(client.Followers), p); !reflect.DeepEqual(got, want) {
 					t.Errorf("%s sees %s at a follower as %+v, at the leader as %+v", c.Identity().User, p, got, want)
 				}
 			}
@@ -156,7 +157,7 @@ func TestClientsSpreadOverFollowers(t *testing.T) {
 					return err
 				}
 				_, first := c.Stat(ctx, "/") // finds the leader
-				_, second := c.Reading(client.Followers).Stat(ctx, "/")
+				_, second := c.WithConsistency(client.Followers).Stat(ctx, "/")
 				if err := errors.Join(first, second, c.Close()); err != nil {
 					return err
 				}

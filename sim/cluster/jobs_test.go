@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/store/content"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
@@ -45,7 +46,7 @@ var jobCases = []struct {
 			}
 		}
 	}, check: func(ctx context.Context, b *testCluster, i int, p dfs.Path) error {
-		s, err := b.client.Stat(ctx, p, client.WithoutSync())
+		s, err := b.client.Stat(ctx, string(p), client.WithoutSync())
 		if err == nil && (s.Length == 7) != (i > 0 && i%checkEvery == 0) {
 			return fmt.Errorf("%s has %d bytes", p, s.Length)
 		}
@@ -64,7 +65,7 @@ var jobCases = []struct {
 	{spec: &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/cold/copy"}, check: func(
 		ctx context.Context, b *testCluster, i int, p dfs.Path,
 	) error {
-		if _, err := b.client.Stat(ctx, p); err != nil {
+		if _, err := b.client.Stat(ctx, string(p)); err != nil {
 			return err
 		}
 		return b.checkCopy(ctx, i, "/cold/copy"+p[len("/data"):])
@@ -72,7 +73,7 @@ var jobCases = []struct {
 	{spec: &proto.JobSpec{Kind: job.Move, Paths: []string{"/data"}, Target: "/cold/moved"}, check: func(
 		ctx context.Context, b *testCluster, i int, p dfs.Path,
 	) error {
-		if there, err := b.client.Exists(ctx, p); there || err != nil {
+		if there, err := b.client.Exists(ctx, string(p)); there || err != nil {
 			return fmt.Errorf("%s still exists, %v", p, err)
 		}
 		return b.checkCopy(ctx, i, "/cold/moved"+p[len("/data"):])
@@ -87,7 +88,7 @@ var jobCases = []struct {
 		// worker crash.
 		b.step("write", func(ctx context.Context) (err error) {
 			for i := checkEvery; i < jobFiles && err == nil; i += checkEvery {
-				err = b.client.WriteFile(ctx, dfs.Path("/"+jobData.Path(i)), data(i),
+				err = b.client.WriteFile(ctx, "/"+jobData.Path(i), data(i),
 					client.WithWriteType(dfs.WriteAsyncThrough))
 			}
 			return err
@@ -125,13 +126,13 @@ var jobCases = []struct {
 
 // checkTwoReplicas returns an error unless p has two replicas.
 func (b *testCluster) checkTwoReplicas(ctx context.Context, p dfs.Path) error {
-	blocks, err := b.client.Locate(ctx, p)
+	blocks, err := b.client.Locate(ctx, string(p))
 	if err != nil || len(blocks[0].Workers) >= 2 {
 		return err
 	}
 	// Cached data is not fsynced, so the crashed worker may have lost its replica. No other replica
 	// may be missing.
-	s, err := b.client.Stat(ctx, p)
+	s, err := b.client.Stat(ctx, string(p))
 	if err != nil {
 		return err
 	}
@@ -161,7 +162,7 @@ func (b *testCluster) checkCopy(ctx context.Context, i int, p dfs.Path) error {
 	if err != nil {
 		return err
 	}
-	s, err := b.client.Stat(ctx, p)
+	s, err := b.client.Stat(ctx, string(p))
 	if err != nil {
 		return err
 	}
@@ -173,7 +174,7 @@ func (b *testCluster) checkCopy(ctx context.Context, i int, p dfs.Path) error {
 	if s.Length != jobData.Size || have.Size != jobData.Size || s.Persist != dfs.Persisted {
 		return fmt.Errorf("%s has %d bytes, %d in the under store, %v", p, s.Length, have.Size, s.Persist)
 	}
-	got, err := b.client.ReadFile(ctx, p, client.WithReadType(dfs.ReadNoCache))
+	got, err := b.client.ReadFile(ctx, string(p), client.WithReadType(dfs.ReadNoCache))
 	if err == nil && !bytes.Equal(got, jobData.Content(i).Bytes(int(jobData.Size))) {
 		return fmt.Errorf("%s differs from its source", p)
 	}
@@ -185,7 +186,7 @@ func (b *testCluster) waitForJob(id uint64) (j *proto.Job) {
 	b.t.Helper()
 	for range 60 {
 		b.step("get job", func(ctx context.Context) (err error) {
-			j, err = b.client.Job(ctx, id)
+			j, err = admin.For(b.client).Job(ctx, id)
 			return err
 		})
 		if j.Finished != 0 {
@@ -227,14 +228,14 @@ func TestJobsSurvive(t *testing.T) {
 				t.Fatal(err)
 			}
 			b.step("mount", func(ctx context.Context) error {
-				return b.client.Mount(ctx, client.Mount{Path: "/cold", URI: storeURI})
+				return admin.For(b.client).Mount(ctx, admin.Mount{Path: "/cold", URI: storeURI})
 			})
 			b.step("set attributes", func(ctx context.Context) error {
-				if err := b.client.SetXattr(ctx, fileWithAttrs, "user.kept", []byte("yes"),
+				if err := b.client.SetXattr(ctx, string(fileWithAttrs), "user.kept", []byte("yes"),
 					client.XattrAny); err != nil {
 					return err
 				}
-				return b.client.SetAttr(ctx, fileWithAttrs,
+				return b.client.SetAttr(ctx, string(fileWithAttrs),
 					client.Attributes{Owner: new("ann"), Mode: new(uint32(0o4711)), ReplicationMin: new(int32(2))})
 			})
 			if test.before != nil {
@@ -253,7 +254,7 @@ func TestJobsSurvive(t *testing.T) {
 			}
 			var id uint64
 			b.step("submit", func(ctx context.Context) error {
-				j, err := b.client.SubmitJob(ctx, test.spec)
+				j, err := admin.For(b.client).SubmitJob(ctx, test.spec)
 				id = j.GetId()
 				return err
 			})
@@ -320,7 +321,10 @@ func TestPoliciesSurvive(t *testing.T) {
 	}
 	for i, p := range []*proto.Policy{{Expire: new(true)}, {Pin: new(true)}, {Replicas: new(int32(2))}} {
 		p.Name, p.Pattern = fmt.Sprint("p", i), fmt.Sprintf("/data/%04d", i)
-		b.step("add policy", func(ctx context.Context) error { _, err := b.client.PutPolicy(ctx, p, ""); return err })
+		b.step("add policy", func(ctx context.Context) error {
+			_, err := admin.For(b.client).PutPolicy(ctx, p, "")
+			return err
+		})
 	}
 	b.advance(1500 * time.Millisecond)
 	leader := b.c.Leader()
@@ -343,7 +347,7 @@ func TestPoliciesSurvive(t *testing.T) {
 			if _, err := b.c.Store.Peek(jobData.Path(i)); (err != nil) != (dir == 0) {
 				return fmt.Errorf("%s in the under store: %v", p, err)
 			}
-			s, err := b.client.Stat(ctx, p)
+			s, err := b.client.Stat(ctx, string(p))
 			switch {
 			case dir == 0 && dfs.IsKind(err, dfs.NotFound):
 				return nil
@@ -364,7 +368,7 @@ func (b *testCluster) minReplicas(files int) int {
 	lowest := len(b.c.Workers)
 	b.step("locate", func(ctx context.Context) error {
 		for i := range files {
-			blocks, err := b.client.Locate(ctx, name(i))
+			blocks, err := b.client.Locate(ctx, string(name(i)))
 			if err != nil {
 				return err
 			}
@@ -385,7 +389,7 @@ func TestReplicasAreRepaired(t *testing.T) {
 	b := newTestCluster(t, 5, Config{Masters: 3, Workers: 4, Jobs: true})
 	b.step("write", func(ctx context.Context) error {
 		for i := range files {
-			if err := b.client.WriteFile(ctx, name(i), data(i), client.WithReplication(2, 0)); err != nil {
+			if err := b.client.WriteFile(ctx, string(name(i)), data(i), client.WithReplication(2, 0)); err != nil {
 				return err
 			}
 		}
@@ -417,7 +421,7 @@ func TestReplicasAreRepaired(t *testing.T) {
 	converge("with one worker", 1)
 	b.step("list jobs", func(ctx context.Context) error {
 		repairs := 0
-		for j, err := range b.client.Jobs(ctx, true) {
+		for j, err := range admin.For(b.client).Jobs(ctx, true) {
 			if err != nil {
 				return err
 			}
@@ -440,7 +444,8 @@ func TestPersistSurvives(t *testing.T) {
 	b := newTestCluster(t, 9, Config{Masters: 3, Workers: 3, Jobs: true})
 	b.step("write", func(ctx context.Context) error {
 		for i := range files {
-			if err := b.client.WriteFile(ctx, name(i), data(i), client.WithWriteType(dfs.WriteMustCache)); err != nil {
+			if err := b.client.WriteFile(ctx, string(name(i)), data(i),
+				client.WithWriteType(dfs.WriteMustCache)); err != nil {
 				return err
 			}
 		}
@@ -451,7 +456,7 @@ func TestPersistSurvives(t *testing.T) {
 	}
 	var id uint64
 	b.step("submit", func(ctx context.Context) error {
-		j, err := b.client.SubmitJob(ctx, &proto.JobSpec{Kind: job.Persist, Paths: []string{"/f*"}})
+		j, err := admin.For(b.client).SubmitJob(ctx, &proto.JobSpec{Kind: job.Persist, Paths: []string{"/f*"}})
 		id = j.GetId()
 		return err
 	})
@@ -476,7 +481,7 @@ func TestPersistSurvives(t *testing.T) {
 				return fmt.Errorf("%s in the under store: %v, %w", name(i), e, err)
 			}
 		}
-		j, err := b.client.SubmitJob(ctx, &proto.JobSpec{Kind: job.Free, Paths: []string{"/"}})
+		j, err := admin.For(b.client).SubmitJob(ctx, &proto.JobSpec{Kind: job.Free, Paths: []string{"/"}})
 		id = j.GetId()
 		return err
 	})
@@ -493,7 +498,7 @@ func TestPersistSurvives(t *testing.T) {
 func (b *testCluster) replicaCount(p dfs.Path) (n int) {
 	b.t.Helper()
 	b.step("locate", func(ctx context.Context) error {
-		blocks, err := b.client.Locate(ctx, p)
+		blocks, err := b.client.Locate(ctx, string(p))
 		if err == nil && len(blocks) > 0 {
 			n = len(blocks[0].Workers)
 		}
@@ -510,11 +515,11 @@ func TestHotFile(t *testing.T) {
 		hot, other := dfs.Path("/hot/file"), dfs.Path("/other")
 		b.step("write", func(ctx context.Context) error {
 			for _, p := range []dfs.Path{hot, other} {
-				if err := b.client.WriteFile(ctx, p, data(1), client.WithParents()); err != nil {
+				if err := b.client.WriteFile(ctx, string(p), data(1), client.WithParents()); err != nil {
 					return err
 				}
 			}
-			_, err := b.client.PutPolicy(ctx,
+			_, err := admin.For(b.client).PutPolicy(ctx,
 				&proto.Policy{Name: "shared", Pattern: "/hot", HotReplicas: new(int32(3)), HotReads: 10}, "")
 			return err
 		})
@@ -526,7 +531,7 @@ func TestHotFile(t *testing.T) {
 			b.step("read", func(ctx context.Context) error {
 				for range seconds * 50 {
 					for _, p := range []dfs.Path{hot, other} {
-						if got, err := b.client.ReadFile(ctx, p); err != nil || len(got) != len(data(1)) {
+						if got, err := b.client.ReadFile(ctx, string(p)); err != nil || len(got) != len(data(1)) {
 							return fmt.Errorf("%s: %d bytes, %w", p, len(got), err)
 						}
 					}
@@ -575,7 +580,7 @@ func TestJobRateLimitIsGlobal(t *testing.T) {
 		}
 		var id uint64
 		b.step("submit", func(ctx context.Context) error {
-			j, err := b.client.SubmitJob(ctx, test.spec)
+			j, err := admin.For(b.client).SubmitJob(ctx, test.spec)
 			id = j.GetId()
 			return err
 		})

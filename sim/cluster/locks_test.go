@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/filelock"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -16,10 +17,10 @@ import (
 type lockHolder struct {
 	name string
 	cl   *client.Client
-	by   *client.Locker
+	by   *filelock.Handle
 }
 
-func (c *lockHolder) lost() bool { return c.cl.LocksLost(c.by) }
+func (c *lockHolder) lost() bool { return filelock.For(c.cl).Lost(c.by) }
 
 // TestExclusiveLockUnderFaults checks that two programs never consider themselves holders of the
 // same exclusive lock while leaders crash and clients pause. Every program must acquire the lock
@@ -34,14 +35,14 @@ func TestExclusiveLockUnderFaults(t *testing.T) {
 		for i := range 3 {
 			n := b.w.NewNode(fmt.Sprint("l", i), world.NodeConfig{Rack: fmt.Sprint("r", i), Zone: "z0"})
 			nodes = append(nodes, n)
-			cl, err := b.c.ClientOn(n, func(cfg *client.Config) { cfg.KeepStatuses = i > 0 })
+			cl, err := b.c.ClientOn(n, func(cfg *client.Config) { cfg.MetadataCache = i > 0 })
 			if err != nil {
 				t.Fatal(err)
 			}
 			for program := range 2 {
 				n.Go("program", func() {
 					for {
-						by, unlock, err := cl.LockFile(context.Background(), name(0), true)
+						by, unlock, err := filelock.For(cl).LockFile(context.Background(), name(0), true)
 						if err != nil {
 							_ = n.Sleep(context.Background(), time.Second)
 							continue
@@ -118,7 +119,7 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 		var files [2]dfs.InodeID
 		b.step("stat", func(ctx context.Context) error {
 			for i := range files {
-				s, err := b.client.Stat(ctx, name(i))
+				s, err := b.client.Stat(ctx, string(name(i)))
 				if err != nil {
 					return err
 				}
@@ -153,7 +154,7 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 					for {
 						rng := n.Rand()
 						p := &heldRange{
-							lockHolder: lockHolder{fmt.Sprint(n.Name(), "/", program), cl, &client.Locker{}},
+							lockHolder: lockHolder{fmt.Sprint(n.Name(), "/", program), cl, &filelock.Handle{}},
 							file:       rng.IntN(len(files)),
 						}
 						p.Lock = dfs.Lock{
@@ -164,11 +165,11 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 							ctx, cancel := n.WithTimeout(context.Background(),
 								time.Duration(1+rng.IntN(3000))*time.Millisecond)
 							defer cancel()
-							r := client.LockRequest{
+							r := filelock.Request{
 								Lock: p.Lock, File: files[p.file], Path: name(p.file), By: p.by, Wait: rng.IntN(2) == 0,
 							}
 							r.Exclusive = exclusive
-							_, err := cl.Lock(ctx, r)
+							_, err := filelock.For(cl).Lock(ctx, r)
 							switch {
 							case dfs.IsKind(err, dfs.Conflict):
 								refused++
@@ -191,7 +192,8 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 							_ = n.Sleep(context.Background(), time.Duration(rng.IntN(50))*time.Millisecond)
 							forget(p)
 						}
-						cl.Unlock(context.Background(), files[p.file], dfs.Lock{Owner: p.Owner, End: dfs.LockEnd})
+						filelock.For(cl).Unlock(context.Background(), files[p.file],
+							dfs.Lock{Owner: p.Owner, End: dfs.LockEnd})
 						_ = n.Sleep(context.Background(), time.Duration(rng.IntN(100))*time.Millisecond)
 					}
 				})

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/sim/world"
-	"github.com/forebay/forebay/system/dfs"
 )
 
 // TestMountTablePollsAreStaggered checks that workers that start together poll the mount table at
@@ -37,7 +36,7 @@ func TestMountTablePollsAreStaggered(t *testing.T) {
 		ctx, cancel := n.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		for i := range 12 * workers {
-			if err := cl.WriteFile(ctx, dfs.Path(fmt.Sprintf("/f%d", i)), []byte("x")); err != nil {
+			if err := cl.WriteFile(ctx, fmt.Sprintf("/f%d", i), []byte("x")); err != nil {
 				t.Error(err)
 			}
 		}

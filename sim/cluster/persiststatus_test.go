@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -19,7 +20,7 @@ func (b *testCluster) wantPersistStatus(what string, c *client.Client, below dfs
 	b.t.Helper()
 	b.step(what, func(ctx context.Context) error {
 		var got [3]int
-		for f, err := range c.PersistStatus(ctx, below) {
+		for f, err := range admin.For(c).PersistStatus(ctx, below) {
 			if err != nil {
 				return err
 			}
@@ -53,7 +54,7 @@ func TestPersistStatus(t *testing.T) {
 			if i >= closed {
 				dir = "/open"
 			}
-			if err := b.client.WriteFile(ctx, dir+name(i), []byte("x"), client.WithParents(),
+			if err := b.client.WriteFile(ctx, string(dir+name(i)), []byte("x"), client.WithParents(),
 				client.WithWriteType(dfs.WriteMustCache)); err != nil {
 				return err
 			}
@@ -62,7 +63,7 @@ func TestPersistStatus(t *testing.T) {
 	})
 	persist := func(p dfs.Path) {
 		b.step("persist", func(ctx context.Context) error {
-			_, err := b.client.Persist(ctx, p, true)
+			_, err := b.client.Persist(ctx, string(p), true)
 			return err
 		})
 	}
@@ -113,7 +114,8 @@ func TestPersistStatusFollowsNames(t *testing.T) {
 	b.step("write", func(ctx context.Context) (err error) {
 		for _, p := range []dfs.Path{"/a/moved", "/a/removed", "/a/linked", "/ab/f"} {
 			err = errors.Join(err,
-				b.client.WriteFile(ctx, p, data(0), client.WithParents(), client.WithWriteType(dfs.WriteMustCache)))
+				b.client.WriteFile(ctx, string(p), data(0), client.WithParents(),
+					client.WithWriteType(dfs.WriteMustCache)))
 		}
 		return err
 	})

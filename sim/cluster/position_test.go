@@ -24,7 +24,7 @@ func TestPositionsOverFailovers(t *testing.T) {
 	}
 	for range 3 {
 		b.step("change", func(ctx context.Context) error {
-			ctx = client.NotingPosition(ctx, &reported)
+			ctx = client.WithJournalPosition(ctx, &reported)
 			grown("mkdir", b.client.Mkdir(ctx, "/a"))
 			grown("chmod", b.client.SetAttr(ctx, "/a", client.Attributes{Mode: new(uint32(0o700))}))
 			grown("setxattr", b.client.SetXattr(ctx, "/a", "user.a", []byte("1"), client.XattrAny))

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
@@ -16,7 +18,7 @@ import (
 func (b *testCluster) submitJobAs(c *client.Client, spec *proto.JobSpec) (id uint64) {
 	b.t.Helper()
 	b.step("submit", func(ctx context.Context) error {
-		j, err := c.SubmitJob(ctx, spec)
+		j, err := admin.For(c).SubmitJob(ctx, spec)
 		id = j.GetId()
 		return err
 	})
@@ -37,7 +39,7 @@ func (b *testCluster) runJob(spec *proto.JobSpec) int64 {
 
 // checkReplicas returns an error unless every block of p has exactly want replicas.
 func (b *testCluster) checkReplicas(ctx context.Context, p dfs.Path, want int) error {
-	blocks, err := b.client.Locate(ctx, p)
+	blocks, err := b.client.Locate(ctx, string(p))
 	for i, l := range blocks {
 		if len(l.Workers) != want {
 			return fmt.Errorf("block %d of %s is on %v, want %d workers", i, p, l.Workers, want)
@@ -74,7 +76,8 @@ func TestExcessReplicasAreDropped(t *testing.T) {
 		t.Errorf("the load job fetched %d bytes, want 0", n)
 	}
 	b.step("add policy", func(ctx context.Context) error {
-		_, err := b.client.PutPolicy(ctx, &proto.Policy{Name: "many", Pattern: "/f", Replicas: new(int32(3))}, "")
+		_, err := admin.For(b.client).PutPolicy(ctx,
+			&proto.Policy{Name: "many", Pattern: "/f", Replicas: new(int32(3))}, "")
 		return err
 	})
 	b.advance(10 * time.Second)
@@ -102,7 +105,7 @@ func TestUnpersistedReplicasAreKept(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		_, err = b.client.Spread(ctx, s, 3)
+		_, err = jobclient.For(b.client).Replicate(ctx, s, 3)
 		b.c.Workers[0].Go("drop", func() { b.c.Worker(0).Store().DropReplicas(s.File(), []uint32{0}) })
 		return err
 	})

@@ -182,7 +182,7 @@ func (j *checker) checkAll() {
 // partial list would make existing files look deleted.
 func (j *checker) listAllFiles(ctx context.Context) error {
 	there := map[dfs.InodeID]uint32{}
-	err := j.c.WalkDir(ctx, "/", func(_ dfs.Path, s *dfs.FileStatus, err error) error {
+	err := j.c.WalkDir(ctx, "/", func(_ string, s *dfs.FileStatus, err error) error {
 		if err == nil && !s.IsDir() {
 			there[s.ID] = s.Version
 			if !s.Completed {
@@ -218,7 +218,7 @@ func (j *checker) checkFile(u *user, p dfs.Path) {
 	f := u.tree.File(p)
 	inStore := f.WrittenThrough()
 	j.request(func(ctx context.Context) error {
-		s, err := j.c.Stat(ctx, p)
+		s, err := j.c.Stat(ctx, string(p))
 		if err != nil {
 			return u.checkReadError(ctx, p, f, err)
 		}
@@ -247,13 +247,13 @@ func (j *checker) readExcept(
 	ctx context.Context, s *dfs.FileStatus, skip []uint32, visit func(got []byte, offset, length int64),
 ) error {
 	if len(skip) == 0 {
-		got, err := j.c.ReadFile(ctx, s.Path)
+		got, err := j.c.ReadFile(ctx, string(s.Path))
 		if err == nil {
 			visit(got, 0, s.Length)
 		}
 		return err
 	}
-	f, err := j.c.Open(ctx, s.Path)
+	f, err := j.c.Open(ctx, string(s.Path))
 	if err != nil {
 		return err
 	}
@@ -287,7 +287,7 @@ func (r *run) checkStored(clientID int, p dfs.Path, f *oracle.File) {
 // checkListing compares the entries of a directory with the user's model.
 func (j *checker) checkListing(ctx context.Context, u *user, dir dfs.Path) error {
 	var names []string
-	for s, err := range j.c.List(ctx, dir) {
+	for s, err := range j.c.List(ctx, string(dir)) {
 		if err != nil {
 			return err
 		}
@@ -305,7 +305,7 @@ func (j *checker) checkListing(ctx context.Context, u *user, dir dfs.Path) error
 func (j *checker) matches(p dfs.Path, f *oracle.File, contentOnly bool) bool {
 	there := false
 	j.request(func(ctx context.Context) error {
-		s, err := j.c.Stat(ctx, p, client.WithSyncInterval(0))
+		s, err := j.c.Stat(ctx, string(p), client.WithSyncInterval(0))
 		if err != nil || !s.Completed {
 			there = f == nil
 			return err
@@ -334,7 +334,7 @@ func (j *checker) checkExpired(u *user, m expiringFile) {
 		return
 	}
 	j.request(func(ctx context.Context) error {
-		s, err := j.c.Stat(ctx, m.path)
+		s, err := j.c.Stat(ctx, string(m.path))
 		if err == nil {
 			j.r.violations.Report("acknowledged",
 				"client %d: the TTL of %s expired at %v, but the file still exists: %+v", u.id, m.path, m.expiry, s)
@@ -348,9 +348,9 @@ func (j *checker) checkRegister(ctx context.Context, i int) error {
 	p, l := j.r.registers.Path(i), j.r.registers.BeginRead(i, j.id)
 	text, err := []byte(nil), error(nil)
 	if j.r.registers.InContent(i) {
-		text, err = j.c.ReadFile(ctx, p)
+		text, err = j.c.ReadFile(ctx, string(p))
 	} else {
-		text, err = j.c.Xattr(ctx, p, oracle.AttributeName)
+		text, err = j.c.Xattr(ctx, string(p), oracle.AttributeName)
 	}
 	switch {
 	case err == nil:

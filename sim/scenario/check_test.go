@@ -66,10 +66,10 @@ func TestFinalCheck(t *testing.T) {
 			return u.r.cluster.Store.Put("own/99/removed", content.Of("/x", 9), 10)
 		}, []string{"the under store has /own/99/removed"}},
 		{"a file is missing", func(ctx context.Context, u *user) error {
-			return u.c.Remove(ctx, first(u), client.RemoveOptions{})
+			return u.c.Remove(ctx, string(first(u)), client.RemoveOptions{})
 		}, []string{"and is lost", "lacks"}},
 		{"an extra entry", func(ctx context.Context, u *user) error {
-			return u.c.Mkdir(ctx, u.home().Join("unexpected"))
+			return u.c.Mkdir(ctx, string(u.home().Join("unexpected")))
 		}, []string{"unexpected"}},
 		{"a file outlives its TTL briefly", func(_ context.Context, u *user) error {
 			u.ttls = append(u.ttls, expiringFile{first(u), 0})
@@ -142,7 +142,7 @@ func TestExpired(t *testing.T) {
 func TestTruncatedFile(t *testing.T) {
 	r := inCluster(t, 0, func(ctx context.Context, u *user) {
 		p, c := dfs.Path("/cut"), oracle.Content{Name: "/cut", Size: 5000}
-		ok(t, u.c.WriteFile(ctx, p, c.Bytes()[:100]))
+		ok(t, u.c.WriteFile(ctx, string(p), c.Bytes()[:100]))
 		for u.r.violations.Count < 20 { // a third of the reads are range reads
 			if err := u.readAndCheck(ctx, p, &oracle.File{Content: c}); err != nil {
 				t.Errorf("a short read must not be an error: %v", err)

@@ -10,7 +10,7 @@ import (
 	"github.com/forebay/forebay/sim/cluster"
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/sim/world"
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/worker/blockstore"
@@ -230,12 +230,12 @@ func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 	if len(r.durable.ExcusedBlocks(f.Layout, f.Replicas, away)) > 0 {
 		return true
 	}
-	workers, err := u.c.Workers(ctx)
+	workers, err := admin.For(u.c).Workers(ctx)
 	if err != nil {
 		return true // no leader is available
 	}
 	for i := range r.disks {
-		serves := func(w client.Worker) bool {
+		serves := func(w admin.Worker) bool {
 			return w.Live && w.Registered && w.Address == r.cluster.WorkerAddress(i)
 		}
 		if !slices.ContainsFunc(workers, serves) {

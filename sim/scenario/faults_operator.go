@@ -11,6 +11,8 @@ import (
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -130,12 +132,12 @@ func (u *user) readOtherCluster() {
 	for u.r.s.Files > 0 && u.node.Sleep(context.Background(), 20*time.Millisecond) == nil {
 		want := u.r.sharedContent(u.rng.IntN(u.r.s.Files))
 		ctx, cancel := u.node.WithTimeout(context.Background(), 100*time.Millisecond)
-		got, err := c.ReadFile(ctx, want.Name)
+		got, err := c.ReadFile(ctx, string(want.Name))
 		cancel()
 		if err == nil {
 			oracle.Contents{Log: u.r.violations}.CheckRead(u.id, want.Name, want, got, 0, want.Size)
 		}
-		if c.ClusterPin().Cluster().Known() {
+		if fuseclient.For(c).ClusterPin().Cluster().Known() {
 			probeOtherCluster.Reached(u.node)
 		}
 	}
@@ -290,7 +292,7 @@ func retireWorker(r *run, f Fault, n int) func() {
 func awaitReady(n *world.Node, c *client.Client, id string) bool {
 	ctx, cancel := n.WithTimeout(context.Background(), retireLimit)
 	defer cancel()
-	decommissioning, err := c.Decommission(ctx, id)
+	decommissioning, err := admin.For(c).Decommission(ctx, id)
 	for err == nil {
 		if slices.ContainsFunc(decommissioning, func(w *proto.DecommissioningWorker) bool {
 			return w.Id == id && w.Ready
@@ -298,7 +300,7 @@ func awaitReady(n *world.Node, c *client.Client, id string) bool {
 			return true
 		}
 		if err = n.Sleep(ctx, 20*time.Millisecond); err == nil {
-			decommissioning, err = c.Decommission(ctx)
+			decommissioning, err = admin.For(c).Decommission(ctx)
 		}
 	}
 	return false

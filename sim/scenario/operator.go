@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/sim/world"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
@@ -115,7 +116,7 @@ func (r *run) startOperator() {
 		ctx := context.Background()
 		c, err := r.cluster.Client(n)
 		for i := 0; err == nil && i < len(r.s.Policies); {
-			if _, refused := c.PutPolicy(ctx, r.s.Policies[i].toProto(i), ""); refused == nil {
+			if _, refused := admin.For(c).PutPolicy(ctx, r.s.Policies[i].toProto(i), ""); refused == nil {
 				i++
 			} else {
 				err = n.Sleep(ctx, warmUp)
@@ -143,9 +144,9 @@ func (r *run) trackJob(n *world.Node, j Job, out *JobOutcome) {
 	for ; err == nil && now.GetFinished() == 0; err = n.Sleep(ctx, jobPollInterval) {
 		next, failed := now, error(nil)
 		if now == nil {
-			next, failed = c.SubmitJob(ctx, j.spec())
+			next, failed = admin.For(c).SubmitJob(ctx, j.spec())
 		} else {
-			next, failed = c.Job(ctx, now.Id)
+			next, failed = admin.For(c).Job(ctx, now.Id)
 		}
 		if failed != nil {
 			continue // no leader yet

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
@@ -59,7 +60,7 @@ func (u *user) mirror(ctx context.Context) error {
 		func() error { return u.put(ctx, extra.Name, extra) },
 		func() error {
 			repair := u.r.cluster.Store.Break(string(from[1:])+"/extra", kind)
-			j, err := u.c.SubmitJob(ctx, spec.spec())
+			j, err := admin.For(u.c).SubmitJob(ctx, spec.spec())
 			if err == nil {
 				err = u.node.Sleep(ctx, 4*time.Second)
 			}
@@ -81,9 +82,9 @@ func (u *user) mirror(ctx context.Context) error {
 // runJob submits a job, sometimes pauses it, and waits for it to finish. It returns Unavailable if
 // the job fails.
 func (u *user) runJob(ctx context.Context, spec Job) error {
-	j, err := u.c.SubmitJob(ctx, spec.spec())
+	j, err := admin.For(u.c).SubmitJob(ctx, spec.spec())
 	if err == nil && u.rng.IntN(4) == 0 {
-		_, _ = u.c.ControlJob(ctx, j.Id, proto.ControlJobRequest_PAUSE) // fails if the job has finished
+		_, _ = admin.For(u.c).ControlJob(ctx, j.Id, proto.ControlJobRequest_PAUSE) // fails if the job has finished
 	}
 	if err == nil {
 		j, err = u.awaitJob(ctx, j)
@@ -98,10 +99,10 @@ func (u *user) runJob(ctx context.Context, spec Job) error {
 func (u *user) awaitJob(ctx context.Context, j *proto.Job) (_ *proto.Job, err error) {
 	for err == nil && j.Finished == 0 {
 		if j.State == proto.JobState_JOB_PAUSED {
-			_, _ = u.c.ControlJob(ctx, j.Id, proto.ControlJobRequest_RESUME) // retried at the next poll
+			_, _ = admin.For(u.c).ControlJob(ctx, j.Id, proto.ControlJobRequest_RESUME) // retried at the next poll
 		}
 		if err = u.node.Sleep(ctx, jobPollInterval/10); err == nil {
-			j, err = u.c.Job(ctx, j.Id)
+			j, err = admin.For(u.c).Job(ctx, j.Id)
 		}
 	}
 	return j, err
@@ -115,12 +116,12 @@ func (u *user) drain(ctx context.Context) error {
 	}
 	u.r.draining = true
 	defer func() { u.r.draining = false }()
-	workers, err := u.c.Workers(ctx)
+	workers, err := admin.For(u.c).Workers(ctx)
 	w, ok := choose(u, workers)
 	if !ok {
 		return err
 	}
-	if _, err = u.c.Decommission(ctx, string(w.ID)); err == nil {
+	if _, err = admin.For(u.c).Decommission(ctx, string(w.ID)); err == nil {
 		err = u.node.Sleep(ctx, 3*time.Second)
 	}
 	if err != nil {
@@ -131,9 +132,9 @@ func (u *user) drain(ctx context.Context) error {
 
 // recommission recommissions all workers, including those left over from an interrupted drain.
 func recommission(ctx context.Context, c *client.Client) error {
-	decommissioning, err := c.Decommission(ctx)
+	decommissioning, err := admin.For(c).Decommission(ctx)
 	for i := 0; err == nil && i < len(decommissioning); i++ {
-		_, err = c.Recommission(ctx, decommissioning[i].Id)
+		_, err = admin.For(c).Recommission(ctx, decommissioning[i].Id)
 	}
 	return err
 }
@@ -144,7 +145,7 @@ func (u *user) persistStatus(ctx context.Context) error {
 	if u.tree.Len() == 0 {
 		return nil
 	}
-	for waiting, err := range u.c.PersistStatus(ctx, u.home()) {
+	for waiting, err := range admin.For(u.c).PersistStatus(ctx, u.home()) {
 		if err != nil {
 			return err
 		}

@@ -11,6 +11,9 @@ import (
 
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/filelock"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -47,9 +50,9 @@ func (s *Scenario) lockLease() time.Duration {
 // at nearly the same rate, so a lock is not checked within one lease of a clock fault.
 func (u *user) lock(ctx context.Context) error {
 	p := dfs.Path(fmt.Sprintf("/locks/%d", u.rng.IntN(2)))
-	s, err := u.c.CreateEmpty(ctx, p, client.WithParents(), client.WithWriteType(dfs.WriteMustCache))
+	s, err := u.c.CreateEmpty(ctx, string(p), client.WithParents(), client.WithWriteType(dfs.WriteMustCache))
 	if dfs.IsKind(err, dfs.AlreadyExists) {
-		s, err = u.c.Stat(ctx, p)
+		s, err = u.c.Stat(ctx, string(p))
 	}
 	if err != nil {
 		return err
@@ -59,16 +62,16 @@ func (u *user) lock(ctx context.Context) error {
 		l.Start = u.rng.Uint64N(10)
 		l.End = l.Start + u.rng.Uint64N(10)
 	}
-	r := client.LockRequest{Lock: l, File: s.ID, Path: p, By: &client.Locker{}, Wait: u.rng.IntN(2) == 0}
-	if _, err = u.c.Lock(ctx, r); dfs.IsKind(err, dfs.Conflict) && !r.Wait {
-		_, err = u.c.LockHolder(ctx, r)
+	r := filelock.Request{Lock: l, File: s.ID, Path: p, By: &filelock.Handle{}, Wait: u.rng.IntN(2) == 0}
+	if _, err = filelock.For(u.c).Lock(ctx, r); dfs.IsKind(err, dfs.Conflict) && !r.Wait {
+		_, err = filelock.For(u.c).Holder(ctx, r)
 		return err
 	} else if err != nil {
 		return err
 	}
 	granted := u.r.w.Sched.Elapsed()
 	lost := func() bool {
-		return u.c.LocksLost(r.By) || activeAt(max(u.r.driftUntil, u.r.jumpUntil), granted-u.r.s.lockLease())
+		return filelock.For(u.c).Lost(r.By) || activeAt(max(u.r.driftUntil, u.r.jumpUntil), granted-u.r.s.lockLease())
 	}
 	release := u.r.exclusion.Granted(&oracle.HeldLock{Client: u.id, Path: p, Lock: l, Lost: lost})
 	longest := 300 * time.Millisecond
@@ -78,9 +81,9 @@ func (u *user) lock(ctx context.Context) error {
 	err = u.node.Sleep(ctx, time.Duration(u.rng.Int64N(int64(longest))))
 	release()
 	if u.rng.IntN(2) == 0 {
-		u.c.Unlock(ctx, s.ID, l)
+		filelock.For(u.c).Unlock(ctx, s.ID, l)
 	} else {
-		u.c.UnlockAll(ctx, s.ID, r.By)
+		filelock.For(u.c).UnlockAll(ctx, s.ID, r.By)
 	}
 	return err
 }
@@ -93,13 +96,13 @@ func (u *user) link(ctx context.Context) error {
 	old, now := u.newFile(first, 100), u.newFile(second, 200)
 	return u.runSteps("link", dir,
 		func() error { return u.put(ctx, first, old) },
-		func() error { _, err := u.c.Link(ctx, first, second); return err },
+		func() error { _, err := u.c.Link(ctx, string(first), string(second)); return err },
 		func() error { return u.put(ctx, second, now, client.WithOverwrite()) },
 		func() error { return u.readAndCheck(ctx, first, now) },
-		func() error { return u.c.Rename(ctx, second, third) },
+		func() error { return u.c.Rename(ctx, string(second), string(third)) },
 		func() error {
 			gone, _ := choose(u, []dfs.Path{first, first.Parent()})
-			return u.c.Remove(ctx, gone, client.RemoveOptions{Recursive: true})
+			return u.c.Remove(ctx, string(gone), client.RemoveOptions{Recursive: true})
 		},
 		func() error { return u.checkAbsent(ctx, first) },
 		func() error {
@@ -108,9 +111,11 @@ func (u *user) link(ctx context.Context) error {
 			}
 			return u.readAndCheck(ctx, third, now)
 		},
-		func() error { _, err := u.c.Link(ctx, third, second); return err },
-		func() error { _, err := u.c.Unlink(ctx, second, client.RemoveOptions{}); return err },
-		func() error { return u.c.Copy(ctx, third, second, client.WithWriteType(dfs.WriteThrough)) },
+		func() error { _, err := u.c.Link(ctx, string(third), string(second)); return err },
+		func() error { _, err := fuseclient.For(u.c).Unlink(ctx, second, client.RemoveOptions{}); return err },
+		func() error {
+			return u.c.Copy(ctx, string(third), string(second), client.WithWriteType(dfs.WriteThrough))
+		},
 		func() error { return u.readAndCheck(ctx, second, now) },
 	)
 }
@@ -122,7 +127,7 @@ func (u *user) readRanges(ctx context.Context) error {
 		return nil
 	}
 	want := u.tree.File(p).Content
-	f, err := u.c.Open(ctx, p)
+	f, err := u.c.Open(ctx, string(p))
 	if err != nil {
 		return u.checkReadError(ctx, p, u.tree.File(p), err)
 	}
@@ -201,15 +206,15 @@ func (u *user) mount(ctx context.Context) error {
 	at := dfs.Root.Join("view-" + name)
 	return u.runSteps("mount", at,
 		func() error {
-			return u.c.Mount(ctx, client.Mount{Path: at, URI: "sim://view-" + name, SyncInterval: -1})
+			return admin.For(u.c).Mount(ctx, admin.Mount{Path: at, URI: "sim://view-" + name, SyncInterval: -1})
 		},
-		func() error { return u.c.ChangeMount(ctx, at, true, "") },
+		func() error { return admin.For(u.c).ChangeMount(ctx, at, true, "") },
 		func() error {
 			oracle.Permissions{Log: u.r.violations}.CheckDenied(u.id, "removed", at+c.Name,
-				u.c.Remove(ctx, at+c.Name, client.RemoveOptions{}))
+				u.c.Remove(ctx, string(at+c.Name), client.RemoveOptions{}))
 			return u.readAndCheck(ctx, at+c.Name, &oracle.File{Content: c, WriteType: dfs.WriteThrough})
 		},
-		func() error { return u.c.Unmount(ctx, at) },
+		func() error { return admin.For(u.c).Unmount(ctx, at) },
 		func() error { return u.checkAbsent(ctx, at+c.Name) },
 	)
 }

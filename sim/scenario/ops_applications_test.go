@@ -41,7 +41,7 @@ func TestReadersDetectWrongContent(t *testing.T) {
 	inCluster(t, 0, func(ctx context.Context, u *user) {
 		ok(t, u.write(ctx))
 		p, _ := u.pickOwn()
-		ok(t, u.c.WriteFile(ctx, p, oracle.Content{Name: p, Write: 77, Size: 5000}.Bytes()))
+		ok(t, u.c.WriteFile(ctx, string(p), oracle.Content{Name: p, Write: 77, Size: 5000}.Bytes()))
 		for _, name := range []string{"read-ranges", "walk"} {
 			for range 10 {
 				before := u.r.violations.Count

@@ -39,7 +39,7 @@ func (u *user) chmod(ctx context.Context) error {
 		return nil
 	}
 	mode := 0o400 | uint32(u.rng.IntN(0o400)) // always readable by the owner
-	err := u.c.SetAttr(ctx, p, client.Attributes{Mode: &mode})
+	err := u.c.SetAttr(ctx, string(p), client.Attributes{Mode: &mode})
 	return u.recordAttrChange("chmod", p, withChange(u.tree.File(p), func(f *oracle.File) { f.Mode = mode }), err)
 }
 
@@ -52,12 +52,12 @@ func (u *user) xattr(ctx context.Context) error {
 	}
 	f := u.tree.File(p)
 	if f.Attribute != "" {
-		err := u.c.RemoveXattr(ctx, p, oracle.AttributeName)
+		err := u.c.RemoveXattr(ctx, string(p), oracle.AttributeName)
 		return u.recordAttrChange("remove attribute", p, withChange(f, func(f *oracle.File) { f.Attribute = "" }), err)
 	}
 	u.seq++
 	value := strconv.Itoa(u.seq)
-	err := u.c.SetXattr(ctx, p, oracle.AttributeName, []byte(value), client.XattrCreate)
+	err := u.c.SetXattr(ctx, string(p), oracle.AttributeName, []byte(value), client.XattrCreate)
 	return u.recordAttrChange("create attribute", p, withChange(f, func(f *oracle.File) { f.Attribute = value }), err)
 }
 
@@ -73,9 +73,9 @@ func (u *user) deniedAccess(ctx context.Context) error {
 	what, err := "removed", error(nil)
 	if f := u.tree.File(p); f.Mode != 0 && f.Mode&0o004 == 0 && f.Size > 0 {
 		what = "read"
-		_, err = stranger.ReadFile(ctx, p)
+		_, err = stranger.ReadFile(ctx, string(p))
 	} else {
-		err = stranger.Remove(ctx, p, client.RemoveOptions{})
+		err = stranger.Remove(ctx, string(p), client.RemoveOptions{})
 	}
 	oracle.Permissions{Log: u.r.violations}.CheckDenied(u.id, what, p, err)
 	if dfs.IsKind(err, dfs.PermissionDenied) {
@@ -89,13 +89,13 @@ func (u *user) deniedAccess(ctx context.Context) error {
 func (u *user) free(ctx context.Context) error {
 	p, own := u.pickOwn()
 	if i, ok := u.pickShared(); ok && (!own || u.rng.IntN(2) == 0) {
-		_, err := u.c.Free(ctx, sharedPath(i), false, false)
+		_, err := u.c.Free(ctx, string(sharedPath(i)), false, false)
 		return err
 	}
 	if !own {
 		return nil
 	}
-	_, err := u.c.Free(ctx, p, false, false)
+	_, err := u.c.Free(ctx, string(p), false, false)
 	return err
 }
 
@@ -107,7 +107,7 @@ func (u *user) persist(ctx context.Context) error {
 	if !ok || u.tree.File(p).WriteType != dfs.WriteMustCache {
 		return nil
 	}
-	n, err := u.c.Persist(ctx, p, u.rng.IntN(2) == 0)
+	n, err := u.c.Persist(ctx, string(p), u.rng.IntN(2) == 0)
 	if err == nil && n > 1 {
 		u.r.violations.Report("acknowledged", "client %d: persist of the single file %s reported %d files", u.id, p, n)
 	}
@@ -122,7 +122,7 @@ func (u *user) loadMetadata(ctx context.Context) error {
 	if u.r.s.Files == 0 {
 		return nil
 	}
-	n, err := u.c.LoadMetadata(ctx, sharedPath(0).Parent().Parent(), true)
+	n, err := u.c.LoadMetadata(ctx, string(sharedPath(0).Parent().Parent()), true)
 	if err == nil && n < int64(u.r.s.Files) {
 		u.r.violations.Report("acknowledged", "client %d: %d of %d shared files were loaded", u.id, n, u.r.s.Files)
 	}
@@ -136,7 +136,7 @@ func (u *user) locate(ctx context.Context) error {
 	if !ok {
 		return nil
 	}
-	blocks, err := u.c.Locate(ctx, p)
+	blocks, err := u.c.Locate(ctx, string(p))
 	if err == nil && (len(blocks) > 0) != (u.tree.File(p).Size > 0) {
 		u.r.violations.Report("acknowledged", "client %d: %s has %d bytes and %d blocks",
 			u.id, p, u.tree.File(p).Size, len(blocks))
@@ -155,9 +155,9 @@ func (u *user) writeRegister(ctx context.Context) error {
 	p, text := u.r.registers.Path(i), []byte(strconv.FormatUint(number, 10))
 	var err error
 	if u.r.registers.InContent(i) {
-		err = u.c.WriteFile(ctx, p, text, client.WithParents(), client.WithOverwrite())
-	} else if err = u.c.Mkdir(ctx, p, client.WithParents()); err == nil {
-		err = u.c.SetXattr(ctx, p, oracle.AttributeName, text, client.XattrAny)
+		err = u.c.WriteFile(ctx, string(p), text, client.WithParents(), client.WithOverwrite())
+	} else if err = u.c.Mkdir(ctx, string(p), client.WithParents()); err == nil {
+		err = u.c.SetXattr(ctx, string(p), oracle.AttributeName, text, client.XattrAny)
 	}
 	u.r.registers.EndWrite(i, u.id, number, err)
 	return err
@@ -171,9 +171,9 @@ func (u *user) readRegister(ctx context.Context) error {
 	var text []byte
 	var err error
 	if u.r.registers.InContent(i) {
-		text, err = u.c.ReadFile(ctx, p)
+		text, err = u.c.ReadFile(ctx, string(p))
 	} else {
-		text, err = u.c.Xattr(ctx, p, oracle.AttributeName)
+		text, err = u.c.Xattr(ctx, string(p), oracle.AttributeName)
 	}
 	switch {
 	case err == nil:
@@ -196,7 +196,7 @@ func (u *user) contendedCreate(ctx context.Context) error {
 		return err
 	}
 	winner := u.r.creates.Winner(p)
-	text, err := u.c.ReadFile(ctx, p)
+	text, err := u.c.ReadFile(ctx, string(p))
 	if err == nil {
 		found, _ := strconv.Atoi(string(text)) // 0 matches no client
 		u.r.creates.CheckRead(u.id, p, winner, found)
@@ -224,7 +224,7 @@ func (u *user) pin(ctx context.Context) error {
 		p := u.pins[0]
 		u.pins = u.pins[1:]
 		u.r.pins.Untrack(p.status.File())
-		return errors.Join(u.c.Unpin(ctx, p.path), u.c.Remove(ctx, p.path, client.RemoveOptions{}))
+		return errors.Join(u.c.Unpin(ctx, string(p.path)), u.c.Remove(ctx, string(p.path), client.RemoveOptions{}))
 	}
 	u.seq++
 	c := oracle.Content{Name: dfs.Path(fmt.Sprintf("/pinned/%d-%d", u.id, u.seq)), Size: int64(u.r.s.FileSize)}
@@ -233,10 +233,10 @@ func (u *user) pin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := u.c.Pin(ctx, c.Name); err != nil {
+	if err := u.c.Pin(ctx, string(c.Name)); err != nil {
 		return err
 	}
-	s, err := u.c.Stat(ctx, c.Name)
+	s, err := u.c.Stat(ctx, string(c.Name))
 	if err != nil {
 		return err
 	}

@@ -30,13 +30,13 @@ func (u *user) appendRecord(ctx context.Context) error {
 	if u.rng.IntN(2) == 0 {
 		how = append(how, client.WithSyncInterval(0))
 	}
-	s, err := u.c.Stat(ctx, p, how...)
+	s, err := u.c.Stat(ctx, string(p), how...)
 	if dfs.IsKind(err, dfs.NotFound) {
 		if len(acknowledged) > 0 {
 			u.r.violations.Report("acknowledged", "client %d: %s is missing after %d appends",
 				u.id, p, len(acknowledged))
 		}
-		s, err = u.c.CreateEmpty(ctx, p, client.WithParents(), client.WithMode(0o666))
+		s, err = u.c.CreateEmpty(ctx, string(p), client.WithParents(), client.WithMode(0o666))
 	}
 	if err != nil {
 		return ignoreWriteConflict(err)
@@ -64,7 +64,7 @@ func (u *user) appendRecord(ctx context.Context) error {
 	if u.rng.IntN(2) == 0 {
 		how = append(how, client.WithoutTakeover())
 	}
-	w, err := u.c.Create(ctx, p, how...)
+	w, err := u.c.Create(ctx, string(p), how...)
 	if err != nil {
 		return ignoreWriteConflict(err)
 	}
@@ -103,24 +103,24 @@ func ignoreWriteConflict(err error) error {
 // within a second.
 func (u *user) directoryTimes(ctx context.Context) error {
 	dir := dfs.Path(fmt.Sprintf("/times/%d", u.id))
-	if err := u.c.Mkdir(ctx, dir, client.WithParents()); err != nil {
+	if err := u.c.Mkdir(ctx, string(dir), client.WithParents()); err != nil {
 		return err
 	}
 	u.seq++
 	a, b := dir.Join(fmt.Sprint("a", u.seq)), dir.Join(fmt.Sprint("b", u.seq))
-	before, err := u.c.Stat(ctx, dir)
+	before, err := u.c.Stat(ctx, string(dir))
 	if err != nil {
 		return err
 	}
 	for i, step := range []func() error{
-		func() error { return u.c.Mkdir(ctx, a) },
-		func() error { return u.c.Rename(ctx, a, b) },
-		func() error { return u.c.Remove(ctx, b, client.RemoveOptions{}) },
+		func() error { return u.c.Mkdir(ctx, string(a)) },
+		func() error { return u.c.Rename(ctx, string(a), string(b)) },
+		func() error { return u.c.Remove(ctx, string(b), client.RemoveOptions{}) },
 	} {
 		if err := step(); err != nil {
 			return err
 		}
-		after, err := u.c.Stat(ctx, dir, client.WithSyncInterval(-1)) // an option bypasses the cache
+		after, err := u.c.Stat(ctx, string(dir), client.WithSyncInterval(-1)) // an option bypasses the cache
 		if err != nil {
 			return err
 		}
@@ -136,7 +136,7 @@ func (u *user) directoryTimes(ctx context.Context) error {
 	if err := u.node.Sleep(ctx, time.Second); err != nil {
 		return err
 	}
-	cached, err := u.c.Stat(ctx, dir)
+	cached, err := u.c.Stat(ctx, string(dir))
 	if err == nil && cached.ModTime.Before(before.ModTime) {
 		u.r.violations.Report("acknowledged", "client %d: %s still shows %v a second after %v",
 			u.id, dir, cached.ModTime, before.ModTime)

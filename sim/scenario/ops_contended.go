@@ -43,11 +43,11 @@ func (u *user) contendedStep(ctx context.Context) error {
 	var err error
 	switch dir := some(); u.rng.IntN(6) {
 	case 0:
-		err = u.c.Remove(ctx, dir, client.RemoveOptions{Recursive: true})
+		err = u.c.Remove(ctx, string(dir), client.RemoveOptions{Recursive: true})
 	case 1, 2:
-		err = u.c.Rename(ctx, dir, some().Join(fmt.Sprintf("m%d", u.rng.IntN(2))))
+		err = u.c.Rename(ctx, string(dir), string(some().Join(fmt.Sprintf("m%d", u.rng.IntN(2)))))
 	case 3:
-		err = u.c.Rename(ctx, dir.Join(fmt.Sprintf("m%d", u.rng.IntN(2))), some())
+		err = u.c.Rename(ctx, string(dir.Join(fmt.Sprintf("m%d", u.rng.IntN(2)))), string(some()))
 	default:
 		u.seq++
 		c := oracle.Content{Name: dir.Join(fmt.Sprintf("%d-%d", u.id, u.seq)), Size: 100}
@@ -73,7 +73,8 @@ func (j *checker) checkContendedDir(ctx context.Context) error {
 		opts = append(opts, client.WithSyncInterval(0))
 	}
 	known := map[dfs.Path]bool{}
-	err := j.c.WalkDir(ctx, contendedDir, func(p dfs.Path, s *dfs.FileStatus, err error) error {
+	err := j.c.WalkDir(ctx, string(contendedDir), func(visited string, s *dfs.FileStatus, err error) error {
+		p := dfs.Path(visited)
 		if err == nil && !s.IsDir() && !j.r.contendedFailedWrites[s.Name] {
 			known[p] = true
 		}

@@ -64,7 +64,7 @@ var collisionRequests = []struct {
 	{"an exclusive create", (*collision).createAndModify},
 	{"an exclusive create", (*collision).createAndModify},
 	{"an abandoned write", func(c *collision, ctx context.Context) error {
-		w, err := c.c.Create(ctx, c.name, client.WithOverwrite(), client.WithWriteType(c.writeType()))
+		w, err := c.c.Create(ctx, string(c.name), client.WithOverwrite(), client.WithWriteType(c.writeType()))
 		if err == nil {
 			_, _ = w.Write(make([]byte, 100))
 			_ = w.CloseWithError(errors.New("the writer aborts"))
@@ -72,37 +72,37 @@ var collisionRequests = []struct {
 		return err
 	}},
 	{"a rename without replacement", func(c *collision, ctx context.Context) error {
-		return c.c.RenameNoReplace(ctx, c.own, c.name)
+		return c.c.Rename(ctx, string(c.own), string(c.name), client.WithNoReplace())
 	}},
 	{"a directory rename onto it", func(c *collision, ctx context.Context) error {
 		from := c.dir.Parent().Join("from")
 		if err := c.put(ctx, from+"/f", c.newFile(from+"/f", 100)); err != nil {
 			return err
 		}
-		return c.c.RenameNoReplace(ctx, from, c.name)
+		return c.c.Rename(ctx, string(from), string(c.name), client.WithNoReplace())
 	}},
 	{"a rename of its directory", func(c *collision, ctx context.Context) error {
 		to := c.dir.Parent().Join("moved")
 		c.entry.Paths = append(c.entry.Paths, to+c.entry.Paths[0][len(c.dir):])
-		return c.c.Rename(ctx, c.dir, to)
+		return c.c.Rename(ctx, string(c.dir), string(to))
 	}},
 	{"a recursive removal", func(c *collision, ctx context.Context) error {
-		return c.c.Remove(ctx, c.dir, client.RemoveOptions{Recursive: true})
+		return c.c.Remove(ctx, string(c.dir), client.RemoveOptions{Recursive: true})
 	}},
 	{"the removal of a directory that looks empty", func(c *collision, ctx context.Context) error {
-		if err := c.c.Remove(ctx, c.own, client.RemoveOptions{}); err != nil {
+		if err := c.c.Remove(ctx, string(c.own), client.RemoveOptions{}); err != nil {
 			return err
 		}
-		return c.c.Remove(ctx, c.dir, client.RemoveOptions{DirectoryOnly: true})
+		return c.c.Remove(ctx, string(c.dir), client.RemoveOptions{DirectoryOnly: true})
 	}},
 	{"a new symbolic link", func(c *collision, ctx context.Context) error {
-		return c.c.Symlink(ctx, "own", c.name, client.WithWriteType(c.writeType()))
+		return c.c.Symlink(ctx, "own", string(c.name), client.WithWriteType(c.writeType()))
 	}},
 	{"a new hard link", func(c *collision, ctx context.Context) error {
-		if _, err := c.c.Link(ctx, c.own, c.name); err != nil {
+		if _, err := c.c.Link(ctx, string(c.own), string(c.name)); err != nil {
 			return err
 		}
-		return c.c.Remove(ctx, c.own, client.RemoveOptions{}) // the object moves to the remaining name
+		return c.c.Remove(ctx, string(c.own), client.RemoveOptions{}) // the object moves to the remaining name
 	}},
 	{"a write below it", func(c *collision, ctx context.Context) error {
 		p := c.name.Join("victim")
@@ -118,13 +118,13 @@ func (c *collision) createAndModify(ctx context.Context) error {
 	}
 	switch mode := uint32(0o600); c.rng.IntN(5) {
 	case 0:
-		return c.c.Remove(ctx, c.name, client.RemoveOptions{})
+		return c.c.Remove(ctx, string(c.name), client.RemoveOptions{})
 	case 1:
-		return c.c.Rename(ctx, c.name, c.dir.Join("elsewhere"))
+		return c.c.Rename(ctx, string(c.name), string(c.dir.Join("elsewhere")))
 	case 2:
-		return c.c.SetAttr(ctx, c.name, client.Attributes{Mode: &mode})
+		return c.c.SetAttr(ctx, string(c.name), client.Attributes{Mode: &mode})
 	case 3:
-		_, err := c.c.Persist(ctx, c.name, false)
+		_, err := c.c.Persist(ctx, string(c.name), false)
 		return err
 	}
 	return nil
@@ -208,7 +208,7 @@ func (u *user) externalSymlink(ctx context.Context) error {
 		return nil
 	}
 	began := u.r.w.Sched.Elapsed()
-	s, err := u.c.Stat(ctx, c.name, client.WithSyncInterval(0))
+	s, err := u.c.Stat(ctx, string(c.name), client.WithSyncInterval(0))
 	if (dfs.IsKind(err, dfs.NotFound) || err == nil && s.Symlink() != target) && u.r.storeHealthySince(began) {
 		u.r.violations.Report("foreign", "client %d: %s is a link to %s in the under store, and shows as %+v, %v",
 			u.id, c.name, target, s, err)
@@ -217,7 +217,7 @@ func (u *user) externalSymlink(ctx context.Context) error {
 		other := c.dir.Parent().Join("other")
 		switch u.rng.IntN(3) {
 		case 0:
-			err = u.c.Remove(ctx, c.dir, client.RemoveOptions{Recursive: true, Force: u.rng.IntN(2) == 0})
+			err = u.c.Remove(ctx, string(c.dir), client.RemoveOptions{Recursive: true, Force: u.rng.IntN(2) == 0})
 		case 1:
 			err = u.runJob(ctx, Job{Kind: job.Move, Path: string(c.dir), Target: string(other)})
 		case 2:
@@ -259,7 +259,7 @@ func (u *user) externalChange(ctx context.Context) error {
 				u.id, dir, err)
 		}
 	})
-	got, err := u.c.ReadFile(ctx, old.Name)
+	got, err := u.c.ReadFile(ctx, string(old.Name))
 	if err == nil && old.FirstMismatch(got, 0, old.Size) >= 0 && replaced.FirstMismatch(got, 0, replaced.Size) >= 0 {
 		u.r.violations.Report("foreign", "client %d: %s was replaced during a read, which returned neither version",
 			u.id, old.Name)
@@ -295,11 +295,11 @@ func (u *user) staleness(
 			return fmt.Sprintf("%s lists %v", dir, names), nil
 		}
 	}
-	if _, err := u.c.Stat(ctx, removed, opts...); err == nil {
+	if _, err := u.c.Stat(ctx, string(removed), opts...); err == nil {
 		return fmt.Sprintf("%s still exists", removed), nil
 	}
 	for _, f := range files {
-		got, err := u.c.ReadFile(ctx, f.Name, opts...)
+		got, err := u.c.ReadFile(ctx, string(f.Name), opts...)
 		if dfs.IsKind(err, dfs.NotFound) || err == nil && f.FirstMismatch(got, 0, f.Size) >= 0 {
 			return fmt.Sprintf("%s does not have the other program's content: %v", f.Name, err), nil
 		} else if err != nil {
@@ -311,7 +311,7 @@ func (u *user) staleness(
 
 // listNames returns the names in a directory.
 func (u *user) listNames(ctx context.Context, dir dfs.Path, opts ...client.Option) (names []string, err error) {
-	for s, err := range u.c.List(ctx, dir, opts...) {
+	for s, err := range u.c.List(ctx, string(dir), opts...) {
 		if err != nil {
 			return nil, err
 		}

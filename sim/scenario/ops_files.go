@@ -60,7 +60,7 @@ func (u *user) createExclusive(ctx context.Context, p dfs.Path, data []byte, opt
 // create writes a whole file and creates its parent directories. It returns the closed writer,
 // which has the file's status.
 func (u *user) create(ctx context.Context, p dfs.Path, data []byte, opts ...client.Option) (*client.Writer, error) {
-	w, err := u.c.Create(ctx, p, append(opts, client.WithParents())...)
+	w, err := u.c.Create(ctx, string(p), append(opts, client.WithParents())...)
 	if err == nil {
 		_, err = w.Write(data)
 		err = w.CloseWithError(err)
@@ -134,7 +134,7 @@ func (u *user) overwrite(ctx context.Context) error {
 	return err
 }
 
-// rename moves one of the user's files to a new name, using RenameNoReplace half of the time. Both
+// rename moves one of the user's files to a new name, using WithNoReplace half of the time. Both
 // variants must succeed, and a duplicate execution would fail with NotFound.
 func (u *user) rename(ctx context.Context) error {
 	p, ok := u.pickOwn()
@@ -142,11 +142,11 @@ func (u *user) rename(ctx context.Context) error {
 		return nil
 	}
 	to := u.newPath("r")
-	move := u.c.Rename
+	var opts []client.Option
 	if u.rng.IntN(2) == 0 {
-		move = u.c.RenameNoReplace
+		opts = append(opts, client.WithNoReplace())
 	}
-	err := move(ctx, p, to)
+	err := u.c.Rename(ctx, string(p), string(to), opts...)
 	u.checkExactlyOnce("rename", p, err)
 	if err != nil {
 		u.tree.RecordIndeterminate("rename", oracle.State{p: u.tree.File(p), to: nil},
@@ -165,7 +165,7 @@ func (u *user) replace(ctx context.Context) error {
 	if !ok || p == to {
 		return nil
 	}
-	err := u.c.Rename(ctx, p, to)
+	err := u.c.Rename(ctx, string(p), string(to))
 	u.checkExactlyOnce("rename", p, err)
 	if err != nil {
 		f, old := u.tree.File(p), u.tree.File(to)
@@ -182,7 +182,7 @@ func (u *user) remove(ctx context.Context) error {
 	if !ok {
 		return nil
 	}
-	err := u.c.Remove(ctx, p, client.RemoveOptions{})
+	err := u.c.Remove(ctx, string(p), client.RemoveOptions{})
 	u.checkExactlyOnce("remove", p, err)
 	if err != nil {
 		u.tree.RecordIndeterminate("remove", oracle.State{p: u.tree.File(p)}, oracle.State{p: nil})
@@ -195,7 +195,7 @@ func (u *user) remove(ctx context.Context) error {
 // checkAbsent checks that a removed path does not exist. This detects a deposed leader that serves
 // stale state.
 func (u *user) checkAbsent(ctx context.Context, p dfs.Path) error {
-	if s, err := u.c.Stat(ctx, p); err == nil && !u.tree.IsIndeterminate(p) {
+	if s, err := u.c.Stat(ctx, string(p)); err == nil && !u.tree.IsIndeterminate(p) {
 		u.tree.ReportResurrected(p, s)
 	}
 	return nil
@@ -210,7 +210,7 @@ func (u *user) mkdir(ctx context.Context) error {
 		return nil
 	}
 	p := u.newPath("d")
-	err := u.c.Mkdir(ctx, p)
+	err := u.c.Mkdir(ctx, string(p))
 	u.checkExactlyOnce("mkdir", p, err)
 	if err != nil {
 		u.tree.RecordIndeterminateSubtree("mkdir", p)
@@ -228,7 +228,7 @@ func (u *user) moveDir(ctx context.Context) error {
 	}
 	u.seq++
 	to := u.home().Join(fmt.Sprintf("m%d", u.seq))
-	err := u.c.Rename(ctx, from, to)
+	err := u.c.Rename(ctx, string(from), string(to))
 	u.checkExactlyOnce("rename", from, err)
 	if err != nil {
 		u.tree.RecordIndeterminateRename(from, to)
@@ -244,7 +244,7 @@ func (u *user) removeTree(ctx context.Context) error {
 	if !ok {
 		return nil
 	}
-	err := u.c.Remove(ctx, dir, client.RemoveOptions{Recursive: true})
+	err := u.c.Remove(ctx, string(dir), client.RemoveOptions{Recursive: true})
 	u.checkExactlyOnce("remove", dir, err)
 	if err != nil {
 		u.tree.RecordIndeterminateRemoveAll(dir)
@@ -269,7 +269,7 @@ type expiringFile struct {
 func (u *user) expire(ctx context.Context) error {
 	const ttl = 5 * time.Second
 	if m, ok := choose(u, u.ttls); ok && u.rng.IntN(2) == 0 {
-		_, err := u.c.Stat(ctx, m.path)
+		_, err := u.c.Stat(ctx, string(m.path))
 		if dfs.IsKind(err, dfs.NotFound) && u.r.w.Sched.Elapsed() < m.expiry-u.r.maxClockOffset &&
 			!activeAt(u.r.jumpUntil, m.expiry-ttl) {
 			u.r.violations.Report("acknowledged", "client %d: %s was deleted before its TTL expired at %v",

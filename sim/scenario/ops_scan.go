@@ -46,7 +46,7 @@ func (u *user) scan(ctx context.Context) error {
 		return nil
 	}
 	p := tablePath(u.rng.IntN(t.Count))
-	f, err := u.c.Open(ctx, p)
+	f, err := u.c.Open(ctx, string(p))
 	if err != nil {
 		return err
 	}

@@ -64,36 +64,36 @@ func TestOracles(t *testing.T) {
 		want string
 	}{
 		{"an own file is missing", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
-			ok(t, u.c.Remove(ctx, p, client.RemoveOptions{}))
+			ok(t, u.c.Remove(ctx, string(p), client.RemoveOptions{}))
 		}, checkFirst, "is lost"},
 		{"another write's bytes", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
-			ok(t, u.c.Remove(ctx, p, client.RemoveOptions{}))
-			ok(t, u.c.WriteFile(ctx, p, oracle.Content{Name: p, Write: 77, Size: 5000}.Bytes()))
+			ok(t, u.c.Remove(ctx, string(p), client.RemoveOptions{}))
+			ok(t, u.c.WriteFile(ctx, string(p), oracle.Content{Name: p, Write: 77, Size: 5000}.Bytes()))
 		}, checkFirst, "wrong bytes"},
 		{"a shorter file", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
-			ok(t, u.c.Remove(ctx, p, client.RemoveOptions{}))
-			ok(t, u.c.WriteFile(ctx, p, u.tree.File(p).Bytes()[:4999]))
+			ok(t, u.c.Remove(ctx, string(p), client.RemoveOptions{}))
+			ok(t, u.c.WriteFile(ctx, string(p), u.tree.File(p).Bytes()[:4999]))
 		}, checkFirst, "wrong bytes"},
 		{"one entry too few", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
 			ok(t, u.write(ctx))
-			ok(t, u.c.Remove(ctx, p, client.RemoveOptions{}))
+			ok(t, u.c.Remove(ctx, string(p), client.RemoveOptions{}))
 		}, func(ctx context.Context, u *user) error { return u.list(ctx) }, "lacks"},
 		{"rename of a missing file", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
-			ok(t, u.c.Remove(ctx, p, client.RemoveOptions{}))
+			ok(t, u.c.Remove(ctx, string(p), client.RemoveOptions{}))
 		}, func(ctx context.Context, u *user) error { return u.rename(ctx) }, "applied twice"},
 		{"removal of a missing file", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
-			ok(t, u.c.Remove(ctx, p, client.RemoveOptions{}))
+			ok(t, u.c.Remove(ctx, string(p), client.RemoveOptions{}))
 		}, func(ctx context.Context, u *user) error { return u.remove(ctx) }, "applied twice"},
 		{"a world-writable directory", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
 			mode := uint32(0o777)
-			ok(t, u.c.SetAttr(ctx, p.Parent(), client.Attributes{Mode: &mode}))
+			ok(t, u.c.SetAttr(ctx, string(p.Parent()), client.Attributes{Mode: &mode}))
 		}, func(ctx context.Context, u *user) error { return u.deniedAccess(ctx) }, "was removed without permission"},
 		{"a shared file is missing", func(t *testing.T, ctx context.Context, u *user, _ dfs.Path) {
-			ok(t, u.c.Remove(ctx, sharedPath(0), client.RemoveOptions{}))
+			ok(t, u.c.Remove(ctx, string(sharedPath(0)), client.RemoveOptions{}))
 		}, statShared, "status of"},
 		{"a shared file has another length", func(t *testing.T, ctx context.Context, u *user, _ dfs.Path) {
-			ok(t, u.c.Remove(ctx, sharedPath(0), client.RemoveOptions{}))
-			ok(t, u.c.WriteFile(ctx, sharedPath(0), []byte("short")))
+			ok(t, u.c.Remove(ctx, string(sharedPath(0)), client.RemoveOptions{}))
+			ok(t, u.c.WriteFile(ctx, string(sharedPath(0)), []byte("short")))
 		}, statShared, "status of"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -121,7 +121,7 @@ func TestOracles(t *testing.T) {
 // checkFirst reads and verifies the user's first file.
 func checkFirst(ctx context.Context, u *user) error {
 	p := u.tree.Files()[0]
-	got, err := u.c.ReadFile(ctx, p)
+	got, err := u.c.ReadFile(ctx, string(p))
 	if dfs.IsKind(err, dfs.NotFound) {
 		u.tree.ReportLost(p, err)
 	}

@@ -173,17 +173,19 @@ func (u *user) work() {
 func (u *user) connect() bool {
 	var err error
 	u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) {
-		if cfg.KeepStatuses = u.r.s.MetadataCache; cfg.KeepStatuses { // configured like a FUSE mount
+		if cfg.MetadataCache = u.r.s.MetadataCache; cfg.MetadataCache { // configured like a FUSE mount
 			cfg.Coalescer.Linger = rpc.DefaultLinger
 		}
 	})
 	if err == nil && u.r.s.MetadataCache && u.id%3 == 2 {
-		u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) { cfg.KeepStatuses, cfg.Carrier = true, u.c })
+		u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) {
+			cfg.MetadataCache, cfg.SharedTransport = true, u.c
+		})
 	}
 	if err != nil {
 		u.r.violations.Report("workload", "cannot create client %d: %v", u.id, err)
 	} else if u.r.s.FollowerReads && u.id%2 == 1 {
-		u.c = u.c.Reading(client.Followers)
+		u.c = u.c.WithConsistency(client.Followers)
 	}
 	return err == nil
 }
@@ -257,7 +259,7 @@ func (u *user) stat(ctx context.Context) error {
 	if !ok {
 		return nil
 	}
-	s, err := u.c.Stat(ctx, sharedPath(i))
+	s, err := u.c.Stat(ctx, string(sharedPath(i)))
 	if dfs.IsKind(err, dfs.NotFound) || err == nil && s.Length != int64(u.r.s.FileSize) {
 		u.r.violations.Report("acknowledged", "client %d: wrong status of the shared file %s: %+v, %v",
 			u.id, sharedPath(i), s, err)
@@ -267,7 +269,7 @@ func (u *user) stat(ctx context.Context) error {
 
 // statOwn gets and checks the status of one of the user's files.
 func (u *user) statOwn(ctx context.Context, p dfs.Path) error {
-	s, err := u.c.Stat(ctx, p)
+	s, err := u.c.Stat(ctx, string(p))
 	switch {
 	case dfs.IsKind(err, dfs.NotFound):
 		u.tree.ReportLost(p, err)
@@ -328,9 +330,9 @@ func (u *user) checkReadError(ctx context.Context, p dfs.Path, f *oracle.File, e
 // the oracle checks its length.
 func (u *user) fetch(ctx context.Context, p dfs.Path, offset, length int64) ([]byte, error) {
 	if offset == 0 {
-		return u.c.ReadFile(ctx, p)
+		return u.c.ReadFile(ctx, string(p))
 	}
-	f, err := u.c.Open(ctx, p)
+	f, err := u.c.Open(ctx, string(p))
 	if err != nil {
 		return nil, err
 	}
@@ -368,7 +370,7 @@ func (u *user) list(ctx context.Context) error {
 		opts = append(opts, client.WithSyncInterval(0))
 	}
 	var names []string
-	for s, err := range u.c.List(ctx, dir, opts...) {
+	for s, err := range u.c.List(ctx, string(dir), opts...) {
 		if err != nil {
 			return err
 		}

@@ -39,9 +39,9 @@ func small(t *testing.T, r *trace.Recorder) (history uint64, end time.Duration) 
 				span := r.Begin(trace.Event{
 					At: w.Sched.Elapsed(), Kind: trace.Operation, Node: n.Name(), What: "write",
 				})
-				err := k.WriteFile(ctx, p, make([]byte, 3000))
+				err := k.WriteFile(ctx, string(p), make([]byte, 3000))
 				if err == nil {
-					_, err = k.ReadFile(ctx, p)
+					_, err = k.ReadFile(ctx, string(p))
 				}
 				outcome := ""
 				if err != nil {

@@ -19,8 +19,8 @@ func cpuTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// benchmarkCallers runs do from many tasks and reports operations a second and a CPU-second of client, master and
-// workers together.
+// benchmarkCallers runs do from many tasks and reports operations a second and a CPU-second of
+// client, master and workers together.
 func benchmarkCallers(b *testing.B, callers int, do func(i int64) error) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
@@ -63,11 +63,11 @@ func BenchmarkMkdir(b *testing.B) {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
 			run++
 			base := dfs.MustPath(fmt.Sprintf("/run%d", run))
-			if err := c.client.Mkdir(c.ctx, base); err != nil {
+			if err := c.client.Mkdir(c.ctx, string(base)); err != nil {
 				b.Fatal(err)
 			}
 			benchmarkCallers(b, callers, func(i int64) error {
-				return c.client.Mkdir(c.ctx, base.Join(fmt.Sprint(i)))
+				return c.client.Mkdir(c.ctx, string(base.Join(fmt.Sprint(i))))
 			})
 		})
 	}

@@ -8,12 +8,14 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Prefetch fills the blocks that the ranges lie in. A reference without a fingerprint fails, as one of a file that has changed would.
+// Prefetch fills the blocks that the ranges lie in. A reference without a fingerprint fails, as one
+// of a file that has changed would.
 func (w *memWorker) Prefetch(ctx context.Context, r *pb.PrefetchRequest) (*pb.PrefetchResponse, error) {
 	w.mu.Lock()
 	fault := w.fault
@@ -59,8 +61,8 @@ func (c *cluster) copies(s *dfs.FileStatus) (each []int) {
 	return each
 }
 
-// TestCache: each block is on as many workers as was asked for, and a second call fetches nothing. A worker that fails is passed by
-// in the next try.
+// TestCache: each block is on as many workers as was asked for, and a second call fetches nothing.
+// A worker that fails is passed by in the next try.
 func TestCache(t *testing.T) {
 	c := newCluster(t, 3)
 	want := content(8, 5*blockBytes+100)
@@ -119,10 +121,12 @@ func TestCacheRefuses(t *testing.T) {
 		path   dfs.Path
 		copies int
 		want   dfs.Kind // Unknown: it works
-	}{{"/d", 1, dfs.IsDirectory}, {"/writing", 1, dfs.Incomplete}, {"/only", 1, dfs.Unknown}, {"/only", 2, dfs.Incomplete}} {
-		s, err := c.client.Stat(c.ctx, test.path)
+	}{{"/d", 1, dfs.IsDirectory}, {"/writing", 1, dfs.Incomplete}, {"/only", 1, dfs.Unknown},
+		{"/only", 2, dfs.Incomplete}} {
+		s, err := c.client.Stat(c.ctx, string(test.path))
 		c.ok(err)
-		if _, err := c.client.Cache(c.ctx, s, test.copies); (err != nil || test.want != dfs.Unknown) && !dfs.IsKind(err, test.want) {
+		if _, err := c.client.Cache(c.ctx, s, test.copies); (err != nil || test.want != dfs.Unknown) &&
+			!dfs.IsKind(err, test.want) {
 			t.Errorf("%s: %v", test.path, err)
 		}
 	}
@@ -135,8 +139,8 @@ func TestCacheRefuses(t *testing.T) {
 	}
 }
 
-// TestCacheTogether: small files that are cached at the same time share calls, and each has its own answer, whatever becomes of the
-// others and whichever version the worker is of.
+// TestCacheTogether: small files that are cached at the same time share calls, and each has its own
+// answer, whatever becomes of the others and whichever version the worker is of.
 func TestCacheTogether(t *testing.T) {
 	const files = 100
 	for name, tt := range map[string]struct {
@@ -151,8 +155,9 @@ func TestCacheTogether(t *testing.T) {
 				if i%10 == 3 {
 					path += "bad"
 				}
-				c.ok(c.client.WriteFile(c.ctx, path, content(uint64(i), i+1), client.WithWriteType(dfs.WriteThrough)))
-				s, err := c.client.Stat(c.ctx, path)
+				c.ok(c.client.WriteFile(c.ctx, string(path), content(uint64(i), i+1),
+					client.WithWriteType(dfs.WriteThrough)))
+				s, err := c.client.Stat(c.ctx, string(path))
 				c.ok(err)
 				all[i] = s
 			}
@@ -180,7 +185,8 @@ func TestCacheTogether(t *testing.T) {
 			lost := 0
 			for i, err := range failed {
 				switch bad := i%10 == 3; {
-				case tt.fails > 0 && err != nil && dfs.IsKind(err, dfs.Unknown): // a bad file's call can be lost as well
+				case tt.fails > 0 && err != nil && dfs.IsKind(err, dfs.Unknown):
+					// A bad file's call can be lost as well.
 					lost++
 				case bad && !dfs.IsKind(err, dfs.Stale), !bad && err != nil:
 					t.Errorf("%s: %v", all[i].Path, err)
@@ -198,8 +204,9 @@ func TestCacheTogether(t *testing.T) {
 	}
 }
 
-// TestCachePaced: each piece waits for its turn and tells what it took. One that failed tells nothing, so that it counts as whole: a store that refuses
-// everything is not asked faster for that. A turn that is refused ends the call, and what was fetched by then stays.
+// TestCachePaced: each piece waits for its turn and tells what it took. One that failed tells
+// nothing, so that it counts as whole: a store that refuses everything is not asked faster for
+// that. A turn that is refused ends the call, and what was fetched by then stays.
 func TestCachePaced(t *testing.T) {
 	c := newCluster(t, 2)
 	const blocks = 3
@@ -217,7 +224,8 @@ func TestCachePaced(t *testing.T) {
 		fails   dfs.Kind
 	}{
 		{"the first piece is refused", 1, nil, 1, -1, -1, -1, dfs.Canceled},
-		{"the store refuses", 2, []dfs.Kind{dfs.UnderStore, dfs.UnderStore, dfs.UnderStore}, 0, 3, 0, 0, dfs.UnderStore},
+		{"the store refuses", 2, []dfs.Kind{dfs.UnderStore, dfs.UnderStore, dfs.UnderStore}, 0, 3, 0,
+			0, dfs.UnderStore},
 		{"all", 1, nil, 0, blocks, blocks, -1, dfs.Unknown},
 		{"all of it is there", 1, nil, 0, blocks, blocks, 0, dfs.Unknown},
 		{"another copy", 2, nil, 0, 2 * blocks, 2 * blocks, s.Length, dfs.Unknown},
@@ -226,7 +234,9 @@ func TestCachePaced(t *testing.T) {
 		var mu sync.Mutex
 		var turns, told int
 		var asked, took int64
-		n, err := c.client.CachePaced(c.ctx, s, test.copies, func(_ context.Context, bytes int64) (func(int64), error) {
+		n, err := jobclient.For(c.client).CachePaced(c.ctx, s, test.copies, func(
+			_ context.Context, bytes int64,
+		) (func(int64), error) {
 			mu.Lock()
 			defer mu.Unlock()
 			if turns++; turns == test.refuses {
@@ -240,10 +250,12 @@ func TestCachePaced(t *testing.T) {
 				took += fetched
 			}, nil
 		})
-		if (err != nil) != (test.fails != dfs.Unknown) || err != nil && !dfs.IsKind(err, test.fails) || took != n || test.fetched >= 0 && n != test.fetched {
+		if (err != nil) != (test.fails != dfs.Unknown) || err != nil && !dfs.IsKind(err, test.fails) || took != n ||
+			test.fetched >= 0 && n != test.fetched {
 			t.Errorf("%s: fetched %d, told of %d, %v", test.name, n, took, err)
 		}
-		if test.turns >= 0 && (turns != test.turns || told != test.told) || err == nil && asked != int64(test.copies)*s.Length {
+		if test.turns >= 0 && (turns != test.turns || told != test.told) ||
+			err == nil && asked != int64(test.copies)*s.Length {
 			t.Errorf("%s: %d turns for %d bytes, of which %d told what they took", test.name, turns, asked, told)
 		}
 	}

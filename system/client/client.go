@@ -2,215 +2,238 @@ package client
 
 import (
 	"context"
-	"sync"
-	"sync/atomic"
+	"os"
+	"os/user"
+	"strconv"
+	"time"
 
+	"github.com/forebay/forebay/system/client/internal/blockio"
+	"github.com/forebay/forebay/system/client/internal/metacache"
+	"github.com/forebay/forebay/system/client/internal/parts"
+	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Client is one identity's view of a cluster. The zero value is of no use: make the first one with New, others with As.
-//
-// A view holds nothing that must be given back, beside what all views share. mu guards memory, and is not held while
-// anything waits.
+// Defaults for Config.
+const (
+	DefaultTimeout         = session.DefaultTimeout
+	DefaultKeepAlive       = session.DefaultKeepAlive
+	DefaultWorkerListAge   = session.DefaultWorkerListAge
+	DefaultReadaheadBytes  = session.DefaultReadaheadBytes
+	DefaultReadBufferBytes = session.DefaultReadBufferBytes
+)
+
+// DefaultListPageEntries is the number of entries that List fetches at a time.
+const DefaultListPageEntries = 1000
+
+// Config configures a Client. Only Masters is required; zero values select the defaults.
+type Config struct {
+	// Masters lists the masters' addresses as "host:port". One live master is enough.
+	Masters []string
+	// Identity is the user on whose behalf the client acts. Dial defaults it to the current user.
+	Identity dfs.Identity
+	// Name identifies the client in listings of sessions and locks.
+	Name string
+	// Timeout limits operations whose context has no deadline.
+	Timeout time.Duration
+
+	// ReadType, WriteType, BlockSizeBytes and Replication are the defaults for WithReadType,
+	// WithWriteType, WithBlockSize and WithDurableReplicas.
+	ReadType       dfs.ReadType
+	WriteType      dfs.WriteType
+	BlockSizeBytes int64
+	Replication    int32
+
+	// ReadaheadBytes limits the readahead window of one file.
+	ReadaheadBytes int64
+	// ReadBufferBytes limits the readahead of all open files together.
+	ReadBufferBytes int64
+	// DisableShortCircuit streams all data from workers, instead of reading the cache files of a
+	// worker on this machine directly.
+	DisableShortCircuit bool
+	// MetadataCache caches the results of Stat under leases from the leader, without weakening
+	// consistency. Other clients' changes to cached files then wait for this client's
+	// acknowledgment.
+	MetadataCache bool
+
+	// SharedTransport, if set, is a client whose connections this one shares, for processes with
+	// hundreds of clients. Sessions, locks and caches stay separate. Host, Masters, Pin, Coalescer
+	// and WorkerListAge come from that client, and closing it also closes this one.
+	SharedTransport *Client
+	// KeepAlive is the interval at which sessions are renewed.
+	KeepAlive time.Duration
+	// WorkerListAge is how long the list of workers is used without revalidation.
+	WorkerListAge time.Duration
+	// Pin records the first cluster that responds. The client then refuses any other cluster, in
+	// which its cached IDs would name different data. If it is nil, the client creates one.
+	Pin *rpc.ClusterPin
+	// Coalescer tunes the batching of metadata operations.
+	Coalescer rpc.CoalescerConfig
+	// Host replaces the machine's clock and network in tests and simulations.
+	Host host.Host
+}
+
+// Client accesses a Forebay cluster on behalf of one identity. It is safe for concurrent use.
 type Client struct {
-	core      *core
-	who       dfs.Identity
-	reads     *rpc.Caller // without a session
-	anyMaster *rpc.Caller // the same for followers; nil: the leader gets all reads
-
-	mu        sync.Mutex
-	mutations [routes]*rpc.Caller // of the current sessions; nil before the first mutation
+	p        parts.Parts
+	defaults *options
 }
 
-// core is what all identities of a client share.
-// Everything in it is made by New and lives until Close. Its parts have locks of their own; itself it needs none.
-type core struct {
-	h        host.Host
-	cfg      Config
-	conns    *rpc.Pool
-	masters  *masters
-	sessions [routes]*sessions // apart, since a slow mutation keeps the master from forgetting all later answers
-	workers  *workerList
-	near     *neighbours
-	keeps    *keeps
-	statuses *statuses // kept with Config.KeepStatuses alone; locks go by the same watch
+func init() { parts.Of = func(c any) *parts.Parts { return &c.(*Client).p } }
 
-	slowRename atomic.Int64 // when one was too slow for a batch, in nanoseconds of the date
-	locks      *locks
-	own        *rpc.Caller // for questions on behalf of no view
-	budget     *retryBudget
-	replay     *host.Semaphore // bytes kept by writers, to be sent again should a worker die
-	ahead      allowance
-	stats      counters
-	accessed   accessed
-
-	farewells *host.Semaphore // that are being repeated
-
-	life context.Context // ends at Close
-	end  context.CancelFunc
-}
-
-// New makes a client. It talks to nobody yet, so that it succeeds while the cluster is down; close it in the end. What is
-// missing in cfg is InvalidArgument.
-//
-// It starts no task. The first mutation of each route starts one that keeps the session, until Close.
-func New(cfg Config) (*Client, error) {
-	cfg, err := cfg.withDefaults()
+// Dial connects to the cluster with the given masters, as the current user. It returns an error if
+// no leader responds in time. The configure functions may change the Config. The context applies
+// only to Dial itself.
+func Dial(ctx context.Context, addresses []string, configure ...func(*Config)) (*Client, error) {
+	cfg := Config{Masters: addresses}
+	for _, f := range configure {
+		f(&cfg)
+	}
+	if cfg.Identity.User == "" {
+		cfg.Identity = CurrentUser()
+	}
+	c, err := New(cfg)
 	if err != nil {
 		return nil, err
 	}
-	h := cfg.Host
-	c := &core{h: h, cfg: cfg, budget: newRetryBudget(h.Now()), near: newNeighbours(h, cfg.NotLocal)}
-	c.replay = host.NewSemaphore(h, maxReplayBytes)
-	c.farewells = host.NewSemaphore(h, maxFarewells)
-	c.ahead.limit = cfg.ReadBufferBytes
-	c.connect()
-	c.keeps = newKeeps(c.life, h)
-	for way := range c.sessions {
-		c.sessions[way] = newSessions(c)
+	if _, err := c.Stat(ctx, "/", WithoutSync()); err != nil {
+		_ = c.Close()
+		return nil, dfs.Wrap(err, "dial", "")
 	}
-	c.statuses = newStatuses(c)
-	c.own = &rpc.Caller{Identity: rpc.IdentityToProto(cfg.Identity)}
-	first := c.as(cfg.Identity)
-	c.locks = newLocks(first)
-	return first, nil
+	return c, nil
 }
 
-// connect begins the client's life, and makes its ways to masters and workers, or takes the carrier's.
-func (c *core) connect() {
-	cfg := c.cfg
-	if cfg.Carrier != nil {
-		carrier := cfg.Carrier.core
-		c.life, c.end = c.h.WithCancel(carrier.life)
-		c.conns, c.masters, c.workers = carrier.conns, carrier.masters, carrier.workers
-		return
+// CurrentUser returns the user and groups of this process. If the user has no name, it returns the
+// numeric user ID.
+func CurrentUser() dfs.Identity {
+	me, err := user.Current()
+	if err != nil {
+		return dfs.Identity{User: strconv.Itoa(os.Getuid())}
 	}
-	c.life, c.end = c.h.WithCancel(context.Background())
-	c.conns, c.workers = rpc.NewPinnedPool(c.h, cfg.Pin), newWorkerList(c)
-	cfg.Coalescer.Observe = func(answer *pb.ResultBatch) { c.workers.observe(answer.WorkersVersion) }
-	c.masters = newMasters(c.h, c.conns, cfg)
-}
-
-// refusal is not nil once the client is closed, which a carrier's connections know nothing of.
-func (c *core) refusal() error {
-	if c.cfg.Carrier != nil && c.life.Err() != nil {
-		return dfs.Errorf(dfs.Canceled, "call", "", "the client is closed")
-	}
-	return nil
-}
-
-// leader is that of the masters, for a client that is not closed.
-func (c *core) leader() (*master, error) {
-	if err := c.refusal(); err != nil {
-		return nil, err
-	}
-	return c.masters.leader()
-}
-
-// as makes a view that has its own identity and Callers, and shares all else.
-func (c *core) as(who dfs.Identity) *Client {
-	return &Client{core: c, who: who, reads: &rpc.Caller{Identity: rpc.IdentityToProto(who)}}
-}
-
-// As is this client on another identity's behalf. It shares everything else, the closing too. Keep it: operations of one
-// view travel together.
-// The identity is taken as it is given: whoever uses this has established it, as a gateway does for its users.
-func (c *Client) As(who dfs.Identity) *Client { return c.core.as(who) }
-
-// Consistency is what the answers to metadata reads rest on. Changes are the same with all of them.
-type Consistency int
-
-// The consistencies.
-const (
-	// Linearizable reads see every change that was acknowledged before they began, by whomever. The leader proves to each that a
-	// quorum still follows it, once for all reads that wait.
-	Linearizable = Consistency(pb.Consistency_LINEARIZABLE)
-	// Lease reads are content with a proof of the last 100 ms. They can miss what another leader has done in that time, when
-	// the one that answers was cut off and does not know yet.
-	Lease = Consistency(pb.Consistency_LEASE)
-	// Stale reads are answered by whoever believes that it leads, without any proof. A leader that was cut off goes on believing for
-	// 200 ms, and one whose machine stood still until it looks at its clock.
-	Stale = Consistency(pb.Consistency_STALE)
-	// Followers is Linearizable with statuses and listings answered by a master that does not lead, which takes that work off the leader. A read takes one
-	// more round trip, and up to 40 ms right after the last change of a quiet cluster. What a follower cannot answer goes to the leader. A follower
-	// does not know which files are hot, so files that are opened this way are not read from their further copies.
-	Followers Consistency = -1
-)
-
-// Reading is this client with metadata reads of another consistency. It shares everything else, as As does, whose views are
-// Linearizable again. Keep it.
-func (c *Client) Reading(consistency Consistency) *Client {
-	view := c.core.as(c.who)
-	if consistency == Followers {
-		view.anyMaster = &rpc.Caller{Identity: view.reads.Identity, AnyMaster: true}
-	} else {
-		view.reads.Consistency = pb.Consistency(consistency)
-	}
-	return view
-}
-
-// AsGateway returns a view of c for a FUSE mount that c's user runs; see dfs.Identity.Gateway. It
-// reads with the same consistency as c.
-func (c *Client) AsGateway() *Client {
-	who := c.who
-	who.Gateway = who.User
-	consistency := Consistency(c.reads.Consistency)
-	if c.anyMaster != nil {
-		consistency = Followers
-	}
-	return c.As(who).Reading(consistency)
-}
-
-// Identity is on whose behalf this client works.
-func (c *Client) Identity() dfs.Identity { return c.who }
-
-// ClusterPin returns the pin that binds this client to its cluster.
-func (c *Client) ClusterPin() *rpc.ClusterPin { return c.core.cfg.Pin }
-
-// Close ends the client and all views of it. Operations under way fail with Canceled, later ones too; open Files and
-// Writers fail with their next request. It does not end the sessions at the master, which forgets them by itself. It may
-// be called more than once.
-// Its error is of connections that failed to close; the client is closed all the same. With a carrier, what is under way
-// goes on to its end, so close Files and Writers first.
-func (c *Client) Close() error {
-	if c.core.end(); c.core.cfg.Carrier != nil {
-		return nil
-	}
-	c.core.masters.close()
-	return c.core.conns.Close()
-}
-
-// caller is the Caller of this view's mutations in session s, the same one every time, so that they share batches: the
-// coalescer tells callers apart by their pointers. A session that was replaced gets its Caller anew, for mutations that
-// are still being retried in it.
-//
-// Two sessions at a time are possible while one is being replaced; the view remembers the Caller of the one asked for last.
-func (c *Client) caller(s *session, way route) *rpc.Caller {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if known := c.mutations[way]; known != nil && known.Session == s.id {
-		return known
-	}
-	made := &rpc.Caller{Identity: c.reads.Identity, Session: s.id, AckedBelow: s.ackedBelow}
-	if way == alone {
-		made.MaxTimeout = sharedPatience // of those that are tried in a batch first
-	}
-	c.mutations[way] = made
-	return made
-}
-
-// read executes an operation that changes nothing, outside of any session. It may be executed more than once. Its errors
-// have no path of the caller's yet.
-// It may be answered by any execution of it, and is never in doubt.
-func (c *Client) read(ctx context.Context, operation *pb.Operation, way route) (*pb.Result, error) {
-	if c.anyMaster != nil && rpc.ForAnyMaster(operation) && c.core.refusal() == nil {
-		if result, answered, err := c.readAtFollower(ctx, operation, way); answered {
-			return result, err
+	id := dfs.Identity{User: me.Username}
+	numbers, _ := me.GroupIds() // On error, the user has no groups.
+	for _, n := range numbers {
+		if g, err := user.LookupGroupId(n); err == nil {
+			id.Groups = append(id.Groups, g.Name)
 		}
 	}
-	result, _, err := c.core.execute(ctx, c.reads, operation, way)
-	return result, err
+	return id
+}
+
+// New returns a Client without contacting the cluster, so it succeeds while the cluster is down.
+// Most programs use Dial instead.
+func New(cfg Config) (*Client, error) {
+	var transport parts.Parts
+	var transportConn *session.Conn
+	if cfg.SharedTransport != nil {
+		transport = cfg.SharedTransport.p
+		transportConn = transport.View.Conn
+	}
+	conn, err := session.NewConn(session.Config{
+		Host: cfg.Host, Masters: cfg.Masters, Identity: cfg.Identity, Name: cfg.Name, Timeout: cfg.Timeout,
+		KeepAlive: cfg.KeepAlive, WorkerListAge: cfg.WorkerListAge, ReadType: cfg.ReadType,
+		ReadaheadBytes: cfg.ReadaheadBytes, ReadBufferBytes: cfg.ReadBufferBytes,
+		DisableShortCircuit: cfg.DisableShortCircuit, MetadataCache: cfg.MetadataCache, Pin: cfg.Pin,
+		Coalescer: cfg.Coalescer,
+	}, transportConn)
+	if err != nil {
+		return nil, err
+	}
+	view, cache := conn.As(cfg.Identity), metacache.New(conn)
+	return &Client{
+		p: parts.Parts{
+			View: view, Data: blockio.New(view, cache.Following, transport.Data), Cache: cache, Locks: new(parts.Lazy),
+		},
+		defaults: &options{
+			ReadType: cfg.ReadType, WriteType: cfg.WriteType, BlockSize: cfg.BlockSizeBytes,
+			DurableReplicas: cfg.Replication,
+		},
+	}, nil
+}
+
+// Close closes the client and all clients derived from it by As and WithConsistency. Current and
+// future operations fail with Canceled. With Config.SharedTransport, operations in progress run to
+// completion instead. Close may be called more than once.
+func (c *Client) Close() error { return c.p.View.Conn.Close() }
+
+// Identity returns the identity on whose behalf c acts.
+func (c *Client) Identity() dfs.Identity { return c.p.View.Identity() }
+
+// As returns a client that acts as who, with linearizable reads, and shares everything else with c.
+// The identity is not authenticated. Reuse the result: only operations of one Client share batches.
+func (c *Client) As(who dfs.Identity) *Client { return c.with(c.p.View.Conn.As(who)) }
+
+func (c *Client) with(view *session.View) *Client {
+	derived := *c
+	derived.p.View, derived.p.Data = view, c.p.Data.As(view)
+	return &derived
+}
+
+// Consistency is the consistency level of metadata reads. It does not affect mutations.
+type Consistency int
+
+// The consistency levels.
+const (
+	// Linearizable reads see every change that was acknowledged before they began.
+	Linearizable = Consistency(pb.Consistency_LINEARIZABLE)
+	// Lease reads reuse a leadership check of the last 100 ms. They can miss changes that a new
+	// leader made within that time.
+	Lease = Consistency(pb.Consistency_LEASE)
+	// Stale reads skip the leadership check. A partitioned leader serves them for about 200 ms.
+	Stale = Consistency(pb.Consistency_STALE)
+	// Followers reads are linearizable, but Stat and List are served by a follower when possible.
+	// They take an extra round trip, and up to 40 ms right after a change in an idle cluster. Files
+	// opened this way do not use hot replicas.
+	Followers Consistency = session.Followers
+)
+
+// WithConsistency returns a client whose metadata reads have the given level, and that shares
+// everything else with c.
+func (c *Client) WithConsistency(level Consistency) *Client {
+	return c.with(c.p.View.WithConsistency(int(level)))
+}
+
+// Stats holds a client's counters.
+type Stats struct {
+	BytesRead      int64
+	BytesFromCache int64 // the part of BytesRead that workers had cached
+	BytesLocal     int64 // the part of BytesFromCache from short-circuit reads
+	BytesWritten   int64
+	Failovers      int64 // reads and writes that continued on another worker
+	CorruptChunks  int64 // chunks that failed their checksum and were read again
+
+	MetadataCacheHits   int64
+	MetadataCacheMisses int64
+	LockRequests        int64 // lock updates sent to a master
+	LocksLost           int64 // times that all locks were lost
+	AccessesNoted       int64 // reads reported to the master because they bypassed the workers
+
+	ReadBufferBytes     int64 // currently reserved for readahead
+	PeakReadBufferBytes int64
+	ReadaheadsRefused   int64 // because Config.ReadBufferBytes was reached
+	WriteBufferBytes    int64 // currently buffered by writers for failover
+}
+
+// Stats returns the counters of c and the clients derived from it. They are not read atomically.
+func (c *Client) Stats() Stats {
+	n, buffers := &c.p.View.Conn.Counters, c.p.Data.Buffers()
+	return Stats{
+		BytesRead: n.BytesRead.Load(), BytesFromCache: n.BytesFromCache.Load(), BytesLocal: n.BytesLocal.Load(),
+		BytesWritten: n.BytesWritten.Load(), Failovers: n.Failovers.Load(), CorruptChunks: n.CorruptChunks.Load(),
+		MetadataCacheHits: n.MetadataCacheHits.Load(), MetadataCacheMisses: n.MetadataCacheMisses.Load(),
+		LockRequests: n.LockRequests.Load(), LocksLost: n.LocksLost.Load(), AccessesNoted: n.AccessesNoted.Load(),
+		ReadBufferBytes: buffers.Readahead, PeakReadBufferBytes: buffers.PeakReadahead,
+		ReadaheadsRefused: buffers.ReadaheadsRefused, WriteBufferBytes: buffers.Replay,
+	}
+}
+
+// clean normalizes name. It leaves an invalid name unchanged, for the master to reject.
+func clean(name string) dfs.Path {
+	if p, err := dfs.ParsePath(name); err == nil {
+		return p
+	}
+	return dfs.Path(name)
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -36,18 +37,20 @@ func content(seed uint64, n int) []byte {
 	return b
 }
 
-// TestWriteTypesRoundTrip: at every write type and size around pages and blocks, all ways of reading give what was
-// written, from any client, and the under store has it when the type says so.
+// TestWriteTypesRoundTrip: at every write type and size around pages and blocks, all ways of
+// reading give what was written, from any client, and the under store has it when the type says so.
 func TestWriteTypesRoundTrip(t *testing.T) {
 	c := newCluster(t, 3)
 	sizes := []int{0, 1, 1<<20 - 1, 1 << 20, 1<<20 + 1, blockBytes, blockBytes + 1, 3*blockBytes + 12345}
-	for _, writeType := range []dfs.WriteType{dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough} {
+	for _, writeType := range []dfs.WriteType{
+		dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough,
+	} {
 		for i, size := range sizes {
 			t.Run(fmt.Sprintf("%v/%d", writeType, size), func(t *testing.T) {
 				path := dfs.MustPath(fmt.Sprintf("/%v-%d", writeType, size))
 				want := content(uint64(i), size)
-				c.ok(c.client.WriteFile(c.ctx, path, want, client.WithWriteType(writeType)))
-				status, err := c.client.Stat(c.ctx, path)
+				c.ok(c.client.WriteFile(c.ctx, string(path), want, client.WithWriteType(writeType)))
+				status, err := c.client.Stat(c.ctx, string(path))
 				c.ok(err)
 				if status.Length != int64(size) || !status.Completed {
 					t.Fatalf("length %d, completed %v", status.Length, status.Completed)
@@ -66,11 +69,11 @@ func TestWriteTypesRoundTrip(t *testing.T) {
 
 func readEveryWay(t *testing.T, c *cluster, path dfs.Path, want []byte) {
 	t.Helper()
-	whole, err := c.client.ReadFile(c.ctx, path)
+	whole, err := c.client.ReadFile(c.ctx, string(path))
 	if err != nil || !bytes.Equal(whole, want) {
 		t.Fatalf("ReadFile: %d bytes, %v", len(whole), err)
 	}
-	f, err := c.client.Open(c.ctx, path)
+	f, err := c.client.Open(c.ctx, string(path))
 	c.ok(err)
 	defer f.Close()
 	var out bytes.Buffer
@@ -96,7 +99,8 @@ func readEveryWay(t *testing.T, c *cluster, path dfs.Path, want []byte) {
 		offset := r.IntN(len(want) + 1)
 		p := make([]byte, r.IntN(blockBytes+1000))
 		n, err := f.ReadAt(p, int64(offset))
-		if end := min(offset+len(p), len(want)); n != end-offset || !bytes.Equal(p[:n], want[offset:end]) || (n < len(p)) != errors.Is(err, io.EOF) {
+		if end := min(offset+len(p), len(want)); n != end-offset || !bytes.Equal(p[:n], want[offset:end]) ||
+			(n < len(p)) != errors.Is(err, io.EOF) {
 			t.Fatalf("ReadAt(%d,+%d): %d bytes, %v", offset, len(p), n, err)
 		}
 	}
@@ -115,7 +119,8 @@ func TestConcurrentReaders(t *testing.T) {
 		wg.Go(func() {
 			p := make([]byte, 300_000)
 			at := i * 500_000
-			if n, err := f.ReadAt(p, int64(at)); (err != nil && !errors.Is(err, io.EOF)) || !bytes.Equal(p[:n], want[at:at+n]) {
+			if n, err := f.ReadAt(p, int64(at)); (err != nil && !errors.Is(err, io.EOF)) ||
+				!bytes.Equal(p[:n], want[at:at+n]) {
 				t.Errorf("at %d: %d bytes, %v", at, n, err)
 			}
 		})
@@ -128,8 +133,8 @@ func TestConcurrentReaders(t *testing.T) {
 	wg.Wait()
 }
 
-// TestDamagedChunk (contract C5): a wrong checksum is read again from another worker, and counted; when no good copy is
-// left the error says so and no wrong byte is returned.
+// TestDamagedChunk (contract C5): a wrong checksum is read again from another worker, and counted;
+// when no good copy is left the error says so and no wrong byte is returned.
 func TestDamagedChunk(t *testing.T) {
 	c := newCluster(t, 3)
 	want := content(4, blockBytes)
@@ -151,9 +156,12 @@ func TestDamagedChunk(t *testing.T) {
 	c.wants(dfs.Corrupted, err)
 }
 
-// TestWorkerDiesWhileWriting: what is not acknowledged is sent again to another worker, for every write type.
+// TestWorkerDiesWhileWriting: what is not acknowledged is sent again to another worker, for every
+// write type.
 func TestWorkerDiesWhileWriting(t *testing.T) {
-	for _, writeType := range []dfs.WriteType{dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough} {
+	for _, writeType := range []dfs.WriteType{
+		dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough,
+	} {
 		t.Run(writeType.String(), func(t *testing.T) {
 			c := newCluster(t, 3)
 			var faults atomic.Int32
@@ -177,13 +185,15 @@ func TestWorkerDiesWhileWriting(t *testing.T) {
 	}
 }
 
-// TestDurableReplicas (contract C3): with two durable copies, an acknowledged block survives its first worker's death,
-// and without any it is reported as lost, not as unavailable. It has them whatever the file was made with that it replaces.
+// TestDurableReplicas (contract C3): with two durable copies, an acknowledged block survives its
+// first worker's death, and without any it is reported as lost, not as unavailable. It has them
+// whatever the file was made with that it replaces.
 func TestDurableReplicas(t *testing.T) {
 	c := newCluster(t, 3)
 	want := content(6, blockBytes)
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(5, 10)))
-	c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteAsyncThrough), client.WithDurableReplicas(2)))
+	c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteAsyncThrough),
+		client.WithDurableReplicas(2)))
 	blocks, err := c.client.Locate(c.ctx, "/f")
 	c.ok(err)
 	if len(blocks) != 1 || len(blocks[0].Workers) != 2 {
@@ -216,8 +226,8 @@ func TestDataLost(t *testing.T) {
 	c.wants(dfs.DataLost, err)
 }
 
-// TestVersions (contract C4): an open file keeps its version while another one is written; a new open sees the new one;
-// an incomplete file cannot be opened, and an aborted one is gone.
+// TestVersions (contract C4): an open file keeps its version while another one is written; a new
+// open sees the new one; an incomplete file cannot be opened, and an aborted one is gone.
 func TestVersions(t *testing.T) {
 	c := newCluster(t, 2)
 	first, second := content(1, 500_000), content(2, 400_000)
@@ -249,7 +259,8 @@ func TestVersions(t *testing.T) {
 	c.wants(dfs.NotFound, err)
 }
 
-// TestStaleUnderStore: a file whose object was replaced behind our back is opened anew when nothing of it was returned.
+// TestStaleUnderStore: a file whose object was replaced behind our back is opened anew when nothing
+// of it was returned.
 func TestStaleUnderStore(t *testing.T) {
 	c := newCluster(t, 2)
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(1, 1000), client.WithWriteType(dfs.WriteThrough)))
@@ -269,8 +280,8 @@ func TestStaleUnderStore(t *testing.T) {
 	}
 }
 
-// TestExactlyOnce (contract C2): answers that are lost on their way change nothing: every mutation happens once, by
-// batches and by single calls.
+// TestExactlyOnce (contract C2): answers that are lost on their way change nothing: every mutation
+// happens once, by batches and by single calls.
 func TestExactlyOnce(t *testing.T) {
 	c := newCluster(t, 1)
 	var lost atomic.Int64
@@ -285,12 +296,13 @@ func TestExactlyOnce(t *testing.T) {
 		wg.Go(func() {
 			dir := dfs.MustPath(fmt.Sprintf("/d%d", i))
 			steps := []error{
-				c.client.Mkdir(c.ctx, dir), // a second execution would answer AlreadyExists
-				c.client.WriteFile(c.ctx, dir.Join("f"), []byte("x")),
-				c.client.RenameNoReplace(c.ctx, dir.Join("f"), dir.Join("g")), // NotFound
-				c.client.SetXattr(c.ctx, dir.Join("g"), "user.k", []byte("v"), client.XattrCreate),
-				c.client.Remove(c.ctx, dir.Join("g"), client.RemoveOptions{}), // NotFound
-				c.client.Remove(c.ctx, dir, client.RemoveOptions{}),
+				c.client.Mkdir(c.ctx, string(dir)), // a second execution would answer AlreadyExists
+				c.client.WriteFile(c.ctx, string(dir.Join("f")), []byte("x")),
+				// NotFound.
+				c.client.Rename(c.ctx, string(dir.Join("f")), string(dir.Join("g")), client.WithNoReplace()),
+				c.client.SetXattr(c.ctx, string(dir.Join("g")), "user.k", []byte("v"), client.XattrCreate),
+				c.client.Remove(c.ctx, string(dir.Join("g")), client.RemoveOptions{}), // NotFound
+				c.client.Remove(c.ctx, string(dir), client.RemoveOptions{}),
 			}
 			for k, err := range steps {
 				if err != nil {
@@ -302,8 +314,8 @@ func TestExactlyOnce(t *testing.T) {
 	wg.Wait()
 }
 
-// TestSessionExpires: a session that the master forgot is replaced without anybody noticing, unless an outcome was in
-// doubt, which the error then says.
+// TestSessionExpires: a session that the master forgot is replaced without anybody noticing, unless
+// an outcome was in doubt, which the error then says.
 func TestSessionExpires(t *testing.T) {
 	c := newCluster(t, 0)
 	c.ok(c.client.Mkdir(c.ctx, "/a"))
@@ -353,7 +365,8 @@ func TestNamespace(t *testing.T) {
 	_, err = fsys.Xattr(c.ctx, "/a/b/f", "user.k")
 	c.wants(dfs.NotFound, err)
 	var walked []dfs.Path
-	c.ok(fsys.WalkDir(c.ctx, "/a", func(p dfs.Path, _ *dfs.FileStatus, err error) error {
+	c.ok(fsys.WalkDir(c.ctx, "/a", func(visited string, _ *dfs.FileStatus, err error) error {
+		p := dfs.Path(visited)
 		walked = append(walked, p)
 		if p == "/a/b/f" {
 			return fs.SkipDir // leaves the directory that f lies in
@@ -366,11 +379,11 @@ func TestNamespace(t *testing.T) {
 	if ok, err := fsys.Exists(c.ctx, "/a/b/none"); ok || err != nil {
 		t.Errorf("exists: %v, %v", ok, err)
 	}
-	mounts, err := fsys.Mounts(c.ctx)
+	mounts, err := admin.For(fsys).Mounts(c.ctx)
 	if err != nil || len(mounts) != 1 || mounts[0].URI != "mem://root" {
 		t.Errorf("mounts %v, %v", mounts, err)
 	}
-	workers, err := fsys.Workers(c.ctx)
+	workers, err := admin.For(fsys).Workers(c.ctx)
 	if err != nil || len(workers) != 1 || workers[0].CapacityBytes() != 1<<30 || !workers[0].Registered {
 		t.Errorf("workers %v, %v", workers, err)
 	}
@@ -378,7 +391,8 @@ func TestNamespace(t *testing.T) {
 	c.ok(fsys.Remove(c.ctx, "/a", client.RemoveOptions{Recursive: true}))
 }
 
-// TestListPages: a directory larger than a page is listed whole, in order, and a listing can be left early.
+// TestListPages: a directory larger than a page is listed whole, in order, and a listing can be
+// left early.
 func TestListPages(t *testing.T) {
 	c := newCluster(t, 0)
 	const files = 2*client.DefaultListPageEntries + 10
@@ -386,7 +400,7 @@ func TestListPages(t *testing.T) {
 	for i := range 64 {
 		wg.Go(func() {
 			for k := i; k < files; k += 64 {
-				if err := c.client.WriteFile(c.ctx, dfs.MustPath(fmt.Sprintf("/f%05d", k)), nil); err != nil {
+				if err := c.client.WriteFile(c.ctx, fmt.Sprintf("/f%05d", k), nil); err != nil {
 					t.Error(err)
 				}
 			}
@@ -414,7 +428,7 @@ func TestFS(t *testing.T) {
 	c := newCluster(t, 1)
 	c.ok(c.client.Mkdir(c.ctx, "/dir/sub", client.WithParents()))
 	for _, p := range []dfs.Path{"/a.txt", "/dir/b.bin", "/dir/sub/c", "/dir/empty"} {
-		c.ok(c.client.WriteFile(c.ctx, p, content(uint64(len(p)), len(p)*3)))
+		c.ok(c.client.WriteFile(c.ctx, string(p), content(uint64(len(p)), len(p)*3)))
 	}
 	if err := fstest.TestFS(c.client.FS(c.ctx), "a.txt", "dir/b.bin", "dir/sub/c", "dir/empty"); err != nil {
 		t.Error(err)
@@ -442,7 +456,8 @@ func withRealWorkers(t *testing.T, workers int) *cluster {
 	port, err := hosttest.FreePorts(90)
 	c.ok(err)
 	dir := t.TempDir()
-	nodes, err := node.StartCluster(c.h, node.UpConfig{Dir: dir, Masters: 1, Workers: workers, Port: port, Capacity: "1GiB"})
+	nodes, err := node.StartCluster(c.h,
+		node.UpConfig{Dir: dir, Masters: 1, Workers: workers, Port: port, Capacity: "1GiB"})
 	c.ok(err)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
@@ -451,13 +466,16 @@ func withRealWorkers(t *testing.T, workers int) *cluster {
 	})
 	c.ok(nodes.Ready(c.ctx))
 	c.address = nodes.Masters()[0]
-	c.client = c.newClientFor(client.Config{Host: c.h, Masters: nodes.Masters(), Identity: dfs.Identity{User: "root"}, BlockSizeBytes: blockBytes, NotLocal: true})
+	c.client = c.newClientFor(client.Config{
+		Host: c.h, Masters: nodes.Masters(), Identity: dfs.Identity{User: "root"}, BlockSizeBytes: blockBytes,
+		DisableShortCircuit: true,
+	})
 	return c
 }
 
 func (c *cluster) hasBytes(path dfs.Path, want []byte) {
 	c.t.Helper()
-	if got, err := c.client.ReadFile(c.ctx, path); err != nil || !bytes.Equal(got, want) {
+	if got, err := c.client.ReadFile(c.ctx, string(path)); err != nil || !bytes.Equal(got, want) {
 		c.t.Fatalf("%s has %d bytes, which are not the %d that were written: %v", path, len(got), len(want), err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -16,14 +17,17 @@ import (
 const lookPage = 2
 
 // Look tells what the store has, a short page at a time.
-func (w *memWorker) ListUnderStore(ctx context.Context, q *pb.ListUnderStoreRequest) (*pb.ListUnderStoreResponse, error) {
+func (w *memWorker) ListUnderStore(
+	ctx context.Context, q *pb.ListUnderStoreRequest,
+) (*pb.ListUnderStoreResponse, error) {
 	if err := w.fails("look"); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
 	answer := &pb.ListUnderStoreResponse{}
 	if !q.Children {
 		e, err := w.store.Stat(ctx, q.Path)
-		answer.Entries = append(answer.Entries, &pb.UnderStoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint})
+		answer.Entries = append(answer.Entries,
+			&pb.UnderStoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint})
 		return answer, rpc.ToStatus(err)
 	}
 	for e, err := range w.store.List(ctx, q.Path, q.StartAfter) {
@@ -33,12 +37,14 @@ func (w *memWorker) ListUnderStore(ctx context.Context, q *pb.ListUnderStoreRequ
 		if answer.Truncated = len(answer.Entries) == lookPage; answer.Truncated {
 			break
 		}
-		answer.Entries = append(answer.Entries, &pb.UnderStoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint})
+		answer.Entries = append(answer.Entries,
+			&pb.UnderStoreEntry{Name: e.Name, Directory: e.Dir, Size: e.Size, Fingerprint: e.Fingerprint})
 	}
 	return answer, nil
 }
 
-// Check compares nothing: it tells of a difference where its fault says "differs", and drops the block if it is to.
+// Check compares nothing: it tells of a difference where its fault says "differs", and drops the
+// block if it is to.
 func (w *memWorker) Check(_ context.Context, q *pb.CheckRequest) (*pb.CheckResponse, error) {
 	answer := &pb.CheckResponse{}
 	err := w.fails("check")
@@ -66,7 +72,8 @@ func (w *memWorker) fails(event string) (err error) {
 	return err
 }
 
-// fail has the workers answer with the kinds, in the order in which they are asked; those behind that do what they should.
+// fail has the workers answer with the kinds, in the order in which they are asked; those behind
+// that do what they should.
 func (c *cluster) fail(kinds ...dfs.Kind) (asked *int) {
 	asked = new(int)
 	turn := make(chan struct{}, 1) // each worker has a lock of its own
@@ -85,13 +92,14 @@ func (c *cluster) fail(kinds ...dfs.Kind) (asked *int) {
 	return asked
 }
 
-// TestLookPastTheNamespace: what the under store has comes from whichever worker answers, page by page. What the store itself says is believed, and
-// asked for once.
+// TestLookPastTheNamespace: what the under store has comes from whichever worker answers, page by
+// page. What the store itself says is believed, and asked for once.
 func TestLookPastTheNamespace(t *testing.T) {
 	c := newCluster(t, 3)
 	names := ""
 	for i := range 2*lookPage + 1 {
-		c.ok(c.client.WriteFile(c.ctx, dfs.Path(fmt.Sprintf("/d/%d", i)), []byte("x"), client.WithParents(), client.WithWriteType(dfs.WriteThrough)))
+		c.ok(c.client.WriteFile(c.ctx, fmt.Sprintf("/d/%d", i), []byte("x"), client.WithParents(),
+			client.WithWriteType(dfs.WriteThrough)))
 		names += fmt.Sprint(i)
 	}
 	dir, err := c.client.Stat(c.ctx, "/d")
@@ -107,7 +115,9 @@ func TestLookPastTheNamespace(t *testing.T) {
 		"all":               {dir, nil, names, dfs.Unknown, 3},
 		"one is away":       {dir, []dfs.Kind{dfs.Unavailable}, names, dfs.Unknown, 4},
 		"one is away later": {dir, []dfs.Kind{dfs.Unknown, dfs.Unavailable}, names, dfs.Unknown, 4},
-		"all are away":      {dir, []dfs.Kind{dfs.Unavailable, dfs.Unavailable, dfs.DeadlineExceeded}, "", dfs.DeadlineExceeded, 3},
+		"all are away": {
+			dir, []dfs.Kind{dfs.Unavailable, dfs.Unavailable, dfs.DeadlineExceeded}, "", dfs.DeadlineExceeded, 3,
+		},
 		"the store refuses": {dir, []dfs.Kind{dfs.PermissionDenied}, "", dfs.PermissionDenied, 1},
 		"and later":         {dir, []dfs.Kind{dfs.Unknown, dfs.UnderStore}, names[:lookPage], dfs.UnderStore, 2},
 		"nothing there":     {gone, nil, "", dfs.Unknown, 1},
@@ -115,7 +125,7 @@ func TestLookPastTheNamespace(t *testing.T) {
 	} {
 		asked := c.fail(test.faults...)
 		got, last := "", error(nil)
-		for e, err := range c.client.StoreEntries(c.ctx, test.of) {
+		for e, err := range jobclient.For(c.client).StoreEntries(c.ctx, test.of) {
 			if last != nil {
 				t.Errorf("%s: something comes behind the error: %v, %v", name, e, err)
 			}
@@ -123,32 +133,34 @@ func TestLookPastTheNamespace(t *testing.T) {
 				got += e.Name
 			}
 		}
-		if got != test.want || (last != nil) != (test.fails != dfs.Unknown) || last != nil && !dfs.IsKind(last, test.fails) || *asked != test.asked {
+		if got != test.want || (last != nil) != (test.fails != dfs.Unknown) ||
+			last != nil && !dfs.IsKind(last, test.fails) || *asked != test.asked {
 			t.Errorf("%s: %q after %d questions, %v", name, got, *asked, last)
 		}
 	}
 	c.fail()
-	for range c.client.StoreEntries(c.ctx, dir) {
+	for range jobclient.For(c.client).StoreEntries(c.ctx, dir) {
 		break // which ends it without a panic
 	}
-	if e, err := c.client.StoreEntry(c.ctx, gone); e != nil || err != nil {
+	if e, err := jobclient.For(c.client).StoreEntry(c.ctx, gone); e != nil || err != nil {
 		t.Errorf("of nothing it tells %v, %v", e, err)
 	}
-	if e, err := c.client.StoreEntry(c.ctx, dir); err != nil || !e.Directory {
+	if e, err := jobclient.For(c.client).StoreEntry(c.ctx, dir); err != nil || !e.Directory {
 		t.Errorf("of a directory it tells %v, %v", e, err)
 	}
-	_, err = newCluster(t, 0).client.StoreEntry(c.ctx, dir)
+	_, err = jobclient.For(newCluster(t, 0).client).StoreEntry(c.ctx, dir)
 	c.wants(dfs.Unavailable, err)
 }
 
-// TestCompareCached: each worker that has a part of a file compares it, and is named if it has other bytes. One that fails ends it, and what the
-// others have compared by then still counts.
+// TestCompareCached: each worker that has a part of a file compares it, and is named if it has
+// other bytes. One that fails ends it, and what the others have compared by then still counts.
 func TestCompareCached(t *testing.T) {
 	c := newCluster(t, 3)
-	c.ok(c.client.WriteFile(c.ctx, "/f", content(1, 100), client.WithWriteType(dfs.WriteAsyncThrough), client.WithDurableReplicas(2)))
+	c.ok(c.client.WriteFile(c.ctx, "/f", content(1, 100), client.WithWriteType(dfs.WriteAsyncThrough),
+		client.WithDurableReplicas(2)))
 	s, err := c.client.Stat(c.ctx, "/f")
 	c.ok(err)
-	if holders, err := c.client.Holders(c.ctx, s); err != nil || len(holders) != 2 {
+	if holders, err := jobclient.For(c.client).Holders(c.ctx, s); err != nil || len(holders) != 2 {
 		t.Fatalf("held by %v, %v", holders, err)
 	}
 	for _, test := range []struct {
@@ -167,8 +179,9 @@ func TestCompareCached(t *testing.T) {
 		{"both differ, and are dropped", []dfs.Kind{dfs.Corrupted, dfs.Corrupted}, true, 200, 2, dfs.Unknown, 0},
 	} {
 		c.fail(test.faults...)
-		compared, wrong, err := c.client.CompareCached(c.ctx, s, test.drop)
-		if compared != test.compared || len(wrong) != test.wrong || (err != nil) != (test.fails != dfs.Unknown) || err != nil && !dfs.IsKind(err, test.fails) {
+		compared, wrong, err := jobclient.For(c.client).CompareCached(c.ctx, s, test.drop)
+		if compared != test.compared || len(wrong) != test.wrong || (err != nil) != (test.fails != dfs.Unknown) ||
+			err != nil && !dfs.IsKind(err, test.fails) {
 			t.Errorf("%s: compared %d, wrong at %v, %v", test.name, compared, wrong, err)
 		}
 		if err != nil && !strings.Contains(err.Error(), "127.0.0.1:") {
@@ -179,12 +192,12 @@ func TestCompareCached(t *testing.T) {
 		}
 	}
 	s.Unreadable = true
-	_, _, err = c.client.CompareCached(c.ctx, s, true)
+	_, _, err = jobclient.For(c.client).CompareCached(c.ctx, s, true)
 	c.wants(dfs.PermissionDenied, err)
 }
 
-// TestCacheWhatWasListed: a listing that says that nobody has a file spares the question who has it, and is no harm when it has become old: what a
-// worker has by then is not fetched again.
+// TestCacheWhatWasListed: a listing that says that nobody has a file spares the question who has
+// it, and is no harm when it has become old: what a worker has by then is not fetched again.
 func TestCacheWhatWasListed(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(3, 2*blockBytes+10)
@@ -224,7 +237,8 @@ func TestCacheWhatWasListed(t *testing.T) {
 	} {
 		located = 0
 		n, err := c.client.Cache(c.ctx, test.of, test.copies)
-		if n != int64(test.fetched) || located != test.asks || (err != nil) != (test.fails != dfs.Unknown) || err != nil && !dfs.IsKind(err, test.fails) {
+		if n != int64(test.fetched) || located != test.asks || (err != nil) != (test.fails != dfs.Unknown) ||
+			err != nil && !dfs.IsKind(err, test.fails) {
 			t.Errorf("%s: fetched %d, asked the master %d times, %v", test.name, n, located, err)
 		}
 	}

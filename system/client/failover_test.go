@@ -111,17 +111,24 @@ func (q *quorum) killLeader() {
 	q.stop(m)
 }
 
-// failoverWriter does mutations of which each tells, by its error, when it is done twice or not at all.
+// failoverWriter does mutations of which each tells, by its error, when it is done twice or not at
+// all.
 func failoverWriter(ctx context.Context, fs *client.Client, id int, stop *atomic.Bool) (rounds int, err error) {
 	for ; !stop.Load(); rounds++ {
 		dir := dfs.MustPath(fmt.Sprintf("/w%d-%d", id, rounds))
 		steps := []func() error{
 			// A second execution answers AlreadyExists.
-			func() error { return fs.Mkdir(ctx, dir) },
-			func() error { return fs.WriteFile(ctx, dir.Join("f"), nil, client.WithWriteType(dfs.WriteMustCache)) },
-			func() error { return fs.RenameNoReplace(ctx, dir.Join("f"), dir.Join("g")) }, // NotFound
-			func() error { return fs.SetXattr(ctx, dir.Join("g"), "user.k", []byte("v"), client.XattrCreate) },
-			func() error { return fs.Remove(ctx, dir.Join("g"), client.RemoveOptions{}) }, // NotFound
+			func() error { return fs.Mkdir(ctx, string(dir)) },
+			func() error {
+				return fs.WriteFile(ctx, string(dir.Join("f")), nil, client.WithWriteType(dfs.WriteMustCache))
+			},
+			func() error {
+				return fs.Rename(ctx, string(dir.Join("f")), string(dir.Join("g")), client.WithNoReplace())
+			}, // NotFound
+			func() error {
+				return fs.SetXattr(ctx, string(dir.Join("g")), "user.k", []byte("v"), client.XattrCreate)
+			},
+			func() error { return fs.Remove(ctx, string(dir.Join("g")), client.RemoveOptions{}) }, // NotFound
 		}
 		for k, step := range steps {
 			if err := step(); err != nil {
@@ -132,8 +139,9 @@ func failoverWriter(ctx context.Context, fs *client.Client, id int, stop *atomic
 	return rounds, nil
 }
 
-// TestLeaderKilled (contracts C2 and C3): with three masters and the leader cut off in the middle, mutations under way
-// happen once, everything acknowledged is there, and readers of open files notice nothing.
+// TestLeaderKilled (contracts C2 and C3): with three masters and the leader cut off in the middle,
+// mutations under way happen once, everything acknowledged is there, and readers of open files
+// notice nothing.
 func TestLeaderKilled(t *testing.T) {
 	q := startQuorum(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
@@ -191,7 +199,7 @@ func TestLeaderKilled(t *testing.T) {
 			t.Errorf("writer %d did nothing", i)
 		}
 		for k := range n {
-			if ok, err := fs.Exists(ctx, dfs.MustPath(fmt.Sprintf("/w%d-%d", i, k))); !ok || err != nil {
+			if ok, err := fs.Exists(ctx, fmt.Sprintf("/w%d-%d", i, k)); !ok || err != nil {
 				t.Errorf("acknowledged directory /w%d-%d: exists %v, %v", i, k, ok, err)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
@@ -21,7 +22,8 @@ import (
 // errDying is what a worker's fault answers.
 func errDying(w *memWorker) error { return dfs.Errorf(dfs.Unavailable, "serve", w.id, "it is dying") }
 
-// TestDamagedChunkMidStream (contract C5): a bad chunk behind good ones is read again too, whatever the way of reading.
+// TestDamagedChunkMidStream (contract C5): a bad chunk behind good ones is read again too, whatever
+// the way of reading.
 func TestDamagedChunkMidStream(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(14, 2*blockBytes)
@@ -30,7 +32,8 @@ func TestDamagedChunkMidStream(t *testing.T) {
 	for _, w := range c.workers {
 		w.with(func() {
 			w.fault = func(w *memWorker, event string) error {
-				if n := chunks.Add(1); event == "read" && (n == 2 || n == 5) { // n 1: the first chunk of the first range
+				if n := chunks.Add(1); event == "read" && (n == 2 || n == 5) {
+					// N 1: the first chunk of the first range.
 					w.damage = 1
 				}
 				return nil
@@ -45,8 +48,8 @@ func TestDamagedChunkMidStream(t *testing.T) {
 	}
 }
 
-// TestReaderAgainstModel: whatever is read from wherever, in whatever order, while workers fail at random, each byte is
-// the right one, and ends of file are where they belong.
+// TestReaderAgainstModel: whatever is read from wherever, in whatever order, while workers fail at
+// random, each byte is the right one, and ends of file are where they belong.
 func TestReaderAgainstModel(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -127,13 +130,14 @@ func sameRead(what string, p, q []byte, a, b int, errA, errB error) error {
 		return fmt.Errorf("not an end: %w", err)
 	}
 	if a != b || !bytes.Equal(p[:a], q[:b]) || fmt.Sprint(eof(errA)) != fmt.Sprint(errB) {
-		return fmt.Errorf("%s: %d bytes, %v; want %d, %v (equal %v)", what, a, errA, b, errB, bytes.Equal(p[:min(a, b)], q[:min(a, b)]))
+		return fmt.Errorf("%s: %d bytes, %v; want %d, %v (equal %v)",
+			what, a, errA, b, errB, bytes.Equal(p[:min(a, b)], q[:min(a, b)]))
 	}
 	return nil
 }
 
-// TestWriterAgainstModel: files written in pieces of random sizes, by Write and ReadFrom in turn, with workers that fail
-// at random, hold what was written or are not there at all.
+// TestWriterAgainstModel: files written in pieces of random sizes, by Write and ReadFrom in turn,
+// with workers that fail at random, hold what was written or are not there at all.
 func TestWriterAgainstModel(t *testing.T) {
 	c := newCluster(t, 4)
 	for i, w := range c.workers {
@@ -151,7 +155,8 @@ func TestWriterAgainstModel(t *testing.T) {
 	for i := range 24 {
 		path := dfs.MustPath(fmt.Sprintf("/f%d", i))
 		writeType := dfs.WriteType(i % 4)
-		w, err := c.client.Create(c.ctx, path, client.WithWriteType(writeType), client.WithBlockSize(1<<20), client.WithDurableReplicas(2))
+		w, err := c.client.Create(c.ctx, string(path), client.WithWriteType(writeType), client.WithBlockSize(1<<20),
+			client.WithDurableReplicas(2))
 		c.ok(err)
 		var model bytes.Buffer
 		for range rnd.IntN(6) {
@@ -160,7 +165,8 @@ func TestWriterAgainstModel(t *testing.T) {
 			if rnd.IntN(2) == 0 {
 				_, err = w.Write(piece)
 			} else {
-				_, err = w.ReadFrom(io.MultiReader(bytes.NewReader(piece[:len(piece)/3]), bytes.NewReader(piece[len(piece)/3:])))
+				_, err = w.ReadFrom(
+					io.MultiReader(bytes.NewReader(piece[:len(piece)/3]), bytes.NewReader(piece[len(piece)/3:])))
 			}
 			c.ok(err)
 			if w.Length() != int64(model.Len()) {
@@ -169,7 +175,7 @@ func TestWriterAgainstModel(t *testing.T) {
 		}
 		if i%5 == 4 {
 			w.Abort()
-			_, err := c.client.Stat(c.ctx, path)
+			_, err := c.client.Stat(c.ctx, string(path))
 			c.wants(dfs.NotFound, err)
 			continue
 		}
@@ -178,7 +184,7 @@ func TestWriterAgainstModel(t *testing.T) {
 		if _, err := w.Write([]byte("x")); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("a write after Close: %v", err)
 		}
-		if got, err := c.client.ReadFile(c.ctx, path); err != nil || !bytes.Equal(got, model.Bytes()) {
+		if got, err := c.client.ReadFile(c.ctx, string(path)); err != nil || !bytes.Equal(got, model.Bytes()) {
 			t.Fatalf("%s (%v): %d bytes, want %d, %v", path, writeType, len(got), model.Len(), err)
 		}
 	}
@@ -277,13 +283,14 @@ func TestWriteToShort(t *testing.T) {
 	}
 }
 
-// TestStaleForManyReaders: readers that meet one stale version together all get the new one, and never parts of both.
+// TestStaleForManyReaders: readers that meet one stale version together all get the new one, and
+// never parts of both.
 func TestStaleForManyReaders(t *testing.T) {
 	c := newCluster(t, 2)
 	for round := range 20 {
 		path := dfs.MustPath(fmt.Sprintf("/f%d", round))
-		c.ok(c.client.WriteFile(c.ctx, path, content(1, 1000), client.WithWriteType(dfs.WriteThrough)))
-		f, err := c.client.Open(c.ctx, path)
+		c.ok(c.client.WriteFile(c.ctx, string(path), content(1, 1000), client.WithWriteType(dfs.WriteThrough)))
+		f, err := c.client.Open(c.ctx, string(path))
 		c.ok(err)
 		want := content(uint64(round), 2000)
 		w, err := c.store.Create(c.ctx, string(path[1:]), ufs.CreateOptions{Mode: 0o644})
@@ -309,7 +316,8 @@ func TestStaleForManyReaders(t *testing.T) {
 // impatient is a client of the cluster with a short timeout.
 func (c *cluster) impatient(timeout time.Duration, masters ...string) *client.Client {
 	fs, err := client.New(client.Config{
-		Host: c.h, Masters: masters, Identity: dfs.Identity{User: "root"}, Timeout: timeout, WriteType: dfs.WriteMustCache,
+		Host: c.h, Masters: masters, Identity: dfs.Identity{User: "root"}, Timeout: timeout,
+		WriteType:     dfs.WriteMustCache,
 		WorkerListAge: 20 * time.Millisecond,
 	})
 	c.ok(err)
@@ -317,8 +325,8 @@ func (c *cluster) impatient(timeout time.Duration, masters ...string) *client.Cl
 	return fs
 }
 
-// TestNoMasterEndsInTime: without a deadline of their own, callers that wait together end together, after one timeout,
-// with the reason why the masters did not answer.
+// TestNoMasterEndsInTime: without a deadline of their own, callers that wait together end together,
+// after one timeout, with the reason why the masters did not answer.
 func TestNoMasterEndsInTime(t *testing.T) {
 	c := newCluster(t, 0)
 	const timeout = 300 * time.Millisecond
@@ -336,7 +344,7 @@ func TestNoMasterEndsInTime(t *testing.T) {
 			case 2:
 				err = fs.Rename(context.Background(), "/a", "/b")
 			default:
-				_, err = fs.Workers(context.Background())
+				_, err = admin.For(fs).Workers(context.Background())
 			}
 			if !dfs.IsKind(err, dfs.DeadlineExceeded) {
 				t.Errorf("caller %d: %v", i, err)
@@ -349,8 +357,8 @@ func TestNoMasterEndsInTime(t *testing.T) {
 	}
 }
 
-// TestHungMaster: a master that takes operations and never answers ends callers at the client's timeout, by batch and by
-// single call.
+// TestHungMaster: a master that takes operations and never answers ends callers at the client's
+// timeout, by batch and by single call.
 func TestHungMaster(t *testing.T) {
 	c := newCluster(t, 0)
 	hung := make(chan struct{})
@@ -364,7 +372,7 @@ func TestHungMaster(t *testing.T) {
 	fs := c.impatient(400*time.Millisecond, c.address)
 	for name, call := range map[string]func() error{
 		"batch": func() error { _, err := fs.Stat(context.Background(), "/"); return err },
-		"call":  func() error { _, err := fs.Mounts(context.Background()); return err },
+		"call":  func() error { _, err := admin.For(fs).Mounts(context.Background()); return err },
 	} {
 		began := time.Now()
 		c.wants(dfs.DeadlineExceeded, call())
@@ -374,7 +382,8 @@ func TestHungMaster(t *testing.T) {
 	}
 }
 
-// TestHungWorker: a worker that answers the connection's pings but not the read is given up for another one.
+// TestHungWorker: a worker that answers the connection's pings but not the read is given up for
+// another one.
 func TestHungWorker(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(8, 1000)
@@ -405,7 +414,8 @@ func TestHungWorker(t *testing.T) {
 	}
 }
 
-// TestReadersGoOnWithoutMaster: an open file is read to its end while no master answers, without a wait for each block.
+// TestReadersGoOnWithoutMaster: an open file is read to its end while no master answers, without a
+// wait for each block.
 func TestReadersGoOnWithoutMaster(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(9, 4*blockBytes)
@@ -428,7 +438,8 @@ func TestReadersGoOnWithoutMaster(t *testing.T) {
 	}
 }
 
-// TestNotUTF8: what cannot be encoded is refused by itself, and does not keep others from being served.
+// TestNotUTF8: what cannot be encoded is refused by itself, and does not keep others from being
+// served.
 func TestNotUTF8(t *testing.T) {
 	c := newCluster(t, 0)
 	c.ok(c.client.Mkdir(c.ctx, "/a"))
@@ -453,7 +464,7 @@ func TestNotUTF8(t *testing.T) {
 	for _, err := range []error{
 		c.client.SetAttr(c.ctx, "/a", client.Attributes{Owner: &bad}),
 		c.client.SetXattr(c.ctx, "/a", bad, nil, client.XattrAny),
-		c.client.Mount(c.ctx, client.Mount{Path: "/m", URI: bad}),
+		admin.For(c.client).Mount(c.ctx, admin.Mount{Path: "/m", URI: bad}),
 		c.client.As(dfs.Identity{User: bad}).Mkdir(c.ctx, "/b"),
 	} {
 		if !dfs.IsKind(err, dfs.InvalidArgument) {
@@ -498,7 +509,10 @@ func TestClosedClient(t *testing.T) {
 	c.ok(c.client.Close())
 	view := c.client.As(dfs.Identity{User: "ann"})
 	_, err := view.Stat(c.ctx, "/f")
-	for _, err := range []error{err, c.client.Mkdir(c.ctx, "/d"), c.client.Rename(c.ctx, "/f", "/g"), c.client.Remove(c.ctx, "/f", client.RemoveOptions{Recursive: true})} {
+	for _, err := range []error{
+		err, c.client.Mkdir(c.ctx, "/d"), c.client.Rename(c.ctx, "/f", "/g"),
+		c.client.Remove(c.ctx, "/f", client.RemoveOptions{Recursive: true}),
+	} {
 		c.wants(dfs.Canceled, err)
 	}
 }

@@ -4,253 +4,201 @@ import (
 	"context"
 	"errors"
 	"io"
-	gopath "path"
-	"strings"
-	"sync"
+	"time"
 
+	"github.com/forebay/forebay/system/client/internal/blockio"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 )
 
-// Windows of sequential reading: the first range asked of a worker is small, in case the reader wants a header only, and
-// each following one twice as long, up to Config.ReadaheadBytes or the block's end.
-const firstWindowBytes = dfs.PageSizeBytes
-
-// File is an open file: one version of its content. ReadAt, ReadRange and ReadRanges may be called concurrently with everything
-// else; Read, Seek and WriteTo share one position and wait for each other.
+// File is an open file. All its reads return data of a single version.
 //
-// Close must be called: until then a stream to a worker may be open, ahead of the position, with what its window holds.
-// Errors do not stick: a read that failed may be tried again, and asks anew.
-type File struct {
-	c    *Client
-	ctx  context.Context
-	stop context.CancelFunc // ends ctx
-	o    options
+// If that version is replaced before any data was read, the File switches to the new one once.
+// Later, reads of data that is no longer available return Stale. A failed read may be retried.
+//
+// A File is safe for concurrent use. Read, Seek and WriteTo share a position and run one at a time.
+type File struct{ f *blockio.File }
 
-	// INV-1: all bytes that a File gives out are of one version: content is exchanged only while delivered is false, and
-	// whoever read from what was exchanged meanwhile reads again (deliver).
-	mu        sync.Mutex
-	content   *content
-	delivered bool // bytes of content have been given out: it cannot be exchanged any more
-	reopened  bool // content was exchanged, or could or may not be: there is no second time
-	closed    bool
-
-	pattern *pattern // of ReadAt and ReadRange
-
-	exchanging *host.Mutex // held by the one task that looks for a newer version
-
-	turn   *host.Mutex // guards what follows; held while waiting for data
-	pos    int64
-	window int64
-	ahead  *rangeReader // reads at pos, when pos is where the last read ended
-	// INV-2: stripes follow ahead without a gap, are of its content, and are dropped with it.
-	stripes []*rangeReader
-}
-
-// Open opens a complete file for reading, also through symbolic links: File.Status tells which it is. The file's reads end with ctx; see
-// ReadRange for a context of its own. Options: WithReadType, WithSyncInterval.
-func (c *Client) Open(ctx context.Context, path dfs.Path, opts ...Option) (*File, error) {
-	status, err := c.follow(ctx, path, opts...)
+// Open opens the named file for reading, following symbolic links. It returns Incomplete if the
+// file is still being written. Reads of the File end when ctx does. The caller must close it.
+//
+// Options: WithReadType, WithSyncInterval, WithThisVersion.
+func (c *Client) Open(ctx context.Context, name string, opts ...Option) (*File, error) {
+	status, err := c.p.View.Follow(ctx, clean(name), c.statOptions(opts))
 	if err != nil {
-		return nil, dfs.Wrap(err, "open", string(path))
+		return nil, dfs.Wrap(err, "open", name)
 	}
 	return c.OpenStatus(ctx, status, opts...)
 }
 
-// maxLinks is how many links are followed one after the other, as Linux has it. More are a circle.
-const maxLinks = 40
-
-// follow is Stat of what a path leads to. Links are names within the namespace, whatever a mount of it has above them. Directories on the
-// way are not followed: a link to one is no directory to the masters.
-func (c *Client) follow(ctx context.Context, path dfs.Path, opts ...Option) (*dfs.FileStatus, error) {
-	for range maxLinks {
-		s, err := c.Stat(ctx, path, opts...)
-		if err != nil || s.Symlink() == "" {
-			return s, err
-		}
-		to := s.Symlink()
-		if !strings.HasPrefix(to, "/") {
-			to = string(path.Parent()) + "/" + to
-		}
-		next, err := dfs.ParsePath(gopath.Clean(to))
-		if err != nil {
-			return nil, dfs.Wrap(err, "follow link", string(path))
-		}
-		path = next
-	}
-	return nil, dfs.Errorf(dfs.InvalidArgument, "follow link", string(path), "%d links lead to each other, or in a circle", maxLinks)
-}
-
-// OpenStatus opens the version that an earlier Stat or List told of, without asking the master again. Should that version be
-// gone by the first read, the current one is read instead, once, unless WithThisVersion forbids it. Whether the content may be read is what the status says,
-// which is of when, and for whom, it was given. The File must be closed.
+// OpenStatus is like Open for a status returned by Stat or List, which saves a request to the
+// master. Read permission is taken from the status.
 func (c *Client) OpenStatus(ctx context.Context, status *dfs.FileStatus, opts ...Option) (*File, error) {
-	switch {
-	case status.IsDir():
-		return nil, dfs.Errorf(dfs.IsDirectory, "open", string(status.Path), "list it instead")
-	case status.Unreadable:
-		return nil, unreadable(status)
-	case !status.Completed:
-		return nil, dfs.Errorf(dfs.Incomplete, "open", string(status.Path), "it is still being written: wait for its writer to close it")
+	f, err := c.p.Data.Open(ctx, status, c.options(opts))
+	if err != nil {
+		return nil, err
 	}
-	f := &File{
-		c: c, o: c.options(opts), content: newContent(c, status), turn: host.NewMutex(c.core.h), window: firstWindowBytes,
-		exchanging: host.NewMutex(c.core.h),
-	}
-	f.reopened, f.content.checks = f.o.exact, f.o.checks
-	f.ctx, f.stop = c.core.h.WithCancel(ctx)
-	f.pattern = newPattern(c.core.h, f.ctx)
-	return f, nil
+	return &File{f}, nil
 }
 
-// unreadable is the refusal to open a file without the right to read it.
-func unreadable(s *dfs.FileStatus) error {
-	return dfs.Errorf(dfs.PermissionDenied, "open", string(s.Path), "you may not read it (mode %04o, owner %s:%s)", s.Mode, s.Owner, s.Group)
-}
+// Status returns the status of the version being read.
+func (f *File) Status() *dfs.FileStatus { return f.f.Status() }
 
-// Status is the file's status as it was opened; after a first read that found it stale, that of the version read instead.
-func (f *File) Status() *dfs.FileStatus { return f.current().status }
+// Size returns the length of the file in bytes.
+func (f *File) Size() int64 { return f.f.Size() }
 
-// Size is the file's length in bytes.
-func (f *File) Size() int64 { return f.Status().Length }
+// Read implements io.Reader, with readahead. It returns the bytes that have arrived rather than
+// waiting until p is full. An error leaves the position unchanged.
+func (f *File) Read(p []byte) (int, error) { return f.f.Read(p) }
 
-// current is the content that reads begin with now.
-func (f *File) current() *content {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.content
-}
+// Seek implements io.Seeker. It may seek beyond the end, where reads return io.EOF.
+func (f *File) Seek(offset int64, whence int) (int64, error) { return f.f.Seek(offset, whence) }
 
-// begin returns the content to read, or why there can be no reading.
-func (f *File) begin(op string, offset int64) (*content, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.closed {
-		return nil, dfs.Errorf(dfs.InvalidArgument, op, string(f.content.status.Path), "the file is closed")
-	}
-	if offset < 0 {
-		return nil, dfs.Errorf(dfs.InvalidArgument, op, string(f.content.status.Path), "offset %d is negative", offset)
-	}
-	return f.content, nil
-}
+// WriteTo implements io.WriterTo. It advances the position by the bytes that w accepts.
+func (f *File) WriteTo(w io.Writer) (int64, error) { return f.f.WriteTo(w) }
 
-// ReadAt implements io.ReaderAt. Fewer bytes than asked for come only with an error, io.EOF at the file's end.
-func (f *File) ReadAt(p []byte, offset int64) (int, error) { return f.ReadRange(f.ctx, p, offset) }
+// ReadAt implements io.ReaderAt.
+func (f *File) ReadAt(p []byte, offset int64) (int, error) { return f.f.ReadAt(p, offset) }
 
-// ReadRange is ReadAt with a context of its own; that of Open does not end it.
+// ReadRange is like ReadAt, but uses ctx instead of the context given to Open.
 func (f *File) ReadRange(ctx context.Context, p []byte, offset int64) (int, error) {
-	for done := 0; ; {
-		t, err := f.begin("read", offset)
-		if err != nil {
-			return 0, err
-		}
-		n, err := f.readFrom(ctx, t, p[done:], offset+int64(done))
-		if n > 0 && !f.deliver(t) {
-			continue
-		}
-		if done += n; f.exchange(ctx, t, err) {
-			continue
-		}
+	return f.f.ReadRange(ctx, p, offset)
+}
+
+// Range is a byte range for ReadRanges.
+type Range struct {
+	Offset int64
+	// Data is the buffer to fill. Buffers must not overlap.
+	Data []byte
+	// N is set to the number of bytes read, which is less than len(Data) only at the end of the
+	// file.
+	N int
+}
+
+// ReadRanges reads many ranges at once, with one request per worker. The ranges may be in any order
+// and may overlap in the file. Reaching the end of the file is not an error. After an error, every
+// N is 0.
+func (f *File) ReadRanges(ctx context.Context, ranges []Range) error {
+	inner := make([]blockio.Range, len(ranges))
+	for i, r := range ranges {
+		inner[i] = blockio.Range(r)
+	}
+	err := f.f.ReadRanges(ctx, inner)
+	for i := range ranges {
+		ranges[i].N = inner[i].N
+	}
+	return err
+}
+
+// Close releases the file's streams and buffers, and cancels reads that use the context given to
+// Open. It may be called more than once.
+func (f *File) Close() error { return f.f.Close() }
+
+// Writer writes a new version of a file sequentially. The version becomes visible when Close
+// succeeds. After the first error, all calls return that error and the version is discarded.
+//
+// The caller must call Close or Abort, even after an error. A Writer is not safe for concurrent
+// use.
+type Writer struct{ w *blockio.Writer }
+
+// Create starts writing the named file, which must not exist unless WithOverwrite or WithIfVersion
+// is given. If ctx ends before Close, the new content is discarded.
+//
+// Options: WithBlockSize, WithDurableReplicas, WithIfVersion, WithMode, WithModTime, WithOverwrite,
+// WithParents, WithReplication, WithTTL, WithWriteType, WithoutTakeover.
+func (c *Client) Create(ctx context.Context, name string, opts ...Option) (*Writer, error) {
+	w, err := c.p.Data.Create(ctx, clean(name), c.options(append([]Option{WithMode(0o644)}, opts...)))
+	if err != nil {
+		return nil, err
+	}
+	return &Writer{w}, nil
+}
+
+// Status returns the status of the file at its creation.
+func (w *Writer) Status() *dfs.FileStatus { return w.w.Status() }
+
+// Length returns the number of bytes written so far.
+func (w *Writer) Length() int64 { return w.w.Length() }
+
+// Write implements io.Writer. It does not wait for the workers, so an error may concern the data of
+// an earlier call.
+func (w *Writer) Write(p []byte) (int, error) { return w.w.Write(p) }
+
+// ReadFrom implements io.ReaderFrom. An error from r is returned unchanged, and leaves the Writer
+// usable.
+func (w *Writer) ReadFrom(r io.Reader) (int64, error) { return w.w.ReadFrom(r) }
+
+// SetBuffered describes content that was buffered before this write began. Close gives the file the
+// modification time modTime, unless another client changed it from baseModTime after written, the
+// time of the last buffered change.
+func (w *Writer) SetBuffered(modTime, baseModTime, written time.Time) {
+	w.w.SetBuffered(modTime, baseModTime, written)
+}
+
+// Close waits until the data is stored as the write type requires, and makes the new version
+// visible. If it fails, the version is discarded, unless the outcome is unknown. Further calls
+// return the same result.
+func (w *Writer) Close() error { return w.w.Close() }
+
+// Abort discards the new version, and keeps any file that it would have replaced. It does nothing
+// after Close.
+func (w *Writer) Abort() { w.w.Abort() }
+
+// CloseWithError calls Abort and returns err if err is not nil. Otherwise it calls Close.
+func (w *Writer) CloseWithError(err error) error {
+	if err == nil {
+		return w.Close()
+	}
+	w.Abort()
+	return err
+}
+
+// ReadFile returns the content of the named file, all of one version. It returns Stale if the file
+// is replaced during the read. It accepts the options of Open.
+func (c *Client) ReadFile(ctx context.Context, name string, opts ...Option) ([]byte, error) {
+	f, err := c.Open(ctx, name, opts...)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }()
+	for {
+		data := make([]byte, f.Size())
+		n, err := f.ReadAt(data, 0)
 		if err != nil && !errors.Is(err, io.EOF) {
-			err = dfs.Wrap(err, "read", string(t.status.Path))
+			return nil, err
 		}
-		return done, err
+		if int64(n) == f.Size() { // The file was not reopened as a longer version.
+			return data[:n], nil
+		}
+		if n > 0 {
+			return nil, dfs.Errorf(dfs.Stale, "read", name, "it changed while it was being read: try again")
+		}
 	}
 }
 
-// readFrom reads one block after the other from t, each with a search of its own.
-// Bytes before an error are good. io.EOF comes only when p reaches past the file's end.
-func (f *File) readFrom(ctx context.Context, t *content, p []byte, offset int64) (n int, err error) {
-	for n < len(p) {
-		at := offset + int64(n)
-		if at >= t.status.Length {
-			return n, io.EOF
-		}
-		if got := t.readLocal(ctx, f.o.readType, p[n:], at); got > 0 {
-			n += got
-			continue
-		}
-		if n == 0 {
-			if n = f.pattern.read(ctx, t, f.o.readType, p, at); n > 0 {
-				continue
-			}
-			if n = t.readLong(ctx, f.o.readType, p, at); n > 0 {
-				continue
-			}
-		}
-		r := t.newRangeReader(ctx, at, at+int64(len(p)-n), f.o.readType, 0)
-		got, err := r.readFull(p[n:min(len(p), n+int(r.end-at))])
-		r.close()
-		n += got
-		if err != nil {
-			return n, err
-		}
-	}
-	return n, nil
-}
-
-// deliver notes that bytes of t are about to be given out. It is false when t was exchanged meanwhile: they must not be.
-func (f *File) deliver(t *content) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.content != t {
-		return false
-	}
-	f.delivered = true
-	return true
-}
-
-// exchange reopens a file whose version went stale before any of it was given out, once. It tells whether there is
-// another version to read. Readers that meet the same stale version wait for the one that looks.
-//
-// A file of which bytes were given out stays with its version and answers Stale: to go on with another one would mix the two
-// (INV-1). Unless the other one is a copy of the same content, to which a link leads now: that may be read on at any time, and as often
-// as the file moves. The status is asked past all sync intervals, since it is a change in the under store that may have made it stale.
-func (f *File) exchange(ctx context.Context, stale *content, cause error) bool {
-	if !dfs.IsKind(cause, dfs.Stale) || f.exchanging.Lock(ctx) != nil {
-		return false
-	}
-	defer f.exchanging.Unlock()
-	f.mu.Lock()
-	exchanged, refused := f.content != stale, f.reopened
-	f.reopened = true
-	f.mu.Unlock()
-	if exchanged { // by another reader
-		return true
-	}
-	now, err := f.c.follow(ctx, stale.status.Path, WithSyncInterval(0))
-	if err != nil || now.IsDir() || !now.Completed || now.Unreadable || now.File() == stale.status.File() {
-		return false
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if (refused || f.delivered) && !now.CopyOf(stale.status) { // delivered perhaps by a reader that found its part on a worker while this one asked
-		return false
-	}
-	stale.end()
-	f.content = newContent(f.c, now)
-	return true
-}
-
-// Close ends all reading that has no context of its own. It may be called more than once. It waits for a WriteTo whose
-// writer takes its time.
-//
-// Its error is that of the wait for the turn, which cannot end by ctx: it is nil in fact.
-func (f *File) Close() error {
-	f.mu.Lock()
-	f.closed = true
-	f.mu.Unlock()
-	f.stop()
-	if err := f.turn.Lock(context.WithoutCancel(f.ctx)); err != nil {
+// WriteFile atomically creates or replaces the named file. If it fails, the old content remains,
+// unless the outcome is unknown (see the package documentation). It accepts the options of Create.
+func (c *Client) WriteFile(ctx context.Context, name string, data []byte, opts ...Option) error {
+	w, err := c.Create(ctx, name, append([]Option{WithOverwrite()}, opts...)...)
+	if err != nil {
 		return err
 	}
-	defer f.turn.Unlock()
-	f.dropAhead()
-	f.current().end()
-	if err := f.pattern.turn.Lock(context.WithoutCancel(f.ctx)); err != nil {
+	_, err = w.Write(data)
+	return w.CloseWithError(err)
+}
+
+// Copy copies the content and mode of source to a new file, through this process. Other attributes
+// are not copied. It accepts the options of Create, and fails if target exists unless WithOverwrite
+// is given.
+func (c *Client) Copy(ctx context.Context, source, target string, opts ...Option) error {
+	f, err := c.Open(ctx, source)
+	if err != nil {
 		return err
 	}
-	defer f.pattern.turn.Unlock()
-	f.pattern.drop()
-	return nil
+	defer func() { _ = f.Close() }()
+	w, err := c.Create(ctx, target, append([]Option{WithMode(f.Status().PlainMode())}, opts...)...)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteTo(w)
+	return w.CloseWithError(err)
 }

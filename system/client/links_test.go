@@ -8,8 +8,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestLinksAreFollowed: a file is opened through links, relative and absolute, one behind another. Circles and links to nothing are errors,
-// and Stat tells of the link itself.
+// TestLinksAreFollowed: a file is opened through links, relative and absolute, one behind another.
+// Circles and links to nothing are errors, and Stat tells of the link itself.
 func TestLinksAreFollowed(t *testing.T) {
 	c := newCluster(t, 1)
 	c.ok(c.client.Mkdir(c.ctx, "/a/b", client.WithParents()))
@@ -18,11 +18,11 @@ func TestLinksAreFollowed(t *testing.T) {
 		"/a/b/up": "../file", "/far": "a/./b/up", "/absolute": "/a/b/../../far", "/beyond": "../../a/file", "/dir": "a",
 		"/none": "a/none", "/self": "self", "/ping": "pong", "/pong": "ping", "/long": string(make([]byte, 5)),
 	} {
-		c.ok(c.client.Symlink(c.ctx, to, at))
+		c.ok(c.client.Symlink(c.ctx, to, string(at)))
 	}
 	fsys := c.client.FS(c.ctx)
 	for _, p := range []dfs.Path{"/a/b/up", "/far", "/absolute", "/beyond"} {
-		if got, err := c.client.ReadFile(c.ctx, p); err != nil || string(got) != "content" {
+		if got, err := c.client.ReadFile(c.ctx, string(p)); err != nil || string(got) != "content" {
 			t.Errorf("%s: %q, %v", p, got, err)
 		}
 		info, err := fs.Stat(fsys, string(p[1:]))
@@ -39,37 +39,41 @@ func TestLinksAreFollowed(t *testing.T) {
 	if s, err := c.client.Stat(c.ctx, "/far"); err != nil || s.Symlink() != "a/./b/up" {
 		t.Errorf("%+v, %v", s, err)
 	}
-	for p, want := range map[dfs.Path]dfs.Kind{"/none": dfs.NotFound, "/self": dfs.InvalidArgument, "/ping": dfs.InvalidArgument, "/dir": dfs.IsDirectory, "/long": dfs.InvalidArgument} {
-		if _, err := c.client.ReadFile(c.ctx, p); !dfs.IsKind(err, want) {
+	for p, want := range map[dfs.Path]dfs.Kind{
+		"/none": dfs.NotFound, "/self": dfs.InvalidArgument, "/ping": dfs.InvalidArgument, "/dir": dfs.IsDirectory,
+		"/long": dfs.InvalidArgument,
+	} {
+		if _, err := c.client.ReadFile(c.ctx, string(p)); !dfs.IsKind(err, want) {
 			t.Errorf("%s: %v, want %v", p, err, want)
 		}
 	}
 }
 
-// TestReplace: a file is replaced only while it is what the caller has seen, with an under store and without.
+// TestReplace: a file is replaced only while it is what the caller has seen, with an under store
+// and without.
 func TestReplace(t *testing.T) {
 	c := newCluster(t, 1)
 	for _, w := range []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteMustCache} {
 		write := func(p dfs.Path, text string) dfs.FileVersion {
-			c.ok(c.client.WriteFile(c.ctx, p, []byte(text), client.WithWriteType(w)))
-			s, err := c.client.Stat(c.ctx, p)
+			c.ok(c.client.WriteFile(c.ctx, string(p), []byte(text), client.WithWriteType(w)))
+			s, err := c.client.Stat(c.ctx, string(p))
 			c.ok(err)
 			return s.File()
 		}
 		holds := func(p dfs.Path, want string) {
 			t.Helper()
-			if got, err := c.client.ReadFile(c.ctx, p); err != nil || string(got) != want {
+			if got, err := c.client.ReadFile(c.ctx, string(p)); err != nil || string(got) != want {
 				t.Errorf("%v: %s holds %q, want %q: %v", w, p, got, want, err)
 			}
 		}
 		write("/new", "new")
 		seen := write("/file", "old")
 		now := write("/file", "changed")
-		c.wants(dfs.Stale, c.client.Replace(c.ctx, "/new", "/file", seen))
-		c.wants(dfs.Stale, c.client.Replace(c.ctx, "/new", "/nowhere", now))
+		c.wants(dfs.Stale, c.client.Rename(c.ctx, "/new", "/file", client.WithIfVersion(seen)))
+		c.wants(dfs.Stale, c.client.Rename(c.ctx, "/new", "/nowhere", client.WithIfVersion(now)))
 		holds("/new", "new")
 		holds("/file", "changed")
-		c.ok(c.client.Replace(c.ctx, "/new", "/file", now))
+		c.ok(c.client.Rename(c.ctx, "/new", "/file", client.WithIfVersion(now)))
 		holds("/file", "new")
 		c.ok(c.client.Remove(c.ctx, "/file", client.RemoveOptions{}))
 	}

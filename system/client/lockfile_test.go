@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/filelock"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestLockFile: applications of two clients exclude each other, shared locks do not, and who waits gets the lock as soon as it is free.
+// TestLockFile: applications of two clients exclude each other, shared locks do not, and who waits
+// gets the lock as soon as it is free.
 func TestLockFile(t *testing.T) {
 	c := newCluster(t, 0)
 	other := c.newClient(c.address)
@@ -23,13 +25,13 @@ func TestLockFile(t *testing.T) {
 		cl := []*client.Client{c.client, other}[i%2]
 		all.Go(func() {
 			for range 15 {
-				by, unlock, err := cl.LockFile(c.ctx, "/f", true)
+				by, unlock, err := filelock.For(cl).LockFile(c.ctx, "/f", true)
 				if err != nil {
 					t.Error(err)
 					return
 				}
-				if n := inside.Add(1); n != 1 || cl.LocksLost(by) {
-					t.Errorf("%d have the lock; lost: %v", n, cl.LocksLost(by))
+				if n := inside.Add(1); n != 1 || filelock.For(cl).Lost(by) {
+					t.Errorf("%d have the lock; lost: %v", n, filelock.For(cl).Lost(by))
 				}
 				time.Sleep(time.Millisecond)
 				inside.Add(-1)
@@ -39,40 +41,44 @@ func TestLockFile(t *testing.T) {
 	}
 	all.Wait()
 	for _, cl := range []*client.Client{c.client, other, c.client} {
-		_, unlock, err := cl.LockFile(c.ctx, "/f", false)
+		_, unlock, err := filelock.For(cl).LockFile(c.ctx, "/f", false)
 		c.ok(err)
 		defer unlock()
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, 50*time.Millisecond)
 	defer cancel()
-	_, _, err = other.LockFile(ctx, "/f", true)
+	_, _, err = filelock.For(other).LockFile(ctx, "/f", true)
 	c.wants(dfs.DeadlineExceeded, err)
-	_, _, err = other.LockFile(c.ctx, "/none", true)
+	_, _, err = filelock.For(other).LockFile(c.ctx, "/none", true)
 	c.wants(dfs.NotFound, err)
 }
 
-// TestLockHolder: a client is told of the lock that stands in its way, of its own programs, of a client that decided alone until then, and of one among others; and the
-// masters list what they know.
+// TestLockHolder: a client is told of the lock that stands in its way, of its own programs, of a
+// client that decided alone until then, and of one among others; and the masters list what they
+// know.
 func TestLockHolder(t *testing.T) {
 	c := newCluster(t, 0)
 	other := c.newClient(c.address)
 	s, err := c.client.CreateEmpty(c.ctx, "/f")
 	c.ok(err)
-	ask := func(owner, start, end uint64) client.LockRequest {
-		return client.LockRequest{Lock: dfs.Lock{Exclusive: true, Owner: owner, PID: uint32(owner), Start: start, End: end}, File: s.ID, Path: "/f", By: &client.Locker{}}
+	ask := func(owner, start, end uint64) filelock.Request {
+		return filelock.Request{
+			Lock: dfs.Lock{Exclusive: true, Owner: owner, PID: uint32(owner), Start: start, End: end}, File: s.ID,
+			Path: "/f", By: &filelock.Handle{},
+		}
 	}
-	holder := func(cl *client.Client, r client.LockRequest, want uint32) {
+	holder := func(cl *client.Client, r filelock.Request, want uint32) {
 		t.Helper()
-		held, err := cl.LockHolder(c.ctx, r)
+		held, err := filelock.For(cl).Holder(c.ctx, r)
 		c.ok(err)
 		if got := held; want == 0 && got != nil || want != 0 && (got == nil || got.PID != want) {
 			t.Errorf("%d to %d are held by %+v, want process %d", r.Start, r.End, got, want)
 		}
 	}
 	holder(c.client, ask(1, 0, 9), 0)
-	_, err = c.client.Lock(c.ctx, ask(1, 0, 9))
+	_, err = filelock.For(c.client).Lock(c.ctx, ask(1, 0, 9))
 	c.ok(err)
-	if all, err := other.Locks(c.ctx, "/f"); err != nil || len(all) != 1 || !all[0].Delegated {
+	if all, err := filelock.For(other).Locks(c.ctx, "/f"); err != nil || len(all) != 1 || !all[0].Delegated {
 		t.Errorf("before anybody else asks the masters know %+v, %v", all, err)
 	}
 	holder(c.client, ask(2, 5, 5), 1)
@@ -82,13 +88,14 @@ func TestLockHolder(t *testing.T) {
 	shared := ask(3, 10, 20)
 	shared.Exclusive = false
 	holder(other, shared, 0)
-	_, err = other.Lock(c.ctx, shared)
+	_, err = filelock.For(other).Lock(c.ctx, shared)
 	c.ok(err)
 	holder(c.client, ask(1, 0, dfs.LockEnd), 3)
 	holder(other, ask(3, 0, dfs.LockEnd), 1)
-	if all, err := other.Locks(c.ctx, "/f"); err != nil || len(all) != 2 || all[0].Session == all[1].Session || all[0].PID+all[1].PID != 4 {
+	if all, err := filelock.For(other).Locks(c.ctx, "/f"); err != nil || len(all) != 2 ||
+		all[0].Session == all[1].Session || all[0].PID+all[1].PID != 4 {
 		t.Errorf("the masters know %+v, %v", all, err)
 	}
-	c.client.UnlockOwner(c.ctx, s.ID, false, 1)
+	filelock.For(c.client).UnlockOwner(c.ctx, s.ID, false, 1)
 	holder(other, ask(3, 0, dfs.LockEnd), 0)
 }

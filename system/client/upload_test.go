@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/internal/blockio"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -41,13 +42,14 @@ func (h *holder) at(event string, left *atomic.Int32, workers ...*memWorker) {
 // released fails the test when writers of the client still keep bytes.
 func (c *cluster) released(fs *client.Client) {
 	c.t.Helper()
-	if held := client.ReplayHeld(fs); held != 0 {
+	if held := fs.Stats().WriteBufferBytes; held != 0 {
 		c.t.Errorf("%d kept bytes were not given back", held)
 	}
 }
 
-// TestStalledUploadGoesElsewhere: a worker that hangs in the middle of a write or at its commit, with its connection well, is
-// given up, and the file is written whole at another one, though no context has a deadline.
+// TestStalledUploadGoesElsewhere: a worker that hangs in the middle of a write or at its commit,
+// with its connection well, is given up, and the file is written whole at another one, though no
+// context has a deadline.
 func TestStalledUploadGoesElsewhere(t *testing.T) {
 	for _, writeType := range allWriteTypes {
 		for _, event := range []string{"write", "commit"} {
@@ -75,8 +77,8 @@ func TestStalledUploadGoesElsewhere(t *testing.T) {
 	}
 }
 
-// TestAllWorkersStall: when no worker acknowledges anything, Close ends by itself, as Unavailable, and says that the file is
-// to be written again.
+// TestAllWorkersStall: when no worker acknowledges anything, Close ends by itself, as Unavailable,
+// and says that the file is to be written again.
 func TestAllWorkersStall(t *testing.T) {
 	for _, event := range []string{"write", "commit"} {
 		t.Run(event, func(t *testing.T) {
@@ -100,7 +102,8 @@ func TestAllWorkersStall(t *testing.T) {
 	}
 }
 
-// TestStallsAreFew: with many workers that all hang, a write does not wait for each of them: its search has an end.
+// TestStallsAreFew: with many workers that all hang, a write does not wait for each of them: its
+// search has an end.
 func TestStallsAreFew(t *testing.T) {
 	c := newCluster(t, 9)
 	var left atomic.Int32
@@ -114,8 +117,8 @@ func TestStallsAreFew(t *testing.T) {
 	}
 }
 
-// TestFlowControlStall: a worker that stops taking data blocks the writer in the middle, behind the flow control window; it
-// is given up there too, and what it got is sent to another one.
+// TestFlowControlStall: a worker that stops taking data blocks the writer in the middle, behind the
+// flow control window; it is given up there too, and what it got is sent to another one.
 func TestFlowControlStall(t *testing.T) {
 	c := newCluster(t, 2)
 	var left atomic.Int32
@@ -130,7 +133,8 @@ func TestFlowControlStall(t *testing.T) {
 	c.released(fs)
 }
 
-// TestSlowCommitInUnderStore: a commit in the under store may take longer than a chunk: it is waited for.
+// TestSlowCommitInUnderStore: a commit in the under store may take longer than a chunk: it is
+// waited for.
 func TestSlowCommitInUnderStore(t *testing.T) {
 	c := newCluster(t, 1)
 	c.workers[0].with(func() {
@@ -147,8 +151,8 @@ func TestSlowCommitInUnderStore(t *testing.T) {
 	}
 }
 
-// TestWorkersThatAlwaysFail: workers that take the data and then refuse it, each time, end the write by themselves, with
-// the kind and the words of the refusal.
+// TestWorkersThatAlwaysFail: workers that take the data and then refuse it, each time, end the
+// write by themselves, with the kind and the words of the refusal.
 func TestWorkersThatAlwaysFail(t *testing.T) {
 	for _, kind := range []dfs.Kind{dfs.Unavailable, dfs.ResourceExhausted, dfs.NoSpace, dfs.Corrupted} {
 		for _, event := range []string{"write", "commit"} {
@@ -184,7 +188,9 @@ func TestWorkersThatAlwaysFail(t *testing.T) {
 
 // TestRequestsFault: what would fail at every worker alike is not tried at another.
 func TestRequestsFault(t *testing.T) {
-	for _, kind := range []dfs.Kind{dfs.UnderStore, dfs.PermissionDenied, dfs.InvalidArgument, dfs.ReadOnly, dfs.Stale} {
+	for _, kind := range []dfs.Kind{
+		dfs.UnderStore, dfs.PermissionDenied, dfs.InvalidArgument, dfs.ReadOnly, dfs.Stale,
+	} {
 		c := newCluster(t, 3)
 		var attempts atomic.Int32
 		for _, w := range c.workers {
@@ -202,11 +208,11 @@ func TestRequestsFault(t *testing.T) {
 	}
 }
 
-// TestDeathBehindWhatIsKept: a worker that fails after more than is kept for another one fails the file, and the error says
-// what to do; everything kept is given back.
+// TestDeathBehindWhatIsKept: a worker that fails after more than is kept for another one fails the
+// file, and the error says what to do; everything kept is given back.
 func TestDeathBehindWhatIsKept(t *testing.T) {
 	c := newCluster(t, 2)
-	const size = client.MaxKeptBytes + 4<<20
+	const size = blockio.MaxReplayBytesPerUpload + 4<<20
 	for _, w := range c.workers {
 		w.with(func() {
 			written := 0
@@ -214,7 +220,7 @@ func TestDeathBehindWhatIsKept(t *testing.T) {
 				if event != "write" {
 					return nil
 				}
-				if written++; written > client.MaxKeptBytes/dfs.PageSizeBytes+2 {
+				if written++; written > blockio.MaxReplayBytesPerUpload/dfs.PageSizeBytes+2 {
 					return errDying(w)
 				}
 				return nil
@@ -227,7 +233,7 @@ func TestDeathBehindWhatIsKept(t *testing.T) {
 	most := int64(0)
 	for written := 0; written < size && err == nil; written += len(page) {
 		_, err = w.Write(page)
-		most = max(most, client.ReplayHeld(c.client))
+		most = max(most, c.client.Stats().WriteBufferBytes)
 	}
 	if err == nil {
 		err = w.Close()
@@ -236,8 +242,8 @@ func TestDeathBehindWhatIsKept(t *testing.T) {
 	if !strings.Contains(err.Error(), "write the file again") {
 		t.Errorf("%v does not say what to do", err)
 	}
-	if most == 0 || most > client.MaxKeptBytes {
-		t.Errorf("at most %d bytes were kept, the bound is %d", most, client.MaxKeptBytes)
+	if most == 0 || most > blockio.MaxReplayBytesPerUpload {
+		t.Errorf("at most %d bytes were kept, the bound is %d", most, blockio.MaxReplayBytesPerUpload)
 	}
 	if again := w.Close(); again == nil || again.Error() != err.Error() {
 		t.Errorf("the first error does not stick: %v, then %v", err, again)
@@ -245,8 +251,8 @@ func TestDeathBehindWhatIsKept(t *testing.T) {
 	c.released(c.client)
 }
 
-// TestCopiesNeedWorkers: more durable copies than there are workers is an error with a remedy, after a wait for more; with
-// a worker that joins meanwhile the write goes on.
+// TestCopiesNeedWorkers: more durable copies than there are workers is an error with a remedy,
+// after a wait for more; with a worker that joins meanwhile the write goes on.
 func TestCopiesNeedWorkers(t *testing.T) {
 	c := newCluster(t, 1)
 	fs := c.impatient(300*time.Millisecond, c.address)
@@ -267,8 +273,9 @@ func TestCopiesNeedWorkers(t *testing.T) {
 	}
 }
 
-// TestSideCopiesAreOptional: with CACHE_THROUGH, workers that only keep copies may fail or hang; the file is whole and in the
-// under store, a copy that failed is not told to the master, and a hanging worker is waited for once, not for each block.
+// TestSideCopiesAreOptional: with CACHE_THROUGH, workers that only keep copies may fail or hang;
+// the file is whole and in the under store, a copy that failed is not told to the master, and a
+// hanging worker is waited for once, not for each block.
 func TestSideCopiesAreOptional(t *testing.T) {
 	for name, hang := range map[string]bool{"fails": false, "hangs": true} {
 		t.Run(name, func(t *testing.T) {
@@ -317,13 +324,15 @@ func TestSideCopiesAreOptional(t *testing.T) {
 	}
 }
 
-// TestAbortGivesBack: a writer that is aborted, at whatever point, gives back what it kept and leaves no file.
+// TestAbortGivesBack: a writer that is aborted, at whatever point, gives back what it kept and
+// leaves no file.
 func TestAbortGivesBack(t *testing.T) {
 	c := newCluster(t, 3)
 	for i, writeType := range allWriteTypes {
 		for _, size := range []int{0, 100, 1 << 20, blockBytes + 100, 3 * blockBytes} {
 			path := dfs.MustPath(fmt.Sprintf("/%d-%d", i, size))
-			w, err := c.client.Create(c.ctx, path, client.WithWriteType(writeType), client.WithDurableReplicas(2))
+			w, err := c.client.Create(c.ctx, string(path), client.WithWriteType(writeType),
+				client.WithDurableReplicas(2))
 			c.ok(err)
 			if w.Status().BlockSize != blockBytes {
 				t.Errorf("blocks of %d bytes", w.Status().BlockSize)
@@ -338,7 +347,7 @@ func TestAbortGivesBack(t *testing.T) {
 			c.wants(dfs.Canceled, w.Close())
 			_, err = w.Write([]byte("x"))
 			c.wants(dfs.Canceled, err)
-			_, err = c.client.Stat(c.ctx, path)
+			_, err = c.client.Stat(c.ctx, string(path))
 			c.wants(dfs.NotFound, err)
 		}
 	}
@@ -356,7 +365,8 @@ func TestLengthIsCompared(t *testing.T) {
 	}
 }
 
-// TestWriterSeesItsContextEnd: Write and Close of a writer that waits for a hanging worker end with their context.
+// TestWriterSeesItsContextEnd: Write and Close of a writer that waits for a hanging worker end with
+// their context.
 func TestWriterSeesItsContextEnd(t *testing.T) {
 	c := newCluster(t, 1)
 	var left atomic.Int32

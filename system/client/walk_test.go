@@ -9,12 +9,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forebay/forebay/system/client/internal/clienttest"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// randomTree is a namespace of up to three levels, now and then with a directory that nobody may list.
+// randomTree is a namespace of up to three levels, now and then with a directory that nobody may
+// list.
 func randomTree(r *rand.Rand) map[string]*pb.FileStatus {
 	files := map[string]*pb.FileStatus{"/": directory("/")}
 	if r.IntN(2) == 0 {
@@ -40,9 +42,9 @@ func randomTree(r *rand.Rand) map[string]*pb.FileStatus {
 // errStop is a visitor's own.
 var errStop = errors.New("seen enough")
 
-// TestWalkAgainstTheStandard: WalkDir visits what io/fs.WalkDir does, in the same order, and ends in the same way, whatever the
-// visitor answers where: go on, skip the rest of a directory, skip all, or an error of its own; also when a directory cannot be
-// listed and is visited a second time.
+// TestWalkAgainstTheStandard: WalkDir visits what io/fs.WalkDir does, in the same order, and ends
+// in the same way, whatever the visitor answers where: go on, skip the rest of a directory, skip
+// all, or an error of its own; also when a directory cannot be listed and is visited a second time.
 func TestWalkAgainstTheStandard(t *testing.T) {
 	for seed := range uint64(60) {
 		r := rand.New(rand.NewPCG(seed, 8))
@@ -52,7 +54,9 @@ func TestWalkAgainstTheStandard(t *testing.T) {
 			verdicts[p] = []error{nil, nil, nil, nil, nil, nil, fs.SkipDir, fs.SkipDir, fs.SkipAll, errStop}[r.IntN(10)]
 		}
 		delete(verdicts, "/") // else half of the walks end at once
-		inVirtualTime(t, Config{}, scripts{tree(files)}, func(_ host.Host, c *Client, _ []*fakeMaster) {
+		inVirtualTime(t, Config{}, clienttest.Scripts{tree(files)}, func(
+			_ host.Host, c *Client, _ []*clienttest.FakeMaster,
+		) {
 			ctx := context.Background()
 			var got, want []string
 			visit := func(seen *[]string, path string, err error) error {
@@ -63,11 +67,11 @@ func TestWalkAgainstTheStandard(t *testing.T) {
 				*seen = append(*seen, path)
 				return verdicts[path]
 			}
-			gotErr := c.WalkDir(ctx, "/", func(path dfs.Path, status *dfs.FileStatus, err error) error {
-				if (status == nil) != (err != nil) || status != nil && status.Path != path {
+			gotErr := c.WalkDir(ctx, "/", func(path string, status *dfs.FileStatus, err error) error {
+				if (status == nil) != (err != nil) || status != nil && string(status.Path) != path {
 					t.Errorf("seed %d: visited %s with %+v and %v", seed, path, status, err)
 				}
-				return visit(&got, string(path), err)
+				return visit(&got, path, err)
 			})
 			wantErr := fs.WalkDir(c.FS(ctx), ".", func(path string, _ fs.DirEntry, err error) error {
 				return visit(&want, "/"+strings.TrimPrefix(path, "."), err)
@@ -79,12 +83,17 @@ func TestWalkAgainstTheStandard(t *testing.T) {
 	}
 }
 
-// TestWalkFromNothing: a root that is not there is the visitor's to judge, and what it says is the walk's end.
+// TestWalkFromNothing: a root that is not there is the visitor's to judge, and what it says is the
+// walk's end.
 func TestWalkFromNothing(t *testing.T) {
-	inVirtualTime(t, Config{}, scripts{tree(map[string]*pb.FileStatus{"/f": {Path: "/f"}})}, func(_ host.Host, c *Client, _ []*fakeMaster) {
-		for _, tt := range []struct{ says, want error }{{nil, nil}, {fs.SkipDir, nil}, {fs.SkipAll, nil}, {errStop, errStop}} {
+	inVirtualTime(t, Config{}, clienttest.Scripts{tree(map[string]*pb.FileStatus{"/f": {Path: "/f"}})}, func(
+		_ host.Host, c *Client, _ []*clienttest.FakeMaster,
+	) {
+		for _, tt := range []struct{ says, want error }{
+			{nil, nil}, {fs.SkipDir, nil}, {fs.SkipAll, nil}, {errStop, errStop},
+		} {
 			visits := 0
-			err := c.WalkDir(context.Background(), "/none", func(path dfs.Path, status *dfs.FileStatus, err error) error {
+			err := c.WalkDir(context.Background(), "/none", func(path string, status *dfs.FileStatus, err error) error {
 				visits++
 				if path != "/none" || status != nil || !dfs.IsKind(err, dfs.NotFound) {
 					t.Errorf("visited %s with %+v, %v", path, status, err)
@@ -96,7 +105,10 @@ func TestWalkFromNothing(t *testing.T) {
 			}
 		}
 		visits := 0
-		if err := c.WalkDir(context.Background(), "/f", func(dfs.Path, *dfs.FileStatus, error) error { visits++; return fs.SkipDir }); err != nil || visits != 1 {
+		if err := c.WalkDir(context.Background(), "/f", func(string, *dfs.FileStatus, error) error {
+			visits++
+			return fs.SkipDir
+		}); err != nil || visits != 1 {
 			t.Errorf("a walk from a file: %d visits, %v", visits, err)
 		}
 	})
@@ -115,18 +127,20 @@ func TestWalkEndsWithItsContext(t *testing.T) {
 		}
 		return all(ctx, b)
 	}
-	inVirtualTime(t, Config{}, scripts{script}, func(h host.Host, c *Client, masters []*fakeMaster) {
+	inVirtualTime(t, Config{}, clienttest.Scripts{script}, func(
+		h host.Host, c *Client, masters []*clienttest.FakeMaster,
+	) {
 		ctx, cancel := h.WithCancel(context.Background())
 		defer cancel()
 		var seen []string
-		err := c.WalkDir(ctx, "/", func(path dfs.Path, _ *dfs.FileStatus, err error) error {
-			seen = append(seen, string(path))
+		err := c.WalkDir(ctx, "/", func(path string, _ *dfs.FileStatus, err error) error {
+			seen = append(seen, path)
 			if path == "/c" {
 				cancel()
 			}
 			return err
 		})
-		asked := len(masters[0].asked)
+		asked := len(masters[0].Requests)
 		if !dfs.IsKind(err, dfs.Canceled) || strings.Join(seen, " ") != "/ /a /b /c /d /" || asked > 4 {
 			t.Errorf("%v after %v, with %d questions", err, seen, asked)
 		}

@@ -3,61 +3,64 @@ package client
 import (
 	"context"
 
+	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// XattrMode says whether SetXattr may create or replace.
+// XattrMode controls whether SetXattr may create or replace an attribute.
 type XattrMode int
 
-// The xattr modes, those of setxattr(2).
+// The modes, as in setxattr(2).
 const (
 	XattrAny     XattrMode = iota
-	XattrCreate            // refuse when it exists
-	XattrReplace           // refuse when it does not
+	XattrCreate            // fail if the attribute exists
+	XattrReplace           // fail if it does not
 )
 
-// Xattr returns an extended attribute's value, or NotFound.
-// It costs the whole status: attributes travel with it, and there is no request for one of them.
-func (c *Client) Xattr(ctx context.Context, path dfs.Path, name string) ([]byte, error) {
-	all, err := c.Xattrs(ctx, path)
+// Xattr returns the value of an extended attribute, or NotFound.
+func (c *Client) Xattr(ctx context.Context, name, attr string) ([]byte, error) {
+	all, err := c.Xattrs(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	value, ok := all[name]
+	value, ok := all[attr]
 	if !ok {
-		return nil, dfs.Errorf(dfs.NotFound, "get xattr of", string(path), "there is no attribute %q", name)
+		return nil, dfs.Errorf(dfs.NotFound, "get xattr of", name, "there is no attribute %q", attr)
 	}
 	return value, nil
 }
 
-// Xattrs returns all extended attributes, nil when there are none. It takes the right to read path. The values are the caller's to read, not to change.
-func (c *Client) Xattrs(ctx context.Context, path dfs.Path) (map[string][]byte, error) {
-	status, err := c.Stat(ctx, path)
+// Xattrs returns all extended attributes of the named file, which the caller must not modify. It
+// requires read permission.
+func (c *Client) Xattrs(ctx context.Context, name string) (map[string][]byte, error) {
+	status, err := c.Stat(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	if status.Unreadable {
-		return nil, dfs.Errorf(dfs.PermissionDenied, "get xattrs of", string(path), "they are for those who may read it (mode %04o, owner %s:%s)",
+		return nil, dfs.Errorf(dfs.PermissionDenied, "get xattrs of", name,
+			"read permission is required (mode %04o, owner %s:%s)",
 			status.Mode, status.Owner, status.Group)
 	}
 	return status.Xattr, nil
 }
 
-// SetXattr sets an extended attribute. AlreadyExists and NotFound are the answers to a mode that does not fit.
-func (c *Client) SetXattr(ctx context.Context, path dfs.Path, name string, value []byte, mode XattrMode) error {
+// SetXattr sets an extended attribute. It returns AlreadyExists or NotFound if mode forbids the
+// change.
+func (c *Client) SetXattr(ctx context.Context, name, attr string, value []byte, mode XattrMode) error {
 	return c.setXattr(ctx, "set xattr of", &pb.SetXattr{
-		Path: string(path), Name: name, Value: value, Create: mode == XattrCreate, Replace: mode == XattrReplace,
+		Path: name, Name: attr, Value: value, Create: mode == XattrCreate, Replace: mode == XattrReplace,
 	})
 }
 
 // RemoveXattr removes an extended attribute, or returns NotFound.
-func (c *Client) RemoveXattr(ctx context.Context, path dfs.Path, name string) error {
-	return c.setXattr(ctx, "remove xattr of", &pb.SetXattr{Path: string(path), Name: name, Remove: true})
+func (c *Client) RemoveXattr(ctx context.Context, name, attr string) error {
+	return c.setXattr(ctx, "remove xattr of", &pb.SetXattr{Path: name, Name: attr, Remove: true})
 }
 
-// setXattr serves setting and removing, which are one operation of the master.
 func (c *Client) setXattr(ctx context.Context, op string, set *pb.SetXattr) error {
-	_, err := c.mutate(ctx, op, set.Path, &pb.Operation{Kind: &pb.Operation_SetXattr{SetXattr: set}}, shared)
+	_, err := c.p.View.Mutate(ctx, op, set.Path,
+		&pb.Operation{Kind: &pb.Operation_SetXattr{SetXattr: set}}, session.Batched)
 	return err
 }

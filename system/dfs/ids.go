@@ -42,3 +42,9 @@ const (
 	PageSizeBytes         = 1 << 20
 	DefaultBlockSizeBytes = 64 << 20
 )
+
+// BlockLocation lists the workers that hold a block, in no particular order.
+type BlockLocation struct {
+	Index   uint32
+	Workers []WorkerID
+}

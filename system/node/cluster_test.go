@@ -43,7 +43,10 @@ func up(t testing.TB, cfg UpConfig) (*Cluster, *client.Client) {
 	if err := c.Ready(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	cl, err := client.New(client.Config{Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}}, Timeout: 20 * time.Second})
+	cl, err := client.New(client.Config{
+		Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+		Timeout: 20 * time.Second,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,21 +64,25 @@ func down(t testing.TB, c *Cluster, cl *client.Client) {
 }
 
 func start(t testing.TB, masters, workers int) (*Cluster, *client.Client) {
-	c, cl := up(t, UpConfig{Dir: t.TempDir(), Masters: masters, Workers: workers, Port: basePort(t), Capacity: "512MiB"})
+	c, cl := up(t,
+		UpConfig{Dir: t.TempDir(), Masters: masters, Workers: workers, Port: basePort(t), Capacity: "512MiB"})
 	t.Cleanup(func() { down(t, c, cl) })
 	return c, cl
 }
 
-// TestSecondStartFindsTheData: namespace, under store and cache are there again, with the layout of the first start.
+// TestSecondStartFindsTheData: namespace, under store and cache are there again, with the layout of
+// the first start.
 func TestSecondStartFindsTheData(t *testing.T) {
 	ctx := context.Background()
 	cfg := UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 2, Port: basePort(t), Capacity: "64MiB"}
 	c, cl := up(t, cfg)
 	content := map[dfs.Path][]byte{}
-	for i, w := range []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteMustCache, dfs.WriteThrough, dfs.WriteAsyncThrough} {
+	for i, w := range []dfs.WriteType{
+		dfs.WriteCacheThrough, dfs.WriteMustCache, dfs.WriteThrough, dfs.WriteAsyncThrough,
+	} {
 		p := dfs.Path("/" + w.String())
 		content[p] = bytes.Repeat([]byte{byte('a' + i)}, 300_000*(i+1))
-		if err := cl.WriteFile(ctx, p, content[p], client.WithWriteType(w)); err != nil {
+		if err := cl.WriteFile(ctx, string(p), content[p], client.WithWriteType(w)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -86,11 +93,12 @@ func TestSecondStartFindsTheData(t *testing.T) {
 		t.Errorf("the layout changed: %+v", c.layout)
 	}
 	for p, want := range content {
-		if got, err := cl.ReadFile(ctx, p); err != nil || !bytes.Equal(got, want) {
+		if got, err := cl.ReadFile(ctx, string(p)); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s: %d bytes of %d, %v", p, len(got), len(want), err)
 		}
 	}
-	if _, err := StartCluster(host.NewReal(), UpConfig{Dir: cfg.Dir, Masters: 3}); !dfs.IsKind(err, dfs.InvalidArgument) {
+	if _, err := StartCluster(host.NewReal(), UpConfig{Dir: cfg.Dir, Masters: 3}); !dfs.IsKind(err,
+		dfs.InvalidArgument) {
 		t.Errorf("another number of masters on the same data: %v", err)
 	}
 }
@@ -102,10 +110,10 @@ func TestFSInterface(t *testing.T) {
 	files := map[string]string{"a/b/c": "deep", "a/empty": "", "top": strings.Repeat("x", 3_000)}
 	for name, content := range files {
 		p := dfs.Path("/" + name)
-		if err := cl.Mkdir(ctx, p.Parent(), client.WithParents()); err != nil {
+		if err := cl.Mkdir(ctx, string(p.Parent()), client.WithParents()); err != nil {
 			t.Fatal(err)
 		}
-		if err := cl.WriteFile(ctx, p, []byte(content)); err != nil {
+		if err := cl.WriteFile(ctx, string(p), []byte(content)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -114,7 +122,8 @@ func TestFSInterface(t *testing.T) {
 	}
 }
 
-// TestLargeFile: several blocks over several workers, read whole, at offsets, and by many readers at once.
+// TestLargeFile: several blocks over several workers, read whole, at offsets, and by many readers
+// at once.
 func TestLargeFile(t *testing.T) {
 	_, cl := start(t, 1, 2)
 	ctx := context.Background()
@@ -122,12 +131,14 @@ func TestLargeFile(t *testing.T) {
 	for i := range data {
 		data[i] = byte(i*7 + i>>13)
 	}
-	for _, w := range []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough} {
+	for _, w := range []dfs.WriteType{
+		dfs.WriteCacheThrough, dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough,
+	} {
 		p := dfs.Path("/large-" + w.String())
-		if err := cl.WriteFile(ctx, p, data, client.WithWriteType(w), client.WithBlockSize(2<<20)); err != nil {
+		if err := cl.WriteFile(ctx, string(p), data, client.WithWriteType(w), client.WithBlockSize(2<<20)); err != nil {
 			t.Fatalf("%v: %v", w, err)
 		}
-		f, err := cl.Open(ctx, p)
+		f, err := cl.Open(ctx, string(p))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -148,7 +159,7 @@ func TestLargeFile(t *testing.T) {
 		if tail, err := io.ReadAll(f); err != nil || !bytes.Equal(tail, data[len(data)-5:]) {
 			t.Errorf("%v: tail %v, %v", w, tail, err)
 		}
-		if got, err := cl.ReadFile(ctx, p); err != nil || !bytes.Equal(got, data) {
+		if got, err := cl.ReadFile(ctx, string(p)); err != nil || !bytes.Equal(got, data) {
 			t.Errorf("%v: whole: %d bytes, %v", w, len(got), err)
 		}
 		_ = f.Close()
@@ -182,22 +193,23 @@ func TestOverwriteKeepsOpenReaders(t *testing.T) {
 	}
 }
 
-// TestTimesAreNoContent: a time that somebody sets, as whoever unpacks an archive does, leaves the file's content what it was, although the store's
-// fingerprint has the time in it. What somebody else has written there meanwhile is found all the same.
+// TestTimesAreNoContent: a time that somebody sets, as whoever unpacks an archive does, leaves the
+// file's content what it was, although the store's fingerprint has the time in it. What somebody
+// else has written there meanwhile is found all the same.
 func TestTimesAreNoContent(t *testing.T) {
 	ctx := t.Context()
 	c, cl := start(t, 1, 1)
 	const p = dfs.Path("/f")
 	when := time.Unix(1_000_000_000, 5000)
-	if err := cl.WriteFile(ctx, p, []byte("content"), client.WithWriteType(dfs.WriteCacheThrough)); err != nil {
+	if err := cl.WriteFile(ctx, string(p), []byte("content"), client.WithWriteType(dfs.WriteCacheThrough)); err != nil {
 		t.Fatal(err)
 	}
 	version := func(want uint32) {
 		t.Helper()
-		if err := cl.SetAttr(ctx, p, client.Attributes{ModTime: &when}); err != nil {
+		if err := cl.SetAttr(ctx, string(p), client.Attributes{ModTime: &when}); err != nil {
 			t.Fatal(err)
 		}
-		s, err := cl.Stat(ctx, p, client.WithSyncInterval(0))
+		s, err := cl.Stat(ctx, string(p), client.WithSyncInterval(0))
 		if err != nil || s.Version != want || !s.ModTime.Equal(when) && want == 1 {
 			t.Errorf("version %d of %v: %v; want %d of %v", s.Version, s.ModTime, err, want, when)
 		}
@@ -209,12 +221,14 @@ func TestTimesAreNoContent(t *testing.T) {
 	version(2)
 }
 
-// TestAsyncThroughArrives: what was acknowledged by workers reaches the under store by itself, and follows a rename.
+// TestAsyncThroughArrives: what was acknowledged by workers reaches the under store by itself, and
+// follows a rename.
 func TestAsyncThroughArrives(t *testing.T) {
 	c, cl := start(t, 1, 2)
 	ctx := context.Background()
 	data := bytes.Repeat([]byte("persist me "), 100_000)
-	if err := cl.WriteFile(ctx, "/a", data, client.WithWriteType(dfs.WriteAsyncThrough), client.WithDurableReplicas(2), client.WithBlockSize(1<<20)); err != nil {
+	if err := cl.WriteFile(ctx, "/a", data, client.WithWriteType(dfs.WriteAsyncThrough),
+		client.WithDurableReplicas(2), client.WithBlockSize(1<<20)); err != nil {
 		t.Fatal(err)
 	}
 	locations, err := cl.Locate(ctx, "/a")
@@ -252,7 +266,8 @@ func TestAsyncThroughArrives(t *testing.T) {
 	}
 }
 
-// TestThreeMasters: any of them may be asked, leadership moves on request, and nothing is lost by it.
+// TestThreeMasters: any of them may be asked, leadership moves on request, and nothing is lost by
+// it.
 func TestThreeMasters(t *testing.T) {
 	c, cl := start(t, 3, 1)
 	ctx := context.Background()
@@ -263,7 +278,7 @@ func TestThreeMasters(t *testing.T) {
 		}
 	}
 	for i := range 20 {
-		if err := cl.WriteFile(ctx, dfs.Path(fmt.Sprintf("/f%d", i)), []byte("x")); err != nil {
+		if err := cl.WriteFile(ctx, fmt.Sprintf("/f%d", i), []byte("x")); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -276,7 +291,7 @@ func TestThreeMasters(t *testing.T) {
 	longest := time.Duration(0) // it hands over first, and then waits for streams of clients
 	for i := 0; len(stopped) == 0; i++ {
 		begin := time.Now()
-		if err := cl.WriteFile(ctx, dfs.Path(fmt.Sprintf("/meanwhile%d", i)), []byte("y")); err != nil {
+		if err := cl.WriteFile(ctx, fmt.Sprintf("/meanwhile%d", i), []byte("y")); err != nil {
 			t.Fatal(err)
 		}
 		longest = max(longest, time.Since(begin))
@@ -288,7 +303,7 @@ func TestThreeMasters(t *testing.T) {
 		t.Errorf("a write took %v while the leader stopped", longest)
 	}
 	for i := range 20 {
-		if got, err := cl.ReadFile(ctx, dfs.Path(fmt.Sprintf("/f%d", i))); err != nil || string(got) != "x" {
+		if got, err := cl.ReadFile(ctx, fmt.Sprintf("/f%d", i)); err != nil || string(got) != "x" {
 			t.Errorf("file %d: %q, %v", i, got, err)
 		}
 	}
@@ -297,7 +312,9 @@ func TestThreeMasters(t *testing.T) {
 
 func TestProbes(t *testing.T) {
 	c, _ := start(t, 1, 1)
-	for path, want := range map[string]string{"/healthz": "ok", "/readyz": "ok", "/metrics": "forebay_master_serving 1"} {
+	for path, want := range map[string]string{
+		"/healthz": "ok", "/readyz": "ok", "/metrics": "forebay_master_serving 1",
+	} {
 		res, err := http.Get("http://" + c.layout.address(httpMasterPort) + path)
 		if err != nil {
 			t.Fatal(err)
@@ -380,7 +397,7 @@ func BenchmarkReadWarm(b *testing.B) {
 	data := bytes.Repeat([]byte("x"), 20_000)
 	const files = 200
 	for i := range files {
-		if err := cl.WriteFile(ctx, dfs.Path(fmt.Sprintf("/f%d", i)), data); err != nil {
+		if err := cl.WriteFile(ctx, fmt.Sprintf("/f%d", i), data); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -389,7 +406,7 @@ func BenchmarkReadWarm(b *testing.B) {
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {
 		for i := 0; pb.Next(); i++ {
-			if got, err := cl.ReadFile(ctx, dfs.Path(fmt.Sprintf("/f%d", i%files))); err != nil || len(got) != len(data) {
+			if got, err := cl.ReadFile(ctx, fmt.Sprintf("/f%d", i%files)); err != nil || len(got) != len(data) {
 				b.Errorf("%d bytes, %v", len(got), err)
 				return
 			}
@@ -397,12 +414,13 @@ func BenchmarkReadWarm(b *testing.B) {
 	})
 }
 
-// TestQuorumGrows: a fourth master that joins gets everything, and can lead when the others hand over to it.
+// TestQuorumGrows: a fourth master that joins gets everything, and can lead when the others hand
+// over to it.
 func TestQuorumGrows(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	ctx := context.Background()
 	for i := range 50 {
-		if err := cl.WriteFile(ctx, dfs.Path(fmt.Sprintf("/f%d", i)), []byte("x")); err != nil {
+		if err := cl.WriteFile(ctx, fmt.Sprintf("/f%d", i), []byte("x")); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -434,7 +452,9 @@ func TestQuorumGrows(t *testing.T) {
 	if err != nil || len(res.Members) != 2 {
 		t.Fatalf("add: %v, %v", res, err)
 	}
-	if _, err := admin.ChangeMembership(call, &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Transfer{Transfer: "joiner"}}); err != nil {
+	if _, err := admin.ChangeMembership(call, &proto.ChangeMembershipRequest{
+		Change: &proto.ChangeMembershipRequest_Transfer{Transfer: "joiner"},
+	}); err != nil {
 		t.Fatalf("transfer: %v", err)
 	}
 	deadline := time.Now().Add(20 * time.Second)
@@ -444,7 +464,9 @@ func TestQuorumGrows(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	second, err := client.New(client.Config{Host: c.h, Masters: []string{joiner.Address()}, Identity: dfs.Identity{User: "root"}})
+	second, err := client.New(client.Config{
+		Host: c.h, Masters: []string{joiner.Address()}, Identity: dfs.Identity{User: "root"},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -468,7 +490,8 @@ func TestQuorumGrows(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn2.Close()
-	if _, err := proto.NewAdminClient(conn2).ChangeMembership(call, &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Transfer{Transfer: "m1"}}); err != nil {
+	if _, err := proto.NewAdminClient(conn2).ChangeMembership(call,
+		&proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Transfer{Transfer: "m1"}}); err != nil {
 		t.Fatalf("transfer back: %v", err)
 	}
 	for !c.masters[0].Serving() {
@@ -477,7 +500,9 @@ func TestQuorumGrows(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	if res, err := admin.ChangeMembership(call, &proto.ChangeMembershipRequest{Change: &proto.ChangeMembershipRequest_Remove{Remove: "joiner"}}); err != nil || len(res.Members) != 1 {
+	if res, err := admin.ChangeMembership(call, &proto.ChangeMembershipRequest{
+		Change: &proto.ChangeMembershipRequest_Remove{Remove: "joiner"},
+	}); err != nil || len(res.Members) != 1 {
 		t.Errorf("remove: %v, %v", res, err)
 	}
 	if err := cl.WriteFile(ctx, "/alone", []byte("z")); err != nil {

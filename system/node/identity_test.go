@@ -18,6 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -141,13 +142,13 @@ func (s site) wantError(err error, parts ...string) {
 
 func (s site) write(c *client.Client, path dfs.Path, content string) {
 	s.Helper()
-	s.must(c.WriteFile(s.Context(), path, []byte(content), client.WithWriteType(dfs.WriteMustCache),
+	s.must(c.WriteFile(s.Context(), string(path), []byte(content), client.WithWriteType(dfs.WriteMustCache),
 		client.WithOverwrite()))
 }
 
 func (s site) wantContent(c *client.Client, path dfs.Path, want string) {
 	s.Helper()
-	if got, err := c.ReadFile(s.Context(), path); err != nil || !bytes.Equal(got, []byte(want)) {
+	if got, err := c.ReadFile(s.Context(), string(path)); err != nil || !bytes.Equal(got, []byte(want)) {
 		s.Fatalf("%s reads %q, %v; want %q", path, got, err, want)
 	}
 }
@@ -163,8 +164,8 @@ func (s site) brief() context.Context {
 	return ctx
 }
 
-// TestWipedMaster checks that a worker and a client that outlive their cluster exchange nothing with
-// its replacement, which uses the same inode IDs for other files.
+// TestWipedMaster checks that a worker and a client that outlive their cluster exchange nothing
+// with its replacement, which uses the same inode IDs for other files.
 func TestWipedMaster(t *testing.T) {
 	s := newSite(t, 1)
 	m, w, old := s.master(0), s.worker(0), s.client()
@@ -185,7 +186,7 @@ func TestWipedMaster(t *testing.T) {
 	if _, err := fresh.Stat(s.Context(), "/d"); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("the old client's directory in the new cluster: %v", err)
 	}
-	pool := rpc.NewPinnedPool(s.h, fresh.ClusterPin())
+	pool := rpc.NewPinnedPool(s.h, fuseclient.For(fresh).ClusterPin())
 	defer pool.Close()
 	conn, err := pool.Get(w.Address())
 	s.must(err)
@@ -222,8 +223,8 @@ func TestWipedMaster(t *testing.T) {
 	}
 }
 
-// TestMasterRolledBack checks that a worker is refused by a master whose directories were replaced by
-// an older copy, and is admitted again when the right ones are back.
+// TestMasterRolledBack checks that a worker is refused by a master whose directories were replaced
+// by an older copy, and is admitted again when the right ones are back.
 func TestMasterRolledBack(t *testing.T) {
 	s := newSite(t, 1)
 	m, w := s.master(0), s.worker(0)
@@ -274,7 +275,8 @@ func TestWorkerDirectories(t *testing.T) {
 	s.wantError(err, "belongs to "+string(w.worker.ID()))
 }
 
-// TestStateIsPrivate checks the modes of all state, in directories that the operator made for everyone.
+// TestStateIsPrivate checks the modes of all state, in directories that the operator made for
+// everyone.
 func TestStateIsPrivate(t *testing.T) {
 	s := newSite(t, 1)
 	dirs := []string{"m1/journal", "m1/metadata", "w1", "w1/ssd"}
@@ -301,8 +303,8 @@ func TestStateIsPrivate(t *testing.T) {
 	}
 }
 
-// TestInodeStoreOfAnotherCluster checks that a master refuses a journal and an inode store that do not
-// belong together.
+// TestInodeStoreOfAnotherCluster checks that a master refuses a journal and an inode store that do
+// not belong together.
 func TestInodeStoreOfAnotherCluster(t *testing.T) {
 	s := newSite(t, 1)
 	var ids []string
@@ -366,7 +368,8 @@ func TestRestoreTwice(t *testing.T) {
 		discarded = append(discarded, status)
 	}
 
-	// An older copy of the worker's own record must not make it drop the current generation's blocks.
+	// An older copy of the worker's own record must not make it drop the current generation's
+	// blocks.
 	s.stop(w)
 	s.must(os.WriteFile(s.path("w1/cluster.id"), firstRecord, 0o600))
 	w = s.worker(0)
@@ -383,7 +386,8 @@ func (m *Master) baseVersion(s site) uint32 {
 	return answer.BaseVersion
 }
 
-// TestRecoverMaster checks that data that only a worker holds survives the loss of two masters of three.
+// TestRecoverMaster checks that data that only a worker holds survives the loss of two masters of
+// three.
 func TestRecoverMaster(t *testing.T) {
 	s := newSite(t, 3)
 	masters := []*Master{s.master(0), s.master(1), s.master(2)}
@@ -410,7 +414,8 @@ func TestRecoverMaster(t *testing.T) {
 	s.write(c, "/b", "after")
 }
 
-// TestAdvertise checks that processes that listen on all interfaces are known by the advertised name.
+// TestAdvertise checks that processes that listen on all interfaces are known by the advertised
+// name.
 func TestAdvertise(t *testing.T) {
 	s := newSite(t, 1)
 	cfg := s.masterConfig(0)
@@ -488,7 +493,8 @@ func TestFullDiskFailsReadiness(t *testing.T) {
 	}
 }
 
-// TestDeadWorkerOutlivesLeader checks that a new leader reports a worker that died under its predecessor.
+// TestDeadWorkerOutlivesLeader checks that a new leader reports a worker that died under its
+// predecessor.
 func TestDeadWorkerOutlivesLeader(t *testing.T) {
 	s := newSite(t, 1)
 	cfg := s.masterConfig(0)

@@ -16,7 +16,7 @@ import (
 func cached(t *testing.T, cl *client.Client, p dfs.Path, want int64) {
 	t.Helper()
 	for range 500 {
-		s, err := cl.Stat(t.Context(), p, client.WithLocations(), client.WithoutSync())
+		s, err := cl.Stat(t.Context(), string(p), client.WithLocations(), client.WithoutSync())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -28,8 +28,9 @@ func cached(t *testing.T, cl *client.Client, p dfs.Path, want int64) {
 	t.Fatalf("in vain: %s never has %d cached bytes", p, want)
 }
 
-// TestCheckFindsWrongBytes: bytes that changed in the under store, under the same size and time, are found when the data is compared; a repair has
-// workers drop their copies, and readers get what the store has.
+// TestCheckFindsWrongBytes: bytes that changed in the under store, under the same size and time,
+// are found when the data is compared; a repair has workers drop their copies, and readers get what
+// the store has.
 func TestCheckFindsWrongBytes(t *testing.T) {
 	c, cl := start(t, 1, 2)
 	ctx := t.Context()
@@ -59,7 +60,8 @@ func TestCheckFindsWrongBytes(t *testing.T) {
 	} {
 		test.spec.Kind, test.spec.Paths = job.Consistency, []string{"/data"}
 		j := await(t, cl, submit(t, cl, test.spec).Id)
-		if n := j.Counts; j.State != test.state || n.Failed != test.failed || n.Repaired != test.mended || n.Done != 10-n.Failed {
+		if n := j.Counts; j.State != test.state || n.Failed != test.failed || n.Repaired != test.mended ||
+			n.Done != 10-n.Failed {
 			t.Errorf("%v ended as %v", test.spec, j)
 		}
 	}

@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestMovesWithinOneStore: a store that is mounted twice is one store. What is moved from one mount to the other onto itself must not be
-// lost, and neither may what a copy would prune.
+// TestMovesWithinOneStore: a store that is mounted twice is one store. What is moved from one mount
+// to the other onto itself must not be lost, and neither may what a copy would prune.
 func TestMovesWithinOneStore(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	ctx := t.Context()
@@ -30,8 +30,10 @@ func TestMovesWithinOneStore(t *testing.T) {
 	if err := os.Symlink(shared, link); err != nil {
 		t.Fatal(err)
 	}
-	for p, uri := range map[dfs.Path]string{"/m1": shared, "/m2": shared + "/", "/m3": filepath.Join(shared, "data"), "/m4": link} {
-		if err := cl.Mount(ctx, client.Mount{Path: p, URI: uri}); err != nil {
+	for p, uri := range map[dfs.Path]string{
+		"/m1": shared, "/m2": shared + "/", "/m3": filepath.Join(shared, "data"), "/m4": link,
+	} {
+		if err := admin.For(cl).Mount(ctx, admin.Mount{Path: p, URI: uri}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -39,11 +41,14 @@ func TestMovesWithinOneStore(t *testing.T) {
 		kind, from, to string
 		fine           bool
 	}{
-		{job.Move, "/m1/data", "/m2/data", false}, {job.Copy, "/m1/data", "/m2/data", false}, {job.Copy, "/m1/data", "/m2/data/in", false},
-		{job.Move, "/m3/sub", "/m1/data/sub", false}, {job.Copy, "/m1", "/m3/all", false}, {job.Copy, "/m3/sub", "/m2/data", false},
+		{job.Move, "/m1/data", "/m2/data", false}, {job.Copy, "/m1/data", "/m2/data", false},
+		{job.Copy, "/m1/data", "/m2/data/in", false},
+		{job.Move, "/m3/sub", "/m1/data/sub", false}, {job.Copy, "/m1", "/m3/all", false},
+		{job.Copy, "/m3/sub", "/m2/data", false},
 		{job.Copy, "/m1/data", "/m2/data2", true}, {job.Move, "/m1/data", "/m4/data", true},
 	} {
-		j, err := cl.SubmitJob(ctx, &proto.JobSpec{Kind: test.kind, Paths: []string{test.from}, Target: test.to})
+		j, err := admin.For(cl).SubmitJob(ctx,
+			&proto.JobSpec{Kind: test.kind, Paths: []string{test.from}, Target: test.to})
 		if test.fine != (err == nil) || err != nil && !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%+v: %v", test, err)
 		}
@@ -60,13 +65,13 @@ func TestMovesWithinOneStore(t *testing.T) {
 	}
 }
 
-// TestMoveLooksAtItsTarget: a copy that somebody has removed from the target's store, behind the cluster's back, does not count when the
-// source is to go.
+// TestMoveLooksAtItsTarget: a copy that somebody has removed from the target's store, behind the
+// cluster's back, does not count when the source is to go.
 func TestMoveLooksAtItsTarget(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	ctx := t.Context()
 	other := t.TempDir()
-	if err := cl.Mount(ctx, client.Mount{Path: "/other", URI: other, SyncInterval: time.Hour}); err != nil {
+	if err := admin.For(cl).Mount(ctx, admin.Mount{Path: "/other", URI: other, SyncInterval: time.Hour}); err != nil {
 		t.Fatal(err)
 	}
 	underFiles(t, c, "data", 3, 10)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
@@ -23,7 +24,7 @@ func await(t testing.TB, cl *client.Client, id uint64) *proto.Job {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for {
-		j, err := cl.Job(ctx, id)
+		j, err := admin.For(cl).Job(ctx, id)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +37,7 @@ func await(t testing.TB, cl *client.Client, id uint64) *proto.Job {
 
 func submit(t testing.TB, cl *client.Client, spec *proto.JobSpec) *proto.Job {
 	t.Helper()
-	j, err := cl.SubmitJob(t.Context(), spec)
+	j, err := admin.For(cl).SubmitJob(t.Context(), spec)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,13 +58,14 @@ func underFiles(t testing.TB, c *Cluster, dir string, n, length int) {
 	}
 }
 
-// TestLoadJob: everything below the paths is on as many workers as were asked for when the job says so, and a second
-// one finds nothing to do.
+// TestLoadJob: everything below the paths is on as many workers as were asked for when the job says
+// so, and a second one finds nothing to do.
 func TestLoadJob(t *testing.T) {
 	c, cl := start(t, 1, 2)
 	underFiles(t, c, "data", 200, 3000)
 	j := await(t, cl, submit(t, cl, &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, Replicas: 2}).Id)
-	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != 200 || j.Counts.Found != 200 || j.Counts.Bytes != 2*200*3000 {
+	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != 200 || j.Counts.Found != 200 ||
+		j.Counts.Bytes != 2*200*3000 {
 		t.Fatalf("the job ended as %v", j)
 	}
 	var held int64
@@ -74,36 +76,39 @@ func TestLoadJob(t *testing.T) {
 		t.Errorf("workers fetched %d bytes", held)
 	}
 	j = await(t, cl, submit(t, cl, &proto.JobSpec{Kind: job.Load, Paths: []string{"/data/d[0-2]/*"}}).Id)
-	if j.State != proto.JobState_JOB_DONE || j.Counts.Unchanged != j.Counts.Done || j.Counts.Bytes != 0 || j.Counts.Found != 87 {
+	if j.State != proto.JobState_JOB_DONE || j.Counts.Unchanged != j.Counts.Done || j.Counts.Bytes != 0 ||
+		j.Counts.Found != 87 {
 		t.Errorf("the second job ended as %v", j)
 	}
 	for _, bad := range []*proto.JobSpec{
 		{Kind: job.Load, Paths: []string{"/missing"}}, {Kind: job.Load, Paths: []string{"/missing/*"}},
 	} {
-		if _, err := cl.SubmitJob(t.Context(), bad); !dfs.IsKind(err, dfs.NotFound) {
+		if _, err := admin.For(cl).SubmitJob(t.Context(), bad); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("%v: %v", bad, err)
 		}
 	}
 }
 
-// TestJobsActForTheirOwners: a job can do what its owner could and no more; what it may not see is told, and costs the rest nothing.
+// TestJobsActForTheirOwners: a job can do what its owner could and no more; what it may not see is
+// told, and costs the rest nothing.
 func TestJobsActForTheirOwners(t *testing.T) {
 	_, root := start(t, 1, 1)
 	ctx := t.Context()
 	for _, p := range []dfs.Path{"/tree/open/a", "/tree/open/b", "/tree/closed/c", "/tree/z"} {
-		if err := root.WriteFile(ctx, p, []byte(p), client.WithParents()); err != nil {
+		if err := root.WriteFile(ctx, string(p), []byte(p), client.WithParents()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for p, mode := range map[dfs.Path]uint32{"/tree/closed": 0o700, "/tree/open/b": 0o600, "/": 0o777} {
-		if err := root.SetAttr(ctx, p, client.Attributes{Mode: &mode}); err != nil {
+		if err := root.SetAttr(ctx, string(p), client.Attributes{Mode: &mode}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	ann := root.As(dfs.Identity{User: "daemon", Groups: []string{"daemon"}})
 	j := await(t, ann, submit(t, ann, &proto.JobSpec{Kind: job.Copy, Paths: []string{"/tree"}, Target: "/mine"}).Id)
 	if j.State != proto.JobState_JOB_FAILED || j.Counts.Done != 2 || j.Counts.Failed != 2 || len(j.Problems) != 2 ||
-		!strings.Contains(j.Problems[0]+j.Problems[1], "/tree/closed") || !strings.Contains(j.Problems[0]+j.Problems[1], "/tree/open/b") {
+		!strings.Contains(j.Problems[0]+j.Problems[1], "/tree/closed") ||
+		!strings.Contains(j.Problems[0]+j.Problems[1], "/tree/open/b") {
 		t.Errorf("the job ended as %v", j)
 	}
 	if got, err := ann.ReadFile(ctx, "/mine/open/a"); err != nil || string(got) != "/tree/open/a" {
@@ -112,22 +117,27 @@ func TestJobsActForTheirOwners(t *testing.T) {
 	if s, err := root.Stat(ctx, "/mine/z"); err != nil || s.Owner != "daemon" {
 		t.Errorf("the copy is %+v, %v", s, err)
 	}
-	if _, err := ann.SubmitJob(ctx, &proto.JobSpec{Kind: job.Load, Paths: []string{"/tree/closed/c"}}); !dfs.IsKind(err, dfs.PermissionDenied) {
+	if _, err := admin.For(ann).SubmitJob(ctx,
+		&proto.JobSpec{Kind: job.Load, Paths: []string{"/tree/closed/c"}}); !dfs.IsKind(err, dfs.PermissionDenied) {
 		t.Errorf("a job on a path that its owner may not see: %v", err)
 	}
 	mine := submit(t, ann, &proto.JobSpec{Kind: job.Free, Paths: []string{"/mine"}})
-	if _, err := root.As(dfs.Identity{User: "bin"}).ControlJob(ctx, mine.Id, proto.ControlJobRequest_CANCEL); !dfs.IsKind(err, dfs.PermissionDenied) {
+	if _, err := admin.For(root.As(dfs.Identity{User: "bin"})).ControlJob(ctx, mine.Id,
+		proto.ControlJobRequest_CANCEL); !dfs.IsKind(err, dfs.PermissionDenied) {
 		t.Errorf("somebody else's job is cancelled: %v", err)
 	}
 }
 
-// TestSyncJob: a copy that removes makes the target the same as the source, and removes nothing when the source has nothing at all.
+// TestSyncJob: a copy that removes makes the target the same as the source, and removes nothing
+// when the source has nothing at all.
 func TestSyncJob(t *testing.T) {
 	c, cl := start(t, 1, 2)
 	ctx := t.Context()
 	underFiles(t, c, "data", 50, 100)
 	underFiles(t, c, "copy/old", 10, 100)
-	spec := &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/copy", Delete: true, Verify: true, DryRun: true}
+	spec := &proto.JobSpec{
+		Kind: job.Copy, Paths: []string{"/data"}, Target: "/copy", Delete: true, Verify: true, DryRun: true,
+	}
 	old := func() bool {
 		_, err := os.Stat(filepath.Join(c.Dir, "under", "copy", "old"))
 		return err == nil
@@ -141,7 +151,8 @@ func TestSyncJob(t *testing.T) {
 	} {
 		spec.DryRun = step.dry
 		j := await(t, cl, submit(t, cl, spec).Id)
-		if n := j.Counts; j.State != proto.JobState_JOB_DONE || n.Done != step.done || n.Unchanged != step.unchanged || n.Removed != step.removed || len(j.Planned) != step.planned {
+		if n := j.Counts; j.State != proto.JobState_JOB_DONE || n.Done != step.done ||
+			n.Unchanged != step.unchanged || n.Removed != step.removed || len(j.Planned) != step.planned {
 			t.Errorf("%+v ended as %v", step, j)
 		}
 		if old() != step.dry {
@@ -155,12 +166,14 @@ func TestSyncJob(t *testing.T) {
 		t.Fatal(err)
 	}
 	j := await(t, cl, submit(t, cl, spec).Id)
-	if there, err := cl.Exists(ctx, "/copy/d0/f0000"); !there || err != nil || j.State != proto.JobState_JOB_FAILED || !strings.Contains(strings.Join(j.Problems, ""), "no files at all") {
+	if there, err := cl.Exists(ctx, "/copy/d0/f0000"); !there || err != nil || j.State != proto.JobState_JOB_FAILED ||
+		!strings.Contains(strings.Join(j.Problems, ""), "no files at all") {
 		t.Errorf("an empty source has emptied its target: %v, %v, %v", there, err, j)
 	}
 }
 
-// TestFullTargetJob: a copy into a store without room ends soon, with the reason and the remedy; with room again it does the rest.
+// TestFullTargetJob: a copy into a store without room ends soon, with the reason and the remedy;
+// with room again it does the rest.
 func TestFullTargetJob(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	small := filepath.Join(c.Dir, "small")
@@ -172,12 +185,13 @@ func TestFullTargetJob(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(small, syscall.MNT_DETACH) })
 	underFiles(t, c, "data", 50, 10_000)
-	if err := cl.Mount(t.Context(), client.Mount{Path: "/small", URI: small}); err != nil {
+	if err := admin.For(cl).Mount(t.Context(), admin.Mount{Path: "/small", URI: small}); err != nil {
 		t.Fatal(err)
 	}
 	spec := &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/small/data", Delete: true}
 	j := await(t, cl, submit(t, cl, spec).Id)
-	if j.State != proto.JobState_JOB_FAILED || j.Counts.Done == 0 || !strings.Contains(j.Reason, "the target is full: free some space") {
+	if j.State != proto.JobState_JOB_FAILED || j.Counts.Done == 0 ||
+		!strings.Contains(j.Reason, "the target is full: free some space") {
 		t.Errorf("the job ended as %v", j)
 	}
 	if err := syscall.Mount("tmpfs", small, "tmpfs", syscall.MS_REMOUNT, "size=10m"); err != nil {
@@ -185,7 +199,9 @@ func TestFullTargetJob(t *testing.T) {
 	}
 	before := j.Counts.Done
 	j = await(t, cl, submit(t, cl, spec).Id)
-	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != 50 || j.Counts.Unchanged < before-16 || j.Counts.Unchanged == 50 { // some had no mark yet
+	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != 50 || j.Counts.Unchanged < before-16 ||
+		j.Counts.Unchanged == 50 {
+		// Some had no mark yet.
 		t.Errorf("with room the job ended as %v, after one that copied %d", j, before)
 	}
 }

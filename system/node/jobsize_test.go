@@ -6,19 +6,22 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestLargeSubmissions: a job that is too large for the journal is refused, and costs no master its place.
+// TestLargeSubmissions: a job that is too large for the journal is refused, and costs no master its
+// place.
 func TestLargeSubmissions(t *testing.T) {
 	_, cl := start(t, 1, 1)
 	var paths []string
 	for i := range 900 {
 		paths = append(paths, fmt.Sprintf("/%d*", i)+strings.Repeat("/"+strings.Repeat("x", 250), 30))
 	}
-	if _, err := cl.SubmitJob(t.Context(), &proto.JobSpec{Kind: job.Load, Paths: paths}); !dfs.IsKind(err, dfs.InvalidArgument) {
+	if _, err := admin.For(cl).SubmitJob(t.Context(), &proto.JobSpec{Kind: job.Load, Paths: paths}); !dfs.IsKind(err,
+		dfs.InvalidArgument) {
 		t.Errorf("a job of %d bytes: %v", len(paths)*len(paths[0]), err)
 	}
 	if err := cl.WriteFile(t.Context(), "/after", []byte("x")); err != nil {
@@ -26,7 +29,8 @@ func TestLargeSubmissions(t *testing.T) {
 	}
 }
 
-// TestLargeAttributesAtOnce: many large records at the same time are more than one entry of the journal holds, and cost no master its place.
+// TestLargeAttributesAtOnce: many large records at the same time are more than one entry of the
+// journal holds, and cost no master its place.
 func TestLargeAttributesAtOnce(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	const files = 400
@@ -43,9 +47,9 @@ func TestLargeAttributesAtOnce(t *testing.T) {
 	for i := range files {
 		go func() {
 			p := dfs.Path(fmt.Sprint("/f", i))
-			err := cl.WriteFile(t.Context(), p, nil, client.WithWriteType(dfs.WriteMustCache))
+			err := cl.WriteFile(t.Context(), string(p), nil, client.WithWriteType(dfs.WriteMustCache))
 			for n := 0; n < 4 && err == nil; n++ {
-				err = cl.SetXattr(t.Context(), p, fmt.Sprint("user.", n), value, client.XattrAny)
+				err = cl.SetXattr(t.Context(), string(p), fmt.Sprint("user.", n), value, client.XattrAny)
 			}
 			failed <- err
 		}()

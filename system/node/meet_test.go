@@ -12,9 +12,10 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestWritersAndReadersMeet: while several write whole new contents of several blocks over one file, each read gets one content from
-// its first byte to its last, and no reader sees an older version after a newer one (contract C4). Who loses against another writer
-// is told so, and the file is never missing.
+// TestWritersAndReadersMeet: while several write whole new contents of several blocks over one
+// file, each read gets one content from its first byte to its last, and no reader sees an older
+// version after a newer one (contract C4). Who loses against another writer is told so, and the
+// file is never missing.
 func TestWritersAndReadersMeet(t *testing.T) {
 	const size, path = 5 << 19, dfs.Path("/meet")
 	_, c := start(t, 1, 2)
@@ -23,7 +24,7 @@ func TestWritersAndReadersMeet(t *testing.T) {
 		return bytes.Repeat(line, size/len(line)+1)[:size]
 	}
 	write := func(ctx context.Context, data []byte, how dfs.WriteType) error {
-		return c.WriteFile(ctx, path, data, client.WithBlockSize(1<<20), client.WithWriteType(how))
+		return c.WriteFile(ctx, string(path), data, client.WithBlockSize(1<<20), client.WithWriteType(how))
 	}
 	if err := write(t.Context(), content(9, 0), dfs.WriteCacheThrough); err != nil {
 		t.Fatal(err)
@@ -59,7 +60,7 @@ func TestWritersAndReadersMeet(t *testing.T) {
 	for range 3 {
 		all.Go(func() {
 			for newest := uint32(0); ctx.Err() == nil; {
-				f, err := c.Open(t.Context(), path)
+				f, err := c.Open(t.Context(), string(path))
 				if err != nil {
 					t.Errorf("open: %v", err)
 					return
@@ -74,7 +75,8 @@ func TestWritersAndReadersMeet(t *testing.T) {
 				line, _, _ := bytes.Cut(got.Bytes(), []byte("\n"))
 				whole := bytes.Repeat(append(line, '\n'), size/(len(line)+1)+1)[:size]
 				if err != nil || !bytes.Equal(got.Bytes(), whole) || version < newest {
-					t.Errorf("version %d after %d: %d bytes that begin with %q, %v", version, newest, got.Len(), line, err)
+					t.Errorf("version %d after %d: %d bytes that begin with %q, %v",
+						version, newest, got.Len(), line, err)
 					return
 				}
 				newest = version

@@ -20,8 +20,9 @@ import (
 
 // mirror is a cluster, the folder that is mounted at its root, and what both must hold.
 //
-// Below /own people write through Forebay alone, in every way there is. Below /shared others change the folder behind its back, and
-// who asks for metadata that is not older than now must be told what is there.
+// Below /own people write through Forebay alone, in every way there is. Below /shared others change
+// the folder behind its back, and who asks for metadata that is not older than now must be told
+// what is there.
 type mirror struct {
 	t     *testing.T
 	rng   *rand.Rand
@@ -31,8 +32,8 @@ type mirror struct {
 	tree  map[dfs.Path]entry // all that people see
 }
 
-// entry is a directory, or a file of a length that no other one has: so no two contents look alike to a file system whose clock is
-// too coarse to tell them apart.
+// entry is a directory, or a file of a length that no other one has: so no two contents look alike
+// to a file system whose clock is too coarse to tell them apart.
 type entry struct {
 	dir      bool
 	length   int
@@ -75,16 +76,20 @@ func (m *mirror) write(top, p dfs.Path) {
 	if !m.tree[p.Parent()].dir || m.tree[p].dir {
 		return
 	}
-	how := []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteThrough, dfs.WriteMustCache, dfs.WriteAsyncThrough}[m.rng.IntN(4)]
+	how := []dfs.WriteType{
+		dfs.WriteCacheThrough, dfs.WriteThrough, dfs.WriteMustCache, dfs.WriteAsyncThrough,
+	}[m.rng.IntN(4)]
 	if top == "/shared" {
 		how = dfs.WriteCacheThrough
 	}
 	e := entry{length: m.made, volatile: how == dfs.WriteMustCache}
-	m.must("write "+how.String(), p, m.c.WriteFile(m.t.Context(), p, []byte(e.content()), client.WithWriteType(how)))
+	m.must("write "+how.String(), p,
+		m.c.WriteFile(m.t.Context(), string(p), []byte(e.content()), client.WithWriteType(how)))
 	m.tree[p] = e
 }
 
-// change looks first: a change goes by what the namespace knows, and what others did a moment ago it knows when it was asked.
+// change looks first: a change goes by what the namespace knows, and what others did a moment ago
+// it knows when it was asked.
 func (m *mirror) change(top dfs.Path) {
 	ctx, p, to := m.t.Context(), m.path(top), m.path(top)
 	m.look(p)
@@ -92,17 +97,17 @@ func (m *mirror) change(top dfs.Path) {
 	switch m.rng.IntN(4) {
 	case 0:
 		if m.free(p) {
-			m.must("mkdir", p, m.c.Mkdir(ctx, p))
+			m.must("mkdir", p, m.c.Mkdir(ctx, string(p)))
 			m.tree[p] = entry{dir: true}
 		}
 	case 1:
 		if _, there := m.tree[p]; there {
-			m.must("remove", p, m.c.Remove(ctx, p, client.RemoveOptions{Recursive: true}))
+			m.must("remove", p, m.c.Remove(ctx, string(p), client.RemoveOptions{Recursive: true}))
 			m.remove(p)
 		}
 	case 2:
 		if _, there := m.tree[p]; there && m.free(to) && !p.Contains(to) {
-			m.must("rename to "+string(to)+" of", p, m.c.Rename(ctx, p, to))
+			m.must("rename to "+string(to)+" of", p, m.c.Rename(ctx, string(p), string(to)))
 			for q, e := range maps.Clone(m.tree) {
 				if p.Contains(q) {
 					delete(m.tree, q)
@@ -138,7 +143,7 @@ func (m *mirror) meddle() {
 func (m *mirror) look(p dfs.Path) {
 	want, there := m.tree[p]
 	now := client.WithSyncInterval(0)
-	s, err := m.c.Stat(m.t.Context(), p, now)
+	s, err := m.c.Stat(m.t.Context(), string(p), now)
 	switch {
 	case !there:
 		if !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory) {
@@ -147,7 +152,7 @@ func (m *mirror) look(p dfs.Path) {
 	case err != nil || s.IsDir() != want.dir || s.Length != int64(want.length):
 		m.t.Fatalf("step %d: %s is %+v, %v; want %+v", m.made, p, s, err, want)
 	case !want.dir:
-		if got, err := m.c.ReadFile(m.t.Context(), p, now); err != nil || string(got) != want.content() {
+		if got, err := m.c.ReadFile(m.t.Context(), string(p), now); err != nil || string(got) != want.content() {
 			m.t.Fatalf("step %d: %s has %d bytes, %v; want %d", m.made, p, len(got), err, want.length)
 		}
 	}
@@ -156,7 +161,8 @@ func (m *mirror) look(p dfs.Path) {
 // all is the whole tree as a listing finds it, and as it must be.
 func (m *mirror) all() (got, want []string) {
 	line := func(p dfs.Path, dir bool, length int64) string { return fmt.Sprintf("%s %v %d", p, dir, length) }
-	err := m.c.WalkDir(m.t.Context(), "/", func(p dfs.Path, s *dfs.FileStatus, err error) error {
+	err := m.c.WalkDir(m.t.Context(), "/", func(visited string, s *dfs.FileStatus, err error) error {
+		p := dfs.Path(visited)
 		if err == nil && !p.IsRoot() {
 			got = append(got, line(p, s.IsDir(), s.Length))
 		}
@@ -173,8 +179,9 @@ func (m *mirror) all() (got, want []string) {
 	return got, want
 }
 
-// stored compares the folder with what was to be written through; it tells the first difference, since files that are written
-// later are on their way for a while. Of a file that only workers have the folder may keep what it had before.
+// stored compares the folder with what was to be written through; it tells the first difference,
+// since files that are written later are on their way for a while. Of a file that only workers have
+// the folder may keep what it had before.
 func (m *mirror) stored() (difference string) {
 	for p, e := range m.tree {
 		if e.dir || e.volatile {
@@ -201,15 +208,19 @@ func (m *mirror) stored() (difference string) {
 	return difference
 }
 
-// TestMirror compares a cluster with a simple model over random changes through it and behind its back, of all write types, and over
-// a restart: each answer, the whole tree, and in the end what the under store holds.
+// TestMirror compares a cluster with a simple model over random changes through it and behind its
+// back, of all write types, and over a restart: each answer, the whole tree, and in the end what
+// the under store holds.
 func TestMirror(t *testing.T) {
 	cfg := UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 2, Port: basePort(t), Capacity: "64MiB"}
 	cluster, c := up(t, cfg)
-	m := &mirror{t: t, rng: rand.New(rand.NewPCG(11, 4)), c: c, under: filepath.Join(cfg.Dir, "under"), tree: map[dfs.Path]entry{"/": {dir: true}}}
+	m := &mirror{
+		t: t, rng: rand.New(rand.NewPCG(11, 4)), c: c, under: filepath.Join(cfg.Dir, "under"),
+		tree: map[dfs.Path]entry{"/": {dir: true}},
+	}
 	defer func() { down(t, cluster, m.c) }()
 	for _, top := range []dfs.Path{"/own", "/shared"} {
-		m.must("mkdir", top, m.c.Mkdir(t.Context(), top))
+		m.must("mkdir", top, m.c.Mkdir(t.Context(), string(top)))
 		m.tree[top] = entry{dir: true}
 	}
 	const steps = 300
@@ -230,7 +241,8 @@ func TestMirror(t *testing.T) {
 		m.look(m.path("/shared"))
 		if m.made%25 == 0 {
 			if got, want := m.all(); !slices.Equal(got, want) {
-				t.Fatalf("step %d: the tree is\n%s\nwant\n%s", m.made, strings.Join(got, "\n"), strings.Join(want, "\n"))
+				t.Fatalf("step %d: the tree is\n%s\nwant\n%s",
+					m.made, strings.Join(got, "\n"), strings.Join(want, "\n"))
 			}
 		}
 	}

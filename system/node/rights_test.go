@@ -11,8 +11,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestModesAreTheSameInTheStore: after changes by several users a file has one mode, here and in the folder that is the under store,
-// also where the kernel takes set-id bits away by itself.
+// TestModesAreTheSameInTheStore: after changes by several users a file has one mode, here and in
+// the folder that is the under store, also where the kernel takes set-id bits away by itself.
 func TestModesAreTheSameInTheStore(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root may give files away")
@@ -28,27 +28,31 @@ func TestModesAreTheSameInTheStore(t *testing.T) {
 		set   client.Attributes
 		want  uint32
 	}{
-		{"root sets all", root, 0o644, client.Attributes{Mode: new(uint32(0o6755)), Owner: new("daemon"), Group: new("bin")}, 0o6755},
+		{"root sets all", root, 0o644,
+			client.Attributes{Mode: new(uint32(0o6755)), Owner: new("daemon"), Group: new("bin")}, 0o6755},
 		{"root gives it away", root, 0o6755, client.Attributes{Owner: new("daemon")}, 0o755},
 		{"root gives it to a group", root, 0o6751, client.Attributes{Group: new("bin")}, 0o751},
 		{"its owner lends his own rights", daemon, 0o644, client.Attributes{Mode: new(uint32(0o4711))}, 0o4711},
-		{"and not those of a group that he is not in", daemon, 0o644, client.Attributes{Mode: new(uint32(0o6711))}, 0o4711},
+		{"and not those of a group that he is not in", daemon, 0o644,
+			client.Attributes{Mode: new(uint32(0o6711))}, 0o4711},
 	} {
 		p := dfs.Path("/" + tt.name)
-		if err := root.WriteFile(t.Context(), p, []byte("x"), client.WithWriteType(dfs.WriteThrough)); err != nil {
+		if err := root.WriteFile(t.Context(), string(p), []byte("x"),
+			client.WithWriteType(dfs.WriteThrough)); err != nil {
 			t.Fatal(err)
 		}
 		owner := "root"
 		if tt.who == daemon {
 			owner = "daemon"
 		}
-		if err := root.SetAttr(t.Context(), p, client.Attributes{Mode: &tt.begin, Owner: &owner, Group: new("bin")}); err != nil {
+		if err := root.SetAttr(t.Context(), string(p),
+			client.Attributes{Mode: &tt.begin, Owner: &owner, Group: new("bin")}); err != nil {
 			t.Fatal(err)
 		}
-		if err := tt.who.SetAttr(t.Context(), p, tt.set); err != nil {
+		if err := tt.who.SetAttr(t.Context(), string(p), tt.set); err != nil {
 			t.Fatalf("%s: %v", tt.name, err)
 		}
-		s, err := root.Stat(t.Context(), p)
+		s, err := root.Stat(t.Context(), string(p))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -62,8 +66,8 @@ func TestModesAreTheSameInTheStore(t *testing.T) {
 	}
 }
 
-// TestWhoMayRead: a file's content is for those who have the right to read it, on every way to it; its status is for all who may
-// search its directory.
+// TestWhoMayRead: a file's content is for those who have the right to read it, on every way to it;
+// its status is for all who may search its directory.
 func TestWhoMayRead(t *testing.T) {
 	_, root := start(t, 1, 1)
 	ctx := t.Context()
@@ -77,18 +81,21 @@ func TestWhoMayRead(t *testing.T) {
 		name  string
 		reads bool
 	}{
-		{0o640, root, "root", true}, {0o000, root, "root", true}, {0o640, ann, "its owner", true}, {0o040, ann, "its owner", false},
-		{0o640, bob, "a member", true}, {0o604, bob, "a member", false}, {0o640, eve, "a stranger", false}, {0o004, eve, "a stranger", true},
+		{0o640, root, "root", true}, {0o000, root, "root", true}, {0o640, ann, "its owner", true},
+		{0o040, ann, "its owner", false},
+		{0o640, bob, "a member", true}, {0o604, bob, "a member", false}, {0o640, eve, "a stranger", false},
+		{0o004, eve, "a stranger", true},
 	} {
 		const p = dfs.Path("/secret")
 		// The under store, whose machine knows none of these users, has no part in it.
-		if err := root.WriteFile(ctx, p, []byte("text"), client.WithWriteType(dfs.WriteMustCache)); err != nil {
+		if err := root.WriteFile(ctx, string(p), []byte("text"), client.WithWriteType(dfs.WriteMustCache)); err != nil {
 			t.Fatal(err)
 		}
-		if err := root.SetAttr(ctx, p, client.Attributes{Mode: &tt.mode, Owner: new("ann"), Group: new("staff")}); err != nil {
+		if err := root.SetAttr(ctx, string(p),
+			client.Attributes{Mode: &tt.mode, Owner: new("ann"), Group: new("staff")}); err != nil {
 			t.Fatal(err)
 		}
-		if err := root.SetXattr(ctx, p, "user.colour", []byte("blue"), client.XattrAny); err != nil {
+		if err := root.SetXattr(ctx, string(p), "user.colour", []byte("blue"), client.XattrAny); err != nil {
 			t.Fatal(err)
 		}
 		var listed *dfs.FileStatus
@@ -99,10 +106,10 @@ func TestWhoMayRead(t *testing.T) {
 			listed = s
 		}
 		ways := map[string]func() error{
-			"read":        func() error { _, err := tt.who.ReadFile(ctx, p); return err },
+			"read":        func() error { _, err := tt.who.ReadFile(ctx, string(p)); return err },
 			"open listed": func() error { _, err := tt.who.OpenStatus(ctx, listed); return err },
-			"attributes":  func() error { _, err := tt.who.Xattr(ctx, p, "user.colour"); return err },
-			"copy":        func() error { return tt.who.Copy(ctx, p, "/copy", client.WithOverwrite()) },
+			"attributes":  func() error { _, err := tt.who.Xattr(ctx, string(p), "user.colour"); return err },
+			"copy":        func() error { return tt.who.Copy(ctx, string(p), "/copy", client.WithOverwrite()) },
 			"fs":          func() error { _, err := fs.ReadFile(tt.who.FS(ctx), "secret"); return err },
 		}
 		if tt.who != root {
@@ -117,7 +124,8 @@ func TestWhoMayRead(t *testing.T) {
 				t.Errorf("io/fs does not know %v", err)
 			}
 		}
-		if s, err := tt.who.Stat(ctx, p); err != nil || s.Length != 4 || s.Unreadable == tt.reads || (len(s.Xattr) > 0) != tt.reads {
+		if s, err := tt.who.Stat(ctx, string(p)); err != nil || s.Length != 4 || s.Unreadable == tt.reads ||
+			(len(s.Xattr) > 0) != tt.reads {
 			t.Errorf("mode %04o: %s gets the status %+v, %v", tt.mode, tt.name, s, err)
 		}
 		if err := root.Remove(ctx, "/copy", client.RemoveOptions{}); err != nil && !dfs.IsKind(err, dfs.NotFound) {

@@ -128,3 +128,95 @@ func TestPartialRankIsPrefix(t *testing.T) {
 		}
 	}
 }
+
+// TestRingGrows (INV-2): a worker that joins takes blocks, and every block that it does not take
+// stays where it was, with the whole order of the others behind it.
+func TestRingGrows(t *testing.T) {
+	for _, capacities := range [][]int64{{1, 1, 1, 1, 1}, {5, 9, 2, 7, 3}} {
+		workers := testWorkers(capacities...)
+		before, after := NewRing(workers[:4]), NewRing(workers)
+		reserved := 0
+		for i := range 5000 {
+			b := testBlock(i)
+			var others []dfs.WorkerID
+			for _, w := range after.Rank(b, 9) {
+				if w.ID != workers[4].ID {
+					others = append(others, w.ID)
+				}
+			}
+			if after.First(b).ID == workers[4].ID {
+				reserved++
+			}
+			for k, w := range before.Rank(b, 9) {
+				if w.ID != others[k] {
+					t.Fatalf("%v: rank %d was %s and is %s, though it did not change", b, k, w.ID, others[k])
+				}
+			}
+		}
+		if reserved < 200 {
+			t.Errorf("the new worker took %d of 5000 blocks", reserved)
+		}
+	}
+}
+
+// TestRingEdges: no workers, one, workers without capacity, and workers that draw alike.
+func TestRingEdges(t *testing.T) {
+	if w := NewRing(nil).First(testBlock(1)); w != nil || len(NewRing(nil).Rank(testBlock(1), 3)) != 0 {
+		t.Errorf("an empty ring gives %v", w)
+	}
+	for _, workers := range [][]Worker{testWorkers(7), testWorkers(0, 0, 0), testWorkers(0, 1<<50)} {
+		r := NewRing(workers)
+		for i := range 200 {
+			if got := r.Rank(testBlock(i), len(workers)); len(got) != len(workers) ||
+				r.First(testBlock(i)).ID != got[0].ID {
+				t.Fatalf("%d workers: ranked %d", len(workers), len(got))
+			}
+		}
+	}
+	twin := Worker{ID: "twin", Tiers: []Tier{{CapacityBytes: 1}}}
+	if got := NewRing([]Worker{twin, twin}).Rank(testBlock(1), 5); len(got) != 2 {
+		t.Errorf("two of one name: ranked %d", len(got))
+	}
+}
+
+// TestBlocksSpread: neighbouring blocks, versions and inodes have unrelated workers: each of the
+// three alone spreads evenly.
+func TestBlocksSpread(t *testing.T) {
+	r := NewRing(testWorkers(1, 1, 1, 1))
+	for name, block := range map[string]func(i int) dfs.BlockID{
+		"index": func(i int) dfs.BlockID {
+			return dfs.BlockID{File: dfs.FileVersion{Inode: 7, Version: 1}, Index: uint32(i)}
+		},
+		"version": func(i int) dfs.BlockID { return dfs.BlockID{File: dfs.FileVersion{Inode: 7, Version: uint32(i)}} },
+		"inode": func(i int) dfs.BlockID {
+			return dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(i), Version: 1}}
+		},
+	} {
+		got, same := map[dfs.WorkerID]int{}, 0
+		for i := range 8000 {
+			got[r.First(block(i)).ID]++
+			if r.First(block(i)).ID == r.First(block(i+1)).ID {
+				same++
+			}
+		}
+		for id, n := range got {
+			if n < 1800 || n > 2200 {
+				t.Errorf("%s: %s has %d of 8000 blocks", name, id, n)
+			}
+		}
+		if same < 1800 || same > 2200 {
+			t.Errorf("%s: %d of 8000 neighbours share a worker, want about 2000", name, same)
+		}
+	}
+}
+
+// TestReplacedWorker: a worker that is known no more, and whose address is another's by now, is not
+// kept beside it.
+func TestReplacedWorker(t *testing.T) {
+	at := func(id, address string) Worker { return Worker{ID: dfs.WorkerID(id), Address: address, Live: true} }
+	old := NewRing([]Worker{at("A", "a:1"), at("B", "b:1")})
+	now := NewRing([]Worker{at("A2", "a:1")})
+	if all := now.Union(old); len(all.Workers()) != 2 || all.Workers()[0].ID != "A2" || all.Workers()[1].ID != "B" {
+		t.Errorf("joined to %+v", all.Workers())
+	}
+}

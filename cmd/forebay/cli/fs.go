@@ -92,14 +92,15 @@ func list(
 	show func(*dfs.FileStatus) error,
 ) error {
 	if self {
-		s, err := c.Stat(ctx, path, opts...)
+		s, err := c.Stat(ctx, string(path), opts...)
 		if err != nil {
 			return err
 		}
 		return show(s)
 	}
 	if recursive {
-		return c.WalkDir(ctx, path, func(at dfs.Path, s *dfs.FileStatus, err error) error {
+		return c.WalkDir(ctx, string(path), func(visited string, s *dfs.FileStatus, err error) error {
+			at := dfs.Path(visited)
 			// Skip the root of the walk if it is a directory.
 			if err != nil || (at == path && s.IsDir()) {
 				return err
@@ -107,7 +108,7 @@ func list(
 			return show(s)
 		}, opts...)
 	}
-	for s, err := range c.List(ctx, path, opts...) {
+	for s, err := range c.List(ctx, string(path), opts...) {
 		if err != nil {
 			return err
 		}
@@ -150,7 +151,7 @@ func statCommand(a *app) *cobra.Command {
 		Use: "stat PATH...", Short: "Show all metadata of files and directories", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay fs stat /dataset/train.tar\n  forebay fs stat --json /dataset | jq .mountPoint",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			s, err := c.Stat(ctx, path, client.WithLocations(), client.WithAccess())
+			s, err := c.Stat(ctx, string(path), client.WithLocations(), client.WithAccess())
 			if err != nil {
 				return err
 			}
@@ -249,7 +250,7 @@ func testCommand(a *app) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		s, err := c.Stat(ctx, path)
+		s, err := c.Stat(ctx, string(path))
 		switch {
 		case dfs.IsKind(err, dfs.NotFound), dfs.IsKind(err, dfs.NotDirectory):
 			return errFalse
@@ -259,7 +260,7 @@ func testCommand(a *app) *cobra.Command {
 		some := !s.IsDir() && s.Length > 0
 		if s.IsDir() && *tests["s"] {
 			// One entry is enough.
-			for _, err := range c.List(ctx, path) {
+			for _, err := range c.List(ctx, string(path)) {
 				if err != nil {
 					return err
 				}
@@ -289,7 +290,7 @@ func locationCommand(a *app) *cobra.Command {
 		Use: "location PATH", Short: "Show which workers cache each block of a file", Args: cobra.ExactArgs(1),
 		Example: "  forebay fs location /dataset/train.tar",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			blocks, err := c.Locate(ctx, path)
+			blocks, err := c.Locate(ctx, string(path))
 			if err != nil {
 				return err
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/filelock"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -42,7 +43,7 @@ func attributeCommand(
 		}
 		attributes.Recursive = recursive
 		return a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			return c.SetAttr(ctx, path, attributes)
+			return c.SetAttr(ctx, string(path), attributes)
 		})(cmd, args[1:])
 	}
 	return cmd
@@ -89,14 +90,14 @@ func pinCommand(a *app, pin bool) *cobra.Command {
 			"does not load anything: use `fs load` for that.",
 		Example: "  forebay fs pin /models/current && forebay fs load /models/current",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			return c.Pin(ctx, path)
+			return c.Pin(ctx, string(path))
 		}),
 	}
 	if !pin {
 		cmd.Use, cmd.Short, cmd.Long, cmd.Example = "unpin PATH...", "Allow files' cached data to be evicted again",
 			"", "  forebay fs unpin /models/old"
 		cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			return c.Unpin(ctx, path)
+			return c.Unpin(ctx, string(path))
 		})
 	}
 	return cmd
@@ -133,12 +134,12 @@ func getXattrCommand(a *app) *cobra.Command {
 		out := &listing{a: a}
 		defer out.end()
 		return a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			all, err := c.Xattrs(ctx, path)
+			all, err := c.Xattrs(ctx, string(path))
 			if err != nil {
 				return err
 			}
 			if name != "" {
-				value, err := c.Xattr(ctx, path, name)
+				value, err := c.Xattr(ctx, string(path), name)
 				if err != nil {
 					return err
 				}
@@ -183,7 +184,7 @@ the delegation is listed.`,
 		out := &listing{a: a}
 		defer out.end()
 		return a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			all, err := c.Locks(ctx, path)
+			all, err := filelock.For(c).Locks(ctx, path)
 			if err != nil {
 				return err
 			}
@@ -257,9 +258,9 @@ func setXattrCommand(a *app) *cobra.Command {
 	}
 	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		if remove != "" {
-			return c.RemoveXattr(ctx, path, remove)
+			return c.RemoveXattr(ctx, string(path), remove)
 		}
-		return c.SetXattr(ctx, path, name, []byte(value), client.XattrAny)
+		return c.SetXattr(ctx, string(path), name, []byte(value), client.XattrAny)
 	})
 	return cmd
 }

@@ -47,7 +47,7 @@ func freeCommand(a *app) *cobra.Command {
 	cmd.Flags().BoolVarP(&recursive, "recursive", "r", false, "free everything below directories")
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "also free pinned files")
 	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		n, err := c.Free(ctx, path, recursive, force)
+		n, err := c.Free(ctx, string(path), recursive, force)
 		if err != nil {
 			return err
 		}
@@ -71,7 +71,7 @@ once so that workers cache it. The data passes through this process; for large t
 	cmd.Flags().BoolVar(&metadataOnly, "metadata-only", false, "load metadata but not file contents")
 	cmd.Flags().IntVarP(&parallel, "jobs", "j", 4, "read this many `files` at a time")
 	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		found, err := c.LoadMetadata(ctx, path, true)
+		found, err := c.LoadMetadata(ctx, string(path), true)
 		if err != nil {
 			return err
 		}
@@ -85,7 +85,7 @@ once so that workers cache it. The data passes through this process; for large t
 		}
 		var files, bytes atomic.Int64
 		t := a.newTransfer(ctx, "load", parallel)
-		t.fail(c.WalkDir(ctx, path, func(_ dfs.Path, s *dfs.FileStatus, err error) error {
+		t.fail(c.WalkDir(ctx, string(path), func(_ string, s *dfs.FileStatus, err error) error {
 			// Skip directories, symbolic links and files that are still being created.
 			if err != nil || s.IsDir() || !s.Completed || s.Symlink() != "" && !s.Moved() {
 				t.fail(err)
@@ -147,11 +147,11 @@ and removes replicas in the background. New files do not inherit the setting.`,
 		return nil
 	}
 	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		if s, err := c.Stat(ctx, path); err == nil && s.IsDir() && !set.Recursive {
+		if s, err := c.Stat(ctx, string(path)); err == nil && s.IsDir() && !set.Recursive {
 			return dfs.Errorf(dfs.IsDirectory, "set replication", string(path),
 				"directories have no replicas: use -R for the files below it")
 		}
-		return c.SetAttr(ctx, path, set)
+		return c.SetAttr(ctx, string(path), set)
 	})
 	return cmd
 }
@@ -176,14 +176,14 @@ failing and being retried, and 7 if some are lost.`,
 		return cobra.MinimumNArgs(1)(cmd, args)
 	}
 	begin := a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		n, err := c.Persist(ctx, path, recursive)
+		n, err := c.Persist(ctx, string(path), recursive)
 		if err != nil {
 			return err
 		}
 		return printAffected(a, affected{Path: string(path), Files: n}, "to be persisted")
 	})
 	look := a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		return printPending(a, path, c.PersistStatus(ctx, path))
+		return printPending(a, path, admin.For(c).PersistStatus(ctx, path))
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {

@@ -16,7 +16,7 @@ import (
 
 // mountCommand passes options to the under-store driver, which validates them.
 func mountCommand(a *app) *cobra.Command {
-	var m client.Mount
+	var m admin.Mount
 	var options []string
 	cmd := &cobra.Command{
 		Use: "mount PATH URI", Short: "Mount an under store in the namespace", Args: cobra.ExactArgs(2),
@@ -47,7 +47,7 @@ within the sync interval.`,
 		if m.Options, err = storeOptions(m.Path, options); err != nil {
 			return err
 		}
-		return c.Mount(ctx, m)
+		return admin.For(c).Mount(ctx, m)
 	})
 	return cmd
 }
@@ -71,7 +71,7 @@ func (f *syncFlag) Set(text string) error {
 }
 
 func mountUpdateCommand(a *app) *cobra.Command {
-	var u client.MountUpdate
+	var u admin.MountUpdate
 	var options []string
 	var sync time.Duration
 	cmd := &cobra.Command{
@@ -114,7 +114,7 @@ if they do not work, nothing changes.`,
 		if u.SetOptions, err = storeOptions(path, options); err != nil {
 			return err
 		}
-		return c.UpdateMount(ctx, path, u)
+		return admin.For(c).UpdateMount(ctx, path, u)
 	})
 	return cmd
 }
@@ -143,9 +143,9 @@ with unpersisted files is refused.`,
 		Example: "  forebay fs unmount /bucket",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			if force {
-				return c.ForceUnmount(ctx, path)
+				return admin.For(c).ForceUnmount(ctx, path)
 			}
-			return c.Unmount(ctx, path)
+			return admin.For(c).Unmount(ctx, path)
 		}),
 	}
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "discard MUST_CACHE files instead of searching for them")
@@ -168,7 +168,7 @@ func mountsCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "mounts", Short: "List under-store mounts", Args: cobra.NoArgs, Example: "  forebay fs mounts --json",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
-			mounts, err := c.Mounts(ctx)
+			mounts, err := admin.For(c).Mounts(ctx)
 			if err != nil {
 				return err
 			}

@@ -29,7 +29,7 @@ func catCommand(a *app) *cobra.Command {
 // means all, and a negative offset counts from the end. It reads the version that it opened, even
 // if the file is replaced meanwhile.
 func copyOut(ctx context.Context, a *app, c *client.Client, path dfs.Path, offset, length int64) error {
-	f, err := c.Open(ctx, path)
+	f, err := c.Open(ctx, string(path))
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func checksumCommand(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			f, err := c.Open(ctx, path)
+			f, err := c.Open(ctx, string(path))
 			if err != nil {
 				return err
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -45,7 +46,7 @@ func cpCommand(a *app) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		status, err := c.Stat(ctx, source)
+		status, err := c.Stat(ctx, string(source))
 		switch {
 		case err != nil:
 			return err
@@ -66,7 +67,8 @@ func cpCommand(a *app) *cobra.Command {
 // copyTree copies a file or a directory tree, merging into existing directories. Symbolic links are
 // copied as links, except for the stubs of archived files, whose content is copied.
 func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool, opts []client.Option) error {
-	return c.WalkDir(t.ctx, source, func(path dfs.Path, s *dfs.FileStatus, err error) error {
+	return c.WalkDir(t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
+		path := dfs.Path(visited)
 		if err != nil {
 			t.fail(err)
 			return nil
@@ -79,11 +81,11 @@ func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool
 			}
 		}
 		if s.IsDir() {
-			return t.directory(c.Mkdir(t.ctx, at, client.WithParents(), client.WithMode(s.PlainMode())))
+			return t.directory(c.Mkdir(t.ctx, string(at), client.WithParents(), client.WithMode(s.PlainMode())))
 		}
 		t.progress.expect(s.Length)
 		return t.start(func() error {
-			s, err := c.Content(t.ctx, s)
+			s, err := jobclient.For(c).Content(t.ctx, s)
 			if err != nil {
 				return err
 			}
@@ -98,7 +100,7 @@ func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool
 // copyLink creates a symbolic link. With force, it replaces an existing file by creating the link
 // under a temporary name and renaming it.
 func copyLink(ctx context.Context, c *client.Client, link string, at dfs.Path, force bool) error {
-	err := c.Symlink(ctx, link, at)
+	err := c.Symlink(ctx, link, string(at))
 	if !force || !dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
@@ -107,16 +109,17 @@ func copyLink(ctx context.Context, c *client.Client, link string, at dfs.Path, f
 	name := fnv.New64a()
 	_, _ = name.Write([]byte(at)) // Hashes never fail.
 	part := at.Parent().Join(fmt.Sprintf(".forebay-%x.part", name.Sum64()))
-	if err := c.Remove(ctx, part, client.RemoveOptions{FileOnly: true}); err != nil && !dfs.IsKind(err, dfs.NotFound) {
+	if err := c.Remove(ctx, string(part), client.RemoveOptions{FileOnly: true}); err != nil &&
+		!dfs.IsKind(err, dfs.NotFound) {
 		return err
 	}
-	if err := c.Symlink(ctx, link, part); err != nil {
+	if err := c.Symlink(ctx, link, string(part)); err != nil {
 		return err
 	}
-	err = c.Rename(ctx, part, at)
+	err = c.Rename(ctx, string(part), string(at))
 	if err != nil {
 		// Report the rename's error.
-		_ = c.Remove(context.WithoutCancel(ctx), part, client.RemoveOptions{FileOnly: true})
+		_ = c.Remove(context.WithoutCancel(ctx), string(part), client.RemoveOptions{FileOnly: true})
 	}
 	return err
 }
@@ -129,7 +132,7 @@ func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, 
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	w, err := c.Create(t.ctx, target,
+	w, err := c.Create(t.ctx, string(target),
 		append([]client.Option{client.WithMode(s.PlainMode() &^ dfs.ModeSetID)}, opts...)...)
 	if err != nil {
 		return err
@@ -154,9 +157,9 @@ func mvCommand(a *app) *cobra.Command {
 		case err != nil:
 			return err
 		case force:
-			return c.Rename(ctx, source, target)
+			return c.Rename(ctx, string(source), string(target))
 		}
-		return c.RenameNoReplace(ctx, source, target)
+		return c.Rename(ctx, string(source), string(target), client.WithNoReplace())
 	})
 	return cmd
 }
@@ -178,11 +181,11 @@ With -s, make TARGET a symbolic link to SOURCE.`,
 			if err != nil {
 				return err
 			}
-			return c.Symlink(ctx, args[0], target)
+			return c.Symlink(ctx, args[0], string(target))
 		}
 		source, target, err := sourceAndTarget(ctx, c, args)
 		if err == nil {
-			_, err = c.Link(ctx, source, target)
+			_, err = c.Link(ctx, string(source), string(target))
 		}
 		return err
 	})
@@ -207,7 +210,7 @@ listed it, unless you also pass --force.`,
 		"ignore missing paths; with -r, also remove entries that Forebay has not seen")
 	f.BoolVar(&o.CacheOnly, "cache-only", false, "remove from the namespace and cache, but not from the under store")
 	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		err := c.Remove(ctx, path, o)
+		err := c.Remove(ctx, string(path), o)
 		if o.Force && dfs.IsKind(err, dfs.NotFound) {
 			return nil
 		}
@@ -235,7 +238,7 @@ func mkdirCommand(a *app) *cobra.Command {
 		if parents {
 			opts = append(opts, client.WithParents())
 		}
-		return c.Mkdir(ctx, path, opts...)
+		return c.Mkdir(ctx, string(path), opts...)
 	})
 	return cmd
 }
@@ -246,16 +249,16 @@ func touchCommand(a *app) *cobra.Command {
 		Args:    cobra.MinimumNArgs(1),
 		Example: "  forebay fs touch /dataset/_SUCCESS",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			exists, err := c.Exists(ctx, path)
+			exists, err := c.Exists(ctx, string(path))
 			if err != nil {
 				return err
 			}
 			if exists {
-				return c.SetAttr(ctx, path, client.Attributes{ModTime: new(a.h.Now())})
+				return c.SetAttr(ctx, string(path), client.Attributes{ModTime: new(a.h.Now())})
 			}
-			w, err := c.Create(ctx, path)
+			w, err := c.Create(ctx, string(path))
 			if dfs.IsKind(err, dfs.AlreadyExists) { // Another client created it first.
-				return c.SetAttr(ctx, path, client.Attributes{ModTime: new(a.h.Now())})
+				return c.SetAttr(ctx, string(path), client.Attributes{ModTime: new(a.h.Now())})
 			}
 			if err != nil {
 				return err

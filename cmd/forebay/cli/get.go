@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -62,7 +63,7 @@ type getter struct {
 // that the user named, because an earlier source may have created that link. inside is true if
 // target is itself below that directory.
 func (g *getter) get(source dfs.Path, target string, inside bool) error {
-	status, err := g.c.Stat(g.t.ctx, source)
+	status, err := g.c.Stat(g.t.ctx, string(source))
 	switch {
 	case err != nil:
 		return err
@@ -71,7 +72,8 @@ func (g *getter) get(source dfs.Path, target string, inside bool) error {
 	case !g.flags.recursive:
 		return dfs.Errorf(dfs.IsDirectory, "get", string(source), "use -r to copy a directory")
 	}
-	return g.c.WalkDir(g.t.ctx, source, func(path dfs.Path, s *dfs.FileStatus, err error) error {
+	return g.c.WalkDir(g.t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
+		path := dfs.Path(visited)
 		if err != nil {
 			g.t.fail(err)
 			return nil
@@ -102,7 +104,7 @@ func (g *getter) copy(s *dfs.FileStatus, target string) error {
 	if _, err := os.Lstat(target); err == nil && !g.flags.force {
 		return dfs.Errorf(dfs.AlreadyExists, "get", target, "local file: use -f to overwrite it")
 	}
-	s, err := g.c.Content(g.t.ctx, s)
+	s, err := jobclient.For(g.c).Content(g.t.ctx, s)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	pb "github.com/forebay/forebay/system/proto"
@@ -111,7 +112,9 @@ glob pattern: * and ? match within one name, and [ab] matches one of several cha
 }
 
 // syncKind exists only on the command line. It submits a copy job with Delete set.
-var syncKind = job.Kind{Name: "sync", Short: "make one tree identical to another by copying and deleting", HasTarget: true}
+var syncKind = job.Kind{
+	Name: "sync", Short: "make one tree identical to another by copying and deleting", HasTarget: true,
+}
 
 var jobExamples = map[string]string{
 	job.Load: "  forebay job submit load /dataset --watch\n  forebay job submit load '/logs/2026-*/*.parquet' " +
@@ -209,7 +212,7 @@ file that the under store has lost is reported, and kept while a worker has any 
 		if k.HasTarget {
 			spec.Paths, spec.Target = args[:1], args[1]
 		}
-		j, err := c.SubmitJob(ctx, spec)
+		j, err := admin.For(c).SubmitJob(ctx, spec)
 		if err != nil {
 			return err
 		}
@@ -238,7 +241,7 @@ func jobListCommand(a *app, use, short string, ended bool) *cobra.Command {
 			if !a.asJSON() {
 				a.printf(jobColumns, "ID", "KIND", "STATE", "USER", "DONE/FOUND", "FAILED", "BYTES", "PATHS")
 			}
-			for j, err := range c.Jobs(ctx, ended) {
+			for j, err := range admin.For(c).Jobs(ctx, ended) {
 				if err != nil {
 					return err
 				}
@@ -293,7 +296,7 @@ func jobStatCommand(a *app) *cobra.Command {
 		Use: "stat ID...", Short: "Show the state and progress of jobs", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay job stat 12",
 		RunE: a.onJobs(func(ctx context.Context, c *client.Client, id uint64) error {
-			j, err := c.Job(ctx, id)
+			j, err := admin.For(c).Job(ctx, id)
 			if err != nil {
 				return err
 			}
@@ -307,7 +310,7 @@ func jobControlCommand(a *app, use, short string, action pb.ControlJobRequest_Ac
 	return &cobra.Command{
 		Use: use + " ID...", Short: short, Args: cobra.MinimumNArgs(1), Example: "  forebay job " + use + " 12",
 		RunE: a.onJobs(func(ctx context.Context, c *client.Client, id uint64) error {
-			j, err := c.ControlJob(ctx, id, action)
+			j, err := admin.For(c).ControlJob(ctx, id, action)
 			if err != nil {
 				return err
 			}
@@ -415,7 +418,7 @@ canceled. Ctrl-C stops waiting but does not cancel the job.`,
 func watchJob(ctx context.Context, a *app, c *client.Client, id uint64) error {
 	var bar *progressbar.ProgressBar
 	for {
-		j, err := c.Job(ctx, id)
+		j, err := admin.For(c).Job(ctx, id)
 		if err != nil {
 			return err
 		}

@@ -35,7 +35,7 @@ func (s *shell) client() *client.Client {
 // link creates a symbolic link through the client.
 func (s *shell) link(to, at string) {
 	s.t.Helper()
-	if err := s.client().Symlink(s.t.Context(), to, dfs.Path(at)); err != nil {
+	if err := s.client().Symlink(s.t.Context(), to, at); err != nil {
 		s.t.Fatal(err)
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	pb "github.com/forebay/forebay/system/proto"
@@ -151,7 +153,7 @@ is decided by later policies, or keeps its per-file setting.`,
 		}
 		// For these two, the zero value means unset.
 		p.HotReads, p.MoveTo = hotReads, moveTo
-		_, err = c.PutPolicy(ctx, p, before)
+		_, err = admin.For(c).PutPolicy(ctx, p, before)
 		return err
 	})
 	return cmd
@@ -162,7 +164,7 @@ func policyListCommand(a *app) *cobra.Command {
 		Use: "ls", Short: "List policies in order of precedence", Args: cobra.NoArgs,
 		Example: "  forebay policy ls --json",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
-			set, err := c.Policies(ctx)
+			set, err := admin.For(c).Policies(ctx)
 			if err != nil {
 				return err
 			}
@@ -214,7 +216,7 @@ func policyRemoveCommand(a *app) *cobra.Command {
 		RunE: a.run(func(ctx context.Context, c *client.Client, args []string) error {
 			var failed failures
 			for _, name := range args {
-				_, err := c.RemovePolicy(ctx, name)
+				_, err := admin.For(c).RemovePolicy(ctx, name)
 				failed.add(a, err)
 			}
 			return failed.result()
@@ -238,7 +240,7 @@ func policyExplainCommand(a *app) *cobra.Command {
 		Use: "explain PATH...", Short: "Show which policies match a file, and why", Args: cobra.MinimumNArgs(1),
 		Example: "  forebay policy explain /logs/2026/a.log",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-			s, err := c.Stat(ctx, path, client.WithAccess())
+			s, err := c.Stat(ctx, string(path), client.WithAccess())
 			if err != nil {
 				return err
 			}
@@ -246,12 +248,12 @@ func policyExplainCommand(a *app) *cobra.Command {
 				return dfs.Errorf(dfs.IsDirectory, "explain policies of", string(path),
 					"policies apply to files: name a file in the directory")
 			}
-			way, err := c.Archived(ctx, s, client.WithAccess())
+			way, err := jobclient.For(c).Archived(ctx, s, client.WithAccess())
 			if err != nil {
 				return err
 			}
 			s = job.PolicyStatus(s, way)
-			set, err := c.Policies(ctx)
+			set, err := admin.For(c).Policies(ctx)
 			if err != nil {
 				return err
 			}
@@ -288,7 +290,7 @@ func policyRunCommand(a *app) *cobra.Command {
 		Long: "Enforce all policies now and wait for the result. If a run is already in progress, another\nis " +
 			"queued after it, and the command waits only for the first.",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
-			set, err := c.RunPolicies(ctx)
+			set, err := admin.For(c).RunPolicies(ctx)
 			if err != nil {
 				return err
 			}

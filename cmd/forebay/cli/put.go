@@ -102,7 +102,7 @@ the single source becomes PATH. If LOCAL is -, read from standard input.`,
 
 // isDirectory reports whether path exists and is a directory.
 func isDirectory(ctx context.Context, c *client.Client, path dfs.Path) (bool, error) {
-	s, err := c.Stat(ctx, path)
+	s, err := c.Stat(ctx, string(path))
 	if dfs.IsKind(err, dfs.NotFound) {
 		return false, nil
 	}
@@ -197,7 +197,7 @@ func (p *putter) file(source string, target dfs.Path, info fs.FileInfo) error {
 
 // write copies r to target, and discards the new file on any error.
 func (p *putter) write(r io.Reader, target dfs.Path, mode uint32) error {
-	w, err := p.c.Create(p.t.ctx, target, append([]client.Option{client.WithMode(mode)}, p.opts...)...)
+	w, err := p.c.Create(p.t.ctx, string(target), append([]client.Option{client.WithMode(mode)}, p.opts...)...)
 	if err != nil {
 		return err
 	}
@@ -226,7 +226,7 @@ func (p *putter) tree(source string, target dfs.Path) error {
 			return nil
 		}
 		if d.IsDir() {
-			return p.t.directory(p.c.Mkdir(p.t.ctx, at, client.WithParents()))
+			return p.t.directory(p.c.Mkdir(p.t.ctx, string(at), client.WithParents()))
 		}
 		info, err := os.Stat(path)
 		switch {

@@ -496,7 +496,7 @@ func TestOverwriteRechecksPermissions(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"f": "mine"})
 	check(t, os.Chmod(dir, 0o755), os.Chown(dir+"/f", 1234, 1234))
 	id := s.object("fs", "stat", at+"/f")["id"]
-	w, err := s.client().As(dfs.Identity{User: "1234"}).Create(t.Context(), dfs.Path(at+"/f"), client.WithOverwrite(),
+	w, err := s.client().As(dfs.Identity{User: "1234"}).Create(t.Context(), at+"/f", client.WithOverwrite(),
 		client.WithWriteType(dfs.WriteThrough))
 	check(t, err)
 	_, err = w.Write([]byte("planted"))

@@ -46,7 +46,7 @@ type decommissionInfo struct {
 
 // describeWorker combines a worker's registry entry with its decommissioning state, which is nil
 // for a worker in service.
-func describeWorker(w *client.Worker, decommission *pb.DecommissioningWorker) workerInfo {
+func describeWorker(w *admin.Worker, decommission *pb.DecommissioningWorker) workerInfo {
 	info := workerInfo{
 		ID: string(w.ID), Address: w.Address, State: admin.StateOf(w.Live, w.Registered, false), Blocks: w.Blocks,
 		UsedBytes: w.UsedBytes(), CapacityBytes: w.CapacityBytes(), LastHeartbeat: w.LastHeartbeat.UTC(),
@@ -94,11 +94,11 @@ func workerListCommand(a *app) *cobra.Command {
 		Use: "ls", Short: "List workers and their decommissioning progress", Args: cobra.NoArgs,
 		Example: "  forebay worker ls --json",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
-			workers, err := c.Workers(ctx)
+			workers, err := admin.For(c).Workers(ctx)
 			if err != nil {
 				return err
 			}
-			decommission, err := c.Decommission(ctx)
+			decommission, err := admin.For(c).Decommission(ctx)
 			if err != nil {
 				return err
 			}
@@ -161,10 +161,10 @@ earlier with 'forebay job submit load'.`,
 			return dfs.Errorf(dfs.InvalidArgument, "decommission", "", "--cancel cannot be combined with --watch")
 		}
 		if cancel {
-			_, err := c.Recommission(ctx, args...)
+			_, err := admin.For(c).Recommission(ctx, args...)
 			return err
 		}
-		all, err := c.Decommission(ctx, args...)
+		all, err := admin.For(c).Decommission(ctx, args...)
 		if err == nil && watch {
 			all, err = awaitDecommission(ctx, a, c, args)
 		}
@@ -179,7 +179,7 @@ earlier with 'forebay job submit load'.`,
 			if w == nil {
 				continue // It was canceled concurrently.
 			}
-			info := describeWorker(&client.Worker{Live: true}, w)
+			info := describeWorker(&admin.Worker{Live: true}, w)
 			if err := out.add(map[string]any{
 				"id": w.Id, "address": w.Address, "state": info.State, "decommission": info.Decommission,
 			}, func(out io.Writer) {
@@ -195,9 +195,11 @@ earlier with 'forebay job submit load'.`,
 
 // awaitDecommission polls until all named workers can be stopped, printing progress to standard
 // error. It returns Conflict if a decommissioning is canceled meanwhile.
-func awaitDecommission(ctx context.Context, a *app, c *client.Client, names []string) ([]*pb.DecommissioningWorker, error) {
+func awaitDecommission(
+	ctx context.Context, a *app, c *client.Client, names []string,
+) ([]*pb.DecommissioningWorker, error) {
 	for said := ""; ; {
-		all, err := c.Decommission(ctx)
+		all, err := admin.For(c).Decommission(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -207,7 +209,7 @@ func awaitDecommission(ctx context.Context, a *app, c *client.Client, names []st
 			if w == nil {
 				return nil, dfs.Errorf(dfs.Conflict, "decommission", name, "the decommissioning was canceled")
 			}
-			info := describeWorker(&client.Worker{Live: true}, w)
+			info := describeWorker(&admin.Worker{Live: true}, w)
 			if info.Decommission.CanStop {
 				ready++
 			} else if waits := info.Decommission.waitsFor(); waits != "" {

@@ -8,7 +8,7 @@ import (
 
 	gproto "google.golang.org/protobuf/proto"
 
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 )
@@ -36,7 +36,8 @@ func TestDecommissionCommand(t *testing.T) {
 		},
 			&pb.DecommissionRequest{Workers: []string{"a:1"}}, exitOK, "w1 at a:1: decommissioned\n",
 			`a:1: no room\x1b` + "\na:1: 1 files are still being written\n"},
-		{"w1 -w", [][]*pb.DecommissioningWorker{full, nil}, &pb.DecommissionRequest{Workers: []string{"w1"}}, exitWrongState,
+		{"w1 -w", [][]*pb.DecommissioningWorker{full, nil},
+			&pb.DecommissionRequest{Workers: []string{"w1"}}, exitWrongState,
 			"", "was canceled"},
 		{"--cancel w1 w2", nil, &pb.DecommissionRequest{Workers: []string{"w1", "w2"}, Cancel: true}, exitOK, "", ""},
 		{"--cancel -w w1", nil, nil, exitUsage, "", "watch"},
@@ -71,7 +72,8 @@ func TestDecommissionAtOneAddress(t *testing.T) {
 		return []*pb.DecommissioningWorker{{Id: "former", Address: "a:1", Ready: w.Ready}, w}
 	}
 	f.decommission = [][]*pb.DecommissioningWorker{
-		both(&pb.DecommissioningWorker{}), both(&pb.DecommissioningWorker{Files: 2}), both(&pb.DecommissioningWorker{Ready: true}),
+		both(&pb.DecommissioningWorker{}), both(&pb.DecommissioningWorker{Files: 2}),
+		both(&pb.DecommissioningWorker{Ready: true}),
 	}
 	if code, out, errs := forebay(t, environ, "worker", "decommission", "--watch", "a:1"); code != exitOK ||
 		out != "new at a:1: decommissioned\n" ||
@@ -83,22 +85,23 @@ func TestDecommissionAtOneAddress(t *testing.T) {
 // TestWorkerStates checks the state and the reason for waiting in each case.
 func TestWorkerStates(t *testing.T) {
 	for _, test := range []struct {
-		worker       client.Worker
+		worker       admin.Worker
 		decommission *pb.DecommissioningWorker
 		state        string
 		waits        string
 	}{
-		{client.Worker{Live: true, Registered: true}, nil, "live", ""},
-		{client.Worker{Live: true}, nil, "registering", ""},
-		{client.Worker{}, nil, "lost", ""},
-		{client.Worker{}, &pb.DecommissioningWorker{}, "stopped", ""},
-		{client.Worker{Live: true}, &pb.DecommissioningWorker{}, "decommissioning", ""},
-		{client.Worker{Live: true}, &pb.DecommissioningWorker{Files: 2, Writing: 1}, "decommissioning",
+		{admin.Worker{Live: true, Registered: true}, nil, "live", ""},
+		{admin.Worker{Live: true}, nil, "registering", ""},
+		{admin.Worker{}, nil, "lost", ""},
+		{admin.Worker{}, &pb.DecommissioningWorker{}, "stopped", ""},
+		{admin.Worker{Live: true}, &pb.DecommissioningWorker{}, "decommissioning", ""},
+		{admin.Worker{Live: true}, &pb.DecommissioningWorker{Files: 2, Writing: 1}, "decommissioning",
 			"2 files have to be copied"},
-		{client.Worker{Live: true}, &pb.DecommissioningWorker{Writing: 1}, "decommissioning",
+		{admin.Worker{Live: true}, &pb.DecommissioningWorker{Writing: 1}, "decommissioning",
 			"1 files are still being written"},
-		{client.Worker{Live: true}, &pb.DecommissioningWorker{Files: 2, Problem: "no room"}, "decommissioning", "no room"},
-		{client.Worker{Live: true}, &pb.DecommissioningWorker{Ready: true, Problem: "of before"}, "decommissioned", ""},
+		{admin.Worker{Live: true}, &pb.DecommissioningWorker{Files: 2, Problem: "no room"},
+			"decommissioning", "no room"},
+		{admin.Worker{Live: true}, &pb.DecommissioningWorker{Ready: true, Problem: "of before"}, "decommissioned", ""},
 	} {
 		info := describeWorker(&test.worker, test.decommission)
 		if string(info.State) != test.state || info.Decommission.waitsFor() != test.waits {

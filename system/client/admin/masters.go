@@ -1,5 +1,6 @@
-// Package admin is the Go API for operating a Forebay cluster: status reports, health checks,
-// membership changes, backups, upgrades and under-store migration.
+// Package admin is the Go API for operating a Forebay cluster: Client manages under-store mounts,
+// jobs, policies and workers. Masters provides status reports, health checks, membership changes,
+// backups and upgrades. Migration moves a mount to another under store.
 //
 // The command line is a thin layer over this package. Applications that only read and write files
 // use package client.
@@ -129,7 +130,8 @@ func (m *Masters) RemoveMember(ctx context.Context, id string) (*Membership, err
 
 // TransferLeadership makes the master id the leader. The ID "any" lets the leader choose.
 func (m *Masters) TransferLeadership(ctx context.Context, id string) (*Membership, error) {
-	return m.changeMembership(ctx, &pb.ChangeMembershipRequest{Change: &pb.ChangeMembershipRequest_Transfer{Transfer: id}})
+	return m.changeMembership(ctx,
+		&pb.ChangeMembershipRequest{Change: &pb.ChangeMembershipRequest_Transfer{Transfer: id}})
 }
 
 func (m *Masters) changeMembership(ctx context.Context, request *pb.ChangeMembershipRequest) (*Membership, error) {

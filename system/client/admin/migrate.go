@@ -71,7 +71,7 @@ func (m *Migration) Run(ctx context.Context, h host.Host, c *client.Client) erro
 	}
 	if err != nil {
 		// Writers must get the mount back even if ctx was canceled.
-		if undo := c.ChangeMount(context.WithoutCancel(ctx), m.Path, readOnly, ""); undo != nil {
+		if undo := For(c).ChangeMount(context.WithoutCancel(ctx), m.Path, readOnly, ""); undo != nil {
 			m.Warnf("%s stays read-only: %v", m.Path, undo)
 		}
 	}
@@ -81,11 +81,11 @@ func (m *Migration) Run(ctx context.Context, h host.Host, c *client.Client) erro
 // prepare performs steps 1 and 2, and reports whether the mount is to be read-only afterwards.
 func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.Path) (readOnly bool, err error) {
 	const op = "migrate"
-	mounts, err := c.Mounts(ctx)
+	mounts, err := For(c).Mounts(ctx)
 	if err != nil {
 		return false, err
 	}
-	var old, next *client.Mount
+	var old, next *Mount
 	for i := range mounts {
 		switch mounts[i].Path {
 		case m.Path:
@@ -103,11 +103,11 @@ func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.P
 	case old.URI == m.URI:
 		err = dfs.Errorf(dfs.AlreadyExists, op, string(m.Path), "its under store is already %s", m.URI)
 	case next == nil:
-		next = &client.Mount{
+		next = &Mount{
 			Path: staging, URI: m.URI, Options: m.Options, ReadOnly: true,
 			Shared: old.Shared, SyncInterval: old.SyncInterval,
 		}
-		err = c.Mount(ctx, *next)
+		err = For(c).Mount(ctx, *next)
 	case next.URI != m.URI:
 		err = dfs.Errorf(dfs.AlreadyExists, op, string(staging), "%s is mounted here: unmount it first", next.URI)
 	case !next.ReadOnly && old.ReadOnly && m.ReadOnly == nil:
@@ -132,7 +132,7 @@ func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.P
 func (m *Migration) requireEmpty(ctx context.Context, c *client.Client, staging dfs.Path) error {
 	var found []string
 	unmappable := client.WithUnmappable(func(u dfs.Unmappable) { found = append(found, u.Entries[0].Name) })
-	for s, err := range c.List(ctx, staging, unmappable) {
+	for s, err := range c.List(ctx, string(staging), unmappable) {
 		if err != nil {
 			return err
 		}
@@ -140,9 +140,9 @@ func (m *Migration) requireEmpty(ctx context.Context, c *client.Client, staging 
 		break
 	}
 	if len(found) == 0 {
-		return c.ChangeMount(ctx, staging, false, "")
+		return For(c).ChangeMount(ctx, staging, false, "")
 	}
-	if err := c.Unmount(ctx, staging); err != nil {
+	if err := For(c).Unmount(ctx, staging); err != nil {
 		return err
 	}
 	return dfs.Errorf(dfs.NotEmpty, "migrate", m.URI, "it contains %q: choose an empty directory or prefix", found[0])
@@ -151,7 +151,7 @@ func (m *Migration) requireEmpty(ctx context.Context, c *client.Client, staging 
 // copy runs a job that makes the new store match the old one. The job continues if ctx is canceled,
 // and a later job skips the files that it has copied.
 func (m *Migration) copy(ctx context.Context, c *client.Client, staging dfs.Path, verify bool) error {
-	j, err := c.SubmitJob(ctx, &pb.JobSpec{
+	j, err := For(c).SubmitJob(ctx, &pb.JobSpec{
 		Kind: job.Copy, Paths: []string{string(m.Path)}, Target: string(staging),
 		Delete: true, Verify: verify, SkipUnmappable: m.SkipUnmappable,
 	})
@@ -167,7 +167,7 @@ func changeMountWhenDrained(
 	ctx context.Context, h host.Host, c *client.Client, path dfs.Path, readOnly bool, swap dfs.Path,
 ) error {
 	for deadline := h.Now().Add(drainTimeout); ; {
-		err := c.ChangeMount(ctx, path, readOnly, swap)
+		err := For(c).ChangeMount(ctx, path, readOnly, swap)
 		if !dfs.IsKind(err, dfs.Conflict) || h.Now().After(deadline) {
 			return err
 		}

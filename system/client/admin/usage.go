@@ -23,7 +23,7 @@ type Usage struct {
 // Client.WalkDir.
 func DiskUsage(ctx context.Context, c *client.Client, path dfs.Path, opts ...client.Option) (Usage, error) {
 	u := Usage{Path: string(path)}
-	err := c.WalkDir(ctx, path, func(_ dfs.Path, s *dfs.FileStatus, err error) error {
+	err := c.WalkDir(ctx, string(path), func(_ string, s *dfs.FileStatus, err error) error {
 		switch {
 		case err != nil:
 			return err

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
@@ -30,7 +32,7 @@ var actions = map[string]action{
 // onContent wraps an action so that it applies to an archived file's content rather than its stub.
 func onContent(do action) action {
 	return func(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
-		s, err := t.c.Content(ctx, s)
+		s, err := jobclient.For(t.c).Content(ctx, s)
 		if err != nil {
 			return outcome{}, err
 		}
@@ -70,7 +72,7 @@ func (t *attempt) inServiceWorkers(ctx context.Context) (int32, error) {
 	if !counted.IsZero() && t.h.Now().Sub(counted) < workerCountTTL {
 		return inService, nil
 	}
-	workers, err := t.c.Workers(ctx)
+	workers, err := admin.For(t.c).Workers(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -103,19 +105,20 @@ func evacuate(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, erro
 	if hasNoData(s) || s.Persist == dfs.Persisted {
 		return outcome{unchanged: true}, nil
 	}
-	copied, err := t.c.Spread(ctx, s, int(max(s.ReplicationDurable, 1)))
+	copied, err := jobclient.For(t.c).Replicate(ctx, s, int(max(s.ReplicationDurable, 1)))
 	return outcome{bytes: copied, unchanged: copied == 0}, err
 }
 
 // cache makes workers fetch the missing replicas. The data does not pass through this process.
 func (t *attempt) cache(ctx context.Context, s *dfs.FileStatus, copies int32) (outcome, error) {
-	fetched, err := t.c.CachePaced(ctx, s, int(job.CapReplicas(copies, s.ReplicationMax)), t.limiter.fetches())
+	fetched, err := jobclient.For(t.c).CachePaced(ctx, s, int(job.CapReplicas(copies, s.ReplicationMax)),
+		t.limiter.fetches())
 	return outcome{bytes: fetched, unchanged: fetched == 0}, err
 }
 
 // free drops a file's cached copies, if the master allows it.
 func free(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
-	n, err := t.c.Free(ctx, s.Path, false, t.job.Spec.Force)
+	n, err := t.c.Free(ctx, string(s.Path), false, t.job.Spec.Force)
 	return outcome{unchanged: n == 0}, err
 }
 
@@ -128,7 +131,7 @@ func persist(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	if err := t.limiter.take(ctx, s.Length, requestsFor(s.Length)+1); err != nil {
 		return outcome{}, err
 	}
-	_, err := t.c.Persist(ctx, s.Path, false)
+	_, err := t.c.Persist(ctx, string(s.Path), false)
 	return outcome{later: true}, err
 }
 
@@ -161,7 +164,7 @@ func (t *attempt) stillWaiting(ctx context.Context, files []*dfs.FileStatus, lat
 	errs := make([]error, len(files))
 	g := host.NewGroup(t.h, t.files)
 	for i, s := range files {
-		if g.Go(ctx, "job-file", func() error { now[i], errs[i] = t.c.Stat(ctx, s.Path); return nil }) != nil {
+		if g.Go(ctx, "job-file", func() error { now[i], errs[i] = t.c.Stat(ctx, string(s.Path)); return nil }) != nil {
 			break // ctx has ended.
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -30,9 +31,10 @@ func archive(t *attempt, ctx context.Context, s *dfs.FileStatus, target dfs.Path
 	if err == nil {
 		return done, nil
 	}
-	if now, gone := t.c.Stat(ctx, s.Path); gone == nil && now.Moved() && now.Symlink() == string(target) {
+	if now, gone := t.c.Stat(ctx, string(s.Path)); gone == nil && now.Moved() && now.Symlink() == string(target) {
 		// A concurrent attempt won, and this one has overwritten its mark. Restore the mark.
-		return done, t.c.SetXattr(ctx, target, dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, now.ID), client.XattrAny)
+		return done, t.c.SetXattr(ctx, string(target), dfs.ArchivedXattr,
+			dfs.ArchiveMark(s.ID, now.ID), client.XattrAny)
 	}
 	return done, unlessStale(err)
 }
@@ -43,10 +45,10 @@ func (t *attempt) leaveStub(ctx context.Context, s *dfs.FileStatus, target dfs.P
 	link := s.Path.Parent().Join(fmt.Sprintf(".forebay-link-%d-%d", s.ID, s.Version))
 	err := t.prepareStub(ctx, s, link, target)
 	if err == nil {
-		err = t.c.Replace(ctx, link, s.Path, s.File())
+		err = t.c.Rename(ctx, string(link), string(s.Path), client.WithIfVersion(s.File()))
 	}
 	if err != nil {
-		_ = t.c.Remove(ctx, link, client.RemoveOptions{FileOnly: true}) // The next run creates it again.
+		_ = t.c.Remove(ctx, string(link), client.RemoveOptions{FileOnly: true}) // The next run creates it again.
 	}
 	return err
 }
@@ -74,7 +76,8 @@ func (t *attempt) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.P
 	if err != nil {
 		return target, outcome{}, err
 	}
-	if err := t.c.SetXattr(ctx, target, dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, 0), client.XattrAny); err != nil {
+	if err := t.c.SetXattr(ctx, string(target), dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, 0),
+		client.XattrAny); err != nil {
 		return target, outcome{}, w.CloseWithError(err)
 	}
 	done, err := t.fillCopy(ctx, s, w)
@@ -87,7 +90,7 @@ func (t *attempt) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.P
 // After a lost response, the store can hold a copy whose marks the namespace has dropped. Such a
 // copy is recognized by its content and modification time.
 func (t *attempt) earlierCopy(ctx context.Context, s *dfs.FileStatus, p dfs.Path) (*dfs.FileStatus, error) {
-	have, err := t.c.Stat(ctx, p, fresh)
+	have, err := t.c.Stat(ctx, string(p), fresh)
 	if dfs.IsKind(err, dfs.NotFound) {
 		return nil, nil
 	}
@@ -114,11 +117,11 @@ func uniqueName(target dfs.Path, id dfs.InodeID) dfs.Path {
 
 // prepareStub creates the stub at link, and marks the content with the stub's inode.
 func (t *attempt) prepareStub(ctx context.Context, s *dfs.FileStatus, link, target dfs.Path) error {
-	if err := t.c.Symlink(ctx, string(target), link, client.WithWriteType(dfs.WriteMustCache)); err != nil &&
+	if err := t.c.Symlink(ctx, string(target), string(link), client.WithWriteType(dfs.WriteMustCache)); err != nil &&
 		!dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
-	made, err := t.c.Stat(ctx, link)
+	made, err := t.c.Stat(ctx, string(link))
 	if err == nil && made.Symlink() != string(target) {
 		// It is left over from before the policy's target changed.
 		err = dfs.Errorf(dfs.Conflict, "archive", string(s.Path), "%s points elsewhere and will be recreated", link)
@@ -127,16 +130,16 @@ func (t *attempt) prepareStub(ctx context.Context, s *dfs.FileStatus, link, targ
 		_, err = t.copyOwner(ctx, s, made)
 	}
 	if err == nil {
-		err = t.c.SetXattr(ctx, link, dfs.MovedXattr, nil, client.XattrAny)
+		err = t.c.SetXattr(ctx, string(link), dfs.MovedXattr, nil, client.XattrAny)
 	}
 	if mark := s.Xattr[dfs.ArchivedXattr]; mark != nil && err == nil {
 		// S is itself the content of another stub, so the new stub inherits the mark.
-		err = t.c.SetXattr(ctx, link, dfs.ArchivedXattr, mark, client.XattrAny)
+		err = t.c.SetXattr(ctx, string(link), dfs.ArchivedXattr, mark, client.XattrAny)
 	}
 	if err != nil {
 		return err
 	}
-	return t.c.SetXattr(ctx, target, dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, made.ID), client.XattrAny)
+	return t.c.SetXattr(ctx, string(target), dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, made.ID), client.XattrAny)
 }
 
 // dropArchived removes the unchanged content of a stub that has been removed. No later attempt can
@@ -144,7 +147,7 @@ func (t *attempt) prepareStub(ctx context.Context, s *dfs.FileStatus, link, targ
 func (t *attempt) dropArchived(ctx context.Context, link *dfs.FileStatus, chain []*dfs.FileStatus) {
 	for _, s := range chain {
 		err := t.withRetries(ctx, func() error {
-			return t.c.Remove(ctx, s.Path, client.RemoveOptions{FileOnly: true, Only: s.File()})
+			return t.c.Remove(ctx, string(s.Path), client.RemoveOptions{FileOnly: true, Only: s.File()})
 		})
 		if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 			t.warn(fmt.Sprintf("%s was removed, but its archived content %s remains: %v", link.Path, s.Path, err))
@@ -157,7 +160,7 @@ func (t *attempt) dropArchived(ctx context.Context, link *dfs.FileStatus, chain 
 func (t *attempt) remove(
 	ctx context.Context, s *dfs.FileStatus, chain []*dfs.FileStatus, how client.RemoveOptions,
 ) error {
-	left, err := t.c.Unlink(ctx, s.Path, how)
+	left, err := fuseclient.For(t.c).Unlink(ctx, s.Path, how)
 	if err == nil && left == nil { // Otherwise it has other hard links.
 		t.dropArchived(ctx, s, chain)
 	}
@@ -198,16 +201,16 @@ func unlessStale(err error) error {
 // copyParents creates the missing directories of target with the permissions of the corresponding
 // source directories, so that archiving exposes no content. Existing directories are unchanged.
 func (t *attempt) copyParents(ctx context.Context, source, target dfs.Path) error {
-	if _, err := t.c.Stat(ctx, target); !dfs.IsKind(err, dfs.NotFound) {
+	if _, err := t.c.Stat(ctx, string(target)); !dfs.IsKind(err, dfs.NotFound) {
 		return err
 	}
 	if source.IsRoot() {
-		return t.c.Mkdir(ctx, target, client.WithParents())
+		return t.c.Mkdir(ctx, string(target), client.WithParents())
 	}
 	if err := t.copyParents(ctx, source.Parent(), target.Parent()); err != nil {
 		return err
 	}
-	s, err := t.c.Stat(ctx, source)
+	s, err := t.c.Stat(ctx, string(source))
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/job/executor"
@@ -19,7 +20,7 @@ import (
 func mount(t *testing.T, c *client.Client, p dfs.Path) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	if err := c.Mount(t.Context(), client.Mount{Path: p, URI: "file://" + dir}); err != nil {
+	if err := admin.For(c).Mount(t.Context(), admin.Mount{Path: p, URI: "file://" + dir}); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -47,14 +48,14 @@ func TestArchive(t *testing.T) {
 		t.Fatal(err)
 	}
 	for p, mode := range map[dfs.Path]uint32{"/hot/closed": 0o700, "/hot/f": 0o640} {
-		if err := c.SetAttr(ctx, p, client.Attributes{Mode: &mode, Owner: new("daemon")}); err != nil {
+		if err := c.SetAttr(ctx, string(p), client.Attributes{Mode: &mode, Owner: new("daemon")}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	before := stat(t, c, "/hot/f")
 	// An interrupted run has left a dangling stub.
 	if err := c.Symlink(ctx, "/cold/hot/f",
-		dfs.Path(fmt.Sprintf("/hot/.forebay-link-%d-%d", before.ID, before.Version))); err != nil {
+		fmt.Sprintf("/hot/.forebay-link-%d-%d", before.ID, before.Version)); err != nil {
 		t.Fatal(err)
 	}
 	for round, changed := range []int64{2, 0} {
@@ -64,7 +65,7 @@ func TestArchive(t *testing.T) {
 		}
 	}
 	for _, p := range []dfs.Path{"/hot/f", "/hot/closed/deep/g"} {
-		if got, err := c.ReadFile(ctx, p); err != nil || string(got) != string(p) {
+		if got, err := c.ReadFile(ctx, string(p)); err != nil || string(got) != string(p) {
 			t.Errorf("%s holds %q: %v", p, got, err)
 		}
 		if info, err := os.Lstat(filepath.Join(hot, string(p[len("/hot"):]))); err == nil && info.Mode().IsRegular() {
@@ -137,7 +138,7 @@ func TestArchiveToAnotherPlace(t *testing.T) {
 	write(t, c, "/hot/f")
 	s := stat(t, c, "/hot/f")
 	if err := c.Symlink(ctx, "/former/hot/f",
-		dfs.Path(fmt.Sprintf("/hot/.forebay-link-%d-%d", s.ID, s.Version))); err != nil {
+		fmt.Sprintf("/hot/.forebay-link-%d-%d", s.ID, s.Version)); err != nil {
 		t.Fatal(err)
 	}
 	if r := archiving(ctx, c); r.Error != nil || r.Counts.Failed != 0 {

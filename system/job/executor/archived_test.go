@@ -43,7 +43,7 @@ func (s *stores) must(err error) {
 
 func (s *stores) put(p dfs.Path, text string) {
 	s.Helper()
-	s.must(s.c.WriteFile(s.Context(), p, []byte(text), client.WithParents()))
+	s.must(s.c.WriteFile(s.Context(), string(p), []byte(text), client.WithParents()))
 }
 
 // rotate renames the stub to log.1 and writes a new log.
@@ -262,7 +262,7 @@ func TestArchivedFiles(t *testing.T) {
 			s := newStores(t)
 			c.do(s)
 			for p, want := range c.reads {
-				if got, err := s.c.ReadFile(t.Context(), dfs.Path(p)); string(got) != want ||
+				if got, err := s.c.ReadFile(t.Context(), p); string(got) != want ||
 					dfs.IsKind(err, dfs.NotFound) != (want == "") {
 					t.Errorf("%s holds %q, %v; want %q", p, got, err, want)
 				}

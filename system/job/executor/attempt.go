@@ -180,7 +180,7 @@ func (t *attempt) each(ctx context.Context, visit func(*dfs.FileStatus) error) e
 		return w.run(dfs.Path(t.task.Range.After))
 	}
 	for _, p := range t.task.Paths {
-		s, err := t.c.Stat(ctx, dfs.Path(p), t.statOptions()...)
+		s, err := t.c.Stat(ctx, p, t.statOptions()...)
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			continue // removed or moved concurrently
 		}
@@ -209,7 +209,7 @@ func (t *attempt) processFile(ctx context.Context, do action, s *dfs.FileStatus)
 		if err == nil || isPermanent(err) || n == tries || t.h.Sleep(ctx, filePause<<n) != nil {
 			break
 		}
-		now, gone := t.c.Stat(ctx, s.Path, look...) // The file may have been overwritten.
+		now, gone := t.c.Stat(ctx, string(s.Path), look...) // The file may have been overwritten.
 		if gone == nil {
 			s = now
 		} else if err = gone; isPermanent(err) {
@@ -220,7 +220,7 @@ func (t *attempt) processFile(ctx context.Context, do action, s *dfs.FileStatus)
 		return // The task was abandoned.
 	}
 	if dfs.IsKind(err, dfs.NotFound) {
-		if _, gone := t.c.Stat(ctx, s.Path, look...); dfs.IsKind(gone, dfs.NotFound) {
+		if _, gone := t.c.Stat(ctx, string(s.Path), look...); dfs.IsKind(gone, dfs.NotFound) {
 			// It was removed concurrently, so there is nothing to do.
 			done, err = outcome{unchanged: true}, nil
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -19,7 +20,7 @@ func balance(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	if hasNoData(s) || s.Persist != dfs.Persisted {
 		return outcome{unchanged: true}, nil
 	}
-	fetched, settled, err := t.c.Balance(ctx, s, t.job.Spec.Replicas, t.limiter.fetches())
+	fetched, settled, err := jobclient.For(t.c).Balance(ctx, s, t.job.Spec.Replicas, t.limiter.fetches())
 	return outcome{bytes: fetched, unchanged: settled, later: !settled}, err
 }
 
@@ -34,7 +35,7 @@ func (t *attempt) awaitBalanced(ctx context.Context) error {
 		var still []*dfs.FileStatus
 		for _, s := range waiting {
 			var done outcome
-			now, err := t.c.Stat(ctx, s.Path) // The file may have been overwritten.
+			now, err := t.c.Stat(ctx, string(s.Path)) // The file may have been overwritten.
 			if err == nil {
 				done, err = balance(t, ctx, now)
 			}

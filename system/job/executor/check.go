@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
@@ -130,7 +132,7 @@ func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *
 	if err := t.limiter.take(ctx, 0, 1); err != nil {
 		return err
 	}
-	there, stop := iter.Pull2(t.c.StoreEntries(ctx, dir))
+	there, stop := iter.Pull2(jobclient.For(t.c).StoreEntries(ctx, dir))
 	defer stop()
 	var suspects []suspect
 	var failed error
@@ -166,7 +168,7 @@ func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *
 		suspects = nil
 		return t.confirm(ctx, all, f)
 	}
-	for s, err := range t.c.List(ctx, dir.Path, noSync...) {
+	for s, err := range t.c.List(ctx, string(dir.Path), noSync...) {
 		if dfs.IsKind(err, dfs.NotFound) {
 			return nil // removed concurrently
 		}
@@ -205,7 +207,7 @@ func (t *attempt) storeEntry(ctx context.Context, s *dfs.FileStatus) (*proto.Und
 	if err := t.limiter.take(ctx, 0, 1); err != nil {
 		return nil, err
 	}
-	return t.c.StoreEntry(ctx, s)
+	return jobclient.For(t.c).StoreEntry(ctx, s)
 }
 
 // confirm rechecks suspects after a pause, and reports or repairs those that still differ. After an
@@ -218,7 +220,7 @@ func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) 
 		return err
 	}
 	for _, s := range suspects {
-		known, err := t.c.Stat(ctx, s.path, noSync...)
+		known, err := t.c.Stat(ctx, string(s.path), noSync...)
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			known = nil
 		} else if err != nil {
@@ -229,7 +231,7 @@ func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) 
 		}
 		at := known
 		if at == nil { // Derive its store path from its parent's.
-			dir, err := t.c.Stat(ctx, s.path.Parent(), noSync...)
+			dir, err := t.c.Stat(ctx, string(s.path.Parent()), noSync...)
 			if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 				continue // Its parent was removed.
 			} else if err != nil {
@@ -269,7 +271,7 @@ func (t *attempt) handleDifference(
 			if err := t.limiter.take(ctx, 0, 1); err != nil {
 				return err
 			}
-			_, err := t.c.Stat(ctx, p, fresh) // This syncs the path.
+			_, err := t.c.Stat(ctx, string(p), fresh) // This syncs the path.
 			if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 				return err
 			}
@@ -301,7 +303,7 @@ func (t *attempt) dataAtRisk(ctx context.Context, known *dfs.FileStatus, there *
 		return "", nil
 	}
 	if known.IsDir() {
-		for s, err := range t.c.List(ctx, known.Path, noSync...) {
+		for s, err := range t.c.List(ctx, string(known.Path), noSync...) {
 			if err != nil {
 				return "", err
 			}
@@ -309,7 +311,7 @@ func (t *attempt) dataAtRisk(ctx context.Context, known *dfs.FileStatus, there *
 		}
 		return "", nil
 	}
-	holders, err := t.c.Holders(ctx, known)
+	holders, err := jobclient.For(t.c).Holders(ctx, known)
 	if err != nil {
 		return "", err
 	}
@@ -317,7 +319,7 @@ func (t *attempt) dataAtRisk(ctx context.Context, known *dfs.FileStatus, there *
 		return fmt.Sprintf("%v may have the last copy: copy it elsewhere with `forebay fs cp`, or remove it",
 			holders), nil
 	}
-	workers, err := t.c.Workers(ctx)
+	workers, err := admin.For(t.c).Workers(ctx)
 	for _, w := range workers {
 		if !w.Live && !w.Decommissioning {
 			return fmt.Sprintf("%s, which is lost, may have the last copy: start it again, or remove the file",
@@ -337,7 +339,7 @@ func (t *attempt) compareBytes(ctx context.Context, s *dfs.FileStatus) (outcome,
 			return outcome{}, err
 		}
 	}
-	compared, wrong, err := t.c.CompareCached(ctx, s, t.job.Spec.Repair)
+	compared, wrong, err := jobclient.For(t.c).CompareCached(ctx, s, t.job.Spec.Repair)
 	if err == nil { // After an error, the amount read is unknown.
 		spent(compared)
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 )
@@ -17,7 +18,7 @@ import (
 // copyOne copies a file or creates a directory, unless the target is up to date. For an archived
 // file it copies the content.
 func copyOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
-	from, err := t.c.Content(ctx, s)
+	from, err := jobclient.For(t.c).Content(ctx, s)
 	if err != nil {
 		return outcome{}, err
 	}
@@ -53,7 +54,7 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 	if t.job.Spec.Kind == job.Move { // The source will be removed, so the store must have the copy now.
 		look = append(look, fresh)
 	}
-	have, err := t.c.Stat(ctx, target, look...)
+	have, err := t.c.Stat(ctx, string(target), look...)
 	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return outcome{}, err
 	}
@@ -101,7 +102,7 @@ func (t *attempt) isCopy(
 		return have.ID == s.ID && name != s.Path ||
 			have.Completed && have.Symlink() == s.Symlink() && (s.Symlink() != "" || have.CopyOf(s)), nil
 	}
-	content, err := t.c.Content(ctx, have, look...)
+	content, err := jobclient.For(t.c).Content(ctx, have, look...)
 	switch {
 	case dfs.IsKind(err, dfs.NotFound):
 		return false, nil
@@ -119,7 +120,7 @@ func (t *attempt) isCopy(
 // copyOverLink writes the copy under a temporary name and atomically replaces link with it. If link
 // is a stub, its archived content is removed, except for the source itself, which is unmarked.
 func (t *attempt) copyOverLink(ctx context.Context, name dfs.Path, s, link *dfs.FileStatus) (outcome, error) {
-	chain, err := t.c.Archived(ctx, link)
+	chain, err := jobclient.For(t.c).Archived(ctx, link)
 	if link.Links > 1 { // Its other hard links still need the content.
 		chain = nil
 	}
@@ -133,11 +134,11 @@ func (t *attempt) copyOverLink(ctx context.Context, name dfs.Path, s, link *dfs.
 	part := link.Path.Parent().Join(fmt.Sprintf(".forebay-copy-%d", link.ID))
 	done, err := t.copyContent(ctx, s, part)
 	if err == nil {
-		err = t.c.Replace(ctx, part, link.Path, link.File())
+		err = t.c.Rename(ctx, string(part), string(link.Path), client.WithIfVersion(link.File()))
 	}
 	if err != nil {
 		// The next attempt overwrites any leftover.
-		_ = t.c.Remove(ctx, part, client.RemoveOptions{FileOnly: true})
+		_ = t.c.Remove(ctx, string(part), client.RemoveOptions{FileOnly: true})
 		return done, err
 	}
 	if t.dropArchived(ctx, link, chain); source >= 0 {
@@ -148,7 +149,7 @@ func (t *attempt) copyOverLink(ctx context.Context, name dfs.Path, s, link *dfs.
 
 // unmark removes the mark that identifies p as archived content.
 func (t *attempt) unmark(ctx context.Context, p dfs.Path) error {
-	return t.withRetries(ctx, func() error { return t.c.RemoveXattr(ctx, p, dfs.ArchivedXattr) })
+	return t.withRetries(ctx, func() error { return t.c.RemoveXattr(ctx, string(p), dfs.ArchivedXattr) })
 }
 
 // ownerWrites are the mode bits that let the owner create entries in a directory.
@@ -166,10 +167,10 @@ func (t *attempt) copyDirectory(ctx context.Context, s *dfs.FileStatus, target d
 		open.Mode |= ownerWrites
 		s = &open
 	}
-	if err := t.c.Mkdir(ctx, target, client.WithParents(), client.WithMode(s.PlainMode())); err != nil {
+	if err := t.c.Mkdir(ctx, string(target), client.WithParents(), client.WithMode(s.PlainMode())); err != nil {
 		return err
 	}
-	made, err := t.c.Stat(ctx, target)
+	made, err := t.c.Stat(ctx, string(target))
 	if err != nil {
 		return err
 	}
@@ -206,7 +207,7 @@ func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) e
 		}
 	}
 	if set != (client.Attributes{}) {
-		if err := t.c.SetAttr(ctx, made.Path, set); err != nil {
+		if err := t.c.SetAttr(ctx, string(made.Path), set); err != nil {
 			return err
 		}
 	}
@@ -215,7 +216,7 @@ func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) e
 			name == dfs.DefaultACLXattr || bytes.Equal(made.Xattr[name], s.Xattr[name]) {
 			continue
 		}
-		if err := t.c.SetXattr(ctx, made.Path, name, s.Xattr[name], client.XattrAny); err != nil {
+		if err := t.c.SetXattr(ctx, string(made.Path), name, s.Xattr[name], client.XattrAny); err != nil {
 			return err
 		}
 	}
@@ -228,7 +229,7 @@ func (t *attempt) modeOfCopy(ctx context.Context, s, made *dfs.FileStatus) (uint
 	if s.IsDir() || s.Mode&dfs.ModeSetID == 0 {
 		return s.Mode, nil
 	}
-	now, err := t.c.Stat(ctx, made.Path)
+	now, err := t.c.Stat(ctx, string(made.Path))
 	if err != nil || now.Owner != s.Owner || now.Group != s.Group {
 		return s.Mode &^ dfs.ModeSetID, err
 	}
@@ -246,7 +247,7 @@ func (t *attempt) copyACLs(ctx context.Context, s, made *dfs.FileStatus) error {
 		if a == nil || a.String() == string(made.Xattr[name]) {
 			continue
 		}
-		if err := t.c.SetXattr(ctx, made.Path, name, []byte(a.String()), client.XattrAny); err != nil {
+		if err := t.c.SetXattr(ctx, string(made.Path), name, []byte(a.String()), client.XattrAny); err != nil {
 			return err
 		}
 	}
@@ -259,7 +260,7 @@ func (t *attempt) copyOwner(ctx context.Context, s, made *dfs.FileStatus) (given
 	if s.Owner == made.Owner && s.Group == made.Group {
 		return false, nil
 	}
-	err = t.c.SetAttr(ctx, made.Path, client.Attributes{Owner: &s.Owner, Group: &s.Group})
+	err = t.c.SetAttr(ctx, string(made.Path), client.Attributes{Owner: &s.Owner, Group: &s.Group})
 	switch dfs.KindOf(err) {
 	case dfs.PermissionDenied:
 		return false, nil
@@ -279,17 +280,17 @@ func (t *attempt) copyLink(ctx context.Context, s *dfs.FileStatus, target dfs.Pa
 			return dfs.Errorf(dfs.InvalidArgument, "copy", string(s.Path),
 				"it is a link to %s, which it would replace: remove the link, or choose another target", target)
 		}
-		if err := t.c.Remove(ctx, target, client.RemoveOptions{FileOnly: true}); err != nil &&
+		if err := t.c.Remove(ctx, string(target), client.RemoveOptions{FileOnly: true}); err != nil &&
 			!dfs.IsKind(err, dfs.NotFound) {
 			return err
 		}
 	}
 	// The link's directory is copied concurrently and may not exist yet.
-	if err := t.c.Symlink(ctx, s.Symlink(), target, client.WithParents(),
+	if err := t.c.Symlink(ctx, s.Symlink(), string(target), client.WithParents(),
 		client.WithWriteType(dfs.WriteThrough)); err != nil {
 		return err
 	}
-	made, err := t.c.Stat(ctx, target)
+	made, err := t.c.Stat(ctx, string(target))
 	if err != nil {
 		return err
 	}
@@ -318,7 +319,7 @@ func (t *attempt) createCopy(
 	if err := t.limiter.take(ctx, 0, 2*requestsFor(s.Length)+1); err != nil { // read, write and rename
 		return nil, err
 	}
-	return t.c.Create(ctx, target,
+	return t.c.Create(ctx, string(target),
 		append(how, client.WithParents(), client.WithMode(s.PlainMode()&^dfs.ModeSetID),
 			client.WithModTime(s.ModTime), client.WithWriteType(dfs.WriteThrough))...)
 }
@@ -341,6 +342,6 @@ func (t *attempt) fillCopy(ctx context.Context, s *dfs.FileStatus, w *client.Wri
 	if err := t.copyAttributes(ctx, s, made); err != nil {
 		return outcome{bytes: n}, err
 	}
-	return outcome{bytes: n}, t.c.SetXattr(ctx, made.Path, dfs.CopiedXattr,
+	return outcome{bytes: n}, t.c.SetXattr(ctx, string(made.Path), dfs.CopiedXattr,
 		[]byte(dfs.CopyMark(s, made.Version)), client.XattrAny)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/job/executor"
@@ -18,7 +19,7 @@ import (
 func write(t *testing.T, c *client.Client, paths ...dfs.Path) {
 	t.Helper()
 	for _, p := range paths {
-		if err := c.WriteFile(t.Context(), p, []byte(p), client.WithParents()); err != nil {
+		if err := c.WriteFile(t.Context(), string(p), []byte(p), client.WithParents()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -27,7 +28,7 @@ func write(t *testing.T, c *client.Client, paths ...dfs.Path) {
 // stat returns the status of a path that must exist.
 func stat(t *testing.T, c *client.Client, p dfs.Path, opts ...client.Option) *dfs.FileStatus {
 	t.Helper()
-	s, err := c.Stat(t.Context(), p, opts...)
+	s, err := c.Stat(t.Context(), string(p), opts...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +71,7 @@ func TestReadOnlyDirectoriesAreCopied(t *testing.T) {
 	ctx := t.Context()
 	write(t, root, "/a/closed/deep/file", "/mine/x")
 	for p, mode := range map[dfs.Path]uint32{"/a/closed": 0o555, "/a/closed/deep": 0o555, "/a": 0o555, "/mine": 0o777} {
-		if err := root.SetAttr(ctx, p, client.Attributes{Mode: &mode}); err != nil {
+		if err := root.SetAttr(ctx, string(p), client.Attributes{Mode: &mode}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -84,7 +85,7 @@ func TestReadOnlyDirectoriesAreCopied(t *testing.T) {
 		}
 		r := executor.TryTask(ctx, c, j,
 			&proto.JobTask{Job: 1, Id: 1, Action: proto.JobAction_JOB_WORK, Range: &proto.JobRange{}})
-		if got, err := root.ReadFile(ctx, target+"/closed/deep/file"); r.Counts.Failed != 0 || r.Error != nil ||
+		if got, err := root.ReadFile(ctx, string(target+"/closed/deep/file")); r.Counts.Failed != 0 || r.Error != nil ||
 			err != nil || string(got) != "/a/closed/deep/file" {
 			t.Errorf("%s: %v; %q, %v", user, r, got, err)
 		}
@@ -100,7 +101,7 @@ func TestActions(t *testing.T) {
 	ctx := t.Context()
 	write(t, c, "/d/cached", "/d/pinned")
 	for p, w := range map[dfs.Path]dfs.WriteType{"/d/cold": dfs.WriteThrough, "/d/volatile": dfs.WriteMustCache} {
-		if err := c.WriteFile(ctx, p, []byte(p), client.WithWriteType(w)); err != nil {
+		if err := c.WriteFile(ctx, string(p), []byte(p), client.WithWriteType(w)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -152,7 +153,7 @@ func TestActions(t *testing.T) {
 		}
 	}
 	for _, p := range []dfs.Path{"/d/volatile", "/d/cold"} {
-		if got, err := c.ReadFile(ctx, p); err != nil || string(got) != string(p) {
+		if got, err := c.ReadFile(ctx, string(p)); err != nil || string(got) != string(p) {
 			t.Errorf("%s is %q, %v", p, got, err)
 		}
 	}
@@ -267,7 +268,7 @@ func TestMovesBetweenStores(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	other := t.TempDir()
-	if err := c.Mount(ctx, client.Mount{Path: "/other", URI: other, SyncInterval: time.Hour}); err != nil {
+	if err := admin.For(c).Mount(ctx, admin.Mount{Path: "/other", URI: other, SyncInterval: time.Hour}); err != nil {
 		t.Fatal(err)
 	}
 	write(t, c, "/a/file", "/a/dir/deep", "/a/gone")

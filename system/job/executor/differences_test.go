@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/proto"
@@ -38,12 +39,12 @@ func TestCheckOfOtherTypes(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	dir := t.TempDir()
-	if err := c.Mount(ctx, client.Mount{Path: "/m", URI: "file://" + dir, SyncInterval: -1}); err != nil {
+	if err := admin.For(c).Mount(ctx, admin.Mount{Path: "/m", URI: "file://" + dir, SyncInterval: -1}); err != nil {
 		t.Fatal(err)
 	}
 	write(t, c, "/m/same", "/m/file", "/m/full/x", "/m/gone/y")
 	for _, p := range []dfs.Path{"/m/empty", "/m/lost"} {
-		if err := c.Mkdir(ctx, p); err != nil {
+		if err := c.Mkdir(ctx, string(p)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -86,7 +87,7 @@ func TestCheckOfOtherTypes(t *testing.T) {
 		"/m/file": "from behind", "/m/empty": "from behind", "/m/new": "from behind", "/m/full/x": "/m/full/x",
 		"/m/same": "/m/same",
 	} {
-		if got, err := c.ReadFile(ctx, p); err != nil || string(got) != want {
+		if got, err := c.ReadFile(ctx, string(p)); err != nil || string(got) != want {
 			t.Errorf("%s holds %q, %v", p, got, err)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 )
@@ -13,7 +14,7 @@ import (
 // file, all actions except expiry apply to the content.
 func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	name := s
-	chain, err := t.c.Archived(ctx, s, t.statOptions()...)
+	chain, err := jobclient.For(t.c).Archived(ctx, s, t.statOptions()...)
 	if err != nil {
 		return outcome{}, err
 	}
@@ -38,7 +39,7 @@ func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 		set.ReplicationMin = &least
 	}
 	if set.Pinned != nil || set.ReplicationMin != nil {
-		if err := t.c.SetAttr(ctx, s.Path, set); err != nil {
+		if err := t.c.SetAttr(ctx, string(s.Path), set); err != nil {
 			return outcome{}, err
 		}
 		done.unchanged = false
@@ -50,10 +51,10 @@ func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 		return archive(t, ctx, s, job.ArchivePath(want.MoveTo, s.Path))
 	}
 	if want.GetFree() && s.Persist == dfs.Persisted && !s.Pinned {
-		if now, err := t.c.Stat(ctx, s.Path, client.WithLocations()); err != nil || now.CachedBytes == 0 {
+		if now, err := t.c.Stat(ctx, string(s.Path), client.WithLocations()); err != nil || now.CachedBytes == 0 {
 			return done, err
 		}
-		_, err := t.c.Free(ctx, s.Path, false, false)
+		_, err := t.c.Free(ctx, string(s.Path), false, false)
 		return outcome{}, err
 	}
 	return done, nil

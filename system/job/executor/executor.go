@@ -30,6 +30,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
@@ -99,7 +100,7 @@ func (x *Executor) Stop(ctx context.Context) error {
 // run leases a task whenever a slot is free.
 func (x *Executor) run() {
 	for x.slots.Acquire(x.ctx, 1) == nil && x.ctx.Err() == nil {
-		given, err := x.c.Client.LeaseTask(x.ctx, x.name, x.c.Wait)
+		given, err := jobclient.For(x.c.Client).LeaseTask(x.ctx, x.name, x.c.Wait)
 		if err == nil && given.Task != nil {
 			_ = x.tasks.Go(x.ctx, "job-task", func() error {
 				defer x.slots.Release(1)
@@ -139,7 +140,7 @@ func (x *Executor) work(given *proto.LeaseTaskResponse) {
 	}
 	last, cancel = x.c.Host.WithTimeout(last, done)
 	defer cancel()
-	if _, err := x.c.Client.ReportTask(last, report); err != nil && x.ctx.Err() == nil {
+	if _, err := jobclient.For(x.c.Client).ReportTask(last, report); err != nil && x.ctx.Err() == nil {
 		x.c.Logger.Warn("failed to report a task's result; the task will be repeated", "job", report.Job, "task",
 			report.Task, "error", err)
 	}
@@ -151,7 +152,7 @@ func (x *Executor) renew(ctx context.Context, giveUp context.CancelFunc, t *atte
 	h := x.c.Host
 	for until := h.Now().Add(time.Duration(t.leaseNs)); h.Sleep(ctx, job.RenewTime) == nil; {
 		bounded, cancel := h.WithTimeout(ctx, until.Sub(h.Now()))
-		answer, err := x.c.Client.ReportTask(bounded, t.progress())
+		answer, err := jobclient.For(x.c.Client).ReportTask(bounded, t.progress())
 		cancel()
 		switch {
 		case err == nil && !answer.Revoked:

@@ -62,7 +62,7 @@ func TestWalksVisitEverythingOnce(t *testing.T) {
 		for range rng.IntN(4) + 1 {
 			p = p.Join(names[rng.IntN(len(names))])
 		}
-		if err := c.WriteFile(t.Context(), p, nil, client.WithParents(),
+		if err := c.WriteFile(t.Context(), string(p), nil, client.WithParents(),
 			client.WithWriteType(dfs.WriteMustCache)); err != nil &&
 			!dfs.IsKind(err, dfs.NotDirectory) && !dfs.IsKind(err, dfs.IsDirectory) {
 			t.Fatal(err)
@@ -106,7 +106,7 @@ func TestCopiesAreMadeOnce(t *testing.T) {
 	ctx := t.Context()
 	write := func(p dfs.Path, text string) {
 		t.Helper()
-		if err := c.WriteFile(ctx, p, []byte(text), client.WithParents()); err != nil {
+		if err := c.WriteFile(ctx, string(p), []byte(text), client.WithParents()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -147,7 +147,7 @@ func TestObstacles(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	for _, p := range []dfs.Path{"/a/file", "/a/dir/x", "/a/good", "/b/file/x", "/b/dir"} {
-		if err := c.WriteFile(ctx, p, []byte("x"), client.WithParents()); err != nil {
+		if err := c.WriteFile(ctx, string(p), []byte("x"), client.WithParents()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -178,7 +178,7 @@ func TestMoveKeepsLateFiles(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	for i := range 5 {
-		if err := c.WriteFile(ctx, dfs.Path(fmt.Sprintf("/a/d%d/f", i)), []byte("x"),
+		if err := c.WriteFile(ctx, fmt.Sprintf("/a/d%d/f", i), []byte("x"),
 			client.WithParents()); err != nil {
 			t.Fatal(err)
 		}
@@ -221,7 +221,7 @@ func TestPrune(t *testing.T) {
 	for _, p := range []dfs.Path{
 		"/a/both", "/a/dir/x", "/b/both", "/b/dir/x", "/b/dir/only", "/b/gone/deep/y", "/b/gone/z", "/b/only",
 	} {
-		if err := c.WriteFile(ctx, p, []byte("x"), client.WithParents()); err != nil {
+		if err := c.WriteFile(ctx, string(p), []byte("x"), client.WithParents()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -258,7 +258,7 @@ func TestVerify(t *testing.T) {
 	ctx := t.Context()
 	spec := &proto.JobSpec{Kind: job.Copy, Paths: []string{"/a"}, Target: "/b", Verify: true}
 	for _, p := range []dfs.Path{"/a/one", "/a/two"} {
-		if err := c.WriteFile(ctx, p, []byte("right"), client.WithParents()); err != nil {
+		if err := c.WriteFile(ctx, string(p), []byte("right"), client.WithParents()); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/job"
@@ -118,11 +118,13 @@ func (b *limiter) tryTake(bytes, requests int64) (wait time.Duration) {
 }
 
 // requestsFor estimates the under-store requests needed to read or write a file of the given size.
-func requestsFor(bytes int64) int64 { return max((bytes+client.PacedBytes-1)/client.PacedBytes, 1) }
+func requestsFor(bytes int64) int64 {
+	return max((bytes+jobclient.PacedBytes-1)/jobclient.PacedBytes, 1)
+}
 
 // fetches returns the hook that the client calls before a worker fetches data, or nil if there is
 // no limit. The hook charges in advance and refunds what was already cached.
-func (b *limiter) fetches() client.Turn {
+func (b *limiter) fetches() jobclient.Throttle {
 	if b == nil {
 		return nil
 	}

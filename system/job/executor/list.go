@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
@@ -120,7 +121,7 @@ func (t *attempt) syncTarget(ctx context.Context, s *dfs.FileStatus) error {
 	if err := t.limiter.take(ctx, 0, 1); err != nil {
 		return err
 	}
-	for _, err := range t.c.List(ctx, job.TargetOf(t.job.Spec, s.Path), fresh) {
+	for _, err := range t.c.List(ctx, string(job.TargetOf(t.job.Spec, s.Path)), fresh) {
 		if !isPermanent(err) {
 			return err // Fetching the first page syncs the directory.
 		}
@@ -144,7 +145,7 @@ func (t *attempt) warnIfTooLarge(ctx context.Context, found []*proto.JobTask) {
 	if after == before {
 		return
 	}
-	workers, err := t.c.Workers(ctx)
+	workers, err := admin.For(t.c).Workers(ctx)
 	for _, w := range workers {
 		for _, tier := range w.Tiers {
 			if w.Live && !w.Decommissioning && !tier.Failed {

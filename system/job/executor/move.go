@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 )
@@ -23,7 +25,7 @@ func moveOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	if err := t.rename(ctx, s, target); !dfs.IsKind(err, dfs.CrossMount) {
 		return outcome{}, err
 	}
-	from, err := t.c.Content(ctx, s)
+	from, err := jobclient.For(t.c).Content(ctx, s)
 	if err != nil {
 		return outcome{}, err
 	}
@@ -51,7 +53,7 @@ func (t *attempt) checkMovable(ctx context.Context, s *dfs.FileStatus, target df
 	if kept == nil {
 		return nil
 	}
-	link, err := t.c.Stat(ctx, target)
+	link, err := t.c.Stat(ctx, string(target))
 	if _, own := s.ArchivedFor(); dfs.IsKind(err, dfs.NotFound) || err == nil && (link.ID != own || link.Links > 1) {
 		return kept
 	}
@@ -65,16 +67,16 @@ func (t *attempt) rename(ctx context.Context, s *dfs.FileStatus, target dfs.Path
 	if err := t.limiter.take(ctx, 0, 1); err != nil {
 		return err
 	}
-	err := t.c.RenameNoReplace(ctx, source, target)
+	err := t.c.Rename(ctx, string(source), string(target), client.WithNoReplace())
 	if dfs.IsKind(err, dfs.NotFound) { // The target's directory may not exist yet.
-		if err = t.c.Mkdir(ctx, target.Parent(), client.WithParents()); err == nil {
-			err = t.c.RenameNoReplace(ctx, source, target)
+		if err = t.c.Mkdir(ctx, string(target.Parent()), client.WithParents()); err == nil {
+			err = t.c.Rename(ctx, string(source), string(target), client.WithNoReplace())
 		}
 	}
 	if !dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
-	have, err := t.c.Stat(ctx, target)
+	have, err := t.c.Stat(ctx, string(target))
 	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return err
 	}
@@ -82,7 +84,7 @@ func (t *attempt) rename(ctx context.Context, s *dfs.FileStatus, target dfs.Path
 		// The copy path handles these cases.
 		return dfs.Errorf(dfs.CrossMount, "move to", string(target), "it involves a link or archived content")
 	}
-	return t.c.Rename(ctx, source, target)
+	return t.c.Rename(ctx, string(source), string(target))
 }
 
 // persistedCopy returns the status of the copy of s, or an error if it is not persisted. For a copy
@@ -90,9 +92,9 @@ func (t *attempt) rename(ctx context.Context, s *dfs.FileStatus, target dfs.Path
 func (t *attempt) persistedCopy(
 	ctx context.Context, s *dfs.FileStatus, target dfs.Path, former bool,
 ) (*dfs.FileStatus, error) {
-	have, err := t.c.Stat(ctx, target)
+	have, err := t.c.Stat(ctx, string(target))
 	if err == nil {
-		have, err = t.c.Content(ctx, have)
+		have, err = jobclient.For(t.c).Content(ctx, have)
 	}
 	switch {
 	case err != nil || s.Symlink() != "":
@@ -106,7 +108,7 @@ func (t *attempt) persistedCopy(
 
 // removeMoved removes a source that was copied, and its archived content unless that is the target.
 func (t *attempt) removeMoved(ctx context.Context, s, content, copied *dfs.FileStatus, target dfs.Path) error {
-	chain, err := t.c.Archived(ctx, s)
+	chain, err := jobclient.For(t.c).Archived(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -117,7 +119,7 @@ func (t *attempt) removeMoved(ctx context.Context, s, content, copied *dfs.FileS
 	if copied.ID != content.ID {
 		return t.remove(ctx, s, chain, how)
 	}
-	if left, err := t.c.Unlink(ctx, s.Path, how); err != nil || left != nil || len(chain) == 0 {
+	if left, err := fuseclient.For(t.c).Unlink(ctx, s.Path, how); err != nil || left != nil || len(chain) == 0 {
 		return err
 	}
 	return t.unmark(ctx, target)
@@ -126,11 +128,11 @@ func (t *attempt) removeMoved(ctx context.Context, s, content, copied *dfs.FileS
 // checkUnchanged syncs s and returns an error if it has changed. It also detects that source and
 // target are the same file, reached through two mounts.
 func (t *attempt) checkUnchanged(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
-	now, err := t.c.Stat(ctx, s.Path, fresh)
+	now, err := t.c.Stat(ctx, string(s.Path), fresh)
 	if err != nil || now.File() == s.File() && now.Fingerprint == s.Fingerprint {
 		return err
 	}
-	if made, err := t.c.Stat(ctx, target, fresh); err == nil && made.Fingerprint == now.Fingerprint {
+	if made, err := t.c.Stat(ctx, string(target), fresh); err == nil && made.Fingerprint == now.Fingerprint {
 		return dfs.Errorf(dfs.InvalidArgument, "move", string(s.Path),
 			"it and %s are the same file: choose a target in another store", target)
 	}
@@ -140,14 +142,14 @@ func (t *attempt) checkUnchanged(ctx context.Context, s *dfs.FileStatus, target 
 // removeEmpty removes the source's empty directories, bottom up. It never removes files, and
 // returns NotEmpty if one has appeared.
 func (t *attempt) removeEmpty(ctx context.Context, dir dfs.Path) error {
-	s, err := t.c.Stat(ctx, dir)
+	s, err := t.c.Stat(ctx, string(dir))
 	if dfs.IsKind(err, dfs.NotFound) || err == nil && !s.IsDir() {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	for s, err := range t.c.List(ctx, dir) {
+	for s, err := range t.c.List(ctx, string(dir)) {
 		if err != nil {
 			return err
 		}
@@ -157,7 +159,7 @@ func (t *attempt) removeEmpty(ctx context.Context, dir dfs.Path) error {
 			}
 		}
 	}
-	err = t.c.Remove(ctx, dir, client.RemoveOptions{DirectoryOnly: true})
+	err = t.c.Remove(ctx, string(dir), client.RemoveOptions{DirectoryOnly: true})
 	switch {
 	case dfs.IsKind(err, dfs.NotEmpty):
 		return dfs.Errorf(dfs.NotEmpty, "move", string(dir),

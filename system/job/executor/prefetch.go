@@ -88,7 +88,7 @@ func (a *prefetcher) begin(w *walk, dir dfs.Path) {
 	if a.tasks.Go(w.ctx, "list-ahead", func() error {
 		defer c.done.Set()
 		c.ok = true
-		for _, err := range w.c.List(w.ctx, dir, fresh) {
+		for _, err := range w.c.List(w.ctx, string(dir), fresh) {
 			c.ok = err == nil
 			break // Fetching the first page syncs the directory.
 		}

@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -17,9 +18,9 @@ var fresh = client.WithSyncInterval(0)
 // sameBytes compares the checksums of a file and its copy, without filling the cache. It reads the
 // copy from the under store, not from workers. A missing copy is a NotFound error.
 func (t *attempt) sameBytes(ctx context.Context, s *dfs.FileStatus, copied dfs.Path) (bool, error) {
-	have, err := t.c.Stat(ctx, copied, fresh)
+	have, err := t.c.Stat(ctx, string(copied), fresh)
 	if err == nil {
-		have, err = t.c.Content(ctx, have, fresh)
+		have, err = jobclient.For(t.c).Content(ctx, have, fresh)
 	}
 	if err != nil || have.Length != s.Length {
 		return false, err
@@ -28,7 +29,7 @@ func (t *attempt) sameBytes(ctx context.Context, s *dfs.FileStatus, copied dfs.P
 	if err != nil {
 		return false, err
 	}
-	target, err := t.checksum(ctx, have, t.c.OpenStored)
+	target, err := t.checksum(ctx, have, jobclient.For(t.c).OpenStored)
 	return bytes.Equal(source, target), err
 }
 
@@ -58,7 +59,7 @@ func (t *attempt) checksum(
 // first unexpected error, and does not enter other mounts.
 func (t *attempt) prune(ctx context.Context) error {
 	source, target := dfs.MustPath(t.job.Spec.Paths[0]), dfs.MustPath(t.job.Spec.Target)
-	s, err := t.c.Stat(ctx, source, fresh)
+	s, err := t.c.Stat(ctx, string(source), fresh)
 	if err != nil || !s.IsDir() { // A single file has nothing to prune.
 		return err
 	}
@@ -106,7 +107,7 @@ func (p *pruning) list(dir dfs.Path) iter.Seq2[*dfs.FileStatus, error] {
 	return func(yield func(*dfs.FileStatus, error) bool) {
 		last := ""
 		err := p.t.withRetries(p.ctx, func() error {
-			for e, err := range p.t.c.List(p.ctx, dir, fresh, client.WithStartAfter(last)) {
+			for e, err := range p.t.c.List(p.ctx, string(dir), fresh, client.WithStartAfter(last)) {
 				if err != nil || !yield(e, nil) {
 					return err
 				}
@@ -179,18 +180,18 @@ func (p *pruning) isExtra(path dfs.Path) (extra bool, err error) {
 func (p *pruning) checkSource(path dfs.Path) (bool, error) {
 	spec := p.t.job.Spec
 	from := dfs.MustPath(spec.Paths[0]) + "/" + dfs.Path(dfs.MustPath(spec.Target).Relative(path))
-	_, err := p.t.c.Stat(p.ctx, from)
+	_, err := p.t.c.Stat(p.ctx, string(from))
 	if dfs.IsKind(err, dfs.NotFound) {
 		if err := p.t.limiter.take(p.ctx, 0, 2); err != nil { // this lookup and the removal
 			return false, err
 		}
-		_, err = p.t.c.Stat(p.ctx, from, fresh)
+		_, err = p.t.c.Stat(p.ctx, string(from), fresh)
 	}
 	if !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory) {
 		return false, err
 	}
 	// If the source's root was just unmounted or moved, everything would look extra.
-	_, err = p.t.c.Stat(p.ctx, dfs.MustPath(spec.Paths[0]), fresh)
+	_, err = p.t.c.Stat(p.ctx, spec.Paths[0], fresh)
 	return err == nil, err
 }
 
@@ -233,7 +234,7 @@ func (p *pruning) remove(e *dfs.FileStatus) error {
 			how = client.RemoveOptions{DirectoryOnly: true}
 		}
 		err := t.withRetries(p.ctx, func() error {
-			chain, err := t.c.Archived(p.ctx, e)
+			chain, err := jobclient.For(t.c).Archived(p.ctx, e)
 			if err == nil {
 				err = t.checkNotInSource(e, chain)
 			}

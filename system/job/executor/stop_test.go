@@ -3,7 +3,6 @@ package executor_test
 import (
 	"testing"
 
-	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/proto"
@@ -25,7 +24,7 @@ func TestStoppedWorkIsNotDone(t *testing.T) {
 			t.Errorf("%s: the final report is %v", spec.Kind, r)
 		}
 	}
-	if there, err := c.Exists(t.Context(), dfs.Path("/file")); !there || err != nil {
+	if there, err := c.Exists(t.Context(), "/file"); !there || err != nil {
 		t.Errorf("the file is there: %v, %v", there, err)
 	}
 }

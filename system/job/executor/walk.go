@@ -40,7 +40,7 @@ const listPageEntries = 1000
 // stopped early, and NotFound only if the root is missing.
 func (w *walk) run(after dfs.Path) error {
 	root := dfs.Path(w.root.Path)
-	s, err := w.c.Stat(w.ctx, root, w.opts...)
+	s, err := w.c.Stat(w.ctx, string(root), w.opts...)
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (w *walk) below(dir, after dfs.Path) error {
 		opts = noSync
 	}
 	for s, err := range w.prefetcher.through(w,
-		w.c.List(w.ctx, dir,
+		w.c.List(w.ctx, string(dir),
 			append([]client.Option{client.WithStartAfter(start), client.WithUnmappable(w.unmappable)}, opts...)...)) {
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			return nil
@@ -123,7 +123,7 @@ func (w *walk) below(dir, after dfs.Path) error {
 // resume continues the walk inside entry, which is after or one of its ancestors. entry may have
 // been removed or replaced by a file.
 func (w *walk) resume(entry, after dfs.Path) error {
-	s, err := w.c.Stat(w.ctx, entry, w.opts...)
+	s, err := w.c.Stat(w.ctx, string(entry), w.opts...)
 	switch {
 	case dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory):
 		return nil

@@ -24,7 +24,8 @@ import (
 	"github.com/forebay/forebay/system/ufs/mem"
 )
 
-// rig is a namespace with one mount at /m, and its store, which the test changes behind the syncer's back.
+// rig is a namespace with one mount at /m, and its store, which the test changes behind the
+// syncer's back.
 type rig struct {
 	t     testing.TB
 	h     host.Host
@@ -135,7 +136,8 @@ func (r *rig) create(p dfs.Path, w dfs.WriteType) {
 	r.must(out.Proposal.Wait(ctx))
 }
 
-// storeTree and knownTree are the two sides as text: directories, and files with size and fingerprint.
+// storeTree and knownTree are the two sides as text: directories, and files with size and
+// fingerprint.
 func (r *rig) storeTree(path string) (out []string) {
 	for _, e := range r.list(path) {
 		at := ufs.Join(path, e.Name)
@@ -207,7 +209,8 @@ func randomName(rng *rand.Rand) string {
 	return strings.Join(parts, "/")
 }
 
-// meddle changes the store behind the syncer's back: contents, whole directories, and what is a file or a directory.
+// meddle changes the store behind the syncer's back: contents, whole directories, and what is a
+// file or a directory.
 func (r *rig) meddle(rng *rand.Rand) {
 	path := randomName(rng)
 	switch rng.IntN(5) {
@@ -232,8 +235,8 @@ func (r *rig) meddle(rng *rand.Rand) {
 	}
 }
 
-// TestModel: after any changes behind its back, looked at one by one in any order and through a store that fails, a full
-// sync leaves the namespace with exactly what the store has.
+// TestModel: after any changes behind its back, looked at one by one in any order and through a
+// store that fails, a full sync leaves the namespace with exactly what the store has.
 func TestModel(t *testing.T) {
 	for seed := range uint64(12) {
 		rng := rand.New(rand.NewPCG(seed, 5))
@@ -268,7 +271,8 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// TestOursSurvives (contract C3): files that only Forebay has are there after every change of the store.
+// TestOursSurvives (contract C3): files that only Forebay has are there after every change of the
+// store.
 func TestOursSurvives(t *testing.T) {
 	for seed := range uint64(12) {
 		rng := rand.New(rand.NewPCG(seed, 6))
@@ -315,8 +319,8 @@ func (g *gate) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry,
 	}
 }
 
-// TestListingRace: what is made through Forebay while a listing runs is not called gone by it, although the listing has
-// passed its place.
+// TestListingRace: what is made through Forebay while a listing runs is not called gone by it,
+// although the listing has passed its place.
 func TestListingRace(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "m"}
 	r := newRig(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
@@ -337,7 +341,8 @@ func TestListingRace(t *testing.T) {
 	}
 }
 
-// TestFreshLooksAfterItAsks: a caller with interval 0 does not share a look that was under way when it came.
+// TestFreshLooksAfterItAsks: a caller with interval 0 does not share a look that was under way when
+// it came.
 func TestFreshLooksAfterItAsks(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "z"}
 	r := newRig(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
@@ -475,7 +480,7 @@ func TestDue(t *testing.T) {
 			t.Error("a clock that was set back puts the next look off by an hour")
 		}
 	})
-	if err != nil && !strings.Contains(err.Error(), "1 tasks wait for ever") { // the journal's
+	if err != nil && !strings.Contains(err.Error(), "1 goroutines are blocked") { // the journal's
 		t.Error(err)
 	}
 }

@@ -35,7 +35,8 @@ func small(t *testing.T, dir string, megabytes int) {
 	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
 }
 
-// TestFullDiskOfAWorker: a write that finds no room is refused with the reason, and what was acknowledged stays.
+// TestFullDiskOfAWorker: a write that finds no room is refused with the reason, and what was
+// acknowledged stays.
 func TestFullDiskOfAWorker(t *testing.T) {
 	dir := t.TempDir()
 	tiers := filepath.Join(dir, "tiers")
@@ -44,7 +45,9 @@ func TestFullDiskOfAWorker(t *testing.T) {
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "1GiB", RootURI: under, TierDir: tiers})
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "1GiB", RootURI: under, TierDir: tiers,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +58,7 @@ func TestFullDiskOfAWorker(t *testing.T) {
 	data := bytes.Repeat([]byte("0123456789abcdef"), 1<<18) // 4 MiB
 	acked := 0
 	for i := range 12 {
-		err = cl.WriteFile(ctx, dfs.Path(fmt.Sprintf("/f%d", i)), data, client.WithWriteType(dfs.WriteMustCache))
+		err = cl.WriteFile(ctx, fmt.Sprintf("/f%d", i), data, client.WithWriteType(dfs.WriteMustCache))
 		if err != nil {
 			break
 		}
@@ -68,12 +71,12 @@ func TestFullDiskOfAWorker(t *testing.T) {
 		t.Errorf("a full disk: %v", err)
 	}
 	for i := range acked {
-		if got, err := cl.ReadFile(ctx, dfs.Path(fmt.Sprintf("/f%d", i))); err != nil || !bytes.Equal(got, data) {
+		if got, err := cl.ReadFile(ctx, fmt.Sprintf("/f%d", i)); err != nil || !bytes.Equal(got, data) {
 			t.Errorf("acknowledged file %d: %d bytes, %v", i, len(got), err)
 		}
 	}
 	for i := range acked {
-		if err := cl.Remove(ctx, dfs.Path(fmt.Sprintf("/f%d", i)), client.RemoveOptions{}); err != nil {
+		if err := cl.Remove(ctx, fmt.Sprintf("/f%d", i), client.RemoveOptions{}); err != nil {
 			t.Error(err)
 		}
 	}
@@ -83,8 +86,8 @@ func TestFullDiskOfAWorker(t *testing.T) {
 	noPanics(t, c)
 }
 
-// TestFullDiskOfAMaster: changes are refused with the reason while the disk is full, reads go on, and it heals by itself
-// when there is room again. Nothing acknowledged is lost.
+// TestFullDiskOfAMaster: changes are refused with the reason while the disk is full, reads go on,
+// and it heals by itself when there is room again. Nothing acknowledged is lost.
 func TestFullDiskOfAMaster(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "disk")
 	small(t, dir, 200)
@@ -100,7 +103,7 @@ func TestFullDiskOfAMaster(t *testing.T) {
 		short, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 		// Long names fill the log.
-		return cl.Mkdir(short, dfs.Path(fmt.Sprintf("/%06d-%s", i, strings.Repeat("n", 200))))
+		return cl.Mkdir(short, fmt.Sprintf("/%06d-%s", i, strings.Repeat("n", 200)))
 	}
 	ballast := filepath.Join(dir, "ballast")
 	f, err := os.Create(ballast)
@@ -192,8 +195,8 @@ func writable(t *testing.T, dir string) {
 	}
 }
 
-// image mounts a disk of its own on dir, made of a file. fail makes it read-only at once, as a disk does that the kernel
-// gave up; repair is what an operator does then.
+// image mounts a disk of its own on dir, made of a file. fail makes it read-only at once, as a disk
+// does that the kernel gave up; repair is what an operator does then.
 func image(t *testing.T, dir string, megabytes int) (fail, repair func()) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "image")
@@ -229,8 +232,9 @@ func image(t *testing.T, dir string, megabytes int) (fail, repair func()) {
 	return fail, repair
 }
 
-// TestReadOnlyDiskOfAWorker: when the disk of a running worker turns read-only, what it holds is still served, files of the
-// under store are read all the same, new data is refused with the reason, and a repaired disk takes it.
+// TestReadOnlyDiskOfAWorker: when the disk of a running worker turns read-only, what it holds is
+// still served, files of the under store are read all the same, new data is refused with the
+// reason, and a repaired disk takes it.
 func TestReadOnlyDiskOfAWorker(t *testing.T) {
 	dir := t.TempDir()
 	tiers, under := filepath.Join(dir, "tiers"), filepath.Join(dir, "under")
@@ -242,7 +246,9 @@ func TestReadOnlyDiskOfAWorker(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(under, "cold"), data, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "48MiB", RootURI: under, TierDir: tiers})
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "48MiB", RootURI: under, TierDir: tiers,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -263,7 +269,7 @@ func TestReadOnlyDiskOfAWorker(t *testing.T) {
 		t.Errorf("the refusal does not say why: %v", err)
 	}
 	for _, p := range []dfs.Path{"/warm", "/cold"} {
-		if got, err := cl.ReadFile(ctx, p); err != nil || !bytes.Equal(got, data) {
+		if got, err := cl.ReadFile(ctx, string(p)); err != nil || !bytes.Equal(got, data) {
 			t.Errorf("read %s with a read-only cache: %d bytes, %v", p, len(got), err)
 		}
 	}
@@ -280,8 +286,9 @@ func TestReadOnlyDiskOfAWorker(t *testing.T) {
 	noPanics(t, c)
 }
 
-// TestReadOnlyDiskOfAMaster: when the disk of a running master turns read-only, changes are refused with the reason,
-// the master lets others lead and says why; after the repair all that was acknowledged is there.
+// TestReadOnlyDiskOfAMaster: when the disk of a running master turns read-only, changes are refused
+// with the reason, the master lets others lead and says why; after the repair all that was
+// acknowledged is there.
 func TestReadOnlyDiskOfAMaster(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "m1")
@@ -298,7 +305,7 @@ func TestReadOnlyDiskOfAMaster(t *testing.T) {
 	mkdir := func(i int) error {
 		short, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		return cl.Mkdir(short, dfs.Path(fmt.Sprintf("/d%d", i)))
+		return cl.Mkdir(short, fmt.Sprintf("/d%d", i))
 	}
 	for i := range 50 {
 		if err := mkdir(i); err != nil {
@@ -325,7 +332,7 @@ func TestReadOnlyDiskOfAMaster(t *testing.T) {
 	}
 	ready(t, c)
 	for i := range 50 {
-		if _, err := cl.Stat(ctx, dfs.Path(fmt.Sprintf("/d%d", i))); err != nil {
+		if _, err := cl.Stat(ctx, fmt.Sprintf("/d%d", i)); err != nil {
 			t.Errorf("acknowledged directory %d: %v", i, err)
 		}
 	}
@@ -363,13 +370,16 @@ func startAndEnd(t *testing.T, role, config string) string {
 	return string(out)
 }
 
-// TestReadOnlyDiskAtStart: a node whose disk takes nothing says so and ends, and starts with all its data when it does.
+// TestReadOnlyDiskAtStart: a node whose disk takes nothing says so and ends, and starts with all
+// its data when it does.
 func TestReadOnlyDiskAtStart(t *testing.T) {
 	for _, role := range []string{"master", "worker"} {
 		t.Run(role, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "disk")
 			small(t, dir, 200)
-			c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
+			c, err := testcluster.Start(testcluster.Config{
+				Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB",
+			})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -18,8 +18,9 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// These tests run real forebay processes and hand them what goes wrong on real machines. Each fault must end in a clear
-// error that names the thing and the remedy, with nothing lost, no panic, and no hang past its deadline.
+// These tests run real forebay processes and hand them what goes wrong on real machines. Each fault
+// must end in a clear error that names the thing and the remedy, with nothing lost, no panic, and
+// no hang past its deadline.
 
 var binary string
 
@@ -31,7 +32,8 @@ func TestMain(m *testing.M) {
 		}
 		defer os.RemoveAll(dir)
 		binary = filepath.Join(dir, "forebay")
-		if out, err := exec.Command("go", "build", "-o", binary, "github.com/forebay/forebay/cmd/forebay").CombinedOutput(); err != nil {
+		if out, err := exec.Command("go", "build", "-o", binary,
+			"github.com/forebay/forebay/cmd/forebay").CombinedOutput(); err != nil {
 			panic(fmt.Sprintf("build forebay: %v\n%s", err, out))
 		}
 		return m.Run()
@@ -45,7 +47,9 @@ func start(t *testing.T, masters, workers int) (*testcluster.Cluster, string) {
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: masters, Workers: workers, Capacity: "256MiB", RootURI: under})
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: binary, Dir: dir, Masters: masters, Workers: workers, Capacity: "256MiB", RootURI: under,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +81,8 @@ func connect(t *testing.T, c *testcluster.Cluster) *client.Client {
 	return cl
 }
 
-// forebay runs the command line against the cluster, as another user may, and returns what it printed.
+// forebay runs the command line against the cluster, as another user may, and returns what it
+// printed.
 func forebay(t *testing.T, c *testcluster.Cluster, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
 	t.Setenv("FOREBAY_MASTERS", strings.Join(c.Masters(), ","))
@@ -145,8 +150,8 @@ var faults = map[string]func([]byte) []byte{
 	"truncation": func(b []byte) []byte { return b[:len(b)/3] },
 }
 
-// TestDamagedPages: a page that changed on a worker's disk is fetched again where the under store has it, and is an
-// error that names the file where it does not. It is never served.
+// TestDamagedPages: a page that changed on a worker's disk is fetched again where the under store
+// has it, and is an error that names the file where it does not. It is never served.
 func TestDamagedPages(t *testing.T) {
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
@@ -171,7 +176,8 @@ func TestDamagedPages(t *testing.T) {
 				damage(t, p, fault)
 			}
 			got, err = cl.ReadFile(ctx, "/only")
-			if err == nil || !dfs.IsKind(err, dfs.Corrupted) && !dfs.IsKind(err, dfs.DataLost) || !strings.Contains(err.Error(), "/only") {
+			if err == nil || !dfs.IsKind(err, dfs.Corrupted) && !dfs.IsKind(err, dfs.DataLost) ||
+				!strings.Contains(err.Error(), "/only") {
 				t.Errorf("the damaged only copy: %d bytes, %v", len(got), err)
 			}
 			noPanics(t, c)
@@ -179,14 +185,14 @@ func TestDamagedPages(t *testing.T) {
 	}
 }
 
-// TestCorruptedJournalTail: a master whose log was torn or flipped at its end starts again with what was acknowledged,
-// or says what is wrong; with two others up, nothing is lost either way.
+// TestCorruptedJournalTail: a master whose log was torn or flipped at its end starts again with
+// what was acknowledged, or says what is wrong; with two others up, nothing is lost either way.
 func TestCorruptedJournalTail(t *testing.T) {
 	c, dir := start(t, 3, 1)
 	cl := connect(t, c)
 	ctx := context.Background()
 	for i := range 20 {
-		if err := cl.WriteFile(ctx, dfs.Path(fmt.Sprintf("/f%d", i)), []byte("x")); err != nil {
+		if err := cl.WriteFile(ctx, fmt.Sprintf("/f%d", i), []byte("x")); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -222,14 +228,15 @@ func TestCorruptedJournalTail(t *testing.T) {
 		t.Logf("it refuses to start: %s", log)
 	}
 	for i := range 20 {
-		if got, err := cl.ReadFile(ctx, dfs.Path(fmt.Sprintf("/f%d", i))); err != nil || string(got) != "x" {
+		if got, err := cl.ReadFile(ctx, fmt.Sprintf("/f%d", i)); err != nil || string(got) != "x" {
 			t.Errorf("file %d: %q, %v", i, got, err)
 		}
 	}
 	noPanics(t, c)
 }
 
-// TestUnderStoreAway: reads of what is cached go on; what is not says which store and why; it heals by itself.
+// TestUnderStoreAway: reads of what is cached go on; what is not says which store and why; it heals
+// by itself.
 func TestUnderStoreAway(t *testing.T) {
 	c, dir := start(t, 1, 1)
 	cl := connect(t, c)
@@ -254,7 +261,8 @@ func TestUnderStoreAway(t *testing.T) {
 	defer cancel()
 	begin := time.Now()
 	if got, err := cl.ReadFile(short, "/cold"); err == nil {
-		// An open directory outlives its rename: the driver holds the root, which is as good as an answer.
+		// An open directory outlives its rename: the driver holds the root, which is as good as an
+		// answer.
 		if string(got) != "there" {
 			t.Errorf("wrong bytes %q", got)
 		}
@@ -297,8 +305,10 @@ func TestCommandLineErrors(t *testing.T) {
 		{[]string{"--config", filepath.Join(dir, "none.yaml"), "fs", "ls", "/"}, -1, "none.yaml"},
 	} {
 		out, errs, code := forebay(t, c, cse.args...)
-		if code == 0 || cse.code >= 0 && code != cse.code || !strings.Contains(errs, cse.want) || strings.Count(errs, "\n") > 2 {
-			t.Errorf("forebay %.60q: exit %d (want %d), %q %q, want %q in it", cse.args, code, cse.code, out, errs, cse.want)
+		if code == 0 || cse.code >= 0 && code != cse.code || !strings.Contains(errs, cse.want) ||
+			strings.Count(errs, "\n") > 2 {
+			t.Errorf("forebay %.60q: exit %d (want %d), %q %q, want %q in it",
+				cse.args, code, cse.code, out, errs, cse.want)
 		}
 	}
 	odd := "/with\nnewline"
@@ -312,7 +322,8 @@ func TestCommandLineErrors(t *testing.T) {
 	noPanics(t, c)
 }
 
-// TestStartErrors: a process that cannot start says why and what to do, and exits with a code that scripts can use.
+// TestStartErrors: a process that cannot start says why and what to do, and exits with a code that
+// scripts can use.
 func TestStartErrors(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -328,15 +339,24 @@ func TestStartErrors(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	base := []string{"--set", "master.http.address=", "--set", "master.journal.address=127.0.0.1:0", "--set", "master.address=127.0.0.1:0"}
+	base := []string{
+		"--set", "master.http.address=", "--set", "master.journal.address=127.0.0.1:0", "--set",
+		"master.address=127.0.0.1:0",
+	}
 	for name, c := range map[string]struct {
 		args []string
 		want []string
 	}{
-		"port in use":      {[]string{"master", "--set", "master.address=" + l.Addr().String()}, []string{l.Addr().String(), "port"}},
-		"broken key":       {[]string{"master", "--config", broken}, []string{"broken.yaml:2", "adress", "address"}},
-		"impossible value": {[]string{"worker", "--set", "worker.heartbeat=soon"}, []string{"worker.heartbeat", "soon"}},
-		"folder is a file": {append([]string{"master", "--set", "master.metadata.dir=" + file + "/x"}, base...), []string{file}},
+		"port in use": {
+			[]string{"master", "--set", "master.address=" + l.Addr().String()}, []string{l.Addr().String(), "port"},
+		},
+		"broken key": {[]string{"master", "--config", broken}, []string{"broken.yaml:2", "adress", "address"}},
+		"impossible value": {
+			[]string{"worker", "--set", "worker.heartbeat=soon"}, []string{"worker.heartbeat", "soon"},
+		},
+		"folder is a file": {
+			append([]string{"master", "--set", "master.metadata.dir=" + file + "/x"}, base...), []string{file},
+		},
 		"up without a dir": {[]string{"up"}, []string{"--dir"}},
 		"two masters":      {[]string{"up", "--dir", dir, "--masters", "2"}, []string{"1, 3 or 5"}},
 	} {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/node/testcluster"
@@ -39,8 +40,9 @@ func fill(t *testing.T, dir string, files int) (want map[string]string) {
 	return want
 }
 
-// holds compares a folder of an under store with what it must have. What a killed worker had begun to write may be there too, under a name that
-// no listing shows; the store removes it by itself, later.
+// holds compares a folder of an under store with what it must have. What a killed worker had begun
+// to write may be there too, under a name that no listing shows; the store removes it by itself,
+// later.
 func holds(t *testing.T, dir string, want map[string]string) {
 	t.Helper()
 	found := 0
@@ -64,7 +66,7 @@ func holds(t *testing.T, dir string, want map[string]string) {
 func halfway(t *testing.T, cl *client.Client, id uint64) {
 	t.Helper()
 	for {
-		j, err := cl.Job(t.Context(), id)
+		j, err := admin.For(cl).Job(t.Context(), id)
 		switch {
 		case err != nil:
 			t.Fatal(err)
@@ -77,8 +79,9 @@ func halfway(t *testing.T, cl *client.Client, id uint64) {
 	}
 }
 
-// TestMoveSurvivesKills: the leader is killed in the middle of a move from one mount to another, and a worker after it. Every
-// file is in its new place with its bytes, and nothing is in the old one.
+// TestMoveSurvivesKills: the leader is killed in the middle of a move from one mount to another,
+// and a worker after it. Every file is in its new place with its bytes, and nothing is in the old
+// one.
 func TestMoveSurvivesKills(t *testing.T) {
 	c, dir := start(t, 3, 2)
 	want := fill(t, filepath.Join(dir, "under", "data"), 4000)
@@ -87,10 +90,11 @@ func TestMoveSurvivesKills(t *testing.T) {
 		t.Fatal(err)
 	}
 	cl := connect(t, c)
-	if err := cl.Mount(t.Context(), client.Mount{Path: "/cold", URI: cold}); err != nil {
+	if err := admin.For(cl).Mount(t.Context(), admin.Mount{Path: "/cold", URI: cold}); err != nil {
 		t.Fatal(err)
 	}
-	j, err := cl.SubmitJob(t.Context(), &proto.JobSpec{Kind: job.Move, Paths: []string{"/data"}, Target: "/cold/data"})
+	j, err := admin.For(cl).SubmitJob(t.Context(),
+		&proto.JobSpec{Kind: job.Move, Paths: []string{"/data"}, Target: "/cold/data"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +109,7 @@ func TestMoveSurvivesKills(t *testing.T) {
 	defer cancel()
 	for j.Finished == 0 {
 		time.Sleep(50 * time.Millisecond)
-		if j, err = cl.Job(ctx, j.Id); err != nil {
+		if j, err = admin.For(cl).Job(ctx, j.Id); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// This file is about masters that lose what they had on their disks, and do what docs/operate.md says.
+// This file is about masters that lose what they had on their disks, and do what docs/operate.md
+// says.
 
 // erase deletes folders of a master that does not run.
 func erase(t *testing.T, dir string, master *testcluster.Node, folders ...string) {
@@ -31,14 +31,14 @@ func erase(t *testing.T, dir string, master *testcluster.Node, folders ...string
 func mkdirs(t *testing.T, cl *client.Client, prefix string, n int) {
 	t.Helper()
 	for i := range n {
-		if err := cl.Mkdir(t.Context(), dfs.Path(fmt.Sprintf("/%s%d", prefix, i))); err != nil {
+		if err := cl.Mkdir(t.Context(), fmt.Sprintf("/%s%d", prefix, i)); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// leads makes a master the leader, which it becomes only with a log as long as the others', and looks whether all is there that
-// was acknowledged.
+// leads makes a master the leader, which it becomes only with a log as long as the others', and
+// looks whether all is there that was acknowledged.
 func leads(t *testing.T, c *testcluster.Cluster, cl *client.Client, master *testcluster.Node, prefixes map[string]int) {
 	t.Helper()
 	if c.Leader(t.Context()) != master {
@@ -49,7 +49,7 @@ func leads(t *testing.T, c *testcluster.Cluster, cl *client.Client, master *test
 	ready(t, c)
 	for prefix, n := range prefixes {
 		for i := range n {
-			if _, err := cl.Stat(t.Context(), dfs.Path(fmt.Sprintf("/%s%d", prefix, i))); err != nil {
+			if _, err := cl.Stat(t.Context(), fmt.Sprintf("/%s%d", prefix, i)); err != nil {
 				t.Errorf("acknowledged directory %s%d, at %s: %v", prefix, i, master.Name, err)
 			}
 		}
@@ -67,7 +67,8 @@ func roles(t *testing.T, c *testcluster.Cluster) (leader, a, b *testcluster.Node
 	return leader, others[0], others[1]
 }
 
-// TestDeletedLogFolder: a master whose log folder is gone refuses to start and says what to do; done that, it is a member as before.
+// TestDeletedLogFolder: a master whose log folder is gone refuses to start and says what to do;
+// done that, it is a member as before.
 func TestDeletedLogFolder(t *testing.T) {
 	c, dir := start(t, 3, 0)
 	cl := connect(t, c)
@@ -77,7 +78,9 @@ func TestDeletedLogFolder(t *testing.T) {
 	erase(t, dir, victim, "journal/log")
 	mkdirs(t, cl, "b", 5)
 	said := startAndEnd(t, "master", filepath.Join(dir, victim.Name+".yaml"))
-	for _, want := range []string{"corrupted", filepath.Join(dir, victim.Name, "journal"), "log is missing", "start it again"} {
+	for _, want := range []string{
+		"corrupted", filepath.Join(dir, victim.Name, "journal"), "log is missing", "start it again",
+	} {
 		if !strings.Contains(said, want) {
 			t.Errorf("the refusal lacks %q:\n%s", want, said)
 		}
@@ -90,8 +93,9 @@ func TestDeletedLogFolder(t *testing.T) {
 	noPanics(t, c)
 }
 
-// TestDeletedDataFolder: a follower that had acknowledged changes loses its whole folder, while the third master is behind. The two are
-// a majority, and must not go on without what only the leader has, which is down.
+// TestDeletedDataFolder: a follower that had acknowledged changes loses its whole folder, while the
+// third master is behind. The two are a majority, and must not go on without what only the leader
+// has, which is down.
 func TestDeletedDataFolder(t *testing.T) {
 	c, _ := start(t, 3, 0)
 	cl := connect(t, c)

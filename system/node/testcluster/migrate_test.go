@@ -14,12 +14,14 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
-// TestMigrate: a mount goes from a folder to S3 while programs read it. None sees an error or another byte, neither who opens files all the time
-// nor who has one open from the beginning to the end. Writers are refused for a while, and what they were promised is in the new store.
+// TestMigrate: a mount goes from a folder to S3 while programs read it. None sees an error or
+// another byte, neither who opens files all the time nor who has one open from the beginning to the
+// end. Writers are refused for a while, and what they were promised is in the new store.
 func TestMigrate(t *testing.T) {
 	const files = 150
 	server := s3server.Start(t)
@@ -30,11 +32,13 @@ func TestMigrate(t *testing.T) {
 	old := filepath.Join(dir, "old")
 	for i := range files {
 		where := filepath.Join(old, strings.TrimPrefix(string(path(i)), "/data/"))
-		if err := errors.Join(os.MkdirAll(filepath.Dir(where), 0o755), os.WriteFile(where, content(i), 0o644)); err != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(where), 0o755),
+			os.WriteFile(where, content(i), 0o644)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := cl.Mount(t.Context(), client.Mount{Path: "/data", URI: "file://" + old, SyncInterval: -1}); err != nil {
+	if err := admin.For(cl).Mount(t.Context(),
+		admin.Mount{Path: "/data", URI: "file://" + old, SyncInterval: -1}); err != nil {
 		t.Fatal(err)
 	}
 	var reads atomic.Int64
@@ -53,7 +57,8 @@ func TestMigrate(t *testing.T) {
 		programs.Go(func() { // opens random files, from the workers' memory or past it
 			for rng := rand.New(rand.NewPCG(uint64(reader), 1)); running(); reads.Add(1) {
 				i := rng.IntN(files)
-				got, err := cl.ReadFile(t.Context(), path(i), client.WithReadType([]dfs.ReadType{dfs.ReadCache, dfs.ReadNoCache}[reader]))
+				got, err := cl.ReadFile(t.Context(), string(path(i)),
+					client.WithReadType([]dfs.ReadType{dfs.ReadCache, dfs.ReadNoCache}[reader]))
 				if err != nil || !bytes.Equal(got, content(i)) {
 					t.Errorf("%s: %d bytes, %v", path(i), len(got), err)
 					return
@@ -61,7 +66,7 @@ func TestMigrate(t *testing.T) {
 			}
 		})
 	}
-	open, err := cl.Open(t.Context(), path(files-1), client.WithReadType(dfs.ReadNoCache))
+	open, err := cl.Open(t.Context(), string(path(files-1)), client.WithReadType(dfs.ReadNoCache))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +84,8 @@ func TestMigrate(t *testing.T) {
 	programs.Go(func() {
 		for i := 0; running(); i++ {
 			p := dfs.Path(fmt.Sprintf("/data/new%d", i))
-			switch err := cl.WriteFile(t.Context(), p, []byte(p), client.WithWriteType([]dfs.WriteType{dfs.WriteThrough, dfs.WriteAsyncThrough}[i%2])); {
+			switch err := cl.WriteFile(t.Context(), string(p), []byte(p),
+				client.WithWriteType([]dfs.WriteType{dfs.WriteThrough, dfs.WriteAsyncThrough}[i%2])); {
 			case err == nil:
 				written = append(written, p)
 			case !dfs.IsKind(err, dfs.ReadOnly) && !dfs.IsKind(err, dfs.Stale):
@@ -94,25 +100,27 @@ func TestMigrate(t *testing.T) {
 	stdout, stderr, code := forebay(t, c, args...)
 	close(stop)
 	programs.Wait()
-	if code != 0 || !strings.Contains(stdout, "/data lies in s3://") || strings.Contains(stdout+stderr, s3server.SecretKey) {
+	if code != 0 || !strings.Contains(stdout, "/data lies in s3://") ||
+		strings.Contains(stdout+stderr, s3server.SecretKey) {
 		t.Fatalf("exit code %d: %s%s", code, stdout, stderr)
 	}
 	if reads.Load() < files || len(written) == 0 {
 		t.Errorf("%d reads and %d writes show little", reads.Load(), len(written))
 	}
 	for _, p := range written {
-		if got, err := cl.ReadFile(t.Context(), p); err != nil || string(got) != string(p) {
+		if got, err := cl.ReadFile(t.Context(), string(p)); err != nil || string(got) != string(p) {
 			t.Errorf("%s was acknowledged: %q, %v", p, got, err)
 		}
 	}
-	if s, err := cl.Stat(t.Context(), path(1)); err != nil || s.Persist != dfs.Persisted {
+	if s, err := cl.Stat(t.Context(), string(path(1))); err != nil || s.Persist != dfs.Persisted {
 		t.Errorf("%+v, %v", s, err)
 	}
-	if err := errors.Join(cl.Unmount(t.Context(), "/data.migration"), os.RemoveAll(old)); err != nil {
+	if err := errors.Join(admin.For(cl).Unmount(t.Context(), "/data.migration"), os.RemoveAll(old)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range files {
-		if got, err := cl.ReadFile(t.Context(), path(i), client.WithReadType(dfs.ReadNoCache)); err != nil || !bytes.Equal(got, content(i)) {
+		if got, err := cl.ReadFile(t.Context(), string(path(i)), client.WithReadType(dfs.ReadNoCache)); err != nil ||
+			!bytes.Equal(got, content(i)) {
 			t.Errorf("without the old store, %s: %d bytes, %v", path(i), len(got), err)
 		}
 	}

@@ -1,0 +1,127 @@
+package admin
+
+import (
+	"context"
+	"iter"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// SubmitJob validates and submits a job that runs with the caller's identity. It returns once the
+// job is recorded. Retries do not create duplicates.
+func (c *Client) SubmitJob(ctx context.Context, spec *pb.JobSpec) (*pb.Job, error) {
+	request := &pb.SubmitJobRequest{
+		Spec: spec, Identity: c.view.ReadCaller.Identity, Nonce: c.view.Conn.Host.Rand().Uint64() | 1,
+	}
+	return session.CallJobs(ctx, c.view.Conn, "submit job", c.view.Conn.Config.Timeout, func(
+		ctx context.Context, jobs pb.JobsClient,
+	) (*pb.Job, error) {
+		return jobs.Submit(ctx, request)
+	})
+}
+
+// Job returns the state of a job, or NotFound if it never existed or has left the history.
+func (c *Client) Job(ctx context.Context, id uint64) (*pb.Job, error) {
+	return session.CallJobs(ctx, c.view.Conn, "find job", session.JobCallTimeout, func(
+		ctx context.Context, jobs pb.JobsClient,
+	) (*pb.Job, error) {
+		return jobs.Get(ctx, &pb.GetJobRequest{Identity: c.view.ReadCaller.Identity, Id: id})
+	})
+}
+
+// Jobs yields the caller's ended or active jobs, newest first. An error ends the sequence.
+func (c *Client) Jobs(ctx context.Context, ended bool) iter.Seq2[*pb.Job, error] {
+	return func(yield func(*pb.Job, error) bool) {
+		request := &pb.ListJobsRequest{Identity: c.view.ReadCaller.Identity, History: ended}
+		for more := true; more; {
+			page, err := session.CallJobs(ctx, c.view.Conn, "list jobs", session.JobCallTimeout, func(
+				ctx context.Context, jobs pb.JobsClient,
+			) (*pb.ListJobsResponse, error) {
+				return jobs.List(ctx, request)
+			})
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for _, j := range page.Jobs {
+				if !yield(j, nil) {
+					return
+				}
+				request.Before = j.Id
+			}
+			more = page.More
+		}
+	}
+}
+
+// ControlJob pauses, resumes or cancels a job, and returns its new state. It returns Conflict if
+// the job has ended.
+func (c *Client) ControlJob(ctx context.Context, id uint64, action pb.ControlJobRequest_Action) (*pb.Job, error) {
+	return session.CallJobs(ctx, c.view.Conn, "control job", session.JobCallTimeout, func(
+		ctx context.Context, jobs pb.JobsClient,
+	) (*pb.Job, error) {
+		return jobs.Control(ctx, &pb.ControlJobRequest{Identity: c.view.ReadCaller.Identity, Id: id, Action: action})
+	})
+}
+
+// Policies returns the cluster's policies in order.
+func (c *Client) Policies(ctx context.Context) (*pb.PolicySet, error) {
+	return c.policies(ctx, "list policies", &pb.PoliciesRequest{})
+}
+
+// PutPolicy adds a policy at the end, or before the policy named before. It replaces a policy of
+// the same name.
+func (c *Client) PutPolicy(ctx context.Context, p *pb.Policy, before string) (*pb.PolicySet, error) {
+	return c.policies(ctx, "add policy", &pb.PoliciesRequest{Put: p, Before: before})
+}
+
+// RemovePolicy removes a policy without undoing its effects. It may return NotFound if a response
+// was lost and the call was retried.
+func (c *Client) RemovePolicy(ctx context.Context, name string) (*pb.PolicySet, error) {
+	return c.policies(ctx, "remove policy", &pb.PoliciesRequest{Remove: name})
+}
+
+// RunPolicies starts a round of policy enforcement, or queues one after the current round. The
+// result names the round's job.
+func (c *Client) RunPolicies(ctx context.Context) (*pb.PolicySet, error) {
+	return c.policies(ctx, "run policies", &pb.PoliciesRequest{Run: true})
+}
+
+func (c *Client) policies(ctx context.Context, op string, request *pb.PoliciesRequest) (*pb.PolicySet, error) {
+	request.Identity = c.view.ReadCaller.Identity
+	answer, err := session.CallJobs(ctx, c.view.Conn, op, session.JobCallTimeout, func(
+		ctx context.Context, jobs pb.JobsClient,
+	) (*pb.PoliciesResponse, error) {
+		return jobs.Policies(ctx, request)
+	})
+	return answer.GetSet(), err
+}
+
+// PersistStatus yields the files at or below path that are waiting to be persisted and that the
+// caller may list, in inode order. An error ends the sequence.
+//
+// It works while the under store is down. Each call scans the cluster's whole persist queue.
+func (c *Client) PersistStatus(ctx context.Context, path dfs.Path) iter.Seq2[*pb.PendingFile, error] {
+	return func(yield func(*pb.PendingFile, error) bool) {
+		request := &pb.PersistStatusRequest{Identity: c.view.ReadCaller.Identity, Path: string(path)}
+		for more := true; more; more = request.From != 0 {
+			page, err := session.CallJobs(ctx, c.view.Conn, "list pending files", session.JobCallTimeout, func(
+				ctx context.Context, jobs pb.JobsClient,
+			) (*pb.PersistStatusResponse, error) {
+				return jobs.PersistStatus(ctx, request)
+			})
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for _, f := range page.Files {
+				if !yield(f, nil) {
+					return
+				}
+			}
+			request.From = page.Next
+		}
+	}
+}

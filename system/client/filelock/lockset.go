@@ -1,0 +1,502 @@
+package filelock
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/forebay/forebay/system/client/internal/metacache"
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// pendingLock is a lock that is being requested from the master. manager.mu guards it.
+type pendingLock struct {
+	heldLock
+	sent      bool // it was sent to the master
+	abandoned bool // the caller has given up
+	granted   bool
+}
+
+// lost reports whether the requesting Handle has lost its locks.
+func (w *pendingLock) lost() bool { return w.by != nil && w.by.lost.Load() }
+
+// request requests a lock from the master, or returns errDecidedLocally.
+func (m *manager) request(ctx context.Context, c *Client, f *lockedFile, r *Request) error {
+	if !r.Wait {
+		var cancel context.CancelFunc
+		ctx, cancel = m.c.WithDefaultTimeout(ctx)
+		defer cancel()
+	}
+	w := &pendingLock{heldLock: heldLock{r.Lock, r.By}}
+	answered, err := m.serialized(ctx, f, func() error {
+		m.mu.Lock()
+		here := m.decidesLocked(f) || f.table.blocking(r.Lock) != nil
+		delegated := len(m.files) < maxFilesLocked/2 && !m.c.Host.Now().Before(f.contendedUntil)
+		m.mu.Unlock()
+		if here {
+			return errDecidedLocally
+		}
+		return m.sendLockSet(c, f, w, delegated)
+	})
+	if answered {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if w.granted {
+		return nil
+	}
+	w.abandoned = true
+	return err
+}
+
+// serialized runs update in a new goroutine while holding f.updateMu. If ctx ends first, it returns
+// false and update runs to completion.
+func (m *manager) serialized(ctx context.Context, f *lockedFile, update func() error) (answered bool, err error) {
+	if err := f.updateMu.Lock(ctx); err != nil {
+		return true, err
+	}
+	m.mu.Lock()
+	f.users++
+	m.mu.Unlock()
+	var failed error
+	ended := m.c.Host.NewEvent()
+	m.c.Host.Go("ask-for-locks", func() {
+		failed = update()
+		f.updateMu.Unlock()
+		m.release(f)
+		ended.Set()
+	})
+	if err := ended.Wait(ctx); err != nil {
+		return false, err
+	}
+	return true, failed
+}
+
+// sendLockSet sends the master the locks held on f, plus w if it is not nil, and optionally
+// requests a delegation. It retries until it gets a current response or the client closes.
+// f.updateMu must be held.
+func (m *manager) sendLockSet(c *Client, f *lockedFile, w *pendingLock, delegated bool) error {
+	m.cache.EnsureStream()
+	for {
+		s, generation, err := m.currentSession(c)
+		if err != nil {
+			return err
+		}
+		op, syncData, err := m.lockSetOf(f, w, delegated)
+		if err != nil {
+			return err
+		}
+		if syncData != nil { // Flush before other clients can get the lock.
+			syncData()
+		}
+		asked := m.c.Host.Now()
+		result, err := m.send(c, s, op)
+		if dfs.IsKind(err, dfs.SessionExpired) {
+			m.c.Sessions[session.Batched].Forget(s)
+			continue
+		}
+		if done, err := m.applyResponse(f, w, generation, asked, result, err); done {
+			return err
+		}
+	}
+}
+
+// currentSession returns the session for lock sets, after clearing any lost locks at the master.
+func (m *manager) currentSession(c *Client) (s *session.Session, generation int, err error) {
+	for {
+		if s, err = m.c.Sessions[session.Batched].Get(m.c.Context); err != nil {
+			return nil, 0, err
+		}
+		m.mu.Lock()
+		if m.session != s {
+			if m.session != nil {
+				m.loseLocked()
+			}
+			m.session, m.orphaned = s, false
+		}
+		left, generation := m.orphaned, m.generation
+		m.mu.Unlock()
+		if !left {
+			return s, generation, nil
+		}
+		if err := m.clear(c, s); err != nil {
+			return nil, 0, err
+		}
+	}
+}
+
+// clear releases all locks that the master has for s.
+func (m *manager) clear(c *Client, s *session.Session) error {
+	if err := m.clearing.Lock(m.c.Context); err != nil {
+		return err
+	}
+	defer m.clearing.Unlock()
+	m.mu.Lock()
+	left, generation := m.orphaned && m.session == s, m.generation
+	m.mu.Unlock()
+	if !left {
+		return nil
+	}
+	_, err := m.send(c, s, &pb.LockFile{})
+	if dfs.IsKind(err, dfs.SessionExpired) {
+		m.c.Sessions[session.Batched].Forget(s)
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err == nil && generation == m.generation {
+		m.orphaned = false
+	}
+	return err
+}
+
+// lockSetOf builds the update for f. It always contains the complete set, so it is idempotent. If
+// syncData is not nil, the update weakens a lock and the caller must call syncData first.
+func (m *manager) lockSetOf(
+	f *lockedFile, w *pendingLock, delegated bool,
+) (op *pb.LockFile, syncData func(), err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if f.unlinked { // The master dropped its locks with the file.
+		return nil, nil, errDecidedLocally
+	}
+	table := f.table
+	op = &pb.LockFile{Path: string(f.path), Inode: uint64(f.id), Delegate: delegated}
+	less := f.excess
+	if w != nil && w.lost() {
+		if !w.sent {
+			return nil, nil, errLostLock
+		}
+		w.abandoned = true // The master may have received it after clearing the lost locks.
+	}
+	if w != nil {
+		w.sent = !w.abandoned
+	}
+	if w != nil && !w.abandoned {
+		less = less || table.weakenedBy(w.Lock)
+		table, op.Notify = table.with(w.heldLock), true
+	}
+	for _, h := range table {
+		op.Locks = append(op.Locks, rpc.LockToProto(h.Lock))
+	}
+	f.excess = false
+	if less {
+		syncData = f.syncData
+	}
+	return op, syncData, nil
+}
+
+// send executes op, retrying through timeouts until its outcome is known. Otherwise a delayed
+// request could overtake the next one and leave unknown locks behind.
+func (m *manager) send(c *Client, s *session.Session, op *pb.LockFile) (*pb.Result, error) {
+	slots := m.c.Sessions[session.Batched].Slots
+	if err := slots.Acquire(m.c.Context, 1); err != nil {
+		return nil, err
+	}
+	defer slots.Release(1)
+	m.c.Counters.LockRequests.Add(1)
+	sequence := s.Begin()
+	defer s.End(sequence)
+	for {
+		numbered := &pb.Operation{Sequence: sequence, Kind: &pb.Operation_LockFile{LockFile: op}}
+		result, _, err := m.c.Execute(m.c.Context, c.view.Caller(s, session.Batched), numbered, session.Batched)
+		if !dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.IsKind(err, dfs.Canceled) || m.c.Context.Err() != nil {
+			return result, err
+		}
+	}
+}
+
+// applyResponse applies the response to an update that was sent at asked in the given generation.
+// done is false if the update must be sent again. The lease is counted from asked, so that it ends
+// before the master's.
+func (m *manager) applyResponse(
+	f *lockedFile, w *pendingLock, generation int, asked time.Time, result *pb.Result, err error,
+) (done bool, _ error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f.responses++
+	switch {
+	case err != nil:
+		f.excess = true // Assume the worst, since a needless update is harmless.
+		return true, err
+	case m.generation != generation:
+		return false, nil
+	}
+	m.renewed, m.lease = asked, time.Duration(result.LeaseNs)
+	if m.expireLocked() { // The response may be a replay of an old one.
+		return false, nil
+	}
+	f.delegated = result.Count == 1
+	if !m.keeping {
+		m.keeping = true
+		m.c.Host.Go("keep-locks", m.keepAlive)
+	}
+	if !m.watching {
+		m.watching = true
+		m.c.Host.Go("watch-lock-lease", m.watchLease)
+	}
+	if w == nil {
+		return true, nil
+	}
+	if w.lost() {
+		return f.delegated || !w.sent, errLostLock
+	}
+	if w.abandoned {
+		return f.delegated || !w.sent, context.Canceled // If not done, the next update undoes it.
+	}
+	w.granted = true
+	weaker := f.table.weakenedBy(w.Lock)
+	if f.table = f.table.with(w.heldLock); weaker {
+		f.wakeLocked(m.c.Host)
+	}
+	return true, nil
+}
+
+// onCallback handles the master's notice that other clients want or have changed the locks of these
+// files.
+func (m *manager) onCallback(ids []uint64) {
+	for _, id := range ids {
+		m.mu.Lock()
+		f := m.files[dfs.InodeID(id)]
+		if f != nil {
+			f.wakeLocked(m.c.Host)
+		}
+		m.mu.Unlock()
+		if f != nil {
+			m.returnDelegation(f, true)
+		} else if f, err := m.acquire(dfs.InodeID(id)); err == nil {
+			// Otherwise the master will repeat the notice.
+			m.c.Host.Go("return-unknown-locks", func() { m.disown(f) })
+		}
+	}
+}
+
+// disown clears the master's lock set for a file that this client has no record of, and releases f.
+func (m *manager) disown(f *lockedFile) {
+	defer m.release(f)
+	if f.updateMu.Lock(m.c.Context) != nil {
+		return
+	}
+	defer f.updateMu.Unlock()
+	m.mu.Lock()
+	known := f.delegated || len(f.table) > 0
+	m.mu.Unlock()
+	if !known { // Otherwise a concurrent request has sent the current set.
+		_ = m.sendLockSet(m.view, f, nil, false)
+	}
+}
+
+// returnDelegation returns the delegation of f and sends the held locks to the master. It returns
+// an event that is set on completion, or nil if there is nothing to do.
+func (m *manager) returnDelegation(f *lockedFile, wanted bool) (ended host.Event) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !f.delegated || f.returning {
+		return nil
+	}
+	f.returning = true
+	f.users++
+	ended = m.c.Host.NewEvent()
+	m.c.Host.Go("return-locks", func() {
+		defer ended.Set()
+		defer m.release(f)
+		if f.updateMu.Lock(m.c.Context) != nil {
+			return
+		}
+		defer f.updateMu.Unlock()
+		m.mu.Lock()
+		delegated := f.delegated
+		f.delegated, f.returning, f.excess = false, false, f.excess || delegated
+		if wanted {
+			f.contendedUntil = m.c.Host.Now().Add(contendedFor)
+		}
+		m.mu.Unlock()
+		if !delegated { // It was lost meanwhile.
+			return
+		}
+		_ = m.sendLockSet(m.view, f, nil, false) // This retries until it succeeds or all locks are lost.
+	})
+	return ended
+}
+
+// keepAlive renews the lease and returns idle delegations for as long as there are any files.
+func (m *manager) keepAlive() {
+	for {
+		m.mu.Lock()
+		m.expireLocked()
+		s, every := m.session, m.lease/renewalsPerLease
+		if every <= 0 || len(m.files) == 0 {
+			m.keeping = false
+			m.mu.Unlock()
+			return
+		}
+		m.mu.Unlock()
+		if m.c.Host.Sleep(m.c.Context, every) != nil {
+			return
+		}
+		asked := m.c.Host.Now()
+		err := m.c.Sessions[session.Batched].Renew(s)
+		m.mu.Lock()
+		switch {
+		case m.session != s:
+		case err == nil:
+			m.renewed = asked
+		case dfs.IsKind(err, dfs.SessionExpired):
+			m.loseLocked()
+		}
+		m.mu.Unlock()
+		m.returnIdle(delegationIdleTime)
+	}
+}
+
+// watchLease detects the expiry of the lease on time, even while keepAlive is blocked.
+func (m *manager) watchLease() {
+	for {
+		m.mu.Lock()
+		m.expireLocked()
+		if m.lease <= 0 || len(m.files) == 0 {
+			m.watching = false
+			m.mu.Unlock()
+			return
+		}
+		left := m.renewed.Add(time.Duration(float64(m.lease) * metacache.LeaseFraction)).Sub(m.c.Host.Now())
+		m.mu.Unlock()
+		if m.c.Host.Sleep(m.c.Context, max(left, time.Millisecond)) != nil {
+			return
+		}
+	}
+}
+
+// returnIdle returns the delegations that have been unused for idle, and returns their completion
+// events.
+func (m *manager) returnIdle(idle time.Duration) (ended []host.Event) {
+	var files []*lockedFile
+	m.mu.Lock()
+	for _, id := range slices.Sorted(maps.Keys(m.files)) {
+		if f := m.files[id]; f.delegated && len(f.table) == 0 && f.users == 0 && m.c.Host.Now().Sub(f.used) >= idle {
+			files = append(files, f)
+		}
+	}
+	m.mu.Unlock()
+	for _, f := range files {
+		if e := m.returnDelegation(f, false); e != nil {
+			ended = append(ended, e)
+		}
+	}
+	return ended
+}
+
+// ReturnDelegations returns the delegations of all files that are not locked. Call it before
+// closing the client, so that other clients need not wait for its lease to expire.
+func (c *Client) ReturnDelegations(ctx context.Context) {
+	for _, e := range c.m.returnIdle(0) {
+		if e.Wait(ctx) != nil {
+			return
+		}
+	}
+}
+
+// Holder returns a lock that conflicts with r, or nil, like F_GETLK. If another client has a
+// delegation and does not return it in time, Holder reports an exclusive lock on the whole file.
+func (c *Client) Holder(ctx context.Context, r Request) (*dfs.HeldLock, error) {
+	const op = "get locks of"
+	m := c.m
+	f, err := m.acquire(r.File)
+	if err != nil {
+		return nil, err
+	}
+	defer m.release(f)
+	ctx, cancel := c.m.c.WithDefaultTimeout(ctx)
+	defer cancel()
+	for began, polls := c.m.c.Host.Now(), 0; ; {
+		m.mu.Lock()
+		m.expireLocked()
+		f.path, f.unlinked = r.Path, r.Path == ""
+		blocker, here, changed := f.table.blocking(r.Lock), m.decidesLocked(f), f.changed
+		m.mu.Unlock()
+		if blocker != nil {
+			return &dfs.HeldLock{Lock: blocker.Lock}, nil
+		}
+		if here {
+			return nil, nil
+		}
+		all, err := c.Locks(ctx, r.Path)
+		if err != nil {
+			return nil, dfs.Wrap(err, op, string(r.Path))
+		}
+		delegated := false
+		for _, h := range all {
+			own := m.ownsSession(h.Session)
+			if delegated = delegated || h.Delegated && !own; !h.Delegated && !own && h.ExcludesRemote(r.Lock) {
+				return &h, nil
+			}
+		}
+		if !delegated {
+			return nil, nil
+		}
+		if c.m.c.Host.Now().Sub(began) > delegationReturnTimeout {
+			return &dfs.HeldLock{Lock: dfs.Lock{Flock: r.Flock, Exclusive: true, End: dfs.LockEnd}}, nil
+		}
+		// Requesting a delegation makes the current holder return its own.
+		_, err = m.serialized(ctx, f, func() error { return m.sendLockSet(c, f, nil, true) })
+		if err != nil && !dfs.IsKind(err, dfs.Incomplete) && !errors.Is(err, errDecidedLocally) {
+			return nil, dfs.Wrap(err, op, string(r.Path))
+		}
+		if err := m.await(ctx, f, &r, changed, false, &polls); err != nil {
+			return nil, dfs.Wrap(err, op, string(r.Path))
+		}
+	}
+}
+
+// ownsSession reports whether id is the session of this client's locks.
+func (m *manager) ownsSession(id dfs.SessionID) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.session != nil && m.session.ID == uint64(id)
+}
+
+// Locks returns the locks that the master knows for the named file. A delegation appears as a
+// single entry.
+func (c *Client) Locks(ctx context.Context, path dfs.Path) ([]dfs.HeldLock, error) {
+	result, err := c.view.Read(ctx,
+		&pb.Operation{Kind: &pb.Operation_ListLocks{ListLocks: &pb.ListLocks{Path: string(path)}}}, session.Batched)
+	if err != nil {
+		return nil, dfs.Wrap(err, "list locks of", string(path))
+	}
+	all := make([]dfs.HeldLock, len(result.Locks))
+	for i, h := range result.Locks {
+		all[i] = dfs.HeldLock{
+			Lock: rpc.LockFromProto(h.Lock), Session: dfs.SessionID(h.Session), Client: h.Client,
+			Delegated: h.Lock == nil,
+		}
+	}
+	return all, nil
+}
+
+// LockedByOthers reports whether another client has a lock or delegation on the named file.
+func (c *Client) LockedByOthers(ctx context.Context, path dfs.Path) (bool, error) {
+	all, err := c.Locks(ctx, path)
+	return slices.ContainsFunc(all, func(h dfs.HeldLock) bool { return !c.m.ownsSession(h.Session) }), err
+}
+
+// LockFile blocks until it has a flock lock on the named file. The lock is held until unlock is
+// called, or until Lost(by) reports true.
+func (c *Client) LockFile(ctx context.Context, path dfs.Path, exclusive bool) (by *Handle, unlock func(), err error) {
+	s, err := c.view.Stat(ctx, path, nil)
+	if err != nil {
+		return nil, nil, err
+	}
+	by = &Handle{}
+	l := dfs.Lock{Flock: true, Exclusive: exclusive, Owner: c.m.c.Host.Rand().Uint64(), End: dfs.LockEnd}
+	if _, err := c.Lock(ctx, Request{Lock: l, File: s.ID, Path: path, By: by, Wait: true}); err != nil {
+		return nil, nil, err
+	}
+	return by, func() { c.Unlock(context.WithoutCancel(ctx), s.ID, l) }, nil
+}

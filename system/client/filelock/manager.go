@@ -1,0 +1,503 @@
+// Package filelock provides flock(2) and fcntl(2) locks that exclude each other across all clients
+// of a cluster. Applications use LockFile; the FUSE mount uses Lock.
+//
+// The master gives a client a delegation for a file that no other client wants to lock. The client
+// then grants locks on that file from memory. When another client asks, the master calls the
+// delegation back, and the holder reports its locks. All locks depend on a lease, and are lost if
+// the client cannot reach the masters in time.
+package filelock
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/internal/metacache"
+	"github.com/forebay/forebay/system/client/internal/parts"
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
+)
+
+// Client takes locks with the identity of a client.Client. It is safe for concurrent use.
+type Client struct {
+	m    *manager
+	view *session.View
+}
+
+// For returns the lock interface of c. It is cheap. All clients derived from one Dial or New share
+// their locks.
+func For(c *client.Client) *Client {
+	p := parts.Of(c)
+	m := p.Locks.Get(func() any { return newLockManager(p.View.Conn, p.Cache) })
+	return &Client{m.(*manager), p.View}
+}
+
+// Limits and timing.
+const (
+	maxFilesLocked = 8192 // files that are locked or delegated
+	maxLocksInFile = 1024 // the same limit as the master's
+	lockFloor      = 5 * time.Millisecond
+	lockCeiling    = 500 * time.Millisecond // maximum polling interval for a contended lock
+	// How long a non-blocking request waits for another client's delegation.
+	delegationReturnTimeout = 10 * time.Second
+	contendedFor            = 5 * time.Second // how long after contention no delegation is requested
+	delegationIdleTime      = time.Minute     // how long an unused delegation is kept
+	renewalsPerLease        = 6
+)
+
+// Handle identifies the open file through which locks are taken. The zero value is ready to use.
+type Handle struct{ lost atomic.Bool }
+
+// Request describes a lock to acquire.
+type Request struct {
+	dfs.Lock
+	File dfs.InodeID
+	Path dfs.Path // the file's current path, or "" if it is unlinked
+	By   *Handle
+	Wait bool // block until the lock is available
+	// Sync, if set, flushes data written under the file's locks. It is called before another client
+	// can acquire them.
+	Sync func()
+	// Refresh, if set, discards cached data so that other clients' writes become visible. After the
+	// master was involved, no lock on the file is granted until it has returned.
+	Refresh func()
+	// Lost, if set, is called in a new goroutine when held locks on the file are lost.
+	Lost func()
+}
+
+// ErrDeadlock is wrapped in the error of a request that would deadlock.
+var ErrDeadlock = errors.New("deadlock")
+
+// errLostLock is returned for a Handle that has lost its locks.
+var errLostLock = dfs.Errorf(dfs.SessionExpired, "lock", "",
+	"this client could not reach the masters for too long and has lost its locks: open the file again")
+
+// manager holds all locks of one client. It maintains these invariants:
+//
+//   - Every lock held here is in the lock set that the master has for this session, or is covered
+//     by a delegation.
+//   - At most one update of a file's lock set is in flight, and its outcome is known before the
+//     next is sent. An abandoned request runs to completion and is then undone.
+//   - Locks expire here before they expire at the master, because the lease is counted from an
+//     earlier moment.
+//   - Data written under a lock is flushed before the master learns that the lock was released.
+//
+// mu is never held during an RPC or a wait.
+type manager struct {
+	cache *metacache.Cache // provides the callback stream
+	c     *session.Conn
+	view  *Client // for background requests
+
+	mu         sync.Mutex
+	files      map[dfs.InodeID]*lockedFile
+	session    *session.Session // the session that holds the lock sets
+	renewed    time.Time
+	lease      time.Duration
+	generation int         // incremented whenever all locks are lost
+	orphaned   bool        // the master may still have lock sets that were lost here
+	clearing   *host.Mutex // held while those are cleared
+	keeping    bool
+	watching   bool // watchLease is running
+	waiting    map[uint64][]*lockWait
+}
+
+// lockedFile is the state of a file that is locked, delegated or in use by a call.
+type lockedFile struct {
+	id             dfs.InodeID
+	path           dfs.Path
+	updateMu       *host.Mutex // serializes updates at the master
+	users          int         // reference count
+	table          lockTable
+	delegated      bool // the client may grant locks without the master
+	unlinked       bool // the file has no path, so no other client can lock it
+	excess         bool // the master has locks that are no longer held
+	returning      bool
+	used           time.Time
+	contendedUntil time.Time  // request no delegation until then
+	changed        host.Event // set and replaced when a lock may have become free
+	syncData       func()
+	lost           func()
+	// responses counts the master's responses, and refreshed is its value at the start of the last
+	// completed refresh.
+	responses, refreshed uint64
+	refreshing           *host.Mutex
+}
+
+func newLockManager(c *session.Conn, cache *metacache.Cache) *manager {
+	m := &manager{
+		c: c, cache: cache, files: map[dfs.InodeID]*lockedFile{}, clearing: host.NewMutex(c.Host),
+		waiting: map[uint64][]*lockWait{},
+	}
+	m.view = &Client{m, c.As(c.Config.Identity)}
+	cache.OnLockCallback(m.onCallback)
+	return m
+}
+
+// pollBackoff paces the requests for a lock that another client holds.
+var pollBackoff = flow.Backoff{Base: 3 * lockFloor, Max: lockCeiling * 3 / 2, Jitter: 2. / 3}
+
+// acquire returns the state of a file, which the caller must release. At the limit it returns
+// NoSpace, because callers would retry ResourceExhausted.
+func (m *manager) acquire(id dfs.InodeID) (*lockedFile, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f := m.files[id]
+	if f == nil {
+		if len(m.files) >= maxFilesLocked {
+			return nil, dfs.Errorf(dfs.NoSpace, "lock", "", "%d files are locked by this client: unlock some",
+				len(m.files))
+		}
+		f = &lockedFile{
+			id: id, updateMu: host.NewMutex(m.c.Host), refreshing: host.NewMutex(m.c.Host),
+			changed: m.c.Host.NewEvent(),
+		}
+		m.files[id] = f
+	}
+	f.users++
+	return f, nil
+}
+
+func (m *manager) release(f *lockedFile) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f.users--
+	m.forgetLocked(f)
+}
+
+// forgetLocked drops f if it has no state left.
+func (m *manager) forgetLocked(f *lockedFile) {
+	if f.users == 0 && len(f.table) == 0 && !f.delegated {
+		delete(m.files, f.id)
+	}
+}
+
+// decidesLocked reports whether locks on f can be granted without the master.
+func (m *manager) decidesLocked(f *lockedFile) bool {
+	return f.delegated || f.unlinked
+}
+
+// wakeLocked wakes the requests that wait for a lock on f.
+func (f *lockedFile) wakeLocked(h host.Host) {
+	f.changed.Set()
+	f.changed = h.NewEvent()
+}
+
+// loseLocked drops all locks and delegations that depend on the master.
+func (m *manager) loseLocked() {
+	m.generation++
+	m.orphaned, m.lease = true, 0
+	lost := false
+	for _, id := range slices.Sorted(maps.Keys(m.files)) {
+		f := m.files[id]
+		if f.unlinked {
+			continue
+		}
+		for _, h := range f.table {
+			if lost = true; h.by != nil {
+				h.by.lost.Store(true)
+			}
+		}
+		if len(f.table) > 0 && f.lost != nil {
+			m.c.Host.Go("report-lost-locks", f.lost)
+		}
+		f.table, f.delegated, f.excess = nil, false, false
+		f.wakeLocked(m.c.Host)
+		m.forgetLocked(f)
+	}
+	if lost {
+		m.c.Counters.LocksLost.Add(1)
+	}
+}
+
+// expireLocked drops all locks if the lease has expired, and reports whether it has. It then clears
+// them at the master in the background, since the session may still be alive there.
+func (m *manager) expireLocked() bool {
+	if m.lease <= 0 ||
+		(metacache.Span{
+			From: m.renewed, Length: time.Duration(float64(m.lease) * metacache.LeaseFraction),
+		}).Holds(m.c.Host.Now()) {
+		return false
+	}
+	m.loseLocked()
+	m.c.Host.Go("clear-lost-locks", func() { _, _, _ = m.currentSession(m.view) })
+	return true
+}
+
+// Lost reports whether by has lost a lock, after which it should not be used for I/O.
+func (c *Client) Lost(by *Handle) bool {
+	m := c.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.expireLocked()
+	return by.lost.Load()
+}
+
+// Losses returns how many times this client has lost its locks and delegations.
+func (c *Client) Losses() int {
+	m := c.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.expireLocked()
+	return m.generation
+}
+
+// Lock acquires a lock. asked reports that the master was involved, so that other clients may have
+// changed the file since it was last locked here.
+//
+// It returns Conflict if the lock is held and r.Wait is not set, NoSpace if there are too many
+// locks, SessionExpired if r.By has lost its locks, and Stale or NotFound if the file is not at
+// r.Path. Deadlocks are detected only within this client.
+//
+// As with flock(2), a blocking conversion of a flock lock first releases the old lock.
+func (c *Client) Lock(ctx context.Context, r Request) (asked bool, err error) {
+	const op = "lock"
+	m := c.m
+	f, err := m.acquire(r.File)
+	if err != nil {
+		return false, err
+	}
+	defer m.release(f)
+	began, polls, tried := c.m.c.Host.Now(), 0, false
+	for {
+		changed, blocked, err := m.grantLocally(f, &r)
+		if err == nil && changed == nil {
+			m.refresh(f, &r)
+		}
+		if err != nil || changed == nil {
+			return asked, dfs.Wrap(err, op, string(r.Path))
+		}
+		if err = errBlocked; !blocked {
+			asked = true
+			if err = m.request(ctx, c, f, &r); errors.Is(err, errDecidedLocally) {
+				continue
+			}
+		}
+		if err == nil {
+			m.refresh(f, &r)
+		}
+		returning := dfs.IsKind(err, dfs.Incomplete)
+		switch {
+		case err == nil || !returning && !dfs.IsKind(err, dfs.Conflict):
+			return asked, dfs.Wrap(err, op, string(r.Path))
+		case r.Wait || returning && c.m.c.Host.Now().Sub(began) < delegationReturnTimeout:
+		case r.Flock && !tried:
+			tried = true // Retry once: close(2) returns before the kernel sends RELEASE.
+		case returning:
+			return asked, dfs.Errorf(dfs.Conflict, op, string(r.Path),
+				"the client that holds the file's delegation does not respond")
+		default:
+			return asked, dfs.Wrap(err, op, string(r.Path))
+		}
+		if r.Wait && r.Flock {
+			c.unlock(ctx, r.File, func(t lockTable) lockTable { return t.without(r.Lock) })
+		}
+		if err := m.await(ctx, f, &r, changed, blocked, &polls); err != nil {
+			return asked, dfs.Wrap(err, op, string(r.Path))
+		}
+	}
+}
+
+// refresh calls r.Refresh unless that was done since the master's last response. Concurrent callers
+// wait for it.
+func (m *manager) refresh(f *lockedFile, r *Request) {
+	stale := func() (answers uint64, _ bool) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return f.responses, f.responses != f.refreshed
+	}
+	if _, yes := stale(); !yes || r.Refresh == nil || f.refreshing.Lock(m.c.Context) != nil {
+		return
+	}
+	defer f.refreshing.Unlock()
+	answers, yes := stale()
+	if !yes {
+		return
+	}
+	r.Refresh()
+	m.mu.Lock()
+	f.refreshed = answers
+	m.mu.Unlock()
+}
+
+var errBlocked = dfs.Errorf(dfs.Conflict, "lock", "", "another process holds a conflicting lock")
+
+// errDecidedLocally means that the master is not needed, because the file is now delegated or a
+// local lock conflicts.
+var errDecidedLocally = errors.New("decided locally")
+
+// grantLocally grants the lock if the master is not needed, and then returns a nil event. Otherwise
+// it returns the event to wait for, and whether a local lock is in the way.
+func (m *manager) grantLocally(f *lockedFile, r *Request) (changed host.Event, blocked bool, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.expireLocked()
+	if r.By != nil && r.By.lost.Load() {
+		return nil, false, errLostLock
+	}
+	f.used, f.path, f.unlinked = m.c.Host.Now(), r.Path, r.Path == ""
+	if r.Sync != nil {
+		f.syncData = r.Sync
+	}
+	if r.Lost != nil {
+		f.lost = r.Lost
+	}
+	if f.table.blocking(r.Lock) != nil {
+		return f.changed, true, nil
+	}
+	if !m.decidesLocked(f) {
+		return f.changed, false, nil
+	}
+	table := f.table.with(heldLock{r.Lock, r.By})
+	if len(table) > maxLocksInFile {
+		return nil, false, dfs.Errorf(dfs.NoSpace, "lock", string(r.Path),
+			"the file would have %d locks, the limit is %d", len(table), maxLocksInFile)
+	}
+	weaker := f.table.weakenedBy(r.Lock)
+	if f.table = table; weaker {
+		f.wakeLocked(m.c.Host)
+	}
+	return nil, false, nil
+}
+
+// lockWait is a blocked request, recorded for deadlock detection.
+type lockWait struct {
+	file *lockedFile
+	lock dfs.Lock
+}
+
+// await blocks until a lock may be free. If a local lock is in the way, it waits for the table to
+// change, or returns ErrDeadlock if that would complete a cycle of fcntl locks. Otherwise it polls
+// with backoff, which a callback from the master cuts short.
+func (m *manager) await(
+	ctx context.Context, f *lockedFile, r *Request, changed host.Event, blocked bool, polls *int,
+) error {
+	if !blocked || !r.Wait {
+		*polls++
+		short, cancel := m.c.Host.WithTimeout(ctx, pollBackoff.Delay(m.c.Host, *polls))
+		defer cancel()
+		_ = changed.Wait(short)
+		return m.c.Err(ctx)
+	}
+	if !r.Flock { // flock(2) does not detect deadlocks.
+		w := &lockWait{f, r.Lock}
+		m.mu.Lock()
+		if m.cycleLocked(w, r.Owner, map[uint64]bool{}) {
+			m.mu.Unlock()
+			return &dfs.Error{
+				Kind: dfs.Conflict, Op: "lock", Path: string(r.Path),
+				Detail: "the process that holds the lock is waiting for this one", Err: ErrDeadlock,
+			}
+		}
+		m.waiting[r.Owner] = append(m.waiting[r.Owner], w)
+		m.mu.Unlock()
+		defer func() {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			if left := slices.DeleteFunc(m.waiting[r.Owner], func(o *lockWait) bool { return o == w }); len(left) > 0 {
+				m.waiting[r.Owner] = left
+			} else {
+				delete(m.waiting, r.Owner)
+			}
+		}()
+	}
+	return changed.Wait(ctx)
+}
+
+// cycleLocked reports whether a holder that blocks w is directly or indirectly waiting for owner.
+func (m *manager) cycleLocked(w *lockWait, owner uint64, seen map[uint64]bool) bool {
+	for _, h := range w.file.table {
+		if h.Owner == w.lock.Owner || !h.Excludes(w.lock) || seen[h.Owner] {
+			continue
+		}
+		if h.Owner == owner {
+			return true
+		}
+		seen[h.Owner] = true
+		for _, next := range m.waiting[h.Owner] {
+			if m.cycleLocked(next, owner, seen) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// Unlock releases the range of l for its kind and owner. The range is free for this client at once.
+// Unlock returns when it is free for other clients too, or on a timeout.
+func (c *Client) Unlock(ctx context.Context, file dfs.InodeID, l dfs.Lock) {
+	c.unlock(ctx, file, func(t lockTable) lockTable { return t.without(l) })
+}
+
+// UnlockOwner releases all of an owner's locks of one kind, as close(2) does for fcntl locks.
+func (c *Client) UnlockOwner(ctx context.Context, file dfs.InodeID, flock bool, owner uint64) {
+	c.Unlock(ctx, file, dfs.Lock{Flock: flock, Owner: owner, End: dfs.LockEnd})
+}
+
+// UnlockAll releases all locks on file of every owner that has locked it through by.
+func (c *Client) UnlockAll(ctx context.Context, file dfs.InodeID, by *Handle) {
+	c.unlock(ctx, file, func(t lockTable) lockTable {
+		return slices.DeleteFunc(slices.Clone(t), func(h heldLock) bool {
+			return slices.ContainsFunc(t, func(o heldLock) bool {
+				return o.by == by && o.Flock == h.Flock && o.Owner == h.Owner
+			})
+		})
+	})
+}
+
+// unlock applies change to a file's lock table. Unless the file is delegated, a background
+// goroutine updates the master, and unlock waits for that until ctx ends.
+func (c *Client) unlock(ctx context.Context, id dfs.InodeID, change func(lockTable) lockTable) {
+	m := c.m
+	m.mu.Lock()
+	f := m.files[id]
+	if f == nil || len(f.table) == 0 {
+		m.mu.Unlock()
+		return
+	}
+	before := f.table
+	if f.table = change(before); slices.Equal(before, f.table) {
+		m.mu.Unlock()
+		return
+	}
+	f.used = c.m.c.Host.Now()
+	f.wakeLocked(c.m.c.Host)
+	if m.decidesLocked(f) {
+		m.forgetLocked(f)
+		m.mu.Unlock()
+		return
+	}
+	f.excess = true
+	f.users++
+	m.mu.Unlock()
+	sent := c.m.c.Host.NewEvent()
+	c.m.c.Host.Go("unlock-file", func() {
+		defer sent.Set()
+		m.releaseExcess(f)
+	})
+	ctx, cancel := c.m.c.WithDefaultTimeout(ctx)
+	defer cancel()
+	_ = sent.Wait(ctx)
+}
+
+// releaseExcess updates the master's lock set after an unlock, and releases f.
+func (m *manager) releaseExcess(f *lockedFile) {
+	defer m.release(f)
+	if f.updateMu.Lock(m.c.Context) != nil {
+		return
+	}
+	defer f.updateMu.Unlock()
+	m.mu.Lock()
+	excess := f.excess && !f.delegated
+	m.mu.Unlock()
+	if !excess { // A concurrent request has already done so.
+		return
+	}
+	_ = m.sendLockSet(m.view, f, nil, false) // This retries until it succeeds or all locks are lost.
+}

@@ -1,0 +1,452 @@
+package filelock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/internal/clienttest"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// lockers runs body with a client whose master answers requests for locks by decide, and has no
+// watches.
+func lockers(
+	t *testing.T, decide func(h host.Host, l *pb.LockFile) (*pb.Result, error), body func(h host.Host, c *Client),
+) {
+	t.Helper()
+	var h host.Host
+	script := func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
+		if l := b.Operations[0].GetLockFile(); l != nil {
+			return clienttest.Respond(decide(h, l))
+		}
+		return clienttest.Respond(&pb.Result{Session: b.Session}, nil)
+	}
+	inVirtualTime(t, client.Config{}, clienttest.Scripts{clienttest.SessionsThen(script)}, func(
+		v host.Host, c *Client, m []*clienttest.FakeMaster,
+	) {
+		h = v
+		body(v, c)
+	})
+}
+
+func exclusive(owner uint64, wait bool) Request {
+	return Request{
+		Lock: dfs.Lock{Exclusive: true, Owner: owner, End: dfs.LockEnd}, File: 7, Path: "/f", By: &Handle{}, Wait: wait,
+	}
+}
+
+// TestOldAnswersGiveNoLock (INV-3 of locks): a lock that was granted so long ago that the master
+// may have given it to others since is none. The client gives back what the master has for it, and
+// asks anew.
+func TestOldAnswersGiveNoLock(t *testing.T) {
+	var told []string
+	lockers(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
+		if told = append(told, fmt.Sprint(l.Inode, len(l.Locks))); len(told) == 1 {
+			_ = h.Sleep(context.Background(), 40*time.Second)
+		}
+		return &pb.Result{Count: 1, LeaseNs: int64(30 * time.Second)}, nil
+	}, func(_ host.Host, c *Client) {
+		r := exclusive(1, true)
+		if asked, err := c.Lock(context.Background(), r); !asked || err != nil || c.Lost(r.By) {
+			t.Errorf("asked %v, %v, lost %v", asked, err, c.Lost(r.By))
+		}
+		if want := []string{"0 0", "7 1"}; len(told) < 3 || !slices.Equal(told[len(told)-2:], want) {
+			t.Errorf("the master was told %q, want %q in the end", told, want)
+		}
+	})
+}
+
+// TestGivenUpLocksAreTakenBack (INV-2 of locks): who gives up while the master is silent leaves no
+// lock behind.
+func TestGivenUpLocksAreTakenBack(t *testing.T) {
+	held := 0
+	lockers(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
+		_ = h.Sleep(context.Background(), time.Second)
+		held = len(l.Locks)
+		return &pb.Result{LeaseNs: int64(30 * time.Second)}, nil // others have locks, too
+	}, func(h host.Host, c *Client) {
+		ctx, cancel := h.WithTimeout(context.Background(), 100*time.Millisecond)
+		defer cancel()
+		if _, err := c.Lock(ctx, exclusive(1, true)); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("given up: %v", err)
+		}
+		_ = h.Sleep(context.Background(), 10*time.Second)
+		if held != 0 || len(c.m.files) != 0 {
+			t.Errorf("the master has %d locks, and the client knows %d files", held, len(c.m.files))
+		}
+	})
+}
+
+// leading is a master that lets the client decide alone whenever that asks, and a watch by which
+// the test speaks.
+type leading struct {
+	*fakeCallbacks
+	told []string // "alone" or "listed", and how many locks
+}
+
+func withLeader(t *testing.T, body func(h host.Host, c *Client, l *leading)) {
+	t.Helper()
+	l := &leading{fakeCallbacks: &fakeCallbacks{}}
+	script := func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
+		op, r := b.Operations[0].GetLockFile(), &pb.Result{LeaseNs: int64(30 * time.Second)}
+		how := "listed"
+		if op.Delegate {
+			how, r.Count = "alone", 1
+		}
+		l.told = append(l.told, fmt.Sprint(how, " ", len(op.Locks)))
+		return clienttest.Respond(r, nil)
+	}
+	inVirtualTime(t, client.Config{}, clienttest.Scripts{clienttest.SessionsThen(script)}, func(
+		v host.Host, c *Client, m []*clienttest.FakeMaster,
+	) {
+		l.h = v
+		m[0].Callbacks = l.fakeCallbacks
+		body(v, c, l)
+	})
+}
+
+// tell has the client hear that others want a file, and waits until it has answered.
+func (l *leading) tell(h host.Host, ids ...uint64) {
+	_ = h.Sleep(context.Background(), 20*time.Second) // the watch has begun by then
+	l.out.TrySend(&pb.CallbackResponse{Locks: ids})
+	_ = h.Sleep(context.Background(), time.Millisecond)
+}
+
+func (l *leading) want(t *testing.T, what string, told ...string) {
+	t.Helper()
+	if !slices.Equal(l.told, told) {
+		t.Errorf("%s: the master was told %q, want %q", what, l.told, told)
+	}
+	l.told = nil
+}
+
+// TestDecidingAlone: a client that decides alone tells nobody of its locks, until another one wants
+// the file: then it says which are held, and asks for each. After a while it decides alone again,
+// and gives the file back when it has not been locked for a minute.
+func TestDecidingAlone(t *testing.T) {
+	withLeader(t, func(h host.Host, c *Client, l *leading) {
+		ctx := context.Background()
+		lock := func(owner, start uint64) {
+			t.Helper()
+			r := exclusive(owner, false)
+			r.Start, r.End = start, start
+			if _, err := c.Lock(ctx, r); err != nil {
+				t.Error(err)
+			}
+		}
+		for i := range uint64(100) {
+			lock(i%3, i)
+			c.Unlock(ctx, 7, dfs.Lock{Owner: i % 3, Start: i, End: i})
+		}
+		lock(1, 1)
+		lock(2, 2)
+		l.want(t, "alone", "alone 1")
+		l.tell(h, 7)
+		l.want(t, "asked back", "listed 2")
+		lock(3, 3)
+		c.UnlockOwner(ctx, 7, false, 1)
+		l.want(t, "with others", "listed 3", "listed 2")
+		_ = h.Sleep(ctx, 2*contendedFor)
+		lock(1, 1)
+		lock(4, 4)
+		l.want(t, "later", "alone 3")
+		for owner := range uint64(5) {
+			c.UnlockOwner(ctx, 7, false, owner)
+		}
+		_ = h.Sleep(ctx, delegationIdleTime/2)
+		l.want(t, "soon after the last lock")
+		_ = h.Sleep(ctx, delegationIdleTime)
+		l.want(t, "when it is idle", "listed 0")
+		if n := len(c.m.files); n != 0 {
+			t.Errorf("%d files are left", n)
+		}
+		l.tell(h, 8)
+		l.want(t, "asked back what is not known here", "listed 0")
+	})
+}
+
+// TestGivingBackAtTheEnd: who ends gives back what has no locks, and keeps the rest.
+func TestGivingBackAtTheEnd(t *testing.T) {
+	withLeader(t, func(_ host.Host, c *Client, l *leading) {
+		ctx := context.Background()
+		for file := range dfs.InodeID(3) {
+			r := exclusive(1, false)
+			r.File = 10 + file
+			if _, err := c.Lock(ctx, r); err != nil {
+				t.Error(err)
+			}
+		}
+		c.UnlockOwner(ctx, 11, false, 1)
+		l.told = nil
+		c.ReturnDelegations(ctx)
+		l.want(t, "one of three is free", "listed 0")
+	})
+}
+
+// TestCycles: who would close a circle of programs that wait for each other hears so, and nobody
+// else.
+func TestCircles(t *testing.T) {
+	for _, n := range []uint64{2, 3, 5} {
+		withLeader(t, func(h host.Host, c *Client, _ *leading) {
+			ctx := context.Background()
+			lock := func(owner, start uint64, wait bool) error {
+				r := exclusive(owner, wait)
+				r.Start, r.End = start, start
+				_, err := c.Lock(ctx, r)
+				return err
+			}
+			for i := range n {
+				if err := lock(i, i, false); err != nil {
+					t.Error(err)
+				}
+			}
+			got := make([]error, n)
+			for i := range n - 1 { // each waits for the next
+				h.Go("waits", func() { got[i] = lock(i, i+1, true) })
+				_ = h.Sleep(ctx, time.Millisecond)
+			}
+			if err := lock(n, 0, false); !dfs.IsKind(err, dfs.Conflict) || errors.Is(err, ErrDeadlock) {
+				t.Errorf("who does not wait: %v", err)
+			}
+			if err := lock(n-1, 0, true); !errors.Is(err, ErrDeadlock) {
+				t.Errorf("a circle of %d: %v", n, err)
+			}
+			for i := range n { // the last one gives up, and the others get theirs one after the other
+				c.UnlockOwner(ctx, 7, false, n-1-i)
+				_ = h.Sleep(ctx, time.Millisecond)
+			}
+			if err := errors.Join(got...); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+// TestBoundsOfLocks: one lock too many of a file, and one file too many, are refused, and what is
+// held stays.
+func TestBoundsOfLocks(t *testing.T) {
+	withLeader(t, func(_ host.Host, c *Client, _ *leading) {
+		by := &Handle{}
+		lock := func(file dfs.InodeID, start uint64) error {
+			r := exclusive(1, false)
+			r.By, r.File, r.Start, r.End = by, file, start, start
+			_, err := c.Lock(context.Background(), r)
+			return err
+		}
+		for i := range uint64(maxLocksInFile) {
+			if err := lock(7, 2*i); err != nil {
+				t.Fatal(err)
+			}
+		}
+		clienttest.WantKind(t, lock(7, 2*maxLocksInFile), dfs.NoSpace)
+		if err := lock(7, 1); err != nil { // it makes one of two
+			t.Error(err)
+		}
+		for i := range dfs.InodeID(maxFilesLocked - 1) {
+			if err := lock(100+i, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		clienttest.WantKind(t, lock(99, 0), dfs.NoSpace)
+		if err := lock(100, 5); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// TestWeakerLocksWakeWaiters: who waits for a shared lock gets it when the holder of the exclusive
+// one makes that shared, whoever decides about the file.
+func TestWeakerLocksWakeWaiters(t *testing.T) {
+	for _, flock := range []bool{false, true} {
+		for _, alone := range []bool{false, true} {
+			withLeader(t, func(h host.Host, c *Client, l *leading) {
+				ctx := context.Background()
+				lock := func(owner uint64, strong bool) error {
+					r := exclusive(owner, true)
+					r.Flock, r.Exclusive = flock, strong
+					_, err := c.Lock(ctx, r)
+					return err
+				}
+				if err := lock(1, true); err != nil {
+					t.Error(err)
+				}
+				if !alone {
+					l.tell(h, 7)
+				}
+				got := errors.New("it waits")
+				h.Go("waits", func() { got = lock(2, false) })
+				_ = h.Sleep(ctx, time.Millisecond)
+				if err := lock(1, false); err != nil {
+					t.Error(err)
+				}
+				if _ = h.Sleep(ctx, time.Second); got != nil {
+					t.Errorf("flock %v, alone %v: %v", flock, alone, got)
+				}
+			})
+		}
+	}
+}
+
+// TestDataIsSentBeforeItsLock (INV-4 of locks): whichever request frees or weakens a lock at the
+// master, what was written under it is sent before.
+func TestDataIsSentBeforeItsLock(t *testing.T) {
+	withLeader(t, func(h host.Host, c *Client, l *leading) {
+		ctx := context.Background()
+		lock := func(owner, start uint64, strong bool) {
+			r := exclusive(owner, false)
+			r.Start, r.End, r.Exclusive = start, start, strong
+			r.Sync = func() { l.told = append(l.told, "data") }
+			if _, err := c.Lock(ctx, r); err != nil {
+				t.Error(err)
+			}
+		}
+		lock(1, 1, true)
+		l.tell(h, 7)
+		l.want(t, "given back", "alone 1", "data", "listed 1")
+		lock(1, 1, false)
+		l.want(t, "weakened", "data", "listed 1")
+		lock(2, 2, true)
+		l.want(t, "one more", "listed 2")
+		f := c.m.files[7]
+		if err := f.updateMu.Lock(ctx); err != nil {
+			t.Error(err)
+		}
+		h.Go("asks first", func() { lock(3, 3, true) })
+		_ = h.Sleep(ctx, time.Millisecond)
+		h.Go("unlocks", func() { c.UnlockOwner(ctx, 7, false, 2) })
+		_ = h.Sleep(ctx, time.Millisecond)
+		f.updateMu.Unlock()
+		_ = h.Sleep(ctx, time.Millisecond)
+		l.want(t, "freed by another's request", "data", "listed 2")
+	})
+}
+
+// TestRemovedWhileItIsGivenBack: a master that is asked to lock a file without a path finds the
+// request wrong, as one does that knows no locks. So it is not asked.
+func TestRemovedWhileItIsGivenBack(t *testing.T) {
+	lockers(t, func(_ host.Host, l *pb.LockFile) (*pb.Result, error) {
+		if l.Path == "" {
+			return nil, dfs.Errorf(dfs.InvalidArgument, "lock", "", "no path")
+		}
+		return &pb.Result{Count: 1, LeaseNs: int64(30 * time.Second)}, nil
+	}, func(h host.Host, c *Client) {
+		ctx := context.Background()
+		r := exclusive(1, false)
+		if _, err := c.Lock(ctx, r); err != nil {
+			t.Error(err)
+		}
+		f := c.m.files[7]
+		if err := f.updateMu.Lock(ctx); err != nil {
+			t.Error(err)
+		}
+		ended := c.m.returnDelegation(f, true)
+		r = exclusive(2, false)
+		r.Path = ""
+		if _, err := c.Lock(ctx, r); !dfs.IsKind(err, dfs.Conflict) {
+			t.Error(err)
+		}
+		f.updateMu.Unlock()
+		_ = ended.Wait(ctx)
+	})
+}
+
+// TestLostWishesAreTakenBack: who asks for a second lock while the first one is lost gets none,
+// also when the master hears of it after it took everything back.
+func TestLostWishesAreTakenBack(t *testing.T) {
+	held := 0
+	lockers(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
+		if len(l.Locks) == 2 {
+			_ = h.Sleep(context.Background(), time.Second)
+		}
+		if l.Inode != 0 { // it took everything back before it heard of the second
+			held = len(l.Locks)
+		}
+		return &pb.Result{LeaseNs: int64(30 * time.Second)}, nil
+	}, func(h host.Host, c *Client) {
+		ctx := context.Background()
+		r := exclusive(1, true)
+		r.End = 0
+		if _, err := c.Lock(ctx, r); err != nil {
+			t.Error(err)
+		}
+		var second error
+		h.Go("second", func() {
+			r := r
+			r.Start, r.End = 5, 5
+			_, second = c.Lock(ctx, r)
+		})
+		_ = h.Sleep(ctx, time.Millisecond)
+		m := c.m
+		m.mu.Lock()
+		m.loseLocked()
+		m.mu.Unlock()
+		if _, _, err := m.currentSession(c); err != nil {
+			t.Error(err)
+		}
+		if _ = h.Sleep(ctx, time.Minute); !dfs.IsKind(second, dfs.SessionExpired) || held != 0 {
+			t.Errorf("the second lock: %v; the master has %d", second, held)
+		}
+	})
+}
+
+// TestLocksFromMemoryWaitForTheRefresh: who gets a lock without a question sees what others wrote
+// before, too.
+func TestLocksFromMemoryWaitForTheRefresh(t *testing.T) {
+	withLeader(t, func(h host.Host, c *Client, l *leading) {
+		ctx, began, refreshed := context.Background(), h.Now(), 0
+		lock := func(owner uint64) {
+			r := exclusive(owner, false)
+			r.Exclusive = false
+			r.Refresh = func() {
+				_ = h.Sleep(ctx, time.Second)
+				refreshed++
+			}
+			if _, err := c.Lock(ctx, r); err != nil || refreshed == 0 {
+				t.Errorf("%d has a lock after %v, and the file was refreshed %d times: %v",
+					owner, h.Now().Sub(began), refreshed, err)
+			}
+		}
+		h.Go("asks", func() { lock(1) })
+		_ = h.Sleep(ctx, time.Millisecond)
+		lock(2)
+		lock(3)
+		l.want(t, "three locks", "alone 1")
+		if refreshed != 1 {
+			t.Errorf("it was refreshed %d times", refreshed)
+		}
+	})
+}
+
+// TestLossIsNoticed (INV-3 of locks): a client that hears nothing of the masters has lost its locks
+// before they give them away, also when nobody asks it.
+func TestLossIsNoticed(t *testing.T) {
+	silent := func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
+		switch {
+		case clienttest.IsOpenSession(b.Operations[0]):
+			return clienttest.Respond(&pb.Result{Session: 1}, nil)
+		case b.Operations[0].GetLockFile() != nil:
+			return clienttest.Respond(&pb.Result{Count: 1, LeaseNs: int64(30 * time.Second)}, nil)
+		}
+		return nil, dfs.Errorf(dfs.Unavailable, "execute", "", "scripted")
+	}
+	inVirtualTime(t, client.Config{}, clienttest.Scripts{silent}, func(
+		h host.Host, c *Client, m []*clienttest.FakeMaster,
+	) {
+		began, lost := h.Now(), time.Duration(0)
+		r := exclusive(1, false)
+		r.Lost = func() { lost = h.Now().Sub(began) }
+		if _, err := c.Lock(context.Background(), r); err != nil {
+			t.Error(err)
+		}
+		if _ = h.Sleep(context.Background(), time.Minute); lost < 20*time.Second || lost >= 30*time.Second {
+			t.Errorf("the loss is noticed after %v", lost)
+		}
+	})
+}

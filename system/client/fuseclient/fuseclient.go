@@ -1,0 +1,92 @@
+// Package fuseclient exposes the client features that only a FUSE mount needs: cache leases for the
+// kernel's caches, passthrough backing files, and the inode-level results that the VFS expects.
+package fuseclient
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/internal/blockio"
+	"github.com/forebay/forebay/system/client/internal/metacache"
+	"github.com/forebay/forebay/system/client/internal/parts"
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// Client extends a client.Client.
+type Client struct {
+	client *client.Client
+	view   *session.View
+	data   *blockio.Client
+	cache  *metacache.Cache
+}
+
+// For returns the FUSE interface of c. It is cheap, and needs no closing.
+func For(c *client.Client) *Client {
+	p := parts.Of(c)
+	return &Client{c, p.View, p.Data, p.Cache}
+}
+
+// LeaseRemaining returns for how long OnInvalidate will report any change to status, which Stat
+// returned for path. The kernel may cache it for that long. Zero means that it must not be cached.
+func (c *Client) LeaseRemaining(path dfs.Path, status *dfs.FileStatus) time.Duration {
+	return c.cache.LeaseRemaining(c.view, path, status)
+}
+
+// OnInvalidate calls listener for each invalidated path until stop is called. below is set if the
+// whole tree is invalidated, as the root is when the leader is lost. listener must not block or
+// call the client, because a mutation is waiting for it.
+func (c *Client) OnInvalidate(listener func(path dfs.Path, below bool)) (stop func()) {
+	return c.cache.OnInvalidate(listener)
+}
+
+// NoteAccess records, without blocking, that a file was read from the kernel's cache, so that
+// policies see it as in use.
+func (c *Client) NoteAccess(s *dfs.FileStatus) { c.data.NoteAccess(s) }
+
+// MaxLocalFiles is the number of files that ReadSmallFile looks up in one batch.
+const MaxLocalFiles = blockio.MaxLocalFiles
+
+// ReadSmallFile reads a whole small file into p by a short-circuit read, and reports whether it
+// did. It returns false if the file does not fit, is not cached on this machine or fails
+// verification, or if the client reads too few files for batching to pay. The caller then uses
+// Open.
+//
+// upcoming returns files that are likely to be read next, and is called only if a lookup is needed.
+// If it is nil or returns none, the following entries of the metadata cache are used.
+func (c *Client) ReadSmallFile(
+	ctx context.Context, file *dfs.FileStatus, p []byte, upcoming func() []*dfs.FileStatus,
+) bool {
+	return c.data.ReadSmallFile(ctx, file, p, upcoming)
+}
+
+// VerifiedSet records which chunks of a local cache file have passed checksum verification.
+type VerifiedSet = blockio.VerifiedSet
+
+// WithVerifiedSet makes a File record its short-circuit reads in set.
+func WithVerifiedSet(set *VerifiedSet) client.Option {
+	return func(o *blockio.Options) { o.Verified = set }
+}
+
+// HeldBy returns a set that names a worker but has no verified chunks. A restarted mount uses it
+// for the backing files of its predecessor.
+func HeldBy(address string) *VerifiedSet { return blockio.HeldBy(address) }
+
+// AcquireBackingFile reports whether the fully verified cache file in set may be used for
+// passthrough. The caller must hold an exclusive flock on it for as long as the kernel reads it,
+// which keeps the worker from changing or evicting it.
+func (c *Client) AcquireBackingFile(ctx context.Context, status *dfs.FileStatus, set *VerifiedSet) bool {
+	return c.data.AcquireBackingFile(ctx, status, set)
+}
+
+// AdoptBackingFile makes the worker give up a backing file that the caller is about to modify, and
+// reports whether it did. A failure is harmless, because other readers verify checksums.
+func (c *Client) AdoptBackingFile(ctx context.Context, status *dfs.FileStatus, set *VerifiedSet) bool {
+	return c.data.AdoptBackingFile(ctx, status, set)
+}
+
+// CloseBackingFile makes the worker close its descriptor of a backing file until it needs it again.
+func (c *Client) CloseBackingFile(ctx context.Context, status *dfs.FileStatus, set *VerifiedSet) {
+	c.data.CloseBackingFile(ctx, status, set)
+}

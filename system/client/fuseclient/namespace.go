@@ -1,0 +1,68 @@
+package fuseclient
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/internal/blockio"
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// AsGateway returns a client for a FUSE mount that is run by c's user; see dfs.Identity.Gateway. It
+// has the same consistency level.
+func (c *Client) AsGateway() *client.Client {
+	who := c.view.Identity()
+	who.Gateway = who.User
+	return c.client.As(who).WithConsistency(client.Consistency(c.view.Consistency()))
+}
+
+// ClusterPin returns the pin that binds the client to its cluster.
+func (c *Client) ClusterPin() *rpc.ClusterPin { return c.view.Conn.Config.Pin }
+
+// Move is like Rename. If it replaces a hard link of a file that has others, it returns that file's
+// status at its primary link.
+func (c *Client) Move(ctx context.Context, source, target dfs.Path, noReplace bool) (left *dfs.FileStatus, err error) {
+	result, err := c.view.Rename(ctx, &pb.Rename{Source: string(source), Target: string(target), NoReplace: noReplace})
+	if err != nil || len(result.Entries) == 0 {
+		return nil, err
+	}
+	return rpc.StatusFromProto(result.Entries[0]), nil
+}
+
+// Unlink is like Remove. If the file has other hard links, it returns its status at its primary
+// link.
+func (c *Client) Unlink(ctx context.Context, path dfs.Path, o client.RemoveOptions) (left *dfs.FileStatus, err error) {
+	result, err := c.view.Remove(ctx, string(path), session.RemoveOptions(o))
+	if err != nil || result.Status == nil || result.Status.Path == string(path) {
+		return nil, err
+	}
+	return rpc.StatusFromProto(result.Status), nil
+}
+
+// StatInode returns the status, with the current path, of a directory or of a file that was renamed
+// recently. Most other files can be found only by their paths, so NotFound does not prove that the
+// inode is gone.
+func (c *Client) StatInode(ctx context.Context, id dfs.InodeID) (*dfs.FileStatus, error) {
+	get := &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: &pb.GetStatus{Inode: uint64(id)}}}
+	// Only the leader knows recent renames.
+	result, _, err := c.view.Conn.Execute(ctx, c.view.ReadCaller, get, session.Batched)
+	if err != nil {
+		return nil, dfs.Wrap(err, "stat inode", "")
+	}
+	return session.StatusOf(result, "stat inode", "")
+}
+
+// Special creates a FIFO, socket or device. what has the format of dfs.FileStatus.Special. It
+// accepts client.WithMode.
+func (c *Client) Special(ctx context.Context, path dfs.Path, what string, opts ...client.Option) error {
+	if what == "" {
+		return dfs.Errorf(dfs.InvalidArgument, "make a special file", string(path),
+			"the type is missing: want fifo, socket, char MAJOR:MINOR or block MAJOR:MINOR")
+	}
+	opts = append([]client.Option{client.WithWriteType(dfs.WriteMustCache)}, opts...)
+	_, err := c.client.CreateEmpty(ctx, string(path), append(opts, func(o *blockio.Options) { o.Special = what })...)
+	return err
+}

@@ -1,0 +1,53 @@
+package blockio
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/forebay/forebay/system/access"
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// Reporting of reads that bypass the workers.
+const (
+	accessPause       = 10 * time.Second // between reports
+	accessesPerReport = 1000             // files per report
+)
+
+// accessReporter collects the files to report. A goroutine runs while there are any.
+type accessReporter struct {
+	notes   access.Notes
+	running atomic.Bool
+}
+
+// NoteAccess records, without blocking, that a file was read without a worker's involvement, so
+// that policies see it as in use. Unsent records are lost when the client closes.
+func (c *Client) NoteAccess(s *dfs.FileStatus) {
+	a := &c.core.accessed
+	if !a.notes.Add(c.core.Host.Now(), refOf(s)) {
+		return
+	}
+	c.core.Counters.AccessesNoted.Add(1)
+	if a.running.CompareAndSwap(false, true) {
+		c.core.Host.Go("report-accesses", c.As(c.core.As(c.core.Config.Identity)).reportAccesses)
+	}
+}
+
+// reportAccesses sends all recorded accesses. One that arrives as it exits goes with the next
+// report.
+func (c *Client) reportAccesses() {
+	a := &c.core.accessed
+	defer a.running.Store(false)
+	for more := true; more; {
+		if c.core.Host.Sleep(c.core.Context, accessPause) != nil {
+			return
+		}
+		files, lost := a.notes.Next(accessesPerReport)
+		note := &pb.Operation{Kind: &pb.Operation_NoteAccess{NoteAccess: &pb.NoteAccess{Files: files, Lost: lost}}}
+		if result, err := c.Read(c.core.Context, note, session.Unary); err == nil {
+			more = a.notes.Taken(int(result.Count), lost)
+		}
+	}
+}

@@ -1,0 +1,54 @@
+package blockio
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/access"
+	"github.com/forebay/forebay/system/client/internal/clienttest"
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// TestNoteAccess: what is read past all workers is told to the masters soon, together, once in an
+// interval, and again when they had no room for it.
+func TestNoteAccess(t *testing.T) {
+	told, room, calls := map[uint64]int{}, 2, 0
+	script := clienttest.SessionsThen(func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
+		note := b.Operations[0].GetNoteAccess()
+		if note == nil {
+			t.Errorf("asked %v", b)
+			return clienttest.Respond(&pb.Result{}, nil)
+		}
+		if calls++; calls == 1 {
+			return clienttest.Refuse(dfs.Unavailable, "")
+		}
+		reserved := min(room, len(note.Files))
+		for _, f := range note.Files[:reserved] {
+			told[f.Inode]++
+		}
+		return clienttest.Respond(&pb.Result{Count: int64(reserved)}, nil)
+	})
+	inVirtualTime(t, session.Config{}, clienttest.Scripts{script}, func(
+		h host.Host, c *Client, _ []*clienttest.FakeMaster,
+	) {
+		for range 100 {
+			for id := range dfs.InodeID(5) {
+				c.NoteAccess(&dfs.FileStatus{ID: id + 1, Path: "/f", UfsPath: "f"})
+			}
+		}
+		_ = h.Sleep(t.Context(), 10*accessPause)
+		if len(told) != 5 || told[1] != 1 || told[5] != 1 || calls > 5 {
+			t.Errorf("told %v in %d calls", told, calls)
+		}
+		_ = h.Sleep(t.Context(), access.Interval+time.Minute)
+		c.NoteAccess(&dfs.FileStatus{ID: 1, Path: "/f", UfsPath: "f"})
+		_ = h.Sleep(t.Context(), 2*accessPause)
+		if told[1] != 2 {
+			t.Errorf("a file that is still read was told of %d times", told[1])
+		}
+	})
+}

@@ -1,0 +1,314 @@
+package blockio
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// Limits for caching a file.
+const (
+	cachedAtOnce        = 8               // concurrent blocks per file
+	cacheBase           = 2 * time.Minute // base timeout for one block
+	cacheBytesPerSecond = 1 << 20         // the assumed rate, which extends the timeout
+)
+
+// PacedBytes is the most that a throttled Cache fetches at once. It matches a worker's requests to
+// an under store.
+const PacedBytes = 8 << 20
+
+// Throttle blocks until the given number of bytes may be fetched. After a successful fetch, spent
+// receives the number that were not already cached. An error ends the operation.
+type Throttle func(ctx context.Context, bytes int64) (spent func(fetched int64), err error)
+
+// Cache implements client.Client.Cache. If throttle is not nil, it is called, possibly
+// concurrently, before each piece is fetched.
+func (c *Client) Cache(
+	ctx context.Context, s *dfs.FileStatus, copies int, throttle Throttle,
+) (fetched int64, err error) {
+	const op = "cache"
+	switch {
+	case s.IsDir():
+		return 0, dfs.Errorf(dfs.IsDirectory, op, string(s.Path), "its files are cached one by one")
+	case !s.Completed:
+		return 0, dfs.Errorf(dfs.Incomplete, op, string(s.Path), "it is still being written")
+	case s.Unreadable:
+		return 0, dfs.Errorf(dfs.PermissionDenied, op, string(s.Path), "you may not read it (mode %04o, owner %s:%s)",
+			s.Mode, s.Owner, s.Group)
+	}
+	t := newContent(c, s)
+	t.throttle = throttle
+	for first := uint32(0); first < s.Blocks() && err == nil; first += locateAtOnce {
+		var n int64
+		n, err = t.cacheBlocks(ctx, first, min(locateAtOnce, s.Blocks()-first), max(copies, 1))
+		fetched += n
+	}
+	return fetched, dfs.Wrap(err, op, string(s.Path))
+}
+
+// cacheBlocks caches count blocks concurrently. It locates them only to avoid needless requests, so
+// stale locations are harmless.
+func (t *content) cacheBlocks(ctx context.Context, first, count uint32, copies int) (int64, error) {
+	holders := map[uint32][]dfs.WorkerID{}
+	if s := t.status; !s.Located || s.CachedBytes > 0 || s.Persist != dfs.Persisted {
+		// Otherwise the status shows that nothing is cached.
+		known, err := t.c.Locate(ctx, &pb.LocateBlocks{Path: string(s.Path), First: first, Count: count})
+		if err != nil {
+			return 0, err
+		}
+		for _, b := range known {
+			holders[b.Index] = b.Workers
+		}
+	}
+	if !t.fileRef().Persisted {
+		return 0, t.checkReplicas(holders, first, count, copies)
+	}
+	if count == 1 { // the common case
+		return t.cacheBlock(ctx, first, copies, holders[first])
+	}
+	g := host.NewGroup(t.c.core.Host, cachedAtOnce)
+	fetched := make([]int64, count)
+	for i := range count {
+		if err := g.Go(ctx, "cache-block", func() (err error) {
+			fetched[i], err = t.cacheBlock(ctx, first+i, copies, holders[first+i])
+			return err
+		}); err != nil {
+			break // ctx has ended
+		}
+	}
+	err := g.Wait(context.WithoutCancel(ctx))
+	var total int64
+	for _, n := range fetched {
+		total += n
+	}
+	if err == nil {
+		err = ctx.Err()
+	}
+	return total, err
+}
+
+// checkReplicas returns an error unless every block of an unpersisted file is on enough workers.
+// Adding such replicas is the job of Replicate.
+func (t *content) checkReplicas(holders map[uint32][]dfs.WorkerID, first, count uint32, copies int) error {
+	for i := range count {
+		if n := len(holders[first+i]); n < copies {
+			return dfs.Errorf(dfs.Incomplete, "cache", string(t.status.Path),
+				"block %d is on %d workers of %d, and the under store does not have it yet: persist it first",
+				first+i, n, copies)
+		}
+	}
+	return nil
+}
+
+// cacheBlock makes the highest-ranked workers fetch a block, unless they hold it. It avoids
+// suspected and decommissioning workers. Replicas on other workers do not count, because readers
+// would not find them.
+func (t *content) cacheBlock(
+	ctx context.Context, index uint32, copies int, holders []dfs.WorkerID,
+) (fetched int64, err error) {
+	workers := t.c.core.workers
+	live, err := workers.get(ctx)
+	if err != nil {
+		return 0, err
+	}
+	ranked := workers.preferred(inService(live.Rank(t.block(index), copies+workers.suspectedCount())))
+	if len(ranked) < copies {
+		return 0, dfs.Errorf(dfs.ResourceExhausted, "cache", string(t.status.Path),
+			"%d replicas are wanted, but there are %d live workers: start more", copies, len(ranked))
+	}
+	for _, w := range ranked[:copies] {
+		if slices.Contains(holders, w.ID) {
+			continue
+		}
+		n, err := t.prefetchBlock(ctx, w, index)
+		fetched += n
+		if err != nil {
+			return fetched, err
+		}
+	}
+	return fetched, nil
+}
+
+// prefetchBlock makes one worker cache one block, in pieces if there is a throttle.
+func (t *content) prefetchBlock(ctx context.Context, w *Worker, index uint32) (fetched int64, err error) {
+	offset := int64(index) * t.status.BlockSize
+	end := min(offset+t.status.BlockSize, t.status.Length)
+	if t.throttle == nil {
+		return t.prefetchRange(ctx, w, offset, end-offset)
+	}
+	for ; offset < end && err == nil; offset += PacedBytes {
+		length := min(PacedBytes, end-offset)
+		spent, refused := t.throttle(ctx, length)
+		if refused != nil {
+			return fetched, refused
+		}
+		var n int64
+		if n, err = t.prefetchRange(ctx, w, offset, length); err == nil {
+			spent(n)
+		}
+		fetched += n
+	}
+	return fetched, err
+}
+
+// prefetchRange makes one worker cache part of a block. Small ranges are batched. An unreachable
+// worker becomes suspected, so that a retry uses another.
+func (t *content) prefetchRange(ctx context.Context, w *Worker, offset, length int64) (int64, error) {
+	core := t.c.core
+	stub, err := core.DataClient(w.Address)
+	if err != nil {
+		return 0, err
+	}
+	request := &pb.PrefetchRange{File: t.fileRef(), Offset: offset, Length: length}
+	fetched, err := int64(0), errRetryUnbatched
+	if length <= maxBatchedPrefetchBytes {
+		fetched, err = core.prefetches.do(ctx, stub, w.Address, request)
+	}
+	if err == errRetryUnbatched {
+		bounded, cancel := core.Host.WithTimeout(ctx, cacheBase+cachingTime(length))
+		defer cancel()
+		var results []*pb.PrefetchResult
+		if results, err = prefetch(bounded, stub, request); err == nil {
+			fetched, err = results[0].FetchedBytes, rpc.ErrorFromProto(results[0].Error)
+		}
+	}
+	if err == nil {
+		core.workers.clearSuspicion(w.Address)
+		return fetched, nil
+	}
+	if ctx.Err() == nil && (dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded)) {
+		core.workers.suspect(w.Address)
+		err = dfs.Errorf(dfs.Unavailable, "ask worker", w.Address, "%v", err)
+	}
+	return fetched, session.AtAddress(err, w.Address)
+}
+
+// cachingTime returns the part of a timeout that depends on the number of bytes.
+func cachingTime(bytes int64) time.Duration {
+	return time.Duration(bytes/cacheBytesPerSecond) * time.Second
+}
+
+// Limits for batching prefetches. For a small file, the RPC costs more than the fetch.
+const (
+	maxBatchedPrefetchBytes = 256 << 10 // larger ranges are not batched
+	maxPrefetchBatch        = 64        // ranges per call
+	prefetchCallsInFlight   = 2         // per worker
+)
+
+// errRetryUnbatched means that a range must be retried in its own call, because its batch failed.
+var errRetryUnbatched = errors.New("retry without batching")
+
+// prefetchBatcher combines concurrent small prefetches for one worker into one call. A single
+// caller is not delayed.
+type prefetchBatcher struct {
+	h      host.Host
+	life   context.Context // ends when the client closes
+	mu     sync.Mutex
+	queues map[string]*prefetchQueue // by worker address
+}
+
+// prefetchQueue holds the pending ranges for one worker.
+type prefetchQueue struct {
+	waiting []*pendingPrefetch
+	senders int
+}
+
+// pendingPrefetch is one caller's range, and its result once done is set.
+type pendingPrefetch struct {
+	request *pb.PrefetchRange
+	done    host.Event
+	fetched int64
+	err     error
+}
+
+func newPrefetchBatcher(life context.Context, h host.Host) *prefetchBatcher {
+	return &prefetchBatcher{h: h, life: life, queues: map[string]*prefetchQueue{}}
+}
+
+// do makes a worker cache a small range. If ctx ends, the range may still be cached.
+func (k *prefetchBatcher) do(
+	ctx context.Context, stub pb.DataClient, address string, r *pb.PrefetchRange,
+) (fetched int64, err error) {
+	own := &pendingPrefetch{request: r, done: k.h.NewEvent()}
+	k.mu.Lock()
+	l := k.queues[address]
+	if l == nil {
+		l = &prefetchQueue{}
+		k.queues[address] = l
+	}
+	l.waiting = append(l.waiting, own)
+	if l.senders < prefetchCallsInFlight {
+		l.senders++
+		k.h.Go("prefetch-ranges", func() { k.send(stub, address, l) })
+	}
+	k.mu.Unlock()
+	if err := own.done.Wait(ctx); err != nil {
+		return 0, rpc.FromStatus(err)
+	}
+	return own.fetched, own.err
+}
+
+// send makes calls until the queue is empty.
+func (k *prefetchBatcher) send(stub pb.DataClient, address string, l *prefetchQueue) {
+	for {
+		runtime.Gosched() // Let runnable callers join the batch.
+		k.mu.Lock()
+		n := min(len(l.waiting), maxPrefetchBatch)
+		together := l.waiting[:n:n]
+		l.waiting = l.waiting[n:]
+		if n == 0 {
+			if l.senders--; l.senders == 0 {
+				delete(k.queues, address)
+			}
+			k.mu.Unlock()
+			return
+		}
+		k.mu.Unlock()
+		k.call(stub, together)
+	}
+}
+
+// call sends one batch. It uses the client's context, so that one caller's cancellation does not
+// fail the others.
+func (k *prefetchBatcher) call(stub pb.DataClient, together []*pendingPrefetch) {
+	ranges := make([]*pb.PrefetchRange, len(together))
+	for i, o := range together {
+		ranges[i] = o.request
+	}
+	ctx, cancel := k.h.WithTimeout(k.life, cacheBase)
+	results, err := prefetch(ctx, stub, ranges...)
+	cancel()
+	for i, o := range together {
+		switch {
+		case err == nil:
+			o.fetched, o.err = results[i].FetchedBytes, rpc.ErrorFromProto(results[i].Error)
+		case len(together) == 1:
+			o.err = err
+		default:
+			o.err = errRetryUnbatched
+		}
+		o.done.Set()
+	}
+}
+
+// prefetch calls the Prefetch RPC. Unless the call fails, it returns one result for each range.
+func prefetch(ctx context.Context, stub pb.DataClient, ranges ...*pb.PrefetchRange) ([]*pb.PrefetchResult, error) {
+	response, err := stub.Prefetch(ctx, &pb.PrefetchRequest{Ranges: ranges})
+	if err != nil {
+		return nil, rpc.FromStatus(err)
+	}
+	if len(response.Results) != len(ranges) {
+		return nil, dfs.Errorf(dfs.Corrupted, "prefetch", "", "the worker returned %d results for %d ranges",
+			len(response.Results), len(ranges))
+	}
+	return response.Results, nil
+}

@@ -1,0 +1,104 @@
+// Package blockio moves file data between a client and the workers.
+//
+// A File reads through content, which knows where the blocks of one version are. It prefers a
+// short-circuit read from a worker on this machine. Otherwise a rangeReader streams a range from
+// the block's candidates in rank order, verifying each chunk and failing over where it stopped.
+// Sequential reads add readahead, strided reads a prefetcher, and long reads are striped across
+// replicas.
+//
+// A Writer cuts data into pages and passes them to the sink for its write type. A sink sends them
+// with uploads, which buffer what they have sent so that they can fail over. Close commits the sink
+// and then completes the file at the master.
+//
+// Locks that are held while blocking are taken in this order: File.readMu, File.reopenMu,
+// workerList.loading.
+package blockio
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+)
+
+// Client transfers data as one identity.
+type Client struct {
+	*session.View
+	core *engine
+}
+
+// engine holds what all identities of a client share.
+type engine struct {
+	*session.Conn
+	workers        *workerList
+	shortCircuit   *shortCircuit
+	prefetches     *prefetchBatcher
+	following      func(path dfs.Path, limit int) []*dfs.FileStatus
+	replay         *host.Semaphore // bytes in replay buffers
+	readahead      readaheadBudget
+	accessed       accessReporter
+	abandonRetries *host.Semaphore
+}
+
+// New returns the first Client of view's connection. following predicts the files that are read
+// after a path. If transport is not nil, the Client shares its list of workers.
+func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, transport *Client) *Client {
+	conn := view.Conn
+	e := &engine{
+		Conn: conn, following: following, shortCircuit: newShortCircuit(conn.Host, conn.Config.DisableShortCircuit),
+		prefetches: newPrefetchBatcher(conn.Context, conn.Host), replay: host.NewSemaphore(conn.Host, maxReplayBytes),
+		abandonRetries: host.NewSemaphore(conn.Host, maxAbandonRetries),
+	}
+	e.readahead.limit = conn.Config.ReadBufferBytes
+	if transport != nil {
+		e.workers = transport.core.workers
+	} else {
+		e.workers = newWorkerList(conn)
+		conn.OnWorkersVersion = e.workers.observe
+	}
+	return &Client{view, e}
+}
+
+// As returns a Client for another view of the same connection.
+func (c *Client) As(view *session.View) *Client { return &Client{view, c.core} }
+
+// Workers fetches the details of all workers, including lost ones.
+func (c *Client) Workers(ctx context.Context) ([]Worker, error) { return c.core.workers.all(ctx) }
+
+// Buffers describes a client's use of memory and descriptors.
+type Buffers struct {
+	Readahead, PeakReadahead, Replay int64 // in bytes
+	ReadaheadsRefused                int64
+	OpenExtents                      int64
+}
+
+// Buffers returns the current usage.
+func (c *Client) Buffers() Buffers {
+	b := Buffers{Replay: c.core.replay.Held(), OpenExtents: c.core.shortCircuit.open.Load()}
+	b.Readahead, b.PeakReadahead, b.ReadaheadsRefused = c.core.readahead.counts()
+	return b
+}
+
+// Options holds the settings of one call, as set by the functions that return a client.Option.
+type Options struct {
+	session.StatOptions
+	StartAfter string
+	Unmappable func(dfs.Unmappable)
+
+	ReadType    dfs.ReadType
+	ThisVersion bool
+	Verified    *VerifiedSet
+
+	WriteType                                 dfs.WriteType
+	BlockSize                                 int64
+	DurableReplicas, MinReplicas, MaxReplicas int32
+	Mode                                      uint32
+	ModTime                                   time.Time
+	TTL                                       time.Duration
+	TTLAction                                 dfs.TTLAction
+	Symlink, Special                          string
+	Overwrite, Parents, NoTakeover, NoReplace bool
+	IfVersion                                 dfs.FileVersion
+}

@@ -1,0 +1,135 @@
+package blockio
+
+import (
+	"context"
+	"iter"
+	"slices"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// StoreEntries implements jobclient.Client.StoreEntries.
+func (c *Client) StoreEntries(ctx context.Context, dir *dfs.FileStatus) iter.Seq2[*pb.UnderStoreEntry, error] {
+	return func(yield func(*pb.UnderStoreEntry, error) bool) {
+		q := &pb.ListUnderStoreRequest{MountId: uint64(dir.MountID), Path: dir.UfsPath, Children: true}
+		for more := true; more; {
+			page, err := c.listUnderStore(ctx, dir, q)
+			if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
+				return
+			}
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for _, e := range page.Entries {
+				if !yield(e, nil) {
+					return
+				}
+				q.StartAfter = e.Name
+			}
+			more = page.Truncated && len(page.Entries) > 0
+		}
+	}
+}
+
+// StoreEntry implements jobclient.Client.StoreEntry.
+func (c *Client) StoreEntry(ctx context.Context, s *dfs.FileStatus) (*pb.UnderStoreEntry, error) {
+	answer, err := c.listUnderStore(ctx, s, &pb.ListUnderStoreRequest{MountId: uint64(s.MountID), Path: s.UfsPath})
+	if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
+		return nil, nil
+	}
+	if err != nil || len(answer.Entries) != 1 {
+		return nil, err
+	}
+	return answer.Entries[0], nil
+}
+
+// listUnderStore sends q to the workers in rank order until one responds. Ranking by inode spreads
+// directories over the workers.
+func (c *Client) listUnderStore(
+	ctx context.Context, s *dfs.FileStatus, q *pb.ListUnderStoreRequest,
+) (answer *pb.ListUnderStoreResponse, err error) {
+	const op = "list under store"
+	live, err := c.core.workers.get(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ranked := c.core.workers.preferred(
+		live.Rank(dfs.BlockID{File: s.File()}, maxCandidates+c.core.workers.suspectedCount()))
+	err = dfs.Errorf(dfs.Unavailable, op, string(s.Path), "the cluster has no live worker: start one")
+	for _, w := range ranked {
+		var stub pb.DataClient
+		if stub, err = c.core.DataClient(w.Address); err != nil {
+			continue
+		}
+		bounded, cancel := c.core.Host.WithTimeout(ctx, cacheBase)
+		answer, err = stub.ListUnderStore(bounded, q)
+		cancel()
+		if err = rpc.FromStatus(err); err == nil || ctx.Err() != nil {
+			return answer, err
+		}
+		if !dfs.IsKind(err, dfs.Unavailable) && !dfs.IsKind(err, dfs.DeadlineExceeded) {
+			break
+		}
+	}
+	return nil, dfs.Wrap(err, op, string(s.Path))
+}
+
+// Holders implements jobclient.Client.Holders.
+func (c *Client) Holders(ctx context.Context, s *dfs.FileStatus) (holders []dfs.WorkerID, err error) {
+	for first := uint32(0); first < s.Blocks(); first += locateAtOnce {
+		blocks, err := c.Locate(ctx, &pb.LocateBlocks{
+			Inode: uint64(s.ID), Version: s.Version, First: first, Count: min(locateAtOnce, s.Blocks()-first),
+		})
+		if err != nil {
+			return nil, dfs.Wrap(err, "locate", string(s.Path))
+		}
+		for _, b := range blocks {
+			for _, w := range b.Workers {
+				if !slices.Contains(holders, w) {
+					holders = append(holders, w)
+				}
+			}
+		}
+	}
+	return holders, nil
+}
+
+// CompareCached implements jobclient.Client.CompareCached.
+func (c *Client) CompareCached(
+	ctx context.Context, s *dfs.FileStatus, drop bool,
+) (compared int64, wrong []string, err error) {
+	const op = "compare with the under store"
+	if s.Unreadable {
+		return 0, nil, dfs.Errorf(dfs.PermissionDenied, op, string(s.Path),
+			"you may not read it (mode %04o, owner %s:%s)", s.Mode, s.Owner, s.Group)
+	}
+	holders, err := c.Holders(ctx, s)
+	if err != nil {
+		return 0, nil, err
+	}
+	live, err := c.core.workers.get(ctx)
+	if err != nil {
+		return 0, nil, err
+	}
+	for _, w := range live.RankOnly(dfs.BlockID{File: s.File()}, holders) {
+		stub, err := c.core.DataClient(w.Address)
+		if err != nil {
+			return compared, wrong, err
+		}
+		bounded, cancel := c.core.Host.WithTimeout(ctx, cacheBase+cachingTime(s.Length))
+		answer, err := stub.Check(bounded, &pb.CheckRequest{File: refOf(s), Compare: true, Drop: drop})
+		cancel()
+		if err != nil {
+			return compared, wrong, dfs.Wrap(session.AtAddress(rpc.FromStatus(err), w.Address), op, string(s.Path))
+		}
+		compared += answer.ComparedBytes
+		if answer.DifferentPages > 0 {
+			wrong = append(wrong, w.Address)
+		}
+	}
+	return compared, wrong, nil
+}

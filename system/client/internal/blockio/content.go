@@ -1,0 +1,213 @@
+package blockio
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/placement"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+var probeDataLost = host.NewProbe("a reader is told that data is lost")
+
+// Limits for finding a block.
+const (
+	maxCandidates  = 4   // workers tried per round for a persisted block
+	locateAtOnce   = 256 // blocks per LocateBlocks request
+	maxKnownBlocks = 4096
+)
+
+// content is one version of a file and the known locations of its blocks. All reads of a File share
+// it. It is safe for concurrent use. mu is not held during RPCs, so two readers may look up the
+// same block.
+type content struct {
+	c         *Client
+	status    *dfs.FileStatus
+	hotOffset uint32 // random; spreads the readers of a hot file over its replicas
+
+	throttle Throttle     // may be nil
+	verified *VerifiedSet // may be nil
+
+	mu      sync.Mutex
+	ref     *pb.FileRef               // immutable; replaced when the file becomes persisted
+	holders map[uint32][]dfs.WorkerID // for unpersisted files; limited to maxKnownBlocks
+	part    *localExtent              // the last extent opened for short-circuit reads, or nil
+	closed  bool                      // close was called
+}
+
+func newContent(c *Client, status *dfs.FileStatus) *content {
+	t := &content{c: c, status: status, ref: refOf(status), holders: make(map[uint32][]dfs.WorkerID)}
+	if status.HotReplicas > 1 {
+		t.hotOffset = c.core.Host.Rand().Uint32()
+	}
+	return t
+}
+
+// refOf returns what a worker needs to serve a file without asking the master. Workers do not check
+// permissions.
+func refOf(s *dfs.FileStatus) *pb.FileRef {
+	return &pb.FileRef{
+		Inode: uint64(s.ID), Version: s.Version, Length: s.Length, BlockSize: s.BlockSize, MountId: uint64(s.MountID),
+		UfsPath: s.UfsPath, Fingerprint: s.Fingerprint, Persisted: s.Persist == dfs.Persisted, Pinned: s.Pinned,
+	}
+}
+
+// fileRef returns the current reference. Call it for each request, because an open file may become
+// persisted.
+func (t *content) fileRef() *pb.FileRef {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.ref
+}
+
+func (t *content) block(index uint32) dfs.BlockID {
+	return dfs.BlockID{File: t.status.File(), Index: index}
+}
+
+// blockAt returns the index of the block that contains offset, and the file offset of its end.
+// offset must be within the file.
+func (t *content) blockAt(offset int64) (index uint32, end int64) {
+	size := t.status.BlockSize
+	if size <= 0 {
+		size = dfs.DefaultBlockSizeBytes
+	}
+	index = uint32(offset / size)
+	return index, min(int64(index+1)*size, t.status.Length)
+}
+
+// candidates returns the workers to try for a block, best first: the highest-ranked ones for a
+// persisted file, and all live holders otherwise. Instead of an empty list it returns Unavailable
+// (retry), Stale (reopen the file) or DataLost.
+func (t *content) candidates(ctx context.Context, index uint32) ([]*Worker, error) {
+	live, err := t.c.core.workers.get(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if t.fileRef().Persisted {
+		return t.fetchers(live, index)
+	}
+	holders, err := t.holdersOf(ctx, index)
+	if err != nil {
+		return nil, err
+	}
+	found := t.c.core.workers.preferred(live.RankOnly(t.block(index), holders))
+	switch {
+	case len(found) > 0:
+		return found, nil
+	case len(holders) > 0:
+		return nil, t.holderUnavailable(index, holders)
+	}
+	return t.withoutHolder(ctx, index, live)
+}
+
+// holderUnavailable handles a block whose holders are all missing from the worker list. The list
+// may be older than the block map, so both are refreshed and the error is retryable.
+func (t *content) holderUnavailable(index uint32, holders []dfs.WorkerID) error {
+	t.forget(index)
+	t.c.core.workers.invalidate()
+	return dfs.Errorf(dfs.Unavailable, "read", string(t.status.Path),
+		"block %d is held by %v, which is not live: try again in a moment", index, holders)
+}
+
+// fetchers returns the workers that should fetch a block from the under store, with suspected ones
+// last.
+func (t *content) fetchers(live *placement.Ring, index uint32) ([]*Worker, error) {
+	workers := t.c.core.workers
+	hot := int(t.status.HotReplicas)
+	ranked := workers.preferred(live.Rank(t.block(index), max(maxCandidates, hot)+workers.suspectedCount()))
+	if len(ranked) == 0 {
+		return nil, dfs.Errorf(dfs.Unavailable, "read", string(t.status.Path),
+			"the cluster has no live worker: start one, or look at `forebay admin report`")
+	}
+	if hot = min(hot, len(ranked)); hot > 1 {
+		first := int(t.hotOffset % uint32(hot))
+		// Copy, because rankings are shared.
+		ranked = slices.Concat(ranked[first:hot], ranked[:first], ranked[hot:])
+	}
+	return ranked[:min(len(ranked), maxCandidates)], nil
+}
+
+// withoutHolder handles an unpersisted block that has no known holder. It returns DataLost only if
+// this version is still current, is still not persisted, and every live worker has registered its
+// blocks.
+func (t *content) withoutHolder(ctx context.Context, index uint32, live *placement.Ring) ([]*Worker, error) {
+	t.forget(index)
+	path := t.status.Path
+	now, err := t.c.Stat(ctx, path, nil)
+	switch {
+	case dfs.IsKind(err, dfs.NotFound) || (err == nil && now.File() != t.status.File()):
+		return nil, dfs.Errorf(dfs.Stale, "read", string(path),
+			"this version was replaced or removed: open the file again")
+	case err != nil:
+		return nil, err
+	case now.Persist == dfs.Persisted:
+		t.mu.Lock()
+		t.ref = refOf(now)
+		t.mu.Unlock()
+		return t.fetchers(live, index)
+	}
+	all, err := t.c.core.workers.all(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var lost []string
+	for i := range all {
+		if all[i].Live && !all[i].Registered {
+			return nil, dfs.Errorf(dfs.Unavailable, "read", string(path),
+				"worker %s is still registering its blocks: try again in a moment", all[i].Address)
+		}
+		if !all[i].Live {
+			lost = append(lost, all[i].Address)
+		}
+	}
+	remedy := "it was written without the under store, and no worker that the leader knows has it: start workers " +
+		"that are missing, or write the file again"
+	if len(lost) > 0 {
+		remedy = fmt.Sprintf("only lost workers may have it: start %s again, or write the file again",
+			strings.Join(lost, ", "))
+	}
+	probeDataLost.Reached(t.c.core.Host)
+	return nil, dfs.Errorf(dfs.DataLost, "read", string(path), "block %d: %s", index, remedy)
+}
+
+// holdersOf returns the workers that hold a block. On a miss it also locates the following blocks.
+// It does not cache empty results, and clears the cache when it is full.
+func (t *content) holdersOf(ctx context.Context, index uint32) ([]dfs.WorkerID, error) {
+	t.mu.Lock()
+	holders, known := t.holders[index]
+	t.mu.Unlock()
+	if known {
+		return holders, nil
+	}
+	count := min(max(t.status.Blocks(), index+1)-index, locateAtOnce)
+	// Locate by ID, so that the master waits for workers that are still registering.
+	blocks, err := t.c.Locate(ctx, &pb.LocateBlocks{
+		Inode: uint64(t.status.ID), Version: t.status.Version, First: index, Count: count,
+	})
+	if err != nil {
+		return nil, err
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.holders) > maxKnownBlocks {
+		clear(t.holders)
+	}
+	for _, b := range blocks {
+		if len(b.Workers) > 0 {
+			t.holders[b.Index] = b.Workers
+		}
+	}
+	return t.holders[index], nil
+}
+
+// forget drops the cached holders of a block.
+func (t *content) forget(index uint32) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.holders, index)
+}

@@ -1,0 +1,214 @@
+package blockio
+
+import (
+	"context"
+	"slices"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// This file reads many ranges, or one long one, from several workers in parallel.
+
+const (
+	stripeBytes     = 4 << 20 // the unit of striping across replicas; fits a stream's window
+	workersAtOnce   = 4       // parallel requests per read
+	rangesInRequest = 4096    // workers accept 10,000
+	parallelRounds  = 2       // the second round avoids workers that failed in the first
+)
+
+// Range is a byte range and its buffer.
+type Range struct {
+	Offset int64
+	Data   []byte
+	N      int // bytes read
+}
+
+// ReadRanges implements client.File.ReadRanges.
+func (f *File) ReadRanges(ctx context.Context, ranges []Range) error {
+	least := int64(0)
+	for i := range ranges {
+		least, ranges[i].N = min(least, ranges[i].Offset), 0
+	}
+	for {
+		t, err := f.begin("read ranges", least)
+		if err != nil {
+			return err
+		}
+		err = t.readPieces(ctx, f.o.ReadType, t.split(ranges))
+		if err == nil && f.deliver(t) {
+			for i, r := range ranges {
+				ranges[i].N = len(t.within(r))
+			}
+			return nil
+		}
+		if err != nil && !f.reopen(ctx, t, err) {
+			return dfs.Wrap(err, "read ranges", string(t.status.Path))
+		}
+	}
+}
+
+// within returns the part of r's buffer that lies within the file.
+func (t *content) within(r Range) []byte {
+	return r.Data[:min(int64(len(r.Data)), max(t.status.Length-r.Offset, 0))]
+}
+
+// piece is the unread part of a range within one stripe. It shrinks only by verified bytes, so a
+// retry continues where the failure occurred.
+type piece struct {
+	offset int64
+	buf    []byte
+}
+
+func (p *piece) advance(n int) { p.offset, p.buf = p.offset+int64(n), p.buf[n:] }
+func (p *piece) done() bool    { return len(p.buf) == 0 }
+
+// stripeEnd returns the end of the stripe that contains offset, limited to its block.
+func (t *content) stripeEnd(offset int64) int64 {
+	_, blockEnd := t.blockAt(offset)
+	return min(offset-offset%stripeBytes+stripeBytes, blockEnd)
+}
+
+// split splits ranges into pieces, in order.
+func (t *content) split(ranges []Range) (pieces []*piece) {
+	for _, r := range ranges {
+		for rest := (piece{r.Offset, t.within(r)}); !rest.done(); {
+			n := min(len(rest.buf), int(t.stripeEnd(rest.offset)-rest.offset))
+			pieces = append(pieces, &piece{rest.offset, rest.buf[:n]})
+			rest.advance(n)
+		}
+	}
+	return pieces
+}
+
+// readPieces reads all pieces. Those that the parallel rounds leave are read one by one, with full
+// retries and error handling.
+func (t *content) readPieces(ctx context.Context, readType dfs.ReadType, pieces []*piece) error {
+	for range parallelRounds {
+		pieces = t.readParallel(ctx, readType, pieces)
+	}
+	for _, p := range pieces {
+		r := t.newRangeReader(ctx, p.offset, p.offset+int64(len(p.buf)), readType, 0)
+		_, err := r.readFull(p.buf)
+		r.close()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readStriped reads a long range in parallel, and returns the length of the prefix of p that it
+// filled.
+func (t *content) readStriped(ctx context.Context, readType dfs.ReadType, p []byte, offset int64) int {
+	p = t.within(Range{Offset: offset, Data: p})
+	if len(p) < workersAtOnce*stripeBytes {
+		return 0
+	}
+	if left := t.readParallel(ctx, readType, t.split([]Range{{Offset: offset, Data: p}})); len(left) > 0 {
+		return int(left[0].offset - offset)
+	}
+	return len(p)
+}
+
+// rangeBatch is the pieces of one request.
+type rangeBatch struct {
+	worker *Worker
+	pieces []*piece
+}
+
+// readParallel requests each piece once, and returns the unfinished ones in order. It drops errors;
+// a persistent one recurs in the fallback.
+func (t *content) readParallel(ctx context.Context, readType dfs.ReadType, pieces []*piece) []*piece {
+	core := t.c.core
+	tasks := host.NewGroup(core.Host, workersAtOnce)
+	for _, e := range t.batches(ctx, readType, pieces) {
+		_ = tasks.Go(ctx, "read-ranges", func() error { // Pieces that are not started are returned.
+			if err := t.fetch(ctx, readType, e); err != nil && ctx.Err() == nil {
+				core.Counters.Failovers.Add(1)
+				if dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded) {
+					core.workers.suspect(e.worker.Address)
+				}
+			}
+			return nil
+		})
+	}
+	_ = tasks.Wait(context.WithoutCancel(ctx)) // The goroutines write to the caller's buffers until they end.
+	return slices.DeleteFunc(pieces, (*piece).done)
+}
+
+// batches reads local pieces directly and groups the others by worker, in a deterministic order. It
+// stops at a block for which it finds no worker.
+func (t *content) batches(ctx context.Context, readType dfs.ReadType, pieces []*piece) (all []*rangeBatch) {
+	open := make(map[dfs.WorkerID]*rangeBatch)
+	for _, p := range pieces {
+		replicas := t.replicas(ctx, p.offset)
+		if len(replicas) == 0 {
+			break
+		}
+		for n := 1; n > 0; p.advance(n) {
+			n = t.readLocal(ctx, readType, p.buf, p.offset)
+		}
+		if p.done() {
+			continue
+		}
+		w := replicaAt(replicas, p.offset)
+		e := open[w.ID]
+		if e == nil || len(e.pieces) == rangesInRequest {
+			e = &rangeBatch{worker: w}
+			open[w.ID], all = e, append(all, e)
+		}
+		e.pieces = append(e.pieces, p)
+	}
+	return all
+}
+
+// fetch executes one batch. A worker responds in request order and never puts two ranges in one
+// chunk.
+func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *rangeBatch) error {
+	var ranges []*pb.Range
+	for _, p := range e.pieces {
+		ranges = append(ranges, &pb.Range{Offset: p.offset, Length: int64(len(p.buf))})
+	}
+	s, err := t.c.core.openRange(ctx, e.worker,
+		&pb.ReadRequest{File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length,
+			ReadType: pb.ReadType(readType), ExtraRanges: ranges[1:]})
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	for _, p := range e.pieces {
+		for s.next, s.end = p.offset, p.offset+int64(len(p.buf)); !p.done(); p.advance(s.copyTo(p.buf)) {
+			if _, err := s.peek(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// replicas returns the workers across which the block at offset may be striped, or nil. For a
+// persisted file, the number comes from the status, so that no extra worker fetches the block and
+// reads work without a leader.
+func (t *content) replicas(ctx context.Context, offset int64) []*Worker {
+	index, _ := t.blockAt(offset)
+	all, err := t.candidates(ctx, index)
+	if err != nil {
+		return nil
+	}
+	n := len(all)
+	if t.fileRef().Persisted {
+		n = min(n, max(int(t.status.ReplicationMin), int(t.status.HotReplicas), 1))
+	}
+	for n > 1 && t.c.core.workers.suspected(all[n-1].Address) { // Suspected workers are last.
+		n--
+	}
+	return all[:n]
+}
+
+// replicaAt returns the replica for the stripe at offset. All clients choose alike, which keeps
+// each replica's stripes warm.
+func replicaAt(replicas []*Worker, offset int64) *Worker {
+	return replicas[offset/stripeBytes%int64(len(replicas))]
+}

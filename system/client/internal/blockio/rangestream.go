@@ -1,0 +1,354 @@
+package blockio
+
+import (
+	"context"
+	"errors"
+	"hash/crc32"
+	"io"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+var probeFailover = host.NewProbe("a read goes on at another worker in the middle")
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// rangeStream receives one range from one worker, holding one chunk at a time. Only cancel may be
+// called concurrently.
+type rangeStream struct {
+	c      *engine
+	worker *Worker
+	stream pb.Data_ReadClient
+	cancel context.CancelFunc
+	page   *rpc.ReadPage
+	pieces [][]byte        // of page
+	rest   [][]byte        // the unconsumed pieces; none is empty
+	joined *rpc.PageBuffer // the buffer returned by whole
+	next   int64           // file offset after rest
+	end    int64
+	served bool // a chunk has been received
+	stall  *stallDetector
+}
+
+// openRange requests a range from a worker without waiting for a response. The caller must close
+// the stream.
+func (c *engine) openRange(ctx context.Context, w *Worker, request *pb.ReadRequest) (*rangeStream, error) {
+	stub, err := c.DataClient(w.Address)
+	if err != nil {
+		return nil, err
+	}
+	inner, cancel := c.Host.WithCancel(ctx)
+	stream, err := stub.Read(inner, request, rpc.PageCodec())
+	if err != nil {
+		cancel()
+		return nil, rpc.FromStatus(err)
+	}
+	page := rpc.NewReadPage()
+	page.InFrames = true
+	s := &rangeStream{
+		c: c, worker: w, stream: stream, cancel: cancel, page: page,
+		next: request.Offset, end: request.Offset + request.Length, stall: c.newStallDetector(inner, cancel),
+	}
+	return s, nil
+}
+
+// peek returns at least one byte, or io.EOF at the end of the range. The bytes are valid until the
+// next call.
+func (s *rangeStream) peek() ([]byte, error) {
+	for len(s.rest) == 0 {
+		if s.next >= s.end {
+			return nil, io.EOF
+		}
+		if err := s.receive(); err != nil {
+			return nil, err
+		}
+	}
+	return s.rest[0], nil
+}
+
+// skip consumes n bytes of what peek or whole returned.
+func (s *rangeStream) skip(n int) {
+	if s.rest[0] = s.rest[0][n:]; len(s.rest[0]) == 0 {
+		s.rest = s.rest[1:]
+	}
+}
+
+// ready returns the number of received, unconsumed bytes.
+func (s *rangeStream) ready() (bytes int64) {
+	for _, piece := range s.rest {
+		bytes += int64(len(piece))
+	}
+	return bytes
+}
+
+// copyTo consumes received bytes into p.
+func (s *rangeStream) copyTo(p []byte) (n int) {
+	for n < len(p) && len(s.rest) > 0 {
+		copied := copy(p[n:], s.rest[0])
+		s.skip(copied)
+		n += copied
+	}
+	return n
+}
+
+// whole returns the rest of the current chunk as one slice, copying if necessary. It is valid until
+// the next call.
+func (s *rangeStream) whole() []byte {
+	if len(s.rest) < 2 {
+		return s.rest[0]
+	}
+	length := 0
+	for _, piece := range s.rest {
+		length += len(piece)
+	}
+	s.joined.Free()
+	s.joined = rpc.NewPageBuffer(length)
+	s.copyTo(s.joined.Bytes())
+	s.rest = append(s.pieces[:0], s.joined.Bytes())
+	return s.rest[0]
+}
+
+// receive receives the next chunk and verifies its offset, length and checksum. It returns
+// Unavailable if the worker stalled or ended early, Unknown for unrequested bytes, and Corrupted
+// for a checksum mismatch. After an error the stream can only be closed.
+func (s *rangeStream) receive() error {
+	err := s.stall.during(func() error { return s.stream.RecvMsg(s.page) }) // This frees the previous page.
+	switch {
+	case err != nil && s.stall.stalled.Load():
+		return stalledError("read from worker", s.worker.Address, "sent nothing", s.stall)
+	case errors.Is(err, io.EOF):
+		return dfs.Errorf(dfs.Unavailable, "read from worker", s.worker.Address, "it ended the stream %d bytes early",
+			s.end-s.next)
+	case err != nil:
+		return session.AtAddress(rpc.FromStatus(err), s.worker.Address)
+	}
+	s.pieces = s.page.Pieces(s.pieces[:0])
+	length, sum := int64(0), uint32(0)
+	for _, piece := range s.pieces {
+		length += int64(len(piece))
+		sum = crc32.Update(sum, castagnoli, piece)
+	}
+	if s.page.Offset != s.next || length > s.end-s.next {
+		return dfs.Errorf(dfs.Unknown, "read from worker", s.worker.Address,
+			"it sent bytes [%d,+%d) for [%d,%d): see its log", s.page.Offset, length, s.next, s.end)
+	}
+	if sum != s.page.Crc32C {
+		s.c.Counters.CorruptChunks.Add(1)
+		return dfs.Errorf(dfs.Corrupted, "read from worker", s.worker.Address,
+			"the checksum of bytes [%d,+%d) is %08x, not %08x: check the worker's disks and memory",
+			s.next, length, sum, s.page.Crc32C)
+	}
+	if !s.served {
+		s.served = true
+		s.c.workers.clearSuspicion(s.worker.Address)
+	}
+	s.c.Counters.BytesRead.Add(length)
+	if s.page.Cached {
+		s.c.Counters.BytesFromCache.Add(length)
+	}
+	s.rest = s.pieces
+	s.next += length
+	return nil
+}
+
+// close cancels the stream and frees its buffers.
+func (s *rangeStream) close() {
+	s.cancel()
+	s.page.Free()
+	s.joined.Free()
+	s.joined, s.rest, s.pieces = nil, nil, nil
+}
+
+// rangeReader reads a range within one block, failing over between workers. Each stream starts at
+// the first undelivered byte. A round tries every candidate once, with backoff between rounds.
+// Without progress it gives up when the context or Config.Timeout ends, or on a permanent error.
+//
+// It is not safe for concurrent use.
+type rangeReader struct {
+	ctx      context.Context
+	content  *content
+	readType dfs.ReadType
+	prefetch int64
+	index    uint32 // of the block
+	next     int64  // file offset of the next byte to deliver
+	end      int64
+	reserved int64 // share of the readahead budget
+
+	stream     *rangeStream
+	candidates []*Worker // not yet tried in this round
+	retry      session.Retrier
+	last       error // why the last worker failed
+	progress   bool  // bytes were delivered since the last failure
+}
+
+// newRangeReader returns a reader for [offset, end), truncated at the end of the block. prefetch is
+// a readahead hint for the worker. The caller must close it.
+func (t *content) newRangeReader(
+	ctx context.Context, offset, end int64, readType dfs.ReadType, prefetch int64,
+) *rangeReader {
+	index, blockEnd := t.blockAt(offset)
+	return &rangeReader{
+		ctx: ctx, content: t, readType: readType, prefetch: prefetch, index: index, next: offset,
+		end:   min(end, blockEnd),
+		retry: t.c.core.NewRetrier(ctx),
+	}
+}
+
+// peek returns at least one byte, or io.EOF at the end of the range. The bytes are valid until the
+// next call.
+func (r *rangeReader) peek() ([]byte, error) {
+	for {
+		if r.next >= r.end {
+			return nil, io.EOF
+		}
+		if r.stream == nil {
+			if err := r.open(); err != nil {
+				return nil, err
+			}
+		}
+		data, err := r.stream.peek()
+		if err == nil {
+			return data, nil
+		}
+		if err := r.failed(r.stream.worker, err); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// skip consumes n bytes of what peek returned.
+func (r *rangeReader) skip(n int) {
+	if n > 0 {
+		r.stream.skip(n)
+		r.consumed(n)
+	}
+}
+
+// copyTo consumes received bytes into p. It must follow a successful peek.
+func (r *rangeReader) copyTo(p []byte) int {
+	n := r.stream.copyTo(p)
+	r.consumed(n)
+	return n
+}
+
+func (r *rangeReader) consumed(n int) {
+	r.next += int64(n)
+	r.progress = r.progress || n > 0
+	if r.next >= r.end {
+		r.content.c.core.readahead.release(&r.reserved)
+	}
+}
+
+// readFull fills p, which must not exceed the rest of the range. Bytes returned with an error are
+// valid.
+func (r *rangeReader) readFull(p []byte) (n int, err error) {
+	for n < len(p) {
+		if _, err := r.peek(); err != nil {
+			return n, err
+		}
+		n += r.copyTo(p[n:])
+	}
+	return n, nil
+}
+
+// close closes the current stream. A later read opens another.
+func (r *rangeReader) close() {
+	if r.stream != nil {
+		r.stream.close()
+		r.stream = nil
+	}
+}
+
+// open opens a stream to the next candidate, starting a new round if necessary. Its errors are
+// final.
+func (r *rangeReader) open() error {
+	for r.stream == nil {
+		if len(r.candidates) == 0 {
+			if err := r.nextRound(); err != nil {
+				return err
+			}
+			continue
+		}
+		w := r.candidates[0]
+		r.candidates = r.candidates[1:]
+		stream, err := r.content.c.core.openRange(r.ctx, w, r.request())
+		if err == nil {
+			r.stream = stream
+		} else if err := r.failed(w, err); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// request returns the request for the rest of the range.
+func (r *rangeReader) request() *pb.ReadRequest {
+	return &pb.ReadRequest{
+		File: r.content.fileRef(), Offset: r.next, Length: r.end - r.next, ReadType: pb.ReadType(r.readType),
+		ReadaheadBytes: r.prefetch,
+	}
+}
+
+// nextRound looks up the candidates again, after a backoff unless this is the first round. It fails
+// if the last error is permanent.
+func (r *rangeReader) nextRound() error {
+	if r.last != nil {
+		if !session.Retryable(r.last) {
+			return r.last
+		}
+		if ended := r.retry.Wait(r.ctx); ended != nil {
+			return session.GaveUp(ended, r.last)
+		}
+	}
+	candidates, err := r.content.candidates(r.ctx, r.index)
+	switch {
+	case err == nil:
+		r.candidates = candidates
+	case session.Retryable(err) && r.ctx.Err() == nil:
+		r.last = err
+	default:
+		return err
+	}
+	return nil
+}
+
+// failed handles a worker's error. It returns nil if another worker should be tried.
+//
+// Stale, PermissionDenied and InvalidArgument are final. NotFound means Stale for a persisted file,
+// and otherwise that only this worker has lost the block. Unreachable workers become suspected.
+func (r *rangeReader) failed(w *Worker, err error) error {
+	r.close()
+	if ended := r.ctx.Err(); ended != nil {
+		return dfs.Wrap(ended, "read", string(r.content.status.Path))
+	}
+	core := r.content.c.core
+	switch dfs.KindOf(err) {
+	case dfs.Stale, dfs.PermissionDenied, dfs.InvalidArgument:
+		return err
+	case dfs.NotFound:
+		if r.content.fileRef().Persisted {
+			return dfs.Errorf(dfs.Stale, "read", string(r.content.status.Path),
+				"the under store does not have it any more: %s", dfs.DetailOf(err))
+		}
+		r.content.forget(r.index)
+		err = dfs.Errorf(dfs.Unavailable, "read from worker", w.Address, "it does not hold block %d any more", r.index)
+	case dfs.Unavailable, dfs.DeadlineExceeded:
+		core.workers.suspect(w.Address)
+		r.content.forget(r.index) // The next round locates the block again.
+	}
+	core.Counters.Failovers.Add(1)
+	if r.progress {
+		probeFailover.Reached(core.Host)
+	}
+	if !r.progress {
+		r.last = err
+		return nil
+	}
+	// After progress, any failure starts a new search without backoff.
+	r.progress, r.candidates, r.last, r.retry = false, nil, nil, core.NewRetrier(r.ctx)
+	return nil
+}

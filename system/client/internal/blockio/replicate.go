@@ -1,0 +1,147 @@
+package blockio
+
+import (
+	"context"
+	"slices"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// Balance implements jobclient.Client.Balance.
+func (c *Client) Balance(
+	ctx context.Context, s *dfs.FileStatus, copies int32, throttle Throttle,
+) (fetched int64, settled bool, err error) {
+	const op = "balance"
+	answer, err := session.CallJobs(ctx, c.Conn, op, session.JobCallTimeout, func(
+		ctx context.Context, jobs pb.JobsClient,
+	) (*pb.DropMisplacedResponse, error) {
+		return jobs.DropMisplaced(ctx,
+			&pb.DropMisplacedRequest{Identity: c.ReadCaller.Identity, Path: string(s.Path), Replicas: copies})
+	})
+	if err != nil {
+		return 0, false, err
+	}
+	t := newContent(c, s)
+	t.throttle = throttle
+	for _, index := range answer.Missing {
+		if index >= s.Blocks() {
+			return fetched, false, dfs.Errorf(dfs.Stale, op, string(s.Path), "the file has changed: stat it again")
+		}
+		n, err := t.cacheBlock(ctx, index, int(answer.Replicas), nil)
+		fetched += n
+		if err != nil {
+			return fetched, false, dfs.Wrap(err, op, string(s.Path))
+		}
+	}
+	return fetched, answer.Settled, nil
+}
+
+// inService returns ranked without the decommissioning workers, which are always last.
+func inService(ranked []*Worker) []*Worker {
+	if i := slices.IndexFunc(ranked, func(w *Worker) bool { return w.Decommissioning }); i >= 0 {
+		return ranked[:i]
+	}
+	return ranked
+}
+
+// Replicate implements jobclient.Client.Replicate.
+func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, copies int) (copied int64, err error) {
+	const op = "spread"
+	if s.IsDir() || !s.Completed {
+		return 0, dfs.Errorf(dfs.InvalidArgument, op, string(s.Path), "it is not a complete file")
+	}
+	t := newContent(c, s)
+	for first := uint32(0); first < s.Blocks(); first += locateAtOnce {
+		count := min(locateAtOnce, s.Blocks()-first)
+		// Locate by version, so that the master waits for workers that are still registering.
+		known, err := c.Locate(ctx,
+			&pb.LocateBlocks{Inode: uint64(s.ID), Version: s.Version, First: first, Count: count})
+		if err != nil {
+			return copied, dfs.Wrap(err, op, string(s.Path))
+		}
+		for _, b := range known {
+			if t.fileRef().Persisted { // A read has discovered this.
+				return copied, nil
+			}
+			n, err := t.replicateBlock(ctx, b.Index, b.Workers, copies)
+			copied += n
+			if err != nil {
+				return copied, dfs.Wrap(err, op, string(s.Path))
+			}
+		}
+	}
+	return copied, nil
+}
+
+// replicateBlock copies a block until enough in-service workers hold it. It reads the block again
+// for each replica rather than buffering it.
+func (t *content) replicateBlock(
+	ctx context.Context, index uint32, holders []dfs.WorkerID, copies int,
+) (copied int64, err error) {
+	p, err := t.c.core.newReplicaPicker(ctx, t.block(index))
+	if err != nil {
+		return 0, err
+	}
+	have, others := 0, 0
+	for i := range p.live.Workers() {
+		switch w := &p.live.Workers()[i]; {
+		case w.Decommissioning:
+		case slices.Contains(holders, w.ID):
+			have++
+			p.inUse[w.ID] = true
+		default:
+			others++
+		}
+	}
+	for want := min(copies, have+others); have < want; have++ {
+		n, err := t.copyBlock(ctx, index, p)
+		copied += n
+		if dfs.IsKind(err, dfs.ResourceExhausted) {
+			err = dfs.Errorf(dfs.NoSpace, "copy block", string(t.status.Path),
+				"no other worker has room for %s: start more workers, or persist files and free some", t.status.Path)
+		}
+		if err != nil {
+			return copied, err
+		}
+	}
+	if have < copies {
+		return copied, dfs.Errorf(dfs.InvalidArgument, "copy block", string(t.status.Path),
+			"%d copies are to be on workers that stay, and there are %d of those: start more workers, or "+
+				"persist the file", copies, have)
+	}
+	return copied, nil
+}
+
+// copyBlock copies a block to one more worker, which retains it until the file is persisted.
+func (t *content) copyBlock(ctx context.Context, index uint32, p *replicaPicker) (copied int64, err error) {
+	offset := int64(index) * t.status.BlockSize
+	end := min(offset+t.status.BlockSize, t.status.Length)
+	r := t.newRangeReader(ctx, offset, end, dfs.ReadNoCache, 0)
+	defer r.close()
+	u := &upload{c: t.c.core, ctx: ctx, path: t.status.Path, picker: p, replayable: true,
+		header: &pb.WriteHeader{
+			File: t.fileRef(), WriteType: pb.WriteType(dfs.WriteAsyncThrough), Mode: t.status.PlainMode(),
+		}}
+	defer u.close()
+	for at := offset; at < end; {
+		page := rpc.NewPageBuffer(int(min(dfs.PageSizeBytes, end-at)))
+		n, err := r.readFull(page.Bytes())
+		if err == nil {
+			err = u.send(newChunk(at, page))
+		}
+		page.Free()
+		if err != nil {
+			return copied, err
+		}
+		at += int64(n)
+		copied += int64(n)
+	}
+	if err := u.finish(); err != nil {
+		return copied, err
+	}
+	_, err = u.result()
+	return copied, err
+}

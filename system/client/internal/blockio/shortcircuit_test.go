@@ -1,0 +1,154 @@
+package blockio
+
+import (
+	"bytes"
+	"hash/crc32"
+	"math/rand/v2"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/host"
+)
+
+// lying is a part from byte from on of a file of n bytes, with small chunks, and the file's bytes.
+func lying(t *testing.T, fs vfs.FS, from, n, chunk int) (*localExtent, []byte) {
+	t.Helper()
+	all := make([]byte, n)
+	for i := range all {
+		all[i] = byte(i*7 + i>>8)
+	}
+	f, err := fs.Create("part", vfs.WriteCategoryUnspecified)
+	if err == nil {
+		_, err = f.Write(bytes.Clone(all))
+	}
+	if err == nil {
+		err = f.Close()
+	}
+	if err == nil {
+		f, err = fs.Open("part")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	part := &localExtent{file: f, from: int64(from), to: int64(n), chunkBytes: int64(chunk)}
+	for at := from; at < n; at += chunk {
+		part.checksums = append(part.checksums, crc32.Checksum(all[at:min(at+chunk, n)], castagnoli))
+	}
+	return part, all
+}
+
+// TestLocalPartReads: any read gives at least a byte, and right ones, wherever it begins and ends.
+func TestLocalPartReads(t *testing.T) {
+	r := rand.New(rand.NewPCG(7, 8))
+	for _, n := range []int{1, 63, 64, 65, 640, 1001} {
+		part, all := lying(t, vfs.NewMem(), 0, n, 64)
+		for range 300 {
+			offset := r.IntN(n)
+			p := make([]byte, 1+r.IntN(n+100))
+			got, err := part.read(p, int64(offset))
+			if err != nil || got < 1 || offset+got > n || !bytes.Equal(p[:got], all[offset:offset+got]) {
+				t.Fatalf("%d of %d bytes at %d of %d: %v", got, len(p), offset, n, err)
+			}
+		}
+	}
+	part, all := lying(t, vfs.NewMem(), 128, 300, 64)
+	p := make([]byte, 200)
+	if got, err := part.read(p, 192); err != nil || got != 108 || !bytes.Equal(p[:got], all[192:]) {
+		t.Errorf("a part that begins later: %d bytes, %v", got, err)
+	}
+}
+
+// TestLocalPartChanged: a chunk that is not what the worker told is an error, whether all of it is
+// wanted or a byte, and so is a file that has become shorter; chunks beside it can be read.
+func TestLocalPartChanged(t *testing.T) {
+	fs := vfs.NewMem()
+	part, _ := lying(t, fs, 0, 640, 64)
+	f, err := fs.OpenReadWrite("part", vfs.WriteCategoryUnspecified)
+	if err == nil {
+		_, err = f.WriteAt([]byte{0xEE}, 130)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		offset int64
+		size   int
+		bad    bool
+	}{{0, 128, false}, {0, 192, true}, {128, 64, true}, {190, 1, true}, {192, 400, false}} {
+		if _, err := part.read(make([]byte, tt.size), tt.offset); (err != nil) != tt.bad {
+			t.Errorf("%d bytes at %d: %v", tt.size, tt.offset, err)
+		}
+	}
+	part.to, part.checksums = 1280, append(part.checksums, part.checksums...)
+	if _, err := part.read(make([]byte, 64), 640); err == nil {
+		t.Error("bytes behind the end of the file were read")
+	}
+}
+
+// refusing is a machine on which no ticket is honoured.
+type refusing struct {
+	*host.Real
+	err   error
+	now   time.Time
+	asked int
+}
+
+func (r *refusing) Now() time.Time { return r.now }
+
+func (r *refusing) OpenWithToken(string, []byte) (host.ReadOnlyFile, error) {
+	r.asked++
+	return nil, r.err
+}
+
+// TestStalledTickets: a worker that keeps readers waiting does so once in a minute; a file that is
+// gone says nothing of the next.
+func TestStalledTickets(t *testing.T) {
+	for err, want := range map[error]int{os.ErrDeadlineExceeded: 2, os.ErrNotExist: 100} {
+		h := &refusing{err: err}
+		c := &engine{Conn: &session.Conn{Host: h}, shortCircuit: newShortCircuit(h, false)}
+		for range 100 {
+			if _, err := c.openWithToken("f", nil); err == nil {
+				t.Fatal("a file was opened")
+			}
+			h.now = h.now.Add(time.Second)
+		}
+		if h.asked != want {
+			t.Errorf("%v: asked %d times, want %d", err, h.asked, want)
+		}
+	}
+}
+
+// TestShyness: a worker that has nothing for us is asked more and more rarely, and never again not
+// at all; one useful answer makes it a neighbour like every other.
+func TestShyness(t *testing.T) {
+	if newShortCircuit(host.NewReal(), true).disk != nil {
+		t.Error("a client that shall not read locally does")
+	}
+	n := newShortCircuit(host.NewReal(), false)
+	if n.disk == nil {
+		t.Fatal("the machine's processes do not share a disk")
+	}
+	asked := 0
+	for range 5000 {
+		if n.worthAsking("w") {
+			asked++
+			n.record("w", false)
+		}
+	}
+	if asked < 10 || asked > 16 {
+		t.Errorf("%d questions of 5000", asked)
+	}
+	for !n.worthAsking("w") {
+	}
+	n.record("w", true)
+	for range 10 {
+		if !n.worthAsking("w") || !n.worthAsking("other") {
+			t.Fatal("a useful neighbour is not asked")
+		}
+	}
+}

@@ -1,0 +1,248 @@
+package blockio
+
+import (
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// sink receives a Writer's chunks, which are in order and never cross a block. After an error, only
+// abort may be called.
+type sink interface {
+	// write sends a chunk of block index. The caller keeps its reference to the page.
+	write(index uint32, piece chunk) error
+	// commit blocks until the data is stored as the write type requires.
+	commit() error
+	// abort releases everything without blocking. It may be called after commit.
+	abort()
+}
+
+// newSink returns the sink for the write type.
+func (w *Writer) newSink() sink {
+	switch w.o.WriteType {
+	case dfs.WriteThrough, dfs.WriteCacheThrough:
+		return &throughSink{w: w}
+	case dfs.WriteAsyncThrough:
+		// An overwrite honors both the file's setting and the caller's.
+		return &blockSink{w: w, copies: max(int(w.status.ReplicationDurable), int(w.o.DurableReplicas), 1)}
+	default:
+		return &blockSink{w: w, copies: 1}
+	}
+}
+
+// newUpload returns an upload to the workers of p. It connects with its first chunk.
+func (w *Writer) newUpload(p *replicaPicker, toUfs bool) *upload {
+	return &upload{
+		c: w.c.core, ctx: w.ctx, path: w.status.Path, picker: p, replayable: true,
+		header: &pb.WriteHeader{
+			File: w.ref, ToUfs: toUfs, WriteType: pb.WriteType(w.o.WriteType), Mode: w.status.PlainMode(),
+			Owner: w.status.Owner, Group: w.status.Group,
+			Exclusive: toUfs && w.status.Unpublished && w.status.Version == 1,
+		},
+	}
+}
+
+// blockSink implements MUST_CACHE and ASYNC_THROUGH. It sends each block to distinct workers, all
+// of which must acknowledge it before the next block starts.
+type blockSink struct {
+	w       *Writer
+	copies  int
+	index   uint32
+	uploads []*upload // for the current block
+}
+
+// write implements sink.
+func (s *blockSink) write(index uint32, piece chunk) error {
+	if len(s.uploads) > 0 && index != s.index {
+		if err := s.commit(); err != nil {
+			return err
+		}
+	}
+	if len(s.uploads) == 0 {
+		if err := s.begin(index); err != nil {
+			return err
+		}
+	}
+	for _, u := range s.uploads {
+		if err := u.send(piece); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// begin starts the uploads of a block. They share a replicaPicker, so that they use distinct
+// workers.
+func (s *blockSink) begin(index uint32) error {
+	s.index = index
+	p, err := s.w.c.core.newReplicaPicker(s.w.ctx, s.w.block(index))
+	if err != nil {
+		return err
+	}
+	for range s.copies {
+		s.uploads = append(s.uploads, s.w.newUpload(p, false))
+	}
+	return nil
+}
+
+// commit commits the current block on all replicas in parallel, and records each acknowledged
+// location.
+func (s *blockSink) commit() error {
+	for _, u := range s.uploads {
+		if err := u.finish(); err != nil {
+			return err
+		}
+	}
+	for _, u := range s.uploads {
+		if _, err := u.result(); err != nil {
+			return err
+		}
+		s.w.located(s.index, u.worker.ID)
+	}
+	s.uploads = nil
+	return nil
+}
+
+// abort implements sink. The master frees committed blocks when the file is abandoned.
+func (s *blockSink) abort() {
+	for _, u := range s.uploads {
+		u.close()
+	}
+	s.uploads = nil
+}
+
+// throughSink implements THROUGH and CACHE_THROUGH. One worker streams the whole file to the under
+// store. With CACHE_THROUGH, each block is also cached on its first-ranked worker, on a best-effort
+// basis.
+//
+// The main stream can fail over only within the first maxReplayBytesPerUpload of the file.
+type throughSink struct {
+	w     *Writer
+	main  *upload
+	index uint32
+	side  *upload // caches the current block on another worker; may be nil
+}
+
+// write implements sink. Only a failure of the main stream is an error.
+func (s *throughSink) write(index uint32, piece chunk) error {
+	if err := s.start(); err != nil {
+		return err
+	}
+	if err := s.main.send(piece); err != nil {
+		return err
+	}
+	if s.w.o.WriteType == dfs.WriteCacheThrough {
+		s.cacheElsewhere(index, piece)
+	}
+	return nil
+}
+
+// start creates the main upload, to the first block's worker.
+func (s *throughSink) start() error {
+	if s.main != nil {
+		return nil
+	}
+	p, err := s.w.c.core.newReplicaPicker(s.w.ctx, s.w.block(0))
+	if err != nil {
+		return err
+	}
+	s.main = s.w.newUpload(p, true)
+	s.main.cache = s.cachedByMain
+	s.main.staged = s.w.status.Version > 1 // The leader publishes an overwrite only if it is still current.
+	return nil
+}
+
+// cachedByMain reports whether the main worker should also cache piece. The result can change after
+// a failover.
+func (s *throughSink) cachedByMain(piece chunk) bool {
+	if s.w.o.WriteType != dfs.WriteCacheThrough {
+		return false
+	}
+	owner := s.owner(s.w.blockIndex(piece.offset))
+	return owner == nil || owner.ID == s.main.worker.ID
+}
+
+// owner returns the first-ranked worker for a block, or nil if it is unknown.
+func (s *throughSink) owner(index uint32) *Worker {
+	live, err := s.w.c.core.workers.get(s.w.ctx)
+	if err != nil {
+		return nil
+	}
+	return live.First(s.w.block(index))
+}
+
+// cacheElsewhere sends a chunk to its block's owner. A failed side upload is not restarted within
+// the block.
+func (s *throughSink) cacheElsewhere(index uint32, piece chunk) {
+	if s.side != nil && index != s.index {
+		s.endSide()
+	}
+	if s.side == nil && (index != s.index || piece.offset == int64(index)*s.w.blockSize()) {
+		s.beginSide(index)
+	}
+	s.index = index
+	if s.side == nil {
+		return
+	}
+	if err := s.side.send(piece); err != nil {
+		s.side.close()
+		s.side = nil
+	}
+}
+
+// beginSide starts a side upload to the block's owner, unless that is the main worker or is
+// suspected.
+func (s *throughSink) beginSide(index uint32) {
+	owner := s.owner(index)
+	if owner == nil || owner.ID == s.main.worker.ID || s.w.c.core.workers.suspected(owner.Address) {
+		return
+	}
+	only := &replicaPicker{
+		c: s.w.c.core, ranked: []*Worker{owner}, inUse: map[dfs.WorkerID]bool{}, failed: map[dfs.WorkerID]bool{},
+	}
+	s.side = s.w.newUpload(only, false)
+	s.side.replayable = false
+}
+
+// endSide commits the side upload and records its location. Failures are ignored.
+func (s *throughSink) endSide() {
+	if s.side == nil {
+		return
+	}
+	if err := s.side.finish(); err == nil {
+		if _, err := s.side.result(); err == nil {
+			s.w.located(s.index, s.side.worker.ID)
+		}
+	}
+	s.side.close()
+	s.side = nil
+}
+
+// commit implements sink. It waits for the under store before the last side upload.
+func (s *throughSink) commit() error {
+	if err := s.start(); err != nil { // An empty file is also created in the under store.
+		return err
+	}
+	if err := s.main.finish(); err != nil {
+		return err
+	}
+	response, err := s.main.result()
+	if err != nil {
+		return err
+	}
+	for _, index := range response.Blocks {
+		s.w.located(index, s.main.worker.ID)
+	}
+	s.w.fingerprint, s.w.staged = response.Fingerprint, s.main.nonce
+	s.endSide()
+	return nil
+}
+
+// abort implements sink. A worker discards a stream that ends without its last message.
+func (s *throughSink) abort() {
+	for _, u := range []*upload{s.main, s.side} {
+		if u != nil {
+			u.close()
+		}
+	}
+	s.side = nil
+}

@@ -1,0 +1,195 @@
+package blockio
+
+import (
+	"context"
+	"sync"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// Limits for strided prefetching.
+const (
+	patternRepeats    = 2 // equal strides before prefetching starts
+	patternMaxRepeats = 64
+	patternFirst      = 4  // reads prefetched at first; doubles each time all were used
+	patternMaxRanges  = 64 // non-contiguous ranges per request
+	patternMaxBytes   = 8 << 20
+)
+
+// prefetcher detects ReadAt calls of equal length and constant stride, forwards or backwards. It
+// requests the following ranges in one stream and serves the predicted reads from it.
+//
+// On any misprediction or failure it drops the stream, and the caller falls back to an ordinary
+// read. Each misprediction doubles the number of repeats required.
+type prefetcher struct {
+	readMu *host.Mutex // guards the stream and the fields up to mu
+	ctx    context.Context
+
+	content  *content
+	stream   *rangeStream
+	more     []*pb.Range // ranges not yet started
+	reserved int64       // the stream's share of the readahead budget
+
+	mu         sync.Mutex
+	last       int64 // offset of the last read
+	length     int64
+	step       int64
+	repeats    int // of the current stride
+	needed     int // repeats required to open a stream
+	count      int // ranges in the next request
+	nextOffset int64
+	left       int // predicted reads still to come
+}
+
+func newPrefetcher(h host.Host, ctx context.Context) *prefetcher {
+	return &prefetcher{readMu: host.NewMutex(h), ctx: ctx, needed: patternRepeats, count: patternFirst}
+}
+
+// learn records a read. predicted reports that the stream has it, and begin that a stream should be
+// opened for it.
+func (p *prefetcher) learn(offset, length int64) (predicted, begin bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	step := offset - p.last
+	same := length == p.length && step == p.step && step != 0
+	p.last, p.length, p.step = offset, length, step
+	if p.left > 0 && same && offset == p.nextOffset {
+		p.nextOffset += step
+		if p.left--; p.left == 0 {
+			p.count, p.needed = 2*p.count, patternRepeats
+		}
+		return true, false
+	}
+	if p.left > 0 {
+		p.mispredicted()
+		same = false
+	}
+	if !same {
+		p.repeats = 0
+		return false, false
+	}
+	p.repeats++
+	return false, p.repeats >= p.needed
+}
+
+// mispredicted resets the detector. p.mu must be held.
+func (p *prefetcher) mispredicted() {
+	p.left, p.repeats, p.count, p.needed = 0, 0, patternFirst, min(2*p.needed, patternMaxRepeats)
+}
+
+// read fills all of buffer from the stream and returns its length, or returns 0.
+func (p *prefetcher) read(ctx context.Context, t *content, readType dfs.ReadType, buffer []byte, offset int64) int {
+	predicted, begin := p.learn(offset, int64(len(buffer)))
+	if !predicted && !begin || p.readMu.Lock(ctx) != nil {
+		return 0
+	}
+	defer p.readMu.Unlock()
+	if begin && !p.open(ctx, t, readType, offset, int64(len(buffer))) {
+		return 0
+	}
+	if p.stream == nil || p.content != t {
+		return 0
+	}
+	if p.stream.next-p.stream.ready() == p.stream.end && len(p.more) > 0 {
+		p.stream.next, p.stream.end = p.more[0].Offset, p.more[0].Offset+p.more[0].Length
+		p.more = p.more[1:]
+	}
+	if p.stream.next-p.stream.ready() != offset || !p.fill(ctx, buffer) {
+		p.drop()
+		p.mu.Lock()
+		p.mispredicted()
+		p.mu.Unlock()
+		return 0
+	}
+	if len(p.more) == 0 && p.stream.next-p.stream.ready() == p.stream.end {
+		// Do not hold the last page for as long as the File is open.
+		p.drop()
+	}
+	return len(buffer)
+}
+
+// fill fills buffer from the stream. If ctx ends, the stream is canceled.
+func (p *prefetcher) fill(ctx context.Context, buffer []byte) bool {
+	if ctx != p.ctx && ctx.Done() != nil {
+		h, stream := p.stream.c.Host, p.stream
+		done := h.NewEvent()
+		defer done.Set()
+		h.Go("read-watch", func() {
+			if done.Wait(ctx) != nil && !done.IsSet() {
+				stream.cancel()
+			}
+		})
+	}
+	for n := 0; n < len(buffer); {
+		if _, err := p.stream.peek(); err != nil {
+			return false
+		}
+		n += p.stream.copyTo(buffer[n:])
+	}
+	return true
+}
+
+// open requests the read at offset and the predicted ones within the same block, and reports
+// whether it did. It tries only the first candidate, once. p.readMu must be held.
+func (p *prefetcher) open(ctx context.Context, t *content, readType dfs.ReadType, offset, length int64) bool {
+	p.drop()
+	index, blockEnd := t.blockAt(offset)
+	p.mu.Lock()
+	step := p.step
+	count := int(min(int64(p.count), patternMaxBytes/length))
+	p.mu.Unlock()
+	if step != length { // The reads are not contiguous.
+		count = min(count, patternMaxRanges)
+	}
+	fits := func(at int64) bool {
+		if at < 0 || at+length > blockEnd {
+			return false
+		}
+		i, _ := t.blockAt(at)
+		return i == index
+	}
+	var ranges []*pb.Range
+	for at := offset; len(ranges) < count && fits(at); at += step {
+		ranges = append(ranges, &pb.Range{Offset: at, Length: length})
+	}
+	if len(ranges) < 2 {
+		return false
+	}
+	candidates, err := t.candidates(ctx, index)
+	if err != nil {
+		return false
+	}
+	if p.reserved = t.c.core.readahead.reserve(length * int64(len(ranges))); p.reserved == 0 {
+		return false
+	}
+	predicted := len(ranges) - 1
+	if step == length {
+		ranges = []*pb.Range{{Offset: offset, Length: length * int64(len(ranges))}}
+	}
+	stream, err := t.c.core.openRange(p.ctx, candidates[0],
+		&pb.ReadRequest{File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length,
+			ReadType: pb.ReadType(readType), ExtraRanges: ranges[1:]})
+	if err != nil {
+		t.c.core.readahead.release(&p.reserved)
+		return false
+	}
+	p.content, p.stream, p.more = t, stream, ranges[1:]
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.nextOffset, p.left = offset+step, predicted
+	return true
+}
+
+// drop closes the stream. p.readMu must be held.
+func (p *prefetcher) drop() {
+	if p.stream != nil {
+		p.stream.close()
+		p.stream.c.readahead.release(&p.reserved)
+		p.stream, p.content, p.more = nil, nil, nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.left = 0
+}

@@ -1,0 +1,344 @@
+package blockio
+
+import (
+	"context"
+	"hash/crc32"
+	"time"
+
+	protobuf "google.golang.org/protobuf/proto"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// Limits on the data that is buffered for replay after a worker fails. An upload that exceeds them
+// continues without a buffer, and can then no longer fail over.
+const (
+	MaxReplayBytesPerUpload = 64 << 20
+	maxReplayBytes          = 512 << 20
+)
+
+// Limits on failover. A search for a new worker may last Config.Timeout, and one upload makes at
+// most maxSearches.
+const (
+	maxSearches = 8
+
+	// commitStallLimit is the stall limit for a commit in the under store, which can be slow for
+	// large objects. It is two minutes with the default timeout.
+	commitStallLimit = 8
+)
+
+// chunk is an immutable piece of a file, at most a page long.
+type chunk struct {
+	offset int64
+	page   *rpc.PageBuffer
+	crc32c uint32
+}
+
+// newChunk returns a chunk with the checksum of page, which must not be modified afterwards.
+func newChunk(offset int64, page *rpc.PageBuffer) chunk {
+	return chunk{offset: offset, page: page, crc32c: crc32.Checksum(page.Bytes(), castagnoli)}
+}
+
+// upload sends a sequence of chunks to one worker. If that fails while all chunks are still
+// buffered, it replays them to another. Call send for each chunk, then finish and result. close
+// must always be called. It is not safe for concurrent use.
+type upload struct {
+	c      *engine
+	ctx    context.Context
+	path   dfs.Path
+	header *pb.WriteHeader
+	picker *replicaPicker
+	cache  func(chunk) bool // whether the worker should cache a chunk; nil means always
+	staged bool             // the worker writes a staged object, not the file's path
+	nonce  uint64           // of the current attempt's staged object
+
+	worker        *Worker
+	stream        pb.Data_WriteClient
+	cancel        context.CancelFunc
+	stall         *stallDetector // for stream
+	buffered      []chunk
+	bufferedBytes int64
+	replayable    bool
+	finished      bool // finish was called
+	sentLast      bool // some worker may have received the last message and committed
+	length        int64
+
+	search   *session.Retrier // nil before the first failure
+	searches int              // number started
+	steady   time.Time        // when the current stream finished its replay
+}
+
+// send sends a chunk without waiting for an acknowledgment. After an error, only close may be
+// called.
+func (u *upload) send(piece chunk) error {
+	if u.stream == nil {
+		if err := u.restart(nil); err != nil {
+			return err
+		}
+	}
+	u.buffer(piece)
+	u.length += int64(len(piece.page.Bytes()))
+	if err := u.transmit(piece); err != nil {
+		return u.restart(err)
+	}
+	return nil
+}
+
+// finish sends the last message.
+func (u *upload) finish() error {
+	u.finished = true
+	if u.stream == nil {
+		return u.restart(nil)
+	}
+	if err := u.transmitLast(); err != nil {
+		return u.restart(err)
+	}
+	return nil
+}
+
+// result waits for the worker's response to a finished upload, failing over if necessary.
+func (u *upload) result() (*pb.WriteResponse, error) {
+	for {
+		response, err := u.response()
+		if err == nil && response.Length != u.length {
+			err = dfs.Errorf(dfs.Unknown, "write to worker", u.worker.Address, "it counted %d bytes of %d: see its log",
+				response.Length, u.length)
+		}
+		if err == nil {
+			u.close()
+			return response, nil
+		}
+		if err := u.restart(err); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// response closes the sending side and receives the worker's response.
+func (u *upload) response() (response *pb.WriteResponse, err error) {
+	if u.header.ToUfs {
+		u.stall.limit.Store(commitStallLimit)
+	}
+	err = u.stall.during(func() (err error) {
+		response, err = u.stream.CloseAndRecv()
+		return err
+	})
+	if err != nil && u.stall.stalled.Load() {
+		return nil, stalledError("write to worker", u.worker.Address, "did not acknowledge the data", u.stall)
+	}
+	return response, session.AtAddress(rpc.FromStatus(err), u.worker.Address)
+}
+
+// close cancels the stream and frees the replay buffer. It is idempotent.
+func (u *upload) close() {
+	u.disconnect()
+	u.drop()
+}
+
+// disconnect cancels the stream. The worker discards what it has not acknowledged.
+func (u *upload) disconnect() {
+	if u.stream != nil {
+		u.cancel()
+		u.stream = nil
+	}
+}
+
+// buffer adds a chunk to the replay buffer. If there is no space, it drops the whole buffer, since
+// only a complete prefix can be replayed. It never blocks, because that could deadlock with other
+// writers.
+func (u *upload) buffer(piece chunk) {
+	if !u.replayable {
+		return
+	}
+	size := int64(len(piece.page.Bytes()))
+	if u.bufferedBytes+size > MaxReplayBytesPerUpload || !u.c.replay.TryAcquire(size) {
+		u.drop()
+		return
+	}
+	piece.page.Ref()
+	u.buffered = append(u.buffered, piece)
+	u.bufferedBytes += size
+}
+
+// drop frees the replay buffer and disables failover. It is idempotent.
+func (u *upload) drop() {
+	for _, piece := range u.buffered {
+		piece.page.Free()
+	}
+	u.c.replay.Release(u.bufferedBytes)
+	u.buffered, u.bufferedBytes, u.replayable = nil, 0, false
+}
+
+// restart connects to the next worker and replays the buffer. failure is the previous worker's
+// error, or nil for the first connection.
+func (u *upload) restart(failure error) error {
+	if failure != nil {
+		if err := u.beginSearch(failure); err != nil {
+			return err
+		}
+	}
+	for {
+		if failure != nil {
+			if err := u.failed(failure); err != nil {
+				return err
+			}
+			if u.search.Expired() {
+				return u.searchFailed(failure)
+			}
+		}
+		for u.worker = u.picker.take(); u.worker == nil; u.worker = u.picker.take() {
+			if err := u.awaitWorkers(failure); err != nil {
+				return err
+			}
+		}
+		last := failure
+		if failure = u.replay(u.worker); failure == nil {
+			u.steady = u.c.Host.Now()
+			return nil
+		}
+		if last == nil {
+			if err := u.beginSearch(failure); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// beginSearch starts a new search period if the failed stream had worked for longer than
+// Config.Timeout and did not stall. Otherwise the current period continues, so that workers that
+// keep failing cannot extend it forever.
+func (u *upload) beginSearch(failure error) error {
+	stalled := u.stall != nil && u.stall.stalled.Load()
+	served := !u.steady.IsZero() && u.c.Host.Now().Sub(u.steady) > u.c.Config.Timeout
+	if u.search != nil && (stalled || !served) {
+		return nil
+	}
+	if u.searches++; u.searches > maxSearches {
+		return u.searchFailed(failure)
+	}
+	search := u.c.NewRetrier(u.ctx)
+	u.search = &search
+	return nil
+}
+
+// searchFailed disconnects and returns the final error of a search.
+func (u *upload) searchFailed(failure error) error {
+	u.disconnect()
+	return &dfs.Error{Kind: dfs.KindOf(failure), Op: "write", Path: string(u.path), Err: failure,
+		Detail: "no worker accepted the data, write the file again when the cluster is healthy; the last failure: " +
+			failure.Error()}
+}
+
+// awaitWorkers waits for workers to recover or join. failure is nil if none has failed.
+func (u *upload) awaitWorkers(failure error) error {
+	switch {
+	case failure == nil:
+		failure = dfs.Errorf(dfs.Unavailable, "write", string(u.path),
+			"there are too few live workers for the copies asked for: start more, or lower the durable replication")
+		if err := u.beginSearch(failure); err != nil {
+			return err
+		}
+	case !session.Retryable(failure):
+		return failure
+	}
+	if ended := u.search.Wait(u.ctx); ended != nil {
+		if u.ctx.Err() == nil && u.c.Context.Err() == nil {
+			return u.searchFailed(failure)
+		}
+		return session.GaveUp(ended, failure)
+	}
+	return u.picker.refresh(u.ctx)
+}
+
+// failed handles a worker's error. It returns nil if the error is specific to that worker and the
+// data can be replayed to another.
+func (u *upload) failed(failure error) error {
+	u.disconnect()
+	u.picker.fail(u.worker)
+	if ended := u.ctx.Err(); ended != nil {
+		return dfs.Wrap(ended, "write", string(u.path))
+	}
+	switch dfs.KindOf(failure) {
+	case dfs.Unavailable, dfs.DeadlineExceeded:
+		u.c.workers.suspect(u.worker.Address)
+	case dfs.ResourceExhausted, dfs.NoSpace, dfs.Corrupted, dfs.Unknown, dfs.Canceled:
+	default: // Every worker would fail in the same way.
+		return failure
+	}
+	if !u.replayable {
+		return &dfs.Error{Kind: dfs.KindOf(failure), Op: "write", Path: string(u.path), Err: failure,
+			Detail: "the worker failed after more data than can be replayed; write the file again: " + failure.Error()}
+	}
+	u.c.Counters.Failovers.Add(1)
+	return nil
+}
+
+// replay opens a stream to w and sends the header, the buffered chunks and, if finished, the last
+// message.
+func (u *upload) replay(w *Worker) error {
+	stub, err := u.c.DataClient(w.Address)
+	if err != nil {
+		return err
+	}
+	inner, cancel := u.c.Host.WithCancel(u.ctx)
+	stream, err := stub.Write(inner, rpc.PageCodec())
+	if err != nil {
+		cancel()
+		return rpc.FromStatus(err)
+	}
+	u.stream, u.cancel, u.stall = stream, cancel, u.c.newStallDetector(inner, cancel)
+	header := u.header
+	if u.staged { // Use a new object, because an earlier worker may still be writing or removing its own.
+		u.nonce = u.c.Host.Rand().Uint64() | 1
+		header = protobuf.CloneOf(header)
+		header.Staged = u.nonce
+	} else if header.Exclusive && u.sentLast {
+		header = protobuf.CloneOf(header)
+		header.Resent = true
+	}
+	if err := u.message(&pb.WriteRequest{Header: header}); err != nil {
+		return err
+	}
+	for _, piece := range u.buffered {
+		if err := u.transmit(piece); err != nil {
+			return err
+		}
+	}
+	if u.finished {
+		return u.transmitLast()
+	}
+	return nil
+}
+
+// transmit sends a chunk without copying it. It may block on flow control.
+func (u *upload) transmit(piece chunk) error {
+	request := &pb.WriteRequest{
+		Offset: piece.offset, Cache: u.cache == nil || u.cache(piece), Crc32C: piece.crc32c, Data: piece.page.Bytes(),
+	}
+	return u.message(&rpc.WritePage{WriteRequest: request, Buffer: piece.page})
+}
+
+// transmitLast sends the message that makes the worker commit.
+func (u *upload) transmitLast() error {
+	u.sentLast = true
+	return u.message(&pb.WriteRequest{Last: true})
+}
+
+// message sends one message. If that fails, it gets the reason from the receiving side.
+func (u *upload) message(m any) error {
+	if u.stall.during(func() error { return u.stream.SendMsg(m) }) == nil {
+		return nil
+	}
+	if u.stall.stalled.Load() {
+		return stalledError("write to worker", u.worker.Address, "took no data", u.stall)
+	}
+	_, err := u.response()
+	if err == nil {
+		return dfs.Errorf(dfs.Unknown, "write to worker", u.worker.Address,
+			"it responded before the last message: see its log")
+	}
+	return err
+}

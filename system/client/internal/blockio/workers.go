@@ -1,0 +1,253 @@
+package blockio
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/placement"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// Worker describes a worker of the cluster.
+type Worker = placement.Worker
+
+// suspicionPeriod is how long a failed worker is tried last. It matches the time that the master
+// takes to declare a worker lost.
+const suspicionPeriod = 10 * time.Second
+
+// minListAge limits how often failures cause a refresh.
+const minListAge = 200 * time.Millisecond
+
+// refreshTimeout limits a refresh while an old list exists, and is also the pause after a failed
+// one.
+const refreshTimeout = time.Second
+
+// workerList caches the live workers and tracks which have failed recently. The last list stays in
+// use while no master responds. Every response of the leader carries the list's current version, so
+// an unchanged list is not fetched again.
+type workerList struct {
+	c       *session.Conn
+	loading *host.Mutex // held during a refresh
+
+	mu         sync.Mutex
+	live       *placement.Ring // nil until the first load
+	version    uint64          // of live; 0 if it is partial or missing
+	loaded     time.Time
+	retryAfter time.Time            // no refresh before this time
+	stale      bool                 // a failure or a different version was seen
+	suspects   map[string]time.Time // when the suspicion ends, by address
+}
+
+func newWorkerList(c *session.Conn) *workerList {
+	return &workerList{c: c, loading: host.NewMutex(c.Host)}
+}
+
+// observe records the list version from a leader's response. Zero means that there was none.
+func (w *workerList) observe(version uint64) {
+	if version == 0 {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case w.live == nil:
+	case version != w.version:
+		w.stale = true
+	case !w.stale:
+		w.loaded = w.c.Host.Now()
+	}
+}
+
+// cached returns the current list and whether it is fresh. A stale or empty list counts as fresh
+// for minListAge, which limits the load on the master.
+func (w *workerList) cached() (live *placement.Ring, recent bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := w.c.Host.Now()
+	if w.live != nil && now.Before(w.retryAfter) {
+		return w.live, true
+	}
+	age := now.Sub(w.loaded)
+	limit := w.c.Config.WorkerListAge
+	if w.stale || w.live == nil || len(w.live.Workers()) == 0 {
+		limit = min(limit, minListAge)
+	}
+	return w.live, w.live != nil && age >= 0 && age < limit
+}
+
+// get returns the live workers, refreshing the list if it is old. If there is an old list, only one
+// caller waits for the refresh.
+func (w *workerList) get(ctx context.Context) (*placement.Ring, error) {
+	live, recent := w.cached()
+	if recent {
+		return live, nil
+	}
+	if live != nil && !w.loading.TryLock() {
+		return live, nil // Another caller is refreshing.
+	}
+	if live == nil {
+		bounded, cancel := w.c.WithDefaultTimeout(ctx)
+		defer cancel()
+		if err := w.loading.Lock(bounded); err != nil {
+			return nil, dfs.Wrap(err, "list workers", "")
+		}
+		ctx = bounded
+	}
+	defer w.loading.Unlock()
+	if live, recent = w.cached(); recent {
+		return live, nil
+	}
+	return w.refresh(ctx, live)
+}
+
+// refresh loads the list, and falls back to old on failure. w.loading must be held.
+func (w *workerList) refresh(ctx context.Context, old *placement.Ring) (*placement.Ring, error) {
+	inner := ctx
+	if old != nil {
+		bounded, cancel := w.c.Host.WithTimeout(ctx, refreshTimeout)
+		defer cancel()
+		inner = bounded
+	}
+	live, err := w.load(inner)
+	switch {
+	case err == nil:
+		return live, nil
+	case old == nil || ctx.Err() != nil:
+		return nil, err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.retryAfter = w.c.Host.Now().Add(refreshTimeout)
+	return old, nil
+}
+
+// load fetches the list with the client's own identity. The first, large response is not batched.
+// w.loading must be held.
+func (w *workerList) load(ctx context.Context) (*placement.Ring, error) {
+	w.mu.Lock()
+	live, known := w.live, w.version
+	w.mu.Unlock()
+	way := session.Unary
+	if known != 0 {
+		way = session.Batched
+	}
+	list := &pb.Operation{
+		Kind: &pb.Operation_ListWorkers{ListWorkers: &pb.ListWorkers{Placement: true, KnownVersion: known}},
+	}
+	result, _, err := w.c.Execute(ctx, w.c.OwnCaller, list, way)
+	if err != nil {
+		return nil, dfs.Wrap(err, "list workers", "")
+	}
+	version := result.WorkersVersion
+	if known == 0 || version != known {
+		old := live
+		if live, err = placement.Decode(version, result.Placement); err != nil {
+			return nil, err
+		}
+		if result.WorkersPartial {
+			live, version = live.Union(old), 0 // The next request must fetch the whole list.
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.live, w.version, w.loaded, w.stale = live, version, w.c.Host.Now(), false
+	return live, nil
+}
+
+// all fetches the details of all workers, including lost ones.
+func (w *workerList) all(ctx context.Context) ([]Worker, error) {
+	list := &pb.Operation{Kind: &pb.Operation_ListWorkers{ListWorkers: &pb.ListWorkers{}}}
+	result, _, err := w.c.Execute(ctx, w.c.OwnCaller, list, session.Unary)
+	if err != nil {
+		return nil, dfs.Wrap(err, "list workers", "")
+	}
+	all := make([]Worker, len(result.Workers))
+	for i, info := range result.Workers {
+		all[i] = workerFromProto(info)
+	}
+	return all, nil
+}
+
+// suspect records a failure of the worker at address, and marks the list as stale.
+func (w *workerList) suspect(address string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.stale = true
+	now := w.c.Host.Now()
+	for known, until := range w.suspects {
+		if now.After(until) {
+			delete(w.suspects, known)
+		}
+	}
+	if w.suspects == nil {
+		w.suspects = make(map[string]time.Time)
+	}
+	w.suspects[address] = now.Add(suspicionPeriod)
+}
+
+// invalidate marks the list as stale.
+func (w *workerList) invalidate() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.stale = true
+}
+
+// clearSuspicion records that the worker at address has served data.
+func (w *workerList) clearSuspicion(address string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.suspects) > 0 {
+		delete(w.suspects, address)
+	}
+}
+
+// suspected reports whether the worker at address has failed recently.
+func (w *workerList) suspected(address string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.c.Host.Now().Before(w.suspects[address])
+}
+
+// suspectedCount returns an upper bound on the number of suspected workers.
+func (w *workerList) suspectedCount() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.suspects)
+}
+
+// preferred returns ranked with the suspected workers moved to the end, otherwise in order.
+func (w *workerList) preferred(ranked []*Worker) []*Worker {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.suspects) == 0 {
+		return ranked
+	}
+	now := w.c.Host.Now()
+	var good, suspected []*Worker
+	for _, worker := range ranked {
+		if now.Before(w.suspects[worker.Address]) {
+			suspected = append(suspected, worker)
+		} else {
+			good = append(good, worker)
+		}
+	}
+	return append(good, suspected...)
+}
+
+func workerFromProto(info *pb.WorkerInfo) Worker {
+	w := Worker{
+		ID: dfs.WorkerID(info.Id), Address: info.Address, Live: info.Live, Registered: info.Registered,
+		LastHeartbeat: time.Unix(0, info.LastHeartbeat), Started: time.Unix(0, info.Started), Version: info.Version,
+		Blocks: info.Blocks, Decommissioning: info.Decommissioning,
+	}
+	for _, t := range info.Tiers {
+		w.Tiers = append(w.Tiers, placement.Tier{
+			Name: t.Name, CapacityBytes: t.CapacityBytes, UsedBytes: t.UsedBytes, Failed: t.Failed,
+		})
+	}
+	return w
+}

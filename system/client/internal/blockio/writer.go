@@ -1,0 +1,300 @@
+package blockio
+
+import (
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// abandonTimeout limits how long an aborting Writer waits for AbandonFile.
+const abandonTimeout = 5 * time.Second
+
+// Writer implements client.Writer.
+type Writer struct {
+	c      *Client
+	ctx    context.Context
+	cancel context.CancelFunc
+	o      Options
+	status *dfs.FileStatus
+	ref    *pb.FileRef
+	sink   sink
+
+	page                     *rpc.PageBuffer // the page being filled, or nil
+	filled                   int             // bytes in page
+	length                   int64           // including page
+	blocks                   map[uint32][]string
+	fingerprint              string
+	staged                   uint64 // nonce of the staged object in the under store, or 0
+	baseModTime, writtenTime int64  // see SetBuffered
+	err                      error  // sticky
+	done                     bool
+}
+
+// Create starts a new version of the file at path.
+func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer, error) {
+	result, err := c.Mutate(ctx, "create", string(path), o.CreateOperation(path, false), session.Batched)
+	if err != nil {
+		return nil, err
+	}
+	status, err := session.StatusOf(result, "create", path)
+	if err != nil {
+		return nil, err
+	}
+	w := &Writer{c: c, o: o, status: status, ref: refOf(status), blocks: make(map[uint32][]string)}
+	w.ctx, w.cancel = c.core.Host.WithCancel(ctx)
+	w.sink = w.newSink()
+	return w, nil
+}
+
+// CreateOperation returns the CreateFile operation for these options.
+func (o *Options) CreateOperation(path dfs.Path, empty bool) *pb.Operation {
+	return &pb.Operation{Kind: &pb.Operation_CreateFile{CreateFile: &pb.CreateFile{
+		Path: string(path), BlockSize: o.BlockSize, Mode: o.Mode, Overwrite: o.Overwrite,
+		Recursive: o.Parents, Empty: empty,
+		WriteType: pb.WriteType(o.WriteType), ReplicationMin: o.MinReplicas, ReplicationMax: o.MaxReplicas,
+		ReplicationDurable: o.DurableReplicas, Ttl: int64(o.TTL), TtlAction: pb.TTLAction(o.TTLAction),
+		Symlink: o.Symlink, Special: o.Special,
+		IfInode: uint64(o.IfVersion.Inode), IfVersion: o.IfVersion.Version, NoTakeover: o.NoTakeover,
+	}}}
+}
+
+// Status returns the file's status at creation.
+func (w *Writer) Status() *dfs.FileStatus { return w.status }
+
+// SetBuffered implements client.Writer.SetBuffered.
+func (w *Writer) SetBuffered(modTime, baseModTime, written time.Time) {
+	w.o.ModTime, w.baseModTime, w.writtenTime = modTime, dfs.UnixNanos(baseModTime), dfs.UnixNanos(written)
+}
+
+// Length returns the number of bytes written so far.
+func (w *Writer) Length() int64 { return w.length }
+
+func (w *Writer) block(index uint32) dfs.BlockID {
+	return dfs.BlockID{File: w.status.File(), Index: index}
+}
+
+func (w *Writer) blockSize() int64 {
+	if w.status.BlockSize > 0 {
+		return w.status.BlockSize
+	}
+	return dfs.DefaultBlockSizeBytes
+}
+
+func (w *Writer) blockIndex(offset int64) uint32 { return uint32(offset / w.blockSize()) }
+
+// located records that a worker has acknowledged a whole block.
+func (w *Writer) located(index uint32, id dfs.WorkerID) {
+	w.blocks[index] = append(w.blocks[index], string(id))
+}
+
+// Write implements io.Writer.
+func (w *Writer) Write(p []byte) (n int, err error) {
+	for n < len(p) {
+		space, err := w.space()
+		if err != nil {
+			return n, err
+		}
+		copied := copy(space, p[n:])
+		n += copied
+		if err := w.advance(copied); err != nil {
+			return n, err
+		}
+	}
+	return n, w.err
+}
+
+// ReadFrom implements io.ReaderFrom.
+func (w *Writer) ReadFrom(r io.Reader) (total int64, err error) {
+	const maxEmptyReads = 100 // as in package bufio
+	for empty := 0; empty < maxEmptyReads; empty++ {
+		space, err := w.space()
+		if err != nil {
+			return total, err
+		}
+		n, readErr := r.Read(space)
+		total += int64(n)
+		if err := w.advance(n); err != nil {
+			return total, err
+		}
+		if errors.Is(readErr, io.EOF) {
+			return total, nil
+		}
+		if readErr != nil {
+			return total, readErr
+		}
+		if n > 0 {
+			empty = 0
+		}
+	}
+	return total, io.ErrNoProgress
+}
+
+// space returns the free part of the current page, starting a new page if necessary.
+func (w *Writer) space() ([]byte, error) {
+	switch {
+	case w.err != nil:
+		return nil, w.err
+	case w.done:
+		return nil, dfs.Errorf(dfs.InvalidArgument, "write", string(w.status.Path), "the file is closed")
+	}
+	if w.page == nil {
+		size := int64(dfs.PageSizeBytes)
+		// Pages are aligned and never cross a block.
+		size = min(size-w.length%size, w.blockSize()-w.length%w.blockSize())
+		w.page = rpc.NewPageBuffer(int(size))
+	}
+	return w.page.Bytes()[w.filled:], nil
+}
+
+// advance records that n bytes of space were filled, and sends the page when it is full.
+func (w *Writer) advance(n int) error {
+	w.filled += n
+	w.length += int64(n)
+	if w.filled < len(w.page.Bytes()) {
+		return nil
+	}
+	return w.flush()
+}
+
+// flush sends and frees the current page.
+func (w *Writer) flush() error {
+	if w.filled == 0 {
+		return nil
+	}
+	w.page.Truncate(w.filled)
+	offset := w.length - int64(w.filled)
+	piece := newChunk(offset, w.page)
+	err := w.sink.write(w.blockIndex(offset), piece)
+	w.c.core.Counters.BytesWritten.Add(int64(w.filled))
+	w.page.Free()
+	w.page, w.filled = nil, 0
+	if err != nil {
+		w.err = dfs.Wrap(err, "write", string(w.status.Path))
+	}
+	return w.err
+}
+
+// Close commits the file, or abandons it on failure.
+func (w *Writer) Close() error {
+	if w.done {
+		return w.err
+	}
+	if w.err == nil {
+		w.err = w.commit()
+	}
+	w.end(w.err != nil)
+	return w.err
+}
+
+// Abort abandons the file. It does nothing after Close.
+func (w *Writer) Abort() {
+	if w.done {
+		return
+	}
+	w.err = dfs.Errorf(dfs.Canceled, "write", string(w.status.Path), "the writer was aborted")
+	w.end(true)
+}
+
+// commit commits the sink and then sends CompleteFile, which makes the file visible.
+func (w *Writer) commit() error {
+	err := w.flush()
+	if err == nil {
+		err = w.sink.commit()
+	}
+	if err != nil {
+		return dfs.Wrap(err, "write", string(w.status.Path))
+	}
+	complete := &pb.CompleteFile{
+		Inode: uint64(w.status.ID), Version: w.status.Version, Length: w.length, Fingerprint: w.fingerprint,
+		WriteType: pb.WriteType(w.o.WriteType), Path: string(w.status.Path),
+		Staged: w.staged, Conditional: w.o.IfVersion.Inode != 0, BaseModTime: w.baseModTime, WrittenTime: w.writtenTime,
+	}
+	if !w.o.ModTime.IsZero() {
+		complete.ModTime = new(dfs.UnixNanos(w.o.ModTime))
+	}
+	for _, index := range slices.Sorted(maps.Keys(w.blocks)) {
+		complete.Blocks = append(complete.Blocks, &pb.BlockLocations{Index: index, Workers: w.blocks[index]})
+	}
+	ctx, way := w.ctx, session.Batched
+	if copying := ufs.RenameTime(w.length); w.staged != 0 && copying > 0 {
+		// An object store copies the staged object.
+		way = session.Unary
+		if created := w.c.core.Sessions[session.Batched].Current(); created != nil {
+			complete.CreateSession = created.ID
+		}
+		if _, bounded := ctx.Deadline(); !bounded {
+			var cancel context.CancelFunc
+			ctx, cancel = w.c.core.Host.WithTimeout(ctx, w.c.core.Config.Timeout+copying)
+			defer cancel()
+		}
+	}
+	_, err = w.c.Mutate(ctx, "complete", complete.Path,
+		&pb.Operation{Kind: &pb.Operation_CompleteFile{CompleteFile: complete}}, way)
+	return err
+}
+
+// end releases all resources and then, if abandon is set, sends AbandonFile. That uses its own
+// timeout, because the Writer's context may have ended.
+func (w *Writer) end(abandon bool) {
+	w.done = true
+	w.sink.abort()
+	w.page.Free()
+	w.page = nil
+	w.cancel()
+	if !abandon {
+		return
+	}
+	ctx, cancel := w.c.core.Host.WithTimeout(context.WithoutCancel(w.ctx), abandonTimeout)
+	defer cancel()
+	abandoned := abandonRequest{w.c, w.status.Path, w.status.File()}
+	if !abandoned.send(ctx) {
+		abandoned.retryInBackground()
+	} else if dfs.IsKind(w.err, dfs.AlreadyExists) {
+		// Load the entry that was in the way.
+		_, _ = w.c.Stat(ctx, w.status.Path, &session.StatOptions{SyncInterval: new(time.Duration)})
+	}
+}
+
+// maxAbandonRetries limits the AbandonFile requests retried in the background. Further files stay
+// incomplete until they are removed or the session ends.
+const maxAbandonRetries = 1024
+
+// abandonRequest abandons an incomplete version. The master rejects it if the version was
+// completed.
+type abandonRequest struct {
+	c    *Client
+	path dfs.Path
+	file dfs.FileVersion
+}
+
+// send reports whether a leader has responded.
+func (f abandonRequest) send(ctx context.Context) bool {
+	_, err := f.c.Mutate(ctx, "abandon", string(f.path), &pb.Operation{Kind: &pb.Operation_AbandonFile{
+		AbandonFile: &pb.AbandonFile{Inode: uint64(f.file.Inode), Version: f.file.Version},
+	}}, session.Batched)
+	return !dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.KindOf(err).Retryable()
+}
+
+// retryInBackground retries until it succeeds or the client closes. The master would clean up only
+// when the session ends, which a FUSE mount's never does.
+func (f abandonRequest) retryInBackground() {
+	core := f.c.core
+	if !core.abandonRetries.TryAcquire(1) {
+		return
+	}
+	core.Host.Go("abandon-file", func() {
+		defer core.abandonRetries.Release(1)
+		for sent := false; !sent && core.Host.Sleep(core.Context, abandonTimeout) == nil; {
+			sent = f.send(core.Context)
+		}
+	})
+}

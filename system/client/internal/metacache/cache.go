@@ -1,0 +1,399 @@
+// Package metacache caches file statuses on a client without weakening linearizability.
+//
+// The leader grants a cache lease with each status, and sends an invalidation over the client's
+// callback stream before it completes a conflicting mutation. Entries are usable only while pings
+// on that stream keep the client's lease alive (stream.go). The package also caches which names do
+// not exist (negative.go), and prefetches the statuses of a directory (statahead.go).
+package metacache
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// Limits of the cache. Eviction is random, because LRU performs worst for repeated scans.
+const (
+	maxEntries    = 1 << 18
+	maxIdentities = 4 // identities per path
+)
+
+// Cache is the metadata cache of one client. It keeps a separate status for each identity, and
+// maintains these invariants:
+//
+//   - Entries are used only under a lease, which expires here before it does at the leader.
+//   - A response is cached only if no invalidation has arrived since its request was sent, because
+//     the two use different streams.
+//   - An invalidation is acknowledged only after the affected entries are gone.
+//
+// mu is never held during an RPC or a wait.
+type Cache struct {
+	c       *session.Conn
+	onLocks atomic.Pointer[func([]uint64)]
+
+	mu           sync.Mutex
+	started      bool
+	streamID     uint64 // of the callback stream; 0 if there is none
+	pingInterval time.Duration
+	lease        lease
+	round        int
+	until        int        // the last round in which to ping
+	lastLookup   time.Time  // time of the last lookup
+	silences     int        // consecutive streams closed because the leader was silent
+	wanted       host.Event // set by the next lookup; non-nil only while pings are paused
+	entries      map[dfs.Path]*entry
+	list         []*entry // the same entries, for random eviction
+	requests     []*request
+	stataheads   []*statahead
+	negativeDirs []*negativeDir          // most recently used last
+	listeners    []*func(dfs.Path, bool) // see OnInvalidate
+}
+
+// entry holds the cached statuses of one path.
+type entry struct {
+	path     dfs.Path
+	index    int // index in Cache.list
+	statuses []cachedStatus
+}
+
+// cachedStatus is a status as seen by one identity.
+type cachedStatus struct {
+	who    *rpc.Caller
+	status *dfs.FileStatus
+	span   Span
+}
+
+// request is a GetStatus in flight.
+type request struct {
+	who         *rpc.Caller
+	path        dfs.Path
+	streamID    uint64
+	sent        time.Time
+	leased      bool // the client had a lease when it was sent
+	invalidated bool // invalidated while in flight
+	wasCached   bool // the path was cached but unusable, so statahead would not help
+
+	negativeDir *negativeDir // set if a filter was requested
+	filter      *filter
+}
+
+// New returns an empty cache and installs it in c. It is used only with Config.MetadataCache, but
+// its callback stream also serves locks.
+func New(c *session.Conn) *Cache {
+	s := &Cache{c: c, pingInterval: firstRound, entries: map[dfs.Path]*entry{}}
+	c.Cache = s
+	return s
+}
+
+// OnLockCallback sets the function that receives the inodes named in the leader's lock callbacks.
+func (s *Cache) OnLockCallback(f func(inodes []uint64)) { s.onLocks.Store(&f) }
+
+// Stat returns the status of path from the cache, or else from the master.
+func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path) (*dfs.FileStatus, error) {
+	kept, a := s.find(c.ReadCaller, path)
+	if a == nil {
+		if s.c.Counters.MetadataCacheHits.Add(1); kept == nil {
+			return nil, dfs.Errorf(dfs.NotFound, "stat", string(path), "no such file or directory")
+		}
+		return kept, nil
+	}
+	s.c.Counters.MetadataCacheMisses.Add(1)
+	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: a.message()}}, session.Batched)
+	var status *dfs.FileStatus
+	if err == nil {
+		status, err = session.StatusOf(result, "stat", path)
+	}
+	s.complete(a, status, time.Duration(result.GetLeaseNs()))
+	s.updateNegative(a, !dfs.IsKind(err, dfs.NotFound), result)
+	if status != nil && result.LeaseNs > 0 && !a.wasCached {
+		s.missed(c, path, a.sent)
+	}
+	return status, dfs.Wrap(err, "stat", string(path))
+}
+
+// find returns a copy of the cached status, or else a request that the caller must send and
+// complete. Both are nil if path is known not to exist.
+func (s *Cache) find(who *rpc.Caller, path dfs.Path) (*dfs.FileStatus, *request) {
+	now := s.c.Host.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	// A ping costs the leader about as much as a lookup, so renew the lease only for clients that
+	// look up more than once per lease.
+	rounds := 0
+	if len(s.listeners) > 0 {
+		rounds = idleRounds // A FUSE mount's lookups are rare because the kernel caches under the lease.
+	} else if now.Sub(s.lastLookup) < roundsInLease*s.pingInterval {
+		rounds = roundsInLease
+	}
+	s.lastLookup = now
+	s.useLocked(rounds)
+	if v := s.lookupLocked(who, path, now); v != nil {
+		return cloneStatus(v.status), nil
+	}
+	if s.absentLocked(who, path, now) {
+		return nil, nil
+	}
+	a := s.beginLocked(who, path, now)
+	s.wantFilterLocked(a)
+	return nil, a
+}
+
+// beginLocked registers a request. The caller must call complete.
+func (s *Cache) beginLocked(who *rpc.Caller, path dfs.Path, now time.Time) *request {
+	a := &request{
+		who: who, path: path, streamID: s.streamID, sent: now, leased: s.leasedLocked(now),
+		wasCached: s.entries[path] != nil,
+	}
+	s.requests = append(s.requests, a)
+	return a
+}
+
+func (a *request) message() *pb.GetStatus {
+	get := &pb.GetStatus{Path: string(a.path), StreamId: a.streamID, Leased: a.leased}
+	if a.filter != nil {
+		get.Filter = a.filter.id
+	}
+	return get
+}
+
+// leasedLocked reports whether the lease is valid, during which no other leader serves requests.
+func (s *Cache) leasedLocked(now time.Time) bool {
+	return s.round-s.lease.round < roundsInLease && s.lease.Holds(now)
+}
+
+// lookupLocked returns the usable cached status, or nil.
+func (s *Cache) lookupLocked(who *rpc.Caller, path dfs.Path, now time.Time) *cachedStatus {
+	if k := s.entries[path]; k != nil && s.leasedLocked(now) {
+		for i := range k.statuses {
+			if v := &k.statuses[i]; v.who == who && v.span.Holds(now) {
+				return v
+			}
+		}
+	}
+	return nil
+}
+
+// LeaseRemaining implements fuseclient.Client.LeaseRemaining. The result is limited to the time for
+// which pings continue, since only they detect a lost leader.
+func (s *Cache) LeaseRemaining(c *session.View, path dfs.Path, status *dfs.FileStatus) time.Duration {
+	now := s.c.Host.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	v := s.lookupLocked(c.ReadCaller, path, now)
+	if v == nil || !sameAttributes(v.status, status) {
+		return 0
+	}
+	s.useLocked(idleRounds)
+	return min(v.span.Length-now.Sub(v.span.From), (idleRounds-1)*s.pingInterval)
+}
+
+func sameAttributes(a, b *dfs.FileStatus) bool {
+	return a.File() == b.File() && a.Length == b.Length && a.ModTime.Equal(b.ModTime) &&
+		a.ChangeTime.Equal(b.ChangeTime) &&
+		a.SamePermissions(b) && a.Links == b.Links
+}
+
+// OnInvalidate implements fuseclient.Client.OnInvalidate.
+func (s *Cache) OnInvalidate(listener func(path dfs.Path, below bool)) (stop func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.listeners = append(s.listeners, &listener)
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.listeners = slices.DeleteFunc(s.listeners, func(h *func(dfs.Path, bool)) bool { return h == &listener })
+	}
+}
+
+// notifyLocked calls the listeners, even for paths that are not cached here.
+func (s *Cache) notifyLocked(path dfs.Path, below bool) {
+	for _, listener := range s.listeners {
+		(*listener)(path, below)
+	}
+}
+
+// cloneStatus copies s and its Xattr map, but not the attribute values.
+func cloneStatus(s *dfs.FileStatus) *dfs.FileStatus {
+	own := *s
+	own.Xattr = maps.Clone(s.Xattr)
+	return &own
+}
+
+// useLocked keeps the lease renewed for the given number of further rounds, and starts the callback
+// stream on first use.
+func (s *Cache) useLocked(rounds int) {
+	s.until = min(max(s.until, s.round)+rounds, s.round+idleRounds)
+	if s.wanted != nil && rounds > 0 {
+		s.wanted.Set()
+		s.wanted = nil
+	}
+	if !s.started {
+		s.started = true
+		s.c.Host.Go("watch-statuses", s.run)
+	}
+}
+
+// EnsureStream starts the callback stream, for a client that needs lock callbacks.
+func (s *Cache) EnsureStream() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.useLocked(idleRounds)
+}
+
+// complete ends a request, and caches its status if it was leased and has not been invalidated. The
+// lease is counted from when the request was sent.
+func (s *Cache) complete(a *request, status *dfs.FileStatus, leased time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.Index(s.requests, a)
+	last := len(s.requests) - 1
+	s.requests[i], s.requests[last] = s.requests[last], nil
+	s.requests = s.requests[:last]
+	if status == nil || leased <= 0 || a.invalidated || a.streamID != s.streamID {
+		return
+	}
+	v := cachedStatus{who: a.who, status: cloneStatus(status), span: Span{a.sent, leased}}
+	k := s.entries[a.path]
+	if k == nil {
+		if len(s.list) >= maxEntries {
+			s.dropLocked(s.list[s.c.Host.Rand().IntN(len(s.list))])
+		}
+		k = &entry{path: a.path, index: len(s.list)}
+		s.entries[a.path] = k
+		s.list = append(s.list, k)
+	}
+	k.statuses = slices.DeleteFunc(k.statuses, func(o cachedStatus) bool { return o.who == a.who })
+	if len(k.statuses) >= maxIdentities {
+		k.statuses = k.statuses[1:]
+	}
+	k.statuses = append(k.statuses, v)
+}
+
+// Mutated updates the cached times of the directories whose entries this client has just changed.
+// The leader sends no invalidation for the times of a busy directory, and a client must see its own
+// changes at once.
+func (s *Cache) Mutated(mutation *pb.Operation, result *pb.Result) {
+	if !s.c.Config.MetadataCache || len(result.GetDirectoryTimes()) == 0 {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, path := range [...]string{
+		mutation.GetCreateFile().GetPath(), mutation.GetMakeDirectory().GetPath(), mutation.GetRemove().GetPath(),
+		mutation.GetRename().GetSource(), mutation.GetRename().GetTarget(), mutation.GetLinkFile().GetTarget(),
+	} {
+		if !strings.HasPrefix(path, "/") {
+			continue
+		}
+		dir := dfs.Path(path).Parent()
+		for _, a := range s.requests {
+			a.invalidated = a.invalidated || a.path == dir
+		}
+		k := s.entries[dir]
+		for i := 0; k != nil && i < len(k.statuses); i++ {
+			status := cloneStatus(k.statuses[i].status)
+			for _, d := range result.DirectoryTimes {
+				if at := time.Unix(0, d.Time).UTC(); d.Inode == uint64(status.ID) && at.After(status.ChangeTime) {
+					status.ModTime, status.ChangeTime = at, at
+				}
+			}
+			k.statuses[i].status = status
+		}
+	}
+}
+
+// dropLocked removes an entry.
+func (s *Cache) dropLocked(k *entry) {
+	last := s.list[len(s.list)-1]
+	s.list[k.index], last.index = last, k.index
+	s.list[len(s.list)-1] = nil
+	s.list = s.list[:len(s.list)-1]
+	delete(s.entries, k.path)
+}
+
+// apply applies a message from the leader. Invalidations come first, so that a pong never extends
+// the lease of a stale entry.
+func (s *Cache) apply(w *callbackStream, r *pb.CallbackResponse) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r.StreamId != 0 {
+		s.streamID = r.StreamId
+		s.pingInterval = time.Duration(float64(r.LeaseNs) * LeaseFraction / roundsInLease)
+	}
+	for _, path := range r.Paths {
+		s.notifyLocked(dfs.Path(path), false)
+		if k := s.entries[dfs.Path(path)]; k != nil {
+			s.dropLocked(k)
+		}
+		for _, a := range s.requests {
+			a.invalidated = a.invalidated || a.path == dfs.Path(path)
+		}
+	}
+	for _, tree := range r.Trees {
+		s.forgetLocked(dfs.Path(tree))
+	}
+	if len(r.Filters) > 0 {
+		s.dropFiltersLocked(func(a *negativeDir) bool { return slices.Contains(r.Filters, a.filter.id) })
+	}
+	if r.Pong != 0 && r.Pong == w.ping {
+		w.answered, s.silences = true, 0
+		s.lease = lease{Span{w.sent, s.pingInterval * roundsInLease}, w.inRound}
+	}
+}
+
+// forgetLocked invalidates a tree. It scans all entries, because such invalidations are rare.
+func (s *Cache) forgetLocked(tree dfs.Path) {
+	s.notifyLocked(tree, true)
+	s.dropFiltersLocked(func(a *negativeDir) bool { return tree.Contains(a.dir) })
+	for i := len(s.list) - 1; i >= 0; i-- { // Go backwards, because dropLocked moves the last entry.
+		if k := s.list[i]; tree.Contains(k.path) {
+			s.dropLocked(k)
+		}
+	}
+	for _, a := range s.requests {
+		a.invalidated = a.invalidated || tree.Contains(a.path)
+	}
+}
+
+// forgetAll invalidates everything, including requests in flight, after the callback stream has
+// ended.
+func (s *Cache) forgetAll() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.streamID, s.lease, s.wanted = 0, lease{}, nil
+	s.forgetLocked(dfs.Root)
+}
+
+// roundLength returns the ping interval, which depends on the leader's lease duration.
+func (s *Cache) roundLength() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.pingInterval
+}
+
+// Following returns the statuses of up to limit-1 entries of the same directory that were cached
+// just after path.
+func (s *Cache) Following(path dfs.Path, limit int) (files []*dfs.FileStatus) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	k := s.entries[path]
+	if k == nil {
+		return nil
+	}
+	for _, next := range s.list[k.index+1 : min(k.index+limit, len(s.list))] {
+		if next.path.Parent() == path.Parent() {
+			files = append(files, next.statuses[len(next.statuses)-1].status)
+		}
+	}
+	return files
+}

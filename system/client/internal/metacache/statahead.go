@@ -1,0 +1,166 @@
+package metacache
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// This file implements statahead, as in Lustre: when a program stats many files of one directory,
+// the statuses of the following names are fetched in batches.
+//
+// Each leased miss earns credit for stataheadCredit more statuses, which bounds the wasted work. A
+// round starts at the last requested name and wraps around the directory once, so it also serves
+// random orders. It never accesses the under store.
+const (
+	stataheadCredit  = 16
+	stataheadBatch   = 256                 // statuses per call
+	stataheadIdle    = time.Second         // idle time after which credit expires
+	stataheadPenalty = 16 * stataheadBatch // credit lost by a useless call
+	maxStataheads    = 64                  // directories tracked
+	firstName        = "\x01"              // unlike "", listing from here does not sync with the under store
+)
+
+// dirKey identifies a directory as seen by one identity.
+type dirKey struct {
+	who *rpc.Caller
+	dir dfs.Path
+}
+
+// statahead is the state of one directory. Cache.mu guards it.
+type statahead struct {
+	dirKey
+	credit  int // in statuses
+	wanted  time.Time
+	last    dfs.Path // repeating this path earns no credit
+	running bool
+	// The fields below belong to the running goroutine. began is "" between rounds.
+	began, after string
+	wrapped      bool
+}
+
+// missed records a cache miss that was granted a lease, and starts statahead if there is enough
+// credit.
+func (s *Cache) missed(c *session.View, path dfs.Path, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	a := s.stataheadLocked(dirKey{c.ReadCaller, path.Parent()}, now)
+	if a == nil || path == dfs.Root || path == a.last {
+		return
+	}
+	a.credit, a.wanted, a.last = a.credit+stataheadCredit, now, path
+	if a.credit < stataheadBatch || a.running {
+		return
+	}
+	if a.running = true; a.began == "" {
+		a.began, a.after, a.wrapped = path.Name(), path.Name(), false
+	}
+	s.c.Host.Go("statahead", func() {
+		for gained, more := true, true; s.pay(a, gained, more); {
+			gained, more = s.fetchAhead(c, a)
+		}
+	})
+}
+
+// stataheadLocked returns the state of a directory, replacing the least recently used idle one if
+// necessary. It returns nil if all are running.
+func (s *Cache) stataheadLocked(of dirKey, now time.Time) *statahead {
+	var oldest *statahead
+	for _, a := range s.stataheads {
+		if a.dirKey == of {
+			if !a.running && now.Sub(a.wanted) > stataheadIdle {
+				a.credit, a.began = 0, ""
+			}
+			return a
+		}
+		if !a.running && (oldest == nil || a.wanted.Before(oldest.wanted)) {
+			oldest = a
+		}
+	}
+	if len(s.stataheads) < maxStataheads {
+		oldest = &statahead{}
+		s.stataheads = append(s.stataheads, oldest)
+	}
+	if oldest != nil {
+		*oldest = statahead{dirKey: of}
+	}
+	return oldest
+}
+
+// pay accounts for the last call, and reports whether there is credit for another.
+func (s *Cache) pay(a *statahead, gained, more bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !more {
+		a.credit, a.began = 0, ""
+	}
+	if !gained {
+		a.credit = -stataheadPenalty
+	}
+	if a.running = a.credit >= stataheadBatch; a.running {
+		a.credit -= stataheadBatch
+	}
+	return a.running
+}
+
+// fetchAhead fetches the next page of statuses. It reports whether any was leased and whether the
+// round continues. Errors are ignored.
+func (s *Cache) fetchAhead(c *session.View, a *statahead) (gained, more bool) {
+	ctx, cancel := s.c.WithDefaultTimeout(s.c.Context)
+	defer cancel()
+	list := &pb.ListStatus{Path: string(a.dir), StartAfter: a.after, Limit: stataheadBatch}
+	page, err := s.c.Attempt(ctx, c.ReadCaller,
+		&pb.Operation{Kind: &pb.Operation_ListStatus{ListStatus: list}}, session.Unary)
+	if err != nil {
+		return false, false
+	}
+	gained = s.sendBatch(ctx, c, s.requestUncached(c.ReadCaller, a.dir, page.Entries))
+	if a.after = page.NextToken; a.after == "" && !a.wrapped {
+		a.after, a.wrapped = firstName, true
+		gained = gained || len(page.Entries) == 0 // The round began at the last name.
+	}
+	return gained, a.after != "" && (!a.wrapped || a.after < a.began)
+}
+
+// requestUncached starts a request for each entry that is not cached.
+func (s *Cache) requestUncached(who *rpc.Caller, dir dfs.Path, entries []*pb.FileStatus) (questions []*request) {
+	now := s.c.Host.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range entries {
+		if path := session.ListedPath(dir, e); s.streamID != 0 && s.lookupLocked(who, path, now) == nil {
+			questions = append(questions, s.beginLocked(who, path, now))
+		}
+	}
+	return questions
+}
+
+// sendBatch sends requests in one call and completes all of them. It reports whether any was
+// leased.
+func (s *Cache) sendBatch(ctx context.Context, c *session.View, questions []*request) (leased bool) {
+	batch := &pb.OperationBatch{Identity: c.ReadCaller.Identity, TimeoutNs: int64(s.c.Config.Timeout)}
+	for _, q := range questions {
+		get := q.message()
+		get.Statahead = true
+		batch.Operations = append(batch.Operations, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: get}})
+	}
+	var answer *pb.ResultBatch
+	m, err := s.c.Leader()
+	if err == nil && len(questions) > 0 {
+		answer, _ = m.Stream.Call(ctx, batch)
+	}
+	for i, q := range questions {
+		if results := answer.GetResults(); len(results) == len(questions) && results[i].Error == nil &&
+			results[i].Status != nil {
+			s.complete(q, rpc.StatusFromProto(results[i].Status), time.Duration(results[i].LeaseNs))
+			leased = leased || results[i].LeaseNs > 0
+		} else {
+			s.complete(q, nil, 0)
+		}
+	}
+	return leased
+}

@@ -1,0 +1,35 @@
+// Package parts gives the packages beside package client access to the components of a Client,
+// without adding them to its public API.
+package parts
+
+import (
+	"sync"
+
+	"github.com/forebay/forebay/system/client/internal/blockio"
+	"github.com/forebay/forebay/system/client/internal/metacache"
+	"github.com/forebay/forebay/system/client/internal/session"
+)
+
+// Parts are the components of a client.Client.
+type Parts struct {
+	View  *session.View
+	Data  *blockio.Client
+	Cache *metacache.Cache
+	// Locks holds the state of package filelock, which all views of a client share.
+	Locks *Lazy
+}
+
+// Of returns the parts of a *client.Client. Package client sets it during initialization.
+var Of func(client any) *Parts
+
+// Lazy is a value that is created on first use.
+type Lazy struct {
+	once  sync.Once
+	value any
+}
+
+// Get returns the value, calling create the first time.
+func (l *Lazy) Get(create func() any) any {
+	l.once.Do(func() { l.value = create() })
+	return l.value
+}

@@ -1,0 +1,202 @@
+// Package session executes metadata operations for a client. It finds the leader, retries with
+// backoff, and numbers mutations within sessions so that each takes effect exactly once.
+//
+// A Conn holds the connections and sessions of one client, and a View adds an identity. View.Read
+// and View.Mutate hand an operation to Conn.Execute, which makes attempts until one gets a final
+// response. Fast operations take the Batched route and slow ones the Unary route. Each route has
+// its own session, so that a slow mutation does not stop the master from discarding later
+// responses.
+package session
+
+import (
+	"cmp"
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// Defaults for Config.
+const (
+	DefaultTimeout         = 30 * time.Second
+	DefaultKeepAlive       = 30 * time.Second
+	DefaultWorkerListAge   = 2 * time.Second
+	DefaultReadaheadBytes  = 64 << 20
+	DefaultReadBufferBytes = 512 << 20
+)
+
+// Config holds the settings of client.Config that the internal packages use.
+type Config struct {
+	Host                host.Host
+	Masters             []string
+	Identity            dfs.Identity
+	Name                string
+	Timeout             time.Duration
+	KeepAlive           time.Duration
+	WorkerListAge       time.Duration
+	ReadType            dfs.ReadType
+	ReadaheadBytes      int64
+	ReadBufferBytes     int64
+	DisableShortCircuit bool
+	MetadataCache       bool
+	Pin                 *rpc.ClusterPin
+	Coalescer           rpc.CoalescerConfig
+}
+
+func (c *Config) setDefaults() {
+	if c.Host == nil {
+		c.Host = host.NewReal()
+	}
+	if c.Pin == nil {
+		c.Pin = new(rpc.ClusterPin)
+	}
+	c.Name = cmp.Or(c.Name, "forebay-client")
+	setDefault(&c.Timeout, DefaultTimeout)
+	setDefault(&c.KeepAlive, DefaultKeepAlive)
+	setDefault(&c.WorkerListAge, DefaultWorkerListAge)
+	setDefault(&c.ReadaheadBytes, DefaultReadaheadBytes)
+	setDefault(&c.ReadBufferBytes, DefaultReadBufferBytes)
+	setDefault(&c.Coalescer.CallTimeout, c.Timeout)
+}
+
+func setDefault[T int64 | time.Duration](value *T, fallback T) {
+	if *value <= 0 {
+		*value = fallback
+	}
+}
+
+// Counters are the counters behind client.Stats.
+type Counters struct {
+	BytesRead, BytesFromCache, BytesLocal, BytesWritten atomic.Int64
+	Failovers, CorruptChunks                            atomic.Int64
+	MetadataCacheHits, MetadataCacheMisses              atomic.Int64
+	LockRequests, LocksLost, AccessesNoted              atomic.Int64
+}
+
+// Cache is the interface through which a metadata cache takes part in operations.
+type Cache interface {
+	// Stat returns the status of path, from the cache if possible.
+	Stat(ctx context.Context, view *View, path dfs.Path) (*dfs.FileStatus, error)
+	// NameHint is called before a mutation is sent, and Mutated after it has ended.
+	NameHint(who *rpc.Caller, mutation *pb.Operation) *pb.NameHint
+	Mutated(mutation *pb.Operation, result *pb.Result)
+}
+
+// Conn holds what all identities of a client share. It is safe for concurrent use.
+type Conn struct {
+	Host   host.Host
+	Config Config
+	// Context ends at Close.
+	Context  context.Context
+	Sessions [numRoutes]*Manager
+	// OwnCaller makes requests that belong to no View.
+	OwnCaller *rpc.Caller
+	Counters  Counters
+
+	// Cache and OnWorkersVersion are optional, and must be set before the first operation.
+	// OnWorkersVersion receives the version of the worker list from every response.
+	Cache            Cache
+	OnWorkersVersion func(version uint64)
+
+	end             context.CancelFunc
+	sharesTransport bool
+	conns           *rpc.Pool
+	masters         *masters
+	budget          *flow.Limiter
+	slowRename      atomic.Int64 // when a rename last timed out in a batch, in Unix nanoseconds
+}
+
+// NewConn returns a Conn without contacting the cluster. If transport is not nil, the Conn uses its
+// connections.
+func NewConn(cfg Config, transport *Conn) (*Conn, error) {
+	parent := context.Background()
+	if transport != nil {
+		cfg.Host, cfg.Masters, cfg.Pin = transport.Host, transport.Config.Masters, transport.Config.Pin
+		parent = transport.Context
+	}
+	if len(cfg.Masters) == 0 {
+		return nil, dfs.Errorf(dfs.InvalidArgument, "make client", "",
+			"no master is named: give at least one host:port, with -master or FOREBAY_MASTERS")
+	}
+	cfg.setDefaults()
+	c := &Conn{
+		Host: cfg.Host, Config: cfg, OwnCaller: &rpc.Caller{Identity: rpc.IdentityToProto(cfg.Identity)},
+		budget: flow.NewLimiter(cfg.Host, budgetPerSecond, budgetBurst),
+	}
+	c.Context, c.end = c.Host.WithCancel(parent)
+	if transport != nil {
+		c.sharesTransport, c.conns, c.masters = true, transport.conns, transport.masters
+	} else {
+		cfg.Coalescer.Observe = func(response *pb.ResultBatch) {
+			if c.OnWorkersVersion != nil {
+				c.OnWorkersVersion(response.WorkersVersion)
+			}
+		}
+		c.conns = rpc.NewPinnedPool(c.Host, cfg.Pin)
+		c.masters = newMasters(c.Host, c.conns, cfg)
+	}
+	for route := range c.Sessions {
+		c.Sessions[route] = newManager(c)
+	}
+	return c, nil
+}
+
+// Close ends c.Context and closes the connections, unless they belong to another Conn. The master
+// expires the sessions by itself.
+func (c *Conn) Close() error {
+	if c.end(); c.sharesTransport {
+		return nil
+	}
+	c.masters.close()
+	return c.conns.Close()
+}
+
+// MasterFailed records that the master at address failed a request with err, so that the next
+// request goes to the leader that err names, or else to another master.
+func (c *Conn) MasterFailed(address string, err error) {
+	c.masters.finder.Failed(address, rpc.LeaderHint(err))
+}
+
+// OpenCallbacks opens a callback stream to m that lasts as long as ctx. Clients that share a
+// transport share one gRPC stream. The caller must call done, even after an error.
+func (c *Conn) OpenCallbacks(ctx context.Context, m *Master) (stream CallbackStream, done func(), err error) {
+	if c.sharesTransport {
+		ch := m.channel(ctx, c.Host)
+		return ch, ch.leave, nil
+	}
+	stream, err = m.callbacks.Open(ctx)
+	return stream, func() {}, err
+}
+
+// DataClient returns a stub for the worker at address.
+func (c *Conn) DataClient(address string) (pb.DataClient, error) {
+	if err := c.checkOpen(); err != nil {
+		return nil, err
+	}
+	conn, err := c.conns.Get(address)
+	if err != nil {
+		return nil, err
+	}
+	return pb.NewDataClient(conn), nil
+}
+
+// checkOpen returns an error if c is closed but its shared transport may still be open.
+func (c *Conn) checkOpen() error {
+	if c.sharesTransport && c.Context.Err() != nil {
+		return dfs.Errorf(dfs.Canceled, "call", "", "the client is closed")
+	}
+	return nil
+}
+
+// Leader returns the presumed leader, or Canceled if c is closed.
+func (c *Conn) Leader() (*Master, error) {
+	if err := c.checkOpen(); err != nil {
+		return nil, err
+	}
+	return c.masters.leader()
+}

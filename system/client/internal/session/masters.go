@@ -1,0 +1,225 @@
+package session
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// A follower read gives up after followerTimeout. Reads then go to the leader for followerRest, and
+// after that to the next follower.
+const (
+	followerTimeout = 500 * time.Millisecond
+	followerRest    = 2 * time.Second
+)
+
+// follower returns the master for follower reads, or nil to use the leader. A client keeps one
+// randomly chosen follower, so that its reads share batches. The choice is relative to the presumed
+// leader.
+func (m *masters) follower() *Master {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	addresses, leader := m.finder.Masters()
+	n := len(addresses)
+	if rested := m.h.Now().Sub(m.followerFailed); n < 2 || rested >= 0 && rested < followerRest {
+		return nil
+	}
+	if m.followerOffset == 0 {
+		m.followerOffset = 1 + m.h.Rand().IntN(n-1)
+	}
+	// The leader path will report the error.
+	found, _ := m.getLocked(addresses[(leader+1+m.followerOffset%(n-1))%n])
+	return found
+}
+
+// followerFailure moves on to the next follower after a read that began at begun has failed.
+// Concurrent failures count once.
+func (m *masters) followerFailure(begun time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	// A failure in the future was recorded before the clock was set back.
+	if now := m.h.Now(); m.followerFailed.Before(begun) || m.followerFailed.After(now) {
+		m.followerFailed = now
+		m.followerOffset++
+	}
+}
+
+// readAtFollower tries a read once at a follower. Only success and errors about the path count as
+// served; anything else may be specific to that master.
+func (c *View) readAtFollower(
+	ctx context.Context, operation *pb.Operation, way Route,
+) (result *pb.Result, answered bool, err error) {
+	m, begun := c.Conn.masters.follower(), c.Conn.Host.Now()
+	if m == nil {
+		return nil, false, nil
+	}
+	bounded, cancel := c.Conn.Host.WithTimeout(ctx, followerTimeout)
+	defer cancel()
+	result, err = m.do(bounded, c.anyMaster, operation, way, int64(followerTimeout))
+	switch kind := dfs.KindOf(err); {
+	case err == nil, kind == dfs.NotFound, kind == dfs.NotDirectory, kind == dfs.PermissionDenied:
+		return result, true, err
+	case result == nil && ctx.Err() == nil: // An error in a result concerns only this read.
+		c.Conn.masters.followerFailure(begun)
+	}
+	return nil, false, nil
+}
+
+// masters holds the streams to the masters and tracks the leader. mu is not held during RPCs.
+type masters struct {
+	h      host.Host
+	conns  *rpc.Pool
+	finder *rpc.LeaderFinder
+	cfg    rpc.CoalescerConfig
+
+	mu     sync.Mutex
+	known  map[string]*Master
+	closed bool
+	probes int // rotates the master that replaced probes
+
+	followerOffset int // offset of the chosen follower from the leader; 0 if not chosen yet
+	followerFailed time.Time
+}
+
+// Master holds the streams to one master.
+type Master struct {
+	Address   string
+	Stream    *rpc.Coalescer
+	callbacks pb.CallbacksClient
+
+	mu  sync.Mutex
+	mux *mux // the most recent one, or nil
+}
+
+func newMasters(h host.Host, conns *rpc.Pool, cfg Config) *masters {
+	return &masters{
+		h: h, conns: conns, cfg: cfg.Coalescer, finder: rpc.NewLeaderFinder(cfg.Masters),
+		known: make(map[string]*Master),
+	}
+}
+
+// leader returns the presumed leader. It returns Canceled after close.
+func (m *masters) leader() (*Master, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.getLocked(m.finder.Leader())
+}
+
+// getLocked returns the master at address, creating its Coalescer on first use.
+func (m *masters) getLocked(address string) (*Master, error) {
+	if known := m.known[address]; known != nil {
+		return known, nil
+	}
+	if m.closed {
+		return nil, dfs.Errorf(dfs.Canceled, "call master", address, "the client is closed")
+	}
+	conn, err := m.conns.Get(address)
+	if err != nil {
+		return nil, err
+	}
+	made := &Master{
+		Address: address, Stream: rpc.NewCoalescer(m.h, pb.NewMetadataClient(conn), m.coalescerConfig(address)),
+		callbacks: pb.NewCallbacksClient(conn),
+	}
+	m.known[address] = made
+	return made, nil
+}
+
+// coalescerConfig returns the configuration for the master at address.
+func (m *masters) coalescerConfig(address string) rpc.CoalescerConfig {
+	cfg := m.cfg
+	cfg.Replaced = func(ctx context.Context) bool { return m.replaced(ctx, address) }
+	return cfg
+}
+
+// replacedTimeout limits a probe of another master, which may also be down.
+const replacedTimeout = 200 * time.Millisecond
+
+// replaced asks another master whether the silent master at address is still the leader, and
+// switches to the new leader if not. That is faster than waiting for probes of a dead machine to
+// time out.
+func (m *masters) replaced(ctx context.Context, address string) bool {
+	other, err := m.another(address)
+	if err != nil || other.Address == address { // There is no other master.
+		return false
+	}
+	leader := other.Address
+	if err := other.Stream.Probe(ctx, replacedTimeout); err != nil {
+		leader = rpc.LeaderHint(err)
+	}
+	if leader == "" || leader == address {
+		return false
+	}
+	m.finder.Failed(address, leader)
+	return true
+}
+
+// another returns the other masters in rotation, or the same one if it is the only one.
+func (m *masters) another(address string) (*Master, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	addresses, _ := m.finder.Masters()
+	next := slices.Index(addresses, address) + 1
+	if others := len(addresses) - 1; others > 0 {
+		next += m.probes % others
+	}
+	m.probes++
+	return m.getLocked(addresses[next%len(addresses)])
+}
+
+// close fails all in-flight and future operations with Canceled.
+func (m *masters) close() {
+	m.mu.Lock()
+	m.closed = true
+	known := m.known
+	m.known = make(map[string]*Master)
+	m.mu.Unlock()
+	for _, address := range slices.Sorted(maps.Keys(known)) {
+		known[address].Stream.Close()
+	}
+}
+
+// Route selects how an operation is sent.
+type Route int
+
+const (
+	Batched Route = iota // in a batch with other operations; for fast operations
+	Unary                // in its own RPC; for slow operations and large responses
+	numRoutes
+)
+
+// do executes operation once at this master. timeoutNs applies only to the Unary route.
+func (m *Master) do(
+	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, way Route, timeoutNs int64,
+) (*pb.Result, error) {
+	if way == Batched {
+		return m.Stream.Do(ctx, caller, operation)
+	}
+	batch := &pb.OperationBatch{
+		Session: caller.Session, Identity: caller.Identity, TimeoutNs: timeoutNs,
+		Operations:  []*pb.Operation{operation},
+		Consistency: caller.Consistency, AnyMaster: caller.AnyMaster,
+	}
+	if caller.AckedBelow != nil {
+		batch.AckedBelow = caller.AckedBelow()
+	}
+	answer, err := m.Stream.Call(ctx, batch)
+	if err != nil {
+		return nil, err
+	}
+	if err := rpc.ErrorFromProto(answer.Error); err != nil {
+		return nil, err
+	}
+	if len(answer.Results) != 1 {
+		return nil, dfs.Errorf(dfs.Unknown, "call master", m.Address, "%d results for one operation: see its log",
+			len(answer.Results))
+	}
+	return answer.Results[0], rpc.ErrorFromProto(answer.Results[0].Error)
+}

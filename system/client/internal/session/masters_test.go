@@ -1,0 +1,131 @@
+package session
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client/internal/clienttest"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// setClock is a host whose time is what the test says.
+type setClock struct {
+	host.Host
+	now time.Time
+}
+
+func (c *setClock) Now() time.Time { return c.now }
+
+func (c *setClock) move(d time.Duration) { c.now = c.now.Add(d) }
+
+// someMasters are n, of which the first is taken for the leader. None is ever called.
+func someMasters(t *testing.T, n int) (*masters, *setClock) {
+	clock := &setClock{host.NewReal(), time.Unix(1e6, 0)}
+	var cfg Config
+	for i := range n {
+		cfg.Masters = append(cfg.Masters, fmt.Sprint("127.0.0.1:", i+1))
+	}
+	m := newMasters(clock, rpc.NewPool(clock.Host, 0), cfg)
+	t.Cleanup(func() {
+		m.close()
+		_ = m.conns.Close()
+	})
+	return m, clock
+}
+
+// TestFollowersTakeTurns: whoever leads, failures take a client to each of the others once, with a
+// rest before each. Reads that fail together neither pass a follower over nor make the rest longer.
+func TestFollowersTakeTurns(t *testing.T) {
+	for n := 2; n <= 5; n++ {
+		m, clock := someMasters(t, n)
+		addresses, _ := m.finder.Masters()
+		for _, leader := range addresses {
+			had := map[string]bool{leader: true}
+			for range n - 1 {
+				one, begun := m.follower(), clock.now
+				if one == nil || had[one.Address] || m.follower() != one {
+					t.Fatalf("of %d masters, after %v: %+v", n, had, one)
+				}
+				had[one.Address] = true
+				m.followerFailure(begun)
+				clock.move(followerRest - 1)
+				if m.followerFailure(begun); m.follower() != nil {
+					t.Fatal("a follower is asked before the rest is over")
+				}
+				clock.move(1)
+			}
+			m.finder.Failed(leader, "")
+		}
+	}
+}
+
+// TestFollowersWithAClockSetBack: a failure that now lies in the future neither keeps reads from
+// followers, nor at one that is dead.
+func TestFollowersWithAClockSetBack(t *testing.T) {
+	m, clock := someMasters(t, 3)
+	m.followerFailure(clock.now)
+	clock.move(-time.Hour)
+	dead := m.follower()
+	if dead == nil {
+		t.Fatal("the rest lasts an hour")
+	}
+	m.followerFailure(clock.now)
+	clock.move(followerRest)
+	if next := m.follower(); next == nil || next == dead {
+		t.Errorf("after %s has failed, reads go to %+v", dead.Address, next)
+	}
+}
+
+// TestClosedClientHasNoFollower: no stream is made that nobody would close.
+func TestClosedClientHasNoFollower(t *testing.T) {
+	m, _ := someMasters(t, 3)
+	m.follower()
+	if m.close(); m.follower() != nil {
+		t.Error("it has one")
+	}
+}
+
+// TestSilentLeader: a leader that says nothing is left as soon as another master names a new one,
+// whichever is asked, on the stream and in a call; one that still leads as far as the others know
+// is waited for.
+func TestSilentLeader(t *testing.T) {
+	silent := func(h *host.Host) func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+		return func(ctx context.Context, _ *pb.OperationBatch) (*pb.ResultBatch, error) {
+			return clienttest.Hang(*h, ctx)
+		}
+	}
+	answers := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+		return clienttest.Respond(&pb.Result{}, nil)
+	}
+	for name, tt := range map[string]struct {
+		named  string // by both others; "c:1" is the third master
+		atMost time.Duration
+		fails  bool
+	}{
+		"another leads":     {"c:1", 300 * time.Millisecond, false},
+		"it leads":          {"a:1", 10 * time.Second, true},
+		"nobody knows more": {"", 300 * time.Millisecond, false}, // the second says that it leads
+	} {
+		for _, way := range []Route{Batched, Unary} {
+			var h host.Host
+			inVirtualTime(t, Config{Timeout: 10 * time.Second}, clienttest.Scripts{silent(&h), answers, answers}, func(
+				v host.Host, c *View, masters []*clienttest.FakeMaster,
+			) {
+				h = v
+				masters[1].Leader = tt.named
+				if masters[2].Leader = tt.named; tt.named == masters[2].Address {
+					masters[2].Leader = ""
+				}
+				var err error
+				spent := clienttest.Took(v, func() { _, err = c.Read(context.Background(), clienttest.ARead(), way) })
+				if (err != nil) != tt.fails || spent > tt.atMost {
+					t.Errorf("%s, way %d: %v after %v", name, way, err, spent)
+				}
+			})
+		}
+	}
+}

@@ -1,0 +1,268 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+var buggifyLostResponse = host.NewBuggify("an answer of the master is lost")
+
+// Bounds of the delay between attempts. The ceiling is well below the second that a failover may
+// take.
+const (
+	backoffFloor   = 5 * time.Millisecond
+	backoffCeiling = 250 * time.Millisecond
+)
+
+var backoff = flow.Backoff{Base: backoffFloor, Max: backoffCeiling, Jitter: 1}
+
+// The retry budget is large enough for a failover with thousands of waiting callers, and limits the
+// load on a cluster that is down. An empty budget delays retries instead of failing them.
+const (
+	budgetBurst     = 20_000.0
+	budgetPerSecond = 2_000.0
+)
+
+// Retrier paces the attempts of one operation. It is not safe for concurrent use.
+type Retrier struct {
+	c        *Conn
+	deadline time.Time // zero if the context has its own
+	attempts int
+}
+
+// WithDefaultTimeout applies Config.Timeout to ctx unless it has a deadline. Call it before any
+// wait, so that queued callers time out together rather than one after another.
+func (c *Conn) WithDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, has := ctx.Deadline(); has {
+		return ctx, func() {}
+	}
+	return c.Host.WithTimeout(ctx, c.Config.Timeout)
+}
+
+// NewRetrier starts the retries of one operation.
+func (c *Conn) NewRetrier(ctx context.Context) Retrier {
+	r := Retrier{c: c}
+	if _, bounded := ctx.Deadline(); !bounded {
+		r.deadline = c.Host.Now().Add(c.Config.Timeout)
+	}
+	return r
+}
+
+// Expired reports whether Config.Timeout has passed for a context without a deadline.
+func (r *Retrier) Expired() bool { return !r.deadline.IsZero() && r.c.Host.Now().After(r.deadline) }
+
+// Wait blocks until the next attempt may start. It returns an error if ctx ends, the client closes
+// or the Retrier expires.
+func (r *Retrier) Wait(ctx context.Context) error {
+	for {
+		r.attempts++
+		pause := backoffFloor + backoff.Delay(r.c.Host, r.attempts)
+		if err := r.c.Host.Sleep(ctx, pause); err != nil {
+			return err
+		}
+		if r.c.Context.Err() != nil {
+			return context.Canceled
+		}
+		if r.Expired() {
+			return context.DeadlineExceeded
+		}
+		if r.c.budget.Allow(1) {
+			return nil
+		}
+	}
+}
+
+// Retryable reports whether an attempt that failed with err may succeed later or elsewhere. That
+// includes DeadlineExceeded and Canceled, which may concern only the attempt.
+func Retryable(err error) bool {
+	kind := dfs.KindOf(err)
+	return kind.Retryable() || kind == dfs.DeadlineExceeded || kind == dfs.Canceled
+}
+
+// mayHaveApplied reports whether an attempt that failed with err may have taken effect. That
+// includes NotLeader, because the next leader may commit what the old one proposed.
+func mayHaveApplied(err error) bool {
+	switch dfs.KindOf(err) {
+	case dfs.SessionExpired, dfs.ResourceExhausted:
+		return false
+	}
+	return true
+}
+
+// Execute executes operation at the leader, retrying until it gets a final response or times out.
+// indeterminate reports whether a failed attempt may have taken effect. If the retries are cut
+// short, the error is always DeadlineExceeded or Canceled, which tells callers that the outcome is
+// unknown.
+func (c *Conn) Execute(
+	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, way Route,
+) (result *pb.Result, indeterminate bool, err error) {
+	ctx, cancel := c.WithDefaultTimeout(ctx)
+	defer cancel()
+	retry := c.NewRetrier(ctx)
+	var before error // the previous attempt's error
+	for ; ; before = err {
+		if before == nil && way == Unary && c.mayBatch(operation) {
+			result, err = c.attemptBatched(ctx, caller, operation)
+		} else {
+			result, err = c.Attempt(ctx, caller, operation, way)
+		}
+		if err == nil || !Retryable(err) {
+			return result, indeterminate, err
+		}
+		indeterminate = indeterminate || mayHaveApplied(err)
+		if ended := c.Err(ctx); ended != nil {
+			if dfs.KindOf(err) != dfs.KindOf(ended) {
+				before = err
+			}
+			if before != nil { // It is more informative than the cancellation.
+				err = GaveUp(ended, before)
+			}
+			return nil, indeterminate, err
+		}
+		if ended := retry.Wait(ctx); ended != nil {
+			return nil, indeterminate, GaveUp(ended, err)
+		}
+	}
+}
+
+// Err returns an error if ctx has ended or the client is closed.
+func (c *Conn) Err(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if c.Context.Err() != nil {
+		return context.Canceled
+	}
+	return nil
+}
+
+// Attempt sends operation once to the presumed leader. Only NotLeader and Unavailable make it look
+// for another leader, because a slow under store can also cause a timeout.
+func (c *Conn) Attempt(
+	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, way Route,
+) (*pb.Result, error) {
+	m, err := c.Leader()
+	if err != nil {
+		return nil, err
+	}
+	timeout := c.Config.Timeout
+	if deadline, bounded := ctx.Deadline(); bounded {
+		timeout = max(deadline.Sub(c.Host.Now()), 1)
+	}
+	result, err := m.do(ctx, caller, operation, way, int64(timeout))
+	if err == nil && buggifyLostResponse.Taken(c.Host) {
+		result, err = nil, dfs.Errorf(dfs.Unavailable, "ask", "", "as if the answer was lost")
+	}
+	switch {
+	case dfs.IsKind(err, dfs.NotLeader), dfs.IsKind(err, dfs.Unavailable):
+		c.MasterFailed(m.Address, err)
+		err = AtAddress(err, m.Address)
+	}
+	return result, err
+}
+
+// Renames use the Unary route, because an object store may copy the data. Most are fast, however,
+// so a client with Linger tries them in a batch first.
+const (
+	// How long a rename may delay its batch; it then continues at the leader.
+	batchedRenameTimeout = 50 * time.Millisecond
+	BatchedRenamePause   = 10 * time.Second // how long renames are not batched after that
+)
+
+// mayBatch reports whether a Unary operation should be tried in a batch first.
+func (c *Conn) mayBatch(operation *pb.Operation) bool {
+	if c.Config.Coalescer.Linger <= 0 || operation.GetRename() == nil {
+		return false
+	}
+	since := time.Duration(c.Host.Now().UnixNano() - c.slowRename.Load())
+	return since < 0 || since > BatchedRenamePause
+}
+
+// attemptBatched makes that attempt. The leader enforces the timeout, because an attempt abandoned
+// by the client could arrive after its retry.
+func (c *Conn) attemptBatched(ctx context.Context, caller *rpc.Caller, operation *pb.Operation) (*pb.Result, error) {
+	result, err := c.Attempt(ctx, caller, operation, Batched)
+	if dfs.IsKind(err, dfs.DeadlineExceeded) {
+		c.slowRename.Store(c.Host.Now().UnixNano())
+	}
+	return result, err
+}
+
+// AtAddress returns a copy of err with address as its path, unless it has a path.
+func AtAddress(err error, address string) error {
+	var e *dfs.Error
+	if errors.As(err, &e) && e.Path == "" {
+		named := *e
+		named.Path = address
+		return &named
+	}
+	return err
+}
+
+// GaveUp returns the error for an operation that ended during retries. It has the kind of ended,
+// and the more useful message of the last failure.
+func GaveUp(ended, last error) error {
+	return &dfs.Error{Kind: dfs.KindOf(ended), Op: "call master", Err: last,
+		Detail: "gave up retrying; the last error was: " + last.Error()}
+}
+
+// JobCallTimeout is the usual timeout for one attempt of a call to the Jobs service.
+const JobCallTimeout = 5 * time.Second
+
+// CallJobs calls the leader's Jobs service, retrying until the call succeeds or times out. Each
+// attempt is limited to attemptTimeout, so that a dead master is abandoned. call must be
+// idempotent.
+func CallJobs[T any](
+	ctx context.Context, c *Conn, op string, attemptTimeout time.Duration,
+	call func(context.Context, pb.JobsClient) (T, error),
+) (T, error) {
+	ctx, cancel := c.WithDefaultTimeout(ctx)
+	defer cancel()
+	retry := c.NewRetrier(ctx)
+	for {
+		answer, err := callJobsOnce(ctx, c, attemptTimeout, call)
+		if err == nil || !Retryable(err) {
+			return answer, dfs.Wrap(err, op, "")
+		}
+		ended := c.Err(ctx)
+		if ended == nil {
+			ended = retry.Wait(ctx)
+		}
+		if ended != nil {
+			return answer, dfs.Wrap(GaveUp(ended, err), op, "")
+		}
+	}
+}
+
+// callJobsOnce makes one attempt at the presumed leader.
+func callJobsOnce[T any](
+	ctx context.Context, c *Conn, attemptTimeout time.Duration, call func(context.Context, pb.JobsClient) (T, error),
+) (answer T, err error) {
+	m, err := c.Leader()
+	if err != nil {
+		return answer, err
+	}
+	conn, err := c.conns.Get(m.Address)
+	if err != nil {
+		return answer, err
+	}
+	bounded, cancel := c.Host.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	answer, err = call(bounded, pb.NewJobsClient(conn))
+	if err = rpc.FromStatus(err); err == nil {
+		return answer, nil
+	}
+	silent := dfs.IsKind(err, dfs.DeadlineExceeded) && ctx.Err() == nil
+	if silent || dfs.IsKind(err, dfs.NotLeader) || dfs.IsKind(err, dfs.Unavailable) {
+		c.MasterFailed(m.Address, err)
+		err = AtAddress(err, m.Address)
+	}
+	return answer, err
+}

@@ -1,0 +1,335 @@
+package session
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client/internal/clienttest"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// TestExecuteEndsInTime: whatever the masters do, an operation ends no later than its context's
+// deadline, or Config.Timeout without one, as DeadlineExceeded and with the last answer's words;
+// also when the only attempt was cut short.
+func TestExecuteEndsInTime(t *testing.T) {
+	const timeout = 3 * time.Second
+	for name, tt := range map[string]struct {
+		script   func(h host.Host, ctx context.Context) (*pb.ResultBatch, error)
+		deadline time.Duration // of the context; 0: none
+		words    string
+	}{
+		"refuses, no deadline": {func(host.Host, context.Context) (*pb.ResultBatch, error) {
+			return clienttest.Refuse(dfs.Unavailable, "")
+		}, 0, "scripted"},
+		"refuses, deadline": {func(host.Host, context.Context) (*pb.ResultBatch, error) {
+			return clienttest.Refuse(dfs.NotLeader, "")
+		}, time.Second, "scripted"},
+		"is full": {func(host.Host, context.Context) (*pb.ResultBatch, error) {
+			return clienttest.Refuse(dfs.ResourceExhausted, "")
+		}, 0, "scripted"},
+		"hangs, no deadline": {clienttest.Hang, 0, ""},
+		"hangs, deadline":    {clienttest.Hang, time.Second, ""},
+		"refuses after a while, deadline within it": {func(h host.Host, _ context.Context) (*pb.ResultBatch, error) {
+			// It heeds no context: its answer comes after the deadline.
+			_ = h.Sleep(context.Background(), 1500*time.Millisecond)
+			return clienttest.Refuse(dfs.Unavailable, "")
+		}, time.Second, "scripted"},
+	} {
+		var h host.Host
+		script := func(ctx context.Context, _ *pb.OperationBatch) (*pb.ResultBatch, error) { return tt.script(h, ctx) }
+		inVirtualTime(t, Config{Timeout: timeout}, clienttest.Scripts{script, script}, func(
+			v host.Host, c *View, _ []*clienttest.FakeMaster,
+		) {
+			h = v
+			ctx, limit := context.Background(), timeout
+			if tt.deadline > 0 {
+				bounded, cancel := v.WithTimeout(ctx, tt.deadline)
+				defer cancel()
+				ctx, limit = bounded, tt.deadline
+			}
+			var err error
+			spent := clienttest.Took(v, func() { _, err = c.Read(ctx, clienttest.ARead(), Unary) })
+			if !dfs.IsKind(err, dfs.DeadlineExceeded) || !strings.Contains(err.Error(), tt.words) {
+				t.Errorf("%s: got %v, want deadline exceeded with %q", name, err, tt.words)
+			}
+			if spent > limit+time.Second {
+				t.Errorf("%s: it took %v of %v", name, spent, limit)
+			}
+		})
+	}
+}
+
+// TestExecuteDoubt: after an operation that failed, doubt says whether an attempt may have taken
+// effect.
+func TestExecuteDoubt(t *testing.T) {
+	unavailable := func() (*pb.ResultBatch, error) { return clienttest.Refuse(dfs.Unavailable, "") }
+	full := func() (*pb.ResultBatch, error) { return clienttest.Refuse(dfs.ResourceExhausted, "") }
+	done := func() (*pb.ResultBatch, error) { return clienttest.Respond(&pb.Result{}, nil) }
+	missing := func() (*pb.ResultBatch, error) {
+		return clienttest.Respond(nil, dfs.Errorf(dfs.NotFound, "rename", "/a", "x"))
+	}
+	for name, tt := range map[string]struct {
+		answers       []func() (*pb.ResultBatch, error)
+		indeterminate bool
+		kind          dfs.Kind // Unknown: none
+	}{
+		"at once":            {[]func() (*pb.ResultBatch, error){done}, false, dfs.Unknown},
+		"refused":            {[]func() (*pb.ResultBatch, error){missing}, false, dfs.NotFound},
+		"lost, then done":    {[]func() (*pb.ResultBatch, error){unavailable, done}, true, dfs.Unknown},
+		"lost, then refused": {[]func() (*pb.ResultBatch, error){unavailable, missing}, true, dfs.NotFound},
+		"full, then refused": {[]func() (*pb.ResultBatch, error){full, full, missing}, false, dfs.NotFound},
+		"full, lost, then full…": {
+			[]func() (*pb.ResultBatch, error){full, unavailable, full, missing}, true, dfs.NotFound,
+		},
+	} {
+		at := 0
+		script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+			at++
+			return tt.answers[at-1]()
+		}
+		inVirtualTime(t, Config{}, clienttest.Scripts{script}, func(_ host.Host, c *View, _ []*clienttest.FakeMaster) {
+			_, indeterminate, err := c.Conn.Execute(context.Background(), c.ReadCaller, clienttest.AMutation(), Unary)
+			if indeterminate != tt.indeterminate || (err == nil) != (tt.kind == dfs.Unknown) ||
+				(err != nil && dfs.KindOf(err) != tt.kind) {
+				t.Errorf("%s: doubt %v, %v; want %v, %v", name, indeterminate, err, tt.indeterminate, tt.kind)
+			}
+			if at != len(tt.answers) {
+				t.Errorf("%s: %d attempts, want %d", name, at, len(tt.answers))
+			}
+		})
+	}
+}
+
+// TestCutShortMutationIsInDoubt (contract C2): a mutation whose answer was lost just as its time
+// ran out must not be told as a plain Unavailable, which means that nothing happened.
+func TestCutShortMutationIsInDoubt(t *testing.T) {
+	for name, end := range map[string]func(cancel func(), c *View){
+		"the caller gave up": func(cancel func(), _ *View) { cancel() },
+		"the client closed":  func(_ func(), c *View) { c.Conn.end() },
+	} {
+		var during func()
+		script := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+			during()
+			return clienttest.Refuse(dfs.Unavailable, "")
+		})
+		inVirtualTime(t, Config{}, clienttest.Scripts{script}, func(h host.Host, c *View, _ []*clienttest.FakeMaster) {
+			ctx, cancel := h.WithCancel(context.Background())
+			defer cancel()
+			during = func() { end(cancel, c) }
+			_, err := c.Mutate(ctx, "rename", "/a", clienttest.AMutation(), Unary)
+			if !dfs.IsKind(err, dfs.Canceled) || !strings.Contains(err.Error(), "outcome is unknown") {
+				t.Errorf("%s: %v does not say that the outcome is unknown", name, err)
+			}
+		})
+	}
+}
+
+// TestFailoverFollowsHints: a master that does not lead is left for the one that it names, else for
+// the next, and the next operation goes straight to the one that served.
+func TestFailoverFollowsHints(t *testing.T) {
+	for name, tt := range map[string]struct {
+		hints []string // of masters a, b, ...; "leads" serves
+		asked []int    // how often each was asked by two operations
+	}{
+		"the first leads":    {[]string{"leads", "", ""}, []int{2, 0, 0}},
+		"named":              {[]string{"c:1", "", "leads"}, []int{1, 0, 2}},
+		"not named":          {[]string{"", "", "leads"}, []int{1, 1, 2}},
+		"named wrongly":      {[]string{"b:1", "c:1", "leads"}, []int{1, 1, 2}},
+		"names itself":       {[]string{"a:1", "leads", ""}, []int{1, 2, 0}},
+		"in a circle, twice": {[]string{"b:1", "a:1", "leads"}, nil}, // never reached: ends by its deadline
+	} {
+		var all clienttest.Scripts
+		for _, hint := range tt.hints {
+			all = append(all, func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+				if hint == "leads" {
+					return clienttest.Respond(&pb.Result{}, nil)
+				}
+				return clienttest.Refuse(dfs.NotLeader, hint)
+			})
+		}
+		inVirtualTime(t, Config{Timeout: time.Second}, all, func(
+			_ host.Host, c *View, masters []*clienttest.FakeMaster,
+		) {
+			for range 2 {
+				_, err := c.Read(context.Background(), clienttest.ARead(), Unary)
+				if tt.asked == nil {
+					clienttest.WantKind(t, err, dfs.DeadlineExceeded)
+				} else if err != nil {
+					t.Errorf("%s: %v", name, err)
+				}
+			}
+			for i, want := range tt.asked {
+				if got := len(masters[i].Requests); got != want {
+					t.Errorf("%s: master %d was asked %d times, want %d", name, i, got, want)
+				}
+			}
+		})
+	}
+}
+
+// TestServerLearnsTheTime: a batch tells the server what is left of the caller's time, less with
+// every attempt, and never nothing, which a server would refuse.
+func TestServerLearnsTheTime(t *testing.T) {
+	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+		return clienttest.Refuse(dfs.Unavailable, "")
+	}
+	for name, deadline := range map[string]time.Duration{"own": 2 * time.Second, "the client's": 0} {
+		inVirtualTime(t, Config{Timeout: time.Second}, clienttest.Scripts{script}, func(
+			h host.Host, c *View, masters []*clienttest.FakeMaster,
+		) {
+			ctx, most := context.Background(), time.Second
+			if deadline > 0 {
+				bounded, cancel := h.WithTimeout(ctx, deadline)
+				defer cancel()
+				ctx, most = bounded, deadline
+			}
+			_, err := c.Read(ctx, clienttest.ARead(), Unary)
+			clienttest.WantKind(t, err, dfs.DeadlineExceeded)
+			before := int64(most) + 1
+			for i, b := range masters[0].Requests {
+				if b.TimeoutNs <= 0 || b.TimeoutNs >= before {
+					t.Fatalf("%s: attempt %d was given %v, the one before %v",
+						name, i, time.Duration(b.TimeoutNs), time.Duration(before))
+				}
+				before = b.TimeoutNs
+			}
+		})
+	}
+}
+
+// TestAttemptsArePaced: attempts at masters that refuse are no busy loop, and none is left out for
+// long: the backoff grows to its ceiling and stays there.
+func TestAttemptsArePaced(t *testing.T) {
+	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+		return clienttest.Refuse(dfs.Unavailable, "")
+	}
+	inVirtualTime(t, Config{Timeout: 10 * time.Second}, clienttest.Scripts{script}, func(
+		_ host.Host, c *View, masters []*clienttest.FakeMaster,
+	) {
+		_, err := c.Read(context.Background(), clienttest.ARead(), Unary)
+		clienttest.WantKind(t, err, dfs.DeadlineExceeded)
+		least := int(10 * time.Second / (backoffCeiling + backoffFloor))
+		if n := len(masters[0].Requests); n < least || n > 4*least {
+			t.Errorf("%d attempts in ten seconds, want about %d", n, 2*least)
+		}
+	})
+}
+
+// TestEmptyBudgetDelays: callers that find the retry budget empty wait for it, and do not fail.
+func TestEmptyBudgetDelays(t *testing.T) {
+	left := 3
+	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+		if left--; left > 0 {
+			return clienttest.Refuse(dfs.Unavailable, "")
+		}
+		return clienttest.Respond(&pb.Result{}, nil)
+	}
+	inVirtualTime(t, Config{Timeout: time.Minute}, clienttest.Scripts{script}, func(
+		h host.Host, c *View, _ []*clienttest.FakeMaster,
+	) {
+		c.Conn.budget.Charge(budgetBurst + 2*budgetPerSecond) // two seconds of debt
+		began := h.Now()
+		defer func() {
+			if waited := h.Now().Sub(began); waited < 2*time.Second {
+				t.Errorf("retried after %v, although the budget was empty", waited)
+			}
+		}()
+		if _, err := c.Read(context.Background(), clienttest.ARead(), Unary); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// TestStrangeAnswers: answers that do not have the form of one are errors that send the operator to
+// the master's log, and are not tried again.
+func TestStrangeAnswers(t *testing.T) {
+	for name, b := range map[string]*pb.ResultBatch{
+		"none": {}, "two": {Results: []*pb.Result{{}, {}}},
+	} {
+		script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) { return b, nil }
+		inVirtualTime(t, Config{}, clienttest.Scripts{script}, func(
+			_ host.Host, c *View, masters []*clienttest.FakeMaster,
+		) {
+			_, err := c.Read(context.Background(), clienttest.ARead(), Unary)
+			if !dfs.IsKind(err, dfs.Unknown) || !strings.Contains(err.Error(), "log") || len(masters[0].Requests) != 1 {
+				t.Errorf("%s results: %v after %d attempts", name, err, len(masters[0].Requests))
+			}
+		})
+	}
+	script := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
+		return clienttest.Respond(&pb.Result{}, nil)
+	})
+	inVirtualTime(t, Config{}, clienttest.Scripts{script}, func(_ host.Host, c *View, _ []*clienttest.FakeMaster) {
+		_, err := StatusOf(&pb.Result{}, "stat", "/a")
+		clienttest.WantKind(t, err, dfs.Unknown)
+		if _, err := c.Read(context.Background(), clienttest.ARead(), Unary); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// TestErrorsNameTheMaster: an error without a path of its own names the master that gave it, one
+// with a path keeps it.
+func TestErrorsNameTheMaster(t *testing.T) {
+	for _, tt := range []struct{ path, want string }{{"", "a:1"}, {"/own", "/own"}} {
+		got := AtAddress(dfs.Errorf(dfs.Unavailable, "call", tt.path, "x"), "a:1")
+		var e *dfs.Error
+		if !asError(got, &e) || e.Path != tt.want {
+			t.Errorf("path %q became %v", tt.path, got)
+		}
+	}
+	if err := AtAddress(nil, "a:1"); err != nil {
+		t.Errorf("no error became %v", err)
+	}
+	if hint := rpc.LeaderHint(context.Canceled); hint != "" {
+		t.Errorf("a hint %q out of nothing", hint)
+	}
+}
+
+// TestWaitEnds: a wait between attempts says why there can be none: the caller's context, its own
+// time, or the client's end; and it never takes longer than the pause that it was in.
+func TestWaitEnds(t *testing.T) {
+	for name, tt := range map[string]struct {
+		timeout time.Duration // of the caller's context; 0: it has none
+		closes  time.Duration // when the client is closed; 0: never
+		want    dfs.Kind
+		after   time.Duration
+	}{
+		"its own time":     {0, 0, dfs.DeadlineExceeded, 2 * time.Second},
+		"the caller's":     {700 * time.Millisecond, 0, dfs.DeadlineExceeded, 700 * time.Millisecond},
+		"a longer one":     {5 * time.Second, 0, dfs.DeadlineExceeded, 5 * time.Second},
+		"the client's end": {0, time.Second, dfs.Canceled, time.Second},
+	} {
+		inVirtualTime(t, Config{Timeout: 2 * time.Second}, clienttest.Scripts{nil}, func(
+			h host.Host, c *View, _ []*clienttest.FakeMaster,
+		) {
+			ctx := context.Background()
+			if tt.timeout > 0 {
+				bounded, cancel := h.WithTimeout(ctx, tt.timeout)
+				defer cancel()
+				ctx = bounded
+			}
+			if tt.closes > 0 {
+				h.Go("close", func() {
+					_ = h.Sleep(context.Background(), tt.closes)
+					_ = c.Conn.Close()
+				})
+			}
+			r := c.Conn.NewRetrier(ctx)
+			var err error
+			took := clienttest.Took(h, func() {
+				for err == nil {
+					err = r.Wait(ctx)
+				}
+			})
+			if dfs.KindOf(err) != tt.want || took < tt.after || took > tt.after+backoffFloor+backoffCeiling {
+				t.Errorf("%s: %v after %v, want %v after %v", name, err, took, tt.want, tt.after)
+			}
+		})
+	}
+}

@@ -1,0 +1,231 @@
+package session
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+type positionKey struct{}
+
+// WithJournalPosition returns a context whose mutations store their journal position in last.
+func WithJournalPosition(ctx context.Context, last *atomic.Uint64) context.Context {
+	return context.WithValue(ctx, positionKey{}, last)
+}
+
+// recordPosition implements WithJournalPosition. result may be nil.
+func recordPosition(ctx context.Context, result *pb.Result) {
+	if last, ok := ctx.Value(positionKey{}).(*atomic.Uint64); ok {
+		last.Store(result.GetPosition())
+	}
+}
+
+// maxOutstandingMutations limits the concurrent mutations of a session, and so the responses that
+// the master must retain.
+const maxOutstandingMutations = 4096
+
+// maxReopens limits how many new sessions one mutation tries.
+const maxReopens = 3
+
+// Session numbers mutations so that the master can apply each exactly once. A sequence number is
+// never reused.
+type Session struct {
+	ID uint64
+
+	mu   sync.Mutex
+	next uint64          // the next sequence number
+	low  uint64          // all mutations below it have ended
+	open map[uint64]bool // mutations in progress
+}
+
+// newSession returns a session whose sequence numbers start at 1, since 0 means none.
+func newSession(id uint64) *Session {
+	return &Session{ID: id, next: 1, low: 1, open: make(map[uint64]bool)}
+}
+
+// Begin returns the sequence number for a new mutation. The caller must call End.
+func (s *Session) Begin() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sequence := s.next
+	s.next++
+	s.open[sequence] = true
+	return sequence
+}
+
+// End records that a mutation will not be sent again. The master can forget its response once all
+// earlier ones have ended too, which is why slow mutations use a separate session.
+func (s *Session) End(sequence uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.open, sequence)
+	for s.low < s.next && !s.open[s.low] {
+		s.low++
+	}
+}
+
+// ackedBelow returns the sequence number below which the master may forget responses.
+func (s *Session) ackedBelow() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.low
+}
+
+// Manager opens a session on demand, keeps it alive, and replaces it when it expires. Retries of a
+// mutation stay in the session in which it began.
+type Manager struct {
+	c       *Conn
+	opening *host.Mutex     // held while a session is being opened
+	Slots   *host.Semaphore // enforces maxOutstandingMutations
+
+	mu      sync.Mutex
+	current *Session
+	keeping bool // keepAlive is running
+}
+
+func newManager(c *Conn) *Manager {
+	return &Manager{c: c, opening: host.NewMutex(c.Host), Slots: host.NewSemaphore(c.Host, maxOutstandingMutations)}
+}
+
+// Current returns the current session, or nil.
+func (s *Manager) Current() *Session {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.current
+}
+
+// Get returns the current session, opening one if necessary. Concurrent callers wait for the same
+// one.
+func (s *Manager) Get(ctx context.Context) (*Session, error) {
+	if current := s.Current(); current != nil {
+		return current, nil
+	}
+	if err := s.opening.Lock(ctx); err != nil {
+		return nil, dfs.Wrap(err, "open session", "")
+	}
+	defer s.opening.Unlock()
+	if current := s.Current(); current != nil {
+		return current, nil
+	}
+	// The nonce makes retries idempotent.
+	open := &pb.Operation{Kind: &pb.Operation_OpenSession{OpenSession: &pb.OpenSession{
+		Client: s.c.Config.Name, Nonce: s.c.Host.Rand().Uint64(),
+	}}}
+	who := &rpc.Caller{Identity: rpc.IdentityToProto(s.c.Config.Identity)}
+	result, _, err := s.c.Execute(ctx, who, open, Unary)
+	if err != nil {
+		return nil, dfs.Wrap(err, "open session", "")
+	}
+	if result.Session == 0 {
+		return nil, dfs.Errorf(dfs.Unknown, "open session", "", "the master gave no session: see its log")
+	}
+	opened := newSession(result.Session)
+	s.adopt(opened)
+	return opened, nil
+}
+
+// adopt makes opened the current session, and starts keepAlive if it is not running.
+func (s *Manager) adopt(opened *Session) {
+	s.mu.Lock()
+	s.current = opened
+	start := !s.keeping
+	s.keeping = true
+	s.mu.Unlock()
+	if start {
+		s.c.Host.Go("session-keepalive", s.keepAlive)
+	}
+}
+
+// Forget drops an expired session, unless it has already been replaced.
+func (s *Manager) Forget(gone *Session) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.current == gone {
+		s.current = nil
+	}
+}
+
+// keepAlive renews the current session periodically until the client closes.
+func (s *Manager) keepAlive() {
+	for s.c.Host.Sleep(s.c.Context, s.c.Config.KeepAlive) == nil {
+		current := s.Current()
+		if current == nil {
+			continue
+		}
+		if err := s.Renew(current); dfs.IsKind(err, dfs.SessionExpired) {
+			s.Forget(current)
+		}
+	}
+}
+
+// Renew sends a KeepAlive, retrying for one interval or at least a second.
+func (s *Manager) Renew(current *Session) error {
+	ctx, cancel := s.c.Host.WithTimeout(s.c.Context, max(s.c.Config.KeepAlive, time.Second))
+	defer cancel()
+	who := &rpc.Caller{
+		Identity: rpc.IdentityToProto(s.c.Config.Identity), Session: current.ID, AckedBelow: current.ackedBelow,
+	}
+	keep := &pb.Operation{Kind: &pb.Operation_KeepAlive{KeepAlive: &pb.KeepAlive{}}}
+	_, _, err := s.c.Execute(ctx, who, keep, Unary)
+	return err
+}
+
+// Mutate executes a mutation exactly once, or reports that its outcome is unknown. op and path are
+// used in errors. All waits together are limited by ctx or Config.Timeout.
+//
+// If the session has expired, the mutation moves to a new one only if no attempt can have taken
+// effect.
+func (c *View) Mutate(ctx context.Context, op, path string, mutation *pb.Operation, way Route) (*pb.Result, error) {
+	ctx, cancel := c.Conn.WithDefaultTimeout(ctx)
+	defer cancel()
+	s := c.Conn.Sessions[way]
+	if err := s.Slots.Acquire(ctx, 1); err != nil {
+		return nil, dfs.Wrap(err, op, path)
+	}
+	defer s.Slots.Release(1)
+	for reopens := 0; ; reopens++ {
+		current, err := s.Get(ctx)
+		if err != nil {
+			return nil, dfs.Wrap(err, op, path)
+		}
+		sequence := current.Begin()
+		numbered := &pb.Operation{Sequence: sequence, Kind: mutation.Kind}
+		if c.Conn.Cache != nil {
+			numbered.NameHint = c.Conn.Cache.NameHint(c.ReadCaller, mutation)
+		}
+		result, indeterminate, err := c.Conn.Execute(ctx, c.Caller(current, way), numbered, way)
+		current.End(sequence)
+		if dfs.IsKind(err, dfs.SessionExpired) {
+			s.Forget(current)
+			if !indeterminate && reopens < maxReopens {
+				continue
+			}
+		}
+		recordPosition(ctx, result)
+		if c.Conn.Cache != nil {
+			c.Conn.Cache.Mutated(mutation, result)
+		}
+		return result, mutationError(err, op, path, indeterminate)
+	}
+}
+
+// mutationError wraps err, adding a warning if the mutation's outcome is unknown.
+func mutationError(err error, op, path string, indeterminate bool) error {
+	if err == nil {
+		return nil
+	}
+	wrapped := dfs.Wrap(err, op, path)
+	kind := dfs.KindOf(err)
+	unknown := kind == dfs.DeadlineExceeded || kind == dfs.Canceled || (kind == dfs.SessionExpired && indeterminate)
+	if !unknown {
+		return wrapped
+	}
+	return &dfs.Error{Kind: kind, Op: op, Path: path, Err: wrapped,
+		Detail: "its outcome is unknown: check whether it took effect before you try again; " + dfs.DetailOf(err)}
+}

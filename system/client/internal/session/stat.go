@@ -1,0 +1,103 @@
+package session
+
+import (
+	"context"
+	gopath "path"
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// StatOptions are the options of Stat and of listings.
+type StatOptions struct {
+	// SyncInterval overrides that of the under-store mount, unless it is nil.
+	SyncInterval *time.Duration
+	Locations    bool
+	Access       bool
+}
+
+// SyncFields returns the sync_interval and sync_override fields of a request.
+func (o *StatOptions) SyncFields() (interval int64, override bool) {
+	if o.SyncInterval == nil {
+		return 0, false
+	}
+	return int64(*o.SyncInterval), true
+}
+
+// Stat returns the status of path. It uses the metadata cache only if o is nil.
+func (c *View) Stat(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.FileStatus, error) {
+	if o == nil && c.Conn.Config.MetadataCache && c.ReadCaller.Consistency == pb.Consistency_LINEARIZABLE {
+		return c.Conn.Cache.Stat(ctx, c, path)
+	}
+	get := &pb.GetStatus{Path: string(path)}
+	if o != nil {
+		get.Locations, get.Access = o.Locations, o.Access
+		get.SyncInterval, get.SyncOverride = o.SyncFields()
+	}
+	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: get}}, Batched)
+	if err != nil {
+		return nil, dfs.Wrap(err, "stat", string(path))
+	}
+	return StatusOf(result, "stat", path)
+}
+
+// MaxLinks limits the symbolic links that are followed in a row, as in Linux.
+const MaxLinks = 40
+
+// Follow is like Stat, but follows symbolic links in the last component. Absolute targets are
+// relative to the root of the namespace.
+func (c *View) Follow(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.FileStatus, error) {
+	for range MaxLinks {
+		s, err := c.Stat(ctx, path, o)
+		if err != nil || s.Symlink() == "" {
+			return s, err
+		}
+		to := s.Symlink()
+		if !strings.HasPrefix(to, "/") {
+			to = string(path.Parent()) + "/" + to
+		}
+		next, err := dfs.ParsePath(gopath.Clean(to))
+		if err != nil {
+			return nil, dfs.Wrap(err, "follow link", string(path))
+		}
+		path = next
+	}
+	return nil, dfs.Errorf(dfs.InvalidArgument, "follow link", string(path), "more than %d levels of symbolic links",
+		MaxLinks)
+}
+
+// Locate locates blocks by path, or by inode and version. While workers are still registering with
+// a new leader, the second form waits and the first returns what is known.
+func (c *View) Locate(ctx context.Context, l *pb.LocateBlocks) ([]dfs.BlockLocation, error) {
+	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_LocateBlocks{LocateBlocks: l}}, Batched)
+	if err != nil {
+		return nil, dfs.Wrap(err, "locate blocks of", l.Path)
+	}
+	blocks := make([]dfs.BlockLocation, len(result.Blocks))
+	for i, b := range result.Blocks {
+		blocks[i].Index = b.Index
+		for _, id := range b.Workers {
+			blocks[i].Workers = append(blocks[i].Workers, dfs.WorkerID(id))
+		}
+	}
+	return blocks, nil
+}
+
+// StatusOf returns the status in result, or an error if there is none.
+func StatusOf(result *pb.Result, op string, path dfs.Path) (*dfs.FileStatus, error) {
+	if result.Status == nil {
+		return nil, dfs.Errorf(dfs.Unknown, op, string(path), "the master's response has no status: see its log")
+	}
+	return rpc.StatusFromProto(result.Status), nil
+}
+
+// ListedPath returns the path of an entry of dir. A master may send only the name.
+func ListedPath(dir dfs.Path, e *pb.FileStatus) dfs.Path {
+	if strings.HasPrefix(e.Path, "/") {
+		return dfs.Path(e.Path)
+	}
+	return dir.Join(e.Path)
+}

@@ -1,0 +1,103 @@
+package session
+
+import (
+	"context"
+	"sync"
+
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// View executes operations as one identity. Operations of one View share batches.
+type View struct {
+	Conn *Conn
+	// ReadCaller is the Caller for reads, which need no session.
+	ReadCaller *rpc.Caller
+
+	who       dfs.Identity
+	anyMaster *rpc.Caller // for follower reads; nil if they are off
+
+	mu        sync.Mutex
+	mutations [numRoutes]*rpc.Caller // for the most recently used session of each route
+}
+
+// As returns a new View with linearizable reads.
+func (c *Conn) As(who dfs.Identity) *View {
+	return &View{Conn: c, who: who, ReadCaller: &rpc.Caller{Identity: rpc.IdentityToProto(who)}}
+}
+
+// Identity returns the identity of the view.
+func (c *View) Identity() dfs.Identity { return c.who }
+
+// Followers is the consistency level for follower reads. Other levels are values of pb.Consistency.
+const Followers = -1
+
+// WithConsistency returns a new View whose reads have the given level.
+func (c *View) WithConsistency(level int) *View {
+	view := c.Conn.As(c.who)
+	if level == Followers {
+		view.anyMaster = &rpc.Caller{Identity: view.ReadCaller.Identity, AnyMaster: true}
+	} else {
+		view.ReadCaller.Consistency = pb.Consistency(level)
+	}
+	return view
+}
+
+// Consistency returns the level of the view's reads.
+func (c *View) Consistency() int {
+	if c.anyMaster != nil {
+		return Followers
+	}
+	return int(c.ReadCaller.Consistency)
+}
+
+// Rename executes a rename. It takes the Unary route, because an object store may copy the data.
+func (c *View) Rename(ctx context.Context, op *pb.Rename) (*pb.Result, error) {
+	return c.Mutate(ctx, "rename", op.Source, &pb.Operation{Kind: &pb.Operation_Rename{Rename: op}}, Unary)
+}
+
+// RemoveOptions has the fields of client.RemoveOptions.
+type RemoveOptions struct {
+	Recursive, CacheOnly, DirectoryOnly, FileOnly, Force bool
+	Only                                                 dfs.FileVersion
+}
+
+// Remove removes path and returns the master's result.
+func (c *View) Remove(ctx context.Context, path string, o RemoveOptions) (*pb.Result, error) {
+	route := Batched
+	if o.Recursive {
+		route = Unary
+	}
+	return c.Mutate(ctx, "remove", path, &pb.Operation{Kind: &pb.Operation_Remove{Remove: &pb.Remove{
+		Path: path, Recursive: o.Recursive, CacheOnly: o.CacheOnly, Directory: o.DirectoryOnly, File: o.FileOnly,
+		Force: o.Force, Inode: uint64(o.Only.Inode), Version: o.Only.Version,
+	}}}, route)
+}
+
+// Caller returns the Caller for mutations in session s. It returns the same pointer each time, so
+// that the mutations share batches.
+func (c *View) Caller(s *Session, way Route) *rpc.Caller {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if known := c.mutations[way]; known != nil && known.Session == s.ID {
+		return known
+	}
+	made := &rpc.Caller{Identity: c.ReadCaller.Identity, Session: s.ID, AckedBelow: s.ackedBelow}
+	if way == Unary {
+		made.MaxTimeout = batchedRenameTimeout // for renames that are tried in a batch first
+	}
+	c.mutations[way] = made
+	return made
+}
+
+// Read executes a read-only operation, without a session. The caller adds the path to errors.
+func (c *View) Read(ctx context.Context, operation *pb.Operation, way Route) (*pb.Result, error) {
+	if c.anyMaster != nil && rpc.ForAnyMaster(operation) && c.Conn.checkOpen() == nil {
+		if result, answered, err := c.readAtFollower(ctx, operation, way); answered {
+			return result, err
+		}
+	}
+	result, _, err := c.Conn.Execute(ctx, c.ReadCaller, operation, way)
+	return result, err
+}

@@ -1,0 +1,96 @@
+// Package jobclient exposes the client features that only the job executor needs: leasing tasks,
+// moving replicas, and comparing the cache with the under store.
+package jobclient
+
+import (
+	"context"
+	"iter"
+	"math"
+	"slices"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/internal/blockio"
+	"github.com/forebay/forebay/system/client/internal/parts"
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// Client extends a client.Client.
+type Client struct {
+	client *client.Client
+	view   *session.View
+	data   *blockio.Client
+}
+
+// For returns the job executor's interface of c. It is cheap, and needs no closing.
+func For(c *client.Client) *Client {
+	p := parts.Of(c)
+	return &Client{c, p.View, p.Data}
+}
+
+// Throttle is called before a worker fetches data, and may block to limit the rate.
+type Throttle = blockio.Throttle
+
+// PacedBytes is the most that a worker fetches per call of a Throttle.
+const PacedBytes = blockio.PacedBytes
+
+// CachePaced is like client.Client.Cache, with an optional throttle. Data fetched before an error
+// stays cached and is counted.
+func (c *Client) CachePaced(ctx context.Context, s *dfs.FileStatus, replicas int, throttle Throttle) (int64, error) {
+	return c.data.Cache(ctx, s, replicas, throttle)
+}
+
+// Balance makes one step toward having a persisted file's cached blocks only on their
+// highest-ranked workers. Zero replicas means the file's minimum, or one. Call it again after a
+// heartbeat until it reports settled. It requires read and write permission, and throttle may be
+// nil.
+func (c *Client) Balance(
+	ctx context.Context, s *dfs.FileStatus, replicas int32, throttle Throttle,
+) (fetched int64, settled bool, err error) {
+	return c.data.Balance(ctx, s, replicas, throttle)
+}
+
+// Replicate copies the blocks of an unpersisted file, through this client, until each is on the
+// given number of in-service workers. It returns InvalidArgument if there are too few such workers,
+// after giving each a replica; NoSpace if they are full; and Stale if the file has changed.
+func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, replicas int) (copied int64, err error) {
+	return c.data.Replicate(ctx, s, replicas)
+}
+
+// Holders returns the workers that hold any block of a file version. It waits while workers are
+// still registering with a new leader.
+func (c *Client) Holders(ctx context.Context, s *dfs.FileStatus) ([]dfs.WorkerID, error) {
+	return c.data.Holders(ctx, s)
+}
+
+// CompareCached makes each holder of a persisted file compare its blocks with the under store. It
+// returns the bytes compared, even on error, and the addresses of workers whose data differs. With
+// drop, those workers discard the file. It returns Stale if the under store's file has changed.
+func (c *Client) CompareCached(
+	ctx context.Context, s *dfs.FileStatus, drop bool,
+) (compared int64, wrong []string, err error) {
+	return c.data.CompareCached(ctx, s, drop)
+}
+
+// StoreEntries yields the entries of dir in its under store, sorted by name, bypassing the
+// namespace and its permissions. A missing directory is empty. An error ends the sequence.
+func (c *Client) StoreEntries(ctx context.Context, dir *dfs.FileStatus) iter.Seq2[*pb.UnderStoreEntry, error] {
+	return c.data.StoreEntries(ctx, dir)
+}
+
+// StoreEntry returns the under store's entry at s.MountID and s.UfsPath, or nil if there is none.
+func (c *Client) StoreEntry(ctx context.Context, s *dfs.FileStatus) (*pb.UnderStoreEntry, error) {
+	return c.data.StoreEntry(ctx, s)
+}
+
+// OpenStored is like OpenStatus, but reads a persisted file from the under store, bypassing the
+// cache. Reads return Stale if the under store's content differs from s.
+func (c *Client) OpenStored(ctx context.Context, s *dfs.FileStatus, opts ...client.Option) (*client.File, error) {
+	uncached := *s
+	if s.Persist == dfs.Persisted {
+		uncached.Version = math.MaxUint32 // No worker has cached this version.
+	}
+	opts = append(slices.Clip(opts), client.WithReadType(dfs.ReadNoCache), client.WithThisVersion())
+	return c.client.OpenStatus(ctx, &uncached, opts...)
+}

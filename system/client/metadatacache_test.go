@@ -1,0 +1,102 @@
+package client_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// TestKeepingClientsSeeEveryChange: clients that keep statuses see whatever was answered before
+// they looked, whoever changed it, and nothing that has moved away. Each file's time counts its
+// changes; its directory moves between two names.
+func TestKeepingClientsSeeEveryChange(t *testing.T) {
+	t.Run("apart", func(t *testing.T) { seeEveryChange(t, newCluster(t, 0), nil) })
+	t.Run("with one carrier", func(t *testing.T) {
+		c := newCluster(t, 0)
+		seeEveryChange(t, c, c.client)
+	})
+}
+
+func seeEveryChange(t *testing.T, c *cluster, carrier *client.Client) {
+	clients := make([]*client.Client, 3)
+	for i := range clients {
+		clients[i] = c.newClientFor(client.Config{
+			Host: c.h, Masters: []string{c.address}, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+			SharedTransport: carrier,
+		})
+	}
+	const files = 4
+	dirs := [2]dfs.Path{"/a", "/b"}
+	file := func(moves int64, i int) dfs.Path { return dirs[moves%2].Join(fmt.Sprint(i)) }
+	c.ok(c.client.Mkdir(c.ctx, string(dirs[0])))
+	for i := range files {
+		_, err := c.client.CreateEmpty(c.ctx, string(file(0, i)))
+		c.ok(err)
+		c.ok(c.client.SetAttr(c.ctx, string(file(0, i)), client.Attributes{ModTime: new(time.Unix(0, 0))}))
+	}
+	var least [files]atomic.Int64
+	var moves, checked atomic.Int64 // twice the moves that were made, and one more while one is
+	var moving sync.RWMutex
+	var all sync.WaitGroup
+	end := time.Now().Add(2 * time.Second)
+	for i := range files {
+		all.Go(func() {
+			for n := int64(1); time.Now().Before(end); n++ {
+				moving.RLock()
+				err := clients[i%3].SetAttr(c.ctx, string(file(moves.Load()/2, i)),
+					client.Attributes{ModTime: new(time.Unix(n, 0))})
+				least[i].Store(n)
+				moving.RUnlock()
+				if err != nil {
+					t.Error(err)
+				}
+				time.Sleep(time.Duration(rand.IntN(3000)) * time.Microsecond)
+			}
+		})
+	}
+	all.Go(func() {
+		for time.Now().Before(end) {
+			time.Sleep(30 * time.Millisecond)
+			moving.Lock()
+			n := moves.Add(1) / 2
+			if err := clients[0].Rename(c.ctx, string(dirs[n%2]), string(dirs[(n+1)%2])); err != nil {
+				t.Error(err)
+			}
+			moves.Add(1)
+			moving.Unlock()
+		}
+	})
+	for _, cl := range clients {
+		all.Go(func() {
+			for time.Now().Before(end) {
+				i := rand.IntN(files)
+				before, want := moves.Load(), least[i].Load()
+				s, err := cl.Stat(c.ctx, string(file(before/2, i)))
+				_, gone := cl.Stat(c.ctx, string(file(before/2+1, i)))
+				if before%2 == 1 || moves.Load() != before {
+					continue
+				}
+				checked.Add(1)
+				if err != nil || !dfs.IsKind(gone, dfs.NotFound) {
+					t.Errorf("after %d moves: %v where it is, %v where it was", before/2, err, gone)
+				} else if s.ModTime.Unix() < want {
+					t.Errorf("file %d shows change %d, and %d was answered before", i, s.ModTime.Unix(), want)
+				}
+			}
+		})
+	}
+	all.Wait()
+	var kept int64
+	for _, cl := range clients {
+		kept += cl.Stats().MetadataCacheHits
+	}
+	if t.Logf("%d looks, %d answers were kept ones", checked.Load(), kept); kept < 10 || checked.Load() < 10 {
+		t.Error("these are too few to tell anything")
+	}
+}

@@ -1,0 +1,164 @@
+package client_test
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// asMount is a client as a mount has it.
+func (c *cluster) asMount(user string) *client.Client {
+	cl := c.newClientFor(client.Config{
+		Host: c.h, Masters: []string{c.address}, Identity: dfs.Identity{User: user}, MetadataCache: true,
+		Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger},
+	})
+	fuseclient.For(cl).OnInvalidate(func(dfs.Path, bool) {})
+	for cl.Stats().MetadataCacheHits == 0 { // until it has a lease
+		_, err := cl.Stat(c.ctx, "/")
+		c.ok(err)
+	}
+	return cl
+}
+
+// knowsAbsent looks for names that are not in dir until one costs no question, and tells whether it
+// came to that.
+func (c *cluster) knowsAbsent(cl *client.Client, dir dfs.Path) bool {
+	c.t.Helper()
+	for i := range 2000 {
+		before := cl.Stats().MetadataCacheMisses
+		if _, err := cl.Stat(c.ctx, string(dir.Join(fmt.Sprint("none", i)))); !dfs.IsKind(err, dfs.NotFound) {
+			c.t.Fatalf("a name that is not there: %v", err)
+		}
+		if cl.Stats().MetadataCacheMisses == before {
+			return true
+		}
+	}
+	return false
+}
+
+// TestAbsentNames: however a name comes to be, a client that knew it to be absent finds it at once;
+// and its own names leave it what it knows.
+func TestAbsentNames(t *testing.T) {
+	c := newCluster(t, 0)
+	cl := c.asMount("root")
+	create := func(cl *client.Client, p dfs.Path) error {
+		_, err := cl.CreateEmpty(c.ctx, string(p), client.WithParents())
+		return err
+	}
+	for name, tt := range map[string]struct {
+		make     func(cl *client.Client, dir, spare dfs.Path) error
+		foretold bool
+	}{
+		"create": {func(cl *client.Client, dir, _ dfs.Path) error { return create(cl, dir+"/new") }, true},
+		"mkdir":  {func(cl *client.Client, dir, _ dfs.Path) error { return cl.Mkdir(c.ctx, string(dir+"/new")) }, true},
+		"rename": {func(cl *client.Client, dir, spare dfs.Path) error {
+			return cl.Rename(c.ctx, string(spare+"/new"), string(dir+"/new"))
+		}, true},
+		"link": {func(cl *client.Client, dir, spare dfs.Path) error {
+			_, err := cl.Link(c.ctx, string(spare+"/new"), string(dir+"/new"))
+			return err
+		}, true},
+		"parents": {func(cl *client.Client, dir, _ dfs.Path) error { return create(cl, dir+"/new/below") }, false},
+		"the directory": {func(cl *client.Client, dir, spare dfs.Path) error {
+			return cl.Rename(c.ctx, string(spare), string(dir))
+		}, false},
+		"the one above": {func(cl *client.Client, dir, spare dfs.Path) error {
+			c.ok(cl.Rename(c.ctx, string(dir.Parent()), string(dir.Parent()+".old")))
+			return cl.Rename(c.ctx, string(spare.Parent()), string(dir.Parent()))
+		}, false},
+	} {
+		for _, own := range []bool{false, true} {
+			top := dfs.Path(fmt.Sprint("/", name, own))
+			dir, spare, by := top+"/a/d", top+"/b/d", c.client
+			c.ok(cl.Mkdir(c.ctx, string(dir), client.WithParents()))
+			c.ok(create(by, spare+"/new"))
+			if !c.knowsAbsent(cl, dir) {
+				t.Fatalf("%s: each absent name costs a question", name)
+			}
+			if own {
+				by = cl
+			}
+			c.ok(tt.make(by, dir, spare))
+			if _, err := cl.Stat(c.ctx, string(dir+"/new")); err != nil {
+				t.Errorf("%s, own %t: %v", name, own, err)
+			}
+			free := func(p dfs.Path) bool {
+				before := cl.Stats().MetadataCacheMisses
+				_, _ = cl.Stat(c.ctx, string(p))
+				return cl.Stats().MetadataCacheMisses == before
+			}
+			// A machine that stands still loses the lease, and with it what is known to be there.
+			if kept := free(dir + "/other"); kept != (own && tt.foretold) && (kept || free(dir+"/new")) {
+				t.Errorf("%s, own %t: the filter is kept: %t", name, own, kept)
+			}
+		}
+	}
+}
+
+// TestNoFilterIsGiven: not to who may not list a directory, nor of one whose under store may have
+// more. And who loses the right to search hears that, and not NotFound.
+func TestNoFilterIsGiven(t *testing.T) {
+	c := newCluster(t, 0)
+	cl := c.asMount("ann")
+	c.ok(c.client.Mkdir(c.ctx, "/blind", client.WithMode(0o711)))
+	c.ok(c.client.Mkdir(c.ctx, "/open"))
+	c.ok(c.store.Mkdir(c.ctx, "unlisted", ufs.Attributes{Mode: 0o755}))
+	for _, dir := range []dfs.Path{"/blind", "/open"} { // they exist only in the cache, so the store is yet to be asked
+		for _, err := range c.client.List(c.ctx, string(dir)) {
+			c.ok(err)
+		}
+	}
+	if c.knowsAbsent(cl, "/blind") || c.knowsAbsent(cl, "/unlisted") || !c.knowsAbsent(cl, "/open") {
+		t.Error("a filter was given, or the one that may be was not")
+	}
+	if _, err := cl.Stat(c.ctx, "/open/."); dfs.IsKind(err, dfs.NotFound) {
+		t.Errorf("a path that is not clean: %v", err)
+	}
+	c.ok(c.client.SetAttr(c.ctx, "/open", client.Attributes{Mode: new(uint32(0o700))}))
+	if _, err := cl.Stat(c.ctx, "/open/none"); !dfs.IsKind(err, dfs.PermissionDenied) {
+		t.Errorf("without the right: %v", err)
+	}
+}
+
+// TestMakersSeeEachOther: clients that make names in one directory, each after a look for it, see
+// every name whose maker has been answered.
+func TestMakersSeeEachOther(t *testing.T) {
+	c := newCluster(t, 0)
+	c.ok(c.client.Mkdir(c.ctx, "/d"))
+	const makers, each = 4, 150
+	clients := [...]*client.Client{c.asMount("root"), c.asMount("root")}
+	var made [makers]atomic.Int64
+	file := func(maker int, n int64) dfs.Path { return dfs.Path(fmt.Sprintf("/d/%d.%d", maker, n)) }
+	var all sync.WaitGroup
+	for i := range makers {
+		all.Go(func() {
+			cl := clients[i%2]
+			for n := int64(1); n <= each; n++ {
+				for look := range int64(4) { // so that filters are worth asking for
+					if _, err := cl.Stat(c.ctx, string(file(i, n+look))); !dfs.IsKind(err, dfs.NotFound) {
+						t.Errorf("before it is made: %v", err)
+					}
+				}
+				if _, err := cl.CreateEmpty(c.ctx, string(file(i, n))); err != nil {
+					t.Error(err)
+				}
+				made[i].Store(n)
+				for other := range makers {
+					if last := made[other].Load(); last > 0 {
+						if _, err := cl.Stat(c.ctx, string(file(other, last))); err != nil {
+							t.Errorf("after it was made: %v", err)
+						}
+					}
+				}
+			}
+		})
+	}
+	all.Wait()
+}

@@ -1,0 +1,119 @@
+package client_test
+
+import (
+	"bytes"
+	"io"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+func (c *cluster) withBuffers(bytes int64) *client.Client {
+	return c.newClientFor(client.Config{
+		Host: c.h, Masters: []string{c.address}, Identity: dfs.Identity{User: "root"}, ReadBufferBytes: bytes,
+	})
+}
+
+// TestBuffersAreShared: of many files that are begun and left, the worker sends what the bound
+// allows and a little for each.
+func TestBuffersAreShared(t *testing.T) {
+	const limit, files = 2 << 20, 20
+	c, _, _ := remoteFile(t, 1, 4<<20)
+	cl := c.withBuffers(limit)
+	for range files {
+		_, err := c.opens(cl).Read(make([]byte, 1))
+		c.ok(err)
+	}
+	if _, sent, _ := c.served(); sent > limit+files*64<<10 {
+		t.Errorf("%d bytes were sent", sent)
+	}
+	if s := cl.Stats(); s.ReadBufferBytes != limit || s.ReadaheadsRefused != files-2 {
+		t.Errorf("%+v", s)
+	}
+}
+
+// TestBuffersOfPatterns: what ReadAt foresees counts, too.
+func TestBuffersOfPatterns(t *testing.T) {
+	c, _, _ := remoteFile(t, 1, 1<<20)
+	for limit, want := range map[int64]int64{399: 0, 400: 400} {
+		cl := c.withBuffers(limit)
+		f := c.opens(cl)
+		for i := range int64(4) {
+			_, err := f.ReadAt(make([]byte, 100), i*1000)
+			c.ok(err)
+		}
+		if held := cl.Stats().ReadBufferBytes; held != want || client.Prefetching(f) != (want > 0) {
+			t.Errorf("%d bytes of %d are held, want %d", held, limit, want)
+		}
+		if c.ok(f.Close()); cl.Stats().ReadBufferBytes != 0 {
+			t.Errorf("after Close: %+v", cl.Stats())
+		}
+	}
+}
+
+// TestBuffersModel: files that seek and read among stripes, and take the buffers from each other,
+// get their bytes and give everything back.
+func TestBuffersModel(t *testing.T) {
+	c, data := replicated(t)
+	r, room := rand.New(rand.NewPCG(3, 4)), make([]byte, 16<<20)
+	for _, limit := range []int64{1, 9 << 20, 64 << 20} {
+		cl := c.withBuffers(limit)
+		files, at := []*client.File{c.opens(cl), c.opens(cl)}, []int{0, 0}
+		for range 200 {
+			i := r.IntN(len(files))
+			if at[i] == len(data) || r.IntN(20) == 0 {
+				at[i] = r.IntN(len(data))
+				_, err := files[i].Seek(int64(at[i]), io.SeekStart)
+				c.ok(err)
+			}
+			n, err := files[i].Read(room[:len(room)>>(r.IntN(3)*4)])
+			if err != nil || !bytes.HasPrefix(data[at[i]:], room[:n]) {
+				t.Fatalf("limit %d: %d bytes at %d are wrong: %v", limit, n, at[i], err)
+			}
+			at[i] += n
+		}
+		for _, f := range files {
+			c.ok(f.Close())
+		}
+		if s := cl.Stats(); s.ReadBufferBytes != 0 || s.PeakReadBufferBytes > limit {
+			t.Errorf("limit %d: %+v", limit, s)
+		}
+	}
+}
+
+// TestBuffersAfterFailure: a read that fails gives all its stripes back, and can be tried again.
+func TestBuffersAfterFailure(t *testing.T) {
+	c, data := replicated(t)
+	damage := func(chunks int) {
+		for _, w := range c.workers {
+			w.with(func() { w.damage = chunks })
+		}
+	}
+	f, got := c.opens(c.client), make([]byte, len(data))
+	damage(1000)
+	_, err := f.Read(got)
+	c.wants(dfs.Corrupted, err)
+	if s := c.client.Stats(); s.ReadBufferBytes != 0 || s.PeakReadBufferBytes != 16<<20 {
+		t.Errorf("%+v", s)
+	}
+	damage(0)
+	if _, err := io.ReadFull(f, got); err != nil || !bytes.Equal(got, data) {
+		t.Errorf("the second time: %v", err)
+	}
+}
+
+// TestBuffersOfWriters: what is kept to be sent again is shown while it is.
+func TestBuffersOfWriters(t *testing.T) {
+	c := newCluster(t, 1)
+	w, err := c.client.Create(c.ctx, "/f")
+	c.ok(err)
+	_, err = w.Write(make([]byte, dfs.PageSizeBytes))
+	c.ok(err)
+	during := c.client.Stats().WriteBufferBytes
+	c.ok(w.Close())
+	if after := c.client.Stats().WriteBufferBytes; during != dfs.PageSizeBytes || after != 0 {
+		t.Errorf("%d bytes, then %d", during, after)
+	}
+}

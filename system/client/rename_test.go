@@ -1,0 +1,52 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client/internal/clienttest"
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// TestRenamesShareBatches: where mutations linger a rename goes in a batch. One that is slow there
+// is asked again by itself as the same mutation, and for a while all others go alone.
+func TestRenamesShareBatches(t *testing.T) {
+	var h host.Host
+	var ways []string
+	script := func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
+		op := b.Operations[0]
+		ways = append(ways, fmt.Sprint(op.Sequence, " ", b.BatchId != 0))
+		if op.GetRename().Source == "/slow" {
+			if _ = h.Sleep(ctx, time.Second); b.TimeoutNs < int64(time.Second) {
+				// It says so late, and the client waits for that.
+				ways = append(ways, "late")
+				return clienttest.Respond(nil, dfs.Errorf(dfs.DeadlineExceeded, "rename", "", "scripted"))
+			}
+		}
+		return clienttest.Respond(&pb.Result{}, nil)
+	}
+	cfg := Config{Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger, IdleStream: time.Hour}}
+	inVirtualTime(t, cfg, clienttest.Scripts{clienttest.SessionsThen(script)}, func(
+		v host.Host, c *Client, _ []*clienttest.FakeMaster,
+	) {
+		h = v
+		ctx := context.Background()
+		for _, err := range []error{
+			c.Rename(ctx, "/a", "/b"), c.Rename(ctx, "/slow", "/b"), c.Rename(ctx, "/a", "/b"),
+			h.Sleep(ctx, session.BatchedRenamePause), c.Rename(ctx, "/a", "/b"),
+		} {
+			if err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	if got, want := fmt.Sprint(ways), "[1 true 2 true late 2 false 3 false 4 true]"; got != want {
+		t.Errorf("sequences, and whether they went in a batch: %s, want %s", got, want)
+	}
+}

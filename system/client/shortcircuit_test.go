@@ -1,0 +1,200 @@
+package client_test
+
+import (
+	"bytes"
+	"context"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+const hereChunk = 64 << 10
+
+// hereFile is an open file whose worker is on this machine and tells of partBytes at a time.
+func hereFile(
+	t *testing.T, h host.Host, ctx context.Context, size, partBytes int,
+) (*cluster, *client.Client, *client.File, []byte) {
+	t.Helper()
+	c := newCluster(t, 1)
+	cl := c.newClientOn(h, c.address)
+	data := content(9, size)
+	if err := cl.WriteFile(c.ctx, "/f", data, client.WithBlockSize(8<<20),
+		client.WithWriteType(dfs.WriteCacheThrough)); err != nil {
+		t.Fatal(err)
+	}
+	path := filepath.Join(t.TempDir(), "data")
+	if err := os.WriteFile(path, data, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.workers[0].tell(func(q *pb.LocalRead) *pb.LocalExtent {
+		from := int(q.Offset) / partBytes * partBytes
+		part := data[from:min(from+partBytes, size)]
+		told := &pb.LocalExtent{Path: path, Offset: int64(from), Length: int64(len(part)), ChunkBytes: hereChunk}
+		for at := 0; at < len(part); at += hereChunk {
+			told.Checksums = append(told.Checksums,
+				crc32.Checksum(part[at:min(at+hereChunk, len(part))], crc32.MakeTable(crc32.Castagnoli)))
+		}
+		return told
+	})
+	f, err := cl.Open(ctx, "/f")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	return c, cl, f, data
+}
+
+// TestHereClosed: a worker's file that a reader opens while the File is being closed is closed as
+// well, when the reader is done. Otherwise a client would be out of descriptors, or of its
+// allowance for them, in the end.
+func TestHereClosed(t *testing.T) {
+	c, cl, f, data := hereFile(t, host.NewReal(), t.Context(), 1<<20, 256<<10)
+	tell := c.workers[0].here
+	var asked atomic.Int32
+	c.workers[0].tell(func(q *pb.LocalRead) *pb.LocalExtent {
+		if asked.Add(1) == 2 {
+			if err := f.Close(); err != nil {
+				t.Error(err)
+			}
+		}
+		return tell(q)
+	})
+	p := make([]byte, len(data))
+	if n, err := f.ReadRange(c.ctx, p, 0); err != nil || !bytes.Equal(p[:n], data) {
+		t.Errorf("a read with a context of its own: %d bytes, %v", n, err)
+	}
+	if n := client.OpenParts(cl); n != 0 || asked.Load() < 2 {
+		t.Errorf("%d of a worker's files are open after Close; %d questions", n, asked.Load())
+	}
+}
+
+// TestHereEnds: reads past the worker end with their context, as those by streams do: one that has
+// read half a file must not go on because the other half is near.
+func TestHereEnds(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	_, _, f, data := hereFile(t, host.NewReal(), ctx, 8<<20, 8<<20)
+	p := make([]byte, 10)
+	if _, err := f.ReadAt(p, 5); err != nil {
+		t.Fatal(err)
+	}
+	ended, end := context.WithCancel(t.Context())
+	end()
+	if _, err := f.ReadRange(ended, p, 5); !dfs.IsKind(err, dfs.Canceled) {
+		t.Errorf("with a context that has ended: %v", err)
+	}
+	written := 0
+	n, err := f.WriteTo(writerFunc(func(b []byte) (int, error) {
+		written += len(b)
+		cancel()
+		return len(b), nil
+	}))
+	if !dfs.IsKind(err, dfs.Canceled) || n != int64(written) || written > len(data)/2 {
+		t.Errorf("%d bytes (%d returned) were written after the context's end, %v", written, n, err)
+	}
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (w writerFunc) Write(p []byte) (int, error) { return w(p) }
+
+// slowDisk lets a test do something while a file is being read.
+type slowDisk struct {
+	*host.Real
+	during func(offset int64)
+}
+
+func (d *slowDisk) OpenFile(name string) (host.ReadOnlyFile, error) {
+	f, err := d.Real.OpenFile(name)
+	return slowFile{f, d}, err
+}
+
+type slowFile struct {
+	host.ReadOnlyFile
+	d *slowDisk
+}
+
+func (f slowFile) ReadAt(p []byte, offset int64) (int, error) {
+	f.d.during(offset)
+	return f.ReadOnlyFile.ReadAt(p, offset)
+}
+
+// TestHereTogether: readers of different parts of a file do not close each other's: each gets its
+// bytes from the disk.
+func TestHereTogether(t *testing.T) {
+	d := &slowDisk{Real: host.NewReal(), during: func(int64) {}}
+	_, cl, f, data := hereFile(t, d, t.Context(), 1<<20, 256<<10)
+	var once sync.Once
+	read := func(at int) {
+		p := make([]byte, 1000)
+		if n, err := f.ReadAt(p, int64(at)); err != nil || !bytes.Equal(p[:n], data[at:at+len(p)]) {
+			t.Errorf("at %d: %d bytes, %v", at, n, err)
+		}
+	}
+	d.during = func(offset int64) {
+		if offset == 0 {
+			once.Do(func() { read(600_000) })
+		}
+	}
+	read(0)
+	read(600_000)
+	if s := cl.Stats(); s.BytesLocal != 3000 {
+		t.Errorf("%d bytes of 3000 came from this machine's disk", s.BytesLocal)
+	}
+	if n := client.OpenParts(cl); n != 1 {
+		t.Errorf("%d of a worker's files are open, want 1", n)
+	}
+}
+
+// TestHereNonsense: what cannot be true of a part is not believed, and costs no memory.
+func TestHereNonsense(t *testing.T) {
+	c, cl, _, data := hereFile(t, host.NewReal(), t.Context(), 300_000, 1<<20)
+	tell := c.workers[0].here
+	for name, change := range map[string]func(*pb.LocalExtent){
+		"huge chunks":        func(r *pb.LocalExtent) { r.ChunkBytes, r.Checksums = 1<<60, r.Checksums[:1] },
+		"no chunks":          func(r *pb.LocalExtent) { r.ChunkBytes = 0 },
+		"too few sums":       func(r *pb.LocalExtent) { r.Checksums = r.Checksums[1:] },
+		"behind the offset":  func(r *pb.LocalExtent) { r.Offset += hereChunk },
+		"between chunks":     func(r *pb.LocalExtent) { r.Offset += 5 },
+		"a negative length":  func(r *pb.LocalExtent) { r.Length = -1 },
+		"an endless length":  func(r *pb.LocalExtent) { r.Length = 1<<63 - 1 },
+		"a folder":           func(r *pb.LocalExtent) { r.Path = filepath.Dir(r.Path) },
+		"a file not there":   func(r *pb.LocalExtent) { r.Path += "x" },
+		"more than there is": func(r *pb.LocalExtent) { r.Length += hereChunk; r.Checksums = append(r.Checksums, 1) },
+	} {
+		var asked atomic.Bool
+		read := func(change func(*pb.LocalExtent)) {
+			c.workers[0].tell(func(q *pb.LocalRead) *pb.LocalExtent {
+				r := tell(q)
+				change(r)
+				asked.Store(true)
+				return r
+			})
+			f, err := cl.Open(c.ctx, "/f")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer f.Close()
+			p := make([]byte, 1000)
+			if n, err := f.ReadAt(p, 77); err != nil || !bytes.Equal(p[:n], data[77:1077]) {
+				t.Errorf("%s: %d bytes, %v", name, n, err)
+			}
+		}
+		for before := cl.Stats().BytesLocal; before == cl.Stats().BytesLocal; { // until it is believed again
+			read(func(*pb.LocalExtent) {})
+		}
+		asked.Store(false)
+		before := cl.Stats().BytesLocal
+		if read(change); !asked.Load() || (cl.Stats().BytesLocal != before) != (name == "more than there is") {
+			// The first chunks are there.
+			t.Errorf("%s: asked %v, %d bytes from the disk", name, asked.Load(), cl.Stats().BytesLocal-before)
+		}
+	}
+}

@@ -1,0 +1,201 @@
+package client_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// remoteFile is a file of one block, open, which the workers have and not this machine.
+func remoteFile(t *testing.T, workers, size int) (*cluster, *client.File, []byte) {
+	t.Helper()
+	c := newCluster(t, workers)
+	data := content(5, size)
+	if err := c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(8<<20),
+		client.WithWriteType(dfs.WriteCacheThrough)); err != nil {
+		t.Fatal(err)
+	}
+	f, err := c.client.Open(c.ctx, "/f")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	return c, f, data
+}
+
+// TestPatterns: reads at equal distances take few requests, whichever way they go; reads without a
+// pattern take one each, and not much more than they ask for. All of them get the right bytes.
+func TestPatterns(t *testing.T) {
+	const size, length = 4 << 20, 4096
+	random := rand.New(rand.NewPCG(1, 1))
+	for name, tt := range map[string]struct {
+		at   func(i int) int
+		most int // requests for 400 reads
+	}{
+		"in order":            {func(i int) int { return i * length }, 15},
+		"every fifth":         {func(i int) int { return 100 + i*5000 }, 15},
+		"backwards":           {func(i int) int { return size - (i+1)*length }, 15},
+		"overlapping":         {func(i int) int { return i * 1000 }, 15},
+		"in order, with gaps": {func(i int) int { return i*length + i/100*50_000 }, 40},
+		"the same again":      {func(int) int { return 77 }, 400},
+		"at random":           {func(int) int { return random.IntN(size - length) }, 400},
+		// Always wrong when it is believed.
+		"threes": {func(i int) int { return i/4*40_000%(size-length*4) + i%4*length }, 410},
+	} {
+		c, f, data := remoteFile(t, 1, size)
+		w := c.workers[0]
+		asked, sent := 0, 0
+		w.with(func() { asked, sent = w.asked, w.sent })
+		p := make([]byte, length)
+		for i := range 400 {
+			at := tt.at(i)
+			if n, err := f.ReadAt(p, int64(at)); n != length || err != nil || !bytes.Equal(p, data[at:at+length]) {
+				t.Fatalf("%s: read %d at %d: %d bytes, %v", name, i, at, n, err)
+			}
+		}
+		w.with(func() { asked, sent = w.asked-asked, w.sent-sent })
+		if asked > tt.most || sent > 2*400*length {
+			t.Errorf("%s: %d requests, want at most %d; %d bytes sent for %d", name, asked, tt.most, sent, 400*length)
+		}
+	}
+}
+
+// TestPatternEnds: a pattern that runs over the file's end, or into another block, ends as all
+// reads do.
+func TestPatternEnds(t *testing.T) {
+	c := newCluster(t, 2)
+	data := content(6, 3<<20+1000)
+	if err := c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(1<<20)); err != nil {
+		t.Fatal(err)
+	}
+	f, err := c.client.Open(c.ctx, "/f")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	var got []byte
+	p := make([]byte, 10_000) // no whole number of them in a block
+	for err == nil {
+		var n int
+		n, err = f.ReadAt(p, int64(len(got)))
+		got = append(got, p[:n]...)
+	}
+	if !errors.Is(err, io.EOF) || !bytes.Equal(got, data) {
+		t.Errorf("%d bytes of %d, %v", len(got), len(data), err)
+	}
+}
+
+// TestPatternLetsGo: a File that was read to its end, or to a pattern's, holds no stream, whose
+// last page would stay in memory until Close: mounts keep thousands of files open.
+func TestPatternLetsGo(t *testing.T) {
+	_, f, _ := remoteFile(t, 1, 100_000)
+	p := make([]byte, 1000)
+	held := 0
+	for i := range 100 {
+		if n, err := f.ReadAt(p, int64(i*1000)); n != len(p) || err != nil {
+			t.Fatalf("read %d: %d bytes, %v", i, n, err)
+		}
+		if client.Prefetching(f) {
+			held++
+		}
+	}
+	if client.Prefetching(f) || held < 50 {
+		t.Errorf("a stream is held at the file's end: %v; it was during %d reads", client.Prefetching(f), held)
+	}
+}
+
+// TestPatternUnderFaults: damaged chunks and broken streams in the middle of a pattern cost a
+// request, and never a byte.
+func TestPatternUnderFaults(t *testing.T) {
+	c, f, data := remoteFile(t, 2, 2<<20)
+	p := make([]byte, 4096)
+	for i := range 400 {
+		w := c.workers[i/20%2]
+		if i%20 == 10 {
+			w.with(func() { w.damage = 1 }) // the other one is whole
+		}
+		if i%20 == 0 {
+			w.with(func() {
+				w.fault = func(w *memWorker, _ string) error {
+					w.fault = nil
+					return dfs.Errorf(dfs.Unavailable, "read", "", "it breaks")
+				}
+			})
+		}
+		if n, err := f.ReadAt(p, int64(i)*4096); n != len(p) || err != nil || !bytes.Equal(p, data[i*4096:][:4096]) {
+			t.Fatalf("read %d: %d bytes, %v", i, n, err)
+		}
+		if i%20 == 19 {
+			w.with(func() { w.damage, w.fault = 0, nil }) // nobody asked it
+		}
+	}
+}
+
+// TestPatternsOfMany: readers that share a File and a pattern, or have one each, get what they ask
+// for.
+func TestPatternsOfMany(t *testing.T) {
+	_, f, data := remoteFile(t, 1, 4<<20)
+	var wg sync.WaitGroup
+	for reader := range 8 {
+		wg.Go(func() {
+			p := make([]byte, 3000)
+			for i := range 300 {
+				at := (i*8 + reader) * 1500 // together they go through the file
+				if reader%2 == 1 {
+					at = reader*400_000 + i*3000
+				}
+				if n, err := f.ReadAt(p, int64(at)); n != len(p) || err != nil || !bytes.Equal(p, data[at:at+len(p)]) {
+					t.Errorf("reader %d, read %d: %d bytes, %v", reader, i, n, err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// TestPatternContext: a read whose own context ends while the worker is silent ends with it, and
+// the next one is served.
+func TestPatternContext(t *testing.T) {
+	c, f, data := remoteFile(t, 1, 1<<20)
+	w := c.workers[0]
+	p := make([]byte, 1000)
+	read := func(ctx context.Context, i int) error {
+		n, err := f.ReadRange(ctx, p, int64(i*1000))
+		if err == nil && !bytes.Equal(p[:n], data[i*1000:][:1000]) {
+			t.Errorf("read %d: wrong bytes", i)
+		}
+		return err
+	}
+	for i := range 3 {
+		if err := read(c.ctx, i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	release := make(chan struct{})
+	w.with(func() { w.stall = func() { <-release } })
+	for i := 3; i < 10; i++ { // some may have come before the worker fell silent
+		short, cancel := context.WithTimeout(c.ctx, 50*time.Millisecond)
+		began := time.Now()
+		err := read(short, i)
+		cancel()
+		if took := time.Since(began); took > 5*time.Second {
+			t.Errorf("read %d ended after %v, %v", i, took, err)
+		}
+	}
+	w.with(func() { w.stall = nil })
+	close(release)
+	for i := range 20 {
+		if err := read(c.ctx, i); err != nil {
+			t.Error(err)
+		}
+	}
+}

@@ -1,0 +1,29 @@
+package client_test
+
+import (
+	"testing"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// TestCarrier: clients that share streams keep their identities, and are closed one by one, or all
+// with their carrier.
+func TestCarrier(t *testing.T) {
+	c := newCluster(t, 1)
+	carrier := c.newClient(c.address)
+	root := c.newClientFor(client.Config{SharedTransport: carrier, Identity: dfs.Identity{User: "root"}})
+	guest := c.newClientFor(client.Config{SharedTransport: carrier, Identity: dfs.Identity{User: "guest"}})
+	c.ok(root.WriteFile(c.ctx, "/secret", []byte("x"), client.WithMode(0o600)))
+	_, err := guest.ReadFile(c.ctx, "/secret")
+	c.wants(dfs.PermissionDenied, err)
+
+	c.ok(guest.Close())
+	_, err = guest.Stat(c.ctx, "/")
+	c.wants(dfs.Canceled, err)
+	_, err = root.ReadFile(c.ctx, "/secret")
+	c.ok(err)
+
+	c.ok(carrier.Close())
+	c.wants(dfs.Canceled, root.Mkdir(c.ctx, "/late"))
+}
