@@ -94,7 +94,7 @@ func run(
 	network := nemesis.NewNetwork(nemesis.IdentifyMaster(running.Load))
 	defer func() { _ = network.Close() }() // runs after the masters have exited
 	c, err := testcluster.Start(testcluster.Config{
-		Binary: cfg.Binary, MasterBinary: cfg.MasterBinary, Dir: dir, Masters: cfg.Masters, Front: network.Front,
+		Binary: cfg.Binary, MasterBinary: cfg.MasterBinary, Dir: dir, Masters: cfg.Masters, JournalProxy: network.Front,
 	})
 	if err != nil {
 		return err

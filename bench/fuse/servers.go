@@ -83,7 +83,7 @@ func (b *bench) mount(ctx context.Context, s server) (t Target, end func(), err 
 	if err != nil {
 		return t, nil, err
 	}
-	serving, err := m.Servant()
+	serving, err := m.DaemonPID()
 	if err != nil {
 		m.Unmount()
 		return t, nil, err

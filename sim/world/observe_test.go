@@ -141,7 +141,7 @@ func TestObserverChangesNothing(t *testing.T) {
 	}
 }
 
-// TestNotes checks the notes for disk, NIC and network changes, and that large partitions are
+// TestTracker checks the notes for disk, NIC and network changes, and that large partitions are
 // abbreviated.
 func TestNotes(t *testing.T) {
 	w := New(1)

@@ -22,7 +22,6 @@ func (l *Loaded) check() error {
 	problems := []problem{
 		oneOf("log.level", c.Log.Level, "debug", "info", "warn", "error"),
 		oneOf("log.format", c.Log.Format, "text", "json"),
-		oneOf("master.metadata.store", c.Master.Metadata.Store, "pebble", "heap"),
 		address("master.address", c.Master.Address), address("master.journal.address", c.Master.Journal.Address),
 		address("worker.address", c.Worker.Address),
 		advertised("master.advertise", c.Master.Advertise),

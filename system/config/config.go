@@ -104,7 +104,6 @@ type Journal struct {
 // Metadata configures the inode store. Each master needs its own directory.
 type Metadata struct {
 	Dir   string        `yaml:"dir" doc:"directory of the inode store"`
-	Store string        `yaml:"store" doc:"inode store driver: pebble, or heap (in memory, for comparison)"`
 	Cache MetadataCache `yaml:"cache"`
 }
 

@@ -36,7 +36,7 @@ func TestImpossibleValues(t *testing.T) {
 		"worker.heartbeat":       {"1ms"},
 		"master.session.timeout": {"10ms"}, "master.worker.lost.timeout": {"10ms"}, "log.level": {"loud", ""},
 		"log.format":            {"xml"},
-		"master.metadata.store": {"mysql"}, "client.readtype": {"SOMETIMES"}, "client.writetype": {""},
+		"client.readtype": {"SOMETIMES"}, "client.writetype": {""},
 		"master.join":     {"maybe", ""},
 		"worker.eviction": {"", "LRU", "fifo"}, "worker.scrub.rate": {"fast", "-1"}, "master.http.address": {"x"},
 	} {

@@ -18,8 +18,6 @@ func sample(f field) (text, shown string) {
 		return "debug", "debug"
 	case "log.format":
 		return "json", "json"
-	case "master.metadata.store":
-		return "heap", "heap"
 	case "client.consistency":
 		return "followers", "followers"
 	case "master.root.sync":

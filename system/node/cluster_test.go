@@ -23,7 +23,7 @@ import (
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
-// basePort finds a run of free ports for an embedded cluster.
+// basePort returns the first of a range of free ports for an embedded cluster.
 func basePort(t testing.TB) int {
 	t.Helper()
 	port, err := hosttest.FreePorts(httpWorkerPort + 2)
@@ -70,8 +70,8 @@ func start(t testing.TB, masters, workers int) (*Cluster, *client.Client) {
 	return c, cl
 }
 
-// TestSecondStartFindsTheData: namespace, under store and cache are there again, with the layout of
-// the first start.
+// TestSecondStartFindsTheData checks that a restart keeps the layout and the files of every write
+// type.
 func TestSecondStartFindsTheData(t *testing.T) {
 	ctx := context.Background()
 	cfg := UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 2, Port: basePort(t), Capacity: "64MiB"}
@@ -99,11 +99,11 @@ func TestSecondStartFindsTheData(t *testing.T) {
 	}
 	if _, err := StartCluster(host.NewReal(), UpConfig{Dir: cfg.Dir, Masters: 3}); !dfs.IsKind(err,
 		dfs.InvalidArgument) {
-		t.Errorf("another number of masters on the same data: %v", err)
+		t.Errorf("restart with a different number of masters: %v", err)
 	}
 }
 
-// TestFSInterface holds the client's io/fs form to the standard library's own suite.
+// TestFSInterface runs fstest.TestFS against the client's io/fs implementation.
 func TestFSInterface(t *testing.T) {
 	_, cl := start(t, 1, 1)
 	ctx := context.Background()
@@ -122,8 +122,8 @@ func TestFSInterface(t *testing.T) {
 	}
 }
 
-// TestLargeFile: several blocks over several workers, read whole, at offsets, and by many readers
-// at once.
+// TestLargeFile checks whole, positional and concurrent reads of a file with blocks on several
+// workers.
 func TestLargeFile(t *testing.T) {
 	_, cl := start(t, 1, 2)
 	ctx := context.Background()
@@ -166,7 +166,8 @@ func TestLargeFile(t *testing.T) {
 	}
 }
 
-// TestOverwriteKeepsOpenReaders: contract C4 from the outside.
+// TestOverwriteKeepsOpenReaders checks that an open file still reads its version after an
+// overwrite.
 func TestOverwriteKeepsOpenReaders(t *testing.T) {
 	_, cl := start(t, 1, 1)
 	ctx := context.Background()
@@ -193,10 +194,10 @@ func TestOverwriteKeepsOpenReaders(t *testing.T) {
 	}
 }
 
-// TestTimesAreNoContent: a time that somebody sets, as whoever unpacks an archive does, leaves the
-// file's content what it was, although the store's fingerprint has the time in it. What somebody
-// else has written there meanwhile is found all the same.
-func TestTimesAreNoContent(t *testing.T) {
+// TestSetModTimeKeepsVersion checks that setting the modification time does not create a new
+// version, although it changes the under store's fingerprint, and that external changes are still
+// detected.
+func TestSetModTimeKeepsVersion(t *testing.T) {
 	ctx := t.Context()
 	c, cl := start(t, 1, 1)
 	const p = dfs.Path("/f")
@@ -221,8 +222,8 @@ func TestTimesAreNoContent(t *testing.T) {
 	version(2)
 }
 
-// TestAsyncThroughArrives: what was acknowledged by workers reaches the under store by itself, and
-// follows a rename.
+// TestAsyncThroughArrives checks that an ASYNC_THROUGH file is persisted under its new name after a
+// rename.
 func TestAsyncThroughArrives(t *testing.T) {
 	c, cl := start(t, 1, 2)
 	ctx := context.Background()
@@ -237,7 +238,7 @@ func TestAsyncThroughArrives(t *testing.T) {
 	}
 	for _, b := range locations {
 		if len(b.Workers) != 2 {
-			t.Errorf("block %d is at %d workers, 2 were asked for", b.Index, len(b.Workers))
+			t.Errorf("block %d is on %d workers, want 2", b.Index, len(b.Workers))
 		}
 	}
 	if err := cl.Rename(ctx, "/a", "/b"); err != nil {
@@ -253,7 +254,7 @@ func TestAsyncThroughArrives(t *testing.T) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatal("it does not reach the under store")
+			t.Fatal("the file was not persisted")
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
@@ -266,8 +267,7 @@ func TestAsyncThroughArrives(t *testing.T) {
 	}
 }
 
-// TestThreeMasters: any of them may be asked, leadership moves on request, and nothing is lost by
-// it.
+// TestThreeMasters checks that stopping the leader delays writes only briefly and loses nothing.
 func TestThreeMasters(t *testing.T) {
 	c, cl := start(t, 3, 1)
 	ctx := context.Background()
@@ -288,7 +288,7 @@ func TestThreeMasters(t *testing.T) {
 		defer cancel()
 		stopped <- c.masters[before].Stop(stop)
 	}()
-	longest := time.Duration(0) // it hands over first, and then waits for streams of clients
+	longest := time.Duration(0) // The leader transfers leadership before it drains its streams.
 	for i := 0; len(stopped) == 0; i++ {
 		begin := time.Now()
 		if err := cl.WriteFile(ctx, fmt.Sprintf("/meanwhile%d", i), []byte("y")); err != nil {
@@ -332,7 +332,7 @@ func TestProbes(t *testing.T) {
 	body, _ := io.ReadAll(res.Body)
 	_ = res.Body.Close()
 	if !strings.Contains(string(body), "forebay_worker_tier0_ssd_capacity_bytes") {
-		t.Error("the worker does not show its tiers")
+		t.Error("the worker exports no tier metrics")
 	}
 }
 
@@ -352,7 +352,7 @@ func TestUpRefusesImpossibleLayouts(t *testing.T) {
 	}
 }
 
-// TestUpExplainsAndStops runs the command's whole life.
+// TestUpExplainsAndStops checks that Up prints its usage hints and stops cleanly when canceled.
 func TestUpExplainsAndStops(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	out := &lockedBuffer{}
@@ -363,7 +363,7 @@ func TestUpExplainsAndStops(t *testing.T) {
 	deadline := time.Now().Add(30 * time.Second)
 	for !strings.Contains(out.String(), "Ctrl-C") {
 		if time.Now().After(deadline) {
-			t.Fatalf("it does not come up: %s", out)
+			t.Fatalf("the cluster did not start: %s", out)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -390,7 +390,7 @@ func (l *lockedBuffer) String() string {
 	return l.b.String()
 }
 
-// BenchmarkReadWarm reads 20 KiB files that a worker holds, by 8 readers; for profiles.
+// BenchmarkReadWarm measures parallel reads of cached 20 KB files.
 func BenchmarkReadWarm(b *testing.B) {
 	_, cl := start(b, 1, 1)
 	ctx := context.Background()
@@ -414,8 +414,8 @@ func BenchmarkReadWarm(b *testing.B) {
 	})
 }
 
-// TestQuorumGrows: a fourth master that joins gets everything, and can lead when the others hand
-// over to it.
+// TestQuorumGrows checks that a joining master catches up, can become the leader and can be removed
+// again.
 func TestQuorumGrows(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	ctx := context.Background()
@@ -479,9 +479,9 @@ func TestQuorumGrows(t *testing.T) {
 		n++
 	}
 	if n != 50 {
-		t.Errorf("the new master knows %d of 50 files", n)
+		t.Errorf("the new master lists %d of 50 files", n)
 	}
-	// The client that only knows the old master finds the new leader by its hint.
+	// A client configured with only the old master follows the leader hint.
 	if err := cl.WriteFile(ctx, "/after", []byte("y")); err != nil {
 		t.Errorf("through the old master: %v", err)
 	}
@@ -506,6 +506,6 @@ func TestQuorumGrows(t *testing.T) {
 		t.Errorf("remove: %v, %v", res, err)
 	}
 	if err := cl.WriteFile(ctx, "/alone", []byte("z")); err != nil {
-		t.Errorf("alone again: %v", err)
+		t.Errorf("write after removing the new master: %v", err)
 	}
 }

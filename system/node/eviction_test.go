@@ -8,8 +8,8 @@ import (
 	"github.com/forebay/forebay/system/worker/eviction"
 )
 
-// TestEvictionNames: the configuration takes the names of all policies, has the same default, and knows no other name: it keeps a list of
-// its own, since it lies below them.
+// TestEvictionNames checks that the list of policies in package config, which cannot import package
+// eviction, matches eviction.Names.
 func TestEvictionNames(t *testing.T) {
 	for _, name := range eviction.Names() {
 		if _, err := config.Load(config.Sources{Flags: map[string]config.Flag{"worker.eviction": {Name: "--set", Value: name}}}); err != nil {

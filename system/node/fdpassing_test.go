@@ -11,23 +11,23 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// contained is this machine as a process sees it that cannot open the workers' files.
-type contained struct{ *host.Real }
+// sandboxedHost is a host that cannot open the workers' files, like a process in a container.
+type sandboxedHost struct{ *host.Real }
 
-func (contained) OpenFile(string) (host.ReadOnlyFile, error) { return nil, fs.ErrPermission }
+func (sandboxedHost) OpenFile(string) (host.ReadOnlyFile, error) { return nil, fs.ErrPermission }
 
-func (contained) ReadFileAt(string, []byte, int64) (int, error) {
+func (sandboxedHost) ReadFileAt(string, []byte, int64) (int, error) {
 	return 0, fs.ErrPermission
 }
 
-// TestPassedDescriptors: such a client reads past the worker all the same, large files and small
-// ones, and compares what it reads.
+// TestPassedDescriptors checks that such a client does short-circuit reads of large and small files
+// through passed descriptors, and verifies their checksums.
 func TestPassedDescriptors(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	c, owner := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
 	t.Cleanup(func() { down(t, c, owner) })
 	cl, err := client.New(client.Config{
-		Host: contained{host.NewReal()}, Masters: c.Masters(), Identity: dfs.Identity{User: "ann"},
+		Host: sandboxedHost{host.NewReal()}, Masters: c.Masters(), Identity: dfs.Identity{User: "ann"},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -42,7 +42,7 @@ func TestPassedDescriptors(t *testing.T) {
 	}
 	if got, err := cl.ReadFile(ctx, "/large"); err != nil || !bytes.Equal(got, large) ||
 		cl.Stats().BytesLocal != int64(len(large)) {
-		t.Errorf("%d bytes, %d of them past the worker: %v", len(got), cl.Stats().BytesLocal, err)
+		t.Errorf("%d bytes, %d of them by short-circuit read: %v", len(got), cl.Stats().BytesLocal, err)
 	}
 	s, err := cl.Stat(ctx, "/small")
 	if err != nil {
@@ -60,13 +60,13 @@ func TestPassedDescriptors(t *testing.T) {
 	if !readSmall() || !bytes.Equal(got, small) {
 		t.Error("the small file was not read by a short-circuit read")
 	}
-	for _, path := range backings(t, dir) {
+	for _, path := range dataFiles(t, dir) {
 		if err := overwrite(path, 5); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if readSmall() {
-		t.Error("damage of the small one is not noticed")
+		t.Error("corruption of the small file was not detected")
 	}
 	if got, err := cl.ReadFile(ctx, "/large"); err != nil || !bytes.Equal(got, large) {
 		t.Errorf("after damage: %d bytes, %v", len(got), err)

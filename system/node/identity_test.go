@@ -30,10 +30,10 @@ import (
 	"github.com/forebay/forebay/system/worker/workertest"
 )
 
-// site starts and stops the processes of a cluster one by one, as an operator does.
+// site starts and stops the processes of a cluster individually, as an operator does.
 type site struct {
 	*testing.T
-	*Cluster // only for its configurations
+	*Cluster // used only for its configurations
 }
 
 func newSite(t *testing.T, masters int) site {
@@ -199,7 +199,7 @@ func TestWipedMaster(t *testing.T) {
 	_, err = data.Upload(&proto.WriteHeader{File: ref}, 0, []byte("new"), 3, true, nil)
 	s.wantError(err, oldID, newID)
 
-	// Removing the worker's identity is not enough, because its tier names the old cluster too.
+	// Removing cluster.id is not enough, because the tier records the old cluster too.
 	s.stop(w)
 	s.must(os.Remove(s.path("w1/cluster.id")))
 	w = s.worker(0)
@@ -275,8 +275,8 @@ func TestWorkerDirectories(t *testing.T) {
 	s.wantError(err, "belongs to "+string(w.worker.ID()))
 }
 
-// TestStateIsPrivate checks the modes of all state, in directories that the operator made for
-// everyone.
+// TestStateIsPrivate checks that state files are accessible only to their owner, even in
+// directories that were created world-readable.
 func TestStateIsPrivate(t *testing.T) {
 	s := newSite(t, 1)
 	dirs := []string{"m1/journal", "m1/metadata", "w1", "w1/ssd"}
@@ -321,7 +321,7 @@ func TestInodeStoreOfAnotherCluster(t *testing.T) {
 	s.wantError(err, ids...)
 }
 
-// TestRestoreTwice checks that a worker keeps what a backup knows of, and drops the versions that a
+// TestRestoreTwice checks that a worker keeps the files of a backup, and drops the versions that a
 // discarded generation wrote. Two restores within a minute allocate the same version numbers.
 func TestRestoreTwice(t *testing.T) {
 	s := newSite(t, 1)

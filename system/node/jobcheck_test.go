@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// cached waits until the master knows of copies of so many of a file's bytes.
-func cached(t *testing.T, cl *client.Client, p dfs.Path, want int64) {
+// awaitCached waits until the master reports want cached bytes for a file.
+func awaitCached(t *testing.T, cl *client.Client, p dfs.Path, want int64) {
 	t.Helper()
 	for range 500 {
 		s, err := cl.Stat(t.Context(), string(p), client.WithLocations(), client.WithoutSync())
@@ -25,18 +25,17 @@ func cached(t *testing.T, cl *client.Client, p dfs.Path, want int64) {
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
-	t.Fatalf("in vain: %s never has %d cached bytes", p, want)
+	t.Fatalf("timed out waiting for %s to have %d cached bytes", p, want)
 }
 
-// TestCheckFindsWrongBytes: bytes that changed in the under store, under the same size and time,
-// are found when the data is compared; a repair has workers drop their copies, and readers get what
-// the store has.
+// TestCheckFindsWrongBytes checks that a consistency job detects content that changed in the under
+// store without a change of size or time, and that a repair drops the stale replicas.
 func TestCheckFindsWrongBytes(t *testing.T) {
 	c, cl := start(t, 1, 2)
 	ctx := t.Context()
 	underFiles(t, c, "data", 10, 3<<20)
 	await(t, cl, submit(t, cl, &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, Replicas: 2}).Id)
-	cached(t, cl, "/data/d3/f0003", 3<<20)
+	awaitCached(t, cl, "/data/d3/f0003", 3<<20)
 	path := filepath.Join(c.Dir, "under", "data", "d3", "f0003")
 	before, err := os.Stat(path)
 	if err != nil {
@@ -49,9 +48,9 @@ func TestCheckFindsWrongBytes(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, test := range []struct {
-		spec           *proto.JobSpec
-		state          proto.JobState
-		failed, mended int64
+		spec             *proto.JobSpec
+		state            proto.JobState
+		failed, repaired int64
 	}{
 		{&proto.JobSpec{}, proto.JobState_JOB_DONE, 0, 0},
 		{&proto.JobSpec{Data: true}, proto.JobState_JOB_FAILED, 1, 0},
@@ -60,7 +59,7 @@ func TestCheckFindsWrongBytes(t *testing.T) {
 	} {
 		test.spec.Kind, test.spec.Paths = job.Consistency, []string{"/data"}
 		j := await(t, cl, submit(t, cl, test.spec).Id)
-		if n := j.Counts; j.State != test.state || n.Failed != test.failed || n.Repaired != test.mended ||
+		if n := j.Counts; j.State != test.state || n.Failed != test.failed || n.Repaired != test.repaired ||
 			n.Done != 10-n.Failed {
 			t.Errorf("%v ended as %v", test.spec, j)
 		}

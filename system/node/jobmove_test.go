@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestMovesWithinOneStore: a store that is mounted twice is one store. What is moved from one mount
-// to the other onto itself must not be lost, and neither may what a copy would prune.
+// TestMovesWithinOneStore checks that a move or copy between two mounts of the same under store
+// never destroys its source.
 func TestMovesWithinOneStore(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	ctx := t.Context()
@@ -26,7 +26,7 @@ func TestMovesWithinOneStore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	link := filepath.Join(c.Dir, "link") // which nobody sees from the mount
+	link := filepath.Join(c.Dir, "link") // an alias that the mount's URI does not reveal
 	if err := os.Symlink(shared, link); err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestMovesWithinOneStore(t *testing.T) {
 	}
 	for _, test := range []struct {
 		kind, from, to string
-		fine           bool
+		ok             bool
 	}{
 		{job.Move, "/m1/data", "/m2/data", false}, {job.Copy, "/m1/data", "/m2/data", false},
 		{job.Copy, "/m1/data", "/m2/data/in", false},
@@ -49,7 +49,7 @@ func TestMovesWithinOneStore(t *testing.T) {
 	} {
 		j, err := admin.For(cl).SubmitJob(ctx,
 			&proto.JobSpec{Kind: test.kind, Paths: []string{test.from}, Target: test.to})
-		if test.fine != (err == nil) || err != nil && !dfs.IsKind(err, dfs.InvalidArgument) {
+		if test.ok != (err == nil) || err != nil && !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%+v: %v", test, err)
 		}
 		if err == nil {
@@ -65,9 +65,9 @@ func TestMovesWithinOneStore(t *testing.T) {
 	}
 }
 
-// TestMoveLooksAtItsTarget: a copy that somebody has removed from the target's store, behind the
-// cluster's back, does not count when the source is to go.
-func TestMoveLooksAtItsTarget(t *testing.T) {
+// TestMoveVerifiesTarget checks that a move copies a file again if an earlier copy was removed
+// directly from the target's under store.
+func TestMoveVerifiesTarget(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	ctx := t.Context()
 	other := t.TempDir()
@@ -86,6 +86,6 @@ func TestMoveLooksAtItsTarget(t *testing.T) {
 	spec.Kind = job.Move
 	j := await(t, cl, submit(t, cl, spec).Id)
 	if got, err := os.ReadFile(copied); err != nil || len(got) != 10 || j.State != proto.JobState_JOB_DONE {
-		t.Errorf("the file is gone on both sides: %d bytes, %v; %v", len(got), err, j)
+		t.Errorf("the file is missing from both source and target: %d bytes, %v; %v", len(got), err, j)
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// await waits until a job has ended.
+// await waits until a job has finished.
 func await(t testing.TB, cl *client.Client, id uint64) *proto.Job {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -44,7 +44,7 @@ func submit(t testing.TB, cl *client.Client, spec *proto.JobSpec) *proto.Job {
 	return j
 }
 
-// underFiles writes n files of some length below dir of the under store, behind the cluster's back.
+// underFiles writes n files of the given length directly to dir in the under store.
 func underFiles(t testing.TB, c *Cluster, dir string, n, length int) {
 	t.Helper()
 	for i := range n {
@@ -58,8 +58,8 @@ func underFiles(t testing.TB, c *Cluster, dir string, n, length int) {
 	}
 }
 
-// TestLoadJob: everything below the paths is on as many workers as were asked for when the job says
-// so, and a second one finds nothing to do.
+// TestLoadJob checks that a load job caches every file on the requested number of workers, and that
+// a second job has nothing to do.
 func TestLoadJob(t *testing.T) {
 	c, cl := start(t, 1, 2)
 	underFiles(t, c, "data", 200, 3000)
@@ -89,8 +89,8 @@ func TestLoadJob(t *testing.T) {
 	}
 }
 
-// TestJobsActForTheirOwners: a job can do what its owner could and no more; what it may not see is
-// told, and costs the rest nothing.
+// TestJobsActForTheirOwners checks that a job has its owner's permissions, reports the files that
+// it cannot access and processes the others.
 func TestJobsActForTheirOwners(t *testing.T) {
 	_, root := start(t, 1, 1)
 	ctx := t.Context()
@@ -124,12 +124,12 @@ func TestJobsActForTheirOwners(t *testing.T) {
 	mine := submit(t, ann, &proto.JobSpec{Kind: job.Free, Paths: []string{"/mine"}})
 	if _, err := admin.For(root.As(dfs.Identity{User: "bin"})).ControlJob(ctx, mine.Id,
 		proto.ControlJobRequest_CANCEL); !dfs.IsKind(err, dfs.PermissionDenied) {
-		t.Errorf("somebody else's job is cancelled: %v", err)
+		t.Errorf("canceling another user's job: %v", err)
 	}
 }
 
-// TestSyncJob: a copy that removes makes the target the same as the source, and removes nothing
-// when the source has nothing at all.
+// TestSyncJob checks that a copy with Delete makes the target equal to the source, but removes
+// nothing if the source is empty.
 func TestSyncJob(t *testing.T) {
 	c, cl := start(t, 1, 2)
 	ctx := t.Context()
@@ -156,24 +156,24 @@ func TestSyncJob(t *testing.T) {
 			t.Errorf("%+v ended as %v", step, j)
 		}
 		if old() != step.dry {
-			t.Errorf("%+v: what only the target has is there: %v", step, old())
+			t.Errorf("%+v: extra files exist in the target: %v", step, old())
 		}
 	}
 	if err := os.RemoveAll(filepath.Join(c.Dir, "under", "data")); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(filepath.Join(c.Dir, "under", "data"), 0o755); err != nil { // a disk that is not mounted
+	if err := os.Mkdir(filepath.Join(c.Dir, "under", "data"), 0o755); err != nil { // like an unmounted disk
 		t.Fatal(err)
 	}
 	j := await(t, cl, submit(t, cl, spec).Id)
 	if there, err := cl.Exists(ctx, "/copy/d0/f0000"); !there || err != nil || j.State != proto.JobState_JOB_FAILED ||
-		!strings.Contains(strings.Join(j.Problems, ""), "no files at all") {
+		!strings.Contains(strings.Join(j.Problems, ""), "has no files") {
 		t.Errorf("an empty source has emptied its target: %v, %v, %v", there, err, j)
 	}
 }
 
-// TestFullTargetJob: a copy into a store without room ends soon, with the reason and the remedy;
-// with room again it does the rest.
+// TestFullTargetJob checks that a copy to a full under store fails early with a remedy, and
+// completes once there is space.
 func TestFullTargetJob(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	small := filepath.Join(c.Dir, "small")
@@ -181,7 +181,7 @@ func TestFullTargetJob(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := syscall.Mount("tmpfs", small, "tmpfs", 0, "size=256k"); err != nil {
-		t.Skipf("this machine lets nobody mount a small disk: %v", err)
+		t.Skipf("cannot mount a tmpfs: %v", err)
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(small, syscall.MNT_DETACH) })
 	underFiles(t, c, "data", 50, 10_000)
@@ -201,7 +201,7 @@ func TestFullTargetJob(t *testing.T) {
 	j = await(t, cl, submit(t, cl, spec).Id)
 	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != 50 || j.Counts.Unchanged < before-16 ||
 		j.Counts.Unchanged == 50 {
-		// Some had no mark yet.
-		t.Errorf("with room the job ended as %v, after one that copied %d", j, before)
+		// Some copies were not marked as complete yet.
+		t.Errorf("with space the job ended as %v, after one that copied %d", j, before)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestLargeSubmissions: a job that is too large for the journal is refused, and costs no master its
-// place.
+// TestLargeSubmissions checks that a job too large for the journal is rejected without disrupting
+// the master.
 func TestLargeSubmissions(t *testing.T) {
 	_, cl := start(t, 1, 1)
 	var paths []string
@@ -29,8 +29,8 @@ func TestLargeSubmissions(t *testing.T) {
 	}
 }
 
-// TestLargeAttributesAtOnce: many large records at the same time are more than one entry of the
-// journal holds, and cost no master its place.
+// TestLargeAttributesAtOnce checks that concurrent mutations that together exceed one journal entry
+// do not cause a leader election.
 func TestLargeAttributesAtOnce(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	const files = 400
@@ -60,6 +60,6 @@ func TestLargeAttributesAtOnce(t *testing.T) {
 		}
 	}
 	if now := term(); now != before {
-		t.Errorf("term %d followed on %d", now, before)
+		t.Errorf("the term is %d, was %d", now, before)
 	}
 }

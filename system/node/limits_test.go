@@ -12,7 +12,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// TestLimitsOfMounts: max_requests and max_rate pace a store whose driver has no options; a second's worth goes at once.
+// TestLimitsOfMounts checks that max_requests and max_rate throttle an under store, with a burst of
+// one second.
 func TestLimitsOfMounts(t *testing.T) {
 	for _, c := range []struct {
 		options map[string]string

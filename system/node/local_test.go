@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// backings are the files in which the workers of a cluster below dir hold data.
-func backings(t *testing.T, dir string) []string {
+// dataFiles returns the data files of all workers below dir.
+func dataFiles(t *testing.T, dir string) []string {
 	t.Helper()
 	var found []string
 	err := filepath.Walk(dir, func(path string, _ os.FileInfo, err error) error {
@@ -28,9 +28,9 @@ func backings(t *testing.T, dir string) []string {
 	return found
 }
 
-// TestLocalReads: a client on a worker's machine reads past it, by every way of reading; and when what lies there is damaged, cut or gone
-// under an open file, the bytes stay right and come by a stream.
-func TestLocalReads(t *testing.T) {
+// TestShortCircuitReads checks that every read method of a co-located client uses short-circuit
+// reads, and falls back to the worker if the data file is corrupted, truncated or removed.
+func TestShortCircuitReads(t *testing.T) {
 	ctx := t.Context()
 	dir := t.TempDir()
 	c, cl := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
@@ -39,7 +39,7 @@ func TestLocalReads(t *testing.T) {
 	if err := cl.WriteFile(ctx, "/f", want, client.WithWriteType(dfs.WriteCacheThrough)); err != nil {
 		t.Fatal(err)
 	}
-	here := func() int64 { return cl.Stats().BytesLocal }
+	localBytes := func() int64 { return cl.Stats().BytesLocal }
 	f, err := cl.Open(ctx, "/f")
 	if err != nil {
 		t.Fatal(err)
@@ -51,16 +51,16 @@ func TestLocalReads(t *testing.T) {
 		"Read":    func() ([]byte, []byte, error) { got, err := io.ReadAll(struct{ io.Reader }{f}); return got, want, err },
 		"WriteTo": func() ([]byte, []byte, error) { got, err := cl.ReadFile(ctx, "/f"); return got, want, err },
 	} {
-		before := here()
+		before := localBytes()
 		got, part, err := read()
 		if err != nil || !bytes.Equal(got, part) {
 			t.Errorf("%s: %d bytes of %d, %v", name, len(got), len(part), err)
 		}
-		if here() == before {
-			t.Errorf("%s asked the worker for the bytes", name)
+		if localBytes() == before {
+			t.Errorf("%s did not use a short-circuit read", name)
 		}
 	}
-	for _, harm := range []struct {
+	for _, fault := range []struct {
 		name string
 		do   func(path string) error
 	}{
@@ -68,9 +68,9 @@ func TestLocalReads(t *testing.T) {
 		{"a cut", func(path string) error { return os.Truncate(path, 1<<20) }},
 		{"removal", os.Remove},
 	} {
-		name := harm.name
-		for _, path := range backings(t, dir) {
-			if err := harm.do(path); err != nil {
+		name := fault.name
+		for _, path := range dataFiles(t, dir) {
+			if err := fault.do(path); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -85,7 +85,7 @@ func TestLocalReads(t *testing.T) {
 		}
 		wg.Wait()
 		if got, err := cl.ReadFile(ctx, "/f"); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("after %s, opened anew: %d bytes, %v", name, len(got), err)
+			t.Errorf("after %s and reopening: %d bytes, %v", name, len(got), err)
 		}
 	}
 }

@@ -79,7 +79,7 @@ func (m *Master) open(c *config.Master, peers []journal.Member, d drivers.Driver
 	if m.address, err = advertisedAddress(c.Advertise, c.Address, m.server.Addr(), fromPeers); err != nil {
 		return err
 	}
-	if m.master, err = openMaster(m.h, c, m.address, peers, newOpener(m.h, d, reg), log); err != nil {
+	if m.master, err = openMaster(m.h, c, m.address, peers, newStoreOpener(m.h, d, reg), log); err != nil {
 		return err
 	}
 	exportMaster(reg.Part("master"), m.master)
@@ -146,7 +146,7 @@ func (m *Master) Stop(ctx context.Context) error {
 
 // openMaster opens the inode store and then the journal, so that a master with a damaged store
 // never contacts its peers.
-func openMaster(h host.Host, c *config.Master, address string, peers []journal.Member, stores *opener, log *slog.Logger) (*master.Master, error) {
+func openMaster(h host.Host, c *config.Master, address string, peers []journal.Member, stores *storeOpener, log *slog.Logger) (*master.Master, error) {
 	advertised, err := journalAddress(c)
 	if err != nil {
 		return nil, err
@@ -180,9 +180,6 @@ func openMaster(h host.Host, c *config.Master, address string, peers []journal.M
 func openInodeStore(h host.Host, c *config.Master, log *slog.Logger) (inodestore.Store, error) {
 	if err := os.MkdirAll(c.Metadata.Dir, 0o700); err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "open the inode store", c.Metadata.Dir, "%v: set master.metadata.dir to a writable directory", err)
-	}
-	if c.Metadata.Store == "heap" {
-		return inodestore.OpenHeap(h, c.Metadata.Dir)
 	}
 	return inodestore.OpenPebble(h, c.Metadata.Dir, inodestore.Options{
 		InodeCacheBytes: int64(c.Metadata.Cache.Size), BlockCacheBytes: int64(c.Metadata.Cache.Blocks), Logger: log,

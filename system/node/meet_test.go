@@ -12,11 +12,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestWritersAndReadersMeet: while several write whole new contents of several blocks over one
-// file, each read gets one content from its first byte to its last, and no reader sees an older
-// version after a newer one (contract C4). Who loses against another writer is told so, and the
-// file is never missing.
-func TestWritersAndReadersMeet(t *testing.T) {
+// TestConcurrentOverwrites checks that while several writers overwrite a multi-block file, every
+// read returns one complete version, versions never go backwards, and the file is never missing.
+func TestConcurrentOverwrites(t *testing.T) {
 	const size, path = 5 << 19, dfs.Path("/meet")
 	_, c := start(t, 1, 2)
 	content := func(writer, n int) []byte {
@@ -34,7 +32,7 @@ func TestWritersAndReadersMeet(t *testing.T) {
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	wrote, read := 0, 0
-	const enough = 5 // of each: writers take the file over from each other, so that few of them win
+	const enough = 5 // of each; few writes succeed, because writers preempt each other
 	count := func(n *int) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -68,8 +66,8 @@ func TestWritersAndReadersMeet(t *testing.T) {
 				var got bytes.Buffer
 				_, err = f.WriteTo(&got)
 				version := f.Status().Version
-				_ = f.Close()                   // only read from
-				if dfs.IsKind(err, dfs.Stale) { // replaced in the middle, which is told
+				_ = f.Close()
+				if dfs.IsKind(err, dfs.Stale) { // The file was replaced during the read.
 					continue
 				}
 				line, _, _ := bytes.Cut(got.Bytes(), []byte("\n"))
@@ -86,6 +84,6 @@ func TestWritersAndReadersMeet(t *testing.T) {
 	}
 	all.Wait()
 	if wrote < enough || read < enough {
-		t.Errorf("%d were written and %d read, too few to meet", wrote, read)
+		t.Errorf("only %d writes and %d reads succeeded", wrote, read)
 	}
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/forebay/forebay/system/config"
 )
 
-// TestGCPercent: there may be garbageBytes of garbage, and in a large heap nearly as much as lives.
+// TestGCPercent checks that the GC target allows garbageBytes of garbage, or nearly the live size
+// for a large heap.
 func TestGCPercent(t *testing.T) {
 	for live, want := range map[uint64]int{0: 3000, 1 << 20: 3000, 8 << 20: 1600, 32 << 20: 400, 64 << 20: 200, 100 << 20: 128, 128 << 20: 100, 256 << 20: 50, 512 << 20: 75, 4 << 30: 97} {
 		if got := gcPercent(live, 0); got != want {
@@ -25,9 +26,9 @@ func TestGCPercent(t *testing.T) {
 	}
 }
 
-// TestCollectedAlone: what is to be found by each collection is found, whatever was made beside it and lives on. Otherwise the pace would stay
-// where it was for good.
-func TestCollectedAlone(t *testing.T) {
+// TestSentinelIsCollected checks that a gcSentinel is finalized even if neighboring allocations
+// stay alive. Otherwise GC tuning would stop permanently.
+func TestSentinelIsCollected(t *testing.T) {
 	const made = 50
 	var live []*int64
 	found := make(chan struct{}, made)
@@ -41,24 +42,24 @@ func TestCollectedAlone(t *testing.T) {
 		select {
 		case <-found:
 		case <-time.After(5 * time.Second):
-			t.Fatalf("%d of %d were found", i, made)
+			t.Fatalf("%d of %d sentinels were finalized", i, made)
 		}
 	}
 	runtime.KeepAlive(live)
 }
 
-// TestTuneMemory: the collector's pace follows what lives, unless the environment has set it. It is tried in a process of its own, since it
-// would change that of all tests.
+// TestTuneMemory checks that GOGC follows the live heap unless the environment sets it. It runs in
+// a subprocess because the setting is global.
 func TestTuneMemory(t *testing.T) {
 	if role := os.Getenv("FOREBAY_TEST_TUNE"); role != "" {
 		tuneMemory(&config.Default().Master)
-		held := make([]byte, 256<<20) // with the little else that lives it rounds to the same
+		held := make([]byte, 256<<20) // The rest of the live heap does not change the result.
 		want := 50
 		if role == "set" {
 			want = 70
 		}
 		got := 0
-		for range 200 { // finalizers run a moment after the collection
+		for range 200 { // Finalizers run shortly after the collection.
 			runtime.GC()
 			if got = debug.SetGCPercent(want); got == want {
 				break

@@ -18,35 +18,33 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// mirror is a cluster, the folder that is mounted at its root, and what both must hold.
-//
-// Below /own people write through Forebay alone, in every way there is. Below /shared others change
-// the folder behind its back, and who asks for metadata that is not older than now must be told
-// what is there.
+// mirror is a model of a cluster and the directory mounted at its root. Files below /own are
+// changed only through Forebay. Files below /shared are also changed directly in the under store,
+// which reads with a sync interval of 0 must see.
 type mirror struct {
 	t     *testing.T
 	rng   *rand.Rand
 	c     *client.Client
 	under string
-	made  int
-	tree  map[dfs.Path]entry // all that people see
+	step  int
+	tree  map[dfs.Path]entry // the expected namespace
 }
 
-// entry is a directory, or a file of a length that no other one has: so no two contents look alike
-// to a file system whose clock is too coarse to tell them apart.
+// entry is a directory or a file. Every file has a unique length, so that versions differ even if
+// the file system's timestamps are coarse.
 type entry struct {
 	dir      bool
 	length   int
-	volatile bool // only workers have it
+	volatile bool // written with MUST_CACHE
 }
 
 func (e entry) content() string { return strings.Repeat("x", e.length) }
 
-func (m *mirror) place(p dfs.Path) string {
+func (m *mirror) localPath(p dfs.Path) string {
 	return filepath.Join(m.under, filepath.FromSlash(string(p)))
 }
 
-// path is below one of the two, at up to three levels, with few names.
+// path returns a random path up to three levels below top.
 func (m *mirror) path(top dfs.Path) dfs.Path {
 	for range 1 + m.rng.IntN(3) {
 		top = top.Join([]string{"a", "b", "c d", "é"}[m.rng.IntN(4)])
@@ -58,8 +56,8 @@ func (m *mirror) remove(p dfs.Path) {
 	maps.DeleteFunc(m.tree, func(q dfs.Path, _ entry) bool { return p.Contains(q) })
 }
 
-// free tells whether an entry could be made at p: its parent is a directory, and nothing is there.
-func (m *mirror) free(p dfs.Path) bool {
+// canCreate reports whether p is absent and its parent is a directory.
+func (m *mirror) canCreate(p dfs.Path) bool {
 	_, taken := m.tree[p]
 	return m.tree[p.Parent()].dir && !taken
 }
@@ -67,11 +65,11 @@ func (m *mirror) free(p dfs.Path) bool {
 func (m *mirror) must(what string, p dfs.Path, err error) {
 	m.t.Helper()
 	if err != nil {
-		m.t.Fatalf("step %d: %s %s: %v", m.made, what, p, err)
+		m.t.Fatalf("step %d: %s %s: %v", m.step, what, p, err)
 	}
 }
 
-// write writes through Forebay, a new file or over one that is there.
+// write creates or overwrites a file through Forebay.
 func (m *mirror) write(top, p dfs.Path) {
 	if !m.tree[p.Parent()].dir || m.tree[p].dir {
 		return
@@ -82,21 +80,21 @@ func (m *mirror) write(top, p dfs.Path) {
 	if top == "/shared" {
 		how = dfs.WriteCacheThrough
 	}
-	e := entry{length: m.made, volatile: how == dfs.WriteMustCache}
+	e := entry{length: m.step, volatile: how == dfs.WriteMustCache}
 	m.must("write "+how.String(), p,
 		m.c.WriteFile(m.t.Context(), string(p), []byte(e.content()), client.WithWriteType(how)))
 	m.tree[p] = e
 }
 
-// change looks first: a change goes by what the namespace knows, and what others did a moment ago
-// it knows when it was asked.
+// change makes a random change through Forebay. It syncs the paths first, because mutations act on
+// the namespace's cached view.
 func (m *mirror) change(top dfs.Path) {
 	ctx, p, to := m.t.Context(), m.path(top), m.path(top)
-	m.look(p)
-	m.look(to)
+	m.checkPath(p)
+	m.checkPath(to)
 	switch m.rng.IntN(4) {
 	case 0:
-		if m.free(p) {
+		if m.canCreate(p) {
 			m.must("mkdir", p, m.c.Mkdir(ctx, string(p)))
 			m.tree[p] = entry{dir: true}
 		}
@@ -106,7 +104,7 @@ func (m *mirror) change(top dfs.Path) {
 			m.remove(p)
 		}
 	case 2:
-		if _, there := m.tree[p]; there && m.free(to) && !p.Contains(to) {
+		if _, there := m.tree[p]; there && m.canCreate(to) && !p.Contains(to) {
 			m.must("rename to "+string(to)+" of", p, m.c.Rename(ctx, string(p), string(to)))
 			for q, e := range maps.Clone(m.tree) {
 				if p.Contains(q) {
@@ -120,46 +118,46 @@ func (m *mirror) change(top dfs.Path) {
 	}
 }
 
-// meddle changes the folder, as other programs do.
-func (m *mirror) meddle() {
+// changeUnderStore makes a random change directly in the under store.
+func (m *mirror) changeUnderStore() {
 	p := m.path("/shared")
 	old, there := m.tree[p]
 	switch {
 	case !m.tree[p.Parent()].dir:
 	case there && m.rng.IntN(2) == 0:
-		m.must("remove behind its back", p, os.RemoveAll(m.place(p)))
+		m.must("remove directly", p, os.RemoveAll(m.localPath(p)))
 		m.remove(p)
 	case there && old.dir || !there && m.rng.IntN(3) == 0:
-		m.must("make behind its back", p, os.MkdirAll(m.place(p), 0o755))
+		m.must("mkdir directly", p, os.MkdirAll(m.localPath(p), 0o755))
 		m.tree[p] = entry{dir: true}
 	default:
-		e := entry{length: m.made}
-		m.must("write behind its back", p, os.WriteFile(m.place(p), []byte(e.content()), 0o644))
+		e := entry{length: m.step}
+		m.must("write directly", p, os.WriteFile(m.localPath(p), []byte(e.content()), 0o644))
 		m.tree[p] = e
 	}
 }
 
-// look asks for one path, and reads it if it is a file.
-func (m *mirror) look(p dfs.Path) {
+// checkPath compares the status and content of one path with the model.
+func (m *mirror) checkPath(p dfs.Path) {
 	want, there := m.tree[p]
 	now := client.WithSyncInterval(0)
 	s, err := m.c.Stat(m.t.Context(), string(p), now)
 	switch {
 	case !there:
 		if !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory) {
-			m.t.Fatalf("step %d: %s is not there any more, and is found: %+v, %v", m.made, p, s, err)
+			m.t.Fatalf("step %d: %s should not exist, but Stat returns %+v, %v", m.step, p, s, err)
 		}
 	case err != nil || s.IsDir() != want.dir || s.Length != int64(want.length):
-		m.t.Fatalf("step %d: %s is %+v, %v; want %+v", m.made, p, s, err, want)
+		m.t.Fatalf("step %d: %s is %+v, %v; want %+v", m.step, p, s, err, want)
 	case !want.dir:
 		if got, err := m.c.ReadFile(m.t.Context(), string(p), now); err != nil || string(got) != want.content() {
-			m.t.Fatalf("step %d: %s has %d bytes, %v; want %d", m.made, p, len(got), err, want.length)
+			m.t.Fatalf("step %d: %s has %d bytes, %v; want %d", m.step, p, len(got), err, want.length)
 		}
 	}
 }
 
-// all is the whole tree as a listing finds it, and as it must be.
-func (m *mirror) all() (got, want []string) {
+// listAll returns the actual and the expected listing of the whole tree.
+func (m *mirror) listAll() (got, want []string) {
 	line := func(p dfs.Path, dir bool, length int64) string { return fmt.Sprintf("%s %v %d", p, dir, length) }
 	err := m.c.WalkDir(m.t.Context(), "/", func(visited string, s *dfs.FileStatus, err error) error {
 		p := dfs.Path(visited)
@@ -179,25 +177,24 @@ func (m *mirror) all() (got, want []string) {
 	return got, want
 }
 
-// stored compares the folder with what was to be written through; it tells the first difference,
-// since files that are written later are on their way for a while. Of a file that only workers have
-// the folder may keep what it had before.
-func (m *mirror) stored() (difference string) {
+// diffUnderStore returns the first difference between the under store and the model, or "". It
+// ignores the content of MUST_CACHE files.
+func (m *mirror) diffUnderStore() (difference string) {
 	for p, e := range m.tree {
 		if e.dir || e.volatile {
 			continue
 		}
-		if got, err := os.ReadFile(m.place(p)); err != nil || string(got) != e.content() {
+		if got, err := os.ReadFile(m.localPath(p)); err != nil || string(got) != e.content() {
 			return fmt.Sprintf("%s: %d bytes, %v; want %d", p, len(got), err, e.length)
 		}
 	}
 	err := filepath.WalkDir(m.under, func(path string, d fs.DirEntry, err error) error {
 		rel, _ := filepath.Rel(m.under, path)
-		if ufs.IsStaged(filepath.ToSlash(rel)) { // not under any name that people see; a stop may leave one behind
+		if ufs.IsStaged(filepath.ToSlash(rel)) { // A restart may leave a staged object behind.
 			return err
 		}
 		if _, known := m.tree[dfs.Path("/"+filepath.ToSlash(rel))]; err == nil && !d.IsDir() && !known {
-			difference = path + " was removed, or has another name by now"
+			difference = path + " should have been removed or renamed"
 			return fs.SkipAll
 		}
 		return err
@@ -208,9 +205,8 @@ func (m *mirror) stored() (difference string) {
 	return difference
 }
 
-// TestMirror compares a cluster with a simple model over random changes through it and behind its
-// back, of all write types, and over a restart: each answer, the whole tree, and in the end what
-// the under store holds.
+// TestMirror compares a cluster with a model under random changes, made through Forebay with every
+// write type and directly in the under store, across a restart.
 func TestMirror(t *testing.T) {
 	cfg := UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 2, Port: basePort(t), Capacity: "64MiB"}
 	cluster, c := up(t, cfg)
@@ -224,8 +220,8 @@ func TestMirror(t *testing.T) {
 		m.tree[top] = entry{dir: true}
 	}
 	const steps = 300
-	for m.made = 1; m.made <= steps; m.made++ {
-		if m.made == steps/2 {
+	for m.step = 1; m.step <= steps; m.step++ {
+		if m.step == steps/2 {
 			down(t, cluster, m.c)
 			cluster, m.c = up(t, UpConfig{Dir: cfg.Dir})
 		}
@@ -235,20 +231,20 @@ func TestMirror(t *testing.T) {
 		case 1:
 			m.change("/shared")
 		default:
-			m.meddle()
+			m.changeUnderStore()
 		}
-		m.look(m.path("/own"))
-		m.look(m.path("/shared"))
-		if m.made%25 == 0 {
-			if got, want := m.all(); !slices.Equal(got, want) {
+		m.checkPath(m.path("/own"))
+		m.checkPath(m.path("/shared"))
+		if m.step%25 == 0 {
+			if got, want := m.listAll(); !slices.Equal(got, want) {
 				t.Fatalf("step %d: the tree is\n%s\nwant\n%s",
-					m.made, strings.Join(got, "\n"), strings.Join(want, "\n"))
+					m.step, strings.Join(got, "\n"), strings.Join(want, "\n"))
 			}
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	for difference := m.stored(); difference != ""; difference = m.stored() {
+	for difference := m.diffUnderStore(); difference != ""; difference = m.diffUnderStore() {
 		select {
 		case <-ctx.Done():
 			t.Fatalf("the under store: %s", difference)

@@ -11,11 +11,11 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestModesAreTheSameInTheStore: after changes by several users a file has one mode, here and in
-// the folder that is the under store, also where the kernel takes set-id bits away by itself.
+// TestModesAreTheSameInTheStore checks that the namespace and a POSIX under store agree on a file's
+// mode, including where the kernel clears the setuid and setgid bits.
 func TestModesAreTheSameInTheStore(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root may give files away")
+		t.Skip("chown requires root")
 	}
 	dir := t.TempDir()
 	cluster, root := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
@@ -30,10 +30,10 @@ func TestModesAreTheSameInTheStore(t *testing.T) {
 	}{
 		{"root sets all", root, 0o644,
 			client.Attributes{Mode: new(uint32(0o6755)), Owner: new("daemon"), Group: new("bin")}, 0o6755},
-		{"root gives it away", root, 0o6755, client.Attributes{Owner: new("daemon")}, 0o755},
-		{"root gives it to a group", root, 0o6751, client.Attributes{Group: new("bin")}, 0o751},
-		{"its owner lends his own rights", daemon, 0o644, client.Attributes{Mode: new(uint32(0o4711))}, 0o4711},
-		{"and not those of a group that he is not in", daemon, 0o644,
+		{"chown by root", root, 0o6755, client.Attributes{Owner: new("daemon")}, 0o755},
+		{"chgrp by root", root, 0o6751, client.Attributes{Group: new("bin")}, 0o751},
+		{"owner sets setuid", daemon, 0o644, client.Attributes{Mode: new(uint32(0o4711))}, 0o4711},
+		{"owner cannot set setgid for a foreign group", daemon, 0o644,
 			client.Attributes{Mode: new(uint32(0o6711))}, 0o4711},
 	} {
 		p := dfs.Path("/" + tt.name)
@@ -66,9 +66,9 @@ func TestModesAreTheSameInTheStore(t *testing.T) {
 	}
 }
 
-// TestWhoMayRead: a file's content is for those who have the right to read it, on every way to it;
-// its status is for all who may search its directory.
-func TestWhoMayRead(t *testing.T) {
+// TestReadPermission checks that every way of reading a file's content or extended attributes
+// requires read permission, and that Stat does not.
+func TestReadPermission(t *testing.T) {
 	_, root := start(t, 1, 1)
 	ctx := t.Context()
 	as := func(user string, groups ...string) *client.Client {
@@ -87,7 +87,7 @@ func TestWhoMayRead(t *testing.T) {
 		{0o004, eve, "a stranger", true},
 	} {
 		const p = dfs.Path("/secret")
-		// The under store, whose machine knows none of these users, has no part in it.
+		// Bypass the under store, where these users do not exist.
 		if err := root.WriteFile(ctx, string(p), []byte("text"), client.WithWriteType(dfs.WriteMustCache)); err != nil {
 			t.Fatal(err)
 		}
@@ -113,7 +113,7 @@ func TestWhoMayRead(t *testing.T) {
 			"fs":          func() error { _, err := fs.ReadFile(tt.who.FS(ctx), "secret"); return err },
 		}
 		if tt.who != root {
-			delete(ways, "copy") // only root may write to the root
+			delete(ways, "copy") // Only root may write to the root directory.
 		}
 		for way, read := range ways {
 			err := read()
@@ -121,7 +121,7 @@ func TestWhoMayRead(t *testing.T) {
 				t.Errorf("mode %04o, %s, %s: %v", tt.mode, tt.name, way, err)
 			}
 			if way == "fs" && err != nil && !errors.Is(err, fs.ErrPermission) {
-				t.Errorf("io/fs does not know %v", err)
+				t.Errorf("%v does not match fs.ErrPermission", err)
 			}
 		}
 		if s, err := tt.who.Stat(ctx, string(p)); err != nil || s.Length != 4 || s.Unreadable == tt.reads ||

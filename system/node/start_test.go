@@ -25,8 +25,8 @@ import (
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// taken listens on a port until the test ends, and returns its address.
-func taken(t *testing.T) string {
+// usedAddress returns an address on which the test listens until it ends.
+func usedAddress(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -36,8 +36,8 @@ func taken(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// file makes a file where a folder would have to be.
-func file(t *testing.T) string {
+// regularFile returns the path of a regular file, for use where a directory is expected.
+func regularFile(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(path, []byte("x"), 0o600); err != nil {
@@ -46,19 +46,19 @@ func file(t *testing.T) string {
 	return path
 }
 
-// free fails the test when nobody can listen on address: somebody still does.
-func free(t *testing.T, address string) {
+// checkPortFree fails the test if address is still in use.
+func checkPortFree(t *testing.T, address string) {
 	t.Helper()
 	l, err := net.Listen("tcp", address)
 	if err != nil {
-		t.Errorf("the port was not given back: %v", err)
+		t.Errorf("the port was not released: %v", err)
 		return
 	}
 	_ = l.Close()
 }
 
-// aCluster is the configuration of one master and one worker with ports of their own.
-func aCluster(t *testing.T) *Cluster {
+// newUnstartedCluster returns a cluster of one master and one worker that has not been started.
+func newUnstartedCluster(t *testing.T) *Cluster {
 	t.Helper()
 	l := layout{Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"}
 	c := &Cluster{Dir: t.TempDir(), h: host.NewReal(), layout: l}
@@ -77,35 +77,35 @@ func stopNow(t *testing.T, s stoppable) {
 	}
 }
 
-// TestMasterHalfStarted: whatever keeps a master from starting is told with the key to change, everything that was opened is
-// given back, and a start with the fault removed works on the same folders.
+// TestMasterHalfStarted checks that a failed start names the configuration key to fix and releases
+// all resources, so that a corrected start succeeds.
 func TestMasterHalfStarted(t *testing.T) {
 	for name, tt := range map[string]struct {
-		spoil func(t *testing.T, m *config.Master)
-		kind  dfs.Kind
-		words string
+		breakConfig func(t *testing.T, m *config.Master)
+		kind        dfs.Kind
+		wantText    string
 	}{
-		"its port is taken":              {func(t *testing.T, m *config.Master) { m.Address = taken(t) }, dfs.Unavailable, "in use"},
-		"its http port is taken":         {func(t *testing.T, m *config.Master) { m.HTTP.Address = taken(t) }, dfs.Unavailable, "http.address"},
-		"its journal's port is taken":    {func(t *testing.T, m *config.Master) { m.Journal.Address = taken(t) }, dfs.Unknown, ""},
-		"its store's folder is a file":   {func(t *testing.T, m *config.Master) { m.Metadata.Dir = file(t) }, dfs.Unavailable, "master.metadata.dir"},
-		"its journal's folder is a file": {func(t *testing.T, m *config.Master) { m.Journal.Dir = file(t) }, dfs.Unknown, ""},
-		"it is not among its peers":      {func(_ *testing.T, m *config.Master) { m.Peers = []string{"other=h:1/h:2"} }, dfs.InvalidArgument, "master.id"},
+		"its port is taken":                {func(t *testing.T, m *config.Master) { m.Address = usedAddress(t) }, dfs.Unavailable, "in use"},
+		"its http port is taken":           {func(t *testing.T, m *config.Master) { m.HTTP.Address = usedAddress(t) }, dfs.Unavailable, "http.address"},
+		"its journal's port is taken":      {func(t *testing.T, m *config.Master) { m.Journal.Address = usedAddress(t) }, dfs.Unknown, ""},
+		"its metadata directory is a file": {func(t *testing.T, m *config.Master) { m.Metadata.Dir = regularFile(t) }, dfs.Unavailable, "master.metadata.dir"},
+		"its journal directory is a file":  {func(t *testing.T, m *config.Master) { m.Journal.Dir = regularFile(t) }, dfs.Unknown, ""},
+		"it is not among its peers":        {func(_ *testing.T, m *config.Master) { m.Peers = []string{"other=h:1/h:2"} }, dfs.InvalidArgument, "master.id"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := aCluster(t)
+			c := newUnstartedCluster(t)
 			cfg := c.masterConfig(0)
 			good := cfg.Master
-			tt.spoil(t, &cfg.Master)
+			tt.breakConfig(t, &cfg.Master)
 			m, err := StartMaster(c.h, cfg, quiet, drivers.Drivers{})
 			if err == nil || m != nil {
 				t.Fatalf("it started: %v", err)
 			}
-			if tt.words != "" && (!dfs.IsKind(err, tt.kind) || !strings.Contains(err.Error(), tt.words)) {
-				t.Errorf("got %v, want %v with %q", err, tt.kind, tt.words)
+			if tt.wantText != "" && (!dfs.IsKind(err, tt.kind) || !strings.Contains(err.Error(), tt.wantText)) {
+				t.Errorf("got %v, want %v with %q", err, tt.kind, tt.wantText)
 			}
 			for _, address := range []string{good.Address, good.HTTP.Address, good.Journal.Address} {
-				free(t, address)
+				checkPortFree(t, address)
 			}
 			cfg.Master = good
 			m, err = StartMaster(c.h, cfg, quiet, drivers.Drivers{})
@@ -113,7 +113,7 @@ func TestMasterHalfStarted(t *testing.T) {
 				t.Fatalf("with the fault removed: %v", err)
 			}
 			c.masters = []*Master{m}
-			if err := c.led(); err != nil {
+			if err := c.awaitLeader(); err != nil {
 				t.Error(err)
 			}
 			stopNow(t, m)
@@ -121,38 +121,38 @@ func TestMasterHalfStarted(t *testing.T) {
 	}
 }
 
-// TestWorkerHalfStarted is the same for a worker.
+// TestWorkerHalfStarted is like TestMasterHalfStarted, for a worker.
 func TestWorkerHalfStarted(t *testing.T) {
 	for name, tt := range map[string]struct {
-		spoil func(t *testing.T, w *config.Worker)
-		kind  dfs.Kind
-		words string
+		breakConfig func(t *testing.T, w *config.Worker)
+		kind        dfs.Kind
+		wantText    string
 	}{
-		"its port is taken":      {func(t *testing.T, w *config.Worker) { w.Address = taken(t) }, dfs.Unavailable, "in use"},
-		"its http port is taken": {func(t *testing.T, w *config.Worker) { w.HTTP.Address = taken(t) }, dfs.Unavailable, "http.address"},
-		"its folder is a file":   {func(t *testing.T, w *config.Worker) { w.Dir = file(t) }, dfs.Unavailable, "worker.dir"},
-		"its tier is a file":     {func(t *testing.T, w *config.Worker) { w.Tiers[0].Dir = file(t) }, dfs.Unknown, ""},
-		"it knows no master":     {func(_ *testing.T, w *config.Worker) { w.Masters = nil }, dfs.InvalidArgument, "master"},
-		"it has no tier":         {func(_ *testing.T, w *config.Worker) { w.Tiers = nil }, dfs.InvalidArgument, "tier"},
+		"its port is taken":       {func(t *testing.T, w *config.Worker) { w.Address = usedAddress(t) }, dfs.Unavailable, "in use"},
+		"its http port is taken":  {func(t *testing.T, w *config.Worker) { w.HTTP.Address = usedAddress(t) }, dfs.Unavailable, "http.address"},
+		"its directory is a file": {func(t *testing.T, w *config.Worker) { w.Dir = regularFile(t) }, dfs.Unavailable, "worker.dir"},
+		"its tier is a file":      {func(t *testing.T, w *config.Worker) { w.Tiers[0].Dir = regularFile(t) }, dfs.Unknown, ""},
+		"it has no masters":       {func(_ *testing.T, w *config.Worker) { w.Masters = nil }, dfs.InvalidArgument, "master"},
+		"it has no tier":          {func(_ *testing.T, w *config.Worker) { w.Tiers = nil }, dfs.InvalidArgument, "tier"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := aCluster(t)
+			c := newUnstartedCluster(t)
 			cfg, err := c.workerConfig(0)
 			if err != nil {
 				t.Fatal(err)
 			}
 			good := cfg.Worker
 			good.Tiers = append([]config.Tier(nil), cfg.Worker.Tiers...)
-			tt.spoil(t, &cfg.Worker)
+			tt.breakConfig(t, &cfg.Worker)
 			w, err := StartWorker(c.h, cfg, quiet, drivers.Drivers{})
 			if err == nil || w != nil {
 				t.Fatalf("it started: %v", err)
 			}
-			if tt.words != "" && (!dfs.IsKind(err, tt.kind) || !strings.Contains(err.Error(), tt.words)) {
-				t.Errorf("got %v, want %v with %q", err, tt.kind, tt.words)
+			if tt.wantText != "" && (!dfs.IsKind(err, tt.kind) || !strings.Contains(err.Error(), tt.wantText)) {
+				t.Errorf("got %v, want %v with %q", err, tt.kind, tt.wantText)
 			}
-			free(t, good.Address)
-			free(t, good.HTTP.Address)
+			checkPortFree(t, good.Address)
+			checkPortFree(t, good.HTTP.Address)
 			cfg.Worker = good
 			w, err = StartWorker(c.h, cfg, quiet, drivers.Drivers{})
 			if err != nil {
@@ -163,10 +163,10 @@ func TestWorkerHalfStarted(t *testing.T) {
 	}
 }
 
-// TestOneWorkerForAFolder: a second worker on a folder in use is refused, and does not disturb the first one; after a stop
-// the next one has the same identity.
-func TestOneWorkerForAFolder(t *testing.T) {
-	c := aCluster(t)
+// TestOneWorkerPerDirectory checks that a second worker cannot use a directory that is in use, and
+// that a worker started there later has the same ID.
+func TestOneWorkerPerDirectory(t *testing.T) {
+	c := newUnstartedCluster(t)
 	cfg, err := c.workerConfig(0)
 	if err != nil {
 		t.Fatal(err)
@@ -179,7 +179,7 @@ func TestOneWorkerForAFolder(t *testing.T) {
 	second := *cfg
 	second.Worker.Address, second.Worker.HTTP.Address = "127.0.0.1:0", ""
 	if _, err := StartWorker(c.h, &second, quiet, drivers.Drivers{}); err == nil {
-		t.Error("two workers have one folder")
+		t.Error("two workers share one directory")
 	}
 	stopNow(t, first)
 	again, err := StartWorker(c.h, &second, quiet, drivers.Drivers{})
@@ -192,8 +192,8 @@ func TestOneWorkerForAFolder(t *testing.T) {
 	stopNow(t, again)
 }
 
-// TestStopTwice: Stop of a master, a worker and a cluster may be called again, also by several at once; all calls return
-// what the first one did, none before it is done.
+// TestStopTwice checks that Stop of a master, a worker and a cluster may be called repeatedly and
+// concurrently.
 func TestStopTwice(t *testing.T) {
 	h := host.NewReal()
 	c, err := StartCluster(h, UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
@@ -213,14 +213,15 @@ func TestStopTwice(t *testing.T) {
 	wg.Wait()
 	stopNow(t, c)
 	for _, p := range ports {
-		free(t, p)
+		checkPortFree(t, p)
 	}
 	if c.masters[0].Serving() {
 		t.Error("a stopped master serves")
 	}
 }
 
-// TestExactlyOnce: the work is done once; the others get its result, wait for it, and give up with their own contexts; on both hosts.
+// TestOnce checks that once runs its function one time, and that other callers wait for the result
+// or for their own context.
 func TestOnce(t *testing.T) {
 	body := func(t *testing.T, h host.Host) {
 		ctx := context.Background()
@@ -243,7 +244,7 @@ func TestOnce(t *testing.T) {
 		short, cancel := h.WithTimeout(ctx, 5*time.Millisecond)
 		defer cancel()
 		if err := o.do(short, h, stop); !dfs.IsKind(err, dfs.DeadlineExceeded) {
-			t.Errorf("a caller without patience got %v", err)
+			t.Errorf("a caller with a short timeout got %v", err)
 		}
 		for range 5 {
 			_ = g.Go(ctx, "another", func() error {
@@ -270,7 +271,7 @@ func TestOnce(t *testing.T) {
 	})
 }
 
-// stopProbe notes what Stop was given.
+// stopProbe records the context passed to Stop.
 type stopProbe struct {
 	live     bool
 	deadline time.Duration
@@ -283,7 +284,8 @@ func (s *stopProbe) Stop(ctx context.Context) error {
 	return s.err
 }
 
-// TestRunStopsInTime: a process stops when its context ends, with time of its own for it, and passes errors of start and stop on.
+// TestRunStopsInTime checks that run stops a process with a fresh deadline when its context ends,
+// and returns the errors of start and stop.
 func TestRunStopsInTime(t *testing.T) {
 	h, boom := host.NewReal(), errors.New("boom")
 	ctx, cancel := context.WithCancel(context.Background())
@@ -297,19 +299,20 @@ func TestRunStopsInTime(t *testing.T) {
 	}
 }
 
-// TestDoor: a door that is not opened costs nothing to close or to ask, nil included; an open one serves until it is closed.
-func TestDoor(t *testing.T) {
+// TestHTTPServer checks that a nil or disabled HTTP server is safe to use, and that close releases
+// the port.
+func TestHTTPServer(t *testing.T) {
 	var none *httpServer
 	none.close()
 	if none.Addr() != "" {
-		t.Error("no door has an address")
+		t.Error("a nil server has an address")
 	}
 	d, err := startHTTP(config.HTTP{}, metrics.New(), nil, nil)
 	if err != nil || d.Addr() != "" {
 		t.Errorf("without an address: %v", err)
 	}
 	d.close()
-	if _, err := startHTTP(config.HTTP{Address: taken(t)}, metrics.New(), nil, nil); !dfs.IsKind(err, dfs.Unavailable) {
+	if _, err := startHTTP(config.HTTP{Address: usedAddress(t)}, metrics.New(), nil, nil); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("a port in use: %v", err)
 	}
 	d, err = startHTTP(config.HTTP{Address: "127.0.0.1:0"}, metrics.New(), nil, nil)
@@ -319,10 +322,10 @@ func TestDoor(t *testing.T) {
 	address := d.Addr()
 	d.close()
 	d.close()
-	free(t, address)
+	checkPortFree(t, address)
 }
 
-// TestProfiles: profiles are served where the configuration asks for them, and nowhere else.
+// TestProfiles checks that profiles are served only if the configuration enables them.
 func TestProfiles(t *testing.T) {
 	for on, want := range map[bool]int{true: http.StatusOK, false: http.StatusNotFound} {
 		d, err := startHTTP(config.HTTP{Address: "127.0.0.1:0", Profiles: on}, metrics.New(), nil, nil)
@@ -336,19 +339,19 @@ func TestProfiles(t *testing.T) {
 			}
 			_ = answer.Body.Close()
 			if answer.StatusCode != want {
-				t.Errorf("profiles %v: %s answers %d, not %d", on, path, answer.StatusCode, want)
+				t.Errorf("profiles %v: %s returns %d, want %d", on, path, answer.StatusCode, want)
 			}
 		}
 		d.close()
 	}
 }
 
-// TestParsePeers: who founds a quorum, and which lists cannot be one.
+// TestParsePeers checks the bootstrap membership for valid and invalid peer lists.
 func TestParsePeers(t *testing.T) {
 	for name, tt := range map[string]struct {
 		join  bool
 		peers []string
-		want  string // id@address, "error" for none
+		want  string // list of id@address, or "error"
 	}{
 		"alone":      {false, nil, "[me@own:1]"},
 		"joins":      {true, []string{"me=a:1/b:1"}, "[]"},
@@ -377,8 +380,8 @@ func TestParsePeers(t *testing.T) {
 	}
 }
 
-// TestLayout: what is asked for wins over what was saved, which wins over the defaults; what cannot run is refused and not
-// saved; the file is written whole.
+// TestLayout checks that the configuration overrides the saved layout, which overrides the
+// defaults, and that invalid layouts are not saved.
 func TestLayout(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "cluster.json")
@@ -386,13 +389,13 @@ func TestLayout(t *testing.T) {
 	for i, step := range []struct {
 		ask  UpConfig
 		want layout
-		kind dfs.Kind // of the refusal
+		kind dfs.Kind // of the expected error
 	}{
 		{UpConfig{Masters: 4}, layout{}, dfs.InvalidArgument},
 		{UpConfig{}, standard, 0},
 		{UpConfig{Workers: 3}, layout{1, 3, DefaultPort, "4GiB"}, 0},
 		{UpConfig{Masters: 1, Port: 7000}, layout{1, 3, 7000, "4GiB"}, 0},
-		{UpConfig{Masters: 3}, layout{}, dfs.InvalidArgument}, // another quorum
+		{UpConfig{Masters: 3}, layout{}, dfs.InvalidArgument}, // differs from the saved layout
 		{UpConfig{Workers: maxUpWorkers + 1}, layout{}, dfs.InvalidArgument},
 		{UpConfig{Workers: -1}, layout{}, dfs.InvalidArgument},
 		{UpConfig{Port: -1}, layout{}, dfs.InvalidArgument},
@@ -401,7 +404,7 @@ func TestLayout(t *testing.T) {
 		{UpConfig{Capacity: "1GiB", Workers: maxUpWorkers}, layout{1, maxUpWorkers, 7000, "1GiB"}, 0},
 		{UpConfig{}, layout{1, maxUpWorkers, 7000, "1GiB"}, 0},
 	} {
-		got, err := settle(dir, step.ask)
+		got, err := resolveLayout(dir, step.ask)
 		if step.kind != 0 {
 			if !dfs.IsKind(err, step.kind) {
 				t.Errorf("step %d: got %v", i, err)
@@ -419,11 +422,11 @@ func TestLayout(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Chmod(dir, 0o500); err != nil { // nothing to write: an unchanged layout is not
+	if err := os.Chmod(dir, 0o500); err != nil { // An unchanged layout must not be rewritten.
 		t.Fatal(err)
 	}
 	defer func() { _ = os.Chmod(dir, 0o700) }()
-	if _, err := settle(dir, UpConfig{}); err != nil {
+	if _, err := resolveLayout(dir, UpConfig{}); err != nil {
 		t.Errorf("an unchanged layout: %v", err)
 	}
 	if after, err := os.Stat(path); err != nil || !after.ModTime().Equal(before.ModTime()) {
@@ -431,8 +434,8 @@ func TestLayout(t *testing.T) {
 	}
 }
 
-// TestPortsDoNotMeet: no two services of the largest cluster have one port.
-func TestPortsDoNotMeet(t *testing.T) {
+// TestPortsAreDistinct checks that all ports and directories of the largest cluster are distinct.
+func TestPortsAreDistinct(t *testing.T) {
 	c := &Cluster{Dir: "/x", layout: layout{Masters: 5, Workers: maxUpWorkers, Port: 1000, Capacity: "1GiB"}}
 	seen := map[string]string{}
 	claim := func(what, address string) {
@@ -466,11 +469,12 @@ func TestPortsDoNotMeet(t *testing.T) {
 		}
 	}
 	if len(dirs) != 2*5+2*maxUpWorkers {
-		t.Errorf("%d folders for %d stores", len(dirs), 2*5+2*maxUpWorkers)
+		t.Errorf("%d directories for %d stores", len(dirs), 2*5+2*maxUpWorkers)
 	}
 }
 
-// TestWorkerSettings: configuration in the worker's terms: a scrub rate of 0 is none, and watermarks are those of each tier.
+// TestWorkerSettings checks that a rate of 0 disables a background activity and that the watermarks
+// apply to every tier.
 func TestWorkerSettings(t *testing.T) {
 	c := config.Default().Worker
 	c.Scrub.Rate, c.Promote.Rate, c.Demote.Rate = 0, 0, 0

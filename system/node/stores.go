@@ -13,26 +13,25 @@ import (
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
-// opener opens under stores with the wrappers of production: attempts are counted, and what is worth it is retried.
-// It is shared by all tasks of a process, and keeps nothing of the stores that it opened but their counts.
-type opener struct {
+// storeOpener opens under stores with the production wrappers for metrics, throttling and retries.
+// It is safe for concurrent use.
+type storeOpener struct {
 	h        host.Host
 	drivers  drivers.Drivers
 	counters *ufs.Counters
 }
 
-// newOpener makes an opener whose counters all of the process's stores share: the operator watches a store's load, not a
-// mount's.
-func newOpener(h host.Host, d drivers.Drivers, reg *metrics.Registry) *opener {
-	o := &opener{h: h, drivers: d, counters: &ufs.Counters{}}
+// newStoreOpener returns a storeOpener. All under stores of a process share one set of counters.
+func newStoreOpener(h host.Host, d drivers.Drivers, reg *metrics.Registry) *storeOpener {
+	o := &storeOpener{h: h, drivers: d, counters: &ufs.Counters{}}
 	exportStores(reg.Part("ufs"), o.counters)
 	return o
 }
 
-// open opens a store and wraps it. The order, from the inside: count each attempt, throttle, retry, and what is left is final, so that
-// nobody above tries again what has been tried for long enough. An error to open is final too. The caller closes the store.
-func (o *opener) open(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
-	limits, options, err := limitsOf(options)
+// open opens an under store and wraps it. Errors, including those of opening, are marked as final
+// so that callers do not retry them again. The caller must close the store.
+func (o *storeOpener) open(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
+	limits, options, err := splitLimits(options)
 	if err != nil {
 		return nil, err
 	}
@@ -43,26 +42,27 @@ func (o *opener) open(ctx context.Context, uri string, options map[string]string
 	return wrapStore(o.h, s, o.counters, limits), nil
 }
 
-// OpenStore opens an under store as masters and workers do, for commands that need one without a cluster. The caller closes it.
+// OpenStore opens an under store as masters and workers do, for commands that run without a
+// cluster. The caller must close it.
 func OpenStore(ctx context.Context, h host.Host, uri string, options map[string]string) (ufs.Store, error) {
-	return (&opener{h: h, counters: &ufs.Counters{}}).open(ctx, uri, options)
+	return (&storeOpener{h: h, counters: &ufs.Counters{}}).open(ctx, uri, options)
 }
 
-// limitsOf takes the limits out of a mount's options, and gives the others, which are the driver's.
-// options is not changed: it is the mount table's. A bad limit is InvalidArgument, which the master meets first, when it tries the store for a new mount.
-func limitsOf(options map[string]string) (limits ufs.ThrottleOptions, others map[string]string, err error) {
+// splitLimits separates the rate limits in a mount's options from the driver's options, without
+// modifying options. It returns InvalidArgument for an invalid limit.
+func splitLimits(options map[string]string) (limits ufs.ThrottleOptions, others map[string]string, err error) {
 	const op = "open under store"
 	if text, set := options[ufs.OptionMaxRequests]; set {
 		n, err := strconv.Atoi(text)
 		if err != nil || n <= 0 {
-			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want requests a second, such as 500", ufs.OptionMaxRequests, text)
+			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want requests per second, such as 500", ufs.OptionMaxRequests, text)
 		}
 		limits.RequestsPerSecond = float64(n)
 	}
 	if text, set := options[ufs.OptionMaxRate]; set {
 		size, err := config.ParseSize(text)
-		if err != nil || size < dfs.PageSizeBytes { // a page has to come within a reader's patience
-			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want bytes a second, 1MiB or more", ufs.OptionMaxRate, text)
+		if err != nil || size < dfs.PageSizeBytes { // A page must arrive before the reader times out.
+			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want bytes per second, at least 1MiB", ufs.OptionMaxRate, text)
 		}
 		limits.BytesPerSecond = float64(size)
 	}
@@ -72,12 +72,14 @@ func limitsOf(options map[string]string) (limits ufs.ThrottleOptions, others map
 	return limits, others, nil
 }
 
-// WrapStore adds what every process puts around a driver. The simulator puts the same around its own.
+// WrapStore adds the production wrappers to a driver. The simulator uses it for its own under
+// stores.
 func WrapStore(h host.Host, s ufs.Store, c *ufs.Counters) ufs.Store {
 	return wrapStore(h, s, c, ufs.ThrottleOptions{})
 }
 
-// wrapStore puts the throttle inside the retries, so that each attempt waits for its turn and a store in trouble is not asked more.
+// wrapStore places the throttle inside the retries, so that retries count against the rate limit
+// too.
 func wrapStore(h host.Host, s ufs.Store, c *ufs.Counters, limits ufs.ThrottleOptions) ufs.Store {
 	s = ufs.Metrics(h, s, c)
 	if limits != (ufs.ThrottleOptions{}) {
@@ -86,14 +88,12 @@ func wrapStore(h host.Host, s ufs.Store, c *ufs.Counters, limits ufs.ThrottleOpt
 	return ufs.Final(ufs.Retry(h, s, ufs.RetryOptions{}))
 }
 
-// exportStores shows the under-store counters, two series an operation. They are read when they are asked for, and cost
-// nothing until then.
-// The snapshot is of one moment for each series: two of them read in one scrape may be an attempt apart.
+// exportStores registers a request counter and an error counter for each under-store operation.
 func exportStores(reg *metrics.Registry, c *ufs.Counters) {
 	for i, op := range c.Snapshot() {
-		reg.CounterFunc(op.Op.String()+"_total", "under-store requests of this kind, each attempt counted",
+		reg.CounterFunc(op.Op.String()+"_total", "Under-store requests of this operation, including retries.",
 			func() float64 { return float64(c.Snapshot()[i].Calls) })
-		reg.CounterFunc(op.Op.String()+"_errors_total", "under-store requests of this kind that failed",
+		reg.CounterFunc(op.Op.String()+"_errors_total", "Under-store requests of this operation that failed.",
 			func() float64 {
 				total := int64(0)
 				for _, n := range c.Snapshot()[i].Errors {

@@ -19,24 +19,23 @@ import (
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
-// UpConfig says what cluster to run in this process.
-// "As before" is what the last start in Dir was given (layout); a field that is left at zero there changes nothing.
-//
-// Up needs Out. A nil Log logs nothing.
+// UpConfig configures a cluster that runs in this process. Masters, Workers, Port and Capacity
+// default to their values at the previous start in Dir.
 type UpConfig struct {
-	Dir      string // of all state; it is made if missing
-	Masters  int    // 1, 3 or 5; 0: as before, or 1
-	Workers  int    // 0: as before, or 1
-	Port     int    // of the first master; others follow; 0: as before, or DefaultPort
-	Capacity string // of each worker's cache; "": as before, or 4GiB
+	Dir      string // state directory; created if missing
+	Masters  int    // 1, 3 or 5; initially 1
+	Workers  int    // initially 1
+	Port     int    // first of the cluster's ports; initially DefaultPort
+	Capacity string // cache size of each worker; initially 4GiB
 	Out      io.Writer
 	Log      *slog.Logger
 }
 
-// Ports of an embedded cluster, counted from the first master's.
+// Ports and limits of an embedded cluster. Ports other than DefaultPort are offsets from the first
+// port.
 const (
 	DefaultPort     = 19998
-	portsPerMaster  = 2 // clients, journal
+	portsPerMaster  = 2 // RPC and journal
 	workerPort      = 20
 	httpMasterPort  = 40
 	httpWorkerPort  = 60
@@ -45,7 +44,7 @@ const (
 	upReadyInterval = 20 * time.Millisecond
 )
 
-// layout is what a second start needs to find its data: it lies in Dir as cluster.json.
+// layout is the shape of an embedded cluster. It is saved as cluster.json for the next start.
 type layout struct {
 	Masters  int    `json:"masters"`
 	Workers  int    `json:"workers"`
@@ -53,10 +52,8 @@ type layout struct {
 	Capacity string `json:"capacity"`
 }
 
-// Cluster is an embedded cluster that is running: real masters and workers over loopback, with real ports, so that it
-// behaves as one on several machines does, and any client can use it.
-//
-// Its lists are filled by start and not changed afterwards: Ready, Stop and Masters may be called by several tasks.
+// Cluster is a running embedded cluster. Its masters and workers listen on loopback ports, so any
+// client can use it. Its methods are safe for concurrent use.
 type Cluster struct {
 	Dir     string
 	h       host.Host
@@ -65,9 +62,9 @@ type Cluster struct {
 	workers []*Worker
 }
 
-// Up runs an embedded cluster until ctx ends, and says on Out how to use it. An end of ctx is a clean stop and no error, also
-// when it comes before the cluster is ready.
-// It waits at most stopTimeout for the stop, and gives the first failure of either with that of the stop.
+// Up runs an embedded cluster until ctx is canceled, and prints usage hints to cfg.Out, which must
+// not be nil. Cancellation is not an error, even before the cluster is ready. Shutdown takes at
+// most stopTimeout.
 func Up(ctx context.Context, h host.Host, cfg UpConfig) error {
 	c, err := StartCluster(h, cfg)
 	if err != nil {
@@ -75,9 +72,9 @@ func Up(ctx context.Context, h host.Host, cfg UpConfig) error {
 	}
 	err = c.Ready(ctx)
 	if err == nil {
-		c.explain(cfg.Out)
+		c.printUsage(cfg.Out)
 		<-ctx.Done()
-		fmt.Fprintln(cfg.Out, "stopping; start it again with the same --dir to find everything as it was")
+		fmt.Fprintln(cfg.Out, "stopping; restart with the same --dir to keep using the data")
 	}
 	stop, cancel := h.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
@@ -87,12 +84,13 @@ func Up(ctx context.Context, h host.Host, cfg UpConfig) error {
 	return errors.Join(err, c.Stop(stop))
 }
 
-// StartCluster starts masters and workers in this process. It returns once a master leads; Ready waits for the rest. When
-// it fails, everything that was started is stopped. State is kept in cfg.Dir; a second start finds it, also after a crash.
-// Two clusters in one Dir are refused by the locks of the masters' state; two on one port by the ports.
+// StartCluster starts masters and workers in this process, with their state in cfg.Dir. It returns
+// once there is a leader; call Ready to wait for the workers. On error it stops everything that it
+// started.
 //
-// Errors: InvalidArgument for numbers that cannot run or that contradict what Dir has, Corrupted for a layout that cannot be
-// read, Unavailable for a folder that cannot be written, a server's port in use, or masters of which none came to lead.
+// It returns InvalidArgument if the configuration is invalid or conflicts with cfg.Dir, and
+// Corrupted if the saved layout is unreadable. It returns Unavailable if the directory is not
+// writable, a port is in use or no leader is elected.
 func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -101,7 +99,7 @@ func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	l, err := settle(dir, cfg)
+	l, err := resolveLayout(dir, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -114,12 +112,12 @@ func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 	return c, nil
 }
 
-// settle decides the layout: what is asked for, else what the directory has, else the defaults. The number of masters
-// cannot change here: it is the quorum's, which has its own members in its journal. Fewer workers are allowed; what the others
-// held is away until they are started again.
-func settle(dir string, cfg UpConfig) (layout, error) {
+// resolveLayout merges cfg, the saved layout and the defaults, in that order of precedence, and
+// saves the result. The number of masters cannot change, because the membership is recorded in the
+// journal. If there are fewer workers, the data of the others is unavailable until they run again.
+func resolveLayout(dir string, cfg UpConfig) (layout, error) {
 	if err := os.MkdirAll(filepath.Join(dir, "under"), 0o755); err != nil {
-		return layout{}, dfs.Errorf(dfs.Unavailable, "start cluster", dir, "%v: name a folder that can be written with --dir", err)
+		return layout{}, dfs.Errorf(dfs.Unavailable, "start cluster", dir, "%v: pass a writable directory to --dir", err)
 	}
 	l := layout{Masters: 1, Workers: 1, Port: DefaultPort, Capacity: "4GiB"}
 	path := filepath.Join(dir, "cluster.json")
@@ -127,12 +125,12 @@ func settle(dir string, cfg UpConfig) (layout, error) {
 	existed := err == nil
 	if existed {
 		if err := json.Unmarshal(saved, &l); err != nil {
-			return l, dfs.Errorf(dfs.Corrupted, "read the cluster's layout", path, "%v: restore it, or name an empty --dir", err)
+			return l, dfs.Errorf(dfs.Corrupted, "read the cluster's layout", path, "%v: restore the file, or pass an empty directory to --dir", err)
 		}
 	}
 	if existed && cfg.Masters != 0 && cfg.Masters != l.Masters {
 		return l, dfs.Errorf(dfs.InvalidArgument, "start cluster", dir,
-			"it has %d masters and not %d: change the quorum with 'forebay admin journal quorum', or name an empty --dir", l.Masters, cfg.Masters)
+			"the cluster has %d masters, not %d: change the membership with 'forebay admin journal quorum', or use an empty --dir", l.Masters, cfg.Masters)
 	}
 	override(&l.Masters, cfg.Masters)
 	override(&l.Workers, cfg.Workers)
@@ -144,8 +142,7 @@ func settle(dir string, cfg UpConfig) (layout, error) {
 	return l, l.save(path, saved)
 }
 
-// save writes the layout, unless that is what the file has. It is written aside and renamed: a stop in the middle must not
-// leave half a layout, without which the data would not be found again.
+// save replaces the layout file atomically, unless its content is unchanged.
 func (l layout) save(path string, before []byte) error {
 	text, err := json.MarshalIndent(l, "", "  ")
 	if err != nil {
@@ -155,14 +152,14 @@ func (l layout) save(path string, before []byte) error {
 	if bytes.Equal(text, before) {
 		return nil
 	}
-	aside := path + ".new"
-	if err := os.WriteFile(aside, text, 0o644); err != nil {
-		return dfs.Errorf(dfs.Unavailable, "save the cluster's layout", path, "%v: make room, or name another --dir", err)
+	temp := path + ".new"
+	if err := os.WriteFile(temp, text, 0o644); err != nil {
+		return dfs.Errorf(dfs.Unavailable, "save the cluster's layout", path, "%v: free some space, or use another --dir", err)
 	}
-	return os.Rename(aside, path)
+	return os.Rename(temp, path)
 }
 
-// override takes what was asked for, if anything was.
+// override sets *to to from unless from is zero.
 func override[T comparable](to *T, from T) {
 	var zero T
 	if from != zero {
@@ -170,14 +167,14 @@ func override[T comparable](to *T, from T) {
 	}
 }
 
-// check refuses what could not run. Even numbers of masters are refused since they survive no more failures than one less.
-// Everything is checked before anything is started or saved, so a refused start leaves the former layout.
+// check validates the layout. An even number of masters is rejected because it tolerates no more
+// failures than one master fewer.
 func (l layout) check() error {
 	if l.Masters != 1 && l.Masters != 3 && l.Masters != 5 {
 		return dfs.Errorf(dfs.InvalidArgument, "start cluster", "", "%d masters: want 1, 3 or 5", l.Masters)
 	}
 	if most := 65535 - httpWorkerPort - maxUpWorkers; l.Port < 1 || l.Port > most {
-		return dfs.Errorf(dfs.InvalidArgument, "start cluster", "", "port %d: want 1 to %d, others follow it", l.Port, most)
+		return dfs.Errorf(dfs.InvalidArgument, "start cluster", "", "port %d: want 1 to %d, because the cluster also uses the following ports", l.Port, most)
 	}
 	if l.Workers < 1 || l.Workers > maxUpWorkers {
 		return dfs.Errorf(dfs.InvalidArgument, "start cluster", "", "%d workers: want 1 to %d in one process", l.Workers, maxUpWorkers)
@@ -188,10 +185,10 @@ func (l layout) check() error {
 	return nil
 }
 
-// address is a port of this cluster on loopback, counted from the first master's.
+// address returns the loopback address at the given offset from the first port.
 func (l layout) address(offset int) string { return fmt.Sprintf("127.0.0.1:%d", l.Port+offset) }
 
-// masterAddresses is what clients are given.
+// masterAddresses returns the masters' RPC addresses.
 func (l layout) masterAddresses() []string {
 	var out []string
 	for i := range l.Masters {
@@ -200,11 +197,8 @@ func (l layout) masterAddresses() []string {
 	return out
 }
 
-// start starts masters, waits for a leader, and starts workers. What was started is kept for Stop, also when a later one
-// fails. All masters come before the wait: a quorum needs most of them to elect one.
-//
-// The ports are not reserved together: a start that meets a foreign process on one of them fails there, and StartCluster
-// stops what runs by then.
+// start starts all masters, waits for a leader, and then starts the workers. On error, the caller
+// must call Stop.
 func (c *Cluster) start(log *slog.Logger) error {
 	for i := range c.layout.Masters {
 		m, err := StartMaster(c.h, c.masterConfig(i), log.With("node", fmt.Sprintf("m%d", i+1)), drivers.Drivers{})
@@ -213,7 +207,7 @@ func (c *Cluster) start(log *slog.Logger) error {
 		}
 		c.masters = append(c.masters, m)
 	}
-	if err := c.led(); err != nil {
+	if err := c.awaitLeader(); err != nil {
 		return err
 	}
 	for i := range c.layout.Workers {
@@ -230,9 +224,8 @@ func (c *Cluster) start(log *slog.Logger) error {
 	return nil
 }
 
-// led waits until a master leads, so that the workers find one at once.
-// It has a deadline of its own and no caller's: StartCluster either has a leader or stops what it started.
-func (c *Cluster) led() error {
+// awaitLeader waits up to upReadyTimeout for a master to serve as leader.
+func (c *Cluster) awaitLeader() error {
 	ctx, cancel := c.h.WithTimeout(context.Background(), upReadyTimeout)
 	defer cancel()
 	for {
@@ -242,13 +235,12 @@ func (c *Cluster) led() error {
 			}
 		}
 		if err := c.h.Sleep(ctx, upReadyInterval); err != nil {
-			return dfs.Errorf(dfs.Unavailable, "start cluster", c.Dir, "no master came to lead within %v: see the log above", upReadyTimeout)
+			return dfs.Errorf(dfs.Unavailable, "start cluster", c.Dir, "no leader was elected within %v: see the log above", upReadyTimeout)
 		}
 	}
 }
 
-// masterConfig is the configuration that an operator would write for master i, in code.
-// All masters name the same peers, and the same folder as the under store of /, which is mounted once.
+// masterConfig returns the configuration of master i.
 func (c *Cluster) masterConfig(i int) *config.Config {
 	cfg := config.Default()
 	m := &cfg.Master
@@ -264,7 +256,7 @@ func (c *Cluster) masterConfig(i int) *config.Config {
 	return cfg
 }
 
-// workerConfig is the configuration of worker i. Each has its own identity and tier below the cluster's folder.
+// workerConfig returns the configuration of worker i.
 func (c *Cluster) workerConfig(i int) (*config.Config, error) {
 	cfg := config.Default()
 	w := &cfg.Worker
@@ -279,12 +271,11 @@ func (c *Cluster) workerConfig(i int) (*config.Config, error) {
 	return cfg, nil
 }
 
-// Masters lists the addresses of the masters, for clients.
+// Masters returns the masters' addresses, for clients.
 func (c *Cluster) Masters() []string { return c.layout.masterAddresses() }
 
-// Ready waits until a master leads and every worker has registered with it, at most upReadyTimeout. Workers that are slow to
-// recover their tiers make it late, not wrong: it may be called again.
-// An end of ctx is its error, wrapped.
+// Ready waits up to upReadyTimeout until there is a leader with which every worker has registered.
+// It may be called again after a timeout.
 func (c *Cluster) Ready(ctx context.Context) error {
 	ctx, cancel := c.h.WithTimeout(ctx, upReadyTimeout)
 	defer cancel()
@@ -296,7 +287,7 @@ func (c *Cluster) Ready(ctx context.Context) error {
 	return nil
 }
 
-// isReady tells whether a client would find everything in place, the root's under store included.
+// isReady reports whether the leader has all workers registered and the root mounted.
 func (c *Cluster) isReady() bool {
 	for _, m := range c.masters {
 		if m.Serving() && m.master.RegisteredWorkers() >= len(c.workers) && m.master.RootMounted() {
@@ -306,9 +297,8 @@ func (c *Cluster) isReady() bool {
 	return false
 }
 
-// Stop ends workers first, so that masters hear of nothing lost, then masters. It stops all of them, whatever fails, and may
-// be called again, also beside the Stop of a single one.
-// ctx bounds each of them; the errors of all are joined.
+// Stop stops the workers and then the masters, and returns all their errors joined. It may be
+// called more than once.
 func (c *Cluster) Stop(ctx context.Context) error {
 	var errs []error
 	for _, w := range c.workers {
@@ -320,8 +310,8 @@ func (c *Cluster) Stop(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// explain prints what to try, with the addresses and paths of this cluster.
-func (c *Cluster) explain(out io.Writer) {
+// printUsage prints the cluster's addresses and some commands to try.
+func (c *Cluster) printUsage(out io.Writer) {
 	masters := strings.Join(c.Masters(), ",")
 	fmt.Fprintf(out, "Forebay is up: %d master(s), %d worker(s), all on loopback.\n", c.layout.Masters, c.layout.Workers)
 	fmt.Fprintf(out, "  state          %s\n", c.Dir)
@@ -336,5 +326,5 @@ func (c *Cluster) explain(out io.Writer) {
 	fmt.Fprintln(out, "  forebay fs put README.md /readme")
 	fmt.Fprintln(out, "  forebay fs mount /go $(go env GOROOT) --read-only")
 	fmt.Fprintln(out, "  forebay admin report")
-	fmt.Fprintln(out, "Ctrl-C stops it; everything is kept.")
+	fmt.Fprintln(out, "Press Ctrl-C to stop; the data is kept.")
 }

@@ -24,24 +24,20 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// Worker is a running worker: a gRPC server, the service behind it, an HTTP door, and a client for
-// other workers' data.
-//
-// What open sets is not changed afterwards, so that its methods need no lock.
+// Worker is a running worker process: the gRPC and HTTP servers, the worker itself, a job executor,
+// and a client for reading from other workers. Its methods are safe for concurrent use.
 type Worker struct {
 	h       host.Host
-	worker  *worker.Worker // nil when its tiers could not be opened
+	worker  *worker.Worker // nil if the tiers could not be opened
 	server  host.Server
-	address string // advertised
+	address string // advertised address
 	http    *httpServer
-	client  *client.Client // reads other workers' blocks, and does jobs
+	client  *client.Client // for jobs and for reading from other workers
 	jobs    *executor.Executor
 	stop    once
 }
 
-// RunWorker runs a worker until ctx ends, then stops it within stopTimeout. What only it holds is
-// away until it runs again. An error to start is returned at once; one to stop means that something
-// could not be closed in time, or not at all.
+// RunWorker runs a worker until ctx is canceled, and then stops it within stopTimeout.
 func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.Logger) error {
 	return run(ctx, h, log, "worker", func() (stoppable, error) {
 		w, err := StartWorker(h, cfg, log, drivers.Drivers{})
@@ -53,12 +49,9 @@ func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.L
 	})
 }
 
-// StartWorker starts a worker. It recovers what its tiers hold before it answers, and needs no
-// master for that: it looks for one in the background for as long as it runs. When it fails, ports
-// and files are free again.
-//
-// The tiers' recovery is not bounded by a time: it takes as long as their disks need, and until
-// then clients that connect wait.
+// StartWorker recovers a worker's tiers and starts serving. It needs no master, and registers with
+// one in the background. Recovery has no timeout; clients that connect wait until it is done. On
+// error, all ports and files are released.
 func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Drivers) (*Worker, error) {
 	c := &cfg.Worker
 	server, err := h.Listen(c.Address)
@@ -67,10 +60,10 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 	}
 	w, log := &Worker{h: h, server: server}, metrics.RateLimited(log)
 	reg := metrics.New()
-	if err := w.open(c, newOpener(h, d, reg), reg, log); err != nil {
+	if err := w.open(c, newStoreOpener(h, d, reg), reg, log); err != nil {
 		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
-		_ = w.Stop(ctx) // the first error says why
+		_ = w.Stop(ctx) // The error from open is the relevant one.
 		return nil, err
 	}
 	w.worker.Register(server)
@@ -82,12 +75,9 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 	return w, nil
 }
 
-// open recovers the tiers before anything is served. The client comes first, since the worker may
-// need other workers' blocks as soon as a master answers.
-//
-// What it has opened when it fails is Stop's to close. The door comes last and has no check of its
-// own: it answers only once the tiers are recovered.
-func (w *Worker) open(c *config.Worker, stores *opener, reg *metrics.Registry, log *slog.Logger) error {
+// open creates the client, recovers the tiers and starts the HTTP server. The HTTP server starts
+// last, so a health check succeeds only after recovery. On error, the caller must call Stop.
+func (w *Worker) open(c *config.Worker, stores *storeOpener, reg *metrics.Registry, log *slog.Logger) error {
 	var err error
 	if w.address, err = advertisedAddress(c.Advertise, c.Address, w.server.Addr(), ""); err != nil {
 		return err
@@ -96,8 +86,7 @@ func (w *Worker) open(c *config.Worker, stores *opener, reg *metrics.Registry, l
 		return err
 	}
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
-		return dfs.Errorf(dfs.Unavailable, "start worker", c.Dir,
-			"%v: set worker.dir to a folder that can be written", err)
+		return dfs.Errorf(dfs.Unavailable, "start worker", c.Dir, "%v: set worker.dir to a writable directory", err)
 	}
 	w.worker, err = worker.New(context.Background(), worker.Config{
 		Host: w.h, Dir: c.Dir, Address: w.address, Masters: c.Masters, Version: Version, Logger: log,
@@ -116,28 +105,28 @@ func (w *Worker) open(c *config.Worker, stores *opener, reg *metrics.Registry, l
 	return err
 }
 
-// storeConfig is the configuration in the block store's terms.
+// storeConfig returns the block store's configuration.
 func storeConfig(c *config.Worker) blockstore.Config {
-	return blockstore.Config{Policy: c.Eviction, ScrubBytesPerSecond: pace(c.Scrub.Rate),
-		PromoteBytesPerSecond: pace(c.Promote.Rate), DemoteBytesPerSecond: pace(c.Demote.Rate)}
+	return blockstore.Config{Policy: c.Eviction, ScrubBytesPerSecond: storeRate(c.Scrub.Rate),
+		PromoteBytesPerSecond: storeRate(c.Promote.Rate), DemoteBytesPerSecond: storeRate(c.Demote.Rate)}
 }
 
-// pace passes a configured rate on; 0 means none there and the default below.
-func pace(rate config.Size) int64 {
+// storeRate converts a configured rate, where 0 means disabled, to a block store rate, where 0
+// means the default.
+func storeRate(rate config.Size) int64 {
 	if rate == 0 {
 		return -1
 	}
 	return int64(rate)
 }
 
-// tiers turns configuration into the worker's terms; the watermarks are one for all tiers. The
-// order is kept: fastest first. Folders get their whole path, by which clients on this machine find
-// them.
+// tiers returns the configuration of the tiers. It makes their paths absolute, as short-circuit
+// reads require.
 func tiers(c *config.Worker) []tier.Config {
 	var out []tier.Config
 	for _, t := range c.Tiers {
 		dir, err := filepath.Abs(t.Dir)
-		if err != nil { // without a working directory: clients read by streams
+		if err != nil { // Keep the relative path, which disables short-circuit reads.
 			dir = t.Dir
 		}
 		out = append(out, tier.Config{
@@ -147,17 +136,16 @@ func tiers(c *config.Worker) []tier.Config {
 	return out
 }
 
-// Address is where clients find this worker.
+// Address returns the worker's advertised address.
 func (w *Worker) Address() string { return w.address }
 
-// Stop ends the worker in order: no new streams, then its conversation with the masters, then its
-// files. It also ends one that was opened only in part. Further calls return what the first one
-// did.
+// Stop stops the executor, the RPC server and then the worker. It also works on a partially opened
+// worker. Further calls return the result of the first.
 func (w *Worker) Stop(ctx context.Context) error {
 	return w.stop.do(ctx, w.h, func() error {
 		w.http.close()
 		var err error
-		if w.jobs != nil { // first, while it can still give back what it has
+		if w.jobs != nil { // Stop the executor first, while it can still return its tasks.
 			err = w.jobs.Stop(ctx)
 		}
 		stopServer(ctx, w.h, w.server)
@@ -165,20 +153,15 @@ func (w *Worker) Stop(ctx context.Context) error {
 			err = errors.Join(err, w.worker.Stop(ctx))
 		}
 		if w.client != nil {
-			_ = w.client.Close() // it has no session of its own
+			_ = w.client.Close() // The client has no session to close.
 		}
 		return err
 	})
 }
 
-// ReadRemote makes a worker's way to read a part of a file version that other workers hold, for one
-// that is told to replicate or persist it, from a client of the cluster. The path in the status is
-// made up: blocks are located by inode and version, and the path appears in errors only. The caller
-// closes the reader.
-//
-// Reading moves nothing in the holders' caches when c reads with ReadNoCache: a copy that is made
-// for safety is no sign of use. ctx ends the reader too. Offsets are the file's; at the end of the
-// length comes io.EOF.
+// ReadRemote returns an implementation of worker.Config.ReadRemote that reads through c. Blocks are
+// located by inode and version, so the path that it constructs appears only in errors. c should use
+// ReadNoCache, so that these reads do not affect other workers' caches.
 func ReadRemote(
 	c *client.Client,
 ) func(ctx context.Context, ref *proto.FileRef, offset, length int64) (io.ReadCloser, error) {
@@ -189,7 +172,7 @@ func ReadRemote(
 			Persist: dfs.NotPersisted, MountID: dfs.MountID(ref.MountId), UfsPath: ref.UfsPath,
 			Path: dfs.Path("/" + ref.UfsPath),
 		}
-		f, err := c.OpenStatus(ctx, status, client.WithThisVersion()) // and never what lies at the made-up path
+		f, err := c.OpenStatus(ctx, status, client.WithThisVersion()) // Never resolve the constructed path.
 		if err != nil {
 			return nil, err
 		}
@@ -200,16 +183,16 @@ func ReadRemote(
 	}
 }
 
-// exportWorker shows what an operator watches of a worker. The tier's place is part of each name,
-// since two tiers may be of one kind.
+// exportWorker registers a worker's metrics. Their names include the tier's index, because two
+// tiers may have the same name.
 func exportWorker(reg *metrics.Registry, w *worker.Worker) {
 	for i, t := range w.Store().Tiers() {
 		tier := reg.Part(fmt.Sprintf("worker_tier%d_%s", i, lower(t.Name)))
-		tier.GaugeFunc("capacity_bytes", "of the tier", func() float64 {
+		tier.GaugeFunc("capacity_bytes", "Capacity of the tier in bytes.", func() float64 {
 			return float64(w.Store().Tiers()[i].CapacityBytes)
 		})
-		tier.GaugeFunc("used_bytes", "of the tier", func() float64 { return float64(w.Store().Tiers()[i].UsedBytes) })
-		tier.GaugeFunc("failed", "1 when the tier's disk has failed", func() float64 {
+		tier.GaugeFunc("used_bytes", "Bytes in use on the tier.", func() float64 { return float64(w.Store().Tiers()[i].UsedBytes) })
+		tier.GaugeFunc("failed", "1 if the tier has failed or is read-only, otherwise 0.", func() float64 {
 			if w.Store().Tiers()[i].Failed {
 				return 1
 			}

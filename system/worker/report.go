@@ -211,7 +211,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 		ackedSequence: response.Sequence, writesStopped: unsent.writesStopped,
 	}
 	// If the leader accepted no accesses it is overloaded, so do not send the rest early.
-	unsent.moreAccesses = w.data.Accesses().Taken(int(response.AccessesTaken), request.AccessesLost) &&
+	unsent.moreAccesses = w.data.Accesses().Ack(int(response.AccessesTaken), request.AccessesLost) &&
 		response.AccessesTaken > 0
 	unsent.moreCommands = len(response.Commands) >= fullCommandBatch
 	w.enqueueCommands(w.ctx, response.Commands)

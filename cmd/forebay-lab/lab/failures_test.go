@@ -45,7 +45,7 @@ func TestServerExits(t *testing.T) {
 			continue
 		}
 		out, _, err := runSplit(t.Context(), append(args, "--forebay", binary)...)
-		if err == nil || !strings.Contains(err.Error(), "ended by itself") ||
+		if err == nil || !strings.Contains(err.Error(), "exited unexpectedly") ||
 			!strings.Contains(err.Error(), "fake disk error") {
 			t.Errorf("%q: %v", args, err)
 		}

@@ -81,7 +81,7 @@ func (e *Evaluator) NoteAccess(ctx context.Context, files []*proto.FileAccess, l
 			if err != nil {
 				return err
 			}
-			if now.Sub(last) > access.Logged {
+			if now.Sub(last) > access.RecordAfter {
 				t.putRecord(inodestore.TableAccess, idKey(uint64(n.ID)), accessValue(now))
 			}
 		}
@@ -115,7 +115,7 @@ func (t *txn) recentlyRead(dir dfs.Path) (bool, error) {
 	}
 	for _, id := range ids {
 		at, err := accessRecord(t.e.view.record, id)
-		if err != nil || t.e.now().Sub(at) <= access.Logged {
+		if err != nil || t.e.now().Sub(at) <= access.RecordAfter {
 			return err == nil, err
 		}
 	}
@@ -125,7 +125,7 @@ func (t *txn) recentlyRead(dir dfs.Path) (bool, error) {
 // keepAccessTime raises n's access time to at if its modification time is much older, as it is
 // after unpacking an archive. The file would otherwise look unused.
 func (t *txn) keepAccessTime(n *inodestore.Inode, at time.Time) error {
-	if n.IsDir() || at.Sub(n.ModTime) <= access.Logged {
+	if n.IsDir() || at.Sub(n.ModTime) <= access.RecordAfter {
 		return nil
 	}
 	known, err := accessRecord(t.e.view.record, uint64(n.ID))

@@ -118,11 +118,11 @@ func TestAccess(t *testing.T) {
 	if !b.read(nil, a) || b.read(nil, a) {
 		t.Error("want one record for two readings")
 	}
-	b.h.ahead += access.Logged - time.Hour
+	b.h.ahead += access.RecordAfter - time.Hour
 	if b.read(nil, a) {
 		t.Error("a reading was logged although another one was known")
 	}
-	b.unread("in use", "/m/a", access.Logged-time.Hour)
+	b.unread("in use", "/m/a", access.RecordAfter-time.Hour)
 	b.h.ahead += 2 * time.Hour
 	if !b.read(nil, a) {
 		t.Error("a later reading was not logged")

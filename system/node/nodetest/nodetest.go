@@ -1,5 +1,5 @@
-// Package nodetest is what the tests of the experiments share: the forebay binary, and a cluster in the test's own process
-// for checks that need real answers and no processes to kill.
+// Package nodetest provides test helpers that build the Forebay binaries and run an in-process
+// cluster.
 package nodetest
 
 import (
@@ -21,13 +21,14 @@ import (
 	"github.com/forebay/forebay/system/node"
 )
 
-// Binary builds forebay as it is now. Go's build cache makes a second build cheap.
+// Binary builds the forebay command and returns its path.
 func Binary(t testing.TB) string {
 	t.Helper()
 	return build(t, "forebay")
 }
 
-// Lab builds forebay-lab. In a process of its own, without the race detector, a command that simulates much takes a tenth of the time.
+// Lab builds the forebay-lab command and returns its path. Without the race detector, large
+// simulations run about ten times faster than in the test's process.
 func Lab(t testing.TB) string {
 	t.Helper()
 	return build(t, "forebay-lab")
@@ -42,7 +43,7 @@ func build(t testing.TB, name string) string {
 	return binary
 }
 
-// Stopped tells whether a process is stopped, or will be as soon as it runs: a signal waits for that (proc(5)).
+// Stopped reports whether a process is stopped or has a pending SIGSTOP.
 func Stopped(t testing.TB, pid int) bool {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
@@ -58,11 +59,11 @@ func Stopped(t testing.TB, pid int) bool {
 	return state[0] == 'T' || signals&(1<<(syscall.SIGSTOP-1)) != 0
 }
 
-// ports is how many an embedded cluster may use after its first.
+// ports is the number of ports that an embedded cluster may use.
 const ports = 81
 
-// Embedded starts a master and a worker in this process, and returns a client of root's and the folder that is mounted at /.
-// Everything is stopped when the test ends.
+// Embedded runs a master and a worker in this process until the test ends. It returns a client for
+// the user root and the directory that is mounted at /.
 func Embedded(t testing.TB) (c *client.Client, under string) {
 	t.Helper()
 	cluster, under := Cluster(t)
@@ -70,18 +71,19 @@ func Embedded(t testing.TB) (c *client.Client, under string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = c.Close() }) // before the cluster stops
+	t.Cleanup(func() { _ = c.Close() }) // runs before the cluster stops
 	return c, under
 }
 
-// Cluster is the cluster of Embedded alone, for tests that make their own clients, or stop it under them.
+// Cluster is like Embedded but returns the cluster, for tests that create their own clients or stop
+// it early.
 func Cluster(t testing.TB) (cluster *node.Cluster, under string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	h, dir := host.NewReal(), t.TempDir()
 	var err error
-	for range 5 { // a port may be taken between the look and the start
+	for range 5 { // Another process may take a port before the cluster starts.
 		var port int
 		if port, err = hosttest.FreePorts(ports); err != nil {
 			t.Fatal(err)
@@ -106,7 +108,7 @@ func Cluster(t testing.TB) (cluster *node.Cluster, under string) {
 	return cluster, filepath.Join(dir, "under")
 }
 
-// Tree writes files below dir, with the folders that they need.
+// Tree writes files below dir, creating directories as needed.
 func Tree(t testing.TB, dir string, files map[string][]byte) {
 	t.Helper()
 	for name, data := range files {

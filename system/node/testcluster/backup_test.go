@@ -8,14 +8,15 @@ import (
 	"testing"
 )
 
-// restore runs forebay admin restore for one master, on its own configuration.
+// restore runs forebay admin restore for one master.
 func restore(t *testing.T, dir, master, file string) (stdout, stderr string, code int) {
 	t.Helper()
 	return forebayAlone(t, "admin", "restore", file, "--config", filepath.Join(dir, master+".yaml"))
 }
 
-// TestBackupAndRestore: three masters lose everything, and come back from a backup with what only they knew. Workers still
-// have caches of the time after the backup, and none of that is ever taken for something else. A damaged backup, or a folder with something in it, changes nothing.
+// TestBackupAndRestore checks that three masters can be restored from a backup, that data cached
+// after the backup is never served as another file, and that a damaged backup or a non-empty
+// directory is rejected.
 func TestBackupAndRestore(t *testing.T) {
 	c, dir := start(t, 3, 1)
 	run := func(want int, args ...string) (string, string) {
@@ -49,7 +50,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if _, errs := run(4, "admin", "backup", file); !strings.Contains(errs, "never replaces") {
 		t.Errorf("a second backup to the same file says %q", errs)
 	}
-	// What workers keep of the time after the backup has ids and versions that the restored masters do not know of.
+	// Cache data under inode IDs and versions that the restored masters will not know.
 	put("two2", "/a/changed")
 	put("thr3", "/a/changed")
 	run(0, "admin", "journal", "quorum", "transfer", "any")
@@ -96,7 +97,7 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	ready(t, c)
 	reads("kept", "/a/file")
-	for i := range 5 { // they come to the namespace from the store, as new files
+	for i := range 5 { // These are loaded from the under store and get new inode IDs.
 		if err := os.WriteFile(filepath.Join(dir, "under", "new-"+strconv.Itoa(i)), []byte("new"+strconv.Itoa(i)), 0o644); err != nil {
 			t.Fatal(err)
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
-// TestBackupInS3: a backup goes into a real S3 server, and founds a cluster from there. Wrong keys are named as the cause, for mounts too, and are
-// never shown.
+// TestBackupInS3 checks backup to and restore from an S3 server, and that wrong credentials are
+// reported without being printed.
 func TestBackupInS3(t *testing.T) {
 	server := s3server.Start(t)
 	bucket := "s3://" + server.Bucket(t)
@@ -53,5 +53,5 @@ func TestBackupInS3(t *testing.T) {
 	ready(t, c)
 	options = nil
 	run(0, "blue", "fs", "getfattr", "-n", "user.colour", "/")
-	run(0, "already", "admin", "upgrade") // the cluster version came with it
+	run(0, "already", "admin", "upgrade") // The cluster version was restored too.
 }

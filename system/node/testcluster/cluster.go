@@ -1,19 +1,12 @@
-// Package testcluster runs real Forebay processes on loopback, for the demo, the crash loop, benchmarks and checks: it
-// writes their configuration, starts, kills and restarts them, and waits until they serve. It knows nothing of what is
-// done with them. Everything lies in one directory, and nothing runs on after Close.
+// Package testcluster runs real Forebay processes on loopback, for the demo, benchmarks and
+// end-to-end tests. It writes their configuration files, starts, kills and restarts them, and waits
+// until they serve. All state is kept in one directory.
 //
-// # What is real
+// Each node is a separate forebay process, so kills, restarts and CPU times are real. Unlike in
+// production, all nodes share one machine's disk, clock and cores, and the network loses nothing.
 //
-// The processes are the forebay binary with a configuration file each, as an operator would run them: their own memory, disks
-// below the directory, gRPC on loopback. So a kill is the kernel's, a restart reads what the last life left, and CPU time is that
-// of a process. What is not as in a data centre: one machine's disk, clock and cores are shared by all, and loopback loses
-// nothing.
-//
-// # Life of a node
-//
-// Start executes it, Ready waits until it serves, Kill and Stop end it and reap it, Start starts it again on its data and ports.
-// One that ends by itself is never started again: Ready reports it with the end of its log, since an experiment that went on
-// would be one of fewer nodes. A test that hangs or dies takes its processes along: the kernel kills them with their parent.
+// A node that exits unexpectedly is not restarted; Ready reports it along with the end of its log.
+// The kernel kills all nodes when the parent process exits.
 package testcluster
 
 import (
@@ -34,42 +27,42 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Config says what to run: 1, 3 or 5 masters, and any number of workers, on loopback.
+// Config describes a cluster of 1, 3 or 5 masters and any number of workers.
 type Config struct {
-	Binary string // path of forebay
-	// MasterBinary runs the masters, with the arguments that forebay would get; empty: Binary.
+	Binary string // path of the forebay binary
+	// MasterBinary, if set, replaces Binary for the masters.
 	MasterBinary string
-	Dir          string // of configurations, data and logs
+	Dir          string // directory for configuration files, data and logs
 	Masters      int
 	Workers      int
-	Capacity     string // of each worker's tier, as configuration has it
-	RootURI      string // under store of /; empty: none
-	// TierDir holds the workers' tiers; empty: beside their data.
+	Capacity     string // size of each worker's tier, such as "1GiB"
+	RootURI      string // under store mounted at /, if any
+	// TierDir, if set, is the directory for the workers' tiers instead of Dir.
 	TierDir string
 	// Env is added to the processes' environment.
 	Env []string
-	// Front gives the address at which the other masters find the journal of one: that of a proxy before it, which may lose and
-	// delay what they say to each other. nil: its own.
-	Front func(master, journal string) (address string, err error)
+	// JournalProxy, if not nil, returns the address at which other masters reach a master's
+	// journal. Tests use it to insert a proxy that drops or delays messages.
+	JournalProxy func(master, journal string) (address string, err error)
 }
 
-// Cluster is a set of running processes. Its nodes do not change after Start but by Join, so that its methods may be called concurrently;
-// which of them run does.
+// Cluster is a set of processes. Its methods are safe for concurrent use, except for Join and
+// Mount.
 type Cluster struct {
 	cfg   Config
 	h     host.Host
 	nodes []*Node
 }
 
-// Start writes configurations and starts every process; Ready waits for them. When one cannot be started, those that were are
-// killed. The processes end with this one, however it ends; who ends earlier calls Close. Dir must exist, and stays.
+// Start writes the configuration files and starts all processes; call Ready to wait for them. If
+// one cannot be started, it kills the others. cfg.Dir must exist and is not removed by Close.
 func Start(cfg Config) (*Cluster, error) {
 	c := &Cluster{cfg: cfg, h: host.NewReal()}
 	ports, err := freePorts(2*cfg.Masters + cfg.Workers)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.plan(ports); err != nil {
+	if err := c.configure(ports); err != nil {
 		return nil, err
 	}
 	for _, n := range c.nodes {
@@ -81,7 +74,8 @@ func Start(cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// freePorts finds ports that are free, and that no outgoing connection takes while a process is down.
+// freePorts returns n free addresses outside the ephemeral port range, so that outgoing connections
+// cannot take them while a process is down.
 func freePorts(n int) ([]string, error) {
 	base, err := hosttest.FreePorts(n)
 	if err != nil {
@@ -94,15 +88,16 @@ func freePorts(n int) ([]string, error) {
 	return addresses, nil
 }
 
-// plan lays the processes out: two ports for each master (clients, journal), one for each worker. Probes are off, since their
-// default ports would collide.
-func (c *Cluster) plan(ports []string) error {
+// configure writes the configuration of every node. Each master gets an RPC port and a journal
+// port, and each worker one port. The HTTP servers are disabled because their default ports would
+// collide.
+func (c *Cluster) configure(ports []string) error {
 	var peers, masters, journals []string
 	for i := range c.cfg.Masters {
 		journal := ports[2*i+1]
-		if c.cfg.Front != nil {
+		if c.cfg.JournalProxy != nil {
 			var err error
-			if journal, err = c.cfg.Front(fmt.Sprintf("m%d", i+1), journal); err != nil {
+			if journal, err = c.cfg.JournalProxy(fmt.Sprintf("m%d", i+1), journal); err != nil {
 				return err
 			}
 		}
@@ -133,7 +128,7 @@ func (c *Cluster) plan(ports []string) error {
 	return nil
 }
 
-// addMaster lays out a master: how it comes to its quorum is up to the caller.
+// addMaster configures a master. quorum holds the keys that make it bootstrap or join.
 func (c *Cluster) addMaster(name, address, journal string, quorum map[string]any) error {
 	dir := filepath.Join(c.cfg.Dir, name)
 	master := map[string]any{
@@ -146,8 +141,8 @@ func (c *Cluster) addMaster(name, address, journal string, quorum map[string]any
 	return c.add(name, "master", address, map[string]any{"master": master})
 }
 
-// Join starts one more master, which waits until it is added to the quorum. It must not be called beside other methods, and workers do
-// not know the new master.
+// Join starts another master, which waits to be added to the membership. Workers are not configured
+// with its address. Join must not be called concurrently with other methods.
 func (c *Cluster) Join() (*Node, error) {
 	ports, err := freePorts(2)
 	if err != nil {
@@ -162,7 +157,7 @@ func (c *Cluster) Join() (*Node, error) {
 	return n, n.Start()
 }
 
-// add writes one process's configuration. It is readable by its owner only, as an operator's with secrets would be.
+// add creates a node and writes its configuration file with mode 0600.
 func (c *Cluster) add(name, role, address string, config map[string]any) error {
 	n := &Node{Name: name, Role: role, Address: address, cluster: c,
 		config: filepath.Join(c.cfg.Dir, name+".yaml"), log: filepath.Join(c.cfg.Dir, name+".log")}
@@ -177,7 +172,7 @@ func (c *Cluster) add(name, role, address string, config map[string]any) error {
 	return os.WriteFile(n.config, text, 0o600)
 }
 
-// Nodes lists the nodes of a role ("" for all).
+// Nodes returns the nodes with the given role, or all nodes if role is empty.
 func (c *Cluster) Nodes(role string) []*Node {
 	var out []*Node
 	for _, n := range c.nodes {
@@ -188,7 +183,7 @@ func (c *Cluster) Nodes(role string) []*Node {
 	return out
 }
 
-// Masters lists the masters' addresses, which clients are given, whether or not they run.
+// Masters returns the addresses of all masters, running or not.
 func (c *Cluster) Masters() []string {
 	var out []string
 	for _, n := range c.Nodes("master") {
@@ -197,8 +192,8 @@ func (c *Cluster) Masters() []string {
 	return out
 }
 
-// Client makes a client of the cluster, as root, with the default configuration unless change changes it. The caller closes
-// it. No process needs to run for it.
+// Client returns a client for the user root. change, if not nil, may modify its configuration. The
+// caller must close the client.
 func (c *Cluster) Client(change func(*client.Config)) (*client.Client, error) {
 	cfg := client.Config{Host: c.h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}}}
 	if change != nil {
@@ -207,8 +202,8 @@ func (c *Cluster) Client(change func(*client.Config)) (*client.Client, error) {
 	return client.New(cfg)
 }
 
-// Leader finds the master that serves; nil when none does now. It asks one after the other, each for two seconds at most, and
-// the answer may be old by the time that it is used.
+// Leader returns the master that is serving, or nil. It queries the masters in turn, each for up to
+// two seconds, so the result may be stale.
 func (c *Cluster) Leader(ctx context.Context) *Node {
 	for _, n := range c.Nodes("master") {
 		if n.Running() && c.Report(ctx, n).GetServing() {
@@ -218,7 +213,7 @@ func (c *Cluster) Leader(ctx context.Context) *Node {
 	return nil
 }
 
-// Report asks one master for its report; nil when it does not answer.
+// Report returns a master's report, or nil if the master does not respond.
 func (c *Cluster) Report(ctx context.Context, n *Node) *proto.ReportResponse {
 	conn, err := c.h.Dial(n.Address)
 	if err != nil {
@@ -234,17 +229,18 @@ func (c *Cluster) Report(ctx context.Context, n *Node) *proto.ReportResponse {
 	return r
 }
 
-// Serves tells whether a master leads and answers clients, which it is asked itself.
+// Serves reports whether a master is the leader and is serving clients.
 func (c *Cluster) Serves(ctx context.Context, n *Node) bool { return c.Report(ctx, n).GetServing() }
 
-// CaughtUp tells whether a master knows who leads, and has applied what the leader had committed when it was asked.
+// CaughtUp reports whether a master knows the leader and has applied everything that was committed
+// at the time of the call.
 func (c *Cluster) CaughtUp(ctx context.Context, n *Node) bool {
 	committed := c.CommitIndex(ctx)
 	r := c.Report(ctx, n)
 	return committed > 0 && r.GetLeader() != "" && r.GetAppliedIndex() >= committed
 }
 
-// Term is the quorum's, as a master knows it: it rises with each election. 0 when the master does not answer.
+// Term returns a master's Raft term, or 0 if the master does not respond.
 func (c *Cluster) Term(ctx context.Context, n *Node) uint64 {
 	conn, err := c.h.Dial(n.Address)
 	if err != nil {
@@ -260,7 +256,7 @@ func (c *Cluster) Term(ctx context.Context, n *Node) uint64 {
 	return r.Term
 }
 
-// CommitIndex is the last entry of the journal that the leader knows to be committed; 0 when no master leads.
+// CommitIndex returns the leader's commit index, or 0 if there is no leader.
 func (c *Cluster) CommitIndex(ctx context.Context) uint64 {
 	if leader := c.Leader(ctx); leader != nil {
 		return c.Report(ctx, leader).GetCommitIndex()
@@ -268,8 +264,8 @@ func (c *Cluster) CommitIndex(ctx context.Context) uint64 {
 	return 0
 }
 
-// Ready waits until a master leads and every running worker has registered with it. Nodes that were killed are not waited for.
-// A process that ended by itself is an error at once, with the end of its log, as is the end of ctx, with the folder of logs.
+// Ready waits until there is a leader with which every running worker has registered. It fails
+// immediately, with the end of the log, if a process has exited unexpectedly.
 func (c *Cluster) Ready(ctx context.Context) error {
 	const pause = 20 * time.Millisecond
 	for {
@@ -277,8 +273,8 @@ func (c *Cluster) Ready(ctx context.Context) error {
 			return nil
 		}
 		for _, n := range c.nodes {
-			if n.ended() {
-				return fmt.Errorf("%s ended by itself; its log:\n%s", n.Name, n.Log(20))
+			if n.exited() {
+				return fmt.Errorf("%s exited unexpectedly; its log:\n%s", n.Name, n.Log(20))
 			}
 		}
 		if err := c.h.Sleep(ctx, pause); err != nil {
@@ -287,8 +283,9 @@ func (c *Cluster) Ready(ctx context.Context) error {
 	}
 }
 
-// isReady asks the leader alone: followers do not know workers. A worker that was killed a moment ago still counts as
-// registered until it is heard or lost, so a caller that needs its blocks waits for them by reading.
+// isReady reports whether the leader lists every running worker as registered. A worker that has
+// just been restarted may still be listed from its previous run, so its blocks may not be readable
+// yet.
 func (c *Cluster) isReady(ctx context.Context) bool {
 	leader := c.Leader(ctx)
 	if leader == nil {
@@ -308,7 +305,7 @@ func (c *Cluster) isReady(ctx context.Context) bool {
 	return true
 }
 
-// Close kills every process and waits until all are gone. It may be called again.
+// Close kills all processes and waits for them. It may be called more than once.
 func (c *Cluster) Close() error {
 	var errs []error
 	for _, n := range c.nodes {
@@ -320,7 +317,7 @@ func (c *Cluster) Close() error {
 	return errors.Join(errs...)
 }
 
-// CPU is the processor time of all processes of a role ("" for all).
+// CPU returns the total CPU time of the processes with the given role, or of all if role is empty.
 func (c *Cluster) CPU(role string) time.Duration {
 	total := time.Duration(0)
 	for _, n := range c.Nodes(role) {

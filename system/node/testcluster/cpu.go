@@ -11,14 +11,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// clockTick is the kernel's unit of process times (USER_HZ), 100 on every Linux that Go runs on.
+// clockTick is the unit of CPU times in /proc (USER_HZ), which is the same on every Linux that Go
+// supports.
 const clockTick = 10 * time.Millisecond
 
-// ProcessCPU is a process's user and system time; 0 when it is gone. A process that has ended and is not yet reaped still has
-// its times. A living one has a clock of its own, which is exact to the nanosecond; /proc has whole clock ticks.
+// ProcessCPU returns a process's user and system time, or 0 if it does not exist. It prefers the
+// process's CPU clock, which has nanosecond resolution, and falls back to /proc.
 func ProcessCPU(pid int) time.Duration {
-	const scheduled = 2    // CPUCLOCK_SCHED of the kernel's posix-timers.h: the clock of a whole process
-	const maxPID = 1 << 22 // on 64-bit Linux (proc(5)); the clock's id has room for no more than 1 << 28
+	const scheduled = 2    // CPUCLOCK_SCHED in the kernel's posix-timers.h
+	const maxPID = 1 << 22 // on 64-bit Linux; a clock ID can encode PIDs up to 1<<28
 	var t unix.Timespec
 	if err := unix.ClockGettime(int32(^pid<<3|scheduled), &t); pid > 0 && pid <= maxPID && err == nil {
 		return time.Duration(t.Nano())
@@ -30,8 +31,9 @@ func ProcessCPU(pid int) time.Duration {
 	return statCPU(string(b))
 }
 
-// statCPU takes the times from the text of /proc/PID/stat. The command's name, which anybody may choose, may hold spaces and
-// parentheses: fields are counted from the last closing one (proc(5): utime is field 14, stime 15). Other text is 0.
+// statCPU returns utime plus stime (fields 14 and 15) from the content of /proc/PID/stat, or 0 if
+// it is malformed. The command name may contain spaces and parentheses, so fields are counted from
+// the last ')'.
 func statCPU(text string) time.Duration {
 	fields := strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
 	if len(fields) < 13 {
@@ -42,7 +44,7 @@ func statCPU(text string) time.Duration {
 	return time.Duration(user+system) * clockTick
 }
 
-// OwnCPU is this process's user and system time so far, of all its threads, without its children.
+// OwnCPU returns the user and system time of this process, excluding its children.
 func OwnCPU() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -51,7 +53,7 @@ func OwnCPU() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// Memory is what the process has in memory now; 0 without a process.
+// Memory returns the resident set size of the process in bytes, or 0 if it is not running.
 func (n *Node) Memory() int64 {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.PID()))
 	if err != nil {
@@ -60,7 +62,7 @@ func (n *Node) Memory() int64 {
 	return statusBytes(string(b), "VmRSS:")
 }
 
-// statusBytes finds a size in the text of /proc/PID/status, which has it in KiB.
+// statusBytes returns the named size from the content of /proc/PID/status, in bytes.
 func statusBytes(text, name string) int64 {
 	for line := range strings.SplitSeq(text, "\n") {
 		if fields := strings.Fields(line); len(fields) == 3 && fields[0] == name {
@@ -71,7 +73,8 @@ func statusBytes(text, name string) int64 {
 	return 0
 }
 
-// Descriptors is how many files, sockets and the like the process has open; 0 without a process.
+// Descriptors returns the number of open file descriptors of the process, or 0 if it is not
+// running.
 func (n *Node) Descriptors() int {
 	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", n.PID()))
 	if err != nil {

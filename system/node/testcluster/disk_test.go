@@ -18,10 +18,10 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// This file is about disks that take nothing: full ones and read-only ones, of real processes.
+// These tests run real processes on full and read-only disks.
 
-// small mounts a small file system on dir; only root can.
-func small(t *testing.T, dir string, megabytes int) {
+// mountTmpfs mounts a small tmpfs on dir, or skips the test if that is not permitted.
+func mountTmpfs(t *testing.T, dir string, megabytes int) {
 	t.Helper()
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -35,12 +35,12 @@ func small(t *testing.T, dir string, megabytes int) {
 	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
 }
 
-// TestFullDiskOfAWorker: a write that finds no room is refused with the reason, and what was
-// acknowledged stays.
+// TestFullDiskOfAWorker checks that a write to a full disk fails with the reason and that
+// acknowledged files survive.
 func TestFullDiskOfAWorker(t *testing.T) {
 	dir := t.TempDir()
 	tiers := filepath.Join(dir, "tiers")
-	small(t, tiers, 24)
+	mountTmpfs(t, tiers, 24)
 	under := filepath.Join(dir, "under")
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
@@ -80,17 +80,17 @@ func TestFullDiskOfAWorker(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	eventually(t, "write after room was made", func() error {
+	eventually(t, "write after freeing space", func() error {
 		return cl.WriteFile(ctx, "/again", data, client.WithWriteType(dfs.WriteMustCache), client.WithOverwrite())
 	})
 	noPanics(t, c)
 }
 
-// TestFullDiskOfAMaster: changes are refused with the reason while the disk is full, reads go on,
-// and it heals by itself when there is room again. Nothing acknowledged is lost.
+// TestFullDiskOfAMaster checks that a master with a full disk rejects mutations with the reason,
+// recovers once there is space, and loses nothing that it acknowledged.
 func TestFullDiskOfAMaster(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "disk")
-	small(t, dir, 200)
+	mountTmpfs(t, dir, 200)
 	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func TestFullDiskOfAMaster(t *testing.T) {
 	_ = f.Close()
 	acked, refused := []int{}, 0
 	var refusal error
-	for i := 0; i < 400_000 && refused < 1; i += 2000 { // preallocated segments are used up first
+	for i := 0; i < 400_000 && refused < 1; i += 2000 { // Preallocated log segments fill up first.
 		g := host.NewGroup(host.NewReal(), 0)
 		errs := make([]error, 2000)
 		for j := range errs {
@@ -146,7 +146,7 @@ func TestFullDiskOfAMaster(t *testing.T) {
 	}
 	t.Logf("%d acknowledged; then: %.400v; the master runs: %v", len(acked), refusal, c.Nodes("master")[0].Running())
 	if refusal != nil && !strings.Contains(refusal.Error(), "no space") {
-		t.Errorf("the refusal does not say why: %v", refusal)
+		t.Errorf("the error does not give the reason: %v", refusal)
 	}
 	if err := os.Remove(ballast); err != nil {
 		t.Fatal(err)
@@ -160,7 +160,7 @@ func TestFullDiskOfAMaster(t *testing.T) {
 	deadline := time.Now().Add(60 * time.Second)
 	for i := 1_000_000; mkdir(i) != nil; i++ {
 		if time.Now().After(deadline) {
-			t.Fatalf("there is room again and changes are still refused:\n%s", c.Nodes("master")[0].Log(10))
+			t.Fatalf("mutations still fail after freeing space:\n%s", c.Nodes("master")[0].Log(10))
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -179,7 +179,7 @@ func TestFullDiskOfAMaster(t *testing.T) {
 	noPanics(t, c)
 }
 
-// readOnly makes a small file system refuse writes, as a disk does after errors.
+// readOnly remounts a file system read-only.
 func readOnly(t *testing.T, dir string) {
 	t.Helper()
 	if err := syscall.Mount("", dir, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""); err != nil {
@@ -187,7 +187,7 @@ func readOnly(t *testing.T, dir string) {
 	}
 }
 
-// writable ends readOnly.
+// writable undoes readOnly.
 func writable(t *testing.T, dir string) {
 	t.Helper()
 	if err := syscall.Mount("", dir, "", syscall.MS_REMOUNT, ""); err != nil {
@@ -195,9 +195,9 @@ func writable(t *testing.T, dir string) {
 	}
 }
 
-// image mounts a disk of its own on dir, made of a file. fail makes it read-only at once, as a disk
-// does that the kernel gave up; repair is what an operator does then.
-func image(t *testing.T, dir string, megabytes int) (fail, repair func()) {
+// mountImage mounts an ext4 image on dir. fail aborts the file system, as the kernel does after
+// disk errors, and repair runs fsck and mounts it again.
+func mountImage(t *testing.T, dir string, megabytes int) (fail, repair func()) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "image")
 	command := func(name string, args ...string) error {
@@ -226,19 +226,18 @@ func image(t *testing.T, dir string, megabytes int) (fail, repair func()) {
 	fail = func() { must(command("mount", "-o", "remount,abort", dir)) }
 	repair = func() {
 		must(command("umount", dir))
-		_ = command("e2fsck", "-p", file) // its status tells that it repaired something
+		_ = command("e2fsck", "-p", file) // It exits nonzero after a repair.
 		must(command("mount", "-o", "loop", file, dir))
 	}
 	return fail, repair
 }
 
-// TestReadOnlyDiskOfAWorker: when the disk of a running worker turns read-only, what it holds is
-// still served, files of the under store are read all the same, new data is refused with the
-// reason, and a repaired disk takes it.
+// TestReadOnlyDiskOfAWorker checks that a worker whose disk turns read-only still serves cached and
+// uncached files, rejects writes with the reason, and accepts them after a repair.
 func TestReadOnlyDiskOfAWorker(t *testing.T) {
 	dir := t.TempDir()
 	tiers, under := filepath.Join(dir, "tiers"), filepath.Join(dir, "under")
-	fail, repair := image(t, tiers, 96)
+	fail, repair := mountImage(t, tiers, 96)
 	if err := os.Mkdir(under, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -266,7 +265,7 @@ func TestReadOnlyDiskOfAWorker(t *testing.T) {
 		t.Fatal("a write to a read-only disk was acknowledged")
 	}
 	if !strings.Contains(err.Error(), "read-only") {
-		t.Errorf("the refusal does not say why: %v", err)
+		t.Errorf("the error does not give the reason: %v", err)
 	}
 	for _, p := range []dfs.Path{"/warm", "/cold"} {
 		if got, err := cl.ReadFile(ctx, string(p)); err != nil || !bytes.Equal(got, data) {
@@ -286,13 +285,12 @@ func TestReadOnlyDiskOfAWorker(t *testing.T) {
 	noPanics(t, c)
 }
 
-// TestReadOnlyDiskOfAMaster: when the disk of a running master turns read-only, changes are refused
-// with the reason, the master lets others lead and says why; after the repair all that was
-// acknowledged is there.
+// TestReadOnlyDiskOfAMaster checks that a master whose disk turns read-only rejects mutations with
+// the reason, and has all acknowledged data after a repair.
 func TestReadOnlyDiskOfAMaster(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "m1")
-	fail, repair := image(t, disk, 256)
+	fail, repair := mountImage(t, disk, 256)
 	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
 	if err != nil {
 		t.Fatal(err)
@@ -316,13 +314,13 @@ func TestReadOnlyDiskOfAMaster(t *testing.T) {
 	master := c.Nodes("master")[0]
 	if err := mkdir(50); err == nil {
 		t.Error("a change on a read-only disk was acknowledged")
-	} else if said := err.Error() + master.Log(20); !strings.Contains(said, "read-only") {
-		t.Errorf("neither the refusal nor the log says why: %v\n%s", err, master.Log(20))
+	} else if output := err.Error() + master.Log(20); !strings.Contains(output, "read-only") {
+		t.Errorf("neither the error nor the log gives the reason: %v\n%s", err, master.Log(20))
 	}
 	short, cancelStat := context.WithTimeout(ctx, 3*time.Second)
 	defer cancelStat()
 	if _, err := cl.Stat(short, "/d7"); err != nil && !strings.Contains(err.Error(), "read-only") {
-		t.Errorf("the one master gave up leading and does not say why: %v", err)
+		t.Errorf("the only master stepped down without giving the reason: %v", err)
 	}
 	noPanics(t, c)
 	master.Kill()
@@ -356,8 +354,8 @@ func eventually(t *testing.T, what string, f func() error) {
 	}
 }
 
-// startAndEnd starts a node that must end by itself with an error, and returns what it said.
-func startAndEnd(t *testing.T, role, config string) string {
+// startExpectingFailure runs a node that must exit with an error, and returns its output.
+func startExpectingFailure(t *testing.T, role, config string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -370,13 +368,13 @@ func startAndEnd(t *testing.T, role, config string) string {
 	return string(out)
 }
 
-// TestReadOnlyDiskAtStart: a node whose disk takes nothing says so and ends, and starts with all
-// its data when it does.
+// TestReadOnlyDiskAtStart checks that a node on a read-only disk exits with the reason, and starts
+// with all its data once the disk is writable.
 func TestReadOnlyDiskAtStart(t *testing.T) {
 	for _, role := range []string{"master", "worker"} {
 		t.Run(role, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "disk")
-			small(t, dir, 200)
+			mountTmpfs(t, dir, 200)
 			c, err := testcluster.Start(testcluster.Config{
 				Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB",
 			})
@@ -395,7 +393,8 @@ func TestReadOnlyDiskAtStart(t *testing.T) {
 			}
 			readOnly(t, dir)
 			n := c.Nodes(role)[0]
-			out := startAndEnd(t, role, filepath.Join(dir, n.Name+".yaml")) // its log would lie on the same disk
+			// The node's usual log is on the read-only disk.
+			out := startExpectingFailure(t, role, filepath.Join(dir, n.Name+".yaml"))
 			if !strings.Contains(out, "read-only") || !strings.Contains(out, dir) {
 				t.Errorf("a %s on a read-only disk says:\n%s", role, out)
 			}

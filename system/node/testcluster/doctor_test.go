@@ -24,7 +24,8 @@ func fillDisk(t *testing.T, dir string) {
 	}
 }
 
-// awaitDoctor waits until doctor, asking one master only, fails with a line that contains all of words.
+// awaitDoctor waits until doctor, run against one master, fails with a line that contains all of
+// words.
 func awaitDoctor(t *testing.T, master *testcluster.Node, words ...string) {
 	t.Helper()
 	var out string
@@ -55,7 +56,7 @@ func awaitDoctor(t *testing.T, master *testcluster.Node, words ...string) {
 func TestLeaderWithFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "m1", "metadata")
-	small(t, disk, 16)
+	mountTmpfs(t, disk, 16)
 	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 3, Workers: 1, Capacity: "16MiB"})
 	if err != nil {
 		t.Fatal(err)

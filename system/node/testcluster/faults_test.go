@@ -18,9 +18,8 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// These tests run real forebay processes and hand them what goes wrong on real machines. Each fault
-// must end in a clear error that names the thing and the remedy, with nothing lost, no panic, and
-// no hang past its deadline.
+// binary is the path of the forebay binary. The tests in this file inject faults into real
+// processes. Each must produce a clear error with a remedy, and no data loss, panic or hang.
 
 var binary string
 
@@ -81,15 +80,14 @@ func connect(t *testing.T, c *testcluster.Cluster) *client.Client {
 	return cl
 }
 
-// forebay runs the command line against the cluster, as another user may, and returns what it
-// printed.
+// forebay runs the CLI against the cluster and returns its output and exit code.
 func forebay(t *testing.T, c *testcluster.Cluster, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
 	t.Setenv("FOREBAY_MASTERS", strings.Join(c.Masters(), ","))
 	return forebayAlone(t, args...)
 }
 
-// forebayAlone runs the command line with the test's environment.
+// forebayAlone is like forebay but does not set FOREBAY_MASTERS.
 func forebayAlone(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 45*time.Second)
@@ -116,8 +114,8 @@ func noPanics(t *testing.T, c *testcluster.Cluster) {
 	}
 }
 
-// pages finds the workers' page files.
-func pages(t *testing.T, dir string) []string {
+// dataFiles returns the workers' data files.
+func dataFiles(t *testing.T, dir string) []string {
 	t.Helper()
 	var out []string
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -150,8 +148,8 @@ var faults = map[string]func([]byte) []byte{
 	"truncation": func(b []byte) []byte { return b[:len(b)/3] },
 }
 
-// TestDamagedPages: a page that changed on a worker's disk is fetched again where the under store
-// has it, and is an error that names the file where it does not. It is never served.
+// TestDamagedPages checks that a corrupted page is never served. It is fetched again if it is
+// persisted, and otherwise causes an error that names the file.
 func TestDamagedPages(t *testing.T) {
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
@@ -162,7 +160,7 @@ func TestDamagedPages(t *testing.T) {
 			if err := cl.WriteFile(ctx, "/kept", data); err != nil {
 				t.Fatal(err)
 			}
-			for _, p := range pages(t, dir) {
+			for _, p := range dataFiles(t, dir) {
 				damage(t, p, fault)
 			}
 			got, err := cl.ReadFile(ctx, "/kept")
@@ -172,7 +170,7 @@ func TestDamagedPages(t *testing.T) {
 			if err := cl.WriteFile(ctx, "/only", data, client.WithWriteType(dfs.WriteMustCache)); err != nil {
 				t.Fatal(err)
 			}
-			for _, p := range pages(t, dir) {
+			for _, p := range dataFiles(t, dir) {
 				damage(t, p, fault)
 			}
 			got, err = cl.ReadFile(ctx, "/only")
@@ -185,8 +183,8 @@ func TestDamagedPages(t *testing.T) {
 	}
 }
 
-// TestCorruptedJournalTail: a master whose log was torn or flipped at its end starts again with
-// what was acknowledged, or says what is wrong; with two others up, nothing is lost either way.
+// TestCorruptedJournalTail checks that a master with a corrupted log tail either starts or exits
+// with a clear reason, and that the cluster loses nothing.
 func TestCorruptedJournalTail(t *testing.T) {
 	c, dir := start(t, 3, 1)
 	cl := connect(t, c)
@@ -209,7 +207,7 @@ func TestCorruptedJournalTail(t *testing.T) {
 		}
 		return b
 	})
-	started := strings.Count(victim.Log(10_000), "master is up") // of its first life
+	started := strings.Count(victim.Log(10_000), "master is up") // from the first run
 	if err := victim.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -235,9 +233,9 @@ func TestCorruptedJournalTail(t *testing.T) {
 	noPanics(t, c)
 }
 
-// TestUnderStoreAway: reads of what is cached go on; what is not says which store and why; it heals
-// by itself.
-func TestUnderStoreAway(t *testing.T) {
+// TestUnderStoreUnavailable checks that cached files stay readable while the under store is
+// missing, that other reads fail with a clear error, and that they recover.
+func TestUnderStoreUnavailable(t *testing.T) {
 	c, dir := start(t, 1, 1)
 	cl := connect(t, c)
 	ctx := context.Background()
@@ -261,8 +259,7 @@ func TestUnderStoreAway(t *testing.T) {
 	defer cancel()
 	begin := time.Now()
 	if got, err := cl.ReadFile(short, "/cold"); err == nil {
-		// An open directory outlives its rename: the driver holds the root, which is as good as an
-		// answer.
+		// The driver holds the root directory open, so the read may succeed despite the rename.
 		if string(got) != "there" {
 			t.Errorf("wrong bytes %q", got)
 		}
@@ -281,7 +278,8 @@ func TestUnderStoreAway(t *testing.T) {
 	noPanics(t, c)
 }
 
-// TestCommandLineErrors: each mistake is one line on standard error with a stable exit code.
+// TestCommandLineErrors checks that each user error produces a short message on standard error and
+// a stable exit code.
 func TestCommandLineErrors(t *testing.T) {
 	c, dir := start(t, 1, 1)
 	local := filepath.Join(dir, "local")
@@ -322,8 +320,7 @@ func TestCommandLineErrors(t *testing.T) {
 	noPanics(t, c)
 }
 
-// TestStartErrors: a process that cannot start says why and what to do, and exits with a code that
-// scripts can use.
+// TestStartErrors checks that a process that cannot start exits with an error that names the cause.
 func TestStartErrors(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -347,18 +344,18 @@ func TestStartErrors(t *testing.T) {
 		args []string
 		want []string
 	}{
-		"port in use": {
+		"port in use":         {
 			[]string{"master", "--set", "master.address=" + l.Addr().String()}, []string{l.Addr().String(), "port"},
 		},
-		"broken key": {[]string{"master", "--config", broken}, []string{"broken.yaml:2", "adress", "address"}},
-		"impossible value": {
+		"broken key":          {[]string{"master", "--config", broken}, []string{"broken.yaml:2", "adress", "address"}},
+		"impossible value":    {
 			[]string{"worker", "--set", "worker.heartbeat=soon"}, []string{"worker.heartbeat", "soon"},
 		},
-		"folder is a file": {
+		"directory is a file": {
 			append([]string{"master", "--set", "master.metadata.dir=" + file + "/x"}, base...), []string{file},
 		},
-		"up without a dir": {[]string{"up"}, []string{"--dir"}},
-		"two masters":      {[]string{"up", "--dir", dir, "--masters", "2"}, []string{"1, 3 or 5"}},
+		"up without a dir":    {[]string{"up"}, []string{"--dir"}},
+		"two masters":         {[]string{"up", "--dir", dir, "--masters", "2"}, []string{"1, 3 or 5"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

@@ -19,7 +19,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// fill makes files of different contents, some of them empty, in a few directories.
+// fill creates files with distinct contents, some empty, in a few directories.
 func fill(t *testing.T, dir string, files int) (want map[string]string) {
 	t.Helper()
 	want = map[string]string{}
@@ -40,10 +40,9 @@ func fill(t *testing.T, dir string, files int) (want map[string]string) {
 	return want
 }
 
-// holds compares a folder of an under store with what it must have. What a killed worker had begun
-// to write may be there too, under a name that no listing shows; the store removes it by itself,
-// later.
-func holds(t *testing.T, dir string, want map[string]string) {
+// checkContents compares a directory of an under store with want. It ignores temporary files left
+// by a killed worker.
+func checkContents(t *testing.T, dir string, want map[string]string) {
 	t.Helper()
 	found := 0
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -62,8 +61,8 @@ func holds(t *testing.T, dir string, want map[string]string) {
 	}
 }
 
-// halfway waits until a job has done something. It must not be over by then.
-func halfway(t *testing.T, cl *client.Client, id uint64) {
+// awaitProgress waits until a job has made progress, and fails the test if it has already finished.
+func awaitProgress(t *testing.T, cl *client.Client, id uint64) {
 	t.Helper()
 	for {
 		j, err := admin.For(cl).Job(t.Context(), id)
@@ -71,7 +70,7 @@ func halfway(t *testing.T, cl *client.Client, id uint64) {
 		case err != nil:
 			t.Fatal(err)
 		case j.Finished != 0:
-			t.Fatalf("the job was over before anything could go wrong: %v", j)
+			t.Fatalf("the job finished before the fault was injected: %v", j)
 		case j.Counts.Done > 0 || j.Counts.Bytes > 0:
 			return
 		}
@@ -79,9 +78,8 @@ func halfway(t *testing.T, cl *client.Client, id uint64) {
 	}
 }
 
-// TestMoveSurvivesKills: the leader is killed in the middle of a move from one mount to another,
-// and a worker after it. Every file is in its new place with its bytes, and nothing is in the old
-// one.
+// TestMoveSurvivesKills checks that a move between mounts completes although the leader and a
+// worker are killed during it.
 func TestMoveSurvivesKills(t *testing.T) {
 	c, dir := start(t, 3, 2)
 	want := fill(t, filepath.Join(dir, "under", "data"), 4000)
@@ -98,10 +96,10 @@ func TestMoveSurvivesKills(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	halfway(t, cl, j.Id)
+	awaitProgress(t, cl, j.Id)
 	leader := c.Leader(t.Context())
 	leader.Kill()
-	halfway(t, cl, j.Id)
+	awaitProgress(t, cl, j.Id)
 	victim := c.Nodes("worker")[0]
 	victim.Kill()
 	restart(t, leader, victim)
@@ -116,7 +114,7 @@ func TestMoveSurvivesKills(t *testing.T) {
 	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != int64(len(want)) || j.Counts.Failed != 0 {
 		t.Errorf("the job ended as %v", j)
 	}
-	holds(t, filepath.Join(cold, "data"), want)
+	checkContents(t, filepath.Join(cold, "data"), want)
 	if _, err := os.Stat(filepath.Join(dir, "under", "data")); !os.IsNotExist(err) {
 		t.Errorf("the source is still there: %v", err)
 	}

@@ -14,20 +14,19 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// This file is about masters that lose what they had on their disks, and do what docs/operate.md
-// says.
+// These tests check the procedures in docs/operate.md for masters that have lost their disks.
 
-// erase deletes folders of a master that does not run.
-func erase(t *testing.T, dir string, master *testcluster.Node, folders ...string) {
+// erase deletes directories of a stopped master.
+func erase(t *testing.T, dir string, master *testcluster.Node, subdirs ...string) {
 	t.Helper()
-	for _, folder := range folders {
-		if err := os.RemoveAll(filepath.Join(dir, master.Name, folder)); err != nil {
+	for _, subdir := range subdirs {
+		if err := os.RemoveAll(filepath.Join(dir, master.Name, subdir)); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// mkdirs makes directories, and fails the test unless each is acknowledged.
+// mkdirs creates n directories with the given prefix.
 func mkdirs(t *testing.T, cl *client.Client, prefix string, n int) {
 	t.Helper()
 	for i := range n {
@@ -37,9 +36,9 @@ func mkdirs(t *testing.T, cl *client.Client, prefix string, n int) {
 	}
 }
 
-// leads makes a master the leader, which it becomes only with a log as long as the others', and
-// looks whether all is there that was acknowledged.
-func leads(t *testing.T, c *testcluster.Cluster, cl *client.Client, master *testcluster.Node, prefixes map[string]int) {
+// checkAsLeader transfers leadership to a master, which requires its log to be up to date, and
+// checks that it has all acknowledged directories.
+func checkAsLeader(t *testing.T, c *testcluster.Cluster, cl *client.Client, master *testcluster.Node, prefixes map[string]int) {
 	t.Helper()
 	if c.Leader(t.Context()) != master {
 		if _, errs, code := forebay(t, c, "admin", "journal", "quorum", "transfer", master.Name); code != 0 {
@@ -56,7 +55,7 @@ func leads(t *testing.T, c *testcluster.Cluster, cl *client.Client, master *test
 	}
 }
 
-// roles gives the leader and the two followers of three masters.
+// roles returns the leader and the two followers of three masters.
 func roles(t *testing.T, c *testcluster.Cluster) (leader, a, b *testcluster.Node) {
 	t.Helper()
 	leader = c.Leader(t.Context())
@@ -67,9 +66,9 @@ func roles(t *testing.T, c *testcluster.Cluster) (leader, a, b *testcluster.Node
 	return leader, others[0], others[1]
 }
 
-// TestDeletedLogFolder: a master whose log folder is gone refuses to start and says what to do;
-// done that, it is a member as before.
-func TestDeletedLogFolder(t *testing.T) {
+// TestDeletedLogDirectory checks that a master whose log directory is missing refuses to start and
+// prints a remedy, and that it rejoins after the remedy.
+func TestDeletedLogDirectory(t *testing.T) {
 	c, dir := start(t, 3, 0)
 	cl := connect(t, c)
 	mkdirs(t, cl, "a", 20)
@@ -77,26 +76,25 @@ func TestDeletedLogFolder(t *testing.T) {
 	victim.Kill()
 	erase(t, dir, victim, "journal/log")
 	mkdirs(t, cl, "b", 5)
-	said := startAndEnd(t, "master", filepath.Join(dir, victim.Name+".yaml"))
+	output := startExpectingFailure(t, "master", filepath.Join(dir, victim.Name+".yaml"))
 	for _, want := range []string{
 		"corrupted", filepath.Join(dir, victim.Name, "journal"), "log is missing", "start it again",
 	} {
-		if !strings.Contains(said, want) {
-			t.Errorf("the refusal lacks %q:\n%s", want, said)
+		if !strings.Contains(output, want) {
+			t.Errorf("the error lacks %q:\n%s", want, output)
 		}
 	}
 	erase(t, dir, victim, "journal", "metadata")
 	if err := victim.Start(); err != nil {
 		t.Fatal(err)
 	}
-	leads(t, c, cl, victim, map[string]int{"a": 20, "b": 5})
+	checkAsLeader(t, c, cl, victim, map[string]int{"a": 20, "b": 5})
 	noPanics(t, c)
 }
 
-// TestDeletedDataFolder: a follower that had acknowledged changes loses its whole folder, while the
-// third master is behind. The two are a majority, and must not go on without what only the leader
-// has, which is down.
-func TestDeletedDataFolder(t *testing.T) {
+// TestDeletedDataDirectory checks that a wiped follower and a lagging one do not form a majority
+// while the leader, which alone has all acknowledged entries, is down.
+func TestDeletedDataDirectory(t *testing.T) {
 	c, _ := start(t, 3, 0)
 	cl := connect(t, c)
 	mkdirs(t, cl, "a", 5)
@@ -123,14 +121,14 @@ func TestDeletedDataFolder(t *testing.T) {
 	short, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if err := cl.Mkdir(short, "/split"); err == nil {
-		t.Error("two masters without what was acknowledged took a change")
+		t.Error("two masters that lack acknowledged entries accepted a mutation")
 	}
 	if err := leader.Start(); err != nil {
 		t.Fatal(err)
 	}
 	ready(t, c)
 	for _, n := range []*testcluster.Node{victim, behind, leader} {
-		leads(t, c, cl, n, map[string]int{"a": 5, "b": 20})
+		checkAsLeader(t, c, cl, n, map[string]int{"a": 5, "b": 20})
 	}
 	noPanics(t, c)
 }

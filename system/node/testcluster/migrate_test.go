@@ -19,9 +19,9 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
-// TestMigrate: a mount goes from a folder to S3 while programs read it. None sees an error or
-// another byte, neither who opens files all the time nor who has one open from the beginning to the
-// end. Writers are refused for a while, and what they were promised is in the new store.
+// TestMigrate checks that migrating a mount from a directory to S3 causes no errors or wrong data
+// for concurrent readers, including one that keeps a file open. Writes may be rejected temporarily,
+// but acknowledged ones must be in the new under store.
 func TestMigrate(t *testing.T) {
 	const files = 150
 	server := s3server.Start(t)
@@ -54,7 +54,7 @@ func TestMigrate(t *testing.T) {
 	}
 	var programs sync.WaitGroup
 	for reader := range 2 {
-		programs.Go(func() { // opens random files, from the workers' memory or past it
+		programs.Go(func() { // Read random files, with and without caching.
 			for rng := rand.New(rand.NewPCG(uint64(reader), 1)); running(); reads.Add(1) {
 				i := rng.IntN(files)
 				got, err := cl.ReadFile(t.Context(), string(path(i)),
@@ -71,7 +71,7 @@ func TestMigrate(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer open.Close()
-	programs.Go(func() { // reads one file again and again, which it has opened in the old store
+	programs.Go(func() { // Keep reading a file that was opened before the migration.
 		want := content(files - 1)
 		for again := true; again; again = running() {
 			got, err := io.ReadAll(io.NewSectionReader(open, 0, open.Size()))
@@ -100,12 +100,12 @@ func TestMigrate(t *testing.T) {
 	stdout, stderr, code := forebay(t, c, args...)
 	close(stop)
 	programs.Wait()
-	if code != 0 || !strings.Contains(stdout, "/data lies in s3://") ||
+	if code != 0 || !strings.Contains(stdout, "/data is now stored in s3://") ||
 		strings.Contains(stdout+stderr, s3server.SecretKey) {
 		t.Fatalf("exit code %d: %s%s", code, stdout, stderr)
 	}
 	if reads.Load() < files || len(written) == 0 {
-		t.Errorf("%d reads and %d writes show little", reads.Load(), len(written))
+		t.Errorf("only %d reads and %d writes, too few for a meaningful test", reads.Load(), len(written))
 	}
 	for _, p := range written {
 		if got, err := cl.ReadFile(t.Context(), string(p)); err != nil || string(got) != string(p) {

@@ -13,11 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fuseMagic is what statfs says of every FUSE mount (FUSE_SUPER_MAGIC of the kernel's magic.h).
+// fuseMagic is FUSE_SUPER_MAGIC, the statfs type of a FUSE mount.
 const fuseMagic = 0x65735546
 
-// Mount starts a process that mounts the namespace in a folder of the cluster's, and waits until it serves. args are further flags of the
-// mount command. A mount that dies stays dead, unless they have --restart. Like Join it must not be called beside other methods. The mount ends with Unmount, before Close.
+// Mount starts a FUSE mount below the cluster's directory and waits until it serves. args are
+// additional flags for forebay mount; without --restart, the mount is not restarted after a crash.
+// Mount must not be called concurrently with other methods. The caller must call Unmount before
+// Close.
 func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Node, error) {
 	n := &Node{Name: name, Role: "mount", cluster: c, log: filepath.Join(c.cfg.Dir, name+".log")}
 	for _, dir := range []string{n.Point(), n.staging()} {
@@ -31,8 +33,8 @@ func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Node
 	}
 	c.nodes = append(c.nodes, n)
 	for !n.mounted() {
-		if n.ended() {
-			return nil, fmt.Errorf("%s ended by itself; its log:\n%s", name, n.Log(20))
+		if n.exited() {
+			return nil, fmt.Errorf("%s exited unexpectedly; its log:\n%s", name, n.Log(20))
 		}
 		if err := c.h.Sleep(ctx, 10*time.Millisecond); err != nil {
 			return nil, fmt.Errorf("%s does not serve: %w; its log:\n%s", name, err, n.Log(20))
@@ -41,11 +43,12 @@ func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Node
 	return n, nil
 }
 
-// Servant is the process that answers the kernel for a mount with --restart, whose PID is its supervisor's.
-func (n *Node) Servant() (pid int, err error) {
+// DaemonPID returns the PID of the FUSE daemon of a mount with --restart. For such a mount, PID
+// returns the supervisor's.
+func (n *Node) DaemonPID() (pid int, err error) {
 	all, err := filepath.Glob("/proc/[0-9]*/status")
 	for _, name := range all {
-		text, _ := os.ReadFile(name) // it may have ended
+		text, _ := os.ReadFile(name) // The process may have exited.
 		if strings.Contains(string(text), fmt.Sprintf("\nPPid:\t%d\n", n.PID())) {
 			return strconv.Atoi(filepath.Base(filepath.Dir(name)))
 		}
@@ -53,7 +56,7 @@ func (n *Node) Servant() (pid int, err error) {
 	return 0, errors.Join(fmt.Errorf("%s has started no process", n.Name), err)
 }
 
-// Point is where a mount is.
+// Point returns the mount point.
 func (n *Node) Point() string { return filepath.Join(n.Dir(), "mnt") }
 
 func (n *Node) staging() string { return filepath.Join(n.Dir(), "staging") }
@@ -63,7 +66,7 @@ func (n *Node) mounted() bool {
 	return unix.Statfs(n.Point(), &s) == nil && s.Type == fuseMagic
 }
 
-// Unmount ends a mount, also one whose process is gone, and which would keep its folder from being removed.
+// Unmount stops a FUSE mount and detaches it, even if its process has died.
 func (n *Node) Unmount() {
 	n.Stop()
 	if n.mounted() || unix.Access(n.Point(), unix.F_OK) == unix.ENOTCONN {

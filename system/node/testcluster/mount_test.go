@@ -18,87 +18,92 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// mountable skips the test where the machine has no FUSE.
-func mountable(t *testing.T) {
+// requireFUSE skips the test if FUSE is not available.
+func requireFUSE(t *testing.T) {
 	t.Helper()
 	f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	if err != nil {
-		t.Skipf("this machine lets nobody mount: %v", err)
+		t.Skipf("FUSE is not available: %v", err)
 	}
 	_ = f.Close()
 }
 
-// servant is the process that serves a mount on behalf of the command.
-func servant(t *testing.T, mount *testcluster.Node) int {
+// daemonPID returns the PID of a mount's FUSE daemon.
+func daemonPID(t *testing.T, mount *testcluster.Node) int {
 	t.Helper()
-	pid, err := mount.Servant()
+	pid, err := mount.DaemonPID()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return pid
 }
 
-// survivor is a program that writes and reads files, and keeps a directory, a file to read and an unsent log open all the time.
-type survivor struct {
+// mountWorkload writes and reads files while it keeps a directory, a read-only file and an
+// unflushed log open.
+type mountWorkload struct {
 	dir         *os.Root
 	reader, log *os.File
-	lines       bytes.Buffer // what the log must have
-	turns       atomic.Int64
+	lines       bytes.Buffer // expected content of the log
+	steps       atomic.Int64
 }
 
 func contentOf(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "file %08d ", i), 5000) }
 
-func (s *survivor) open(point string) (err error) {
+func (s *mountWorkload) open(point string) (err error) {
 	if s.dir, err = os.OpenRoot(point); err != nil {
 		return err
 	}
 	if err := s.dir.WriteFile("held", contentOf(-1), 0o644); err != nil {
 		return err
 	}
-	if s.reader, err = s.dir.OpenFile("held", os.O_RDONLY|syscall.O_DIRECT, 0); err != nil { // each read is the mount's
+	if s.reader, err = s.dir.OpenFile("held", os.O_RDONLY|syscall.O_DIRECT, 0); err != nil {
+		// O_DIRECT sends every read to the daemon.
 		return err
 	}
 	s.log, err = s.dir.OpenFile("log", os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	return err
 }
 
-func (s *survivor) close() error { return errors.Join(s.log.Close(), s.reader.Close(), s.dir.Close()) }
+func (s *mountWorkload) close() error {
+	return errors.Join(s.log.Close(), s.reader.Close(), s.dir.Close())
+}
 
-func (s *survivor) turn(i int) error {
+func (s *mountWorkload) step(i int) error {
 	if err := errors.Join(s.dir.WriteFile("new", contentOf(i), 0o644), s.dir.Rename("new", strconv.Itoa(i))); err != nil {
 		return err
 	}
 	got := make([]byte, len(contentOf(-1)))
 	if _, err := s.reader.ReadAt(got, 0); err != nil || !bytes.Equal(got, contentOf(-1)) {
-		return fmt.Errorf("the file that is open has other bytes: %w", err)
+		return fmt.Errorf("the open file has the wrong content: %w", err)
 	}
 	_, err := fmt.Fprintln(io.MultiWriter(s.log, &s.lines), i)
 	return errors.Join(err, s.check(i/2))
 }
 
-func (s *survivor) check(i int) error {
+func (s *mountWorkload) check(i int) error {
 	got, err := s.dir.ReadFile(strconv.Itoa(i))
 	if err == nil && !bytes.Equal(got, contentOf(i)) {
-		return fmt.Errorf("file %d has %d other bytes", i, len(got))
+		return fmt.Errorf("file %d has the wrong content (%d bytes)", i, len(got))
 	}
 	return err
 }
 
-// resumable skips the test where a mount ends with its process.
-func resumable(t *testing.T) {
+// requireRestartableFUSE skips the test if the kernel cannot keep a FUSE mount across a daemon
+// restart.
+func requireRestartableFUSE(t *testing.T) {
 	t.Helper()
-	mountable(t)
+	requireFUSE(t)
 	var major, minor int
 	release, _ := os.ReadFile("/proc/sys/kernel/osrelease")
 	if _, _ = fmt.Sscanf(string(release), "%d.%d", &major, &minor); major*100+minor < 609 {
-		t.Skipf("it takes Linux 6.9, and this is %s", release)
+		t.Skipf("requires Linux 6.9, have %s", release)
 	}
 }
 
-// TestMountSurvives: while a program works through a mount, the leading master, a worker and the mount's own process are killed, twice each.
-// No call fails, and every file has its bytes.
+// TestMountSurvives checks that no system call fails and no data is lost when the leader, a worker
+// and the FUSE daemon are each killed twice during a workload.
 func TestMountSurvives(t *testing.T) {
-	resumable(t)
+	requireRestartableFUSE(t)
 	c, _ := start(t, 3, 2)
 	ready(t, c)
 	m, err := c.Mount(t.Context(), "mnt", "--restart")
@@ -106,7 +111,7 @@ func TestMountSurvives(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(m.Unmount)
-	var s survivor
+	var s mountWorkload
 	if err := s.open(m.Point()); err != nil {
 		t.Fatal(err)
 	}
@@ -116,43 +121,43 @@ func TestMountSurvives(t *testing.T) {
 	end := func() { stop.Store(true); program.Wait() }
 	defer end()
 	program.Go(func() {
-		for ; !stop.Load(); s.turns.Add(1) {
-			if err := s.turn(int(s.turns.Load())); err != nil {
-				t.Errorf("%v; the mount says:\n%s", err, m.Log(10))
+		for ; !stop.Load(); s.steps.Add(1) {
+			if err := s.step(int(s.steps.Load())); err != nil {
+				t.Errorf("%v; the mount's log:\n%s", err, m.Log(10))
 				return
 			}
 		}
 	})
-	goesOn := func(after string) {
+	checkProgress := func(after string) {
 		t.Helper()
-		before := s.turns.Load()
+		before := s.steps.Load()
 		eventually(t, "write files after "+after, func() error {
 			if t.Failed() {
-				t.Fatalf("that was after %s", after)
+				t.Fatalf("the failure occurred after %s", after)
 			}
-			if n := s.turns.Load() - before; n < 10 {
-				return fmt.Errorf("%d files are written; the mount says:\n%s", n, m.Log(10))
+			if n := s.steps.Load() - before; n < 10 {
+				return fmt.Errorf("only %d files were written; the mount's log:\n%s", n, m.Log(10))
 			}
 			return nil
 		})
 	}
-	goesOn("the start")
+	checkProgress("the start")
 	for range 2 {
 		leader := c.Leader(t.Context())
 		leader.Kill()
-		goesOn("the leader's death")
+		checkProgress("the leader's death")
 		restart(t, leader)
-		if err := syscall.Kill(servant(t, m), syscall.SIGKILL); err != nil {
+		if err := syscall.Kill(daemonPID(t, m), syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		goesOn("the mount's death")
+		checkProgress("the mount's death")
 		worker := c.Nodes("worker")[0]
 		worker.Kill()
-		goesOn("a worker's death")
+		checkProgress("a worker's death")
 		restart(t, worker)
 	}
 	end()
-	for i := range int(s.turns.Load()) {
+	for i := range int(s.steps.Load()) {
 		err = errors.Join(err, s.check(i))
 	}
 	if err := errors.Join(err, s.close()); err != nil {
@@ -167,9 +172,10 @@ func TestMountSurvives(t *testing.T) {
 	}
 }
 
-// TestMountGivesUp: when one process after the other dies, programs are not kept waiting for ever: the mount is made anew.
-func TestMountGivesUp(t *testing.T) {
-	resumable(t)
+// TestMountCrashLoop checks that the supervisor remounts after repeated daemon crashes instead of
+// blocking applications indefinitely.
+func TestMountCrashLoop(t *testing.T) {
+	requireRestartableFUSE(t)
 	c, _ := start(t, 1, 1)
 	ready(t, c)
 	m, err := c.Mount(t.Context(), "mnt", "--restart")
@@ -190,15 +196,16 @@ func TestMountGivesUp(t *testing.T) {
 		if strings.Contains(m.Log(100), "it is mounted again") {
 			return
 		}
-		if err := syscall.Kill(servant(t, m), syscall.SIGKILL); err != nil {
+		if err := syscall.Kill(daemonPID(t, m), syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// TestMountHelper: mount(8) finds the program by its name. It returns when the mount serves, and what went wrong is told to whoever asked.
+// TestMountHelper checks that the binary works as a mount(8) helper, returning once the mount
+// serves and reporting errors to the caller.
 func TestMountHelper(t *testing.T) {
-	mountable(t)
+	requireFUSE(t)
 	c, dir := start(t, 1, 1)
 	ready(t, c)
 	helper, point := filepath.Join(dir, "mount.fuse.forebay"), filepath.Join(dir, "point")

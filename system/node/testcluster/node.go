@@ -11,26 +11,26 @@ import (
 	"time"
 )
 
-// Node is one process, or the place of one that was killed.
+// Node is one member of the cluster, whose process may or may not be running.
 type Node struct {
 	Name    string
 	Role    string // "master", "worker" or "mount"
-	Address string // for clients
-	Journal string // where other masters find a master's journal
+	Address string // RPC address
+	Journal string // a master's journal address, as other masters dial it
 	config  string
 	log     string
 	cluster *Cluster
-	args    []string // of its command; nil: its role and configuration
+	args    []string // command line; if nil, derived from Role and config
 
 	mu  sync.Mutex
-	cmd *exec.Cmd // nil before Start and after Kill and Stop; of a process that ended by itself it is still set
+	cmd *exec.Cmd // nil before Start and after Kill or Stop, but not after an unexpected exit
 	// done is closed once the process has been reaped.
 	done chan struct{}
 }
 
-// Start starts the node's process on the data that it left, with the configuration and the ports that it had. Its output is
-// appended to the log of its earlier lives. One that runs must be stopped first. An error means that it could not be executed;
-// one that ends at once is found by Ready.
+// Start starts the node's process with its existing configuration and data, appending its output to
+// the log. The node must not be running. A process that exits immediately is reported by Ready, not
+// by Start.
 func (n *Node) Start() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -50,49 +50,48 @@ func (n *Node) Start() error {
 	cmd := exec.Command(binary, args...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = append(os.Environ(), n.cluster.cfg.Env...)
-	// A process must not outlive this one, however it ends.
+	// The child must not outlive this process.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", n.Name, err)
 	}
 	n.cmd, n.done = cmd, make(chan struct{})
 	go func(done chan struct{}) {
-		_ = cmd.Wait() // its end is seen by done; why is in its log
+		_ = cmd.Wait() // The log has the reason.
 		close(done)
 	}(n.done)
 	return nil
 }
 
-// Kill ends the process with SIGKILL and waits until it is gone: nothing of it is written or answered any more when Kill
-// returns. What it had written without syncing is with the kernel, and stays; only a machine's crash would lose it. Without a
-// process it does nothing.
-func (n *Node) Kill() { n.end(syscall.SIGKILL) }
+// Kill sends SIGKILL and waits for the process to exit. Unsynced writes survive, because they are
+// in the kernel's page cache. It does nothing if the node is not running.
+func (n *Node) Kill() { n.terminate(syscall.SIGKILL) }
 
-// Stop asks the process to end with SIGTERM, which it does cleanly, and waits.
-func (n *Node) Stop() { n.end(syscall.SIGTERM) }
+// Stop sends SIGTERM and waits for the process to exit.
+func (n *Node) Stop() { n.terminate(syscall.SIGTERM) }
 
-// Erase deletes what the node has on its disk, but for its configuration and its log. It must not run.
+// Erase deletes the node's data but not its configuration or log. The node must not be running.
 func (n *Node) Erase() error { return os.RemoveAll(n.Dir()) }
 
-// Dir is where the node keeps its data.
+// Dir returns the node's data directory.
 func (n *Node) Dir() string { return filepath.Join(n.cluster.cfg.Dir, n.Name) }
 
-// Pause stops the process where it is, with SIGSTOP: its connections stay, and nothing answers. It must be resumed before Stop,
-// which it would not hear; Kill ends it all the same. Without a process it does nothing.
+// Pause sends SIGSTOP, so that the process keeps its connections but does not respond. It must be
+// resumed before Stop.
 func (n *Node) Pause() { n.signal(syscall.SIGSTOP) }
 
-// Resume lets a paused process go on. It does not know that time has passed until it looks at a clock.
+// Resume sends SIGCONT.
 func (n *Node) Resume() { n.signal(syscall.SIGCONT) }
 
 func (n *Node) signal(sig syscall.Signal) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.cmd != nil {
-		_ = n.cmd.Process.Signal(sig) // it may have ended by itself
+		_ = n.cmd.Process.Signal(sig) // The process may have exited.
 	}
 }
 
-// PID is the process's number; 0 without one.
+// PID returns the process ID, or 0 if there is no process.
 func (n *Node) PID() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -102,15 +101,15 @@ func (n *Node) PID() int {
 	return n.cmd.Process.Pid
 }
 
-// end sends a signal and reaps the process. One that ignores the signal for 20 s is killed: a hang at shutdown is reported
-// by what its log lacks, and must not hang whoever tests it.
-func (n *Node) end(sig syscall.Signal) {
+// terminate sends a signal and reaps the process. It kills a process that is still running after 20
+// s, so that a hang at shutdown does not hang the test.
+func (n *Node) terminate(sig syscall.Signal) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.cmd == nil {
 		return
 	}
-	_ = n.cmd.Process.Signal(sig) // it may have ended by itself
+	_ = n.cmd.Process.Signal(sig) // The process may have exited.
 	select {
 	case <-n.done:
 	case <-time.After(20 * time.Second):
@@ -120,16 +119,16 @@ func (n *Node) end(sig syscall.Signal) {
 	n.cmd = nil
 }
 
-// Running tells whether the process lives. One that ended by itself does not, whether or not anybody has noticed.
+// Running reports whether the process is running.
 func (n *Node) Running() bool {
 	n.mu.Lock()
 	started := n.cmd != nil
 	n.mu.Unlock()
-	return started && !n.ended()
+	return started && !n.exited()
 }
 
-// ended tells whether the process ended without having been told to.
-func (n *Node) ended() bool {
+// exited reports whether the process exited without Kill or Stop.
+func (n *Node) exited() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.cmd == nil {
@@ -143,8 +142,8 @@ func (n *Node) ended() bool {
 	}
 }
 
-// CPU is the processor time that the process has used so far, user and system; 0 without a process, so
-// that a measurement over a restart comes out too small, and must not be made.
+// CPU returns the user and system time of the current process, or 0 if there is none. It restarts
+// from 0 when the node is restarted.
 func (n *Node) CPU() time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -154,8 +153,8 @@ func (n *Node) CPU() time.Duration {
 	return ProcessCPU(n.cmd.Process.Pid)
 }
 
-// Log is the last lines that the process wrote, in all its lives; an error's text when there is no log, since it is only for
-// people.
+// Log returns the last lines of the node's log, across restarts, or the text of the error if it
+// cannot be read.
 func (n *Node) Log(lines int) string {
 	b, err := os.ReadFile(n.log)
 	if err != nil {

@@ -14,14 +14,14 @@ import (
 	"github.com/forebay/forebay/system/config"
 )
 
-// These tests run a script in the place of forebay: what this package does with processes does not depend on which they are.
+// These tests run a shell script in place of the forebay binary.
 
-// stub writes a script that notes its process and then runs the rest.
+// stub writes a script that records its PID and then runs rest.
 func stub(t *testing.T, rest string) (binary, dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	binary = filepath.Join(dir, "stub")
-	text := fmt.Sprintf("#!/bin/sh\necho \"$$\" > '%s/'\"$(basename \"$3\" .yaml)\".pid\necho \"life of $1\"\n%s\n", dir, rest)
+	text := fmt.Sprintf("#!/bin/sh\necho \"$$\" > '%s/'\"$(basename \"$3\" .yaml)\".pid\necho \"started $1\"\n%s\n", dir, rest)
 	if err := os.WriteFile(binary, []byte(text), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -30,8 +30,8 @@ func stub(t *testing.T, rest string) (binary, dir string) {
 
 const sleeps = "exec sleep 1000"
 
-// running starts a cluster of stubs and waits until each has noted its process.
-func running(t *testing.T, rest string, masters, workers int) *Cluster {
+// startStubs starts a cluster of stubs and waits until each has recorded its PID.
+func startStubs(t *testing.T, rest string, masters, workers int) *Cluster {
 	t.Helper()
 	binary, dir := stub(t, rest)
 	c, err := Start(Config{Binary: binary, Dir: dir, Masters: masters, Workers: workers, Capacity: "1MiB"})
@@ -45,7 +45,7 @@ func running(t *testing.T, rest string, masters, workers int) *Cluster {
 	return c
 }
 
-// pid waits until the stub has said it, and forgets it for the next life.
+// pid waits until the stub has recorded its PID, and consumes the record.
 func (n *Node) pid(t *testing.T) int {
 	t.Helper()
 	path := filepath.Join(n.cluster.cfg.Dir, n.Name+".pid")
@@ -65,11 +65,12 @@ func (n *Node) pid(t *testing.T) int {
 	return 0
 }
 
-// exists tells whether there is a process, reaped or not.
+// exists reports whether a process exists, even as a zombie.
 func exists(pid int) bool { return syscall.Kill(pid, 0) == nil }
 
-// TestLives: a process is killed, reaped, started again and stopped; its log keeps all its lives.
-func TestLives(t *testing.T) {
+// TestRestarts checks that a node can be killed, stopped and restarted, and that its log covers all
+// runs.
+func TestRestarts(t *testing.T) {
 	binary, dir := stub(t, sleeps)
 	c, err := Start(Config{Binary: binary, Dir: dir, Masters: 1})
 	if err != nil {
@@ -79,62 +80,63 @@ func TestLives(t *testing.T) {
 	n := c.Nodes("")[0]
 	for life, end := range []func(){n.Kill, n.Stop, func() { _ = c.Close() }} {
 		pid := n.pid(t)
-		if !n.Running() || n.ended() || !exists(pid) {
-			t.Fatalf("life %d: it does not run", life)
+		if !n.Running() || n.exited() || !exists(pid) {
+			t.Fatalf("run %d: the process is not running", life)
 		}
 		end()
-		if n.Running() || n.ended() || exists(pid) || n.CPU() != 0 {
-			t.Errorf("life %d: it runs on, or is taken for one that ended by itself", life)
+		if n.Running() || n.exited() || exists(pid) || n.CPU() != 0 {
+			t.Errorf("run %d: the process is still running, or counts as having exited unexpectedly", life)
 		}
-		end() // a second time there is nothing to do
+		end() // A second call does nothing.
 		if err := n.Start(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	n.pid(t)
-	if log := n.Log(100); strings.Count(log, "life of master") != 4 {
-		t.Errorf("the log of four lives:\n%s", log)
+	if log := n.Log(100); strings.Count(log, "started master") != 4 {
+		t.Errorf("the log of four runs:\n%s", log)
 	}
 }
 
-// TestStopIsClean: Stop lets a process end as it wants to, and Kill does not.
+// TestStopIsClean checks that Stop lets a process run its signal handler and Kill does not.
 func TestStopIsClean(t *testing.T) {
-	c := running(t, "trap 'echo last words; exit 0' TERM\nwhile :; do sleep 0.01; done", 2, 0)
+	c := startStubs(t, "trap 'echo clean exit; exit 0' TERM\nwhile :; do sleep 0.01; done", 2, 0)
 	stopped, killed := c.Nodes("")[0], c.Nodes("")[1]
 	stopped.Stop()
 	killed.Kill()
-	if log := stopped.Log(1); log != "last words" {
+	if log := stopped.Log(1); log != "clean exit" {
 		t.Errorf("the log of what was stopped ends with %q", log)
 	}
-	if log := killed.Log(1); log != "life of master" {
+	if log := killed.Log(1); log != "started master" {
 		t.Errorf("the log of what was killed ends with %q", log)
 	}
 }
 
-// TestReadyNotices: a process that ended by itself ends the wait at once with its last words; one that was killed is not
-// waited for, and the end of the context names the folder of the logs.
+// TestReadyNotices checks that Ready reports an unexpected exit with the log, ignores killed nodes,
+// and names the log directory on timeout.
 func TestReadyNotices(t *testing.T) {
-	c := running(t, "case $1 in worker) echo 'no disk'; exit 4;; esac\n"+sleeps, 1, 1)
+	c := startStubs(t, "case $1 in worker) echo 'no disk'; exit 4;; esac\n"+sleeps, 1, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := c.Ready(ctx); err == nil || !strings.Contains(err.Error(), "w1 ended by itself") || !strings.Contains(err.Error(), "no disk") {
+	if err := c.Ready(ctx); err == nil || !strings.Contains(err.Error(), "w1 exited unexpectedly") || !strings.Contains(err.Error(), "no disk") {
 		t.Errorf("%v", err)
 	}
 	c.Nodes("worker")[0].Kill()
 	soon, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := c.Ready(soon); err == nil || strings.Contains(err.Error(), "by itself") || !strings.Contains(err.Error(), c.cfg.Dir) {
+	if err := c.Ready(soon); err == nil || strings.Contains(err.Error(), "unexpectedly") || !strings.Contains(err.Error(), c.cfg.Dir) {
 		t.Errorf("a killed worker: %v", err)
 	}
 	if c.Leader(soon) != nil {
-		t.Error("a sleeping shell leads")
+		t.Error("a stub was reported as the leader")
 	}
 }
 
-// TestStartUndoes: when one process cannot be started, those before it do not run on.
+// TestStartUndoes checks that a failed Start kills the processes that it has started.
 func TestStartUndoes(t *testing.T) {
 	binary, dir := stub(t, sleeps)
-	if err := os.Mkdir(filepath.Join(dir, "w1.log"), 0o755); err != nil { // where its log should be
+	if err := os.Mkdir(filepath.Join(dir, "w1.log"), 0o755); err != nil {
+		// Make the log impossible to create.
 		t.Fatal(err)
 	}
 	c, err := Start(Config{Binary: binary, Dir: dir, Masters: 3, Workers: 1, Capacity: "1MiB"})
@@ -142,9 +144,10 @@ func TestStartUndoes(t *testing.T) {
 		t.Fatalf("%v, %v", c, err)
 	}
 	for _, name := range []string{"m1", "m2", "m3"} {
-		if b, err := os.ReadFile(filepath.Join(dir, name+".pid")); err == nil { // it may have been killed before it said
+		if b, err := os.ReadFile(filepath.Join(dir, name+".pid")); err == nil {
+			// The stub may have been killed before it recorded its PID.
 			if pid, _ := strconv.Atoi(strings.TrimSpace(string(b))); exists(pid) {
-				t.Errorf("%s runs on as %d", name, pid)
+				t.Errorf("%s is still running as %d", name, pid)
 			}
 		}
 	}
@@ -153,10 +156,10 @@ func TestStartUndoes(t *testing.T) {
 	}
 }
 
-// TestPlan: each process's configuration is one that forebay takes, private, with ports and folders of its own; masters know
-// each other, and workers all of them.
-func TestPlan(t *testing.T) {
-	c := running(t, sleeps, 3, 2)
+// TestConfigure checks that every configuration file is valid and private, has distinct ports and
+// directories, and lists all masters.
+func TestConfigure(t *testing.T) {
+	c := startStubs(t, sleeps, 3, 2)
 	if got := len(c.Nodes("")); got != 5 || len(c.Nodes("master")) != 3 || len(c.Nodes("worker")) != 2 || len(c.Nodes("bogus")) != 0 {
 		t.Fatalf("%d nodes", got)
 	}
@@ -181,7 +184,7 @@ func TestPlan(t *testing.T) {
 			own(n.Name, w.Address)
 			own(n.Name, w.Dir)
 			if fmt.Sprint(w.Masters) != fmt.Sprint(c.Masters()) || w.Address != n.Address {
-				t.Errorf("%s at %s knows %v", n.Name, w.Address, w.Masters)
+				t.Errorf("%s at %s has the masters %v", n.Name, w.Address, w.Masters)
 			}
 			continue
 		}
@@ -194,7 +197,7 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// TestLog: the last lines, all when there are fewer, and words when there are none.
+// TestLog checks the lines that Log returns, and its result without a log.
 func TestLog(t *testing.T) {
 	n := &Node{log: filepath.Join(t.TempDir(), "log")}
 	if got := n.Log(3); !strings.Contains(got, "no such file") {
@@ -210,7 +213,7 @@ func TestLog(t *testing.T) {
 	}
 }
 
-// TestStatCPU: the times are found whatever the process is called, and odd text is no time.
+// TestStatCPU checks parsing with unusual command names and malformed input.
 func TestStatCPU(t *testing.T) {
 	const rest = " S 1 1 1 0 -1 4194560 100 0 0 0 250 50 0 0 20 0 1 0 100 1000 10"
 	for text, want := range map[string]time.Duration{
@@ -226,7 +229,7 @@ func TestStatCPU(t *testing.T) {
 	}
 }
 
-// TestCPUGrows: both clocks see work of this process, in about the same measure, and never go back.
+// TestCPUGrows checks that ProcessCPU and OwnCPU roughly agree on this process's work.
 func TestCPUGrows(t *testing.T) {
 	own, proc := OwnCPU(), ProcessCPU(os.Getpid())
 	for sum := 0; OwnCPU()-own < 200*time.Millisecond; sum++ {

@@ -8,7 +8,7 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// quorum runs a command of the quorum, as docs/operate.md has it.
+// quorum runs forebay admin journal quorum with args.
 func quorum(t *testing.T, c *testcluster.Cluster, args ...string) string {
 	t.Helper()
 	out, errs, code := forebay(t, c, append([]string{"admin", "journal", "quorum"}, args...)...)
@@ -18,8 +18,8 @@ func quorum(t *testing.T, c *testcluster.Cluster, args ...string) string {
 	return out
 }
 
-// TestGrowAndShrink: one master becomes three, and five, and one again, by the operator's page; changes go on at each step, and who is
-// left has them all.
+// TestGrowAndShrink grows a cluster from one master to five and shrinks it back to one, and checks
+// that no mutation is lost.
 func TestGrowAndShrink(t *testing.T) {
 	c, _ := start(t, 1, 0)
 	made := map[string]int{}
@@ -49,17 +49,18 @@ func TestGrowAndShrink(t *testing.T) {
 	}
 	masters := c.Nodes("master")
 	last := masters[4]
-	leads(t, c, connect(t, c), last, made)
+	checkAsLeader(t, c, connect(t, c), last, made)
 	for _, n := range masters[:4] {
 		quorum(t, c, "remove", n.Name)
 		n.Stop()
 	}
 	change("last")
-	leads(t, c, connect(t, c), last, made)
+	checkAsLeader(t, c, connect(t, c), last, made)
 	noPanics(t, c)
 }
 
-// TestRollingRestart: each master is stopped and started, the leader last, and every change in between is acknowledged.
+// TestRollingRestart restarts each master in turn, the leader last, and checks that mutations
+// succeed throughout.
 func TestRollingRestart(t *testing.T) {
 	c, _ := start(t, 3, 0)
 	cl := connect(t, c)
@@ -73,7 +74,7 @@ func TestRollingRestart(t *testing.T) {
 		if err := n.Start(); err != nil {
 			t.Fatal(err)
 		}
-		leads(t, c, cl, n, made)
+		checkAsLeader(t, c, cl, n, made)
 	}
 	noPanics(t, c)
 }

@@ -49,7 +49,7 @@ type Server struct {
 	reads    *host.Semaphore
 	writes   *host.Semaphore
 	hotFiles hotness.Sketch
-	accesses access.Notes
+	accesses access.Tracker
 
 	decommissioning atomic.Bool
 }
@@ -60,7 +60,7 @@ func (s *Server) TakeHotFiles() []*proto.FileReads { return s.hotFiles.Take() }
 
 // Accesses returns the queue of file accesses, including short-circuit reads. Only the heartbeat
 // loop should consume it.
-func (s *Server) Accesses() *access.Notes { return &s.accesses }
+func (s *Server) Accesses() *access.Tracker { return &s.accesses }
 
 // New returns a server. Register it with proto.RegisterDataServer.
 func New(h host.Host, c Config) *Server {
