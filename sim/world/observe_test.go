@@ -141,7 +141,7 @@ func TestObserverChangesNothing(t *testing.T) {
 	}
 }
 
-// TestTracker checks the notes for disk, NIC and network changes, and that large partitions are
+// TestNotes checks the notes for disk, NIC and network changes, and that large partitions are
 // abbreviated.
 func TestNotes(t *testing.T) {
 	w := New(1)

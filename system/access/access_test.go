@@ -61,7 +61,8 @@ func TestUnacknowledgedAreKept(t *testing.T) {
 	if !n.Ack(4, nil) {
 		t.Error("nothing is left")
 	}
-	if files, _ := n.Next(3); len(files) != 3 || files[0].Inode != 5 || files[0].MountId != 2 || files[0].UfsPath != "f" {
+	if files, _ := n.Next(3); len(files) != 3 || files[0].Inode != 5 || files[0].MountId != 2 ||
+		files[0].UfsPath != "f" {
 		t.Errorf("next are %v", files)
 	}
 }

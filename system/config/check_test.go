@@ -101,7 +101,7 @@ func TestCheckReportsOrigin(t *testing.T) {
 	}{
 		"log.level":                  {func(c *Config) { c.Log.Level = "INFO" }, "debug, info"},
 		"log.format":                 {func(c *Config) { c.Log.Format = "" }, "text, json"},
-		"master.metadata.store":      {func(c *Config) { c.Master.Metadata.Store = "s3://k:hunter2@h" }, "k:***@h"},
+		"worker.eviction":            {func(c *Config) { c.Worker.Eviction = "s3://k:hunter2@h" }, "k:***@h"},
 		"master.id":                  {func(c *Config) { c.Master.ID = "a=b" }, "without"},
 		"master.session.timeout":     {func(c *Config) { c.Master.Session.Timeout = time.Second - 1 }, "1s or more"},
 		"worker.heartbeat":           {func(c *Config) { c.Worker.Heartbeat = -time.Second }, "10ms or more"},

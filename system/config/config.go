@@ -229,7 +229,7 @@ func Default() *Config {
 			ID: "master-1", Address: "127.0.0.1:19998", HTTP: HTTP{Address: "127.0.0.1:19999"},
 			Journal: Journal{Address: "127.0.0.1:19997", Dir: "forebay/journal"},
 			Metadata: Metadata{
-				Dir: "forebay/metadata", Store: "pebble", Cache: MetadataCache{Size: 256 << 20, Blocks: 256 << 20},
+				Dir: "forebay/metadata", Cache: MetadataCache{Size: 256 << 20, Blocks: 256 << 20},
 			},
 			Root:    Root{Sync: "1m"},
 			Block:   Block{Size: dfs.DefaultBlockSizeBytes},

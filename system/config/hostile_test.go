@@ -35,7 +35,7 @@ func TestImpossibleValues(t *testing.T) {
 		"client.timeout": {"0s", "-1s", "5", "1e9", "forever"}, "client.keepalive": {"1ms"},
 		"worker.heartbeat":       {"1ms"},
 		"master.session.timeout": {"10ms"}, "master.worker.lost.timeout": {"10ms"}, "log.level": {"loud", ""},
-		"log.format":            {"xml"},
+		"log.format":      {"xml"},
 		"client.readtype": {"SOMETIMES"}, "client.writetype": {""},
 		"master.join":     {"maybe", ""},
 		"worker.eviction": {"", "LRU", "fifo"}, "worker.scrub.rate": {"fast", "-1"}, "master.http.address": {"x"},

@@ -26,7 +26,7 @@ func (r *rig) fillCommandQueue(files int) (lease uint64, inodes map[uint64]bool)
 	}
 	lease = r.join("w1", all)
 	for range backlog {
-		r.m.workers.Tell("w1", &proto.WorkerCommand{Action: proto.WorkerCommand_UNPIN})
+		r.m.workers.Enqueue("w1", &proto.WorkerCommand{Action: proto.WorkerCommand_UNPIN})
 	}
 	return lease, inodes
 }

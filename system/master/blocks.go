@@ -52,7 +52,7 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 	// Start the new lease before clearing the worker's blocks, so that an older stream cannot add
 	// them back. Start it before waiting for a slot, so that a waiting worker counts as live.
 	lease := m.workers.Begin(first.Worker, m.h.Now())
-	defer func() { m.workers.Broken(id, lease, m.h.Now()) }()
+	defer func() { m.workers.Abort(id, lease, m.h.Now()) }()
 	if err := m.registering.Acquire(stream.Context(), 1); err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 				"another registration of this worker has started: check that no second process uses its directory")
 		}
 		if err := stream.Send(&proto.RegisterResponse{
-			Lease: lease, Decommissioning: m.workers.IsLeaving(id),
+			Lease: lease, Decommissioning: m.workers.IsDecommissioning(id),
 		}); err != nil || msg.Last {
 			return err
 		}
@@ -110,7 +110,7 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 	l.hotFiles.Report(req.HotFiles)
 	response.AccessesTaken = int32(l.accesses.Report(req.Accessed, req.AccessesLost))
 	response.Position = m.historyPosition()
-	response.NextNs = int64(m.workers.Patience())
+	response.NextNs = int64(m.workers.HeartbeatInterval())
 	return response, nil
 }
 

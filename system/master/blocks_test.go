@@ -157,7 +157,7 @@ func TestRegistrationsQueue(t *testing.T) {
 	waiting := hello("w1")
 	r.until("it is live", func() bool { return r.m.workers.Live("w1") })
 	time.Sleep(150 * time.Millisecond) // Three times WorkerLostAfter; this rig uses the real clock.
-	if !r.m.workers.Live("w1") || r.m.workers.Settled() {
+	if !r.m.workers.Live("w1") || r.m.workers.AllReported() {
 		t.Error("a worker that waits for its turn is lost, or counts as registered")
 	}
 	r.m.registering.Release(1)

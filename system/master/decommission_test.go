@@ -106,7 +106,7 @@ func TestReadyToStop(t *testing.T) {
 		if w := r.beats(a, b); !w.Ready {
 			t.Errorf("closed again: %v", w)
 		}
-		if all, err := r.decommission(true, "a"); err != nil || len(all) != 0 || r.m.workers.IsLeaving("a") {
+		if all, err := r.decommission(true, "a"); err != nil || len(all) != 0 || r.m.workers.IsDecommissioning("a") {
 			t.Errorf("it is to stay: %v, %v", all, err)
 		}
 	})

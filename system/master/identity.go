@@ -93,7 +93,7 @@ func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*pro
 		refusal = m.workers.CheckDuplicate(req.Worker, m.h.Now())
 	}
 	if refusal != nil {
-		m.workers.NoteRefusal(req.Worker, dfs.DetailOf(refusal), m.h.Now())
+		m.workers.RecordRefusal(req.Worker, dfs.DetailOf(refusal), m.h.Now())
 		return &proto.IdentifyResponse{Refusal: rpc.ErrorToProto(refusal), Diverged: diverged}, nil
 	}
 	return &proto.IdentifyResponse{

@@ -142,7 +142,7 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Every("expire-ttls", scanInterval, l.executor.ExpireTTLs)
 	l.Every("check-workers", scanInterval, l.workerCheck())
 	l.Every("maintain-roster", m.cfg.WorkerLostAfter/3, l.blocks.MaintainRoster())
-	l.Every("expire-provisional-locations", m.cfg.WorkerLostAfter, m.blockMap.ExpireClaims)
+	l.Every("expire-provisional-locations", m.cfg.WorkerLostAfter, m.blockMap.ExpireProvisional)
 	l.Every("expire-sessions", m.cfg.SessionTimeout/checksPerExpiry, l.sessions.ExpireSessions)
 	l.Every("expire-locks", l.sessions.LockLease()/checksPerExpiry, l.sessions.ExpireLocks)
 	l.Every("persist", persistInterval, l.persister.Schedule)
@@ -159,7 +159,7 @@ func (l *leader) workerCheck() func() {
 	return func() {
 		now := l.Host.Now()
 		if now.Sub(last) > 2*scanInterval {
-			l.blocks.Workers.Excuse(now.Sub(last)-scanInterval, now)
+			l.blocks.Workers.ExtendDeadlines(now.Sub(last)-scanInterval, now)
 		}
 		last = now
 		l.expireWorkers()

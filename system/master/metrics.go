@@ -59,7 +59,7 @@ func (m *Master) Metrics() []Metric {
 			func() int { all, _ := m.state.Renames(); return len(all) }),
 
 		metric("blocks", "Distinct cached blocks.", m.blockMap.Len),
-		metric("block_replicas", "Cached blocks, counting each replica.", m.blockMap.Copies),
+		metric("block_replicas", "Cached blocks, counting each replica.", m.blockMap.Replicas),
 		metric("workers", "Known workers, including recently lost ones.", func() int { return len(m.workers.List()) }),
 		metric("registrations_running", "Workers that are sending their block lists.", m.registering.Held),
 		m.leaderMetric("workers_decommissioning", "Live workers that are being decommissioned.",

@@ -406,7 +406,8 @@ func BenchmarkReadWarm(b *testing.B) {
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {
 		for i := 0; pb.Next(); i++ {
-			if got, err := cl.ReadFile(ctx, fmt.Sprintf("/f%d", i%files)); err != nil || len(got) != len(data) {
+			if got, err := cl.ReadFile(ctx, fmt.Sprintf("/f%d", i%files)); err != nil ||
+				len(got) != len(data) {
 				b.Errorf("%d bytes, %v", len(got), err)
 				return
 			}

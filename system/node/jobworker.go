@@ -35,7 +35,8 @@ func RunJobWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slo
 // StartJobWorker starts a job-worker for the masters in client.masters, without waiting for them.
 func StartJobWorker(h host.Host, cfg *config.Config, log *slog.Logger) (*JobWorker, error) {
 	if cfg.Executor.Tasks == 0 {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "start job-worker", "", "executor.tasks is 0, so it would run nothing: add --set executor.tasks=4")
+		return nil, dfs.Errorf(dfs.InvalidArgument, "start job-worker", "",
+			"executor.tasks is 0, so it would run nothing: add --set executor.tasks=4")
 	}
 	machine, _ := os.Hostname() // The name is used only in logs.
 	name := "job-worker " + machine
@@ -54,9 +55,16 @@ func (w *JobWorker) Stop(ctx context.Context) error {
 // ownClient returns a client that acts as the process's user and reads without filling the cache.
 func ownClient(h host.Host, masters []string, name string) (*client.Client, error) {
 	user, group := processUser()
-	return client.New(client.Config{Host: h, Masters: masters, Name: name, Identity: dfs.Identity{User: user, Groups: []string{group}}, ReadType: dfs.ReadNoCache})
+	return client.New(client.Config{
+		Host: h, Masters: masters, Name: name, Identity: dfs.Identity{User: user, Groups: []string{group}},
+		ReadType: dfs.ReadNoCache,
+	})
 }
 
-func startExecutor(h host.Host, c config.Executor, own *client.Client, name string, log *slog.Logger) *executor.Executor {
-	return executor.Start(executor.Config{Host: h, Client: own, Name: name, Tasks: c.Tasks, Files: c.Files, Logger: log})
+func startExecutor(
+	h host.Host, c config.Executor, own *client.Client, name string, log *slog.Logger,
+) *executor.Executor {
+	return executor.Start(executor.Config{
+		Host: h, Client: own, Name: name, Tasks: c.Tasks, Files: c.Files, Logger: log,
+	})
 }

@@ -95,20 +95,22 @@ func (m *Master) open(c *config.Master, peers []journal.Member, d drivers.Driver
 func RestoreMaster(h host.Host, cfg *config.Config, backup io.Reader) (uint64, error) {
 	c := &cfg.Master
 	if c.Join {
-		return 0, dfs.Errorf(dfs.InvalidArgument, "restore master", c.ID, "master.join is set, but a joining master gets its state from the leader")
+		return 0, dfs.Errorf(dfs.InvalidArgument, "restore master", c.ID,
+			"master.join is set, but a joining master gets its state from the leader")
 	}
 	peers, err := parsePeers(c)
 	if err != nil {
 		return 0, err
 	}
 	if names, err := os.ReadDir(c.Metadata.Dir); err == nil && len(names) > 0 {
-		return 0, dfs.Errorf(dfs.AlreadyExists, "restore master", c.Metadata.Dir, "the directory already holds a master's state: move it away first")
+		return 0, dfs.Errorf(dfs.AlreadyExists, "restore master", c.Metadata.Dir,
+			"the directory already holds a master's state: move it away first")
 	}
 	return raftjournal.Restore(raftjournal.Config{Host: h, ID: c.ID, Dir: c.Journal.Dir, Peers: peers}, backup)
 }
 
-// RecoverMaster makes a stopped master the only member of its cluster, after the majority was lost. See
-// raftjournal.Recover.
+// RecoverMaster makes a stopped master the only member of its cluster, after the majority was lost.
+// See raftjournal.Recover.
 func RecoverMaster(h host.Host, cfg *config.Config) (raftjournal.Recovery, error) {
 	c := &cfg.Master
 	address, _ := ownPeer(c)
@@ -146,7 +148,9 @@ func (m *Master) Stop(ctx context.Context) error {
 
 // openMaster opens the inode store and then the journal, so that a master with a damaged store
 // never contacts its peers.
-func openMaster(h host.Host, c *config.Master, address string, peers []journal.Member, stores *storeOpener, log *slog.Logger) (*master.Master, error) {
+func openMaster(
+	h host.Host, c *config.Master, address string, peers []journal.Member, stores *storeOpener, log *slog.Logger,
+) (*master.Master, error) {
 	advertised, err := journalAddress(c)
 	if err != nil {
 		return nil, err
@@ -162,11 +166,15 @@ func openMaster(h host.Host, c *config.Master, address string, peers []journal.M
 	m, err := master.New(master.Config{
 		Host: h, ID: c.ID, Address: address, Store: store, OpenStore: stores.open, Superuser: name, Group: group,
 		Version: Version, Log: log, WorkerLostAfter: c.Worker.Lost.Timeout, SessionTimeout: c.Session.Timeout,
-		BlockSizeBytes: int64(c.Block.Size), RootURI: rootURI(c), RootSyncInterval: rootSyncInterval(c), JobHistory: job.History{Jobs: c.Jobs.History, Retention: c.Jobs.Retention},
+		BlockSizeBytes: int64(c.Block.Size), RootURI: rootURI(c), RootSyncInterval: rootSyncInterval(c),
+		JobHistory: job.History{Jobs: c.Jobs.History, Retention: c.Jobs.Retention},
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) {
-			return raftjournal.Open(raftjournal.Config{Host: h, ID: c.ID, Dir: c.Journal.Dir, BindAddr: c.Journal.Address,
-				AdvertiseAddr: advertised, Peers: peers, ForceBootstrap: c.Bootstrap.Force, Health: diskHealth(h, c, store),
-				Logger: log}, sm)
+			return raftjournal.Open(raftjournal.Config{
+				Host: h, ID: c.ID, Dir: c.Journal.Dir, BindAddr: c.Journal.Address,
+				AdvertiseAddr: advertised, Peers: peers, ForceBootstrap: c.Bootstrap.Force,
+				Health: diskHealth(h, c, store),
+				Logger: log,
+			}, sm)
 		},
 	})
 	if err != nil {
@@ -179,7 +187,8 @@ func openMaster(h host.Host, c *config.Master, address string, peers []journal.M
 // it.
 func openInodeStore(h host.Host, c *config.Master, log *slog.Logger) (inodestore.Store, error) {
 	if err := os.MkdirAll(c.Metadata.Dir, 0o700); err != nil {
-		return nil, dfs.Errorf(dfs.Unavailable, "open the inode store", c.Metadata.Dir, "%v: set master.metadata.dir to a writable directory", err)
+		return nil, dfs.Errorf(dfs.Unavailable, "open the inode store", c.Metadata.Dir,
+			"%v: set master.metadata.dir to a writable directory", err)
 	}
 	return inodestore.OpenPebble(h, c.Metadata.Dir, inodestore.Options{
 		InodeCacheBytes: int64(c.Metadata.Cache.Size), BlockCacheBytes: int64(c.Metadata.Cache.Blocks), Logger: log,
@@ -203,13 +212,15 @@ func parsePeers(c *config.Master) ([]journal.Member, error) {
 		id, rest, ok := strings.Cut(peer, "=")
 		address, _, _ := strings.Cut(rest, "/")
 		if _, _, err := net.SplitHostPort(address); !ok || id == "" || err != nil {
-			return nil, dfs.Errorf(dfs.InvalidArgument, "read master.peers", peer, "want id=journal-host:port/client-host:port")
+			return nil, dfs.Errorf(dfs.InvalidArgument, "read master.peers", peer,
+				"want id=journal-host:port/client-host:port")
 		}
 		found = found || id == c.ID
 		members = append(members, journal.Member{ID: id, Address: address, Voter: true})
 	}
 	if !found {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "read master.peers", c.ID, "master.id is not among the peers: name this master too")
+		return nil, dfs.Errorf(dfs.InvalidArgument, "read master.peers", c.ID,
+			"master.id is not among the peers: name this master too")
 	}
 	return members, nil
 }

@@ -37,7 +37,8 @@ func tuneMemory(c *config.Master) {
 // well, which are large with many concurrent RPCs.
 func gcPercent(liveBytes, stackBytes uint64) int {
 	scanned := max(liveBytes+stackBytes, 1)
-	return int(min(max(((max(liveBytes, 2*garbageBytes)-garbageBytes)*100+scanned/2)/scanned, minGCPercent), masterGCPercent))
+	return int(
+		min(max(((max(liveBytes, 2*garbageBytes)-garbageBytes)*100+scanned/2)/scanned, minGCPercent), masterGCPercent))
 }
 
 // gcSentinel is an unreachable object whose finalizer runs after each collection. The pointer field

@@ -14,7 +14,10 @@ import (
 // TestGCPercent checks that the GC target allows garbageBytes of garbage, or nearly the live size
 // for a large heap.
 func TestGCPercent(t *testing.T) {
-	for live, want := range map[uint64]int{0: 3000, 1 << 20: 3000, 8 << 20: 1600, 32 << 20: 400, 64 << 20: 200, 100 << 20: 128, 128 << 20: 100, 256 << 20: 50, 512 << 20: 75, 4 << 30: 97} {
+	for live, want := range map[uint64]int{
+		0: 3000, 1 << 20: 3000, 8 << 20: 1600, 32 << 20: 400, 64 << 20: 200, 100 << 20: 128, 128 << 20: 100,
+		256 << 20: 50, 512 << 20: 75, 4 << 30: 97,
+	} {
 		if got := gcPercent(live, 0); got != want {
 			t.Errorf("%d bytes live: %d%%, want %d%%", live, got, want)
 		}

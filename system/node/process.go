@@ -59,7 +59,8 @@ func startHTTP(c config.HTTP, reg *metrics.Registry, healthy, ready metrics.Chec
 	}
 	l, err := net.Listen("tcp", c.Address)
 	if err != nil {
-		return nil, dfs.Errorf(dfs.Unavailable, "start the HTTP server", c.Address, "%v: set http.address to a free port, or leave it empty", err)
+		return nil, dfs.Errorf(dfs.Unavailable, "start the HTTP server", c.Address,
+			"%v: set http.address to a free port, or leave it empty", err)
 	}
 	mux := http.NewServeMux()
 	mux.Handle("/", reg.Handler(healthy, ready))
@@ -117,7 +118,8 @@ func run(ctx context.Context, h host.Host, log *slog.Logger, what string, start 
 	case err := <-stopped:
 		return err
 	case <-time.After(stopTimeout + 2*time.Second):
-		// Closing a store waits for its disk. Exiting now is no worse than a crash, which loses nothing.
+		// Closing a store waits for its disk. Exiting now is no worse than a crash, which loses
+		// nothing.
 		return dfs.Errorf(dfs.DeadlineExceeded, "stop", what, "its files could not be closed in time: check its disks")
 	}
 }

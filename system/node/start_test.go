@@ -85,12 +85,24 @@ func TestMasterHalfStarted(t *testing.T) {
 		kind        dfs.Kind
 		wantText    string
 	}{
-		"its port is taken":                {func(t *testing.T, m *config.Master) { m.Address = usedAddress(t) }, dfs.Unavailable, "in use"},
-		"its http port is taken":           {func(t *testing.T, m *config.Master) { m.HTTP.Address = usedAddress(t) }, dfs.Unavailable, "http.address"},
-		"its journal's port is taken":      {func(t *testing.T, m *config.Master) { m.Journal.Address = usedAddress(t) }, dfs.Unknown, ""},
-		"its metadata directory is a file": {func(t *testing.T, m *config.Master) { m.Metadata.Dir = regularFile(t) }, dfs.Unavailable, "master.metadata.dir"},
-		"its journal directory is a file":  {func(t *testing.T, m *config.Master) { m.Journal.Dir = regularFile(t) }, dfs.Unknown, ""},
-		"it is not among its peers":        {func(_ *testing.T, m *config.Master) { m.Peers = []string{"other=h:1/h:2"} }, dfs.InvalidArgument, "master.id"},
+		"its port is taken": {func(t *testing.T, m *config.Master) {
+			m.Address = usedAddress(t)
+		}, dfs.Unavailable, "in use"},
+		"its http port is taken": {func(t *testing.T, m *config.Master) {
+			m.HTTP.Address = usedAddress(t)
+		}, dfs.Unavailable, "http.address"},
+		"its journal's port is taken": {func(t *testing.T, m *config.Master) {
+			m.Journal.Address = usedAddress(t)
+		}, dfs.Unknown, ""},
+		"its metadata directory is a file": {func(t *testing.T, m *config.Master) {
+			m.Metadata.Dir = regularFile(t)
+		}, dfs.Unavailable, "master.metadata.dir"},
+		"its journal directory is a file": {func(t *testing.T, m *config.Master) {
+			m.Journal.Dir = regularFile(t)
+		}, dfs.Unknown, ""},
+		"it is not among its peers": {func(_ *testing.T, m *config.Master) {
+			m.Peers = []string{"other=h:1/h:2"}
+		}, dfs.InvalidArgument, "master.id"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newUnstartedCluster(t)
@@ -128,12 +140,24 @@ func TestWorkerHalfStarted(t *testing.T) {
 		kind        dfs.Kind
 		wantText    string
 	}{
-		"its port is taken":       {func(t *testing.T, w *config.Worker) { w.Address = usedAddress(t) }, dfs.Unavailable, "in use"},
-		"its http port is taken":  {func(t *testing.T, w *config.Worker) { w.HTTP.Address = usedAddress(t) }, dfs.Unavailable, "http.address"},
-		"its directory is a file": {func(t *testing.T, w *config.Worker) { w.Dir = regularFile(t) }, dfs.Unavailable, "worker.dir"},
-		"its tier is a file":      {func(t *testing.T, w *config.Worker) { w.Tiers[0].Dir = regularFile(t) }, dfs.Unknown, ""},
-		"it has no masters":       {func(_ *testing.T, w *config.Worker) { w.Masters = nil }, dfs.InvalidArgument, "master"},
-		"it has no tier":          {func(_ *testing.T, w *config.Worker) { w.Tiers = nil }, dfs.InvalidArgument, "tier"},
+		"its port is taken": {func(t *testing.T, w *config.Worker) {
+			w.Address = usedAddress(t)
+		}, dfs.Unavailable, "in use"},
+		"its http port is taken": {func(t *testing.T, w *config.Worker) {
+			w.HTTP.Address = usedAddress(t)
+		}, dfs.Unavailable, "http.address"},
+		"its directory is a file": {func(t *testing.T, w *config.Worker) {
+			w.Dir = regularFile(t)
+		}, dfs.Unavailable, "worker.dir"},
+		"its tier is a file": {func(t *testing.T, w *config.Worker) {
+			w.Tiers[0].Dir = regularFile(t)
+		}, dfs.Unknown, ""},
+		"it has no masters": {func(_ *testing.T, w *config.Worker) {
+			w.Masters = nil
+		}, dfs.InvalidArgument, "master"},
+		"it has no tier": {func(_ *testing.T, w *config.Worker) {
+			w.Tiers = nil
+		}, dfs.InvalidArgument, "tier"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newUnstartedCluster(t)
@@ -203,7 +227,9 @@ func TestStopTwice(t *testing.T) {
 	if err := c.Ready(context.Background()); err != nil {
 		t.Error(err)
 	}
-	ports := []string{c.masters[0].Address(), c.workers[0].Address(), c.masters[0].http.Addr(), c.workers[0].http.Addr()}
+	ports := []string{
+		c.masters[0].Address(), c.workers[0].Address(), c.masters[0].http.Addr(), c.workers[0].http.Addr(),
+	}
 	var wg sync.WaitGroup
 	for range 4 {
 		for _, s := range []stoppable{c, c.masters[0], c.workers[0]} {
@@ -312,7 +338,8 @@ func TestHTTPServer(t *testing.T) {
 		t.Errorf("without an address: %v", err)
 	}
 	d.close()
-	if _, err := startHTTP(config.HTTP{Address: usedAddress(t)}, metrics.New(), nil, nil); !dfs.IsKind(err, dfs.Unavailable) {
+	if _, err := startHTTP(config.HTTP{Address: usedAddress(t)}, metrics.New(), nil, nil); !dfs.IsKind(err,
+		dfs.Unavailable) {
 		t.Errorf("a port in use: %v", err)
 	}
 	d, err = startHTTP(config.HTTP{Address: "127.0.0.1:0"}, metrics.New(), nil, nil)
@@ -332,7 +359,9 @@ func TestProfiles(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for path, want := range map[string]int{"/debug/pprof/heap": want, "/debug/pprof/profile?seconds=0": want, "/healthz": http.StatusOK} {
+		for path, want := range map[string]int{
+			"/debug/pprof/heap": want, "/debug/pprof/profile?seconds=0": want, "/healthz": http.StatusOK,
+		} {
 			answer, err := http.Get("http://" + d.Addr() + path)
 			if err != nil {
 				t.Fatal(err)
@@ -487,7 +516,8 @@ func TestWorkerSettings(t *testing.T) {
 	}
 	c.Tiers = []config.Tier{{Name: "MEM", Dir: "/m", Capacity: 1 << 20}, {Name: "HDD", Dir: "/h", Capacity: 2 << 20}}
 	got := tiers(&c)
-	if len(got) != 2 || got[1].Name != "HDD" || got[1].Dir != "/h" || got[1].CapacityBytes != 2<<20 || got[1].High != c.Watermark.High || got[0].Low != c.Watermark.Low {
+	if len(got) != 2 || got[1].Name != "HDD" || got[1].Dir != "/h" || got[1].CapacityBytes != 2<<20 ||
+		got[1].High != c.Watermark.High || got[0].Low != c.Watermark.Low {
 		t.Errorf("tiers %+v", got)
 	}
 }

@@ -55,14 +55,16 @@ func splitLimits(options map[string]string) (limits ufs.ThrottleOptions, others 
 	if text, set := options[ufs.OptionMaxRequests]; set {
 		n, err := strconv.Atoi(text)
 		if err != nil || n <= 0 {
-			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want requests per second, such as 500", ufs.OptionMaxRequests, text)
+			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "",
+				"%s=%s: want requests per second, such as 500", ufs.OptionMaxRequests, text)
 		}
 		limits.RequestsPerSecond = float64(n)
 	}
 	if text, set := options[ufs.OptionMaxRate]; set {
 		size, err := config.ParseSize(text)
 		if err != nil || size < dfs.PageSizeBytes { // A page must arrive before the reader times out.
-			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want bytes per second, at least 1MiB", ufs.OptionMaxRate, text)
+			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want bytes per second, at least 1MiB",
+				ufs.OptionMaxRate, text)
 		}
 		limits.BytesPerSecond = float64(size)
 	}

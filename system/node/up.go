@@ -117,7 +117,8 @@ func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 // journal. If there are fewer workers, the data of the others is unavailable until they run again.
 func resolveLayout(dir string, cfg UpConfig) (layout, error) {
 	if err := os.MkdirAll(filepath.Join(dir, "under"), 0o755); err != nil {
-		return layout{}, dfs.Errorf(dfs.Unavailable, "start cluster", dir, "%v: pass a writable directory to --dir", err)
+		return layout{}, dfs.Errorf(dfs.Unavailable, "start cluster", dir, "%v: pass a writable directory to --dir",
+			err)
 	}
 	l := layout{Masters: 1, Workers: 1, Port: DefaultPort, Capacity: "4GiB"}
 	path := filepath.Join(dir, "cluster.json")
@@ -125,12 +126,14 @@ func resolveLayout(dir string, cfg UpConfig) (layout, error) {
 	existed := err == nil
 	if existed {
 		if err := json.Unmarshal(saved, &l); err != nil {
-			return l, dfs.Errorf(dfs.Corrupted, "read the cluster's layout", path, "%v: restore the file, or pass an empty directory to --dir", err)
+			return l, dfs.Errorf(dfs.Corrupted, "read the cluster's layout", path,
+				"%v: restore the file, or pass an empty directory to --dir", err)
 		}
 	}
 	if existed && cfg.Masters != 0 && cfg.Masters != l.Masters {
 		return l, dfs.Errorf(dfs.InvalidArgument, "start cluster", dir,
-			"the cluster has %d masters, not %d: change the membership with 'forebay admin journal quorum', or use an empty --dir", l.Masters, cfg.Masters)
+			"the cluster has %d masters, not %d: change the membership with 'forebay admin journal quorum', or use "+
+				"an empty --dir", l.Masters, cfg.Masters)
 	}
 	override(&l.Masters, cfg.Masters)
 	override(&l.Workers, cfg.Workers)
@@ -154,7 +157,8 @@ func (l layout) save(path string, before []byte) error {
 	}
 	temp := path + ".new"
 	if err := os.WriteFile(temp, text, 0o644); err != nil {
-		return dfs.Errorf(dfs.Unavailable, "save the cluster's layout", path, "%v: free some space, or use another --dir", err)
+		return dfs.Errorf(dfs.Unavailable, "save the cluster's layout", path,
+			"%v: free some space, or use another --dir", err)
 	}
 	return os.Rename(temp, path)
 }
@@ -174,10 +178,12 @@ func (l layout) check() error {
 		return dfs.Errorf(dfs.InvalidArgument, "start cluster", "", "%d masters: want 1, 3 or 5", l.Masters)
 	}
 	if most := 65535 - httpWorkerPort - maxUpWorkers; l.Port < 1 || l.Port > most {
-		return dfs.Errorf(dfs.InvalidArgument, "start cluster", "", "port %d: want 1 to %d, because the cluster also uses the following ports", l.Port, most)
+		return dfs.Errorf(dfs.InvalidArgument, "start cluster", "",
+			"port %d: want 1 to %d, because the cluster also uses the following ports", l.Port, most)
 	}
 	if l.Workers < 1 || l.Workers > maxUpWorkers {
-		return dfs.Errorf(dfs.InvalidArgument, "start cluster", "", "%d workers: want 1 to %d in one process", l.Workers, maxUpWorkers)
+		return dfs.Errorf(dfs.InvalidArgument, "start cluster", "", "%d workers: want 1 to %d in one process",
+			l.Workers, maxUpWorkers)
 	}
 	if _, err := config.ParseSize(l.Capacity); err != nil {
 		return err
@@ -235,7 +241,8 @@ func (c *Cluster) awaitLeader() error {
 			}
 		}
 		if err := c.h.Sleep(ctx, upReadyInterval); err != nil {
-			return dfs.Errorf(dfs.Unavailable, "start cluster", c.Dir, "no leader was elected within %v: see the log above", upReadyTimeout)
+			return dfs.Errorf(dfs.Unavailable, "start cluster", c.Dir,
+				"no leader was elected within %v: see the log above", upReadyTimeout)
 		}
 	}
 }
@@ -251,7 +258,8 @@ func (c *Cluster) masterConfig(i int) *config.Config {
 	m.Journal.Dir, m.Metadata.Dir = filepath.Join(dir, "journal"), filepath.Join(dir, "metadata")
 	m.Root.URI = filepath.Join(c.Dir, "under")
 	for j := range c.layout.Masters {
-		m.Peers = append(m.Peers, fmt.Sprintf("m%d=%s/%s", j+1, c.layout.address(portsPerMaster*j+1), c.layout.address(portsPerMaster*j)))
+		m.Peers = append(m.Peers,
+			fmt.Sprintf("m%d=%s/%s", j+1, c.layout.address(portsPerMaster*j+1), c.layout.address(portsPerMaster*j)))
 	}
 	return cfg
 }
@@ -313,7 +321,8 @@ func (c *Cluster) Stop(ctx context.Context) error {
 // printUsage prints the cluster's addresses and some commands to try.
 func (c *Cluster) printUsage(out io.Writer) {
 	masters := strings.Join(c.Masters(), ",")
-	fmt.Fprintf(out, "Forebay is up: %d master(s), %d worker(s), all on loopback.\n", c.layout.Masters, c.layout.Workers)
+	fmt.Fprintf(out, "Forebay is up: %d master(s), %d worker(s), all on loopback.\n",
+		c.layout.Masters, c.layout.Workers)
 	fmt.Fprintf(out, "  state          %s\n", c.Dir)
 	fmt.Fprintf(out, "  under store    %s, mounted at /\n", filepath.Join(c.Dir, "under"))
 	fmt.Fprintf(out, "  masters        %s\n", masters)
@@ -326,5 +335,5 @@ func (c *Cluster) printUsage(out io.Writer) {
 	fmt.Fprintln(out, "  forebay fs put README.md /readme")
 	fmt.Fprintln(out, "  forebay fs mount /go $(go env GOROOT) --read-only")
 	fmt.Fprintln(out, "  forebay admin report")
-	fmt.Fprintln(out, "Press Ctrl-C to stop; the data is kept.")
+	fmt.Fprintln(out, "Ctrl-C stops it; the data is kept.")
 }

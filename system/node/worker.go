@@ -191,7 +191,9 @@ func exportWorker(reg *metrics.Registry, w *worker.Worker) {
 		tier.GaugeFunc("capacity_bytes", "Capacity of the tier in bytes.", func() float64 {
 			return float64(w.Store().Tiers()[i].CapacityBytes)
 		})
-		tier.GaugeFunc("used_bytes", "Bytes in use on the tier.", func() float64 { return float64(w.Store().Tiers()[i].UsedBytes) })
+		tier.GaugeFunc("used_bytes", "Bytes in use on the tier.", func() float64 {
+			return float64(w.Store().Tiers()[i].UsedBytes)
+		})
 		tier.GaugeFunc("failed", "1 if the tier has failed or is read-only, otherwise 0.", func() float64 {
 			if w.Store().Tiers()[i].Failed {
 				return 1

@@ -25,7 +25,7 @@ func (m *Manager) OnComplete(op *proto.CompleteFile) func(before, after *inodest
 					m.awaitedFrom.Store(int64(m.Host.Now().Sub(m.Began)))
 					continue
 				}
-				m.Map.Claim(dfs.WorkerID(w), dfs.BlockID{File: FileVersion(after, after.Version), Index: b.Index})
+				m.Map.AddProvisional(dfs.WorkerID(w), dfs.BlockID{File: FileVersion(after, after.Version), Index: b.Index})
 			}
 		}
 		if before.Version != 0 && before.Persist != dfs.Persisted {
@@ -66,7 +66,7 @@ func (m *Manager) waitWhile(ctx context.Context, behind func() bool) error {
 // AwaitHolders blocks while a worker that holds n has a full command backlog.
 func (m *Manager) AwaitHolders(ctx context.Context, n *inodestore.Inode) error {
 	return m.waitWhile(ctx, func() bool {
-		return slices.ContainsFunc(m.Map.Holders(FileVersion(n, n.Version), BlockCount(n)), m.Workers.Behind)
+		return slices.ContainsFunc(m.Map.Holders(FileVersion(n, n.Version), BlockCount(n)), m.Workers.Backlogged)
 	})
 }
 
@@ -99,7 +99,7 @@ func (m *Manager) FreeUnfinished(f dfs.FileVersion) {
 		for _, w := range holders {
 			if !slices.Contains(told, w) {
 				told = append(told, w)
-				m.Workers.Tell(w,
+				m.Workers.Enqueue(w,
 					&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(f.Inode), Version: f.Version})
 			}
 		}
@@ -109,7 +109,7 @@ func (m *Manager) FreeUnfinished(f dfs.FileVersion) {
 // Send queues a command for every live worker that holds a block of the given version of n.
 func (m *Manager) Send(n *inodestore.Inode, version uint32, c *proto.WorkerCommand) {
 	for _, w := range m.Map.Holders(FileVersion(n, version), BlockCount(n)) {
-		m.Workers.Tell(w, c)
+		m.Workers.Enqueue(w, c)
 	}
 }
 
@@ -132,5 +132,5 @@ func BlockCount(n *inodestore.Inode) uint32 {
 
 // AwaitBacklog blocks while any worker has a full command backlog.
 func (m *Manager) AwaitBacklog(ctx context.Context) error {
-	return m.waitWhile(ctx, m.Workers.AnyBehind)
+	return m.waitWhile(ctx, m.Workers.AnyBacklogged)
 }

@@ -68,7 +68,7 @@ func (m *Manager) Locate(b dfs.BlockID) *proto.BlockLocations {
 // Starting reports whether the block map is still incomplete, because the epoch is younger than
 // SafeStart or a live worker is still registering.
 func (m *Manager) Starting() bool {
-	return m.inSafeStart() || !m.Workers.Settled()
+	return m.inSafeStart() || !m.Workers.AllReported()
 }
 
 // Awaiting reports whether it is too early to declare a block lost. An unknown worker gets

@@ -26,14 +26,14 @@ func (m *Manager) AddReported(id dfs.WorkerID, files []*proto.CachedFile) error 
 	}
 	for _, f := range files {
 		if f.Pinned && m.pinEnded(fileVersion(f)) {
-			m.Workers.Tell(id,
+			m.Workers.Enqueue(id,
 				&proto.WorkerCommand{Action: proto.WorkerCommand_UNPIN, Inode: f.Inode, Version: f.Version})
 		}
 		if !f.Unpersisted {
 			continue
 		}
 		if action := m.reconcile(fileVersion(f)); action != proto.WorkerCommand_NONE {
-			m.Workers.Tell(id, &proto.WorkerCommand{Action: action, Inode: f.Inode, Version: f.Version})
+			m.Workers.Enqueue(id, &proto.WorkerCommand{Action: action, Inode: f.Inode, Version: f.Version})
 		}
 	}
 	return nil

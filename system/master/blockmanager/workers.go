@@ -11,7 +11,7 @@ import (
 // CountInService returns how many of workers are not being decommissioned.
 func (m *Manager) CountInService(workers []dfs.WorkerID) (n int) {
 	for _, id := range workers {
-		if !m.Workers.IsLeaving(id) {
+		if !m.Workers.IsDecommissioning(id) {
 			n++
 		}
 	}
@@ -35,7 +35,7 @@ func (m *Manager) SetDecommissioning(all []*proto.DecommissioningWorker) {
 	for _, w := range all {
 		ids = append(ids, dfs.WorkerID(w.Id))
 	}
-	m.Workers.SetLeaving(ids)
+	m.Workers.SetDecommissioning(ids)
 }
 
 // FindWorkers looks up workers by ID or address, preferring a live worker if several have the

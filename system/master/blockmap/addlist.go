@@ -4,17 +4,16 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// AddList is Add for many blocks of any files, as registrations bring them. A block's place is a miss of the processor's
-// cache in a map of this size, and the misses of one list are taken together: it is sorted by shard, and each shard's
-// places are touched before the first is changed.
-// A shard's lock is held for its share of the list, a thousandth.
+// AddList is like Add for blocks of many files, as in a full block report. Nearly every insertion
+// misses the CPU cache, so it groups the blocks by shard and prefetches each shard's entries before
+// updating them.
 func (m *Map) AddList(w dfs.WorkerID, blocks []dfs.BlockID) bool {
-	n, ok := m.number(w)
+	n, ok := m.intern(w)
 	if !ok {
 		return false
 	}
 	added := int64(0)
-	if len(blocks) < worthSorting {
+	if len(blocks) < minSortedList {
 		for _, b := range blocks {
 			s := m.shardOf(b)
 			s.mu.Lock()
@@ -23,7 +22,7 @@ func (m *Map) AddList(w dfs.WorkerID, blocks []dfs.BlockID) bool {
 			}
 			s.mu.Unlock()
 		}
-		m.count(n, added)
+		m.addCount(n, added)
 		return true
 	}
 	sorted, ends := byShard(blocks)
@@ -37,14 +36,14 @@ func (m *Map) AddList(w dfs.WorkerID, blocks []dfs.BlockID) bool {
 			from = end
 		}
 	}
-	m.count(n, added)
+	m.addCount(n, added)
 	return true
 }
 
-// worthSorting: a shorter list, as heartbeats have it, does not pay for a look at every shard.
-const worthSorting = 256
+// minSortedList is the list length from which grouping by shard pays off.
+const minSortedList = 256
 
-// byShard is a counting sort; ends[i] is where shard i's part of sorted ends.
+// byShard counting-sorts blocks by shard. ends[i] is the end of shard i's blocks in sorted.
 func byShard(blocks []dfs.BlockID) (sorted []dfs.BlockID, ends [mapShards]int32) {
 	for _, b := range blocks {
 		ends[hashOf(b)>>(64-shardBits)]++
@@ -53,7 +52,7 @@ func byShard(blocks []dfs.BlockID) (sorted []dfs.BlockID, ends [mapShards]int32)
 		ends[i] += ends[i-1]
 	}
 	sorted = make([]dfs.BlockID, len(blocks))
-	for i := len(blocks) - 1; i >= 0; i-- { // from behind, so that each end becomes its part's beginning
+	for i := len(blocks) - 1; i >= 0; i-- { // Fill backwards, which turns each end into a start.
 		at := &ends[hashOf(blocks[i])>>(64-shardBits)]
 		*at--
 		sorted[*at] = blocks[i]
@@ -63,12 +62,12 @@ func byShard(blocks []dfs.BlockID) (sorted []dfs.BlockID, ends [mapShards]int32)
 	return sorted, ends
 }
 
-// addAll counts those that n did not hold. s.mu is held.
-// The first loop's loads do not depend on each other, so that a processor waits for all of them at once.
+// addAll adds worker n to the blocks and returns how many were new. The first loop prefetches the
+// entries: its loads are independent, so their cache misses overlap. The caller must hold s.mu.
 func (s *shard) addAll(blocks []dfs.BlockID, n uint16) (added int64) {
 	if len(s.held.entries) > 0 {
 		for _, b := range blocks {
-			s.touched += s.held.entries[s.held.home(hashOf(b))].holders[0]
+			s.prefetchSink += s.held.entries[s.held.home(hashOf(b))].holders[0]
 		}
 	}
 	for _, b := range blocks {

@@ -1,6 +1,6 @@
-// Package blockmap knows which workers hold which blocks. It is soft state: workers report it, a new leader starts with
-// nothing, and nothing here is logged. Workers are interned to small numbers, and a block's holders lie inline, so that
-// a hundred million blocks cost map entries and no pointers.
+// Package blockmap maps blocks to the workers that hold them. It is soft state, built from block
+// reports and never journaled, so a new leader starts with an empty map. Worker IDs are interned as
+// 16-bit numbers and stored inline, so that hundreds of millions of blocks need no pointers.
 package blockmap
 
 import (
@@ -10,45 +10,47 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Map is safe for concurrent use.
+// Map is the block map. It is safe for concurrent use.
 //
-// INV-1: a block is in extra only while all of its inline places are taken, so the inline ones alone say whether anyone
-// holds it. INV-2: holders keep the order in which they reported, since the first is asked first. INV-3: counts follow
-// the shards, but under another lock: between two steps of one report a count may lag, and it is for people only.
+// A block's holders are kept in the order in which they reported it, and spill into extra only when
+// all inline slots are used. The per-worker counts are updated separately from the shards and may
+// lag; they are only for display.
 //
-// Lock order: a shard's lock and Map.mu are never held together. What is read under one may be old under the other; a
-// number that a Reset has made meaningless is skipped.
+// A shard's lock and Map.mu are never held together, so a worker number may have been invalidated
+// by Reset in between. Such numbers are skipped.
 type Map struct {
 	shards [mapShards]shard
 
 	mu      sync.RWMutex
 	numbers map[dfs.WorkerID]uint16
-	names   []dfs.WorkerID // by number; names[0] is unused
-	counts  []int64        // blocks by number
+	names   []dfs.WorkerID // by worker number; names[0] is unused
+	counts  []int64        // blocks by worker number
 }
 
-// New makes an empty map.
+// New returns an empty map.
 func New() *Map {
 	return &Map{numbers: map[dfs.WorkerID]uint16{}, names: []dfs.WorkerID{""}, counts: []int64{0}}
 }
 
-// Blocks of one file spread over the shards, so that a worker's report of a large file does not keep one lock busy.
+// shardOf returns a block's shard. The blocks of a file are spread over the shards to avoid
+// contention.
 func (m *Map) shardOf(b dfs.BlockID) *shard {
 	return &m.shards[hashOf(b)>>(64-shardBits)]
 }
 
-// hashOf spreads ids that differ by one in any field over all bits: the high ones choose the shard, the next the place in
-// its table. It is the finalizer of splitmix64 over the fields, each multiplied by a constant of its own.
+// hashOf hashes a block ID with the finalizer of splitmix64. The top bits select the shard and the
+// following bits the slot.
 func hashOf(b dfs.BlockID) uint64 {
-	x := uint64(b.File.Inode)*0x9e3779b97f4a7c15 + uint64(b.Index)*0xd6e8feb86659fd93 + uint64(b.File.Version)*0xa0761d6478bd642f
+	x := uint64(b.File.Inode)*0x9e3779b97f4a7c15 + uint64(b.Index)*0xd6e8feb86659fd93 +
+		uint64(b.File.Version)*0xa0761d6478bd642f
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31
 }
 
-// number interns a worker. At most 65,535 are known in one leadership.
-// Numbers are not used again before Reset, since blocks may still name them. false when there is none left.
-func (m *Map) number(w dfs.WorkerID) (uint16, bool) {
+// intern returns a worker's number, assigning one if needed. It returns false once 65,535 workers
+// have numbers. Numbers are not reused before Reset, because entries may still refer to them.
+func (m *Map) intern(w dfs.WorkerID) (uint16, bool) {
 	m.mu.RLock()
 	n, ok := m.numbers[w]
 	m.mu.RUnlock()
@@ -69,8 +71,8 @@ func (m *Map) number(w dfs.WorkerID) (uint16, bool) {
 	return n, true
 }
 
-// count adds to a worker's blocks. A report that a Reset has overtaken has a number that means nothing any more.
-func (m *Map) count(n uint16, delta int64) {
+// addCount adjusts a worker's block count. It ignores numbers invalidated by Reset.
+func (m *Map) addCount(n uint16, delta int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if int(n) < len(m.counts) {
@@ -78,14 +80,13 @@ func (m *Map) count(n uint16, delta int64) {
 	}
 }
 
-// Add records that w holds the blocks of f. It returns false when the table of workers is full. Blocks that it holds
-// already are counted once. Reports of one worker should come one at a time: of an Add and a Remove of the same block
-// at once, either may be last.
-// It takes a shard's lock for one block at a time, so lookups are never held up for a whole report. A report that a
-// Reset overtakes may leave blocks under a number that a later worker gets: readers ask that worker in vain and go on
-// to the next.
+// Add records that w holds the given blocks of f. It is idempotent, and returns false if no worker
+// number is available. The caller must serialize the reports of each worker.
+//
+// An Add that races with Reset may leave blocks under a number that is later assigned to another
+// worker. Readers then miss at that worker and try the next.
 func (m *Map) Add(w dfs.WorkerID, f dfs.FileVersion, blocks []uint32) bool {
-	n, ok := m.number(w)
+	n, ok := m.intern(w)
 	if !ok {
 		return false
 	}
@@ -99,53 +100,55 @@ func (m *Map) Add(w dfs.WorkerID, f dfs.FileVersion, blocks []uint32) bool {
 		}
 		s.mu.Unlock()
 	}
-	m.count(n, added)
+	m.addCount(n, added)
 	return true
 }
 
-// Claim is Add of one block by somebody else than the worker itself: a writer who tells where it has put its file. The worker may have dropped
-// the block since, and told so before the writer did, or lost it in a restart. So a claim lasts only until ExpireClaims, unless the worker reports it.
-func (m *Map) Claim(w dfs.WorkerID, b dfs.BlockID) {
-	n, ok := m.number(w)
+// AddProvisional records a provisional location, which is reported by the client that wrote the
+// block rather than by the worker. The worker may already have dropped the block or lost it in a
+// restart, so the location expires (see ExpireProvisional) unless the worker confirms it.
+func (m *Map) AddProvisional(w dfs.WorkerID, b dfs.BlockID) {
+	n, ok := m.intern(w)
 	if !ok {
 		return
 	}
 	s := m.shardOf(b)
 	s.mu.Lock()
-	_, again := s.claimed[goneBlock{b, n}]
-	added := !again && !slices.Contains(s.gone[:], goneBlock{b, n}) && s.add(b, n)
+	_, again := s.provisional[location{b, n}]
+	added := !again && !slices.Contains(s.recentlyDropped[:], location{b, n}) && s.add(b, n)
 	if added {
-		if s.claimed == nil {
-			s.claimed = map[goneBlock]bool{}
+		if s.provisional == nil {
+			s.provisional = map[location]bool{}
 		}
-		s.claimed[goneBlock{b, n}] = false
+		s.provisional[location{b, n}] = false
 	}
 	s.mu.Unlock()
 	if added {
-		m.count(n, 1)
+		m.addCount(n, 1)
 	}
 }
 
-// ExpireClaims forgets the claims that were there at its last call already, and that their workers have not reported since.
-// Repairs would count such a copy for ever. A report that comes later still brings it back.
-func (m *Map) ExpireClaims() {
+// ExpireProvisional removes the provisional locations that existed at its previous call and are
+// still unconfirmed. Otherwise re-replication would count them as replicas forever. A later block
+// report restores them.
+func (m *Map) ExpireProvisional() {
 	for i := range m.shards {
 		var from []uint16
 		s := &m.shards[i]
 		s.mu.Lock()
-		for c, seen := range s.claimed {
+		for c, seen := range s.provisional {
 			if !seen {
-				s.claimed[c] = true
+				s.provisional[c] = true
 				continue
 			}
-			delete(s.claimed, c)
+			delete(s.provisional, c)
 			if s.remove(c.block, c.worker) {
 				from = append(from, c.worker)
 			}
 		}
 		s.mu.Unlock()
 		for _, n := range from {
-			m.count(n, -1)
+			m.addCount(n, -1)
 		}
 	}
 }
@@ -153,7 +156,7 @@ func (m *Map) ExpireClaims() {
 // Remove records that w no longer holds the blocks.
 func (m *Map) Remove(w dfs.WorkerID, f dfs.FileVersion, blocks []uint32) {
 	m.mu.RLock()
-	n, ok := m.numbers[w] // a worker that is not known holds nothing, and need not become known
+	n, ok := m.numbers[w] // Do not intern an unknown worker.
 	m.mu.RUnlock()
 	if !ok {
 		return
@@ -166,18 +169,17 @@ func (m *Map) Remove(w dfs.WorkerID, f dfs.FileVersion, blocks []uint32) {
 		if s.remove(b, n) {
 			removed++
 		} else {
-			s.gone[s.nextGone%len(s.gone)] = goneBlock{b, n}
-			s.nextGone++
+			s.recentlyDropped[s.nextDropped%len(s.recentlyDropped)] = location{b, n}
+			s.nextDropped++
 		}
 		s.mu.Unlock()
 	}
-	m.count(n, -removed)
+	m.addCount(n, -removed)
 }
 
-// RemoveWorker forgets everything that the workers hold, shard by shard, so that lookups go on meanwhile.
-// It looks at every block of the shards in which they have one: give it all that are lost at once. A worker that writers have only claimed a
-// few blocks of, as thousands are that register after a failover, costs little. An Add of the same worker
-// at the same time may leave blocks behind: the caller has ended its lease before.
+// RemoveWorker removes all locations of the given workers. It scans every shard in which they have
+// a block, one at a time, so pass all lost workers in one call. The caller must have ended their
+// leases, because a concurrent Add may leave blocks behind.
 func (m *Map) RemoveWorker(ids ...dfs.WorkerID) {
 	gone := m.setOf(ids)
 	if gone == nil {
@@ -196,8 +198,8 @@ func (m *Map) RemoveWorker(ids ...dfs.WorkerID) {
 	}
 }
 
-// setOf leaves out workers that are not known.
-func (m *Map) setOf(ids []dfs.WorkerID) (set workers) {
+// setOf returns the numbers of the known workers among ids.
+func (m *Map) setOf(ids []dfs.WorkerID) (set workerSet) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	for _, w := range ids {
@@ -208,9 +210,8 @@ func (m *Map) setOf(ids []dfs.WorkerID) (set workers) {
 	return set
 }
 
-// Locate lists the workers that hold a block, in the order in which they reported it.
-// nil when nobody has it. The list is the caller's. A worker in it may be lost by now, or may have evicted the block:
-// it is a hint.
+// Locate returns the workers that hold a block, in the order in which they reported it, or nil. The
+// result is a hint: a worker may since have been lost or have evicted the block.
 func (m *Map) Locate(b dfs.BlockID) []dfs.WorkerID {
 	s := m.shardOf(b)
 	s.mu.RLock()
@@ -231,15 +232,14 @@ func (m *Map) Locate(b dfs.BlockID) []dfs.WorkerID {
 	defer m.mu.RUnlock()
 	out := make([]dfs.WorkerID, 0, len(numbers))
 	for _, n := range numbers {
-		if int(n) < len(m.names) { // else see count
+		if int(n) < len(m.names) { // Skip numbers invalidated by Reset.
 			out = append(out, m.names[n])
 		}
 	}
 	return out
 }
 
-// Holders lists the workers that hold any of the first blocks of f. blocks bounds the work, not the answer: a holder
-// is named once, in the order of the first block that it holds.
+// Holders returns the workers that hold any of the first blocks blocks of f, without duplicates.
 func (m *Map) Holders(f dfs.FileVersion, blocks uint32) []dfs.WorkerID {
 	var out []dfs.WorkerID
 	for i := range blocks {
@@ -252,15 +252,15 @@ func (m *Map) Holders(f dfs.FileVersion, blocks uint32) []dfs.WorkerID {
 	return out
 }
 
-// Blocks is how many blocks w holds.
+// Blocks returns the number of blocks that w holds.
 func (m *Map) Blocks(w dfs.WorkerID) int64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.counts[m.numbers[w]]
 }
 
-// Copies is how many blocks all workers hold together: one that two of them have counts twice.
-func (m *Map) Copies() (total int64) {
+// Replicas returns the total number of block replicas on all workers.
+func (m *Map) Replicas() (total int64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	for _, n := range m.counts {
@@ -269,8 +269,7 @@ func (m *Map) Copies() (total int64) {
 	return total
 }
 
-// Len is how many blocks are held anywhere.
-// Each shard is counted at another moment, so the sum is exact only while nothing is reported.
+// Len returns the number of distinct blocks. It is approximate during concurrent updates.
 func (m *Map) Len() int64 {
 	total := int64(0)
 	for i := range m.shards {
@@ -281,16 +280,15 @@ func (m *Map) Len() int64 {
 	return total
 }
 
-// Reset forgets everything, the numbers of workers too: a new leadership starts from reports. A report that is under
-// way may still come in afterwards; its worker has to register with the new leadership, which drops what it held
-// before.
+// Reset removes all locations and worker numbers, for a new leader term. A report in progress may
+// still add locations afterwards; they are dropped when that worker registers again.
 func (m *Map) Reset() {
 	for i := range m.shards {
 		s := &m.shards[i]
 		s.mu.Lock()
-		s.gone = [len(s.gone)]goneBlock{}
-		s.held, s.extra = table{}, nil // the memory goes back: the next leadership may be another master's
-		s.claimed, s.known = nil, nil
+		s.recentlyDropped = [len(s.recentlyDropped)]location{}
+		s.held, s.extra = table{}, nil // Release the memory.
+		s.provisional, s.known = nil, nil
 		s.mu.Unlock()
 	}
 	m.mu.Lock()

@@ -16,7 +16,7 @@ func file(i int) dfs.FileVersion { return dfs.FileVersion{Inode: dfs.InodeID(i),
 func TestAgainstModel(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	m, model := New(), map[dfs.BlockID]map[dfs.WorkerID]bool{}
-	workers := make([]dfs.WorkerID, 12) // more than lie inline
+	workers := make([]dfs.WorkerID, 12) // more than inlineHolders
 	for i := range workers {
 		workers[i] = dfs.WorkerID(fmt.Sprint("w", i))
 	}
@@ -63,34 +63,35 @@ func TestAgainstModel(t *testing.T) {
 			t.Errorf("%s: %d blocks, want %d", w, m.Blocks(w), counts[w])
 		}
 	}
-	if m.Len() != blocks || m.Copies() != total {
-		t.Errorf("%d blocks in %d copies, want %d in %d", m.Len(), m.Copies(), blocks, total)
+	if m.Len() != blocks || m.Replicas() != total {
+		t.Errorf("%d blocks in %d copies, want %d in %d", m.Len(), m.Replicas(), blocks, total)
 	}
 }
 
-// TestClaim: a writer's word counts unless the worker has told before that it has dropped the block.
-func TestClaim(t *testing.T) {
+// TestProvisional checks that a provisional location is added unless the worker has just reported
+// dropping the block.
+func TestProvisional(t *testing.T) {
 	m := New()
-	m.Add("a", file(9), []uint32{0}) // so that both are known
+	m.Add("a", file(9), []uint32{0}) // Intern both workers.
 	m.Add("b", file(9), []uint32{0})
 	kept, dropped := dfs.BlockID{File: file(1), Index: 0}, dfs.BlockID{File: file(1), Index: 1}
 	m.Remove("a", file(1), []uint32{1})
 	for _, b := range []dfs.BlockID{kept, dropped, kept} {
-		m.Claim("a", b)
+		m.AddProvisional("a", b)
 	}
-	m.Claim("b", dropped)
+	m.AddProvisional("b", dropped)
 	if got := m.Locate(kept); !slices.Equal(got, []dfs.WorkerID{"a"}) || m.Blocks("a") != 2 {
 		t.Errorf("the block is on %v, and a has %d", got, m.Blocks("a"))
 	}
 	if got := m.Locate(dropped); !slices.Equal(got, []dfs.WorkerID{"b"}) {
-		t.Errorf("what a has dropped is on %v", got)
+		t.Errorf("the block that a dropped is on %v", got)
 	}
 	if m.Add("a", file(1), []uint32{1}); m.Blocks("a") != 3 {
-		t.Error("what a has fetched again is not known")
+		t.Error("a block that a reported again is missing")
 	}
 	m.Reset()
-	if m.Claim("a", dropped); m.Blocks("a") != 1 {
-		t.Error("a former leadership's reports count")
+	if m.AddProvisional("a", dropped); m.Blocks("a") != 1 {
+		t.Error("a removal from before Reset still has an effect")
 	}
 }
 
@@ -145,22 +146,22 @@ func BenchmarkAddLocate(b *testing.B) {
 	}
 }
 
-// TestResetForgetsWorkers: a new leadership has the whole table of workers, and a report that a reset has overtaken
-// neither counts nor panics.
+// TestResetForgetsWorkers checks that Reset frees all worker numbers and that a report racing with
+// it is harmless.
 func TestResetForgetsWorkers(t *testing.T) {
 	m := New()
 	f := dfs.FileVersion{Inode: 7, Version: 1}
 	for i := range 100 {
 		m.Add(dfs.WorkerID(rune('a'+i)), f, []uint32{0})
 	}
-	n, _ := m.number("z")
+	n, _ := m.intern("z")
 	m.Reset()
 	if len(m.numbers) != 0 || len(m.names) != 1 {
 		t.Errorf("%d workers are known after the reset", len(m.numbers))
 	}
 	s := m.shardOf(dfs.BlockID{File: f})
-	s.add(dfs.BlockID{File: f}, n) // the late report, which had its number before
-	m.count(n, 1)
+	s.add(dfs.BlockID{File: f}, n) // a report that obtained its number before Reset
+	m.addCount(n, 1)
 	if w := m.Locate(dfs.BlockID{File: f}); len(w) != 0 {
 		t.Errorf("located at %v", w)
 	}
@@ -170,8 +171,8 @@ func TestResetForgetsWorkers(t *testing.T) {
 	}
 }
 
-// TestOrderOfHolders (INV-1, INV-2): holders are named in the order in which they reported, beyond the inline places too,
-// whoever leaves in between.
+// TestOrderOfHolders checks that holders stay in report order under random additions and removals,
+// also beyond the inline slots.
 func TestOrderOfHolders(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 8))
@@ -200,8 +201,9 @@ func TestOrderOfHolders(t *testing.T) {
 				t.Fatalf("seed %d, step %d: %v, want %v", seed, step, got, want)
 			}
 			s := m.shardOf(b)
-			if extra := len(s.extra[b]); extra != max(0, len(want)-inlineHolders) || len(want) == 0 && s.held.used != 0 {
-				t.Fatalf("seed %d, step %d: %d holders, %d of them beside", seed, step, len(want), extra)
+			if extra := len(s.extra[b]); extra != max(0, len(want)-inlineHolders) ||
+				len(want) == 0 && s.held.used != 0 {
+				t.Fatalf("seed %d, step %d: %d holders, %d of them in extra", seed, step, len(want), extra)
 			}
 			for _, w := range want {
 				if m.Blocks(w) != 1 {
@@ -212,8 +214,8 @@ func TestOrderOfHolders(t *testing.T) {
 	}
 }
 
-// TestTableOfWorkersIsBounded: 65,535 workers have numbers; the next is refused and known nowhere, and those that are
-// known go on.
+// TestTableOfWorkersIsBounded checks that the 65,536th worker is rejected without affecting the
+// others.
 func TestTableOfWorkersIsBounded(t *testing.T) {
 	m := New()
 	for i := range 0xffff {
@@ -235,7 +237,8 @@ func TestTableOfWorkersIsBounded(t *testing.T) {
 	}
 }
 
-// TestRemovalBesideReports: while one worker is dropped, the others' reports and lookups lose nothing.
+// TestRemovalBesideReports checks that RemoveWorker does not disturb concurrent reports and
+// lookups.
 func TestRemovalBesideReports(t *testing.T) {
 	m := New()
 	const files = 300
@@ -265,11 +268,12 @@ func TestRemovalBesideReports(t *testing.T) {
 		}
 	}
 	if m.Blocks("gone") != 0 || m.Len() != 2*files {
-		t.Errorf("%d blocks of the one that is gone, %d in all", m.Blocks("gone"), m.Len())
+		t.Errorf("%d blocks of the removed worker, %d in all", m.Blocks("gone"), m.Len())
 	}
 }
 
-// TestRemovalOfMany: workers that are lost together go from inline places and from those beside, and may come back and go again.
+// TestRemovalOfMany checks removing many workers at once, from inline slots and from extra,
+// repeatedly.
 func TestRemovalOfMany(t *testing.T) {
 	m := New()
 	var lost, stay []dfs.WorkerID
@@ -284,8 +288,9 @@ func TestRemovalOfMany(t *testing.T) {
 	}
 	for range 2 {
 		m.RemoveWorker(append(lost, "unknown")...)
-		if got := m.Locate(dfs.BlockID{File: file(0)}); !slices.Equal(got, stay) || m.Len() != int64(1+2*len(stay)) || m.Copies() != int64(3*len(stay)) {
-			t.Errorf("%d blocks and %d copies are left, the shared one at %v", m.Len(), m.Copies(), got)
+		if got := m.Locate(dfs.BlockID{File: file(0)}); !slices.Equal(got, stay) || m.Len() != int64(1+2*len(stay)) ||
+			m.Replicas() != int64(3*len(stay)) {
+			t.Errorf("%d blocks and %d copies are left, the shared one at %v", m.Len(), m.Replicas(), got)
 		}
 		m.Add(lost[100], file(0), []uint32{0})
 	}

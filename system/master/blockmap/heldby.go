@@ -2,11 +2,11 @@ package blockmap
 
 import "github.com/forebay/forebay/system/dfs"
 
-// Parts is how many parts HeldBy has.
+// Parts is the number of parts into which HeldBy divides the map.
 const Parts = mapShards
 
-// HeldBy lists the blocks of one part of the map that any of the workers holds. A part is a thousandth of all blocks, so that somebody who
-// looks for what a few workers have holds up no reports. What comes in meanwhile is in the answer or not.
+// HeldBy returns the blocks in one part of the map that any of the given workers holds. Scanning
+// part by part avoids blocking reports for long. Concurrent changes may or may not be included.
 func (m *Map) HeldBy(part int, ids []dfs.WorkerID) (blocks []dfs.BlockID) {
 	s, set := &m.shards[part], m.setOf(ids)
 	s.mu.RLock()

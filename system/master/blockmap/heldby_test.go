@@ -8,12 +8,12 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestHeldBy: all parts together have each block of the workers once, also of those beside the inline places, and no other.
+// TestHeldBy checks that the parts together list exactly the workers' blocks, each once.
 func TestHeldBy(t *testing.T) {
 	m, want := New(), map[dfs.BlockID]int{}
 	for i := range 3000 {
 		b := dfs.BlockID{File: file(i / 3), Index: uint32(i % 3)}
-		for w := range 1 + i%7 { // w6 is always one of seven
+		for w := range 1 + i%7 { // w6 is always beyond the inline slots.
 			m.Add(dfs.WorkerID(fmt.Sprint("w", w)), b.File, []uint32{b.Index})
 		}
 		if i%7 == 6 || i%2 == 0 && i%7 >= 2 {
@@ -25,11 +25,11 @@ func TestHeldBy(t *testing.T) {
 	}
 	got := map[dfs.BlockID]int{}
 	for part := range Parts {
-		for _, b := range m.HeldBy(part, []dfs.WorkerID{"w6", "nobody", "w2"}) {
+		for _, b := range m.HeldBy(part, []dfs.WorkerID{"w6", "unknown", "w2"}) {
 			got[b]++
 		}
 		if len(m.HeldBy(part, nil)) > 0 {
-			t.Fatal("nobody holds something")
+			t.Fatal("an empty set of workers holds blocks")
 		}
 	}
 	if !maps.Equal(got, want) {

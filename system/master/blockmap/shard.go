@@ -13,40 +13,43 @@ const (
 	inlineHolders = 4
 )
 
-// holders is a set of worker numbers; 0 is no worker. More than inlineHolders of them spill into the shard's extra map.
-// A zero ends it: places after the first zero are zero too.
+// holders lists a block's first worker numbers. Unused slots are 0 and come last. Further holders
+// are in the shard's extra map.
 type holders [inlineHolders]uint16
 
-// Most blocks have few holders, so extra is nearly empty and made only when there is one.
+// shard is one independently locked part of the map. extra is allocated on demand, because few
+// blocks have more than inlineHolders holders.
 type shard struct {
 	mu    sync.RWMutex
 	held  table
 	extra map[dfs.BlockID][]uint16
-	known workers // that may hold a block here
+	known workerSet // workers that may hold a block in this shard
 
-	// The last blocks that workers have dropped and were not known to hold: see Claim. A writer is milliseconds late, in which few come.
-	gone     [4]goneBlock
-	nextGone int
-	// What writers have claimed and workers not yet reported, about a heartbeat's worth; true: ExpireClaims has seen it.
-	claimed map[goneBlock]bool
+	// recentlyDropped is a ring of the last removals of locations that were not in the map. It lets
+	// AddProvisional ignore a writer's report that arrives just after the worker dropped the block.
+	recentlyDropped [4]location
+	nextDropped     int
+	// provisional holds the unconfirmed locations. The value is true once ExpireProvisional has
+	// seen them.
+	provisional map[location]bool
 
-	touched uint16 // of addAll; it means nothing, and is kept so that the loads are not left out
+	prefetchSink uint16 // sink that keeps addAll's prefetch loads from being optimized away
 }
 
-// workers is a set of workers' numbers, a bit for each.
-type workers []uint64
+// workerSet is a bitmap of worker numbers.
+type workerSet []uint64
 
-func (w *workers) add(n uint16) {
+func (w *workerSet) add(n uint16) {
 	for int(n/64) >= len(*w) {
 		*w = append(*w, 0)
 	}
 	(*w)[n/64] |= 1 << (n % 64)
 }
 
-func (w workers) has(n uint16) bool { return int(n/64) < len(w) && w[n/64]&(1<<(n%64)) != 0 }
+func (w workerSet) has(n uint16) bool { return int(n/64) < len(w) && w[n/64]&(1<<(n%64)) != 0 }
 
-// take removes others from the set, and tells whether it had any of them.
-func (w workers) take(others workers) (had bool) {
+// subtract removes others from the set and reports whether it contained any of them.
+func (w workerSet) subtract(others workerSet) (had bool) {
 	for i := range min(len(w), len(others)) {
 		had = had || w[i]&others[i] != 0
 		w[i] &^= others[i]
@@ -54,15 +57,15 @@ func (w workers) take(others workers) (had bool) {
 	return had
 }
 
-type goneBlock struct {
+type location struct {
 	block  dfs.BlockID
 	worker uint16
 }
 
-// add returns false when n holds b already. s.mu is held.
-// The first zero place is free and nothing lies behind it, so one pass finds either n or the place for it.
+// add adds worker n to b's holders, confirming a provisional location. It returns false if n was
+// already a holder. The caller must hold s.mu.
 func (s *shard) add(b dfs.BlockID, n uint16) bool {
-	delete(s.claimed, goneBlock{b, n})
+	delete(s.provisional, location{b, n})
 	s.known.add(n)
 	e := s.held.entryFor(b)
 	for i := range e.holders {
@@ -84,16 +87,15 @@ func (s *shard) add(b dfs.BlockID, n uint16) bool {
 	return true
 }
 
-// remove moves later holders up, the first of those beside into the inline places (INV-1, INV-2). It returns false
-// when n does not hold b. s.mu is held.
-// Moving up keeps the order, so the holder that is asked first is always the one that has had the block longest.
+// remove removes worker n from b's holders, preserving their order. It returns false if n was not a
+// holder. The caller must hold s.mu.
 func (s *shard) remove(b dfs.BlockID, n uint16) bool {
 	at := s.held.find(b)
 	return at >= 0 && s.removeAt(at, b, n)
 }
 
-// removeAt is remove for an entry that has been found. An entry whose last holder goes is deleted, which may move another one to its
-// place: at means nothing after that.
+// removeAt is like remove for the entry at index at. Removing the last holder deletes the entry,
+// which invalidates at.
 func (s *shard) removeAt(at int, b dfs.BlockID, n uint16) bool {
 	h := &s.held.entries[at].holders
 	extra := s.extra[b]
@@ -117,11 +119,12 @@ func (s *shard) removeAt(at int, b dfs.BlockID, n uint16) bool {
 	return true
 }
 
-// removeAll takes workers out of every block. s.mu is held.
-// A removal may move another entry to the place under the cursor, which is then looked at again. What it moves to a place
-// before the cursor comes from there: over the table's end, where it was looked at already.
-func (s *shard) removeAll(gone workers) {
-	if !s.known.take(gone) {
+// removeAll removes the given workers from all blocks. The caller must hold s.mu.
+//
+// A deletion may shift another entry into the current slot, so that slot is examined again. An
+// entry is shifted to an earlier slot only from one that was already examined.
+func (s *shard) removeAll(gone workerSet) {
+	if !s.known.subtract(gone) {
 		return
 	}
 	for i := 0; i < len(s.held.entries); {
@@ -134,8 +137,8 @@ func (s *shard) removeAll(gone workers) {
 	}
 }
 
-// holder is one of the workers that holds e's block; 0: none does. It looks beside the inline places only when all of them are taken (INV-1).
-func (s *shard) holder(e *entry, of workers) uint16 {
+// holder returns a worker in of that holds e's block, or 0.
+func (s *shard) holder(e *entry, of workerSet) uint16 {
 	for _, n := range e.holders {
 		if n == 0 || of.has(n) {
 			return n
@@ -149,8 +152,7 @@ func (s *shard) holder(e *entry, of workers) uint16 {
 	return 0
 }
 
-// setExtra keeps the holders beside the inline ones; a block without any takes no place in the map. s.mu is held.
-// It may share memory with the list that it replaces: nobody keeps one without the lock.
+// setExtra sets the holders of b beyond the inline ones. The caller must hold s.mu.
 func (s *shard) setExtra(b dfs.BlockID, extra []uint16) {
 	if len(extra) == 0 {
 		delete(s.extra, b)

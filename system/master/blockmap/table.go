@@ -6,37 +6,35 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// table maps blocks to their inline holders: open addressing with linear probing, in one slice without pointers. A Go map of
-// the same took 67 bytes a block and two lookups, most of their time misses of the processor's cache; this takes 24 to 40
-// and one (BenchmarkAddLocate, and BenchmarkTakeBatch of package master).
+// table maps blocks to their inline holders, using open addressing with linear probing in a
+// pointer-free slice. It needs 24 to 40 bytes per block and one lookup, where a Go map needed 67
+// bytes and two.
 //
-// INV-4: an entry without holders is free, and between an entry's home and its place there is no free one. So a search may
-// end at the first free entry, and removal moves up what it would cut off from its home.
+// An entry without holders is free. There is no free slot between an entry's home and its actual
+// slot, so a search ends at the first free slot.
 //
-// A table grows by half. With mapShards of them the pause is short (100 million blocks: 100,000 entries each, about 1 ms
-// under that shard's lock). It never shrinks, except to nothing.
+// A table grows by half and never shrinks. With 100 million blocks, each shard has 100,000 entries
+// and growing it takes about 1 ms.
 type table struct {
 	entries []entry
 	used    int
 }
 
-// entry is 24 bytes: a dfs.BlockID alone would take as many.
+// entry is a slot of the table. It stores the fields of the block ID separately in order to fit in
+// 24 bytes.
 type entry struct {
 	inode          dfs.InodeID
 	version, index uint32
 	holders        holders
 }
 
-const smallestTable = 8
+const minTableSize = 8
 
-// full is at nine entries of ten: the searches that find nothing look at 50 entries then, three cache lines of eight,
-// and at 13 on the average over a table's growth.
-//
-// The bound is a trade of memory for time. At a hundred million blocks a tenth of the table is 240 MB, while the
-// searches that grow long are those of blocks that nobody has, which readers ask for once.
+// full reports whether another entry would exceed a load factor of 90%. That favors memory over the
+// speed of unsuccessful searches, which probe about 50 entries at the limit and 13 on average.
 func (t *table) full() bool { return (t.used+1)*10 > len(t.entries)*9 }
 
-// home is where b's search begins. The high bits of its hash chose the shard; these are others.
+// home returns the first slot to probe. It skips the hash bits that selected the shard.
 func (t *table) home(hash uint64) int {
 	hi, _ := bits.Mul64(hash<<shardBits, uint64(len(t.entries)))
 	return int(hi)
@@ -50,7 +48,7 @@ func (e *entry) block() dfs.BlockID {
 	return dfs.BlockID{File: dfs.FileVersion{Inode: e.inode, Version: e.version}, Index: e.index}
 }
 
-// find is the place of b's entry, until the next change of the table; -1 when nobody holds it.
+// find returns the index of b's entry, or -1. The index is valid until the table changes.
 func (t *table) find(b dfs.BlockID) int {
 	if t.used == 0 {
 		return -1
@@ -63,7 +61,7 @@ func (t *table) find(b dfs.BlockID) int {
 	return -1
 }
 
-// after is the place that is probed next: the table is a ring.
+// after returns the next slot to probe, wrapping around.
 func (t *table) after(i int) int {
 	if i++; i < len(t.entries) {
 		return i
@@ -71,7 +69,7 @@ func (t *table) after(i int) int {
 	return 0
 }
 
-// entryFor is b's entry, or a free one that is b's as soon as the caller gives it a holder.
+// entryFor returns b's entry, inserting one if needed. The caller must add a holder to a new entry.
 func (t *table) entryFor(b dfs.BlockID) *entry {
 	if t.full() {
 		t.grow()
@@ -87,10 +85,10 @@ func (t *table) entryFor(b dfs.BlockID) *entry {
 	return &t.entries[i]
 }
 
-// grow places everything anew.
+// grow enlarges the table and rehashes all entries.
 func (t *table) grow() {
 	old := t.entries
-	t.entries = make([]entry, max(smallestTable, len(old)+len(old)/2))
+	t.entries = make([]entry, max(minTableSize, len(old)+len(old)/2))
 	for i := range old {
 		if old[i].holders[0] != 0 {
 			j := t.home(hashOf(old[i].block()))
@@ -102,13 +100,12 @@ func (t *table) grow() {
 	}
 }
 
-// delete frees a place. What follows up to the next free entry is moved up where it may be: not
-// before its home (INV-4).
+// delete frees a slot by backward-shift deletion.
 func (t *table) delete(hole int) {
 	n := len(t.entries)
 	for i := t.after(hole); t.entries[i].holders[0] != 0; i = t.after(i) {
 		home := t.home(hashOf(t.entries[i].block()))
-		if (i-home+n)%n >= (i-hole+n)%n { // its home is at the hole or before it
+		if (i-home+n)%n >= (i-hole+n)%n { // The entry's home is at or before the hole.
 			t.entries[hole] = t.entries[i]
 			hole = i
 		}

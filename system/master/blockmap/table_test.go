@@ -10,7 +10,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// check (INV-4): every entry is found from its home without passing a free place, and used counts them.
+// check verifies that every entry can be found and that used is correct.
 func (t *table) check() error {
 	used := 0
 	for i := range t.entries {
@@ -28,8 +28,8 @@ func (t *table) check() error {
 	return nil
 }
 
-// TestTableAgainstMap: a table that grows and is emptied over and over says what a Go map says. Few ids and a small table
-// make entries lie over its end.
+// TestTableAgainstMap compares a table with a Go map under random operations. Small tables exercise
+// wraparound.
 func TestTableAgainstMap(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range 50 {
@@ -37,11 +37,14 @@ func TestTableAgainstMap(t *testing.T) {
 		model := map[dfs.BlockID]uint16{}
 		ids := 5 + rng.IntN(200)
 		for step := range 2000 {
-			b := dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(rng.IntN(ids)), Version: uint32(rng.IntN(2))}, Index: uint32(rng.IntN(2))}
+			b := dfs.BlockID{
+				File:  dfs.FileVersion{Inode: dfs.InodeID(rng.IntN(ids)), Version: uint32(rng.IntN(2))},
+				Index: uint32(rng.IntN(2)),
+			}
 			switch rng.IntN(20) {
 			case 0:
 				n := uint16(1 + rng.IntN(3))
-				s.removeAll(workers{1 << n})
+				s.removeAll(workerSet{1 << n})
 				for b, holder := range model {
 					if holder == n {
 						delete(model, b)
@@ -70,7 +73,7 @@ func TestTableAgainstMap(t *testing.T) {
 	}
 }
 
-// TestTableIsSmall: 24 bytes an entry, and between 0.6 and 0.9 of the places taken once it has grown.
+// TestTableIsSmall checks the size of an entry and the range of the load factor.
 func TestTableIsSmall(t *testing.T) {
 	if size := unsafe.Sizeof(entry{}); size != 24 {
 		t.Errorf("an entry is %d bytes", size)
@@ -79,18 +82,19 @@ func TestTableIsSmall(t *testing.T) {
 	for i := range 50_000 {
 		s.add(dfs.BlockID{File: file(i)}, 1)
 		if share := float64(s.held.used) / float64(len(s.held.entries)); i > 100 && (share < 0.55 || share > 0.9) {
-			t.Fatalf("after %d blocks %.2f of the places are taken", i+1, share)
+			t.Fatalf("after %d blocks the load factor is %.2f", i+1, share)
 		}
 	}
 }
 
-// TestAddListIsAdd: a list, short or long enough to be sorted, with blocks twice in it, does what single reports do.
+// TestAddListIsAdd checks that AddList is equivalent to Add for short and long lists with
+// duplicates.
 func TestAddListIsAdd(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	one, list := New(), New()
 	for round := range 60 {
-		w := dfs.WorkerID(fmt.Sprint("w", round%7)) // more than lie inline
-		blocks := make([]dfs.BlockID, rng.IntN(3*worthSorting))
+		w := dfs.WorkerID(fmt.Sprint("w", round%7)) // more than inlineHolders
+		blocks := make([]dfs.BlockID, rng.IntN(3*minSortedList))
 		for i := range blocks {
 			blocks[i] = dfs.BlockID{File: file(rng.IntN(1000)), Index: uint32(rng.IntN(3))}
 			one.Add(w, blocks[i].File, []uint32{blocks[i].Index})
@@ -99,7 +103,8 @@ func TestAddListIsAdd(t *testing.T) {
 			t.Fatal("refused")
 		}
 		if one.Blocks(w) != list.Blocks(w) || one.Len() != list.Len() {
-			t.Fatalf("round %d: %d blocks of %s and %d in all, want %d and %d", round, list.Blocks(w), w, list.Len(), one.Blocks(w), one.Len())
+			t.Fatalf("round %d: %d blocks of %s and %d in all, want %d and %d",
+				round, list.Blocks(w), w, list.Len(), one.Blocks(w), one.Len())
 		}
 	}
 	for i := range 1000 {
@@ -112,7 +117,7 @@ func TestAddListIsAdd(t *testing.T) {
 	}
 }
 
-// BenchmarkAddList is what a block of a registration costs in a map of 20 million.
+// BenchmarkAddList measures the cost per block of a full block report.
 func BenchmarkAddList(b *testing.B) {
 	for _, sorted := range []bool{false, true} {
 		b.Run(fmt.Sprintf("together=%v", sorted), func(b *testing.B) {

@@ -9,12 +9,12 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Ancestors compares the known directories above p, and with self also p, with a POSIX store, so
-// that permission checks use the store's current owners and modes. It skips directories that were
-// compared within interval, and does nothing in other stores.
+// Ancestors compares the known directories above p, and p itself if self is true, with a POSIX
+// under store, so that permission checks use its current owners and modes. It skips directories
+// that were compared within interval, and does nothing for other under stores.
 //
-// A claim on a directory waits for everything below it, so Ancestors takes one only after it has
-// seen a difference.
+// A path lock on a directory waits for all operations below it, so Ancestors takes one only after
+// it has seen a difference.
 func (s *Syncer) Ancestors(ctx context.Context, p dfs.Path, self bool, interval time.Duration) error {
 	mount, _ := s.m.Mounts().Resolve(p)
 	if mount == nil || !mount.POSIX {
@@ -24,7 +24,7 @@ func (s *Syncer) Ancestors(ctx context.Context, p dfs.Path, self bool, interval 
 	for dir := mount.Path; dir != p || self; dir = dir.Join(names[dir.Depth()]) {
 		n, _, _, err := s.m.Peek(dir)
 		if err != nil || n == nil || !n.IsDir() {
-			return nil // the sync of p loads the rest
+			return nil // Syncing p loads the rest.
 		}
 		if n.Persist == dfs.Persisted && s.Due(dir, false, interval) {
 			store, err := s.open(ctx, mount)
@@ -35,11 +35,11 @@ func (s *Syncer) Ancestors(ctx context.Context, p dfs.Path, self bool, interval 
 			entry, err := store.Stat(ctx, mount.Path.Relative(dir))
 			switch {
 			case err == nil && entry.Dir && !namespace.AttributesChanged(n, entry):
-				s.Seen(dir, false, began)
+				s.MarkSynced(dir, false, began)
 			case err != nil && !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory):
 				return dfs.Wrap(err, "look up in the under store", string(dir))
 			default:
-				if err := s.Fresh(ctx, dir, false); err != nil {
+				if err := s.SyncNow(ctx, dir, false); err != nil {
 					return err
 				}
 			}
@@ -56,20 +56,21 @@ func (s *Syncer) syncMountPoint(ctx context.Context, store ufs.Store, p dfs.Path
 	const op = "look up in the under store"
 	entry, err := store.Stat(ctx, "")
 	if dfs.IsKind(err, dfs.NotFound) {
-		return dfs.Errorf(dfs.UnderStore, op, string(p), "the root of the mount is missing in its store: is its disk mounted?")
+		return dfs.Errorf(dfs.UnderStore, op, string(p),
+			"the root of the mount is missing in its store: is its disk mounted?")
 	} else if err != nil {
 		return dfs.Wrap(err, op, string(p))
 	}
 	if n, _, _, err := s.m.Peek(p); err != nil || n == nil || !namespace.AttributesChanged(n, entry) {
 		return err
 	}
-	claim, err := s.e.LockPaths(ctx, p)
+	lock, err := s.e.LockPaths(ctx, p)
 	if err != nil {
 		return err
 	}
-	defer claim.Unlock()
-	if entry, err = store.Stat(ctx, ""); err != nil { // a chmod may have held the claim
+	defer lock.Unlock()
+	if entry, err = store.Stat(ctx, ""); err != nil { // A chmod may have held the lock.
 		return dfs.Wrap(err, op, string(p))
 	}
-	return s.e.SyncAttributes(ctx, claim, p, entry)
+	return s.e.SyncAttributes(ctx, lock, p, entry)
 }

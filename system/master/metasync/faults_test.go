@@ -16,16 +16,17 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// breaking is a store whose listings end with an error after some entries, and whose looks at one path fail.
-type breaking struct {
+// faultyStore is an under store whose listings fail after some entries, and whose Stat fails for
+// one path.
+type faultyStore struct {
 	ufs.Store
-	after int   // entries that a listing gives; negative: all
-	err   error // then
+	after int   // entries before a listing fails; negative for never
+	err   error // the injected error
 	stat  string
-	looks int
+	stats int
 }
 
-func (b *breaking) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
+func (b *faultyStore) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
 	return func(yield func(ufs.Entry, error) bool) {
 		n := 0
 		for e, err := range b.Store.List(ctx, dir, after) {
@@ -40,28 +41,28 @@ func (b *breaking) List(ctx context.Context, dir, after string) iter.Seq2[ufs.En
 	}
 }
 
-func (b *breaking) Stat(ctx context.Context, path string) (ufs.Entry, error) {
-	b.looks++
+func (b *faultyStore) Stat(ctx context.Context, path string) (ufs.Entry, error) {
+	b.stats++
 	if path == b.stat && b.err != nil {
 		return ufs.Entry{}, b.err
 	}
 	return b.Store.Stat(ctx, path)
 }
 
-func breakingRig(t *testing.T) (*rig, *breaking) {
+func faultyFixture(t *testing.T) (*fixture, *faultyStore) {
 	t.Helper()
-	b := &breaking{after: -1}
-	r := newRig(t, host.NewReal(), func(s ufs.Store) ufs.Store { b.Store = s; return b })
+	b := &faultyStore{after: -1}
+	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { b.Store = s; return b })
 	t.Cleanup(func() { r.close(nil) })
 	return r, b
 }
 
-// TestBrokenListing (INV-2): what lies beyond the place where a listing broke stays, and the directory is not marked as
-// loaded; the next listing that is whole puts everything right.
+// TestBrokenListing checks that a failed listing neither removes the children that it did not reach
+// nor marks the directory as loaded, and that a complete listing then fixes everything.
 func TestBrokenListing(t *testing.T) {
 	for after := range 6 {
 		t.Run(fmt.Sprint(after), func(t *testing.T) {
-			r, b := breakingRig(t)
+			r, b := faultyFixture(t)
 			for i := range 6 {
 				r.put(fmt.Sprintf("d/%d", i), "old")
 			}
@@ -71,7 +72,7 @@ func TestBrokenListing(t *testing.T) {
 				t.Errorf("%v", err)
 			}
 			if r.peek("/m/d").Loaded {
-				t.Error("half a listing counts as a whole one")
+				t.Error("an incomplete listing marked the directory as loaded")
 			}
 			b.after = -1
 			r.must(r.s.Children(ctx, "/m/d"))
@@ -81,45 +82,45 @@ func TestBrokenListing(t *testing.T) {
 			for i := range 3 {
 				r.must(r.store.Remove(ctx, fmt.Sprintf("d/%d", 2*i)))
 			}
-			b.after = 1 // "1" is there, and so "0" is gone; nothing is known of the others
+			b.after = 1 // The listing reaches "1", so only "0" is known to be missing.
 			if err := r.s.Children(ctx, "/m/d"); err == nil {
 				t.Error("no error")
 			}
 			for i := 2; i < 6; i++ {
 				if r.peek(dfs.Path(fmt.Sprintf("/m/d/%d", i))) == nil {
-					t.Errorf("%d was called gone by a listing that never came so far", i)
+					t.Errorf("%d was removed by a listing that did not reach it", i)
 				}
 			}
 			b.after = -1
 			r.must(r.s.Children(ctx, "/m/d"))
 			if got, want := r.knownTree(), r.storeTree(""); !slices.Equal(got, want) {
-				t.Errorf("known %v, there %v", got, want)
+				t.Errorf("namespace %v, under store %v", got, want)
 			}
 		})
 	}
 }
 
-// TestFailedLookIsNotRemembered: a path whose look failed is due again at once, and its error is the caller's.
-func TestFailedLookIsNotRemembered(t *testing.T) {
-	r, b := breakingRig(t)
+// TestFailedSyncIsNotRecorded checks that a failed sync returns its error and leaves the path due.
+func TestFailedSyncIsNotRecorded(t *testing.T) {
+	r, b := faultyFixture(t)
 	r.put("f", "x")
 	b.stat, b.err = "f", dfs.Errorf(dfs.Unavailable, "stat", "f", "the server went away")
 	if err := r.s.Path(ctx, "/m/f"); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("%v", err)
 	}
-	if !r.s.Due("/m/f", false, time.Hour) || r.s.flights.Len() != 0 {
-		t.Errorf("due %v, %d flights", r.s.Due("/m/f", false, time.Hour), r.s.flights.Len())
+	if !r.s.Due("/m/f", false, time.Hour) || r.s.inFlight.Len() != 0 {
+		t.Errorf("due %v, %d syncs in flight", r.s.Due("/m/f", false, time.Hour), r.s.inFlight.Len())
 	}
 	b.err = nil
 	r.must(r.s.Path(ctx, "/m/f"))
 	if r.s.Due("/m/f", false, time.Hour) || r.peek("/m/f") == nil {
-		t.Error("the look that went well is not remembered")
+		t.Error("the successful sync was not recorded")
 	}
 }
 
-// TestStoreCannotBeOpened: the error is the caller's, nothing is claimed, and no place is taken for ever.
+// TestStoreCannotBeOpened checks that an open error is returned and leaks neither locks nor slots.
 func TestStoreCannotBeOpened(t *testing.T) {
-	r, _ := breakingRig(t)
+	r, _ := faultyFixture(t)
 	refused := errors.New("connection refused")
 	r.s.open = func(context.Context, *mounttable.Mount) (ufs.Store, error) { return nil, refused }
 	for range 2 * maxConcurrent {
@@ -130,30 +131,33 @@ func TestStoreCannotBeOpened(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	claim, err := r.e.LockPaths(ctx, "/m")
+	lock, err := r.e.LockPaths(ctx, "/m")
 	r.must(err)
-	claim.Unlock()
+	lock.Unlock()
 }
 
-// TestOutsideOfMounts: paths that lie in no store, and the root of a mount, are never looked for.
+// TestOutsideOfMounts checks that paths outside any mount, and the root of a mount, cause no Stat.
 func TestOutsideOfMounts(t *testing.T) {
-	r, b := breakingRig(t)
+	r, b := faultyFixture(t)
 	for _, p := range []dfs.Path{"/", "/other", "/other/x", "/m"} {
 		r.must(r.s.Path(ctx, p))
 	}
 	r.must(r.s.Children(ctx, "/other"))
-	if b.looks != 0 {
-		t.Errorf("the store was asked %d times", b.looks)
+	if b.stats != 0 {
+		t.Errorf("Stat was called %d times", b.stats)
 	}
 }
 
-// TestManyShareOneLook: callers for one path who come while a look is under way share it, whatever its outcome.
-func TestManyShareOneLook(t *testing.T) {
-	for name, fail := range map[string]error{"well": nil, "badly": dfs.Errorf(dfs.Unavailable, "list", "", "the server went away")} {
+// TestConcurrentCallersShareSync checks that concurrent callers share the result of one sync,
+// whether it succeeds or fails.
+func TestConcurrentCallersShareSync(t *testing.T) {
+	for name, fail := range map[string]error{
+		"success": nil, "failure": dfs.Errorf(dfs.Unavailable, "list", "", "the server went away"),
+	} {
 		t.Run(name, func(t *testing.T) {
 			g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "f"}
-			b := &breaking{after: -1}
-			r := newRig(t, host.NewReal(), func(s ufs.Store) ufs.Store { b.Store = s; g.Store = b; return g })
+			b := &faultyStore{after: -1}
+			r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { b.Store = s; g.Store = b; return g })
 			defer r.close(nil)
 			r.put("f", "x")
 			r.put("g", "x")
@@ -161,36 +165,37 @@ func TestManyShareOneLook(t *testing.T) {
 				b.after, b.err = 1, fail
 			}
 			var wg sync.WaitGroup
-			answers := make(chan error, 20)
-			ask := func() { answers <- r.s.Children(ctx, "/m") }
+			results := make(chan error, 20)
+			ask := func() { results <- r.s.Children(ctx, "/m") }
 			wg.Go(ask)
 			<-g.reached
-			for range cap(answers) - 1 {
+			for range cap(results) - 1 {
 				wg.Go(ask)
 			}
 			gone, cancel := context.WithCancel(ctx)
 			cancel()
 			if err := r.s.Children(gone, "/m"); err == nil {
-				t.Error("a caller who gave up was served")
+				t.Error("a canceled call succeeded")
 			}
 			close(g.pass)
 			wg.Wait()
-			for range cap(answers) {
-				if err := <-answers; (err == nil) != (fail == nil) {
-					t.Errorf("%v, the look ended with %v", err, fail)
+			for range cap(results) {
+				if err := <-results; (err == nil) != (fail == nil) {
+					t.Errorf("%v, but the sync returned %v", err, fail)
 				}
 			}
-			if r.s.flights.Len() != 0 {
-				t.Errorf("%d flights are left", r.s.flights.Len())
+			if r.s.inFlight.Len() != 0 {
+				t.Errorf("%d syncs are still in flight", r.s.inFlight.Len())
 			}
 		})
 	}
 }
 
-// TestNamesThatNoPathCarries are passed over, and do not stop what comes after them.
-func TestNamesThatNoPathCarries(t *testing.T) {
+// TestUnmappableNames checks that names that are invalid in a path are skipped without ending the
+// listing.
+func TestUnmappableNames(t *testing.T) {
 	odd := &oddNames{}
-	r := newRig(t, host.NewReal(), func(s ufs.Store) ufs.Store { odd.Store = s; return odd })
+	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { odd.Store = s; return odd })
 	defer r.close(nil)
 	r.put("b", "x")
 	r.put("z", "x")

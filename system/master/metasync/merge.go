@@ -10,19 +10,23 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// listClaimed compares dir's children with a listing. gone tells that the store has no such directory although it had:
-// to be settled from its parent, under another claim.
-// An error of the store in the middle leaves what was found before it logged, and the directory not loaded: nothing
-// after the last entry that was seen is taken for gone. The claim is on dir, and the caller gives it back.
-func (s *Syncer) listClaimed(ctx context.Context, claim *namespace.PathLock, store ufs.Store, dir dfs.Path, rel string) (gone bool, err error) {
-	m := merge{s: s, ctx: ctx, claim: claim, dir: dir}
+// listLocked merges a listing of dir into the namespace. The caller must hold a path lock on dir.
+// gone is true if the under store no longer has the directory; the caller must then release the
+// lock and sync the path itself.
+//
+// If the listing fails midway, batches already committed remain, later children are left unchanged,
+// and the directory is not marked as loaded.
+func (s *Syncer) listLocked(
+	ctx context.Context, lock *namespace.PathLock, store ufs.Store, dir dfs.Path, rel string,
+) (gone bool, err error) {
+	m := merge{s: s, ctx: ctx, lock: lock, dir: dir}
 	for entry, err := range store.List(ctx, rel, "") {
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			n, _, _, err := s.m.Peek(dir)
 			if err != nil || rel == "" || n == nil || n.Persist == dfs.Persisted {
 				return true, err
 			}
-			break // the directory is known only here
+			break // The directory exists only in the namespace.
 		}
 		if err != nil {
 			return false, dfs.Wrap(err, "list the under store", string(dir))
@@ -34,26 +38,25 @@ func (s *Syncer) listClaimed(ctx context.Context, claim *namespace.PathLock, sto
 	return false, m.finish()
 }
 
-// merge walks the store's sorted children beside the namespace's, at constant memory.
-// Both sides come in ascending order of names, so one page of ours and one entry of the store's are all that it holds,
-// however large the directory. batch is what was found and is not logged yet.
+// merge joins a sorted under-store listing with the sorted children in the namespace. It holds one
+// page of children and one batch of uncommitted results, regardless of the directory's size.
 type merge struct {
-	s     *Syncer
-	ctx   context.Context
-	claim *namespace.PathLock
-	dir   dfs.Path
+	s    *Syncer
+	ctx  context.Context
+	lock *namespace.PathLock
+	dir  dfs.Path
 
-	ours    []*inodestore.Inode // the next page of known children
-	after   string
-	drained bool
-	batch   []namespace.SyncEntry
+	children []*inodestore.Inode // current page of children in the namespace
+	after    string
+	drained  bool
+	batch    []namespace.SyncEntry
 
 	unmappable namespace.UnmappableList
 }
 
-// add takes the next entry of the store's listing, after calling gone what the namespace has before it (INV-2).
-// What is emptied below a directory is logged at once, and before the batch that drops the directory itself: a crash
-// between leaves an empty directory, which the next sync takes.
+// add processes the next entry of the listing, after marking the children that sort before it as
+// missing. The descendants of a missing directory are removed before the directory itself, so a
+// crash in between leaves an empty directory for the next sync to remove.
 func (m *merge) add(entry ufs.Entry) error {
 	if entry.Unmappable == "" {
 		entry.Unmappable = ufs.WhyUnmappable(entry.Name)
@@ -65,42 +68,43 @@ func (m *merge) add(entry ufs.Entry) error {
 		m.unmappable.Add(entry)
 		return nil
 	}
-	if err := m.goneBefore(entry.Name, true); err != nil {
+	if err := m.markMissingBefore(entry.Name, true); err != nil {
 		return err
 	}
-	if len(m.ours) > 0 && m.ours[0].Name == entry.Name {
-		if err := m.s.emptyGone(m.ctx, m.claim, m.dir.Join(entry.Name), m.ours[0], entry); err != nil {
+	if len(m.children) > 0 && m.children[0].Name == entry.Name {
+		if err := m.s.removeDescendants(m.ctx, m.lock, m.dir.Join(entry.Name), m.children[0], entry); err != nil {
 			return err
 		}
-		m.ours = m.ours[1:]
+		m.children = m.children[1:]
 	}
 	return m.push(namespace.SyncEntry{Entry: entry})
 }
 
-// goneBefore reports known children below name (all, without bounded) as gone.
-func (m *merge) goneBefore(name string, bounded bool) error {
+// markMissingBefore marks the children that sort before name as missing, or all remaining children
+// if bounded is false.
+func (m *merge) markMissingBefore(name string, bounded bool) error {
 	for {
 		if err := m.refill(); err != nil {
 			return err
 		}
-		if len(m.ours) == 0 || bounded && m.ours[0].Name >= name {
+		if len(m.children) == 0 || bounded && m.children[0].Name >= name {
 			return nil
 		}
-		gone := namespace.SyncEntry{Entry: ufs.Entry{Name: m.ours[0].Name}, Gone: true}
-		if err := m.s.emptyGone(m.ctx, m.claim, m.dir.Join(gone.Name), m.ours[0], ufs.Entry{}); err != nil {
+		gone := namespace.SyncEntry{Entry: ufs.Entry{Name: m.children[0].Name}, Gone: true}
+		if err := m.s.removeDescendants(m.ctx, m.lock, m.dir.Join(gone.Name), m.children[0], ufs.Entry{}); err != nil {
 			return err
 		}
-		m.ours = m.ours[1:]
+		m.children = m.children[1:]
 		if err := m.push(gone); err != nil {
 			return err
 		}
 	}
 }
 
-// refill takes the next page of known children when the last is used up. The claim keeps others from making and
-// renaming entries meanwhile, and what this merge itself changes lies behind it.
+// refill loads the next page of children when the current one is used up. The path lock prevents
+// concurrent creates and renames, and the merge itself changes only earlier names.
 func (m *merge) refill() error {
-	if len(m.ours) > 0 || m.drained {
+	if len(m.children) > 0 || m.drained {
 		return nil
 	}
 	n, _, _, err := m.s.m.Peek(m.dir)
@@ -108,15 +112,15 @@ func (m *merge) refill() error {
 		m.drained = true
 		return err
 	}
-	m.ours, err = m.s.page(n.ID, m.after)
-	m.drained = len(m.ours) < batchEntries
-	if len(m.ours) > 0 {
-		m.after = m.ours[len(m.ours)-1].Name
+	m.children, err = m.s.page(n.ID, m.after)
+	m.drained = len(m.children) < batchEntries
+	if len(m.children) > 0 {
+		m.after = m.children[len(m.children)-1].Name
 	}
 	return err
 }
 
-// push adds one finding, and logs them when there are enough for an entry.
+// push adds a result to the batch, and flushes the batch when it is full.
 func (m *merge) push(entry namespace.SyncEntry) error {
 	m.batch = append(m.batch, entry)
 	if len(m.batch) < batchEntries {
@@ -125,22 +129,21 @@ func (m *merge) push(entry namespace.SyncEntry) error {
 	return m.flush(false)
 }
 
-// flush logs what was found so far. loaded says that this was the last of a whole listing.
-// The batch is empty afterwards also when it failed: the merge is over then.
+// flush commits the batch. loaded marks it as the last batch of a complete listing.
 func (m *merge) flush(loaded bool) error {
-	_, err := m.s.e.SyncChildren(m.ctx, m.claim, m.dir, m.batch, loaded, m.s.onRemoved)
+	_, err := m.s.e.SyncChildren(m.ctx, m.lock, m.dir, m.batch, loaded, m.s.onRemoved)
 	m.batch = m.batch[:0]
 	return err
 }
 
-// finish is for a listing that came to its end: what the namespace has beyond its last entry is gone, and the
-// directory is loaded.
+// finish marks the remaining children as missing and the directory as loaded, after a complete
+// listing.
 func (m *merge) finish() error {
-	if err := m.goneBefore("", false); err != nil {
+	if err := m.markMissingBefore("", false); err != nil {
 		return err
 	}
 	// The list must be logged before the directory counts as loaded, or a listing could omit both.
-	if err := m.s.e.SetUnmappable(m.ctx, m.claim, m.dir, &m.unmappable); err != nil {
+	if err := m.s.e.SetUnmappable(m.ctx, m.lock, m.dir, &m.unmappable); err != nil {
 		return err
 	}
 	return m.flush(true)

@@ -24,28 +24,27 @@ import (
 	"github.com/forebay/forebay/system/ufs/mem"
 )
 
-// rig is a namespace with one mount at /m, and its store, which the test changes behind the
-// syncer's back.
-type rig struct {
-	t     testing.TB
-	h     host.Host
-	m     *namespace.StateMachine
-	e     *namespace.Evaluator
-	space mem.Space
-	store *mem.Store // as it is
-	seen  ufs.Store  // as the syncer sees it
-	s     *Syncer
-	mu    sync.Mutex
-	gone  []string // guarded by mu: entries are settled by tasks of their own
+// fixture is a namespace with one mount at /m, whose under store the test changes directly.
+type fixture struct {
+	t       testing.TB
+	h       host.Host
+	m       *namespace.StateMachine
+	e       *namespace.Evaluator
+	space   mem.Space
+	store   *mem.Store // the underlying store
+	wrapped ufs.Store  // the store as wrapped for the syncer
+	s       *Syncer
+	mu      sync.Mutex
+	removed []string // guarded by mu, because onRemoved runs in other goroutines
 }
 
 var ctx = context.Background()
 
 var root = namespace.Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}
 
-func newRig(t testing.TB, h host.Host, wrap func(ufs.Store) ufs.Store) *rig {
+func newFixture(t testing.TB, h host.Host, wrap func(ufs.Store) ufs.Store) *fixture {
 	t.Helper()
-	r := &rig{t: t, h: h}
+	r := &fixture{t: t, h: h}
 	inodes, err := inodestore.OpenHeap(h, "")
 	r.must(err)
 	r.m, err = namespace.NewStateMachine(h, inodes)
@@ -55,15 +54,15 @@ func newRig(t testing.TB, h host.Host, wrap func(ufs.Store) ufs.Store) *rig {
 	r.must(err)
 	r.must(r.e.Bootstrap(ctx, "root", "root", "m1", "a:1"))
 	r.store = r.space.Open(h, "a")
-	r.seen = r.store
+	r.wrapped = r.store
 	if wrap != nil {
-		r.seen = wrap(r.store)
+		r.wrapped = wrap(r.store)
 	}
-	open := func(context.Context, *mounttable.Mount) (ufs.Store, error) { return r.seen, nil }
+	open := func(context.Context, *mounttable.Mount) (ufs.Store, error) { return r.wrapped, nil }
 	r.s = New(h, r.m, r.e, open, func(n *inodestore.Inode) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.gone = append(r.gone, n.Name)
+		r.removed = append(r.removed, n.Name)
 	})
 	out, err := r.e.Mount(ctx, root, mounttable.Mount{Path: "/m", URI: "mem://a", SyncInterval: Never})
 	r.must(err)
@@ -71,29 +70,29 @@ func newRig(t testing.TB, h host.Host, wrap func(ufs.Store) ufs.Store) *rig {
 	return r
 }
 
-// told is what was reported as removed so far.
-func (r *rig) told() []string {
+// removedNames returns the names reported to onRemoved so far.
+func (r *fixture) removedNames() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Clone(r.gone)
+	return slices.Clone(r.removed)
 }
 
-// close ends the rig's tasks, which a virtual host waits for.
-func (r *rig) close(j io.Closer) {
+// close stops the fixture's goroutines, which a virtual host waits for.
+func (r *fixture) close(j io.Closer) {
 	r.e.Close()
 	if j != nil {
 		r.must(j.Close())
 	}
 }
 
-func (r *rig) must(err error) {
+func (r *fixture) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *rig) put(path, content string) {
+func (r *fixture) put(path, content string) {
 	r.t.Helper()
 	w, err := r.store.Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
 	r.must(err)
@@ -103,14 +102,14 @@ func (r *rig) put(path, content string) {
 	r.must(err)
 }
 
-func (r *rig) removeTree(path string) {
+func (r *fixture) removeTree(path string) {
 	for _, child := range r.list(path) {
 		r.removeTree(ufs.Join(path, child.Name))
 	}
-	_ = r.store.Remove(ctx, path) // "" stays
+	_ = r.store.Remove(ctx, path) // The root cannot be removed.
 }
 
-func (r *rig) list(path string) []ufs.Entry {
+func (r *fixture) list(path string) []ufs.Entry {
 	var out []ufs.Entry
 	for e, err := range r.store.List(ctx, path, "") {
 		if err != nil {
@@ -121,12 +120,12 @@ func (r *rig) list(path string) []ufs.Entry {
 	return out
 }
 
-func (r *rig) peek(p dfs.Path) *inodestore.Inode {
+func (r *fixture) peek(p dfs.Path) *inodestore.Inode {
 	n, _, _, _ := r.m.Peek(p)
 	return n
 }
 
-func (r *rig) create(p dfs.Path, w dfs.WriteType) {
+func (r *fixture) create(p dfs.Path, w dfs.WriteType) {
 	r.t.Helper()
 	out, err := r.e.Create(ctx, root, p, &proto.CreateFile{WriteType: proto.WriteType(w), Recursive: true})
 	r.must(err)
@@ -136,9 +135,8 @@ func (r *rig) create(p dfs.Path, w dfs.WriteType) {
 	r.must(out.Proposal.Wait(ctx))
 }
 
-// storeTree and knownTree are the two sides as text: directories, and files with size and
-// fingerprint.
-func (r *rig) storeTree(path string) (out []string) {
+// storeTree and knownTree describe the under store and the namespace in the same format.
+func (r *fixture) storeTree(path string) (out []string) {
 	for _, e := range r.list(path) {
 		at := ufs.Join(path, e.Name)
 		if e.Dir {
@@ -150,7 +148,7 @@ func (r *rig) storeTree(path string) (out []string) {
 	return out
 }
 
-func (r *rig) knownTree() (out []string) {
+func (r *fixture) knownTree() (out []string) {
 	var walk func(id dfs.InodeID, path string)
 	walk = func(id dfs.InodeID, path string) {
 		var children []*inodestore.Inode
@@ -175,9 +173,9 @@ func (r *rig) knownTree() (out []string) {
 	return out
 }
 
-// syncAll compares every directory from the top, as 'load -r' does.
-func (r *rig) syncAll(p dfs.Path) error {
-	if err := r.s.Fresh(ctx, p, true); err != nil {
+// syncAll syncs every directory top down, as 'load -r' does.
+func (r *fixture) syncAll(p dfs.Path) error {
+	if err := r.s.SyncNow(ctx, p, true); err != nil {
 		return err
 	}
 	n := r.peek(p)
@@ -209,15 +207,14 @@ func randomName(rng *rand.Rand) string {
 	return strings.Join(parts, "/")
 }
 
-// meddle changes the store behind the syncer's back: contents, whole directories, and what is a
-// file or a directory.
-func (r *rig) meddle(rng *rand.Rand) {
+// mutateStore makes a random change directly in the under store.
+func (r *fixture) mutateStore(rng *rand.Rand) {
 	path := randomName(rng)
 	switch rng.IntN(5) {
 	case 0, 1:
 		if w, err := r.store.Create(ctx, path, ufs.CreateOptions{Mode: 0o644}); err == nil {
 			_, _ = io.WriteString(w, strings.Repeat("x", rng.IntN(9)))
-			_, _ = w.Commit(ctx) // refused when the path is a directory
+			_, _ = w.Commit(ctx) // fails if the path is a directory
 			w.Abort()
 		}
 	case 2:
@@ -235,22 +232,22 @@ func (r *rig) meddle(rng *rand.Rand) {
 	}
 }
 
-// TestModel: after any changes behind its back, looked at one by one in any order and through a
-// store that fails, a full sync leaves the namespace with exactly what the store has.
+// TestModel checks that a full sync makes the namespace match the under store after random changes
+// and partial syncs, despite injected errors.
 func TestModel(t *testing.T) {
 	for seed := range uint64(12) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		h := host.NewReal()
-		r := newRig(t, h, func(s ufs.Store) ufs.Store {
+		r := newFixture(t, h, func(s ufs.Store) ufs.Store {
 			return ufs.Faults(h, s, ufs.FaultOptions{Seed: seed, ErrorRate: 0.05, BrokenReadRate: 0.02})
 		})
 		for round := range 60 {
 			for range 1 + rng.IntN(6) {
-				r.meddle(rng)
+				r.mutateStore(rng)
 			}
-			for range rng.IntN(4) { // some paths are looked at before all is
+			for range rng.IntN(4) { // Sync some individual paths first.
 				p := dfs.Path("/m/" + randomName(rng))
-				if err := r.s.Fresh(ctx, p, rng.IntN(2) == 0); err != nil && !dfs.IsKind(err, dfs.Unavailable) {
+				if err := r.s.SyncNow(ctx, p, rng.IntN(2) == 0); err != nil && !dfs.IsKind(err, dfs.Unavailable) {
 					t.Fatalf("seed %d, round %d, %s: %v", seed, round, p, err)
 				}
 			}
@@ -271,15 +268,14 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// TestOursSurvives (contract C3): files that only Forebay has are there after every change of the
-// store.
-func TestOursSurvives(t *testing.T) {
+// TestUnpersistedFilesSurvive checks that no change in the under store removes an unpersisted file.
+func TestUnpersistedFilesSurvive(t *testing.T) {
 	for seed := range uint64(12) {
 		rng := rand.New(rand.NewPCG(seed, 6))
-		r := newRig(t, host.NewReal(), nil)
+		r := newFixture(t, host.NewReal(), nil)
 		ours := map[dfs.Path]bool{}
 		for round := range 60 {
-			r.meddle(rng)
+			r.mutateStore(rng)
 			if err := r.syncAll("/m"); err != nil {
 				t.Fatalf("seed %d, round %d: %v", seed, round, err)
 			}
@@ -290,7 +286,7 @@ func TestOursSurvives(t *testing.T) {
 			}
 			for p := range ours {
 				if n := r.peek(p); n == nil || n.Persist == dfs.Persisted {
-					t.Fatalf("seed %d, round %d: %s, which nobody else has, is %+v", seed, round, p, n)
+					t.Fatalf("seed %d, round %d: the unpersisted file %s is %+v", seed, round, p, n)
 				}
 			}
 		}
@@ -298,7 +294,7 @@ func TestOursSurvives(t *testing.T) {
 	}
 }
 
-// gate is a store whose listings stop between two entries until the test lets them go on.
+// gate is an under store whose listing pauses at one entry until the test releases it.
 type gate struct {
 	ufs.Store
 	reached, pass chan struct{}
@@ -319,11 +315,11 @@ func (g *gate) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry,
 	}
 }
 
-// TestListingRace: what is made through Forebay while a listing runs is not called gone by it,
-// although the listing has passed its place.
+// TestListingRace checks that a listing does not remove files that are created through Forebay
+// while it runs.
 func TestListingRace(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "m"}
-	r := newRig(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
+	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
 	defer r.close(nil)
 	r.put("m", "middle")
 	r.put("z", "end")
@@ -341,32 +337,32 @@ func TestListingRace(t *testing.T) {
 	}
 }
 
-// TestFreshLooksAfterItAsks: a caller with interval 0 does not share a look that was under way when
-// it came.
-func TestFreshLooksAfterItAsks(t *testing.T) {
+// TestSyncNowIsFresh checks that SyncNow does not reuse a sync that was already in progress.
+func TestSyncNowIsFresh(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "z"}
-	r := newRig(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
+	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
 	defer r.close(nil)
 	r.put("z", "end")
 	early := make(chan error, 1)
 	go func() { early <- r.s.Children(ctx, "/m") }()
 	<-g.reached
-	r.put("a", "came behind the listing")
+	r.put("a", "created during the listing")
 	late := make(chan error, 1)
-	go func() { late <- r.s.Fresh(ctx, "/m", true) }()
-	time.Sleep(5 * time.Millisecond) // so that it joins; it must see a either way
+	go func() { late <- r.s.SyncNow(ctx, "/m", true) }()
+	time.Sleep(5 * time.Millisecond) // Let it join the sync in progress.
 	close(g.pass)
 	r.must(<-early)
 	r.must(<-late)
 	if r.peek("/m/a") == nil {
-		t.Error("a fresh look did not see what was there when it was asked for")
+		t.Error("SyncNow missed a file that existed when it was called")
 	}
 }
 
-// TestMissingMountRoot: a disk that is not mounted is not a disk that is empty.
+// TestMissingMountRoot checks that a missing mount root is an error and is not treated as an empty
+// directory.
 func TestMissingMountRoot(t *testing.T) {
 	missing := &rootless{}
-	r := newRig(t, host.NewReal(), func(s ufs.Store) ufs.Store { missing.Store = s; return missing })
+	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { missing.Store = s; return missing })
 	defer r.close(nil)
 	r.put("d/f", "data")
 	r.must(r.syncAll("/m"))
@@ -375,7 +371,7 @@ func TestMissingMountRoot(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 	if r.peek("/m/d/f") == nil {
-		t.Error("everything was forgotten")
+		t.Error("the cached metadata was removed")
 	}
 }
 
@@ -393,9 +389,9 @@ func (s *rootless) List(ctx context.Context, dir, after string) iter.Seq2[ufs.En
 	}
 }
 
-// TestLargeDirectories: more entries than a batch, on both sides, come and go.
+// TestLargeDirectories checks loading and removing more entries than fit in a batch.
 func TestLargeDirectories(t *testing.T) {
-	r := newRig(t, host.NewReal(), nil)
+	r := newFixture(t, host.NewReal(), nil)
 	defer r.close(nil)
 	const files = 2*batchEntries + 7
 	for i := range files {
@@ -412,21 +408,21 @@ func TestLargeDirectories(t *testing.T) {
 	}
 	r.must(r.syncAll("/m"))
 	if got, want := r.knownTree(), r.storeTree(""); !slices.Equal(got, want) {
-		t.Fatalf("%d known, %d there", len(got), len(want))
+		t.Fatalf("%d in the namespace, %d in the under store", len(got), len(want))
 	}
 	r.removeTree("d")
 	r.must(r.s.Path(ctx, "/m/d"))
 	if got := r.knownTree(); len(got) != 0 {
 		t.Errorf("left: %v", got)
 	}
-	if len(r.told()) != files {
-		t.Errorf("%d of %d files were reported gone", len(r.told()), files)
+	if len(r.removedNames()) != files {
+		t.Errorf("%d of %d files were reported as removed", len(r.removedNames()), files)
 	}
 }
 
-// TestFileBecomesDirectory: a path below what was a file is found, and the other way round.
+// TestFileBecomesDirectory checks that a file replaced by a directory is synced, and vice versa.
 func TestFileBecomesDirectory(t *testing.T) {
-	r := newRig(t, host.NewReal(), nil)
+	r := newFixture(t, host.NewReal(), nil)
 	defer r.close(nil)
 	r.put("x", "file")
 	r.must(r.s.Path(ctx, "/m/x"))
@@ -444,11 +440,11 @@ func TestFileBecomesDirectory(t *testing.T) {
 	}
 }
 
-// TestDue runs on a virtual clock: intervals, and a clock that was set back.
+// TestDue checks sync intervals on a virtual clock, including one that is set back.
 func TestDue(t *testing.T) {
 	v := hosttest.NewVirtual(1)
 	err := v.Run(func() {
-		r := newRig(t, v, nil)
+		r := newFixture(t, v, nil)
 		defer func() { r.e.Close() }()
 		r.put("d/f", "x")
 		r.must(r.s.Children(ctx, "/m/d"))
@@ -462,7 +458,7 @@ func TestDue(t *testing.T) {
 			{"/m/d", true, time.Minute, 0, false},
 			{"/m/d", true, 0, 0, true},
 			{"/m/d", true, Never, 0, false},
-			{"/m/d/f", false, time.Minute, 0, false}, // its parent's listing looked at it too
+			{"/m/d/f", false, time.Minute, 0, false}, // covered by the parent's listing
 			{"/m/d/f", true, time.Minute, 0, true},
 			{"/m/other", true, Never, 0, false},
 			{"/m/other", true, time.Hour, 0, true},
@@ -475,36 +471,36 @@ func TestDue(t *testing.T) {
 				t.Errorf("%+v: due %v", c, got)
 			}
 		}
-		r.s.synced[target{"/m/d", true}] = v.Now().Add(time.Hour) // the clock was an hour ahead
+		r.s.synced[target{"/m/d", true}] = v.Now().Add(time.Hour) // The clock was an hour ahead.
 		if !r.s.Due("/m/d", true, time.Minute) {
-			t.Error("a clock that was set back puts the next look off by an hour")
+			t.Error("setting the clock back delayed the next sync")
 		}
 	})
-	if err != nil && !strings.Contains(err.Error(), "1 goroutines are blocked") { // the journal's
+	if err != nil && !strings.Contains(err.Error(), "1 goroutines are blocked") { // the journal's goroutine
 		t.Error(err)
 	}
 }
 
-// TestRememberedIsBounded: what is forgotten is due again.
-func TestRememberedIsBounded(t *testing.T) {
-	r := newRig(t, host.NewReal(), nil)
+// TestSyncTimesAreBounded checks that the recorded sync times are cleared at the limit.
+func TestSyncTimesAreBounded(t *testing.T) {
+	r := newFixture(t, host.NewReal(), nil)
 	defer r.close(nil)
-	for i := range maxRememberedN {
+	for i := range maxSyncTimes {
 		r.s.synced[target{dfs.Path(fmt.Sprint(i)), false}] = r.h.Now()
 	}
 	r.must(r.s.Path(ctx, "/m/x"))
 	if n := len(r.s.synced); n != 1 {
 		t.Errorf("%d remembered", n)
 	}
-	if r.s.flights.Len() != 0 {
-		t.Errorf("%d flights left", r.s.flights.Len())
+	if r.s.inFlight.Len() != 0 {
+		t.Errorf("%d syncs are still in flight", r.s.inFlight.Len())
 	}
 }
 
-// TestWaiterTriesForItself: a caller whose leader gave up gets its own answer.
-func TestWaiterTriesForItself(t *testing.T) {
+// TestWaiterRetries checks that a caller retries if the sync that it shared was canceled.
+func TestWaiterRetries(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "f"}
-	r := newRig(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
+	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
 	defer r.close(nil)
 	r.put("f", "x")
 	short, cancel := context.WithCancel(ctx)

@@ -14,15 +14,15 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// tripped is a store whose n-th call (a look, or one step of a listing), counted from 0, fails.
-type tripped struct {
+// nthCallStore is an under store that fails its nth Stat or listing step, counting from 0.
+type nthCallStore struct {
 	ufs.Store
 	n, calls int
 	kind     dfs.Kind
-	end      func() // called instead of failing; nil: it fails
+	end      func() // if not nil, called instead of failing
 }
 
-func (s *tripped) trip(what, path string) error {
+func (s *nthCallStore) trip(what, path string) error {
 	s.calls++
 	if s.calls-1 != s.n {
 		return nil
@@ -31,17 +31,17 @@ func (s *tripped) trip(what, path string) error {
 		s.end()
 		return nil
 	}
-	return dfs.Errorf(s.kind, what, path, "the store refuses")
+	return dfs.Errorf(s.kind, what, path, "injected error")
 }
 
-func (s *tripped) Stat(ctx context.Context, path string) (ufs.Entry, error) {
+func (s *nthCallStore) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	if err := s.trip("stat", path); err != nil {
 		return ufs.Entry{}, err
 	}
 	return s.Store.Stat(ctx, path)
 }
 
-func (s *tripped) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
+func (s *nthCallStore) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
 	return func(yield func(ufs.Entry, error) bool) {
 		for e, err := range s.Store.List(ctx, dir, after) {
 			if err == nil {
@@ -54,12 +54,12 @@ func (s *tripped) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Ent
 	}
 }
 
-// changedRig is a rig that has seen a tree which then changed in every way: files and directories that came, went,
-// changed and took each other's places.
-func changedRig(t *testing.T) (*rig, *tripped) {
+// changedFixture returns a fixture whose under store has had every kind of change since its last
+// sync.
+func changedFixture(t *testing.T) (*fixture, *nthCallStore) {
 	t.Helper()
-	s := &tripped{n: -1, kind: dfs.Unavailable}
-	r := newRig(t, host.NewReal(), func(store ufs.Store) ufs.Store { s.Store = store; return s })
+	s := &nthCallStore{n: -1, kind: dfs.Unavailable}
+	r := newFixture(t, host.NewReal(), func(store ufs.Store) ufs.Store { s.Store = store; return s })
 	t.Cleanup(func() { r.close(nil) })
 	for _, p := range []string{"d/a", "d/b/x", "d/b/y/z", "d/c", "d/e", "gone/1", "gone/2/3"} {
 		r.put(p, "old")
@@ -76,12 +76,13 @@ func changedRig(t *testing.T) (*rig, *tripped) {
 	return r, s
 }
 
-// TestFailsAtEachCall (INV-1, INV-2): whichever call to the store fails, its error is told, no claim and no place stays
-// taken, what is in the namespace is what it was or what the store has, and the next sync that is whole puts it right.
+// TestFailsAtEachCall fails each under-store call of a sync in turn. It checks that the error is
+// returned, no lock or slot leaks, every entry is either old or new, and the next sync fixes
+// everything.
 func TestFailsAtEachCall(t *testing.T) {
 	for _, kind := range []dfs.Kind{dfs.Unavailable, dfs.PermissionDenied} {
 		for n, failed := 0, true; failed; n++ {
-			r, s := changedRig(t)
+			r, s := changedFixture(t)
 			s.kind = kind
 			before := r.knownTree()
 			s.n = n
@@ -94,14 +95,14 @@ func TestFailsAtEachCall(t *testing.T) {
 			for _, line := range r.knownTree() {
 				isDir := line[len(line)-1] == '/'
 				if !isDir && !slices.Contains(before, line) && !slices.Contains(want, line) {
-					t.Errorf("call %d: %s was never in either", n, line)
+					t.Errorf("call %d: %s is neither the old nor the new state", n, line)
 				}
 			}
-			claim, err := r.e.LockPaths(ctx, "/m")
+			lock, err := r.e.LockPaths(ctx, "/m")
 			r.must(err)
-			claim.Unlock()
-			if r.s.flights.Len() != 0 {
-				t.Errorf("call %d: %d flights are left", n, r.s.flights.Len())
+			lock.Unlock()
+			if r.s.inFlight.Len() != 0 {
+				t.Errorf("call %d: %d syncs are still in flight", n, r.s.inFlight.Len())
 			}
 			r.must(r.s.slotsFor("/m").Acquire(ctx, maxConcurrent))
 			r.s.slotsFor("/m").Release(maxConcurrent)
@@ -117,10 +118,10 @@ func TestFailsAtEachCall(t *testing.T) {
 	}
 }
 
-// TestEndsAtEachCall: the same when the caller goes away at any call: the sync is done or says so, and nothing stays taken.
-func TestEndsAtEachCall(t *testing.T) {
+// TestCanceledAtEachCall is like TestFailsAtEachCall, but cancels the caller instead.
+func TestCanceledAtEachCall(t *testing.T) {
 	for n, reached := 0, true; reached; n++ {
-		r, s := changedRig(t)
+		r, s := changedFixture(t)
 		short, cancel := context.WithCancel(ctx)
 		s.n, s.end = n, cancel
 		err := r.s.Children(short, "/m/d")
@@ -128,9 +129,9 @@ func TestEndsAtEachCall(t *testing.T) {
 		if err != nil && !dfs.IsKind(err, dfs.Canceled) && !errors.Is(err, context.Canceled) || !reached && err != nil {
 			t.Errorf("call %d: %v", n, err)
 		}
-		claim, err := r.e.LockPaths(ctx, "/m")
+		lock, err := r.e.LockPaths(ctx, "/m")
 		r.must(err)
-		claim.Unlock()
+		lock.Unlock()
 		s.n = -1
 		r.must(r.syncAll("/m"))
 		if got, want := r.knownTree(), r.storeTree(""); !slices.Equal(got, want) {
@@ -140,13 +141,14 @@ func TestEndsAtEachCall(t *testing.T) {
 	}
 }
 
-// TestLostDirectoryKeepsOurs (INV-3): of a directory of several pages that the store lost, what only Forebay has stays with
-// the way to it, wherever in the pages it is, and everything else is told gone, once.
-func TestLostDirectoryKeepsOurs(t *testing.T) {
+// TestMissingDirectoryKeepsUnpersisted checks that when a large directory disappears from the under
+// store, its unpersisted files and their ancestors are kept, and every other file is reported as
+// removed exactly once.
+func TestMissingDirectoryKeepsUnpersisted(t *testing.T) {
 	const files = batchEntries + 5
 	for _, ours := range [][]string{{}, {"00000"}, {"00999x"}, {"01000x"}, {"00500x", "sub/deep", "zz"}} {
 		t.Run(fmt.Sprint(ours), func(t *testing.T) {
-			r := newRig(t, host.NewReal(), nil)
+			r := newFixture(t, host.NewReal(), nil)
 			defer r.close(nil)
 			for i := range files {
 				r.put(fmt.Sprintf("d/%05d", i+1), "x")
@@ -158,11 +160,11 @@ func TestLostDirectoryKeepsOurs(t *testing.T) {
 			}
 			r.removeTree("d")
 			r.must(r.s.Path(ctx, "/m/d"))
-			if len(r.told()) != files+1 {
-				t.Errorf("%d of %d were told gone", len(r.told()), files+1)
+			if len(r.removedNames()) != files+1 {
+				t.Errorf("%d of %d were reported as removed", len(r.removedNames()), files+1)
 			}
-			if told := r.told(); len(slices.Compact(slices.Sorted(slices.Values(told)))) != files+1 {
-				t.Error("some were told gone more than once")
+			if told := r.removedNames(); len(slices.Compact(slices.Sorted(slices.Values(told)))) != files+1 {
+				t.Error("some files were reported more than once")
 			}
 			known := 0
 			for _, line := range r.knownTree() {
@@ -172,7 +174,7 @@ func TestLostDirectoryKeepsOurs(t *testing.T) {
 			}
 			for _, name := range ours {
 				if r.peek(dfs.Path("/m/d/"+name)) == nil {
-					t.Errorf("%s, which only Forebay has, is gone", name)
+					t.Errorf("the unpersisted file %s was removed", name)
 				}
 			}
 			if known != len(ours) || (r.peek("/m/d") != nil) != (len(ours) > 0) {
@@ -182,11 +184,11 @@ func TestLostDirectoryKeepsOurs(t *testing.T) {
 	}
 }
 
-// TestPagesMeetAtTheirBounds: as many known entries as a batch, one less and one more, against as many in the store.
-func TestPagesMeetAtTheirBounds(t *testing.T) {
+// TestPageBoundaries checks directories with exactly one batch of entries, one fewer and one more.
+func TestPageBoundaries(t *testing.T) {
 	sizes := []int{batchEntries - 1, batchEntries, batchEntries + 1}
 	for _, known := range sizes {
-		r := newRig(t, host.NewReal(), nil)
+		r := newFixture(t, host.NewReal(), nil)
 		for i := range known {
 			r.put(fmt.Sprintf("%05d", 2*i), "x")
 		}
@@ -194,7 +196,7 @@ func TestPagesMeetAtTheirBounds(t *testing.T) {
 		if got := len(r.knownTree()); got != known {
 			t.Errorf("%d of %d are known", got, known)
 		}
-		for i := range known { // every other one goes, and others come between
+		for i := range known { // Replace every other file with one that sorts after it.
 			if i%2 == 0 {
 				r.must(r.store.Remove(ctx, fmt.Sprintf("%05d", 2*i)))
 				r.put(fmt.Sprintf("%05d", 2*i+1), "y")
@@ -202,63 +204,63 @@ func TestPagesMeetAtTheirBounds(t *testing.T) {
 		}
 		r.must(r.s.Children(ctx, "/m"))
 		if got, want := r.knownTree(), r.storeTree(""); !slices.Equal(got, want) {
-			t.Errorf("of %d: %d are known, %d there", known, len(got), len(want))
+			t.Errorf("of %d: %d in the namespace, %d in the under store", known, len(got), len(want))
 		}
-		if len(r.told()) != (known+1)/2 {
-			t.Errorf("of %d: %d were told gone", known, len(r.told()))
+		if len(r.removedNames()) != (known+1)/2 {
+			t.Errorf("of %d: %d were reported as removed", known, len(r.removedNames()))
 		}
 		r.close(nil)
 	}
 }
 
-// crowd is a store that counts how many look at once, and holds them until it is let go.
-type crowd struct {
+// blockingStore blocks calls to Stat and tracks their peak concurrency.
+type blockingStore struct {
 	ufs.Store
-	now, most atomic.Int64
+	now, peak atomic.Int64
 	pass      chan struct{}
 }
 
-func (c *crowd) Stat(ctx context.Context, path string) (ufs.Entry, error) {
+func (c *blockingStore) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	n := c.now.Add(1)
 	defer c.now.Add(-1)
-	for most := c.most.Load(); n > most && !c.most.CompareAndSwap(most, n); most = c.most.Load() {
+	for peak := c.peak.Load(); n > peak && !c.peak.CompareAndSwap(peak, n); peak = c.peak.Load() {
 	}
 	<-c.pass
 	return c.Store.Stat(ctx, path)
 }
 
-// TestLooksAreBounded (INV-4): no more than maxConcurrent looks at once, and one that waits for a place goes with its
-// caller.
-func TestLooksAreBounded(t *testing.T) {
-	c := &crowd{pass: make(chan struct{})}
-	r := newRig(t, host.NewReal(), func(s ufs.Store) ufs.Store { c.Store = s; return c })
+// TestConcurrencyLimit checks that at most maxConcurrent syncs run at once, and that a waiting
+// caller can be canceled.
+func TestConcurrencyLimit(t *testing.T) {
+	c := &blockingStore{pass: make(chan struct{})}
+	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { c.Store = s; return c })
 	defer r.close(nil)
 	const callers = 3 * maxConcurrent
-	answers := make(chan error, callers)
-	look := func(i int) { answers <- r.s.Path(ctx, dfs.Path(fmt.Sprint("/m/", i))) }
+	results := make(chan error, callers)
+	syncOne := func(i int) { results <- r.s.Path(ctx, dfs.Path(fmt.Sprint("/m/", i))) }
 	for i := range maxConcurrent {
 		r.put(fmt.Sprint(i), "x")
-		go look(i)
+		go syncOne(i)
 	}
-	for c.now.Load() < maxConcurrent { // until every place is taken
+	for c.now.Load() < maxConcurrent { // until all slots are taken
 		r.must(r.h.Sleep(ctx, 100_000))
 	}
 	gone, cancel := context.WithCancel(ctx)
 	cancel()
 	if err := r.s.Path(gone, "/m/late"); !dfs.IsKind(err, dfs.Canceled) {
-		t.Errorf("a caller who gave up: %v", err)
+		t.Errorf("a canceled call: %v", err)
 	}
 	for i := maxConcurrent; i < callers; i++ {
-		go look(i)
+		go syncOne(i)
 	}
 	close(c.pass)
 	for range callers {
-		r.must(<-answers)
+		r.must(<-results)
 	}
-	if most := c.most.Load(); most != maxConcurrent {
-		t.Errorf("%d looked at once, want %d", most, maxConcurrent)
+	if peak := c.peak.Load(); peak != maxConcurrent {
+		t.Errorf("%d concurrent syncs, want %d", peak, maxConcurrent)
 	}
-	if r.s.flights.Len() != 0 || len(r.knownTree()) != maxConcurrent {
-		t.Errorf("%d flights are left, known %v", r.s.flights.Len(), r.knownTree())
+	if r.s.inFlight.Len() != 0 || len(r.knownTree()) != maxConcurrent {
+		t.Errorf("%d syncs are still in flight; namespace %v", r.s.inFlight.Len(), r.knownTree())
 	}
 }

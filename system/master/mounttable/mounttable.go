@@ -1,5 +1,6 @@
-// Package mounttable maps paths of the namespace to under stores. A Table is immutable: the namespace derives a new one
-// from the logged records whenever a mount changes, so that readers need no lock. It opens no store; package master does.
+// Package mounttable maps namespace paths to under stores. A Table is immutable, so readers need no
+// lock; the namespace builds a new one whenever a mount changes. The package does not open under
+// stores.
 package mounttable
 
 import (
@@ -12,32 +13,31 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Mount is one entry. It is immutable.
-// Its JSON form is what is logged, so fields are only added, and an absent one means its zero value.
+// Mount is an under-store mount. It is immutable. Its JSON encoding is stored in the journal, so
+// fields may be added but not renamed.
 type Mount struct {
 	ID           dfs.MountID
 	Path         dfs.Path
 	URI          string
 	ReadOnly     bool
-	Shared       bool              // other users may see it in listings of mounts
-	Options      map[string]string `json:",omitempty"` // with secrets: Redacted is for people
-	SyncInterval time.Duration     // negative: never after the first load; 0: at every access
+	Shared       bool              // visible to other users in listings of mounts
+	Options      map[string]string `json:",omitempty"` // includes secrets; see Redacted
+	SyncInterval time.Duration     // negative: load once; 0: sync on every access
 	// POSIX is set if the store keeps owners, modes and symbolic links, and renames directories
 	// atomically. It is determined when the store is mounted.
 	POSIX bool `json:",omitempty"`
 }
 
-// Encode is the record's value.
+// Encode returns the mount's JSON encoding.
 func (m *Mount) Encode() []byte {
 	b, err := json.Marshal(m)
 	if err != nil {
-		panic(err) // strings and numbers always marshal
+		panic(err) // Strings and numbers always marshal.
 	}
 	return b
 }
 
-// Decode reads a record's value.
-// Fields that a newer version has added are passed over.
+// Decode parses the result of Encode, ignoring unknown fields.
 func Decode(b []byte) (*Mount, error) {
 	m := new(Mount)
 	if err := json.Unmarshal(b, m); err != nil {
@@ -46,7 +46,7 @@ func Decode(b []byte) (*Mount, error) {
 	return m, nil
 }
 
-// Redacted is the options with every secret replaced.
+// Redacted returns a copy of the options with all secrets masked.
 func (m *Mount) Redacted() map[string]string {
 	out := maps.Clone(m.Options)
 	for k := range out {
@@ -57,9 +57,8 @@ func (m *Mount) Redacted() map[string]string {
 	return out
 }
 
-// IsSecret tells whether an option's value must not be shown.
-// It goes by the name, since drivers have options of their own; a new secret option needs one of these words in its
-// name.
+// IsSecret reports whether an option's value must be masked. It decides by the name, so a driver's
+// secret options must contain one of the words below.
 func IsSecret(key string) bool {
 	key = strings.ToLower(key)
 	for _, word := range []string{"secret", "password", "token", "access_key", "accesskey", "credential"} {
@@ -70,15 +69,14 @@ func IsSecret(key string) bool {
 	return false
 }
 
-// Table is the set of mounts at one moment.
+// Table is an immutable set of mounts.
 type Table struct {
 	byPath map[dfs.Path]*Mount
 	byID   map[dfs.MountID]*Mount
-	all    []*Mount // by path
+	all    []*Mount // sorted by path
 }
 
-// New makes a table.
-// The mounts' paths and ids are distinct, which the evaluator sees to; of two at one path the later would win.
+// New returns a table of mounts, whose paths and IDs must be distinct.
 func New(mounts []*Mount) *Table {
 	t := &Table{byPath: map[dfs.Path]*Mount{}, byID: map[dfs.MountID]*Mount{}}
 	for _, m := range mounts {
@@ -89,19 +87,17 @@ func New(mounts []*Mount) *Table {
 	return t
 }
 
-// All lists the mounts by path.
-// The slice is the table's own: readers do not change it.
+// All returns the mounts sorted by path. The caller must not modify the slice.
 func (t *Table) All() []*Mount { return t.all }
 
-// ByID finds a mount; nil when there is none.
+// ByID returns the mount with the given ID, or nil.
 func (t *Table) ByID(id dfs.MountID) *Mount { return t.byID[id] }
 
-// At is the mount that begins exactly at p; nil when none does.
+// At returns the mount whose mount point is p, or nil.
 func (t *Table) At(p dfs.Path) *Mount { return t.byPath[p] }
 
-// Resolve finds the innermost mount that contains p and p's path inside its store; nil when p lies in none.
-// It costs one lookup for each name of p. The path inside the store is "" for the mount's root, and never begins with
-// a slash.
+// Resolve returns the innermost mount that contains p, or nil, and p's path in the under store.
+// That path has no leading slash and is empty for the mount point.
 func (t *Table) Resolve(p dfs.Path) (*Mount, string) {
 	if len(t.all) == 0 {
 		return nil, ""
@@ -116,7 +112,7 @@ func (t *Table) Resolve(p dfs.Path) (*Mount, string) {
 	}
 }
 
-// Below lists the mounts that begin strictly below p.
+// Below returns the mounts strictly below p.
 func (t *Table) Below(p dfs.Path) []*Mount {
 	var out []*Mount
 	for _, m := range t.all {

@@ -23,7 +23,8 @@ func TestResolveFindsTheInnermost(t *testing.T) {
 		p, mount dfs.Path
 		rel      string
 	}{
-		{"/a", "/a", ""}, {"/a/x", "/a", "x"}, {"/a/b", "/a", "b"}, {"/a/b/c", "/a/b/c", ""}, {"/a/b/c/d/e", "/a/b/c", "d/e"},
+		{"/a", "/a", ""}, {"/a/x", "/a", "x"}, {"/a/b", "/a", "b"}, {"/a/b/c", "/a/b/c", ""},
+		{"/a/b/c/d/e", "/a/b/c", "d/e"},
 		{"/ab", "", ""}, {"/", "", ""}, {"/z/y", "/z", "y"},
 	} {
 		m, rel := tab.Resolve(c.p)
@@ -48,7 +49,8 @@ func TestBelowAtByID(t *testing.T) {
 	if got := tab.Below("/a"); len(got) != 2 || got[0].Path != "/a/b" {
 		t.Errorf("below /a: %v", got)
 	}
-	if tab.At("/a") == nil || tab.At("/x") != nil || tab.ByID(4).Path != "/ab" || tab.ByID(9) != nil || len(tab.All()) != 4 {
+	if tab.At("/a") == nil || tab.At("/x") != nil || tab.ByID(4).Path != "/ab" || tab.ByID(9) != nil ||
+		len(tab.All()) != 4 {
 		t.Error("lookup")
 	}
 }
@@ -57,7 +59,8 @@ func TestEncodeAndRedact(t *testing.T) {
 	m := &Mount{ID: 7, Path: "/m", URI: "s3://b", ReadOnly: true, SyncInterval: time.Minute,
 		Options: map[string]string{"endpoint": "e", "secret_key": "hush", "access_key": "who", "session_token": "t"}}
 	got, err := Decode(m.Encode())
-	if err != nil || got.Options["secret_key"] != "hush" || got.SyncInterval != time.Minute || !got.ReadOnly || got.ID != 7 {
+	if err != nil || got.Options["secret_key"] != "hush" || got.SyncInterval != time.Minute ||
+		!got.ReadOnly || got.ID != 7 {
 		t.Errorf("decoded %+v, %v", got, err)
 	}
 	red := m.Redacted()
@@ -74,7 +77,8 @@ func TestEncodeAndRedact(t *testing.T) {
 	}
 }
 
-// TestTableAgainstPrefixes: Resolve and Below, for random mounts and paths, against a search through all of them.
+// TestTableAgainstPrefixes compares Resolve, Below and At with a linear search, for random mounts
+// and paths.
 func TestTableAgainstPrefixes(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 4))
@@ -125,9 +129,12 @@ func TestTableAgainstPrefixes(t *testing.T) {
 	}
 }
 
-// TestSecretsAreKnownByName: options of every driver that carry a secret, in any case, and none that people need to see.
+// TestSecretsAreKnownByName checks which option names count as secrets.
 func TestSecretsAreKnownByName(t *testing.T) {
-	for _, key := range []string{"secret_key", "SecretAccessKey", "AWS_SECRET", "password", "db.Password", "session_token", "access_key_id", "accessKeyID", "credentials"} {
+	for _, key := range []string{
+		"secret_key", "SecretAccessKey", "AWS_SECRET", "password", "db.Password", "session_token", "access_key_id",
+		"accessKeyID", "credentials",
+	} {
 		if !IsSecret(key) {
 			t.Errorf("%s would be shown", key)
 		}
@@ -146,9 +153,13 @@ func TestSecretsAreKnownByName(t *testing.T) {
 	}
 }
 
-// FuzzDecode: any bytes are safe, and what they give is written as it was read.
+// FuzzDecode checks that Decode never panics and that decoded mounts round-trip.
 func FuzzDecode(f *testing.F) {
-	f.Add((&Mount{ID: 3, Path: "/m", URI: "s3://b", ReadOnly: true, Options: map[string]string{"region": "x"}, SyncInterval: -1}).Encode())
+	f.Add(
+		(&Mount{
+			ID: 3, Path: "/m", URI: "s3://b", ReadOnly: true,
+			Options: map[string]string{"region": "x"}, SyncInterval: -1,
+		}).Encode())
 	f.Add([]byte(`{"ID":-1}`))
 	f.Add([]byte(`null`))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -160,7 +171,8 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		again, err := Decode(m.Encode())
-		if err != nil || again.Path != m.Path || again.URI != m.URI || again.ID != m.ID || len(again.Options) != len(m.Options) {
+		if err != nil || again.Path != m.Path || again.URI != m.URI || again.ID != m.ID ||
+			len(again.Options) != len(m.Options) {
 			t.Errorf("%+v became %+v, %v", m, again, err)
 		}
 	})

@@ -120,7 +120,7 @@ func demotePrimary(ctx context.Context, c *call, p, removing dfs.Path) error {
 		if !dfs.IsKind(err, dfs.NotFound) {
 			return err
 		}
-		if err := c.Stores.Syncer.Fresh(ctx, p, false); err != nil {
+		if err := c.Stores.Syncer.SyncNow(ctx, p, false); err != nil {
 			// The under store has lost the file; a sync removes it.
 			return err
 		}

@@ -90,7 +90,7 @@ func makeDirectoryThrough(
 				return nil, dfs.Wrap(err, "mkdir in the under store", string(p))
 			}
 			r.Stored = at.StoredEntry(ctx)
-			c.Stores.Syncer.Seen(p, true, c.Host.Now())
+			c.Stores.Syncer.MarkSynced(p, true, c.Host.Now())
 		}
 		return c.reply(ctx, string(p))(c.Evaluator.MakeDirectory(ctx, r, p, op, persist))
 	}, p)

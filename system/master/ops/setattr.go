@@ -100,7 +100,7 @@ func syncBeforeSetAttribute(ctx context.Context, c *call, p dfs.Path, op *proto.
 	}
 	if op.ModTime != nil && !n.IsDir() ||
 		mount.POSIX && !mount.ReadOnly && (op.Mode != nil || op.Owner != nil || op.Group != nil) {
-		return c.Stores.Syncer.Fresh(ctx, p, false)
+		return c.Stores.Syncer.SyncNow(ctx, p, false)
 	}
 	return nil
 }

@@ -84,7 +84,7 @@ func publishStaged(ctx context.Context, c *call, r namespace.Request, written df
 		}
 	}
 	r.Stored = &entry
-	c.Stores.Syncer.Seen(p, false, began)
+	c.Stores.Syncer.MarkSynced(p, false, began)
 	confirmed := withFingerprint(op, entry.Fingerprint)
 	return c.reply(ctx, string(p))(c.Evaluator.Complete(ctx, r, confirmed, c.Blocks.OnComplete(confirmed)))
 }

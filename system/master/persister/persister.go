@@ -165,7 +165,7 @@ func (p *Persister) assign(file namespace.File) bool {
 	}
 	state.worker, state.until = worker, now.Add(Lease)
 	p.commands++
-	p.blocks.Workers.Tell(worker, &proto.WorkerCommand{
+	p.blocks.Workers.Enqueue(worker, &proto.WorkerCommand{
 		Action: proto.WorkerCommand_PERSIST, Inode: uint64(file.Inode.ID), Version: file.Inode.Version,
 		MountId: uint64(mount.ID),
 		UfsPath: rel, Length: file.Inode.Length, BlockSize: file.Inode.BlockSize,

@@ -67,7 +67,7 @@ type drainRound struct {
 // Scan continues the current round for at most scanBudget, and starts a job for the files that it
 // found. It does nothing while that job runs. The leader calls it once a second.
 func (d *Decommissioner) Scan() {
-	workers, generation := d.blocks.Workers.LeavingNow()
+	workers, generation := d.blocks.Workers.Decommissioning()
 	if d.round != nil && d.round.generation != generation {
 		d.round = nil
 	}
@@ -111,13 +111,13 @@ func (d *Decommissioner) Scan() {
 }
 
 // newDrainRound starts a round. A worker that still accepts writes cannot become ready in it.
-func newDrainRound(now time.Time, workers []workerregistry.Leaving, generation uint64) *drainRound {
+func newDrainRound(now time.Time, workers []workerregistry.DecommissionStatus, generation uint64) *drainRound {
 	r := &drainRound{
 		began: now, generation: generation, found: map[dfs.WorkerID]*drainStatus{}, seen: map[dfs.InodeID]bool{},
 	}
 	for _, w := range workers {
 		r.workers = append(r.workers, w.ID)
-		r.found[w.ID] = &drainStatus{ready: w.Closed}
+		r.found[w.ID] = &drainStatus{ready: w.WritesStopped}
 	}
 	return r
 }
@@ -199,7 +199,7 @@ func (d *Decommissioner) Workers() (all []*proto.DecommissioningWorker) {
 // Status returns a copy of all with each worker's progress. If the set of workers has changed since
 // the last round, no worker is ready.
 func (d *Decommissioner) Status(all []*proto.DecommissioningWorker) []*proto.DecommissioningWorker {
-	_, generation := d.blocks.Workers.LeavingNow()
+	_, generation := d.blocks.Workers.Decommissioning()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	out := make([]*proto.DecommissioningWorker, len(all))

@@ -64,7 +64,7 @@ func (d drops) add(index uint32, workers []dfs.WorkerID) {
 // sendDrops queues the DROP commands. They may be lost; the next scan repeats them.
 func sendDrops(blocks *blockmanager.Manager, n *inodestore.Inode, d drops) {
 	for _, id := range slices.Sorted(maps.Keys(d)) {
-		blocks.Workers.Advise(id, &proto.WorkerCommand{
+		blocks.Workers.EnqueueBestEffort(id, &proto.WorkerCommand{
 			Action: proto.WorkerCommand_DROP, Inode: uint64(n.ID), Version: n.Version, Blocks: d[id],
 		})
 	}

@@ -165,7 +165,7 @@ func (h *HotFiles) trim(n *inodestore.Inode, copies int) {
 	}
 	for _, id := range h.blocks.Map.Holders(blockmanager.FileVersion(n, n.Version), blockmanager.BlockCount(n)) {
 		if !wanted[id] {
-			h.blocks.Workers.Tell(id,
+			h.blocks.Workers.Enqueue(id,
 				&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(n.ID), Version: n.Version})
 		}
 	}

@@ -77,7 +77,7 @@ func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) {
 			n != nil && err == nil && entry.Fingerprint == n.Fingerprint && !namespace.AttributesChanged(n, entry) {
 			return nil
 		}
-		return m.Syncer.Fresh(ctx, p, false)
+		return m.Syncer.SyncNow(ctx, p, false)
 	})
 }
 
@@ -90,7 +90,7 @@ func (m *Manager) SyncNow(ctx context.Context, p dfs.Path, children bool, every 
 		_ = m.Syncer.Ancestors(ctx, p, children, mount.SyncInterval)
 	}
 	if n, _, _, _ := m.State.Peek(p); every == 0 && (n != nil || !children) {
-		return m.Syncer.Fresh(ctx, p, children && n.IsDir())
+		return m.Syncer.SyncNow(ctx, p, children && n.IsDir())
 	}
 	return m.Sync(ctx, p, children)
 }
@@ -144,7 +144,7 @@ func (m *Manager) RefreshBeforeUnlink(ctx context.Context, r *namespace.Request,
 	case n == nil || n.Persist != dfs.Persisted:
 		return nil
 	case r.OnlyIf != nil || mount.POSIX && (mount.SyncInterval >= 0 || !r.Identity.Superuser(m.Superuser)):
-		return m.Syncer.Fresh(ctx, p, false)
+		return m.Syncer.SyncNow(ctx, p, false)
 	}
 	return nil
 }

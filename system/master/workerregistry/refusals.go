@@ -11,9 +11,10 @@ import (
 )
 
 const (
-	// maxRefusals bounds the refused workers that are remembered.
+	// maxRefusals limits the number of recorded refusals.
 	maxRefusals = 256
-	// refusalLifetime is how long a refusal is reported. A refused worker retries about once a second.
+	// refusalLifetime is how long a refusal is reported. A refused worker retries about once a
+	// second.
 	refusalLifetime = 10 * time.Second
 )
 
@@ -38,8 +39,8 @@ func (r *Registry) CheckDuplicate(info *proto.WorkerInfo, now time.Time) error {
 		"starting it again", w.info.Address)
 }
 
-// NoteRefusal records why a worker was not admitted.
-func (r *Registry) NoteRefusal(info *proto.WorkerInfo, reason string, now time.Time) {
+// RecordRefusal records why a worker was not admitted.
+func (r *Registry) RecordRefusal(info *proto.WorkerInfo, reason string, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.expireRefusals(now)
@@ -61,7 +62,8 @@ func (r *Registry) Refusals(now time.Time) []string {
 	return out
 }
 
-// expireRefusals forgets workers that have stopped trying. r.mu is held.
+// expireRefusals removes the refusals of workers that have stopped retrying. The caller must hold
+// r.mu.
 func (r *Registry) expireRefusals(now time.Time) {
 	maps.DeleteFunc(r.refused, func(_ string, f refusal) bool { return now.Sub(f.at).Abs() > refusalLifetime })
 }

@@ -1,6 +1,6 @@
-// Package workerregistry knows the live workers: who registered, when each was last heard, and what it is to be told.
-// Soft state of the leader: a new one starts empty and tells every worker that heartbeats to register. It owns no
-// blocks (package blockmap does). The master's Blocks service is its caller.
+// Package workerregistry tracks the workers that have registered with the leader: their leases,
+// last heartbeats and queued commands. It is soft state; a new leader starts empty and makes every
+// worker register. Block locations are in package blockmap.
 package workerregistry
 
 import (
@@ -12,73 +12,75 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// forgetAfter is how long a lost worker is listed. Workers that get a new id with each start would otherwise gather.
+// forgetAfter is how long a lost worker stays listed. Without a limit, workers that get a new ID at
+// each start would accumulate.
 const forgetAfter = 24 * time.Hour
 
-// worker is one process by its id. INV-1: at most one lease of an id is valid, the last that Begin gave, and 0 is none.
-// INV-2: a worker that is not live, not known or overflown is told to register, and is brought in line by that alone: so
-// commands may be dropped at any bound. INV-3: complete is true only between a registration's last batch and the end of
-// its lease, so Settled never counts half a report.
+// worker is the state of one worker ID.
+//
+// Only the last lease returned by Begin is valid, and 0 is never valid. A worker that is unknown,
+// lost or has overflowed its queue must register again, which reconciles its state, so commands can
+// be dropped safely. complete is true only from the last batch of a registration until the lease
+// ends.
 type worker struct {
-	info     *proto.WorkerInfo
-	lease    uint64
-	lastSeen time.Time
-	live     bool
-	waiting  bool // its registration waits for its turn: that its stream is open says that it lives
-	complete bool // its whole block list has arrived
-	commands []*proto.WorkerCommand
-	told     int    // of commands, by the last answer
-	answer   uint64 // how many answers this lease had
-	overflow bool
-	closed   bool   // it leaves, and takes no more writes
-	placed   uint64 // what it counts for in sum (INV-4)
+	info          *proto.WorkerInfo
+	lease         uint64
+	lastSeen      time.Time
+	live          bool
+	waiting       bool // the registration is queued; its open stream shows that the worker is alive
+	complete      bool // the full block report has arrived
+	commands      []*proto.WorkerCommand
+	sent          int    // commands included in the last response
+	sequence      uint64 // responses sent under this lease
+	overflow      bool
+	writesStopped bool   // decommissioning and accepting no more writes
+	placementHash uint64 // contribution to Registry.placementHash
 }
 
-// Registry is safe for concurrent use.
-// mu is held for a few lines of memory and for a pass over all workers, which are thousands at most; nothing is called
-// under it.
+// Registry tracks the workers. It is safe for concurrent use, and never calls out while holding its
+// lock.
 type Registry struct {
 	lostAfter time.Duration
 
-	mu      sync.Mutex
-	workers map[dfs.WorkerID]*worker
-	leases  uint64
-	sum     uint64 // INV-4
-	last    placement
-	leaving map[dfs.WorkerID]bool // live or not
-	moves   uint64                // see LeavingNow
-	refused map[string]refusal    // by address
+	mu              sync.Mutex
+	workers         map[dfs.WorkerID]*worker
+	leases          uint64
+	placementHash   uint64 // see placement.go
+	last            placement
+	decommissioning map[dfs.WorkerID]bool // includes workers that are not live
+	generation      uint64                // see Decommissioning
+	refused         map[string]refusal    // by address
 }
 
-// New makes an empty registry; a worker that is silent for lostAfter is lost.
+// New returns an empty registry in which a worker is lost after lostAfter without a heartbeat.
 func New(lostAfter time.Duration) *Registry {
 	return &Registry{lostAfter: lostAfter, workers: map[dfs.WorkerID]*worker{}, refused: map[string]refusal{}}
 }
 
-// Begin starts a registration and returns its lease. An earlier lease of the same worker ends. Commands that waited
-// for the worker are kept, unless they had overflown: the registration makes up for those. The worker is live from now on,
-// and is not missed before it is heard of for the first time (Touch), or Broken: one of the two must follow.
+// Begin starts a registration and returns its lease, which replaces any earlier lease of the
+// worker. Queued commands are kept unless the queue had overflowed. The worker is live from now on
+// and cannot expire until Touch or Abort, one of which the caller must call.
 func (r *Registry) Begin(info *proto.WorkerInfo, now time.Time) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.refused, info.Address)
 	r.leases++
-	r.moves++
+	r.generation++
 	w := &worker{info: info, lease: r.leases, lastSeen: now, live: true, waiting: true}
 	if old := r.workers[dfs.WorkerID(info.Id)]; old != nil {
 		if !old.overflow {
 			w.commands = old.commands
 		}
-		r.unplace(old)
+		r.removeFromPlacement(old)
 	}
 	r.workers[dfs.WorkerID(info.Id)] = w
-	r.place(w)
+	r.updatePlacement(w)
 	return w.lease
 }
 
-// Supersede makes every other live worker at an address due to be lost, and tells whether there was one: it has ended, since the
-// address is another's now, and what is sent to it would reach that one. Until it is lost a block could have two copies, one
-// for each name, on one machine.
+// Supersede makes the next Expire remove every other live worker at address, and reports whether
+// there was one. Such a worker must have stopped. Until it is removed, one machine could count as
+// two replicas.
 func (r *Registry) Supersede(id dfs.WorkerID, address string, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -91,7 +93,7 @@ func (r *Registry) Supersede(id dfs.WorkerID, address string, now time.Time) boo
 	return found
 }
 
-// leased is the live worker that holds this lease; nil when the lease ended, or never was (INV-1). r.mu is held.
+// leased returns the live worker that holds the lease, or nil. The caller must hold r.mu.
 func (r *Registry) leased(id dfs.WorkerID, lease uint64) *worker {
 	if w := r.workers[id]; w != nil && w.live && lease != 0 && w.lease == lease {
 		return w
@@ -99,11 +101,10 @@ func (r *Registry) leased(id dfs.WorkerID, lease uint64) *worker {
 	return nil
 }
 
-// heard notes that a worker lives. r.mu is held.
-func (w *worker) heard(now time.Time) { w.waiting, w.lastSeen = false, now }
+// markAlive records that the worker was alive at now. The caller must hold r.mu.
+func (w *worker) markAlive(now time.Time) { w.waiting, w.lastSeen = false, now }
 
-// Complete marks a registration as whole. It returns false when the lease ended meanwhile, or the worker was
-// lost.
+// Complete marks a registration as complete. It returns false if the lease has ended.
 func (r *Registry) Complete(id dfs.WorkerID, lease uint64, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -112,14 +113,13 @@ func (r *Registry) Complete(id dfs.WorkerID, lease uint64, now time.Time) bool {
 		return false
 	}
 	w.complete = true
-	w.heard(now)
+	w.markAlive(now)
 	return true
 }
 
-// Broken ends a registration whose stream ended before its last batch: the worker's next heartbeat tells it to register
-// anew. Without this it would beat for ever with half of its blocks known, and nobody could call any block missing. It
-// does nothing to a registration that is whole, or that another has replaced.
-func (r *Registry) Broken(id dfs.WorkerID, lease uint64, now time.Time) {
+// Abort ends the lease of a registration whose stream ended before the last batch, so that the
+// worker must register again. It does nothing if the registration is complete or has been replaced.
+func (r *Registry) Abort(id dfs.WorkerID, lease uint64, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	w := r.workers[id]
@@ -127,14 +127,14 @@ func (r *Registry) Broken(id dfs.WorkerID, lease uint64, now time.Time) {
 		return
 	}
 	w.lease = 0
-	if w.waiting { // until now its stream has said that it lives
-		w.heard(now)
+	if w.waiting { // The open stream showed that the worker was alive until now.
+		w.markAlive(now)
 	}
 }
 
-// Touch notes that a worker that is still registering lives. It returns false when the lease ended meanwhile, also by the
-// worker's loss: what it reports after its blocks were dropped would stay in the block map until it registers again,
-// which it may never do.
+// Touch records that a registering worker is alive. It returns false if the lease has ended. The
+// caller must then discard the report, whose blocks would otherwise stay in the block map
+// indefinitely.
 func (r *Registry) Touch(id dfs.WorkerID, lease uint64, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -142,32 +142,33 @@ func (r *Registry) Touch(id dfs.WorkerID, lease uint64, now time.Time) bool {
 	if w == nil {
 		return false
 	}
-	w.heard(now)
+	w.markAlive(now)
 	return true
 }
 
-// Excuse takes a time in which nobody listened off the silence of the live workers that were not heard in it.
-func (r *Registry) Excuse(deaf time.Duration, now time.Time) {
+// ExtendDeadlines compensates for a pause in which the leader could not process heartbeats. It adds
+// the pause to the deadline of every live worker that sent none during it.
+func (r *Registry) ExtendDeadlines(pause time.Duration, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, w := range r.workers {
-		if w.live && now.Sub(w.lastSeen) >= deaf {
-			w.lastSeen = w.lastSeen.Add(deaf)
+		if w.live && now.Sub(w.lastSeen) >= pause {
+			w.lastSeen = w.lastSeen.Add(pause)
 		}
 	}
 }
 
-// Expire marks workers that were silent too long as lost, and returns them. A lost worker's commands are dropped; its
-// blocks are the caller's to drop. Each loss is told once.
+// Expire marks workers without a recent heartbeat as lost, drops their commands and returns them.
+// Each loss is returned once. The caller must remove their blocks.
 func (r *Registry) Expire(now time.Time) []dfs.WorkerID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var lost []dfs.WorkerID
 	for id, w := range r.workers {
 		if w.live && !w.waiting && now.Sub(w.lastSeen) > r.lostAfter {
-			w.live, w.complete, w.commands, w.told = false, false, nil, 0
-			r.place(w)
-			r.moves++
+			w.live, w.complete, w.commands, w.sent = false, false, nil, 0
+			r.updatePlacement(w)
+			r.generation++
 			lost = append(lost, id)
 		}
 		if !w.live && now.Sub(w.lastSeen) > forgetAfter {
@@ -178,8 +179,7 @@ func (r *Registry) Expire(now time.Time) []dfs.WorkerID {
 	return lost
 }
 
-// Live tells whether a worker is live.
-// Live is true from the beginning of a registration, so commands reach a worker whose blocks are not all known yet.
+// Live reports whether a worker is live, which it is from the start of its registration.
 func (r *Registry) Live(id dfs.WorkerID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -187,9 +187,9 @@ func (r *Registry) Live(id dfs.WorkerID) bool {
 	return w != nil && w.live
 }
 
-// Settled tells whether every live worker has reported all of its blocks. False while none is known: then
-// nothing is known of any block.
-func (r *Registry) Settled() bool {
+// AllReported reports whether at least one worker is known and every live worker has completed its
+// block report.
+func (r *Registry) AllReported() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, w := range r.workers {
@@ -200,7 +200,7 @@ func (r *Registry) Settled() bool {
 	return len(r.workers) > 0
 }
 
-// List tells about every known worker, by id.
+// List returns all known workers, ordered by ID.
 func (r *Registry) List() []*proto.WorkerInfo {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -208,17 +208,18 @@ func (r *Registry) List() []*proto.WorkerInfo {
 	for _, w := range r.workers {
 		out = append(out, &proto.WorkerInfo{
 			Id: w.info.Id, Address: w.info.Address, Tiers: w.info.Tiers, Live: w.live, Registered: w.complete,
-			LastHeartbeat: w.lastSeen.UnixNano(), Started: w.info.Started, Version: w.info.Version, Decommissioning: r.leaving[dfs.WorkerID(w.info.Id)],
+			LastHeartbeat: w.lastSeen.UnixNano(), Started: w.info.Started, Version: w.info.Version,
+			Decommissioning: r.decommissioning[dfs.WorkerID(w.info.Id)],
 		})
 	}
 	sort.Slice(out, func(i, j int) bool { return out[i].Id < out[j].Id })
 	return out
 }
 
-// Reset forgets everything. Leases go on counting, so that one of before is never valid again.
+// Reset removes all workers. Lease numbers are not reused.
 func (r *Registry) Reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	clear(r.workers)
-	r.leaving, r.sum = nil, 0
+	r.decommissioning, r.placementHash = nil, 0
 }

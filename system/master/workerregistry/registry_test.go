@@ -16,17 +16,17 @@ func beat(worker string, lease uint64) *proto.HeartbeatRequest {
 	return &proto.HeartbeatRequest{Worker: worker, Lease: lease}
 }
 
-func TestLifeOfAWorker(t *testing.T) {
+func TestWorkerLifecycle(t *testing.T) {
 	r := New(10 * time.Second)
 	if _, ok := r.Heartbeat(beat("w", 1), start); ok {
-		t.Error("an unknown worker was not told to register")
+		t.Error("the heartbeat of an unknown worker was accepted")
 	}
 	lease := r.Begin(&proto.WorkerInfo{Id: "w", Address: "a:1"}, start)
-	if r.Settled() {
-		t.Error("settled while a worker registers")
+	if r.AllReported() {
+		t.Error("AllReported during a registration")
 	}
-	if !r.Complete("w", lease, start) || !r.Settled() || !r.Live("w") {
-		t.Error("registered and not settled")
+	if !r.Complete("w", lease, start) || !r.AllReported() || !r.Live("w") {
+		t.Error("not AllReported after the registration")
 	}
 	if lost := r.Expire(start.Add(9 * time.Second)); len(lost) != 0 {
 		t.Errorf("lost too early: %v", lost)
@@ -35,13 +35,13 @@ func TestLifeOfAWorker(t *testing.T) {
 		t.Error("heartbeat refused")
 	}
 	if lost := r.Expire(start.Add(18 * time.Second)); len(lost) != 0 {
-		t.Errorf("lost although it was heard: %v", lost)
+		t.Errorf("lost despite a heartbeat: %v", lost)
 	}
 	if lost := r.Expire(start.Add(20 * time.Second)); len(lost) != 1 || lost[0] != "w" || r.Live("w") {
 		t.Errorf("silent for 11 s and not lost: %v", lost)
 	}
 	if _, ok := r.Heartbeat(beat("w", lease), start.Add(21*time.Second)); ok {
-		t.Error("a lost worker goes on without registering")
+		t.Error("the heartbeat of a lost worker was accepted")
 	}
 	if w := r.List(); len(w) != 1 || w[0].Live || w[0].Address != "a:1" {
 		t.Errorf("list %v", w)
@@ -60,7 +60,7 @@ func TestSecondRegistrationEndsTheFirst(t *testing.T) {
 	}
 }
 
-func told(response *proto.HeartbeatResponse, _ bool) []*proto.WorkerCommand {
+func commandsOf(response *proto.HeartbeatResponse, _ bool) []*proto.WorkerCommand {
 	return response.GetCommands()
 }
 
@@ -69,35 +69,36 @@ func TestCommandsAreBoundedAndInOrder(t *testing.T) {
 	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, start)
 	r.Complete("w", lease, start)
 	for i := range commandsPerHeartbeat + 5 {
-		r.Tell("w", &proto.WorkerCommand{Inode: uint64(i)})
+		r.Enqueue("w", &proto.WorkerCommand{Inode: uint64(i)})
 	}
-	r.Tell("nobody", &proto.WorkerCommand{})
+	r.Enqueue("unknown", &proto.WorkerCommand{})
 	first, _ := r.Heartbeat(beat("w", lease), start)
-	again, _ := r.Heartbeat(beat("w", lease), start) // the first answer was lost
+	again, _ := r.Heartbeat(beat("w", lease), start) // The first response was lost.
 	heard := beat("w", lease)
 	heard.AckedSequence = again.Sequence
-	got, rest := again.Commands, told(r.Heartbeat(heard, start))
-	if len(first.Commands) != commandsPerHeartbeat || len(got) != commandsPerHeartbeat || len(rest) != 5 || got[1].Inode != 1 || rest[0].Inode != commandsPerHeartbeat {
+	got, rest := again.Commands, commandsOf(r.Heartbeat(heard, start))
+	if len(first.Commands) != commandsPerHeartbeat || len(got) != commandsPerHeartbeat || len(rest) != 5 ||
+		got[1].Inode != 1 || rest[0].Inode != commandsPerHeartbeat {
 		t.Fatalf("%d, %d again, then %d commands", len(first.Commands), len(got), len(rest))
 	}
 	for range maxCommands + 1 {
-		r.Tell("w", &proto.WorkerCommand{})
+		r.Enqueue("w", &proto.WorkerCommand{})
 	}
 	if _, ok := r.Heartbeat(beat("w", lease), start); ok {
-		t.Error("commands overflowed and the worker was not told to register anew")
+		t.Error("a heartbeat was accepted after the queue overflowed")
 	}
 	lease = r.Begin(&proto.WorkerInfo{Id: "w"}, start)
 	if c, ok := r.Heartbeat(beat("w", lease), start); !ok || len(c.Commands) != 0 {
-		t.Errorf("after registering anew: %d commands, %v", len(c.Commands), ok)
+		t.Errorf("after registering again: %d commands, %v", len(c.Commands), ok)
 	}
 }
 
 func TestCommandsSurviveReRegistration(t *testing.T) {
 	r := New(time.Minute)
 	r.Begin(&proto.WorkerInfo{Id: "w"}, start)
-	r.Tell("w", &proto.WorkerCommand{Inode: 5})
+	r.Enqueue("w", &proto.WorkerCommand{Inode: 5})
 	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, start)
-	if c := told(r.Heartbeat(beat("w", lease), start)); len(c) != 1 || c[0].Inode != 5 {
+	if c := commandsOf(r.Heartbeat(beat("w", lease), start)); len(c) != 1 || c[0].Inode != 5 {
 		t.Errorf("commands %v", c)
 	}
 	r.Reset()
@@ -117,9 +118,9 @@ func TestHeartbeatUpdatesTiers(t *testing.T) {
 	}
 }
 
-// TestBrokenRegistration: a stream that ended half way makes the worker register anew; one that is whole, or newer, is
-// left alone.
-func TestBrokenRegistration(t *testing.T) {
+// TestAbortedRegistration checks that Abort ends an incomplete registration but not a complete or
+// newer one.
+func TestAbortedRegistration(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	r := New(time.Minute)
 	info := &proto.WorkerInfo{Id: "w", Address: "w:1"}
@@ -128,26 +129,26 @@ func TestBrokenRegistration(t *testing.T) {
 		return ok
 	}
 	first := r.Begin(info, now)
-	r.Broken("w", first, now)
+	r.Abort("w", first, now)
 	if beat(first) || beat(0) {
-		t.Error("half a registration goes on")
+		t.Error("an aborted registration still has a lease")
 	}
-	if r.Settled() {
-		t.Error("settled with half of a worker's blocks")
+	if r.AllReported() {
+		t.Error("AllReported after an aborted registration")
 	}
 	second := r.Begin(info, now)
-	r.Broken("w", first, now)
+	r.Abort("w", first, now)
 	if !r.Complete("w", second, now) || !beat(second) {
 		t.Error("an old stream's end broke the new registration")
 	}
-	r.Broken("w", second, now)
+	r.Abort("w", second, now)
 	if !beat(second) {
-		t.Error("the end of a stream whose registration is whole broke it")
+		t.Error("Abort ended a complete registration")
 	}
-	r.Broken("nobody", 1, now)
+	r.Abort("unknown", 1, now)
 }
 
-// TestLostWorkersAreForgotten: after a day, so that ids that never come back do not gather.
+// TestLostWorkersAreForgotten checks that a lost worker is removed from the list after a day.
 func TestLostWorkersAreForgotten(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	r := New(time.Minute)
@@ -163,8 +164,8 @@ func TestLostWorkersAreForgotten(t *testing.T) {
 	}
 }
 
-// TestLostWhileRegistering: a lost worker's registration cannot go on: its blocks were dropped, and what it reports
-// afterwards would stay.
+// TestLostWhileRegistering checks that a worker that is lost during its registration cannot
+// continue it, but can start a new one.
 func TestLostWhileRegistering(t *testing.T) {
 	r := New(10 * time.Second)
 	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, start)
@@ -181,26 +182,26 @@ func TestLostWhileRegistering(t *testing.T) {
 		t.Error("the registration of a lost worker goes on")
 	}
 	again := r.Begin(&proto.WorkerInfo{Id: "w"}, start.Add(22*time.Second))
-	if !r.Live("w") || !r.Complete("w", again, start.Add(22*time.Second)) || !r.Settled() {
-		t.Error("it cannot come back")
+	if !r.Live("w") || !r.Complete("w", again, start.Add(22*time.Second)) || !r.AllReported() {
+		t.Error("the worker cannot register again")
 	}
 	if r.Touch("never", 1, start) || r.Complete("never", 1, start) || r.Live("never") {
-		t.Error("a worker that never was goes on")
+		t.Error("an unknown worker has a lease")
 	}
-	r.Broken("never", 1, start)
-	r.Tell("never", &proto.WorkerCommand{})
+	r.Abort("never", 1, start)
+	r.Enqueue("never", &proto.WorkerCommand{})
 }
 
-// TestWaitingForItsTurn: a registration that waits for a long time is of a live worker, and its end counts as the last word
-// of it.
-func TestWaitingForItsTurn(t *testing.T) {
+// TestQueuedRegistration checks that a worker does not expire while its registration is queued, and
+// that its timeout starts when the stream ends.
+func TestQueuedRegistration(t *testing.T) {
 	r := New(10 * time.Second)
 	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, start)
 	later := start.Add(time.Hour)
-	if lost := r.Expire(later); len(lost) != 0 || !r.Live("w") || r.Settled() {
-		t.Errorf("waiting: lost %v, live %v, settled %v", lost, r.Live("w"), r.Settled())
+	if lost := r.Expire(later); len(lost) != 0 || !r.Live("w") || r.AllReported() {
+		t.Errorf("queued: lost %v, live %v, all reported %v", lost, r.Live("w"), r.AllReported())
 	}
-	r.Broken("w", lease, later)
+	r.Abort("w", lease, later)
 	if lost := r.Expire(later.Add(10 * time.Second)); len(lost) != 0 {
 		t.Errorf("lost 10 s after its stream ended: %v", lost)
 	}
@@ -209,7 +210,7 @@ func TestWaitingForItsTurn(t *testing.T) {
 	}
 }
 
-// TestRegistryAgainstModel (INV-1 to INV-3): random lives of a few workers against what a person would write down.
+// TestRegistryAgainstModel compares the registry with a model under random operations.
 func TestRegistryAgainstModel(t *testing.T) {
 	type life struct {
 		lease    uint64
@@ -218,27 +219,27 @@ func TestRegistryAgainstModel(t *testing.T) {
 		waiting  bool
 		complete bool
 		queued   int
-		told     int // of those, by the last answer
-		answer   uint64
+		sent     int // commands in the last response
+		sequence uint64
 	}
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		r, model, now := New(10*time.Second), map[string]*life{}, start
 		for step := range 2000 {
 			id := []string{"a", "b", "c"}[rng.IntN(3)]
-			w, given := dfs.WorkerID(id), model[id]
-			lease := uint64(rng.IntN(3)) // mostly nobody's
-			if given != nil && rng.IntN(4) > 0 {
-				lease = given.lease
+			w, state := dfs.WorkerID(id), model[id]
+			lease := uint64(rng.IntN(3)) // usually invalid
+			if state != nil && rng.IntN(4) > 0 {
+				lease = state.lease
 			}
-			valid := given != nil && given.live && lease == given.lease && lease != 0
+			valid := state != nil && state.live && lease == state.lease && lease != 0
 			var got, want any
 			op := rng.IntN(8)
 			switch op {
 			case 0:
 				queued := 0
-				if given != nil {
-					queued = given.queued
+				if state != nil {
+					queued = state.queued
 				}
 				lease := r.Begin(&proto.WorkerInfo{Id: id}, now)
 				got, want = lease > 0, true
@@ -246,39 +247,40 @@ func TestRegistryAgainstModel(t *testing.T) {
 			case 1:
 				got, want = r.Complete(w, lease, now), valid
 				if valid {
-					given.complete, given.seen, given.waiting = true, now, false
+					state.complete, state.seen, state.waiting = true, now, false
 				}
 			case 2:
 				got, want = r.Touch(w, lease, now), valid
 				if valid {
-					given.seen, given.waiting = now, false
+					state.seen, state.waiting = now, false
 				}
 			case 3:
 				req := beat(id, lease)
-				if given != nil && rng.IntN(2) == 0 {
-					req.AckedSequence = given.answer
+				if state != nil && rng.IntN(2) == 0 {
+					req.AckedSequence = state.sequence
 				}
 				response, ok := r.Heartbeat(req, now)
 				got, want = fmt.Sprint(ok, len(response.GetCommands())), "false 0"
 				if valid {
-					if req.AckedSequence == given.answer {
-						given.queued, given.told = given.queued-given.told, 0
+					if req.AckedSequence == state.sequence {
+						state.queued, state.sent = state.queued-state.sent, 0
 					}
-					want = fmt.Sprint(true, given.queued)
-					given.seen, given.told, given.answer, given.waiting = now, given.queued, response.GetSequence(), false
+					want = fmt.Sprint(true, state.queued)
+					state.seen, state.sent, state.sequence, state.waiting = now, state.queued,
+						response.GetSequence(), false
 				}
 			case 4:
-				r.Broken(w, lease, now)
-				if given != nil && lease == given.lease && !given.complete {
-					given.lease = 0
-					if given.waiting {
-						given.seen, given.waiting = now, false
+				r.Abort(w, lease, now)
+				if state != nil && lease == state.lease && !state.complete {
+					state.lease = 0
+					if state.waiting {
+						state.seen, state.waiting = now, false
 					}
 				}
 			case 5:
-				r.Tell(w, &proto.WorkerCommand{})
-				if given != nil && given.live {
-					given.queued++
+				r.Enqueue(w, &proto.WorkerCommand{})
+				if state != nil && state.live {
+					state.queued++
 				}
 			case 6:
 				now = now.Add(time.Duration(rng.IntN(8)) * time.Second)
@@ -286,14 +288,15 @@ func TestRegistryAgainstModel(t *testing.T) {
 				lost := []dfs.WorkerID{}
 				for _, id := range []string{"a", "b", "c"} {
 					if l := model[id]; l != nil && l.live && !l.waiting && now.Sub(l.seen) > 10*time.Second {
-						l.live, l.complete, l.queued, l.told = false, false, 0, 0
+						l.live, l.complete, l.queued, l.sent = false, false, 0, 0
 						lost = append(lost, dfs.WorkerID(id))
 					}
 				}
 				got, want = fmt.Sprint(r.Expire(now)), fmt.Sprint(lost)
 			}
 			if got != want {
-				t.Fatalf("seed %d, step %d: operation %d on %s with lease %d: %v, want %v", seed, step, op, id, lease, got, want)
+				t.Fatalf("seed %d, step %d: operation %d on %s with lease %d: %v, want %v",
+					seed, step, op, id, lease, got, want)
 			}
 			settled := len(model) > 0
 			for id, l := range model {
@@ -302,8 +305,8 @@ func TestRegistryAgainstModel(t *testing.T) {
 					t.Fatalf("seed %d, step %d: %s is live: %v", seed, step, id, !l.live)
 				}
 			}
-			if r.Settled() != settled {
-				t.Fatalf("seed %d, step %d: settled %v", seed, step, !settled)
+			if r.AllReported() != settled {
+				t.Fatalf("seed %d, step %d: AllReported is %v", seed, step, !settled)
 			}
 		}
 	}

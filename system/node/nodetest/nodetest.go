@@ -37,7 +37,8 @@ func Lab(t testing.TB) string {
 func build(t testing.TB, name string) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), name)
-	if out, err := exec.Command("go", "build", "-o", binary, "github.com/forebay/forebay/cmd/"+name).CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-o", binary,
+		"github.com/forebay/forebay/cmd/"+name).CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", name, err, out)
 	}
 	return binary
@@ -67,7 +68,10 @@ const ports = 81
 func Embedded(t testing.TB) (c *client.Client, under string) {
 	t.Helper()
 	cluster, under := Cluster(t)
-	c, err := client.New(client.Config{Host: host.NewReal(), Masters: cluster.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}}})
+	c, err := client.New(client.Config{
+		Host: host.NewReal(), Masters: cluster.Masters(),
+		Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +92,8 @@ func Cluster(t testing.TB) (cluster *node.Cluster, under string) {
 		if port, err = hosttest.FreePorts(ports); err != nil {
 			t.Fatal(err)
 		}
-		if cluster, err = node.StartCluster(h, node.UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: port, Capacity: "256MiB"}); err == nil {
+		if cluster, err = node.StartCluster(h,
+			node.UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: port, Capacity: "256MiB"}); err == nil {
 			break
 		}
 	}

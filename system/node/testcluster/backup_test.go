@@ -78,7 +78,9 @@ func TestBackupAndRestore(t *testing.T) {
 		}
 		flipped := append([]byte(nil), backup...)
 		flipped[len(flipped)/2] ^= 1
-		for what, bytes := range map[string][]byte{"cut off": backup[:len(backup)/2], "flipped": flipped, "empty": nil} {
+		for what, bytes := range map[string][]byte{
+			"cut off": backup[:len(backup)/2], "flipped": flipped, "empty": nil,
+		} {
 			if err := os.WriteFile(damaged, bytes, 0o644); err != nil {
 				t.Fatal(err)
 			}
@@ -98,7 +100,8 @@ func TestBackupAndRestore(t *testing.T) {
 	ready(t, c)
 	reads("kept", "/a/file")
 	for i := range 5 { // These are loaded from the under store and get new inode IDs.
-		if err := os.WriteFile(filepath.Join(dir, "under", "new-"+strconv.Itoa(i)), []byte("new"+strconv.Itoa(i)), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, "under", "new-"+strconv.Itoa(i)), []byte("new"+strconv.Itoa(i)),
+			0o644); err != nil {
 			t.Fatal(err)
 		}
 	}

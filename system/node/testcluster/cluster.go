@@ -105,7 +105,8 @@ func (c *Cluster) configure(ports []string) error {
 		peers = append(peers, fmt.Sprintf("m%d=%s/%s", i+1, journal, ports[2*i]))
 	}
 	for i := range c.cfg.Masters {
-		if err := c.addMaster(fmt.Sprintf("m%d", i+1), ports[2*i], ports[2*i+1], map[string]any{"peers": peers}); err != nil {
+		if err := c.addMaster(fmt.Sprintf("m%d", i+1), ports[2*i], ports[2*i+1],
+			map[string]any{"peers": peers}); err != nil {
 			return err
 		}
 		c.nodes[i].Journal = journals[i]
@@ -195,7 +196,9 @@ func (c *Cluster) Masters() []string {
 // Client returns a client for the user root. change, if not nil, may modify its configuration. The
 // caller must close the client.
 func (c *Cluster) Client(change func(*client.Config)) (*client.Client, error) {
-	cfg := client.Config{Host: c.h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}}}
+	cfg := client.Config{
+		Host: c.h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+	}
 	if change != nil {
 		change(&cfg)
 	}

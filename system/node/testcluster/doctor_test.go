@@ -50,9 +50,9 @@ func awaitDoctor(t *testing.T, master *testcluster.Node, words ...string) {
 	})
 }
 
-// TestLeaderWithFullDisk checks that a leader whose inode store cannot be flushed hands over, is reported
-// by doctor, logs little, and stops on SIGTERM. It also checks doctor's report of a dead member and of a
-// tier that was removed under its worker.
+// TestLeaderWithFullDisk checks that a leader whose inode store cannot be flushed hands over, is
+// reported by doctor, logs little, and stops on SIGTERM. It also checks doctor's report of a dead
+// member and of a tier that was removed under its worker.
 func TestLeaderWithFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "m1", "metadata")

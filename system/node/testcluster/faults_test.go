@@ -344,18 +344,18 @@ func TestStartErrors(t *testing.T) {
 		args []string
 		want []string
 	}{
-		"port in use":         {
+		"port in use": {
 			[]string{"master", "--set", "master.address=" + l.Addr().String()}, []string{l.Addr().String(), "port"},
 		},
-		"broken key":          {[]string{"master", "--config", broken}, []string{"broken.yaml:2", "adress", "address"}},
-		"impossible value":    {
+		"broken key": {[]string{"master", "--config", broken}, []string{"broken.yaml:2", "adress", "address"}},
+		"impossible value": {
 			[]string{"worker", "--set", "worker.heartbeat=soon"}, []string{"worker.heartbeat", "soon"},
 		},
 		"directory is a file": {
 			append([]string{"master", "--set", "master.metadata.dir=" + file + "/x"}, base...), []string{file},
 		},
-		"up without a dir":    {[]string{"up"}, []string{"--dir"}},
-		"two masters":         {[]string{"up", "--dir", dir, "--masters", "2"}, []string{"1, 3 or 5"}},
+		"up without a dir": {[]string{"up"}, []string{"--dir"}},
+		"two masters":      {[]string{"up", "--dir", dir, "--masters", "2"}, []string{"1, 3 or 5"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

@@ -38,7 +38,9 @@ func mkdirs(t *testing.T, cl *client.Client, prefix string, n int) {
 
 // checkAsLeader transfers leadership to a master, which requires its log to be up to date, and
 // checks that it has all acknowledged directories.
-func checkAsLeader(t *testing.T, c *testcluster.Cluster, cl *client.Client, master *testcluster.Node, prefixes map[string]int) {
+func checkAsLeader(
+	t *testing.T, c *testcluster.Cluster, cl *client.Client, master *testcluster.Node, prefixes map[string]int,
+) {
 	t.Helper()
 	if c.Leader(t.Context()) != master {
 		if _, errs, code := forebay(t, c, "admin", "journal", "quorum", "transfer", master.Name); code != 0 {

@@ -27,7 +27,9 @@ func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Node
 			return nil, err
 		}
 	}
-	n.args = append([]string{"mount", n.Point(), "--master", strings.Join(c.Masters(), ","), "--staging-dir", n.staging(), "--restart=false"}, args...)
+	n.args = append([]string{
+		"mount", n.Point(), "--master", strings.Join(c.Masters(), ","), "--staging-dir", n.staging(), "--restart=false",
+	}, args...)
 	if err := n.Start(); err != nil {
 		return nil, err
 	}

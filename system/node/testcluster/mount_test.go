@@ -69,7 +69,8 @@ func (s *mountWorkload) close() error {
 }
 
 func (s *mountWorkload) step(i int) error {
-	if err := errors.Join(s.dir.WriteFile("new", contentOf(i), 0o644), s.dir.Rename("new", strconv.Itoa(i))); err != nil {
+	if err := errors.Join(s.dir.WriteFile("new", contentOf(i), 0o644),
+		s.dir.Rename("new", strconv.Itoa(i))); err != nil {
 		return err
 	}
 	got := make([]byte, len(contentOf(-1)))
@@ -213,7 +214,8 @@ func TestMountHelper(t *testing.T) {
 		t.Fatal(err)
 	}
 	mount := func(source, options string) (string, error) {
-		out, err := exec.Command(helper, source, point, "-o", options+",staging_dir="+filepath.Join(dir, "staging")).CombinedOutput()
+		out, err := exec.Command(helper, source, point, "-o",
+			options+",staging_dir="+filepath.Join(dir, "staging")).CombinedOutput()
 		return string(out), err
 	}
 	masters := strings.Join(c.Masters(), ",")

@@ -21,7 +21,8 @@ func stub(t *testing.T, rest string) (binary, dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	binary = filepath.Join(dir, "stub")
-	text := fmt.Sprintf("#!/bin/sh\necho \"$$\" > '%s/'\"$(basename \"$3\" .yaml)\".pid\necho \"started $1\"\n%s\n", dir, rest)
+	text := fmt.Sprintf("#!/bin/sh\necho \"$$\" > '%s/'\"$(basename \"$3\" .yaml)\".pid\necho \"started $1\"\n%s\n",
+		dir, rest)
 	if err := os.WriteFile(binary, []byte(text), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -118,13 +119,15 @@ func TestReadyNotices(t *testing.T) {
 	c := startStubs(t, "case $1 in worker) echo 'no disk'; exit 4;; esac\n"+sleeps, 1, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := c.Ready(ctx); err == nil || !strings.Contains(err.Error(), "w1 exited unexpectedly") || !strings.Contains(err.Error(), "no disk") {
+	if err := c.Ready(ctx); err == nil || !strings.Contains(err.Error(), "w1 exited unexpectedly") ||
+		!strings.Contains(err.Error(), "no disk") {
 		t.Errorf("%v", err)
 	}
 	c.Nodes("worker")[0].Kill()
 	soon, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := c.Ready(soon); err == nil || strings.Contains(err.Error(), "unexpectedly") || !strings.Contains(err.Error(), c.cfg.Dir) {
+	if err := c.Ready(soon); err == nil || strings.Contains(err.Error(), "unexpectedly") ||
+		!strings.Contains(err.Error(), c.cfg.Dir) {
 		t.Errorf("a killed worker: %v", err)
 	}
 	if c.Leader(soon) != nil {
@@ -151,7 +154,8 @@ func TestStartUndoes(t *testing.T) {
 			}
 		}
 	}
-	if _, err := Start(Config{Binary: binary + ".none", Dir: t.TempDir(), Masters: 1}); err == nil || !strings.Contains(err.Error(), "start m1") {
+	if _, err := Start(Config{Binary: binary + ".none", Dir: t.TempDir(), Masters: 1}); err == nil ||
+		!strings.Contains(err.Error(), "start m1") {
 		t.Errorf("no binary: %v", err)
 	}
 }
@@ -160,7 +164,8 @@ func TestStartUndoes(t *testing.T) {
 // directories, and lists all masters.
 func TestConfigure(t *testing.T) {
 	c := startStubs(t, sleeps, 3, 2)
-	if got := len(c.Nodes("")); got != 5 || len(c.Nodes("master")) != 3 || len(c.Nodes("worker")) != 2 || len(c.Nodes("bogus")) != 0 {
+	if got := len(c.Nodes("")); got != 5 || len(c.Nodes("master")) != 3 || len(c.Nodes("worker")) != 2 ||
+		len(c.Nodes("bogus")) != 0 {
 		t.Fatalf("%d nodes", got)
 	}
 	seen := map[string]string{}
@@ -217,8 +222,10 @@ func TestLog(t *testing.T) {
 func TestStatCPU(t *testing.T) {
 	const rest = " S 1 1 1 0 -1 4194560 100 0 0 0 250 50 0 0 20 0 1 0 100 1000 10"
 	for text, want := range map[string]time.Duration{
-		"7 (forebay)" + rest: 3 * time.Second, "7 (two words)" + rest: 3 * time.Second, "7 (odd) name)" + rest: 3 * time.Second,
-		"7 (a) b) c" + ")" + rest: 3 * time.Second, "": 0, "7 (forebay) S 1": 0, "no parenthesis": 0, "7 (x) S 1 1 1 0 -1 4194560 100 0 0 0 x y 0 0": 0,
+		"7 (forebay)" + rest: 3 * time.Second, "7 (two words)" + rest: 3 * time.Second,
+		"7 (odd) name)" + rest:    3 * time.Second,
+		"7 (a) b) c" + ")" + rest: 3 * time.Second, "": 0, "7 (forebay) S 1": 0, "no parenthesis": 0,
+		"7 (x) S 1 1 1 0 -1 4194560 100 0 0 0 x y 0 0": 0,
 	} {
 		if got := statCPU(text); got != want {
 			t.Errorf("%q: %v, want %v", text, got, want)

@@ -18,7 +18,7 @@ const (
 
 // accessReporter collects the files to report. A goroutine runs while there are any.
 type accessReporter struct {
-	notes   access.Notes
+	notes   access.Tracker
 	running atomic.Bool
 }
 
@@ -47,7 +47,7 @@ func (c *Client) reportAccesses() {
 		files, lost := a.notes.Next(accessesPerReport)
 		note := &pb.Operation{Kind: &pb.Operation_NoteAccess{NoteAccess: &pb.NoteAccess{Files: files, Lost: lost}}}
 		if result, err := c.Read(c.core.Context, note, session.Unary); err == nil {
-			more = a.notes.Taken(int(result.Count), lost)
+			more = a.notes.Ack(int(result.Count), lost)
 		}
 	}
 }

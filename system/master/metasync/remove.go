@@ -9,13 +9,16 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// emptyGone takes out of a known directory what the store had in it, depth first and in bounded steps, when the store no
-// longer has the directory. Only then may the directory itself go: what is left in it waits to be persisted, or belongs
-// to another mount, and must not be dropped with it (contract C3).
-// now is what the store has at p by now: the zero entry for nothing. It goes as deep as the tree, holding one page for
-// each level. The claim on an ancestor of p keeps others off all of it. Run again after a failure, it goes on with
-// what is left.
-func (s *Syncer) emptyGone(ctx context.Context, claim *namespace.PathLock, p dfs.Path, n *inodestore.Inode, now ufs.Entry) error {
+// removeDescendants removes the persisted descendants of directory n at p, depth first and in
+// batches, if the under store no longer has a directory there. now is the under store's current
+// entry at p, or the zero value. Unpersisted files and other mounts are kept, and keep their
+// ancestors alive.
+//
+// lock must cover p. Memory use is one page per level. After a failure, a new call continues where
+// this one stopped.
+func (s *Syncer) removeDescendants(
+	ctx context.Context, lock *namespace.PathLock, p dfs.Path, n *inodestore.Inode, now ufs.Entry,
+) error {
 	if n == nil || !n.IsDir() || now.Dir || n.MountID != 0 || n.Persist != dfs.Persisted {
 		return nil
 	}
@@ -27,7 +30,7 @@ func (s *Syncer) emptyGone(ctx context.Context, claim *namespace.PathLock, p dfs
 		}
 		for _, child := range page {
 			after = child.Name
-			if err := s.emptyGone(ctx, claim, p.Join(child.Name), child, ufs.Entry{}); err != nil {
+			if err := s.removeDescendants(ctx, lock, p.Join(child.Name), child, ufs.Entry{}); err != nil {
 				return err
 			}
 			gone = append(gone, namespace.SyncEntry{Entry: ufs.Entry{Name: child.Name}, Gone: true})
@@ -35,15 +38,15 @@ func (s *Syncer) emptyGone(ctx context.Context, claim *namespace.PathLock, p dfs
 		if more = len(page) == batchEntries; len(gone) == 0 {
 			return nil
 		}
-		if _, err := s.e.SyncChildren(ctx, claim, p, gone, false, s.onRemoved); err != nil {
+		if _, err := s.e.SyncChildren(ctx, lock, p, gone, false, s.onRemoved); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// page lists known children of a directory, at most batchEntries.
-// A page shorter than batchEntries is the last.
+// page returns up to batchEntries children of a directory in the namespace. A shorter page is the
+// last.
 func (s *Syncer) page(dir dfs.InodeID, after string) (page []*inodestore.Inode, err error) {
 	err = s.m.View(func(r inodestore.Reader) error {
 		return r.List(dir, after, func(child *inodestore.Inode) bool {

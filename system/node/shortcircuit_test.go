@@ -47,8 +47,14 @@ func TestShortCircuitReads(t *testing.T) {
 	defer f.Close()
 	at := make([]byte, 1_000_000)
 	for name, read := range map[string]func() ([]byte, []byte, error){
-		"ReadAt":  func() ([]byte, []byte, error) { n, err := f.ReadAt(at, 77); return at[:n], want[77 : 77+len(at)], err },
-		"Read":    func() ([]byte, []byte, error) { got, err := io.ReadAll(struct{ io.Reader }{f}); return got, want, err },
+		"ReadAt": func() ([]byte, []byte, error) {
+			n, err := f.ReadAt(at, 77)
+			return at[:n], want[77 : 77+len(at)], err
+		},
+		"Read": func() ([]byte, []byte, error) {
+			got, err := io.ReadAll(struct{ io.Reader }{f})
+			return got, want, err
+		},
 		"WriteTo": func() ([]byte, []byte, error) { got, err := cl.ReadFile(ctx, "/f"); return got, want, err },
 	} {
 		before := localBytes()

@@ -1,0 +1,54 @@
+package workerregistry
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// DecommissionStatus describes a live worker that is being decommissioned.
+type DecommissionStatus struct {
+	ID dfs.WorkerID
+	// WritesStopped is true if the worker accepts no more writes and has reported all its blocks.
+	WritesStopped bool
+}
+
+// SetDecommissioning replaces the set of decommissioning workers. Workers learn their state from
+// every heartbeat response, so it survives their restarts, and clients learn it from the placement.
+// A worker that is removed from the set and added again must report WritesStopped again.
+func (r *Registry) SetDecommissioning(ids []dfs.WorkerID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.decommissioning = map[dfs.WorkerID]bool{}
+	for _, id := range ids {
+		r.decommissioning[id] = true
+	}
+	r.generation++
+	for id, w := range r.workers {
+		w.writesStopped = w.writesStopped && r.decommissioning[id]
+		r.updatePlacement(w)
+	}
+}
+
+// IsDecommissioning reports whether a worker is being decommissioned.
+func (r *Registry) IsDecommissioning(id dfs.WorkerID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.decommissioning[id]
+}
+
+// Decommissioning returns the live decommissioning workers, ordered by ID, and the membership
+// generation. If two calls return the same generation, no worker registered, was lost or changed
+// its decommissioning state in between, so replica counts taken in between are still valid.
+func (r *Registry) Decommissioning() (decommissioning []DecommissionStatus, generation uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(r.decommissioning)) {
+		if w := r.workers[id]; w != nil && w.live {
+			decommissioning = append(decommissioning,
+				DecommissionStatus{ID: id, WritesStopped: w.complete && w.writesStopped})
+		}
+	}
+	return decommissioning, r.generation
+}
