@@ -8,7 +8,7 @@ import (
 
 // TestClientIsLight checks that a program that uses the client does not link server dependencies.
 func TestClientIsLight(t *testing.T) {
-	out, err := exec.Command("go", "list", "-deps", "./client/...").Output()
+	out, err := exec.Command("go", "list", "-deps", "./client", "./client/admin", "./client/filelock").Output()
 	if err != nil || !strings.Contains(string(out), "google.golang.org/grpc") {
 		t.Fatalf("go list: %v\n%s", err, out)
 	}

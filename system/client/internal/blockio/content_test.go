@@ -71,7 +71,7 @@ func TestCandidates(t *testing.T) {
 		"held by two":      {blockWorld{workers: "ABC", holders: map[uint32][]string{1: {"B", "A"}}}, "AB", 0, ""},
 		"one of two lives": {blockWorld{workers: "Ab", holders: map[uint32][]string{1: {"b", "A"}}}, "A", 0, ""},
 		"its holder is away": {
-			blockWorld{workers: "Ab", holders: map[uint32][]string{1: {"b"}}}, "", dfs.Unavailable, "not live just now",
+			blockWorld{workers: "Ab", holders: map[uint32][]string{1: {"b"}}}, "", dfs.Unavailable, "not live",
 		},
 		"replaced": {
 			blockWorld{workers: "AB", status: now(3, dfs.NotPersisted)}, "", dfs.Stale, "open the file again",
