@@ -27,7 +27,9 @@ func TestAPIIsSmall(t *testing.T) {
 
 // TestDialWithoutCluster checks that Dial fails if no master responds.
 func TestDialWithoutCluster(t *testing.T) {
-	_, err := client.Dial(t.Context(), []string{"127.0.0.1:1"}, func(c *client.Config) { c.Timeout = 50 * time.Millisecond })
+	_, err := client.Dial(t.Context(), []string{"127.0.0.1:1"}, func(c *client.Config) {
+		c.Timeout = 50 * time.Millisecond
+	})
 	if !dfs.IsKind(err, dfs.DeadlineExceeded) {
 		t.Errorf("got %v, want DeadlineExceeded", err)
 	}

@@ -19,8 +19,8 @@ func cpuTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// benchmarkCallers runs do from many tasks and reports operations a second and a CPU-second of
-// client, master and workers together.
+// benchmarkCallers runs do concurrently, and reports operations per second and per CPU-second of
+// the whole process.
 func benchmarkCallers(b *testing.B, callers int, do func(i int64) error) {
 	var next atomic.Int64
 	var wg sync.WaitGroup

@@ -14,12 +14,11 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Prefetch fills the blocks that the ranges lie in. A reference without a fingerprint fails, as one
-// of a file that has changed would.
+// Prefetch caches the blocks that contain the ranges. Paths that end in "bad" fail with Stale.
 func (w *memWorker) Prefetch(ctx context.Context, r *pb.PrefetchRequest) (*pb.PrefetchResponse, error) {
 	w.mu.Lock()
 	fault := w.fault
-	w.keeps++
+	w.prefetches++
 	w.mu.Unlock()
 	if fault != nil {
 		if err := fault(w, "keep"); err != nil {
@@ -28,14 +27,14 @@ func (w *memWorker) Prefetch(ctx context.Context, r *pb.PrefetchRequest) (*pb.Pr
 	}
 	response := &pb.PrefetchResponse{}
 	for _, m := range r.Ranges {
-		result, err := w.keepOne(ctx, m)
+		result, err := w.prefetchOne(ctx, m)
 		result.Error = rpc.ErrorToProto(err)
 		response.Results = append(response.Results, result)
 	}
 	return response, nil
 }
 
-func (w *memWorker) keepOne(ctx context.Context, r *pb.PrefetchRange) (*pb.PrefetchResult, error) {
+func (w *memWorker) prefetchOne(ctx context.Context, r *pb.PrefetchRange) (*pb.PrefetchResult, error) {
 	if strings.HasSuffix(r.File.UfsPath, "bad") {
 		return &pb.PrefetchResult{}, dfs.Errorf(dfs.Stale, "keep", r.File.UfsPath, "as if it had changed")
 	}
@@ -46,7 +45,7 @@ func (w *memWorker) keepOne(ctx context.Context, r *pb.PrefetchRange) (*pb.Prefe
 	return &pb.PrefetchResult{FetchedBytes: int64(len(data))}, nil
 }
 
-// copies is how many workers hold each block of a file.
+// copies returns the number of replicas of each block.
 func (c *cluster) copies(s *dfs.FileStatus) (each []int) {
 	each = make([]int, s.Blocks())
 	for _, w := range c.workers {
@@ -61,8 +60,8 @@ func (c *cluster) copies(s *dfs.FileStatus) (each []int) {
 	return each
 }
 
-// TestCache: each block is on as many workers as was asked for, and a second call fetches nothing.
-// A worker that fails is passed by in the next try.
+// TestCache checks the number of replicas, that a second call fetches nothing, and that a retry
+// avoids a failed worker.
 func TestCache(t *testing.T) {
 	c := newCluster(t, 3)
 	want := content(8, 5*blockBytes+100)
@@ -109,7 +108,7 @@ func TestCache(t *testing.T) {
 	}
 }
 
-// TestCacheRefuses: what cannot be cached says why.
+// TestCacheRefuses checks the errors for files that cannot be cached.
 func TestCacheRefuses(t *testing.T) {
 	c := newCluster(t, 2)
 	c.ok(c.client.Mkdir(c.ctx, "/d"))
@@ -120,7 +119,7 @@ func TestCacheRefuses(t *testing.T) {
 	for _, test := range []struct {
 		path   dfs.Path
 		copies int
-		want   dfs.Kind // Unknown: it works
+		want   dfs.Kind // Unknown means success
 	}{{"/d", 1, dfs.IsDirectory}, {"/writing", 1, dfs.Incomplete}, {"/only", 1, dfs.Unknown},
 		{"/only", 2, dfs.Incomplete}} {
 		s, err := c.client.Stat(c.ctx, string(test.path))
@@ -139,12 +138,12 @@ func TestCacheRefuses(t *testing.T) {
 	}
 }
 
-// TestCacheTogether: small files that are cached at the same time share calls, and each has its own
-// answer, whatever becomes of the others and whichever version the worker is of.
-func TestCacheTogether(t *testing.T) {
+// TestCacheBatchesSmallFiles checks that concurrent small files share calls and still get
+// individual results.
+func TestCacheBatchesSmallFiles(t *testing.T) {
 	const files = 100
 	for name, tt := range map[string]struct {
-		fails int // calls, from the first one on
+		fails int // number of calls that fail
 	}{"together": {}, "lost call": {fails: 2}} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 1)
@@ -165,7 +164,7 @@ func TestCacheTogether(t *testing.T) {
 				w.fault = func(w *memWorker, _ string) error {
 					w.mu.Lock()
 					defer w.mu.Unlock()
-					if w.keeps > 1 && w.keeps <= 1+tt.fails {
+					if w.prefetches > 1 && w.prefetches <= 1+tt.fails {
 						return dfs.Errorf(dfs.Unknown, "keep", "", "as if the answer were lost")
 					}
 					return nil
@@ -196,17 +195,16 @@ func TestCacheTogether(t *testing.T) {
 				t.Errorf("%d files failed in %d lost calls: a call that is lost is made again for each", lost, tt.fails)
 			}
 			w.with(func() {
-				if name == "together" && w.keeps > files/2 {
-					t.Errorf("%d calls for %d files", w.keeps, files)
+				if name == "together" && w.prefetches > files/2 {
+					t.Errorf("%d calls for %d files", w.prefetches, files)
 				}
 			})
 		})
 	}
 }
 
-// TestCachePaced: each piece waits for its turn and tells what it took. One that failed tells
-// nothing, so that it counts as whole: a store that refuses everything is not asked faster for
-// that. A turn that is refused ends the call, and what was fetched by then stays.
+// TestCachePaced checks that each piece passes the throttle, that only successful pieces are
+// refunded, and that a throttle error ends the call.
 func TestCachePaced(t *testing.T) {
 	c := newCluster(t, 2)
 	const blocks = 3
@@ -216,10 +214,10 @@ func TestCachePaced(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		copies  int
-		faults  []dfs.Kind // of the workers
-		refuses int        // the turn with this number; 0: none
-		turns   int        // -1: not looked at, since blocks go on side by side
-		told    int        // turns that told what they took
+		faults  []dfs.Kind
+		refuses int // the throttle call that fails; 0 for none
+		turns   int // -1 to skip the check
+		got     int // calls of spent
 		fetched int64
 		fails   dfs.Kind
 	}{
@@ -232,7 +230,7 @@ func TestCachePaced(t *testing.T) {
 	} {
 		c.fail(test.faults...)
 		var mu sync.Mutex
-		var turns, told int
+		var turns, got int
 		var asked, took int64
 		n, err := jobclient.For(c.client).CachePaced(c.ctx, s, test.copies, func(
 			_ context.Context, bytes int64,
@@ -246,17 +244,17 @@ func TestCachePaced(t *testing.T) {
 			return func(fetched int64) {
 				mu.Lock()
 				defer mu.Unlock()
-				told++
+				got++
 				took += fetched
 			}, nil
 		})
 		if (err != nil) != (test.fails != dfs.Unknown) || err != nil && !dfs.IsKind(err, test.fails) || took != n ||
 			test.fetched >= 0 && n != test.fetched {
-			t.Errorf("%s: fetched %d, told of %d, %v", test.name, n, took, err)
+			t.Errorf("%s: fetched %d, spent %d, %v", test.name, n, took, err)
 		}
-		if test.turns >= 0 && (turns != test.turns || told != test.told) ||
+		if test.turns >= 0 && (turns != test.turns || got != test.got) ||
 			err == nil && asked != int64(test.copies)*s.Length {
-			t.Errorf("%s: %d turns for %d bytes, of which %d told what they took", test.name, turns, asked, told)
+			t.Errorf("%s: %d throttle calls for %d bytes, %d calls of spent", test.name, turns, asked, got)
 		}
 	}
 }

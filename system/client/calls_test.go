@@ -19,16 +19,15 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// call is one call of the API and the operation that a master must get for it.
+// call is an API call and the operation that it must send.
 type call struct {
 	name string
 	do   func(ctx context.Context, c *client.Client) error
 	want *pb.Operation
-	says []string // words of the error when it is refused
-	read bool     // it changes nothing, and so has no sequence
+	says []string // substrings of the error when it is rejected
+	read bool     // read-only, and so without a sequence number
 }
 
-// setAttribute is the operation that all calls of one family end in.
 func setAttribute(s *pb.SetAttribute) *pb.Operation {
 	return &pb.Operation{Kind: &pb.Operation_SetAttribute{SetAttribute: s}}
 }
@@ -41,7 +40,7 @@ func remove(r *pb.Remove) *pb.Operation {
 	return &pb.Operation{Kind: &pb.Operation_Remove{Remove: r}}
 }
 
-// namespaceCalls are those of namespace.go and xattr.go.
+// namespaceCalls returns the calls that work on names and attributes.
 func namespaceCalls() []call {
 	const name = "user.a"
 	stamp, ttl, action := time.Unix(12, 34), time.Hour, dfs.TTLAction(1)
@@ -143,11 +142,11 @@ func namespaceCalls() []call {
 	}
 }
 
-// clusterCalls are those of cluster.go. Those that count must give the number on.
+// clusterCalls returns the administrative and cache management calls.
 func clusterCalls(t *testing.T) []call {
 	counts := func(name string, n int64, err error) error {
 		if err == nil && n != 7 {
-			t.Errorf("%s: it tells of %d files, the master of 7", name, n)
+			t.Errorf("%s: count %d, want 7", name, n)
 		}
 		return err
 	}
@@ -211,10 +210,9 @@ func clusterCalls(t *testing.T) []call {
 	}
 }
 
-// TestEachCallAsksForItself: each call of the API reaches the master as one operation that says
-// what the caller said, once, with a sequence exactly when it changes something; and a refusal
-// comes back with its kind, and with the words of the call.
-func TestEachCallAsksForItself(t *testing.T) {
+// TestCallsSendOperations checks that each call sends exactly the expected operation, with a
+// sequence number only for mutations, and that errors keep their kind and name the call.
+func TestCallsSendOperations(t *testing.T) {
 	for _, tt := range append(namespaceCalls(), clusterCalls(t)...) {
 		refused := false
 		script := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -250,9 +248,8 @@ func TestEachCallAsksForItself(t *testing.T) {
 	}
 }
 
-// TestStatusMustBeThere: a master that answers a question without what was asked for is an error
-// that leads to its log, not an empty status.
-func TestStatusMustBeThere(t *testing.T) {
+// TestMissingStatus checks that a response without the requested status is an error.
+func TestMissingStatus(t *testing.T) {
 	script := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return clienttest.Respond(&pb.Result{}, nil)
 	})
@@ -274,14 +271,13 @@ func TestStatusMustBeThere(t *testing.T) {
 	})
 }
 
-// TestWhatIsLeft: who takes a name of a file hears where the file lies now, and nothing of files
-// that are gone; masters that know of no further names tell of what was asked for, or of nothing.
-func TestWhatIsLeft(t *testing.T) {
+// TestRemainingLinks checks the statuses that Link, Unlink and Move return for hard-linked files.
+func TestRemainingLinks(t *testing.T) {
 	status := func(path string) *pb.FileStatus { return &pb.FileStatus{Id: 7, Path: path, Links: 2} }
 	for _, tt := range []struct {
 		name                   string
-		told                   *pb.Result
-		linked, unlinked, over dfs.Path // where the file lies; "": nothing is told
+		got                    *pb.Result
+		linked, unlinked, over dfs.Path // the expected paths; "" for no status
 	}{
 		{"only that it is done", &pb.Result{Count: 1}, "", "", ""},
 		{"the file that was asked for", &pb.Result{Status: status("/a")}, "/a", "", ""},
@@ -290,18 +286,18 @@ func TestWhatIsLeft(t *testing.T) {
 			&pb.Result{Status: status("/b"), Entries: []*pb.FileStatus{status("/d/c")}}, "/b", "/b", "/d/c"},
 	} {
 		script := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
-			return clienttest.Respond(proto.Clone(tt.told).(*pb.Result), nil)
+			return clienttest.Respond(proto.Clone(tt.got).(*pb.Result), nil)
 		})
 		client.InVirtualTime(t, client.Config{}, clienttest.Scripts{script}, func(
 			_ host.Host, c *client.Client, _ []*clienttest.FakeMaster,
 		) {
 			ctx := context.Background()
 			check := func(what string, s *dfs.FileStatus, err error, want dfs.Path) {
-				if what == "link" && want == "" { // whose caller needs the file
+				if what == "link" && want == "" { // Link always needs a status.
 					clienttest.WantKind(t, err, dfs.Unknown)
 				} else if err != nil || (s != nil) != (want != "") ||
 					s != nil && (s.Path != want || s.ID != 7 || s.Links != 2) {
-					t.Errorf("%s: %s tells of %+v, %v; want one at %q", tt.name, what, s, err, want)
+					t.Errorf("%s: %s returned %+v, %v; want a status at %q", tt.name, what, s, err, want)
 				}
 			}
 			s, err := c.Link(ctx, "/x", "/a")
@@ -314,8 +310,8 @@ func TestWhatIsLeft(t *testing.T) {
 	}
 }
 
-// TestExistence: nothing at a path, or a file on the way to it, is an answer; everything else that
-// goes wrong is an error, since "there is none" would make a caller write over what is there.
+// TestExistence checks that Exists returns false only for NotFound and NotDirectory, and an error
+// otherwise.
 func TestExistence(t *testing.T) {
 	for kind, answered := range map[dfs.Kind]bool{
 		dfs.NotFound: true, dfs.NotDirectory: true, dfs.PermissionDenied: false, dfs.Corrupted: false,
@@ -335,9 +331,9 @@ func TestExistence(t *testing.T) {
 	}
 }
 
-// TestClusterAnswers: what a master tells of mounts, workers and blocks arrives whole, under this
-// package's names; of a worker's room only tiers that work count.
-func TestClusterAnswers(t *testing.T) {
+// TestClusterResponses checks the conversion of mounts, workers and block locations, and that
+// failed tiers do not count toward capacity.
+func TestClusterResponses(t *testing.T) {
 	script := func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return clienttest.Respond(&pb.Result{
 			Mounts: []*pb.Mount{

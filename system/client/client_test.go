@@ -24,7 +24,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// content is n bytes that depend on a seed and on their place.
+// content returns n pseudo-random bytes.
 func content(seed uint64, n int) []byte {
 	r := rand.New(rand.NewPCG(seed, 7))
 	b := make([]byte, n)
@@ -37,8 +37,8 @@ func content(seed uint64, n int) []byte {
 	return b
 }
 
-// TestWriteTypesRoundTrip: at every write type and size around pages and blocks, all ways of
-// reading give what was written, from any client, and the under store has it when the type says so.
+// TestWriteTypesRoundTrip checks every write type and read method with sizes around page and block
+// boundaries.
 func TestWriteTypesRoundTrip(t *testing.T) {
 	c := newCluster(t, 3)
 	sizes := []int{0, 1, 1<<20 - 1, 1 << 20, 1<<20 + 1, blockBytes, blockBytes + 1, 3*blockBytes + 12345}
@@ -106,7 +106,8 @@ func readEveryWay(t *testing.T, c *cluster, path dfs.Path, want []byte) {
 	}
 }
 
-// TestConcurrentReaders: one File serves concurrent ReadAt and a sequential reader.
+// TestConcurrentReaders checks that one File serves concurrent ReadAt calls and a sequential
+// reader.
 func TestConcurrentReaders(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(3, 2*blockBytes)
@@ -133,13 +134,13 @@ func TestConcurrentReaders(t *testing.T) {
 	wg.Wait()
 }
 
-// TestDamagedChunk (contract C5): a wrong checksum is read again from another worker, and counted;
-// when no good copy is left the error says so and no wrong byte is returned.
+// TestDamagedChunk checks that a corrupt chunk is read again from another worker, and is an error
+// if there is no good replica.
 func TestDamagedChunk(t *testing.T) {
 	c := newCluster(t, 3)
 	want := content(4, blockBytes)
 	c.ok(c.client.WriteFile(c.ctx, "/through", want, client.WithWriteType(dfs.WriteThrough)))
-	for _, w := range c.workers[:2] { // the third may be first in rank
+	for _, w := range c.workers[:2] { // The third worker may rank first.
 		w.with(func() { w.damage = 1 })
 	}
 	if got, err := c.client.ReadFile(c.ctx, "/through"); err != nil || !bytes.Equal(got, want) {
@@ -156,8 +157,8 @@ func TestDamagedChunk(t *testing.T) {
 	c.wants(dfs.Corrupted, err)
 }
 
-// TestWorkerDiesWhileWriting: what is not acknowledged is sent again to another worker, for every
-// write type.
+// TestWorkerDiesWhileWriting checks that unacknowledged data is replayed to another worker, for
+// every write type.
 func TestWorkerDiesWhileWriting(t *testing.T) {
 	for _, writeType := range []dfs.WriteType{
 		dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough,
@@ -185,9 +186,8 @@ func TestWorkerDiesWhileWriting(t *testing.T) {
 	}
 }
 
-// TestDurableReplicas (contract C3): with two durable copies, an acknowledged block survives its
-// first worker's death, and without any it is reported as lost, not as unavailable. It has them
-// whatever the file was made with that it replaces.
+// TestDurableReplicas checks that a block with two durable replicas survives the loss of one, also
+// when it overwrites a file that had fewer.
 func TestDurableReplicas(t *testing.T) {
 	c := newCluster(t, 3)
 	want := content(6, blockBytes)
@@ -211,7 +211,7 @@ func TestDurableReplicas(t *testing.T) {
 	}
 }
 
-// TestDataLost: a block whose only worker is gone is lost, with a remedy that names the worker.
+// TestDataLost checks that a block whose only worker is gone is reported as lost.
 func TestDataLost(t *testing.T) {
 	c := newCluster(t, 2)
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(1, 100)))
@@ -226,8 +226,8 @@ func TestDataLost(t *testing.T) {
 	c.wants(dfs.DataLost, err)
 }
 
-// TestVersions (contract C4): an open file keeps its version while another one is written; a new
-// open sees the new one; an incomplete file cannot be opened, and an aborted one is gone.
+// TestVersions checks that an open file keeps its version during an overwrite, that an incomplete
+// file cannot be opened, and that an aborted one disappears.
 func TestVersions(t *testing.T) {
 	c := newCluster(t, 2)
 	first, second := content(1, 500_000), content(2, 400_000)
@@ -259,8 +259,8 @@ func TestVersions(t *testing.T) {
 	c.wants(dfs.NotFound, err)
 }
 
-// TestStaleUnderStore: a file whose object was replaced behind our back is opened anew when nothing
-// of it was returned.
+// TestStaleUnderStore checks that a File that has returned no data switches to a version replaced
+// in the under store.
 func TestStaleUnderStore(t *testing.T) {
 	c := newCluster(t, 2)
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(1, 1000), client.WithWriteType(dfs.WriteThrough)))
@@ -280,12 +280,11 @@ func TestStaleUnderStore(t *testing.T) {
 	}
 }
 
-// TestExactlyOnce (contract C2): answers that are lost on their way change nothing: every mutation
-// happens once, by batches and by single calls.
+// TestExactlyOnce checks that mutations take effect once although responses are lost.
 func TestExactlyOnce(t *testing.T) {
 	c := newCluster(t, 1)
 	var lost atomic.Int64
-	c.door.lose = func(*pb.OperationBatch) error {
+	c.proxy.lose = func(*pb.OperationBatch) error {
 		if lost.Add(1)%3 != 0 {
 			return dfs.Errorf(dfs.Unavailable, "answer", "", "the answer was lost")
 		}
@@ -296,12 +295,13 @@ func TestExactlyOnce(t *testing.T) {
 		wg.Go(func() {
 			dir := dfs.MustPath(fmt.Sprintf("/d%d", i))
 			steps := []error{
-				c.client.Mkdir(c.ctx, string(dir)), // a second execution would answer AlreadyExists
+				c.client.Mkdir(c.ctx, string(dir)), // A duplicate would fail with AlreadyExists.
 				c.client.WriteFile(c.ctx, string(dir.Join("f")), []byte("x")),
 				// NotFound.
 				c.client.Rename(c.ctx, string(dir.Join("f")), string(dir.Join("g")), client.WithNoReplace()),
 				c.client.SetXattr(c.ctx, string(dir.Join("g")), "user.k", []byte("v"), client.XattrCreate),
-				c.client.Remove(c.ctx, string(dir.Join("g")), client.RemoveOptions{}), // NotFound
+				// A duplicate would fail with NotFound.
+				c.client.Remove(c.ctx, string(dir.Join("g")), client.RemoveOptions{}),
 				c.client.Remove(c.ctx, string(dir), client.RemoveOptions{}),
 			}
 			for k, err := range steps {
@@ -314,13 +314,13 @@ func TestExactlyOnce(t *testing.T) {
 	wg.Wait()
 }
 
-// TestSessionExpires: a session that the master forgot is replaced without anybody noticing, unless
-// an outcome was in doubt, which the error then says.
+// TestSessionExpires checks that an expired session is replaced transparently, unless a mutation's
+// outcome is unknown.
 func TestSessionExpires(t *testing.T) {
 	c := newCluster(t, 0)
 	c.ok(c.client.Mkdir(c.ctx, "/a"))
 	var answers []error
-	c.door.lose = func(b *pb.OperationBatch) error {
+	c.proxy.lose = func(b *pb.OperationBatch) error {
 		if len(answers) == 0 || b.Operations[0].Sequence == 0 {
 			return nil
 		}
@@ -330,7 +330,7 @@ func TestSessionExpires(t *testing.T) {
 	}
 	expired := dfs.Errorf(dfs.SessionExpired, "check session", "", "it is not known")
 	answers = []error{expired}
-	err := c.client.Mkdir(c.ctx, "/b", client.WithParents()) // it did happen in this test's first attempt
+	err := c.client.Mkdir(c.ctx, "/b", client.WithParents()) // The first attempt does take effect here.
 	c.ok(err)
 	answers = []error{dfs.Errorf(dfs.Unavailable, "answer", "", "lost"), expired}
 	err = c.client.Mkdir(c.ctx, "/c")
@@ -340,7 +340,7 @@ func TestSessionExpires(t *testing.T) {
 	}
 }
 
-// TestNamespace: the calls that the other tests do not use.
+// TestNamespace exercises the remaining namespace calls.
 func TestNamespace(t *testing.T) {
 	c := newCluster(t, 1)
 	fsys := c.client
@@ -369,7 +369,7 @@ func TestNamespace(t *testing.T) {
 		p := dfs.Path(visited)
 		walked = append(walked, p)
 		if p == "/a/b/f" {
-			return fs.SkipDir // leaves the directory that f lies in
+			return fs.SkipDir // This skips the rest of f's directory.
 		}
 		return err
 	}))
@@ -391,8 +391,8 @@ func TestNamespace(t *testing.T) {
 	c.ok(fsys.Remove(c.ctx, "/a", client.RemoveOptions{Recursive: true}))
 }
 
-// TestListPages: a directory larger than a page is listed whole, in order, and a listing can be
-// left early.
+// TestListPages checks that a listing of several pages is complete and sorted, and can be stopped
+// early.
 func TestListPages(t *testing.T) {
 	c := newCluster(t, 0)
 	const files = 2*client.DefaultListPageEntries + 10
@@ -423,7 +423,7 @@ func TestListPages(t *testing.T) {
 	}
 }
 
-// TestFS: the io/fs view passes the standard library's own test.
+// TestFS runs fstest.TestFS on the io/fs view.
 func TestFS(t *testing.T) {
 	c := newCluster(t, 1)
 	c.ok(c.client.Mkdir(c.ctx, "/dir/sub", client.WithParents()))
@@ -450,7 +450,7 @@ func TestOverwriteLargeFile(t *testing.T) {
 	c.hasBytes("/f", data)
 }
 
-// withRealWorkers is a cluster of production nodes, whose client reads by streams.
+// withRealWorkers starts a cluster of production nodes, with short-circuit reads disabled.
 func withRealWorkers(t *testing.T, workers int) *cluster {
 	c := &cluster{t: t, h: host.NewReal(), ctx: t.Context()}
 	port, err := hosttest.FreePorts(90)

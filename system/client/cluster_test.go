@@ -24,42 +24,45 @@ import (
 
 const blockBytes = 2 << 20
 
-// cluster is a true master on a journal in memory, and workers in memory, over loopback gRPC.
+// cluster is a real master with an in-memory journal, and in-memory workers, connected over
+// loopback.
 type cluster struct {
 	t       testing.TB
 	h       host.Host
 	ctx     context.Context
 	store   *mem.Store // the under store at /
 	master  *master.Master
-	door    *door
-	address string // of door
+	proxy   *faultyProxy
+	address string // of the proxy
 	blocks  pb.BlocksClient
 	workers []*memWorker
 	client  *client.Client
 }
 
-// door is the master's Metadata service as clients meet it. Tests make it lose answers.
-type door struct {
+// faultyProxy serves the master's Metadata service, and can drop its responses.
+type faultyProxy struct {
 	pb.UnimplementedMetadataServer
 	h      host.Host
 	master *master.Master
-	lose   func(*pb.OperationBatch) error // what the client gets instead of the answer; nil: the answer
-	down   atomic.Bool                    // nothing is done any more
+	lose   func(*pb.OperationBatch) error // if it returns an error, that replaces the response
+	down   atomic.Bool                    // fail all batches without executing them
 }
 
-func (d *door) Execute(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
+func (d *faultyProxy) Execute(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 	answer := d.execute(ctx, b)
 	answer.BatchId = b.BatchId
 	return answer, nil
 }
 
-func (d *door) Stream(stream rpc.OperationStream) error {
+func (d *faultyProxy) Stream(stream rpc.OperationStream) error {
 	return rpc.ServeStream(d.h, stream, 16, d.execute)
 }
 
-func (d *door) execute(ctx context.Context, b *pb.OperationBatch) *pb.ResultBatch {
+func (d *faultyProxy) execute(ctx context.Context, b *pb.OperationBatch) *pb.ResultBatch {
 	if d.down.Load() {
-		return &pb.ResultBatch{Error: rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "execute", "", "the master is down"))}
+		return &pb.ResultBatch{
+			Error: rpc.ErrorToProto(dfs.Errorf(dfs.Unavailable, "execute", "", "the master is down")),
+		}
 	}
 	answer, err := d.master.Execute(ctx, b)
 	if err == nil && d.lose != nil {
@@ -71,10 +74,13 @@ func (d *door) execute(ctx context.Context, b *pb.OperationBatch) *pb.ResultBatc
 	return answer
 }
 
-func newCluster(t testing.TB, workers int) *cluster { return patientCluster(t, workers, time.Second) }
+func newCluster(t testing.TB, workers int) *cluster {
+	return newClusterLostAfter(t, workers, time.Second)
+}
 
-// patientCluster gives up silent workers after lostAfter, and as soon forgets where writers have put blocks: these workers report none.
-func patientCluster(t testing.TB, workers int, lostAfter time.Duration) *cluster {
+// newClusterLostAfter is like newCluster, with the time after which the master drops silent workers
+// and unconfirmed block locations.
+func newClusterLostAfter(t testing.TB, workers int, lostAfter time.Duration) *cluster {
 	t.Helper()
 	c := &cluster{t: t, h: host.NewReal()}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
@@ -112,8 +118,8 @@ func (c *cluster) startMaster(space *mem.Space, lostAfter time.Duration) (addres
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.door = &door{h: c.h, master: c.master}
-	pb.RegisterMetadataServer(server, c.door)
+	c.proxy = &faultyProxy{h: c.h, master: c.master}
+	pb.RegisterMetadataServer(server, c.proxy)
 	pb.RegisterBlocksServer(server, c.master)
 	c.master.RegisterServices(only{server, pb.Callbacks_ServiceDesc.ServiceName})
 	pb.RegisterAdminServer(server, c.master)
@@ -141,7 +147,7 @@ func (c *cluster) startMaster(space *mem.Space, lostAfter time.Duration) (addres
 	return server.Addr()
 }
 
-// only registers one of the master's services: tests stand in for others.
+// only registers just one of the master's services.
 type only struct {
 	grpc.ServiceRegistrar
 	name string
@@ -179,7 +185,7 @@ func (c *cluster) ok(err error) {
 	}
 }
 
-// wants fails the test unless err has the kind.
+// WantKind fails the test unless err has the given kind.
 func (c *cluster) wants(kind dfs.Kind, err error) {
 	c.t.Helper()
 	if !dfs.IsKind(err, kind) {

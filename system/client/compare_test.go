@@ -13,10 +13,10 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// lookPage is how many entries a memWorker tells at a time.
-const lookPage = 2
+// listPageSize is the page size of a memWorker's listings.
+const listPageSize = 2
 
-// Look tells what the store has, a short page at a time.
+// ListUnderStore lists the under store in short pages.
 func (w *memWorker) ListUnderStore(
 	ctx context.Context, q *pb.ListUnderStoreRequest,
 ) (*pb.ListUnderStoreResponse, error) {
@@ -34,7 +34,7 @@ func (w *memWorker) ListUnderStore(
 		if err != nil {
 			return nil, rpc.ToStatus(err)
 		}
-		if answer.Truncated = len(answer.Entries) == lookPage; answer.Truncated {
+		if answer.Truncated = len(answer.Entries) == listPageSize; answer.Truncated {
 			break
 		}
 		answer.Entries = append(answer.Entries,
@@ -43,8 +43,8 @@ func (w *memWorker) ListUnderStore(
 	return answer, nil
 }
 
-// Check compares nothing: it tells of a difference where its fault says "differs", and drops the
-// block if it is to.
+// Check reports a difference if the worker's fault returns Corrupted, and then drops the blocks if
+// asked to.
 func (w *memWorker) Check(_ context.Context, q *pb.CheckRequest) (*pb.CheckResponse, error) {
 	answer := &pb.CheckResponse{}
 	err := w.fails("check")
@@ -72,11 +72,11 @@ func (w *memWorker) fails(event string) (err error) {
 	return err
 }
 
-// fail has the workers answer with the kinds, in the order in which they are asked; those behind
-// that do what they should.
+// fail makes the next requests to any worker fail with the given kinds in order. Unknown means
+// success.
 func (c *cluster) fail(kinds ...dfs.Kind) (asked *int) {
 	asked = new(int)
-	turn := make(chan struct{}, 1) // each worker has a lock of its own
+	turn := make(chan struct{}, 1) // The workers have separate locks.
 	for _, w := range c.workers {
 		w.with(func() {
 			w.fault = func(*memWorker, string) error {
@@ -92,12 +92,12 @@ func (c *cluster) fail(kinds ...dfs.Kind) (asked *int) {
 	return asked
 }
 
-// TestLookPastTheNamespace: what the under store has comes from whichever worker answers, page by
-// page. What the store itself says is believed, and asked for once.
-func TestLookPastTheNamespace(t *testing.T) {
+// TestStoreEntries checks paging and failover when listing an under store, and that the store's own
+// errors are not retried.
+func TestStoreEntries(t *testing.T) {
 	c := newCluster(t, 3)
 	names := ""
-	for i := range 2*lookPage + 1 {
+	for i := range 2*listPageSize + 1 {
 		c.ok(c.client.WriteFile(c.ctx, fmt.Sprintf("/d/%d", i), []byte("x"), client.WithParents(),
 			client.WithWriteType(dfs.WriteThrough)))
 		names += fmt.Sprint(i)
@@ -110,7 +110,7 @@ func TestLookPastTheNamespace(t *testing.T) {
 		faults []dfs.Kind
 		want   string
 		fails  dfs.Kind
-		asked  int // workers, of the first page
+		asked  int // expected requests
 	}{
 		"all":               {dir, nil, names, dfs.Unknown, 3},
 		"one is away":       {dir, []dfs.Kind{dfs.Unavailable}, names, dfs.Unknown, 4},
@@ -119,9 +119,9 @@ func TestLookPastTheNamespace(t *testing.T) {
 			dir, []dfs.Kind{dfs.Unavailable, dfs.Unavailable, dfs.DeadlineExceeded}, "", dfs.DeadlineExceeded, 3,
 		},
 		"the store refuses": {dir, []dfs.Kind{dfs.PermissionDenied}, "", dfs.PermissionDenied, 1},
-		"and later":         {dir, []dfs.Kind{dfs.Unknown, dfs.UnderStore}, names[:lookPage], dfs.UnderStore, 2},
+		"and later":         {dir, []dfs.Kind{dfs.Unknown, dfs.UnderStore}, names[:listPageSize], dfs.UnderStore, 2},
 		"nothing there":     {gone, nil, "", dfs.Unknown, 1},
-		"removed meanwhile": {dir, []dfs.Kind{dfs.Unknown, dfs.NotFound}, names[:lookPage], dfs.Unknown, 2},
+		"removed meanwhile": {dir, []dfs.Kind{dfs.Unknown, dfs.NotFound}, names[:listPageSize], dfs.Unknown, 2},
 	} {
 		asked := c.fail(test.faults...)
 		got, last := "", error(nil)
@@ -135,25 +135,25 @@ func TestLookPastTheNamespace(t *testing.T) {
 		}
 		if got != test.want || (last != nil) != (test.fails != dfs.Unknown) ||
 			last != nil && !dfs.IsKind(last, test.fails) || *asked != test.asked {
-			t.Errorf("%s: %q after %d questions, %v", name, got, *asked, last)
+			t.Errorf("%s: %q after %d requests, %v", name, got, *asked, last)
 		}
 	}
 	c.fail()
 	for range jobclient.For(c.client).StoreEntries(c.ctx, dir) {
-		break // which ends it without a panic
+		break // Stopping early must not panic.
 	}
 	if e, err := jobclient.For(c.client).StoreEntry(c.ctx, gone); e != nil || err != nil {
-		t.Errorf("of nothing it tells %v, %v", e, err)
+		t.Errorf("a missing entry: %v, %v", e, err)
 	}
 	if e, err := jobclient.For(c.client).StoreEntry(c.ctx, dir); err != nil || !e.Directory {
-		t.Errorf("of a directory it tells %v, %v", e, err)
+		t.Errorf("a directory: %v, %v", e, err)
 	}
 	_, err = jobclient.For(newCluster(t, 0).client).StoreEntry(c.ctx, dir)
 	c.wants(dfs.Unavailable, err)
 }
 
-// TestCompareCached: each worker that has a part of a file compares it, and is named if it has
-// other bytes. One that fails ends it, and what the others have compared by then still counts.
+// TestCompareCached checks that each holder compares its data, and that results so far are returned
+// with an error.
 func TestCompareCached(t *testing.T) {
 	c := newCluster(t, 3)
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(1, 100), client.WithWriteType(dfs.WriteAsyncThrough),
@@ -170,7 +170,7 @@ func TestCompareCached(t *testing.T) {
 		compared int64
 		wrong    int
 		fails    dfs.Kind
-		left     int // copies
+		left     int // replicas
 	}{
 		{"alike", nil, true, 200, 0, dfs.Unknown, 2},
 		{"one differs", []dfs.Kind{dfs.Corrupted}, false, 200, 1, dfs.Unknown, 2},
@@ -196,15 +196,15 @@ func TestCompareCached(t *testing.T) {
 	c.wants(dfs.PermissionDenied, err)
 }
 
-// TestCacheWhatWasListed: a listing that says that nobody has a file spares the question who has
-// it, and is no harm when it has become old: what a worker has by then is not fetched again.
-func TestCacheWhatWasListed(t *testing.T) {
+// TestCacheListedFile checks that a status that shows nothing cached saves the LocateBlocks call,
+// and is harmless when out of date.
+func TestCacheListedFile(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(3, 2*blockBytes+10)
 	c.ok(c.client.WriteFile(c.ctx, "/d/cold", want, client.WithParents(), client.WithWriteType(dfs.WriteThrough)))
 	c.ok(c.client.WriteFile(c.ctx, "/d/only", want, client.WithWriteType(dfs.WriteMustCache)))
 	located := 0
-	c.door.lose = func(b *pb.OperationBatch) error {
+	c.proxy.lose = func(b *pb.OperationBatch) error {
 		for _, op := range b.Operations {
 			if op.GetLocateBlocks() != nil {
 				located++
@@ -228,10 +228,10 @@ func TestCacheWhatWasListed(t *testing.T) {
 		asks    int
 		fails   dfs.Kind
 	}{
-		{"nobody has it", old[0], 1, len(want), 0, dfs.Unknown},
-		{"somebody has it by now", old[0], 1, 0, 0, dfs.Unknown},
-		{"one of two has it by now", old[0], 2, len(want), 0, dfs.Unknown},
-		{"nobody was asked who has it", unknown[0], 2, 0, 1, dfs.Unknown},
+		{"not cached", old[0], 1, len(want), 0, dfs.Unknown},
+		{"cached since the listing", old[0], 1, 0, 0, dfs.Unknown},
+		{"one of two replicas cached since the listing", old[0], 2, len(want), 0, dfs.Unknown},
+		{"listed without locations", unknown[0], 2, 0, 1, dfs.Unknown},
 		{"only workers have it", old[1], 1, 0, 1, dfs.Unknown},
 		{"too few have it", old[1], 2, 0, 1, dfs.Incomplete},
 	} {

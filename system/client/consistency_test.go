@@ -11,13 +11,13 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// TestReading: the reads of a view travel with its consistency, on either way, and those of the
-// client and of other identities without.
-func TestReading(t *testing.T) {
+// TestWithConsistency checks that a view's reads carry its consistency level on both routes, and
+// that other views are unaffected.
+func TestWithConsistency(t *testing.T) {
 	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return clienttest.Respond(&pb.Result{}, nil)
 	}
-	for _, way := range []session.Route{session.Batched, session.Unary} {
+	for _, route := range []session.Route{session.Batched, session.Unary} {
 		inVirtualTime(t, Config{}, clienttest.Scripts{script}, func(
 			_ host.Host, c *Client, masters []*clienttest.FakeMaster,
 		) {
@@ -31,11 +31,11 @@ func TestReading(t *testing.T) {
 				{stale.As(dfs.Identity{User: "ann"}), pb.Consistency_LINEARIZABLE},
 				{stale.WithConsistency(Linearizable), pb.Consistency_LINEARIZABLE},
 			} {
-				if _, err := tt.c.p.View.Read(context.Background(), clienttest.ARead(), way); err != nil {
+				if _, err := tt.c.p.View.Read(context.Background(), clienttest.ARead(), route); err != nil {
 					t.Fatal(err)
 				}
 				if got := masters[0].Requests[i].Consistency; got != tt.want {
-					t.Errorf("way %d, read %d was %v, want %v", way, i, got, tt.want)
+					t.Errorf("way %d, read %d was %v, want %v", route, i, got, tt.want)
 				}
 			}
 		})

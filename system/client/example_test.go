@@ -24,7 +24,8 @@ func startCluster() (addresses []string, stop func()) {
 	check(err)
 	port, err := hosttest.FreePorts(90)
 	check(err)
-	nodes, err := node.StartCluster(host.NewReal(), node.UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: port, Capacity: "64MiB"})
+	nodes, err := node.StartCluster(host.NewReal(),
+		node.UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: port, Capacity: "64MiB"})
 	check(err)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	check(nodes.Ready(ctx))

@@ -21,11 +21,11 @@ import (
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
-// quorum is three real masters on a real journal, and one real worker, over loopback.
+// quorum is three real masters and one real worker, connected over loopback.
 type quorum struct {
 	t       *testing.T
 	masters []*node.Master
-	clients []string // addresses for clients
+	clients []string // the masters' client addresses
 }
 
 func startQuorum(t *testing.T) *quorum {
@@ -57,7 +57,7 @@ func startQuorum(t *testing.T) *quorum {
 		q.masters = append(q.masters, m)
 	}
 	t.Cleanup(func() {
-		for _, m := range q.masters { // those that were not killed
+		for _, m := range q.masters {
 			q.stop(m)
 		}
 	})
@@ -78,14 +78,14 @@ func startQuorum(t *testing.T) *quorum {
 	return q
 }
 
-// stop cuts a master off, without a word to its clients.
+// stop stops a master abruptly.
 func (q *quorum) stop(m *node.Master) {
 	now, cancel := context.WithCancel(context.Background())
 	cancel()
-	_ = m.Stop(now) // it was told to hurry
+	_ = m.Stop(now)
 }
 
-// leader waits for a master that serves.
+// leader waits for a master to serve.
 func (q *quorum) leader() *node.Master {
 	for range 3000 {
 		for _, m := range q.masters {
@@ -95,11 +95,11 @@ func (q *quorum) leader() *node.Master {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	q.t.Fatal("no master came to lead")
+	q.t.Fatal("no master became the leader")
 	return nil
 }
 
-// killLeader cuts the leader off with whatever is under way.
+// killLeader stops the leader abruptly.
 func (q *quorum) killLeader() {
 	m := q.leader()
 	for i, other := range q.masters {
@@ -111,24 +111,24 @@ func (q *quorum) killLeader() {
 	q.stop(m)
 }
 
-// failoverWriter does mutations of which each tells, by its error, when it is done twice or not at
-// all.
+// failoverWriter loops over mutations that fail if one of them is applied twice or not at all.
 func failoverWriter(ctx context.Context, fs *client.Client, id int, stop *atomic.Bool) (rounds int, err error) {
 	for ; !stop.Load(); rounds++ {
 		dir := dfs.MustPath(fmt.Sprintf("/w%d-%d", id, rounds))
 		steps := []func() error{
-			// A second execution answers AlreadyExists.
+			// A duplicate would fail with AlreadyExists.
 			func() error { return fs.Mkdir(ctx, string(dir)) },
 			func() error {
 				return fs.WriteFile(ctx, string(dir.Join("f")), nil, client.WithWriteType(dfs.WriteMustCache))
 			},
 			func() error {
 				return fs.Rename(ctx, string(dir.Join("f")), string(dir.Join("g")), client.WithNoReplace())
-			}, // NotFound
+			}, // A duplicate would fail with NotFound.
 			func() error {
 				return fs.SetXattr(ctx, string(dir.Join("g")), "user.k", []byte("v"), client.XattrCreate)
 			},
-			func() error { return fs.Remove(ctx, string(dir.Join("g")), client.RemoveOptions{}) }, // NotFound
+			// A duplicate would fail with NotFound.
+			func() error { return fs.Remove(ctx, string(dir.Join("g")), client.RemoveOptions{}) },
 		}
 		for k, step := range steps {
 			if err := step(); err != nil {
@@ -139,9 +139,8 @@ func failoverWriter(ctx context.Context, fs *client.Client, id int, stop *atomic
 	return rounds, nil
 }
 
-// TestLeaderKilled (contracts C2 and C3): with three masters and the leader cut off in the middle,
-// mutations under way happen once, everything acknowledged is there, and readers of open files
-// notice nothing.
+// TestLeaderKilled checks that mutations apply exactly once and stay durable across a failover, and
+// that readers of open files are unaffected.
 func TestLeaderKilled(t *testing.T) {
 	q := startQuorum(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
@@ -152,7 +151,7 @@ func TestLeaderKilled(t *testing.T) {
 	}
 	defer fs.Close()
 	want := content(1, 3<<20)
-	for err = io.EOF; err != nil; { // until the worker has registered
+	for err = io.EOF; err != nil; { // Retry until the worker has registered.
 		if err = fs.WriteFile(ctx, "/data", want); ctx.Err() != nil {
 			t.Fatal(err)
 		}

@@ -19,11 +19,10 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// errDying is what a worker's fault answers.
+// errDying returns the error of a failing worker.
 func errDying(w *memWorker) error { return dfs.Errorf(dfs.Unavailable, "serve", w.id, "it is dying") }
 
-// TestDamagedChunkMidStream (contract C5): a bad chunk behind good ones is read again too, whatever
-// the way of reading.
+// TestDamagedChunkMidStream checks that a corrupt chunk after good ones is read again.
 func TestDamagedChunkMidStream(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(14, 2*blockBytes)
@@ -48,8 +47,8 @@ func TestDamagedChunkMidStream(t *testing.T) {
 	}
 }
 
-// TestReaderAgainstModel: whatever is read from wherever, in whatever order, while workers fail at
-// random, each byte is the right one, and ends of file are where they belong.
+// TestReaderAgainstModel compares random reads and seeks with a bytes.Reader while workers fail at
+// random.
 func TestReaderAgainstModel(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -74,7 +73,7 @@ func TestReaderAgainstModel(t *testing.T) {
 	}
 }
 
-// randomFault fails or damages one chunk in eight. It is called with the worker's lock held.
+// randomFault fails or corrupts one chunk in eight.
 func randomFault(rnd *rand.Rand) func(w *memWorker, event string) error {
 	return func(w *memWorker, event string) error {
 		switch rnd.IntN(16) {
@@ -87,7 +86,7 @@ func randomFault(rnd *rand.Rand) func(w *memWorker, event string) error {
 	}
 }
 
-// modelStep does one random thing to both readers and compares.
+// modelStep applies one random operation to both readers and compares the results.
 func modelStep(rnd *rand.Rand, f *client.File, model *bytes.Reader, size int) error {
 	p, q := make([]byte, rnd.IntN(blockBytes)), []byte(nil)
 	q = make([]byte, len(p))
@@ -113,7 +112,7 @@ func modelStep(rnd *rand.Rand, f *client.File, model *bytes.Reader, size int) er
 		b, errB := io.ReadFull(model, q)
 		return sameRead(fmt.Sprintf("ReadFull(+%d)", len(p)), p, q, a, b, errA, errB)
 	}
-	// One Read may give less than was asked, so the model takes what was given.
+	// Read may return fewer bytes, so read as many from the model.
 	a, errA := f.Read(p)
 	b, errB := model.Read(q[:a])
 	if a == 0 && len(p) > 0 {
@@ -136,8 +135,7 @@ func sameRead(what string, p, q []byte, a, b int, errA, errB error) error {
 	return nil
 }
 
-// TestWriterAgainstModel: files written in pieces of random sizes, by Write and ReadFrom in turn,
-// with workers that fail at random, hold what was written or are not there at all.
+// TestWriterAgainstModel checks files written in random pieces while workers fail at random.
 func TestWriterAgainstModel(t *testing.T) {
 	c := newCluster(t, 4)
 	for i, w := range c.workers {
@@ -190,12 +188,12 @@ func TestWriterAgainstModel(t *testing.T) {
 	}
 }
 
-// idleReader gives neither bytes nor an error.
+// idleReader returns neither bytes nor an error.
 type idleReader struct{}
 
 func (idleReader) Read([]byte) (int, error) { return 0, nil }
 
-// TestReadFromIdleReader: a reader that makes no progress ends the copy, as in package bufio.
+// TestReadFromIdleReader checks that ReadFrom gives up on a reader that makes no progress.
 func TestReadFromIdleReader(t *testing.T) {
 	c := newCluster(t, 1)
 	w, err := c.client.Create(c.ctx, "/f")
@@ -211,7 +209,7 @@ func TestReadFromIdleReader(t *testing.T) {
 	c.wants(dfs.NotFound, err)
 }
 
-// TestFileContracts: what io.ReaderAt, io.Seeker and io.Closer promise at the edges.
+// TestFileContracts checks the edge cases of io.ReaderAt, io.Seeker and io.Closer.
 func TestFileContracts(t *testing.T) {
 	c := newCluster(t, 1)
 	c.ok(c.client.WriteFile(c.ctx, "/f", []byte("0123456789")))
@@ -261,12 +259,13 @@ func TestFileContracts(t *testing.T) {
 	c.wants(dfs.NotFound, err)
 }
 
-// shortWriter takes half of what it is given.
+// shortWriter accepts half of each write.
 type shortWriter struct{ n int }
 
 func (w *shortWriter) Write(p []byte) (int, error) { w.n += len(p) / 2; return len(p) / 2, nil }
 
-// TestWriteToShort: a writer that takes less is told of, and the position is behind what it took.
+// TestWriteToShort checks that WriteTo reports a short write and advances only by the accepted
+// bytes.
 func TestWriteToShort(t *testing.T) {
 	c := newCluster(t, 1)
 	want := content(3, 5000)
@@ -283,8 +282,8 @@ func TestWriteToShort(t *testing.T) {
 	}
 }
 
-// TestStaleForManyReaders: readers that meet one stale version together all get the new one, and
-// never parts of both.
+// TestStaleForManyReaders checks that concurrent readers of a stale version all switch to the new
+// one.
 func TestStaleForManyReaders(t *testing.T) {
 	c := newCluster(t, 2)
 	for round := range 20 {
@@ -313,8 +312,8 @@ func TestStaleForManyReaders(t *testing.T) {
 	}
 }
 
-// impatient is a client of the cluster with a short timeout.
-func (c *cluster) impatient(timeout time.Duration, masters ...string) *client.Client {
+// withTimeout returns a client with the given timeout.
+func (c *cluster) withTimeout(timeout time.Duration, masters ...string) *client.Client {
 	fs, err := client.New(client.Config{
 		Host: c.h, Masters: masters, Identity: dfs.Identity{User: "root"}, Timeout: timeout,
 		WriteType:     dfs.WriteMustCache,
@@ -325,15 +324,15 @@ func (c *cluster) impatient(timeout time.Duration, masters ...string) *client.Cl
 	return fs
 }
 
-// TestNoMasterEndsInTime: without a deadline of their own, callers that wait together end together,
-// after one timeout, with the reason why the masters did not answer.
+// TestNoMasterEndsInTime checks that concurrent callers without deadlines all fail after a single
+// timeout.
 func TestNoMasterEndsInTime(t *testing.T) {
 	c := newCluster(t, 0)
 	const timeout = 300 * time.Millisecond
-	fs := c.impatient(timeout, "127.0.0.1:1")
+	fs := c.withTimeout(timeout, "127.0.0.1:1")
 	began := time.Now()
 	var wg sync.WaitGroup
-	for i := range 24 { // one behind the other at the lock of the session, or of the worker list
+	for i := range 24 { // They queue behind the opening of the session.
 		wg.Go(func() {
 			var err error
 			switch i % 4 {
@@ -357,19 +356,18 @@ func TestNoMasterEndsInTime(t *testing.T) {
 	}
 }
 
-// TestHungMaster: a master that takes operations and never answers ends callers at the client's
-// timeout, by batch and by single call.
+// TestHungMaster checks that operations on both routes time out at a master that never responds.
 func TestHungMaster(t *testing.T) {
 	c := newCluster(t, 0)
 	hung := make(chan struct{})
-	c.door.lose = func(b *pb.OperationBatch) error {
+	c.proxy.lose = func(b *pb.OperationBatch) error {
 		if len(b.Operations) > 0 {
 			<-hung
 		}
 		return nil
 	}
 	defer close(hung)
-	fs := c.impatient(400*time.Millisecond, c.address)
+	fs := c.withTimeout(400*time.Millisecond, c.address)
 	for name, call := range map[string]func() error{
 		"batch": func() error { _, err := fs.Stat(context.Background(), "/"); return err },
 		"call":  func() error { _, err := admin.For(fs).Mounts(context.Background()); return err },
@@ -382,8 +380,8 @@ func TestHungMaster(t *testing.T) {
 	}
 }
 
-// TestHungWorker: a worker that answers the connection's pings but not the read is given up for
-// another one.
+// TestHungWorker checks that a read fails over from a worker that hangs while its connection is
+// alive.
 func TestHungWorker(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(8, 1000)
@@ -402,7 +400,7 @@ func TestHungWorker(t *testing.T) {
 			}
 		})
 	}
-	fs := c.impatient(400*time.Millisecond, c.address)
+	fs := c.withTimeout(400*time.Millisecond, c.address)
 	f, err := fs.Open(context.Background(), "/f")
 	c.ok(err)
 	defer f.Close()
@@ -414,21 +412,21 @@ func TestHungWorker(t *testing.T) {
 	}
 }
 
-// TestReadersGoOnWithoutMaster: an open file is read to its end while no master answers, without a
-// wait for each block.
+// TestReadersGoOnWithoutMaster checks that an open file can be read promptly while no master
+// responds.
 func TestReadersGoOnWithoutMaster(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(9, 4*blockBytes)
 	c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteThrough)))
-	fs := c.impatient(10*time.Second, c.address)
+	fs := c.withTimeout(10*time.Second, c.address)
 	f, err := fs.Open(c.ctx, "/f")
 	c.ok(err)
 	defer f.Close()
 	p := make([]byte, 10)
-	_, err = f.ReadAt(p, 0) // the worker list is known now
+	_, err = f.ReadAt(p, 0) // This loads the worker list.
 	c.ok(err)
-	c.door.down.Store(true)
-	time.Sleep(50 * time.Millisecond) // and old
+	c.proxy.down.Store(true)
+	time.Sleep(50 * time.Millisecond) // Let the list expire.
 	began := time.Now()
 	if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("%d bytes, %v", len(got), err)
@@ -438,8 +436,7 @@ func TestReadersGoOnWithoutMaster(t *testing.T) {
 	}
 }
 
-// TestNotUTF8: what cannot be encoded is refused by itself, and does not keep others from being
-// served.
+// TestNotUTF8 checks that an operation with invalid UTF-8 fails without affecting others.
 func TestNotUTF8(t *testing.T) {
 	c := newCluster(t, 0)
 	c.ok(c.client.Mkdir(c.ctx, "/a"))
@@ -455,7 +452,7 @@ func TestNotUTF8(t *testing.T) {
 				default:
 				}
 				if _, err := c.client.Stat(c.ctx, "/a"); err != nil {
-					t.Errorf("an innocent caller: %v", err)
+					t.Errorf("a concurrent valid call: %v", err)
 					return
 				}
 			}
@@ -476,7 +473,8 @@ func TestNotUTF8(t *testing.T) {
 	c.ok(c.client.Mkdir(c.ctx, "/c"))
 }
 
-// TestCanceledContext: an operation whose context has ended does not start, and says so.
+// TestCanceledContext checks that an operation with a canceled context does not start, and that
+// cancellation discards a Writer's file.
 func TestCanceledContext(t *testing.T) {
 	c := newCluster(t, 1)
 	ended, cancel := context.WithCancel(c.ctx)
@@ -496,13 +494,13 @@ func TestCanceledContext(t *testing.T) {
 	c.ok(err)
 	_, err = w.Write([]byte("x"))
 	c.ok(err)
-	end() // Ctrl-C in the middle: the file is dropped
+	end()
 	c.wants(dfs.Canceled, w.Close())
 	_, err = c.client.Stat(c.ctx, "/g")
 	c.wants(dfs.NotFound, err)
 }
 
-// TestClosedClient: everything of a closed client fails at once as Canceled.
+// TestClosedClient checks that all operations of a closed client fail with Canceled.
 func TestClosedClient(t *testing.T) {
 	c := newCluster(t, 1)
 	c.ok(c.client.WriteFile(c.ctx, "/f", []byte("x")))

@@ -19,7 +19,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// tree answers status and lists of a small namespace, with pages of two entries.
+// tree scripts Stat and List for a small namespace, with pages of two entries.
 func tree(files map[string]*pb.FileStatus) func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 	return func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		op := b.Operations[0]
@@ -57,8 +57,7 @@ func directory(p string) *pb.FileStatus {
 	return &pb.FileStatus{Path: p, Type: pb.FileType(dfs.TypeDirectory), Mode: 0o1755}
 }
 
-// TestFSErrors: each error of the client is what errors.Is of package io/fs looks for, with the
-// operation and the name.
+// TestFSErrors checks the mapping of errors and names to those of io/fs.
 func TestFSErrors(t *testing.T) {
 	for kind, want := range map[dfs.Kind]error{
 		dfs.NotFound: fs.ErrNotExist, dfs.NotDirectory: fs.ErrNotExist, dfs.AlreadyExists: fs.ErrExist,
@@ -93,8 +92,7 @@ func TestFSErrors(t *testing.T) {
 	}
 }
 
-// TestFSDirectories: ReadDir gives entries in portions across the pages of the master, ends with
-// io.EOF exactly when asked for a number, keeps its place, and passes errors on with what it has.
+// TestFSDirectories checks ReadDir with various counts across pages, and its errors.
 func TestFSDirectories(t *testing.T) {
 	files := map[string]*pb.FileStatus{"/": directory("/"), "/denied": directory("/denied")}
 	for i := range 5 {
@@ -128,7 +126,7 @@ func TestFSDirectories(t *testing.T) {
 				t.Errorf("%v: %d entries, then %v", portions, got, err)
 			}
 			if rest, err := d.ReadDir(0); len(rest) != 0 || err != nil {
-				t.Errorf("%v: all of nothing gives %d, %v", portions, len(rest), err)
+				t.Errorf("%v: ReadDir(0) at the end returned %d entries, %v", portions, len(rest), err)
 			}
 		}
 		d := open("/denied")
@@ -138,7 +136,7 @@ func TestFSDirectories(t *testing.T) {
 			}
 		}
 		if _, err := d.Read(make([]byte, 1)); err == nil {
-			t.Error("a directory has bytes")
+			t.Error("reading a directory succeeded")
 		}
 		if info, err := d.Stat(); err != nil || !info.IsDir() || d.Close() != nil {
 			t.Errorf("stat of a directory: %v", err)
@@ -146,7 +144,7 @@ func TestFSDirectories(t *testing.T) {
 	})
 }
 
-// TestFileInfo: mode bits have their places in fs.FileMode, the root is ".", and Sys leads back.
+// TestFileInfo checks the conversion of a status to an fs.FileInfo.
 func TestFileInfo(t *testing.T) {
 	stamp := time.Unix(1_700_000_000, 5)
 	for mode, want := range map[uint32]fs.FileMode{
@@ -171,8 +169,7 @@ func TestFileInfo(t *testing.T) {
 	}
 }
 
-// TestListErrors: a listing ends at the first error, which says what was listed, and is asked for
-// no further.
+// TestListErrors checks that a listing stops at the first error.
 func TestListErrors(t *testing.T) {
 	asked := 0
 	script := func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -195,7 +192,7 @@ func TestListErrors(t *testing.T) {
 			got = append(got, string(s.Path))
 		}
 		if fmt.Sprint(got) != "[/d/f1 /d/f2 not found]" || asked != 3 {
-			t.Errorf("listed %v with %d questions", got, asked)
+			t.Errorf("listed %v with %d requests", got, asked)
 		}
 		if after := masters[0].Requests[1].Operations[0].GetListStatus().StartAfter; after != "f1" {
 			t.Errorf("the second page begins after %q", after)
@@ -203,8 +200,7 @@ func TestListErrors(t *testing.T) {
 	})
 }
 
-// TestConfigDefaults: what must be given is asked for with a remedy, what is not given has the
-// defaults, and options of a call win over the client's.
+// TestConfigDefaults checks required fields, defaults, and that options override the Config.
 func TestConfigDefaults(t *testing.T) {
 	for _, cfg := range []Config{{}, {Host: host.NewReal()}} {
 		_, err := New(cfg)
@@ -224,7 +220,7 @@ func TestConfigDefaults(t *testing.T) {
 				t.Errorf("without options: %+v", o)
 			}
 			if _, override := o.SyncFields(); override {
-				t.Error("no sync interval overrides the mount's")
+				t.Error("the sync interval is overridden without an option")
 			}
 			o = c.options([]Option{
 				WithWriteType(dfs.WriteMustCache), WithReadType(dfs.ReadNoCache), WithBlockSize(7),

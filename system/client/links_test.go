@@ -8,8 +8,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestLinksAreFollowed: a file is opened through links, relative and absolute, one behind another.
-// Circles and links to nothing are errors, and Stat tells of the link itself.
+// TestLinksAreFollowed checks that Open follows relative, absolute and chained symbolic links, that
+// loops and dangling links fail, and that Stat does not follow.
 func TestLinksAreFollowed(t *testing.T) {
 	c := newCluster(t, 1)
 	c.ok(c.client.Mkdir(c.ctx, "/a/b", client.WithParents()))
@@ -27,7 +27,7 @@ func TestLinksAreFollowed(t *testing.T) {
 		}
 		info, err := fs.Stat(fsys, string(p[1:]))
 		if err != nil || info.Name() != p.Name() || info.Size() != 7 || !info.Mode().IsRegular() {
-			t.Errorf("io/fs tells of %s: %v, %v", p, info, err)
+			t.Errorf("fs.Stat(%s): %v, %v", p, info, err)
 		}
 		if got, err := fs.ReadFile(fsys, string(p[1:])); err != nil || string(got) != "content" {
 			t.Errorf("io/fs reads %q of %s: %v", got, p, err)
@@ -49,8 +49,7 @@ func TestLinksAreFollowed(t *testing.T) {
 	}
 }
 
-// TestReplace: a file is replaced only while it is what the caller has seen, with an under store
-// and without.
+// TestReplace checks that Rename with WithIfVersion replaces only that version.
 func TestReplace(t *testing.T) {
 	c := newCluster(t, 1)
 	for _, w := range []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteMustCache} {

@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestLockFile: applications of two clients exclude each other, shared locks do not, and who waits
-// gets the lock as soon as it is free.
+// TestLockFile checks that exclusive locks exclude each other across clients, and that shared locks
+// do not.
 func TestLockFile(t *testing.T) {
 	c := newCluster(t, 0)
 	other := c.newClient(c.address)
@@ -53,9 +53,8 @@ func TestLockFile(t *testing.T) {
 	c.wants(dfs.NotFound, err)
 }
 
-// TestLockHolder: a client is told of the lock that stands in its way, of its own programs, of a
-// client that decided alone until then, and of one among others; and the masters list what they
-// know.
+// TestLockHolder checks that Holder finds conflicting locks of the same client and of another one,
+// with and without a delegation.
 func TestLockHolder(t *testing.T) {
 	c := newCluster(t, 0)
 	other := c.newClient(c.address)
@@ -79,12 +78,12 @@ func TestLockHolder(t *testing.T) {
 	_, err = filelock.For(c.client).Lock(c.ctx, ask(1, 0, 9))
 	c.ok(err)
 	if all, err := filelock.For(other).Locks(c.ctx, "/f"); err != nil || len(all) != 1 || !all[0].Delegated {
-		t.Errorf("before anybody else asks the masters know %+v, %v", all, err)
+		t.Errorf("without contention, the master lists %+v, %v", all, err)
 	}
 	holder(c.client, ask(2, 5, 5), 1)
 	holder(c.client, ask(1, 5, 5), 0)
-	holder(other, ask(1, 5, 5), 1)   // another client's owners are others, whatever their numbers
-	holder(other, ask(3, 10, 20), 1) // it may write to the file
+	holder(other, ask(1, 5, 5), 1)   // Owner numbers are per client.
+	holder(other, ask(3, 10, 20), 1) // Exclusive locks of different clients always conflict.
 	shared := ask(3, 10, 20)
 	shared.Exclusive = false
 	holder(other, shared, 0)

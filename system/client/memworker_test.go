@@ -20,8 +20,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// memWorker is a small true worker: it keeps blocks in memory, fills them from the under store, and registers with the
-// master. Its faults are what the tests of failover need and a real worker cannot be asked for.
+// memWorker is a small in-memory worker with fault injection. It registers with the master and
+// fills blocks from the under store.
 type memWorker struct {
 	pb.UnimplementedDataServer
 	id     string
@@ -30,19 +30,19 @@ type memWorker struct {
 	server host.Server
 	stop   context.CancelFunc
 
-	mu       sync.Mutex
-	blocks   map[dfs.BlockID][]byte
-	reads    int
-	asked    int                                    // requests to read
-	sent     int                                    // bytes
-	writes   int                                    // chunks received
-	fault    func(w *memWorker, event string) error // called with mu held: "read", "write" or "commit"
-	keeps    int                                    // calls to Keep
-	miscount int64                                  // added to the lengths that it answers
-	damage   int                                    // so many read chunks get a wrong checksum
-	stall    func()                                 // called before each chunk that is read; may take its time
-	hold     func(event string)                     // called without mu before each "write" and "commit"; may take its time
-	// here, if set, tells where bytes lie on this machine; called without mu. Tests set it by tell.
+	mu         sync.Mutex
+	blocks     map[dfs.BlockID][]byte
+	reads      int
+	asked      int                                    // Read calls
+	sent       int                                    // bytes
+	writes     int                                    // chunks received
+	fault      func(w *memWorker, event string) error // called with mu held: "read", "write" or "commit"
+	prefetches int                                    // Prefetch calls
+	miscount   int64                                  // added to the length in write responses
+	damage     int                                    // number of read chunks to corrupt
+	stall      func()                                 // called before each read chunk; may block
+	hold       func(event string)                     // called without mu before each "write" and "commit"; may block
+	// here, if set, returns the extents for OpenLocal. It is called without mu.
 	here func(*pb.LocalRead) *pb.LocalExtent
 	// backing, if set, handles UpdateBackingFile.
 	backing          func(*pb.UpdateBackingFileRequest) *pb.UpdateBackingFileResponse
@@ -78,7 +78,7 @@ func (w *memWorker) UpdateBackingFile(
 	return response, nil
 }
 
-func (w *memWorker) tell(here func(*pb.LocalRead) *pb.LocalExtent) {
+func (w *memWorker) setExtents(here func(*pb.LocalRead) *pb.LocalExtent) {
 	w.with(func() { w.here = here })
 }
 
@@ -101,7 +101,7 @@ func startWorker(t testing.TB, h host.Host, id string, master pb.BlocksClient, s
 	return w
 }
 
-// kill ends the worker at once, its streams included.
+// kill stops the worker abruptly.
 func (w *memWorker) kill() {
 	w.stop()
 	now, cancel := context.WithCancel(context.Background())
@@ -126,23 +126,25 @@ func (w *memWorker) register(ctx context.Context, master pb.BlocksClient) (uint6
 	return answer.GetLease(), err
 }
 
-// held is what the worker holds, for a master that has given it up.
+// held returns the worker's block report.
 func (w *memWorker) held() (files []*pb.CachedFile) {
 	w.with(func() {
 		for b := range w.blocks {
-			files = append(files, &pb.CachedFile{Inode: uint64(b.File.Inode), Version: b.File.Version, Blocks: []uint32{b.Index}})
+			files = append(files,
+				&pb.CachedFile{Inode: uint64(b.File.Inode), Version: b.File.Version, Blocks: []uint32{b.Index}})
 		}
 	})
 	return files
 }
 
-// beat registers anew when it is told to: on a busy machine the master may have missed it for longer than it waits.
+// beat sends heartbeats, and registers again if the master has dropped the worker.
 func (w *memWorker) beat(ctx context.Context, master pb.BlocksClient, lease uint64) {
 	for w.h.Sleep(ctx, 100*time.Millisecond) == nil {
 		bounded, cancel := w.h.WithTimeout(ctx, time.Second)
 		answer, err := master.Heartbeat(bounded, &pb.HeartbeatRequest{Worker: w.id, Lease: lease, Tiers: w.tiers()})
 		if err == nil && answer.Register {
-			if again, err := w.register(bounded, master); err == nil { // or after the next beat
+			if again, err := w.register(bounded, master); err == nil {
+				// On failure, the next heartbeat retries.
 				lease = again
 			}
 		}
@@ -202,7 +204,7 @@ func (w *memWorker) write(stream grpc.ClientStreamingServer[pb.WriteRequest, pb.
 	}
 }
 
-// await runs the hold, if there is one.
+// await calls hold, if it is set.
 func (w *memWorker) await(event string) {
 	w.mu.Lock()
 	hold := w.hold
@@ -212,7 +214,9 @@ func (w *memWorker) await(event string) {
 	}
 }
 
-func (w *memWorker) chunk(header *pb.WriteHeader, m *pb.WriteRequest, kept map[dfs.BlockID][]byte, out ufs.Writer) error {
+func (w *memWorker) chunk(
+	header *pb.WriteHeader, m *pb.WriteRequest, kept map[dfs.BlockID][]byte, out ufs.Writer,
+) error {
 	w.await("write")
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -239,7 +243,10 @@ func (w *memWorker) chunk(header *pb.WriteHeader, m *pb.WriteRequest, kept map[d
 	return nil
 }
 
-func (w *memWorker) commit(stream grpc.ClientStreamingServer[pb.WriteRequest, pb.WriteResponse], answer *pb.WriteResponse, kept map[dfs.BlockID][]byte, out ufs.Writer) error {
+func (w *memWorker) commit(
+	stream grpc.ClientStreamingServer[pb.WriteRequest, pb.WriteResponse], answer *pb.WriteResponse,
+	kept map[dfs.BlockID][]byte, out ufs.Writer,
+) error {
 	w.await("commit")
 	w.mu.Lock()
 	fault := w.fault
@@ -278,8 +285,10 @@ func (w *memWorker) Read(r *pb.ReadRequest, stream grpc.ServerStreamingServer[pb
 	return nil
 }
 
-func (w *memWorker) readRange(r *pb.ReadRequest, one *pb.Range, stream grpc.ServerStreamingServer[pb.ReadResponse]) error {
-	const chunkBytes = 700_000 // chunks need not be pages
+func (w *memWorker) readRange(
+	r *pb.ReadRequest, one *pb.Range, stream grpc.ServerStreamingServer[pb.ReadResponse],
+) error {
+	const chunkBytes = 700_000 // Chunks need not be pages.
 	for offset, end := one.Offset, one.Offset+one.Length; offset < end; {
 		block, cached, err := w.block(stream.Context(), r.File, offset)
 		if err != nil {
@@ -295,7 +304,9 @@ func (w *memWorker) readRange(r *pb.ReadRequest, one *pb.Range, stream grpc.Serv
 	return nil
 }
 
-func (w *memWorker) send(stream grpc.ServerStreamingServer[pb.ReadResponse], offset int64, data []byte, cached bool) error {
+func (w *memWorker) send(
+	stream grpc.ServerStreamingServer[pb.ReadResponse], offset int64, data []byte, cached bool,
+) error {
 	sum := crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli))
 	w.mu.Lock()
 	stall := w.stall

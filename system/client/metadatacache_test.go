@@ -12,23 +12,23 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestKeepingClientsSeeEveryChange: clients that keep statuses see whatever was answered before
-// they looked, whoever changed it, and nothing that has moved away. Each file's time counts its
-// changes; its directory moves between two names.
-func TestKeepingClientsSeeEveryChange(t *testing.T) {
+// TestCachingClientsSeeEveryChange checks that clients with metadata caches see every completed
+// change. A file's modification time counts its changes, and its directory is renamed back and
+// forth.
+func TestCachingClientsSeeEveryChange(t *testing.T) {
 	t.Run("apart", func(t *testing.T) { seeEveryChange(t, newCluster(t, 0), nil) })
-	t.Run("with one carrier", func(t *testing.T) {
+	t.Run("shared transport", func(t *testing.T) {
 		c := newCluster(t, 0)
 		seeEveryChange(t, c, c.client)
 	})
 }
 
-func seeEveryChange(t *testing.T, c *cluster, carrier *client.Client) {
+func seeEveryChange(t *testing.T, c *cluster, transport *client.Client) {
 	clients := make([]*client.Client, 3)
 	for i := range clients {
 		clients[i] = c.newClientFor(client.Config{
 			Host: c.h, Masters: []string{c.address}, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
-			SharedTransport: carrier,
+			SharedTransport: transport,
 		})
 	}
 	const files = 4
@@ -41,7 +41,7 @@ func seeEveryChange(t *testing.T, c *cluster, carrier *client.Client) {
 		c.ok(c.client.SetAttr(c.ctx, string(file(0, i)), client.Attributes{ModTime: new(time.Unix(0, 0))}))
 	}
 	var least [files]atomic.Int64
-	var moves, checked atomic.Int64 // twice the moves that were made, and one more while one is
+	var moves, checked atomic.Int64 // moves is twice the number of renames, plus one during a rename
 	var moving sync.RWMutex
 	var all sync.WaitGroup
 	end := time.Now().Add(2 * time.Second)
@@ -86,7 +86,7 @@ func seeEveryChange(t *testing.T, c *cluster, carrier *client.Client) {
 				if err != nil || !dfs.IsKind(gone, dfs.NotFound) {
 					t.Errorf("after %d moves: %v where it is, %v where it was", before/2, err, gone)
 				} else if s.ModTime.Unix() < want {
-					t.Errorf("file %d shows change %d, and %d was answered before", i, s.ModTime.Unix(), want)
+					t.Errorf("file %d shows change %d, but %d had completed", i, s.ModTime.Unix(), want)
 				}
 			}
 		})
@@ -96,7 +96,7 @@ func seeEveryChange(t *testing.T, c *cluster, carrier *client.Client) {
 	for _, cl := range clients {
 		kept += cl.Stats().MetadataCacheHits
 	}
-	if t.Logf("%d looks, %d answers were kept ones", checked.Load(), kept); kept < 10 || checked.Load() < 10 {
-		t.Error("these are too few to tell anything")
+	if t.Logf("%d checks, %d cache hits", checked.Load(), kept); kept < 10 || checked.Load() < 10 {
+		t.Error("too few checks or cache hits for a meaningful test")
 	}
 }

@@ -13,22 +13,22 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// asMount is a client as a mount has it.
+// asMount returns a client that is configured like a FUSE mount's.
 func (c *cluster) asMount(user string) *client.Client {
 	cl := c.newClientFor(client.Config{
 		Host: c.h, Masters: []string{c.address}, Identity: dfs.Identity{User: user}, MetadataCache: true,
 		Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger},
 	})
 	fuseclient.For(cl).OnInvalidate(func(dfs.Path, bool) {})
-	for cl.Stats().MetadataCacheHits == 0 { // until it has a lease
+	for cl.Stats().MetadataCacheHits == 0 { // Wait for a lease.
 		_, err := cl.Stat(c.ctx, "/")
 		c.ok(err)
 	}
 	return cl
 }
 
-// knowsAbsent looks for names that are not in dir until one costs no question, and tells whether it
-// came to that.
+// knowsAbsent looks up missing names in dir, and reports whether one is eventually served from the
+// negative cache.
 func (c *cluster) knowsAbsent(cl *client.Client, dir dfs.Path) bool {
 	c.t.Helper()
 	for i := range 2000 {
@@ -43,9 +43,9 @@ func (c *cluster) knowsAbsent(cl *client.Client, dir dfs.Path) bool {
 	return false
 }
 
-// TestAbsentNames: however a name comes to be, a client that knew it to be absent finds it at once;
-// and its own names leave it what it knows.
-func TestAbsentNames(t *testing.T) {
+// TestNegativeCache checks that a name is visible immediately however it is created, and that a
+// client's own creates keep its filter.
+func TestNegativeCache(t *testing.T) {
 	c := newCluster(t, 0)
 	cl := c.asMount("root")
 	create := func(cl *client.Client, p dfs.Path) error {
@@ -53,8 +53,8 @@ func TestAbsentNames(t *testing.T) {
 		return err
 	}
 	for name, tt := range map[string]struct {
-		make     func(cl *client.Client, dir, spare dfs.Path) error
-		foretold bool
+		make   func(cl *client.Client, dir, spare dfs.Path) error
+		hinted bool
 	}{
 		"create": {func(cl *client.Client, dir, _ dfs.Path) error { return create(cl, dir+"/new") }, true},
 		"mkdir":  {func(cl *client.Client, dir, _ dfs.Path) error { return cl.Mkdir(c.ctx, string(dir+"/new")) }, true},
@@ -80,7 +80,7 @@ func TestAbsentNames(t *testing.T) {
 			c.ok(cl.Mkdir(c.ctx, string(dir), client.WithParents()))
 			c.ok(create(by, spare+"/new"))
 			if !c.knowsAbsent(cl, dir) {
-				t.Fatalf("%s: each absent name costs a question", name)
+				t.Fatalf("%s: the negative cache is never used", name)
 			}
 			if own {
 				by = cl
@@ -94,42 +94,43 @@ func TestAbsentNames(t *testing.T) {
 				_, _ = cl.Stat(c.ctx, string(p))
 				return cl.Stats().MetadataCacheMisses == before
 			}
-			// A machine that stands still loses the lease, and with it what is known to be there.
-			if kept := free(dir + "/other"); kept != (own && tt.foretold) && (kept || free(dir+"/new")) {
+			// A stalled machine loses the lease, and with it all cached entries.
+			if kept := free(dir + "/other"); kept != (own && tt.hinted) && (kept || free(dir+"/new")) {
 				t.Errorf("%s, own %t: the filter is kept: %t", name, own, kept)
 			}
 		}
 	}
 }
 
-// TestNoFilterIsGiven: not to who may not list a directory, nor of one whose under store may have
-// more. And who loses the right to search hears that, and not NotFound.
+// TestNoFilterIsGiven checks that there is no filter for an unreadable or unlisted directory, and
+// that losing search permission yields PermissionDenied.
 func TestNoFilterIsGiven(t *testing.T) {
 	c := newCluster(t, 0)
 	cl := c.asMount("ann")
 	c.ok(c.client.Mkdir(c.ctx, "/blind", client.WithMode(0o711)))
 	c.ok(c.client.Mkdir(c.ctx, "/open"))
 	c.ok(c.store.Mkdir(c.ctx, "unlisted", ufs.Attributes{Mode: 0o755}))
-	for _, dir := range []dfs.Path{"/blind", "/open"} { // they exist only in the cache, so the store is yet to be asked
+	// List them, so that the under store has been consulted.
+	for _, dir := range []dfs.Path{"/blind", "/open"} {
 		for _, err := range c.client.List(c.ctx, string(dir)) {
 			c.ok(err)
 		}
 	}
 	if c.knowsAbsent(cl, "/blind") || c.knowsAbsent(cl, "/unlisted") || !c.knowsAbsent(cl, "/open") {
-		t.Error("a filter was given, or the one that may be was not")
+		t.Error("want a filter only for /open")
 	}
 	if _, err := cl.Stat(c.ctx, "/open/."); dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a path that is not clean: %v", err)
 	}
 	c.ok(c.client.SetAttr(c.ctx, "/open", client.Attributes{Mode: new(uint32(0o700))}))
 	if _, err := cl.Stat(c.ctx, "/open/none"); !dfs.IsKind(err, dfs.PermissionDenied) {
-		t.Errorf("without the right: %v", err)
+		t.Errorf("without search permission: %v", err)
 	}
 }
 
-// TestMakersSeeEachOther: clients that make names in one directory, each after a look for it, see
-// every name whose maker has been answered.
-func TestMakersSeeEachOther(t *testing.T) {
+// TestConcurrentCreatesAreVisible checks that clients with negative caches see each other's
+// completed creates.
+func TestConcurrentCreatesAreVisible(t *testing.T) {
 	c := newCluster(t, 0)
 	c.ok(c.client.Mkdir(c.ctx, "/d"))
 	const makers, each = 4, 150
@@ -141,7 +142,7 @@ func TestMakersSeeEachOther(t *testing.T) {
 		all.Go(func() {
 			cl := clients[i%2]
 			for n := int64(1); n <= each; n++ {
-				for look := range int64(4) { // so that filters are worth asking for
+				for look := range int64(4) { // enough misses to request a filter
 					if _, err := cl.Stat(c.ctx, string(file(i, n+look))); !dfs.IsKind(err, dfs.NotFound) {
 						t.Errorf("before it is made: %v", err)
 					}

@@ -12,7 +12,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// lateClock is the machine with a clock that can be behind.
+// lateClock is a real host whose clock can run behind.
 type lateClock struct {
 	*host.Real
 	behind atomic.Int64
@@ -20,12 +20,12 @@ type lateClock struct {
 
 func (c *lateClock) Now() time.Time { return c.Real.Now().Add(-time.Duration(c.behind.Load())) }
 
-// TestChecks: a kernel may read a file by itself once every byte was compared where it lies, and as
-// long as nobody has touched it (contract C5).
-func TestChecks(t *testing.T) {
+// TestVerifiedSet checks that a file qualifies for passthrough only once all chunks are verified,
+// and only while it is unchanged.
+func TestVerifiedSet(t *testing.T) {
 	const size = 3<<20 + 5
 	clock := &lateClock{Real: host.NewReal()}
-	c, cl, _, data := hereFile(t, clock, t.Context(), size, 2<<20)
+	c, cl, _, data := localFile(t, clock, t.Context(), size, 2<<20)
 	path := c.workers[0].here(&pb.LocalRead{}).Path
 	verified := &fuseclient.VerifiedSet{}
 	f, err := cl.Open(t.Context(), "/f", fuseclient.WithVerifiedSet(verified))
@@ -35,8 +35,8 @@ func TestChecks(t *testing.T) {
 	defer func() { _ = f.Close() }()
 	whole := func(want bool, when string) {
 		t.Helper()
-		if told, _, ok := verified.Whole(); ok != want || ok && told != path {
-			t.Errorf("%s: %v, %s", when, ok, told)
+		if got, _, ok := verified.Whole(); ok != want || ok && got != path {
+			t.Errorf("%s: %v, %s", when, ok, got)
 		}
 	}
 	read := func(from, n int64) {
@@ -45,11 +45,11 @@ func TestChecks(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	clock.behind.Store(int64(time.Hour)) // the file was changed a moment ago, as far as can be told
+	clock.behind.Store(int64(time.Hour)) // Make the file's last change look recent.
 	read(0, size)
 	whole(false, "read within a tick of its last change")
 	clock.behind.Store(0)
-	time.Sleep(30 * time.Millisecond) // as long as two changes can have one time
+	time.Sleep(30 * time.Millisecond) // longer than the stamp granularity
 	reopen := func() {
 		_ = f.Close()
 		if f, err = cl.Open(t.Context(), "/f", fuseclient.WithVerifiedSet(verified)); err != nil {
@@ -61,23 +61,23 @@ func TestChecks(t *testing.T) {
 	read(3<<20, 5)
 	whole(false, "a part was not read")
 	read(2<<20, 64<<10)
-	read(2<<20+70_000, 1<<20-70_000) // which takes all of the chunk that it begins in
+	read(2<<20+70_000, 1<<20-70_000) // This also verifies the start of its first chunk.
 	whole(true, "all was read")
 
-	data[100]++ // the worker's file is not what its sums say
+	data[100]++ // Corrupt the cache file.
 	if err := os.WriteFile(path, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	data[100]--
 	time.Sleep(30 * time.Millisecond)
 	reopen()
-	read(0, size) // the damaged chunk comes by a stream
+	read(0, size) // The corrupt chunk is streamed.
 	whole(false, "it was changed since, and has a bad chunk")
 
 	status := f.Status()
 	for _, tt := range []struct {
 		name string
-		told *pb.UpdateBackingFileResponse
+		got  *pb.UpdateBackingFileResponse
 		want bool
 	}{
 		{"another file", &pb.UpdateBackingFileResponse{Path: "/other", Accepted: true}, false},
@@ -91,7 +91,7 @@ func TestChecks(t *testing.T) {
 		reopen()
 		read(0, size)
 		c.workers[0].with(func() {
-			c.workers[0].backing = func(*pb.UpdateBackingFileRequest) *pb.UpdateBackingFileResponse { return tt.told }
+			c.workers[0].backing = func(*pb.UpdateBackingFileRequest) *pb.UpdateBackingFileResponse { return tt.got }
 		})
 		if got := fuseclient.For(cl).AcquireBackingFile(t.Context(), status, verified); got != tt.want {
 			t.Errorf("%s: %v", tt.name, got)
@@ -99,17 +99,16 @@ func TestChecks(t *testing.T) {
 	}
 }
 
-// TestHolderIsTold: the worker that holds what was compared hears that its file is taken over, or
-// not needed open; nobody else does. A worker that does not answer, or does not know what that is,
-// has not given the file up.
-func TestHolderIsTold(t *testing.T) {
-	c, cl, f, _ := hereFile(t, host.NewReal(), t.Context(), 1<<20, 1<<20)
+// TestBackingFileRequests checks the requests that adopt and close a backing file, and that they
+// fail without a responding holder.
+func TestBackingFileRequests(t *testing.T) {
+	c, cl, f, _ := localFile(t, host.NewReal(), t.Context(), 1<<20, 1<<20)
 	status, verified := f.Status(), &fuseclient.VerifiedSet{}
 	if fuseclient.For(cl).AdoptBackingFile(t.Context(), status, verified) ||
 		fuseclient.For(cl).AcquireBackingFile(t.Context(), status, verified) {
-		t.Error("what nobody is known to hold is taken over, or lent")
+		t.Error("a file without a known holder was adopted or acquired")
 	}
-	for deadline := time.Now().Add(10 * time.Second); ; { // the worker's file must not have changed a moment ago
+	for deadline := time.Now().Add(10 * time.Second); ; { // Retry until the file's stamp is old enough.
 		f, err := cl.Open(t.Context(), "/f", fuseclient.WithVerifiedSet(verified))
 		if err != nil {
 			t.Fatal(err)
@@ -120,7 +119,7 @@ func TestHolderIsTold(t *testing.T) {
 			break
 		}
 		if err != nil || time.Now().After(deadline) {
-			t.Fatal("it is never whole", err)
+			t.Fatal("the file is never fully verified", err)
 		}
 	}
 	var asked []*pb.UpdateBackingFileRequest
@@ -132,12 +131,12 @@ func TestHolderIsTold(t *testing.T) {
 		}
 	})
 	if !fuseclient.For(cl).AdoptBackingFile(t.Context(), status, verified) {
-		t.Error("it is not taken over")
+		t.Error("the file was not adopted")
 	}
 	fuseclient.For(cl).CloseBackingFile(t.Context(), status, verified)
 	answer = &pb.UpdateBackingFileResponse{}
 	if fuseclient.For(cl).AdoptBackingFile(t.Context(), status, verified) {
-		t.Error("it is taken over from a worker that has not given it up")
+		t.Error("the file was adopted although the worker refused")
 	}
 	const adopt, closeIdle = pb.BackingFileAction_BACKING_FILE_ADOPT, pb.BackingFileAction_BACKING_FILE_CLOSE_IDLE
 	if len(asked) != 3 || asked[0].Action != adopt || asked[1].Action != closeIdle || asked[2].Action != adopt {

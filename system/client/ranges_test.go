@@ -15,16 +15,19 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// drawRanges are in no order and may overlap; some are empty, some reach or lie behind the end.
-func drawRanges(r *rand.Rand, n, size, longest int) []client.Range {
-	ranges := []client.Range{{Offset: int64(size - 1), Data: make([]byte, 9)}, {Offset: math.MaxInt64, Data: make([]byte, 9)}, {Offset: 5, N: 7}}
+// randomRanges returns unordered, overlapping ranges, including empty ones and ones beyond the end.
+func randomRanges(r *rand.Rand, n, size, longest int) []client.Range {
+	ranges := []client.Range{
+		{Offset: int64(size - 1), Data: make([]byte, 9)}, {Offset: math.MaxInt64, Data: make([]byte, 9)},
+		{Offset: 5, N: 7},
+	}
 	for range n {
 		ranges = append(ranges, client.Range{Offset: int64(r.IntN(size)), Data: make([]byte, 1+r.IntN(longest))})
 	}
 	return ranges
 }
 
-// readsRanges compares with bytes.Reader.
+// readsRanges checks ReadRanges against a bytes.Reader.
 func (c *cluster) readsRanges(f *client.File, data []byte, ranges []client.Range) {
 	c.t.Helper()
 	c.ok(f.ReadRanges(c.ctx, ranges))
@@ -36,7 +39,7 @@ func (c *cluster) readsRanges(f *client.File, data []byte, ranges []client.Range
 	}
 }
 
-// served sums up the workers' requests and bytes since it was last called.
+// served returns and resets the workers' request and byte counts.
 func (c *cluster) served() (requests, bytes, workers int) {
 	for _, w := range c.workers {
 		w.with(func() {
@@ -47,7 +50,7 @@ func (c *cluster) served() (requests, bytes, workers int) {
 	return requests, bytes, workers
 }
 
-// opens opens /f until the test ends.
+// opens opens /f, and closes it when the test ends.
 func (c *cluster) opens(cl *client.Client, opts ...client.Option) *client.File {
 	f, err := cl.Open(c.ctx, "/f", opts...)
 	c.ok(err)
@@ -55,40 +58,41 @@ func (c *cluster) opens(cl *client.Client, opts ...client.Option) *client.File {
 	return f
 }
 
-// replicated has a block of five stripes and a short one on both of two workers.
+// replicated returns a cluster with a file of several stripes on both of its workers.
 func replicated(t *testing.T) (*cluster, []byte) {
-	c, data := patientCluster(t, 2, time.Hour), content(3, 21<<20+77)
-	c.ok(c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(19<<20), client.WithWriteType(dfs.WriteAsyncThrough), client.WithDurableReplicas(2)))
+	c, data := newClusterLostAfter(t, 2, time.Hour), content(3, 21<<20+77)
+	c.ok(c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(19<<20),
+		client.WithWriteType(dfs.WriteAsyncThrough), client.WithDurableReplicas(2)))
 	return c, data
 }
 
-// TestReadRanges: a request for each worker, whichever blocks the ranges lie in or cross.
+// TestReadRanges checks that ReadRanges sends one request per worker.
 func TestReadRanges(t *testing.T) {
 	c, data, r := newCluster(t, 3), content(1, 9<<20+5), rand.New(rand.NewPCG(1, 2))
 	c.ok(c.client.WriteFile(c.ctx, "/f", data))
 	f := c.opens(c.client)
 	for _, shape := range [][2]int{{0, 1}, {1000, 300}, {8, 5 << 20}} {
-		c.readsRanges(f, data, drawRanges(r, shape[0], len(data), shape[1]))
+		c.readsRanges(f, data, randomRanges(r, shape[0], len(data), shape[1]))
 		if requests, _, workers := c.served(); requests != workers {
 			t.Errorf("%d ranges: %d requests to %d workers", shape[0], requests, workers)
 		}
 	}
-	c.readsRanges(f, data, drawRanges(r, 5000, 1000, 10))
+	c.readsRanges(f, data, randomRanges(r, 5000, 1000, 10))
 	if requests, _, _ := c.served(); requests != 2 {
 		t.Errorf("more ranges than a request takes came in %d", requests)
 	}
 }
 
-// TestReadRangesHere: what lies on this machine is asked of nobody.
-func TestReadRangesHere(t *testing.T) {
-	c, _, f, data := hereFile(t, host.NewReal(), t.Context(), 1<<20, 256<<10)
-	c.readsRanges(f, data, drawRanges(rand.New(rand.NewPCG(1, 2)), 30, len(data), 300_000))
+// TestReadRangesLocal checks that local ranges need no Read request.
+func TestReadRangesLocal(t *testing.T) {
+	c, _, f, data := localFile(t, host.NewReal(), t.Context(), 1<<20, 256<<10)
+	c.readsRanges(f, data, randomRanges(rand.New(rand.NewPCG(1, 2)), 30, len(data), 300_000))
 	if requests, _, _ := c.served(); requests != 0 {
 		t.Errorf("%d requests", requests)
 	}
 }
 
-// TestReadRangesRefused: errors have their kinds, and leave no range looking filled.
+// TestReadRangesRefused checks the error kinds, and that N is zero after an error.
 func TestReadRangesRefused(t *testing.T) {
 	c, f, _ := remoteFile(t, 1, 100)
 	c.ok(f.ReadRanges(c.ctx, nil))
@@ -106,7 +110,8 @@ func TestReadRangesRefused(t *testing.T) {
 	}
 }
 
-// TestReadRangesOfOneVersion: when half of a version is gone, a file that has given nothing out reads all of the next one, and another is Stale.
+// TestReadRangesOfOneVersion checks that if part of a version is gone, an unused File reads all
+// ranges from the new version and a used one returns Stale.
 func TestReadRangesOfOneVersion(t *testing.T) {
 	c, through := newCluster(t, 1), client.WithWriteType(dfs.WriteCacheThrough)
 	first, second := content(1, 2*blockBytes), content(2, 2*blockBytes-9)
@@ -122,7 +127,7 @@ func TestReadRangesOfOneVersion(t *testing.T) {
 	c.wants(dfs.Stale, used.ReadRanges(c.ctx, both()))
 }
 
-// longReads are the ways to read all of a file.
+// longReads are the methods that can read a whole file.
 var longReads = map[string]func(f *client.File, p []byte) error{
 	"ReadAt":  func(f *client.File, p []byte) error { _, err := f.ReadAt(p, 0); return err },
 	"Read":    func(f *client.File, p []byte) error { _, err := io.ReadFull(f, p); return err },
@@ -132,36 +137,38 @@ var longReads = map[string]func(f *client.File, p []byte) error{
 	},
 }
 
-// readsLong reads by a client that suspects nobody yet.
-func (c *cluster) readsLong(way string, data []byte) client.Stats {
+// readsLong reads the file with a new client, which suspects no worker.
+func (c *cluster) readsLong(method string, data []byte) client.Stats {
 	c.t.Helper()
 	cl, got := c.newClient(c.address), make([]byte, len(data))
-	if err := longReads[way](c.opens(cl), got); err != nil || !bytes.Equal(got, data) || cl.Stats().ReadBufferBytes != 0 {
-		c.t.Fatalf("%s: wrong bytes, or buffers are held at the end: %v, %+v", way, err, cl.Stats())
+	if err := longReads[method](c.opens(cl), got); err != nil || !bytes.Equal(got, data) ||
+		cl.Stats().ReadBufferBytes != 0 {
+		c.t.Fatalf("%s: wrong bytes, or buffers are held at the end: %v, %+v", method, err, cl.Stats())
 	}
 	return cl.Stats()
 }
 
-// TestReplicasInParallel: neither worker sends a byte before both are asked, and no byte is sent twice.
+// TestReplicasInParallel checks that long reads use both replicas concurrently and fetch each byte
+// once.
 func TestReplicasInParallel(t *testing.T) {
 	c, data := replicated(t)
-	for way := range longReads {
+	for method := range longReads {
 		var asked sync.WaitGroup
 		for _, w := range c.workers {
 			asked.Add(1)
 			w.with(func() { w.stall = sync.OnceFunc(func() { asked.Done(); asked.Wait() }) })
 		}
-		stats := c.readsLong(way, data)
+		stats := c.readsLong(method, data)
 		if _, sent, _ := c.served(); sent != len(data) || stats.Failovers != 0 {
-			t.Fatalf("%s: %d bytes sent for %d, %d failovers", way, sent, len(data), stats.Failovers)
+			t.Fatalf("%s: %d bytes sent for %d, %d failovers", method, sent, len(data), stats.Failovers)
 		}
 	}
 }
 
-// TestReplicaFails: whichever it is and however it fails, the other one has its stripes.
+// TestReplicaFails checks that either replica's stripes fail over to the other.
 func TestReplicaFails(t *testing.T) {
 	c, data := replicated(t)
-	for way := range longReads {
+	for method := range longReads {
 		for _, w := range c.workers {
 			for kind, good := range map[dfs.Kind]int{dfs.Unavailable: 2, dfs.Corrupted: 0} {
 				w.with(func() {
@@ -172,21 +179,23 @@ func TestReplicaFails(t *testing.T) {
 						return nil
 					}
 				})
-				c.readsLong(way, data)
+				c.readsLong(method, data)
 			}
 			w.with(func() { w.fault = nil })
 		}
 	}
 }
 
-// TestReplicasOfPersisted: no more workers fetch a block from the under store than are to have it.
+// TestReplicasOfPersisted checks that striping does not make more workers fetch a block than should
+// cache it.
 func TestReplicasOfPersisted(t *testing.T) {
 	data := content(4, 16<<20)
 	for least, want := range []int{1, 1, 2} {
 		c := newCluster(t, 3)
-		c.ok(c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(16<<20), client.WithWriteType(dfs.WriteThrough), client.WithReplication(int32(least), 0)))
-		for way := range longReads {
-			c.readsLong(way, data)
+		c.ok(c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(16<<20),
+			client.WithWriteType(dfs.WriteThrough), client.WithReplication(int32(least), 0)))
+		for method := range longReads {
+			c.readsLong(method, data)
 		}
 		if _, _, workers := c.served(); workers != want {
 			t.Errorf("at least %d copies: %d workers were asked", least, workers)
@@ -194,14 +203,14 @@ func TestReplicasOfPersisted(t *testing.T) {
 	}
 }
 
-// TestReadRangesTogether: calls on one File, beside a sequential reader, do not get each other's bytes.
-func TestReadRangesTogether(t *testing.T) {
+// TestReadRangesConcurrent checks concurrent ReadRanges calls alongside a sequential reader.
+func TestReadRangesConcurrent(t *testing.T) {
 	c, data := replicated(t)
 	f := c.opens(c.client)
 	var wg sync.WaitGroup
 	for seed := range uint64(4) {
 		wg.Go(func() {
-			ranges := drawRanges(rand.New(rand.NewPCG(seed, 1)), 200, len(data), 5000)[3:]
+			ranges := randomRanges(rand.New(rand.NewPCG(seed, 1)), 200, len(data), 5000)[3:]
 			if err := f.ReadRanges(c.ctx, ranges); err != nil {
 				t.Error(err)
 			}
@@ -218,8 +227,8 @@ func TestReadRangesTogether(t *testing.T) {
 	wg.Wait()
 }
 
-// TestReadRangesGivenUp: the caller's end ends requests that are under way, and is not held against the worker.
-func TestReadRangesGivenUp(t *testing.T) {
+// TestReadRangesCanceled checks that cancellation ends requests and does not count as a failover.
+func TestReadRangesCanceled(t *testing.T) {
 	c, f, data := remoteFile(t, 1, 1000)
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
@@ -234,32 +243,35 @@ func TestReadRangesGivenUp(t *testing.T) {
 	}
 }
 
-// TestReadRangesStayTogether: the ranges of a worker that is away go to the other replica in one request, and not one by one.
+// TestReadRangesStayTogether checks that a failed worker's ranges move to the other replica in one
+// request.
 func TestReadRangesStayTogether(t *testing.T) {
 	c, data := replicated(t)
 	w := c.workers[0]
 	w.with(func() { w.fault = func(w *memWorker, _ string) error { return errDying(w) } })
-	c.readsRanges(c.opens(c.client), data, drawRanges(rand.New(rand.NewPCG(5, 5)), 500, len(data), 100))
+	c.readsRanges(c.opens(c.client), data, randomRanges(rand.New(rand.NewPCG(5, 5)), 500, len(data), 100))
 	if requests, _, _ := c.served(); requests != 3 {
 		t.Errorf("%d requests, want one to each and one more", requests)
 	}
 }
 
-// TestReplicaHangs: one that takes requests and sends nothing is given up.
+// TestReplicaHangs checks that a long read fails over from a replica that hangs.
 func TestReplicaHangs(t *testing.T) {
 	c, data := replicated(t)
 	w := c.workers[1]
 	w.with(func() { w.stall = func() { <-t.Context().Done() } })
-	for _, way := range []string{"Read", "ReadAt"} {
+	for _, method := range []string{"Read", "ReadAt"} {
 		got := make([]byte, len(data))
-		if err := longReads[way](c.opens(c.impatient(time.Second, c.address)), got); err != nil || !bytes.Equal(got, data) {
-			t.Errorf("%s: %v", way, err)
+		if err := longReads[method](c.opens(c.withTimeout(time.Second, c.address)), got); err != nil ||
+			!bytes.Equal(got, data) {
+			t.Errorf("%s: %v", method, err)
 		}
 	}
 }
 
-// TestReplicasKeepReadAt: a long read that begins within a stripe ends with io.EOF, and after a failure it counts no byte behind a gap.
-func TestReplicasKeepReadAt(t *testing.T) {
+// TestStripedReadAt checks that a striped ReadAt returns io.EOF at the end, and only a contiguous
+// prefix after an error.
+func TestStripedReadAt(t *testing.T) {
 	const offset = 12345
 	c, data := replicated(t)
 	f, got := c.opens(c.client), make([]byte, len(data))

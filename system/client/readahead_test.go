@@ -16,8 +16,7 @@ func (c *cluster) withBuffers(bytes int64) *client.Client {
 	})
 }
 
-// TestBuffersAreShared: of many files that are begun and left, the worker sends what the bound
-// allows and a little for each.
+// TestBuffersAreShared checks that the readahead of many open files stays within the budget.
 func TestBuffersAreShared(t *testing.T) {
 	const limit, files = 2 << 20, 20
 	c, _, _ := remoteFile(t, 1, 4<<20)
@@ -34,7 +33,7 @@ func TestBuffersAreShared(t *testing.T) {
 	}
 }
 
-// TestBuffersOfPatterns: what ReadAt foresees counts, too.
+// TestBuffersOfPatterns checks that strided prefetching counts toward the budget.
 func TestBuffersOfPatterns(t *testing.T) {
 	c, _, _ := remoteFile(t, 1, 1<<20)
 	for limit, want := range map[int64]int64{399: 0, 400: 400} {
@@ -53,11 +52,11 @@ func TestBuffersOfPatterns(t *testing.T) {
 	}
 }
 
-// TestBuffersModel: files that seek and read among stripes, and take the buffers from each other,
-// get their bytes and give everything back.
+// TestBuffersModel checks that files competing for the budget return correct data and release
+// everything.
 func TestBuffersModel(t *testing.T) {
 	c, data := replicated(t)
-	r, room := rand.New(rand.NewPCG(3, 4)), make([]byte, 16<<20)
+	r, buf := rand.New(rand.NewPCG(3, 4)), make([]byte, 16<<20)
 	for _, limit := range []int64{1, 9 << 20, 64 << 20} {
 		cl := c.withBuffers(limit)
 		files, at := []*client.File{c.opens(cl), c.opens(cl)}, []int{0, 0}
@@ -68,8 +67,8 @@ func TestBuffersModel(t *testing.T) {
 				_, err := files[i].Seek(int64(at[i]), io.SeekStart)
 				c.ok(err)
 			}
-			n, err := files[i].Read(room[:len(room)>>(r.IntN(3)*4)])
-			if err != nil || !bytes.HasPrefix(data[at[i]:], room[:n]) {
+			n, err := files[i].Read(buf[:len(buf)>>(r.IntN(3)*4)])
+			if err != nil || !bytes.HasPrefix(data[at[i]:], buf[:n]) {
 				t.Fatalf("limit %d: %d bytes at %d are wrong: %v", limit, n, at[i], err)
 			}
 			at[i] += n
@@ -83,7 +82,7 @@ func TestBuffersModel(t *testing.T) {
 	}
 }
 
-// TestBuffersAfterFailure: a read that fails gives all its stripes back, and can be tried again.
+// TestBuffersAfterFailure checks that a failed read releases its stripes and can be retried.
 func TestBuffersAfterFailure(t *testing.T) {
 	c, data := replicated(t)
 	damage := func(chunks int) {
@@ -104,7 +103,7 @@ func TestBuffersAfterFailure(t *testing.T) {
 	}
 }
 
-// TestBuffersOfWriters: what is kept to be sent again is shown while it is.
+// TestBuffersOfWriters checks that Stats shows the replay buffer.
 func TestBuffersOfWriters(t *testing.T) {
 	c := newCluster(t, 1)
 	w, err := c.client.Create(c.ctx, "/f")

@@ -14,8 +14,8 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// TestRenamesShareBatches: where mutations linger a rename goes in a batch. One that is slow there
-// is asked again by itself as the same mutation, and for a while all others go alone.
+// TestRenamesShareBatches checks that with Linger a rename is batched, that a slow one is retried
+// alone with the same sequence number, and that batching then pauses.
 func TestRenamesShareBatches(t *testing.T) {
 	var h host.Host
 	var ways []string

@@ -16,10 +16,10 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-const hereChunk = 64 << 10
+const localChunk = 64 << 10
 
-// hereFile is an open file whose worker is on this machine and tells of partBytes at a time.
-func hereFile(
+// localFile returns an open file whose worker offers local extents of partBytes.
+func localFile(
 	t *testing.T, h host.Host, ctx context.Context, size, partBytes int,
 ) (*cluster, *client.Client, *client.File, []byte) {
 	t.Helper()
@@ -34,15 +34,15 @@ func hereFile(
 	if err := os.WriteFile(path, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c.workers[0].tell(func(q *pb.LocalRead) *pb.LocalExtent {
+	c.workers[0].setExtents(func(q *pb.LocalRead) *pb.LocalExtent {
 		from := int(q.Offset) / partBytes * partBytes
 		part := data[from:min(from+partBytes, size)]
-		told := &pb.LocalExtent{Path: path, Offset: int64(from), Length: int64(len(part)), ChunkBytes: hereChunk}
-		for at := 0; at < len(part); at += hereChunk {
-			told.Checksums = append(told.Checksums,
-				crc32.Checksum(part[at:min(at+hereChunk, len(part))], crc32.MakeTable(crc32.Castagnoli)))
+		got := &pb.LocalExtent{Path: path, Offset: int64(from), Length: int64(len(part)), ChunkBytes: localChunk}
+		for at := 0; at < len(part); at += localChunk {
+			got.Checksums = append(got.Checksums,
+				crc32.Checksum(part[at:min(at+localChunk, len(part))], crc32.MakeTable(crc32.Castagnoli)))
 		}
-		return told
+		return got
 	})
 	f, err := cl.Open(ctx, "/f")
 	if err != nil {
@@ -52,14 +52,12 @@ func hereFile(
 	return c, cl, f, data
 }
 
-// TestHereClosed: a worker's file that a reader opens while the File is being closed is closed as
-// well, when the reader is done. Otherwise a client would be out of descriptors, or of its
-// allowance for them, in the end.
-func TestHereClosed(t *testing.T) {
-	c, cl, f, data := hereFile(t, host.NewReal(), t.Context(), 1<<20, 256<<10)
+// TestShortCircuitClose checks that a cache file that is opened during Close is not leaked.
+func TestShortCircuitClose(t *testing.T) {
+	c, cl, f, data := localFile(t, host.NewReal(), t.Context(), 1<<20, 256<<10)
 	tell := c.workers[0].here
 	var asked atomic.Int32
-	c.workers[0].tell(func(q *pb.LocalRead) *pb.LocalExtent {
+	c.workers[0].setExtents(func(q *pb.LocalRead) *pb.LocalExtent {
 		if asked.Add(1) == 2 {
 			if err := f.Close(); err != nil {
 				t.Error(err)
@@ -72,15 +70,14 @@ func TestHereClosed(t *testing.T) {
 		t.Errorf("a read with a context of its own: %d bytes, %v", n, err)
 	}
 	if n := client.OpenParts(cl); n != 0 || asked.Load() < 2 {
-		t.Errorf("%d of a worker's files are open after Close; %d questions", n, asked.Load())
+		t.Errorf("%d cache files are open after Close; %d lookups", n, asked.Load())
 	}
 }
 
-// TestHereEnds: reads past the worker end with their context, as those by streams do: one that has
-// read half a file must not go on because the other half is near.
-func TestHereEnds(t *testing.T) {
+// TestShortCircuitCancel checks that short-circuit reads end with their context.
+func TestShortCircuitCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	_, _, f, data := hereFile(t, host.NewReal(), ctx, 8<<20, 8<<20)
+	_, _, f, data := localFile(t, host.NewReal(), ctx, 8<<20, 8<<20)
 	p := make([]byte, 10)
 	if _, err := f.ReadAt(p, 5); err != nil {
 		t.Fatal(err)
@@ -105,7 +102,7 @@ type writerFunc func([]byte) (int, error)
 
 func (w writerFunc) Write(p []byte) (int, error) { return w(p) }
 
-// slowDisk lets a test do something while a file is being read.
+// slowDisk calls a hook during each read.
 type slowDisk struct {
 	*host.Real
 	during func(offset int64)
@@ -126,11 +123,11 @@ func (f slowFile) ReadAt(p []byte, offset int64) (int, error) {
 	return f.ReadOnlyFile.ReadAt(p, offset)
 }
 
-// TestHereTogether: readers of different parts of a file do not close each other's: each gets its
-// bytes from the disk.
-func TestHereTogether(t *testing.T) {
+// TestShortCircuitConcurrent checks that readers of different extents do not close each other's
+// files.
+func TestShortCircuitConcurrent(t *testing.T) {
 	d := &slowDisk{Real: host.NewReal(), during: func(int64) {}}
-	_, cl, f, data := hereFile(t, d, t.Context(), 1<<20, 256<<10)
+	_, cl, f, data := localFile(t, d, t.Context(), 1<<20, 256<<10)
 	var once sync.Once
 	read := func(at int) {
 		p := make([]byte, 1000)
@@ -153,25 +150,25 @@ func TestHereTogether(t *testing.T) {
 	}
 }
 
-// TestHereNonsense: what cannot be true of a part is not believed, and costs no memory.
-func TestHereNonsense(t *testing.T) {
-	c, cl, _, data := hereFile(t, host.NewReal(), t.Context(), 300_000, 1<<20)
+// TestShortCircuitInvalidExtents checks that an inconsistent extent causes a fallback to streaming.
+func TestShortCircuitInvalidExtents(t *testing.T) {
+	c, cl, _, data := localFile(t, host.NewReal(), t.Context(), 300_000, 1<<20)
 	tell := c.workers[0].here
 	for name, change := range map[string]func(*pb.LocalExtent){
 		"huge chunks":        func(r *pb.LocalExtent) { r.ChunkBytes, r.Checksums = 1<<60, r.Checksums[:1] },
 		"no chunks":          func(r *pb.LocalExtent) { r.ChunkBytes = 0 },
 		"too few sums":       func(r *pb.LocalExtent) { r.Checksums = r.Checksums[1:] },
-		"behind the offset":  func(r *pb.LocalExtent) { r.Offset += hereChunk },
+		"behind the offset":  func(r *pb.LocalExtent) { r.Offset += localChunk },
 		"between chunks":     func(r *pb.LocalExtent) { r.Offset += 5 },
 		"a negative length":  func(r *pb.LocalExtent) { r.Length = -1 },
 		"an endless length":  func(r *pb.LocalExtent) { r.Length = 1<<63 - 1 },
 		"a folder":           func(r *pb.LocalExtent) { r.Path = filepath.Dir(r.Path) },
 		"a file not there":   func(r *pb.LocalExtent) { r.Path += "x" },
-		"more than there is": func(r *pb.LocalExtent) { r.Length += hereChunk; r.Checksums = append(r.Checksums, 1) },
+		"more than there is": func(r *pb.LocalExtent) { r.Length += localChunk; r.Checksums = append(r.Checksums, 1) },
 	} {
 		var asked atomic.Bool
 		read := func(change func(*pb.LocalExtent)) {
-			c.workers[0].tell(func(q *pb.LocalRead) *pb.LocalExtent {
+			c.workers[0].setExtents(func(q *pb.LocalRead) *pb.LocalExtent {
 				r := tell(q)
 				change(r)
 				asked.Store(true)
@@ -187,7 +184,8 @@ func TestHereNonsense(t *testing.T) {
 				t.Errorf("%s: %d bytes, %v", name, n, err)
 			}
 		}
-		for before := cl.Stats().BytesLocal; before == cl.Stats().BytesLocal; { // until it is believed again
+		// Repeat until lookups are no longer skipped.
+		for before := cl.Stats().BytesLocal; before == cl.Stats().BytesLocal; {
 			read(func(*pb.LocalExtent) {})
 		}
 		asked.Store(false)

@@ -14,9 +14,8 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// shelf is small files whose statuses a client keeps, and which its worker says to lie on this
-// machine.
-type shelf struct {
+// smallFiles is a set of small files that a client has in its metadata cache and can read locally.
+type smallFiles struct {
 	*cluster
 	reader  *client.Client
 	dir     string
@@ -24,16 +23,16 @@ type shelf struct {
 	corrupt map[uint64]func(*pb.LocalExtent) // by inode
 }
 
-const shelfBytes = 1000
+const smallFileBytes = 1000
 
-func newShelf(t *testing.T) *shelf {
-	s := &shelf{cluster: newCluster(t, 1), dir: t.TempDir()}
+func newSmallFiles(t *testing.T) *smallFiles {
+	s := &smallFiles{cluster: newCluster(t, 1), dir: t.TempDir()}
 	s.reader = s.newClientFor(client.Config{
 		Host: s.h, Masters: []string{s.address}, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
 	})
 	for i := range 8 {
 		path := dfs.Path(fmt.Sprintf("/f%d", i))
-		s.ok(s.client.WriteFile(s.ctx, string(path), make([]byte, shelfBytes),
+		s.ok(s.client.WriteFile(s.ctx, string(path), make([]byte, smallFileBytes),
 			client.WithWriteType(dfs.WriteCacheThrough)))
 		s.files = append(s.files, nil)
 		for before := s.reader.Stats().MetadataCacheHits; s.reader.Stats().MetadataCacheHits == before; {
@@ -42,10 +41,10 @@ func newShelf(t *testing.T) *shelf {
 			s.ok(err)
 		}
 		id := uint64(s.files[i].ID)
-		s.ok(os.WriteFile(s.place(id).Path, content(id, shelfBytes), 0o600))
+		s.ok(os.WriteFile(s.extent(id).Path, content(id, smallFileBytes), 0o600))
 	}
-	s.workers[0].tell(func(q *pb.LocalRead) *pb.LocalExtent {
-		extent := s.place(q.File.Inode)
+	s.workers[0].setExtents(func(q *pb.LocalRead) *pb.LocalExtent {
+		extent := s.extent(q.File.Inode)
 		if q.File.Version != 1 {
 			return &pb.LocalExtent{}
 		}
@@ -57,63 +56,66 @@ func newShelf(t *testing.T) *shelf {
 	return s
 }
 
-func (s *shelf) place(inode uint64) *pb.LocalExtent {
-	return &pb.LocalExtent{Path: filepath.Join(s.dir, fmt.Sprint(inode)), Length: shelfBytes, ChunkBytes: hereChunk,
-		Checksums: []uint32{crc32.Checksum(content(inode, shelfBytes), crc32.MakeTable(crc32.Castagnoli))}}
+func (s *smallFiles) extent(inode uint64) *pb.LocalExtent {
+	return &pb.LocalExtent{
+		Path: filepath.Join(s.dir, fmt.Sprint(inode)), Length: smallFileBytes, ChunkBytes: localChunk,
+		Checksums: []uint32{crc32.Checksum(content(inode, smallFileBytes), crc32.MakeTable(crc32.Castagnoli))},
+	}
 }
 
-func (s *shelf) read(file *dfs.FileStatus, room int) bool {
-	p := make([]byte, room)
+func (s *smallFiles) read(file *dfs.FileStatus, buf int) bool {
+	p := make([]byte, buf)
 	ok := fuseclient.For(s.reader).ReadSmallFile(s.ctx, file, p, nil)
-	if ok && !bytes.HasPrefix(p, content(uint64(file.ID), shelfBytes)) {
+	if ok && !bytes.HasPrefix(p, content(uint64(file.ID), smallFileBytes)) {
 		s.t.Errorf("%s: wrong bytes", file.Path)
 	}
 	return ok
 }
 
-// hurry reads the first file until that is done from nearby, and tells after how many tries; -1:
-// never.
-func (s *shelf) hurry() int {
+// readUntilBatched reads the first file until ReadSmallFile succeeds, and returns the number of
+// attempts, or -1.
+func (s *smallFiles) readUntilBatched() int {
 	for tries := range 1000 {
-		if s.read(s.files[0], shelfBytes) {
+		if s.read(s.files[0], smallFileBytes) {
 			return tries
 		}
 	}
 	return -1
 }
 
-// TestReadNearby: who reads many files from a worker that is known to be here asks once for all.
-// Whatever has happened to one since, no wrong byte comes.
-func TestReadNearby(t *testing.T) {
-	s := newShelf(t)
-	if s.hurry() >= 0 || s.workers[0].speculativeCalls.Load() > 0 {
-		t.Fatal("a worker is asked that may be elsewhere")
+// TestReadSmallFile checks that batching starts only for a known local worker and a high read rate,
+// and that changed files are never returned.
+func TestReadSmallFile(t *testing.T) {
+	s := newSmallFiles(t)
+	if s.readUntilBatched() >= 0 || s.workers[0].speculativeCalls.Load() > 0 {
+		t.Fatal("a lookup was sent to a worker that is not known to be local")
 	}
 	_, err := s.reader.ReadFile(s.ctx, string(s.files[0].Path))
-	if tries := s.hurry(); err != nil || tries < 100 {
+	if tries := s.readUntilBatched(); err != nil || tries < 100 {
 		t.Fatalf("after %d reads, want a hundred or more; %v", tries, err)
 	}
-	s.ok(os.WriteFile(s.place(uint64(s.files[2].ID)).Path, make([]byte, shelfBytes), 0o600))
-	s.ok(os.Remove(s.place(uint64(s.files[3].ID)).Path))
+	s.ok(os.WriteFile(s.extent(uint64(s.files[2].ID)).Path, make([]byte, smallFileBytes), 0o600))
+	s.ok(os.Remove(s.extent(uint64(s.files[3].ID)).Path))
 	s.files[4].Version++
 	s.files[5].Unreadable = true
-	for i, what := range map[int]string{2: "damaged", 3: "evicted", 4: "of another version", 5: "not his to read"} {
-		if s.read(s.files[i], shelfBytes) {
+	for i, what := range map[int]string{2: "damaged", 3: "evicted", 4: "of another version", 5: "unreadable"} {
+		if s.read(s.files[i], smallFileBytes) {
 			t.Errorf("a file is read that is %s", what)
 		}
 	}
-	if s.read(s.files[1], shelfBytes-1) || !s.read(s.files[1], shelfBytes) || !s.read(s.files[7], 2*shelfBytes) {
-		t.Error("want whole files alone")
+	if s.read(s.files[1], smallFileBytes-1) || !s.read(s.files[1], smallFileBytes) ||
+		!s.read(s.files[7], 2*smallFileBytes) {
+		t.Error("want success only if the whole file fits")
 	}
 	if asked, noted := s.workers[0].speculativeCalls.Load(), s.reader.Stats().AccessesNoted; asked != 2 || noted != 3 {
-		t.Errorf("%d questions, and %d files count as read; want 2 (one for the other version) and 3", asked, noted)
+		t.Errorf("%d lookups and %d accesses; want 2 (one for the other version) and 3", asked, noted)
 	}
 }
 
-// TestReadNearbyBatch checks that one call looks up the files that the caller names, and that
+// TestReadSmallFileBatch checks that one call looks up the files that the caller names, and that
 // ineligible files and inconsistent extents are never read.
-func TestReadNearbyBatch(t *testing.T) {
-	s := newShelf(t)
+func TestReadSmallFileBatch(t *testing.T) {
+	s := newSmallFiles(t)
 	s.corrupt = make(map[uint64]func(*pb.LocalExtent))
 	bad := []func(*pb.LocalExtent){
 		func(e *pb.LocalExtent) { e.Path = "" },
@@ -135,7 +137,7 @@ func TestReadNearbyBatch(t *testing.T) {
 		}
 	}
 	for i, file := range s.files[:7] {
-		if got, want := s.read(file, shelfBytes), i == 0 || i > len(bad); got != want {
+		if got, want := s.read(file, smallFileBytes), i == 0 || i > len(bad); got != want {
 			t.Errorf("file %d: read %v, want %v", i, got, want)
 		}
 	}

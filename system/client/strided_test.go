@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// remoteFile is a file of one block, open, which the workers have and not this machine.
+// remoteFile returns an open file of one block that must be streamed.
 func remoteFile(t *testing.T, workers, size int) (*cluster, *client.File, []byte) {
 	t.Helper()
 	c := newCluster(t, workers)
@@ -31,8 +31,8 @@ func remoteFile(t *testing.T, workers, size int) (*cluster, *client.File, []byte
 	return c, f, data
 }
 
-// TestPatterns: reads at equal distances take few requests, whichever way they go; reads without a
-// pattern take one each, and not much more than they ask for. All of them get the right bytes.
+// TestPatterns checks that strided reads need few requests, and that random reads fetch little
+// extra.
 func TestPatterns(t *testing.T) {
 	const size, length = 4 << 20, 4096
 	random := rand.New(rand.NewPCG(1, 1))
@@ -68,8 +68,7 @@ func TestPatterns(t *testing.T) {
 	}
 }
 
-// TestPatternEnds: a pattern that runs over the file's end, or into another block, ends as all
-// reads do.
+// TestPatternEnds checks strided reads across block boundaries and the end of the file.
 func TestPatternEnds(t *testing.T) {
 	c := newCluster(t, 2)
 	data := content(6, 3<<20+1000)
@@ -82,7 +81,7 @@ func TestPatternEnds(t *testing.T) {
 	}
 	defer f.Close()
 	var got []byte
-	p := make([]byte, 10_000) // no whole number of them in a block
+	p := make([]byte, 10_000) // not a divisor of the block size
 	for err == nil {
 		var n int
 		n, err = f.ReadAt(p, int64(len(got)))
@@ -93,9 +92,8 @@ func TestPatternEnds(t *testing.T) {
 	}
 }
 
-// TestPatternLetsGo: a File that was read to its end, or to a pattern's, holds no stream, whose
-// last page would stay in memory until Close: mounts keep thousands of files open.
-func TestPatternLetsGo(t *testing.T) {
+// TestPatternReleasesStream checks that no stream stays open after the last predicted read.
+func TestPatternReleasesStream(t *testing.T) {
 	_, f, _ := remoteFile(t, 1, 100_000)
 	p := make([]byte, 1000)
 	held := 0
@@ -112,15 +110,15 @@ func TestPatternLetsGo(t *testing.T) {
 	}
 }
 
-// TestPatternUnderFaults: damaged chunks and broken streams in the middle of a pattern cost a
-// request, and never a byte.
+// TestPatternUnderFaults checks that strided reads return correct data despite corrupt chunks and
+// broken streams.
 func TestPatternUnderFaults(t *testing.T) {
 	c, f, data := remoteFile(t, 2, 2<<20)
 	p := make([]byte, 4096)
 	for i := range 400 {
 		w := c.workers[i/20%2]
 		if i%20 == 10 {
-			w.with(func() { w.damage = 1 }) // the other one is whole
+			w.with(func() { w.damage = 1 }) // The other worker is healthy.
 		}
 		if i%20 == 0 {
 			w.with(func() {
@@ -134,13 +132,12 @@ func TestPatternUnderFaults(t *testing.T) {
 			t.Fatalf("read %d: %d bytes, %v", i, n, err)
 		}
 		if i%20 == 19 {
-			w.with(func() { w.damage, w.fault = 0, nil }) // nobody asked it
+			w.with(func() { w.damage, w.fault = 0, nil }) // in case the fault was not triggered
 		}
 	}
 }
 
-// TestPatternsOfMany: readers that share a File and a pattern, or have one each, get what they ask
-// for.
+// TestPatternsOfMany checks concurrent readers with interleaved and separate strides.
 func TestPatternsOfMany(t *testing.T) {
 	_, f, data := remoteFile(t, 1, 4<<20)
 	var wg sync.WaitGroup
@@ -148,7 +145,7 @@ func TestPatternsOfMany(t *testing.T) {
 		wg.Go(func() {
 			p := make([]byte, 3000)
 			for i := range 300 {
-				at := (i*8 + reader) * 1500 // together they go through the file
+				at := (i*8 + reader) * 1500 // These readers interleave.
 				if reader%2 == 1 {
 					at = reader*400_000 + i*3000
 				}
@@ -162,8 +159,8 @@ func TestPatternsOfMany(t *testing.T) {
 	wg.Wait()
 }
 
-// TestPatternContext: a read whose own context ends while the worker is silent ends with it, and
-// the next one is served.
+// TestPatternContext checks that a prefetched read ends with its own context, and that later reads
+// work.
 func TestPatternContext(t *testing.T) {
 	c, f, data := remoteFile(t, 1, 1<<20)
 	w := c.workers[0]
@@ -182,7 +179,7 @@ func TestPatternContext(t *testing.T) {
 	}
 	release := make(chan struct{})
 	w.with(func() { w.stall = func() { <-release } })
-	for i := 3; i < 10; i++ { // some may have come before the worker fell silent
+	for i := 3; i < 10; i++ { // Some data may have arrived before the stall.
 		short, cancel := context.WithTimeout(c.ctx, 50*time.Millisecond)
 		began := time.Now()
 		err := read(short, i)

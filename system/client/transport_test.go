@@ -7,13 +7,13 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestCarrier: clients that share streams keep their identities, and are closed one by one, or all
-// with their carrier.
-func TestCarrier(t *testing.T) {
+// TestSharedTransport checks that clients on a shared transport keep their identities, can be
+// closed separately, and close with the transport.
+func TestSharedTransport(t *testing.T) {
 	c := newCluster(t, 1)
-	carrier := c.newClient(c.address)
-	root := c.newClientFor(client.Config{SharedTransport: carrier, Identity: dfs.Identity{User: "root"}})
-	guest := c.newClientFor(client.Config{SharedTransport: carrier, Identity: dfs.Identity{User: "guest"}})
+	transport := c.newClient(c.address)
+	root := c.newClientFor(client.Config{SharedTransport: transport, Identity: dfs.Identity{User: "root"}})
+	guest := c.newClientFor(client.Config{SharedTransport: transport, Identity: dfs.Identity{User: "guest"}})
 	c.ok(root.WriteFile(c.ctx, "/secret", []byte("x"), client.WithMode(0o600)))
 	_, err := guest.ReadFile(c.ctx, "/secret")
 	c.wants(dfs.PermissionDenied, err)
@@ -24,6 +24,6 @@ func TestCarrier(t *testing.T) {
 	_, err = root.ReadFile(c.ctx, "/secret")
 	c.ok(err)
 
-	c.ok(carrier.Close())
+	c.ok(transport.Close())
 	c.wants(dfs.Canceled, root.Mkdir(c.ctx, "/late"))
 }

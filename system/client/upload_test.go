@@ -16,17 +16,17 @@ import (
 
 var allWriteTypes = []dfs.WriteType{dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough}
 
-// holder makes workers hang at chosen events until the test ends.
+// holder makes workers hang until the test ends.
 type holder struct{ release chan struct{} }
 
-// newHolder makes one; its workers are released before the cluster is taken down.
+// newHolder returns a holder that releases its workers before the cluster stops.
 func newHolder(c *cluster) *holder {
 	h := &holder{release: make(chan struct{})}
 	c.t.Cleanup(func() { close(h.release) })
 	return h
 }
 
-// at hangs the workers' events of this name for as long as there are some left.
+// at makes the workers hang at the next left occurrences of event.
 func (h *holder) at(event string, left *atomic.Int32, workers ...*memWorker) {
 	for _, w := range workers {
 		w.with(func() {
@@ -39,17 +39,16 @@ func (h *holder) at(event string, left *atomic.Int32, workers ...*memWorker) {
 	}
 }
 
-// released fails the test when writers of the client still keep bytes.
+// released checks that the client has no replay buffers.
 func (c *cluster) released(fs *client.Client) {
 	c.t.Helper()
 	if held := fs.Stats().WriteBufferBytes; held != 0 {
-		c.t.Errorf("%d kept bytes were not given back", held)
+		c.t.Errorf("%d bytes of replay buffers were leaked", held)
 	}
 }
 
-// TestStalledUploadGoesElsewhere: a worker that hangs in the middle of a write or at its commit,
-// with its connection well, is given up, and the file is written whole at another one, though no
-// context has a deadline.
+// TestStalledUploadGoesElsewhere checks that a write without a deadline fails over from a worker
+// that hangs during the write or the commit.
 func TestStalledUploadGoesElsewhere(t *testing.T) {
 	for _, writeType := range allWriteTypes {
 		for _, event := range []string{"write", "commit"} {
@@ -59,7 +58,7 @@ func TestStalledUploadGoesElsewhere(t *testing.T) {
 				var left atomic.Int32
 				left.Store(1)
 				newHolder(c).at(event, &left, c.workers...)
-				fs := c.impatient(700*time.Millisecond, c.address)
+				fs := c.withTimeout(700*time.Millisecond, c.address)
 				want := content(1, blockBytes/2)
 				c.ok(fs.WriteFile(context.Background(), "/f", want, client.WithWriteType(writeType)))
 				if left.Load() >= 1 {
@@ -77,8 +76,7 @@ func TestStalledUploadGoesElsewhere(t *testing.T) {
 	}
 }
 
-// TestAllWorkersStall: when no worker acknowledges anything, Close ends by itself, as Unavailable,
-// and says that the file is to be written again.
+// TestAllWorkersStall checks that a write fails with a helpful Unavailable if all workers hang.
 func TestAllWorkersStall(t *testing.T) {
 	for _, event := range []string{"write", "commit"} {
 		t.Run(event, func(t *testing.T) {
@@ -87,7 +85,7 @@ func TestAllWorkersStall(t *testing.T) {
 			var left atomic.Int32
 			left.Store(1 << 30)
 			newHolder(c).at(event, &left, c.workers...)
-			fs := c.impatient(200*time.Millisecond, c.address)
+			fs := c.withTimeout(200*time.Millisecond, c.address)
 			err := fs.WriteFile(context.Background(), "/f", content(1, 1000))
 			c.wants(dfs.Unavailable, err)
 			for _, word := range []string{"write the file again", "did not acknowledge", "paused"} {
@@ -102,30 +100,29 @@ func TestAllWorkersStall(t *testing.T) {
 	}
 }
 
-// TestStallsAreFew: with many workers that all hang, a write does not wait for each of them: its
-// search has an end.
+// TestStallsAreFew checks that a write does not wait for each of many hanging workers.
 func TestStallsAreFew(t *testing.T) {
 	c := newCluster(t, 9)
 	var left atomic.Int32
 	left.Store(1 << 30)
 	newHolder(c).at("commit", &left, c.workers...)
-	fs := c.impatient(200*time.Millisecond, c.address)
+	fs := c.withTimeout(200*time.Millisecond, c.address)
 	c.wants(dfs.Unavailable, fs.WriteFile(context.Background(), "/f", content(1, 1000)))
-	// The search lasts as long as two stalls at most, and begins after the first.
+	// The search starts after the first stall and lasts for at most two more.
 	if n := 1<<30 - left.Load(); n < 2 || n > 5 {
 		t.Errorf("%d of 9 workers were waited for", n)
 	}
 }
 
-// TestFlowControlStall: a worker that stops taking data blocks the writer in the middle, behind the
-// flow control window; it is given up there too, and what it got is sent to another one.
+// TestFlowControlStall checks failover from a worker that stops reading, which blocks the writer in
+// flow control.
 func TestFlowControlStall(t *testing.T) {
 	c := newCluster(t, 2)
 	var left atomic.Int32
 	left.Store(1)
 	newHolder(c).at("write", &left, c.workers...)
-	fs := c.impatient(1500*time.Millisecond, c.address)
-	want := content(2, 24<<20) // more than the windows of stream and connection
+	fs := c.withTimeout(1500*time.Millisecond, c.address)
+	want := content(2, 24<<20) // more than the stream and connection windows
 	c.ok(fs.WriteFile(context.Background(), "/f", want, client.WithWriteType(dfs.WriteThrough)))
 	if got, err := c.client.ReadFile(c.ctx, "/f"); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("%d bytes, %v", len(got), err)
@@ -133,26 +130,26 @@ func TestFlowControlStall(t *testing.T) {
 	c.released(fs)
 }
 
-// TestSlowCommitInUnderStore: a commit in the under store may take longer than a chunk: it is
-// waited for.
+// TestSlowCommitInUnderStore checks that a commit in the under store may exceed the stall limit for
+// chunks.
 func TestSlowCommitInUnderStore(t *testing.T) {
 	c := newCluster(t, 1)
 	c.workers[0].with(func() {
 		c.workers[0].hold = func(event string) {
 			if event == "commit" {
-				time.Sleep(1100 * time.Millisecond) // a store that takes its time
+				time.Sleep(1100 * time.Millisecond)
 			}
 		}
 	})
-	fs := c.impatient(time.Second, c.address)
+	fs := c.withTimeout(time.Second, c.address)
 	c.ok(fs.WriteFile(c.ctx, "/f", content(1, 100), client.WithWriteType(dfs.WriteThrough)))
 	if s := fs.Stats(); s.Failovers != 0 {
 		t.Errorf("%+v, want no failover", s)
 	}
 }
 
-// TestWorkersThatAlwaysFail: workers that take the data and then refuse it, each time, end the
-// write by themselves, with the kind and the words of the refusal.
+// TestWorkersThatAlwaysFail checks that a write ends with the workers' error if they all keep
+// failing.
 func TestWorkersThatAlwaysFail(t *testing.T) {
 	for _, kind := range []dfs.Kind{dfs.Unavailable, dfs.ResourceExhausted, dfs.NoSpace, dfs.Corrupted} {
 		for _, event := range []string{"write", "commit"} {
@@ -171,11 +168,11 @@ func TestWorkersThatAlwaysFail(t *testing.T) {
 						}
 					})
 				}
-				fs := c.impatient(300*time.Millisecond, c.address)
+				fs := c.withTimeout(300*time.Millisecond, c.address)
 				err := fs.WriteFile(context.Background(), "/f", content(1, 1000))
 				c.wants(kind, err)
 				if !strings.Contains(err.Error(), "it always says so") {
-					t.Errorf("%v has not the worker's words", err)
+					t.Errorf("%v does not quote the worker's error", err)
 				}
 				if n := attempts.Load(); n < 2 {
 					t.Errorf("%d attempts at two workers", n)
@@ -186,8 +183,8 @@ func TestWorkersThatAlwaysFail(t *testing.T) {
 	}
 }
 
-// TestRequestsFault: what would fail at every worker alike is not tried at another.
-func TestRequestsFault(t *testing.T) {
+// TestPermanentWriteErrors checks that errors that every worker would return cause no failover.
+func TestPermanentWriteErrors(t *testing.T) {
 	for _, kind := range []dfs.Kind{
 		dfs.UnderStore, dfs.PermissionDenied, dfs.InvalidArgument, dfs.ReadOnly, dfs.Stale,
 	} {
@@ -208,9 +205,9 @@ func TestRequestsFault(t *testing.T) {
 	}
 }
 
-// TestDeathBehindWhatIsKept: a worker that fails after more than is kept for another one fails the
-// file, and the error says what to do; everything kept is given back.
-func TestDeathBehindWhatIsKept(t *testing.T) {
+// TestFailureBeyondReplayBuffer checks that a worker's failure after the replay limit fails the
+// write and leaks nothing.
+func TestFailureBeyondReplayBuffer(t *testing.T) {
 	c := newCluster(t, 2)
 	const size = blockio.MaxReplayBytesPerUpload + 4<<20
 	for _, w := range c.workers {
@@ -251,11 +248,11 @@ func TestDeathBehindWhatIsKept(t *testing.T) {
 	c.released(c.client)
 }
 
-// TestCopiesNeedWorkers: more durable copies than there are workers is an error with a remedy,
-// after a wait for more; with a worker that joins meanwhile the write goes on.
+// TestCopiesNeedWorkers checks that a write with too few workers for its replicas fails, unless one
+// joins in time.
 func TestCopiesNeedWorkers(t *testing.T) {
 	c := newCluster(t, 1)
-	fs := c.impatient(300*time.Millisecond, c.address)
+	fs := c.withTimeout(300*time.Millisecond, c.address)
 	twice := []client.Option{client.WithWriteType(dfs.WriteAsyncThrough), client.WithDurableReplicas(2)}
 	err := fs.WriteFile(context.Background(), "/f", []byte("x"), twice...)
 	c.wants(dfs.Unavailable, err)
@@ -273,9 +270,8 @@ func TestCopiesNeedWorkers(t *testing.T) {
 	}
 }
 
-// TestSideCopiesAreOptional: with CACHE_THROUGH, workers that only keep copies may fail or hang;
-// the file is whole and in the under store, a copy that failed is not told to the master, and a
-// hanging worker is waited for once, not for each block.
+// TestSideCopiesAreOptional checks that a CACHE_THROUGH write succeeds when side uploads fail or
+// hang, and does not report their locations.
 func TestSideCopiesAreOptional(t *testing.T) {
 	for name, hang := range map[string]bool{"fails": false, "hangs": true} {
 		t.Run(name, func(t *testing.T) {
@@ -301,7 +297,7 @@ func TestSideCopiesAreOptional(t *testing.T) {
 					}
 				})
 			}
-			fs := c.impatient(800*time.Millisecond, c.address)
+			fs := c.withTimeout(800*time.Millisecond, c.address)
 			want := content(4, 12*blockBytes)
 			c.ok(fs.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteCacheThrough)))
 			blocks, err := c.client.Locate(c.ctx, "/f")
@@ -324,9 +320,9 @@ func TestSideCopiesAreOptional(t *testing.T) {
 	}
 }
 
-// TestAbortGivesBack: a writer that is aborted, at whatever point, gives back what it kept and
-// leaves no file.
-func TestAbortGivesBack(t *testing.T) {
+// TestAbortReleasesBuffers checks that Abort at any point frees the replay buffers and leaves no
+// file.
+func TestAbortReleasesBuffers(t *testing.T) {
 	c := newCluster(t, 3)
 	for i, writeType := range allWriteTypes {
 		for _, size := range []int{0, 100, 1 << 20, blockBytes + 100, 3 * blockBytes} {
@@ -353,20 +349,20 @@ func TestAbortGivesBack(t *testing.T) {
 	}
 }
 
-// TestLengthIsCompared: a worker that counted other bytes than were sent is not believed.
+// TestLengthIsCompared checks that a write fails if the worker reports a different length.
 func TestLengthIsCompared(t *testing.T) {
 	c := newCluster(t, 1)
 	c.workers[0].with(func() { c.workers[0].miscount = 1 })
-	fs := c.impatient(300*time.Millisecond, c.address)
+	fs := c.withTimeout(300*time.Millisecond, c.address)
 	err := fs.WriteFile(context.Background(), "/f", content(1, 100))
 	c.wants(dfs.Unknown, err)
 	if !strings.Contains(err.Error(), "101 bytes of 100") {
-		t.Errorf("%v does not tell the two counts", err)
+		t.Errorf("%v does not give both counts", err)
 	}
 }
 
-// TestWriterSeesItsContextEnd: Write and Close of a writer that waits for a hanging worker end with
-// their context.
+// TestWriterSeesItsContextEnd checks that cancellation ends a Close that waits for a hanging
+// worker.
 func TestWriterSeesItsContextEnd(t *testing.T) {
 	c := newCluster(t, 1)
 	var left atomic.Int32

@@ -15,8 +15,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// randomTree is a namespace of up to three levels, now and then with a directory that nobody may
-// list.
+// randomTree returns a namespace of up to three levels, sometimes with an unlistable directory.
 func randomTree(r *rand.Rand) map[string]*pb.FileStatus {
 	files := map[string]*pb.FileStatus{"/": directory("/")}
 	if r.IntN(2) == 0 {
@@ -39,12 +38,10 @@ func randomTree(r *rand.Rand) map[string]*pb.FileStatus {
 	return files
 }
 
-// errStop is a visitor's own.
+// errStop is a visitor's own error.
 var errStop = errors.New("seen enough")
 
-// TestWalkAgainstTheStandard: WalkDir visits what io/fs.WalkDir does, in the same order, and ends
-// in the same way, whatever the visitor answers where: go on, skip the rest of a directory, skip
-// all, or an error of its own; also when a directory cannot be listed and is visited a second time.
+// TestWalkAgainstTheStandard compares WalkDir with fs.WalkDir for random trees and visitor results.
 func TestWalkAgainstTheStandard(t *testing.T) {
 	for seed := range uint64(60) {
 		r := rand.New(rand.NewPCG(seed, 8))
@@ -53,7 +50,7 @@ func TestWalkAgainstTheStandard(t *testing.T) {
 		for p := range files {
 			verdicts[p] = []error{nil, nil, nil, nil, nil, nil, fs.SkipDir, fs.SkipDir, fs.SkipAll, errStop}[r.IntN(10)]
 		}
-		delete(verdicts, "/") // else half of the walks end at once
+		delete(verdicts, "/") // Otherwise many walks would end at once.
 		inVirtualTime(t, Config{}, clienttest.Scripts{tree(files)}, func(
 			_ host.Host, c *Client, _ []*clienttest.FakeMaster,
 		) {
@@ -83,8 +80,8 @@ func TestWalkAgainstTheStandard(t *testing.T) {
 	}
 }
 
-// TestWalkFromNothing: a root that is not there is the visitor's to judge, and what it says is the
-// walk's end.
+// TestWalkFromNothing checks that the visitor gets the error for a missing root, and decides the
+// result.
 func TestWalkFromNothing(t *testing.T) {
 	inVirtualTime(t, Config{}, clienttest.Scripts{tree(map[string]*pb.FileStatus{"/f": {Path: "/f"}})}, func(
 		_ host.Host, c *Client, _ []*clienttest.FakeMaster,
@@ -114,7 +111,7 @@ func TestWalkFromNothing(t *testing.T) {
 	})
 }
 
-// TestWalkEndsWithItsContext: no page is asked for after it, and the visitor hears why.
+// TestWalkEndsWithItsContext checks that cancellation stops further pages and reaches the visitor.
 func TestWalkEndsWithItsContext(t *testing.T) {
 	files := map[string]*pb.FileStatus{"/": directory("/")}
 	for _, name := range strings.Split("abcdefgh", "") {
@@ -122,7 +119,7 @@ func TestWalkEndsWithItsContext(t *testing.T) {
 	}
 	all := tree(files)
 	script := func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
-		if err := ctx.Err(); err != nil { // as a connection does
+		if err := ctx.Err(); err != nil { // like a real connection
 			return nil, err
 		}
 		return all(ctx, b)
@@ -142,7 +139,7 @@ func TestWalkEndsWithItsContext(t *testing.T) {
 		})
 		asked := len(masters[0].Requests)
 		if !dfs.IsKind(err, dfs.Canceled) || strings.Join(seen, " ") != "/ /a /b /c /d /" || asked > 4 {
-			t.Errorf("%v after %v, with %d questions", err, seen, asked)
+			t.Errorf("%v after %v, with %d requests", err, seen, asked)
 		}
 	})
 }

@@ -129,8 +129,7 @@ func TestPartialRankIsPrefix(t *testing.T) {
 	}
 }
 
-// TestRingGrows (INV-2): a worker that joins takes blocks, and every block that it does not take
-// stays where it was, with the whole order of the others behind it.
+// TestRingGrows checks that adding a worker does not change the relative order of the others.
 func TestRingGrows(t *testing.T) {
 	for _, capacities := range [][]int64{{1, 1, 1, 1, 1}, {5, 9, 2, 7, 3}} {
 		workers := testWorkers(capacities...)
@@ -159,7 +158,7 @@ func TestRingGrows(t *testing.T) {
 	}
 }
 
-// TestRingEdges: no workers, one, workers without capacity, and workers that draw alike.
+// TestRingEdges checks empty rings, workers without capacity, and ties.
 func TestRingEdges(t *testing.T) {
 	if w := NewRing(nil).First(testBlock(1)); w != nil || len(NewRing(nil).Rank(testBlock(1), 3)) != 0 {
 		t.Errorf("an empty ring gives %v", w)
@@ -179,8 +178,7 @@ func TestRingEdges(t *testing.T) {
 	}
 }
 
-// TestBlocksSpread: neighbouring blocks, versions and inodes have unrelated workers: each of the
-// three alone spreads evenly.
+// TestBlocksSpread checks that consecutive indexes, versions and inodes are each spread evenly.
 func TestBlocksSpread(t *testing.T) {
 	r := NewRing(testWorkers(1, 1, 1, 1))
 	for name, block := range map[string]func(i int) dfs.BlockID{
@@ -210,8 +208,7 @@ func TestBlocksSpread(t *testing.T) {
 	}
 }
 
-// TestReplacedWorker: a worker that is known no more, and whose address is another's by now, is not
-// kept beside it.
+// TestReplacedWorker checks that Union drops a worker whose address now belongs to another.
 func TestReplacedWorker(t *testing.T) {
 	at := func(id, address string) Worker { return Worker{ID: dfs.WorkerID(id), Address: address, Live: true} }
 	old := NewRing([]Worker{at("A", "a:1"), at("B", "b:1")})

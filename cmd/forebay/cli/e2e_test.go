@@ -183,7 +183,7 @@ func TestTransfers(t *testing.T) {
 	s.fails(exitUsage, "fs", "cp", "-r", "/in-THROUGH", "/in-THROUGH/sub")
 }
 
-// TestReading checks the commands that print contents and metadata.
+// TestWithConsistency checks the commands that print contents and metadata.
 func TestReading(t *testing.T) {
 	s := newShell(t)
 	dir := localTree(t)

@@ -234,8 +234,8 @@ func (m *manager) applyResponse(
 		return false, nil
 	}
 	f.delegated = result.Count == 1
-	if !m.keeping {
-		m.keeping = true
+	if !m.renewing {
+		m.renewing = true
 		m.c.Host.Go("keep-locks", m.keepAlive)
 	}
 	if !m.watching {
@@ -333,7 +333,7 @@ func (m *manager) keepAlive() {
 		m.expireLocked()
 		s, every := m.session, m.lease/renewalsPerLease
 		if every <= 0 || len(m.files) == 0 {
-			m.keeping = false
+			m.renewing = false
 			m.mu.Unlock()
 			return
 		}

@@ -103,7 +103,7 @@ type manager struct {
 	generation int         // incremented whenever all locks are lost
 	orphaned   bool        // the master may still have lock sets that were lost here
 	clearing   *host.Mutex // held while those are cleared
-	keeping    bool
+	renewing   bool
 	watching   bool // watchLease is running
 	waiting    map[uint64][]*lockWait
 }

@@ -15,9 +15,9 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// lockers runs body with a client whose master answers requests for locks by decide, and has no
-// watches.
-func lockers(
+// withLockMaster runs body with a master that handles lock updates with decide, and has no callback
+// stream.
+func withLockMaster(
 	t *testing.T, decide func(h host.Host, l *pb.LockFile) (*pb.Result, error), body func(h host.Host, c *Client),
 ) {
 	t.Helper()
@@ -42,13 +42,12 @@ func exclusive(owner uint64, wait bool) Request {
 	}
 }
 
-// TestOldAnswersGiveNoLock (INV-3 of locks): a lock that was granted so long ago that the master
-// may have given it to others since is none. The client gives back what the master has for it, and
-// asks anew.
-func TestOldAnswersGiveNoLock(t *testing.T) {
-	var told []string
-	lockers(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
-		if told = append(told, fmt.Sprint(l.Inode, len(l.Locks))); len(told) == 1 {
+// TestExpiredGrantIsIgnored checks that a grant that arrives after its lease has expired is cleared
+// and requested again.
+func TestExpiredGrantIsIgnored(t *testing.T) {
+	var got []string
+	withLockMaster(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
+		if got = append(got, fmt.Sprint(l.Inode, len(l.Locks))); len(got) == 1 {
 			_ = h.Sleep(context.Background(), 40*time.Second)
 		}
 		return &pb.Result{Count: 1, LeaseNs: int64(30 * time.Second)}, nil
@@ -57,20 +56,20 @@ func TestOldAnswersGiveNoLock(t *testing.T) {
 		if asked, err := c.Lock(context.Background(), r); !asked || err != nil || c.Lost(r.By) {
 			t.Errorf("asked %v, %v, lost %v", asked, err, c.Lost(r.By))
 		}
-		if want := []string{"0 0", "7 1"}; len(told) < 3 || !slices.Equal(told[len(told)-2:], want) {
-			t.Errorf("the master was told %q, want %q in the end", told, want)
+		if want := []string{"0 0", "7 1"}; len(got) < 3 || !slices.Equal(got[len(got)-2:], want) {
+			t.Errorf("the master was told %q, want %q in the end", got, want)
 		}
 	})
 }
 
-// TestGivenUpLocksAreTakenBack (INV-2 of locks): who gives up while the master is silent leaves no
-// lock behind.
-func TestGivenUpLocksAreTakenBack(t *testing.T) {
+// TestAbandonedRequestIsUndone checks that a request that is canceled in flight leaves no lock at
+// the master.
+func TestAbandonedRequestIsUndone(t *testing.T) {
 	held := 0
-	lockers(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
+	withLockMaster(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
 		_ = h.Sleep(context.Background(), time.Second)
 		held = len(l.Locks)
-		return &pb.Result{LeaseNs: int64(30 * time.Second)}, nil // others have locks, too
+		return &pb.Result{LeaseNs: int64(30 * time.Second)}, nil // no delegation
 	}, func(h host.Host, c *Client) {
 		ctx, cancel := h.WithTimeout(context.Background(), 100*time.Millisecond)
 		defer cancel()
@@ -84,23 +83,22 @@ func TestGivenUpLocksAreTakenBack(t *testing.T) {
 	})
 }
 
-// leading is a master that lets the client decide alone whenever that asks, and a watch by which
-// the test speaks.
-type leading struct {
+// delegatingMaster grants every requested delegation, and lets the test send callbacks.
+type delegatingMaster struct {
 	*fakeCallbacks
-	told []string // "alone" or "listed", and how many locks
+	updates []string // for each update, "alone" (delegated) or "listed", and the number of locks
 }
 
-func withLeader(t *testing.T, body func(h host.Host, c *Client, l *leading)) {
+func withLeader(t *testing.T, body func(h host.Host, c *Client, l *delegatingMaster)) {
 	t.Helper()
-	l := &leading{fakeCallbacks: &fakeCallbacks{}}
+	l := &delegatingMaster{fakeCallbacks: &fakeCallbacks{}}
 	script := func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		op, r := b.Operations[0].GetLockFile(), &pb.Result{LeaseNs: int64(30 * time.Second)}
 		how := "listed"
 		if op.Delegate {
 			how, r.Count = "alone", 1
 		}
-		l.told = append(l.told, fmt.Sprint(how, " ", len(op.Locks)))
+		l.updates = append(l.updates, fmt.Sprint(how, " ", len(op.Locks)))
 		return clienttest.Respond(r, nil)
 	}
 	inVirtualTime(t, client.Config{}, clienttest.Scripts{clienttest.SessionsThen(script)}, func(
@@ -112,26 +110,25 @@ func withLeader(t *testing.T, body func(h host.Host, c *Client, l *leading)) {
 	})
 }
 
-// tell has the client hear that others want a file, and waits until it has answered.
-func (l *leading) tell(h host.Host, ids ...uint64) {
-	_ = h.Sleep(context.Background(), 20*time.Second) // the watch has begun by then
+// callBack sends a lock callback and waits until the client has handled it.
+func (l *delegatingMaster) callBack(h host.Host, ids ...uint64) {
+	_ = h.Sleep(context.Background(), 20*time.Second) // Let the callback stream start.
 	l.out.TrySend(&pb.CallbackResponse{Locks: ids})
 	_ = h.Sleep(context.Background(), time.Millisecond)
 }
 
-func (l *leading) want(t *testing.T, what string, told ...string) {
+func (l *delegatingMaster) want(t *testing.T, what string, got ...string) {
 	t.Helper()
-	if !slices.Equal(l.told, told) {
-		t.Errorf("%s: the master was told %q, want %q", what, l.told, told)
+	if !slices.Equal(l.updates, got) {
+		t.Errorf("%s: the master was told %q, want %q", what, l.updates, got)
 	}
-	l.told = nil
+	l.updates = nil
 }
 
-// TestDecidingAlone: a client that decides alone tells nobody of its locks, until another one wants
-// the file: then it says which are held, and asks for each. After a while it decides alone again,
-// and gives the file back when it has not been locked for a minute.
-func TestDecidingAlone(t *testing.T) {
-	withLeader(t, func(h host.Host, c *Client, l *leading) {
+// TestDelegation checks that delegated locks need no requests, that a callback returns the
+// delegation, and that it is later reacquired and returned when idle.
+func TestDelegation(t *testing.T) {
+	withLeader(t, func(h host.Host, c *Client, l *delegatingMaster) {
 		ctx := context.Background()
 		lock := func(owner, start uint64) {
 			t.Helper()
@@ -148,7 +145,7 @@ func TestDecidingAlone(t *testing.T) {
 		lock(1, 1)
 		lock(2, 2)
 		l.want(t, "alone", "alone 1")
-		l.tell(h, 7)
+		l.callBack(h, 7)
 		l.want(t, "asked back", "listed 2")
 		lock(3, 3)
 		c.UnlockOwner(ctx, 7, false, 1)
@@ -167,14 +164,14 @@ func TestDecidingAlone(t *testing.T) {
 		if n := len(c.m.files); n != 0 {
 			t.Errorf("%d files are left", n)
 		}
-		l.tell(h, 8)
+		l.callBack(h, 8)
 		l.want(t, "asked back what is not known here", "listed 0")
 	})
 }
 
-// TestGivingBackAtTheEnd: who ends gives back what has no locks, and keeps the rest.
-func TestGivingBackAtTheEnd(t *testing.T) {
-	withLeader(t, func(_ host.Host, c *Client, l *leading) {
+// TestReturnDelegations checks that only files without locks are returned.
+func TestReturnDelegations(t *testing.T) {
+	withLeader(t, func(_ host.Host, c *Client, l *delegatingMaster) {
 		ctx := context.Background()
 		for file := range dfs.InodeID(3) {
 			r := exclusive(1, false)
@@ -184,17 +181,16 @@ func TestGivingBackAtTheEnd(t *testing.T) {
 			}
 		}
 		c.UnlockOwner(ctx, 11, false, 1)
-		l.told = nil
+		l.updates = nil
 		c.ReturnDelegations(ctx)
 		l.want(t, "one of three is free", "listed 0")
 	})
 }
 
-// TestCycles: who would close a circle of programs that wait for each other hears so, and nobody
-// else.
-func TestCircles(t *testing.T) {
+// TestDeadlockDetection checks that only the request that completes a cycle gets ErrDeadlock.
+func TestDeadlockDetection(t *testing.T) {
 	for _, n := range []uint64{2, 3, 5} {
-		withLeader(t, func(h host.Host, c *Client, _ *leading) {
+		withLeader(t, func(h host.Host, c *Client, _ *delegatingMaster) {
 			ctx := context.Background()
 			lock := func(owner, start uint64, wait bool) error {
 				r := exclusive(owner, wait)
@@ -208,17 +204,17 @@ func TestCircles(t *testing.T) {
 				}
 			}
 			got := make([]error, n)
-			for i := range n - 1 { // each waits for the next
+			for i := range n - 1 { // Each owner waits for the next.
 				h.Go("waits", func() { got[i] = lock(i, i+1, true) })
 				_ = h.Sleep(ctx, time.Millisecond)
 			}
 			if err := lock(n, 0, false); !dfs.IsKind(err, dfs.Conflict) || errors.Is(err, ErrDeadlock) {
-				t.Errorf("who does not wait: %v", err)
+				t.Errorf("a non-blocking request: %v", err)
 			}
 			if err := lock(n-1, 0, true); !errors.Is(err, ErrDeadlock) {
 				t.Errorf("a circle of %d: %v", n, err)
 			}
-			for i := range n { // the last one gives up, and the others get theirs one after the other
+			for i := range n { // Unlock from the last, which unblocks the others in turn.
 				c.UnlockOwner(ctx, 7, false, n-1-i)
 				_ = h.Sleep(ctx, time.Millisecond)
 			}
@@ -229,10 +225,9 @@ func TestCircles(t *testing.T) {
 	}
 }
 
-// TestBoundsOfLocks: one lock too many of a file, and one file too many, are refused, and what is
-// held stays.
+// TestBoundsOfLocks checks the limits on locks per file and on locked files.
 func TestBoundsOfLocks(t *testing.T) {
-	withLeader(t, func(_ host.Host, c *Client, _ *leading) {
+	withLeader(t, func(_ host.Host, c *Client, _ *delegatingMaster) {
 		by := &Handle{}
 		lock := func(file dfs.InodeID, start uint64) error {
 			r := exclusive(1, false)
@@ -246,7 +241,7 @@ func TestBoundsOfLocks(t *testing.T) {
 			}
 		}
 		clienttest.WantKind(t, lock(7, 2*maxLocksInFile), dfs.NoSpace)
-		if err := lock(7, 1); err != nil { // it makes one of two
+		if err := lock(7, 1); err != nil { // This merges two locks.
 			t.Error(err)
 		}
 		for i := range dfs.InodeID(maxFilesLocked - 1) {
@@ -261,12 +256,12 @@ func TestBoundsOfLocks(t *testing.T) {
 	})
 }
 
-// TestWeakerLocksWakeWaiters: who waits for a shared lock gets it when the holder of the exclusive
-// one makes that shared, whoever decides about the file.
+// TestWeakerLocksWakeWaiters checks that downgrading a lock wakes a waiter for a shared one, with
+// and without a delegation.
 func TestWeakerLocksWakeWaiters(t *testing.T) {
 	for _, flock := range []bool{false, true} {
 		for _, alone := range []bool{false, true} {
-			withLeader(t, func(h host.Host, c *Client, l *leading) {
+			withLeader(t, func(h host.Host, c *Client, l *delegatingMaster) {
 				ctx := context.Background()
 				lock := func(owner uint64, strong bool) error {
 					r := exclusive(owner, true)
@@ -278,7 +273,7 @@ func TestWeakerLocksWakeWaiters(t *testing.T) {
 					t.Error(err)
 				}
 				if !alone {
-					l.tell(h, 7)
+					l.callBack(h, 7)
 				}
 				got := errors.New("it waits")
 				h.Go("waits", func() { got = lock(2, false) })
@@ -294,21 +289,21 @@ func TestWeakerLocksWakeWaiters(t *testing.T) {
 	}
 }
 
-// TestDataIsSentBeforeItsLock (INV-4 of locks): whichever request frees or weakens a lock at the
-// master, what was written under it is sent before.
+// TestDataIsSentBeforeItsLock checks that Sync is called before any update that releases or
+// downgrades a lock.
 func TestDataIsSentBeforeItsLock(t *testing.T) {
-	withLeader(t, func(h host.Host, c *Client, l *leading) {
+	withLeader(t, func(h host.Host, c *Client, l *delegatingMaster) {
 		ctx := context.Background()
 		lock := func(owner, start uint64, strong bool) {
 			r := exclusive(owner, false)
 			r.Start, r.End, r.Exclusive = start, start, strong
-			r.Sync = func() { l.told = append(l.told, "data") }
+			r.Sync = func() { l.updates = append(l.updates, "data") }
 			if _, err := c.Lock(ctx, r); err != nil {
 				t.Error(err)
 			}
 		}
 		lock(1, 1, true)
-		l.tell(h, 7)
+		l.callBack(h, 7)
 		l.want(t, "given back", "alone 1", "data", "listed 1")
 		lock(1, 1, false)
 		l.want(t, "weakened", "data", "listed 1")
@@ -328,10 +323,9 @@ func TestDataIsSentBeforeItsLock(t *testing.T) {
 	})
 }
 
-// TestRemovedWhileItIsGivenBack: a master that is asked to lock a file without a path finds the
-// request wrong, as one does that knows no locks. So it is not asked.
-func TestRemovedWhileItIsGivenBack(t *testing.T) {
-	lockers(t, func(_ host.Host, l *pb.LockFile) (*pb.Result, error) {
+// TestUnlinkDuringDelegationReturn checks that no update is sent for a file that has lost its path.
+func TestUnlinkDuringDelegationReturn(t *testing.T) {
+	withLockMaster(t, func(_ host.Host, l *pb.LockFile) (*pb.Result, error) {
 		if l.Path == "" {
 			return nil, dfs.Errorf(dfs.InvalidArgument, "lock", "", "no path")
 		}
@@ -357,15 +351,15 @@ func TestRemovedWhileItIsGivenBack(t *testing.T) {
 	})
 }
 
-// TestLostWishesAreTakenBack: who asks for a second lock while the first one is lost gets none,
-// also when the master hears of it after it took everything back.
-func TestLostWishesAreTakenBack(t *testing.T) {
+// TestRequestDuringLockLoss checks that a request in flight while its Handle loses its locks fails
+// and leaves nothing at the master.
+func TestRequestDuringLockLoss(t *testing.T) {
 	held := 0
-	lockers(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
+	withLockMaster(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
 		if len(l.Locks) == 2 {
 			_ = h.Sleep(context.Background(), time.Second)
 		}
-		if l.Inode != 0 { // it took everything back before it heard of the second
+		if l.Inode != 0 { // The clearing request is ordered before the second lock.
 			held = len(l.Locks)
 		}
 		return &pb.Result{LeaseNs: int64(30 * time.Second)}, nil
@@ -396,10 +390,10 @@ func TestLostWishesAreTakenBack(t *testing.T) {
 	})
 }
 
-// TestLocksFromMemoryWaitForTheRefresh: who gets a lock without a question sees what others wrote
-// before, too.
-func TestLocksFromMemoryWaitForTheRefresh(t *testing.T) {
-	withLeader(t, func(h host.Host, c *Client, l *leading) {
+// TestLocalGrantsWaitForRefresh checks that a locally granted lock also waits for a running
+// Refresh.
+func TestLocalGrantsWaitForRefresh(t *testing.T) {
+	withLeader(t, func(h host.Host, c *Client, l *delegatingMaster) {
 		ctx, began, refreshed := context.Background(), h.Now(), 0
 		lock := func(owner uint64) {
 			r := exclusive(owner, false)
@@ -424,8 +418,8 @@ func TestLocksFromMemoryWaitForTheRefresh(t *testing.T) {
 	})
 }
 
-// TestLossIsNoticed (INV-3 of locks): a client that hears nothing of the masters has lost its locks
-// before they give them away, also when nobody asks it.
+// TestLossIsNoticed checks that an idle client that cannot reach the masters loses its locks before
+// the master's lease ends.
 func TestLossIsNoticed(t *testing.T) {
 	silent := func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		switch {

@@ -7,10 +7,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestLocksOfEachByte: whatever is locked and unlocked in whatever order, each byte is locked as a
-// model says that has a lock for each byte; and the table has no more entries than there are
-// changes along the file.
-func TestLocksOfEachByte(t *testing.T) {
+// TestLockTableAgainstModel compares random locking with a per-byte model, and checks that adjacent
+// locks are merged.
+func TestLockTableAgainstModel(t *testing.T) {
 	const size, owners = 12, 3
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 5))

@@ -41,8 +41,8 @@ func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.
 // is not a stub or its target's under store was unmounted.
 func (c *Client) Archived(
 	ctx context.Context, s *dfs.FileStatus, opts ...client.Option,
-) (way []*dfs.FileStatus, err error) {
-	for s.Moved() && len(way) < session.MaxLinks {
+) (chain []*dfs.FileStatus, err error) {
+	for s.Moved() && len(chain) < session.MaxLinks {
 		to, err := dfs.ParsePath(s.Symlink())
 		if err != nil {
 			break // It was not created by a policy.
@@ -57,7 +57,7 @@ func (c *Client) Archived(
 		if _, link := next.ArchivedFor(); link != s.ID {
 			break
 		}
-		way, s = append(way, next), next
+		chain, s = append(chain, next), next
 	}
-	return way, nil
+	return chain, nil
 }

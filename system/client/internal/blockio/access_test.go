@@ -13,10 +13,10 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// TestNoteAccess: what is read past all workers is told to the masters soon, together, once in an
-// interval, and again when they had no room for it.
+// TestNoteAccess checks that accesses are reported in batches, once per interval, and again if the
+// master did not accept them.
 func TestNoteAccess(t *testing.T) {
-	told, room, calls := map[uint64]int{}, 2, 0
+	got, buf, calls := map[uint64]int{}, 2, 0
 	script := clienttest.SessionsThen(func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		note := b.Operations[0].GetNoteAccess()
 		if note == nil {
@@ -26,9 +26,9 @@ func TestNoteAccess(t *testing.T) {
 		if calls++; calls == 1 {
 			return clienttest.Refuse(dfs.Unavailable, "")
 		}
-		reserved := min(room, len(note.Files))
+		reserved := min(buf, len(note.Files))
 		for _, f := range note.Files[:reserved] {
-			told[f.Inode]++
+			got[f.Inode]++
 		}
 		return clienttest.Respond(&pb.Result{Count: int64(reserved)}, nil)
 	})
@@ -41,14 +41,14 @@ func TestNoteAccess(t *testing.T) {
 			}
 		}
 		_ = h.Sleep(t.Context(), 10*accessPause)
-		if len(told) != 5 || told[1] != 1 || told[5] != 1 || calls > 5 {
-			t.Errorf("told %v in %d calls", told, calls)
+		if len(got) != 5 || got[1] != 1 || got[5] != 1 || calls > 5 {
+			t.Errorf("told %v in %d calls", got, calls)
 		}
 		_ = h.Sleep(t.Context(), access.Interval+time.Minute)
 		c.NoteAccess(&dfs.FileStatus{ID: 1, Path: "/f", UfsPath: "f"})
 		_ = h.Sleep(t.Context(), 2*accessPause)
-		if told[1] != 2 {
-			t.Errorf("a file that is still read was told of %d times", told[1])
+		if got[1] != 2 {
+			t.Errorf("a file that is still in use was reported %d times", got[1])
 		}
 	})
 }

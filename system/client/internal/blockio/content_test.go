@@ -13,24 +13,24 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// cachedFile is a file of three blocks that only workers have.
+// cachedFile returns an unpersisted file of three blocks.
 func cachedFile() *dfs.FileStatus {
 	return &dfs.FileStatus{ID: 7, Version: 2, Path: "/f", Name: "f", Length: 2500, BlockSize: 1000, Completed: true}
 }
 
-// blockWorld answers what content asks of a master.
+// blockWorld scripts the master's responses to content.
 type blockWorld struct {
-	workers  string              // as workersAnswer has it
+	workers  string              // in the format of workersResponse
 	holders  map[uint32][]string // by block
-	status   *pb.FileStatus      // of the file now; nil: gone
+	status   *pb.FileStatus      // the file's current status; nil if it was removed
 	register string              // workers that are not yet registered
-	located  []*pb.LocateBlocks  // asked
+	located  []*pb.LocateBlocks  // requests received
 }
 
 func (w *blockWorld) script(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 	switch op := b.Operations[0]; {
 	case op.GetListWorkers() != nil:
-		all, err := workersAnswer(w.workers)
+		all, err := workersResponse(w.workers)
 		for _, info := range all.Results[0].Workers {
 			info.Registered = !strings.Contains(w.register, info.Id)
 		}
@@ -52,8 +52,8 @@ func (w *blockWorld) script(_ context.Context, b *pb.OperationBatch) (*pb.Result
 	return clienttest.Respond(nil, dfs.Errorf(dfs.Unknown, "execute", "", "unexpected"))
 }
 
-// TestCandidates: who is asked for a block that only workers have, and what it means that there is
-// nobody: each case has its own kind, since they ask different things of the reader.
+// TestCandidates checks the candidates for an unpersisted block, and the error for each reason why
+// there may be none.
 func TestCandidates(t *testing.T) {
 	now := func(version uint32, persist dfs.PersistState) *pb.FileStatus {
 		return &pb.FileStatus{
@@ -63,7 +63,7 @@ func TestCandidates(t *testing.T) {
 	}
 	for name, tt := range map[string]struct {
 		world blockWorld
-		want  string // ids, sorted
+		want  string // sorted IDs
 		kind  dfs.Kind
 		words string
 	}{
@@ -115,16 +115,15 @@ func TestCandidates(t *testing.T) {
 				t.Errorf("%s: got %v, want %v with %q", name, err, tt.kind, tt.words)
 			}
 			if file.holders[1] != nil && tt.want == "" {
-				t.Errorf("%s: what turned out wrong is still known", name)
+				t.Errorf("%s: the stale holders are still cached", name)
 			}
 		})
 	}
 }
 
-// TestHoldersAreKept: holders are asked for together and once, by inode and version; what is
-// forgotten is asked for again, blocks without a holder are not kept for none, and what is kept is
-// bounded.
-func TestHoldersAreKept(t *testing.T) {
+// TestHoldersAreCached checks that holders are looked up in batches by inode and version, and that
+// their cache is bounded.
+func TestHoldersAreCached(t *testing.T) {
 	world := blockWorld{workers: "A", holders: map[uint32][]string{}}
 	inVirtualTime(t, session.Config{}, clienttest.Scripts{world.script}, func(
 		_ host.Host, c *Client, _ []*clienttest.FakeMaster,
@@ -165,8 +164,7 @@ func TestHoldersAreKept(t *testing.T) {
 	})
 }
 
-// TestBlockAt: a byte's block and the block's end in the file, at every border; a file without a
-// block size has the default.
+// TestBlockAt checks block indexes and ends at the boundaries, including the default block size.
 func TestBlockAt(t *testing.T) {
 	for _, tt := range []struct {
 		size, length, offset int64

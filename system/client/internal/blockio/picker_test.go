@@ -8,9 +8,9 @@ import (
 	"github.com/forebay/forebay/system/placement"
 )
 
-// TestLeavingIsLast: a worker that leaves is last for every block, however large it is, and the
-// order of the others stays. Nothing new goes to it, also when there is no other one.
-func TestLeavingIsLast(t *testing.T) {
+// TestDecommissioningRanksLast checks that a decommissioning worker ranks last without reordering
+// the others, and is never picked for a replica.
+func TestDecommissioningRanksLast(t *testing.T) {
 	all := testWorkers(1, 2, 1<<40, 3)
 	before := placement.NewRing(testWorkers(1, 2, 1<<40, 3))
 	all[2].Decommissioning = true
@@ -20,7 +20,7 @@ func TestLeavingIsLast(t *testing.T) {
 		ranked := r.Rank(b, 4)
 		if ranked[3].ID != "worker-2" || r.First(b) != ranked[0] || len(inService(ranked)) != 3 ||
 			len(inService(r.Rank(b, 2))) != 2 {
-			t.Fatalf("block %v: the leaving worker is not the last of %v", b, ranked)
+			t.Fatalf("block %v: the decommissioning worker is not the last of %v", b, ranked)
 		}
 		others := ranked[:3]
 		for _, w := range before.Rank(b, 4) {
@@ -41,7 +41,7 @@ func TestLeavingIsLast(t *testing.T) {
 		inUse: map[dfs.WorkerID]bool{}, failed: map[dfs.WorkerID]bool{},
 	}
 	if a, b := p.take(), p.take(); a == nil || a.ID != "worker-1" || b != nil {
-		t.Errorf("places at %v and %v", a, b)
+		t.Errorf("picked %v and %v", a, b)
 	}
 }
 
@@ -62,8 +62,8 @@ func testBlock(i int) dfs.BlockID {
 	return dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(1000 + i/3), Version: 1}, Index: uint32(i % 3)}
 }
 
-// TestNodePlacement: copies get distinct workers, failed ones are passed over.
-func TestPlaces(t *testing.T) {
+// TestReplicaPicker checks that replicas get distinct workers and that failed workers are skipped.
+func TestReplicaPicker(t *testing.T) {
 	live := placement.NewRing(testWorkers(1, 1, 1))
 	p := &replicaPicker{
 		live: live, ranked: live.Rank(testBlock(1), 3), inUse: map[dfs.WorkerID]bool{}, failed: map[dfs.WorkerID]bool{},

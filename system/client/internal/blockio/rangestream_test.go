@@ -15,7 +15,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// scriptedReads is a worker's stream that sends what a test says.
+// scriptedReads is a Read stream that returns the given chunks.
 type scriptedReads struct {
 	pb.Data_ReadClient
 	chunks []*pb.ReadResponse
@@ -31,24 +31,23 @@ func (s *scriptedReads) RecvMsg(m any) error {
 	return nil
 }
 
-// good is a chunk as an honest worker sends it.
+// good returns a chunk with a correct checksum.
 func good(offset int64, text string) *pb.ReadResponse {
 	return &pb.ReadResponse{Offset: offset, Data: []byte(text), Crc32C: crc32.Checksum([]byte(text), castagnoli)}
 }
 
-// TestNothingIsTrusted: of a range [10,20) a reader gets exactly its bytes, or an error whose kind
-// says whether another worker may do better; what a worker sends beside the range, twice, too early
-// or with a wrong sum never reaches it.
-func TestNothingIsTrusted(t *testing.T) {
+// TestChunksAreValidated checks that misplaced, duplicate, excess and corrupt chunks never reach
+// the reader, and their error kinds.
+func TestChunksAreValidated(t *testing.T) {
 	damaged := good(10, "01234")
 	damaged.Data = []byte("01x34")
 	for _, tt := range []struct {
 		name    string
 		chunks  []*pb.ReadResponse
 		end     error
-		text    string // delivered
+		text    string // the bytes delivered
 		kind    dfs.Kind
-		cleared bool // its suspicion
+		cleared bool // the worker is no longer suspected
 	}{
 		{"whole", []*pb.ReadResponse{good(10, "01234"), good(15, "56789")}, nil, "0123456789", 0, true},
 		{"with an empty chunk", []*pb.ReadResponse{good(10, ""), good(10, "0123456789")}, nil, "0123456789", 0, true},
@@ -77,7 +76,7 @@ func TestNothingIsTrusted(t *testing.T) {
 			text, err := "", error(nil)
 			for err == nil {
 				var data []byte
-				if data, err = s.peek(); err == nil { // in pieces of its own
+				if data, err = s.peek(); err == nil { // Consume part of a chunk at a time.
 					n := (len(data) + 1) / 2
 					text += string(data[:n])
 					s.skip(n)
@@ -98,14 +97,13 @@ func TestNothingIsTrusted(t *testing.T) {
 	}
 }
 
-// TestWhatAFailureMeans: what every worker would say ends a read, the rest sends it to the next
-// one; only workers that are away or late are suspected, and a holder that holds nothing is asked
-// for anew.
-func TestWhatAFailureMeans(t *testing.T) {
+// TestReadFailureKinds checks, for each error kind, whether the read ends, the worker is suspected
+// and the holders are forgotten.
+func TestReadFailureKinds(t *testing.T) {
 	for _, tt := range []struct {
 		kind      dfs.Kind
 		persisted bool
-		ends      dfs.Kind // 0: the next worker is asked
+		ends      dfs.Kind // 0 means failover
 		suspected bool
 		forgotten bool // the block's holders
 	}{

@@ -14,8 +14,9 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// lying is a part from byte from on of a file of n bytes, with small chunks, and the file's bytes.
-func lying(t *testing.T, fs vfs.FS, from, n, chunk int) (*localExtent, []byte) {
+// newTestExtent creates a file of n bytes, and returns an extent that starts at from, and the
+// file's content.
+func newTestExtent(t *testing.T, fs vfs.FS, from, n, chunk int) (*localExtent, []byte) {
 	t.Helper()
 	all := make([]byte, n)
 	for i := range all {
@@ -42,11 +43,11 @@ func lying(t *testing.T, fs vfs.FS, from, n, chunk int) (*localExtent, []byte) {
 	return part, all
 }
 
-// TestLocalPartReads: any read gives at least a byte, and right ones, wherever it begins and ends.
+// TestLocalPartReads checks that reads at any offset and length return correct bytes.
 func TestLocalPartReads(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	for _, n := range []int{1, 63, 64, 65, 640, 1001} {
-		part, all := lying(t, vfs.NewMem(), 0, n, 64)
+		part, all := newTestExtent(t, vfs.NewMem(), 0, n, 64)
 		for range 300 {
 			offset := r.IntN(n)
 			p := make([]byte, 1+r.IntN(n+100))
@@ -56,18 +57,17 @@ func TestLocalPartReads(t *testing.T) {
 			}
 		}
 	}
-	part, all := lying(t, vfs.NewMem(), 128, 300, 64)
+	part, all := newTestExtent(t, vfs.NewMem(), 128, 300, 64)
 	p := make([]byte, 200)
 	if got, err := part.read(p, 192); err != nil || got != 108 || !bytes.Equal(p[:got], all[192:]) {
 		t.Errorf("a part that begins later: %d bytes, %v", got, err)
 	}
 }
 
-// TestLocalPartChanged: a chunk that is not what the worker told is an error, whether all of it is
-// wanted or a byte, and so is a file that has become shorter; chunks beside it can be read.
+// TestLocalPartChanged checks that only reads that touch a corrupt or missing chunk fail.
 func TestLocalPartChanged(t *testing.T) {
 	fs := vfs.NewMem()
-	part, _ := lying(t, fs, 0, 640, 64)
+	part, _ := newTestExtent(t, fs, 0, 640, 64)
 	f, err := fs.OpenReadWrite("part", vfs.WriteCategoryUnspecified)
 	if err == nil {
 		_, err = f.WriteAt([]byte{0xEE}, 130)
@@ -90,7 +90,7 @@ func TestLocalPartChanged(t *testing.T) {
 	}
 }
 
-// refusing is a machine on which no ticket is honoured.
+// refusing is a host on which descriptor passing always fails.
 type refusing struct {
 	*host.Real
 	err   error
@@ -105,9 +105,9 @@ func (r *refusing) OpenWithToken(string, []byte) (host.ReadOnlyFile, error) {
 	return nil, r.err
 }
 
-// TestStalledTickets: a worker that keeps readers waiting does so once in a minute; a file that is
-// gone says nothing of the next.
-func TestStalledTickets(t *testing.T) {
+// TestStalledFDServer checks that a timeout suspends descriptor passing for a minute, and that
+// other errors do not.
+func TestStalledFDServer(t *testing.T) {
 	for err, want := range map[error]int{os.ErrDeadlineExceeded: 2, os.ErrNotExist: 100} {
 		h := &refusing{err: err}
 		c := &engine{Conn: &session.Conn{Host: h}, shortCircuit: newShortCircuit(h, false)}
@@ -123,11 +123,11 @@ func TestStalledTickets(t *testing.T) {
 	}
 }
 
-// TestShyness: a worker that has nothing for us is asked more and more rarely, and never again not
-// at all; one useful answer makes it a neighbour like every other.
-func TestShyness(t *testing.T) {
+// TestLookupBackoff checks that useless lookups become exponentially rarer without stopping, and
+// that one useful lookup resets that.
+func TestLookupBackoff(t *testing.T) {
 	if newShortCircuit(host.NewReal(), true).disk != nil {
-		t.Error("a client that shall not read locally does")
+		t.Error("short-circuit reads are enabled despite the setting")
 	}
 	n := newShortCircuit(host.NewReal(), false)
 	if n.disk == nil {
@@ -148,7 +148,7 @@ func TestShyness(t *testing.T) {
 	n.record("w", true)
 	for range 10 {
 		if !n.worthAsking("w") || !n.worthAsking("other") {
-			t.Fatal("a useful neighbour is not asked")
+			t.Fatal("lookups are still skipped after a useful one")
 		}
 	}
 }

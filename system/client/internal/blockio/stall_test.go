@@ -11,16 +11,15 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// TestStallWatch (INV-1): a step is given up after patience intervals and before one more has
-// passed, wherever in an interval it began; steps that are shorter, time between steps, and streams
-// that have ended are left alone.
-func TestStallWatch(t *testing.T) {
+// TestStallDetector checks that a step is canceled within one interval after its limit, and that
+// short steps and idle time are not stalls.
+func TestStallDetector(t *testing.T) {
 	const interval = time.Second
 	for name, tt := range map[string]struct {
-		patience int64
-		idle     time.Duration // before the step
-		steps    []time.Duration
-		stalls   bool
+		limit  int64
+		idle   time.Duration // before the step
+		steps  []time.Duration
+		stalls bool
 	}{
 		"short steps": {
 			1, 0, []time.Duration{900 * time.Millisecond, 900 * time.Millisecond, 900 * time.Millisecond}, false,
@@ -32,8 +31,8 @@ func TestStallWatch(t *testing.T) {
 		"hangs after others": {
 			1, 0, []time.Duration{300 * time.Millisecond, 900 * time.Millisecond, time.Hour}, true,
 		},
-		"patience is not used up": {5, 0, []time.Duration{4900 * time.Millisecond, 4900 * time.Millisecond}, false},
-		"patience ends":           {5, 1500 * time.Millisecond, []time.Duration{time.Hour}, true},
+		"below a higher limit": {5, 0, []time.Duration{4900 * time.Millisecond, 4900 * time.Millisecond}, false},
+		"above a higher limit": {5, 1500 * time.Millisecond, []time.Duration{time.Hour}, true},
 	} {
 		inVirtualTime(t, session.Config{Timeout: 2 * interval}, clienttest.Scripts{nil}, func(
 			h host.Host, c *Client, _ []*clienttest.FakeMaster,
@@ -41,11 +40,11 @@ func TestStallWatch(t *testing.T) {
 			ctx, cancel := h.WithCancel(context.Background())
 			defer cancel()
 			w := c.core.newStallDetector(ctx, cancel)
-			w.limit.Store(tt.patience)
+			w.limit.Store(tt.limit)
 			_ = h.Sleep(ctx, tt.idle)
 			for i, d := range tt.steps {
 				spent := clienttest.Took(h, func() { _ = w.during(func() error { return h.Sleep(ctx, d) }) })
-				least, most := time.Duration(tt.patience)*interval, time.Duration(tt.patience+1)*interval
+				least, most := time.Duration(tt.limit)*interval, time.Duration(tt.limit+1)*interval
 				if last := i == len(tt.steps)-1; last && tt.stalls && (spent < least || spent > most) {
 					t.Errorf("%s: given up after %v, want %v to %v", name, spent, least, most)
 				}
@@ -57,9 +56,8 @@ func TestStallWatch(t *testing.T) {
 	}
 }
 
-// TestStallWatchEnds: the watch's task ends with its stream, also in the middle of an interval (a
-// virtual host sees a task that stays), and a stream that ended by itself is no stall.
-func TestStallWatchEnds(t *testing.T) {
+// TestStallDetectorEnds checks that the detector's goroutine ends with its stream.
+func TestStallDetectorEnds(t *testing.T) {
 	inVirtualTime(t, session.Config{Timeout: time.Hour}, clienttest.Scripts{nil}, func(
 		h host.Host, c *Client, _ []*clienttest.FakeMaster,
 	) {
@@ -79,8 +77,7 @@ func TestStallWatchEnds(t *testing.T) {
 	})
 }
 
-// TestStalledErrors: the error is one that another worker may help, and tells the address, the time
-// and where to look.
+// TestStalledErrors checks the kind and message of a stall error.
 func TestStalledErrors(t *testing.T) {
 	w := &stallDetector{interval: 15 * time.Second}
 	w.limit.Store(2)
@@ -91,14 +88,13 @@ func TestStalledErrors(t *testing.T) {
 	}
 }
 
-// newSearcher is an upload that has lost its worker, for tests of beginSearch alone.
+// newSearcher returns an upload for testing beginSearch.
 func newSearcher(c *Client, ctx context.Context) *upload {
 	return &upload{c: c.core, ctx: ctx, path: "/f"}
 }
 
-// TestSearches (INV-2 of upload): failures in quick succession belong to one search, which ends
-// with Config.Timeout; a worker that served for longer than that begins another one, a stall never
-// does, and their number is bounded.
+// TestSearches checks that quick failures and stalls share one search period, that a long-lived
+// stream starts a new one, and that their number is bounded.
 func TestSearches(t *testing.T) {
 	const timeout = 10 * time.Second
 	failure := dfs.Errorf(dfs.Unavailable, "write", "w:1", "x")
@@ -123,8 +119,8 @@ func TestSearches(t *testing.T) {
 			{time.Hour, false, 1, false},
 			{3 * time.Second, false, 1, false},
 			{6 * time.Second, false, 1, false},
-			{2 * time.Second, false, 1, true}, // eleven seconds in quick succession
-			{11 * time.Second, true, 1, true}, // a stall of whatever length renews nothing
+			{2 * time.Second, false, 1, true}, // 11 seconds in total
+			{11 * time.Second, true, 1, true}, // A stall never starts a new search.
 			{11 * time.Second, false, 2, false},
 		} {
 			if err := fails(step.after, step.stalled); err != nil || u.searches != step.searches ||

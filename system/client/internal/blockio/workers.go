@@ -131,14 +131,14 @@ func (w *workerList) load(ctx context.Context) (*placement.Ring, error) {
 	w.mu.Lock()
 	live, known := w.live, w.version
 	w.mu.Unlock()
-	way := session.Unary
+	route := session.Unary
 	if known != 0 {
-		way = session.Batched
+		route = session.Batched
 	}
 	list := &pb.Operation{
 		Kind: &pb.Operation_ListWorkers{ListWorkers: &pb.ListWorkers{Placement: true, KnownVersion: known}},
 	}
-	result, _, err := w.c.Execute(ctx, w.c.OwnCaller, list, way)
+	result, _, err := w.c.Execute(ctx, w.c.OwnCaller, list, route)
 	if err != nil {
 		return nil, dfs.Wrap(err, "list workers", "")
 	}

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// workersAnswer is a worker list in both forms: names in capitals are live.
-func workersAnswer(names string) (*pb.ResultBatch, error) {
+// workersResponse returns a worker list with one worker per letter. Capital letters are live.
+func workersResponse(names string) (*pb.ResultBatch, error) {
 	r, p := &pb.Result{WorkersVersion: 1}, &pb.Placement{}
 	for _, n := range names {
 		r.WorkersVersion = r.WorkersVersion*131 + uint64(n)
@@ -44,12 +44,11 @@ func names(workers []Worker) (all string) {
 
 func isListWorkers(op *pb.Operation) bool { return op.GetListWorkers() != nil }
 
-// TestWorkerListAge: the list is asked for once while it is young, again when it is old, and sooner
-// when a failure was seen, when it is empty, or when the clock was set back; but never more often
-// than at minListAge.
+// TestWorkerListAge checks when the list is refreshed: when it is old, and sooner after a failure,
+// when it is empty or when the clock was set back.
 func TestWorkerListAge(t *testing.T) {
 	list := "ABc"
-	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) { return workersAnswer(list) }
+	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) { return workersResponse(list) }
 	inVirtualTime(t, session.Config{WorkerListAge: 2 * time.Second}, clienttest.Scripts{script}, func(
 		h host.Host, c *Client, masters []*clienttest.FakeMaster,
 	) {
@@ -66,11 +65,11 @@ func TestWorkerListAge(t *testing.T) {
 			{time.Millisecond, nil, true},
 			{100 * time.Millisecond, func() { w.suspect("A:1") }, false}, // within minListAge
 			{100 * time.Millisecond, nil, true},
-			{250 * time.Millisecond, nil, false}, // the failure is answered for
+			{250 * time.Millisecond, nil, false}, // The refresh has cleared the failure.
 			{0, w.invalidate, true},
 			{199 * time.Millisecond, w.invalidate, false},
 			{time.Millisecond, func() { list = "c" }, true},
-			{200 * time.Millisecond, func() { list = "ABc" }, true}, // nobody lived
+			{200 * time.Millisecond, func() { list = "ABc" }, true}, // The list was empty.
 			{200 * time.Millisecond, nil, false},
 			// The clock was set back by an hour.
 			{0, func() { w.with(func() { w.loaded = h.Now().Add(time.Hour) }) }, true},
@@ -110,9 +109,8 @@ func (w *workerList) with(f func()) {
 	f()
 }
 
-// TestWorkerListWithoutMaster: an old list serves while no master does. One caller asks and waits
-// for a bounded time, the others go on at once, and nobody asks again before patience has passed.
-// Without any list callers wait and fail.
+// TestWorkerListWithoutMaster checks that an old list stays in use while the master hangs, with
+// only one caller waiting, and that callers fail if there is none.
 func TestWorkerListWithoutMaster(t *testing.T) {
 	var h host.Host
 	hung := false
@@ -120,7 +118,7 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 		if hung {
 			return clienttest.Hang(h, ctx)
 		}
-		return workersAnswer("AB")
+		return workersResponse("AB")
 	}
 	inVirtualTime(t, session.Config{Timeout: 5 * time.Second, WorkerListAge: time.Second},
 		clienttest.Scripts{script}, func(v host.Host, c *Client, masters []*clienttest.FakeMaster) {
@@ -156,13 +154,13 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 			}
 			_ = v.Sleep(ctx, refreshTimeout-time.Millisecond)
 			if _, err := w.get(ctx); err != nil || masters[0].Count(isListWorkers) != 2 {
-				t.Errorf("asked again within its patience: %v", err)
+				t.Errorf("refreshed again too soon: %v", err)
 			}
 			_ = v.Sleep(ctx, 2*time.Millisecond)
 			short, cancel := v.WithTimeout(ctx, 100*time.Millisecond)
 			defer cancel()
 			_, err := w.get(short)
-			clienttest.WantKind(t, err, dfs.DeadlineExceeded) // the caller's own time: the old list is no use to it
+			clienttest.WantKind(t, err, dfs.DeadlineExceeded) // The caller's own deadline is an error.
 
 			w.with(func() { w.live, w.retryAfter = nil, time.Time{} })
 			for _, d := range []time.Duration{0, 700 * time.Millisecond} {
@@ -173,7 +171,7 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 					ctx, limit = bounded, d
 				}
 				done := host.NewGroup(v, 0)
-				for range 3 { // one behind the other at the lock: one timeout for all
+				for range 3 { // They queue at the lock, and must share one timeout.
 					_ = done.Go(context.Background(), "first", func() error {
 						if spent := clienttest.Took(v, func() { _, err = w.get(ctx) }); spent > limit+time.Second {
 							t.Errorf("waited %v, has %v", spent, limit)
@@ -190,8 +188,8 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 		})
 }
 
-// TestSuspects: a worker that failed is asked last until it serves or the suspicion is over, others
-// keep their ranks, and what is remembered does not grow with time.
+// TestSuspects checks that a failed worker is tried last until it serves or the suspicion ends, and
+// that the set of suspects stays bounded.
 func TestSuspects(t *testing.T) {
 	inVirtualTime(t, session.Config{}, clienttest.Scripts{nil}, func(
 		h host.Host, c *Client, _ []*clienttest.FakeMaster,
@@ -243,10 +241,10 @@ func TestSuspects(t *testing.T) {
 	})
 }
 
-// TestPlacesAgainstModel: whatever fails in whatever order, no two copies have one worker, one that
-// failed is not given again before a refresh, and the best that is left comes first.
-func TestPlacesAgainstModel(t *testing.T) {
-	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) { return workersAnswer("ABCDEF") }
+// TestPickerAgainstModel checks that under random failures the picker always returns the best
+// eligible worker.
+func TestPickerAgainstModel(t *testing.T) {
+	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) { return workersResponse("ABCDEF") }
 	inVirtualTime(t, session.Config{WorkerListAge: time.Hour}, clienttest.Scripts{script}, func(
 		_ host.Host, c *Client, _ []*clienttest.FakeMaster,
 	) {
@@ -292,18 +290,17 @@ func TestPlacesAgainstModel(t *testing.T) {
 	})
 }
 
-// TestWorkersVersionTold: while every answer tells the version that the client has, it asks for no
-// list, however old its own; another version makes it ask, once; an answer that tells none changes
-// nothing.
-func TestWorkersVersionTold(t *testing.T) {
-	list, told := "AB", uint64(0)
+// TestWorkerListVersion checks that the list is refetched only when responses carry a different
+// version, or none.
+func TestWorkerListVersion(t *testing.T) {
+	list, got := "AB", uint64(0)
 	script := func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
-		all, err := workersAnswer(list)
+		all, err := workersResponse(list)
 		if isListWorkers(b.Operations[0]) {
 			return all, err
 		}
 		r, err := clienttest.Respond(&pb.Result{}, nil)
-		r.WorkersVersion = told
+		r.WorkersVersion = got
 		return r, err
 	}
 	inVirtualTime(t, session.Config{WorkerListAge: 2 * time.Second}, clienttest.Scripts{script}, func(
@@ -325,26 +322,25 @@ func TestWorkersVersionTold(t *testing.T) {
 				t.Errorf("%s: asked %d times by now, want %d", what, n, want)
 			}
 		}
-		asks("no version is told: every two seconds", 5)
-		told = w.version
-		asks("ours is told", 5)
+		asks("no version: every two seconds", 5)
+		got = w.version
+		asks("the same version", 5)
 		list = "ABC"
-		changed, _ := workersAnswer(list)
-		told = changed.Results[0].WorkersVersion
-		asks("another is told", 6)
+		changed, _ := workersResponse(list)
+		got = changed.Results[0].WorkersVersion
+		asks("a new version", 6)
 		if live, _ := w.get(ctx); names(live.Workers()) != "ABC" {
 			t.Errorf("live %s", names(live.Workers()))
 		}
 	})
 }
 
-// TestPartialPlacement: what a new leader does not know of yet is kept beside what it knows, and
-// asked for again, until it says that its list is whole; without a list of its own a client goes on
-// with what there is.
+// TestPartialPlacement checks that a new leader's partial list is merged with the old one until the
+// list is complete.
 func TestPartialPlacement(t *testing.T) {
 	list, partial := "", true
 	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
-		all, err := workersAnswer(list)
+		all, err := workersResponse(list)
 		all.Results[0].WorkersPartial = partial
 		return all, err
 	}
@@ -357,10 +353,10 @@ func TestPartialPlacement(t *testing.T) {
 			partial bool
 			want    string
 		}{
-			{"", true, ""}, {"B", true, "B"}, {"AB", false, "AB"}, // a cluster that starts
-			{"", true, "AB"}, {"C", true, "CAB"}, {"AC", true, "ACB"}, // a leader that has just been elected
-			{"AC", false, "AC"}, // B did not come back
-			{"", false, ""},     // nobody lives, says one who knows
+			{"", true, ""}, {"B", true, "B"}, {"AB", false, "AB"}, // a starting cluster
+			{"", true, "AB"}, {"C", true, "CAB"}, {"AC", true, "ACB"}, // a newly elected leader
+			{"AC", false, "AC"}, // B did not return
+			{"", false, ""},     // a complete, empty list
 		} {
 			list, partial = step.list, step.partial
 			_ = h.Sleep(ctx, 2*time.Second)

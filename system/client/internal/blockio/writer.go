@@ -224,10 +224,10 @@ func (w *Writer) commit() error {
 	for _, index := range slices.Sorted(maps.Keys(w.blocks)) {
 		complete.Blocks = append(complete.Blocks, &pb.BlockLocations{Index: index, Workers: w.blocks[index]})
 	}
-	ctx, way := w.ctx, session.Batched
+	ctx, route := w.ctx, session.Batched
 	if copying := ufs.RenameTime(w.length); w.staged != 0 && copying > 0 {
 		// An object store copies the staged object.
-		way = session.Unary
+		route = session.Unary
 		if created := w.c.core.Sessions[session.Batched].Current(); created != nil {
 			complete.CreateSession = created.ID
 		}
@@ -238,7 +238,7 @@ func (w *Writer) commit() error {
 		}
 	}
 	_, err = w.c.Mutate(ctx, "complete", complete.Path,
-		&pb.Operation{Kind: &pb.Operation_CompleteFile{CompleteFile: complete}}, way)
+		&pb.Operation{Kind: &pb.Operation_CompleteFile{CompleteFile: complete}}, route)
 	return err
 }
 

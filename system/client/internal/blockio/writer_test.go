@@ -16,20 +16,20 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// sentChunk is what a sink was given.
+// sentChunk is a chunk that a sink received.
 type sentChunk struct {
 	index  uint32
 	offset int64
 	data   []byte
 }
 
-// notingSink keeps copies of all chunks, and fails from a given one on.
-type notingSink struct {
+// recordingSink records chunks, and fails after a given number.
+type recordingSink struct {
 	sent   []sentChunk
-	broken int // chunks that are taken; -1: all
+	broken int // chunks to accept; -1 for all
 }
 
-func (s *notingSink) write(index uint32, piece chunk) error {
+func (s *recordingSink) write(index uint32, piece chunk) error {
 	if s.broken >= 0 && len(s.sent) == s.broken {
 		return dfs.Errorf(dfs.NoSpace, "write", "", "the test's sink is full")
 	}
@@ -40,12 +40,11 @@ func (s *notingSink) write(index uint32, piece chunk) error {
 	return nil
 }
 
-func (s *notingSink) commit() error { return nil }
-func (s *notingSink) abort()        {}
+func (s *recordingSink) commit() error { return nil }
+func (s *recordingSink) abort()        {}
 
-// TestWriterCutsPages (INV-1 of Writer): however a file is written, its bytes reach the sink once
-// and in order, in pages that lie in one block, and that are full but for the last of a block or of
-// the file.
+// TestWriterCutsPages checks that data reaches the sink once and in order, in full pages that never
+// cross a block.
 func TestWriterCutsPages(t *testing.T) {
 	inVirtualTime(t, session.Config{}, clienttest.Scripts{nil}, func(
 		_ host.Host, c *Client, _ []*clienttest.FakeMaster,
@@ -59,7 +58,7 @@ func TestWriterCutsPages(t *testing.T) {
 			for i := 0; i < len(want); i += 97 {
 				want[i] = byte(r.Uint32())
 			}
-			sink := &notingSink{broken: -1}
+			sink := &recordingSink{broken: -1}
 			w := &Writer{
 				c: c, ctx: context.Background(), status: &dfs.FileStatus{Path: "/f", BlockSize: blockSize}, sink: sink,
 			}
@@ -106,13 +105,13 @@ func TestWriterCutsPages(t *testing.T) {
 	})
 }
 
-// TestWriterErrorsStick: after a sink's error nothing more is taken, by any way to write, and each
-// says the same; an error of the reader that is read from does not stick.
+// TestWriterErrorsStick checks that a sink's error fails all later writes, and that a source
+// reader's error does not.
 func TestWriterErrorsStick(t *testing.T) {
 	inVirtualTime(t, session.Config{}, clienttest.Scripts{nil}, func(
 		_ host.Host, c *Client, _ []*clienttest.FakeMaster,
 	) {
-		sink := &notingSink{broken: 2}
+		sink := &recordingSink{broken: 2}
 		w := &Writer{c: c, ctx: context.Background(), status: &dfs.FileStatus{Path: "/f", BlockSize: 100}, sink: sink}
 		if n, err := w.ReadFrom(iotest.TimeoutReader(iotest.OneByteReader(bytes.NewReader(make([]byte, 50))))); n !=
 			1 || err != iotest.ErrTimeout {
@@ -128,10 +127,9 @@ func TestWriterErrorsStick(t *testing.T) {
 	})
 }
 
-// TestKeptBytesAreBounded (INV-1 of upload): what uploads keep to send again is counted in one sum;
-// the one that finds no room, or that is at its own bound, gives back all of it and keeps nothing
-// from then on.
-func TestKeptBytesAreBounded(t *testing.T) {
+// TestReplayBuffersAreBounded checks both limits on replay buffers, and that an upload that hits
+// one frees its whole buffer.
+func TestReplayBuffersAreBounded(t *testing.T) {
 	const size = 1 << 10
 	inVirtualTime(t, session.Config{}, clienttest.Scripts{nil}, func(
 		h host.Host, c *Client, _ []*clienttest.FakeMaster,
@@ -142,7 +140,7 @@ func TestKeptBytesAreBounded(t *testing.T) {
 			u     *upload
 			drop  bool
 			held  int64
-			keeps bool // step.u, afterwards
+			keeps bool // whether step.u is still replayable
 		}{
 			{a, false, 1, true}, {a, false, 2, true}, {b, false, 3, true}, {b, false, 2, false}, {b, false, 2, false},
 			{a, false, 3, true},
@@ -153,7 +151,7 @@ func TestKeptBytesAreBounded(t *testing.T) {
 			} else {
 				page := rpc.NewPageBuffer(size)
 				step.u.buffer(newChunk(0, page))
-				page.Free() // the writer's own reference
+				page.Free()
 			}
 			if held := c.core.replay.Held(); held != step.held*size || step.u.replayable != step.keeps ||
 				int64(len(step.u.buffered))*size != step.u.bufferedBytes {

@@ -106,9 +106,7 @@ func (s callbackStream) RecvMsg(m any) error {
 	return deliver(m, response, err)
 }
 
-// FakeMaster is a Metadata stub without a network, for tests in virtual time: it keeps every batch
-// that it was asked, and answers each as its script says, whether it comes by a single call or on a
-// stream.
+// FakeMaster is an in-memory master that records batches and responds with its script.
 type FakeMaster struct {
 	// Callbacks serves callback streams. If it is nil, they fail with Unavailable.
 	Callbacks pb.CallbacksClient
@@ -116,14 +114,13 @@ type FakeMaster struct {
 	Address   string
 	script    func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error)
 
-	Leader string // whom it names when it is probed; "": itself
+	Leader string // its hint in responses to probes; "" means that it is the leader
 
 	mu       sync.Mutex
 	Requests []*pb.OperationBatch
 }
 
-// Execute implements pb.MetadataClient. Probes, which have no operation, are answered and not
-// counted.
+// Execute runs the script. Probes get a response but are not recorded.
 func (m *FakeMaster) Execute(ctx context.Context, b *pb.OperationBatch, _ ...grpc.CallOption) (*pb.ResultBatch, error) {
 	if len(b.Operations) == 0 {
 		if m.Leader != "" {
@@ -137,7 +134,7 @@ func (m *FakeMaster) Execute(ctx context.Context, b *pb.OperationBatch, _ ...grp
 	return m.script(ctx, b)
 }
 
-// Count is how often the master was asked an operation that is.
+// Count returns the number of recorded batches whose first operation matches.
 func (m *FakeMaster) Count(is func(*pb.Operation) bool) (n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -153,7 +150,7 @@ func IsOpenSession(op *pb.Operation) bool { return op.GetOpenSession() != nil }
 func IsKeepAlive(op *pb.Operation) bool   { return op.GetKeepAlive() != nil }
 func IsMutation(op *pb.Operation) bool    { return op.Sequence != 0 }
 
-// Respond is a batch with one result, or with one error.
+// Respond returns a response with one result or error.
 func Respond(r *pb.Result, err error) (*pb.ResultBatch, error) {
 	if err != nil {
 		r = &pb.Result{Error: rpc.ErrorToProto(err)}
@@ -161,20 +158,21 @@ func Respond(r *pb.Result, err error) (*pb.ResultBatch, error) {
 	return &pb.ResultBatch{Results: []*pb.Result{r}}, nil
 }
 
-// Refuse answers a whole batch with an error, as a master does that evaluates nothing.
+// Refuse returns a response that rejects the whole batch.
 func Refuse(kind dfs.Kind, leader string) (*pb.ResultBatch, error) {
 	return &pb.ResultBatch{
 		Error: rpc.ErrorToProto(&dfs.Error{Kind: kind, Op: "execute", Detail: "scripted", Leader: leader}),
 	}, nil
 }
 
-// Hang answers nothing until the caller gives up, as a paused server does.
+// Hang blocks until ctx ends, like a paused server.
 func Hang(h host.Host, ctx context.Context) (*pb.ResultBatch, error) {
-	_ = h.NewEvent().Wait(ctx) // ends with ctx alone
+	_ = h.NewEvent().Wait(ctx)
 	return nil, ctx.Err()
 }
 
-// SessionsThen opens and keeps sessions, numbered from 1, and leaves everything else to next.
+// SessionsThen returns a script that handles sessions, numbered from 1, and passes other operations
+// to next.
 func SessionsThen(
 	next func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error),
 ) func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -193,7 +191,7 @@ func SessionsThen(
 
 type Scripts = []func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error)
 
-// WantKind fails the test unless err has the kind.
+// WantKind fails the test unless err has the given kind.
 func WantKind(t *testing.T, err error, kind dfs.Kind) {
 	t.Helper()
 	if !dfs.IsKind(err, kind) {
@@ -209,7 +207,7 @@ func ARead() *pb.Operation {
 	return &pb.Operation{Kind: &pb.Operation_ListMounts{ListMounts: &pb.ListMounts{}}}
 }
 
-// Took runs f and returns how much of h's time it took.
+// Took returns how long f takes on h's clock.
 func Took(h host.Host, f func()) time.Duration {
 	began := h.Now()
 	f()

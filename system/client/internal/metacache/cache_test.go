@@ -18,28 +18,27 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// promiser is a leader that gives promises, as the test says. It tells versions of files by their
-// length.
-type promiser struct {
+// fakeLeader is a scripted leader that grants cache leases. A file's length stands for its version.
+type fakeLeader struct {
 	pb.CallbacksClient
-	h         host.Host
-	length    int64
-	asked     int
-	leased    bool // the last question said so
-	leaseTime time.Duration
-	late      host.Event // answers wait for it; nil: they do not
-	silent    bool       // pings are not answered
-	watch     *watchStream
-	watches   uint64
-	refused   error
-	tries     int               // to watch
-	xattr     map[string][]byte // of all files
-	fails     dfs.Kind          // what statuses are answered; Unknown: as they should
-	c         *testClient
-	unhear    func() // makes it a client that is no mount's
+	h             host.Host
+	length        int64
+	asked         int
+	leased        bool // the Leased flag of the last request
+	leaseTime     time.Duration
+	late          host.Event // if not nil, responses wait for it
+	silent        bool       // do not respond to pings
+	stream        *fakeStream
+	streams       uint64
+	refused       error
+	tries         int               // attempts to open a callback stream
+	xattr         map[string][]byte // of all files
+	fails         dfs.Kind          // the error for GetStatus; Unknown means success
+	c             *testClient
+	stopListening func() // removes the invalidation listener
 }
 
-func (p *promiser) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
+func (p *fakeLeader) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 	get := b.Operations[0].GetGetStatus()
 	p.asked, p.leased = p.asked+1, get.Leased
 	r := &pb.Result{
@@ -48,7 +47,7 @@ func (p *promiser) script(ctx context.Context, b *pb.OperationBatch) (*pb.Result
 	if p.fails != dfs.Unknown {
 		return clienttest.Respond(nil, dfs.Errorf(p.fails, "status", get.Path, "scripted"))
 	}
-	if p.watch != nil && get.StreamId == p.watches {
+	if p.stream != nil && get.StreamId == p.streams {
 		r.LeaseNs = int64(p.leaseTime)
 	}
 	if p.late != nil {
@@ -57,30 +56,30 @@ func (p *promiser) script(ctx context.Context, b *pb.OperationBatch) (*pb.Result
 	return clienttest.Respond(r, nil)
 }
 
-// Watch implements pb.CallbacksClient.
-func (p *promiser) Open(
+// Open implements pb.CallbacksClient.
+func (p *fakeLeader) Open(
 	ctx context.Context, _ ...grpc.CallOption,
 ) (grpc.BidiStreamingClient[pb.CallbackRequest, pb.CallbackResponse], error) {
 	if p.tries++; p.refused != nil {
 		return nil, p.refused
 	}
-	p.watches++
-	p.watch = &watchStream{p: p, ctx: ctx, out: host.NewQueue[*pb.CallbackResponse](p.h, 100)}
-	p.watch.out.TrySend(&pb.CallbackResponse{StreamId: p.watches, LeaseNs: int64(time.Second)})
-	return p.watch, nil
+	p.streams++
+	p.stream = &fakeStream{p: p, ctx: ctx, out: host.NewQueue[*pb.CallbackResponse](p.h, 100)}
+	p.stream.out.TrySend(&pb.CallbackResponse{StreamId: p.streams, LeaseNs: int64(time.Second)})
+	return p.stream, nil
 }
 
-type watchStream struct {
+type fakeStream struct {
 	grpc.ClientStream
-	p            *promiser
+	p            *fakeLeader
 	ctx          context.Context
 	out          *host.Queue[*pb.CallbackResponse]
 	pings        int
 	acknowledged uint64
 }
 
-func (w *watchStream) Recv() (*pb.CallbackResponse, error) { return w.out.Recv(w.ctx) }
-func (w *watchStream) Send(r *pb.CallbackRequest) error {
+func (w *fakeStream) Recv() (*pb.CallbackResponse, error) { return w.out.Recv(w.ctx) }
+func (w *fakeStream) Send(r *pb.CallbackRequest) error {
 	if r.Acknowledged != 0 {
 		w.acknowledged = r.Acknowledged
 	}
@@ -92,12 +91,13 @@ func (w *watchStream) Send(r *pb.CallbackRequest) error {
 	return nil
 }
 
-// keeping runs body with a client that keeps statuses as a mount does, and has a lease.
-func keeping(
-	t *testing.T, h func(host.Host) host.Host, body func(h host.Host, p *promiser, length func(path dfs.Path) int64),
+// withCache runs body with a client that has a lease and, like a FUSE mount, an invalidation
+// listener.
+func withCache(
+	t *testing.T, h func(host.Host) host.Host, body func(h host.Host, p *fakeLeader, length func(path dfs.Path) int64),
 ) {
 	t.Helper()
-	p := &promiser{leaseTime: 20 * time.Second, length: 1}
+	p := &fakeLeader{leaseTime: 20 * time.Second, length: 1}
 	inVirtualTime(t, session.Config{MetadataCache: true}, clienttest.Scripts{clienttest.SessionsThen(p.script)}, func(
 		v host.Host, c *testClient, m []*clienttest.FakeMaster,
 	) {
@@ -113,50 +113,49 @@ func keeping(
 			}
 			return s.Length
 		}
-		p.unhear = c.cache.OnInvalidate(func(dfs.Path, bool) {})
+		p.stopListening = c.cache.OnInvalidate(func(dfs.Path, bool) {})
 		length("/")
 		_ = v.Sleep(context.Background(), 500*time.Millisecond)
 		body(v, p, length)
 	})
 }
 
-// want asks for the length of a file, and tells whether that and the number of questions are right.
-func (p *promiser) want(t *testing.T, what string, got, length int64, asked int) {
+// want checks a file's length and the number of requests so far.
+func (p *fakeLeader) want(t *testing.T, what string, got, length int64, asked int) {
 	t.Helper()
 	if got != length || p.asked != asked {
-		t.Errorf("%s: length %d after %d questions, want %d after %d", what, got, p.asked, length, asked)
+		t.Errorf("%s: length %d after %d requests, want %d after %d", what, got, p.asked, length, asked)
 	}
 }
 
-// TestKeptStatus: what was promised is asked for once, until it is broken, runs out, or the lease
-// does.
-func TestKeptStatus(t *testing.T) {
+// TestCachedStatus checks that a status is requested once, until it is invalidated or a lease ends.
+func TestCachedStatus(t *testing.T) {
 	wait := func(h host.Host, d time.Duration) { _ = h.Sleep(context.Background(), d) }
-	for what, change := range map[string]func(host.Host, *promiser){
-		"broken": func(h host.Host, p *promiser) {
-			p.watch.out.TrySend(&pb.CallbackResponse{Number: 1, Paths: []string{"/d/f"}})
+	for what, change := range map[string]func(host.Host, *fakeLeader){
+		"broken": func(h host.Host, p *fakeLeader) {
+			p.stream.out.TrySend(&pb.CallbackResponse{Number: 1, Paths: []string{"/d/f"}})
 			wait(h, time.Millisecond)
-			if p.watch.acknowledged != 1 {
-				t.Error("what was broken is not acknowledged")
+			if p.stream.acknowledged != 1 {
+				t.Error("the invalidation was not acknowledged")
 			}
 		},
-		"directory": func(h host.Host, p *promiser) {
-			p.watch.out.TrySend(&pb.CallbackResponse{Number: 1, Trees: []string{"/d"}})
+		"directory": func(h host.Host, p *fakeLeader) {
+			p.stream.out.TrySend(&pb.CallbackResponse{Number: 1, Trees: []string{"/d"}})
 			wait(h, time.Millisecond)
 		},
-		"promise out": func(h host.Host, p *promiser) { wait(h, 15*time.Second) },
-		"silent":      func(h host.Host, p *promiser) { p.silent = true; wait(h, 950*time.Millisecond) },
-		"watch ended": func(h host.Host, p *promiser) { p.watch.out.Close(); wait(h, time.Second) },
+		"status lease expired": func(h host.Host, p *fakeLeader) { wait(h, 15*time.Second) },
+		"silent":               func(h host.Host, p *fakeLeader) { p.silent = true; wait(h, 950*time.Millisecond) },
+		"stream ended":         func(h host.Host, p *fakeLeader) { p.stream.out.Close(); wait(h, time.Second) },
 	} {
 		t.Run(what, func(t *testing.T) {
-			keeping(t, nil, func(h host.Host, p *promiser, length func(dfs.Path) int64) {
+			withCache(t, nil, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 				begun := p.asked
 				length("/d/f")
 				wait(h, 10*time.Second)
 				p.want(t, "kept", length("/d/f"), 1, begun+1)
-				p.watch.out.TrySend(&pb.CallbackResponse{Number: 9, Paths: []string{"/d"}, Trees: []string{"/d/fg"}})
+				p.stream.out.TrySend(&pb.CallbackResponse{Number: 9, Paths: []string{"/d"}, Trees: []string{"/d/fg"}})
 				wait(h, time.Millisecond)
-				p.want(t, "others were broken", length("/d/f"), 1, begun+1)
+				p.want(t, "other paths were invalidated", length("/d/f"), 1, begun+1)
 				p.length = 2
 				change(h, p)
 				p.want(t, what, length("/d/f"), 2, begun+2)
@@ -165,8 +164,7 @@ func TestKeptStatus(t *testing.T) {
 	}
 }
 
-// stopped is the host of a process that can be stopped, or whose machine can sleep: the clocks go
-// on, or one of them, and nothing runs.
+// stopped is a host whose clock can jump ahead, as if the process had been stopped.
 type stopped struct {
 	host.Host
 	ahead time.Duration
@@ -174,14 +172,14 @@ type stopped struct {
 
 func (s *stopped) Now() time.Time { return s.Host.Now().Add(s.ahead) }
 
-// TestStoppedClient: a client that was stopped for longer than its lease answers nothing from what
-// it keeps when it wakes up, before any of its tasks has run.
+// TestStoppedClient checks that a client that was stopped beyond its lease does not use its cache,
+// even before any other goroutine has run.
 func TestStoppedClient(t *testing.T) {
 	var s *stopped
-	keeping(t, func(h host.Host) host.Host {
+	withCache(t, func(h host.Host) host.Host {
 		s = &stopped{Host: h}
 		return s
-	}, func(h host.Host, p *promiser, length func(dfs.Path) int64) {
+	}, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 		length("/f")
 		begun := p.asked
 		p.want(t, "kept", length("/f"), 1, begun)
@@ -190,8 +188,7 @@ func TestStoppedClient(t *testing.T) {
 	})
 }
 
-// TestSpan: a span has ended when one of the clocks says so. A machine that sleeps stops the one
-// for spans, and people set the other.
+// TestSpan checks that a span ends by either the monotonic or the wall clock.
 func TestSpan(t *testing.T) {
 	now := time.Now()
 	s := Span{now, time.Second}
@@ -208,22 +205,22 @@ func TestSpan(t *testing.T) {
 	}
 }
 
-// TestBrokenMeanwhile: the word of a change can come before the answer that it makes old, by the
-// other stream. Such an answer is given, and not kept.
-func TestBrokenMeanwhile(t *testing.T) {
+// TestInvalidatedInFlight checks that a response that is overtaken by its invalidation is returned
+// but not cached.
+func TestInvalidatedInFlight(t *testing.T) {
 	for what, broken := range map[string]*pb.CallbackResponse{
 		"file": {Number: 1, Paths: []string{"/d/f"}}, "directory": {Number: 1, Trees: []string{"/"}}, "watch": nil,
 	} {
 		t.Run(what, func(t *testing.T) {
-			keeping(t, nil, func(h host.Host, p *promiser, length func(dfs.Path) int64) {
+			withCache(t, nil, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 				p.late = h.NewEvent()
 				answered := h.NewEvent()
 				h.Go("question", func() { length("/d/f"); answered.Set() })
 				_ = h.Sleep(context.Background(), time.Millisecond)
 				if broken != nil {
-					p.watch.out.TrySend(broken)
+					p.stream.out.TrySend(broken)
 				} else {
-					p.watch.out.Close()
+					p.stream.out.Close()
 				}
 				_ = h.Sleep(context.Background(), time.Second)
 				p.length = 2
@@ -236,14 +233,13 @@ func TestBrokenMeanwhile(t *testing.T) {
 	}
 }
 
-// TestIdleClient: a client that nobody asks sends no pings after a while, and begins again with the
-// next question.
+// TestIdleClient checks that an idle client stops pinging, and resumes at the next lookup.
 func TestIdleClient(t *testing.T) {
-	keeping(t, nil, func(h host.Host, p *promiser, length func(dfs.Path) int64) {
+	withCache(t, nil, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 		length("/f")
 		_ = h.Sleep(context.Background(), time.Hour/2)
-		if p.watch.pings < idleRounds-5 || p.watch.pings > idleRounds+5 {
-			t.Errorf("%d pings in half an hour without a question", p.watch.pings)
+		if p.stream.pings < idleRounds-5 || p.stream.pings > idleRounds+5 {
+			t.Errorf("%d pings in an idle half hour", p.stream.pings)
 		}
 		begun := p.asked
 		length("/f")
@@ -252,47 +248,47 @@ func TestIdleClient(t *testing.T) {
 	})
 }
 
-// TestLeasesArePaidFor: who asks seldom sends no pings, and who asks often no questions.
-func TestLeasesArePaidFor(t *testing.T) {
+// TestLeaseRenewalIsProportional checks that rare lookups cause no pings, and that frequent ones
+// cause few requests.
+func TestLeaseRenewalIsProportional(t *testing.T) {
 	for _, tt := range []struct {
 		pause        time.Duration
 		asked, pings int // at most
 	}{{10 * time.Second, 100, 0}, {time.Second, 100, 0}, {500 * time.Millisecond, 5, 170},
 		{10 * time.Millisecond, 2, 5}} {
-		keeping(t, nil, func(h host.Host, p *promiser, length func(dfs.Path) int64) {
-			p.unhear()
+		withCache(t, nil, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
+			p.stopListening()
 			_ = h.Sleep(context.Background(), time.Minute)
-			p.asked, p.watch.pings = 0, 0
+			p.asked, p.stream.pings = 0, 0
 			for range 100 {
 				length("/f")
 				_ = h.Sleep(context.Background(), tt.pause)
 			}
-			if p.asked > tt.asked || p.watch.pings > tt.pings {
-				t.Errorf("%+v: %d questions and %d pings", tt, p.asked, p.watch.pings)
+			if p.asked > tt.asked || p.stream.pings > tt.pings {
+				t.Errorf("%+v: %d requests and %d pings", tt, p.asked, p.stream.pings)
 			}
 		})
 	}
 }
 
-// TestSlowLeader: clients open watches ever more rarely at a leader that answers no ping; a mount,
-// whose kernel must be told, does not wait longer.
+// TestSlowLeader checks that reconnects to a silent leader back off, unless the client has
+// listeners.
 func TestSlowLeader(t *testing.T) {
 	for _, mount := range []bool{false, true} {
-		keeping(t, nil, func(h host.Host, p *promiser, _ func(dfs.Path) int64) {
+		withCache(t, nil, func(h host.Host, p *fakeLeader, _ func(dfs.Path) int64) {
 			if p.silent = true; !mount {
-				p.unhear()
+				p.stopListening()
 			}
 			_ = h.Sleep(context.Background(), 25*time.Second)
-			if mount && p.watches < 12 || !mount && p.watches > 5 {
-				t.Errorf("a mount: %v; %d watches", mount, p.watches)
+			if mount && p.streams < 12 || !mount && p.streams > 5 {
+				t.Errorf("a mount: %v; %d watches", mount, p.streams)
 			}
 		})
 	}
 }
 
-// TestStatusesAreBounded: beyond the bound others are forgotten, and the index leads to what is
-// there.
-func TestStatusesAreBounded(t *testing.T) {
+// TestCacheIsBounded checks the limit on entries and the consistency of the eviction list.
+func TestCacheIsBounded(t *testing.T) {
 	s := New(&session.Conn{Host: host.NewReal()})
 	s.started = true
 	keep := func(path string) {
@@ -303,7 +299,7 @@ func TestStatusesAreBounded(t *testing.T) {
 		keep(fmt.Sprintf("/%d/%d", i%10, i))
 	}
 	if len(s.entries) != maxEntries || len(s.list) != maxEntries || len(s.requests) != 0 {
-		t.Errorf("%d paths, %d in the index, %d questions", len(s.entries), len(s.list), len(s.requests))
+		t.Errorf("%d paths, %d in the list, %d requests", len(s.entries), len(s.list), len(s.requests))
 	}
 	s.forgetLocked(dfs.Path(fmt.Sprint("/", rand.IntN(10))))
 	for i, k := range s.list {
@@ -313,10 +309,9 @@ func TestStatusesAreBounded(t *testing.T) {
 	}
 }
 
-// TestKeptStatusesAreOnesOwn: who changes a status that it got changes nobody else's, whether it
-// came from the leader or was kept.
-func TestKeptStatusesAreOnesOwn(t *testing.T) {
-	keeping(t, nil, func(_ host.Host, p *promiser, length func(dfs.Path) int64) {
+// TestStatusesAreCopied checks that modifying a returned status does not affect the cache.
+func TestStatusesAreCopied(t *testing.T) {
+	withCache(t, nil, func(_ host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 		p.xattr = map[string][]byte{"k": []byte("v")}
 		begun := p.asked
 		for i := range 3 {
@@ -331,10 +326,10 @@ func TestKeptStatusesAreOnesOwn(t *testing.T) {
 	})
 }
 
-// TestViewsOfAPath: what one user may see is never told to another one. The oldest views of a path
-// go when there are too many; a failure is not kept.
-func TestViewsOfAPath(t *testing.T) {
-	keeping(t, nil, func(_ host.Host, p *promiser, _ func(dfs.Path) int64) {
+// TestStatusPerIdentity checks that identities do not share statuses, that their number is bounded,
+// and that errors are not cached.
+func TestStatusPerIdentity(t *testing.T) {
+	withCache(t, nil, func(_ host.Host, p *fakeLeader, _ func(dfs.Path) int64) {
 		var users []*testClient
 		for i := range maxIdentities + 1 {
 			users = append(users, p.c.As(dfs.Identity{User: fmt.Sprint("user", i)}))
@@ -348,10 +343,10 @@ func TestViewsOfAPath(t *testing.T) {
 			}
 		}
 		for i, c := range users {
-			ask(fmt.Sprint("the first question of user ", i), c, "/f", 1, dfs.Unknown)
-			ask(fmt.Sprint("the second question of user ", i), c, "/f", 0, dfs.Unknown)
+			ask(fmt.Sprint("first lookup of user ", i), c, "/f", 1, dfs.Unknown)
+			ask(fmt.Sprint("second lookup of user ", i), c, "/f", 0, dfs.Unknown)
 		}
-		ask("one whose view has gone", users[0], "/f", 1, dfs.Unknown)
+		ask("an evicted identity", users[0], "/f", 1, dfs.Unknown)
 		ask("the last one", users[maxIdentities], "/f", 0, dfs.Unknown)
 		p.fails = dfs.NotFound
 		ask("a file that is not there", users[0], "/none", 1, dfs.NotFound)
@@ -361,29 +356,28 @@ func TestViewsOfAPath(t *testing.T) {
 	})
 }
 
-// TestRefusedWatches: without a watch every status is asked for, and nothing else suffers. The
-// client goes on trying: soon where a master is to come back, and seldom where one does not know
-// what a watch is.
-func TestRefusedWatches(t *testing.T) {
+// TestRefusedStreams checks that nothing is cached without a callback stream, and that the client
+// keeps reconnecting.
+func TestRefusedStreams(t *testing.T) {
 	for _, test := range []struct {
 		refused     dfs.Kind
-		least, most int           // tries in ten minutes
-		after       time.Duration // it watches again, once it may
+		least, most int           // attempts in ten minutes
+		after       time.Duration // time to reconnect
 	}{
 		{dfs.Unavailable, 1000, 10_000, time.Second},
 		{dfs.NotLeader, 1000, 10_000, time.Second},
 		{dfs.SessionExpired, 1000, 10_000, time.Second},
 	} {
-		keeping(t, nil, func(h host.Host, p *promiser, length func(dfs.Path) int64) {
+		withCache(t, nil, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 			length("/f")
 			p.refused = rpc.ToStatus(dfs.Errorf(test.refused, "watch", "", "scripted"))
-			p.watch.out.Close()
+			p.stream.out.Close()
 			_ = h.Sleep(context.Background(), time.Second)
 			p.tries = 0
 			for i := range 10 {
 				begun := p.asked
 				p.length = int64(i)
-				p.want(t, fmt.Sprint("without a watch: ", test.refused), length("/f"), int64(i), begun+1)
+				p.want(t, fmt.Sprint("without a stream: ", test.refused), length("/f"), int64(i), begun+1)
 				_ = h.Sleep(context.Background(), time.Minute)
 			}
 			if p.tries < test.least || p.tries > test.most {
@@ -400,11 +394,11 @@ func TestRefusedWatches(t *testing.T) {
 	}
 }
 
-// TestPromised: a promise is passed on for the status that it was given for, no longer than it
-// lasts, and no longer than a silent leader would be noticed.
-func TestPromised(t *testing.T) {
+// TestLeaseRemaining checks that the result applies only to the cached status, and ends before a
+// silent leader could go unnoticed.
+func TestLeaseRemaining(t *testing.T) {
 	for _, leased := range []time.Duration{5 * time.Second, time.Hour} {
-		keeping(t, nil, func(h host.Host, p *promiser, _ func(dfs.Path) int64) {
+		withCache(t, nil, func(h host.Host, p *fakeLeader, _ func(dfs.Path) int64) {
 			p.leaseTime = leased
 			s, _ := p.c.Stat(context.Background(), "/f")
 			older := *s
@@ -412,7 +406,7 @@ func TestPromised(t *testing.T) {
 			left := p.c.cache.LeaseRemaining(p.c.View, "/f", s)
 			if left < 4*time.Second || left > leased || p.c.cache.LeaseRemaining(p.c.View, "/f", &older) != 0 ||
 				p.c.cache.LeaseRemaining(p.c.View, "/g", s) != 0 {
-				t.Errorf("%v are left of %v, or another status is promised", left, leased)
+				t.Errorf("%v are left of %v, or another status has a lease", left, leased)
 			}
 			lost := false
 			defer p.c.cache.OnInvalidate(func(path dfs.Path, below bool) { lost = path.IsRoot() && below })()
@@ -420,19 +414,20 @@ func TestPromised(t *testing.T) {
 			p.silent = true
 			if _ = h.Sleep(context.Background(), 2*time.Second); !lost ||
 				p.c.cache.LeaseRemaining(p.c.View, "/f", s) != 0 {
-				t.Errorf("a leader that falls silent within %v is not told of", left)
+				t.Errorf("a leader that falls silent within %v was not reported", left)
 			}
 		})
 	}
 }
 
-// TestOnRecall: what is broken is told, kept here or not, until nobody wants to hear.
-func TestOnRecall(t *testing.T) {
-	keeping(t, nil, func(h host.Host, p *promiser, _ func(dfs.Path) int64) {
+// TestOnInvalidate checks that listeners see all invalidations, even of uncached paths, until they
+// stop.
+func TestOnInvalidate(t *testing.T) {
+	withCache(t, nil, func(h host.Host, p *fakeLeader, _ func(dfs.Path) int64) {
 		heard := ""
 		stop := p.c.cache.OnInvalidate(func(path dfs.Path, below bool) { heard += fmt.Sprintf("%s %v;", path, below) })
 		for number := range uint64(2) {
-			p.watch.out.TrySend(&pb.CallbackResponse{Number: number + 1, Paths: []string{"/f"}, Trees: []string{"/d"}})
+			p.stream.out.TrySend(&pb.CallbackResponse{Number: number + 1, Paths: []string{"/f"}, Trees: []string{"/d"}})
 			_ = h.Sleep(context.Background(), time.Millisecond)
 			stop()
 		}
@@ -442,28 +437,27 @@ func TestOnRecall(t *testing.T) {
 	})
 }
 
-// TestLeaseIsTold: a question spares the leader its proof only while the lease holds, by rounds and
-// by the clock.
-func TestLeaseIsTold(t *testing.T) {
+// TestLeasedFlag checks that a request has Leased set only while the lease is valid.
+func TestLeasedFlag(t *testing.T) {
 	var s *stopped
 	for what, c := range map[string]struct {
-		change func(host.Host, *promiser)
+		change func(host.Host, *fakeLeader)
 		leased bool
 	}{
-		"it holds": {func(host.Host, *promiser) {}, true},
-		"silent": {func(h host.Host, p *promiser) {
+		"it holds": {func(host.Host, *fakeLeader) {}, true},
+		"silent": {func(h host.Host, p *fakeLeader) {
 			p.silent = true
 			_ = h.Sleep(context.Background(), 950*time.Millisecond)
 		}, false},
-		"stopped": {func(host.Host, *promiser) { s.ahead = 900 * time.Millisecond }, false},
+		"stopped": {func(host.Host, *fakeLeader) { s.ahead = 900 * time.Millisecond }, false},
 	} {
-		keeping(t, func(h host.Host) host.Host {
+		withCache(t, func(h host.Host) host.Host {
 			s = &stopped{Host: h}
 			return s
-		}, func(h host.Host, p *promiser, length func(dfs.Path) int64) {
+		}, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 			c.change(h, p)
 			if length("/f"); p.leased != c.leased {
-				t.Errorf("%s: the question says %v", what, p.leased)
+				t.Errorf("%s: Leased is %v", what, p.leased)
 			}
 		})
 	}

@@ -14,30 +14,30 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// folder is a promiser with folderFiles files in /d.
-type folder struct {
-	promiser
-	ahead     int    // statuses that were asked for so
-	fromStart bool   // a listing would have asked the under store
-	meanwhile func() // between reading those statuses and the answer
-	stingy    bool   // what is asked ahead is not answered
-	closed    bool   // it may not be listed
+// fakeDir is a fakeLeader with dirFiles files in /d.
+type fakeDir struct {
+	fakeLeader
+	ahead      int    // statuses requested by statahead
+	fromStart  bool   // a listing started at "", which would sync with the under store
+	meanwhile  func() // called before a statahead response is returned
+	noStatuses bool   // return no statuses to statahead
+	closed     bool   // deny listing
 }
 
-const folderFiles = 2000
+const dirFiles = 2000
 
-func inFolder(i int) dfs.Path { return dfs.Path(fmt.Sprintf("/d/%04d", i)) }
+func inDir(i int) dfs.Path { return dfs.Path(fmt.Sprintf("/d/%04d", i)) }
 
-func (f *folder) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
+func (f *fakeDir) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 	if list := b.Operations[0].GetListStatus(); list != nil {
 		return f.list(list)
 	}
 	if !b.Operations[0].GetGetStatus().Statahead {
-		return f.promiser.script(ctx, b)
+		return f.fakeLeader.script(ctx, b)
 	}
 	out := &pb.ResultBatch{}
 	for _, op := range b.Operations {
-		if f.ahead++; f.stingy {
+		if f.ahead++; f.noStatuses {
 			out.Results = append(out.Results, &pb.Result{})
 			continue
 		}
@@ -51,13 +51,13 @@ func (f *folder) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBa
 	return out, nil
 }
 
-func (f *folder) list(list *pb.ListStatus) (*pb.ResultBatch, error) {
+func (f *fakeDir) list(list *pb.ListStatus) (*pb.ResultBatch, error) {
 	if f.fromStart = f.fromStart || list.StartAfter == ""; f.closed {
 		return clienttest.Respond(nil, dfs.Errorf(dfs.PermissionDenied, "list", list.Path, "scripted"))
 	}
 	r := &pb.Result{}
-	for i := 0; i < folderFiles && r.NextToken == ""; i++ {
-		if name := inFolder(i).Name(); name > list.StartAfter {
+	for i := 0; i < dirFiles && r.NextToken == ""; i++ {
+		if name := inDir(i).Name(); name > list.StartAfter {
 			if r.Entries = append(r.Entries, &pb.FileStatus{Path: name}); len(r.Entries) == int(list.Limit) {
 				r.NextToken = name
 			}
@@ -66,9 +66,8 @@ func (f *folder) list(list *pb.ListStatus) (*pb.ResultBatch, error) {
 	return clienttest.Respond(r, nil)
 }
 
-// visit asks for the files in an order, with a pause after each, and wants the length that they
-// have then.
-func (f *folder) visit(t *testing.T, order []int, pause time.Duration) {
+// visit stats the files in the given order with pauses, and checks that each length is current.
+func (f *fakeDir) visit(t *testing.T, order []int, pause time.Duration) {
 	inVirtualTime(t, session.Config{MetadataCache: true}, clienttest.Scripts{clienttest.SessionsThen(f.script)}, func(
 		h host.Host, c *testClient, m []*clienttest.FakeMaster,
 	) {
@@ -78,14 +77,14 @@ func (f *folder) visit(t *testing.T, order []int, pause time.Duration) {
 		_ = h.Sleep(ctx, time.Second)
 		for _, i := range order {
 			want := f.length
-			if s, err := c.Stat(ctx, inFolder(i)); err != nil || s.Path != inFolder(i) || s.Length != want {
-				t.Errorf("%s: %+v, %v, want length %d", inFolder(i), s, err, want)
+			if s, err := c.Stat(ctx, inDir(i)); err != nil || s.Path != inDir(i) || s.Length != want {
+				t.Errorf("%s: %+v, %v, want length %d", inDir(i), s, err, want)
 				break
 			}
 			_ = h.Sleep(ctx, pause)
 		}
 		if n := len(c.cache.requests); n > 0 || f.fromStart {
-			t.Errorf("%d questions are left open; listed from the start: %v", n, f.fromStart)
+			t.Errorf("%d requests are still open; listed from the start: %v", n, f.fromStart)
 		}
 	})
 }
@@ -97,10 +96,10 @@ func ascending(n int) (order []int) {
 	return order
 }
 
-// TestStatahead: who wants all files of a directory asks for few by themselves, in whichever order.
-// For others little or nothing is asked in vain.
+// TestStatahead checks that scanning a directory in any order needs few single requests, and that
+// other workloads waste little.
 func TestStatahead(t *testing.T) {
-	shuffled := rand.New(rand.NewPCG(1, 2)).Perm(folderFiles)
+	shuffled := rand.New(rand.NewPCG(1, 2)).Perm(dirFiles)
 	for _, c := range []struct {
 		what          string
 		order         []int
@@ -108,39 +107,39 @@ func TestStatahead(t *testing.T) {
 		closed        bool
 		single, ahead int // at most
 	}{
-		{"in order", ascending(folderFiles), time.Millisecond, time.Hour, false, folderFiles / 12, folderFiles},
-		{"shuffled", shuffled, time.Millisecond, time.Hour, false, folderFiles / 12, folderFiles},
+		{"in order", ascending(dirFiles), time.Millisecond, time.Hour, false, dirFiles / 12, dirFiles},
+		{"shuffled", shuffled, time.Millisecond, time.Hour, false, dirFiles / 12, dirFiles},
 		{"a few", shuffled[:15], time.Millisecond, time.Hour, false, 15, 0},
 		{"some", shuffled[:40], time.Millisecond, time.Hour, false, 40, 40 * stataheadCredit},
 		{"seldom", shuffled[:40], 2 * time.Second, time.Hour, false, 40, 0},
-		{"without promises", shuffled[:40], time.Millisecond, 0, false, 40, 0},
-		{"without the right to list", shuffled[:40], time.Millisecond, time.Hour, true, 40, 0},
+		{"without leases", shuffled[:40], time.Millisecond, 0, false, 40, 0},
+		{"without permission to list", shuffled[:40], time.Millisecond, time.Hour, true, 40, 0},
 	} {
-		f := &folder{promiser: promiser{leaseTime: c.leased}, closed: c.closed}
+		f := &fakeDir{fakeLeader: fakeLeader{leaseTime: c.leased}, closed: c.closed}
 		if f.visit(t, c.order, c.pause); f.asked > c.single || f.ahead > c.ahead {
-			t.Errorf("%s: %d single questions and %d ahead, want %d and %d at most",
+			t.Errorf("%s: %d single requests and %d by statahead, want at most %d and %d",
 				c.what, f.asked, f.ahead, c.single, c.ahead)
 		}
 	}
 }
 
-// TestStataheadInVain: where the leader promises only what is wanted, little else is asked for.
-func TestStataheadInVain(t *testing.T) {
-	f := &folder{promiser: promiser{leaseTime: time.Hour}, stingy: true}
+// TestStataheadWithoutLeases checks that statahead stops if the leader does not lease its results.
+func TestStataheadWithoutLeases(t *testing.T) {
+	f := &fakeDir{fakeLeader: fakeLeader{leaseTime: time.Hour}, noStatuses: true}
 	if f.visit(t, ascending(200), time.Millisecond); f.ahead != stataheadBatch {
 		t.Errorf("%d were asked for ahead, want one call", f.ahead)
 	}
 }
 
-// TestStataheadOvertaken: what has changed while the answers were on their way is not kept.
-func TestStataheadOvertaken(t *testing.T) {
-	f := &folder{promiser: promiser{leaseTime: time.Hour}}
+// TestStataheadInvalidated checks that results that are invalidated in flight are not cached.
+func TestStataheadInvalidated(t *testing.T) {
+	f := &fakeDir{fakeLeader: fakeLeader{leaseTime: time.Hour}}
 	f.meanwhile = func() {
 		f.length++
-		f.watch.out.TrySend(&pb.CallbackResponse{Number: uint64(f.length), Trees: []string{"/d"}})
+		f.stream.out.TrySend(&pb.CallbackResponse{Number: uint64(f.length), Trees: []string{"/d"}})
 		_ = f.h.Sleep(context.Background(), time.Millisecond)
 	}
 	if f.visit(t, ascending(40), 10*time.Millisecond); f.ahead == 0 {
-		t.Error("nothing was asked ahead")
+		t.Error("statahead never ran")
 	}
 }

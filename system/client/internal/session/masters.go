@@ -54,7 +54,7 @@ func (m *masters) followerFailure(begun time.Time) {
 // readAtFollower tries a read once at a follower. Only success and errors about the path count as
 // served; anything else may be specific to that master.
 func (c *View) readAtFollower(
-	ctx context.Context, operation *pb.Operation, way Route,
+	ctx context.Context, operation *pb.Operation, route Route,
 ) (result *pb.Result, answered bool, err error) {
 	m, begun := c.Conn.masters.follower(), c.Conn.Host.Now()
 	if m == nil {
@@ -62,7 +62,7 @@ func (c *View) readAtFollower(
 	}
 	bounded, cancel := c.Conn.Host.WithTimeout(ctx, followerTimeout)
 	defer cancel()
-	result, err = m.do(bounded, c.anyMaster, operation, way, int64(followerTimeout))
+	result, err = m.do(bounded, c.anyMaster, operation, route, int64(followerTimeout))
 	switch kind := dfs.KindOf(err); {
 	case err == nil, kind == dfs.NotFound, kind == dfs.NotDirectory, kind == dfs.PermissionDenied:
 		return result, true, err
@@ -197,9 +197,9 @@ const (
 
 // do executes operation once at this master. timeoutNs applies only to the Unary route.
 func (m *Master) do(
-	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, way Route, timeoutNs int64,
+	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, route Route, timeoutNs int64,
 ) (*pb.Result, error) {
-	if way == Batched {
+	if route == Batched {
 		return m.Stream.Do(ctx, caller, operation)
 	}
 	batch := &pb.OperationBatch{

@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// setClock is a host whose time is what the test says.
+// setClock is a host whose clock the test sets.
 type setClock struct {
 	host.Host
 	now time.Time
@@ -22,7 +22,7 @@ func (c *setClock) Now() time.Time { return c.now }
 
 func (c *setClock) move(d time.Duration) { c.now = c.now.Add(d) }
 
-// someMasters are n, of which the first is taken for the leader. None is ever called.
+// someMasters returns n masters that are never contacted.
 func someMasters(t *testing.T, n int) (*masters, *setClock) {
 	clock := &setClock{host.NewReal(), time.Unix(1e6, 0)}
 	var cfg Config
@@ -37,9 +37,9 @@ func someMasters(t *testing.T, n int) (*masters, *setClock) {
 	return m, clock
 }
 
-// TestFollowersTakeTurns: whoever leads, failures take a client to each of the others once, with a
-// rest before each. Reads that fail together neither pass a follower over nor make the rest longer.
-func TestFollowersTakeTurns(t *testing.T) {
+// TestFollowersRotate checks that failures rotate through all followers with a pause in between,
+// and that concurrent failures count once.
+func TestFollowersRotate(t *testing.T) {
 	for n := 2; n <= 5; n++ {
 		m, clock := someMasters(t, n)
 		addresses, _ := m.finder.Masters()
@@ -63,8 +63,7 @@ func TestFollowersTakeTurns(t *testing.T) {
 	}
 }
 
-// TestFollowersWithAClockSetBack: a failure that now lies in the future neither keeps reads from
-// followers, nor at one that is dead.
+// TestFollowersWithAClockSetBack checks that rotation works after the clock was set back.
 func TestFollowersWithAClockSetBack(t *testing.T) {
 	m, clock := someMasters(t, 3)
 	m.followerFailure(clock.now)
@@ -80,18 +79,17 @@ func TestFollowersWithAClockSetBack(t *testing.T) {
 	}
 }
 
-// TestClosedClientHasNoFollower: no stream is made that nobody would close.
+// TestClosedClientHasNoFollower checks that no stream is created after close.
 func TestClosedClientHasNoFollower(t *testing.T) {
 	m, _ := someMasters(t, 3)
 	m.follower()
 	if m.close(); m.follower() != nil {
-		t.Error("it has one")
+		t.Error("a closed client has a follower")
 	}
 }
 
-// TestSilentLeader: a leader that says nothing is left as soon as another master names a new one,
-// whichever is asked, on the stream and in a call; one that still leads as far as the others know
-// is waited for.
+// TestSilentLeader checks that a silent leader is abandoned as soon as another master names a new
+// one, and not before.
 func TestSilentLeader(t *testing.T) {
 	silent := func(h *host.Host) func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return func(ctx context.Context, _ *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -102,15 +100,16 @@ func TestSilentLeader(t *testing.T) {
 		return clienttest.Respond(&pb.Result{}, nil)
 	}
 	for name, tt := range map[string]struct {
-		named  string // by both others; "c:1" is the third master
+		named  string // the hint of the other two masters
 		atMost time.Duration
 		fails  bool
 	}{
-		"another leads":     {"c:1", 300 * time.Millisecond, false},
-		"it leads":          {"a:1", 10 * time.Second, true},
-		"nobody knows more": {"", 300 * time.Millisecond, false}, // the second says that it leads
+		"another leads": {"c:1", 300 * time.Millisecond, false},
+		"it leads":      {"a:1", 10 * time.Second, true},
+		// The second master claims to be the leader.
+		"no hint": {"", 300 * time.Millisecond, false},
 	} {
-		for _, way := range []Route{Batched, Unary} {
+		for _, route := range []Route{Batched, Unary} {
 			var h host.Host
 			inVirtualTime(t, Config{Timeout: 10 * time.Second}, clienttest.Scripts{silent(&h), answers, answers}, func(
 				v host.Host, c *View, masters []*clienttest.FakeMaster,
@@ -121,9 +120,9 @@ func TestSilentLeader(t *testing.T) {
 					masters[2].Leader = ""
 				}
 				var err error
-				spent := clienttest.Took(v, func() { _, err = c.Read(context.Background(), clienttest.ARead(), way) })
+				spent := clienttest.Took(v, func() { _, err = c.Read(context.Background(), clienttest.ARead(), route) })
 				if (err != nil) != tt.fails || spent > tt.atMost {
-					t.Errorf("%s, way %d: %v after %v", name, way, err, spent)
+					t.Errorf("%s, way %d: %v after %v", name, route, err, spent)
 				}
 			})
 		}

@@ -14,53 +14,56 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// exchange is a master's end of trunks, one after the other.
-type exchange struct {
+// fakeMuxServer is the master's end of a mux.
+type fakeMuxServer struct {
 	pb.CallbacksClient
 	grpc.ClientStream
-	opened int
-	ctx    context.Context
-	heard  []*pb.CallbackRequest
-	says   *host.Queue[*pb.CallbackResponse] // nil ends the stream
+	opened    int
+	ctx       context.Context
+	received  []*pb.CallbackRequest
+	responses *host.Queue[*pb.CallbackResponse] // nil ends the stream
 }
 
-func (e *exchange) OpenMany(
+func (e *fakeMuxServer) OpenMany(
 	ctx context.Context, _ ...grpc.CallOption,
 ) (grpc.BidiStreamingClient[pb.CallbackRequest, pb.CallbackResponse], error) {
 	e.opened, e.ctx = e.opened+1, ctx
 	return e, nil
 }
 
-func (e *exchange) Send(r *pb.CallbackRequest) error { e.heard = append(e.heard, r); return nil }
+func (e *fakeMuxServer) Send(r *pb.CallbackRequest) error {
+	e.received = append(e.received, r)
+	return nil
+}
 
-func (e *exchange) Recv() (*pb.CallbackResponse, error) {
-	r, err := e.says.Recv(e.ctx)
+func (e *fakeMuxServer) Recv() (*pb.CallbackResponse, error) {
+	r, err := e.responses.Recv(e.ctx)
 	if r == nil && err == nil {
 		err = rpc.ToStatus(dfs.Errorf(dfs.NotLeader, "watch", "", "scripted"))
 	}
 	return r, err
 }
 
-// onTrunk runs body with two channels on one stream. settle lets all tasks do what they can.
-func onTrunk(t *testing.T, body func(e *exchange, a, b *channel, another func() *channel, settle func())) {
+// withMux runs body with two channels on one stream. settle lets other goroutines run.
+func withMux(t *testing.T, body func(e *fakeMuxServer, a, b *channel, another func() *channel, settle func())) {
 	inVirtualTime(t, Config{}, clienttest.Scripts{nil}, func(h host.Host, _ *View, _ []*clienttest.FakeMaster) {
 		ctx, cancel := h.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		e := &exchange{says: host.NewQueue[*pb.CallbackResponse](h, 100)}
+		e := &fakeMuxServer{responses: host.NewQueue[*pb.CallbackResponse](h, 100)}
 		m := &Master{callbacks: e}
 		another := func() *channel { return m.channel(ctx, h) }
 		body(e, another(), another(), another, func() { _ = h.Sleep(ctx, time.Millisecond) })
 	})
 }
 
-// TestTrunkLosesNothing: a channel whose client is slow gets all of its responses, in order. One
-// that leaves holds up nobody, and the last one ends the stream.
-func TestTrunkLosesNothing(t *testing.T) {
-	onTrunk(t, func(e *exchange, a, b *channel, _ func() *channel, settle func()) {
+// TestMuxLosesNothing checks that a slow channel gets all responses in order, that a closed channel
+// blocks no other, and that the last one closes the stream.
+func TestMuxLosesNothing(t *testing.T) {
+	withMux(t, func(e *fakeMuxServer, a, b *channel, _ func() *channel, settle func()) {
 		const many = 2 * channelResponses
 		for i := range uint64(many) {
-			e.says.TrySend(&pb.CallbackResponse{Channel: a.number, Number: i})
-			e.says.TrySend(&pb.CallbackResponse{Channel: b.number, Number: many + i})
+			e.responses.TrySend(&pb.CallbackResponse{Channel: a.number, Number: i})
+			e.responses.TrySend(&pb.CallbackResponse{Channel: b.number, Number: many + i})
 		}
 		settle()
 		b.leave()
@@ -69,9 +72,9 @@ func TestTrunkLosesNothing(t *testing.T) {
 				t.Errorf("response %d: %v, %v", i, r, err)
 			}
 		}
-		if settle(); e.opened != 1 || e.ctx.Err() != nil || len(e.heard) != 1 || !e.heard[0].Close ||
-			e.heard[0].Channel != b.number {
-			t.Errorf("%d streams, %v; the master has heard %v", e.opened, e.ctx.Err(), e.heard)
+		if settle(); e.opened != 1 || e.ctx.Err() != nil || len(e.received) != 1 || !e.received[0].Close ||
+			e.received[0].Channel != b.number {
+			t.Errorf("%d streams, %v; the master received %v", e.opened, e.ctx.Err(), e.received)
 		}
 		if a.leave(); e.ctx.Err() == nil {
 			t.Error("the stream outlives its last channel")
@@ -79,14 +82,13 @@ func TestTrunkLosesNothing(t *testing.T) {
 	})
 }
 
-// TestTrunkTellsWhy: the end of a channel and that of the stream keep their kinds, by which clients
-// open sessions and find leaders.
-func TestTrunkTellsWhy(t *testing.T) {
-	onTrunk(t, func(e *exchange, a, b *channel, another func() *channel, settle func()) {
-		e.says.TrySend(&pb.CallbackResponse{
+// TestMuxErrors checks that errors of a channel and of the whole stream keep their kinds.
+func TestMuxErrors(t *testing.T) {
+	withMux(t, func(e *fakeMuxServer, a, b *channel, another func() *channel, settle func()) {
+		e.responses.TrySend(&pb.CallbackResponse{
 			Channel: a.number, End: rpc.ErrorToProto(dfs.Errorf(dfs.SessionExpired, "watch", "", "scripted")),
 		})
-		e.says.TrySend(nil)
+		e.responses.TrySend(nil)
 		settle()
 		next := another()
 		defer next.leave()

@@ -101,17 +101,17 @@ func mayHaveApplied(err error) bool {
 // short, the error is always DeadlineExceeded or Canceled, which tells callers that the outcome is
 // unknown.
 func (c *Conn) Execute(
-	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, way Route,
+	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, route Route,
 ) (result *pb.Result, indeterminate bool, err error) {
 	ctx, cancel := c.WithDefaultTimeout(ctx)
 	defer cancel()
 	retry := c.NewRetrier(ctx)
 	var before error // the previous attempt's error
 	for ; ; before = err {
-		if before == nil && way == Unary && c.mayBatch(operation) {
+		if before == nil && route == Unary && c.mayBatch(operation) {
 			result, err = c.attemptBatched(ctx, caller, operation)
 		} else {
-			result, err = c.Attempt(ctx, caller, operation, way)
+			result, err = c.Attempt(ctx, caller, operation, route)
 		}
 		if err == nil || !Retryable(err) {
 			return result, indeterminate, err
@@ -146,7 +146,7 @@ func (c *Conn) Err(ctx context.Context) error {
 // Attempt sends operation once to the presumed leader. Only NotLeader and Unavailable make it look
 // for another leader, because a slow under store can also cause a timeout.
 func (c *Conn) Attempt(
-	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, way Route,
+	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, route Route,
 ) (*pb.Result, error) {
 	m, err := c.Leader()
 	if err != nil {
@@ -156,7 +156,7 @@ func (c *Conn) Attempt(
 	if deadline, bounded := ctx.Deadline(); bounded {
 		timeout = max(deadline.Sub(c.Host.Now()), 1)
 	}
-	result, err := m.do(ctx, caller, operation, way, int64(timeout))
+	result, err := m.do(ctx, caller, operation, route, int64(timeout))
 	if err == nil && buggifyLostResponse.Taken(c.Host) {
 		result, err = nil, dfs.Errorf(dfs.Unavailable, "ask", "", "as if the answer was lost")
 	}

@@ -13,14 +13,13 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// TestExecuteEndsInTime: whatever the masters do, an operation ends no later than its context's
-// deadline, or Config.Timeout without one, as DeadlineExceeded and with the last answer's words;
-// also when the only attempt was cut short.
+// TestExecuteEndsInTime checks that an operation ends by its deadline or Config.Timeout whatever
+// the masters do, and quotes their last error.
 func TestExecuteEndsInTime(t *testing.T) {
 	const timeout = 3 * time.Second
 	for name, tt := range map[string]struct {
 		script   func(h host.Host, ctx context.Context) (*pb.ResultBatch, error)
-		deadline time.Duration // of the context; 0: none
+		deadline time.Duration // 0 for none
 		words    string
 	}{
 		"refuses, no deadline": {func(host.Host, context.Context) (*pb.ResultBatch, error) {
@@ -64,9 +63,9 @@ func TestExecuteEndsInTime(t *testing.T) {
 	}
 }
 
-// TestExecuteDoubt: after an operation that failed, doubt says whether an attempt may have taken
+// TestExecuteIndeterminate checks that Execute reports whether a failed attempt may have taken
 // effect.
-func TestExecuteDoubt(t *testing.T) {
+func TestExecuteIndeterminate(t *testing.T) {
 	unavailable := func() (*pb.ResultBatch, error) { return clienttest.Refuse(dfs.Unavailable, "") }
 	full := func() (*pb.ResultBatch, error) { return clienttest.Refuse(dfs.ResourceExhausted, "") }
 	done := func() (*pb.ResultBatch, error) { return clienttest.Respond(&pb.Result{}, nil) }
@@ -76,7 +75,7 @@ func TestExecuteDoubt(t *testing.T) {
 	for name, tt := range map[string]struct {
 		answers       []func() (*pb.ResultBatch, error)
 		indeterminate bool
-		kind          dfs.Kind // Unknown: none
+		kind          dfs.Kind // Unknown means success
 	}{
 		"at once":            {[]func() (*pb.ResultBatch, error){done}, false, dfs.Unknown},
 		"refused":            {[]func() (*pb.ResultBatch, error){missing}, false, dfs.NotFound},
@@ -105,9 +104,9 @@ func TestExecuteDoubt(t *testing.T) {
 	}
 }
 
-// TestCutShortMutationIsInDoubt (contract C2): a mutation whose answer was lost just as its time
-// ran out must not be told as a plain Unavailable, which means that nothing happened.
-func TestCutShortMutationIsInDoubt(t *testing.T) {
+// TestCanceledMutationIsIndeterminate checks that a mutation that is canceled as its response is
+// lost reports an unknown outcome.
+func TestCanceledMutationIsIndeterminate(t *testing.T) {
 	for name, end := range map[string]func(cancel func(), c *View){
 		"the caller gave up": func(cancel func(), _ *View) { cancel() },
 		"the client closed":  func(_ func(), c *View) { c.Conn.end() },
@@ -129,19 +128,19 @@ func TestCutShortMutationIsInDoubt(t *testing.T) {
 	}
 }
 
-// TestFailoverFollowsHints: a master that does not lead is left for the one that it names, else for
-// the next, and the next operation goes straight to the one that served.
+// TestFailoverFollowsHints checks the order in which masters are tried, and that the next operation
+// goes straight to the leader.
 func TestFailoverFollowsHints(t *testing.T) {
 	for name, tt := range map[string]struct {
-		hints []string // of masters a, b, ...; "leads" serves
-		asked []int    // how often each was asked by two operations
+		hints []string // each master's hint, or "leads"
+		asked []int    // expected requests per master for two operations
 	}{
 		"the first leads":    {[]string{"leads", "", ""}, []int{2, 0, 0}},
 		"named":              {[]string{"c:1", "", "leads"}, []int{1, 0, 2}},
 		"not named":          {[]string{"", "", "leads"}, []int{1, 1, 2}},
 		"named wrongly":      {[]string{"b:1", "c:1", "leads"}, []int{1, 1, 2}},
 		"names itself":       {[]string{"a:1", "leads", ""}, []int{1, 2, 0}},
-		"in a circle, twice": {[]string{"b:1", "a:1", "leads"}, nil}, // never reached: ends by its deadline
+		"in a circle, twice": {[]string{"b:1", "a:1", "leads"}, nil}, // The leader is never reached.
 	} {
 		var all clienttest.Scripts
 		for _, hint := range tt.hints {
@@ -172,9 +171,9 @@ func TestFailoverFollowsHints(t *testing.T) {
 	}
 }
 
-// TestServerLearnsTheTime: a batch tells the server what is left of the caller's time, less with
-// every attempt, and never nothing, which a server would refuse.
-func TestServerLearnsTheTime(t *testing.T) {
+// TestAttemptsCarryRemainingTime checks that each attempt carries the remaining time, which is
+// positive and decreasing.
+func TestAttemptsCarryRemainingTime(t *testing.T) {
 	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return clienttest.Refuse(dfs.Unavailable, "")
 	}
@@ -202,8 +201,7 @@ func TestServerLearnsTheTime(t *testing.T) {
 	}
 }
 
-// TestAttemptsArePaced: attempts at masters that refuse are no busy loop, and none is left out for
-// long: the backoff grows to its ceiling and stays there.
+// TestAttemptsArePaced checks that the backoff grows to its ceiling and stays there.
 func TestAttemptsArePaced(t *testing.T) {
 	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return clienttest.Refuse(dfs.Unavailable, "")
@@ -220,7 +218,8 @@ func TestAttemptsArePaced(t *testing.T) {
 	})
 }
 
-// TestEmptyBudgetDelays: callers that find the retry budget empty wait for it, and do not fail.
+// TestEmptyBudgetDelays checks that an empty retry budget delays an operation instead of failing
+// it.
 func TestEmptyBudgetDelays(t *testing.T) {
 	left := 3
 	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -245,9 +244,9 @@ func TestEmptyBudgetDelays(t *testing.T) {
 	})
 }
 
-// TestStrangeAnswers: answers that do not have the form of one are errors that send the operator to
-// the master's log, and are not tried again.
-func TestStrangeAnswers(t *testing.T) {
+// TestMalformedResponses checks that a response with the wrong number of results is an error and is
+// not retried.
+func TestMalformedResponses(t *testing.T) {
 	for name, b := range map[string]*pb.ResultBatch{
 		"none": {}, "two": {Results: []*pb.Result{{}, {}}},
 	} {
@@ -273,8 +272,7 @@ func TestStrangeAnswers(t *testing.T) {
 	})
 }
 
-// TestErrorsNameTheMaster: an error without a path of its own names the master that gave it, one
-// with a path keeps it.
+// TestErrorsNameTheMaster checks that AtAddress fills in only a missing path.
 func TestErrorsNameTheMaster(t *testing.T) {
 	for _, tt := range []struct{ path, want string }{{"", "a:1"}, {"/own", "/own"}} {
 		got := AtAddress(dfs.Errorf(dfs.Unavailable, "call", tt.path, "x"), "a:1")
@@ -287,16 +285,16 @@ func TestErrorsNameTheMaster(t *testing.T) {
 		t.Errorf("no error became %v", err)
 	}
 	if hint := rpc.LeaderHint(context.Canceled); hint != "" {
-		t.Errorf("a hint %q out of nothing", hint)
+		t.Errorf("unexpected hint %q", hint)
 	}
 }
 
-// TestWaitEnds: a wait between attempts says why there can be none: the caller's context, its own
-// time, or the client's end; and it never takes longer than the pause that it was in.
+// TestWaitEnds checks that Wait ends promptly, with the right error, on a deadline, on
+// Config.Timeout and on Close.
 func TestWaitEnds(t *testing.T) {
 	for name, tt := range map[string]struct {
-		timeout time.Duration // of the caller's context; 0: it has none
-		closes  time.Duration // when the client is closed; 0: never
+		timeout time.Duration // of the context; 0 for none
+		closes  time.Duration // when to close the client; 0 for never
 		want    dfs.Kind
 		after   time.Duration
 	}{

@@ -84,9 +84,9 @@ type Manager struct {
 	opening *host.Mutex     // held while a session is being opened
 	Slots   *host.Semaphore // enforces maxOutstandingMutations
 
-	mu      sync.Mutex
-	current *Session
-	keeping bool // keepAlive is running
+	mu       sync.Mutex
+	current  *Session
+	renewing bool // keepAlive is running
 }
 
 func newManager(c *Conn) *Manager {
@@ -134,8 +134,8 @@ func (s *Manager) Get(ctx context.Context) (*Session, error) {
 func (s *Manager) adopt(opened *Session) {
 	s.mu.Lock()
 	s.current = opened
-	start := !s.keeping
-	s.keeping = true
+	start := !s.renewing
+	s.renewing = true
 	s.mu.Unlock()
 	if start {
 		s.c.Host.Go("session-keepalive", s.keepAlive)
@@ -181,10 +181,10 @@ func (s *Manager) Renew(current *Session) error {
 //
 // If the session has expired, the mutation moves to a new one only if no attempt can have taken
 // effect.
-func (c *View) Mutate(ctx context.Context, op, path string, mutation *pb.Operation, way Route) (*pb.Result, error) {
+func (c *View) Mutate(ctx context.Context, op, path string, mutation *pb.Operation, route Route) (*pb.Result, error) {
 	ctx, cancel := c.Conn.WithDefaultTimeout(ctx)
 	defer cancel()
-	s := c.Conn.Sessions[way]
+	s := c.Conn.Sessions[route]
 	if err := s.Slots.Acquire(ctx, 1); err != nil {
 		return nil, dfs.Wrap(err, op, path)
 	}
@@ -199,7 +199,7 @@ func (c *View) Mutate(ctx context.Context, op, path string, mutation *pb.Operati
 		if c.Conn.Cache != nil {
 			numbered.NameHint = c.Conn.Cache.NameHint(c.ReadCaller, mutation)
 		}
-		result, indeterminate, err := c.Conn.Execute(ctx, c.Caller(current, way), numbered, way)
+		result, indeterminate, err := c.Conn.Execute(ctx, c.Caller(current, route), numbered, route)
 		current.End(sequence)
 		if dfs.IsKind(err, dfs.SessionExpired) {
 			s.Forget(current)

@@ -15,8 +15,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// TestSessionAckedBelow (INV-1, INV-2): whatever the order in which mutations end, the master is
-// told to forget exactly those below the oldest that is still under way.
+// TestSessionAckedBelow checks that ackedBelow is always the oldest mutation in progress.
 func TestSessionAckedBelow(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	s := newSession(9)
@@ -45,7 +44,7 @@ func TestSessionAckedBelow(t *testing.T) {
 	}
 }
 
-// TestMutationErrors: an error says so exactly when the outcome is unknown.
+// TestMutationErrors checks that an error mentions an unknown outcome exactly when there is one.
 func TestMutationErrors(t *testing.T) {
 	tests := []struct {
 		err           error
@@ -71,9 +70,8 @@ func TestMutationErrors(t *testing.T) {
 
 func asError(err error, to **dfs.Error) bool { return errors.As(err, to) }
 
-// TestRetriesKeepTheSequence (contract C2): every attempt of one mutation carries the same session
-// and sequence, those of two mutations different ones, and what is acknowledged is below every
-// mutation that is still under way.
+// TestRetriesKeepTheSequence checks that all attempts of a mutation carry the same unique sequence
+// number, which is never acknowledged early.
 func TestRetriesKeepTheSequence(t *testing.T) {
 	attempts := map[uint64]int{}
 	script := clienttest.SessionsThen(func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -111,8 +109,8 @@ func TestRetriesKeepTheSequence(t *testing.T) {
 	})
 }
 
-// TestSessionIsOpenedOnce: mutations that come together wait for one session; each attempt to open
-// it carries one nonce, so that a lost answer leaves no second session behind.
+// TestSessionIsOpenedOnce checks that concurrent mutations share one session, and that retries of
+// OpenSession use one nonce.
 func TestSessionIsOpenedOnce(t *testing.T) {
 	opens, nonces := 0, map[uint64]bool{}
 	inner := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -150,8 +148,7 @@ func TestSessionIsOpenedOnce(t *testing.T) {
 	})
 }
 
-// TestSessionWithoutID: a master that gives no session is at fault, and the next mutation asks
-// again.
+// TestSessionWithoutID checks that a response without a session is an error and is not cached.
 func TestSessionWithoutID(t *testing.T) {
 	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return clienttest.Respond(&pb.Result{}, nil)
@@ -169,12 +166,12 @@ func TestSessionWithoutID(t *testing.T) {
 	})
 }
 
-// TestExpiredSessionIsReplaced: a mutation that provably never started goes on in a new session, a
-// bounded number of times; one in doubt does not, and says so.
+// TestExpiredSessionIsReplaced checks that a mutation moves to a new session a bounded number of
+// times, and never if its outcome is unknown.
 func TestExpiredSessionIsReplaced(t *testing.T) {
 	for name, tt := range map[string]struct {
-		expire        int  // so many mutations are refused as of an unknown session
-		indeterminate bool // the first answer is lost
+		expire        int  // mutations to reject with SessionExpired
+		indeterminate bool // lose the first response
 		kind          dfs.Kind
 		sessions      int
 	}{
@@ -210,15 +207,14 @@ func TestExpiredSessionIsReplaced(t *testing.T) {
 				t.Errorf("%s: %d sessions were opened, want %d", name, n, tt.sessions)
 			}
 			if held := c.Conn.Sessions[Unary].Slots.Held(); held != 0 {
-				t.Errorf("%s: %d places of mutations were not given back", name, held)
+				t.Errorf("%s: %d mutation slots were leaked", name, held)
 			}
 		})
 	}
 }
 
-// TestKeepAlive: a session is kept at its interval for as long as the client lives, tells what may
-// be forgotten, and one that the master has forgotten is not kept any more; the next mutation opens
-// another, which is kept by the same task.
+// TestKeepAlive checks that a session is renewed at its interval until it expires, and that its
+// replacement is renewed too.
 func TestKeepAlive(t *testing.T) {
 	forgotten := false
 	var acked []uint64
@@ -269,8 +265,7 @@ func TestKeepAlive(t *testing.T) {
 	})
 }
 
-// TestKeepAliveAtADeadMaster: a round of the keep-alive ends before the next one is due, and rounds
-// go on.
+// TestKeepAliveAtADeadMaster checks that renewals time out and continue while the master hangs.
 func TestKeepAliveAtADeadMaster(t *testing.T) {
 	var h host.Host
 	dead := false
@@ -293,7 +288,7 @@ func TestKeepAliveAtADeadMaster(t *testing.T) {
 		dead = true
 		_ = v.Sleep(context.Background(), 21*time.Second)
 		if n := masters[0].Count(clienttest.IsKeepAlive); n < 4 || n > 6 {
-			t.Errorf("%d rounds in 21 seconds, each has two and waits two", n)
+			t.Errorf("%d renewals in 21 seconds, want one every 4 seconds", n)
 		}
 		if c.Conn.Sessions[Unary].Current() == nil {
 			t.Error("the session was dropped because its master is away")
@@ -301,8 +296,7 @@ func TestKeepAliveAtADeadMaster(t *testing.T) {
 	})
 }
 
-// TestViewsShareASession: views of one client have identities of their own, one session, and one
-// Caller each, so that their operations share batches.
+// TestViewsShareASession checks that views share a session, and that each has one stable Caller.
 func TestViewsShareASession(t *testing.T) {
 	users := map[string]uint64{}
 	script := clienttest.SessionsThen(func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -334,8 +328,7 @@ func TestViewsShareASession(t *testing.T) {
 	})
 }
 
-// TestMutationsAreBounded: at the bound of outstanding mutations further callers wait, and end by
-// their own deadlines.
+// TestMutationsAreBounded checks that callers block at the limit of outstanding mutations.
 func TestMutationsAreBounded(t *testing.T) {
 	script := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return clienttest.Respond(&pb.Result{}, nil)
@@ -343,8 +336,8 @@ func TestMutationsAreBounded(t *testing.T) {
 	inVirtualTime(t, Config{Timeout: time.Second}, clienttest.Scripts{script}, func(
 		_ host.Host, c *View, masters []*clienttest.FakeMaster,
 	) {
-		room := c.Conn.Sessions[Unary].Slots
-		if err := room.Acquire(context.Background(), maxOutstandingMutations); err != nil {
+		buf := c.Conn.Sessions[Unary].Slots
+		if err := buf.Acquire(context.Background(), maxOutstandingMutations); err != nil {
 			t.Error(err)
 		}
 		_, err := c.Mutate(context.Background(), "rename", "/a", clienttest.AMutation(), Unary)
@@ -352,10 +345,10 @@ func TestMutationsAreBounded(t *testing.T) {
 		if n := masters[0].Count(clienttest.IsMutation); n != 0 {
 			t.Errorf("%d mutations were sent over the bound", n)
 		}
-		room.Release(1)
+		buf.Release(1)
 		if _, err := c.Mutate(context.Background(), "rename", "/a", clienttest.AMutation(), Unary); err != nil {
 			t.Errorf("with room: %v", err)
 		}
-		room.Release(maxOutstandingMutations - 1)
+		buf.Release(maxOutstandingMutations - 1)
 	})
 }

@@ -77,27 +77,27 @@ func (c *View) Remove(ctx context.Context, path string, o RemoveOptions) (*pb.Re
 
 // Caller returns the Caller for mutations in session s. It returns the same pointer each time, so
 // that the mutations share batches.
-func (c *View) Caller(s *Session, way Route) *rpc.Caller {
+func (c *View) Caller(s *Session, route Route) *rpc.Caller {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if known := c.mutations[way]; known != nil && known.Session == s.ID {
+	if known := c.mutations[route]; known != nil && known.Session == s.ID {
 		return known
 	}
 	made := &rpc.Caller{Identity: c.ReadCaller.Identity, Session: s.ID, AckedBelow: s.ackedBelow}
-	if way == Unary {
+	if route == Unary {
 		made.MaxTimeout = batchedRenameTimeout // for renames that are tried in a batch first
 	}
-	c.mutations[way] = made
+	c.mutations[route] = made
 	return made
 }
 
 // Read executes a read-only operation, without a session. The caller adds the path to errors.
-func (c *View) Read(ctx context.Context, operation *pb.Operation, way Route) (*pb.Result, error) {
+func (c *View) Read(ctx context.Context, operation *pb.Operation, route Route) (*pb.Result, error) {
 	if c.anyMaster != nil && rpc.ForAnyMaster(operation) && c.Conn.checkOpen() == nil {
-		if result, answered, err := c.readAtFollower(ctx, operation, way); answered {
+		if result, answered, err := c.readAtFollower(ctx, operation, route); answered {
 			return result, err
 		}
 	}
-	result, _, err := c.Conn.Execute(ctx, c.ReadCaller, operation, way)
+	result, _, err := c.Conn.Execute(ctx, c.ReadCaller, operation, route)
 	return result, err
 }
