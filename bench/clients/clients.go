@@ -7,8 +7,8 @@
 //
 // A process has limited file descriptors and about 28,000 ports per address, so clients can share
 // connections like the threads of one application. Clients on one connection also share its two
-// streams to the master through client.Config.Carrier, unless DedicatedStreams is set. Each always
-// has its own session and streams to the worker.
+// streams to the master through client.Config.SharedTransport, unless DedicatedStreams is set. Each
+// always has its own session and streams to the worker.
 //
 // # Phases
 //

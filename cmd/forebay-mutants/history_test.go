@@ -32,7 +32,7 @@ faults:
 var changes = []struct{ name, file, find, replace string }{
 	{"eviction order", "system/worker/eviction/s3fifo.go", "e.queue == inSmall && e.uses > 1",
 		"e.queue == inSmall && e.uses > 0"},
-	{"client retry delay", "system/client/retry.go", "backoffFloor   = 5 * time.Millisecond",
+	{"client retry delay", "system/client/internal/session/retry.go", "backoffFloor   = 5 * time.Millisecond",
 		"backoffFloor   = 6 * time.Millisecond"},
 	{"master persist interval", "system/master/leader.go", "persistInterval = 200 * time.Millisecond",
 		"persistInterval = 210 * time.Millisecond"},

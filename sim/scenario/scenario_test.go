@@ -262,7 +262,7 @@ func TestSweep(t *testing.T) {
 		}
 	}
 	if slices.Contains(missed, "probe a time to live ends") ||
-		!slices.Contains(SweepOptions{}.coverageTargets(), "buggify an answer of the master is lost") {
+		!slices.Contains(SweepOptions{}.coverageTargets(), "buggify a master response is lost") {
 		t.Errorf("missed %q", missed)
 	}
 	alone, err := RunSweep(t.Context(), SweepOptions{First: 1, Count: 3}, nil)

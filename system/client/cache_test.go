@@ -36,7 +36,7 @@ func (w *memWorker) Prefetch(ctx context.Context, r *pb.PrefetchRequest) (*pb.Pr
 
 func (w *memWorker) prefetchOne(ctx context.Context, r *pb.PrefetchRange) (*pb.PrefetchResult, error) {
 	if strings.HasSuffix(r.File.UfsPath, "bad") {
-		return &pb.PrefetchResult{}, dfs.Errorf(dfs.Stale, "keep", r.File.UfsPath, "as if it had changed")
+		return &pb.PrefetchResult{}, dfs.Errorf(dfs.Stale, "keep", r.File.UfsPath, "simulated change")
 	}
 	data, cached, err := w.block(ctx, r.File, r.Offset)
 	if err != nil || cached {
@@ -88,7 +88,7 @@ func TestCache(t *testing.T) {
 	c.ok(c.client.WriteFile(c.ctx, "/g", want[:100], client.WithWriteType(dfs.WriteThrough)))
 	s, err = c.client.Stat(c.ctx, "/g")
 	c.ok(err)
-	away := dfs.Errorf(dfs.Unavailable, "keep", "", "as if it went away")
+	away := dfs.Errorf(dfs.Unavailable, "keep", "", "simulated outage")
 	failures := 0
 	for _, w := range c.workers {
 		w.with(func() {
@@ -165,7 +165,7 @@ func TestCacheBatchesSmallFiles(t *testing.T) {
 					w.mu.Lock()
 					defer w.mu.Unlock()
 					if w.prefetches > 1 && w.prefetches <= 1+tt.fails {
-						return dfs.Errorf(dfs.Unknown, "keep", "", "as if the answer were lost")
+						return dfs.Errorf(dfs.Unknown, "keep", "", "simulated loss of the response")
 					}
 					return nil
 				}

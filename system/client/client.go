@@ -37,7 +37,7 @@ type Config struct {
 	Identity dfs.Identity
 	// Name identifies the client in listings of sessions and locks.
 	Name string
-	// Timeout limits operations whose context has no deadline.
+	// Timeout limits operations whose context has no deadline. The default is 30 s.
 	Timeout time.Duration
 
 	// ReadType, WriteType, BlockSizeBytes and Replication are the defaults for WithReadType,
@@ -47,9 +47,9 @@ type Config struct {
 	BlockSizeBytes int64
 	Replication    int32
 
-	// ReadaheadBytes limits the readahead window of one file.
+	// ReadaheadBytes limits the readahead window of one file. The default is 64 MiB.
 	ReadaheadBytes int64
-	// ReadBufferBytes limits the readahead of all open files together.
+	// ReadBufferBytes limits the readahead of all open files together. The default is 512 MiB.
 	ReadBufferBytes int64
 	// DisableShortCircuit streams all data from workers, instead of reading the cache files of a
 	// worker on this machine directly.
@@ -63,9 +63,10 @@ type Config struct {
 	// hundreds of clients. Sessions, locks and caches stay separate. Host, Masters, Pin, Coalescer
 	// and WorkerListAge come from that client, and closing it also closes this one.
 	SharedTransport *Client
-	// KeepAlive is the interval at which sessions are renewed.
+	// KeepAlive is the interval at which sessions are renewed. The default is 30 s.
 	KeepAlive time.Duration
-	// WorkerListAge is how long the list of workers is used without revalidation.
+	// WorkerListAge is how long the list of workers is used without revalidation. The default is 2
+	// s.
 	WorkerListAge time.Duration
 	// Pin records the first cluster that responds. The client then refuses any other cluster, in
 	// which its cached IDs would name different data. If it is nil, the client creates one.

@@ -83,7 +83,7 @@ func (c *cluster) fail(kinds ...dfs.Kind) (asked *int) {
 				turn <- struct{}{}
 				defer func() { <-turn }()
 				if *asked++; *asked <= len(kinds) && kinds[*asked-1] != dfs.Unknown {
-					return dfs.Errorf(kinds[*asked-1], "test", "", "as if")
+					return dfs.Errorf(kinds[*asked-1], "test", "", "injected")
 				}
 				return nil
 			}

@@ -32,7 +32,7 @@ func TestDamagedChunkMidStream(t *testing.T) {
 		w.with(func() {
 			w.fault = func(w *memWorker, event string) error {
 				if n := chunks.Add(1); event == "read" && (n == 2 || n == 5) {
-					// N 1: the first chunk of the first range.
+					// The first chunk is left intact.
 					w.damage = 1
 				}
 				return nil

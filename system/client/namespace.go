@@ -21,7 +21,7 @@ func (c *Client) Stat(ctx context.Context, name string, opts ...Option) (*dfs.Fi
 	return c.p.View.Stat(ctx, clean(name), c.statOptions(opts))
 }
 
-// Rename atomically moves a file or directory from source to target. It replaces a file at target,
+// Rename moves a file or directory from source to target. It replaces a file at target,
 // or an empty directory if source is a directory.
 //
 // Options: WithNoReplace, WithIfVersion.

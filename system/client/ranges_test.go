@@ -174,7 +174,7 @@ func TestReplicaFails(t *testing.T) {
 				w.with(func() {
 					w.fault = func(*memWorker, string) error {
 						if good--; good < 0 {
-							return dfs.Errorf(kind, "read", "", "as the test wants")
+							return dfs.Errorf(kind, "read", "", "injected")
 						}
 						return nil
 					}
@@ -283,7 +283,7 @@ func TestStripedReadAt(t *testing.T) {
 			w.reads = 0
 			w.fault = func(w *memWorker, _ string) error {
 				if w.reads > 2 {
-					return dfs.Errorf(dfs.Corrupted, "read", "", "as the test wants")
+					return dfs.Errorf(dfs.Corrupted, "read", "", "injected")
 				}
 				return nil
 			}

@@ -24,7 +24,7 @@ func TestRenamesShareBatches(t *testing.T) {
 		ways = append(ways, fmt.Sprint(op.Sequence, " ", b.BatchId != 0))
 		if op.GetRename().Source == "/slow" {
 			if _ = h.Sleep(ctx, time.Second); b.TimeoutNs < int64(time.Second) {
-				// It says so late, and the client waits for that.
+				// The timeout is reported late, and the client must wait for it.
 				ways = append(ways, "late")
 				return clienttest.Respond(nil, dfs.Errorf(dfs.DeadlineExceeded, "rename", "", "scripted"))
 			}

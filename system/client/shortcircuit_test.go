@@ -191,7 +191,7 @@ func TestShortCircuitInvalidExtents(t *testing.T) {
 		asked.Store(false)
 		before := cl.Stats().BytesLocal
 		if read(change); !asked.Load() || (cl.Stats().BytesLocal != before) != (name == "more than there is") {
-			// The first chunks are there.
+			// An overlong extent still has valid first chunks.
 			t.Errorf("%s: asked %v, %d bytes from the disk", name, asked.Load(), cl.Stats().BytesLocal-before)
 		}
 	}

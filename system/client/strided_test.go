@@ -47,7 +47,7 @@ func TestPatterns(t *testing.T) {
 		"in order, with gaps": {func(i int) int { return i*length + i/100*50_000 }, 40},
 		"the same again":      {func(int) int { return 77 }, 400},
 		"at random":           {func(int) int { return random.IntN(size - length) }, 400},
-		// Always wrong when it is believed.
+		// Always mispredicted.
 		"threes": {func(i int) int { return i/4*40_000%(size-length*4) + i%4*length }, 410},
 	} {
 		c, f, data := remoteFile(t, 1, size)

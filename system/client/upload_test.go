@@ -240,7 +240,7 @@ func TestFailureBeyondReplayBuffer(t *testing.T) {
 		t.Errorf("%v does not say what to do", err)
 	}
 	if most == 0 || most > blockio.MaxReplayBytesPerUpload {
-		t.Errorf("at most %d bytes were kept, the bound is %d", most, blockio.MaxReplayBytesPerUpload)
+		t.Errorf("at most %d bytes were buffered, the bound is %d", most, blockio.MaxReplayBytesPerUpload)
 	}
 	if again := w.Close(); again == nil || again.Error() != err.Error() {
 		t.Errorf("the first error does not stick: %v, then %v", err, again)

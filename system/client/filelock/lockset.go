@@ -36,10 +36,10 @@ func (m *manager) request(ctx context.Context, c *Client, f *lockedFile, r *Requ
 	w := &pendingLock{heldLock: heldLock{r.Lock, r.By}}
 	answered, err := m.serialized(ctx, f, func() error {
 		m.mu.Lock()
-		here := m.decidesLocked(f) || f.table.blocking(r.Lock) != nil
+		local := m.decidesLocked(f) || f.table.blocking(r.Lock) != nil
 		delegated := len(m.files) < maxFilesLocked/2 && !m.c.Host.Now().Before(f.contendedUntil)
 		m.mu.Unlock()
-		if here {
+		if local {
 			return errDecidedLocally
 		}
 		return m.sendLockSet(c, f, w, delegated)
@@ -67,7 +67,7 @@ func (m *manager) serialized(ctx context.Context, f *lockedFile, update func() e
 	m.mu.Unlock()
 	var failed error
 	ended := m.c.Host.NewEvent()
-	m.c.Host.Go("ask-for-locks", func() {
+	m.c.Host.Go("update-locks", func() {
 		failed = update()
 		f.updateMu.Unlock()
 		m.release(f)
@@ -96,13 +96,13 @@ func (m *manager) sendLockSet(c *Client, f *lockedFile, w *pendingLock, delegate
 		if syncData != nil { // Flush before other clients can get the lock.
 			syncData()
 		}
-		asked := m.c.Host.Now()
+		sentAt := m.c.Host.Now()
 		result, err := m.send(c, s, op)
 		if dfs.IsKind(err, dfs.SessionExpired) {
 			m.c.Sessions[session.Batched].Forget(s)
 			continue
 		}
-		if done, err := m.applyResponse(f, w, generation, asked, result, err); done {
+		if done, err := m.applyResponse(f, w, generation, sentAt, result, err); done {
 			return err
 		}
 	}
@@ -121,9 +121,9 @@ func (m *manager) currentSession(c *Client) (s *session.Session, generation int,
 			}
 			m.session, m.orphaned = s, false
 		}
-		left, generation := m.orphaned, m.generation
+		remaining, generation := m.orphaned, m.generation
 		m.mu.Unlock()
-		if !left {
+		if !remaining {
 			return s, generation, nil
 		}
 		if err := m.clear(c, s); err != nil {
@@ -139,9 +139,9 @@ func (m *manager) clear(c *Client, s *session.Session) error {
 	}
 	defer m.clearing.Unlock()
 	m.mu.Lock()
-	left, generation := m.orphaned && m.session == s, m.generation
+	remaining, generation := m.orphaned && m.session == s, m.generation
 	m.mu.Unlock()
-	if !left {
+	if !remaining {
 		return nil
 	}
 	_, err := m.send(c, s, &pb.LockFile{})
@@ -169,7 +169,7 @@ func (m *manager) lockSetOf(
 	}
 	table := f.table
 	op = &pb.LockFile{Path: string(f.path), Inode: uint64(f.id), Delegate: delegated}
-	less := f.excess
+	weakened := f.excess
 	if w != nil && w.lost() {
 		if !w.sent {
 			return nil, nil, errLostLock
@@ -180,14 +180,14 @@ func (m *manager) lockSetOf(
 		w.sent = !w.abandoned
 	}
 	if w != nil && !w.abandoned {
-		less = less || table.weakenedBy(w.Lock)
+		weakened = weakened || table.weakenedBy(w.Lock)
 		table, op.Notify = table.with(w.heldLock), true
 	}
 	for _, h := range table {
 		op.Locks = append(op.Locks, rpc.LockToProto(h.Lock))
 	}
 	f.excess = false
-	if less {
+	if weakened {
 		syncData = f.syncData
 	}
 	return op, syncData, nil
@@ -213,11 +213,11 @@ func (m *manager) send(c *Client, s *session.Session, op *pb.LockFile) (*pb.Resu
 	}
 }
 
-// applyResponse applies the response to an update that was sent at asked in the given generation.
-// done is false if the update must be sent again. The lease is counted from asked, so that it ends
+// applyResponse applies the response to an update that was sent at sentAt in the given generation.
+// done is false if the update must be sent again. The lease is counted from sentAt, so that it ends
 // before the master's.
 func (m *manager) applyResponse(
-	f *lockedFile, w *pendingLock, generation int, asked time.Time, result *pb.Result, err error,
+	f *lockedFile, w *pendingLock, generation int, sentAt time.Time, result *pb.Result, err error,
 ) (done bool, _ error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -229,14 +229,14 @@ func (m *manager) applyResponse(
 	case m.generation != generation:
 		return false, nil
 	}
-	m.renewed, m.lease = asked, time.Duration(result.LeaseNs)
+	m.renewed, m.lease = sentAt, time.Duration(result.LeaseNs)
 	if m.expireLocked() { // The response may be a replay of an old one.
 		return false, nil
 	}
 	f.delegated = result.Count == 1
 	if !m.renewing {
 		m.renewing = true
-		m.c.Host.Go("keep-locks", m.keepAlive)
+		m.c.Host.Go("renew-lock-lease", m.keepAlive)
 	}
 	if !m.watching {
 		m.watching = true
@@ -341,13 +341,13 @@ func (m *manager) keepAlive() {
 		if m.c.Host.Sleep(m.c.Context, every) != nil {
 			return
 		}
-		asked := m.c.Host.Now()
+		sentAt := m.c.Host.Now()
 		err := m.c.Sessions[session.Batched].Renew(s)
 		m.mu.Lock()
 		switch {
 		case m.session != s:
 		case err == nil:
-			m.renewed = asked
+			m.renewed = sentAt
 		case dfs.IsKind(err, dfs.SessionExpired):
 			m.loseLocked()
 		}
@@ -366,9 +366,9 @@ func (m *manager) watchLease() {
 			m.mu.Unlock()
 			return
 		}
-		left := m.renewed.Add(time.Duration(float64(m.lease) * metacache.LeaseFraction)).Sub(m.c.Host.Now())
+		remaining := m.renewed.Add(time.Duration(float64(m.lease) * metacache.LeaseFraction)).Sub(m.c.Host.Now())
 		m.mu.Unlock()
-		if m.c.Host.Sleep(m.c.Context, max(left, time.Millisecond)) != nil {
+		if m.c.Host.Sleep(m.c.Context, max(remaining, time.Millisecond)) != nil {
 			return
 		}
 	}
@@ -419,12 +419,12 @@ func (c *Client) Holder(ctx context.Context, r Request) (*dfs.HeldLock, error) {
 		m.mu.Lock()
 		m.expireLocked()
 		f.path, f.unlinked = r.Path, r.Path == ""
-		blocker, here, changed := f.table.blocking(r.Lock), m.decidesLocked(f), f.changed
+		blocker, local, changed := f.table.blocking(r.Lock), m.decidesLocked(f), f.changed
 		m.mu.Unlock()
 		if blocker != nil {
 			return &dfs.HeldLock{Lock: blocker.Lock}, nil
 		}
-		if here {
+		if local {
 			return nil, nil
 		}
 		all, err := c.Locks(ctx, r.Path)

@@ -248,15 +248,15 @@ func (c *Client) Losses() int {
 	return m.generation
 }
 
-// Lock acquires a lock. asked reports that the master was involved, so that other clients may have
-// changed the file since it was last locked here.
+// Lock acquires a lock. viaMaster reports that the master was involved, so that other clients may
+// have changed the file since it was last locked here.
 //
 // It returns Conflict if the lock is held and r.Wait is not set, NoSpace if there are too many
 // locks, SessionExpired if r.By has lost its locks, and Stale or NotFound if the file is not at
 // r.Path. Deadlocks are detected only within this client.
 //
 // As with flock(2), a blocking conversion of a flock lock first releases the old lock.
-func (c *Client) Lock(ctx context.Context, r Request) (asked bool, err error) {
+func (c *Client) Lock(ctx context.Context, r Request) (viaMaster bool, err error) {
 	const op = "lock"
 	m := c.m
 	f, err := m.acquire(r.File)
@@ -271,10 +271,10 @@ func (c *Client) Lock(ctx context.Context, r Request) (asked bool, err error) {
 			m.refresh(f, &r)
 		}
 		if err != nil || changed == nil {
-			return asked, dfs.Wrap(err, op, string(r.Path))
+			return viaMaster, dfs.Wrap(err, op, string(r.Path))
 		}
 		if err = errBlocked; !blocked {
-			asked = true
+			viaMaster = true
 			if err = m.request(ctx, c, f, &r); errors.Is(err, errDecidedLocally) {
 				continue
 			}
@@ -285,21 +285,21 @@ func (c *Client) Lock(ctx context.Context, r Request) (asked bool, err error) {
 		returning := dfs.IsKind(err, dfs.Incomplete)
 		switch {
 		case err == nil || !returning && !dfs.IsKind(err, dfs.Conflict):
-			return asked, dfs.Wrap(err, op, string(r.Path))
+			return viaMaster, dfs.Wrap(err, op, string(r.Path))
 		case r.Wait || returning && c.m.c.Host.Now().Sub(began) < delegationReturnTimeout:
 		case r.Flock && !tried:
 			tried = true // Retry once: close(2) returns before the kernel sends RELEASE.
 		case returning:
-			return asked, dfs.Errorf(dfs.Conflict, op, string(r.Path),
+			return viaMaster, dfs.Errorf(dfs.Conflict, op, string(r.Path),
 				"the client that holds the file's delegation does not respond")
 		default:
-			return asked, dfs.Wrap(err, op, string(r.Path))
+			return viaMaster, dfs.Wrap(err, op, string(r.Path))
 		}
 		if r.Wait && r.Flock {
 			c.unlock(ctx, r.File, func(t lockTable) lockTable { return t.without(r.Lock) })
 		}
 		if err := m.await(ctx, f, &r, changed, blocked, &polls); err != nil {
-			return asked, dfs.Wrap(err, op, string(r.Path))
+			return viaMaster, dfs.Wrap(err, op, string(r.Path))
 		}
 	}
 }
@@ -400,8 +400,10 @@ func (m *manager) await(
 		defer func() {
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			if left := slices.DeleteFunc(m.waiting[r.Owner], func(o *lockWait) bool { return o == w }); len(left) > 0 {
-				m.waiting[r.Owner] = left
+			if remaining := slices.DeleteFunc(m.waiting[r.Owner], func(o *lockWait) bool {
+				return o == w
+			}); len(remaining) > 0 {
+				m.waiting[r.Owner] = remaining
 			} else {
 				delete(m.waiting, r.Owner)
 			}

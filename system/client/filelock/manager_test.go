@@ -53,11 +53,11 @@ func TestExpiredGrantIsIgnored(t *testing.T) {
 		return &pb.Result{Count: 1, LeaseNs: int64(30 * time.Second)}, nil
 	}, func(_ host.Host, c *Client) {
 		r := exclusive(1, true)
-		if asked, err := c.Lock(context.Background(), r); !asked || err != nil || c.Lost(r.By) {
-			t.Errorf("asked %v, %v, lost %v", asked, err, c.Lost(r.By))
+		if viaMaster, err := c.Lock(context.Background(), r); !viaMaster || err != nil || c.Lost(r.By) {
+			t.Errorf("via the master %v, %v, lost %v", viaMaster, err, c.Lost(r.By))
 		}
 		if want := []string{"0 0", "7 1"}; len(got) < 3 || !slices.Equal(got[len(got)-2:], want) {
-			t.Errorf("the master was told %q, want %q in the end", got, want)
+			t.Errorf("the master received %q, want %q in the end", got, want)
 		}
 	})
 }
@@ -86,7 +86,7 @@ func TestAbandonedRequestIsUndone(t *testing.T) {
 // delegatingMaster grants every requested delegation, and lets the test send callbacks.
 type delegatingMaster struct {
 	*fakeCallbacks
-	updates []string // for each update, "alone" (delegated) or "listed", and the number of locks
+	updates []string // for each update, "delegated" or "listed", and the number of locks
 }
 
 func withLeader(t *testing.T, body func(h host.Host, c *Client, l *delegatingMaster)) {
@@ -96,7 +96,7 @@ func withLeader(t *testing.T, body func(h host.Host, c *Client, l *delegatingMas
 		op, r := b.Operations[0].GetLockFile(), &pb.Result{LeaseNs: int64(30 * time.Second)}
 		how := "listed"
 		if op.Delegate {
-			how, r.Count = "alone", 1
+			how, r.Count = "delegated", 1
 		}
 		l.updates = append(l.updates, fmt.Sprint(how, " ", len(op.Locks)))
 		return clienttest.Respond(r, nil)
@@ -120,7 +120,7 @@ func (l *delegatingMaster) callBack(h host.Host, ids ...uint64) {
 func (l *delegatingMaster) want(t *testing.T, what string, got ...string) {
 	t.Helper()
 	if !slices.Equal(l.updates, got) {
-		t.Errorf("%s: the master was told %q, want %q", what, l.updates, got)
+		t.Errorf("%s: the master received %q, want %q", what, l.updates, got)
 	}
 	l.updates = nil
 }
@@ -144,16 +144,16 @@ func TestDelegation(t *testing.T) {
 		}
 		lock(1, 1)
 		lock(2, 2)
-		l.want(t, "alone", "alone 1")
+		l.want(t, "delegated", "delegated 1")
 		l.callBack(h, 7)
-		l.want(t, "asked back", "listed 2")
+		l.want(t, "after a callback", "listed 2")
 		lock(3, 3)
 		c.UnlockOwner(ctx, 7, false, 1)
 		l.want(t, "with others", "listed 3", "listed 2")
 		_ = h.Sleep(ctx, 2*contendedFor)
 		lock(1, 1)
 		lock(4, 4)
-		l.want(t, "later", "alone 3")
+		l.want(t, "later", "delegated 3")
 		for owner := range uint64(5) {
 			c.UnlockOwner(ctx, 7, false, owner)
 		}
@@ -165,7 +165,7 @@ func TestDelegation(t *testing.T) {
 			t.Errorf("%d files are left", n)
 		}
 		l.callBack(h, 8)
-		l.want(t, "asked back what is not known here", "listed 0")
+		l.want(t, "after a callback for an unknown file", "listed 0")
 	})
 }
 
@@ -260,7 +260,7 @@ func TestBoundsOfLocks(t *testing.T) {
 // and without a delegation.
 func TestWeakerLocksWakeWaiters(t *testing.T) {
 	for _, flock := range []bool{false, true} {
-		for _, alone := range []bool{false, true} {
+		for _, delegated := range []bool{false, true} {
 			withLeader(t, func(h host.Host, c *Client, l *delegatingMaster) {
 				ctx := context.Background()
 				lock := func(owner uint64, strong bool) error {
@@ -272,7 +272,7 @@ func TestWeakerLocksWakeWaiters(t *testing.T) {
 				if err := lock(1, true); err != nil {
 					t.Error(err)
 				}
-				if !alone {
+				if !delegated {
 					l.callBack(h, 7)
 				}
 				got := errors.New("it waits")
@@ -282,7 +282,7 @@ func TestWeakerLocksWakeWaiters(t *testing.T) {
 					t.Error(err)
 				}
 				if _ = h.Sleep(ctx, time.Second); got != nil {
-					t.Errorf("flock %v, alone %v: %v", flock, alone, got)
+					t.Errorf("flock %v, delegated %v: %v", flock, delegated, got)
 				}
 			})
 		}
@@ -304,7 +304,7 @@ func TestDataIsSentBeforeItsLock(t *testing.T) {
 		}
 		lock(1, 1, true)
 		l.callBack(h, 7)
-		l.want(t, "given back", "alone 1", "data", "listed 1")
+		l.want(t, "given back", "delegated 1", "data", "listed 1")
 		lock(1, 1, false)
 		l.want(t, "weakened", "data", "listed 1")
 		lock(2, 2, true)
@@ -411,7 +411,7 @@ func TestLocalGrantsWaitForRefresh(t *testing.T) {
 		_ = h.Sleep(ctx, time.Millisecond)
 		lock(2)
 		lock(3)
-		l.want(t, "three locks", "alone 1")
+		l.want(t, "three locks", "delegated 1")
 		if refreshed != 1 {
 			t.Errorf("it was refreshed %d times", refreshed)
 		}

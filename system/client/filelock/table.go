@@ -35,30 +35,30 @@ func (t lockTable) weakenedBy(l dfs.Lock) bool {
 
 // without returns the table with l's range removed from the locks of its kind and owner.
 func (t lockTable) without(l dfs.Lock) lockTable {
-	left := make(lockTable, 0, len(t)+2)
+	remaining := make(lockTable, 0, len(t)+2)
 	for _, h := range t {
 		if h.Flock != l.Flock || h.Owner != l.Owner || h.Start > l.End || h.End < l.Start {
-			left = append(left, h)
+			remaining = append(remaining, h)
 			continue
 		}
 		if h.Start < l.Start {
 			before := h
 			before.End = l.Start - 1
-			left = append(left, before)
+			remaining = append(remaining, before)
 		}
 		if h.End > l.End {
 			h.Start = l.End + 1
-			left = append(left, h)
+			remaining = append(remaining, h)
 		}
 	}
-	return left
+	return remaining
 }
 
 // with returns the table with l added, replacing the owner's locks on that range and merging
 // adjacent ones.
 func (t lockTable) with(l heldLock) lockTable {
-	left := t.without(l.Lock)
-	left = slices.DeleteFunc(left, func(h heldLock) bool {
+	remaining := t.without(l.Lock)
+	remaining = slices.DeleteFunc(remaining, func(h heldLock) bool {
 		if h.Flock != l.Flock || h.Owner != l.Owner || h.Exclusive != l.Exclusive || h.by != l.by || h.PID != l.PID {
 			return false
 		}
@@ -72,5 +72,5 @@ func (t lockTable) with(l heldLock) lockTable {
 		}
 		return true
 	})
-	return append(left, l)
+	return append(remaining, l)
 }

@@ -42,7 +42,7 @@ func TestNoteAccess(t *testing.T) {
 		}
 		_ = h.Sleep(t.Context(), 10*accessPause)
 		if len(got) != 5 || got[1] != 1 || got[5] != 1 || calls > 5 {
-			t.Errorf("told %v in %d calls", got, calls)
+			t.Errorf("reported %v in %d calls", got, calls)
 		}
 		_ = h.Sleep(t.Context(), access.Interval+time.Minute)
 		c.NoteAccess(&dfs.FileStatus{ID: 1, Path: "/f", UfsPath: "f"})

@@ -33,7 +33,7 @@ type Throttle func(ctx context.Context, bytes int64) (spent func(fetched int64),
 // Cache implements client.Client.Cache. If throttle is not nil, it is called, possibly
 // concurrently, before each piece is fetched.
 func (c *Client) Cache(
-	ctx context.Context, s *dfs.FileStatus, copies int, throttle Throttle,
+	ctx context.Context, s *dfs.FileStatus, replicas int, throttle Throttle,
 ) (fetched int64, err error) {
 	const op = "cache"
 	switch {
@@ -49,7 +49,7 @@ func (c *Client) Cache(
 	t.throttle = throttle
 	for first := uint32(0); first < s.Blocks() && err == nil; first += locateAtOnce {
 		var n int64
-		n, err = t.cacheBlocks(ctx, first, min(locateAtOnce, s.Blocks()-first), max(copies, 1))
+		n, err = t.cacheBlocks(ctx, first, min(locateAtOnce, s.Blocks()-first), max(replicas, 1))
 		fetched += n
 	}
 	return fetched, dfs.Wrap(err, op, string(s.Path))
@@ -57,7 +57,7 @@ func (c *Client) Cache(
 
 // cacheBlocks caches count blocks concurrently. It locates them only to avoid needless requests, so
 // stale locations are harmless.
-func (t *content) cacheBlocks(ctx context.Context, first, count uint32, copies int) (int64, error) {
+func (t *content) cacheBlocks(ctx context.Context, first, count uint32, replicas int) (int64, error) {
 	holders := map[uint32][]dfs.WorkerID{}
 	if s := t.status; !s.Located || s.CachedBytes > 0 || s.Persist != dfs.Persisted {
 		// Otherwise the status shows that nothing is cached.
@@ -70,16 +70,16 @@ func (t *content) cacheBlocks(ctx context.Context, first, count uint32, copies i
 		}
 	}
 	if !t.fileRef().Persisted {
-		return 0, t.checkReplicas(holders, first, count, copies)
+		return 0, t.checkReplicas(holders, first, count, replicas)
 	}
 	if count == 1 { // the common case
-		return t.cacheBlock(ctx, first, copies, holders[first])
+		return t.cacheBlock(ctx, first, replicas, holders[first])
 	}
 	g := host.NewGroup(t.c.core.Host, cachedAtOnce)
 	fetched := make([]int64, count)
 	for i := range count {
 		if err := g.Go(ctx, "cache-block", func() (err error) {
-			fetched[i], err = t.cacheBlock(ctx, first+i, copies, holders[first+i])
+			fetched[i], err = t.cacheBlock(ctx, first+i, replicas, holders[first+i])
 			return err
 		}); err != nil {
 			break // ctx has ended
@@ -98,12 +98,12 @@ func (t *content) cacheBlocks(ctx context.Context, first, count uint32, copies i
 
 // checkReplicas returns an error unless every block of an unpersisted file is on enough workers.
 // Adding such replicas is the job of Replicate.
-func (t *content) checkReplicas(holders map[uint32][]dfs.WorkerID, first, count uint32, copies int) error {
+func (t *content) checkReplicas(holders map[uint32][]dfs.WorkerID, first, count uint32, replicas int) error {
 	for i := range count {
-		if n := len(holders[first+i]); n < copies {
+		if n := len(holders[first+i]); n < replicas {
 			return dfs.Errorf(dfs.Incomplete, "cache", string(t.status.Path),
 				"block %d is on %d workers of %d, and the under store does not have it yet: persist it first",
-				first+i, n, copies)
+				first+i, n, replicas)
 		}
 	}
 	return nil
@@ -113,19 +113,19 @@ func (t *content) checkReplicas(holders map[uint32][]dfs.WorkerID, first, count 
 // suspected and decommissioning workers. Replicas on other workers do not count, because readers
 // would not find them.
 func (t *content) cacheBlock(
-	ctx context.Context, index uint32, copies int, holders []dfs.WorkerID,
+	ctx context.Context, index uint32, replicas int, holders []dfs.WorkerID,
 ) (fetched int64, err error) {
 	workers := t.c.core.workers
 	live, err := workers.get(ctx)
 	if err != nil {
 		return 0, err
 	}
-	ranked := workers.preferred(inService(live.Rank(t.block(index), copies+workers.suspectedCount())))
-	if len(ranked) < copies {
+	ranked := workers.preferred(inService(live.Rank(t.block(index), replicas+workers.suspectedCount())))
+	if len(ranked) < replicas {
 		return 0, dfs.Errorf(dfs.ResourceExhausted, "cache", string(t.status.Path),
-			"%d replicas are wanted, but there are %d live workers: start more", copies, len(ranked))
+			"%d replicas are wanted, but there are %d live workers: start more", replicas, len(ranked))
 	}
-	for _, w := range ranked[:copies] {
+	for _, w := range ranked[:replicas] {
 		if slices.Contains(holders, w.ID) {
 			continue
 		}
@@ -187,7 +187,7 @@ func (t *content) prefetchRange(ctx context.Context, w *Worker, offset, length i
 	}
 	if ctx.Err() == nil && (dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded)) {
 		core.workers.suspect(w.Address)
-		err = dfs.Errorf(dfs.Unavailable, "ask worker", w.Address, "%v", err)
+		err = dfs.Errorf(dfs.Unavailable, "call worker", w.Address, "%v", err)
 	}
 	return fetched, session.AtAddress(err, w.Address)
 }

@@ -37,21 +37,21 @@ func (c *Client) StoreEntries(ctx context.Context, dir *dfs.FileStatus) iter.Seq
 
 // StoreEntry implements jobclient.Client.StoreEntry.
 func (c *Client) StoreEntry(ctx context.Context, s *dfs.FileStatus) (*pb.UnderStoreEntry, error) {
-	answer, err := c.listUnderStore(ctx, s, &pb.ListUnderStoreRequest{MountId: uint64(s.MountID), Path: s.UfsPath})
+	response, err := c.listUnderStore(ctx, s, &pb.ListUnderStoreRequest{MountId: uint64(s.MountID), Path: s.UfsPath})
 	if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 		return nil, nil
 	}
-	if err != nil || len(answer.Entries) != 1 {
+	if err != nil || len(response.Entries) != 1 {
 		return nil, err
 	}
-	return answer.Entries[0], nil
+	return response.Entries[0], nil
 }
 
 // listUnderStore sends q to the workers in rank order until one responds. Ranking by inode spreads
 // directories over the workers.
 func (c *Client) listUnderStore(
 	ctx context.Context, s *dfs.FileStatus, q *pb.ListUnderStoreRequest,
-) (answer *pb.ListUnderStoreResponse, err error) {
+) (response *pb.ListUnderStoreResponse, err error) {
 	const op = "list under store"
 	live, err := c.core.workers.get(ctx)
 	if err != nil {
@@ -66,10 +66,10 @@ func (c *Client) listUnderStore(
 			continue
 		}
 		bounded, cancel := c.core.Host.WithTimeout(ctx, cacheBase)
-		answer, err = stub.ListUnderStore(bounded, q)
+		response, err = stub.ListUnderStore(bounded, q)
 		cancel()
 		if err = rpc.FromStatus(err); err == nil || ctx.Err() != nil {
-			return answer, err
+			return response, err
 		}
 		if !dfs.IsKind(err, dfs.Unavailable) && !dfs.IsKind(err, dfs.DeadlineExceeded) {
 			break
@@ -121,13 +121,13 @@ func (c *Client) CompareCached(
 			return compared, wrong, err
 		}
 		bounded, cancel := c.core.Host.WithTimeout(ctx, cacheBase+cachingTime(s.Length))
-		answer, err := stub.Check(bounded, &pb.CheckRequest{File: refOf(s), Compare: true, Drop: drop})
+		response, err := stub.Check(bounded, &pb.CheckRequest{File: refOf(s), Compare: true, Drop: drop})
 		cancel()
 		if err != nil {
 			return compared, wrong, dfs.Wrap(session.AtAddress(rpc.FromStatus(err), w.Address), op, string(s.Path))
 		}
-		compared += answer.ComparedBytes
-		if answer.DifferentPages > 0 {
+		compared += response.ComparedBytes
+		if response.DifferentPages > 0 {
 			wrong = append(wrong, w.Address)
 		}
 	}

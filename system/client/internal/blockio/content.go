@@ -13,7 +13,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-var probeDataLost = host.NewProbe("a reader is told that data is lost")
+var probeDataLost = host.NewProbe("a read fails with DataLost")
 
 // Limits for finding a block.
 const (

@@ -88,7 +88,7 @@ func TestCandidates(t *testing.T) {
 		"lost": {
 			blockWorld{workers: "AB", status: now(2, dfs.ToBePersisted)}, "", dfs.DataLost, "write the file again",
 		},
-		"persisted, nobody": {
+		"persisted, no workers": {
 			blockWorld{workers: "ab", status: now(2, dfs.Persisted)}, "", dfs.Unavailable, "no live worker",
 		},
 	} {

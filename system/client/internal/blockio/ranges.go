@@ -27,12 +27,12 @@ type Range struct {
 
 // ReadRanges implements client.File.ReadRanges.
 func (f *File) ReadRanges(ctx context.Context, ranges []Range) error {
-	least := int64(0)
+	lowest := int64(0)
 	for i := range ranges {
-		least, ranges[i].N = min(least, ranges[i].Offset), 0
+		lowest, ranges[i].N = min(lowest, ranges[i].Offset), 0
 	}
 	for {
-		t, err := f.begin("read ranges", least)
+		t, err := f.begin("read ranges", lowest)
 		if err != nil {
 			return err
 		}
@@ -122,9 +122,9 @@ type rangeBatch struct {
 // a persistent one recurs in the fallback.
 func (t *content) readParallel(ctx context.Context, readType dfs.ReadType, pieces []*piece) []*piece {
 	core := t.c.core
-	tasks := host.NewGroup(core.Host, workersAtOnce)
+	group := host.NewGroup(core.Host, workersAtOnce)
 	for _, e := range t.batches(ctx, readType, pieces) {
-		_ = tasks.Go(ctx, "read-ranges", func() error { // Pieces that are not started are returned.
+		_ = group.Go(ctx, "read-ranges", func() error { // Pieces that are not started are returned.
 			if err := t.fetch(ctx, readType, e); err != nil && ctx.Err() == nil {
 				core.Counters.Failovers.Add(1)
 				if dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded) {
@@ -134,7 +134,7 @@ func (t *content) readParallel(ctx context.Context, readType dfs.ReadType, piece
 			return nil
 		})
 	}
-	_ = tasks.Wait(context.WithoutCancel(ctx)) // The goroutines write to the caller's buffers until they end.
+	_ = group.Wait(context.WithoutCancel(ctx)) // The goroutines write to the caller's buffers until they end.
 	return slices.DeleteFunc(pieces, (*piece).done)
 }
 
@@ -143,7 +143,7 @@ func (t *content) readParallel(ctx context.Context, readType dfs.ReadType, piece
 func (t *content) batches(ctx context.Context, readType dfs.ReadType, pieces []*piece) (all []*rangeBatch) {
 	open := make(map[dfs.WorkerID]*rangeBatch)
 	for _, p := range pieces {
-		replicas := t.replicas(ctx, p.offset)
+		replicas := t.stripeWorkers(ctx, p.offset)
 		if len(replicas) == 0 {
 			break
 		}
@@ -188,10 +188,10 @@ func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *rangeBatc
 	return nil
 }
 
-// replicas returns the workers across which the block at offset may be striped, or nil. For a
+// stripeWorkers returns the workers across which the block at offset may be striped, or nil. For a
 // persisted file, the number comes from the status, so that no extra worker fetches the block and
 // reads work without a leader.
-func (t *content) replicas(ctx context.Context, offset int64) []*Worker {
+func (t *content) stripeWorkers(ctx context.Context, offset int64) []*Worker {
 	index, _ := t.blockAt(offset)
 	all, err := t.candidates(ctx, index)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-var probeFailover = host.NewProbe("a read goes on at another worker in the middle")
+var probeFailover = host.NewProbe("a read fails over in mid-range")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 

@@ -54,7 +54,7 @@ func (a *readaheadBudget) release(reserved *int64) {
 }
 
 // counts returns a snapshot for Stats.
-func (a *readaheadBudget) counts() (held, most, refused int64) {
+func (a *readaheadBudget) counts() (held, peak, refused int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.held, a.peak, a.refused
@@ -81,7 +81,7 @@ func (f *File) readAhead(t *content, wanted int64) *rangeReader {
 // arrives in the streams' flow-control windows while earlier stripes are read. With one replica it
 // does nothing, because one long stream is cheaper. f.readMu must be held.
 func (f *File) openStripes(t *content, end int64) {
-	replicas, at := t.replicas(f.ctx, f.pos), f.pos
+	replicas, at := t.stripeWorkers(f.ctx, f.pos), f.pos
 	if n := len(f.stripes); n > 0 {
 		at = f.stripes[n-1].end
 	}

@@ -12,31 +12,31 @@ import (
 
 // Balance implements jobclient.Client.Balance.
 func (c *Client) Balance(
-	ctx context.Context, s *dfs.FileStatus, copies int32, throttle Throttle,
+	ctx context.Context, s *dfs.FileStatus, replicas int32, throttle Throttle,
 ) (fetched int64, settled bool, err error) {
 	const op = "balance"
-	answer, err := session.CallJobs(ctx, c.Conn, op, session.JobCallTimeout, func(
+	response, err := session.CallJobs(ctx, c.Conn, op, session.JobCallTimeout, func(
 		ctx context.Context, jobs pb.JobsClient,
 	) (*pb.DropMisplacedResponse, error) {
 		return jobs.DropMisplaced(ctx,
-			&pb.DropMisplacedRequest{Identity: c.ReadCaller.Identity, Path: string(s.Path), Replicas: copies})
+			&pb.DropMisplacedRequest{Identity: c.ReadCaller.Identity, Path: string(s.Path), Replicas: replicas})
 	})
 	if err != nil {
 		return 0, false, err
 	}
 	t := newContent(c, s)
 	t.throttle = throttle
-	for _, index := range answer.Missing {
+	for _, index := range response.Missing {
 		if index >= s.Blocks() {
 			return fetched, false, dfs.Errorf(dfs.Stale, op, string(s.Path), "the file has changed: stat it again")
 		}
-		n, err := t.cacheBlock(ctx, index, int(answer.Replicas), nil)
+		n, err := t.cacheBlock(ctx, index, int(response.Replicas), nil)
 		fetched += n
 		if err != nil {
 			return fetched, false, dfs.Wrap(err, op, string(s.Path))
 		}
 	}
-	return fetched, answer.Settled, nil
+	return fetched, response.Settled, nil
 }
 
 // inService returns ranked without the decommissioning workers, which are always last.
@@ -48,7 +48,7 @@ func inService(ranked []*Worker) []*Worker {
 }
 
 // Replicate implements jobclient.Client.Replicate.
-func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, copies int) (copied int64, err error) {
+func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, replicas int) (copied int64, err error) {
 	const op = "spread"
 	if s.IsDir() || !s.Completed {
 		return 0, dfs.Errorf(dfs.InvalidArgument, op, string(s.Path), "it is not a complete file")
@@ -66,7 +66,7 @@ func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, copies int) (
 			if t.fileRef().Persisted { // A read has discovered this.
 				return copied, nil
 			}
-			n, err := t.replicateBlock(ctx, b.Index, b.Workers, copies)
+			n, err := t.replicateBlock(ctx, b.Index, b.Workers, replicas)
 			copied += n
 			if err != nil {
 				return copied, dfs.Wrap(err, op, string(s.Path))
@@ -79,7 +79,7 @@ func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, copies int) (
 // replicateBlock copies a block until enough in-service workers hold it. It reads the block again
 // for each replica rather than buffering it.
 func (t *content) replicateBlock(
-	ctx context.Context, index uint32, holders []dfs.WorkerID, copies int,
+	ctx context.Context, index uint32, holders []dfs.WorkerID, replicas int,
 ) (copied int64, err error) {
 	p, err := t.c.core.newReplicaPicker(ctx, t.block(index))
 	if err != nil {
@@ -96,7 +96,7 @@ func (t *content) replicateBlock(
 			others++
 		}
 	}
-	for want := min(copies, have+others); have < want; have++ {
+	for want := min(replicas, have+others); have < want; have++ {
 		n, err := t.copyBlock(ctx, index, p)
 		copied += n
 		if dfs.IsKind(err, dfs.ResourceExhausted) {
@@ -107,10 +107,10 @@ func (t *content) replicateBlock(
 			return copied, err
 		}
 	}
-	if have < copies {
+	if have < replicas {
 		return copied, dfs.Errorf(dfs.InvalidArgument, "copy block", string(t.status.Path),
-			"%d copies are to be on workers that stay, and there are %d of those: start more workers, or "+
-				"persist the file", copies, have)
+			"%d replicas are needed, but only %d workers are in service: start more workers, or "+
+				"persist the file", replicas, have)
 	}
 	return copied, nil
 }

@@ -141,7 +141,7 @@ func TestLookupBackoff(t *testing.T) {
 		}
 	}
 	if asked < 10 || asked > 16 {
-		t.Errorf("%d questions of 5000", asked)
+		t.Errorf("%d requests of 5000", asked)
 	}
 	for !n.worthAsking("w") {
 	}

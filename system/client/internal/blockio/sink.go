@@ -23,9 +23,9 @@ func (w *Writer) newSink() sink {
 		return &throughSink{w: w}
 	case dfs.WriteAsyncThrough:
 		// An overwrite honors both the file's setting and the caller's.
-		return &blockSink{w: w, copies: max(int(w.status.ReplicationDurable), int(w.o.DurableReplicas), 1)}
+		return &blockSink{w: w, replicas: max(int(w.status.ReplicationDurable), int(w.o.DurableReplicas), 1)}
 	default:
-		return &blockSink{w: w, copies: 1}
+		return &blockSink{w: w, replicas: 1}
 	}
 }
 
@@ -44,10 +44,10 @@ func (w *Writer) newUpload(p *replicaPicker, toUfs bool) *upload {
 // blockSink implements MUST_CACHE and ASYNC_THROUGH. It sends each block to distinct workers, all
 // of which must acknowledge it before the next block starts.
 type blockSink struct {
-	w       *Writer
-	copies  int
-	index   uint32
-	uploads []*upload // for the current block
+	w        *Writer
+	replicas int
+	index    uint32
+	uploads  []*upload // for the current block
 }
 
 // write implements sink.
@@ -78,7 +78,7 @@ func (s *blockSink) begin(index uint32) error {
 	if err != nil {
 		return err
 	}
-	for range s.copies {
+	for range s.replicas {
 		s.uploads = append(s.uploads, s.w.newUpload(p, false))
 	}
 	return nil

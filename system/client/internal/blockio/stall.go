@@ -28,7 +28,7 @@ type stallDetector struct {
 func (c *engine) newStallDetector(ctx context.Context, cancel context.CancelFunc) *stallDetector {
 	w := &stallDetector{h: c.Host, interval: max(c.Config.Timeout/2, time.Millisecond), cancel: cancel}
 	w.limit.Store(1)
-	c.Host.Go("stall-watch", func() { w.run(ctx) })
+	c.Host.Go("stall-detector", func() { w.run(ctx) })
 	return w
 }
 

@@ -44,9 +44,9 @@ func TestStallDetector(t *testing.T) {
 			_ = h.Sleep(ctx, tt.idle)
 			for i, d := range tt.steps {
 				spent := clienttest.Took(h, func() { _ = w.during(func() error { return h.Sleep(ctx, d) }) })
-				least, most := time.Duration(tt.limit)*interval, time.Duration(tt.limit+1)*interval
-				if last := i == len(tt.steps)-1; last && tt.stalls && (spent < least || spent > most) {
-					t.Errorf("%s: given up after %v, want %v to %v", name, spent, least, most)
+				lowest, peak := time.Duration(tt.limit)*interval, time.Duration(tt.limit+1)*interval
+				if last := i == len(tt.steps)-1; last && tt.stalls && (spent < lowest || spent > peak) {
+					t.Errorf("%s: given up after %v, want %v to %v", name, spent, lowest, peak)
 				}
 			}
 			if w.stalled.Load() != tt.stalls {
@@ -82,7 +82,8 @@ func TestStalledErrors(t *testing.T) {
 	w := &stallDetector{interval: 15 * time.Second}
 	w.limit.Store(2)
 	err := stalledError("write to worker", "w:1", "took no data", w)
-	want := `write to worker "w:1": unavailable: it took no data for 30s: check whether it is paused, and check its disks and the under store`
+	want := `write to worker "w:1": unavailable: it took no data for 30s: ` +
+		`check whether it is paused, and check its disks and the under store`
 	if !session.Retryable(err) || err.Error() != want {
 		t.Errorf("got %q, want %q", err, want)
 	}

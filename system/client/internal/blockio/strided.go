@@ -116,7 +116,7 @@ func (p *prefetcher) fill(ctx context.Context, buffer []byte) bool {
 		h, stream := p.stream.c.Host, p.stream
 		done := h.NewEvent()
 		defer done.Set()
-		h.Go("read-watch", func() {
+		h.Go("read-cancel", func() {
 			if done.Wait(ctx) != nil && !done.IsSet() {
 				stream.cancel()
 			}

@@ -237,7 +237,7 @@ func (u *upload) awaitWorkers(failure error) error {
 	switch {
 	case failure == nil:
 		failure = dfs.Errorf(dfs.Unavailable, "write", string(u.path),
-			"there are too few live workers for the copies asked for: start more, or lower the durable replication")
+			"there are too few live workers for the requested replicas: start more, or lower the durable replication")
 		if err := u.beginSearch(failure); err != nil {
 			return err
 		}

@@ -213,7 +213,7 @@ func TestSuspects(t *testing.T) {
 			{func() { w.suspect("b:1") }, "acdeb"},
 			{func() { _ = h.Sleep(context.Background(), suspicionPeriod/2); w.suspect("a:1") }, "cdeab"},
 			{func() { w.clearSuspicion("a:1") }, "acdeb"},
-			{func() { w.clearSuspicion("nobody:1") }, "acdeb"},
+			{func() { w.clearSuspicion("unknown:1") }, "acdeb"},
 			// b's time is over.
 			{func() { w.suspect("a:1"); _ = h.Sleep(context.Background(), suspicionPeriod/2) }, "bcdea"},
 			{func() {

@@ -100,12 +100,12 @@ func (s *Cache) OnLockCallback(f func(inodes []uint64)) { s.onLocks.Store(&f) }
 
 // Stat returns the status of path from the cache, or else from the master.
 func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path) (*dfs.FileStatus, error) {
-	kept, a := s.find(c.ReadCaller, path)
+	cached, a := s.find(c.ReadCaller, path)
 	if a == nil {
-		if s.c.Counters.MetadataCacheHits.Add(1); kept == nil {
+		if s.c.Counters.MetadataCacheHits.Add(1); cached == nil {
 			return nil, dfs.Errorf(dfs.NotFound, "stat", string(path), "no such file or directory")
 		}
-		return kept, nil
+		return cached, nil
 	}
 	s.c.Counters.MetadataCacheMisses.Add(1)
 	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: a.message()}}, session.Batched)
@@ -239,7 +239,7 @@ func (s *Cache) useLocked(rounds int) {
 	}
 	if !s.started {
 		s.started = true
-		s.c.Host.Go("watch-statuses", s.run)
+		s.c.Host.Go("callback-stream", s.run)
 	}
 }
 

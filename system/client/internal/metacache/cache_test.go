@@ -152,7 +152,7 @@ func TestCachedStatus(t *testing.T) {
 				begun := p.asked
 				length("/d/f")
 				wait(h, 10*time.Second)
-				p.want(t, "kept", length("/d/f"), 1, begun+1)
+				p.want(t, "cached", length("/d/f"), 1, begun+1)
 				p.stream.out.TrySend(&pb.CallbackResponse{Number: 9, Paths: []string{"/d"}, Trees: []string{"/d/fg"}})
 				wait(h, time.Millisecond)
 				p.want(t, "other paths were invalidated", length("/d/f"), 1, begun+1)
@@ -182,7 +182,7 @@ func TestStoppedClient(t *testing.T) {
 	}, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 		length("/f")
 		begun := p.asked
-		p.want(t, "kept", length("/f"), 1, begun)
+		p.want(t, "cached", length("/f"), 1, begun)
 		p.length, s.ahead = 2, 900*time.Millisecond
 		p.want(t, "after the lease", length("/f"), 2, begun+1)
 	})
@@ -208,17 +208,17 @@ func TestSpan(t *testing.T) {
 // TestInvalidatedInFlight checks that a response that is overtaken by its invalidation is returned
 // but not cached.
 func TestInvalidatedInFlight(t *testing.T) {
-	for what, broken := range map[string]*pb.CallbackResponse{
-		"file": {Number: 1, Paths: []string{"/d/f"}}, "directory": {Number: 1, Trees: []string{"/"}}, "watch": nil,
+	for what, invalidated := range map[string]*pb.CallbackResponse{
+		"file": {Number: 1, Paths: []string{"/d/f"}}, "directory": {Number: 1, Trees: []string{"/"}}, "stream": nil,
 	} {
 		t.Run(what, func(t *testing.T) {
 			withCache(t, nil, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 				p.late = h.NewEvent()
 				answered := h.NewEvent()
-				h.Go("question", func() { length("/d/f"); answered.Set() })
+				h.Go("request", func() { length("/d/f"); answered.Set() })
 				_ = h.Sleep(context.Background(), time.Millisecond)
-				if broken != nil {
-					p.stream.out.TrySend(broken)
+				if invalidated != nil {
+					p.stream.out.TrySend(invalidated)
 				} else {
 					p.stream.out.Close()
 				}
@@ -281,7 +281,7 @@ func TestSlowLeader(t *testing.T) {
 			}
 			_ = h.Sleep(context.Background(), 25*time.Second)
 			if mount && p.streams < 12 || !mount && p.streams > 5 {
-				t.Errorf("a mount: %v; %d watches", mount, p.streams)
+				t.Errorf("a mount: %v; %d streams", mount, p.streams)
 			}
 		})
 	}
@@ -322,7 +322,7 @@ func TestStatusesAreCopied(t *testing.T) {
 			s.Length, s.Xattr["other"] = 9, nil
 			delete(s.Xattr, "k")
 		}
-		p.want(t, "kept", length("/f"), 1, begun+1)
+		p.want(t, "cached", length("/f"), 1, begun+1)
 	})
 }
 
@@ -339,7 +339,7 @@ func TestStatusPerIdentity(t *testing.T) {
 			begun := p.asked
 			if _, err := c.Stat(context.Background(), path); p.asked != begun+asked ||
 				(err != nil) != (kind != dfs.Unknown) || err != nil && !dfs.IsKind(err, kind) {
-				t.Errorf("%s: %d questions, %v", what, p.asked-begun, err)
+				t.Errorf("%s: %d requests, %v", what, p.asked-begun, err)
 			}
 		}
 		for i, c := range users {
@@ -370,7 +370,7 @@ func TestRefusedStreams(t *testing.T) {
 	} {
 		withCache(t, nil, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 			length("/f")
-			p.refused = rpc.ToStatus(dfs.Errorf(test.refused, "watch", "", "scripted"))
+			p.refused = rpc.ToStatus(dfs.Errorf(test.refused, "stream", "", "scripted"))
 			p.stream.out.Close()
 			_ = h.Sleep(context.Background(), time.Second)
 			p.tries = 0
@@ -432,7 +432,7 @@ func TestOnInvalidate(t *testing.T) {
 			stop()
 		}
 		if heard != "/f false;/d true;" {
-			t.Errorf("heard %q", heard)
+			t.Errorf("notified of %q", heard)
 		}
 	})
 }

@@ -23,7 +23,7 @@ const (
 	usefulHits       = 4    // hits that make a filter worth its cost
 )
 
-var probeNegativeHit = host.NewProbe("a client knows that a name is not there")
+var probeNegativeHit = host.NewProbe("a negative cache hit")
 
 // negativeDir is the negative-cache state of one directory for one identity. Cache.mu guards it.
 type negativeDir struct {
@@ -132,9 +132,9 @@ func (a *negativeDir) drop() {
 }
 
 // dropFiltersLocked drops the filters of the directories that match.
-func (s *Cache) dropFiltersLocked(broken func(*negativeDir) bool) {
+func (s *Cache) dropFiltersLocked(invalidated func(*negativeDir) bool) {
 	for _, a := range s.negativeDirs {
-		if a.filter != nil && broken(a) {
+		if a.filter != nil && invalidated(a) {
 			a.drop()
 		}
 	}

@@ -84,7 +84,7 @@ func (s *Cache) runStream() (current *session.Session, address string, err error
 	if err != nil {
 		return current, m.Address, rpc.FromStatus(err)
 	}
-	s.c.Host.Go("status-lease", func() { w.renew(ctx, cancel) })
+	s.c.Host.Go("cache-lease", func() { w.renew(ctx, cancel) })
 	for {
 		r, err := w.stream.Recv()
 		if err != nil {

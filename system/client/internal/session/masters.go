@@ -80,7 +80,7 @@ type masters struct {
 	cfg    rpc.CoalescerConfig
 
 	mu     sync.Mutex
-	known  map[string]*Master
+	cached map[string]*Master
 	closed bool
 	probes int // rotates the master that replaced probes
 
@@ -101,7 +101,7 @@ type Master struct {
 func newMasters(h host.Host, conns *rpc.Pool, cfg Config) *masters {
 	return &masters{
 		h: h, conns: conns, cfg: cfg.Coalescer, finder: rpc.NewLeaderFinder(cfg.Masters),
-		known: make(map[string]*Master),
+		cached: make(map[string]*Master),
 	}
 }
 
@@ -114,8 +114,8 @@ func (m *masters) leader() (*Master, error) {
 
 // getLocked returns the master at address, creating its Coalescer on first use.
 func (m *masters) getLocked(address string) (*Master, error) {
-	if known := m.known[address]; known != nil {
-		return known, nil
+	if cached := m.cached[address]; cached != nil {
+		return cached, nil
 	}
 	if m.closed {
 		return nil, dfs.Errorf(dfs.Canceled, "call master", address, "the client is closed")
@@ -124,12 +124,12 @@ func (m *masters) getLocked(address string) (*Master, error) {
 	if err != nil {
 		return nil, err
 	}
-	made := &Master{
+	created := &Master{
 		Address: address, Stream: rpc.NewCoalescer(m.h, pb.NewMetadataClient(conn), m.coalescerConfig(address)),
 		callbacks: pb.NewCallbacksClient(conn),
 	}
-	m.known[address] = made
-	return made, nil
+	m.cached[address] = created
+	return created, nil
 }
 
 // coalescerConfig returns the configuration for the master at address.
@@ -178,11 +178,11 @@ func (m *masters) another(address string) (*Master, error) {
 func (m *masters) close() {
 	m.mu.Lock()
 	m.closed = true
-	known := m.known
-	m.known = make(map[string]*Master)
+	cached := m.cached
+	m.cached = make(map[string]*Master)
 	m.mu.Unlock()
-	for _, address := range slices.Sorted(maps.Keys(known)) {
-		known[address].Stream.Close()
+	for _, address := range slices.Sorted(maps.Keys(cached)) {
+		cached[address].Stream.Close()
 	}
 }
 

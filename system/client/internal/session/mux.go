@@ -65,7 +65,7 @@ func (m *Master) channel(ctx context.Context, h host.Host) *channel {
 	}
 	m.mux = t
 	ch := t.add(ctx)
-	h.Go("watch-trunk", func() { t.close(t.run(life, m.callbacks)) })
+	h.Go("callback-mux", func() { t.close(t.run(life, m.callbacks)) })
 	return ch
 }
 
@@ -88,7 +88,7 @@ func (t *mux) run(ctx context.Context, master pb.CallbacksClient) error {
 	if err != nil {
 		return err
 	}
-	t.h.Go("watch-trunk-send", func() {
+	t.h.Go("callback-mux-send", func() {
 		for {
 			r, err := t.out.Recv(ctx)
 			if err != nil {
@@ -159,7 +159,7 @@ func (ch *channel) leave() {
 		t.cancel()
 		return
 	}
-	t.h.Go("leave-watch", func() {
+	t.h.Go("callback-mux-leave", func() {
 		_ = t.out.Send(context.Background(), &pb.CallbackRequest{Channel: ch.number, Close: true})
 	})
 }

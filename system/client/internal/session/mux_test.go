@@ -39,7 +39,7 @@ func (e *fakeMuxServer) Send(r *pb.CallbackRequest) error {
 func (e *fakeMuxServer) Recv() (*pb.CallbackResponse, error) {
 	r, err := e.responses.Recv(e.ctx)
 	if r == nil && err == nil {
-		err = rpc.ToStatus(dfs.Errorf(dfs.NotLeader, "watch", "", "scripted"))
+		err = rpc.ToStatus(dfs.Errorf(dfs.NotLeader, "stream", "", "scripted"))
 	}
 	return r, err
 }
@@ -86,7 +86,7 @@ func TestMuxLosesNothing(t *testing.T) {
 func TestMuxErrors(t *testing.T) {
 	withMux(t, func(e *fakeMuxServer, a, b *channel, another func() *channel, settle func()) {
 		e.responses.TrySend(&pb.CallbackResponse{
-			Channel: a.number, End: rpc.ErrorToProto(dfs.Errorf(dfs.SessionExpired, "watch", "", "scripted")),
+			Channel: a.number, End: rpc.ErrorToProto(dfs.Errorf(dfs.SessionExpired, "stream", "", "scripted")),
 		})
 		e.responses.TrySend(nil)
 		settle()

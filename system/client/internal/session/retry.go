@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-var buggifyLostResponse = host.NewBuggify("an answer of the master is lost")
+var buggifyLostResponse = host.NewBuggify("a master response is lost")
 
 // Bounds of the delay between attempts. The ceiling is well below the second that a failover may
 // take.
@@ -158,7 +158,7 @@ func (c *Conn) Attempt(
 	}
 	result, err := m.do(ctx, caller, operation, route, int64(timeout))
 	if err == nil && buggifyLostResponse.Taken(c.Host) {
-		result, err = nil, dfs.Errorf(dfs.Unavailable, "ask", "", "as if the answer was lost")
+		result, err = nil, dfs.Errorf(dfs.Unavailable, "call master", "", "simulated loss of the response")
 	}
 	switch {
 	case dfs.IsKind(err, dfs.NotLeader), dfs.IsKind(err, dfs.Unavailable):

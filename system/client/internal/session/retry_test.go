@@ -34,7 +34,7 @@ func TestExecuteEndsInTime(t *testing.T) {
 		"hangs, no deadline": {clienttest.Hang, 0, ""},
 		"hangs, deadline":    {clienttest.Hang, time.Second, ""},
 		"refuses after a while, deadline within it": {func(h host.Host, _ context.Context) (*pb.ResultBatch, error) {
-			// It heeds no context: its answer comes after the deadline.
+			// It ignores the context, and responds after the deadline.
 			_ = h.Sleep(context.Background(), 1500*time.Millisecond)
 			return clienttest.Refuse(dfs.Unavailable, "")
 		}, time.Second, "scripted"},
@@ -95,7 +95,7 @@ func TestExecuteIndeterminate(t *testing.T) {
 			_, indeterminate, err := c.Conn.Execute(context.Background(), c.ReadCaller, clienttest.AMutation(), Unary)
 			if indeterminate != tt.indeterminate || (err == nil) != (tt.kind == dfs.Unknown) ||
 				(err != nil && dfs.KindOf(err) != tt.kind) {
-				t.Errorf("%s: doubt %v, %v; want %v, %v", name, indeterminate, err, tt.indeterminate, tt.kind)
+				t.Errorf("%s: indeterminate %v, %v; want %v, %v", name, indeterminate, err, tt.indeterminate, tt.kind)
 			}
 			if at != len(tt.answers) {
 				t.Errorf("%s: %d attempts, want %d", name, at, len(tt.answers))

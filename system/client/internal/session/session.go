@@ -143,10 +143,10 @@ func (s *Manager) adopt(opened *Session) {
 }
 
 // Forget drops an expired session, unless it has already been replaced.
-func (s *Manager) Forget(gone *Session) {
+func (s *Manager) Forget(expired *Session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.current == gone {
+	if s.current == expired {
 		s.current = nil
 	}
 }

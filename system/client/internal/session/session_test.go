@@ -60,7 +60,7 @@ func TestMutationErrors(t *testing.T) {
 	for _, tt := range tests {
 		got := mutationError(tt.err, "rename", "/a", tt.indeterminate)
 		if unknown := strings.Contains(got.Error(), "outcome is unknown"); unknown != tt.unknown {
-			t.Errorf("%v, doubt %v: got %q", tt.err, tt.indeterminate, got)
+			t.Errorf("%v, indeterminate %v: got %q", tt.err, tt.indeterminate, got)
 		}
 		if dfs.KindOf(got) != dfs.KindOf(tt.err) || !errors.Is(got, tt.err) {
 			t.Errorf("%v: the kind or the cause is lost in %v", tt.err, got)
@@ -175,12 +175,12 @@ func TestExpiredSessionIsReplaced(t *testing.T) {
 		kind          dfs.Kind
 		sessions      int
 	}{
-		"never":     {0, false, dfs.Unknown, 1},
-		"once":      {1, false, dfs.Unknown, 2},
-		"thrice":    {3, false, dfs.Unknown, 4},
-		"always":    {100, false, dfs.SessionExpired, maxReopens + 1},
-		"in doubt":  {1, true, dfs.SessionExpired, 1},
-		"much lost": {100, true, dfs.SessionExpired, 1},
+		"never":         {0, false, dfs.Unknown, 1},
+		"once":          {1, false, dfs.Unknown, 2},
+		"thrice":        {3, false, dfs.Unknown, 4},
+		"always":        {100, false, dfs.SessionExpired, maxReopens + 1},
+		"indeterminate": {1, true, dfs.SessionExpired, 1},
+		"much lost":     {100, true, dfs.SessionExpired, 1},
 	} {
 		expired, lost := 0, false
 		script := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -241,12 +241,12 @@ func TestKeepAlive(t *testing.T) {
 		}
 		_ = h.Sleep(ctx, time.Minute)
 		if n := masters[0].Count(clienttest.IsKeepAlive); n != 0 {
-			t.Errorf("no session was open, and %d were kept", n)
+			t.Errorf("%d renewals without a session", n)
 		}
 		do()
 		_ = h.Sleep(ctx, 65*time.Second)
 		if n := masters[0].Count(clienttest.IsKeepAlive); n != 6 {
-			t.Errorf("kept %d times in 65 seconds, want 6", n)
+			t.Errorf("renewed %d times in 65 seconds, want 6", n)
 		}
 		if acked[0] != 2 {
 			t.Errorf("acked below %d after one mutation", acked[0])
@@ -254,13 +254,13 @@ func TestKeepAlive(t *testing.T) {
 		forgotten = true
 		_ = h.Sleep(ctx, 60*time.Second)
 		if n := masters[0].Count(clienttest.IsKeepAlive); n != 7 {
-			t.Errorf("a forgotten session was kept %d times more, want once", n-6)
+			t.Errorf("an expired session was renewed %d times more, want once", n-6)
 		}
 		forgotten = false
 		do()
 		_ = h.Sleep(ctx, 60*time.Second)
 		if n := masters[0].Count(clienttest.IsKeepAlive); n != 13 {
-			t.Errorf("the second session was kept %d times in a minute", n-7)
+			t.Errorf("the second session was renewed %d times in a minute", n-7)
 		}
 	})
 }

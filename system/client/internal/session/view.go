@@ -80,15 +80,15 @@ func (c *View) Remove(ctx context.Context, path string, o RemoveOptions) (*pb.Re
 func (c *View) Caller(s *Session, route Route) *rpc.Caller {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if known := c.mutations[route]; known != nil && known.Session == s.ID {
-		return known
+	if cached := c.mutations[route]; cached != nil && cached.Session == s.ID {
+		return cached
 	}
-	made := &rpc.Caller{Identity: c.ReadCaller.Identity, Session: s.ID, AckedBelow: s.ackedBelow}
+	created := &rpc.Caller{Identity: c.ReadCaller.Identity, Session: s.ID, AckedBelow: s.ackedBelow}
 	if route == Unary {
-		made.MaxTimeout = batchedRenameTimeout // for renames that are tried in a batch first
+		created.MaxTimeout = batchedRenameTimeout // for renames that are tried in a batch first
 	}
-	c.mutations[route] = made
-	return made
+	c.mutations[route] = created
+	return created
 }
 
 // Read executes a read-only operation, without a session. The caller adds the path to errors.
