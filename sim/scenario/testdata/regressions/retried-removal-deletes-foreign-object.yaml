@@ -29,10 +29,10 @@ faults:
       kind: lost-replies
 metadataCache: true
 buggify:
-    - a call is given up before its entry is applied
+    - a call is abandoned before its entry is applied
     - a fetch fails
-    - a page of times to live has one
+    - expired TTLs are read one at a time
     - a worker breaks off a read
-    - an entry of the journal is closed early
+    - a journal entry is closed early
 sessionTimeout: 12s
 workerLostAfter: 5s
