@@ -1,202 +1,175 @@
-# The two commands of the README are `make demo` and `make test`. Everything else serves those who change Forebay.
-# Go and make are enough: every tool comes through the Go module proxy, at the versions pinned in .ci/tools/go.mod.
+# Run `make help` for the list of targets. Tools are installed in .bin through the Go module proxy.
 
 GO      ?= go
 BIN     := $(CURDIR)/.bin
 TOOLS   := $(CURDIR)/.ci/tools
+LAB     := $(BIN)/forebay-lab
 VERSION := $(shell git describe --always --dirty 2>/dev/null || echo unknown)
 LDFLAGS := -X github.com/forebay/forebay/system/node.Version=$(VERSION)
-# The race detector needs a C compiler, which is more than a fresh machine may have.
-RACE    := $(shell command -v cc >/dev/null 2>&1 && echo -race)
-# The S3 server that the S3 suite runs against.
+GOTEST  := $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg
+
+# These tools have too many dependencies to share .ci/tools/go.mod, so their versions are pinned here.
+GOLANGCI  := $(BIN)/golangci-lint-v2.15.0
 VERSITYGW := $(BIN)/versitygw-v1.8.0
+RCLONE    := v1.76.0
+PROTOGEN  := $(addprefix $(BIN)/,protogen protoc-gen-go protoc-gen-go-grpc protoc-gen-go-vtproto)
 
-.PHONY: all build demo test test-race test-crash bench lint fuzz proto proto-check clean results
+.DEFAULT_GOAL := build
+.PHONY: $(shell sed -n 's/^\([a-z-]*\):.* \#\# .*/\1/p' $(MAKEFILE_LIST))
 
-all: build
+##@ Basics
 
-## build: the binaries, in .bin
-build:
+help: ## List the targets.
+	@awk -F ':.* ## ' '/^##@/ { printf "\n%s\n", substr($$0, 5) } /^[a-z-]+:.* ## / { printf "  %-18s%s\n", $$1, $$2 }' \
+	  $(MAKEFILE_LIST)
+
+build: ## Build the binaries in .bin.
 	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/...
 
-## demo: a real cluster over a directory of real files, with a leader killed on the way
-demo: build
-	$(BIN)/forebay-lab demo --forebay $(BIN)/forebay
+install: ## Install forebay and forebay-lab with go install.
+	$(GO) install -ldflags '$(LDFLAGS)' ./cmd/forebay ./cmd/forebay-lab
 
-## test: lint, generated code, all packages, suites on real servers. A test that
-## fails is not run again: a flaky test is a bug in the test or in the code
-test: lint proto-check build $(VERSITYGW) $(BIN)/gotestsum
-	cd $(TOOLS) && $(GO) test -count=1 ./... # they look at the code beside their module, which go test's cache does not see
-	FOREBAY_VERSITYGW=$(VERSITYGW) FOREBAY_REQUIRE_S3=1 $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg \
-	  --packages ./... -- -timeout 20m -count=1
+demo: build ## Run a real cluster over a directory and kill its leader.
+	$(LAB) demo --forebay $(BIN)/forebay
 
-## test-posix: what POSIX says of every call of a file system, on a mount and on the local disk: the project's tables (fuse/testdata/posix)
-## and go-fuse's cases. Needs root and /dev/fuse. Lists what is skipped, and why; `make test` runs the same
-.PHONY: test-posix
-test-posix:
+test: proto-check $(VERSITYGW) $(BIN)/gotestsum ## Run the tests of all packages, including those against an S3 server.
+	cd $(TOOLS) && $(GO) test -count=1 ./...
+	FOREBAY_VERSITYGW=$(VERSITYGW) FOREBAY_REQUIRE_S3=1 $(GOTEST) --packages ./... -- -timeout 20m -count=1
+
+clean: ## Remove the binaries and installed tools.
+	rm -rf $(BIN)
+
+##@ Development
+
+test-short: $(BIN)/gotestsum ## Run the fast tests of the packages that changed.
+	$(GOTEST) --packages ./... -- -short
+
+lint: $(GOLANGCI) $(BIN)/prose ## Run golangci-lint, and check for retired words and long comments.
+	$(BIN)/prose
+	$(GOLANGCI) run ./...
+	cd $(TOOLS) && $(GOLANGCI) run ./...
+
+docs: ## Regenerate docs/reference.
+	$(GO) test -count=1 ./docs -update
+
+proto: $(PROTOGEN) ## Regenerate the Go code of the protocol.
+	$(BIN)/protogen system/proto $(BIN)
+
+proto-check: $(PROTOGEN) ## Check that the generated protocol code is up to date.
+	@d=$$(mktemp -d) && trap 'rm -rf $$d' EXIT && cp system/proto/*.proto $$d && $(BIN)/protogen $$d $(BIN) && \
+	for f in $$d/*.pb.go; do \
+	  cmp -s $$f system/proto/$$(basename $$f) || { echo "$$(basename $$f) is out of date: run make proto"; exit 1; }; \
+	done
+
+##@ Integration tests
+
+test-race: $(VERSITYGW) $(BIN)/gotestsum ## Run the concurrent packages under the race detector. Needs a C compiler.
+	@command -v cc >/dev/null || { echo "test-race: skipped: the race detector needs a C compiler"; exit 0; }; \
+	  FOREBAY_VERSITYGW=$(VERSITYGW) $(GOTEST) \
+	  --packages './system/... ./fuse/... ./cmd/forebay/... ./sim/sched' -- -race -timeout 20m -count=1
+
+test-posix: ## Compare a FUSE mount with the local disk, and list the skipped cases. Needs root and /dev/fuse.
 	@mkdir -p $(BIN)
 	@$(GO) test -count=1 -v -run '^TestPosix' ./fuse >$(BIN)/posix.txt 2>&1; code=$$?; \
 	  grep -E '^ +[a-z]+_test\.go|^ *--- (SKIP|FAIL)|^(ok|FAIL|panic)' $(BIN)/posix.txt; \
-	  echo "$$(grep -c -- '--- PASS' $(BIN)/posix.txt) cases passed; all of them are in $(BIN)/posix.txt"; exit $$code
+	  echo "$$(grep -c -- '--- PASS' $(BIN)/posix.txt) cases passed; see $(BIN)/posix.txt"; exit $$code
 
-## test-minio: the S3 driver and the under-store tests against MinIO, with versioned buckets. Installs MinIO from conda-forge with
-## micromamba, unless FOREBAY_MINIO names a binary
 FOREBAY_MINIO ?= $(BIN)/minio/bin/minio
-.PHONY: test-minio
-test-minio:
+test-minio: ## Test the S3 driver against MinIO. Needs micromamba, or a server binary in FOREBAY_MINIO.
 	@test -x $(FOREBAY_MINIO) || command -v micromamba >/dev/null || { \
 	  echo "test-minio: skipped: install micromamba, or set FOREBAY_MINIO to a MinIO server binary"; exit 0; }; \
 	  { test -x $(FOREBAY_MINIO) || micromamba create -q -y -p $(BIN)/minio -c conda-forge minio-server; } && \
 	  FOREBAY_MINIO=$(FOREBAY_MINIO) $(GO) test -count=1 -run MinIO ./system/ufs/s3 ./cmd/forebay/cli
 
-## test-pjdfstest: a public suite of POSIX on a mount (PJDFSTEST="rename link" for some of it). Installs it with cargo; needs root and /dev/fuse
-.PHONY: test-pjdfstest
-test-pjdfstest: build
-	.ci/pjdfstest $(PJDFSTEST)
-
-## validate-ml: PyTorch and TensorFlow train through the mount, from S3 and from the local disk, and must learn the same. Installs them in
-## .bin/ml, or says what could not be (ML="--samples 200 --epochs 2" for a short run, "--out results" to keep the figures)
-.PHONY: validate-ml
-validate-ml: build $(VERSITYGW)
-	@test -w /dev/fuse || { echo "validate-ml: skipped: this machine has no /dev/fuse that we may use"; exit 0; }; \
-	  frameworks=$$(workloads/ml/install $(BIN)/ml | xargs) && { \
-	  [ -n "$$frameworks" ] || { echo "validate-ml: skipped: neither framework can be installed here"; exit 0; }; } && \
-	  $(BIN)/forebay-lab training --s3-server $(VERSITYGW) $$frameworks $(ML)
-
-## test-crash: 200 kills of random masters and workers under load (CRASHES=n for another number)
 CRASHES ?= 200
-test-crash: build
-	$(BIN)/forebay-lab crash --forebay $(BIN)/forebay --kills $(CRASHES)
+test-crash: build ## Kill random masters and workers under load, CRASHES times.
+	$(LAB) crash --forebay $(BIN)/forebay --kills $(CRASHES)
 
-## soak: ten minutes of writes, renames, removals and evictions while workers lose their disks: what was acknowledged arrives in the under store
-.PHONY: soak
-soak: build
-	$(BIN)/forebay-lab crash --forebay $(BIN)/forebay --lose-disks --duration 10m --kills 1
+SEEDS ?= 120
+sim: build ## Simulate SEEDS small clusters with faults, and one of 3,000 workers. Failures go to sim-failures.
+	$(LAB) sim sweep --seeds $(SEEDS) --faults all --allow-unreached
+	$(LAB) sim run --scenario training-epoch --workers 3000 --clients 30000 --duration 15s --rate 0.1 --seed 7
 
-## failover: 100 leaders killed under load, and how long writes stood still: results/failover (FAILOVER="--method pause" for silent ones)
-.PHONY: failover
-failover: build
-	$(BIN)/forebay-lab failover --forebay $(BIN)/forebay --out results $(FAILOVER)
+LINCHECK ?= --seed 1
+lincheck: build ## Check three real masters for linearizability under faults. Reports go to check-results.
+	$(LAB) check run --duration 65s --min-operations 20000 --witness=false $(LINCHECK)
 
-## test-race: the concurrent packages under the race detector, which needs a C compiler
-test-race: $(VERSITYGW) $(BIN)/gotestsum
-	@test -n "$(RACE)" || { echo "test-race: skipped: the race detector needs a C compiler"; exit 0; }; \
-	  FOREBAY_VERSITYGW=$(VERSITYGW) $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg \
-	  --packages './system/... ./fuse/... ./cmd/forebay/... ./sim/sched' -- -race -timeout 20m -count=1
+##@ Long tests, which CI does not run
 
-## fuzz: every decoder, FUZZTIME each
+lincheck-long: build ## Run lincheck with five masters for 15 minutes.
+	$(LAB) check run --masters 5 --groups 8 --duration 15m --min-operations 1000000 --timeout 5m $(LINCHECK)
+
+mutants: ## Check that the simulator detects each bug in sim/mutants. Select with MUTANTS="-only NAME".
+	$(GO) run ./cmd/forebay-mutants -json $(BIN)/mutants.json $(MUTANTS)
+
+lincheck-mutants: ## Check that lincheck detects each bug in linearizability/mutants.
+	$(GO) run ./cmd/forebay-mutants -real -json $(BIN)/lincheck-mutants.json $(MUTANTS)
+
+sim-cover: $(BIN)/simcover ## Check that simulations cover 70% of the master, worker, job and client code.
+	$(BIN)/simcover $(SIMCOVER)
+
+soak: build ## Check for ten minutes that acknowledged writes survive the loss of workers' disks.
+	$(LAB) crash --forebay $(BIN)/forebay --lose-disks --duration 10m --kills 1
+
 FUZZTIME ?= 20s
-fuzz:
+fuzz: ## Run each fuzz test for FUZZTIME.
 	@set -e; $(GO) list ./... | while read -r pkg; do \
 	  for f in $$($(GO) test -list '^Fuzz' $$pkg | grep '^Fuzz' || true); do \
 	    echo "fuzz $$pkg $$f"; $(GO) test -run '^$$' -fuzz "^$$f\$$" -fuzztime $(FUZZTIME) $$pkg; \
 	  done; done
 
-## bench: the table of results/metadata and results/data, with raw data
-bench: build
-	$(BIN)/forebay-lab bench --forebay $(BIN)/forebay --out results
+test-pjdfstest: build ## Run pjdfstest on a FUSE mount. Needs cargo and root. Select with PJDFSTEST="rename link".
+	.ci/pjdfstest $(PJDFSTEST)
 
-## bench-quorum: creates and reads of 1, 3 and 5 masters beside a bare hashicorp/raft, in results/quorum
-.PHONY: bench-quorum
-bench-quorum: build
-	$(BIN)/forebay-lab bench --only quorum --files 100000 --out results
+validate-ml: build $(VERSITYGW) ## Install PyTorch and TensorFlow, and train through a FUSE mount. Pass flags in ML.
+	@test -w /dev/fuse || { echo "validate-ml: skipped: /dev/fuse is not writable"; exit 0; }; \
+	  frameworks=$$(workloads/ml/install $(BIN)/ml | xargs) && { \
+	  [ -n "$$frameworks" ] || { echo "validate-ml: skipped: neither framework can be installed"; exit 0; }; } && \
+	  $(LAB) training --s3-server $(VERSITYGW) $$frameworks $(ML)
 
-## bench-clients: 30,000 clients on one master and one worker, in results/clients; reads from a worker beside a bare gRPC stream, in
-## results/remote; eviction policies on traces, in results/eviction
-.PHONY: bench-clients
-bench-clients: build
-	$(BIN)/forebay-lab clients --out results
-	$(BIN)/forebay-lab remote --out results
-	$(BIN)/forebay-lab cache --out results
+##@ Benchmarks, which write to results/
 
-## bench-fuse: mounts beside the local disk, go-fuse's loopback and, after `make rclone`, rclone, in results/fuse. Needs root and /dev/fuse
-## (FUSE="--files 20000 --entries 1000000" for a long run)
-.PHONY: bench-fuse
-bench-fuse: build
-	$(BIN)/forebay-lab fuse --out results $(addprefix --rclone ,$(wildcard $(BIN)/rclone)) $(FUSE)
+bench: build ## Measure metadata and data operations.
+	$(LAB) bench --forebay $(BIN)/forebay --out results
 
-## lint: vet, staticcheck, formatting, layers and the host seam
-lint: $(BIN)/staticcheck
-	@test -z "$$(gofmt -l $$(git ls-files '*.go' ':!*.pb.go'))" || { gofmt -l $$(git ls-files '*.go' ':!*.pb.go'); echo "not gofmt'ed"; exit 1; }
-	$(GO) vet ./...
-	$(BIN)/staticcheck ./...
-	$(GO) test ./system
+bench-quorum: build ## Compare 1, 3 and 5 masters with a bare hashicorp/raft.
+	$(LAB) bench --only quorum --files 100000 --out results
 
-PROTOGEN := $(addprefix $(BIN)/,protogen protoc-gen-go protoc-gen-go-grpc protoc-gen-go-vtproto)
+bench-clients: build ## Measure 30,000 clients, remote reads and eviction policies.
+	$(LAB) clients --out results
+	$(LAB) remote --out results
+	$(LAB) cache --out results
 
-## proto: generate the protocol's code
-proto: $(PROTOGEN)
-	$(BIN)/protogen system/proto $(BIN)
+bench-fuse: build ## Compare a FUSE mount with the local disk and, if installed, rclone. Needs root. Pass flags in FUSE.
+	$(LAB) fuse --out results $(addprefix --rclone ,$(wildcard $(BIN)/rclone)) $(FUSE)
 
-## proto-check: fail when the committed generated code is not what proto makes
-proto-check: $(PROTOGEN)
-	@d=$$(mktemp -d) && cp system/proto/*.proto $$d && $(BIN)/protogen $$d $(BIN) && \
-	for f in $$d/*.pb.go; do cmp -s $$f system/proto/$$(basename $$f) || { echo "$$(basename $$f) is not fresh: run make proto"; exit 1; }; done; rm -rf $$d
+failover: build ## Measure the pause in writes after each of 100 leader kills. Pass flags in FAILOVER.
+	$(LAB) failover --forebay $(BIN)/forebay --out results $(FAILOVER)
 
-$(BIN)/protogen: $(TOOLS)/go.mod $(TOOLS)/protogen/main.go
-	cd $(TOOLS) && $(GO) build -o $@ ./protogen
+results-sim: build ## Run every simulator scenario. Needs 17 GB of memory and tens of minutes.
+	$(LAB) sim results --out results
+	$(LAB) sim results --out results --scenario registration-storm --blocks 1000000
+
+versitygw: $(VERSITYGW) ## Install the S3 server that the benchmarks use.
+
+rclone: ## Install rclone, the peer in several benchmarks.
+	GOBIN=$(BIN) $(GO) install github.com/rclone/rclone@$(RCLONE)
+
+# Tools.
+
+$(BIN)/protogen $(BIN)/prose $(BIN)/simcover: $(TOOLS)/go.mod $(wildcard $(TOOLS)/*/*.go)
+	cd $(TOOLS) && $(GO) build -o $@ ./$(@F)
 $(BIN)/protoc-gen-go: $(TOOLS)/go.mod
 	cd $(TOOLS) && $(GO) build -o $@ google.golang.org/protobuf/cmd/protoc-gen-go
 $(BIN)/protoc-gen-go-grpc: $(TOOLS)/go.mod
 	cd $(TOOLS) && $(GO) build -o $@ google.golang.org/grpc/cmd/protoc-gen-go-grpc
 $(BIN)/protoc-gen-go-vtproto: $(TOOLS)/go.mod
 	cd $(TOOLS) && $(GO) build -o $@ github.com/planetscale/vtprotobuf/cmd/protoc-gen-go-vtproto
-$(BIN)/staticcheck: $(TOOLS)/go.mod
-	cd $(TOOLS) && $(GO) build -o $@ honnef.co/go/tools/cmd/staticcheck
 $(BIN)/gotestsum: $(TOOLS)/go.mod
 	cd $(TOOLS) && $(GO) build -o $@ gotest.tools/gotestsum
-$(VERSITYGW):
-	GOBIN=$(BIN) $(GO) install github.com/versity/versitygw/cmd/versitygw@v1.8.0
+$(BIN)/golangci-lint-%:
+	GOBIN=$(BIN) $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$*
+	mv $(BIN)/golangci-lint $@
+$(BIN)/versitygw-%:
+	GOBIN=$(BIN) $(GO) install github.com/versity/versitygw/cmd/versitygw@$*
 	mv $(BIN)/versitygw $@
-
-
-## versitygw, rclone: the S3 server and the peer of forebay-lab jobs load, in .bin
-RCLONE := v1.76.0
-.PHONY: versitygw rclone
-versitygw: $(VERSITYGW)
-rclone:
-	GOBIN=$(BIN) $(GO) install github.com/rclone/rclone@$(RCLONE)
-
-clean:
-	rm -rf $(BIN)
-
-## mutants: plant the bugs of sim/mutants in the production code, one by one: the sweep must kill each (MUTANTS="-only name,rename*")
-.PHONY: mutants
-# sim sweeps small clusters with faults, and runs one of 3,000 workers and 30,000 clients for a moment. Seeds that fail are saved
-# in sim-failures, for sim replay and sim shrink. SEEDS says how many.
-SEEDS ?= 120
-.PHONY: sim
-sim: build
-	$(BIN)/forebay-lab sim sweep --seeds $(SEEDS) --faults all --allow-unreached
-	$(BIN)/forebay-lab sim run --scenario training-epoch --workers 3000 --clients 30000 --duration 15s --rate 0.1 --seed 7
-
-mutants:
-	$(GO) run ./cmd/forebay-mutants -json $(BIN)/mutants.json $(MUTANTS)
-
-## sim-cover: statement coverage of system/ by a sweep and the small scenarios; fails below 70% of master, worker, job or client
-.PHONY: sim-cover
-sim-cover:
-	cd $(TOOLS) && $(GO) build -o $(BIN)/simcover ./simcover
-	$(BIN)/simcover $(SIMCOVER)
-
-## results-sim: every scenario of the simulator, with reports, raw data and plots in results/sim-*; tens of minutes and 17 GB, most of it for load-million and zone-repair-large (the storm of 100 million blocks takes 9 GB and four: forebay-lab sim results --scenario registration-storm --blocks 100000000)
-.PHONY: results-sim
-results-sim: build
-	$(BIN)/forebay-lab sim results --out results
-	$(BIN)/forebay-lab sim results --out results --scenario registration-storm --blocks 1000000
-
-## lincheck: a minute of 3 real masters under every fault, and Porcupine's verdict; history, pictures and timelines in check-results
-.PHONY: lincheck
-LINCHECK ?= --seed 1
-lincheck: build
-	$(BIN)/forebay-lab check run --duration 65s --min-operations 20000 --witness=false $(LINCHECK)
-
-## lincheck-long: the same with 5 masters and at least a million operations, which takes 15 minutes
-.PHONY: lincheck-long
-lincheck-long: build
-	$(BIN)/forebay-lab check run --masters 5 --groups 8 --duration 15m --min-operations 1000000 --timeout 5m $(LINCHECK)
-
-## lincheck-mutants: plant the bugs of linearizability/mutants, one by one: forebay-lab check must find each (MUTANTS="-only name")
-.PHONY: lincheck-mutants
-lincheck-mutants:
-	$(GO) run ./cmd/forebay-mutants -real -json $(BIN)/lincheck-mutants.json $(MUTANTS)
