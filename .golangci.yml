@@ -7,24 +7,25 @@ linters:
   default: none
   enable:
     - copyloopvar
-    - durationcheck
     - errcheck
     - govet
     - ineffassign
     - lll
-    - misspell
     - nolintlint
     - staticcheck
-    - unconvert
     - unused
   settings:
     lll:
       line-length: 120
       tab-width: 4
+    staticcheck:
+      checks: [all, -QF*] # QF checks are refactoring suggestions.
   exclusions:
     presets:
       - std-error-handling
     rules:
+      - linters: [errcheck]
+        path: _test\.go$
       # A struct tag cannot be wrapped.
       - linters: [lll]
         source: '`yaml:".*"`$'

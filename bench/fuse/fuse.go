@@ -367,7 +367,7 @@ func verifyFile(path string, want []byte) error {
 	if err != nil {
 		return err
 	}
-	defer unix.RawSyscall(unix.SYS_CLOSE, fd, 0, 0)
+	defer func() { _, _, _ = unix.RawSyscall(unix.SYS_CLOSE, fd, 0, 0) }()
 	buf := buffers.Get().(*[]byte)
 	defer buffers.Put(buf)
 	for at := 0; ; {

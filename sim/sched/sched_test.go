@@ -195,7 +195,7 @@ func TestContextCallbacks(t *testing.T) {
 		if !stop() || stop() {
 			t.Error("stop did not succeed exactly once")
 		}
-		foreign, end := context.WithCancel(ctx) //nolint: it is what the test is about
+		foreign, end := context.WithCancel(ctx)
 		defer end()
 		before := runtime.NumGoroutine()
 		cancel()
@@ -354,14 +354,14 @@ func TestInvalidWaitsPanic(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
 	refused("outside of a task", func() { _ = s.Sleep(background, 1) })
-	foreign, cancel := context.WithCancel(background) //nolint: it is what the test is about
+	foreign, cancel := context.WithCancel(background)
 	defer cancel()
 	s.NewGroup("n").Go("task", func() {
 		refused("sleep", func() { _ = s.Sleep(foreign, 1) })
 		refused("wait", func() { _ = s.NewEvent().Wait(foreign) })
 		ours, end := s.WithCancel(background)
 		defer end()
-		between, end2 := context.WithCancel(ours) //nolint: it is what the test is about
+		between, end2 := context.WithCancel(ours)
 		defer end2()
 		refused("a context in between", func() { _ = s.Sleep(between, 1) })
 		refused("kill by a task", func() { s.groups[0].Kill() })

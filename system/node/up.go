@@ -282,6 +282,12 @@ func (c *Cluster) workerConfig(i int) (*config.Config, error) {
 // Masters returns the masters' addresses, for clients.
 func (c *Cluster) Masters() []string { return c.layout.masterAddresses() }
 
+// MetricsURLs returns the URLs of the first master's and the first worker's metrics.
+func (c *Cluster) MetricsURLs() (master, worker string) {
+	return "http://" + c.layout.address(httpMasterPort) + "/metrics",
+		"http://" + c.layout.address(httpWorkerPort) + "/metrics"
+}
+
 // Ready waits up to upReadyTimeout until there is a leader with which every worker has registered.
 // It may be called again after a timeout.
 func (c *Cluster) Ready(ctx context.Context) error {

@@ -61,7 +61,6 @@ func TestRingsAreShared(t *testing.T) {
 		t.Errorf("%d rings are remembered, the bound is %d", len(c.byVersion), maxRings)
 	}
 	runtime.KeepAlive(kept)
-	kept = nil
 	runtime.GC()
 	get(5, encodedPlacement(t, 5))
 	if len(c.byVersion) > 3 {

@@ -112,8 +112,8 @@ func wantInOrder(t *testing.T, got, want []string) {
 // one snapshot, or it would never catch up in a busy cluster.
 func testCatchUp(t *testing.T, e *env) {
 	leader := e.leader()
-	lagging, empty := e.follower(leader), -1
-	empty = e.follower(leader, lagging)
+	lagging := e.follower(leader)
+	empty := e.follower(leader, lagging)
 	e.propose(leader, "a", 10)
 	e.wantAll(lagging, entrySet{"a", 10})
 	e.sms[lagging].Flush()
