@@ -53,6 +53,7 @@ func binaryFlag(cmd *cobra.Command, to *string) {
 		sibling = filepath.Join(filepath.Dir(self), "forebay")
 	}
 	cmd.Flags().StringVar(to, "forebay", sibling, "path of the forebay binary under test")
+	cmd.Flags().Lookup("forebay").DefValue = "forebay, next to this program"
 }
 
 // writeJSON writes report as indented JSON followed by a newline. By convention, durations are

@@ -294,6 +294,7 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 	f.IntVar(&opts.Count, "seeds", 200, "number of seeds")
 	f.Uint64Var(&opts.First, "first-seed", 1, "first seed")
 	f.IntVar(&opts.Jobs, "jobs", runtime.GOMAXPROCS(0), "number of seeds to run concurrently")
+	f.Lookup("jobs").DefValue = "one per core"
 	f.StringVar(&faults, "faults", "all", "faults to inject: all, none, or comma-separated `kinds`")
 	f.StringVar(&opts.Profile, "profile", "",
 		"use one `profile` for all seeds: "+strings.Join(scenario.ProfileNames(), ", "))
