@@ -80,7 +80,7 @@ func TestUnavailable(t *testing.T) {
 		{"admin", "journal", "checkpoint"},
 	} {
 		code, _, errs := forebay(t, nil, append([]string{"-m", "127.0.0.1:1", "--timeout", "100ms"}, args...)...)
-		if code != exitUnavailable || !strings.Contains(errs, "check that the server runs") {
+		if code != exitUnavailable || !strings.Contains(errs, "check that the server is running") {
 			t.Errorf("%q: code %d, %q", args, code, errs)
 		}
 	}

@@ -81,7 +81,7 @@ func TestRolesRefuse(t *testing.T) {
 		{[]string{"master", "--set", "=x"}, "key=value"},
 		{[]string{"master", "--set", "master.idd=x"}, "master.id"},
 		{[]string{"worker", "--set", "worker.tiers=SSD:/x"}, "worker.tiers"},
-		{[]string{"worker", "--set", "worker.watermark.high=NaN"}, "share"},
+		{[]string{"worker", "--set", "worker.watermark.high=NaN"}, "fraction"},
 		{[]string{"worker", "extra"}, "extra"},
 	} {
 		code, _, errs := forebay(t, nil, tt.args...)

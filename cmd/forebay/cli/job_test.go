@@ -55,8 +55,8 @@ func TestJobs(t *testing.T) {
 		t.Errorf("the history is %v", jobs)
 	}
 	s.play(dir, src, []step{
-		{line: "--user eve job stat " + id, code: exitPermission, errs: "root's"},
-		{line: "--user eve job cancel " + id, code: exitPermission, errs: "root's"},
+		{line: "--user eve job stat " + id, code: exitPermission, errs: "belongs to root"},
+		{line: "--user eve job cancel " + id, code: exitPermission, errs: "belongs to root"},
 		{line: "--user eve job history --json", out: "[]\n"},
 	})
 }

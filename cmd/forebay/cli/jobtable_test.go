@@ -143,6 +143,6 @@ func TestJobChains(t *testing.T) {
 		{line: "job submit copy AT/a", code: exitUsage, errs: "arg"},
 		{line: "job submit copy AT/a AT/a", code: exitUsage, errs: "choose"},
 		{line: "job submit free AT/a --dry-run", code: exitUsage, errs: "dry-run"},
-		{line: "--user eve job submit load AT/a --after " + first, code: exitPermission, errs: "root's"},
+		{line: "--user eve job submit load AT/a --after " + first, code: exitPermission, errs: "belongs to root"},
 	})
 }

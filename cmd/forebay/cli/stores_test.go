@@ -362,7 +362,7 @@ func TestHungStore(t *testing.T) {
 		{line: "fs cat AT/dir/f", out: "cached"},
 		{line: "fs ls AT/dir", has: "AT/dir/f"},
 		{line: "fs put -w ASYNC_THROUGH - AT/dir/g", in: "g"},
-		{line: "admin doctor", code: 1, has: "does not answer"},
+		{line: "admin doctor", code: 1, has: "does not respond"},
 	})
 	close(answers)
 	server.Put("dir/f", "changed")
@@ -548,5 +548,5 @@ func TestRenameOntoItselfThroughAnotherMount(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"d/f": "x"})
 	s.ok("fs", "mount", at+"2", dir+"/d")
 	defer s.ok("fs", "unmount", at+"2")
-	s.play(at, dir, []step{{line: "fs mv -f AT2/f AT/d/f", code: exitUsage, errs: "same place"}})
+	s.play(at, dir, []step{{line: "fs mv -f AT2/f AT/d/f", code: exitUsage, errs: "overlaps the source"}})
 }
