@@ -345,7 +345,7 @@ func (r *rig) mutate(verb string, a []string) (string, error) {
 		op.GetRemove().Force = a[1] == "-rf"
 	case "rm-cached":
 		op = opRemove(a[0], true)
-		op.GetRemove().CacheOnly = true
+		op.GetRemove().CacheOnly, op.GetRemove().Force = true, true
 	case "chmod":
 		mode := uint32(0o600)
 		op = &proto.Operation{

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
 )
 
 // TestRemoveTreePermissions checks that a recursive removal needs write and search permission on
@@ -100,4 +101,23 @@ func TestRefusedRemovals(t *testing.T) {
 	if got := r.inStore("empty"); got != "nothing" {
 		t.Errorf("the store has a %s", got)
 	}
+}
+
+// TestCacheOnlyRemovalKeepsUnpersistedData checks that a cache-only removal discards the only copy
+// of a file only if it is forced.
+func TestCacheOnlyRemovalKeepsUnpersistedData(t *testing.T) {
+	r := mounted(t)
+	r.must(opMkdir("/m/d"))
+	r.mustPut("/m/d/f", "MUST_CACHE")
+	var op *proto.Operation
+	for _, p := range []string{"/m/d/f", "/m/d"} {
+		op = opRemove(p, p == "/m/d")
+		op.GetRemove().CacheOnly = true
+		if _, err := r.do(op); !dfs.IsKind(err, dfs.Conflict) {
+			t.Errorf("removing %s: %v, want Conflict", p, err)
+		}
+		r.must(opStat("/m/d/f"))
+	}
+	op.GetRemove().Force = true
+	r.must(op)
 }

@@ -2550,15 +2550,17 @@ func (x *LinkFile) GetTarget() string {
 }
 
 type Remove struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Recursive     bool                   `protobuf:"varint,2,opt,name=recursive,proto3" json:"recursive,omitempty"`
-	CacheOnly     bool                   `protobuf:"varint,3,opt,name=cache_only,json=cacheOnly,proto3" json:"cache_only,omitempty"` // leave the under store unchanged
-	Directory     bool                   `protobuf:"varint,4,opt,name=directory,proto3" json:"directory,omitempty"`                  // fail on a file, as rmdir(2) does
-	File          bool                   `protobuf:"varint,5,opt,name=file,proto3" json:"file,omitempty"`                            // fail on a directory, as unlink(2) does
-	Inode         uint64                 `protobuf:"varint,6,opt,name=inode,proto3" json:"inode,omitempty"`                          // if not 0, fail with STALE unless path is this inode and version
-	Version       uint32                 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
-	Force         bool                   `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"` // with recursive, also remove what other programs added since the last listing
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Path      string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Recursive bool                   `protobuf:"varint,2,opt,name=recursive,proto3" json:"recursive,omitempty"`
+	CacheOnly bool                   `protobuf:"varint,3,opt,name=cache_only,json=cacheOnly,proto3" json:"cache_only,omitempty"` // leave the under store unchanged
+	Directory bool                   `protobuf:"varint,4,opt,name=directory,proto3" json:"directory,omitempty"`                  // fail on a file, as rmdir(2) does
+	File      bool                   `protobuf:"varint,5,opt,name=file,proto3" json:"file,omitempty"`                            // fail on a directory, as unlink(2) does
+	Inode     uint64                 `protobuf:"varint,6,opt,name=inode,proto3" json:"inode,omitempty"`                          // if not 0, fail with STALE unless path is this inode and version
+	Version   uint32                 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
+	// With recursive, also remove what other programs added since the last listing. With cache_only,
+	// also discard unpersisted data.
+	Force         bool `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

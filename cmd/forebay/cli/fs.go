@@ -55,6 +55,7 @@ reported as an error.`,
 	f.BoolVarP(&human, "human", "H", false, "print lengths with units")
 	f.BoolVarP(&directory, "directory", "d", false, "list the directory itself, not its entries")
 	f.Var((*syncFlag)(&sync), "sync", syncUsage+" (default: the under-store mount's interval)")
+	f.Lookup("sync").DefValue = ""
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		opts := []client.Option{client.WithLocations()}
 		if cmd.Flags().Changed("sync") {

@@ -34,7 +34,7 @@ within the sync interval.`,
 	}
 	f := cmd.Flags()
 	f.BoolVar(&m.ReadOnly, "read-only", false, "reject all changes below the mount point")
-	f.BoolVar(&m.Shared, "shared", false, "make the mount visible to all users")
+	f.BoolVar(&m.Shared, "shared", false, "let all users, not only the superuser, see it in 'fs mounts'")
 	f.StringArrayVarP(&options, "option", "O", nil, "under-store option, as `key=value`; may be repeated")
 	m.SyncInterval = dfs.DefaultSyncInterval
 	f.Var((*syncFlag)(&m.SyncInterval), "sync", syncUsage)
@@ -88,9 +88,10 @@ if they do not work, nothing changes.`,
 	f.StringArrayVarP(&options, "option", "O", nil, "set the under store's option `key=value`; may be repeated")
 	f.StringArrayVar(&u.UnsetOptions, "unset", nil, "remove the option `key`; may be repeated")
 	f.Var((*syncFlag)(&sync), "sync", syncUsage)
+	f.Lookup("sync").DefValue = ""
 	readOnly := f.Bool("read-only", false,
 		"reject all changes below the mount point; --read-only=false makes it writable")
-	shared := f.Bool("shared", false, "make the mount visible to all users; --shared=false hides it")
+	shared := f.Bool("shared", false, "let all users see it in 'fs mounts'; --shared=false hides it")
 	f.BoolVar(&u.AcceptStore, "accept-store", false,
 		"accept a replaced directory or a new endpoint; files missing there disappear at the next sync")
 	cmd.PreRunE = func(*cobra.Command, []string) error {

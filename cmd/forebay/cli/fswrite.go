@@ -200,14 +200,15 @@ func rmCommand(a *app) *cobra.Command {
 removed, never followed.
 
 With -r, nothing is removed if another program has added an entry to the tree since Forebay
-listed it, unless you also pass --force.`,
+listed it. With --cache-only, nothing is removed if a file has not been persisted yet. --force
+overrides both checks.`,
 		Example: "  forebay fs rm /dataset/old.tar\n  forebay fs rm -r /scratch/run-17\n  forebay fs rm " +
 			"--cache-only -r /bucket/prefix   # the under store keeps it",
 	}
 	f := cmd.Flags()
 	f.BoolVarP(&o.Recursive, "recursive", "r", false, "remove directories and their contents")
 	f.BoolVarP(&o.Force, "force", "f", false,
-		"ignore missing paths; with -r, also remove entries that Forebay has not seen")
+		"ignore missing paths, and skip the checks of -r and --cache-only")
 	f.BoolVar(&o.CacheOnly, "cache-only", false, "remove from the namespace and cache, but not from the under store")
 	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		err := c.Remove(ctx, string(path), o)

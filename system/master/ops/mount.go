@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/master/understore"
@@ -153,15 +152,7 @@ func unmountLocked(ctx context.Context, c *call, r namespace.Request, p dfs.Path
 	mounts := c.State.Mounts()
 	// The evaluation reports a request that is invalid for other reasons.
 	if !force && r.Identity.Superuser(c.Superuser) && mounts.At(p) != nil && len(mounts.Below(p)) == 0 {
-		err := c.Walk(ctx, p, func(at dfs.Path, n *inodestore.Inode) error {
-			if n.IsDir() || n.Persist == dfs.Persisted || n.Length == 0 {
-				return nil
-			}
-			return dfs.Errorf(dfs.Conflict, "unmount", string(p),
-				"%q is not in the under store: run 'forebay fs persist', "+
-					"or discard such files with --force", at)
-		})
-		if err != nil {
+		if err := checkPersisted(ctx, c, "unmount", p); err != nil {
 			return nil, err
 		}
 	}

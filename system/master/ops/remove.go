@@ -18,7 +18,7 @@ const purgeStep = 1000
 // remove removes a file or directory.
 func remove(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Remove) (*proto.Result, error) {
 	onlyVersion(&r, op.Inode, op.Version)
-	if r.Lock == nil && !op.Recursive && c.Stores.Known(p) {
+	if r.Lock == nil && !op.Recursive && !op.CacheOnly && c.Stores.Known(p) {
 		try := r
 		try.MetadataOnly = !c.Stores.OutsideMounts(p)
 		if out, err := c.Evaluator.Remove(ctx, try, p, op, c.Blocks.FreeFile); !needsStore(err) {
@@ -103,12 +103,28 @@ func removeLocked(
 			return nil, errLinkedOutside
 		}
 	}
+	if op.CacheOnly && !op.Force {
+		if err := checkPersisted(ctx, c, "remove", p); err != nil {
+			return nil, err
+		}
+	}
 	if !op.CacheOnly && mayBeInStore(n) {
 		if err := removeInStore(ctx, c, &r, p, n, op); err != nil {
 			return nil, err
 		}
 	}
 	return c.reply(ctx, string(p))(c.Evaluator.Remove(ctx, r, p, op, c.Blocks.FreeFile))
+}
+
+// checkPersisted returns Conflict if a file at or below p has data that its under store lacks.
+func checkPersisted(ctx context.Context, c *call, op string, p dfs.Path) error {
+	return c.Walk(ctx, p, func(at dfs.Path, n *inodestore.Inode) error {
+		if n.IsDir() || n.Length == 0 || n.Persist == dfs.Persisted {
+			return nil
+		}
+		return dfs.Errorf(dfs.Conflict, op, string(p),
+			"%q is not in the under store: run 'forebay fs persist', or discard such files with --force", at)
+	})
 }
 
 // removeInStore removes the under store's counterpart of n, which is at p. It succeeds if the store
