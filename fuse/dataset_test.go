@@ -2,26 +2,38 @@ package fuse
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
+	"math/rand/v2"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
+	"github.com/forebay/forebay/fuse/internal/dataset"
+	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/fuse/internal/server"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/dfs"
 )
 
-// dataset is a mount of a data set that no kernel asks.
-func dataset(t *testing.T, c *client.Client) *fileSystem {
-	t.Helper()
-	f := unmounted(t, c)
-	f.o.Profile = Dataset
-	return f
+// datasetFS is a dataset file system whose request handlers the test calls directly.
+type datasetFS struct{ *dataset.FS }
+
+func unmountedDataset(t *testing.T, c *client.Client) datasetFS {
+	return datasetFS{assemble(t, c, Options{Profile: Dataset}).fs.(*dataset.FS)}
 }
 
-// named looks a name of the root up, and returns its node and length.
-func (f *fileSystem) named(t *testing.T, name string) (node, length uint64) {
+// lookup looks up a name in the root directory, and returns its node ID and length.
+func (f datasetFS) lookup(t *testing.T, name string) (node, length uint64) {
 	t.Helper()
 	out := &fuse.EntryOut{}
 	if status := f.Lookup(nil, &fuse.InHeader{NodeId: rootNode}, name, out); status != fuse.OK {
@@ -30,10 +42,9 @@ func (f *fileSystem) named(t *testing.T, name string) (node, length uint64) {
 	return out.NodeId, out.Attr.Size
 }
 
-// readNode reads as the kernel does of files that it has opened by itself: by the node alone.
-func (f *fileSystem) readNode(node uint64, offset, room int) (string, fuse.Status) {
-	r, status := f.Read(nil, &fuse.ReadIn{InHeader: fuse.InHeader{NodeId: node}, Offset: uint64(offset)},
-		make([]byte, room))
+// readNode reads without a handle, as the kernel does in the dataset profile.
+func (f datasetFS) readNode(node uint64, offset, size int) (string, fuse.Status) {
+	r, status := f.Read(nil, &fuse.ReadIn{InHeader: fuse.InHeader{NodeId: node}, Offset: uint64(offset)}, make([]byte, size))
 	if status != fuse.OK {
 		return "", status
 	}
@@ -41,57 +52,55 @@ func (f *fileSystem) readNode(node uint64, offset, room int) (string, fuse.Statu
 	return string(got), status
 }
 
-// TestDatasetVersions: a node is one version. Who has it open reads on in it, and is told of its
-// length, after another client has written the file anew; who looks the name up gets the new one,
-// also when an answer of before comes late.
+// TestDatasetVersions checks that a node keeps its version after an overwrite, and that a lookup
+// returns the new version even if an old response arrives late.
 func TestDatasetVersions(t *testing.T) {
 	c := cluster(t)
-	f := dataset(t, c)
+	f := unmountedDataset(t, c)
 	ok(t, c.WriteFile(t.Context(), "/a", []byte("first")))
 	before, err := c.Stat(t.Context(), "/a")
 	ok(t, err)
-	old, _ := f.named(t, "a")
+	old, _ := f.lookup(t, "a")
 	if got, status := f.readNode(old, 0, 3); got != "fir" || status != fuse.OK {
 		t.Fatalf("read %q, %v", got, status)
 	}
-	if noted := f.c.Stats().AccessesNoted; noted != 0 {
-		t.Errorf("%d files are in use before they are looked up again", noted)
+	if noted := c.Stats().AccessesNoted; noted != 0 {
+		t.Errorf("%d accesses were reported before the second lookup", noted)
 	}
-	if same, _ := f.named(t, "a"); same != old {
+	if same, _ := f.lookup(t, "a"); same != old {
 		t.Errorf("an unchanged file became node %d, was %d", same, old)
 	}
-	if noted := f.c.Stats().AccessesNoted; noted != 1 {
-		t.Errorf("the cluster is told of %d files in use, want 1", noted)
+	if noted := c.Stats().AccessesNoted; noted != 1 {
+		t.Errorf("%d accesses were reported, want 1", noted)
 	}
 	ok(t, c.WriteFile(t.Context(), "/a", []byte("second one"), client.WithOverwrite()))
-	now, length := f.named(t, "a")
+	now, length := f.lookup(t, "a")
 	if got, _ := f.readNode(now, 0, 100); now == old || length != 10 || got != "second one" {
 		t.Errorf("node %d of %d bytes holds %q", now, length, got)
 	}
 	out := &fuse.AttrOut{}
-	if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: old}}, out); status != fuse.OK ||
-		out.Size != 5 || out.Nlink != 0 {
+	if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: old}}, out); status != fuse.OK || out.Size != 5 || out.Nlink != 0 {
 		t.Errorf("the old node has %d bytes and %d names: %v", out.Size, out.Nlink, status)
 	}
-	if f.tell(rootNode, "a", before, f.tree.now(), false,
-		&fuse.EntryOut{}); f.tree.get(now).content.last().Length != 10 {
-		t.Error("a late answer brought the old version back")
+	late := inode.Entry{Dentry: inode.Dentry{Parent: rootNode, Name: "a"}, Generation: f.Inodes.Generation()}
+	if n, s := f.Enter(late, before, &fuse.EntryOut{}); n.ID != now || s.Length != 10 {
+		t.Error("a late response brought the old version back")
 	}
 	if status := f.Open(nil, &fuse.OpenIn{}, &fuse.OpenOut{}); status != fuse.ENOSYS {
-		t.Errorf("open: %v, want the kernel to do it", status)
+		t.Errorf("open: %v, want ENOSYS", status)
 	}
 }
 
-// TestDatasetStale: a version that is gone everywhere is an error for who reads on in it, never
-// bytes of the next one, and the name leads to that at once.
+// TestDatasetStale checks that reading a version that no longer exists returns ESTALE and unlinks
+// the node, and never returns bytes of the next version.
 func TestDatasetStale(t *testing.T) {
 	c := cluster(t)
-	f := dataset(t, c)
+	f := unmountedDataset(t, c)
 	big := strings.Repeat("a", 3<<20)
 	for _, content := range []string{"short", big} {
 		for _, begun := range []bool{false, true} {
 			ok(t, c.WriteFile(t.Context(), "/a", []byte(content), client.WithOverwrite()))
-			node, _ := f.named(t, "a")
+			node, _ := f.lookup(t, "a")
 			if begun {
 				if got, status := f.readNode(node, 0, 2); got != content[:2] || status != fuse.OK {
 					t.Fatalf("read %q: %v", got, status)
@@ -104,18 +113,18 @@ func TestDatasetStale(t *testing.T) {
 			if status == fuse.OK && got != content[1:5] || status != fuse.OK && status != fuse.Status(syscall.ESTALE) {
 				t.Errorf("%d bytes, begun %v: read %q, %v of a version that is gone", len(content), begun, got, status)
 			}
-			if status == fuse.OK { // a worker had it still
+			if status == fuse.OK { // a worker still had it
 				continue
 			}
-			if f.tree.hangs(f.tree.get(node)) {
+			if f.Inodes.HasName(f.Inodes.Get(node)) {
 				t.Error("the name leads to the version that is gone")
 			}
 		}
 	}
 }
 
-// TestDatasetUnfinished: a file that is being written for the first time is not there yet, neither
-// by name nor in a listing.
+// TestDatasetUnfinished checks that lookups and listings hide a file until its first version is
+// complete.
 func TestDatasetUnfinished(t *testing.T) {
 	c := cluster(t)
 	w, err := c.Create(t.Context(), "/new")
@@ -129,14 +138,14 @@ func TestDatasetUnfinished(t *testing.T) {
 		t.Errorf("the listing is %v: %v", names, err)
 	}
 	ok(t, w.Close())
-	holds(t, point+"/new", "")
+	checkContent(t, point+"/new", "")
 }
 
-// TestDatasetReads: through the kernel, files of all sizes come whole, in pieces and again.
+// TestDatasetReads checks whole, repeated and partial reads of files of various sizes.
 func TestDatasetReads(t *testing.T) {
 	c := cluster(t)
 	point := mount(t, c, Options{Profile: Dataset})
-	for name, size := range map[string]int{"small": 100 << 10, "even": maxTransfer, "large": 5<<20 + 17} {
+	for name, size := range map[string]int{"small": 100 << 10, "even": server.MaxTransferBytes, "large": 5<<20 + 17} {
 		want := make([]byte, size)
 		for i := range want {
 			want[i] = byte(i>>12 + i)
@@ -155,4 +164,162 @@ func TestDatasetReads(t *testing.T) {
 		}
 		ok(t, f.Close())
 	}
+}
+
+// manyFiles writes n persisted files to /set, with lengths around page and chunk boundaries.
+func manyFiles(t *testing.T, c *client.Client, n int) (want [][]byte) {
+	t.Helper()
+	ok(t, c.Mkdir(t.Context(), "/set"))
+	for i := range n {
+		size := []int{1, 4095, 4096, 4097, 64 << 10, 64<<10 + 1, 100 << 10, 131071, 300_001}[i%9]
+		want = append(want, patterned(i, 0, size))
+		ok(t, c.WriteFile(t.Context(), fmt.Sprintf("/set/%04d", i), want[i], client.WithWriteType(dfs.WriteCacheThrough)))
+	}
+	return want
+}
+
+// TestDatasetEpochs checks that a listed directory is read correctly in listing order and in random
+// order, also after the kernel has dropped the pages and after the worker has evicted the files.
+func TestDatasetEpochs(t *testing.T) {
+	const files = 300
+	c := cluster(t)
+	want := manyFiles(t, c, files)
+	for _, shuffled := range []bool{false, true} {
+		dir := filepath.Join(mount(t, c, Options{Profile: Dataset}), "set")
+		entries, err := os.ReadDir(dir)
+		if ok(t, err); len(entries) != files {
+			t.Fatalf("listed %d files, want %d", len(entries), files)
+		}
+		command := rand.Perm(files)
+		if !shuffled {
+			slices.Sort(command)
+		}
+		for epoch := range 2 {
+			for k, i := range command {
+				if epoch == 1 && k == files/2 { // invalidates locations that were looked up ahead
+					_, err := c.Free(t.Context(), "/set", true, false)
+					ok(t, err)
+				}
+				path := filepath.Join(dir, entries[i].Name())
+				if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, want[i]) {
+					t.Fatalf("epoch %d, shuffled %v: %s has %d bytes, want %d: %v",
+						epoch, shuffled, path, len(got), len(want[i]), err)
+				}
+				dropPages(t, path)
+			}
+		}
+	}
+}
+
+// TestDatasetWithWriters checks that every read returns one whole version while another client keeps
+// replacing the files and the kernel keeps dropping pages and names.
+func TestDatasetWithWriters(t *testing.T) {
+	const files, versions, readers = 25, 4, 8
+	clients, _ := clusterOf(t, 1, 2)
+	size := func(file, version int) int { return 20_000 + 977*file + 4099*version }
+	write := func(file, version int) {
+		ok(t, clients[1].WriteFile(t.Context(), fmt.Sprintf("/%04d", file), patterned(file, version, size(file, version)),
+			client.WithOverwrite(), client.WithWriteType(dfs.WriteCacheThrough)))
+	}
+	for i := range files {
+		write(i, 0)
+	}
+	m := mounted(t, clients[0], Options{Profile: Dataset, ttl: 5 * time.Millisecond})
+	done := make(chan struct{})
+	var all sync.WaitGroup
+	for range readers {
+		all.Go(func() {
+			for {
+				select {
+				case <-done:
+					return
+				default:
+				}
+				_, _ = os.ReadDir(m.point)
+				for i := range files {
+					path := fmt.Sprintf("%s/%04d", m.point, i)
+					got, err := os.ReadFile(path)
+					if err != nil {
+						continue // the version is gone, and the next open finds the new one
+					}
+					var file, version int
+					if n, _ := fmt.Sscanf(string(got[:min(len(got), 16)]), "%d/%d;", &file, &version); n != 2 || !bytes.Equal(got, patterned(i, version, size(i, version))) {
+						t.Errorf("%s: %d bytes are of no version, they begin with %.16q", path, len(got), got)
+						return
+					}
+					if rand.IntN(4) == 0 {
+						if f, err := os.Open(path); err == nil {
+							_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
+							_ = f.Close()
+						}
+					}
+				}
+			}
+		})
+	}
+	for v := 1; v <= versions; v++ {
+		for i := range files {
+			write(i, v)
+		}
+	}
+	close(done)
+	all.Wait()
+	time.Sleep(10 * time.Millisecond) // until the kernel's cached names have expired
+	for i := range files {
+		path := fmt.Sprintf("%s/%04d", m.point, i)
+		if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, patterned(i, versions, size(i, versions))) {
+			t.Errorf("%s: the last version is not there: %d bytes, %v", path, len(got), err)
+		}
+	}
+}
+
+// TestDatasetByIndex checks that files that were never listed are read with batched lookups too.
+func TestDatasetByIndex(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	point, files := mount(t, c[0], Options{Profile: Dataset}), 0
+	waitFor(t, "a file is read with a batched lookup", func() bool {
+		files++
+		name, want := fmt.Sprint(files), patterned(files, 0, 30_000)
+		ok(t, c[1].WriteFile(t.Context(), string(dfs.Root.Join(name)), want, client.WithWriteType(dfs.WriteCacheThrough)))
+		for range 200 { // reach the read rate that enables batching, however slow the machine is
+			fuseclient.For(c[0]).ReadSmallFile(t.Context(), &dfs.FileStatus{Length: 1, Persist: dfs.Persisted}, make([]byte, 1), nil)
+		}
+		checkContent(t, filepath.Join(point, name), string(want))
+		return c[0].Stats().AccessesNoted > 0 // no other path reports a file's first read
+	})
+}
+
+// TestMetadataTTL checks the default and an explicit metadata TTL.
+func TestMetadataTTL(t *testing.T) {
+	for ttl, want := range map[time.Duration]time.Duration{0: time.Minute, time.Hour: time.Hour} {
+		if o, err := (Options{Profile: Dataset, MetadataTTL: ttl}).withDefaults(); err != nil || o.ttl != want {
+			t.Errorf("MetadataTTL %v gives %v: %v", ttl, o.ttl, err)
+		}
+	}
+}
+
+// TestDataset checks that a dataset mount of a subdirectory shows its files and rejects every
+// change.
+func TestDataset(t *testing.T) {
+	c := cluster(t)
+	ok(t, c.Mkdir(t.Context(), "/train"), c.WriteFile(t.Context(), "/train/a", []byte("one")), c.WriteFile(t.Context(), "/outside", []byte("x")))
+	point := mount(t, c, Options{Root: "/train", Profile: Dataset})
+	checkContent(t, point+"/a", "one")
+	names, err := os.ReadDir(point)
+	if err != nil || len(names) != 1 || names[0].Name() != "a" {
+		t.Errorf("%v: %v", names, err)
+	}
+	if _, err := os.Stat(point + "/../outside"); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("a file outside the root is visible: %v", err)
+	}
+	for what, err := range map[string]error{
+		"write": os.WriteFile(point+"/b", nil, 0o644), "remove": os.Remove(point + "/a"), "rename": os.Rename(point+"/a", point+"/b"),
+		"chmod": os.Chmod(point+"/a", 0o600), "mkdir": os.Mkdir(point+"/d", 0o755), "truncate": os.Truncate(point+"/a", 0),
+		"link": os.Symlink("a", point+"/l"), "touch": os.Chtimes(point+"/a", time.Now(), time.Now()),
+	} {
+		if !errors.Is(err, syscall.EROFS) {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+	checkContent(t, point+"/a", "one")
 }

@@ -3,7 +3,6 @@ package fuse
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,15 +12,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/forebay/forebay/fuse/internal/content"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// writers is one file as two mounts and a plain client see it.
-type writers struct {
+// writerPair is one file as two mounts and a plain client see it.
+type writerPair struct {
 	*testing.T
 	a, b    string
 	path    dfs.Path
@@ -30,7 +32,7 @@ type writers struct {
 	staging string // of the first mount
 }
 
-func (w writers) open(path string, flags int) *os.File {
+func (w writerPair) open(path string, flags int) *os.File {
 	w.Helper()
 	f, err := os.OpenFile(path, flags, 0o644)
 	ok(w.T, err)
@@ -38,24 +40,24 @@ func (w writers) open(path string, flags int) *os.File {
 	return f
 }
 
-func (w writers) pwrite(f *os.File, offset int64, text string) {
+func (w writerPair) pwrite(f *os.File, offset int64, text string) {
 	w.Helper()
 	_, err := syscall.Pwrite(int(f.Fd()), []byte(text), offset)
 	ok(w.T, err)
 }
 
-// all checks the file in both mounts, in the cluster and in the under store.
-func (w writers) all(want string) {
+// checkEverywhere checks the file in both mounts, in the cluster and in the under store.
+func (w writerPair) checkEverywhere(want string) {
 	w.Helper()
-	holds(w.T, w.a, want)
-	holds(w.T, w.b, want)
-	holds(w.T, w.stored, want)
+	checkContent(w.T, w.a, want)
+	checkContent(w.T, w.b, want)
+	checkContent(w.T, w.stored, want)
 	if got, err := w.c.ReadFile(w.Context(), string(w.path)); err != nil || string(got) != want {
 		w.Errorf("the cluster has %q: %v; want %q", got, err, want)
 	}
 }
 
-func (w writers) refused(err error) {
+func (w writerPair) refused(err error) {
 	w.Helper()
 	if !errors.Is(err, syscall.ESTALE) {
 		w.Errorf("got %v, want ESTALE", err)
@@ -63,8 +65,8 @@ func (w writers) refused(err error) {
 }
 
 // twoWriterCases all begin with a file that holds eight dots.
-var twoWriterCases = map[string]func(writers){
-	"disjoint and overlapping writes": func(w writers) {
+var twoWriterCases = map[string]func(writerPair){
+	"disjoint and overlapping writes": func(w writerPair) {
 		x, y := w.open(w.a, os.O_RDWR), w.open(w.b, os.O_RDWR)
 		w.pwrite(x, 0, "AAAA")
 		w.pwrite(x, 10, "A")
@@ -74,75 +76,75 @@ var twoWriterCases = map[string]func(writers){
 		if n, _ := y.ReadAt(got, 0); string(got[:n]) != "AAABBB..\x00\x00A" {
 			w.Errorf("after its fsync the second writer reads %q", got[:n])
 		}
-		w.all("AAABBB..\x00\x00A")
+		w.checkEverywhere("AAABBB..\x00\x00A")
 	},
-	"appends by open descriptors": func(w writers) {
+	"appends by open descriptors": func(w writerPair) {
 		x, y := w.open(w.a, os.O_WRONLY|os.O_APPEND), w.open(w.b, os.O_WRONLY|os.O_APPEND)
 		for range 2 {
 			w.pwrite(x, 0, "a")
 			w.pwrite(y, 0, "b")
 			ok(w.T, x.Sync(), y.Sync())
 		}
-		w.all("........abab")
+		w.checkEverywhere("........abab")
 	},
-	"an open sees the other's append beside an unsent one": func(w writers) {
+	"an open merges another client's append": func(w writerPair) {
 		x := w.open(w.a, os.O_WRONLY|os.O_APPEND)
 		w.pwrite(x, 0, "a")
-		put(w.T, w.b, "........b")
-		holds(w.T, w.a, "........ba")
+		writeFile(w.T, w.b, "........b")
+		checkContent(w.T, w.a, "........ba")
 		ok(w.T, x.Close())
-		w.all("........ba")
+		w.checkEverywhere("........ba")
 	},
-	"a write does not undo a truncation": func(w writers) {
+	"a write does not undo a truncation": func(w writerPair) {
 		x := w.open(w.a, os.O_RDWR)
 		w.pwrite(x, 1, "A")
 		ok(w.T, os.Truncate(w.b, 3), x.Close())
-		w.all(".A.")
+		w.checkEverywhere(".A.")
 	},
-	"a truncation keeps earlier writes": func(w writers) {
+	"a truncation keeps earlier writes": func(w writerPair) {
 		x, y := w.open(w.a, os.O_RDWR), w.open(w.b, os.O_RDWR)
 		w.pwrite(y, 0, "BB")
 		ok(w.T, y.Close(), x.Truncate(4), x.Close())
-		w.all("BB..")
+		w.checkEverywhere("BB..")
 	},
-	"a truncation does not discard later writes": func(w writers) {
+	"a truncation does not discard later writes": func(w writerPair) {
 		x, y := w.open(w.a, os.O_WRONLY|os.O_TRUNC), w.open(w.b, os.O_WRONLY|os.O_APPEND)
 		w.pwrite(x, 0, "mine")
 		w.pwrite(y, 0, "b")
 		ok(w.T, y.Close())
 		w.refused(x.Close())
-		w.all("........b")
+		w.checkEverywhere("........b")
 		kept, _ := filepath.Glob(filepath.Join(w.staging, "unsent-*-"+w.path.Name()+".*"))
 		if len(kept) != 1 {
-			w.Fatalf("kept are %v", kept)
+			w.Fatalf("preserved files: %v", kept)
 		}
-		holds(w.T, kept[0], "mine")
+		checkContent(w.T, kept[0], "mine")
 	},
-	"writes fail after a refused truncation": func(w writers) {
+	"writes fail after a refused truncation": func(w writerPair) {
 		x := w.open(w.a, os.O_WRONLY|os.O_TRUNC)
-		put(w.T, w.b, "........b")
+		writeFile(w.T, w.b, "........b")
 		w.refused(x.Sync())
 		if _, err := x.WriteString("a"); !errors.Is(err, syscall.EIO) {
 			w.Errorf("write: %v", err)
 		}
-		w.all("........b")
+		w.checkEverywhere("........b")
 	},
-	"identical rewrites": func(w writers) {
+	"identical rewrites": func(w writerPair) {
 		x := w.open(w.a, os.O_WRONLY|os.O_TRUNC)
 		w.pwrite(x, 0, "same")
-		put(w.T, w.b, "same")
+		writeFile(w.T, w.b, "same")
 		ok(w.T, x.Close())
-		w.all("same")
+		w.checkEverywhere("same")
 	},
-	"both create and write their parts": func(w writers) {
+	"both create and write their parts": func(w writerPair) {
 		ok(w.T, os.Remove(w.a))
 		x, y := w.open(w.a, os.O_CREATE|os.O_TRUNC|os.O_WRONLY), w.open(w.b, os.O_CREATE|os.O_TRUNC|os.O_WRONLY)
 		w.pwrite(x, 0, "AA")
 		w.pwrite(y, 2, "BB")
 		ok(w.T, y.Close(), x.Close())
-		w.all("AABB")
+		w.checkEverywhere("AABB")
 	},
-	"removed": func(w writers) {
+	"removed": func(w writerPair) {
 		x := w.open(w.a, os.O_RDWR)
 		w.pwrite(x, 0, "A")
 		ok(w.T, os.Remove(w.b))
@@ -153,39 +155,37 @@ var twoWriterCases = map[string]func(writers){
 			}
 		}
 	},
-	"replaced": func(w writers) {
+	"replaced": func(w writerPair) {
 		x := w.open(w.a, os.O_RDWR)
 		w.pwrite(x, 0, "A")
-		put(w.T, w.b+".new", "new")
+		writeFile(w.T, w.b+".new", "new")
 		ok(w.T, os.Rename(w.b+".new", w.b))
 		w.refused(x.Chmod(0o600))
 		w.refused(x.Close())
-		w.all("new")
+		w.checkEverywhere("new")
 	},
-	"rotated": func(w writers) {
+	"rotated": func(w writerPair) {
 		x := w.open(w.a, os.O_WRONLY|os.O_APPEND)
 		w.pwrite(x, 0, "old")
 		ok(w.T, os.Rename(w.b, w.b+".1"))
 		y := w.open(w.a, os.O_WRONLY|os.O_APPEND|os.O_CREATE)
 		w.pwrite(y, 0, "new")
 		ok(w.T, y.Close(), x.Close())
-		w.all("new")
-		holds(w.T, w.b+".1", "........old")
+		w.checkEverywhere("new")
+		checkContent(w.T, w.b+".1", "........old")
 	},
-	"attributes": func(w writers) {
+	"attributes": func(w writerPair) {
 		x, when := w.open(w.a, os.O_RDWR), time.Unix(1_000_000, 0)
 		w.pwrite(x, 0, "A")
-		ok(w.T, x.Chmod(0o600), os.Chmod(w.b, 0o440), os.Chtimes(w.b, when, when),
-			unix.Setxattr(w.b, "user.k", []byte("v"), 0))
+		ok(w.T, x.Chmod(0o600), os.Chmod(w.b, 0o440), os.Chtimes(w.b, when, when), unix.Setxattr(w.b, "user.k", []byte("v"), 0))
 		ok(w.T, os.Chown(w.b, 1234, 1234), x.Close())
 		s, err := w.c.Stat(w.Context(), string(w.path))
-		if err != nil || s.Mode != 0o440 || s.Owner != "1234" || !s.ModTime.Equal(when) ||
-			string(s.Xattr["user.k"]) != "v" {
+		if err != nil || s.Mode != 0o440 || s.Owner != "1234" || !s.ModTime.Equal(when) || string(s.Xattr["user.k"]) != "v" {
 			w.Errorf("the cluster has %+v: %v", s, err)
 		}
-		w.all("A.......")
+		w.checkEverywhere("A.......")
 	},
-	"a write after another's utimes moves the time": func(w writers) {
+	"a write after another's utimes moves the time": func(w writerPair) {
 		x, when := w.open(w.a, os.O_RDWR), time.Unix(1_000_000, 0)
 		ok(w.T, os.Chtimes(w.b, when, when))
 		w.pwrite(x, 0, "A")
@@ -194,32 +194,32 @@ var twoWriterCases = map[string]func(writers){
 			w.Errorf("the cluster has %+v: %v", s, err)
 		}
 	},
-	"a client that is no mount": func(w writers) {
+	"a plain client": func(w writerPair) {
 		x := w.open(w.a, os.O_WRONLY|os.O_APPEND)
 		w.pwrite(x, 0, "a")
 		ok(w.T, w.c.WriteFile(w.Context(), string(w.path), []byte("put")), x.Close())
-		w.all("puta")
+		w.checkEverywhere("puta")
 	},
-	"a program that writes to the under store": func(w writers) {
+	"a program that writes to the under store": func(w writerPair) {
 		x := w.open(w.a, os.O_WRONLY|os.O_APPEND)
 		w.pwrite(x, 0, "a")
-		put(w.T, w.stored, "foreign")
+		writeFile(w.T, w.stored, "foreign")
 		ok(w.T, x.Close())
-		w.all("foreigna")
+		w.checkEverywhere("foreigna")
 	},
-	"an upload that ends after it was superseded": func(w writers) {
+	"an upload that ends after it was superseded": func(w writerPair) {
 		late, err := w.c.Create(w.Context(), string(w.path), client.WithOverwrite())
 		ok(w.T, err)
 		_, err = late.Write([]byte("late"))
 		ok(w.T, err)
-		put(w.T, w.b+".new", "new")
+		writeFile(w.T, w.b+".new", "new")
 		ok(w.T, os.Rename(w.b+".new", w.b))
 		if err := late.Close(); !dfs.IsKind(err, dfs.Stale) {
 			w.Errorf("the late writer got %v", err)
 		}
-		w.all("new")
+		w.checkEverywhere("new")
 	},
-	"F_SETFL": func(w writers) {
+	"F_SETFL": func(w writerPair) {
 		x := w.open(w.a, os.O_RDWR|os.O_APPEND)
 		_, err := unix.FcntlInt(x.Fd(), unix.F_SETFL, 0)
 		w.pwrite(x, 0, "bb")
@@ -228,9 +228,9 @@ var twoWriterCases = map[string]func(writers){
 		w.pwrite(y, 0, "y")
 		w.pwrite(x, 8, "x")
 		ok(w.T, err, errY, x.Close(), y.Close())
-		w.all("bb......xy")
+		w.checkEverywhere("bb......xy")
 	},
-	"400 appends": func(w writers) {
+	"400 appends": func(w writerPair) {
 		var wg sync.WaitGroup
 		var want []string
 		ok(w.T, os.Remove(w.a))
@@ -240,7 +240,7 @@ var twoWriterCases = map[string]func(writers){
 			}
 			wg.Go(func() {
 				script := fmt.Sprintf(`for j in $(seq 0 99); do echo %d-$j >> '%s'; done`, i, path)
-				if out, err := inside(w.Context(), "/", script).CombinedOutput(); err != nil || len(out) > 0 {
+				if out, err := shellIn(w.Context(), "/", script).CombinedOutput(); err != nil || len(out) > 0 {
 					w.Errorf("%s: %v", out, err)
 				}
 			})
@@ -248,18 +248,17 @@ var twoWriterCases = map[string]func(writers){
 		wg.Wait()
 		text, err := os.ReadFile(w.a)
 		ok(w.T, err)
-		if got := strings.Fields(string(text)); !slices.Equal(slices.Sorted(slices.Values(got)),
-			slices.Sorted(slices.Values(want))) {
+		if got := strings.Fields(string(text)); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
 			w.Errorf("%d lines of %d", len(got), len(want))
 		}
-		w.all(string(text))
+		w.checkEverywhere(string(text))
 	},
 }
 
-// TestTwoWriters: a flush never undoes what another client did and was told had succeeded.
+// TestTwoWriters checks that a flush never undoes another client's acknowledged change.
 func TestTwoWriters(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root changes owners")
+		t.Skip("changing owners requires root")
 	}
 	c, _ := clusterOf(t, 1, 3)
 	store, staging := t.TempDir(), t.TempDir()
@@ -268,11 +267,8 @@ func TestTwoWriters(t *testing.T) {
 	for name, test := range twoWriterCases {
 		t.Run(name, func(t *testing.T) {
 			file := strings.NewReplacer(" ", "-", "'", "").Replace(name)
-			w := writers{
-				t, filepath.Join(one, file), filepath.Join(two, file), dfs.Path("/s/" + file), c[2],
-				filepath.Join(store, file), staging,
-			}
-			put(t, w.a, "........")
+			w := writerPair{t, filepath.Join(one, file), filepath.Join(two, file), dfs.Path("/s/" + file), c[2], filepath.Join(store, file), staging}
+			writeFile(t, w.a, "........")
 			test(w)
 		})
 	}
@@ -281,69 +277,116 @@ func TestTwoWriters(t *testing.T) {
 	}
 }
 
-// TestMappedPagesMerge: the kernel writes whole mapped pages back. Their unchanged bytes do not
-// undo another client's write, also when the page is older than a merge.
+// TestMappedPagesMerge checks that the unchanged bytes of a mapped page do not undo another
+// client's write, even if the page is older than a merge.
 func TestMappedPagesMerge(t *testing.T) {
-	f := apart(t, cluster(t))
-	file, path := f.create(t, "f", syscall.O_RDWR), f.o.Root.Join("f")
-	c := &f.tree.get(file.NodeId).content
+	f := isolated(t, cluster(t))
+	file, path := f.create(t, "f", syscall.O_RDWR), f.Root.Join("f")
+	h := f.Handle(file.Fh)
 	f.write(file.Fh, 0, "....")
-	f.send(file.Fh)
+	f.fsync(file.Fh)
 	mapped := func(page string) {
-		_, err := c.writeMapped(t.Context(), f, []byte(page), 0)
-		ok(t, err, c.send(t.Context(), f, c.mu.node))
+		_, err := h.Write(&fuse.WriteIn{WriteFlags: fuse.WRITE_CACHE}, []byte(page))
+		ok(t, err, content.Of(h.Node()).Flush())
 	}
 	ok(t, f.c.WriteFile(t.Context(), string(path), []byte("..B.")))
 	mapped("A...")
-	f.sent(t, "f", "A.B.")
+	f.checkCluster(t, "f", "A.B.")
 	mapped("AA..") // the kernel has not dropped its page yet
-	f.sent(t, "f", "AAB.")
-	f.send(file.Fh)
-	mapped("AA..") // now it has, so this is the program's doing
-	f.sent(t, "f", "AA..")
+	f.checkCluster(t, "f", "AAB.")
+	f.fsync(file.Fh)
+	mapped("AA..") // now it has, so the application made this change
+	f.checkCluster(t, "f", "AA..")
 }
 
-// TestChangesReplay: merging random changes into a newer version gives what the same calls give
-// when they are made on that version, or a conflict. Without truncation or writes to the appended
-// part there is no conflict.
-func TestChangesReplay(t *testing.T) {
-	dir := t.TempDir()
-	file := func(name string, content []byte) image {
-		path := filepath.Join(dir, name)
-		ok(t, os.WriteFile(path, content, 0o600))
-		f, err := os.OpenFile(path, os.O_RDWR, 0)
-		ok(t, err)
-		return image{f, int64(len(content))}
-	}
-	resize := func(b []byte, n int) []byte { return append(b, make([]byte, max(n-len(b), 0))...)[:n] }
-	for seed := range uint64(500) {
-		rng := rand.New(rand.NewPCG(seed, 1))
-		ours, theirs := []byte(strings.Repeat(".", 1+rng.IntN(20))), []byte(strings.Repeat("t", rng.IntN(30)))
-		want, ch, plain := slices.Clone(theirs), newChanges(&dfs.FileStatus{Length: int64(len(ours))}), true
-		var tail []byte
-		for step := range rng.IntN(60) {
-			text := []byte(strings.Repeat(string(rune('A'+step%26)), 1+rng.IntN(2)))
-			switch at := rng.IntN(len(ours) - len(tail) + 3); {
-			case rng.IntN(8) == 0:
-				ch.appended(int64(len(ours)))
-				ours, tail = append(ours, text...), append(tail, text...)
-			case tail == nil || at+len(text) <= len(ours)-len(tail):
-				ch.wrote(int64(at), int64(at+len(text)))
-				ours, want = resize(ours, max(len(ours), at+len(text))), resize(want, max(len(want), at+len(text)))
-				copy(ours[at:], text)
-				copy(want[at:], text)
+// TestConditionalOverwrite checks the client calls that a flush uses, for every write type.
+func TestConditionalOverwrite(t *testing.T) {
+	c, ctx, store := cluster(t), t.Context(), t.TempDir()
+	ok(t, admin.For(c).Mount(ctx, admin.Mount{Path: "/s", URI: "file://" + store, SyncInterval: -1}))
+	for _, kind := range []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteThrough, dfs.WriteAsyncThrough, dfs.WriteMustCache} {
+		path, as := dfs.Path("/s/"+kind.String()), client.WithWriteType(kind)
+		wants := func(what string, err error, want dfs.Kind) {
+			if t.Helper(); !dfs.IsKind(err, want) {
+				t.Errorf("%v: %s: %v, want %v", kind, what, err, want)
 			}
 		}
-		if rng.IntN(5) == 0 {
-			ch.truncated(0)
-			ours, want, tail, plain = nil, nil, nil, false
+		ok(t, c.WriteFile(ctx, string(path), []byte("one"), as))
+		first, err := c.Stat(ctx, string(path))
+		ok(t, err)
+		anyVersion := client.WithIfVersion(dfs.FileVersion{Inode: first.ID})
+		slow, err := c.Create(ctx, string(path), as, client.WithIfVersion(first.File()))
+		ok(t, err)
+		wants("during an open write", c.WriteFile(ctx, string(path), nil, as, anyVersion, client.WithoutTakeover()), dfs.Incomplete)
+		ok(t, c.WriteFile(ctx, string(path), []byte("two"), as, client.WithIfVersion(first.File())))
+		_, err = slow.Write([]byte("old"))
+		wants("taken over", slow.CloseWithError(err), dfs.Stale)
+		wants("an old version", c.WriteFile(ctx, string(path), nil, as, client.WithIfVersion(first.File())), dfs.Stale)
+		if got, err := c.ReadFile(ctx, string(path), client.WithSyncInterval(0)); err != nil || string(got) != "two" {
+			t.Errorf("%v: the file holds %q: %v", kind, got, err)
 		}
-		a, b := file("ours", ours), file("theirs", theirs)
-		length, _, err := ch.apply(a, b, !plain)
-		got, _ := os.ReadFile(b.file.Name())
-		if want = append(want, tail...); err != nil || string(got) != string(want) || length != int64(len(want)) {
-			t.Fatalf("seed %d: got %q of length %d, %v; want %q", seed, got, length, err, want)
+
+		slow, err = c.Create(ctx, string(path), as, anyVersion)
+		ok(t, err, c.Remove(ctx, string(path), client.RemoveOptions{}))
+		wants("removed during the write", slow.Close(), dfs.Stale)
+		wants("removed", c.WriteFile(ctx, string(path), nil, as, anyVersion), dfs.Stale)
+		if _, err := os.Stat(filepath.Join(store, path.Name())); !os.IsNotExist(err) {
+			t.Errorf("%v: the removed file is in the under store: %v", kind, err)
 		}
-		ok(t, a.file.Close(), b.file.Close())
+		ok(t, c.WriteFile(ctx, string(path), []byte("new"), as))
+		wants("replaced", c.WriteFile(ctx, string(path), nil, as, anyVersion), dfs.Stale)
 	}
+}
+
+// TestStatInode checks that an inode number reveals no path that the caller cannot search.
+func TestStatInode(t *testing.T) {
+	c, ctx := cluster(t), t.Context()
+	ok(t, c.Mkdir(ctx, "/private", client.WithMode(0o700)), c.WriteFile(ctx, "/f", []byte("x")), c.Rename(ctx, "/f", "/private/g"))
+	s, err := c.Stat(ctx, "/private/g")
+	ok(t, err)
+	if found, err := fuseclient.For(c).StatInode(ctx, s.ID); err != nil || found.Path != s.Path {
+		t.Errorf("found %+v: %v", found, err)
+	}
+	if found, err := fuseclient.For(fuseclient.For(c.As(dfs.Identity{User: "ann"})).AsGateway()).StatInode(ctx, s.ID); !dfs.IsKind(err, dfs.NotFound) {
+		t.Errorf("another user found %+v: %v", found, err)
+	}
+}
+
+// TestBusyDirectoryCostsNoInvalidations checks that creates in one directory do not each wait for
+// the other clients that have its status cached.
+func TestBusyDirectoryCostsNoInvalidations(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	ctx, invalidations := t.Context(), make(chan struct{}, 1000)
+	ok(t, c[0].Mkdir(ctx, "/d"))
+	defer fuseclient.For(c[1]).OnInvalidate(func(path dfs.Path, _ bool) {
+		if path == "/d" {
+			invalidations <- struct{}{}
+		}
+	})()
+	const creates = 100
+	for i := range creates {
+		_, err := c[1].Stat(ctx, "/d")
+		ok(t, err)
+		_, err = c[0].CreateEmpty(ctx, fmt.Sprint("/d/", i))
+		ok(t, err)
+	}
+	if len(invalidations) > creates/10 { // one, and one more after each pause of a second
+		t.Errorf("%d creates caused %d invalidations", creates, len(invalidations))
+	}
+}
+
+// TestReplacementIsNotReached checks that requests on an open inode do not reach the file that has
+// taken its path. The kernel checked the permissions of the original.
+func TestReplacementIsNotReached(t *testing.T) {
+	f, ctx := isolated(t, cluster(t)), t.Context()
+	file, dir, open := f.create(t, "f", syscall.O_RDWR), &fuse.EntryOut{}, &fuse.OpenOut{}
+	wantStatus(t, fuse.OK, f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "d", dir))
+	wantStatus(t, fuse.OK, f.OpenDir(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}}, open))
+	path, dirPath := f.Root.Join("f"), f.Root.Join("d")
+	ok(t, f.c.Rename(ctx, string(path), string(path+".old")), f.c.WriteFile(ctx, string(path), nil), f.c.SetXattr(ctx, string(path), "user.k", []byte("secret"), client.XattrAny))
+	ok(t, f.c.Rename(ctx, string(dirPath), string(dirPath+".old")), f.c.WriteFile(ctx, string(dirPath.Join("secret")), nil, client.WithParents()))
+	of := fuse.InHeader{NodeId: file.NodeId}
+	_, get := f.GetXAttr(nil, &of, "user.k", make([]byte, 10))
+	_, list := f.ListXAttr(nil, &of, make([]byte, 10))
+	read := f.ReadDir(nil, &fuse.ReadIn{Fh: open.Fh}, fuse.NewDirEntryList(make([]byte, 1000), 0))
+	wantStatus(t, fuse.Status(syscall.ESTALE), get, list, read, f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: of}, "user.k", nil), f.RemoveXAttr(nil, &of, "user.k"))
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// links is how many names stat tells of.
-func links(t *testing.T, path string) uint64 {
+// linkCount returns st_nlink.
+func linkCount(t *testing.T, path string) uint64 {
 	t.Helper()
 	s, err := os.Stat(path)
 	if err != nil {
@@ -18,22 +18,23 @@ func links(t *testing.T, path string) uint64 {
 	return uint64(s.Sys().(*syscall.Stat_t).Nlink)
 }
 
-// TestHardLinksOfTwoMounts: a file with several names is one file on all mounts, whoever has made, removed or replaced which of its names.
+// TestHardLinksOfTwoMounts checks that all links of a file stay one file on both mounts while links
+// are added, removed and replaced.
 func TestHardLinksOfTwoMounts(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	one, two := mount(t, c[0], Options{}), mount(t, c[1], Options{})
 	a := func(name string) string { return filepath.Join(one, name) }
 	b := func(name string) string { return filepath.Join(two, name) }
-	put(t, a("x"), "first")
+	writeFile(t, a("x"), "first")
 	ok(t, os.Link(a("x"), a("y")))
-	holds(t, b("x"), "first")
-	holds(t, b("y"), "first")
+	checkContent(t, b("x"), "first")
+	checkContent(t, b("y"), "first")
 	ok(t, os.Link(b("y"), b("z")))
 
-	put(t, b("z"), "second") // by a name that the first mount has not seen
+	writeFile(t, b("z"), "second") // a link that the first mount has not seen
 	for _, name := range []string{"x", "y", "z"} {
-		holds(t, a(name), "second")
-		if n := links(t, b(name)); n != 3 {
+		checkContent(t, a(name), "second")
+		if n := linkCount(t, b(name)); n != 3 {
 			t.Errorf("%s has %d names", name, n)
 		}
 	}
@@ -41,19 +42,19 @@ func TestHardLinksOfTwoMounts(t *testing.T) {
 	open, err := os.OpenFile(a("x"), os.O_RDWR|os.O_APPEND, 0)
 	ok(t, err)
 	defer open.Close()
-	ok(t, os.Remove(a("x"))) // where it lay; the handle goes on with the file, which has other names
+	ok(t, os.Remove(a("x"))) // the primary link; the handle stays valid
 	if _, err := open.WriteString(" and third"); err != nil {
 		t.Error(err)
 	}
-	holds(t, a("y"), "second and third")
+	checkContent(t, a("y"), "second and third")
 	ok(t, open.Sync())
-	holds(t, b("z"), "second and third")
+	checkContent(t, b("z"), "second and third")
 
-	put(t, b("new"), "new")
+	writeFile(t, b("new"), "new")
 	ok(t, os.Rename(b("new"), b("y")))
-	holds(t, a("y"), "new")
-	holds(t, a("z"), "second and third")
-	if n := links(t, a("z")); n != 1 {
+	checkContent(t, a("y"), "new")
+	checkContent(t, a("z"), "second and third")
+	if n := linkCount(t, a("z")); n != 1 {
 		t.Errorf("the last name is one of %d", n)
 	}
 	ok(t, os.Remove(a("z")))
@@ -62,7 +63,8 @@ func TestHardLinksOfTwoMounts(t *testing.T) {
 	}
 }
 
-// TestWritersOfLinks: what is written by an open file is in it by all names that it still has, whoever has taken the one that it was opened by.
+// TestWritersOfLinks checks that writes reach a file's remaining links after the link that it was
+// opened through is removed or replaced.
 func TestWritersOfLinks(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	one, two := mount(t, c[0], Options{}), mount(t, c[1], Options{})
@@ -70,15 +72,16 @@ func TestWritersOfLinks(t *testing.T) {
 		"removed here":      func(name string) error { return os.Remove(filepath.Join(one, name)) },
 		"removed elsewhere": func(name string) error { return os.Remove(filepath.Join(two, name)) },
 		"replaced here": func(name string) error {
-			put(t, filepath.Join(one, "new"), "new")
+			writeFile(t, filepath.Join(one, "new"), "new")
 			return os.Rename(filepath.Join(one, "new"), filepath.Join(one, name))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			first, other := name+" first", name+" other"
-			put(t, filepath.Join(two, other), "old")
+			writeFile(t, filepath.Join(two, other), "old")
 			ok(t, os.Link(filepath.Join(two, other), filepath.Join(two, first)))
-			f, err := os.OpenFile(filepath.Join(one, first), os.O_WRONLY, 0) // the first mount knows no other name
+			// The first mount has seen no other link.
+			f, err := os.OpenFile(filepath.Join(one, first), os.O_WRONLY, 0)
 			ok(t, err)
 			if name == "removed elsewhere" {
 				_, err := os.Stat(filepath.Join(one, other))
@@ -87,8 +90,8 @@ func TestWritersOfLinks(t *testing.T) {
 			ok(t, syscall.Flock(int(f.Fd()), syscall.LOCK_EX), take(first))
 			_, err = f.WriteString("written")
 			ok(t, err, f.Close())
-			holds(t, filepath.Join(one, other), "written")
-			holds(t, filepath.Join(two, other), "written")
+			checkContent(t, filepath.Join(one, other), "written")
+			checkContent(t, filepath.Join(two, other), "written")
 			if _, err := os.Lstat(filepath.Join(two, first)); err == nil && name != "replaced here" {
 				t.Error("the removed name is back")
 			}
@@ -96,23 +99,24 @@ func TestWritersOfLinks(t *testing.T) {
 	}
 }
 
-// TestLinkFromElsewhere: who may come by one name of a file uses it by that one, although the others lie where he may not look.
+// TestLinkFromElsewhere checks that a user can use a link even if the file's other links are in a
+// directory that the user cannot search.
 func TestLinkFromElsewhere(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("it takes root to be somebody else")
+		t.Skip("switching users requires root")
 	}
 	point := mount(t, cluster(t), Options{AllowOther: true})
 	ok(t, os.Chmod(filepath.Dir(point), 0o755), os.Chmod(point, 0o755), os.Mkdir(point+"/pub", 0o777), os.Chmod(point+"/pub", 0o777), os.Mkdir(point+"/private", 0o700))
-	put(t, point+"/private/f", "text")
+	writeFile(t, point+"/private/f", "text")
 	ok(t, os.Link(point+"/private/f", point+"/pub/g"))
-	holds(t, point+"/private/f", "text")
-	if got, err := stranger(t, point, "exec 3<pub/g; cat pub/g; rm pub/g; stat -L -c %s /proc/self/fd/3"); err != nil || got != "text4" {
+	checkContent(t, point+"/private/f", "text")
+	if got, err := runUnprivileged(t, point, "exec 3<pub/g; cat pub/g; rm pub/g; stat -L -c %s /proc/self/fd/3"); err != nil || got != "text4" {
 		t.Errorf("%q: %v", got, err)
 	}
 }
 
-// TestHandleFollowsItsFile: a program has a file open by one of its names. That one is removed, and the file renamed by another name, which the kernel had not heard
-// of before: what the program writes is in the file all the same.
+// TestHandleFollowsItsFile checks that writes reach a file after the opened link is removed and
+// another link is renamed.
 func TestHandleFollowsItsFile(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	one, two := mount(t, c[0], Options{}), mount(t, c[1], Options{})
@@ -125,7 +129,7 @@ func TestHandleFollowsItsFile(t *testing.T) {
 		"opened by one name, looked up by both": {seen: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			put(t, b("x"), "first")
+			writeFile(t, b("x"), "first")
 			if !c.early {
 				ok(t, os.Link(b("x"), b("y")))
 			}
@@ -135,13 +139,13 @@ func TestHandleFollowsItsFile(t *testing.T) {
 				ok(t, os.Link(b("x"), b("y")))
 			}
 			if c.seen {
-				holds(t, a("y"), "first")
+				checkContent(t, a("y"), "first")
 			}
 			ok(t, os.Remove(a("x")), os.Rename(a("y"), a("z")))
 			_, err = open.WriteString(" and second")
 			ok(t, err, open.Close())
-			holds(t, a("z"), "first and second")
-			holds(t, b("z"), "first and second")
+			checkContent(t, a("z"), "first and second")
+			checkContent(t, b("z"), "first and second")
 			ok(t, os.Remove(a("z")))
 		})
 	}

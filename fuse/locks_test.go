@@ -20,39 +20,21 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// twoMounts are mounts of two clients, as on two machines, with a file that both have.
+// twoMounts returns two clients and the paths of one file on their mounts.
 func twoMounts(t *testing.T) (c []*client.Client, a, b string) {
 	t.Helper()
 	c, _ = clusterOf(t, 1, 2)
 	a, b = filepath.Join(mount(t, c[0], Options{}), "f"), filepath.Join(mount(t, c[1], Options{}), "f")
-	put(t, a, "0")
+	writeFile(t, a, "0")
 	return c, a, b
-}
-
-func openFile(t *testing.T, path string) *os.File {
-	t.Helper()
-	f, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = f.Close() })
-	return f
 }
 
 func setLock(f *os.File, command int, kind int16, start, length int64) error {
 	return unix.FcntlFlock(f.Fd(), command, &unix.Flock_t{Type: kind, Start: start, Len: length})
 }
 
-// wantErr fails the test unless err is want.
-func wantErr(t *testing.T, what string, err, want error) {
-	t.Helper()
-	if !errors.Is(err, want) {
-		t.Errorf("%s: %v, want %v", what, err, want)
-	}
-}
-
-// TestLocksOfTwoMounts: programs on two mounts exclude each other as on one, by both kinds of
-// locks; close frees them; who waits gets its turn.
+// TestLocksOfTwoMounts checks that flock and fcntl locks exclude across mounts, that waiters are
+// woken, and that close releases locks.
 func TestLocksOfTwoMounts(t *testing.T) {
 	_, a, b := twoMounts(t)
 	fa, fb := openFile(t, a), openFile(t, b)
@@ -61,24 +43,18 @@ func TestLocksOfTwoMounts(t *testing.T) {
 	wantErr(t, "flock of the other mount", unix.Flock(int(fb.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EAGAIN)
 	wantErr(t, "fcntl, which is another kind", setLock(fb, unix.F_SETLK, unix.F_WRLCK, 0, 10), nil)
 	wantErr(t, "fcntl of the same bytes", setLock(fa, unix.F_SETLK, unix.F_RDLCK, 9, 1), unix.EAGAIN)
-	wantErr(t, "fcntl of others, to write to them at the same time",
-		setLock(fa, unix.F_SETLK, unix.F_WRLCK, 10, 0), unix.EAGAIN)
-	wantErr(t, "fcntl of others, to read", setLock(fa, unix.F_SETLK, unix.F_RDLCK, 10, 0), nil)
+	wantErr(t, "fcntl write lock on other bytes", setLock(fa, unix.F_SETLK, unix.F_WRLCK, 10, 0), unix.EAGAIN)
+	wantErr(t, "fcntl read lock on other bytes", setLock(fa, unix.F_SETLK, unix.F_RDLCK, 10, 0), nil)
 	holder := unix.Flock_t{Type: unix.F_RDLCK}
-	if err := unix.FcntlFlock(fa.Fd(), unix.F_GETLK, &holder); err != nil || holder.Type != unix.F_WRLCK ||
-		holder.Start != 0 || holder.Len != 10 || int(holder.Pid) != os.Getpid() {
+	if err := unix.FcntlFlock(fa.Fd(), unix.F_GETLK, &holder); err != nil || holder.Type != unix.F_WRLCK || holder.Start != 0 || holder.Len != 10 || int(holder.Pid) != os.Getpid() {
 		t.Errorf("F_GETLK: %+v, %v", holder, err)
 	}
 	wantErr(t, "flock, shared now", unix.Flock(int(fa.Fd()), unix.LOCK_SH), nil)
 	wantErr(t, "flock, shared by both", unix.Flock(int(fb.Fd()), unix.LOCK_SH|unix.LOCK_NB), nil)
 
 	for what, wait := range map[string]struct{ wait, free func() error }{
-		"flock": {func() error { return unix.Flock(int(fb.Fd()), unix.LOCK_EX) }, func() error {
-			return unix.Flock(int(fa.Fd()), unix.LOCK_UN)
-		}},
-		"fcntl": {func() error { return setLock(fb, unix.F_SETLKW, unix.F_WRLCK, 5, 10) }, func() error {
-			return setLock(fa, unix.F_SETLK, unix.F_UNLCK, 10, 0)
-		}},
+		"flock": {func() error { return unix.Flock(int(fb.Fd()), unix.LOCK_EX) }, func() error { return unix.Flock(int(fa.Fd()), unix.LOCK_UN) }},
+		"fcntl": {func() error { return setLock(fb, unix.F_SETLKW, unix.F_WRLCK, 5, 10) }, func() error { return setLock(fa, unix.F_SETLK, unix.F_UNLCK, 10, 0) }},
 	} {
 		got := make(chan error, 1)
 		go func() { got <- wait.wait() }()
@@ -103,8 +79,8 @@ func TestLocksOfTwoMounts(t *testing.T) {
 	wantErr(t, "fcntl after the other's close", setLock(fa, unix.F_SETLK, unix.F_WRLCK, 0, 0), nil)
 }
 
-// TestLockedCounter: a file that is open all the time is read, changed and written under locks by
-// two mounts, and no change is lost.
+// TestLockedCounter checks that no increment is lost when two mounts update an open file under
+// flock.
 func TestLockedCounter(t *testing.T) {
 	_, a, b := twoMounts(t)
 	const each = 30
@@ -133,11 +109,11 @@ func TestLockedCounter(t *testing.T) {
 	}
 }
 
-// TestPartsOfTwoMounts: programs on two mounts write to parts of a file that is open all the time,
-// each under a lock of its own part, and no change is lost.
-func TestPartsOfTwoMounts(t *testing.T) {
+// TestByteRangeLocks checks that no update is lost when two mounts write separate ranges under
+// fcntl locks.
+func TestByteRangeLocks(t *testing.T) {
 	_, a, b := twoMounts(t)
-	put(t, a, "........")
+	writeFile(t, a, "........")
 	const each = 20
 	var all sync.WaitGroup
 	for i, path := range []string{a, b, a, b} {
@@ -166,9 +142,9 @@ func TestPartsOfTwoMounts(t *testing.T) {
 	}
 }
 
-// TestLocksOfOneMountAskNobody: a database on one mount locks for each transaction. Only its first
-// lock is the masters' business, and the ones after others have gone.
-func TestLocksOfOneMountAskNobody(t *testing.T) {
+// TestUncontendedLocksAreLocal checks that only a mount's first lock of a file needs an RPC, and
+// that another mount can still acquire it.
+func TestUncontendedLocksAreLocal(t *testing.T) {
 	c, a, b := twoMounts(t)
 	one, two := openFile(t, a), openFile(t, a)
 	asked := c[0].Stats().LockRequests
@@ -177,8 +153,8 @@ func TestLocksOfOneMountAskNobody(t *testing.T) {
 		ok(t, setLock(one, unix.F_SETLK, unix.F_WRLCK, 1<<30+1, 510))
 		ok(t, setLock(one, unix.F_SETLK, unix.F_UNLCK, 0, 0))
 		ok(t, unix.Flock(int(two.Fd()), unix.LOCK_EX))
-		if i%50 == 0 { // it takes some milliseconds, see client.Lock
-			wantErr(t, "flock by another opening", unix.Flock(int(one.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EAGAIN)
+		if i%50 == 0 { // a refused lock takes a few milliseconds
+			wantErr(t, "flock through another descriptor", unix.Flock(int(one.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EAGAIN)
 		}
 		ok(t, unix.Flock(int(two.Fd()), unix.LOCK_UN))
 		if t.Failed() {
@@ -189,30 +165,29 @@ func TestLocksOfOneMountAskNobody(t *testing.T) {
 		t.Errorf("the masters were asked for %d locks", got)
 	}
 	other := openFile(t, b)
-	_, err := one.WriteAt([]byte("1"), 0) // and nobody closes it
+	_, err := one.WriteAt([]byte("1"), 0) // not flushed
 	ok(t, err)
-	ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB)) // the file is given back, and has no locks
+	ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB)) // the first mount returns its delegation
 	text := make([]byte, 5)
 	if n, _ := other.ReadAt(text, 0); string(text[:n]) != "1" {
-		t.Errorf("who has the lock now reads %q", text[:n])
+		t.Errorf("the new lock holder reads %q", text[:n])
 	}
 	wantErr(t, "flock of the first mount", unix.Flock(int(one.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EAGAIN)
 }
 
-// TestLocksOfFilesWithoutName: programs lock temporary files that they have removed.
-func TestLocksOfFilesWithoutName(t *testing.T) {
+// TestLocksOfUnlinkedFiles checks that locks work on a file that has been removed.
+func TestLocksOfUnlinkedFiles(t *testing.T) {
 	_, a, _ := twoMounts(t)
 	one, two := openFile(t, a), openFile(t, a)
 	ok(t, unix.Flock(int(one.Fd()), unix.LOCK_SH))
 	ok(t, os.Remove(a))
 	ok(t, unix.Flock(int(one.Fd()), unix.LOCK_EX))
-	wantErr(t, "another opening", unix.Flock(int(two.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EAGAIN)
+	wantErr(t, "another descriptor", unix.Flock(int(two.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EAGAIN)
 	ok(t, unix.Flock(int(one.Fd()), unix.LOCK_UN))
 	ok(t, unix.Flock(int(two.Fd()), unix.LOCK_EX|unix.LOCK_NB))
 }
 
-// lockHelper makes this test's binary a program that waits for the lock of a file, and tells when
-// it got it.
+// lockHelper makes the test binary wait for a lock on the named file and print its progress.
 const lockHelper = "FOREBAY_TEST_LOCKS"
 
 func init() {
@@ -232,9 +207,9 @@ func init() {
 	select {}
 }
 
-// TestKilledWhileItWaits: a program that waits for a lock can be killed, whoever holds the lock;
-// what a killed program held is free.
-func TestKilledWhileItWaits(t *testing.T) {
+// TestKilledWhileWaiting checks that a process can be killed while it waits for a lock, and that a
+// killed holder's lock is released.
+func TestKilledWhileWaiting(t *testing.T) {
 	_, a, b := twoMounts(t)
 	f := openFile(t, a)
 	ok(t, setLock(f, unix.F_SETLK, unix.F_WRLCK, 0, 0))
@@ -251,11 +226,11 @@ func TestKilledWhileItWaits(t *testing.T) {
 		}
 	}
 	for _, path := range []string{a, b} {
-		waits, hear := start(path)
-		if got := hear(); got != "waits" {
+		waits, readLine := start(path)
+		if got := readLine(); got != "waits" {
 			t.Fatalf("it says %q", got)
 		}
-		time.Sleep(100 * time.Millisecond) // it can only be seen from within that it waits
+		time.Sleep(100 * time.Millisecond) // there is no way to observe that it is waiting
 		ok(t, waits.Process.Kill())
 		ended := make(chan error, 1)
 		go func() { ended <- waits.Wait() }()
@@ -266,39 +241,40 @@ func TestKilledWhileItWaits(t *testing.T) {
 		}
 	}
 	ok(t, setLock(f, unix.F_SETLK, unix.F_UNLCK, 0, 0))
-	holds, hear := start(b)
-	if got := hear() + hear(); !strings.Contains(got, "got it") {
+	holder, readLine := start(b)
+	if got := readLine() + readLine(); !strings.Contains(got, "got it") {
 		t.Fatalf("it says %q", got)
 	}
 	wantErr(t, "a lock of a program on the other mount", setLock(f, unix.F_SETLK, unix.F_WRLCK, 0, 0), unix.EAGAIN)
-	ok(t, holds.Process.Kill())
-	_ = holds.Wait()
+	ok(t, holder.Process.Kill())
+	_ = holder.Wait()
 	ok(t, setLock(f, unix.F_SETLKW, unix.F_WRLCK, 0, 0))
 }
 
-// TestDeadlock: of two that would wait for each other the later one hears so, and the other one
-// gets its lock when he gives up.
+// TestDeadlock checks that the request that completes a cycle gets EDEADLK, and that the other one
+// then succeeds.
 func TestDeadlock(t *testing.T) {
 	_, a, _ := twoMounts(t)
 	one, two := openFile(t, a), openFile(t, a)
 	lock := func(f *os.File, command int, start int64) error { return setLock(f, command, unix.F_WRLCK, start, 1) }
 	ok(t, lock(one, unix.F_OFD_SETLK, 0))
 	ok(t, lock(two, unix.F_OFD_SETLK, 1))
-	type answer struct {
+	type outcome struct {
 		of  *os.File
 		err error
 	}
-	got := make(chan answer, 2)
+	got := make(chan outcome, 2)
 	for start, f := range []*os.File{two, one} {
-		go func() { got <- answer{f, lock(f, unix.F_OFD_SETLKW, int64(start))} }()
+		go func() { got <- outcome{f, lock(f, unix.F_OFD_SETLKW, int64(start))} }()
 	}
 	later := <-got
-	wantErr(t, "who closes the circle", later.err, unix.EDEADLK)
+	wantErr(t, "the request that completes the cycle", later.err, unix.EDEADLK)
 	ok(t, later.of.Close())
 	ok(t, (<-got).err)
 }
 
-// TestDatabaseOfTwoMounts: two mounts write one SQLite database with a rollback journal.
+// TestDatabaseOfTwoMounts checks that two mounts can write one SQLite database with a rollback
+// journal.
 func TestDatabaseOfTwoMounts(t *testing.T) {
 	python, err := exec.LookPath("python3")
 	if err != nil || exec.Command(python, "-c", "import sqlite3").Run() != nil {
@@ -306,9 +282,7 @@ func TestDatabaseOfTwoMounts(t *testing.T) {
 	}
 	_, a, b := twoMounts(t)
 	run := func(path, script string) (string, error) {
-		out, err := exec.CommandContext(t.Context(), python, "-c",
-			"import sqlite3, sys\ndb = sqlite3.connect(sys.argv[1], timeout=60, isolation_level=None)\n"+script,
-			path+".db").CombinedOutput()
+		out, err := exec.CommandContext(t.Context(), python, "-c", "import sqlite3, sys\ndb = sqlite3.connect(sys.argv[1], timeout=60, isolation_level=None)\n"+script, path+".db").CombinedOutput()
 		return strings.TrimSpace(string(out)), err
 	}
 	if out, err := run(a, "db.execute('CREATE TABLE t(n)'); db.execute('INSERT INTO t VALUES(0)')"); err != nil {
@@ -317,44 +291,38 @@ func TestDatabaseOfTwoMounts(t *testing.T) {
 	var all sync.WaitGroup
 	for _, path := range []string{a, b} {
 		all.Go(func() {
-			if out, err := run(path, "for i in range(25):\n  db.execute('BEGIN IMMEDIATE')\n  db.execute('UPDATE t "+
-				"SET n=n+1')\n  db.execute('COMMIT')"); err != nil {
+			if out, err := run(path, "for i in range(25):\n  db.execute('BEGIN IMMEDIATE')\n  db.execute('UPDATE t SET n=n+1')\n  db.execute('COMMIT')"); err != nil {
 				t.Errorf("%v: %s", err, out)
 			}
 		})
 	}
 	all.Wait()
 	for _, path := range []string{a, b} {
-		if out, err := run(path,
-			"print(db.execute('SELECT n FROM t').fetchone(), db.execute('PRAGMA integrity_check').fetchone())"); err !=
-			nil ||
-			out != "(50,) ('ok',)" {
+		if out, err := run(path, "print(db.execute('SELECT n FROM t').fetchone(), db.execute('PRAGMA integrity_check').fetchone())"); err != nil || out != "(50,) ('ok',)" {
 			t.Errorf("it has %s: %v", out, err)
 		}
 	}
 }
 
-// jumping is a host whose clock can go ahead, as that of a machine that slept.
-type jumping struct {
+// jumpingClock is a host whose clock can jump forward, as after a suspend.
+type jumpingClock struct {
 	host.Host
 	ahead atomic.Int64
 }
 
-func (j *jumping) Now() time.Time { return j.Host.Now().Add(time.Duration(j.ahead.Load())) }
+func (j *jumpingClock) Now() time.Time { return j.Host.Now().Add(time.Duration(j.ahead.Load())) }
 
-// TestLostLocks: who has lost a lock writes no more, and what he wrote and did not close is not
-// sent. Others are not concerned, and who opens the file anew can lock it.
+// TestLostLocks checks that a handle that lost its lock returns EIO and its writes are not flushed,
+// while other handles and new opens work.
 func TestLostLocks(t *testing.T) {
 	_, masters := clusterOf(t, 1, 0)
-	h := &jumping{Host: host.NewReal()}
-	c, err := client.New(client.Config{
-		Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
-	})
+	h := &jumpingClock{Host: host.NewReal()}
+	c, err := client.New(client.Config{Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	path := filepath.Join(mount(t, c, Options{}), "f")
-	put(t, path, "old")
-	put(t, path+"2", "old")
+	writeFile(t, path, "old")
+	writeFile(t, path+"2", "old")
 	locked, other := openFile(t, path), openFile(t, path+"2")
 	ok(t, unix.Flock(int(locked.Fd()), unix.LOCK_EX))
 	ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX), unix.Flock(int(other.Fd()), unix.LOCK_UN))
@@ -363,22 +331,21 @@ func TestLostLocks(t *testing.T) {
 	h.ahead.Store(int64(time.Minute))
 	_, err = locked.WriteAt([]byte("new"), 0)
 	wantErr(t, "write under a lost lock", err, unix.EIO)
-	h.ahead.Store(0) // deadlines, which are the real host's, have not jumped
+	h.ahead.Store(0) // context deadlines use the real clock
 	wantErr(t, "fsync", locked.Sync(), unix.EIO)
 	wantErr(t, "lock", unix.Flock(int(locked.Fd()), unix.LOCK_EX), unix.EIO)
 	_, err = other.WriteAt([]byte("new"), 0)
 	wantErr(t, "write without a lock", err, nil)
 	wantErr(t, "close", locked.Close(), unix.EIO)
-	for end := time.Now().Add(10 * time.Second); ; { // the kernel tells of the end of an opening when it likes
+	for end := time.Now().Add(10 * time.Second); ; { // RELEASE is asynchronous
 		again := openFile(t, path)
 		text := make([]byte, 5)
 		n, _ := again.ReadAt(text, 0)
-		if err := errors.Join(unix.Flock(int(again.Fd()), unix.LOCK_EX|unix.LOCK_NB), again.Close()); err == nil &&
-			string(text[:n]) == "old" {
+		if err := errors.Join(unix.Flock(int(again.Fd()), unix.LOCK_EX|unix.LOCK_NB), again.Close()); err == nil && string(text[:n]) == "old" {
 			break
 		}
 		if time.Now().After(end) {
-			t.Fatalf("opened anew it says %q, or cannot be locked", text[:n])
+			t.Fatalf("after reopening, it holds %q or cannot be locked", text[:n])
 		}
 	}
 	if got := c.Stats().LocksLost; got != 1 {
@@ -386,17 +353,16 @@ func TestLostLocks(t *testing.T) {
 	}
 }
 
-// TestReadsUnderLostLocks: who has lost a lock does not go on with what the kernel remembers.
+// TestReadsUnderLostLocks checks that a handle that lost its lock cannot keep reading from the page
+// cache.
 func TestReadsUnderLostLocks(t *testing.T) {
 	_, masters := clusterOf(t, 1, 0)
-	h := &jumping{Host: host.NewReal()}
-	c, err := client.New(client.Config{
-		Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
-	})
+	h := &jumpingClock{Host: host.NewReal()}
+	c, err := client.New(client.Config{Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	path := filepath.Join(mount(t, c, Options{}), "f")
-	put(t, path, "old")
+	writeFile(t, path, "old")
 	f, text := openFile(t, path), make([]byte, 3)
 	ok(t, unix.Flock(int(f.Fd()), unix.LOCK_SH))
 	_, err = f.ReadAt(text, 0)
@@ -410,18 +376,16 @@ func TestReadsUnderLostLocks(t *testing.T) {
 	wantErr(t, "read under a lost lock", err, unix.EIO)
 }
 
-// TestWhenLocksEnd: which close ends which locks, as POSIX has it: those of fcntl(2) with any
-// descriptor of the file that the process closes, those of flock(2) and of an open file description
-// with its last one.
+// TestWhenLocksEnd checks that fcntl locks end when the process closes any descriptor of the file,
+// and that flock and OFD locks end with the last descriptor of their description.
 func TestWhenLocksEnd(t *testing.T) {
 	_, a, b := twoMounts(t)
 	other := openFile(t, b)
 	free := func(what string, want bool) {
 		t.Helper()
 		end := time.Now().Add(5 * time.Second)
-		for { // the last close of a description is told after it has returned
-			err := errors.Join(unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB),
-				setLock(other, unix.F_SETLK, unix.F_WRLCK, 0, 0))
+		for { // RELEASE is asynchronous
+			err := errors.Join(unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB), setLock(other, unix.F_SETLK, unix.F_WRLCK, 0, 0))
 			ok(t, unix.Flock(int(other.Fd()), unix.LOCK_UN), setLock(other, unix.F_SETLK, unix.F_UNLCK, 0, 0))
 			if err == nil && !want || err != nil && !errors.Is(err, unix.EAGAIN) {
 				t.Errorf("%s: %v", what, err)
@@ -472,12 +436,11 @@ func TestWhenLocksEnd(t *testing.T) {
 	free("fcntl of a reader, closed", true)
 }
 
-// TestLocalLocks: a mount that keeps its locks to itself asks nobody, and excludes programs of its
-// own.
+// TestLocalLocks checks that LocalLocks excludes processes of the same mount without any RPC.
 func TestLocalLocks(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	a, b := filepath.Join(mount(t, c[0], Options{LocalLocks: true}), "f"), filepath.Join(mount(t, c[1], Options{}), "f")
-	put(t, a, "")
+	writeFile(t, a, "")
 	one, two, other := openFile(t, a), openFile(t, a), openFile(t, b)
 	ok(t, unix.Flock(int(one.Fd()), unix.LOCK_EX))
 	wantErr(t, "a program of the same mount", unix.Flock(int(two.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EAGAIN)
@@ -487,25 +450,23 @@ func TestLocalLocks(t *testing.T) {
 	}
 }
 
-// TestUnsentCopiesOfLostLocks: what was written under a lock, and not sent before another mount may
-// have got one, never takes the place of what that has written. It is sent if nobody has.
-func TestUnsentCopiesOfLostLocks(t *testing.T) {
+// TestUnflushedUnderLostLocks checks that changes made under a lost lock never overwrite another
+// mount's writes, and are flushed if there were none.
+func TestUnflushedUnderLostLocks(t *testing.T) {
 	good, masters := clusterOf(t, 1, 1)
-	h := &jumping{Host: host.NewReal()}
-	c, err := client.New(client.Config{
-		Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
-	})
+	h := &jumpingClock{Host: host.NewReal()}
+	c, err := client.New(client.Config{Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	staging := t.TempDir()
 	here, there := mount(t, c, Options{StagingDir: staging}), mount(t, good[0], Options{})
 	for _, test := range []struct {
-		name               string
-		unlocks, overtaken bool
+		name                 string
+		unlocks, overwritten bool
 	}{{"held", false, true}, {"unlocked", true, true}, {"alone", true, false}} {
 		t.Run(test.name, func(t *testing.T) {
 			path := filepath.Join(here, test.name)
-			put(t, path, "old")
+			writeFile(t, path, "old")
 			writer, reader := openFile(t, path), openFile(t, path)
 			ok(t, unix.Flock(int(writer.Fd()), unix.LOCK_EX))
 			_, err := writer.WriteAt([]byte("one"), 0)
@@ -517,14 +478,15 @@ func TestUnsentCopiesOfLostLocks(t *testing.T) {
 			filelock.For(c).Losses()
 			h.ahead.Store(0)
 			want := "one"
-			if test.overtaken {
+			if test.overwritten {
 				want = "two"
 				other := openFile(t, filepath.Join(there, test.name))
 				ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX))
 				_, err = other.WriteAt([]byte("two"), 0)
 				ok(t, err, other.Close())
-				if err := reader.Sync(); err != nil || test.unlocks { // else the copy may be set aside already
-					wantErr(t, "fsync of another opening", err, unix.EIO)
+				if err := reader.Sync(); err != nil || test.unlocks {
+					// Otherwise the copy may already be quarantined.
+					wantErr(t, "fsync through another descriptor", err, unix.EIO)
 				}
 				wantErr(t, "the writer's next lock", unix.Flock(int(writer.Fd()), unix.LOCK_EX), unix.EIO)
 				wantErr(t, "the writer's close", writer.Close(), unix.EIO)
@@ -532,15 +494,15 @@ func TestUnsentCopiesOfLostLocks(t *testing.T) {
 			ok(t, unix.Flock(int(reader.Fd()), unix.LOCK_SH))
 			text := make([]byte, 5)
 			if n, _ := reader.ReadAt(text, 0); string(text[:n]) != want {
-				t.Errorf("who had it open reads %q, want %q", text[:n], want)
+				t.Errorf("the other descriptor reads %q, want %q", text[:n], want)
 			}
 			ok(t, reader.Close())
 			if got, err := os.ReadFile(path); string(got) != want {
 				t.Errorf("it says %q, want %q: %v", got, want, err)
 			}
 			kept, _ := filepath.Glob(filepath.Join(staging, "unsent-*-"+test.name+".*"))
-			if len(kept) > 0 != test.overtaken {
-				t.Errorf("kept are %v", kept)
+			if len(kept) > 0 != test.overwritten {
+				t.Errorf("preserved files: %v", kept)
 			}
 		})
 	}

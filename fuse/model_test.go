@@ -8,25 +8,30 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
 	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
 )
 
-// twin does the same to two directories, one of them on the mount, and holds their answers against each other.
+// twin runs the same operations in a local directory and on the mount, and compares the results.
 type twin struct {
 	t     *testing.T
 	rnd   *rand.Rand
-	roots [2]string // the machine's own file system, the mount
+	roots [2]string // the local directory and the mount
 	open  [][2]*os.File
 }
 
-// names are few, so that operations meet.
+// name returns one of a few names, so that operations collide.
 func (w *twin) name() string {
 	dir := []string{"", "a", "b", "a/c"}[w.rnd.IntN(4)]
 	return filepath.Join(dir, string(rune('m'+w.rnd.IntN(6))))
 }
 
-// both runs do on both sides. Their errors must be the same number.
+// both runs do on both sides, requires the same errno, and reports whether it succeeded.
 func (w *twin) both(what string, do func(root string, side int) error) bool {
 	w.t.Helper()
 	var no [2]syscall.Errno
@@ -42,7 +47,7 @@ func (w *twin) both(what string, do func(root string, side int) error) bool {
 	return no[0] == 0
 }
 
-// step does one thing that programs do.
+// step runs one random operation.
 func (w *twin) step(i int) {
 	name, other, offset := w.name(), w.name(), int64(w.rnd.IntN(200_000))
 	data := bytes.Repeat([]byte{byte('a' + i%26)}, 1+w.rnd.IntN(70_000))
@@ -80,7 +85,7 @@ func (w *twin) step(i int) {
 	}
 }
 
-// handle uses one of the open files, of which some were removed or renamed meanwhile.
+// handle closes, writes or reads an open file, which may have been removed or renamed.
 func (w *twin) handle(i, kind int, data []byte, offset int64) {
 	if len(w.open) == 0 {
 		return
@@ -113,7 +118,7 @@ func (w *twin) handle(i, kind int, data []byte, offset int64) {
 	}
 }
 
-// compare looks at one name as stat and read show it.
+// compare compares the attributes and content of one name.
 func (w *twin) compare(i int, name string) {
 	var info [2]fs.FileInfo
 	if !w.both(fmt.Sprintf("%d: lstat %s", i, name), func(root string, side int) (err error) {
@@ -135,10 +140,10 @@ func (w *twin) compare(i int, name string) {
 	}
 }
 
-// seeds are enough to meet all kinds of operations on all kinds of things.
+// seeds is the number of runs of each random test.
 const seeds = 2
 
-// TestLikeALocalDisk: whatever programs do in whatever order, they get the answers that the machine's own file system gives.
+// TestLikeALocalDisk checks that random file operations give the same results as on the local disk.
 func TestLikeALocalDisk(t *testing.T) {
 	point := mount(t, cluster(t), Options{})
 	for seed := range uint64(seeds) {
@@ -162,6 +167,100 @@ func TestLikeALocalDisk(t *testing.T) {
 				}
 				return err
 			})
+		})
+	}
+}
+
+// attribute runs one random operation on attributes, listings or descriptors.
+func (w *twin) attribute(i int) {
+	name := w.name()
+	at := func(do func(path string) error) func(string, int) error {
+		return func(root string, _ int) error { return do(filepath.Join(root, name)) }
+	}
+	mode, when := uint32(w.rnd.IntN(0o10000)), time.Unix(w.rnd.Int64N(2e9), 0)
+	switch w.rnd.IntN(8) {
+	case 0:
+		w.both(fmt.Sprintf("%d: chmod %o %s", i, mode, name), at(func(p string) error { return syscall.Chmod(p, mode) }))
+	case 1:
+		w.both(fmt.Sprintf("%d: utimes %s", i, name), at(func(p string) error { return os.Chtimes(p, when, when) }))
+	case 2:
+		w.both(fmt.Sprintf("%d: setxattr %s", i, name), at(func(p string) error { return unix.Setxattr(p, "user.k", []byte(fmt.Sprint(i)), 0) }))
+	case 3:
+		w.same(fmt.Sprintf("%d: getxattr %s", i, name), name, func(p string) (string, error) {
+			value := make([]byte, 20)
+			n, err := unix.Getxattr(p, "user.k", value)
+			return string(value[:max(n, 0)]), err
+		})
+	case 4:
+		w.same(fmt.Sprintf("%d: readdir %s", i, name), filepath.Dir(name), func(p string) (string, error) {
+			all, err := os.ReadDir(p)
+			var names []string
+			for _, e := range all {
+				names = append(names, fmt.Sprint(e.Name(), e.Type()))
+			}
+			slices.Sort(names)
+			return strings.Join(names, " "), err
+		})
+	case 5:
+		w.same(fmt.Sprintf("%d: readlink %s", i, name), name, func(p string) (string, error) {
+			to := make([]byte, 100)
+			n, err := syscall.Readlink(p, to)
+			return string(to[:max(n, 0)]), err
+		})
+	case 6:
+		w.same(fmt.Sprintf("%d: stat %s", i, name), name, func(p string) (string, error) {
+			var s syscall.Stat_t
+			err := syscall.Lstat(p, &s)
+			if err != nil || s.Mode&syscall.S_IFMT == syscall.S_IFDIR {
+				// A directory's size and link count depend on the file system.
+				return fmt.Sprintf("%o", s.Mode), err
+			}
+			return fmt.Sprintf("%o, %d bytes, %d links, of %d:%d", s.Mode, s.Size, s.Nlink, s.Uid, s.Gid), nil
+		})
+	case 7:
+		if len(w.open) == 0 {
+			return
+		}
+		files, length := w.open[w.rnd.IntN(len(w.open))], w.rnd.Int64N(100_000)
+		w.both(fmt.Sprintf("%d: ftruncate %s %d", i, files[0].Name(), length), func(_ string, side int) error { return files[side].Truncate(length) })
+		w.both(fmt.Sprintf("%d: fsync %s", i, files[0].Name()), func(_ string, side int) error { return files[side].Sync() })
+	}
+}
+
+// same checks that both sides return the same result.
+func (w *twin) same(what, name string, ask func(path string) (string, error)) {
+	w.t.Helper()
+	var results [2]string
+	w.both(what, func(root string, side int) (err error) {
+		results[side], err = ask(filepath.Join(root, name))
+		return err
+	})
+	if results[0] != results[1] {
+		w.t.Fatalf("%s: %q here, %q on the mount", what, results[0], results[1])
+	}
+}
+
+// TestAttributesLikeALocalDisk is like TestLikeALocalDisk, with modes, times, extended attributes
+// and listings.
+func TestAttributesLikeALocalDisk(t *testing.T) {
+	point := mount(t, cluster(t), Options{})
+	for seed := range uint64(seeds) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			w := &twin{t: t, rnd: rand.New(rand.NewPCG(seed, 2)), roots: [2]string{t.TempDir(), filepath.Join(point, fmt.Sprint("attributes", seed))}}
+			ok(t, os.Mkdir(w.roots[1], 0o755))
+			for _, root := range w.roots {
+				ok(t, os.MkdirAll(root+"/a/c", 0o755), os.Mkdir(root+"/b", 0o755))
+			}
+			for i := range 300 {
+				if i%2 == 0 {
+					w.step(i)
+				} else {
+					w.attribute(i)
+				}
+			}
+			for _, files := range w.open {
+				w.both("close", func(_ string, side int) error { return files[side].Close() })
+			}
 		})
 	}
 }

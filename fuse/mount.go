@@ -1,374 +1,244 @@
 package fuse
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/forebay/forebay/system/access"
+	"github.com/forebay/forebay/fuse/internal/dataset"
+	"github.com/forebay/forebay/fuse/internal/general"
+	"github.com/forebay/forebay/fuse/internal/metadata"
+	"github.com/forebay/forebay/fuse/internal/mountpoint"
+	"github.com/forebay/forebay/fuse/internal/passthrough"
+	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/fuse/internal/server"
+	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/filelock"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 )
 
-// Profile is what a mount is for.
-type Profile string
-
-// The profiles.
-const (
-	General Profile = "general" // reading and writing, as on a local disk
-	// Reading files that do not change: the kernel believes what it was told for
-	// Options.MetadataTTL.
-	Dataset Profile = "dataset"
-)
-
-// Options say how to mount. Their zero values are the defaults.
-type Options struct {
-	Root       dfs.Path // the directory of the namespace that is mounted; "": all of it
-	Profile    Profile  // "": General
-	ReadOnly   bool     // Dataset is always read-only
-	NoExec     bool     // no program can be started from the mount
-	AllowOther bool     // other users may use the mount, each with the rights that the cluster gives to its name
-	ACL        bool     // programs can read and set access control lists, and the kernel goes by them
-	// Programs of other mounts are not excluded, and no lock costs a request; Dataset always has
-	// it.
-	LocalLocks   bool
-	StagingDir   string // for files that are being written; "": a folder of this user's among the temporary ones
-	StagingBytes int64  // that such files may take together; 0: DefaultStagingBytes
-	Log          *slog.Logger
-
-	// NoPassthrough has all reads come to this process. Without it the kernel reads files of
-	// workers on this machine by itself, where it can and lets this process say so: large ones, and
-	// small ones whose pages it has dropped.
-	NoPassthrough bool
-
-	// MetadataTTL is for how long the kernel of a Dataset mount believes names and attributes; 0: a
-	// minute. After it each file is looked up again.
-	MetadataTTL time.Duration
-
-	// Kept has the mount outlive this process, or go on after one that had the same options; see
-	// Keeper.
-	Kept *Kept
-
-	// Bytes of the shortest file that the kernel reads by itself when it has read it once.
-	minLent int64
-	prepare func(*fileSystem, *node, *dfs.FileStatus) // of tests, before it is decided whether a file is lent
-	made    func(*fileSystem)
-	valid   time.Duration
-	told    uint64 // entries of a listing that come with attributes
-	views   *views
+// fileSystem is implemented by each profile.
+type fileSystem interface {
+	fuse.RawFileSystem
+	// Restore rebuilds a crashed daemon's state. finish must run once requests are being served.
+	Restore(records *recovery.Records, backingFiles map[int32]*os.File) (finish func(), err error)
+	// Start runs background work until done is closed. It returns why passthrough is unavailable.
+	Start(done <-chan struct{}) error
+	// StartLeases lets the kernel cache metadata under cache leases. It requires a supervisor.
+	StartLeases(done <-chan struct{}, resumed bool)
+	// Close releases resources after the last request.
+	Close()
 }
 
-// DefaultStagingBytes bounds what files that are being written take of the staging folder.
-const DefaultStagingBytes = 64 << 30
-
-// maxMetadataTTL is so that policies hear of files in use: it is by the kernel's questions that a
-// Dataset mount knows of them.
-const maxMetadataTTL = access.Interval
-
-// maxTransfer is the largest read or write that the kernel may ask for, and what it reads ahead.
-// It is also the size up to which a data set's file is read in one request (readFixed).
-const maxTransfer = 1 << 20
-
-// Mounted is a mount that serves.
+// Mounted is an active FUSE mount.
 type Mounted struct {
-	server *fuse.Server
-	c      *client.Client
-	point  string
-	f      *fileSystem
-	ended  chan struct{}
-	asks   error // why the kernel reads no file by itself
+	point          string
+	options        Options
+	client         *client.Client
+	conn           *server.Conn
+	state          *recovery.State // nil without a supervisor
+	fs             fileSystem
+	done           chan struct{}
+	passthroughErr error
 }
 
-// withDefaults checks o and fills in what is missing.
-func (o Options) withDefaults() (Options, error) {
-	if o.Profile == "" {
-		o.Profile = General
-	}
-	if o.Profile != General && o.Profile != Dataset {
-		return o, dfs.Errorf(dfs.InvalidArgument, "mount", string(o.Profile), "want a profile of %s or %s",
-			General, Dataset)
-	}
-	if o.MetadataTTL != 0 && (o.Profile != Dataset || o.MetadataTTL < time.Second || o.MetadataTTL > maxMetadataTTL) {
-		return o, dfs.Errorf(dfs.InvalidArgument, "mount", "",
-			"a metadata TTL of %v: want a second to %v, and the profile %s", o.MetadataTTL, maxMetadataTTL, Dataset)
-	}
-	if o.Root == "" {
-		o.Root = dfs.Root
-	}
-	if o.StagingBytes <= 0 {
-		o.StagingBytes = DefaultStagingBytes
-	}
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
-	o.ReadOnly = o.ReadOnly || o.Profile == Dataset
-	// Whose files are opened and closed without a word to this process.
-	o.LocalLocks = o.LocalLocks || o.Profile == Dataset
-	if o.minLent == 0 {
-		o.minLent = minLentBytes
-	}
-	if o.valid == 0 { // tests set it
-		o.valid = cmp.Or(o.MetadataTTL, validFor(o.Profile))
-	}
-	if o.told == 0 {
-		o.told = toldOf(o.Profile)
-	}
-	o.views = &views{}
-	return o, nil
-}
-
-// Mount mounts the namespace that c sees at point, a directory that exists. It returns once the
-// mount serves; end it with Unmount. Errors: Unavailable where the machine does not let this
-// process mount.
+// Mount mounts c's namespace at point, an existing directory, and returns once the mount is usable.
+// It replaces a stale mount at point. It returns Unavailable if this process cannot mount.
 //
-// The process that serves a mount must not map files of it, nor start programs that lie in it or
-// begin there (exec.Cmd.Dir). Such a thread waits for the mount where Go cannot stop it, and once
-// the collector wants it to, nothing answers any more.
-//
-// The order matters where it fails: what can be refused is refused before the kernel knows of the
-// mount, since a mount point that nobody serves hangs whoever touches it, until somebody unmounts
-// it by hand.
+// The calling process must not mmap files of the mount, execute programs from it, or start a child
+// with its working directory there. Such a thread blocks where the Go runtime cannot preempt it,
+// and the next garbage collection deadlocks the mount.
 func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
+	// Validate everything first. A mount without a daemon blocks every process that touches it.
 	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	if o.StagingDir, err = StagingFolder(o.StagingDir); err != nil {
+	if o.StagingDir, err = staging.Prepare(o.StagingDir); err != nil {
 		return nil, err
 	}
-	if point, err = filepath.Abs(point); err != nil {
-		return nil, dfs.Errorf(dfs.NotFound, "mount", "", "find the mount point: %v", err)
+	m := newMounted(c, o)
+	if m.point, err = filepath.Abs(point); err != nil {
+		return nil, dfs.Errorf(dfs.NotFound, "mount", point, "resolve the mount point: %v", err)
 	}
-	m := &Mounted{point: point, c: c, f: newFileSystem(c, o), ended: make(chan struct{})}
-	begin := m.mount
-	if o.Kept.Resumes() {
-		begin = m.resume
+	if !o.Supervisor.Resuming() {
+		err = m.mount()
+	} else if err = m.resume(); err != nil {
+		o.Supervisor.DropDevice() // the next daemon would fail in the same way
+		err = dfs.Errorf(dfs.Unavailable, "resume", m.point, "%v: the FUSE mount must be recreated", err)
 	}
-	if err := begin(); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	if m.asks = m.f.lendable(); m.asks != nil {
-		o.Log.Debug("large files are read by way of this process, and not by the kernel itself", "why", m.asks)
-		return m, nil
-	}
-	o.Log.Debug("the kernel reads large files by itself that a worker on this machine holds")
-	m.f.loans.on.Store(true)
-	go m.f.recallLoans(m.ended)
+	m.passthroughErr = m.fs.Start(m.done)
 	return m, nil
 }
 
-func newFileSystem(c *client.Client, o Options) *fileSystem {
-	f := &fileSystem{
-		RawFileSystem: fuse.NewDefaultRawFileSystem(), c: fuseclient.For(c).AsGateway(), o: o, tree: newTree(o.Root),
-		ids: newIDs(), gone: make(chan struct{}),
-		staging: staging{dir: o.StagingDir, limit: o.StagingBytes},
-		loans: loans{
-			checks: make(map[dfs.FileVersion]*fuseclient.VerifiedSet), refused: make(map[dfs.FileVersion]time.Time),
-			lent: make(map[*node]bool),
-		},
+// newMounted assembles a file system that is not attached to the kernel yet.
+func newMounted(c *client.Client, o Options) *Mounted {
+	m := &Mounted{options: o, client: c, conn: server.NewConn(), state: newRecoveryState(c, o), done: make(chan struct{})}
+	cfg := metadata.Config{
+		Client: fuseclient.For(c).AsGateway(), Kernel: m.conn, Recovery: m.state, Log: o.Log, Root: o.Root,
+		AllowOther: o.AllowOther, ACL: o.ACL, TTL: o.ttl, MaxListedNodes: o.maxListedNodes,
 	}
-	if o.made != nil {
-		o.made(f)
+	if o.Profile == Dataset {
+		m.fs = dataset.New(cfg)
+		return m
 	}
-	if o.Kept != nil {
-		f.keepIn(o.Kept.ledger)
-	}
-	return f
+	m.fs = general.New(general.Config{
+		Config: cfg, Staging: staging.New(o.StagingDir, o.StagingBytes, m.state), NoPassthrough: o.NoPassthrough,
+		Passthrough: passthrough.NewRegistry(passthrough.Config{
+			Client: cfg.Client, Kernel: m.conn, Supervisor: o.Supervisor, Log: o.Log,
+			MinBytes: o.PassthroughMinBytes, BeforeAcquire: o.beforePassthrough,
+		}),
+	})
+	return m
 }
 
-// mount makes a new mount, in the place of a dead one if there is one.
+// newRecoveryState opens the recovery state, if there is one, and binds it to c's cluster. Nodes and
+// staging files must never be used with a cluster that has replaced theirs.
+func newRecoveryState(c *client.Client, o Options) *recovery.State {
+	memory := o.recoveryMemory
+	if o.Supervisor != nil {
+		memory = o.Supervisor.Memory
+	}
+	if memory == nil {
+		return nil
+	}
+	state, pin := recovery.New(memory), fuseclient.For(c).ClusterPin()
+	if recorded := state.Cluster(); pin.Cluster().ID != recorded.ID && pin.Observe(recorded) != nil {
+		state.Invalidate()
+	}
+	pin.Notify(state.SetCluster)
+	state.OnInvalid = func() {
+		o.Log.Warn("the recovery state is full or incomplete; if the FUSE daemon dies, applications must reopen their files")
+	}
+	if o.Supervisor != nil {
+		o.Supervisor.OnFailure = state.Invalidate
+	}
+	return state
+}
+
 func (m *Mounted) mount() (err error) {
-	f, o, point := m.f, m.f.o, m.point
-	dead, moved := Dead(point), false
-	if s, err := os.Stat(point); !dead && (err != nil || !s.IsDir()) {
+	o, point := m.options, m.point
+	if mountpoint.IsStale(point) {
+		err = m.conn.ReplaceStale(m.fs, point, o.StagingDir, o.kernelOptions())
+	} else if s, statErr := os.Stat(point); statErr == nil && s.IsDir() {
+		err = m.conn.Mount(m.fs, point, o.kernelOptions())
+	} else {
 		return dfs.Errorf(dfs.NotFound, "mount", point, "the mount point must be a directory that exists")
 	}
-	if dead {
-		m.server, moved, err = o.succeed(f, point)
-	} else {
-		m.server, err = fuse.NewServer(f, point, o.kernel())
+	if err != nil {
+		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v: mounting requires /dev/fuse, and root or fusermount3", err)
+	}
+	if err = m.serve(); err == nil {
+		err = m.conn.WaitMounted()
 	}
 	if err != nil {
-		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v: it takes /dev/fuse, and root or fusermount3", err)
-	}
-	if err = m.serve(); err == nil && !moved { // else the server does not know where it is
-		err = m.server.WaitMount()
-	}
-	if err != nil {
-		_ = unmountAt(point)
+		_ = mountpoint.Unmount(point)
 		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v", err)
 	}
-	m.readAhead()
-	if o.Kept == nil {
+	server.RaiseReadahead(point)
+	if o.Supervisor == nil {
 		return nil
 	}
-	if why := f.entrust(); why != nil {
-		o.Log.Warn("if the mount's process dies, programs have to open their files anew", "why", why)
+	// This must follow this process's last access to its own mount. While the supervisor holds the
+	// connection, a thread that waits for a reply cannot even be killed.
+	if err := m.handOverDevice(); err != nil {
+		o.Log.Warn("if the FUSE daemon dies, applications must reopen their files", "reason", err)
 		return nil
 	}
-	f.startTrust(m.ended)
+	m.fs.StartLeases(m.done, false)
 	return nil
 }
 
-// resume goes on with the mount that the keeper holds. It never touches the mount point, where it
-// would wait for itself.
-func (m *Mounted) resume() error {
-	finish, err := m.f.resume()
-	if err != nil {
-		m.f.o.Kept.drop(deviceKey) // the next process would do no better
-		return dfs.Errorf(dfs.Unavailable, "resume the mount", m.point, "%v: it has to be mounted anew", err)
+func (m *Mounted) handOverDevice() error {
+	if !m.conn.Supports(fuse.CAP_HAS_RESEND) { // requests in flight would block forever
+		return errors.New("resuming a mount requires Linux 6.9")
 	}
-	m.server = m.f.server
-	m.f.startTrust(m.ended)
+	m.conn.SaveInit(m.state)
+	return m.options.Supervisor.HoldDevice(m.conn.Device())
+}
+
+// resume continues the mount that the supervisor holds. It must not access the mount point, where
+// it would wait for itself.
+func (m *Mounted) resume() error {
+	link := m.options.Supervisor
+	records, err := m.state.Recover()
+	if err != nil {
+		return err
+	}
+	if err := m.conn.Resume(m.fs, link.Device, records, m.options.kernelOptions()); err != nil {
+		return fmt.Errorf("attach to the kernel connection: %w", err)
+	}
+	finish, err := m.fs.Restore(records, link.BackingFiles)
+	if err != nil {
+		return err
+	}
+	if err := m.conn.Resend(); err != nil {
+		return fmt.Errorf("ask the kernel to resend its requests: %w", err)
+	}
+	m.fs.StartLeases(m.done, true)
 	if err := m.serve(); err != nil {
-		return dfs.Errorf(dfs.Unavailable, "resume the mount", m.point, "%v", err)
+		return err
 	}
 	go finish()
 	return nil
 }
 
-// serve starts what runs until the mount ends.
 func (m *Mounted) serve() error {
-	f, device := m.f, deviceOf(m.server)
-	raw, err := device.SyscallConn()
-	if err != nil {
-		return fmt.Errorf("find the descriptor that go-fuse has opened: %w", err)
-	}
-	// The server has answered the kernel's greeting, and is left what the kernel is told unasked.
-	// Its part that knows the requests has to hear the greeting too.
-	protocol := fuse.NewProtocolServer(f, f.o.kernel())
-	protocol.HandleRequest([][]byte{greeting(*m.server.KernelSettings()).message()}, [][]byte{make([]byte, shortBytes)})
-	go func() {
-		defer close(m.ended)
-		newRequests(raw, protocol.HandleRequest, f.o.Log, func() { close(f.gone) }).serve()
-		_ = device.Close()
-		f.OnUnmount()
-	}()
-	go f.noteOpen(m.ended)
-	return nil
+	return m.conn.Serve(m.options.Log, func() {
+		m.fs.Close()
+		close(m.done)
+	})
 }
 
-// Passthrough tells whether the kernel reads large files by itself: nil, or why not.
-func (m *Mounted) Passthrough() error { return m.asks }
+// Passthrough returns nil if passthrough is enabled, or else the reason why it is not.
+func (m *Mounted) Passthrough() error { return m.passthroughErr }
 
-// StagingFolder makes the staging folder, or finds it; "" is the default one. Its usual place is
-// one where everybody may make a folder of that name first, and who may rename in it can take away
-// what was written and not sent: a folder that another user (but root) has made is refused, and so
-// is one where others may do more than add files. Nobody can read the files: they are made anew,
-// for this user alone.
-func StagingFolder(dir string) (string, error) {
-	if dir == "" {
-		dir = filepath.Join(os.TempDir(), fmt.Sprintf("forebay-staging-%d", os.Getuid()))
-	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return "", dfs.Errorf(dfs.Unavailable, "mount", dir, "make the staging folder: %v", err)
-	}
-	s, err := os.Stat(dir)
-	if err != nil {
-		return "", dfs.Errorf(dfs.Unavailable, "mount", dir, "look at the staging folder: %v", err)
-	}
-	owner := int(s.Sys().(*syscall.Stat_t).Uid)
-	if owner != os.Geteuid() && owner != 0 || s.Mode().Perm()&0o022 != 0 && s.Mode()&os.ModeSticky == 0 {
-		return "", dfs.Errorf(dfs.PermissionDenied, "mount", dir,
-			"the staging folder is one where others may rename files (user %d's, with mode %v): choose another "+
-				"--staging-dir", owner, s.Mode())
-	}
-	if err := disk.MakePrivateDir(disk.Real, dir); err != nil {
-		return "", dfs.Errorf(dfs.Unavailable, "mount", dir, "make the staging folder private: %v", err)
-	}
-	return dir, nil
-}
+// lockReleaseTimeout bounds the release of locks after an unmount. They would also expire.
+const lockReleaseTimeout = 5 * time.Second
 
-// kernel is what the kernel is told of the mount. It checks permissions by itself, from the modes
-// that it is shown. Answers lie in memory: by way of a pipe, as go-fuse sends them by default, they
-// would be copied once more, and the largest do not fit into one.
-//
-// With default_permissions the kernel decides from mode, owner and group, and sends no request for
-// it: rights cost nothing, and are right for as long as attributes are believed. MaxBackground
-// bounds how many requests are under way that the kernel makes of its own accord, reading ahead
-// above all.
-func (o Options) kernel() *fuse.MountOptions {
-	k := &fuse.MountOptions{
-		FsName: "forebay:" + string(o.Root), Name: "forebay", AllowOther: o.AllowOther, DirectMount: os.Geteuid() == 0,
-		Options: []string{"default_permissions"}, MaxWrite: maxTransfer, MaxReadAhead: maxTransfer, MaxBackground: 64,
-		DisableSplice: true,
-		EnableLocks:   !o.LocalLocks, // else the kernel keeps them by itself
-		// Not CAP_ATOMIC_O_TRUNC: files would be cut before the kernel finds that a program is
-		// being run from them. Files that are read past the kernel's pages (content.open) can be
-		// mapped all the same. Who writes to a set-id file is the mount's to look after: the kernel
-		// would ask for an attribute before each write.
-		ExtraCapabilities: fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_HANDLE_KILLPRIV_V2,
-	}
-	if k.EnableAcl = o.ACL; o.ACL {
-		k.ExtraCapabilities |= fuse.CAP_DONT_MASK
-	}
-	if o.NoExec {
-		k.Options = append(k.Options, "noexec")
-	}
-	if o.ReadOnly {
-		k.DirectMountFlags = syscall.MS_NOSUID | syscall.MS_NODEV | syscall.MS_RDONLY
-		if !k.DirectMount {
-			k.Options = append(k.Options, "ro")
-		}
-	}
-	return k
-}
-
-// readAhead has the kernel read a whole transfer ahead of sequential readers, where this process
-// may say so. Its own measure of 128 KiB makes eight requests of one.
-func (m *Mounted) readAhead() {
-	var s syscall.Stat_t
-	if syscall.Stat(m.point, &s) != nil {
-		return
-	}
-	device := fmt.Sprintf("/sys/class/bdi/%d:%d/read_ahead_kb", s.Dev>>8&0xfff, s.Dev&0xff|s.Dev>>12&0xfff00)
-	_ = os.WriteFile(device, fmt.Append(nil, maxTransfer>>10), 0) // without the right to it reads are smaller
-}
-
-// Wait returns when the mount has ended, by Unmount or from outside.
+// Wait blocks until the file system is unmounted, by Unmount or externally, and releases its locks.
 func (m *Mounted) Wait() {
-	<-m.ended
-	ctx, cancel := context.WithTimeout(context.Background(), farewell)
+	<-m.done
+	ctx, cancel := context.WithTimeout(context.Background(), lockReleaseTimeout)
 	defer cancel()
-	filelock.For(m.c).ReturnDelegations(ctx)
+	filelock.For(m.client).ReturnDelegations(ctx)
 }
 
-// farewell bounds what a mount that has ended still tells the masters. Without it they would find
-// out by themselves, later.
-const farewell = 5 * time.Second
+// The kernel releases a file shortly after its process exits, so Unmount retries briefly.
+const unmountRetries = 5
 
-// Unmount ends the mount. It fails with Conflict while programs use it, and may then be called
-// again.
-//
-// Files that are open keep it from ending, so that nothing which was written can be left behind by
-// it.
+var unmountBackoff = flow.Backoff{Base: 5 * time.Millisecond}
+
+// Unmount unmounts the file system. It returns Conflict while the mount is in use, so it never
+// discards unflushed data, and can then be called again.
 func (m *Mounted) Unmount() error {
 	select {
-	case <-m.f.gone: // whatever is mounted there now is somebody else's
-		<-m.ended
+	case <-m.conn.Disconnected(): // anything mounted there now belongs to another process
+		<-m.done
 		return nil
 	default:
 	}
-	err := unmountAt(m.point)
-	// The kernel lets go of a file a moment after its program has ended.
-	for pause := 5 * time.Millisecond; err != nil && pause < 100*time.Millisecond; pause *= 2 {
-		time.Sleep(pause)
-		err = unmountAt(m.point)
+	err := mountpoint.Unmount(m.point)
+	for attempt := 1; err != nil && attempt <= unmountRetries; attempt++ {
+		time.Sleep(unmountBackoff.Delay(host.NewReal(), attempt))
+		err = mountpoint.Unmount(m.point)
 	}
 	if err != nil {
 		return dfs.Errorf(dfs.Conflict, "unmount", m.point,
-			"%v: end the programs that use it (`fuser -vm %s` lists them)", err, m.point)
+			"%v: stop the processes that use it (`fuser -vm %s` lists them)", err, m.point)
 	}
-	<-m.ended
+	<-m.done
 	return nil
 }

@@ -3,16 +3,21 @@ package fuse
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
@@ -21,70 +26,63 @@ import (
 	processes "github.com/forebay/forebay/system/node"
 )
 
-// lendAll has the kernel read every file by itself that may be: it is compared when it is opened,
-// in place of when it was read.
-func lendAll(o Options) Options {
-	o.minLent = 1
-	o.prepare = func(f *fileSystem, _ *node, s *dfs.FileStatus) { compare(f.c, s, f.checksOf(s)) }
+// alwaysPassthrough makes every eligible file use passthrough from its first open.
+func alwaysPassthrough(o Options) Options {
+	o.PassthroughMinBytes = 1
+	o.beforePassthrough = verifyWhole
 	return o
 }
 
-// compare reads a file until all of it was compared, if it can be.
-func compare(c *client.Client, s *dfs.FileStatus, checks *fuseclient.VerifiedSet) {
+// verifyWhole reads a file until all of it is verified, or gives up.
+func verifyWhole(c *client.Client, s *dfs.FileStatus, checks *fuseclient.VerifiedSet) {
 	for i := 0; i < 10 && checks != nil; i++ {
 		if _, _, whole := checks.Whole(); whole {
 			return
 		}
-		if file, err := c.OpenStatus(context.Background(), s, client.WithThisVersion(),
-			fuseclient.WithVerifiedSet(checks)); err == nil {
+		if file, err := c.OpenStatus(context.Background(), s, client.WithThisVersion(), fuseclient.WithVerifiedSet(checks)); err == nil {
 			_, _ = io.Copy(io.Discard, file)
 			_ = file.Close()
 		}
-		time.Sleep(5 * time.Millisecond) // files that were changed a moment ago do not count
+		time.Sleep(5 * time.Millisecond) // a recently modified cache file does not count as verified
 	}
 }
 
-// mountLending is mount for tests of what the kernel reads by itself.
-func mountLending(t testing.TB, c *client.Client, o Options) (string, *fileSystem) {
+// mountPassthrough is like mount, but skips the test if passthrough is unavailable.
+func mountPassthrough(t testing.TB, c *client.Client, o Options) (string, *testFS) {
 	t.Helper()
-	var made *fileSystem
-	o.made = func(f *fileSystem) { made = f }
-	point := mount(t, c, o)
-	if !made.loans.on.Load() {
-		t.Skip("the kernel reads no file by itself here")
+	m := mounted(t, c, o)
+	if m.Passthrough() != nil {
+		t.Skip("passthrough is unavailable")
 	}
-	return point, made
+	return m.point, testFSOf(m)
 }
 
-// lending is a directory of a mount whose kernel reads by itself, and the same one on another mount
-// of the machine.
-type lending struct {
+// passthroughTest holds a mount that uses passthrough, and a second mount on the same machine.
+type passthroughTest struct {
 	*testing.T
-	f           *fileSystem
-	c           *client.Client // the other mount's
+	f           *testFS
+	c           *client.Client // the second mount's client
 	here, there string
 }
 
-// write makes a file of some pages, and opens it to read: the kernel does so by itself.
-func (l *lending) write(name, pattern string) (content []byte, reader *os.File) {
+// write creates a 3 MiB file and opens it for reading with passthrough.
+func (l *passthroughTest) write(name, pattern string) (data []byte, reader *os.File) {
 	l.Helper()
-	content = bytes.Repeat([]byte(pattern), 3<<20/len(pattern))
-	ok(l.T, os.WriteFile(filepath.Join(l.here, name), content, 0o644))
-	l.until(name+" is lent", func() bool { // the worker may be busy with it, or the mount with other files
+	data = bytes.Repeat([]byte(pattern), 3<<20/len(pattern))
+	ok(l.T, os.WriteFile(filepath.Join(l.here, name), data, 0o644))
+	waitFor(l.T, name+" uses passthrough", func() bool { // the worker may be busy with the file
 		reader = l.open(name, os.O_RDONLY)
-		if l.lent(name) {
+		if l.usesPassthrough(name) {
 			return true
 		}
-		l.f.loans.mu.Lock()
-		clear(l.f.loans.refused)
-		l.f.loans.mu.Unlock()
+		l.f.Files.Passthrough.ClearRetryDelays()
 		ok(l.T, reader.Close())
 		return false
 	})
-	return content, reader
+	return data, reader
 }
 
-func (l *lending) open(name string, flags int) *os.File {
+func (l *passthroughTest) open(name string, flags int) *os.File {
 	l.Helper()
 	f, err := os.OpenFile(filepath.Join(l.here, name), flags, 0)
 	ok(l.T, err)
@@ -92,17 +90,14 @@ func (l *lending) open(name string, flags int) *os.File {
 	return f
 }
 
-func (l *lending) node(name string) *node { return l.f.tree.at(rootNode, name) }
+func (l *passthroughTest) node(name string) *inode.Node { return l.f.nodeAt(name) }
 
-func (l *lending) lent(name string) bool {
-	n := l.node(name)
-	n.content.mu.Lock()
-	defer n.content.mu.Unlock()
-	return n.content.loan != nil
+func (l *passthroughTest) usesPassthrough(name string) bool {
+	return infoOf(l.node(name)).Backing != content.NoBacking
 }
 
-// reads fails unless the whole file has that content for who has it open.
-func (l *lending) reads(who string, f *os.File, want []byte) {
+// checkRead fails the test unless the open file holds want.
+func (l *passthroughTest) checkRead(who string, f *os.File, want []byte) {
 	l.Helper()
 	got, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<30))
 	if err != nil || !bytes.Equal(got, want) {
@@ -114,115 +109,101 @@ func (l *lending) reads(who string, f *os.File, want []byte) {
 	}
 }
 
-// has fails unless a path holds that content.
-func (l *lending) has(path string, want []byte) {
+// checkFile fails the test unless the path has the content and size of want.
+func (l *passthroughTest) checkFile(path string, want []byte) {
 	l.Helper()
 	f, err := os.Open(path)
 	ok(l.T, err)
 	defer f.Close()
-	l.reads(path, f, want)
+	l.checkRead(path, f, want)
 	if s, err := f.Stat(); err != nil || s.Size() != int64(len(want)) {
-		l.Errorf("%s is said to have %d bytes: %v", path, s.Size(), err)
+		l.Errorf("stat of %s reports %d bytes: %v", path, s.Size(), err)
 	}
 }
 
-// until waits for what the kernel or the cluster does by itself.
-func (l *lending) until(what string, is func() bool) {
+// waitClosed waits until the file has no handles.
+func (l *passthroughTest) waitClosed(name string) {
 	l.Helper()
-	for end := time.Now().Add(20 * time.Second); !is(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			l.Fatalf("%s: not within 20 seconds", what)
-		}
-	}
+	n := l.node(name)
+	waitFor(l.T, name+" is closed", func() bool { return infoOf(n).Handles == 0 })
 }
 
-// closed waits until the kernel has told that nobody has a file open.
-func (l *lending) closed(name string) {
+// tryRelease makes one attempt to release a closed file's backing file.
+func (l *passthroughTest) tryRelease(name string) {
 	l.Helper()
-	c := &l.node(name).content
-	l.until(name+" is closed", func() bool {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return c.handles == 0
+	l.waitClosed(name)
+	l.f.Files.Backed.ReleaseIfIdle(content.Of(l.node(name)), time.Now().Add(time.Hour))
+}
+
+// waitReleased waits until a closed file's backing file is released.
+func (l *passthroughTest) waitReleased(name string) {
+	l.Helper()
+	waitFor(l.T, "the backing file of "+name+" is released", func() bool {
+		l.f.Files.Backed.ReleaseIfIdle(content.Of(l.node(name)), time.Now().Add(time.Hour))
+		return !l.usesPassthrough(name)
 	})
 }
 
-// recalled looks whether the loan of a file that is closed can end.
-func (l *lending) recalled(name string) {
-	l.Helper()
-	l.closed(name)
-	l.f.recallLoan(l.node(name), time.Now().Add(time.Hour))
-}
-
-// given waits for the end of the loan of a file that nobody has open.
-func (l *lending) given(name string) {
-	l.Helper()
-	l.until("the loan of "+name+" ends", func() bool {
-		l.f.recallLoan(l.node(name), time.Now().Add(time.Hour))
-		return !l.lent(name)
-	})
-}
-
-// TestLent: whatever happens to a file that the kernel reads by itself, programs read what they
-// would on a local disk.
-func TestLent(t *testing.T) {
-	o := lendAll(Options{})
+// TestPassthrough checks that passthrough files behave as on a local disk while they are changed,
+// removed or evicted.
+func TestPassthrough(t *testing.T) {
+	o := alwaysPassthrough(Options{})
 	c, _ := clusterOf(t, 1, 2)
-	here, f := mountLending(t, c[0], o)
-	there, _ := mountLending(t, c[1], o)
-	for name, test := range map[string]func(l *lending){
-		"appended to":        appendedTo,
-		"cut":                cutUnder,
-		"written in place":   writtenInPlace,
-		"written by a map":   writtenByMap,
-		"mapped and closed":  mappedAndClosed,
-		"removed":            removedUnder,
-		"removed elsewhere":  removedElsewhere,
-		"replaced":           replacedUnder,
-		"freed":              freedUnder,
-		"written elsewhere":  writtenElsewhere,
-		"two mounts":         readByTwo,
-		"locked":             lockedUnder,
-		"descriptors":        descriptorsOf,
-		"reopened by number": reopenedByNumber,
+	here, f := mountPassthrough(t, c[0], o)
+	there, _ := mountPassthrough(t, c[1], o)
+	for name, test := range map[string]func(l *passthroughTest){
+		"appended to":               appendedTo,
+		"cut":                       truncatedUnder,
+		"written in place":          writtenInPlace,
+		"written through a mapping": writtenByMap,
+		"mapped and closed":         mappedAndClosed,
+		"removed":                   removedUnder,
+		"removed elsewhere":         removedElsewhere,
+		"replaced":                  replacedUnder,
+		"freed":                     freedUnder,
+		"written elsewhere":         writtenElsewhere,
+		"two mounts":                readByTwo,
+		"locked":                    lockedUnder,
+		"descriptors":               noLeakedDescriptors,
+		"reopened through proc":     reopenedThroughProc,
 	} {
-		t.Run(name, func(t *testing.T) { test(&lending{t, f, c[1], here, there}) })
+		t.Run(name, func(t *testing.T) { test(&passthroughTest{t, f, c[1], here, there}) })
 	}
 }
 
-// appendedTo: who follows a log sees each line at once.
-func appendedTo(l *lending) {
+// appendedTo checks that a reader sees each append at once.
+func appendedTo(l *passthroughTest) {
 	want, reader := l.write("log", "line\n")
 	for range 3 {
 		w := l.open("log", os.O_WRONLY|os.O_APPEND)
 		for _, line := range []string{"more\n", "and more\n"} {
-			say(l.T, w, line)
+			writeString(l.T, w, line)
 			want = append(want, line...)
-			l.reads("the follower", reader, want)
+			l.checkRead("the follower", reader, want)
 			if s, err := reader.Stat(); err != nil || s.Size() != int64(len(want)) {
-				l.Errorf("it is said to have %d bytes of %d: %v", s.Size(), len(want), err)
+				l.Errorf("stat reports %d bytes, want %d: %v", s.Size(), len(want), err)
 			}
 		}
 		ok(l.T, w.Close())
-		l.has(l.here+"/log", want)
-		l.has(l.there+"/log", want)
+		l.checkFile(l.here+"/log", want)
+		l.checkFile(l.there+"/log", want)
 	}
 }
 
-func cutUnder(l *lending) {
+func truncatedUnder(l *passthroughTest) {
 	want, reader := l.write("cut", "0123456789abcdef")
 	ok(l.T, os.Truncate(l.here+"/cut", 5000))
-	l.reads("the reader", reader, want[:5000])
-	l.has(l.there+"/cut", want[:5000])
-	ok(l.T, os.WriteFile(l.here+"/cut", []byte("anew"), 0)) // by O_TRUNC
-	l.reads("the reader", reader, []byte("anew"))
-	l.has(l.there+"/cut", []byte("anew"))
+	l.checkRead("the reader", reader, want[:5000])
+	l.checkFile(l.there+"/cut", want[:5000])
+	ok(l.T, os.WriteFile(l.here+"/cut", []byte("anon"), 0)) // uses O_TRUNC
+	l.checkRead("the reader", reader, []byte("anon"))
+	l.checkFile(l.there+"/cut", []byte("anon"))
 	ok(l.T, os.Truncate(l.here+"/cut", 10))
-	l.reads("the reader", reader, []byte("anew\x00\x00\x00\x00\x00\x00"))
-	l.has(l.there+"/cut", []byte("anew\x00\x00\x00\x00\x00\x00"))
+	l.checkRead("the reader", reader, []byte("anon\x00\x00\x00\x00\x00\x00"))
+	l.checkFile(l.there+"/cut", []byte("anon\x00\x00\x00\x00\x00\x00"))
 }
 
-func writtenInPlace(l *lending) {
+func writtenInPlace(l *passthroughTest) {
 	want, reader := l.write("db", "0123456789abcdef")
 	mapped, err := unix.Mmap(int(reader.Fd()), 0, len(want), unix.PROT_READ, unix.MAP_SHARED)
 	ok(l.T, err)
@@ -233,18 +214,19 @@ func writtenInPlace(l *lending) {
 		_, err := w.WriteAt(text, at)
 		ok(l.T, err)
 		copy(want[at:], text)
-		l.reads("the reader", reader, want)
-		l.reads("the writer", w, want)
+		l.checkRead("the reader", reader, want)
+		l.checkRead("the writer", w, want)
 		if !bytes.Equal(mapped, want) {
-			l.Error("who has mapped it sees something else")
+			l.Error("the mapping has other content")
 		}
 	}
 	ok(l.T, w.Sync())
-	l.has(l.there+"/db", want)
+	l.checkFile(l.there+"/db", want)
 }
 
-// writtenByMap: what is written through a map after all have closed the file is sent as well.
-func writtenByMap(l *lending) {
+// writtenByMap checks that writes through a mapping are flushed, even after all descriptors are
+// closed.
+func writtenByMap(l *passthroughTest) {
 	want, reader := l.write("map", "0123456789abcdef")
 	w := l.open("map", os.O_RDWR)
 	mapped, err := unix.Mmap(int(w.Fd()), 0, len(want), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
@@ -253,51 +235,51 @@ func writtenByMap(l *lending) {
 		text := strings.Repeat(string(rune('A'+i)), 5000)
 		copy(mapped[i<<20:], text)
 		copy(want[i<<20:], text)
-		l.has(l.here+"/map", want)
+		l.checkFile(l.here+"/map", want)
 		ok(l.T, after())
 		if i < 2 {
-			l.has(l.there+"/map", want)
+			l.checkFile(l.there+"/map", want)
 		}
 	}
 	copy(mapped[100:], "the last word")
 	copy(want[100:], "the last word")
 	ok(l.T, unix.Munmap(mapped))
-	l.has(l.here+"/map", want)
-	l.until("other mounts see it", func() bool {
+	l.checkFile(l.here+"/map", want)
+	waitFor(l.T, "other mounts see it", func() bool {
 		got, err := os.ReadFile(l.there + "/map")
 		return err == nil && bytes.Equal(got, want)
 	})
 }
 
-// mappedAndClosed: the kernel tells nobody that a map is there, and the worker keeps its bytes all
-// the same.
-func mappedAndClosed(l *lending) {
+// mappedAndClosed checks that a mapping without descriptors keeps the backing file intact and up to
+// date.
+func mappedAndClosed(l *passthroughTest) {
 	want, reader := l.write("library", "0123456789abcdef")
 	mapped, err := unix.Mmap(int(reader.Fd()), 0, len(want), unix.PROT_READ, unix.MAP_SHARED)
 	ok(l.T, err, reader.Close())
-	l.recalled("library")
+	l.tryRelease("library")
 	_, err = l.c.Free(l.Context(), "/library", false, false)
 	ok(l.T, err)
 	if _, err := os.Stat(l.here + "/library"); err != nil || !bytes.Equal(mapped, want) {
 		l.Errorf("the map has changed: %v", err)
 	}
 	w := l.open("library", os.O_WRONLY)
-	say(l.T, w, "written")
+	writeString(l.T, w, "written")
 	copy(want, "written")
 	if !bytes.Equal(mapped, want) {
 		l.Error("the map does not show what was written")
 	}
 	ok(l.T, w.Close())
-	l.recalled("library")
-	if !l.lent("library") {
-		l.Error("the loan ended while the file was mapped")
+	l.tryRelease("library")
+	if !l.usesPassthrough("library") {
+		l.Error("the backing file was released while it was mapped")
 	}
 	ok(l.T, unix.Munmap(mapped))
-	l.given("library")
-	l.has(l.here+"/library", want)
+	l.waitReleased("library")
+	l.checkFile(l.here+"/library", want)
 }
 
-func removedUnder(l *lending) {
+func removedUnder(l *passthroughTest) {
 	want, reader := l.write("gone", "0123456789abcdef")
 	ok(l.T, os.Remove(l.here+"/gone"))
 	_, err := l.c.Stat(l.Context(), "/gone")
@@ -305,54 +287,54 @@ func removedUnder(l *lending) {
 		l.Error("it is still there")
 	}
 	ok(l.T, os.WriteFile(l.here+"/gone", []byte("another"), 0o644))
-	l.reads("the reader", reader, want)
-	l.has(l.here+"/gone", []byte("another"))
+	l.checkRead("the reader", reader, want)
+	l.checkFile(l.here+"/gone", []byte("another"))
 }
 
-func removedElsewhere(l *lending) {
+func removedElsewhere(l *passthroughTest) {
 	want, reader := l.write("taken", "0123456789abcdef")
 	ok(l.T, os.Remove(l.there+"/taken"))
-	l.reads("the reader", reader, want)
+	l.checkRead("the reader", reader, want)
 	ok(l.T, os.WriteFile(l.there+"/taken", []byte("another"), 0o644))
-	l.reads("the reader", reader, want)
-	l.has(l.here+"/taken", []byte("another"))
+	l.checkRead("the reader", reader, want)
+	l.checkFile(l.here+"/taken", []byte("another"))
 }
 
-func replacedUnder(l *lending) {
+func replacedUnder(l *passthroughTest) {
 	want, reader := l.write("old", "0123456789abcdef")
 	ok(l.T, os.WriteFile(l.here+"/new", []byte("another"), 0o644), os.Rename(l.here+"/new", l.here+"/old"))
-	l.reads("the reader", reader, want)
-	l.has(l.here+"/old", []byte("another"))
+	l.checkRead("the reader", reader, want)
+	l.checkFile(l.here+"/old", []byte("another"))
 }
 
-// freedUnder: `forebay fs free` takes a worker's copy away from the cluster and not from who reads
-// it.
-func freedUnder(l *lending) {
+// freedUnder checks that evicting the file from the worker does not affect its readers.
+func freedUnder(l *passthroughTest) {
 	want, reader := l.write("free", "0123456789abcdef")
 	_, err := l.c.Free(l.Context(), "/free", false, false)
 	ok(l.T, err)
-	l.has(l.there+"/free", want) // which has the worker fetch it anew
-	l.reads("the reader", reader, want)
-	l.has(l.here+"/free", want)
+	l.checkFile(l.there+"/free", want) // the worker fetches it again
+	l.checkRead("the reader", reader, want)
+	l.checkFile(l.here+"/free", want)
 	w := l.open("free", os.O_WRONLY)
-	say(l.T, w, "written")
-	l.has(l.there+"/free", want) // of the version before
+	writeString(l.T, w, "written")
+	l.checkFile(l.there+"/free", want) // still the previous version
 	copy(want, "written")
-	l.reads("the reader", reader, want)
+	l.checkRead("the reader", reader, want)
 	ok(l.T, w.Close())
-	l.has(l.there+"/free", want)
+	l.checkFile(l.there+"/free", want)
 }
 
-// writtenElsewhere: who had the file open keeps it; who opens it now gets what is there now.
-func writtenElsewhere(l *lending) {
+// writtenElsewhere checks that an open handle keeps its version while new opens get the current
+// one.
+func writtenElsewhere(l *passthroughTest) {
 	want, reader := l.write("shared", "0123456789abcdef")
 	for i := range 3 {
 		text := bytes.Repeat([]byte{byte('A' + i)}, 2<<20+i)
 		ok(l.T, os.WriteFile(l.there+"/shared", text, 0))
-		l.has(l.here+"/shared", text)
-		l.reads("the reader", reader, want)
+		l.checkFile(l.here+"/shared", text)
+		l.checkRead("the reader", reader, want)
 		if s, err := reader.Stat(); err != nil || s.Size() != int64(len(want)) {
-			l.Errorf("the reader is told of %d bytes: %v", s.Size(), err)
+			l.Errorf("the reader's fstat reports %d bytes: %v", s.Size(), err)
 		}
 		ok(l.T, os.Chmod(l.here+"/shared", 0o600), reader.Chmod(0o640))
 		if s, err := l.c.Stat(l.Context(), "/shared"); err != nil || s.Mode != 0o640 {
@@ -360,31 +342,31 @@ func writtenElsewhere(l *lending) {
 		}
 	}
 	ok(l.T, os.WriteFile(l.there+"/shared", []byte("short"), 0), os.Truncate(l.here+"/shared", 2))
-	l.has(l.there+"/shared", []byte("sh"))
-	l.reads("the reader", reader, want)
+	l.checkFile(l.there+"/shared", []byte("sh"))
+	l.checkRead("the reader", reader, want)
 }
 
-// readByTwo: only one of them can lend a file, and the other one never sees what is being written
-// there.
-func readByTwo(l *lending) {
+// readByTwo checks that a second mount never sees unflushed writes to the first mount's backing
+// file.
+func readByTwo(l *passthroughTest) {
 	want, reader := l.write("both", "0123456789abcdef")
 	other, err := os.Open(l.there + "/both")
 	ok(l.T, err)
 	defer other.Close()
-	l.reads("the other mount", other, want)
+	l.checkRead("the other mount", other, want)
 	w := l.open("both", os.O_WRONLY)
-	say(l.T, w, "written")
-	l.has(l.there+"/both", want)
-	l.reads("the other mount", other, want)
+	writeString(l.T, w, "written")
+	l.checkFile(l.there+"/both", want)
+	l.checkRead("the other mount", other, want)
 	copy(want, "written")
-	l.reads("the reader", reader, want)
+	l.checkRead("the reader", reader, want)
 	ok(l.T, w.Close())
-	l.has(l.there+"/both", want)
+	l.checkFile(l.there+"/both", want)
 }
 
-// lockedUnder: who gets a lock after another mount had it reads what was written under that one, by
-// the descriptor that it has.
-func lockedUnder(l *lending) {
+// lockedUnder checks that acquiring a lock shows the previous holder's writes through an open
+// descriptor.
+func lockedUnder(l *passthroughTest) {
 	_, reader := l.write("locked", "0123456789abcdef")
 	for i, length := range []int{2 << 20, 4 << 20, 100} {
 		text := bytes.Repeat([]byte{byte('A' + i)}, length)
@@ -393,13 +375,13 @@ func lockedUnder(l *lending) {
 		_, err = other.Write(text)
 		ok(l.T, err, unix.Flock(int(other.Fd()), unix.LOCK_UN))
 		ok(l.T, unix.Flock(int(reader.Fd()), unix.LOCK_SH))
-		l.reads("who has the lock", reader, text)
+		l.checkRead("the lock holder", reader, text)
 		ok(l.T, unix.Flock(int(reader.Fd()), unix.LOCK_UN), other.Close())
 	}
 }
 
-// descriptorsOf: a mount has no more files open when all is over.
-func descriptorsOf(l *lending) {
+// noLeakedDescriptors checks that released backing files leave no descriptors open.
+func noLeakedDescriptors(l *passthroughTest) {
 	open := func() int {
 		names, err := os.ReadDir("/proc/self/fd")
 		ok(l.T, err)
@@ -413,79 +395,77 @@ func descriptorsOf(l *lending) {
 	}
 	_, reader := l.write("once", "0123456789abcdef") // the worker keeps its own files open
 	ok(l.T, reader.Close())
-	l.given("once")
+	l.waitReleased("once")
 	before := open()
 	_, reader = l.write("one", "0123456789abcdef")
 	_, written := l.write("two", "0123456789abcdef")
 	w := l.open("two", os.O_RDWR)
-	say(l.T, w, "written")
+	writeString(l.T, w, "written")
 	ok(l.T, w.Close(), reader.Close(), written.Close())
-	l.given("one")
-	l.given("two")
+	l.waitReleased("one")
+	l.waitReleased("two")
 	ok(l.T, os.Remove(l.here+"/one"), os.Remove(l.here+"/two"))
-	l.until("the descriptors are closed", func() bool { return open() <= before })
-	if used := l.f.staging.used.Load(); used != 0 && len(l.f.loans.nodes()) == 0 {
-		l.Errorf("%d bytes of the staging folder are used by nobody", used)
+	waitFor(l.T, "the descriptors are closed", func() bool { return open() <= before })
+	if used := l.f.Files.Staging.Used(); used != 0 && len(l.f.Files.Backed.All()) == 0 {
+		l.Errorf("%d staging bytes are leaked", used)
 	}
 }
 
-// reopenedByNumber: /proc/self/fd leads to what is open, and not to what has its name.
-func reopenedByNumber(l *lending) {
+// reopenedThroughProc checks that /proc/self/fd opens the old version, not the file now at the
+// path.
+func reopenedThroughProc(l *passthroughTest) {
 	want, reader := l.write("number", "0123456789abcdef")
 	ok(l.T, os.WriteFile(l.there+"/number", []byte("another"), 0))
 	number := fmt.Sprintf("/proc/self/fd/%d", reader.Fd())
 	for range 2 {
 		f, err := os.Open(number)
 		ok(l.T, err)
-		l.reads("who opens it again", f, want)
+		l.checkRead("the reopened descriptor", f, want)
 		ok(l.T, f.Close())
 	}
-	l.has(l.here+"/number", []byte("another"))
+	l.checkFile(l.here+"/number", []byte("another"))
 	ok(l.T, os.Remove(l.here+"/number"))
 	f, err := os.Open(number)
 	ok(l.T, err)
-	l.reads("who opens it again", f, want)
+	l.checkRead("the reopened descriptor", f, want)
 	ok(l.T, f.Close())
 }
 
-// TestLentWithoutCluster: who reads a file of a worker's past everybody goes on when nobody is
-// left, and nothing of it is kept open in the end.
-func TestLentWithoutCluster(t *testing.T) {
-	port, err := hosttest.FreePorts(portsOfCluster)
+// TestPassthroughWithoutCluster checks that passthrough reads continue after the cluster has
+// stopped, and that the backing file is still released.
+func TestPassthroughWithoutCluster(t *testing.T) {
+	port, err := hosttest.FreePorts(clusterPorts)
 	ok(t, err)
-	cl, err := processes.StartCluster(host.NewReal(),
-		processes.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "512MiB"})
+	cl, err := processes.StartCluster(host.NewReal(), processes.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "512MiB"})
 	ok(t, err)
 	ok(t, cl.Ready(t.Context()))
-	c, err := client.New(client.Config{
-		Host: host.NewReal(), Masters: cl.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: time.Second,
-	})
+	c, err := client.New(client.Config{Host: host.NewReal(), Masters: cl.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: time.Second})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
-	here, f := mountLending(t, c, lendAll(Options{}))
-	l := &lending{T: t, f: f, c: c, here: here}
+	here, f := mountPassthrough(t, c, alwaysPassthrough(Options{}))
+	l := &passthroughTest{T: t, f: f, c: c, here: here}
 	want, reader := l.write("f", "0123456789abcdef")
 	ok(t, cl.Stop(t.Context()))
-	l.reads("the reader", reader, want)
+	l.checkRead("the reader", reader, want)
 	ok(t, reader.Close())
-	l.given("f")
+	l.waitReleased("f")
 }
 
 // TestPassthroughAllSizes checks that files of any size above the threshold use passthrough once
 // they have been verified, and that a cache file that changed afterwards is not used.
 func TestPassthroughAllSizes(t *testing.T) {
 	c := cluster(t)
-	here, f := mountLending(t, c, Options{minLent: 1000})
-	l := &lending{T: t, f: f, c: c, here: here}
+	here, f := mountPassthrough(t, c, Options{PassthroughMinBytes: 1000})
+	l := &passthroughTest{T: t, f: f, c: c, here: here}
 	for _, size := range []int{999, 1000, 100_000, 5 << 20} {
 		name, want := fmt.Sprint(size), patterned(size, 0, size)
 		path := filepath.Join(here, name)
 		ok(t, c.WriteFile(t.Context(), string(dfs.Root.Join(name)), want, client.WithWriteType(dfs.WriteCacheThrough)))
 		read := func() bool {
-			drop(t, path)
-			l.has(path, want)
-			l.closed(name)
-			return l.lent(name)
+			dropPages(t, path)
+			l.checkFile(path, want)
+			l.waitClosed(name)
+			return l.usesPassthrough(name)
 		}
 		if size < 1000 {
 			if time.Sleep(50 * time.Millisecond); read() || read() {
@@ -493,16 +473,224 @@ func TestPassthroughAllSizes(t *testing.T) {
 			}
 			continue
 		}
-		l.until(name+" uses passthrough", read)
+		waitFor(l.T, name+" uses passthrough", read)
 		before := c.Stats().BytesRead
 		if read(); c.Stats().BytesRead != before {
 			t.Errorf("%s: the daemon read a passthrough file", name)
 		}
-		cacheFile, _, _ := f.checksOf(l.node(name).content.last()).Whole()
-		l.given(name)
+		cacheFile, _, _ := f.Files.Passthrough.Verification(content.Of(l.node(name)).LastStatus()).Whole()
+		l.waitReleased(name)
 		damage(t, cacheFile)
-		if l.has(path, want); l.lent(name) {
+		if l.checkFile(path, want); l.usesPassthrough(name) {
 			t.Errorf("%s: a modified cache file is used for passthrough", name)
 		}
+	}
+}
+
+func damage(t *testing.T, path string) {
+	t.Helper()
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	ok(t, err)
+	_, err = f.WriteAt([]byte{0xEE}, 0)
+	ok(t, err)
+	ok(t, f.Close())
+}
+
+// TestAdopted checks that concurrent changes by two mounts to a passthrough file neither lose
+// writes nor bring back an old version.
+func TestAdopted(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	here, f := mountPassthrough(t, c[0], alwaysPassthrough(Options{StagingBytes: 8 << 20}))
+	there, _ := mountPassthrough(t, c[1], alwaysPassthrough(Options{}))
+	for name, test := range map[string]func(l *passthroughTest){
+		"truncate after a lock":       func(l *passthroughTest) { truncateNewer(l, "lock", false) },
+		"truncate with a writer":      func(l *passthroughTest) { truncateNewer(l, "write", true) },
+		"read while it is mapped":     readWhileMapped,
+		"superseded without a lookup": supersededWithoutLookup,
+		"truncate through proc":       truncateThroughProc,
+		"truncate without space":      truncateWithoutSpace,
+		"read without space":          readWithoutSpace,
+		"forgotten during a flush":    forgottenDuringFlush,
+	} {
+		t.Run(name, func(t *testing.T) { test(&passthroughTest{t, f, c[1], here, there}) })
+	}
+}
+
+// TestMapsInMemory checks that repeated writes through a mapping are detected on tmpfs, which does
+// not update the mtime.
+func TestMapsInMemory(t *testing.T) {
+	dir, err := os.MkdirTemp("/dev/shm", "forebay-test-")
+	if err != nil {
+		t.Skip("tmpfs is unavailable: ", err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	t.Setenv("TMPDIR", dir)
+	c, _ := clusterOf(t, 1, 2)
+	here, f := mountPassthrough(t, c[0], alwaysPassthrough(Options{}))
+	there, _ := mountPassthrough(t, c[1], alwaysPassthrough(Options{}))
+	l := &passthroughTest{t, f, c[1], here, there}
+	want, _ := l.write("f", "0123456789abcdef")
+	w := l.open("f", os.O_RDWR)
+	m := l.mapped(w, len(want))
+	for _, text := range []string{"first", "again", "third"} {
+		copy(m, text)
+		copy(want, text)
+		ok(t, w.Sync())
+		l.checkFile(there+"/f", want)
+	}
+}
+
+// mapped maps a file for writing until the test ends.
+func (l *passthroughTest) mapped(f *os.File, length int) []byte {
+	l.Helper()
+	m, err := unix.Mmap(int(f.Fd()), 0, length, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	ok(l.T, err)
+	l.Cleanup(func() { _ = unix.Munmap(m) })
+	return m
+}
+
+// lockOnce locks and unlocks a file, after which its node is never superseded.
+func lockOnce(l *passthroughTest, reader *os.File) {
+	ok(l.T, unix.Flock(int(reader.Fd()), unix.LOCK_SH), unix.Flock(int(reader.Fd()), unix.LOCK_UN))
+}
+
+func truncateNewer(l *passthroughTest, name string, writer bool) {
+	_, w := l.write(name, "0123456789abcdef")
+	lockOnce(l, w)
+	if writer {
+		w = l.open(name, os.O_WRONLY)
+	}
+	newer := bytes.Repeat([]byte("B"), 1<<20)
+	ok(l.T, os.WriteFile(l.there+"/"+name, newer, 0), os.Truncate(l.here+"/"+name, 5000), w.Close())
+	l.checkFile(l.there+"/"+name, newer[:5000])
+}
+
+// readWhileMapped checks that mapped writes stay readable while another mount writes the file, and
+// that fsync reports the conflict.
+func readWhileMapped(l *passthroughTest) {
+	want, _ := l.write("map", "0123456789abcdef")
+	w := l.open("map", os.O_RDWR)
+	m := l.mapped(w, len(want))
+	copy(m, "mine")
+	copy(want, "mine")
+	ok(l.T, os.WriteFile(l.there+"/map", bytes.Repeat([]byte("B"), len(want)), 0))
+	time.Sleep(1100 * time.Millisecond) // until the kernel's cached entry expires
+	l.checkRead("a new descriptor", l.open("map", os.O_RDONLY), want)
+	if err := w.Sync(); !errors.Is(err, unix.ESTALE) {
+		l.Errorf("fsync: %v", err)
+	}
+	l.checkFile(l.there+"/map", bytes.Repeat([]byte("B"), len(want)))
+}
+
+// TestPassthroughAppendsMerge checks that appends are merged into the backing file, where its
+// readers see them.
+func TestPassthroughAppendsMerge(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	here, f := mountPassthrough(t, c[0], alwaysPassthrough(Options{}))
+	l := &passthroughTest{t, f, c[1], here, mount(t, c[1], Options{})}
+	for name, flags := range map[string]int{"log": os.O_WRONLY, "rwlog": os.O_RDWR} {
+		want, reader := l.write(name, "0123456789abcdef")
+		ours, theirs := l.open(name, flags|os.O_APPEND), openRW(l.T, l.there+"/"+name, os.O_APPEND)
+		writeString(l.T, ours, "ours")
+		writeString(l.T, theirs, "theirs")
+		ok(l.T, theirs.Close(), ours.Close())
+		want = append(want, "theirsours"...)
+		l.checkRead("the reader", reader, want)
+		l.checkFile(l.there+"/"+name, want)
+	}
+}
+
+// supersededWithoutLookup checks a node that fstat marks as superseded, and whose backing file is
+// released before the next lookup.
+func supersededWithoutLookup(l *passthroughTest) {
+	_, reader := l.write("former", "0123456789abcdef")
+	n := l.node("former")
+	ok(l.T, os.WriteFile(l.there+"/former", []byte("newer"), 0))
+	waitFor(l.T, "the node is superseded", func() bool {
+		_, err := reader.Stat()
+		ok(l.T, err)
+		return n.Superseded.Load()
+	})
+	ok(l.T, reader.Close())
+	waitFor(l.T, "the backing file is released", func() bool {
+		l.f.Files.Backed.ReleaseIfIdle(content.Of(n), time.Now().Add(time.Hour))
+		return infoOf(n).Backing == content.NoBacking
+	})
+	var all sync.WaitGroup
+	for i := range 8 {
+		all.Go(func() {
+			if _, err := os.ReadFile(l.here + "/former"); err != nil {
+				l.Errorf("reader %d: %v", i, err)
+			}
+		})
+	}
+	all.Wait()
+	ok(l.T, os.WriteFile(l.here+"/former", []byte("mine"), 0))
+	l.checkFile(l.there+"/former", []byte("mine"))
+}
+
+func truncateThroughProc(l *passthroughTest) {
+	_, reader := l.write("number", "0123456789abcdef")
+	ok(l.T, os.WriteFile(l.there+"/number", []byte("another"), 0))
+	l.checkFile(l.here+"/number", []byte("another"))
+	f, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", reader.Fd()), os.O_WRONLY|os.O_TRUNC, 0)
+	ok(l.T, err, f.Close())
+}
+
+// truncateWithoutSpace checks that O_TRUNC needs no staging space for the old content.
+func truncateWithoutSpace(l *passthroughTest) {
+	ok(l.T, os.WriteFile(l.there+"/large", make([]byte, 12<<20), 0o644))
+	waitFor(l.T, "it uses passthrough", func() bool {
+		l.f.Files.Passthrough.ClearRetryDelays()
+		ok(l.T, l.open("large", os.O_RDONLY).Close())
+		return l.usesPassthrough("large")
+	})
+	ok(l.T, os.WriteFile(l.here+"/large", []byte("new"), 0))
+	l.checkFile(l.there+"/large", []byte("new"))
+}
+
+func readWithoutSpace(l *passthroughTest) {
+	_, reader := l.write("read", "0123456789abcdef")
+	lockOnce(l, reader)
+	ok(l.T, reader.Close())
+	l.waitClosed("read")
+	newer := bytes.Repeat([]byte("B"), 7<<20)
+	ok(l.T, os.WriteFile(l.there+"/read", newer, 0))
+	l.checkFile(l.here+"/read", newer)
+}
+
+// forgottenDuringFlush checks that FORGET of locked files does not block other requests.
+func forgottenDuringFlush(l *passthroughTest) {
+	ok(l.T, os.WriteFile(l.here+"/other", []byte("x"), 0o644))
+	var busy []*inode.Node
+	for i := range 4 {
+		name := fmt.Sprint("busy", i)
+		_, reader := l.write(name, "0123456789abcdef")
+		ok(l.T, reader.Close())
+		busy = append(busy, l.node(name))
+	}
+	unlock := make(chan struct{})
+	defer close(unlock)
+	for i, n := range busy {
+		l.waitClosed(fmt.Sprint("busy", i))
+		locked := make(chan struct{})
+		go content.Of(n).Inspect(func(content.Info) { close(locked); <-unlock })
+		<-locked
+		if no := l.f.Kernel.DropEntry(rootNode, fmt.Sprint("busy", i)); !no.Ok() {
+			l.Error(no)
+		}
+		// Otherwise the kernel batches the FORGETs, which blocks only one reader.
+		time.Sleep(20 * time.Millisecond)
+	}
+	done := make(chan error, 1)
+	go func() {
+		_, err := os.ReadFile(l.here + "/other")
+		done <- errors.Join(err, syscall.Access(l.here, 0))
+	}()
+	select {
+	case err := <-done:
+		ok(l.T, err)
+	case <-time.After(10 * time.Second):
+		l.Error("the mount hangs")
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -12,21 +13,22 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/forebay/forebay/fuse/internal/identity"
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestPermissionsFollowPOSIX: the kernel checks at open and along the path that the caller walked.
+// TestPermissionsFollowPOSIX checks that permissions apply at open, and along the path that the
+// caller walked.
 func TestPermissionsFollowPOSIX(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root runs programs as another user")
+		t.Skip("switching users requires root")
 	}
 	c, _ := clusterOf(t, 1, 2)
 	point := mount(t, c[0], Options{AllowOther: true})
 	ok(t, os.Chmod(filepath.Dir(point), 0o755), os.Chmod(point, 0o755), os.Mkdir(point+"/team", 0o700))
 	for _, dir := range []string{"/home", "/team/vol"} {
-		ok(t, os.Mkdir(point+dir, 0o755), os.Chown(point+dir, nobody, nobody))
+		ok(t, os.Mkdir(point+dir, 0o755), os.Chown(point+dir, overflowID, overflowID))
 	}
 	bound := t.TempDir()
 	ok(t, unix.Mount(point+"/team/vol", bound, "", unix.MS_BIND, ""))
@@ -37,47 +39,41 @@ func TestPermissionsFollowPOSIX(t *testing.T) {
 		{bound, work, "d\ng\nx\ny"},
 		{rooted, work, "d\ng\nx\ny"},
 		{point + "/home", "mkdir -p p/q && cd p/q && chmod 0 .. && " + work, "d\ng\nx\ny"},
-		{point + "/home",
-			"echo one > f && exec 3<f 4>>f && chmod 0 f && echo two >&4 && exec 4>&- && cat <&3", "one\ntwo"},
+		{point + "/home", "echo one > f && exec 3<f 4>>f && chmod 0 f && echo two >&4 && exec 4>&- && cat <&3", "one\ntwo"},
 		{point + "/home", "echo x > r && chmod 444 r && touch -d @86400 r && stat -c %Y r", "86400"},
 		{point + "/home", "umask 777 && echo x > born && stat -c '%a %s' born", "0 2"},
 	} {
-		if got, err := stranger(t, c.dir, c.line); err != nil || got != c.want {
+		if got, err := runUnprivileged(t, c.dir, c.line); err != nil || got != c.want {
 			t.Errorf("%s: %q, %v; want %q", c.line, got, err, c.want)
 		}
 	}
-	put(t, point+"/team/vol/secret", "x")
-	put(t, point+"/home/shared", "x")
+	writeFile(t, point+"/team/vol/secret", "x")
+	writeFile(t, point+"/home/shared", "x")
 	ok(t, os.Chmod(point+"/home/shared", 0o666))
-	if got, err := stranger(t, point, "cat home/shared"); err != nil {
+	if got, err := runUnprivileged(t, point, "cat home/shared"); err != nil {
 		t.Fatal(got, err)
 	}
 	ok(t, c[1].SetAttr(t.Context(), "/home/shared", client.Attributes{Mode: new(uint32(0o600))}))
-	for _, line := range []string{
-		"echo y >> home/shared", "cat home/shared", "cat team/vol/secret", "ls team/vol", "cat home/f",
-		"echo y >> home/r",
-	} {
-		if got, err := stranger(t, point, line); err == nil {
+	for _, line := range []string{"echo y >> home/shared", "cat home/shared", "cat team/vol/secret", "ls team/vol", "cat home/f", "echo y >> home/r"} {
+		if got, err := runUnprivileged(t, point, line); err == nil {
 			t.Errorf("%s is allowed: %q", line, got)
 		}
 	}
 }
 
-// TestMountOfAnOrdinaryUser: the owner's descriptors survive a chmod. Beyond that neither such a
-// mount nor a plain client gains anything.
+// TestMountOfAnOrdinaryUser checks that the owner's descriptors survive a chmod, and that an
+// unprivileged mount gains no other access.
 func TestMountOfAnOrdinaryUser(t *testing.T) {
 	root := cluster(t)
 	ann := root.As(dfs.Identity{User: "ann", Groups: []string{"ann"}})
 	ctx := t.Context()
 	ok(t, root.Mkdir(ctx, "/all", client.WithMode(0o777)), root.Mkdir(ctx, "/private", client.WithMode(0o700)),
-		root.WriteFile(ctx, "/private/f", []byte("x"), client.WithMode(0o666)),
-		root.WriteFile(ctx, "/all/roots", []byte("x"), client.WithMode(0o600)))
-	f := unmounted(t, fuseclient.For(ann).AsGateway())
-	f.tree.root, f.o.Root = "/all", "/all"
+		root.WriteFile(ctx, "/private/f", []byte("x"), client.WithMode(0o666)), root.WriteFile(ctx, "/all/roots", []byte("x"), client.WithMode(0o600)))
+	f := testFSOf(assemble(t, ann, Options{Root: "/all"}))
 	file := f.create(t, "f", syscall.O_RDWR)
 	ok(t, ann.SetAttr(ctx, "/all/f", client.Attributes{Mode: new(uint32(0))}))
-	answers(t, fuse.OK, f.write(file.Fh, 0, "mine"), f.send(file.Fh))
-	f.sent(t, "f", "mine")
+	wantStatus(t, fuse.OK, f.write(file.Fh, 0, "mine"), f.fsync(file.Fh))
+	f.checkCluster(t, "f", "mine")
 
 	own, err := root.Stat(ctx, "/all/f")
 	ok(t, err)
@@ -92,8 +88,7 @@ func TestMountOfAnOrdinaryUser(t *testing.T) {
 		"a mount writes root's file":        f.c.WriteFile(ctx, "/all/roots", nil, client.WithIfVersion(roots.File())),
 		"a client reads despite the mode":   readOwn,
 		"a client writes despite the mode":  ann.WriteFile(ctx, "/all/f", nil, client.WithIfVersion(own.File())),
-		"a client sets root's time": ann.SetAttr(ctx, "/all/roots",
-			client.Attributes{ModTime: new(time.Now())}),
+		"a client sets root's time":         ann.SetAttr(ctx, "/all/roots", client.Attributes{ModTime: new(time.Now())}),
 	} {
 		if !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("%s: %v", what, err)
@@ -101,11 +96,11 @@ func TestMountOfAnOrdinaryUser(t *testing.T) {
 	}
 }
 
-// TestDirectoryTimes: every change of a directory's entries moves its times, at once on the mount
-// that made it, and to the same values on another mount.
+// TestDirectoryTimes checks that every change of a directory's entries advances its times, at once
+// on the same mount and to the same values on another.
 func TestDirectoryTimes(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
-	a, b := mount(t, c[0], Options{})+"/d", mount(t, c[1], Options{valid: 10 * time.Millisecond})+"/d"
+	a, b := mount(t, c[0], Options{})+"/d", mount(t, c[1], Options{ttl: 10 * time.Millisecond})+"/d"
 	times := func(path string) [2]int64 {
 		var s unix.Stat_t
 		ok(t, unix.Stat(path, &s))
@@ -136,21 +131,18 @@ func TestDirectoryTimes(t *testing.T) {
 		}
 	}
 	before := times(a)
-	put(t, a+"/f", "content")
-	if s, err := c[1].Stat(t.Context(), "/d", client.WithSyncInterval(-1)); err != nil ||
-		s.ModTime.UnixNano() != before[0] {
+	writeFile(t, a+"/f", "content")
+	if s, err := c[1].Stat(t.Context(), "/d", client.WithSyncInterval(-1)); err != nil || s.ModTime.UnixNano() != before[0] {
 		t.Errorf("writing to a file changed its directory: %+v, %v", s, err)
 	}
 }
 
-// TestTimesAreClamped: times beyond 2262 or before 1677 become the nearest one, and the epoch is a
-// time like any other, whether or not the file has unsent bytes.
+// TestTimesAreClamped checks that times after 2262 or before 1677 are clamped and that the epoch is
+// preserved, with or without unflushed data.
 func TestTimesAreClamped(t *testing.T) {
 	c := cluster(t)
 	path := mount(t, c, Options{}) + "/f"
-	for seconds, want := range map[int64]time.Time{
-		0: time.Unix(0, 0), 1 << 36: dfs.MaxTime, -1 << 36: dfs.MinTime, math.MaxInt64: dfs.MaxTime,
-	} {
+	for seconds, want := range map[int64]time.Time{0: time.Unix(0, 0), 1 << 36: dfs.MaxTime, -1 << 36: dfs.MinTime, math.MaxInt64: dfs.MaxTime} {
 		for _, dirty := range []bool{false, true} {
 			f, err := os.Create(path)
 			ok(t, err)
@@ -163,4 +155,45 @@ func TestTimesAreClamped(t *testing.T) {
 			}
 		}
 	}
+}
+
+// runUnprivileged runs a shell command as the overflow user.
+func runUnprivileged(t *testing.T, dir, line string) (string, error) {
+	t.Helper()
+	cmd := shellIn(t.Context(), dir, line)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: overflowID, Gid: overflowID}}
+	out, err := cmd.CombinedOutput()
+	return strings.TrimSpace(string(out)), err
+}
+
+// TestOtherUsers checks that with AllowOther each user has its own permissions and owns the files
+// that it creates.
+func TestOtherUsers(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("switching users requires root")
+	}
+	c := cluster(t)
+	point := mount(t, c, Options{AllowOther: true})
+	ok(t, os.Chmod(filepath.Dir(point), 0o755), os.Chmod(point, 0o755), os.Mkdir(point+"/all", 0o777), os.Chmod(point+"/all", 0o777))
+	writeFile(t, point+"/secret", "root's")
+	writeFile(t, point+"/public", "public text")
+	ok(t, os.Chmod(point+"/secret", 0o600))
+	for _, c := range []struct{ line, want string }{
+		{"cat public", "public text"}, {"echo mine > all/f && cat all/f", "mine"}, {"chmod 640 all/f && stat -c %a all/f", "640"},
+		{"echo more >> all/f; cat all/f", "mine\nmore"}, {"mkdir all/d && mv all/f all/d/g && cat all/d/g", "mine\nmore"},
+	} {
+		if got, err := runUnprivileged(t, point, c.line); err != nil || got != c.want {
+			t.Errorf("%s: %q, %v; want %q", c.line, got, err, c.want)
+		}
+	}
+	for _, line := range []string{"cat secret", "echo x > public", "echo x > new", "rm public", "mv public all/x", "chmod 777 public", "chown 65534 public", "mkdir d", "ln -s x y", "truncate -s 0 public"} {
+		if got, err := runUnprivileged(t, point, line); err == nil {
+			t.Errorf("%s is allowed: %q", line, got)
+		}
+	}
+	s, err := c.Stat(t.Context(), "/all/d/g")
+	if err != nil || identity.NewNames().UID(s.Owner) != overflowID || s.Mode != 0o640 {
+		t.Errorf("the cluster has %+v: %v", s, err)
+	}
+	checkContent(t, point+"/public", "public text")
 }

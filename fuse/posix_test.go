@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -14,29 +15,93 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/hanwen/go-fuse/v2/posixtest"
 	"golang.org/x/sys/unix"
 )
 
-// callingProgram is set for the processes that make the table's calls.
+// skippedPosixTests are the go-fuse cases that no file system passes or that take too long.
+var skippedPosixTests = map[string]string{
+	"FcntlFlockLocksFile": "a process's locks do not exclude each other: ext4 fails it, too",
+	"OpenSymlinkRace":     "takes a minute; TestReplacedWhileOpened covers it",
+}
+
+// TestPosix runs go-fuse's POSIX test suite.
+func TestPosix(t *testing.T) {
+	point := mount(t, cluster(t), Options{})
+	for name, test := range posixtest.All {
+		t.Run(name, func(t *testing.T) {
+			if why := skippedPosixTests[name]; why != "" {
+				t.Skip(why)
+			}
+			dir := filepath.Join(point, name)
+			if err := os.Mkdir(dir, 0o755); err != nil {
+				t.Fatal(err)
+			}
+			test(t, dir)
+		})
+	}
+}
+
+// TestWritten checks that a closed file is in the cluster, byte for byte.
+func TestWritten(t *testing.T) {
+	c := cluster(t)
+	point := mount(t, c, Options{})
+	want := bytes.Repeat([]byte("0123456789abcdef"), 300_000)
+	if err := os.WriteFile(filepath.Join(point, "f"), want, 0o640); err != nil {
+		t.Fatal(err)
+	}
+	got, err := c.ReadFile(t.Context(), "/f")
+	if err != nil || !bytes.Equal(got, want) {
+		t.Fatalf("the cluster has %d bytes of %d: %v", len(got), len(want), err)
+	}
+}
+
+// TestCloseToOpen checks that an open sees what another mount has closed, even while an older
+// handle is open.
+func TestCloseToOpen(t *testing.T) {
+	c, _ := clusterOf(t, 1, 2)
+	a, b := filepath.Join(mount(t, c[0], Options{}), "f"), filepath.Join(mount(t, c[1], Options{}), "f")
+	held, err := os.Create(a)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer held.Close()
+	if _, err := held.WriteString("first"); err != nil {
+		t.Fatal(err)
+	}
+	if err := held.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(b, []byte("other"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := os.ReadFile(a); err != nil || string(got) != "other" {
+		t.Errorf("read %q: %v", got, err)
+	}
+}
+
+// callingProgram is the environment variable that marks a helper process.
 const callingProgram = "FOREBAY_TEST_CALLS"
 
-// TestCallingProgram is such a process, and nothing unless a side starts it. It answers each line with one.
+// TestCallingProgram is the helper process that makes the system calls. It prints one result per
+// input line, and does nothing in a normal test run.
 func TestCallingProgram(t *testing.T) {
 	if os.Getenv(callingProgram) == "" {
 		return
 	}
-	c, lines, answers := newCaller(), bufio.NewScanner(os.Stdin), os.NewFile(3, "answers")
+	c, lines, results := newCaller(), bufio.NewScanner(os.Stdin), os.NewFile(3, "answers")
 	for lines.Buffer(nil, 1<<20); lines.Scan(); {
-		fmt.Fprintf(answers, "%q\n", c.do(lines.Text()))
+		fmt.Fprintf(results, "%q\n", c.do(lines.Text()))
 	}
 }
 
-// people are whose processes make the calls. Two of root's show what processes do to each other.
-var people = map[string]*syscall.Credential{
+// testUsers are the credentials of the helper processes. Root has two, to test interactions between
+// processes.
+var testUsers = map[string]*syscall.Credential{
 	"root": {}, "second": {}, "ann": {Uid: 65533, Gid: 65533}, "bob": {Uid: 65532, Gid: 65532, Groups: []uint32{65533}},
 }
 
-// side is a file system with processes in it.
+// side is a file system under test, with its helper processes.
 type side struct {
 	t       *testing.T
 	name    string
@@ -49,18 +114,18 @@ type process struct {
 	out *bufio.Reader
 }
 
-// start starts who's process.
+// start starts a user's helper process.
 func (s *side) start(who string) *process {
 	cmd := exec.Command("/proc/self/exe", "-test.run=^TestCallingProgram$", "-test.count=1")
 	cmd.Env = append(os.Environ(), callingProgram+"=1", "GOMAXPROCS=1")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: people[who]}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: testUsers[who]}
 	cmd.Dir, cmd.Stderr = "/", s.t.Output()
 	in, err := cmd.StdinPipe()
 	ok(s.t, err)
-	out, answers, err := os.Pipe()
+	out, results, err := os.Pipe()
 	ok(s.t, err)
-	cmd.ExtraFiles = []*os.File{answers}
-	ok(s.t, cmd.Start(), answers.Close())
+	cmd.ExtraFiles = []*os.File{results}
+	ok(s.t, cmd.Start(), results.Close())
 	s.t.Cleanup(func() {
 		_ = in.Close()
 		if err := cmd.Wait(); err != nil {
@@ -71,7 +136,7 @@ func (s *side) start(who string) *process {
 	return &process{in, bufio.NewReader(out)}
 }
 
-// call has who make a call, and gives its answer.
+// call makes a call as a user and returns the result.
 func (s *side) call(who, line string) string {
 	p := s.callers[who]
 	if p == nil {
@@ -80,43 +145,43 @@ func (s *side) call(who, line string) string {
 	}
 	_, err := fmt.Fprintln(p.in, line)
 	ok(s.t, err)
-	answer, err := p.out.ReadString('\n')
+	result, err := p.out.ReadString('\n')
 	ok(s.t, err)
-	answer, err = strconv.Unquote(strings.TrimSpace(answer))
+	result, err = strconv.Unquote(strings.TrimSpace(result))
 	ok(s.t, err)
-	return answer
+	return result
 }
 
-// step is one line of the table.
+// step is one line of a table.
 type step struct {
-	at        string // file and number of the line
+	at        string // file name and line number
 	who, call string
 	want      string
 }
 
-// group is one case: steps in a directory of their own.
+// group is a test case: steps that run in their own directory.
 type group struct {
 	name  string
-	skip  string // why the mount cannot; the machine's own file system runs it all the same
+	skip  string // the reason to skip it on the mount; it still runs on the local disk
 	steps []step
 }
 
 // parse reads a table:
 //
-//	case NAME                  begins a case
-//	skip WHY                   the mount does not run it
-//	all NAME = CALL | CALL     names calls with a %
-//	[WHO:] CALL WORDS [= WANT] makes a call; without a wish it must succeed
-//	each NAME WORDS = WANT     makes all calls of that name, with the words in place of %
+//	case NAME                    begins a case
+//	skip REASON                  skips the case on the mount
+//	all NAME = CALL | CALL       defines a list of calls that contain %
+//	[USER:] CALL ARGS [= WANT]   makes a call, which must succeed unless WANT is given
+//	each NAME ARGS = WANT        makes every call of a list, with ARGS in place of %
 //
-// {name:N} is a name of N bytes, {path:N} a way of N bytes to the file f, {deep:N} one of N bytes through directories d...,
-// and {byte:N} one byte.
+// {name:N} expands to a name of N bytes, {path:N} to an N-byte path to the file f, {deep:N} to an
+// N-byte path of nested directories, and {byte:N} to the byte N.
 func parse(t *testing.T, file string) (groups []group) {
 	text, err := os.ReadFile(file)
 	ok(t, err)
 	all := map[string][]string{}
 	for i, line := range strings.Split(string(text), "\n") {
-		line = long.ReplaceAllStringFunc(strings.TrimSpace(line), stretch)
+		line = long.ReplaceAllStringFunc(strings.TrimSpace(line), expand)
 		verb, rest, _ := strings.Cut(line, " ")
 		at := fmt.Sprintf("%s:%d", filepath.Base(file), i+1)
 		switch {
@@ -155,8 +220,8 @@ func parse(t *testing.T, file string) (groups []group) {
 
 var long = regexp.MustCompile(`\{(name|path|deep|byte):(\d+)\}`)
 
-// stretch makes a name or path of an exact length.
-func stretch(what string) string {
+// expand expands one placeholder.
+func expand(what string) string {
 	parts := long.FindStringSubmatch(what)
 	n, _ := strconv.Atoi(parts[2])
 	switch parts[1] {
@@ -168,10 +233,10 @@ func stretch(what string) string {
 		return strings.Repeat("./", (n-1)/2) + strings.Repeat("/", (n-1)%2) + "f"
 	}
 	names := strings.Repeat(strings.Repeat("d", 200)+"/", n/201+1)[:n]
-	return names[:n-1] + "d" // and no slash at the end
+	return names[:n-1] + "d" // no trailing slash
 }
 
-// run runs a case on one side, in a directory that is there, and gives what went otherwise than the table says.
+// run runs a case in an existing directory and returns the mismatches.
 func (s *side) run(g *group, dir string) (wrong []string) {
 	ready := map[string]bool{}
 	for _, step := range g.steps {
@@ -190,10 +255,10 @@ func (s *side) run(g *group, dir string) (wrong []string) {
 	return wrong
 }
 
-// both runs a case on both sides.
+// both runs a case on the local disk and on the mount.
 func (g *group) both(t *testing.T, dir string, native, mounted *side) {
 	for _, wrong := range native.run(g, dir) {
-		t.Errorf("the table is wrong, or this machine: %s", wrong)
+		t.Errorf("the table does not match the local disk: %s", wrong)
 	}
 	if g.skip != "" {
 		t.Skip(g.skip)
@@ -203,8 +268,8 @@ func (g *group) both(t *testing.T, dir string, native, mounted *side) {
 	}
 }
 
-// reachable is a new side in a directory that everybody may reach.
-func reachable(t *testing.T, name, dir string) *side {
+// newSide makes dir accessible to all users and returns a side for it.
+func newSide(t *testing.T, name, dir string) *side {
 	ok(t, os.Chmod(filepath.Dir(dir), 0o755))
 	if err := os.Chmod(dir, 0o755); !errors.Is(err, syscall.EROFS) {
 		ok(t, err)
@@ -212,16 +277,16 @@ func reachable(t *testing.T, name, dir string) *side {
 	return &side{t, name, dir, map[string]*process{}}
 }
 
-// TestPosixTable runs the tables of testdata/posix: each call of a file system with each error that POSIX names for it, and what it does
-// when it succeeds. The machine's own file system must agree with the table, and then the mount must.
+// TestPosixTable runs the tables in testdata/posix, which cover each system call with its effects
+// and errors. Both the local disk and the mount must match them.
 func TestPosixTable(t *testing.T) { tables(t, Options{AllowOther: true}, "testdata/posix/*.txt") }
 
 func tables(t *testing.T, o Options, pattern string) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root runs programs as somebody else")
+		t.Skip("switching users requires root")
 	}
-	native := reachable(t, "the local disk", t.TempDir())
-	mounted := reachable(t, "the mount", mount(t, cluster(t), o))
+	native := newSide(t, "the local disk", t.TempDir())
+	mounted := newSide(t, "the mount", mount(t, cluster(t), o))
 	files, err := filepath.Glob(pattern)
 	ok(t, err)
 	for _, file := range files {
@@ -236,15 +301,15 @@ func tables(t *testing.T, o Options, pattern string) {
 	}
 }
 
-// TestPosixReadOnly does the same where nothing may be changed: with the profile for data sets, and the local disk mounted read-only.
+// TestPosixReadOnly compares a dataset mount with a read-only bind mount of the local disk.
 func TestPosixReadOnly(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root runs programs as somebody else, and mounts a directory read-only")
+		t.Skip("switching users and bind mounts require root")
 	}
 	c := cluster(t)
 	disk, writable := t.TempDir(), mount(t, c, Options{})
 	for _, dir := range []string{disk, writable} {
-		put(t, dir+"/f", "text")
+		writeFile(t, dir+"/f", "text")
 		ok(t, os.Chmod(dir, 0o755), os.Mkdir(dir+"/d", 0o755), os.Symlink("f", dir+"/s"))
 	}
 	view := t.TempDir()
@@ -253,8 +318,8 @@ func TestPosixReadOnly(t *testing.T) {
 	}
 	t.Cleanup(func() { ok(t, unix.Unmount(view, 0)) })
 	ok(t, unix.Mount("", view, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY, ""))
-	native := reachable(t, "the local disk", view)
-	mounted := reachable(t, "the mount", mount(t, c, Options{AllowOther: true, Profile: Dataset}))
+	native := newSide(t, "the local disk", view)
+	mounted := newSide(t, "the mount", mount(t, c, Options{AllowOther: true, Profile: Dataset}))
 	for _, g := range parse(t, "testdata/posix/readonly/all.txt") {
 		t.Run(g.name, func(t *testing.T) { g.both(t, "", native, mounted) })
 	}

@@ -15,23 +15,24 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/forebay/forebay/fuse/internal/identity"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// caller is a process that makes the calls of the case table, each with its words; see posix_test.go for their meaning. What a call
-// answers is text.
+// caller makes the system calls that the tables name, and formats their results. See parse for the
+// syntax.
 type caller struct {
-	files    map[string]int             // open files, by the letters that the table gives them
-	noted    map[string]unix.Statx_t    // what `note` saw of paths
-	programs []*exec.Cmd                // that `run` has started
-	calls    map[string]func(words) any // an error, or what the call answers
+	files    map[string]int                // descriptors, by their name in the table
+	noted    map[string]unix.Statx_t       // saved by `note`
+	programs []*exec.Cmd                   // started by `run`
+	calls    map[string]func(callArgs) any // each returns an error or a result
 	kept     keptMap
 }
 
-// keptMap is a map that stays when its file is closed.
+// keptMap is a mapping that outlives its descriptor.
 type keptMap struct {
 	bytes    []byte
-	file     int // which tells how long it is, and reads and writes nothing
+	file     int // an O_PATH descriptor, used only for the length
 	writable bool
 }
 
@@ -42,27 +43,28 @@ func (k *keptMap) end() {
 	*k = keptMap{}
 }
 
-// make maps a file as far as tests use one, with the rights that its opening has.
+// make maps the first 64 KiB of a file with the descriptor's access mode.
 func (k *keptMap) make(fd int) any {
 	k.end()
 	flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0)
 	if err != nil {
 		return err
 	}
-	rights := unix.PROT_READ
+	prot := unix.PROT_READ
 	if flags&unix.O_ACCMODE == unix.O_RDWR {
-		rights |= unix.PROT_WRITE
+		prot |= unix.PROT_WRITE
 	}
-	m, err := unix.Mmap(fd, 0, 64<<10, rights, unix.MAP_SHARED)
+	m, err := unix.Mmap(fd, 0, 64<<10, prot, unix.MAP_SHARED)
 	if err != nil {
 		return err
 	}
 	file, err := unix.Open(fmt.Sprintf("/proc/self/fd/%d", fd), unix.O_PATH, 0)
-	*k = keptMap{m, file, rights&unix.PROT_WRITE != 0}
+	*k = keptMap{m, file, prot&unix.PROT_WRITE != 0}
 	return either(nil, err)
 }
 
-// at is a part of the map. Behind the file's end there is nothing, and who looks there is killed.
+// at returns part of the mapping. It returns ENXIO beyond the end of the file, where an access
+// would raise SIGBUS.
 func (k *keptMap) at(offset, n int, writes bool) ([]byte, error) {
 	var s unix.Stat_t
 	switch {
@@ -74,21 +76,21 @@ func (k *keptMap) at(offset, n int, writes bool) ([]byte, error) {
 	return k.bytes[offset:][:n], nil
 }
 
-// words are those behind a call's name. One that is missing is empty, and as a number it is 0.
-type words []string
+// callArgs are the arguments of a call. A missing one is empty, or 0 as a number.
+type callArgs []string
 
-func (w words) at(i int) string {
+func (w callArgs) at(i int) string {
 	if i < len(w) {
 		return w[i]
 	}
 	return ""
 }
 
-// path is a word as the system gets it; "" stands for the empty path.
-func (w words) path(i int) string { return strings.ReplaceAll(w.at(i), `""`, "") }
+// path returns an argument as a path. Two quotation marks stand for the empty path.
+func (w callArgs) path(i int) string { return strings.ReplaceAll(w.at(i), `""`, "") }
 
-// number reads decimal, 0-octal and 0x numbers, and sums of the system's constants.
-func (w words) number(i int) int {
+// number parses numbers and named constants joined by "|".
+func (w callArgs) number(i int) int {
 	sum := 0
 	for word := range strings.SplitSeq(w.at(i), "|") {
 		n, err := strconv.ParseInt(word, 0, 64)
@@ -96,15 +98,14 @@ func (w words) number(i int) int {
 			n, err = int64(value), nil
 		}
 		if err != nil && word != "" {
-			panic(fmt.Sprintf("the word %q is no number and no constant of the table", word))
+			panic(fmt.Sprintf("%q is neither a number nor a known constant", word))
 		}
 		sum += int(n)
 	}
 	return sum
 }
 
-// number32 is for ids, of which -1 means none.
-func (w words) mode(i int) uint32 { return uint32(w.number(i)) }
+func (w callArgs) mode(i int) uint32 { return uint32(w.number(i)) }
 
 var constants = map[string]int{
 	"RDONLY": unix.O_RDONLY, "WRONLY": unix.O_WRONLY, "RDWR": unix.O_RDWR, "CREAT": unix.O_CREAT, "EXCL": unix.O_EXCL,
@@ -122,47 +123,47 @@ var constants = map[string]int{
 
 func newCaller() *caller {
 	c := &caller{files: map[string]int{}, noted: map[string]unix.Statx_t{}}
-	c.calls = map[string]func(words) any{}
-	for _, some := range []map[string]func(words) any{c.ofNames(), c.ofAttributes(), c.ofContent(), c.ofTheTable()} {
+	c.calls = map[string]func(callArgs) any{}
+	for _, some := range []map[string]func(callArgs) any{c.namespaceCalls(), c.attributeCalls(), c.contentCalls(), c.helperCalls()} {
 		maps.Copy(c.calls, some)
 	}
 	return c
 }
 
-// do makes one call, and tells "ok", the name of its error, or its answer.
+// do makes one call and returns "ok", the errno name or the result.
 func (c *caller) do(line string) string {
 	fields := strings.Fields(line)
 	call := c.calls[fields[0]]
 	if call == nil {
 		return "the table has no call " + fields[0]
 	}
-	switch answer := call(words(fields[1:])).(type) {
+	switch result := call(callArgs(fields[1:])).(type) {
 	case nil:
 		return "ok"
 	case syscall.Errno:
-		return strings.Replace(unix.ErrnoName(answer), "ENOTSUP", "EOPNOTSUPP", 1) // two names of one number
+		return strings.Replace(unix.ErrnoName(result), "ENOTSUP", "EOPNOTSUPP", 1) // two names for one errno
 	default:
-		return fmt.Sprint(answer)
+		return fmt.Sprint(result)
 	}
 }
 
-// either is a call's answer unless it failed.
-func either(answer any, err error) any {
+// either returns err if it is not nil, and the result otherwise.
+func either(result any, err error) any {
 	if err != nil {
 		return err
 	}
-	return answer
+	return result
 }
 
-// fd is an open file: a letter of the table's, or a number that no file has.
-func (c *caller) fd(w words, i int) int {
+// fd returns the named descriptor, or an invalid one.
+func (c *caller) fd(w callArgs, i int) int {
 	if fd, ok := c.files[w.at(i)]; ok {
 		return fd
 	}
 	return 9999
 }
 
-// opened keeps a descriptor under the letter that the table gives it, or closes it.
+// opened saves a descriptor under the given name, or closes it if there is none.
 func (c *caller) opened(fd int, err error, letter string) any {
 	switch {
 	case err != nil:
@@ -174,28 +175,28 @@ func (c *caller) opened(fd int, err error, letter string) any {
 	return nil
 }
 
-func (c *caller) ofNames() map[string]func(words) any {
-	return map[string]func(words) any{
-		"open": func(w words) any { // PATH FLAGS [MODE [LETTER]]
+func (c *caller) namespaceCalls() map[string]func(callArgs) any {
+	return map[string]func(callArgs) any{
+		"open": func(w callArgs) any { // PATH FLAGS [MODE [LETTER]]
 			fd, err := unix.Open(w.path(0), w.number(1), w.mode(2))
 			return c.opened(fd, err, w.at(3))
 		},
-		"close": func(w words) any {
+		"close": func(w callArgs) any {
 			fd := c.fd(w, 0)
 			delete(c.files, w.at(0))
 			return either(nil, unix.Close(fd))
 		},
-		"mkdir":   func(w words) any { return either(nil, unix.Mkdir(w.path(0), w.mode(1))) },
-		"mkdirs":  func(w words) any { return either(nil, os.MkdirAll(w.path(0), 0o755)) },
-		"mknod":   func(w words) any { return either(nil, unix.Mknod(w.path(0), w.mode(1), w.number(2))) },
-		"link":    func(w words) any { return either(nil, unix.Link(w.path(0), w.path(1))) },
-		"symlink": func(w words) any { return either(nil, unix.Symlink(w.path(0), w.path(1))) },
-		"unlink":  func(w words) any { return either(nil, unix.Unlink(w.path(0))) },
-		"rmdir":   func(w words) any { return either(nil, unix.Rmdir(w.path(0))) },
-		"rename": func(w words) any { // FROM TO [FLAGS]
+		"mkdir":   func(w callArgs) any { return either(nil, unix.Mkdir(w.path(0), w.mode(1))) },
+		"mkdirs":  func(w callArgs) any { return either(nil, os.MkdirAll(w.path(0), 0o755)) },
+		"mknod":   func(w callArgs) any { return either(nil, unix.Mknod(w.path(0), w.mode(1), w.number(2))) },
+		"link":    func(w callArgs) any { return either(nil, unix.Link(w.path(0), w.path(1))) },
+		"symlink": func(w callArgs) any { return either(nil, unix.Symlink(w.path(0), w.path(1))) },
+		"unlink":  func(w callArgs) any { return either(nil, unix.Unlink(w.path(0))) },
+		"rmdir":   func(w callArgs) any { return either(nil, unix.Rmdir(w.path(0))) },
+		"rename": func(w callArgs) any { // FROM TO [FLAGS]
 			return either(nil, unix.Renameat2(unix.AT_FDCWD, w.path(0), unix.AT_FDCWD, w.path(1), uint(w.number(2))))
 		},
-		"publish": func(w words) any { // LETTER PATH: gives an open file a name if it has none
+		"publish": func(w callArgs) any { // LETTER PATH: links an unlinked file
 			var s unix.Stat_t
 			if unix.Fstat(c.fd(w, 0), &s) == nil && s.Nlink > 0 {
 				return "it has a name"
@@ -203,15 +204,15 @@ func (c *caller) ofNames() map[string]func(words) any {
 			from := fmt.Sprintf("/proc/self/fd/%d", c.fd(w, 0))
 			return either(nil, unix.Linkat(unix.AT_FDCWD, from, unix.AT_FDCWD, w.path(1), unix.AT_SYMLINK_FOLLOW))
 		},
-		"readlink": func(w words) any {
+		"readlink": func(w callArgs) any {
 			target := make([]byte, unix.PathMax)
 			n, err := unix.Readlink(w.path(0), target)
 			return either(string(target[:max(n, 0)]), err)
 		},
-		"ls": func(w words) any { // the names, sorted, with commas
+		"ls": func(w callArgs) any { // PATH: the sorted names
 			entries, err := os.ReadDir(w.path(0))
 			if err != nil {
-				return numberOf(err)
+				return errnoOf(err)
 			}
 			var names []string
 			for _, e := range entries {
@@ -219,10 +220,10 @@ func (c *caller) ofNames() map[string]func(words) any {
 			}
 			return "[" + strings.Join(names, ",") + "]"
 		},
-		"chdir":  func(w words) any { return either(nil, unix.Chdir(w.path(0))) },
-		"access": func(w words) any { return either(nil, unix.Access(w.path(0), w.mode(1))) },
-		"umask":  func(w words) any { unix.Umask(w.number(0)); return nil },
-		"statfs": func(w words) any { // PATH: the longest name, and whether there is room
+		"chdir":  func(w callArgs) any { return either(nil, unix.Chdir(w.path(0))) },
+		"access": func(w callArgs) any { return either(nil, unix.Access(w.path(0), w.mode(1))) },
+		"umask":  func(w callArgs) any { unix.Umask(w.number(0)); return nil },
+		"statfs": func(w callArgs) any { // PATH: the maximum name length, and whether the counts are plausible
 			var s unix.Statfs_t
 			err := unix.Statfs(w.path(0), &s)
 			return either(fmt.Sprint(s.Namelen, s.Bavail > 0 && s.Blocks >= s.Bfree && s.Files >= s.Ffree && s.Bsize > 0), err)
@@ -230,66 +231,66 @@ func (c *caller) ofNames() map[string]func(words) any {
 	}
 }
 
-func (c *caller) ofContent() map[string]func(words) any {
-	return map[string]func(words) any{
-		"write": func(w words) any { return either(unix.Write(c.fd(w, 0), []byte(w.at(1)))) },
-		"pwrite": func(w words) any { // LETTER TEXT OFFSET
+func (c *caller) contentCalls() map[string]func(callArgs) any {
+	return map[string]func(callArgs) any{
+		"write": func(w callArgs) any { return either(unix.Write(c.fd(w, 0), []byte(w.at(1)))) },
+		"pwrite": func(w callArgs) any { // LETTER TEXT OFFSET
 			return either(unix.Pwrite(c.fd(w, 0), []byte(w.at(1)), int64(w.number(2))))
 		},
-		"pread": func(w words) any { // LETTER LENGTH OFFSET: zeros are told as dots
+		"pread": func(w callArgs) any { // LETTER LENGTH OFFSET: zeros are shown as dots
 			text := make([]byte, w.number(1))
 			n, err := unix.Pread(c.fd(w, 0), text, int64(w.number(2)))
 			return either("'"+strings.ReplaceAll(string(text[:max(n, 0)]), "\x00", ".")+"'", err)
 		},
-		"read": func(w words) any { // PATH: the whole content, zeros as dots
+		"read": func(w callArgs) any { // PATH: the whole content, zeros as dots
 			text, err := os.ReadFile(w.path(0))
 			if err != nil {
-				return numberOf(err)
+				return errnoOf(err)
 			}
 			return "'" + strings.ReplaceAll(string(text), "\x00", ".") + "'"
 		},
-		"poke": func(w words) any { // LETTER TEXT OFFSET: writes through a shared map
+		"poke": func(w callArgs) any { // LETTER TEXT OFFSET: writes through a shared mapping
 			text, offset := w.at(1), w.number(2)
 			return c.mapped(w, offset+len(text), unix.PROT_READ|unix.PROT_WRITE, func(m []byte) any { return copy(m[offset:], text) })
 		},
-		"peek": func(w words) any { // LETTER LENGTH OFFSET: reads through one
+		"peek": func(w callArgs) any { // LETTER LENGTH OFFSET: reads through a shared mapping
 			n, offset := w.number(1), w.number(2)
 			return c.mapped(w, offset+n, unix.PROT_READ, func(m []byte) any { return digest(m[offset:]) })
 		},
-		"digest": func(w words) any { // PATH
+		"digest": func(w callArgs) any { // PATH
 			text, err := os.ReadFile(w.path(0))
 			if err != nil {
-				return numberOf(err)
+				return errnoOf(err)
 			}
 			return digest(text)
 		},
-		"truncate":  func(w words) any { return either(nil, unix.Truncate(w.path(0), int64(w.number(1)))) },
-		"ftruncate": func(w words) any { return either(nil, unix.Ftruncate(c.fd(w, 0), int64(w.number(1)))) },
-		"fsync":     func(w words) any { return either(nil, unix.Fsync(c.fd(w, 0))) },
-		"fallocate": func(w words) any { // LETTER MODE OFFSET LENGTH
+		"truncate":  func(w callArgs) any { return either(nil, unix.Truncate(w.path(0), int64(w.number(1)))) },
+		"ftruncate": func(w callArgs) any { return either(nil, unix.Ftruncate(c.fd(w, 0), int64(w.number(1)))) },
+		"fsync":     func(w callArgs) any { return either(nil, unix.Fsync(c.fd(w, 0))) },
+		"fallocate": func(w callArgs) any { // LETTER MODE OFFSET LENGTH
 			return either(nil, unix.Fallocate(c.fd(w, 0), w.mode(1), int64(w.number(2)), int64(w.number(3))))
 		},
-		"lseek": func(w words) any { return either(unix.Seek(c.fd(w, 0), int64(w.number(1)), w.number(2))) },
-		"copy": func(w words) any { // FROM OFFSET TO OFFSET LENGTH
+		"lseek": func(w callArgs) any { return either(unix.Seek(c.fd(w, 0), int64(w.number(1)), w.number(2))) },
+		"copy": func(w callArgs) any { // FROM OFFSET TO OFFSET LENGTH
 			from, to := int64(w.number(1)), int64(w.number(3))
 			return either(unix.CopyFileRange(c.fd(w, 0), &from, c.fd(w, 2), &to, w.number(4), 0))
 		},
-		"keep": func(w words) any { return c.kept.make(c.fd(w, 0)) },
-		"seen": func(w words) any { // LENGTH OFFSET
+		"keep": func(w callArgs) any { return c.kept.make(c.fd(w, 0)) },
+		"seen": func(w callArgs) any { // LENGTH OFFSET
 			m, err := c.kept.at(w.number(1), w.number(0), false)
 			return either(digest(m), err)
 		},
-		"put": func(w words) any { // TEXT OFFSET
+		"put": func(w callArgs) any { // TEXT OFFSET
 			m, err := c.kept.at(w.number(1), len(w.at(0)), true)
 			copy(m, w.at(0))
 			return either(nil, err)
 		},
-		"flock": func(w words) any { return either(nil, unix.Flock(c.fd(w, 0), w.number(1))) },
-		"lock": func(w words) any { // LETTER TYPE START LENGTH
+		"flock": func(w callArgs) any { return either(nil, unix.Flock(c.fd(w, 0), w.number(1))) },
+		"lock": func(w callArgs) any { // LETTER TYPE START LENGTH
 			l := unix.Flock_t{Type: int16(w.number(1)), Start: int64(w.number(2)), Len: int64(w.number(3))}
 			return either(nil, unix.FcntlFlock(uintptr(c.fd(w, 0)), unix.F_SETLK, &l))
 		},
-		"getlock": func(w words) any { // LETTER TYPE START LENGTH: what stands in the way
+		"getlock": func(w callArgs) any { // LETTER TYPE START LENGTH: the conflicting lock
 			l := unix.Flock_t{Type: int16(w.number(1)), Start: int64(w.number(2)), Len: int64(w.number(3))}
 			err := unix.FcntlFlock(uintptr(c.fd(w, 0)), unix.F_GETLK, &l)
 			return either(fmt.Sprint(map[int16]string{unix.F_RDLCK: "RD ", unix.F_WRLCK: "WR ", unix.F_UNLCK: "none "}[l.Type], l.Start, " ", l.Len), err)
@@ -297,8 +298,8 @@ func (c *caller) ofContent() map[string]func(words) any {
 	}
 }
 
-// mapped maps the first n bytes of a file for as long as use takes. Bytes beyond the file's end would end the process, and are ENXIO.
-func (c *caller) mapped(w words, n, rights int, use func([]byte) any) any {
+// mapped maps the first n bytes of a file while use runs. It returns ENXIO if the file is shorter.
+func (c *caller) mapped(w callArgs, n, prot int, use func([]byte) any) any {
 	var s unix.Stat_t
 	if err := unix.Fstat(c.fd(w, 0), &s); err != nil {
 		return err
@@ -306,7 +307,7 @@ func (c *caller) mapped(w words, n, rights int, use func([]byte) any) any {
 	if int64(n) > s.Size || s.Mode&unix.S_IFMT != unix.S_IFREG {
 		return syscall.ENXIO
 	}
-	m, err := unix.Mmap(c.fd(w, 0), 0, n, rights, unix.MAP_SHARED)
+	m, err := unix.Mmap(c.fd(w, 0), 0, n, prot, unix.MAP_SHARED)
 	if err != nil {
 		return err
 	}
@@ -314,56 +315,56 @@ func (c *caller) mapped(w words, n, rights int, use func([]byte) any) any {
 	return use(m)
 }
 
-// digest tells long contents apart.
+// digest summarizes content by its length and checksum.
 func digest(text []byte) string {
 	return fmt.Sprintf("%d bytes, %08x", len(text), crc32.ChecksumIEEE(text))
 }
 
-func (c *caller) ofAttributes() map[string]func(words) any {
-	return map[string]func(words) any{
-		"chmod":  func(w words) any { return either(nil, unix.Chmod(w.path(0), w.mode(1))) },
-		"fchmod": func(w words) any { return either(nil, unix.Fchmod(c.fd(w, 0), w.mode(1))) },
-		"chown":  func(w words) any { return either(nil, unix.Chown(w.path(0), w.number(1), w.number(2))) },
-		"lchown": func(w words) any { return either(nil, unix.Lchown(w.path(0), w.number(1), w.number(2))) },
-		"fchown": func(w words) any { return either(nil, unix.Fchown(c.fd(w, 0), w.number(1), w.number(2))) },
-		"utimens": func(w words) any { // PATH ATIME MTIME [nofollow]: seconds[.nanoseconds], now or omit
+func (c *caller) attributeCalls() map[string]func(callArgs) any {
+	return map[string]func(callArgs) any{
+		"chmod":  func(w callArgs) any { return either(nil, unix.Chmod(w.path(0), w.mode(1))) },
+		"fchmod": func(w callArgs) any { return either(nil, unix.Fchmod(c.fd(w, 0), w.mode(1))) },
+		"chown":  func(w callArgs) any { return either(nil, unix.Chown(w.path(0), w.number(1), w.number(2))) },
+		"lchown": func(w callArgs) any { return either(nil, unix.Lchown(w.path(0), w.number(1), w.number(2))) },
+		"fchown": func(w callArgs) any { return either(nil, unix.Fchown(c.fd(w, 0), w.number(1), w.number(2))) },
+		"utimens": func(w callArgs) any { // PATH ATIME MTIME [nofollow]: seconds[.nanoseconds], now or omit
 			flags := 0
 			if w.at(3) != "" {
 				flags = unix.AT_SYMLINK_NOFOLLOW
 			}
 			return either(nil, unix.UtimesNanoAt(unix.AT_FDCWD, w.path(0), []unix.Timespec{moment(w.at(1)), moment(w.at(2))}, flags))
 		},
-		"setxattr": func(w words) any { // PATH NAME VALUE [FLAGS]
+		"setxattr": func(w callArgs) any { // PATH NAME VALUE [FLAGS]
 			return either(nil, unix.Setxattr(w.path(0), w.at(1), []byte(w.path(2)), w.number(3)))
 		},
-		"getxattr": func(w words) any { // PATH NAME [ROOM]
+		"getxattr": func(w callArgs) any { // PATH NAME [SIZE]
 			value := make([]byte, max(w.number(2), 70_000*(1-min(len(w), 3)/3)))
 			n, err := unix.Getxattr(w.path(0), w.at(1), value)
 			return either("'"+string(value[:max(n, 0)])+"'", err)
 		},
-		"listxattr": func(w words) any {
+		"listxattr": func(w callArgs) any {
 			names := make([]byte, 1000)
 			n, err := unix.Listxattr(w.path(0), names)
 			all := strings.Split(strings.TrimSuffix(string(names[:max(n, 0)]), "\x00"), "\x00")
 			slices.Sort(all)
 			return either("["+strings.Join(all, ",")+"]", err)
 		},
-		"setacl": func(w words) any { // PATH access|default LIST
+		"setacl": func(w callArgs) any { // PATH access|default LIST
 			a, err := dfs.ParseACL(w.at(2))
 			if err == nil {
-				err = unix.Setxattr(w.path(0), "system.posix_acl_"+w.at(1), newIDs().encodeACL(a), 0)
+				err = unix.Setxattr(w.path(0), "system.posix_acl_"+w.at(1), identity.NewNames().EncodeACL(a), 0)
 			}
 			return either(nil, err)
 		},
-		"getacl": func(w words) any { // PATH access|default
+		"getacl": func(w callArgs) any { // PATH access|default
 			value := make([]byte, 1000)
 			n, err := unix.Getxattr(w.path(0), "system.posix_acl_"+w.at(1), value)
 			if err != nil {
 				return err
 			}
-			return either(newIDs().decodeACL(value[:n]))
+			return either(identity.NewNames().DecodeACL(value[:n]))
 		},
-		"removexattr": func(w words) any { return either(nil, unix.Removexattr(w.path(0), w.at(1))) },
+		"removexattr": func(w callArgs) any { return either(nil, unix.Removexattr(w.path(0), w.at(1))) },
 	}
 }
 
@@ -375,16 +376,16 @@ func moment(word string) unix.Timespec {
 		return unix.Timespec{Nsec: unix.UTIME_OMIT}
 	}
 	seconds, nanoseconds, _ := strings.Cut(word, ".")
-	return unix.Timespec{Sec: int64(words{seconds}.number(0)), Nsec: int64(words{strings.TrimLeft(nanoseconds, "0")}.number(0))}
+	return unix.Timespec{Sec: int64(callArgs{seconds}.number(0)), Nsec: int64(callArgs{strings.TrimLeft(nanoseconds, "0")}.number(0))}
 }
 
-// ofTheTable are calls that the system does not have, for what the table wants to know.
-func (c *caller) ofTheTable() map[string]func(words) any {
-	return map[string]func(words) any{
-		"stat":  func(w words) any { return c.see(unix.AT_FDCWD, w.path(0), w[1:], 0) }, // PATH [FIELD...]
-		"lstat": func(w words) any { return c.see(unix.AT_FDCWD, w.path(0), w[1:], unix.AT_SYMLINK_NOFOLLOW) },
-		"fstat": func(w words) any { return c.see(c.fd(w, 0), "", w[1:], unix.AT_EMPTY_PATH) },
-		"note": func(w words) any { // PATH...: for `moved`
+// helperCalls returns the calls that are not single system calls.
+func (c *caller) helperCalls() map[string]func(callArgs) any {
+	return map[string]func(callArgs) any{
+		"stat":  func(w callArgs) any { return c.statFields(unix.AT_FDCWD, w.path(0), w[1:], 0) }, // PATH [FIELD...]
+		"lstat": func(w callArgs) any { return c.statFields(unix.AT_FDCWD, w.path(0), w[1:], unix.AT_SYMLINK_NOFOLLOW) },
+		"fstat": func(w callArgs) any { return c.statFields(c.fd(w, 0), "", w[1:], unix.AT_EMPTY_PATH) },
+		"note": func(w callArgs) any { // PATH...: for `moved`
 			for _, path := range w {
 				var s unix.Statx_t
 				if err := unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, unix.STATX_BASIC_STATS, &s); err != nil {
@@ -394,7 +395,7 @@ func (c *caller) ofTheTable() map[string]func(words) any {
 			}
 			return tick()
 		},
-		"moved": func(w words) any { // PATH: which of its times went on since `note`
+		"moved": func(w callArgs) any { // PATH: which times have advanced since `note`
 			var s unix.Statx_t
 			err := unix.Statx(unix.AT_FDCWD, w.path(0), unix.AT_SYMLINK_NOFOLLOW, unix.STATX_BASIC_STATS, &s)
 			old, moved := c.noted[w.at(0)], ""
@@ -405,19 +406,19 @@ func (c *caller) ofTheTable() map[string]func(words) any {
 			}
 			return either("times:"+moved, err)
 		},
-		"run": func(w words) any { // PATH: a program that goes on until the case ends
+		"run": func(w callArgs) any { // PATH: runs a program until the case ends
 			program := exec.Command("./"+w.path(0), "60")
 			if err := program.Start(); err != nil {
-				return numberOf(err)
+				return errnoOf(err)
 			}
 			c.programs = append(c.programs, program)
 			return nil
 		},
-		"install": func(w words) any { // PATH: a program that sleeps
+		"install": func(w callArgs) any { // PATH: copies /bin/sleep
 			text, err := os.ReadFile("/bin/sleep")
 			return either(nil, errors.Join(err, os.WriteFile(w.path(0), text, 0o755)))
 		},
-		"end": func(words) any { // of the case
+		"end": func(callArgs) any { // cleans up after a case
 			c.kept.end()
 			for _, program := range c.programs {
 				_ = program.Process.Kill()
@@ -432,7 +433,7 @@ func (c *caller) ofTheTable() map[string]func(words) any {
 			c.programs = nil
 			return nil
 		},
-		"bad": func(w words) any { // CALL: with an address that is none
+		"bad": func(w callArgs) any { // CALL: passes an invalid address
 			number := map[string]uintptr{"stat": unix.SYS_STAT, "mkdir": unix.SYS_MKDIR, "unlink": unix.SYS_UNLINK, "readlink": unix.SYS_READLINK}[w.at(0)]
 			_, _, no := unix.Syscall(number, 1, uintptr(unsafe.Pointer(&unix.Stat_t{})), 10)
 			return no
@@ -440,7 +441,7 @@ func (c *caller) ofTheTable() map[string]func(words) any {
 	}
 }
 
-// tick returns when the clock that file systems take their times from has gone on, in a few milliseconds: a change has a later time then.
+// tick waits for the next tick of the clock that timestamps files.
 func tick() any {
 	var first, now unix.Timespec
 	err := unix.ClockGettime(unix.CLOCK_REALTIME_COARSE, &first)
@@ -450,42 +451,42 @@ func tick() any {
 	return either(nil, err)
 }
 
-// numberOf is the system's error in one of Go's.
-func numberOf(err error) any {
+// errnoOf unwraps an errno.
+func errnoOf(err error) any {
 	if no := syscall.Errno(0); errors.As(err, &no) {
 		return no
 	}
 	return err
 }
 
-// see tells the fields of a file's status that were asked for.
-func (c *caller) see(dir int, path string, fields []string, flags int) any {
+// statFields returns the requested fields of a file's status.
+func (c *caller) statFields(dir int, path string, fields []string, flags int) any {
 	var s unix.Statx_t
 	if err := unix.Statx(dir, path, flags, unix.STATX_BASIC_STATS, &s); err != nil {
 		return err
 	}
 	kinds := map[uint16]string{unix.S_IFREG: "file", unix.S_IFDIR: "dir", unix.S_IFLNK: "link", unix.S_IFIFO: "fifo", unix.S_IFSOCK: "socket",
 		unix.S_IFCHR: "char", unix.S_IFBLK: "block"}
-	var told []string
+	var results []string
 	for _, field := range fields {
-		told = append(told, map[string]func() string{
+		results = append(results, map[string]func() string{
 			"kind": func() string { return kinds[s.Mode&unix.S_IFMT] }, "mode": func() string { return fmt.Sprintf("%04o", s.Mode&0o7777) },
 			"uid": func() string { return fmt.Sprint(s.Uid) }, "gid": func() string { return fmt.Sprint(s.Gid) },
 			"size": func() string { return fmt.Sprint(s.Size) }, "nlink": func() string { return fmt.Sprint(s.Nlink) },
 			"atime":  func() string { return fmt.Sprintf("%d.%09d", s.Atime.Sec, s.Atime.Nsec) },
 			"mtime":  func() string { return fmt.Sprintf("%d.%09d", s.Mtime.Sec, s.Mtime.Nsec) },
 			"length": func() string { return unlessDir(&s, s.Size) }, "links": func() string { return unlessDir(&s, uint64(s.Nlink)) },
-			"dated": func() string { return fmt.Sprint(s.Mtime.Sec < 1000) }, // by utimens
+			"dated": func() string { return fmt.Sprint(s.Mtime.Sec < 1000) }, // set by utimens
 			"rdev":  func() string { return fmt.Sprint(s.Rdev_major, ":", s.Rdev_minor) },
 		}[field]())
 	}
-	if len(told) == 0 {
+	if len(results) == 0 {
 		return nil
 	}
-	return strings.Join(told, " ")
+	return strings.Join(results, " ")
 }
 
-// unlessDir is a number of a file's. Directories have each file system's own.
+// unlessDir formats n, or "-" for a directory, whose size and link count depend on the file system.
 func unlessDir(s *unix.Statx_t, n uint64) string {
 	if s.Mode&unix.S_IFMT == unix.S_IFDIR {
 		return "-"

@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// calls are drawn by TestPosixRandom: NAME is one of few files, OPEN one of few open ones, AT an offset, LEN a length, TEXT some bytes.
-// What stands twice is drawn twice as often.
-var drawn = strings.Split(strings.TrimSpace(`
+// randomCallTemplates are the calls of TestPosixRandom. NAME is a file, OPEN a descriptor, AT an
+// offset, LEN a length and TEXT some bytes. Repeating a line doubles its weight.
+var randomCallTemplates = strings.Split(strings.TrimSpace(`
 open NAME RDWR|CREAT 0644 OPEN
 open NAME RDWR 0 OPEN
 open NAME RDWR|CREAT|TRUNC 0600 OPEN
@@ -70,26 +70,26 @@ ann: open NAME RDWR 0 OPEN
 ann: stat NAME mode uid
 `), "\n")
 
-// TestPosixRandom makes random calls, of two processes, on both sides: every answer must be the same, whatever came before. Reads, writes, maps,
-// cuts and holes meet on the same few pages.
-func TestPosixRandom(t *testing.T) { randomCalls(t, Options{AllowOther: true}, drawn) }
+// TestPosixRandom checks that random calls from several processes give the same results as on the
+// local disk.
+func TestPosixRandom(t *testing.T) { randomCalls(t, Options{AllowOther: true}, randomCallTemplates) }
 
-// TestPosixRandomLent is the same where the kernel reads every file by itself that was open to nobody when it was opened to read.
-func TestPosixRandomLent(t *testing.T) {
-	calls := slices.DeleteFunc(slices.Clone(drawn), func(call string) bool {
-		// After the first three there is little to read. What is written through a map changes the file's time when it is sent.
+// TestPosixRandomPassthrough is like TestPosixRandom, with passthrough for every eligible file.
+func TestPosixRandomPassthrough(t *testing.T) {
+	calls := slices.DeleteFunc(slices.Clone(randomCallTemplates), func(call string) bool {
+		// The first three leave little to read. Flushing mapped writes changes the mtime.
 		return strings.Contains(call, "TRUNC") || strings.Contains(call, "TMPFILE") || call == "truncate NAME 0" || strings.Contains(call, "dated")
 	})
 	calls = append(calls, slices.Repeat([]string{"open NAME RDONLY 0 OPEN", "close OPEN", "close OPEN", "keep OPEN", "seen LEN AT", "seen LEN AT", "put TEXT AT"}, 6)...)
-	randomCalls(t, lendAll(Options{AllowOther: true}), calls)
+	randomCalls(t, alwaysPassthrough(Options{AllowOther: true}), calls)
 }
 
 func randomCalls(t *testing.T, o Options, calls []string) {
 	if os.Geteuid() != 0 {
-		t.Skip("the other tables need root, and this one shares their processes")
+		t.Skip("the helper processes require root")
 	}
-	native := reachable(t, "the local disk", t.TempDir())
-	mounted := reachable(t, "the mount", mount(t, cluster(t), o))
+	native := newSide(t, "the local disk", t.TempDir())
+	mounted := newSide(t, "the mount", mount(t, cluster(t), o))
 	for seed := range uint64(seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 2))
@@ -102,42 +102,42 @@ func randomCalls(t *testing.T, o Options, calls []string) {
 					defer func() { s.call(who, "end"); s.call(who, "chdir /") }()
 				}
 			}
-			var said []string
+			var trace []string
 			for i := range 3000 {
-				who, call := []string{"root", "second"}[rnd.IntN(2)], draw(rnd, calls, i)
+				who, call := []string{"root", "second"}[rnd.IntN(2)], randomCall(rnd, calls, i)
 				if line, found := strings.CutPrefix(call, "ann: "); found {
 					who, call = "ann", line
 				}
 				want, got := native.call(who, call), mounted.call(who, call)
-				said = append(said, fmt.Sprintf("%s: %.50s = %.60s", who, call, want))
+				trace = append(trace, fmt.Sprintf("%s: %.50s = %.60s", who, call, want))
 				if got != want {
-					t.Fatalf("%s has %.200s after\n%s", mounted.name, got, strings.Join(said[max(0, len(said)-40):], "\n"))
+					t.Fatalf("%s has %.200s after\n%s", mounted.name, got, strings.Join(trace[max(0, len(trace)-40):], "\n"))
 				}
 			}
 		})
 	}
 }
 
-// draw makes the i-th call. Offsets lie around few places, so that calls meet.
-func draw(rnd *rand.Rand, calls []string, i int) string {
-	words := strings.Fields(calls[rnd.IntN(len(calls))])
-	for w, word := range words {
+// randomCall returns the i-th call. Offsets cluster around a few pages, so that calls overlap.
+func randomCall(rnd *rand.Rand, calls []string, i int) string {
+	fields := strings.Fields(calls[rnd.IntN(len(calls))])
+	for w, word := range fields {
 		switch word {
 		case "NAME":
-			words[w] = []string{"m", "n", "o", "p", "d/m", "d/n"}[rnd.IntN(6)]
+			fields[w] = []string{"m", "n", "o", "p", "d/m", "d/n"}[rnd.IntN(6)]
 		case "OPEN":
-			words[w] = string(rune('a' + rnd.IntN(4)))
+			fields[w] = string(rune('a' + rnd.IntN(4)))
 		case "AT":
-			words[w] = fmt.Sprint(rnd.IntN(8)*4096 + rnd.IntN(3)*rnd.IntN(4096))
+			fields[w] = fmt.Sprint(rnd.IntN(8)*4096 + rnd.IntN(3)*rnd.IntN(4096))
 		case "LEN":
-			words[w] = fmt.Sprint(1 + rnd.IntN(10_000))
+			fields[w] = fmt.Sprint(1 + rnd.IntN(10_000))
 		case "MODE":
-			words[w] = fmt.Sprintf("0%o", rnd.IntN(0o1000))
+			fields[w] = fmt.Sprintf("0%o", rnd.IntN(0o1000))
 		case "LIST":
-			words[w] = drawACL(rnd).String()
+			fields[w] = randomACL(rnd).String()
 		case "TEXT":
-			words[w] = strings.Repeat(string(rune('A'+i%26)), 1+rnd.IntN(5000))
+			fields[w] = strings.Repeat(string(rune('A'+i%26)), 1+rnd.IntN(5000))
 		}
 	}
-	return strings.Join(words, " ")
+	return strings.Join(fields, " ")
 }

@@ -2,7 +2,6 @@ package fuse
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -18,39 +17,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// both opens a file for reading and writing, as editors and databases do.
-func both(t *testing.T, path string, flags int) *os.File {
-	t.Helper()
-	f, err := os.OpenFile(path, os.O_RDWR|flags, 0o644)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = f.Close() })
-	return f
-}
-
-func ok(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// say writes at the handle's place.
-func say(t *testing.T, f *os.File, text string) {
-	t.Helper()
-	_, err := f.WriteString(text)
-	ok(t, err)
-}
-
-// TestPrograms are habits of programs, each with what a local disk makes of it. elsewhere is the same directory through another mount,
-// which sees what was closed.
+// TestPrograms checks common access patterns of applications. elsewhere is the same directory on
+// another mount.
 func TestPrograms(t *testing.T) {
 	c := cluster(t)
 	here, there := mount(t, c, Options{}), mount(t, c, Options{})
-	for name, habit := range map[string]func(t *testing.T, dir, elsewhere string){
+	for name, test := range map[string]func(t *testing.T, dir, elsewhere string){
 		"rename above an open file":     renameAbove,
-		"remove and make anew":          removeAndMake,
+		"remove and recreate":           removeAndMake,
 		"copy with time and mode":       copyAttributes,
 		"append from many":              appendFromMany,
 		"truncate beside a writer":      truncateBeside,
@@ -59,52 +33,52 @@ func TestPrograms(t *testing.T) {
 		"read a directory that changes": readChangingDirectory,
 		"names at the limit":            namesAtTheLimit,
 		"rename what cannot be":         renameWhatCannotBe,
-		"attributes of programs":        programAttributes,
+		"extended attributes":           programAttributes,
 		"save as editors do":            saveAsEditors,
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := strings.ReplaceAll(name, " ", "-")
 			ok(t, os.Mkdir(filepath.Join(here, dir), 0o755))
-			habit(t, filepath.Join(here, dir), filepath.Join(there, dir))
+			test(t, filepath.Join(here, dir), filepath.Join(there, dir))
 		})
 	}
 }
 
 func renameAbove(t *testing.T, dir, elsewhere string) {
 	ok(t, os.Mkdir(dir+"/a", 0o755))
-	f := both(t, dir+"/a/log", os.O_CREATE)
-	say(t, f, "before ")
+	f := openRW(t, dir+"/a/log", os.O_CREATE)
+	writeString(t, f, "before ")
 	ok(t, os.Rename(dir+"/a", dir+"/b"))
-	say(t, f, "after")
+	writeString(t, f, "after")
 	ok(t, f.Close())
-	holds(t, elsewhere+"/b/log", "before after")
+	checkContent(t, elsewhere+"/b/log", "before after")
 	if _, err := os.Stat(elsewhere + "/a"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the old directory: %v", err)
 	}
 }
 
-// removeAndMake: what is written to a removed file stays out of the one that has its name now.
+// removeAndMake checks that writes to a removed file do not reach a new file of the same name.
 func removeAndMake(t *testing.T, dir, elsewhere string) {
-	old := both(t, dir+"/f", os.O_CREATE)
-	say(t, old, "old")
+	old := openRW(t, dir+"/f", os.O_CREATE)
+	writeString(t, old, "old")
 	ok(t, os.Remove(dir+"/f"))
-	put(t, dir+"/f", "new")
-	say(t, old, " and on")
+	writeFile(t, dir+"/f", "new")
+	writeString(t, old, " and on")
 	got := make([]byte, 100)
 	if n, _ := old.ReadAt(got, 0); string(got[:n]) != "old and on" {
 		t.Errorf("the removed file holds %q", got[:n])
 	}
 	ok(t, old.Sync(), old.Close())
-	holds(t, dir+"/f", "new")
-	holds(t, elsewhere+"/f", "new")
+	checkContent(t, dir+"/f", "new")
+	checkContent(t, elsewhere+"/f", "new")
 }
 
-// copyAttributes is cp -p: times and modes are set before the last close, and hold behind it. A file that its owner may not write is
-// written through the handle that made it.
+// copyAttributes checks that a time and a read-only mode set before close, as by cp -p, survive the
+// flush.
 func copyAttributes(t *testing.T, dir, elsewhere string) {
 	at := time.Date(2001, 2, 3, 4, 5, 6, 0, time.UTC)
-	f := both(t, dir+"/f", os.O_CREATE)
-	say(t, f, "content")
+	f := openRW(t, dir+"/f", os.O_CREATE)
+	writeString(t, f, "content")
 	ok(t, os.Chtimes(f.Name(), at, at), f.Chmod(0o440), f.Close())
 	for _, path := range []string{dir + "/f", elsewhere + "/f"} {
 		s, err := os.Stat(path)
@@ -113,15 +87,15 @@ func copyAttributes(t *testing.T, dir, elsewhere string) {
 			t.Errorf("%s: %v, %v, %d bytes", path, s.ModTime(), s.Mode(), s.Size())
 		}
 	}
-	holds(t, elsewhere+"/f", "content")
+	checkContent(t, elsewhere+"/f", "content")
 }
 
-// appendFromMany: writers of one log, each with a handle of its own, lose no line and cut none.
+// appendFromMany checks that concurrent appenders lose and tear no lines.
 func appendFromMany(t *testing.T, dir, elsewhere string) {
 	const writers, lines = 4, 25
 	var all sync.WaitGroup
 	for w := range writers {
-		f := both(t, dir+"/log", os.O_CREATE|os.O_APPEND)
+		f := openRW(t, dir+"/log", os.O_CREATE|os.O_APPEND)
 		all.Go(func() {
 			for i := range lines {
 				if _, err := fmt.Fprintf(f, "writer %d line %d\n", w, i); err != nil {
@@ -144,17 +118,17 @@ func appendFromMany(t *testing.T, dir, elsewhere string) {
 }
 
 func truncateBeside(t *testing.T, dir, elsewhere string) {
-	f := both(t, dir+"/f", os.O_CREATE)
-	say(t, f, "0123456789")
+	f := openRW(t, dir+"/f", os.O_CREATE)
+	writeString(t, f, "0123456789")
 	ok(t, os.Truncate(dir+"/f", 4))
 	if s, err := f.Stat(); err != nil || s.Size() != 4 {
 		t.Errorf("the writer sees %v bytes: %v", s.Size(), err)
 	}
-	say(t, f, "X") // at 10: what lies between is zeros
+	writeString(t, f, "X") // at offset 10, leaving a hole
 	ok(t, f.Close())
-	holds(t, elsewhere+"/f", "0123\x00\x00\x00\x00\x00\x00X")
-	put(t, dir+"/f", "short")
-	holds(t, elsewhere+"/f", "short")
+	checkContent(t, elsewhere+"/f", "0123\x00\x00\x00\x00\x00\x00X")
+	writeFile(t, dir+"/f", "short")
+	checkContent(t, elsewhere+"/f", "short")
 }
 
 func mapAndWrite(t *testing.T, dir, elsewhere string) {
@@ -171,15 +145,14 @@ func mapAndWrite(t *testing.T, dir, elsewhere string) {
 
 const mappingProgram = "FOREBAY_TEST_MAPS"
 
-// TestMappingProgram is a process that maps a file in a mount, and nothing unless mapAndWrite starts it. A process cannot map what it serves
-// itself: a thread that waits for a page is one that Go cannot stop, and when the collector wants all threads to stop, nobody is left to
-// bring the page.
+// TestMappingProgram is the helper process of mapAndWrite. The test process cannot map files of its
+// own mount; see Mount.
 func TestMappingProgram(t *testing.T) {
 	path := os.Getenv(mappingProgram)
 	if path == "" {
 		return
 	}
-	f := both(t, path, os.O_CREATE)
+	f := openRW(t, path, os.O_CREATE)
 	ok(t, f.Truncate(8192))
 	m, err := unix.Mmap(int(f.Fd()), 0, 8192, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	ok(t, err)
@@ -189,7 +162,7 @@ func TestMappingProgram(t *testing.T) {
 
 func leaveHole(t *testing.T, dir, elsewhere string) {
 	const at = 3<<20 + 5
-	f := both(t, dir+"/f", os.O_CREATE)
+	f := openRW(t, dir+"/f", os.O_CREATE)
 	_, err := f.WriteAt([]byte("end"), at)
 	ok(t, err, f.Close())
 	got, err := os.ReadFile(elsewhere + "/f")
@@ -198,14 +171,14 @@ func leaveHole(t *testing.T, dir, elsewhere string) {
 	}
 }
 
-// readChangingDirectory: what was there all the time is listed once, also while others come and go, and a directory that is read again
-// from its beginning shows what is there then.
+// readChangingDirectory checks that a listing returns each unchanged entry once while others are
+// added and removed, and that rewinding shows the current entries.
 func readChangingDirectory(t *testing.T, dir, _ string) {
 	want := map[string]bool{}
 	for i := range 50 {
 		name := fmt.Sprintf("stays-%02d-%s", i, strings.Repeat("x", 60))
 		want[name] = true
-		put(t, filepath.Join(dir, name), "")
+		writeFile(t, filepath.Join(dir, name), "")
 	}
 	d, err := os.Open(dir)
 	ok(t, err)
@@ -219,7 +192,7 @@ func readChangingDirectory(t *testing.T, dir, _ string) {
 		for _, name := range names {
 			seen[name]++
 		}
-		put(t, fmt.Sprintf("%s/comes-%d", dir, i), "")
+		writeFile(t, fmt.Sprintf("%s/comes-%d", dir, i), "")
 		if i > 0 {
 			ok(t, os.Remove(fmt.Sprintf("%s/comes-%d", dir, i-1)))
 		}
@@ -238,20 +211,20 @@ func readChangingDirectory(t *testing.T, dir, _ string) {
 
 func namesAtTheLimit(t *testing.T, dir, elsewhere string) {
 	long := strings.Repeat("ä", 127) + "z" // 255 bytes
-	put(t, filepath.Join(dir, long), "x")
-	holds(t, filepath.Join(elsewhere, long), "x")
+	writeFile(t, filepath.Join(dir, long), "x")
+	checkContent(t, filepath.Join(elsewhere, long), "x")
 	if err := os.WriteFile(filepath.Join(dir, long+"z"), nil, 0o644); !errors.Is(err, syscall.ENAMETOOLONG) {
 		t.Errorf("256 bytes: %v", err)
 	}
 	for _, name := range []string{"a b", "a\nb", "-rf", "*", "ümlaut", "%2e%2e"} {
-		put(t, filepath.Join(dir, name), name)
-		holds(t, filepath.Join(elsewhere, name), name)
+		writeFile(t, filepath.Join(dir, name), name)
+		checkContent(t, filepath.Join(elsewhere, name), name)
 	}
 }
 
 func renameWhatCannotBe(t *testing.T, dir, _ string) {
 	ok(t, os.MkdirAll(dir+"/a/b", 0o755), os.MkdirAll(dir+"/full/x", 0o755))
-	put(t, dir+"/f", "")
+	writeFile(t, dir+"/f", "")
 	for _, c := range []struct {
 		from, to string
 		want     error
@@ -265,9 +238,9 @@ func renameWhatCannotBe(t *testing.T, dir, _ string) {
 	}
 }
 
-// programAttributes: set, listed, replaced on conditions and removed; they go with a rename, and other mounts see them at once.
+// programAttributes checks extended attributes, including across a rename and from another mount.
 func programAttributes(t *testing.T, dir, elsewhere string) {
-	put(t, dir+"/f", "")
+	writeFile(t, dir+"/f", "")
 	ok(t, unix.Setxattr(dir+"/f", "user.one", []byte("1"), unix.XATTR_CREATE), unix.Setxattr(dir+"/f", "user.empty", nil, 0))
 	if err := unix.Setxattr(dir+"/f", "user.one", []byte("2"), unix.XATTR_CREATE); !errors.Is(err, syscall.EEXIST) {
 		t.Errorf("made twice: %v", err)
@@ -287,7 +260,7 @@ func programAttributes(t *testing.T, dir, elsewhere string) {
 		t.Errorf("%d bytes of names: %v", n, err)
 	}
 	if _, err := unix.Listxattr(elsewhere+"/g", make([]byte, 3)); !errors.Is(err, syscall.ERANGE) {
-		t.Errorf("without room: %v", err)
+		t.Errorf("with a short buffer: %v", err)
 	}
 	ok(t, unix.Removexattr(dir+"/g", "user.one"))
 	if _, err := unix.Getxattr(dir+"/g", "user.one", value); !errors.Is(err, syscall.ENODATA) {
@@ -295,10 +268,11 @@ func programAttributes(t *testing.T, dir, elsewhere string) {
 	}
 }
 
-// saveAsEditors: readers see the old content or the new one, whole, whenever they look, here and elsewhere.
+// saveAsEditors checks that readers on both mounts always see a whole version while the file is
+// replaced by renames.
 func saveAsEditors(t *testing.T, dir, elsewhere string) {
 	content := func(i int) string { return strings.Repeat(fmt.Sprint(i%10), 20_000+100*i) }
-	put(t, dir+"/f", content(0))
+	writeFile(t, dir+"/f", content(0))
 	var readers sync.WaitGroup
 	stop := make(chan struct{})
 	for _, path := range []string{dir + "/f", elsewhere + "/f"} {
@@ -318,21 +292,15 @@ func saveAsEditors(t *testing.T, dir, elsewhere string) {
 		})
 	}
 	for i := range 20 {
-		put(t, dir+"/f.new", content(i))
+		writeFile(t, dir+"/f.new", content(i))
 		ok(t, os.Rename(dir+"/f.new", dir+"/f"))
 	}
 	close(stop)
 	readers.Wait()
-	holds(t, elsewhere+"/f", content(19))
+	checkContent(t, elsewhere+"/f", content(19))
 }
 
-// inside is a shell's line in a directory of a mount. The shell goes there by itself: who starts a program waits until it runs, in a way that Go cannot stop, and
-// when the collector wants all threads to stop, nobody is left to answer for the mount.
-func inside(ctx context.Context, dir, line string) *exec.Cmd {
-	return exec.CommandContext(ctx, "/bin/sh", "-c", "cd \"$0\" || exit\n"+line, dir)
-}
-
-// TestRunningPrograms: the file of a running program cannot be written to, and whoever tries to does it no harm.
+// TestRunningPrograms checks that a running executable cannot be opened for writing or truncated.
 func TestRunningPrograms(t *testing.T) {
 	sleep, err := exec.LookPath("sleep")
 	if err != nil {
@@ -342,7 +310,7 @@ func TestRunningPrograms(t *testing.T) {
 	ok(t, err)
 	program := filepath.Join(mount(t, cluster(t), Options{}), "sleep")
 	ok(t, os.WriteFile(program, code, 0o755))
-	running := inside(t.Context(), filepath.Dir(program), "exec ./sleep 100")
+	running := shellIn(t.Context(), filepath.Dir(program), "exec ./sleep 100")
 	ok(t, running.Start())
 	defer running.Wait()
 	defer running.Process.Kill()

@@ -8,15 +8,17 @@ import (
 	"testing"
 )
 
-// script is what a person would type. It begins in an empty directory of a mount, with $TMP a directory of the local disk.
+// script is a shell script. It starts in an empty directory of a mount, and $TMP is on the local
+// disk.
 type script struct {
-	needs string // programs; without one of them the test is skipped
+	needs string // required programs; the test is skipped without them
 	lines string // for sh -e
-	want  string // what it prints
+	want  string // expected output
 }
 
 var scripts = map[string]script{
-	// A checkout is built where it lies, changed, committed, packed and checked. The second build must find nothing to do: times are right.
+	// Builds, changes, commits and verifies a checkout. The second build must be a no-op, which
+	// checks the timestamps.
 	"git and make": {"git make cc", `
 		export HOME=$TMP GIT_CONFIG_NOSYSTEM=1 GIT_AUTHOR_NAME=a GIT_AUTHOR_EMAIL=a@b GIT_COMMITTER_NAME=a GIT_COMMITTER_EMAIL=a@b
 		git init -q -b main $TMP/origin && cd $TMP/origin && mkdir lib
@@ -33,7 +35,8 @@ var scripts = map[string]script{
 		echo more >> lib/file7 && git commit -qam second && git gc -q && git fsck --strict 2>&1
 		test -z "$(git status --porcelain)" && git push -q origin main:copy && git -C $TMP/origin log --oneline copy | wc -l`, "42\n2"},
 
-	// Three writers and a reader share a database in WAL mode, which takes locks and a shared map.
+	// Three writers and a reader share a database in WAL mode, which uses locks and a shared
+	// mapping.
 	"sqlite in WAL mode": {"sqlite3", `
 		sqlite3 db 'PRAGMA journal_mode=WAL; CREATE TABLE t(writer, n, text); CREATE INDEX i ON t(n);' >/dev/null
 		for w in 1 2 3; do (
@@ -48,20 +51,20 @@ var scripts = map[string]script{
 		sqlite3 db 'PRAGMA integrity_check; SELECT count(*) FROM t; SELECT count(DISTINCT writer) FROM t;'
 		sqlite3 $TMP/copy 'PRAGMA integrity_check;'`, "ok\n642\n3\nok"},
 
-	// Part of Go's own tree, there and back, with times, modes and links.
+	// Round-trips part of GOROOT through tar, with times, modes and symlinks.
 	"tar": {"tar diff go", `
 		cd "$(go env GOROOT)/src" && tar cf $TMP/a.tar net/http encoding && cd - >/dev/null
 		tar xpf $TMP/a.tar && ln -s net/http link && tar df $TMP/a.tar
 		rm $TMP/a.tar && tar cf - . | tar xpf - -C $TMP && diff -r . $TMP && diff -r encoding "$(go env GOROOT)/src/encoding" && readlink $TMP/link`, "net/http"},
 
-	// Random writes of several jobs, each read back and checked, then cut, appended to and checked again.
+	// Verifies concurrent random writes, with and without mmap.
 	"fio": {"fio", `
 		fio --name=v --rw=randwrite --bs=4k-64k --size=24m --numjobs=2 --verify=crc32c --verify_fatal=1 --fsync=64 --minimal >$TMP/out
 		fio --name=m --rw=randrw --ioengine=mmap --bs=4k --size=4m --verify=md5 --verify_fatal=1 --minimal >>$TMP/out
 		wc -l <$TMP/out`, "3"},
 }
 
-// TestRealPrograms: programs that people use do on a mount what they do on a local disk.
+// TestRealPrograms runs git, make, sqlite3, tar and fio on a mount.
 func TestRealPrograms(t *testing.T) {
 	point := mount(t, cluster(t), Options{})
 	for name, s := range scripts {
@@ -73,7 +76,7 @@ func TestRealPrograms(t *testing.T) {
 			}
 			dir := filepath.Join(point, strings.ReplaceAll(name, " ", "-"))
 			ok(t, os.Mkdir(dir, 0o755))
-			cmd := inside(t.Context(), dir, "set -e\n"+s.lines)
+			cmd := shellIn(t.Context(), dir, "set -e\n"+s.lines)
 			cmd.Env = append(os.Environ(), "TMP="+t.TempDir())
 			out, err := cmd.CombinedOutput()
 			if got := strings.TrimSpace(string(out)); err != nil || got != s.want {

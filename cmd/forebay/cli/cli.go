@@ -120,7 +120,7 @@ func (a *app) root() *cobra.Command {
 	f.DurationVar(&a.flags.timeout, "timeout", 0,
 		"time limit for each metadata operation, as a `duration` (default client.timeout)")
 	root.AddCommand(fsCommand(a), jobCommand(a), policyCommand(a), adminCommand(a), configCommand(a),
-		versionCommand(a), posixCommand(a), exitCodesTopic())
+		versionCommand(a), fuseMountCommand(a), exitCodesTopic())
 	root.AddCommand(nodeCommands(a)...)
 	return root
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forebay/forebay/fuse/supervisor"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -72,7 +73,7 @@ func (a *app) exit(err error) int {
 	case errors.Is(err, errFalse):
 		return exitError
 	}
-	var child childExit
+	var child supervisor.ExitError
 	if errors.As(err, &child) {
 		return int(child)
 	}

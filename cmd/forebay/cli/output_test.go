@@ -30,8 +30,8 @@ func TestStoreOptions(t *testing.T) {
 	}
 }
 
-// TestAgain checks that the flag for a child process is added last, but before "--".
-func TestAgain(t *testing.T) {
+// TestWithFlag checks that the flag for a child process is added last, but before "--".
+func TestWithFlag(t *testing.T) {
 	for typed, want := range map[string]string{
 		"mount /m":                     "mount /m --x",
 		"mount --x=true /m":            "mount --x=true /m --x",
@@ -40,9 +40,9 @@ func TestAgain(t *testing.T) {
 		"":                             "--x",
 	} {
 		a := &app{args: strings.Fields(typed)}
-		self, args, err := a.again("--x")
-		if got := strings.Join(args, " "); err != nil || self == "" || got != want {
-			t.Errorf("%q: %q, %v, want %q", typed, got, err, want)
+		args := withFlag(a.args, "--x")
+		if got := strings.Join(args, " "); got != want {
+			t.Errorf("%q: %q, want %q", typed, got, want)
 		}
 		if got := strings.Join(a.args, " "); got != strings.Join(strings.Fields(typed), " ") {
 			t.Errorf("%q became %q", typed, got)

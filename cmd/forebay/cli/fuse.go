@@ -1,0 +1,243 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forebay/forebay/fuse"
+	"github.com/forebay/forebay/fuse/supervisor"
+	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/flow"
+)
+
+const fuseMountHelp = `Mount a directory of the namespace at POINT, an empty local directory. Mounting requires
+root or fusermount3 (package fuse3). The command runs until SIGINT, SIGTERM or
+"fusermount3 -u POINT", and keeps serving until applications have closed their files.
+
+Writes go to a local staging directory and reach the cluster when close() or fsync()
+returns. Other mounts see them when they next open the file.
+
+File locks (flock, fcntl) apply across all mounts and cost about 20 µs each. If only this
+mount uses a database, --local-locks leaves locking to the kernel, which is faster.
+
+A supervisor restarts the FUSE daemon if it dies. Open files stay valid, but locks are
+lost. Before Linux 6.9, applications must reopen their files and lose unflushed writes.
+
+Profiles:
+  general   read and write, as on a local disk
+  dataset   read-only, for files that rarely change. The kernel reopens and rereads files
+            without contacting the cluster. Changes become visible within --metadata-ttl,
+            which should be longer than a training epoch.`
+
+const fuseMountExample = `  forebay mount /mnt/forebay
+  forebay mount /mnt/imagenet --root /datasets/imagenet --profile dataset --metadata-ttl 6h
+  forebay mount /mnt/forebay --allow-other --staging-dir /ssd/staging --staging-size 200GiB
+
+  # To use mount(8), install the helper and add a line like the second to /etc/fstab:
+  ln -s $(command -v forebay) /sbin/mount.fuse.forebay
+  m1:19998,m2:19998/datasets /mnt/data fuse.forebay _netdev,allow_other,profile=dataset 0 0`
+
+// fuseMountCommand returns the mount command. It can run as up to three processes, each of which
+// starts the next with one more flag: the one that detaches for --background, the supervisor for
+// --restart, and the daemon.
+func fuseMountCommand(a *app) *cobra.Command {
+	var o fuse.Options
+	var stagingSize, passthroughMinSize string
+	root, profile, passthrough, restart, background := "/", string(fuse.General), "auto", true, false
+	cmd := &cobra.Command{
+		Use: "mount POINT", Short: "Mount the namespace as a local file system (FUSE)", Args: cobra.ExactArgs(1),
+		Long: fuseMountHelp, Example: fuseMountExample,
+		ValidArgsFunction: func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+			return nil, cobra.ShellCompDirectiveFilterDirs
+		},
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if o.Root, err = dfs.ParsePath(root); err != nil {
+				return err
+			}
+			if o.StagingBytes, err = optionalSize("--staging-size", stagingSize); err != nil {
+				return err
+			}
+			if o.PassthroughMinBytes, err = optionalSize("--passthrough-min-size", passthroughMinSize); err != nil {
+				return err
+			}
+			if passthrough != "auto" && passthrough != "off" {
+				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--passthrough", "want auto or off, not %q", passthrough)
+			}
+			o.Profile, o.NoPassthrough = fuse.Profile(profile), passthrough == "off"
+			if !background && !restart {
+				return serveFUSE(cmd.Context(), a, args[0], o)
+			}
+			child := supervisor.Daemon{MountPoint: args[0], Env: a.environ, Stdout: a.Out, Stderr: a.Err}
+			if child.Path, err = os.Executable(); err != nil {
+				return err
+			}
+			if background {
+				child.Args = withFlag(a.args, "--background=false")
+				return supervisor.Background(cmd.Context(), child, o.StagingDir)
+			}
+			child.Args = withFlag(a.args, "--restart=false")
+			return supervisor.Run(cmd.Context(), a.h, child)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&root, "root", root, "`directory` of the namespace to mount")
+	f.StringVar(&profile, "profile", profile, "mount semantics: general or dataset")
+	f.DurationVar(&o.MetadataTTL, "metadata-ttl", 0,
+		"`time` for which the dataset profile caches names and attributes, 1s to 6h (default 1m)")
+	f.BoolVar(&o.ReadOnly, "read-only", false, "reject all changes")
+	f.BoolVar(&o.ACL, "acl", false, "support and enforce POSIX access control lists (getfacl, setfacl)")
+	f.BoolVar(&o.NoExec, "noexec", false, "forbid executing files from the mount")
+	f.BoolVar(&o.AllowOther, "allow-other", false, "let other users access the mount with their own permissions")
+	f.BoolVar(&o.LocalLocks, "local-locks", false, "keep file locks local to this mount, which is faster")
+	f.StringVar(&o.StagingDir, "staging-dir", "", "`directory` for files being written (default under $TMPDIR)")
+	f.StringVar(&stagingSize, "staging-size", "", "maximum total `size` of files being written (default 64GiB)")
+	f.StringVar(&passthrough, "passthrough", passthrough,
+		"let the kernel read a local worker's cache files directly: auto or off")
+	f.StringVar(&passthroughMinSize, "passthrough-min-size", "",
+		"minimum file `size` for passthrough, at least 1 (default 4MiB)")
+	f.BoolVar(&background, "background", false, "return once mounted, and log to mount.log in the staging directory")
+	f.BoolVar(&restart, "restart", restart, "restart the FUSE daemon if it dies")
+	for flag, values := range map[string][]string{
+		"passthrough": {"auto", "off"}, "profile": {string(fuse.General), string(fuse.Dataset)},
+	} {
+		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
+	}
+	return cmd
+}
+
+// optionalSize parses a size flag. It returns 0 if the flag is not set.
+func optionalSize(flag, value string) (int64, error) {
+	if value == "" {
+		return 0, nil
+	}
+	size, err := config.ParseSize(value)
+	return int64(size), dfs.Wrap(err, "parse flags", flag)
+}
+
+// withFlag returns a copy of args with flag added last, but before any "--". It overrides an earlier
+// flag of the same name.
+func withFlag(args []string, flag string) []string {
+	end := slices.Index(args, "--")
+	if end < 0 {
+		end = len(args)
+	}
+	return slices.Insert(slices.Clone(args), end, flag)
+}
+
+// blockedThreads is added to GOMAXPROCS. The Go runtime counts threads that wait for FUSE requests
+// as running, and would stall other goroutines until it notices.
+const blockedThreads = 6
+
+// unmountBackoff spaces the attempts to unmount a busy mount, which can stay busy for days.
+var unmountBackoff = flow.Backoff{Base: 200 * time.Millisecond, Max: 5 * time.Second}
+
+// serveFUSE runs the daemon until the file system is unmounted. When ctx ends, it unmounts as soon
+// as the mount is no longer in use, because exiting earlier would lose unflushed writes.
+func serveFUSE(ctx context.Context, a *app, point string, o fuse.Options) error {
+	a.servesFUSE, a.dataset = true, o.Profile == fuse.Dataset
+	c, err := a.connect()
+	if err != nil {
+		return err
+	}
+	if o.Log, err = a.logger(a.config.Config); err != nil {
+		return err
+	}
+	if o.Supervisor, err = supervisor.Inherit(a.environ); err != nil {
+		return err
+	}
+	if !o.Supervisor.Resuming() { // waiting applications may not need the cluster
+		if s, err := c.Stat(ctx, string(o.Root)); err != nil {
+			return err
+		} else if !s.IsDir() {
+			return dfs.Errorf(dfs.NotDirectory, "mount", string(o.Root), "only directories can be mounted")
+		}
+	}
+	m, err := fuse.Mount(c, point, o)
+	if err != nil {
+		return err
+	}
+	if os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(runtime.NumCPU() + blockedThreads)
+	}
+	fmt.Fprintf(a.out, "%s is mounted at %s\n", o.Root, point) // scripts wait for this line
+	if reason := m.Passthrough(); reason == nil {
+		fmt.Fprintln(a.out, "Passthrough is enabled for files cached on this machine.")
+	} else if o.Profile != fuse.Dataset {
+		fmt.Fprintf(a.out, "Passthrough is disabled: %v.\n", reason)
+	}
+	if err := a.out.Flush(); err != nil {
+		return err
+	}
+	mounted, unmounted := a.h.WithCancel(context.WithoutCancel(ctx))
+	a.h.Go("wait-for-unmount", func() { m.Wait(); unmounted() })
+	select {
+	case <-mounted.Done():
+		return nil
+	case <-ctx.Done():
+	}
+	if err = m.Unmount(); err != nil {
+		fmt.Fprintf(a.Err, "forebay: the FUSE mount is in use, and will be unmounted when it is free: %v\n", err)
+	}
+	for attempt := 1; err != nil && unmountBackoff.Wait(mounted, a.h, attempt) == nil; attempt++ {
+		err = m.Unmount()
+	}
+	return nil
+}
+
+// MountHelper translates the arguments that mount(8) passes to mount.fuse.forebay into a command
+// line for `forebay mount`, which validates them. They are SOURCE POINT [-o OPTIONS], where SOURCE is
+// a directory of the namespace, optionally preceded by the masters' addresses.
+func MountHelper(args []string) []string {
+	out := []string{"mount", "--background"}
+	var operands []string
+	for i := 0; i < len(args); i++ {
+		switch {
+		case args[i] == "-o" && i+1 < len(args):
+			i++
+			for option := range strings.SplitSeq(args[i], ",") {
+				out = append(out, flagOf(option)...)
+			}
+		case strings.HasPrefix(args[i], "-"): // -n, -s, -v and -f concern mount(8) itself
+		default:
+			operands = append(operands, args[i])
+		}
+	}
+	if len(operands) == 0 {
+		return out
+	}
+	masters, root, _ := strings.Cut(operands[0], "/")
+	if masters != "" {
+		out = append(out, "--master="+masters)
+	}
+	return append(append(out, "--root=/"+root, "--"), operands[1:]...)
+}
+
+// ignoredMountOptions are generic options of mount(8). The atime options have no effect, because
+// reads never update the atime.
+var ignoredMountOptions = []string{
+	"", "rw", "defaults", "auto", "noauto", "user", "nouser", "users", "nofail", "_netdev",
+	"dev", "nodev", "suid", "nosuid", "noatime", "nodiratime", "relatime",
+}
+
+// flagOf returns the flag for a mount option, if it needs one. An unknown option becomes an unknown
+// flag, so that a typo in /etc/fstab is reported.
+func flagOf(option string) []string {
+	name, _, _ := strings.Cut(option, "=")
+	switch {
+	case name == "ro":
+		return []string{"--read-only"}
+	case name == "exec": // overrides an earlier noexec
+		return []string{"--noexec=false"}
+	case slices.Contains(ignoredMountOptions, name), strings.HasPrefix(name, "x-"), strings.HasPrefix(name, "comment"):
+		return nil
+	}
+	return []string{"--" + strings.ReplaceAll(name, "_", "-") + option[len(name):]}
+}

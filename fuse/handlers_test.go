@@ -1,0 +1,720 @@
+package fuse
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// TestUnmounted calls the request handlers directly, in orders that a kernel produces rarely or
+// never.
+func TestUnmounted(t *testing.T) {
+	c := cluster(t)
+	for name, test := range map[string]func(*testing.T, *testFS){
+		"late status": testLateStatus, "late lookup": testLateLookup, "failed create": testFailedCreate, "refused": testRefused, "full staging": testFullStaging,
+		"removed while written": testRemovedWhileWritten, "unsent": testUnsent, "lock handoff": testLockHandoff, "fenced": testFenced, "concurrent": testConcurrent, "fallocate": testFallocate,
+		"removed elsewhere": testRemovedElsewhere, "renamed meanwhile": testRenamedMeanwhile,
+		"released late": testReleasedLate, "truncate by a reader": testTruncateByReader,
+		"rotated": testRotated, "supplanted": testSupplanted,
+		"old pages": testOldPages, "replaced before open": testReplacedBeforeOpen, "renewed": testSwitchVersion, "warm": testWarm,
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := unmounted(t, c)
+			test(t, f)
+			checkRecords(t, f.m)
+			f.checkIdle(t)
+		})
+	}
+}
+
+// testLateStatus checks that an open whose status was fetched before a flush does not bring back
+// the old version.
+func testLateStatus(t *testing.T, f *testFS) {
+	file := f.create(t, "late", 0)
+	n := f.Inodes.Get(file.NodeId)
+	if status := f.write(file.Fh, 0, "first "); status != fuse.OK {
+		t.Fatal(status)
+	}
+	if status := f.fsync(file.Fh); status != fuse.OK {
+		t.Fatal(status)
+	}
+	old, err := f.c.Stat(t.Context(), "/late")
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.write(file.Fh, 6, "second ")
+	f.fsync(file.Fh)
+	h, err := content.Of(n).Open(old, syscall.O_RDONLY, &fuse.OpenOut{})
+	ok(t, err)
+	late := f.Handles.Add(h, &fuse.InHeader{}, n.ID)
+	if got, _ := f.read(late); got != "first second " {
+		t.Errorf("the late handle reads %q", got)
+	}
+	f.write(file.Fh, 13, "third")
+	f.Release(nil, &fuse.ReleaseIn{Fh: late})
+	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	if got, err := f.c.ReadFile(t.Context(), "/late"); err != nil || string(got) != "first second third" {
+		t.Errorf("the cluster has %q: %v", got, err)
+	}
+}
+
+// truncateOpen sends the SETATTR that follows an open with O_TRUNC.
+func (f *testFS) truncateOpen(file *fuse.OpenOut, node uint64) fuse.Status {
+	return f.SetAttr(nil, &fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{
+		InHeader: fuse.InHeader{NodeId: node}, Valid: fuse.FATTR_SIZE | fuse.FATTR_FH, Fh: file.Fh,
+	}}, &fuse.AttrOut{})
+}
+
+// testReleasedLate checks that a late RELEASE does not flush another handle's truncation.
+func testReleasedLate(t *testing.T, f *testFS) {
+	has := func(want string) {
+		t.Helper()
+		if got, err := f.c.ReadFile(t.Context(), "/released"); err != nil || string(got) != want {
+			t.Errorf("the cluster has %q: %v; want %q", got, err, want)
+		}
+	}
+	first := f.create(t, "released", 0)
+	f.write(first.Fh, 0, "old")
+	if status := f.Flush(nil, &fuse.FlushIn{Fh: first.Fh}); status != fuse.OK {
+		t.Fatal(status)
+	}
+	second := &fuse.OpenOut{}
+	if status := f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: first.NodeId}, Flags: syscall.O_WRONLY}, second); status != fuse.OK {
+		t.Fatal(status)
+	}
+	if status := f.truncateOpen(second, first.NodeId); status != fuse.OK {
+		t.Fatal(status)
+	}
+	f.Release(nil, &fuse.ReleaseIn{Fh: first.Fh})
+	has("old")
+	f.write(second.Fh, 0, "new")
+	if status := f.Flush(nil, &fuse.FlushIn{Fh: second.Fh}); status != fuse.OK {
+		t.Fatal(status)
+	}
+	has("new")
+	f.Release(nil, &fuse.ReleaseIn{Fh: second.Fh})
+	has("new")
+}
+
+// testTruncateByReader checks that O_RDONLY|O_TRUNC flushes at once, since no FLUSH follows.
+func testTruncateByReader(t *testing.T, f *testFS) {
+	file := f.create(t, "cut", 0)
+	f.write(file.Fh, 0, "content")
+	f.Flush(nil, &fuse.FlushIn{Fh: file.Fh})
+	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	reader, status := f.openNode(file.NodeId)
+	if status != fuse.OK {
+		t.Fatal(status)
+	}
+	if status := f.truncateOpen(reader, file.NodeId); status != fuse.OK {
+		t.Fatal(status)
+	}
+	if got, err := f.c.ReadFile(t.Context(), "/cut"); err != nil || len(got) > 0 {
+		t.Errorf("the cluster has %q: %v", got, err)
+	}
+	f.Release(nil, &fuse.ReleaseIn{Fh: reader.Fh})
+}
+
+// testOldPages checks that no open keeps the page cache until the kernel has dropped the pages of
+// the old version.
+func testOldPages(t *testing.T, f *testFS) {
+	made := f.create(t, "pages", 0)
+	f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
+	for _, version := range []string{"one", "two"} {
+		if err := f.c.WriteFile(t.Context(), "/pages", []byte(version), client.WithOverwrite()); err != nil {
+			t.Fatal(err)
+		}
+		var keeps []bool
+		for range 2 {
+			out, status := f.openNode(made.NodeId)
+			if status != fuse.OK {
+				t.Fatal(status)
+			}
+			defer f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+			keeps = append(keeps, out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0)
+			if len(keeps) == 2 {
+				if got, status := f.read(out.Fh); got != version {
+					t.Errorf("read %q, %v; want %q", got, status, version)
+				}
+			}
+		}
+		out, _ := f.openNode(made.NodeId)
+		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+		if keeps[0] || keeps[1] || out.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 {
+			t.Errorf("%s: pages are kept %v before the first read, %v after it", version, keeps, out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0)
+		}
+	}
+}
+
+// testReplacedBeforeOpen checks that opening a node returns ESTALE if this mount replaced its file
+// after the lookup.
+func testReplacedBeforeOpen(t *testing.T, f *testFS) {
+	for _, name := range []string{"old", "new"} {
+		f.Release(nil, &fuse.ReleaseIn{Fh: f.create(t, name, 0).Fh})
+	}
+	old := f.nodeAt("old")
+	if status := f.Rename(nil, &fuse.RenameIn{InHeader: fuse.InHeader{NodeId: rootNode}, Newdir: rootNode}, "new", "old"); status != fuse.OK {
+		t.Fatal(status)
+	}
+	if _, status := f.openNode(old.ID); status != fuse.Status(syscall.ESTALE) {
+		t.Errorf("opening the replaced file: %v, want ESTALE", status)
+	}
+}
+
+// testSwitchVersion checks that a handle moves to a newer version only before its first read.
+func testSwitchVersion(t *testing.T, f *testFS) {
+	write := func(text string) {
+		t.Helper()
+		if err := f.c.WriteFile(t.Context(), "/renewed", []byte(text), client.WithOverwrite()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write("short")
+	found := &fuse.EntryOut{}
+	if status := f.Lookup(nil, &fuse.InHeader{NodeId: rootNode}, "renewed", found); status != fuse.OK {
+		t.Fatal(status)
+	}
+	out, status := f.openNode(found.NodeId)
+	if status != fuse.OK {
+		t.Fatal(status)
+	}
+	defer f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+	n := f.Inodes.Get(found.NodeId)
+	before := content.Of(n).LastStatus().File()
+	write("a longer one")
+	if !f.Handle(out.Fh).SwitchVersion(before) {
+		t.Fatal("an unread handle did not switch to the next version")
+	}
+	if got, status := f.read(out.Fh); got != "a longer one" || content.Of(n).LastStatus().Length != 12 {
+		t.Errorf("read %q of %d bytes, %v", got, content.Of(n).LastStatus().Length, status)
+	}
+	before = content.Of(n).LastStatus().File()
+	write("another")
+	if f.Handle(out.Fh).SwitchVersion(before) {
+		t.Error("a handle switched versions after a read")
+	}
+}
+
+// testFailedCreate checks that a CREATE that fails after its lookup was counted leaves no node.
+// Another client has created the file, and truncating it needs a staging file.
+func testFailedCreate(t *testing.T, f *testFS) {
+	ok(t, f.c.WriteFile(t.Context(), "/failed", []byte("theirs")))
+	dir := f.Files.Staging.Path
+	f.Files.Staging.Path = filepath.Join(dir, "missing")
+	in := &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o444, Flags: syscall.O_WRONLY | syscall.O_TRUNC}
+	if status := f.Create(nil, in, "failed", &fuse.CreateOut{}); status != fuse.Status(syscall.ENOSPC) {
+		t.Errorf("without a staging directory: %v", status)
+	}
+	if n := f.nodeAt("failed"); n != nil {
+		t.Errorf("node %d exists after a failed CREATE", n.ID)
+	}
+	f.Files.Staging.Path = dir
+}
+
+// testRefused checks the errno of invalid requests.
+func testRefused(t *testing.T, f *testFS) {
+	file := f.create(t, "plain", 0)
+	defer f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	f.Release(nil, &fuse.ReleaseIn{Fh: f.create(t, "source", 0).Fh})
+	here, missing := fuse.InHeader{NodeId: rootNode}, fuse.InHeader{NodeId: 999}
+	of := fuse.InHeader{NodeId: file.NodeId}
+	_, read := f.read(999)
+	_, notLink := f.Readlink(nil, &of)
+	_, noNode := f.Readlink(nil, &missing)
+	_, noAttr := f.GetXAttr(nil, &of, "user.none", nil)
+	_, notOurs := f.GetXAttr(nil, &of, "security.capability", nil)
+	for what, c := range map[string]struct {
+		got  fuse.Status
+		want syscall.Errno
+	}{
+		"read of no handle":        {read, syscall.EBADF},
+		"write of no handle":       {f.write(999, 0, "x"), syscall.EBADF},
+		"flush of no handle":       {f.Flush(nil, &fuse.FlushIn{Fh: 999}), syscall.EBADF},
+		"fallocate of no handle":   {f.Fallocate(nil, &fuse.FallocateIn{Fh: 999}), syscall.EBADF},
+		"listing of a file":        {f.ReadDir(nil, &fuse.ReadIn{Fh: file.Fh}, nil), syscall.EBADF},
+		"collapsing a range":       {f.Fallocate(nil, &fuse.FallocateIn{Fh: file.Fh, Mode: unix.FALLOC_FL_COLLAPSE_RANGE}), syscall.ENOTSUP},
+		"open of no node":          {f.Open(nil, &fuse.OpenIn{InHeader: missing}, &fuse.OpenOut{}), syscall.ENOENT},
+		"opendir of no node":       {f.OpenDir(nil, &fuse.OpenIn{InHeader: missing}, &fuse.OpenOut{}), syscall.ENOENT},
+		"getattr of no node":       {f.GetAttr(nil, &fuse.GetAttrIn{InHeader: missing}, &fuse.AttrOut{}), syscall.ENOENT},
+		"lookup in no node":        {f.Lookup(nil, &missing, "x", &fuse.EntryOut{}), syscall.ENOENT},
+		"readlink of a file":       {notLink, syscall.EINVAL},
+		"readlink of no node":      {noNode, syscall.ENOENT},
+		"an attribute not set":     {noAttr, syscall.ENODATA},
+		"get a security attribute": {notOurs, syscall.ENODATA},
+		"set a security attribute": {f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: of}, "security.x", nil), syscall.ENOTSUP},
+		"mknod of a directory":     {f.Mknod(nil, &fuse.MknodIn{InHeader: here, Mode: syscall.S_IFDIR}, "x", &fuse.EntryOut{}), syscall.EINVAL},
+		"a name that is taken":     {f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: file.NodeId}, "plain", &fuse.EntryOut{}), syscall.EEXIST},
+		"a name for no node":       {f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: 999}, "x", &fuse.EntryOut{}), syscall.ENOENT},
+		"seeking in no handle":     {f.Lseek(nil, &fuse.LseekIn{Fh: 999, Whence: unix.SEEK_HOLE}, &fuse.LseekOut{}), syscall.EBADF},
+		"SEEK_END":                 {f.Lseek(nil, &fuse.LseekIn{Fh: file.Fh, Whence: unix.SEEK_END}, &fuse.LseekOut{}), syscall.EINVAL},
+		"exchanging names":         {f.Rename(nil, &fuse.RenameIn{InHeader: here, Newdir: rootNode, Flags: unix.RENAME_EXCHANGE}, "plain", "b"), syscall.EINVAL},
+		"rename over, refused":     {f.Rename(nil, &fuse.RenameIn{InHeader: here, Newdir: rootNode, Flags: unix.RENAME_NOREPLACE}, "source", "plain"), syscall.EEXIST},
+		"truncating a directory":   {f.SetAttr(nil, &fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: here, Valid: fuse.FATTR_SIZE}}, &fuse.AttrOut{}), syscall.EISDIR},
+		"rmdir of a file":          {f.Rmdir(nil, &here, "plain"), syscall.ENOTDIR},
+		"mkdir over a file":        {f.Mkdir(nil, &fuse.MkdirIn{InHeader: here}, "plain", &fuse.EntryOut{}), syscall.EEXIST},
+		"exclusive, over a file":   {f.Create(nil, &fuse.CreateIn{InHeader: here, Flags: syscall.O_EXCL}, "plain", &fuse.CreateOut{}), syscall.EEXIST},
+	} {
+		if c.got != fuse.Status(c.want) {
+			t.Errorf("%s: %v, want %v", what, c.got, c.want)
+		}
+	}
+}
+
+// testFullStaging checks that writes beyond the staging limit fail whole, and that earlier writes
+// are still flushed.
+func testFullStaging(t *testing.T, f *testFS) {
+	f.Files.Staging.Limit = 10
+	file := f.create(t, "full", 0)
+	steps := []struct {
+		offset int
+		data   string
+		want   fuse.Status
+	}{{0, "12345678", fuse.OK}, {8, "9AB", fuse.Status(syscall.ENOSPC)}, {8, "9A", fuse.OK}, {0, "changed", fuse.OK}, {1 << 40, "x", fuse.Status(syscall.ENOSPC)}}
+	for _, s := range steps {
+		if got := f.write(file.Fh, s.offset, s.data); got != s.want {
+			t.Errorf("%d bytes at %d: %v, want %v", len(s.data), s.offset, got, s.want)
+		}
+	}
+	if got := f.Fallocate(nil, &fuse.FallocateIn{Fh: file.Fh, Length: 11}); got != fuse.Status(syscall.ENOSPC) {
+		t.Errorf("fallocate beyond the limit: %v", got)
+	}
+	size := &fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: fuse.InHeader{NodeId: file.NodeId}, Valid: fuse.FATTR_SIZE, Size: 11}}
+	if got := f.SetAttr(nil, size, &fuse.AttrOut{}); got != fuse.Status(syscall.ENOSPC) {
+		t.Errorf("a length beyond the limit: %v", got)
+	}
+	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	if got, err := f.c.ReadFile(t.Context(), "/full"); err != nil || string(got) != "changed89A" {
+		t.Errorf("the cluster has %q: %v", got, err)
+	}
+}
+
+// testRemovedWhileWritten checks that an unlinked file stays usable and is not recreated.
+func testRemovedWhileWritten(t *testing.T, f *testFS) {
+	file := f.create(t, "removed", 0)
+	f.write(file.Fh, 0, "one")
+	if status := f.Unlink(nil, &fuse.InHeader{NodeId: rootNode}, "removed"); status != fuse.OK {
+		t.Fatal(status)
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { // lets the race detector see unsynchronized reads of the status
+		for i := range 200 {
+			f.write(file.Fh, i, "two")
+		}
+	})
+	for range 200 {
+		out := &fuse.AttrOut{}
+		if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: file.NodeId}}, out); status != fuse.OK || out.Nlink != 0 {
+			t.Fatalf("%v, with %d links", status, out.Nlink)
+		}
+	}
+	wg.Wait()
+	if status := f.fsync(file.Fh); status != fuse.OK {
+		t.Errorf("fsync of a file without a name: %v", status)
+	}
+	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	if _, err := f.c.Stat(t.Context(), "/removed"); !dfs.IsKind(err, dfs.NotFound) {
+		t.Errorf("the removed file is back: %v", err)
+	}
+}
+
+// testUnsent checks that close reports a failed flush, and that the data is preserved each time.
+func testUnsent(t *testing.T, f *testFS) {
+	const times = 2
+	for i := range times {
+		name := "unsent"
+		file := f.create(t, name, 0)
+		f.write(file.Fh, 0, fmt.Sprintf("content %d", i))
+		f.withDeniedClient(func() {
+			if status := f.Flush(nil, &fuse.FlushIn{Fh: file.Fh}); status == fuse.OK {
+				t.Error("close succeeded")
+			}
+			f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+		})
+		out, status := f.openNode(file.NodeId)
+		if status != fuse.OK || out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0 {
+			t.Errorf("the kernel may keep unflushed pages: %v", status)
+		}
+		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+	}
+	kept, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "unsent-*-unsent.*"))
+	if len(kept) != times {
+		t.Errorf("preserved files: %v", kept)
+	}
+	for _, path := range kept {
+		if got, err := os.ReadFile(path); err != nil || !bytes.HasPrefix(got, []byte("content ")) {
+			t.Errorf("%s holds %q: %v", path, got, err)
+		}
+		_ = os.Remove(path)
+	}
+}
+
+// testLockHandoff checks that changes which missed a lock handoff are flushed later only if no
+// other client has written the file.
+func testLockHandoff(t *testing.T, f *testFS) {
+	for name, next := range map[string]string{"taken": "next", "free": ""} {
+		made := f.create(t, name, 0)
+		f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
+		file, status := f.openNode(made.NodeId)
+		lock := &fuse.LkIn{Fh: file.Fh, LkFlags: fuse.LK_FLOCK, Lk: fuse.FileLock{Typ: syscall.F_WRLCK, End: dfs.LockEnd}}
+		if status |= f.SetLk(nil, lock); status != fuse.OK {
+			t.Fatal(status)
+		}
+		f.write(file.Fh, 0, "first")
+		f.withDeniedClient(f.Handle(file.Fh).FlushForHandoff)
+		lock.Lk.Typ = syscall.F_UNLCK
+		f.SetLk(nil, lock)
+		want, wantErrno := "first", fuse.OK
+		if next != "" {
+			want, wantErrno = next, fuse.EIO
+			if err := f.c.WriteFile(t.Context(), string("/"+dfs.Path(name)), []byte(next), client.WithOverwrite()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if status := f.Flush(nil, &fuse.FlushIn{Fh: file.Fh}); status != wantErrno {
+			t.Errorf("%s: close returned %v", name, status)
+		}
+		again, _ := f.openNode(made.NodeId)
+		if got, status := f.read(again.Fh); got != want {
+			t.Errorf("%s: read %q, want %q: %v", name, got, want, status)
+		}
+		f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+		f.Release(nil, &fuse.ReleaseIn{Fh: again.Fh})
+	}
+	kept, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "unsent-*"))
+	if len(kept) != 1 {
+		t.Errorf("preserved files: %v", kept)
+	}
+	for _, path := range kept {
+		_ = os.Remove(path)
+	}
+}
+
+// testFenced checks that a new open reads the cluster's version instead of a fenced copy.
+func testFenced(t *testing.T, f *testFS) {
+	if err := f.c.WriteFile(t.Context(), "/fenced", []byte("old")); err != nil {
+		t.Fatal(err)
+	}
+	made := f.create(t, "fenced", 0)
+	f.write(made.Fh, 3, "er than all that")
+	if !f.Handle(made.Fh).Fence(-1) {
+		t.Error("the copy was not fenced")
+	}
+	out, _ := f.openNode(made.NodeId)
+	if got, status := f.read(out.Fh); got != "old" || status != fuse.OK {
+		t.Errorf("it says %q: %v", got, status)
+	}
+	if _, status := f.read(made.Fh); status != fuse.EIO {
+		t.Errorf("the writer's read: %v, want EIO", status)
+	}
+	f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
+	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+	kept, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "unsent-*"))
+	if len(kept) != 1 || os.Remove(kept[0]) != nil {
+		t.Errorf("preserved files: %v", kept)
+	}
+}
+
+// testRemovedElsewhere checks that close fails and the data is preserved if another client has
+// removed the file's directory.
+func testRemovedElsewhere(t *testing.T, f *testFS) {
+	dir, out := &fuse.EntryOut{}, &fuse.CreateOut{}
+	if status := f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "dir", dir); status != fuse.OK {
+		t.Fatal(status)
+	}
+	if status := f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "f", out); status != fuse.OK {
+		t.Fatal(status)
+	}
+	f.write(out.Fh, 0, "kept")
+	ok(t, f.c.Remove(t.Context(), "/dir", client.RemoveOptions{Recursive: true}))
+	if status := f.Flush(nil, &fuse.FlushIn{Fh: out.Fh}); status != fuse.Status(syscall.ESTALE) {
+		t.Errorf("close: %v", status)
+	}
+	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+	kept, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "unsent-*-f.*"))
+	if len(kept) != 1 {
+		t.Fatalf("preserved files: %v", kept)
+	}
+	if got, err := os.ReadFile(kept[0]); err != nil || string(got) != "kept" {
+		t.Errorf("%q: %v", got, err)
+	}
+	_ = os.Remove(kept[0])
+}
+
+// testRenamedMeanwhile flushes a file after the cluster has renamed it, or its directory, but
+// before the inode table is updated. The data must reach the new name only.
+func testRenamedMeanwhile(t *testing.T, f *testFS) {
+	for _, above := range []bool{false, true} {
+		dir := &fuse.EntryOut{}
+		if status := f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, fmt.Sprint("logs", above), dir); status != fuse.OK {
+			t.Fatal(status)
+		}
+		out := &fuse.CreateOut{}
+		if status := f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log", out); status != fuse.OK {
+			t.Fatal(status)
+		}
+		f.write(out.Fh, 0, "content")
+		from, to := dfs.Path(fmt.Sprintf("/logs%t/log", above)), dfs.Path(fmt.Sprintf("/logs%t/log.1", above))
+		moved, parent, name := f.Inodes.Get(out.NodeId), dir.NodeId, "log.1"
+		if above {
+			from, to = from.Parent(), "/moved-logs"
+			moved, parent, name = f.Inodes.Get(dir.NodeId), rootNode, "moved-logs"
+		}
+		f.Inodes.Renames.RLock()
+		if err := f.c.Rename(t.Context(), string(from), string(to)); err != nil {
+			t.Fatal(err)
+		}
+		sent := make(chan fuse.Status, 1)
+		go func() { sent <- f.Flush(nil, &fuse.FlushIn{Fh: out.Fh}) }()
+		for f.Inodes.Renames.TryRLock() { // until the flush waits for the rename
+			f.Inodes.Renames.RUnlock()
+			runtime.Gosched()
+		}
+		source, _ := f.Inodes.DentryOf(moved.ID)
+		f.Inodes.Rename(source, inode.Dentry{Parent: parent, Name: name})
+		f.Inodes.Renames.RUnlock()
+		if status := <-sent; status != fuse.OK {
+			t.Errorf("close: %v", status)
+		}
+		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+		at := to
+		if above {
+			at = to.Join("log")
+		}
+		if got, err := f.c.ReadFile(t.Context(), string(at)); err != nil || string(got) != "content" {
+			t.Errorf("%s has %q: %v", at, got, err)
+		}
+		if s, err := f.c.Stat(t.Context(), string(from)); !dfs.IsKind(err, dfs.NotFound) {
+			t.Errorf("%s is back: %+v, %v", from, s, err)
+		}
+	}
+}
+
+// testConcurrent checks that concurrent opens, writes, reads and closes of one file lose no data
+// and return no errors.
+func testConcurrent(t *testing.T, f *testFS) {
+	const writers, each = 6, 20
+	first := f.create(t, "shared", 0)
+	var wg sync.WaitGroup
+	for w := range writers {
+		wg.Go(func() {
+			for i := range each {
+				out := &fuse.OpenOut{}
+				if status := f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: first.NodeId}}, out); status != fuse.OK {
+					t.Errorf("open: %v", status)
+					return
+				}
+				if status := f.write(out.Fh, w*each+i, string(rune('a'+w))); status != fuse.OK {
+					t.Errorf("write: %v", status)
+				}
+				if got, status := f.read(out.Fh); status != fuse.OK || len(got) == 0 {
+					t.Errorf("read %q: %v", got, status)
+				}
+				f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+			}
+		})
+	}
+	wg.Wait()
+	f.Release(nil, &fuse.ReleaseIn{Fh: first.Fh})
+	got, err := f.c.ReadFile(context.Background(), "/shared")
+	if err != nil || len(got) != writers*each {
+		t.Fatalf("%d bytes: %v", len(got), err)
+	}
+	for i, b := range got {
+		if want := byte('a' + i/each); b != want {
+			t.Errorf("byte %d is %q, want %q", i, b, want)
+		}
+	}
+}
+
+// testFallocate checks the content and length after each fallocate mode.
+func testFallocate(t *testing.T, f *testFS) {
+	file := f.create(t, "room", 0)
+	f.write(file.Fh, 0, "abcdef")
+	for _, c := range []struct {
+		mode       uint32
+		offset, n  uint64
+		want       string
+		notAllowed bool
+	}{
+		{0, 4, 4, "abcdef\x00\x00", false},
+		{unix.FALLOC_FL_KEEP_SIZE, 0, 100, "abcdef\x00\x00", false},
+		{unix.FALLOC_FL_KEEP_SIZE | unix.FALLOC_FL_PUNCH_HOLE, 1, 2, "a\x00\x00def\x00\x00", false},
+		{unix.FALLOC_FL_PUNCH_HOLE, 0, 1, "a\x00\x00def\x00\x00", true}, // Linux requires KEEP_SIZE
+	} {
+		status := f.Fallocate(nil, &fuse.FallocateIn{Fh: file.Fh, Mode: c.mode, Offset: c.offset, Length: c.n})
+		if errors.Is(syscall.Errno(status), syscall.EOPNOTSUPP) && !c.notAllowed {
+			t.Skip("the staging directory's file system does not support this mode")
+		}
+		if got, _ := f.read(file.Fh); got != c.want || (status != fuse.OK) != c.notAllowed {
+			t.Errorf("mode %d at %d: %q, %v; want %q", c.mode, c.offset, got, status, c.want)
+		}
+	}
+	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+}
+
+// testLateLookup checks that a lookup whose status was fetched before a flush does not report the
+// old length.
+func testLateLookup(t *testing.T, f *testFS) {
+	file := f.create(t, "overtaken", 0)
+	f.write(file.Fh, 0, "short")
+	f.fsync(file.Fh)
+	old, err := f.c.Stat(t.Context(), "/overtaken")
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.write(file.Fh, 0, "much longer")
+	f.fsync(file.Fh)
+	for range 2 {
+		out := &fuse.EntryOut{}
+		e := inode.Entry{Dentry: inode.Dentry{Parent: rootNode, Name: "overtaken"}, Generation: f.Inodes.Generation()}
+		if n, _ := f.Enter(e, old, out); n == nil || out.Size != 11 {
+			t.Errorf("the kernel gets a length of %d", out.Size)
+		}
+		f.Forget(out.NodeId, 1)
+		if file.Fh != 0 { // repeat with the file closed
+			f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+			file.Fh = 0
+		}
+	}
+}
+
+// find looks up a name in the root directory, forgets the lookup and returns the node ID.
+func (f *testFS) find(t testing.TB, name string) (id uint64) {
+	t.Helper()
+	out := &fuse.EntryOut{}
+	if status := f.Lookup(nil, &fuse.InHeader{NodeId: rootNode}, name, out); status != fuse.OK {
+		t.Fatalf("look %s up: %v", name, status)
+	}
+	f.Forget(out.NodeId, 1)
+	return out.NodeId
+}
+
+// testRotated checks that writes follow a file while another client renames it and its directory.
+func testRotated(t *testing.T, f *testFS) {
+	dir, log := &fuse.EntryOut{}, &fuse.CreateOut{}
+	wantStatus(t, fuse.OK, f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "var", dir))
+	wantStatus(t, fuse.OK, f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log", log))
+	ok(t, f.c.Mkdir(t.Context(), "/archive"))
+	for i, rename := range [][2]dfs.Path{{"/var/log", "/var/log.1"}, {"/var/log.1", "/archive/log"}, {"/archive", "/var/archive"}} {
+		ok(t, f.c.Rename(t.Context(), string(rename[0]), string(rename[1])))
+		wantStatus(t, fuse.OK, f.write(log.Fh, i, fmt.Sprint(i)), f.fsync(log.Fh))
+		if s, err := f.c.Stat(t.Context(), string(rename[0])); !dfs.IsKind(err, dfs.NotFound) {
+			t.Errorf("%s is back: %+v, %v", rename[0], s, err)
+		}
+	}
+	f.Release(nil, &fuse.ReleaseIn{Fh: log.Fh})
+	if got, err := f.c.ReadFile(t.Context(), "/var/archive/log"); err != nil || string(got) != "012" {
+		t.Errorf("the log holds %q: %v", got, err)
+	}
+}
+
+// testSupplanted checks that a flush fails, and its data is preserved, if another client has
+// replaced the file.
+func testSupplanted(t *testing.T, f *testFS) {
+	for _, looked := range []bool{false, true} {
+		name := fmt.Sprint("conf", looked)
+		path := dfs.Path("/" + name)
+		file := f.create(t, name, 0)
+		f.write(file.Fh, 0, "mine")
+		if err := f.c.Remove(t.Context(), string(path), client.RemoveOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		if err := f.c.WriteFile(t.Context(), string(path), []byte("theirs")); err != nil {
+			t.Fatal(err)
+		}
+		if looked {
+			f.find(t, name)
+		}
+		if status := f.Flush(nil, &fuse.FlushIn{Fh: file.Fh}); status != fuse.Status(syscall.ESTALE) {
+			t.Errorf("close: %v", status)
+		}
+		f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+		if got, err := f.c.ReadFile(t.Context(), string(path)); err != nil || string(got) != "theirs" {
+			t.Errorf("the other file holds %q: %v", got, err)
+		}
+		kept, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "unsent-*-"+name+".*"))
+		if len(kept) != 1 {
+			t.Fatalf("preserved files: %v", kept)
+		}
+		if got, err := os.ReadFile(kept[0]); err != nil || string(got) != "mine" {
+			t.Errorf("%q is kept: %v", got, err)
+		}
+		_ = os.Remove(kept[0])
+	}
+}
+
+// testWarm checks that reopening an unchanged file needs no RPC and keeps the page cache, and that
+// another client's change is seen by the next open.
+func testWarm(t *testing.T, f *testFS) {
+	made := f.create(t, "warm", 0)
+	f.write(made.Fh, 0, "old")
+	f.fsync(made.Fh)
+	f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
+	// Persisting is its last change.
+	for s := (&dfs.FileStatus{}); s.Persist != dfs.Persisted || f.c.Stats().MetadataCacheHits == 0; {
+		var err error
+		if s, err = f.c.Stat(t.Context(), "/warm"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Millisecond)
+	}
+	again := func() *fuse.OpenOut {
+		out, status := f.openNode(f.find(t, "warm"))
+		if status != fuse.OK {
+			t.Fatal(status)
+		}
+		got, _ := f.read(out.Fh)
+		if status := f.getAttr(made.NodeId, &fuse.AttrOut{}); status != fuse.OK || got != "old" {
+			t.Errorf("it holds %q, %v", got, status)
+		}
+		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+		return out
+	}
+	noted := f.c.Stats().AccessesNoted // earlier tests may have reported accesses
+	again()
+	asked := f.c.Stats().MetadataCacheMisses
+	for range 10 {
+		if out := again(); out.OpenFlags != fuse.FOPEN_KEEP_CACHE|fuse.FOPEN_NOFLUSH {
+			t.Errorf("it is opened with flags %x", out.OpenFlags)
+		}
+	}
+	if more := f.c.Stats().MetadataCacheMisses - asked; more != 0 {
+		t.Errorf("ten opens cost %d RPCs", more)
+	}
+	if more := f.c.Stats().AccessesNoted - noted; more != 1 {
+		t.Errorf("%d accesses were reported, want 1", more)
+	}
+	other := f.c.As(f.c.Identity())
+	if err := other.WriteFile(t.Context(), "/warm", []byte("newer")); err != nil {
+		t.Fatal(err)
+	}
+	out, status := f.openNode(made.NodeId)
+	if got, _ := f.read(out.Fh); status != fuse.OK || got != "newer" || out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0 {
+		t.Errorf("after a change it holds %q, opened with flags %x: %v", got, out.OpenFlags, status)
+	}
+	f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+	for _, flags := range []uint32{syscall.O_RDWR, syscall.O_WRONLY, syscall.O_RDONLY | syscall.O_TRUNC} {
+		out := &fuse.OpenOut{}
+		f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: made.NodeId}, Flags: flags}, out)
+		if out.OpenFlags&fuse.FOPEN_NOFLUSH != 0 {
+			t.Errorf("an open with flags %x may write, but got FOPEN_NOFLUSH", flags)
+		}
+		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+	}
+}

@@ -1,0 +1,389 @@
+package fuse
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/dataset"
+	"github.com/forebay/forebay/fuse/internal/general"
+	"github.com/forebay/forebay/fuse/internal/identity"
+	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/hosttest"
+	processes "github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// clusterPorts is the number of consecutive ports to reserve for an embedded cluster.
+const clusterPorts = 62
+
+// cluster starts an embedded cluster and returns a client.
+func cluster(t testing.TB) *client.Client {
+	t.Helper()
+	c, _ := clusterOf(t, 1, 1)
+	return c[0]
+}
+
+// clusterOf starts an embedded cluster and returns independent clients, as on separate machines.
+func clusterOf(t testing.TB, masters, clients int) (all []*client.Client, addresses []string) {
+	t.Helper()
+	port, err := hosttest.FreePorts(clusterPorts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := host.NewReal()
+	c, err := processes.StartCluster(h, processes.UpConfig{Dir: t.TempDir(), Masters: masters, Workers: 1, Port: port, Capacity: "512MiB"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+		defer cancel()
+		if err := c.Stop(ctx); err != nil {
+			t.Errorf("stop: %v", err)
+		}
+	})
+	if err := c.Ready(context.Background()); err != nil {
+		t.Fatal(err)
+	}
+	for range clients {
+		cl, err := client.New(client.Config{
+			Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}}, Timeout: 20 * time.Second, MetadataCache: true,
+			Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = cl.Close() })
+		all = append(all, cl)
+	}
+	return all, c.Masters()
+}
+
+// mount mounts the cluster and returns the mount point. It skips the test if FUSE is unavailable.
+func mount(t testing.TB, c *client.Client, o Options) string {
+	t.Helper()
+	return mounted(t, c, o).point
+}
+
+// mounted is like mount, but returns the Mounted.
+func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
+	t.Helper()
+	if f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil {
+		t.Skipf("FUSE is unavailable: %v", err)
+	} else {
+		_ = f.Close()
+	}
+	if o.StagingDir == "" {
+		o.StagingDir = t.TempDir()
+	}
+	if o.Log == nil {
+		o.Log = slog.New(slog.NewTextHandler(t.Output(), nil))
+	}
+	o.recoveryMemory = make([]byte, 8<<20) // so that every test checks the recovery records
+	point := t.TempDir()
+	m, err := Mount(c, point, o)
+	if errors.Is(err, syscall.EPERM) {
+		t.Skipf("mounting is not permitted: %v", err)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if os.Getenv("FOREBAY_TEST_LEASES") == "all" { // off by default, because there is no supervisor
+		m.fs.StartLeases(m.done, false)
+	}
+	t.Cleanup(func() {
+		if err := m.Unmount(); err != nil {
+			t.Error(err)
+			_ = syscall.Unmount(point, syscall.MNT_DETACH) // a failed test may leave files open
+			return
+		}
+		m.Wait()
+		checkRecords(t, m)
+	})
+	return m
+}
+
+const (
+	rootNode   = inode.RootID
+	overflowID = identity.OverflowID
+)
+
+// testFS gives tests access to the internals of a general-profile file system.
+type testFS struct {
+	*general.FS
+	m *Mounted
+	c *client.Client
+}
+
+func testFSOf(m *Mounted) *testFS {
+	fs := m.fs.(*general.FS)
+	return &testFS{fs, m, fs.Client}
+}
+
+// assemble returns a Mounted that is not attached to a kernel, with a recovery state.
+func assemble(t testing.TB, c *client.Client, o Options) *Mounted {
+	t.Helper()
+	o.StagingDir, o.StagingBytes, o.recoveryMemory = t.TempDir(), 1<<20, make([]byte, 1<<20)
+	o.Log = slog.New(slog.NewTextHandler(t.Output(), nil))
+	o, err := o.withDefaults()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return newMounted(c, o)
+}
+
+// unmounted returns a file system whose request handlers the test calls directly.
+func unmounted(t testing.TB, c *client.Client) *testFS { return testFSOf(assemble(t, c, Options{})) }
+
+// isolated is like unmounted, with a root directory of the test's own.
+func isolated(t *testing.T, c *client.Client) *testFS {
+	ok(t, c.Mkdir(t.Context(), "/"+t.Name(), client.WithParents()))
+	return testFSOf(assemble(t, c, Options{Root: dfs.Path("/" + t.Name())}))
+}
+
+// restarted returns the daemon that resumes from a snapshot of the recovery state, with the staging
+// directory and the cluster as they are now.
+func (f *testFS) restarted(t *testing.T, snapshot []byte) *testFS {
+	t.Helper()
+	o := f.m.options
+	o.recoveryMemory = snapshot
+	m := newMounted(f.c, o)
+	records, err := m.state.Recover()
+	ok(t, err)
+	finish, err := m.fs.Restore(records, map[int32]*os.File{})
+	ok(t, err)
+	finish()
+	return testFSOf(m)
+}
+
+func inodesOf(m *Mounted) *inode.Table {
+	if fs, ok := m.fs.(*dataset.FS); ok {
+		return fs.Inodes
+	}
+	return testFSOf(m).Inodes
+}
+
+// checkRecords fails the test if a node was modified without saving its recovery record.
+func checkRecords(t testing.TB, m *Mounted) {
+	t.Helper()
+	if err := inodesOf(m).CheckRecords(); err != nil {
+		t.Error(err)
+	}
+}
+
+// nodeAt returns the node of a name in the root directory, or nil.
+func (f *testFS) nodeAt(name string) *inode.Node {
+	return f.Inodes.At(inode.Dentry{Parent: rootNode, Name: name})
+}
+
+func (f *testFS) fsync(fh uint64) fuse.Status { return f.Fsync(nil, &fuse.FsyncIn{Fh: fh}) }
+
+func (f *testFS) getAttr(id uint64, out *fuse.AttrOut) fuse.Status {
+	return f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: id}}, out)
+}
+
+func infoOf(n *inode.Node) (info content.Info) {
+	content.Of(n).Inspect(func(i content.Info) { info = i })
+	return info
+}
+
+// withDeniedClient runs do while all flushes fail with PermissionDenied.
+func (f *testFS) withDeniedClient(do func()) {
+	f.Files.Client = f.c.As(dfs.Identity{User: "stranger", Groups: []string{"strangers"}})
+	defer func() { f.Files.Client = f.c }()
+	do()
+}
+
+// waitFor polls a condition for up to 20 seconds.
+func waitFor(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(20 * time.Second); !done(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting until %s", what)
+		}
+	}
+}
+
+func ok(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// openRW opens a file for reading and writing until the test ends.
+func openRW(t *testing.T, path string, flags int) *os.File {
+	t.Helper()
+	f, err := os.OpenFile(path, os.O_RDWR|flags, 0o644)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	return f
+}
+
+// writeString writes at the file's current offset.
+func writeString(t *testing.T, f *os.File, text string) {
+	t.Helper()
+	_, err := f.WriteString(text)
+	ok(t, err)
+}
+
+// shellIn returns a shell command that runs in dir. The shell changes directory itself, because
+// exec.Cmd.Dir can deadlock the mount; see Mount.
+func shellIn(ctx context.Context, dir, line string) *exec.Cmd {
+	return exec.CommandContext(ctx, "/bin/sh", "-c", "cd \"$0\" || exit\n"+line, dir)
+}
+
+// writeFile writes a file through the kernel.
+func writeFile(t *testing.T, path, content string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// checkContent fails the test unless the file holds want.
+func checkContent(t *testing.T, path, want string) {
+	t.Helper()
+	if got, err := os.ReadFile(path); err != nil || string(got) != want {
+		t.Errorf("%s holds %q: %v; want %q", filepath.Base(path), got, err, want)
+	}
+}
+
+func wantStatus(t *testing.T, want fuse.Status, got ...fuse.Status) {
+	t.Helper()
+	for i, status := range got {
+		if status != want {
+			t.Fatalf("status %d is %v, want %v", i, status, want)
+		}
+	}
+}
+
+func (f *testFS) checkRead(t *testing.T, fh uint64, want string) {
+	t.Helper()
+	if got, status := f.read(fh); got != want || status != fuse.OK {
+		t.Errorf("read %q: %v; want %q", got, status, want)
+	}
+}
+
+// checkCluster fails the test unless the named file holds want in the cluster.
+func (f *testFS) checkCluster(t *testing.T, name, want string) {
+	t.Helper()
+	checkClusterFile(t, f.c, f.Root.Join(name), want)
+}
+
+func checkClusterFile(t *testing.T, c *client.Client, path dfs.Path, want string) {
+	t.Helper()
+	if got, err := c.ReadFile(t.Context(), string(path)); err != nil || string(got) != want {
+		t.Errorf("the cluster has %q at %s: %v; want %q", got, path, err, want)
+	}
+}
+
+// wantErr fails the test unless err is want.
+func wantErr(t *testing.T, what string, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Errorf("%s: %v, want %v", what, err, want)
+	}
+}
+
+func openFile(t *testing.T, path string) *os.File {
+	t.Helper()
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	return f
+}
+
+// create creates and opens a file in the root directory.
+func (f *testFS) create(t testing.TB, name string, flags uint32) *fuse.CreateOut {
+	t.Helper()
+	out := &fuse.CreateOut{}
+	in := &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o644, Flags: flags}
+	if status := f.Create(nil, in, name, out); status != fuse.OK {
+		t.Fatalf("create %s: %v", name, status)
+	}
+	return out
+}
+
+func (f *testFS) write(fh uint64, offset int, data string) fuse.Status {
+	_, status := f.Write(nil, &fuse.WriteIn{Fh: fh, Offset: uint64(offset)}, []byte(data))
+	return status
+}
+
+func (f *testFS) read(fh uint64) (string, fuse.Status) {
+	r, status := f.Read(nil, &fuse.ReadIn{Fh: fh}, make([]byte, 100))
+	if status != fuse.OK {
+		return "", status
+	}
+	got, status := r.Bytes(nil)
+	return string(got), status
+}
+
+// checkIdle fails the test if any handle or staging file is left.
+func (f *testFS) checkIdle(t testing.TB) {
+	t.Helper()
+	if used := f.Files.Staging.Used(); used != 0 {
+		t.Errorf("%d staging bytes are in use", used)
+	}
+	f.Close()
+	if left, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "*")); len(left) > 0 {
+		t.Errorf("the staging directory holds %v", left)
+	}
+	if f.Handles.Len() > 0 {
+		t.Errorf("%d handles are open", f.Handles.Len())
+	}
+	if err := f.Inodes.CheckIndexes(); err != nil {
+		t.Error(err)
+	}
+}
+
+// openNode opens a node read-only.
+func (f *testFS) openNode(id uint64) (*fuse.OpenOut, fuse.Status) {
+	out := &fuse.OpenOut{}
+	status := f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: id}}, out)
+	return out, status
+}
+
+// patterned returns size bytes in which every 16 identify the file and the version.
+func patterned(file, version, size int) []byte {
+	return bytes.Repeat(fmt.Appendf(nil, "%07d/%07d;", file, version), size/16+1)[:size]
+}
+
+// dropPages evicts a file from the page cache.
+func dropPages(t *testing.T, path string) {
+	t.Helper()
+	f, err := os.Open(path)
+	ok(t, err)
+	ok(t, unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
+	ok(t, f.Close())
+}
+
+// unconnected returns a client for tests that never reach a cluster.
+func unconnected(t testing.TB) *client.Client {
+	c, err := client.New(client.Config{Host: host.NewReal(), Masters: []string{"127.0.0.1:1"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}

@@ -1,0 +1,337 @@
+package content
+
+import (
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/fuse/internal/merge"
+	"github.com/forebay/forebay/fuse/internal/passthrough"
+	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// File is the content of one node. A file without handles has no local copy, unless that is a
+// backing file that may still be mapped.
+type File struct {
+	env  *Env
+	node *inode.Node
+
+	// mu guards the fields below, except atomic ones. Writers release it with unlock, which saves
+	// the recovery record.
+	mu      sync.RWMutex
+	state   State
+	status  *dfs.FileStatus // of the open version, with the copy's length and mtime; nil if never opened
+	checked time.Time       // when status last got the cluster's attributes
+	handles int             // includes references held by this package
+	writers int
+
+	reader *client.File // opened by the first read in state Remote
+	served atomic.Bool  // the kernel has received bytes of the open version
+
+	copy       *os.File        // nil exactly in state Remote
+	changes    merge.Changes   // valid while the state is unflushed
+	epoch      atomic.Uint64   // counts the copies that were flushed or quarantined
+	lastAppend appendResult    // detects a resent append
+	emptied    dfs.FileVersion // the empty version created by an open with O_CREAT and O_TRUNC
+	movedTo    dfs.Path        // where the last flush found the file after another client's rename
+
+	backingState BackingState
+	backing      *backing      // nil exactly in state NoBacking
+	retryPID     atomic.Uint32 // the last thread that CheckSuperseded sent back
+
+	pages pageCache
+
+	locked     lockedInodes
+	lockLosses int // the client's count of lost locks when the copy became dirty
+
+	slot    recovery.Slot
+	evicted bool // no further records are saved
+}
+
+// backing is a backing file and its schedule for release.
+type backing struct {
+	*passthrough.File
+	releaseAt time.Time // when to try releasing it, if the file has no handles
+	attempts  int
+}
+
+// appendResult is the last append. The kernel sends appends to a file one at a time.
+type appendResult struct {
+	request uint64
+	bytes   int
+}
+
+// unlock saves the recovery record and releases mu. A restarted daemon therefore sees the file as
+// it was between two critical sections. The copy can be one request ahead, which the kernel resends.
+func (f *File) unlock() {
+	f.save()
+	f.mu.Unlock()
+}
+
+// OpensForWriting reports whether open flags allow or cause a change of the file.
+func OpensForWriting(flags uint32) bool {
+	return flags&(syscall.O_ACCMODE|syscall.O_TRUNC) != syscall.O_RDONLY
+}
+
+// Open opens the file, whose status in the cluster is s, and sets the caching flags in out. It does
+// not apply O_TRUNC. The caller adds the handle to the handle table or releases it.
+func (f *File) Open(s *dfs.FileStatus, flags uint32, out *fuse.OpenOut) (*Handle, error) {
+	f.collectMappedPages(s)
+	f.mu.Lock()
+	defer f.unlock()
+	h := &Handle{file: f, writable: OpensForWriting(flags)}
+	direct, err := openPassthrough(f, s, flags, out)
+	if err != nil {
+		return nil, err
+	}
+	if !direct {
+		f.acquire(s)
+		f.mergeEarly(s)
+		// A copy changes without a change of version, so its pages are dropped on every open.
+		if version := f.status.File(); f.state == Remote && f.pages.version == version {
+			out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
+		} else {
+			h.droppedPagesFor = version
+		}
+	}
+	if direct || out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0 {
+		fuseclient.For(f.env.Client).NoteAccess(s) // no worker will see the reads
+	}
+	if h.writable {
+		f.writers++
+	}
+	return h, nil
+}
+
+// acquire adds a reference and moves the file to the version in s, if it can. mu is held.
+//
+// A clean copy of the current version is kept, which saves the next writer a fetch. A clean copy of
+// an older version is discarded. A dirty copy is kept and merged later.
+func (f *File) acquire(s *dfs.FileStatus) {
+	f.handles++
+	f.checked = time.Now()
+	if f.state.hasCopy() && f.status.ID == s.ID {
+		f.status = withAttributes(f.status, s)
+	}
+	if f.backingState != NoBacking { // a backing file stays with its version
+		if f.state == Remote && f.status.File() == s.File() {
+			f.status = s
+		}
+		return
+	}
+	if f.status != nil && s.Version < f.status.Version { // s was fetched before this mount's last flush
+		s = f.status
+	}
+	if f.state == Fenced && s != f.status {
+		f.quarantine()
+		f.status = s
+	}
+	if f.state == Clean && f.status.File() != s.File() {
+		f.env.discard(merge.Image{File: f.copy, Length: f.status.Length})
+		f.clearCopy()
+	}
+	if f.state == Remote {
+		if f.status != nil && f.status.File() != s.File() {
+			f.closeReader()
+			f.served.Store(false)
+		}
+		f.status = s
+	}
+}
+
+// release drops a reference. The last one discards the copy, or preserves it in the staging
+// directory if it cannot be flushed.
+//
+// It flushes only if there are no writers. RELEASE arrives long after close(2) has returned, when
+// another process may have opened and truncated the file. Errors can only be logged.
+func (f *File) release(writer bool) {
+	f.mu.Lock()
+	defer f.unlock()
+	if writer {
+		f.writers--
+	}
+	if f.writers == 0 {
+		if err := f.flushLocked(); err != nil {
+			f.env.Log.Warn("cannot flush a closed file", "file", f.env.nameOf(f.node), "error", err)
+		}
+	}
+	if f.handles--; f.handles > 0 {
+		return
+	}
+	f.closeReader()
+	f.env.discard(f.pages.superseded)
+	f.pages.superseded, f.movedTo = merge.Image{}, ""
+	if f.backing != nil {
+		f.backing.markIdle()
+	}
+	switch {
+	case f.state.unflushed():
+		f.preserveUnflushed(f.env.nameOf(f.node))
+	case f.state == Clean && !f.backingState.isCopy(): // a backing file may still be mapped
+		f.env.discard(merge.Image{File: f.copy, Length: f.status.Length})
+		f.clearCopy()
+	}
+}
+
+// clearCopy enters state Remote. The caller disposes of the copy. mu is held.
+func (f *File) clearCopy() {
+	f.copy = nil
+	f.state.set(Remote)
+}
+
+func (f *File) closeReader() {
+	if f.reader != nil {
+		_ = f.reader.Close() // read-only, so no data can be lost
+		f.reader = nil
+	}
+}
+
+// isOutdated reports whether s is a newer version and there are no unflushed changes. mu is held.
+func (f *File) isOutdated(s *dfs.FileStatus) bool {
+	return !f.state.unflushed() && s.ID == f.status.ID && s.Version > f.status.Version
+}
+
+// withAttributes returns a copy of own with the attributes of s that do not describe the content.
+func withAttributes(own, s *dfs.FileStatus) *dfs.FileStatus {
+	both := *own
+	both.Mode, both.Owner, both.Group = s.Mode, s.Owner, s.Group
+	both.Xattr, both.Links, both.ChangeTime = s.Xattr, s.Links, s.ChangeTime
+	return &both
+}
+
+// DirtyStatus returns the status of a copy that is waiting to be flushed, and the age of its
+// attributes. It returns nil if there is no such copy.
+func (f *File) DirtyStatus() (*dfs.FileStatus, time.Duration) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	if f.state != Dirty && f.state != Suspect {
+		return nil, 0
+	}
+	return new(*f.status), time.Since(f.checked)
+}
+
+// Overlay returns the cluster's status s, updated with unflushed changes and with any version that
+// this mount has flushed since s was fetched. An old length would make the kernel cut off reads.
+func (f *File) Overlay(s *dfs.FileStatus) *dfs.FileStatus {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	switch {
+	case f.state == Fenced:
+		return s
+	case !f.state.unflushed() && (f.status == nil || f.status.ID != s.ID || f.status.Version <= s.Version):
+		return s
+	case f.state.unflushed() && f.status.ID == s.ID:
+		return withAttributes(f.status, s)
+	}
+	return new(*f.status)
+}
+
+// LastStatus returns the last known status, or nil if the file was never opened. It outlives the
+// handles, because the kernel can request the attributes of a removed file.
+func (f *File) LastStatus() *dfs.FileStatus {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	if f.status == nil {
+		return nil
+	}
+	return new(*f.status)
+}
+
+// OpenStatus is like LastStatus, but returns nil if the file is not open.
+func (f *File) OpenStatus() *dfs.FileStatus {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	if f.handles == 0 || f.status == nil {
+		return nil
+	}
+	return new(*f.status)
+}
+
+// HasWriters reports whether the file is open for writing.
+func (f *File) HasWriters() bool {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.writers > 0
+}
+
+// CreatedEmpty records that an open with O_TRUNC has created the file.
+func (f *File) CreatedEmpty(s *dfs.FileStatus) {
+	f.mu.Lock()
+	defer f.unlock()
+	f.emptied = s.File()
+}
+
+// DeferModTime sets the mtime of a copy with unflushed changes, to be sent with the flush. It
+// reports whether there is such a copy.
+func (f *File) DeferModTime(t time.Time) bool {
+	f.mu.Lock()
+	defer f.unlock()
+	if !f.state.unflushed() {
+		return false
+	}
+	f.status = new(*f.status)
+	f.status.ModTime, f.changes.Written, f.changes.ModTimeSet = t, time.Now(), true
+	return true
+}
+
+// SetAttributes records attributes that this mount has changed in the cluster.
+func (f *File) SetAttributes(a client.Attributes) {
+	f.mu.Lock()
+	defer f.unlock()
+	if f.status == nil {
+		return
+	}
+	f.status = new(*f.status)
+	assign(&f.status.Mode, a.Mode)
+	assign(&f.status.Owner, a.Owner)
+	assign(&f.status.Group, a.Group)
+	if f.state.unflushed() {
+		f.changes.Written = time.Now() // or the new ctime would look like another client's utimes
+	} else {
+		assign(&f.status.ModTime, a.ModTime)
+	}
+}
+
+func assign[T any](to, from *T) {
+	if from != nil {
+		*to = *from
+	}
+}
+
+// SetLinkCount records the link count in s, if s describes this file.
+func (f *File) SetLinkCount(s *dfs.FileStatus) {
+	f.mu.Lock()
+	defer f.unlock()
+	if f.status != nil && f.status.ID == s.ID {
+		f.status = new(*f.status)
+		f.status.Links = s.Links
+	}
+}
+
+// RememberDirectory keeps the status of a directory that is about to be removed. It may still be a
+// process's working directory.
+func (f *File) RememberDirectory(s *dfs.FileStatus) {
+	f.mu.Lock()
+	defer f.unlock()
+	f.acquire(s)
+	f.handles--
+}
+
+// Evict releases the file's resources after the kernel has forgotten its node. It never waits for a
+// file's mutex, because FORGET does not start another request reader.
+func (f *File) Evict() {
+	if f.node.IsDir() && f.env.Recovery != nil {
+		dropRecord(f)
+	}
+	if f.env.Backed.Contains(f) {
+		go f.env.Backed.release(f) // flushes mapped writes first; Shutdown waits for it
+	}
+}

@@ -1,0 +1,186 @@
+package content
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"sync/atomic"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/fuse/internal/handle"
+	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/filelock"
+	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// maxVersionSwitches bounds how often one read moves on to a newer version.
+const maxVersionSwitches = 5
+
+// Handle is an open file description. Permissions are checked only at open, as POSIX requires.
+type Handle struct {
+	handle.Header
+	file     *File
+	writable bool
+
+	// droppedPagesFor is the version that was opened without FOPEN_KEEP_CACHE, or zero.
+	droppedPagesFor dfs.FileVersion
+	firstUse        sync.Once
+
+	wroteEpoch atomic.Uint64 // 1 + the file's epoch at the last write; 0 if there was none
+	failed     atomic.Bool   // its writes were discarded, so requests return EIO
+
+	locker atomic.Pointer[filelock.Handle] // nil until the first lock
+	// The handle table's mutex guards lockOwners and holdsLocks, which are kept only for recovery.
+	lockOwners []lockOwner
+	holdsLocks bool
+}
+
+// Node returns the handle's node.
+func (h *Handle) Node() *inode.Node { return h.file.node }
+
+// use returns the file. The kernel drops a file's pages after the reply to OPEN and does not report
+// when it is done, but it cannot send a request for the handle before that.
+func (h *Handle) use() *File {
+	if h.droppedPagesFor != (dfs.FileVersion{}) {
+		h.firstUse.Do(func() { h.file.pagesDropped(h.droppedPagesFor) })
+	}
+	return h.file
+}
+
+// fail makes further requests return EIO.
+func (h *Handle) fail() {
+	h.failed.Store(true)
+	h.file.env.Handles.Update(h, nil)
+}
+
+// Read fills p from offset. The result is short only at the end of the file, because the kernel
+// takes any short read for the end and fills the page with zeros.
+func (h *Handle) Read(p []byte, offset int64) (int, error) {
+	if err := h.checkLocks(); err != nil {
+		return 0, err
+	}
+	for switches := 0; ; switches++ {
+		n, version, err := readOpenVersion(h.use(), p, offset)
+		if !dfs.IsKind(err, dfs.Stale) || switches == maxVersionSwitches || !h.SwitchVersion(version) {
+			return n, err
+		}
+	}
+}
+
+// readOpenVersion reads from the copy or the workers, and returns the version that it used.
+func readOpenVersion(f *File, p []byte, offset int64) (n int, _ dfs.FileVersion, err error) {
+	ctx := context.Background()
+	f.mu.RLock()
+	// A file that qualifies for passthrough goes through the reader, which records verification.
+	if f.state == Remote && f.reader == nil && f.handles > 0 && offset == 0 &&
+		f.env.Passthrough.Verification(f.status) == nil && fuseclient.For(f.env.Client).ReadSmallFile(ctx, f.status, p, nil) {
+		defer f.mu.RUnlock()
+		f.served.Store(true)
+		return int(f.status.Length), f.status.File(), nil
+	}
+	for f.state == Remote && f.reader == nil { // repeats if a newer version is opened in between
+		f.mu.RUnlock()
+		if err := openReader(f); err != nil {
+			return 0, dfs.FileVersion{}, err
+		}
+		f.mu.RLock()
+	}
+	defer f.mu.RUnlock()
+	if f.state.hasCopy() {
+		n, err = f.copy.ReadAt(p, offset)
+	} else {
+		n, err = f.reader.ReadRange(ctx, p, offset)
+	}
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	if err == nil && !f.served.Load() { // loading first avoids cache-line contention between readers
+		f.served.Store(true)
+	}
+	return n, f.status.File(), err
+}
+
+func openReader(f *File) (err error) {
+	f.mu.Lock()
+	defer f.unlock()
+	if f.reader != nil || f.state.hasCopy() {
+		return nil
+	}
+	if f.handles == 0 {
+		return dfs.Errorf(dfs.Stale, "read", "", "the file is not open")
+	}
+	f.reader, err = f.env.Client.OpenStatus(context.Background(), f.status, client.WithThisVersion(),
+		fuseclient.WithVerifiedSet(f.env.Passthrough.Verification(f.status)))
+	return err
+}
+
+// SwitchVersion replaces a version that has become unreadable by the file now at its path, and
+// reports whether the read should be retried. It refuses if bytes of the old version were served,
+// or if the path holds another file with different permissions.
+func (h *Handle) SwitchVersion(stale dfs.FileVersion) bool {
+	f, env := h.file, h.file.env
+	f.mu.Lock()
+	defer f.unlock()
+	if f.handles == 0 || f.state.hasCopy() || f.status.File() != stale {
+		return f.handles > 0 // another request has switched
+	}
+	path, err := env.Inodes.Path(f.node)
+	if err != nil || f.served.Load() {
+		return false
+	}
+	s, err := env.Client.Stat(context.Background(), string(path), client.WithSyncInterval(0))
+	if err != nil || s.File() == stale || s.IsDir() || !s.Completed || s.Symlink()+s.Special() != "" {
+		return false
+	}
+	if s.ID != f.status.ID && !s.SamePermissions(f.status) {
+		return false
+	}
+	f.closeReader()
+	f.status = s
+	env.Inodes.Rebind(f.node, s.ID)
+	env.Kernel.InvalidateAttributes(f.node.ID) // the kernel reads only up to its cached length
+	return true
+}
+
+// SeekExtent implements SEEK_DATA and SEEK_HOLE. Only a local copy can have holes.
+func (h *Handle) SeekExtent(offset int64, whence int) (int64, error) {
+	f := h.file
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	switch {
+	case whence != unix.SEEK_DATA && whence != unix.SEEK_HOLE:
+		return 0, syscall.EINVAL
+	case offset < 0 || offset >= f.status.Length:
+		return 0, syscall.ENXIO
+	case f.state.hasCopy():
+		return unix.Seek(int(f.copy.Fd()), offset, whence) // nothing else uses the copy's position
+	case whence == unix.SEEK_HOLE:
+		return f.status.Length, nil
+	}
+	return offset, nil
+}
+
+// Flush implements close(2) and fsync(2). See File.Flush.
+func (h *Handle) Flush() error {
+	if err := h.checkLocks(); err != nil {
+		return err
+	}
+	defer h.file.dropStalePages() // the caller must see the bytes that a merge added
+	return h.use().Flush()
+}
+
+// Release closes the handle and releases its locks. The caller has removed it from the handle table.
+func (h *Handle) Release() {
+	_ = h.checkLocks() // fences its writes if it has lost a lock
+	h.file.release(h.writable)
+	if locker := h.locker.Load(); locker != nil {
+		for _, id := range h.file.locked.get() {
+			filelock.For(h.file.env.Client).UnlockAll(context.Background(), id, locker)
+		}
+	}
+}

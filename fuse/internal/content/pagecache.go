@@ -1,0 +1,63 @@
+package content
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/forebay/forebay/fuse/internal/merge"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// pageCache tracks what the kernel's page cache holds of a file.
+type pageCache struct {
+	version    dfs.FileVersion // all cached pages belong to this version; zero if unknown
+	stale      atomic.Uint64   // calls of markPagesStale since the pages were last dropped
+	superseded merge.Image     // the copy before a merge, while the kernel may still cache it
+	dropping   sync.Mutex      // held by dropStalePages; comes before File.mu
+}
+
+// pagesDropped records that the kernel has no pages older than version.
+func (f *File) pagesDropped(version dfs.FileVersion) {
+	f.mu.Lock()
+	defer f.unlock()
+	if f.status.File() == version { // otherwise a newer version has been opened since
+		f.pages.version = version
+	}
+}
+
+// markPagesStale records that the kernel's pages and length are stale. It invalidates them in the
+// background, because invalidation waits for requests that need mu. mu is held.
+func (f *File) markPagesStale() {
+	f.pages.version = dfs.FileVersion{}
+	if f.pages.stale.Add(1) == 1 && f.env.Kernel.Attached() {
+		go f.dropStalePages()
+	}
+}
+
+// dropStalePages blocks until the kernel has dropped the pages that were marked stale.
+func (f *File) dropStalePages() {
+	for p := &f.pages; p.stale.Load() != 0; {
+		p.dropping.Lock()
+		if seen := p.stale.Load(); seen != 0 {
+			f.env.Kernel.InvalidatePages(f.node.ID)
+			f.mu.Lock()
+			if p.stale.CompareAndSwap(seen, 0) {
+				f.env.discard(p.superseded)
+				p.superseded = merge.Image{}
+			}
+			f.unlock()
+		}
+		p.dropping.Unlock()
+	}
+}
+
+// collectMappedPages makes the kernel write back dirty mapped pages before the file advances to s.
+// Afterwards they could not be distinguished from the other client's changes.
+func (f *File) collectMappedPages(s *dfs.FileStatus) {
+	f.mu.RLock()
+	needed := f.writers > 0 && f.backingState == NoBacking && f.isOutdated(s)
+	f.mu.RUnlock()
+	if needed {
+		f.env.Kernel.InvalidatePages(f.node.ID)
+	}
+}

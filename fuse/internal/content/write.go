@@ -1,0 +1,367 @@
+package content
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"math"
+	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/fuse/internal/merge"
+	"github.com/forebay/forebay/fuse/internal/server"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/filelock"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// wholeFile is the number of bytes to stage when none are truncated away.
+const wholeFile = math.MaxInt64
+
+// Write handles a WRITE request. It can return both a count and an error for a short write.
+//
+// There is no writeback cache, so each write(2) arrives at once. Only pages modified through a
+// mapping arrive later, and through any handle.
+func (h *Handle) Write(in *fuse.WriteIn, p []byte) (n int, err error) {
+	if err := h.checkLocks(); err != nil {
+		return 0, err
+	}
+	f, offset := h.use(), int64(in.Offset)
+	defer h.markWritten()
+	f.mu.Lock()
+	defer f.unlock()
+	switch {
+	case in.WriteFlags&fuse.WRITE_CACHE != 0:
+		return writeMappedPages(f, p, offset)
+	case in.Flags&syscall.O_APPEND != 0: // the request has the current flags, which F_SETFL can change
+		return appendOnce(f, &in.InHeader, p, offset)
+	}
+	if err := f.stageLatest(wholeFile); err != nil {
+		return 0, err
+	}
+	if n, err = f.writeCopy(p, offset); n > 0 {
+		f.changes.Wrote(offset, offset+int64(n))
+	}
+	return n, err
+}
+
+// markWritten records that the handle has contributed to the unflushed copy.
+func (h *Handle) markWritten() {
+	if epoch := h.file.epoch.Load() + 1; h.wroteEpoch.Load() != epoch {
+		h.wroteEpoch.Store(epoch)
+	}
+}
+
+// appendOnce writes at the actual end of the file, which may differ from the kernel's. The request
+// ID is saved together with the new length, so a resent request is not applied twice. mu is held.
+func appendOnce(f *File, request *fuse.InHeader, p []byte, kernelEnd int64) (int, error) {
+	if server.IsResent(request) && f.lastAppend.request == server.RequestID(request) {
+		return f.lastAppend.bytes, nil
+	}
+	if err := f.stageLatest(wholeFile); err != nil {
+		return 0, err
+	}
+	end := f.status.Length
+	n, err := f.writeCopy(p, end)
+	if n > 0 {
+		f.changes.Appended(end)
+		f.lastAppend = appendResult{server.RequestID(request), n}
+		if kernelEnd != end { // the kernel has cached the bytes at the wrong offset
+			f.markPagesStale()
+		}
+	}
+	return n, err
+}
+
+// writeMappedPages writes pages that an application has modified through a shared mapping. The
+// kernel sends whole pages, so only bytes that differ from what it had cached count as written. mu
+// is held.
+func writeMappedPages(f *File, p []byte, offset int64) (int, error) {
+	f.trackChanges()
+	if err := f.stage(f.status.Length); err != nil { // only the mapped version shows which bytes changed
+		return 0, err
+	}
+	current := make([]byte, len(p))
+	err := merge.ReadPadded(f.copy, current, offset)
+	cached := current
+	if err == nil && f.pages.superseded.File != nil {
+		cached = make([]byte, len(p))
+		err = merge.ReadPadded(f.pages.superseded.File, cached, offset)
+	}
+	if err != nil {
+		return 0, stagingError(err)
+	}
+	if bytes.Equal(p, cached) {
+		return len(p), nil
+	}
+	end := 0
+	for i := 0; i < len(p); i++ {
+		start := i
+		for i < len(p) && p[i] != cached[i] {
+			i++
+		}
+		if i > start {
+			copy(current[start:i], p[start:i])
+			f.changes.Wrote(offset+int64(start), offset+int64(i))
+			end = i
+		}
+	}
+	if _, err := f.writeCopy(current[:end], offset); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// Allocate implements fallocate(2) on the local copy.
+func (h *Handle) Allocate(mode uint32, offset, n int64) error {
+	if err := h.checkLocks(); err != nil {
+		return err
+	}
+	f := h.file
+	defer h.markWritten()
+	f.mu.Lock()
+	defer f.unlock()
+	if err := f.stageLatest(wholeFile); err != nil {
+		return err
+	}
+	length := max(f.status.Length, offset+n)
+	if mode&unix.FALLOC_FL_KEEP_SIZE != 0 {
+		length = f.status.Length
+	}
+	if err := f.env.Staging.Resize(f.status.Length, length); err != nil {
+		return err
+	}
+	if err := unix.Fallocate(int(f.copy.Fd()), mode, offset, n); err != nil {
+		f.env.Staging.Adjust(f.status.Length - length)
+		return err
+	}
+	if mode&(unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_ZERO_RANGE) != 0 {
+		f.changes.Wrote(offset, min(offset+n, length))
+	}
+	if length > f.status.Length {
+		f.changes.Truncated(length)
+	}
+	f.markModified(length)
+	return nil
+}
+
+// Truncate implements ftruncate(2), and the second half of an open(2) with O_TRUNC. The new length
+// is flushed with the writes that follow, so other clients never see the empty file in between. A
+// read-only handle gets no FLUSH, so it flushes at once.
+func (h *Handle) Truncate(length int64) error {
+	f := h.file
+	err := f.Truncate(length, f.env.statQuickly(f.node))
+	if err == nil && !h.writable {
+		err = f.Flush()
+	}
+	return err
+}
+
+// TruncatePath implements truncate(2). It flushes at once unless the file is open, in which case
+// the length is flushed with the other handles' writes.
+func (f *File) TruncatePath(length int64, current *dfs.FileStatus) error {
+	f.mu.Lock()
+	f.acquire(current)
+	f.unlock()
+	defer f.release(false)
+	if err := f.Truncate(length, current); err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.unlock()
+	if f.handles > 1 {
+		return nil
+	}
+	return f.flushLocked()
+}
+
+// Truncate sets the length of an open file. A hole counts against the staging limit, because its
+// zeros will be uploaded.
+//
+// current is the file's status in the cluster, or nil. Versions up to that one are ordered before
+// the truncation, and so do not conflict with it.
+func (f *File) Truncate(length int64, current *dfs.FileStatus) error {
+	f.mu.Lock()
+	defer f.unlock()
+	if current != nil && length > 0 && !f.mergeEarly(current) && f.isOutdated(current) {
+		if err := f.advance(current); err != nil {
+			return err
+		}
+	}
+	if err := f.stageLatest(length); err != nil {
+		return err
+	}
+	if err := f.env.Staging.Resize(f.status.Length, length); err != nil {
+		return err
+	}
+	if err := f.copy.Truncate(length); err != nil {
+		f.env.Staging.Adjust(f.status.Length - length)
+		return stagingError(err)
+	}
+	f.markModified(length)
+	if length == 0 && current != nil && current.ID == f.status.ID && current.Version > f.status.Version &&
+		f.state == Dirty {
+		f.rebase(current, 0)
+	}
+	f.changes.Truncated(length)
+	return nil
+}
+
+// Detach copies an open file into the staging directory before its last link is removed. Workers
+// drop the pages of a removed file, so unread parts would be lost.
+func (f *File) Detach() error {
+	f.mu.Lock()
+	defer f.unlock()
+	if f.handles == 0 || f.backingState.usable() { // a backing file outlives its name
+		return nil
+	}
+	if err := f.stage(f.status.Length); !dfs.IsKind(err, dfs.Stale) {
+		return err
+	}
+	return nil // another client has already removed the version
+}
+
+// writeCopy writes to the copy. It reserves space first and returns what was not used. The caller
+// holds mu and records the change.
+func (f *File) writeCopy(p []byte, offset int64) (int, error) {
+	reserved := max(f.status.Length, offset+int64(len(p)))
+	if err := f.env.Staging.Resize(f.status.Length, reserved); err != nil {
+		return 0, err
+	}
+	n, err := f.copy.WriteAt(p, offset)
+	length := f.status.Length
+	if n > 0 {
+		length = max(length, offset+int64(n))
+		f.markModified(length)
+	}
+	f.env.Staging.Adjust(length - reserved)
+	return n, stagingError(err)
+}
+
+// markModified records a change that leaves the copy with the given length, for which space has
+// been reserved. mu is held.
+func (f *File) markModified(length int64) {
+	if !f.state.unflushed() {
+		f.lockLosses = filelock.For(f.env.Client).Losses()
+		f.state.set(Dirty)
+	}
+	f.status.Length, f.status.ModTime = length, time.Now()
+	f.changes.Written, f.changes.ModTimeSet = f.status.ModTime, false
+}
+
+// trackChanges starts recording changes unless some are unflushed. It must be called before the
+// copy is modified. mu is held.
+func (f *File) trackChanges() {
+	if !f.state.unflushed() {
+		f.changes = merge.New(f.status)
+		f.changes.Rewritten = f.emptied == f.status.File()
+	}
+}
+
+// stageLatest calls trackChanges and stage. If the open version is gone because another client has
+// overwritten it, it stages the current one instead. mu is held.
+func (f *File) stageLatest(keep int64) error {
+	for round := 1; ; round++ {
+		f.trackChanges()
+		err := f.stage(keep)
+		if !dfs.IsKind(err, dfs.Stale) || round == maxFlushRounds {
+			return err
+		}
+		s := f.env.statQuickly(f.node, client.WithSyncInterval(0))
+		if s == nil || s.ID != f.status.ID {
+			return err
+		}
+		if !f.isOutdated(s) { // the under store has the next version a moment before the master does
+			_ = conflictBackoff.Wait(context.Background(), f.env.Host, round)
+		} else if err := f.advance(s); err != nil {
+			return err
+		}
+	}
+}
+
+// advance makes s, a newer version, the open one. There are no unflushed changes, and mu is held.
+func (f *File) advance(s *dfs.FileStatus) (err error) {
+	if f.backingState != NoBacking {
+		_, err = f.updateBacking(s)
+	} else {
+		f.acquire(s)
+		f.handles--
+	}
+	f.markPagesStale()
+	return err
+}
+
+// stage creates a local copy of the first keep bytes, unless there is a copy. The cluster accepts
+// only whole versions, so a writer needs every byte that it does not replace. mu is held.
+func (f *File) stage(keep int64) error {
+	if f.state.hasCopy() {
+		return nil
+	}
+	keep = min(keep, f.status.Length)
+	// Reserving first makes a file that does not fit fail before it is fetched.
+	if err := f.env.Staging.Resize(0, keep); err != nil {
+		return err
+	}
+	create := fetchCopy
+	if f.backingState == Shared {
+		create = adoptBacking
+	}
+	if err := create(f, keep); err != nil {
+		f.env.Staging.Adjust(-keep)
+		return err
+	}
+	f.state.set(Clean)
+	f.status = new(*f.status) // the old value may be shared, and markModified changes it in place
+	f.status.Length = keep
+	f.served.Store(true) // the writer depends on this version
+	return nil
+}
+
+// fetchCopy sets f.copy to a staging file with the first keep bytes of the open version.
+func fetchCopy(f *File, keep int64) error {
+	file, err := f.env.Staging.Create()
+	if err != nil {
+		return err
+	}
+	if keep > 0 {
+		if err := fetch(f.env.Client, f.status, file, keep); err != nil {
+			f.env.Staging.Discard(file)
+			return err
+		}
+	}
+	f.copy = file
+	f.closeReader()
+	return nil
+}
+
+// fetch copies the first n bytes of a version to w. It opens its own reader, so that it does not
+// disturb the readahead of concurrent reads.
+func fetch(c *client.Client, status *dfs.FileStatus, w io.Writer, n int64) error {
+	ctx, s := context.Background(), *status
+	if s.Unreadable {
+		// The writer may not read the file, which the kernel enforces. The mount's user might.
+		own, err := c.Stat(ctx, string(s.Path))
+		s.Unreadable = err != nil || own.ID != s.ID || own.Unreadable
+	}
+	r, err := c.OpenStatus(ctx, &s, client.WithThisVersion())
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	if _, err = io.CopyN(w, r, n); errors.Is(err, io.EOF) {
+		return dfs.Errorf(dfs.Stale, "stage", s.Name, "the file changed while it was being copied: open it again")
+	}
+	return err
+}
+
+// stagingError reports an error of the local disk as NoSpace. It returns nil for nil.
+func stagingError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return dfs.Errorf(dfs.NoSpace, "stage", "", "%v", err)
+}

@@ -1,0 +1,235 @@
+// Package dataset implements the read-only dataset profile.
+//
+// The kernel opens and closes files without sending requests, so a cached file costs the same as on
+// a local disk. Since the daemon cannot check for a newer version at open, each node represents one
+// version forever. A newer version gets a new node when the kernel's cached name expires, and open
+// files keep the version that they started with.
+package dataset
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/fuse/internal/metadata"
+	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/fuse/internal/server"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// FS is the file system of the dataset profile. It must be mounted read-only.
+type FS struct{ *metadata.FS }
+
+// New returns a dataset file system.
+func New(cfg metadata.Config) *FS {
+	fs := &FS{}
+	fs.FS = metadata.New(cfg, fs, metadata.Caching{KeepListings: true})
+	return fs
+}
+
+// version is the file version that a node represents.
+type version struct {
+	status atomic.Pointer[dfs.FileStatus] // nil for a directory
+	served atomic.Bool                    // the kernel has read from it
+	listed atomic.Bool                    // the kernel learned of it from a listing
+
+	mu     sync.Mutex   // held to change status
+	reader *client.File // shared by the reads of a large file
+	slot   recovery.Slot
+}
+
+func versionOf(n *inode.Node) *version { return n.Private.(*version) }
+
+// NewPrivate implements metadata.Profile.
+func (fs *FS) NewPrivate(*inode.Node) any { return new(version) }
+
+// Visible hides files whose first version is still being written. There is no OPEN at which to
+// reject them.
+func (fs *FS) Visible(s *dfs.FileStatus) bool { return s.IsDir() || s.Completed || s.Version != 0 }
+
+// Bind ties a file's node to its version. If the node has an older one, it gives up its name.
+func (fs *FS) Bind(n *inode.Node, s *dfs.FileStatus, listed bool) (*inode.Node, *dfs.FileStatus) {
+	if s.IsDir() {
+		return n, s
+	}
+	if s = fs.bindVersion(n, s); s == nil {
+		fs.Inodes.MarkStale(n)
+		fs.Forget(n.ID, 1)
+		return nil, nil
+	}
+	if v := versionOf(n); listed {
+		v.listed.Store(true)
+	} else if v.served.Load() {
+		fuseclient.For(fs.Client).NoteAccess(s) // a lookup is the only sign that a cached file is being used again
+	}
+	return n, s
+}
+
+// bindVersion returns the node's status, or nil if s is a newer version.
+func (fs *FS) bindVersion(n *inode.Node, s *dfs.FileStatus) *dfs.FileStatus {
+	v := versionOf(n)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	switch old := v.status.Load(); {
+	case old == nil:
+	case old.Version < s.Version:
+		return nil
+	case old.Version > s.Version || s.Unreadable: // a late response, or one for a user without access
+		return old
+	}
+	v.status.Store(s)
+	fs.Recovery.Save(&v.slot, recovery.KindContent, func(c *recovery.Codec) {
+		recovery.Int(c, &n.ID)
+		c.Status(&s)
+	})
+	return s
+}
+
+// Status implements metadata.Profile. Only directories need an RPC.
+func (fs *FS) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unlinked bool, err error) {
+	if s := versionOf(n).status.Load(); s != nil {
+		return s, !fs.Inodes.HasName(n), nil
+	}
+	path, err := fs.Inodes.Path(n)
+	if err != nil {
+		return nil, true, err
+	}
+	s, err = fs.Callers.Client(caller).Stat(context.Background(), string(path))
+	if n.ID != inode.RootID && (dfs.IsKind(err, dfs.NotFound) || err == nil && s.ID != fs.Inodes.InodeOf(n)) {
+		return nil, true, metadata.ErrReplaced(path)
+	}
+	return s, false, err
+}
+
+// Evict implements metadata.Profile. The kernel never forgets a node that it is reading.
+func (fs *FS) Evict(n *inode.Node) {
+	v := versionOf(n)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	fs.Recovery.Drop(&v.slot)
+	if v.reader != nil {
+		_ = v.reader.Close()
+		v.reader = nil
+	}
+}
+
+// Open returns ENOSYS, after which the kernel opens all files without a request.
+func (fs *FS) Open(<-chan struct{}, *fuse.OpenIn, *fuse.OpenOut) fuse.Status { return fuse.ENOSYS }
+
+// Flush returns ENOSYS, after which the kernel closes all files without a request.
+func (fs *FS) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse.ENOSYS }
+
+// Read reads from the node's version. If that is gone, it returns ESTALE and drops the kernel's
+// cached name, so that the next open finds the current version.
+func (fs *FS) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
+	n := fs.Inodes.Get(in.NodeId)
+	if n == nil || versionOf(n).status.Load() == nil {
+		return nil, fuse.EBADF
+	}
+	count, err := fs.read(n, buf, int64(in.Offset))
+	if dfs.IsKind(err, dfs.Stale) && fs.Inodes.HasName(n) {
+		fs.Inodes.MarkStale(n)
+		parent, name := fs.Inodes.LastName(n)
+		fs.Kernel.DropEntry(parent.ID, name) // safe here, because READ holds no directory lock
+	}
+	if err != nil {
+		return nil, fs.Errno(err)
+	}
+	if v := versionOf(n); !v.served.Load() {
+		v.served.Store(true)
+	}
+	return fuse.ReadResultData(buf[:count]), fuse.OK
+}
+
+func (fs *FS) read(n *inode.Node, p []byte, offset int64) (int, error) {
+	ctx, v := context.Background(), versionOf(n)
+	s := v.status.Load()
+	if offset == 0 && fuseclient.For(fs.Client).ReadSmallFile(ctx, s, p, func() []*dfs.FileStatus { return fs.upcoming(n) }) {
+		return int(s.Length), nil
+	}
+	v.mu.Lock()
+	reader := v.reader
+	v.mu.Unlock()
+	if reader == nil {
+		var err error
+		if reader, err = fs.Client.OpenStatus(ctx, s, client.WithThisVersion()); err != nil {
+			return 0, err
+		}
+		if s.Length <= server.MaxTransferBytes {
+			defer reader.Close() // one request reads a small file, and a dataset has millions
+		} else {
+			reader = v.share(reader)
+		}
+	}
+	count, err := reader.ReadRange(ctx, p, offset)
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return count, err
+}
+
+// share installs reader as the shared one, unless a concurrent read has installed another.
+func (v *version) share(reader *client.File) *client.File {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.reader != nil {
+		_ = reader.Close()
+	} else {
+		v.reader = reader
+	}
+	return v.reader
+}
+
+// upcoming returns the files that were listed after n, for a batched short-circuit lookup. During
+// the first epoch it skips those that have been read.
+func (fs *FS) upcoming(n *inode.Node) (files []*dfs.FileStatus) {
+	own := versionOf(n)
+	if !own.listed.Load() {
+		return nil
+	}
+	for _, next := range fs.Inodes.Following(n, 2*fuseclient.MaxLocalFiles) {
+		v := versionOf(next)
+		if s := v.status.Load(); s != nil && v.served.Load() == own.served.Load() {
+			files = append(files, s)
+		}
+	}
+	return files
+}
+
+// Restore rebuilds the state of a crashed daemon. Every node keeps its version, because any of them
+// may be open.
+func (fs *FS) Restore(records *recovery.Records, _ map[int32]*os.File) (finish func(), err error) {
+	fs.RestoreNamespace(records)
+	records.Each(recovery.KindContent, func(slot recovery.Slot, c *recovery.Codec) {
+		var id uint64
+		var s *dfs.FileStatus
+		recovery.Int(c, &id)
+		c.Status(&s)
+		if n := fs.Inodes.Get(id); n != nil {
+			versionOf(n).slot = slot
+			versionOf(n).status.Store(s)
+		} else {
+			fs.Recovery.Drop(&slot)
+		}
+	})
+	return func() {}, records.Err()
+}
+
+// Start has no background work to start. It returns the reason why passthrough is unavailable.
+func (fs *FS) Start(<-chan struct{}) error {
+	return errors.New("the dataset profile does not handle OPEN requests")
+}
+
+// StartLeases does nothing. The kernel caches metadata for a fixed TTL.
+func (fs *FS) StartLeases(<-chan struct{}, bool) {}
+
+// Close does nothing.
+func (fs *FS) Close() {}

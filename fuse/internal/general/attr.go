@@ -1,0 +1,246 @@
+package general
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/identity"
+	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/fuse/internal/metadata"
+	"github.com/forebay/forebay/fuse/internal/server"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// SetAttr changes the length first and then the other attributes. After an error, the new length
+// may have taken effect.
+func (fs *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
+	n := fs.Inodes.Get(in.NodeId)
+	if n == nil {
+		return fuse.ENOENT
+	}
+	if size, ok := in.GetSize(); ok {
+		var err error
+		if h := fs.Handle(in.Fh); in.Valid&fuse.FATTR_FH != 0 && h != nil {
+			err = h.Truncate(int64(size))
+		} else {
+			err = fs.nodes.truncate(in.Caller, n, int64(size))
+		}
+		if err == nil && in.Valid&fuse.FATTR_KILL_SUIDGID != 0 {
+			err = fs.killPriv(in.Caller, n)
+		}
+		if err != nil {
+			return fs.Errno(err)
+		}
+	}
+	var a client.Attributes
+	if mode, ok := in.GetMode(); ok {
+		a.Mode = new(mode & 0o7777)
+	}
+	if uid, ok := in.GetUID(); ok {
+		a.Owner = new(fs.Callers.User(uid))
+	}
+	if gid, ok := in.GetGID(); ok {
+		a.Group = new(fs.Callers.Group(gid))
+	}
+	if t, ok := in.GetMTime(); ok {
+		if t = dfs.ClampTime(t); !content.Of(n).DeferModTime(t) {
+			a.ModTime = &t
+		}
+	}
+	var atime *time.Time
+	if t, ok := in.GetATime(); ok {
+		atime = &t
+	}
+	if err := fs.setAttributes(in.Caller, n, a, atime); err != nil {
+		return fs.Errno(err)
+	}
+	return fs.GetAttr(cancel, &fuse.GetAttrIn{InHeader: in.InHeader}, out)
+}
+
+// truncate implements truncate(2).
+func (p *nodes) truncate(caller fuse.Caller, n *inode.Node, size int64) error {
+	f := content.Of(n)
+	s, unlinked, err := p.clusterStatus(caller, n)
+	// With a writer, this may be the second half of an open with O_TRUNC that was let through.
+	if err == nil && !unlinked && !f.HasWriters() {
+		err = f.CheckSuperseded(caller.Pid)
+	}
+	if err != nil {
+		return err
+	}
+	if s.IsDir() {
+		return syscall.EISDIR
+	}
+	return f.TruncatePath(size, s)
+}
+
+// setAttributes applies a, and atime if it is not nil, and updates the ctime.
+func (fs *FS) setAttributes(caller fuse.Caller, n *inode.Node, a client.Attributes, atime *time.Time) error {
+	fs.Inodes.Touch(n, atime)
+	if a == (client.Attributes{}) {
+		return nil
+	}
+	if (a.Owner != nil || a.Group != nil) && a.Mode == nil {
+		s, _, err := fs.nodes.freshStatus(caller, n)
+		if err != nil {
+			return err
+		}
+		if mode := withoutSetID(s.Mode); !s.IsDir() && mode != s.Mode { // as chown(2) does
+			a.Mode = &mode
+		}
+	}
+	err := fs.setInCluster(caller, n, a)
+	if err == nil {
+		content.Of(n).SetAttributes(a)
+	}
+	return err
+}
+
+// setInCluster changes the attributes of n's own inode, never those of a file that has replaced it.
+func (fs *FS) setInCluster(caller fuse.Caller, n *inode.Node, a client.Attributes) error {
+	ctx, c := context.Background(), fs.Callers.Client(caller)
+	path, err := fs.Inodes.Path(n)
+	if dfs.IsKind(err, dfs.NotFound) {
+		return nil // no other client can see an unlinked file
+	}
+	if err != nil {
+		return err
+	}
+	if n.ID != inode.RootID {
+		a.Only = fs.Inodes.InodeOf(n)
+	}
+	err = c.SetAttr(ctx, string(path), a)
+	for (dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Stale)) && fs.Inodes.TryNextLink(n) {
+		if path, err = fs.Inodes.Path(n); err == nil {
+			err = c.SetAttr(ctx, string(path), a)
+		}
+	}
+	if !dfs.IsKind(err, dfs.PermissionDenied) || !fs.AllowOther {
+		return err
+	}
+	if s, statErr := fs.Client.Stat(ctx, string(path)); statErr == nil && identity.OnlyClearsSetID(s, a) {
+		return fs.Callers.OwnerClient(s).SetAttr(ctx, string(path), a)
+	}
+	return err
+}
+
+func withoutSetID(mode uint32) uint32 {
+	if mode&unix.S_IXGRP != 0 { // without group execute, S_ISGID grants no privileges
+		mode &^= unix.S_ISGID
+	}
+	return mode &^ unix.S_ISUID
+}
+
+// killPriv clears the setuid and setgid bits after an unprivileged write. With
+// CAP_HANDLE_KILLPRIV_V2 the kernel leaves this to the file system, which saves a request per write.
+func (fs *FS) killPriv(caller fuse.Caller, n *inode.Node) error {
+	s := content.Of(n).LastStatus()
+	if s == nil || withoutSetID(s.Mode) == s.Mode {
+		return nil
+	}
+	if fresh, _, err := fs.nodes.freshStatus(caller, n); err == nil { // another client may have changed the mode
+		s = fresh
+	}
+	defer fs.Kernel.InvalidateAttributes(n.ID)
+	return fs.setAttributes(caller, n, client.Attributes{Mode: new(withoutSetID(s.Mode) & 0o7777)}, nil)
+}
+
+// SetXAttr implements fuse.RawFileSystem.
+func (fs *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, value []byte) fuse.Status {
+	if aclName := fs.ACLXattr(name); aclName != "" {
+		return fs.Errno(fs.setACL(&in.InHeader, aclName, value))
+	}
+	if !metadata.IsUserXattr(name) {
+		return fuse.Status(syscall.ENOTSUP)
+	}
+	mode := client.XattrAny
+	switch {
+	case in.Flags&unix.XATTR_CREATE != 0:
+		mode = client.XattrCreate
+	case in.Flags&unix.XATTR_REPLACE != 0:
+		mode = client.XattrReplace
+	}
+	ctx, c := context.Background(), fs.Callers.Client(in.Caller)
+	path, err := fs.VerifiedPath(&in.InHeader)
+	if err == nil {
+		// The request buffer is reused after this returns, but an RPC that timed out may still read it.
+		err = c.SetXattr(ctx, string(path), inode.Escape(name), slices.Clone(value), mode)
+	}
+	if server.IsResent(&in.InHeader) && dfs.IsKind(err, dfs.AlreadyExists) {
+		if stored, getErr := c.Xattr(ctx, string(path), inode.Escape(name)); getErr == nil && slices.Equal(stored, value) {
+			err = nil
+		}
+	}
+	fs.Inodes.Touch(fs.Inodes.Get(in.NodeId), nil)
+	return fs.XattrErrno(err)
+}
+
+// RemoveXAttr implements fuse.RawFileSystem.
+func (fs *FS) RemoveXAttr(_ <-chan struct{}, header *fuse.InHeader, name string) fuse.Status {
+	path, err := fs.VerifiedPath(header)
+	if err == nil {
+		name = cmp.Or(fs.ACLXattr(name), inode.Escape(name))
+		err = fs.Callers.Client(header.Caller).RemoveXattr(context.Background(), string(path), name)
+		if server.IsResent(header) && dfs.IsKind(err, dfs.NotFound) {
+			err = nil
+		}
+	}
+	fs.Inodes.Touch(fs.Inodes.Get(header.NodeId), nil)
+	return fs.XattrErrno(err)
+}
+
+// setACL handles SETXATTR for an access control list. cp -p also sets a file's mode this way, so
+// setACL follows it with a chmod, which reaches the under store.
+func (fs *FS) setACL(header *fuse.InHeader, name string, value []byte) error {
+	a, err := fs.Callers.DecodeACL(value)
+	if err != nil {
+		return err
+	}
+	ctx, n, c := context.Background(), fs.Inodes.Get(header.NodeId), fs.Callers.Client(header.Caller)
+	path, err := fs.VerifiedPath(header)
+	if dfs.IsKind(err, dfs.Stale) {
+		return err
+	}
+	if err != nil {
+		return syscall.ENOTSUP // an unlinked file has no attributes; applications fall back to chmod
+	}
+	if name == dfs.DefaultACLXattr {
+		fs.Inodes.Touch(n, nil)
+		return c.SetXattr(ctx, string(path), name, []byte(a.String()), client.XattrAny)
+	}
+	s, _, err := fs.nodes.freshStatus(header.Caller, n)
+	if err == nil {
+		err = c.SetXattr(ctx, string(path), name, []byte(a.String()), client.XattrAny)
+	}
+	if err != nil {
+		return err
+	}
+	mode := s.Mode&0o7000 | a.Mode()
+	if header.Uid != 0 && !c.Identity().MemberOf(s.Group) { // as the kernel does for chmod(2)
+		mode &^= syscall.S_ISGID
+	}
+	return fs.setAttributes(header.Caller, n, client.Attributes{Mode: &mode}, nil)
+}
+
+// applyUmask restricts a new file's mode by the directory's default ACL, or else by the umask.
+// Without ACL support, the kernel has already applied the umask.
+func (fs *FS) applyUmask(header *fuse.InHeader, mode *uint32, umask uint32) error {
+	if !fs.ACL {
+		return nil
+	}
+	a, err := fs.FetchACL(header, dfs.DefaultACLXattr)
+	if a != nil {
+		*mode = a.Limit(*mode)
+	} else {
+		*mode &^= umask
+	}
+	return err
+}

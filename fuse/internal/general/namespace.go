@@ -1,0 +1,255 @@
+package general
+
+import (
+	"context"
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/fuse/internal/metadata"
+	"github.com/forebay/forebay/fuse/internal/server"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// prepareCreate returns the path of a new entry and applies the umask to its mode.
+func (fs *FS) prepareCreate(header *fuse.InHeader, name string, mode *uint32, umask uint32) (dfs.Path, error) {
+	path, err := fs.Inodes.ChildPath(header.NodeId, name)
+	if err != nil {
+		return "", err
+	}
+	return path, fs.applyUmask(header, mode, umask)
+}
+
+func (fs *FS) createEmpty(header *fuse.InHeader, path dfs.Path, mode uint32) (*dfs.FileStatus, error) {
+	c := fs.Callers.Client(header.Caller)
+	s, err := c.CreateEmpty(context.Background(), string(path), client.WithMode(mode&0o7777))
+	if err == nil {
+		return s, nil
+	}
+	return alreadyCreated(c, header, path, err, func(s *dfs.FileStatus) bool {
+		return metadata.FileType(s) == syscall.S_IFREG && s.Completed && s.Length == 0 && s.Mode&0o777 == mode&0o777
+	})
+}
+
+// replyCreated completes a request that creates an entry. s is the new entry's status, requested at
+// the given generation of the inode table. If s is nil, the entry is looked up.
+func (fs *FS) replyCreated(
+	header *fuse.InHeader, name string, s *dfs.FileStatus, generation uint64, err error, out *fuse.EntryOut,
+) fuse.Status {
+	if err != nil {
+		return fs.Errno(err)
+	}
+	if s != nil {
+		e := inode.Entry{Dentry: inode.Dentry{Parent: header.NodeId, Name: name}, Generation: generation}
+		if n, _ := fs.Enter(e, s, out); n != nil {
+			return fuse.OK
+		}
+	}
+	return fs.Resolve(header, name, out)
+}
+
+// Mkdir implements fuse.RawFileSystem.
+func (fs *FS) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
+	path, err := fs.prepareCreate(&in.InHeader, name, &in.Mode, in.Umask)
+	if err == nil {
+		c := fs.Callers.Client(in.Caller)
+		err = c.Mkdir(context.Background(), string(path), client.WithMode(in.Mode&0o7777))
+		_, err = alreadyCreated(c, &in.InHeader, path, err, (*dfs.FileStatus).IsDir)
+	}
+	return fs.replyCreated(&in.InHeader, name, nil, 0, err, out)
+}
+
+// Mknod creates a regular or special file. Data sent through a pipe or socket stays on this
+// machine, and devices cannot be opened.
+func (fs *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
+	path, err := fs.prepareCreate(&in.InHeader, name, &in.Mode, in.Umask)
+	if err != nil {
+		return fs.Errno(err)
+	}
+	var s *dfs.FileStatus
+	generation := fs.Inodes.Generation()
+	if fileType := in.Mode & syscall.S_IFMT; fileType == syscall.S_IFREG {
+		s, err = fs.createEmpty(&in.InHeader, path, in.Mode)
+	} else {
+		c, special := fs.Callers.Client(in.Caller), metadata.FormatSpecial(fileType, uint64(in.Rdev))
+		err = fuseclient.For(c).Special(context.Background(), path, special, client.WithMode(in.Mode&0o7777))
+		s, err = alreadyCreated(c, &in.InHeader, path, err, func(s *dfs.FileStatus) bool {
+			return metadata.FileType(s) == fileType
+		})
+	}
+	return fs.replyCreated(&in.InHeader, name, s, generation, err, out)
+}
+
+// Symlink implements fuse.RawFileSystem.
+func (fs *FS) Symlink(_ <-chan struct{}, header *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
+	path, err := fs.Inodes.ChildPath(header.NodeId, name)
+	if target = inode.Escape(target); err == nil {
+		c := fs.Callers.Client(header.Caller)
+		err = c.Symlink(context.Background(), target, string(path))
+		_, err = alreadyCreated(c, header, path, err, func(s *dfs.FileStatus) bool { return s.Symlink() == target })
+	}
+	return fs.replyCreated(header, name, nil, 0, err, out)
+}
+
+// Link creates a hard link, or gives an O_TMPFILE file its first name.
+func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
+	n := fs.Inodes.Get(in.Oldnodeid)
+	if n == nil {
+		return fuse.ENOENT
+	}
+	path, err := fs.Inodes.ChildPath(in.NodeId, name)
+	if err != nil {
+		return fs.Errno(err)
+	}
+	c, f, at := fs.Callers.Client(in.Caller), content.Of(n), inode.Dentry{Parent: in.NodeId, Name: name}
+	if fs.Inodes.IsTemporary(n) {
+		if err := publishOnce(c, &in.InHeader, f, path); err != nil {
+			return fs.Errno(err)
+		}
+		fs.Inodes.LinkTemporary(n, at, f.LastStatus().ID)
+	} else {
+		from, err := fs.Inodes.Path(n)
+		if err != nil {
+			return fs.Errno(err)
+		}
+		s, err := c.Link(context.Background(), string(from), string(path))
+		if err != nil {
+			s, err = alreadyCreated(c, &in.InHeader, path, err, func(s *dfs.FileStatus) bool {
+				return s.ID == fs.Inodes.InodeOf(n)
+			})
+		}
+		if dfs.IsKind(err, dfs.NoSpace) {
+			return fuse.Status(syscall.EMLINK)
+		}
+		if err != nil {
+			return fs.Errno(err)
+		}
+		fs.Inodes.Link(n, at)
+		f.SetLinkCount(s)
+	}
+	fs.Inodes.Touch(n, nil)
+	s, _, err := fs.nodes.Status(in.Caller, n)
+	if err != nil {
+		fs.Forget(n.ID, 1)
+		return fs.Errno(err)
+	}
+	out.NodeId = n.ID
+	out.SetAttrTimeout(fs.TTL)
+	fs.FillAttr(n, s, &out.Attr)
+	return fuse.OK
+}
+
+// Unlink implements fuse.RawFileSystem. Open handles keep the file.
+func (fs *FS) Unlink(_ <-chan struct{}, header *fuse.InHeader, name string) fuse.Status {
+	return fs.Errno(fs.remove(header, name, client.RemoveOptions{FileOnly: true}))
+}
+
+// Rmdir implements fuse.RawFileSystem.
+func (fs *FS) Rmdir(_ <-chan struct{}, header *fuse.InHeader, name string) fuse.Status {
+	return fs.Errno(fs.remove(header, name, client.RemoveOptions{DirectoryOnly: true}))
+}
+
+// remove updates the inode table after the cluster, so that a refusal leaves the node its path.
+func (fs *FS) remove(header *fuse.InHeader, name string, o client.RemoveOptions) error {
+	path, err := fs.Inodes.ChildPath(header.NodeId, name)
+	if err != nil {
+		return err
+	}
+	c, at := fs.Callers.Client(header.Caller), inode.Dentry{Parent: header.NodeId, Name: name}
+	if alreadyRemoved(c, fs.Inodes, header, at, path) {
+		return nil
+	}
+	if err := fs.nodes.prepareUnlink(header.Caller, at); err != nil {
+		return err
+	}
+	fs.Inodes.Renames.RLock() // a concurrent flush must not blame another client for the removal
+	defer fs.Inodes.Renames.RUnlock()
+	remaining, err := fuseclient.For(c).Unlink(context.Background(), path, o)
+	switch {
+	case server.IsResent(header) && dfs.IsKind(err, dfs.NotFound): // the first delivery was still in flight
+		fs.Inodes.UnlinkUnconfirmed(at)
+		return nil
+	case err == nil:
+		fs.nodes.unlinked(at, remaining)
+	}
+	return err
+}
+
+// Rename implements fuse.RawFileSystem, without RENAME_EXCHANGE. The kernel holds the locks of both
+// directories, so no other request changes their entries meanwhile.
+func (fs *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName string) fuse.Status {
+	if in.Flags&^unix.RENAME_NOREPLACE != 0 {
+		return fuse.EINVAL
+	}
+	from, err := fs.Inodes.ChildPath(in.NodeId, oldName)
+	if err != nil {
+		return fs.Errno(err)
+	}
+	to, err := fs.Inodes.ChildPath(in.Newdir, newName)
+	if err != nil {
+		return fs.Errno(err)
+	}
+	c := fs.Callers.Client(in.Caller)
+	source, target := inode.Dentry{Parent: in.NodeId, Name: oldName}, inode.Dentry{Parent: in.Newdir, Name: newName}
+	defer fs.Leases.Renamed(fs.Inodes.At(source))
+	if from == to || alreadyRenamed(c, fs.Inodes, &in.InHeader, source, target, to) {
+		return fuse.OK
+	}
+	if err := fs.nodes.prepareUnlink(in.Caller, target); err != nil {
+		return fs.Errno(err)
+	}
+	fs.Inodes.Renames.RLock()
+	remaining, err := fuseclient.For(c).Move(context.Background(), from, to, in.Flags&unix.RENAME_NOREPLACE != 0)
+	if err == nil {
+		fs.Inodes.Touch(fs.Inodes.At(source), nil)
+		fs.nodes.unlinked(target, remaining)
+		fs.Inodes.Rename(source, target)
+	}
+	fs.Inodes.Renames.RUnlock()
+	// The first delivery may still have been in flight during the earlier check.
+	if err != nil && !alreadyRenamed(c, fs.Inodes, &in.InHeader, source, target, to) {
+		return fs.Errno(err)
+	}
+	return fuse.OK
+}
+
+// prepareUnlink keeps what applications still need of an entry that is about to lose its last link:
+// the data of an open file, or the status of a directory.
+func (p *nodes) prepareUnlink(caller fuse.Caller, at inode.Dentry) error {
+	n := p.files.Inodes.At(at)
+	if n == nil {
+		return nil
+	}
+	f := content.Of(n)
+	if s := f.LastStatus(); s != nil && s.Links > 1 {
+		if s, unlinked, err := p.Status(caller, n); err == nil && !unlinked && s.Links > 1 {
+			return nil
+		}
+	}
+	if !n.IsDir() {
+		return f.Detach()
+	}
+	if s, _, err := p.Status(caller, n); err == nil {
+		f.RememberDirectory(s)
+	}
+	return nil
+}
+
+// unlinked records that a name was removed. remaining is the file's status under another link, or
+// nil. Open handles flush to that link.
+func (p *nodes) unlinked(at inode.Dentry, remaining *dfs.FileStatus) {
+	inodes := p.files.Inodes
+	n := inodes.At(at)
+	if n == nil || remaining == nil || inodes.InodeOf(n) != remaining.ID {
+		inodes.Unlink(at, "")
+		return
+	}
+	inodes.Unlink(at, remaining.Path)
+	content.Of(n).SetLinkCount(remaining)
+	inodes.Touch(n, nil)
+}

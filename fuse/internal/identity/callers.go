@@ -1,0 +1,163 @@
+package identity
+
+import (
+	"fmt"
+	"hash/maphash"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// Callers resolves the process behind a FUSE request to an identity in the cluster.
+type Callers struct {
+	*Names
+	client     *client.Client
+	allowOther bool
+	groups     groupCache
+	clients    clientCache
+}
+
+// NewCallers returns a resolver for a mount that uses c. With allowOther, requests act as the
+// calling user. Otherwise they all act as c's user.
+func NewCallers(c *client.Client, allowOther bool) *Callers {
+	return &Callers{Names: NewNames(), client: c, allowOther: allowOther}
+}
+
+// Client returns the client that acts for the caller.
+func (c *Callers) Client(caller fuse.Caller) *client.Client {
+	if !c.allowOther {
+		return c.client
+	}
+	return c.clients.get(c.client, c.identity(caller))
+}
+
+// OwnerClient returns a client that acts as the owner of a file. It must be used only for changes
+// that OnlyClearsSetID accepts.
+func (c *Callers) OwnerClient(s *dfs.FileStatus) *client.Client {
+	owner := dfs.Identity{User: s.Owner, Groups: []string{s.Group}, Gateway: c.client.Identity().User}
+	return c.clients.get(c.client, owner)
+}
+
+func (c *Callers) identity(caller fuse.Caller) dfs.Identity {
+	id := dfs.Identity{User: c.User(caller.Uid), Groups: []string{c.Group(caller.Gid)}, Gateway: c.client.Identity().User}
+	if caller.Uid != 0 { // root needs no supplementary groups
+		for _, gid := range c.groups.get(caller) {
+			if group := c.Group(parseID(gid)); group != id.Groups[0] {
+				id.Groups = append(id.Groups, group)
+			}
+		}
+	}
+	return id
+}
+
+// MayOpen reports whether the mode and ACL of s let the caller open it with flags. It ignores the
+// caller's capabilities, so the kernel must make the final decision on a refusal.
+func (c *Callers) MayOpen(caller fuse.Caller, s *dfs.FileStatus, flags uint32) bool {
+	if caller.Uid == 0 {
+		return true
+	}
+	const read, write, execute = 4, 2, 1
+	const fmodeExec = 0x20 // the kernel's __FMODE_EXEC
+	want := [...]uint32{
+		syscall.O_RDONLY: read, syscall.O_WRONLY: write, syscall.O_RDWR: read | write, 3: read | write,
+	}[flags&syscall.O_ACCMODE]
+	if flags&fmodeExec != 0 {
+		want = execute
+	} else if flags&syscall.O_TRUNC != 0 {
+		want |= write
+	}
+	id := c.identity(caller)
+	switch a := dfs.ACLIn(s.Xattr, dfs.ACLXattr); {
+	case a != nil && s.Mode&0o070 != 0:
+		return a.Allows(id, s.Owner, s.Group, want)
+	case id.User == s.Owner:
+		want <<= 6
+	case id.MemberOf(s.Group):
+		want <<= 3
+	}
+	return s.Mode&want == want
+}
+
+var permissionsSeed = maphash.MakeSeed()
+
+// HashPermissions hashes everything that decides whether a file may be opened. It never returns 0.
+func HashPermissions(s *dfs.FileStatus) uint64 {
+	type permissions struct {
+		mode              uint32
+		owner, group, acl string
+	}
+	p := permissions{s.Mode, s.Owner, s.Group, string(s.Xattr[dfs.ACLXattr])}
+	return maphash.Comparable(permissionsSeed, p) | 1
+}
+
+// OnlyClearsSetID reports whether a leaves the owner, group and mode of s unchanged except for
+// clearing the setuid and setgid bits. Any writer causes that change, not only the owner.
+func OnlyClearsSetID(s *dfs.FileStatus, a client.Attributes) bool {
+	const setID = 0o6000
+	return a.Mode != nil && a.Owner == nil && a.Group == nil && *a.Mode|setID == s.Mode|setID && *a.Mode&^s.Mode == 0
+}
+
+// groupsTTL is how long a change of a process's supplementary groups can go unnoticed.
+const groupsTTL = time.Second
+
+// groupCache caches the supplementary groups of processes. A request carries only the primary
+// group, and reading the others from /proc costs about as much as an RPC.
+type groupCache struct {
+	mu      sync.Mutex
+	entries map[fuse.Caller]groupEntry
+}
+
+type groupEntry struct {
+	gids   []string
+	loaded time.Time
+}
+
+// get returns no groups for a process that has exited or is not visible.
+func (g *groupCache) get(caller fuse.Caller) []string {
+	now := time.Now()
+	g.mu.Lock()
+	e, ok := g.entries[caller]
+	g.mu.Unlock()
+	if ok && now.Sub(e.loaded) < groupsTTL {
+		return e.gids
+	}
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", caller.Pid))
+	_, line, _ := strings.Cut(string(text), "\nGroups:")
+	line, _, _ = strings.Cut(line, "\n")
+	e = groupEntry{strings.Fields(line), now}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.entries == nil || len(g.entries) >= maxCacheEntries {
+		g.entries = make(map[fuse.Caller]groupEntry)
+	}
+	g.entries[caller] = e
+	return e.gids
+}
+
+// clientCache keeps one client per identity, so that a user's operations are batched together. All
+// of them share the base client's connections and caches.
+type clientCache struct {
+	mu      sync.Mutex
+	entries map[string]*client.Client
+}
+
+func (c *clientCache) get(base *client.Client, id dfs.Identity) *client.Client {
+	key := id.User + "\x00" + strings.Join(id.Groups, "\x00")
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if found := c.entries[key]; found != nil {
+		return found
+	}
+	if c.entries == nil || len(c.entries) >= maxCacheEntries {
+		c.entries = make(map[string]*client.Client)
+	}
+	c.entries[key] = base.As(id)
+	return c.entries[key]
+}

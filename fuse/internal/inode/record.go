@@ -1,0 +1,169 @@
+package inode
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/forebay/forebay/fuse/internal/recovery"
+)
+
+// record is the recovery record of a node, with IDs in place of pointers.
+type record struct {
+	*Node
+	dentries   []Dentry
+	hardLinked bool
+}
+
+func (r *record) code(c *recovery.Codec) {
+	recovery.Int(c, &r.ID)
+	recovery.Int(c, &r.inode)
+	recovery.Int(c, &r.lookups)
+	recovery.Int(c, &r.pinnedID)
+	c.Text((*string)(&r.remainingPath))
+	c.Flags(&r.unlinked, &r.stale, &r.hardLinked)
+	c.AtomicFlag(&r.dir)
+	c.AtomicFlag(&r.Superseded)
+	if n := c.Len(len(r.dentries)); c.Decoding() {
+		r.dentries = make([]Dentry, n)
+	}
+	for i := range r.dentries {
+		recovery.Int(c, &r.dentries[i].Parent)
+		c.Text(&r.dentries[i].Name)
+	}
+	if recovery.Optional(c, &r.times) {
+		c.Time(&r.times.access)
+		c.Time(&r.times.change)
+	}
+}
+
+// recordLocked returns n's record, which is valid until the next call.
+func (t *Table) recordLocked(n *Node) record {
+	t.scratch = t.scratch[:0]
+	if n.parent != nil {
+		t.scratch = append(t.scratch, n.dentry())
+	}
+	for _, l := range n.otherLinks {
+		t.scratch = append(t.scratch, l.dentry())
+	}
+	return record{n, t.scratch, t.hardLinked[n.inode] == n}
+}
+
+// markLocked schedules n to be saved by unlock.
+func (t *Table) markLocked(n *Node) {
+	if t.state != nil && !slices.Contains(t.modified, n) {
+		t.modified = append(t.modified, n)
+	}
+}
+
+// unlock saves the modified nodes and releases mu. It uses one transaction, so that a restarted
+// daemon never finds two nodes with the same name.
+func (t *Table) unlock() {
+	defer t.mu.Unlock()
+	if len(t.modified) == 0 {
+		return
+	}
+	t.state.Begin()
+	defer t.state.Commit()
+	for _, n := range t.modified {
+		if t.nodes[n.ID] != n {
+			t.state.Delete(&n.slot)
+			continue
+		}
+		r := t.recordLocked(n)
+		t.state.Put(&n.slot, recovery.KindNode, r.code)
+	}
+	t.modified = t.modified[:0]
+}
+
+// Restore loads the crashed daemon's nodes. It must not run concurrently with other methods.
+func (t *Table) Restore(records *recovery.Records) {
+	var all []record
+	records.Each(recovery.KindNode, func(slot recovery.Slot, c *recovery.Codec) {
+		r := record{Node: &Node{slot: slot}}
+		r.code(c)
+		t.nodes[r.ID] = t.initNode(r.Node)
+		all = append(all, r)
+	})
+	for _, r := range all { // a child's record may precede its parent's
+		if r.ID != RootID {
+			t.restoreLinks(r)
+		}
+	}
+}
+
+// restoreLinks restores a node's names, except in directories that the kernel has forgotten. A node
+// that loses all of its names becomes stale.
+func (t *Table) restoreLinks(r record) {
+	n := r.Node
+	var links []link
+	for _, at := range r.dentries {
+		if parent := t.nodes[at.Parent]; parent != nil {
+			links = append(links, link{parent, at.Name})
+		}
+	}
+	if len(links) == 0 {
+		links = []link{{parent: t.nodes[RootID]}}
+		n.unlinked, n.stale = true, n.stale || !n.unlinked
+	}
+	n.link, n.otherLinks, n.replacement = links[0], links[1:], t.nodes[n.pinnedID]
+	if r.hardLinked {
+		t.hardLinked[n.inode] = n
+	}
+	if !n.unlinked && n.replacement == nil {
+		for _, l := range links {
+			t.dentries[l.dentry()] = n
+		}
+	}
+}
+
+// Orphan returns a stale node that is not in the table. It stands in for a node that was being
+// forgotten at the time of a crash.
+func (t *Table) Orphan(id uint64) *Node {
+	return t.initNode(&Node{ID: id, link: link{parent: t.Get(RootID)}, unlinked: true, stale: true})
+}
+
+// CheckIndexes returns an error if the table's indexes disagree with its nodes. It is for tests.
+func (t *Table) CheckIndexes() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	links := 0
+	for id, n := range t.nodes {
+		switch {
+		case n.ID != id:
+			return fmt.Errorf("node %d is indexed as %d", n.ID, id)
+		case n.parent == nil && id != RootID:
+			return fmt.Errorf("node %d has no parent", id)
+		case n.parent == nil:
+			continue
+		case n.lookups == 0:
+			return fmt.Errorf("node %d has no lookups", id)
+		case n.unlinked, n.replacement != nil:
+			continue
+		}
+		for _, l := range n.links() {
+			if links++; t.dentries[l.dentry()] != n {
+				return fmt.Errorf("node %d is not indexed at %v", id, l.dentry())
+			}
+		}
+	}
+	if links != len(t.dentries) {
+		return fmt.Errorf("the nodes have %d links, but %d are indexed", links, len(t.dentries))
+	}
+	return nil
+}
+
+// CheckRecords returns an error if a node was modified without being saved. It is for tests.
+func (t *Table) CheckRecords() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, n := range t.nodes {
+		// An untouched root needs no record, and Superseded is derived again after a crash.
+		if n.ID == RootID && n.times == nil || n.Superseded.Load() {
+			continue
+		}
+		if r := t.recordLocked(n); !t.state.Matches(n.slot, r.code) {
+			return fmt.Errorf("the record of node %d (%s) is out of date", n.ID, n.name)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,586 @@
+// Package inode maps the kernel's node IDs to paths in the cluster.
+//
+// FUSE requests name nodes, but the cluster is addressed by path. Each node stores its parent and
+// name, so renaming a directory moves everything below it. The package never contacts the cluster
+// or the kernel.
+//
+// # Hard links
+//
+// All known links of a file share one node, so that they share the kernel's pages and locks. A node
+// uses the link that the cluster confirmed last, and falls back to the others. If the kernel saw
+// two names before the file was known to have links, they remain separate nodes with close-to-open
+// consistency until the kernel forgets them.
+//
+// # Late responses
+//
+// A response from the cluster can be older than a change made through this mount, especially a page
+// of a listing. If it displaced a newer node, a file being written would lose its path and its
+// data. Callers therefore read [Table.Generation] before each request and pass it to [Table.Enter].
+package inode
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// RootID is the node ID of the root directory.
+const RootID = 1
+
+// firstTemporary is the lowest inode number given to O_TMPFILE files, which the cluster does not
+// know yet.
+const firstTemporary = 1 << 62
+
+// Node is a file or directory that the kernel references.
+type Node struct {
+	ID      uint64 // never reused
+	Private any    // the profile's state for this node; it does not change
+
+	// Superseded is set when the node is tied to an old version of its file, so that the next
+	// lookup must return a new node. See Table.Supersede.
+	Superseded atomic.Bool
+	// Leased is set once the kernel may have been given a long timeout for the node.
+	Leased atomic.Bool
+	// Permissions is a hash of the permissions last sent to the kernel, or 0.
+	Permissions atomic.Uint64
+
+	dir atomic.Bool
+
+	// The table's mutex guards the remaining fields.
+
+	link              // the preferred or last name; the root has no parent
+	otherLinks []link // further hard links
+	inode      dfs.InodeID
+	lookups    uint64 // the kernel's reference count
+
+	unlinked      bool     // none of the names known to the kernel is left
+	remainingPath dfs.Path // of an unlinked node, if the file has another link
+	stale         bool     // unlinked by another client, so writers must get an error
+
+	linkedAt        uint64 // generation at which the node got its name
+	childUnlinkedAt uint64 // last generation at which an entry of this directory was removed
+
+	replacement *Node  // the node that now represents the file, if any
+	pinnedID    uint64 // the first replacement, on which this node holds one lookup
+
+	times *localTimes
+	slot  recovery.Slot
+}
+
+// IsDir reports whether the node is a directory.
+func (n *Node) IsDir() bool { return n.dir.Load() }
+
+// current returns the node that now represents n's file. The table's mutex is held.
+func (n *Node) current() *Node {
+	for n.replacement != nil && n.replacement.replacement != nil {
+		n.replacement = n.replacement.replacement
+	}
+	if n.replacement != nil {
+		return n.replacement
+	}
+	return n
+}
+
+func (n *Node) links() []link { return append([]link{n.link}, n.otherLinks...) }
+
+// link is one name of a node.
+type link struct {
+	parent *Node
+	name   string
+}
+
+func (l link) dentry() Dentry { return Dentry{l.parent.ID, l.name} }
+
+// Dentry is a name in a directory. Name holds the kernel's raw bytes; see Escape.
+type Dentry struct {
+	Parent uint64
+	Name   string
+}
+
+// Table holds the nodes that the kernel references. The kernel bounds its size by sending FORGET
+// under memory pressure. It is safe for concurrent use.
+type Table struct {
+	// Renames is held for reading by each rename and unlink, from before its RPC until the table
+	// is updated. See SettledPath. It comes before mu in the lock order.
+	Renames sync.RWMutex
+
+	root       dfs.Path
+	newPrivate func(*Node) any
+	state      *recovery.State
+
+	// A method that modifies a node calls markLocked and releases mu with unlock.
+	mu         sync.Mutex
+	nodes      map[uint64]*Node      // the root and every node with lookups
+	dentries   map[Dentry]*Node      // every link of the nodes that are neither unlinked nor replaced
+	hardLinked map[dfs.InodeID]*Node // files that have or had several links
+	lastID     uint64
+	generation uint64 // counts names added and removed
+	modified   []*Node
+	scratch    []Dentry
+}
+
+// NewTable returns a table whose root node is the given directory. newPrivate supplies each node's
+// Private field. It and state may be nil.
+func NewTable(root dfs.Path, state *recovery.State, newPrivate func(*Node) any) *Table {
+	t := &Table{
+		root: root, state: state, newPrivate: newPrivate, lastID: RootID + state.Sequence(),
+		nodes: make(map[uint64]*Node), dentries: make(map[Dentry]*Node), hardLinked: make(map[dfs.InodeID]*Node),
+	}
+	t.nodes[RootID] = t.initNode(&Node{ID: RootID, inode: dfs.RootID})
+	return t
+}
+
+func (t *Table) initNode(n *Node) *Node {
+	if t.newPrivate != nil {
+		n.Private = t.newPrivate(n)
+	}
+	return n
+}
+
+// addLocked assigns n the next ID and adds it.
+func (t *Table) addLocked(n *Node) *Node {
+	t.lastID++
+	n.ID = t.lastID
+	t.nodes[n.ID] = t.initNode(n)
+	t.markLocked(n)
+	return n
+}
+
+// Get returns the node with the given ID, or nil.
+func (t *Table) Get(id uint64) *Node {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.nodes[id]
+}
+
+// At returns the node with the given name, or nil.
+func (t *Table) At(at Dentry) *Node {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.dentries[at]
+}
+
+// Each calls fn for every node, with the table locked.
+func (t *Table) Each(fn func(*Node)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, n := range t.nodes {
+		fn(n)
+	}
+}
+
+// Following returns the linked files among the next count node IDs after n. IDs are assigned in
+// order, so after a listing these are the next entries of the directory.
+func (t *Table) Following(n *Node, count int) (files []*Node) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id := n.ID + 1; id <= min(n.ID+uint64(count), t.lastID); id++ {
+		if next := t.nodes[id]; next != nil && !next.unlinked && !next.IsDir() {
+			files = append(files, next)
+		}
+	}
+	return files
+}
+
+// Path returns n's path in the cluster. It returns NotFound if this mount removed or replaced n or
+// an ancestor, and Stale if another client did.
+func (t *Table) Path(n *Node) (dfs.Path, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if n = n.current(); n.unlinked && n.remainingPath != "" {
+		return n.remainingPath, nil
+	}
+	var names []string
+	for ; n.parent != nil; n = n.parent {
+		if n.stale {
+			return "", dfs.Errorf(dfs.Stale, "resolve", n.name, "another client has removed, renamed or replaced it")
+		}
+		if n.unlinked {
+			return "", dfs.Errorf(dfs.NotFound, "resolve", n.name, "it was removed")
+		}
+		names = append(names, n.name)
+	}
+	p := t.root
+	for _, name := range slices.Backward(names) {
+		p = p.Join(Escape(name))
+	}
+	return p, nil
+}
+
+// SettledPath waits for this mount's renames and unlinks in flight, and returns n's path or "".
+func (t *Table) SettledPath(n *Node) dfs.Path {
+	t.Renames.Lock()
+	defer t.Renames.Unlock()
+	path, _ := t.Path(n)
+	return path
+}
+
+// ChildPath validates a name and returns its path in the cluster.
+func (t *Table) ChildPath(dir uint64, name string) (dfs.Path, error) {
+	n := t.Get(dir)
+	if n == nil {
+		return "", dfs.Errorf(dfs.NotFound, "resolve", name, "its directory is unknown")
+	}
+	name = Escape(name)
+	if err := dfs.CheckName(name); err != nil {
+		return "", err
+	}
+	p, err := t.Path(n)
+	if err != nil {
+		return "", err
+	}
+	return p.Join(name), nil
+}
+
+// HasName reports whether n's file is still linked somewhere.
+func (t *Table) HasName(n *Node) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n = n.current()
+	return !n.unlinked || n.remainingPath != ""
+}
+
+// LastName returns the directory and name that n's file has, or had last. The root has neither.
+func (t *Table) LastName(n *Node) (parent *Node, name string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n = n.current()
+	return n.parent, n.name
+}
+
+// DentryOf returns the name that a node has or had last, which is zero for the root. It returns
+// false if the kernel has forgotten the node.
+func (t *Table) DentryOf(id uint64) (Dentry, bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n := t.nodes[id]
+	if n == nil || n.parent == nil {
+		return Dentry{}, n != nil
+	}
+	return n.dentry(), true
+}
+
+// InodeOf returns the cluster's inode ID for n.
+func (t *Table) InodeOf(n *Node) dfs.InodeID {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return n.current().inode
+}
+
+// IsTemporary reports whether n is an O_TMPFILE file that has not been linked yet.
+func (t *Table) IsTemporary(n *Node) bool { return t.InodeOf(n) >= firstTemporary }
+
+// HasHardLinks reports whether n's file is known to have, or to have had, several links.
+func (t *Table) HasHardLinks(n *Node) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n = n.current()
+	return len(n.otherLinks) > 0 || n.remainingPath != "" || t.hardLinked[n.inode] == n
+}
+
+// Generation returns a counter of the changes to names. See Entry.
+func (t *Table) Generation() uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.generation
+}
+
+// Entry is what the cluster reported about a name.
+type Entry struct {
+	Dentry
+	Inode      dfs.InodeID
+	Generation uint64 // of the table, before the request was sent
+	Dir        bool
+	Listed     bool // the entry comes from a listing
+	HardLinked bool // all links of the file share one node
+}
+
+// Enter returns the node for an entry and counts one lookup. A name that now refers to another
+// inode gets a new node, and open files keep the old one.
+//
+// Enter returns nil if the entry may be older than the table, in which case the caller must repeat
+// the request. A directory does not remember which names were removed, so after any removal this
+// applies to all listed entries that have no node.
+func (t *Table) Enter(e Entry) *Node {
+	t.mu.Lock()
+	defer t.unlock()
+	parent, n := t.nodes[e.Parent], t.dentries[e.Dentry]
+	if parent == nil || n != nil && n.inode != e.Inode && n.linkedAt > e.Generation ||
+		n == nil && e.Listed && parent.childUnlinkedAt > e.Generation {
+		return nil
+	}
+	if n != nil && n.inode != e.Inode {
+		t.markStaleLocked(e.Dentry)
+		n = nil
+	}
+	if n == nil {
+		// This also applies to a file's last link: it may be open through one that was removed.
+		n = t.addHardLinkLocked(e.Inode, link{parent, e.Name})
+	}
+	if n == nil {
+		n = t.addLocked(&Node{link: link{parent, e.Name}, inode: e.Inode})
+		t.indexLocked(n, n.link)
+	}
+	if e.HardLinked {
+		t.setHardLinkedLocked(n)
+		for i := range n.otherLinks { // prefer the link that was just confirmed
+			if n.otherLinks[i].dentry() == e.Dentry {
+				n.link, n.otherLinks[i] = n.otherLinks[i], n.link
+			}
+		}
+	}
+	if e.Dir {
+		n.dir.Store(true)
+	}
+	n.lookups++
+	t.markLocked(n)
+	return n
+}
+
+// Forget subtracts lookups from a node and removes it when none are left. It returns the removed
+// nodes, which can include replacements that only this node kept alive.
+func (t *Table) Forget(id, lookups uint64) (removed []*Node) {
+	t.mu.Lock()
+	defer t.unlock()
+	for n := t.nodes[id]; n != nil && n.parent != nil; n, lookups = t.nodes[n.pinnedID], 1 {
+		n.lookups -= min(lookups, n.lookups)
+		t.markLocked(n)
+		if n.lookups > 0 {
+			break
+		}
+		if !n.unlinked && n.replacement == nil {
+			for _, l := range n.links() {
+				delete(t.dentries, l.dentry())
+			}
+		}
+		if t.hardLinked[n.inode] == n {
+			delete(t.hardLinked, n.inode)
+		}
+		delete(t.nodes, n.ID)
+		removed = append(removed, n)
+	}
+	return removed
+}
+
+// Link adds a hard link to n and counts one lookup.
+func (t *Table) Link(n *Node, at Dentry) {
+	t.mu.Lock()
+	defer t.unlock()
+	n.lookups++
+	t.markLocked(n)
+	parent := t.nodes[at.Parent]
+	if n = n.current(); parent == nil || t.dentries[at] == n {
+		return
+	}
+	t.removeNameLocked(at)
+	t.addNameLocked(n, link{parent, at.Name})
+	t.setHardLinkedLocked(n)
+}
+
+// AddTemporary returns a node without a name, with one lookup.
+func (t *Table) AddTemporary() *Node {
+	t.mu.Lock()
+	defer t.unlock()
+	// The node needs a parent, because only the root has none.
+	n := t.addLocked(&Node{link: link{parent: t.nodes[RootID]}, unlinked: true, lookups: 1})
+	n.inode = dfs.InodeID(firstTemporary + n.ID)
+	return n
+}
+
+// LinkTemporary gives a temporary node its first name and its real inode, and counts one lookup.
+func (t *Table) LinkTemporary(n *Node, at Dentry, inode dfs.InodeID) {
+	t.mu.Lock()
+	defer t.unlock()
+	n.lookups++
+	n.inode = inode
+	t.markLocked(n)
+	if parent := t.nodes[at.Parent]; parent != nil {
+		t.removeNameLocked(at)
+		t.addNameLocked(n, link{parent, at.Name})
+	}
+}
+
+// Unlink records that this mount removed a name. remaining is another path of the file, or "".
+func (t *Table) Unlink(at Dentry, remaining dfs.Path) {
+	t.mu.Lock()
+	defer t.unlock()
+	n := t.removeNameLocked(at)
+	if n == nil || !n.unlinked {
+		return
+	}
+	if n.remainingPath = remaining; remaining == "" {
+		return
+	}
+	if other := t.hardLinked[n.inode]; other != nil && other.current() != n && !other.current().unlinked {
+		// The kernel had two nodes for the file. Open handles of this one now follow the other.
+		n.replacement, n.pinnedID = other.current(), other.current().ID
+		n.replacement.lookups++
+		t.markLocked(n.replacement)
+	} else {
+		t.setHardLinkedLocked(n)
+	}
+}
+
+// UnlinkUnconfirmed is like Unlink when the cluster's response was lost. A file with hard links may
+// remain under an unknown path, so it becomes stale and its writers get an error.
+func (t *Table) UnlinkUnconfirmed(at Dentry) {
+	t.mu.Lock()
+	defer t.unlock()
+	if n := t.removeNameLocked(at); n != nil && t.hardLinked[n.inode] == n && !n.IsDir() {
+		n.stale = n.unlinked
+	}
+}
+
+// Rename records a rename that the cluster has completed, and unlinks any node at the target.
+func (t *Table) Rename(from, to Dentry) {
+	t.mu.Lock()
+	defer t.unlock()
+	n, parent := t.dentries[from], t.nodes[to.Parent]
+	if n == nil || parent == nil || t.dentries[to] == n {
+		return
+	}
+	t.removeNameLocked(to)
+	t.removeNameLocked(from)
+	t.addNameLocked(n, link{parent, to.Name})
+}
+
+// MarkStale records that another client has removed or replaced n's preferred name.
+func (t *Table) MarkStale(n *Node) {
+	t.mu.Lock()
+	defer t.unlock()
+	n = n.current()
+	n.remainingPath = ""
+	t.markLocked(n)
+	switch {
+	case n.unlinked || n.parent == nil:
+	case t.dentries[n.dentry()] == n:
+		t.markStaleLocked(n.dentry())
+	default: // the kernel has forgotten this node, and uses one that it replaced
+		n.unlinked, n.stale = true, true
+	}
+}
+
+// TryNextLink discards n's preferred path, where the file was not found. It reports whether the
+// caller should resolve n again.
+func (t *Table) TryNextLink(n *Node) bool {
+	t.mu.Lock()
+	defer t.unlock()
+	if n = n.current(); len(n.otherLinks) > 0 {
+		t.removeNameLocked(n.dentry())
+		return true
+	}
+	hadPath := n.unlinked && n.remainingPath != ""
+	n.remainingPath = ""
+	t.markLocked(n)
+	return hadPath
+}
+
+// Supersede gives the file of a superseded node a new node, and counts one lookup on it. The old
+// node keeps its version for open handles, and resolves to the same path as the new one.
+func (t *Table) Supersede(n *Node) *Node {
+	t.mu.Lock()
+	defer t.unlock()
+	n = n.current()
+	t.markLocked(n)
+	if !n.Superseded.Load() { // a concurrent lookup has done it
+		n.lookups++
+		return n
+	}
+	next := t.addLocked(&Node{
+		link: n.link, otherLinks: n.otherLinks, inode: n.inode, unlinked: n.unlinked,
+		remainingPath: n.remainingPath, stale: n.stale, times: n.times, lookups: 2,
+	})
+	if !n.unlinked {
+		for _, l := range next.links() {
+			t.indexLocked(next, l)
+		}
+	}
+	if t.hardLinked[n.inode] == n {
+		t.hardLinked[n.inode] = next
+	}
+	n.replacement, n.pinnedID = next, next.ID
+	return next
+}
+
+// Rebind binds n to the inode that replaced its file before any of that file was read. The kernel
+// learns the new inode number with the next attributes.
+func (t *Table) Rebind(n *Node, inode dfs.InodeID) {
+	t.mu.Lock()
+	defer t.unlock()
+	n = n.current()
+	if t.hardLinked[n.inode] == n {
+		delete(t.hardLinked, n.inode)
+	}
+	n.inode = inode
+	t.markLocked(n)
+}
+
+// indexLocked makes n reachable through one of its links.
+func (t *Table) indexLocked(n *Node, l link) {
+	t.generation++
+	n.linkedAt = t.generation
+	t.markLocked(n)
+	t.dentries[l.dentry()] = n
+}
+
+func (t *Table) addNameLocked(n *Node, l link) {
+	if n.unlinked {
+		n.link, n.unlinked, n.remainingPath = l, false, ""
+	} else {
+		n.otherLinks = append(n.otherLinks, l)
+	}
+	t.indexLocked(n, l)
+}
+
+// removeNameLocked removes a name and returns its node, if any.
+func (t *Table) removeNameLocked(at Dentry) *Node {
+	n := t.dentries[at]
+	if n == nil {
+		return nil
+	}
+	delete(t.dentries, at)
+	t.markLocked(n)
+	t.generation++
+	if i := slices.IndexFunc(n.otherLinks, func(l link) bool { return l.dentry() == at }); i >= 0 {
+		n.otherLinks[i].parent.childUnlinkedAt = t.generation
+		n.otherLinks = slices.Delete(n.otherLinks, i, i+1)
+		return n
+	}
+	n.parent.childUnlinkedAt = t.generation
+	if len(n.otherLinks) > 0 {
+		n.link, n.otherLinks = n.otherLinks[0], n.otherLinks[1:]
+	} else {
+		n.unlinked = true
+	}
+	return n
+}
+
+func (t *Table) markStaleLocked(at Dentry) {
+	if n := t.removeNameLocked(at); n != nil {
+		n.stale = n.unlinked
+	}
+}
+
+// addHardLinkLocked adds a link to the existing node of an inode. It returns nil if there is none.
+func (t *Table) addHardLinkLocked(inode dfs.InodeID, l link) *Node {
+	n := t.hardLinked[inode]
+	if n == nil {
+		return nil
+	}
+	if n = n.current(); n.inode != inode || n.stale || n.unlinked && n.remainingPath == "" {
+		return nil
+	}
+	t.addNameLocked(n, l)
+	return n
+}
+
+// setHardLinkedLocked makes n the node that further links of its file resolve to.
+func (t *Table) setHardLinkedLocked(n *Node) {
+	if previous := t.hardLinked[n.inode]; previous != nil {
+		t.markLocked(previous)
+	}
+	t.hardLinked[n.inode] = n
+}

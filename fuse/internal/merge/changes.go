@@ -1,0 +1,275 @@
+// Package merge records how a staging copy differs from its base, the version that it was made
+// from, and replays those changes on a newer version that another client has written.
+package merge
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+const (
+	maxSpans      = 1 << 20 // beyond this the changes become untracked
+	maxSavedSpans = 32      // in the recovery record, which is rewritten for each write
+	compareBytes  = 1 << 20
+)
+
+// ErrConflict means that the changes cannot be merged without discarding another client's.
+var ErrConflict = errors.New("the changes conflict")
+
+// Changes describes the modifications of a copy. It is not safe for concurrent use.
+type Changes struct {
+	BaseLength  int64
+	BaseModTime time.Time
+	Written     time.Time // time of the last change through this mount
+	ModTimeSet  bool      // an application has set the mtime since the last write
+	Untracked   bool      // bytes outside the recorded spans may have changed too
+	Rewritten   bool      // the file was truncated to zero, even if the base was empty
+	Attempt     Attempt
+
+	spans       []span // written at fixed offsets, below tail; unordered and possibly overlapping
+	compacted   int    // len(spans) after the last compaction
+	tail        int64  // start of the bytes written with O_APPEND, which run to the end; -1 if none
+	tailPinned  bool   // the tail was addressed by offset, so it must not move
+	truncatedTo int64  // lowest length to which the base's bytes were truncated; -1 if none
+}
+
+// span is the byte range [start, end).
+type span struct{ start, end int64 }
+
+// Attempt is a flush whose outcome is unknown. The zero value means that there is none.
+type Attempt struct {
+	Version uint32
+	Length  int64
+}
+
+// Image is the content of a file.
+type Image struct {
+	File   *os.File
+	Length int64
+}
+
+// New returns an empty set of changes to base.
+func New(base *dfs.FileStatus) Changes {
+	return Changes{BaseLength: base.Length, BaseModTime: base.ModTime, tail: -1, truncatedTo: -1}
+}
+
+// Wrote records a write at a fixed offset.
+func (ch *Changes) Wrote(start, end int64) {
+	if ch.tail >= 0 && end > ch.tail {
+		ch.tailPinned, end = true, ch.tail
+	}
+	if start >= end {
+		return
+	}
+	if last := len(ch.spans) - 1; last >= 0 && start <= ch.spans[last].end && end >= ch.spans[last].start {
+		ch.spans[last] = span{min(start, ch.spans[last].start), max(end, ch.spans[last].end)}
+		return
+	}
+	if ch.spans = append(ch.spans, span{start, end}); len(ch.spans) > 2*ch.compacted+maxSavedSpans/2 {
+		ch.compact()
+	}
+}
+
+// compact sorts the spans and joins those that touch.
+func (ch *Changes) compact() {
+	slices.SortFunc(ch.spans, func(a, b span) int { return cmp.Compare(a.start, b.start) })
+	joined := ch.spans[:0]
+	for _, s := range ch.spans {
+		if last := len(joined) - 1; last >= 0 && s.start <= joined[last].end {
+			joined[last].end = max(joined[last].end, s.end)
+		} else {
+			joined = append(joined, s)
+		}
+	}
+	if len(joined) > maxSpans {
+		joined, ch.Untracked = nil, true
+	}
+	ch.spans, ch.compacted = joined, len(joined)
+}
+
+// Appended records a write with O_APPEND to a copy that had the given length.
+func (ch *Changes) Appended(length int64) {
+	if ch.tail < 0 {
+		ch.tail = length
+	}
+}
+
+// Truncated records a new length.
+func (ch *Changes) Truncated(length int64) {
+	if length < ch.BaseLength && (ch.truncatedTo < 0 || length < ch.truncatedTo) {
+		ch.truncatedTo = length
+	}
+	if length == 0 {
+		ch.Rewritten, ch.Untracked = true, false
+	}
+	if length <= ch.tail {
+		ch.tail = -1
+	}
+	ch.tailPinned = ch.tail >= 0
+	ch.Attempt.Length = min(ch.Attempt.Length, length)
+	for i := range ch.spans {
+		ch.spans[i].end = min(ch.spans[i].end, length)
+	}
+	ch.spans = slices.DeleteFunc(ch.spans, func(s span) bool { return s.start >= s.end })
+}
+
+// AttemptSucceeded records that the attempt's bytes are in the cluster, so that they are not
+// appended again.
+func (ch *Changes) AttemptSucceeded() {
+	if ch.tail >= 0 {
+		ch.tail = max(ch.tail, ch.Attempt.Length)
+	}
+	ch.BaseLength, ch.Attempt = ch.Attempt.Length, Attempt{}
+}
+
+// Truncates reports whether the changes include a truncation that can conflict.
+func (ch *Changes) Truncates() bool { return ch.truncatedTo >= 0 || ch.Rewritten }
+
+// DiscardsBase reports whether all of the base's bytes were truncated away.
+func (ch *Changes) DiscardsBase() bool { return ch.truncatedTo == 0 }
+
+// FixedLength returns how many bytes of a copy of the given length precede the appended ones.
+func (ch *Changes) FixedLength(length int64) int64 {
+	if ch.tail >= 0 {
+		return ch.tail
+	}
+	return length
+}
+
+// Apply replays the changes on theirs, a scratch copy of a newer version, taking the changed bytes
+// from ours. It returns the resulting length, and the changes relative to that version.
+//
+// Writes are applied at their offsets, and appended bytes at the new end. Truncation would discard
+// what the other client wrote, so it returns ErrConflict unless concurrent is set: the other
+// client's write then overlapped this flush, and may be ordered before all of it.
+func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, error) {
+	ch.spans = slices.Clone(ch.spans)
+	ch.compact()
+	var cmpErr error
+	differ := func(s span, holesMatch bool) bool {
+		d, err := differs(ours, theirs, s, holesMatch)
+		cmpErr = cmp.Or(cmpErr, err)
+		return d
+	}
+	if ch.tail >= 0 && ch.Attempt.Length > ch.tail && theirs.Length >= ch.Attempt.Length &&
+		!differ(span{ch.tail, ch.Attempt.Length}, false) {
+		ch.AttemptSucceeded()
+	}
+	fixed := ch.FixedLength(ours.Length)
+	length, grown := theirs.Length, fixed > ch.BaseLength
+	ch.BaseLength, ch.Attempt = theirs.Length, Attempt{}
+	// Applications that all create a file with O_TRUNC and then write separate parts do not conflict.
+	if ch.truncatedTo < 0 && ch.Rewritten &&
+		(ch.Untracked || slices.ContainsFunc(ch.spans, func(s span) bool { return differ(s, true) })) {
+		ch.truncatedTo = 0
+	}
+	if ch.truncatedTo >= 0 {
+		identical := fixed == ours.Length && ours.Length == theirs.Length && !differ(span{0, fixed}, false)
+		if !concurrent && !identical {
+			return 0, ch, cmp.Or(cmpErr, ErrConflict)
+		}
+		length, grown = min(length, ch.truncatedTo), true
+		if err := theirs.File.Truncate(length); err != nil {
+			return 0, ch, err
+		}
+		if ch.truncatedTo == 0 {
+			ch.spans, ch.Untracked = []span{{0, fixed}}, false
+		}
+	}
+	from := int64(0)
+	for _, s := range append(ch.spans, span{fixed, fixed}) {
+		if ch.Untracked && differ(span{from, s.start}, false) { // either side may have changed these bytes
+			return 0, ch, cmp.Or(cmpErr, ErrConflict)
+		}
+		if s.start < s.end {
+			if err := CopyRange(theirs.File, s.start, ours.File, s.start, s.end); err != nil {
+				return 0, ch, err
+			}
+			length = max(length, s.end)
+		}
+		from = s.end
+	}
+	if grown {
+		length = max(length, fixed)
+	}
+	if ch.tail >= 0 {
+		if ch.tailPinned && length != ch.tail {
+			return 0, ch, ErrConflict
+		}
+		if err := CopyRange(theirs.File, length, ours.File, ch.tail, ours.Length); err != nil {
+			return 0, ch, err
+		}
+		ch.tail, length = length, length+ours.Length-ch.tail
+	}
+	return length, ch, cmp.Or(cmpErr, theirs.File.Truncate(length))
+}
+
+// differs reports whether two files differ within s. Bytes beyond the end of a file count as zeros.
+// With holesMatch, a zero byte in theirs matches any byte.
+func differs(ours, theirs Image, s span, holesMatch bool) (bool, error) {
+	size := max(min(s.end-s.start, compareBytes), 0)
+	a, b := make([]byte, size), make([]byte, size)
+	for at := s.start; at < s.end; at += size {
+		a, b := a[:min(size, s.end-at)], b[:min(size, s.end-at)]
+		if err := cmp.Or(ReadPadded(ours.File, a, at), ReadPadded(theirs.File, b, at)); err != nil {
+			return true, err
+		}
+		if bytes.Equal(a, b) {
+			continue
+		}
+		for i := range a {
+			if a[i] != b[i] && (b[i] != 0 || !holesMatch) {
+				return true, nil
+			}
+		}
+	}
+	return false, nil
+}
+
+// ReadPadded fills p from the given offset, with zeros beyond the end of the file.
+func ReadPadded(file *os.File, p []byte, offset int64) error {
+	n, err := file.ReadAt(p, offset)
+	if errors.Is(err, io.EOF) {
+		clear(p[n:])
+		return nil
+	}
+	return err
+}
+
+// CopyRange copies the bytes [start, end) of src to dst at offset.
+func CopyRange(dst *os.File, offset int64, src *os.File, start, end int64) error {
+	_, err := io.Copy(io.NewOffsetWriter(dst, offset), io.NewSectionReader(src, start, end-start))
+	return err
+}
+
+// Code encodes or decodes the changes for recovery. If there are more than maxSavedSpans spans, it
+// omits them and records the changes as untracked.
+func (ch *Changes) Code(c *recovery.Codec) {
+	for _, v := range []*int64{&ch.BaseLength, &ch.tail, &ch.truncatedTo, &ch.Attempt.Length} {
+		recovery.Int(c, v)
+	}
+	recovery.Int(c, &ch.Attempt.Version)
+	c.Time(&ch.BaseModTime)
+	c.Time(&ch.Written)
+	spans, untracked := ch.spans, ch.Untracked
+	if len(spans) > maxSavedSpans {
+		spans, untracked = nil, true
+	}
+	c.Flags(&ch.ModTimeSet, &untracked, &ch.tailPinned, &ch.Rewritten)
+	if n := c.Len(len(spans)); c.Decoding() {
+		spans = make([]span, n)
+		ch.spans, ch.Untracked = spans, untracked
+	}
+	for i := range spans {
+		recovery.Int(c, &spans[i].start)
+		recovery.Int(c, &spans[i].end)
+	}
+}

@@ -1,0 +1,214 @@
+package metadata
+
+import (
+	"context"
+	"iter"
+	"sync"
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/forebay/forebay/fuse/internal/handle"
+	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// dotEntries counts "." and "..", which the cluster does not list.
+const dotEntries = 2
+
+// dirHandle is an open directory. It fetches one page of entries at a time, so its memory does not
+// depend on the directory's size. Its mutex comes first in the lock order.
+type dirHandle struct {
+	handle.Header
+	node   *inode.Node
+	caller fuse.Caller
+	client *client.Client
+
+	mu         sync.Mutex
+	next       func() (*dfs.FileStatus, error, bool)
+	stop       func()
+	consumed   uint64          // entries taken from next
+	pending    *dfs.FileStatus // the last of them, if it did not fit into the reply
+	generation uint64          // of the inode table, when the listing began
+
+	// The start and end of the last reply. A restarted daemon resumes from one of these names.
+	// Counting from the start would skip as many entries as the application has removed.
+	replyStart, replyEnd position
+}
+
+// position is a point in a listing: after count entries, the last of which has the given name.
+type position struct {
+	count uint64
+	name  string
+}
+
+func (d *dirHandle) Kind() recovery.Kind { return recovery.KindDirHandle }
+
+func (d *dirHandle) Code(c *recovery.Codec) {
+	recovery.Int(c, &d.caller.Uid)
+	recovery.Int(c, &d.caller.Gid)
+	recovery.Int(c, &d.caller.Pid)
+	for _, p := range []*position{&d.replyStart, &d.replyEnd} {
+		recovery.Int(c, &p.count)
+		c.Text(&p.name)
+	}
+}
+
+// OpenDir implements fuse.RawFileSystem. Errors of the listing are reported by the first read.
+func (fs *FS) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
+	n := fs.Inodes.Get(in.NodeId)
+	if n == nil {
+		return fuse.ENOENT
+	}
+	for _, id := range fs.Handles.Leaked(&in.InHeader) {
+		fs.ReleaseDir(&fuse.ReleaseIn{Fh: id})
+	}
+	if fs.isReplaced(in.Caller, n) {
+		return fuse.Status(syscall.ESTALE)
+	}
+	d := &dirHandle{node: n, caller: in.Caller, client: fs.Callers.Client(in.Caller)}
+	if out.Fh = fs.Handles.Add(d, &in.InHeader, n.ID); fs.caching.KeepListings {
+		out.OpenFlags |= fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
+	}
+	return fuse.OK
+}
+
+// ReadDir implements fuse.RawFileSystem.
+func (fs *FS) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
+	return fs.list(in, func(_ *dirHandle, e fuse.DirEntry, _ *dfs.FileStatus) bool { return out.AddDirEntry(e) })
+}
+
+// ReadDirPlus implements fuse.RawFileSystem. It omits the attributes of entries that may be out of
+// date or are beyond MaxListedNodes, and the kernel looks those up on demand.
+func (fs *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
+	return fs.list(in, func(d *dirHandle, e fuse.DirEntry, s *dfs.FileStatus) bool {
+		entry := out.AddDirLookupEntry(e)
+		// Enter counts a lookup, so it must run only for entries that fit into the reply.
+		if entry != nil && s != nil && d.consumed <= fs.MaxListedNodes {
+			at := inode.Dentry{Parent: d.node.ID, Name: e.Name}
+			fs.Enter(inode.Entry{Dentry: at, Generation: d.generation, Listed: true}, s, entry)
+		}
+		return entry != nil
+	})
+}
+
+// list passes entries to add, from the request's offset until add returns false or none are left.
+// An entry's Off is the offset of the next one.
+func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.FileStatus) bool) fuse.Status {
+	d, ok := fs.Handles.Get(in.Fh).(*dirHandle)
+	if !ok {
+		return fuse.EBADF
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	offset := in.Offset
+	for ; offset < dotEntries; offset++ {
+		e := fuse.DirEntry{Name: ".."[:offset+1], Mode: syscall.S_IFDIR, Ino: fuse.FUSE_UNKNOWN_INO, Off: offset + 1}
+		if !add(d, e, nil) {
+			return fuse.OK
+		}
+	}
+	if err := fs.seekDir(d, offset-dotEntries); err != nil {
+		return fs.Errno(err)
+	}
+	d.replyStart = d.replyEnd
+	defer fs.Handles.Update(d, nil)
+	for {
+		s, err := d.take()
+		if s == nil || err != nil {
+			return fs.Errno(err)
+		}
+		if !fs.profile.Visible(s) {
+			continue
+		}
+		e := fuse.DirEntry{Name: inode.Unescape(s.Name), Mode: FileType(s), Ino: uint64(s.ID), Off: d.consumed + dotEntries}
+		if !add(d, e, s) {
+			d.pending = s
+			return fuse.OK
+		}
+		d.replyEnd = position{d.consumed, s.Name}
+	}
+}
+
+// seekDir positions d after n entries. The cluster's listings resume from a name, so any seek
+// restarts from the closest known position.
+func (fs *FS) seekDir(d *dirHandle, n uint64) error {
+	current := d.consumed
+	if d.pending != nil {
+		current--
+	}
+	if d.next == nil || n != current {
+		d.close()
+		path, err := fs.Inodes.Path(d.node)
+		if err != nil {
+			return nil // a removed directory is empty
+		}
+		if fs.isReplaced(d.caller, d.node) { // the kernel checked the permissions of the old one
+			return syscall.ESTALE
+		}
+		d.generation = fs.Inodes.Generation()
+		d.replyEnd = d.closestPosition(n)
+		d.consumed = d.replyEnd.count
+		d.next, d.stop = iter.Pull2(d.client.List(context.Background(), string(path), client.WithStartAfter(d.replyEnd.name)))
+	}
+	for d.consumed < n {
+		if s, err := d.take(); s == nil || err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// closestPosition returns the last known position that is not beyond n entries.
+func (d *dirHandle) closestPosition(n uint64) position {
+	for _, p := range []position{d.replyEnd, d.replyStart} {
+		if p.count <= n {
+			return p
+		}
+	}
+	return position{}
+}
+
+// take returns the next entry, or nil at the end. An error closes the listing, so that a retry
+// restarts it instead of seeing a premature end.
+func (d *dirHandle) take() (*dfs.FileStatus, error) {
+	if s := d.pending; s != nil {
+		d.pending = nil
+		return s, nil
+	}
+	if d.next == nil {
+		return nil, nil
+	}
+	s, err, ok := d.next()
+	if err != nil {
+		d.close()
+		return nil, err
+	}
+	if !ok {
+		return nil, nil
+	}
+	d.consumed++
+	return s, nil
+}
+
+// close stops the iterator, whose coroutine would otherwise leak.
+func (d *dirHandle) close() {
+	if d.stop != nil {
+		d.stop()
+	}
+	d.next, d.stop, d.pending, d.consumed = nil, nil, nil, 0
+}
+
+// ReleaseDir implements fuse.RawFileSystem.
+func (fs *FS) ReleaseDir(in *fuse.ReleaseIn) {
+	if d, ok := fs.Handles.Remove(in.Fh).(*dirHandle); ok {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.close()
+	}
+}
+
+// FsyncDir does nothing, because a directory change is durable when its call returns.
+func (fs *FS) FsyncDir(<-chan struct{}, *fuse.FsyncIn) fuse.Status { return fuse.OK }

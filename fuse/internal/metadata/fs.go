@@ -1,0 +1,278 @@
+// Package metadata serves the read-only metadata requests that both profiles share: lookups,
+// attributes, listings, symlinks and extended attributes. A profile embeds [FS] and adds the rest.
+//
+// Signals do not interrupt requests, as on a local file system. The client's timeout bounds each.
+package metadata
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/forebay/forebay/fuse/internal/handle"
+	"github.com/forebay/forebay/fuse/internal/identity"
+	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/fuse/internal/kernelcache"
+	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/fuse/internal/server"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// Config holds the settings that are common to both profiles.
+type Config struct {
+	Client     *client.Client
+	Kernel     *server.Conn
+	Recovery   *recovery.State // nil without a supervisor
+	Log        *slog.Logger
+	Root       dfs.Path
+	AllowOther bool
+	ACL        bool
+	// TTL is how long the kernel may cache names and attributes without a cache lease.
+	TTL time.Duration
+	// MaxListedNodes bounds the entries of one listing that come with attributes. Each takes memory
+	// here and in the kernel, even if the application wanted only names.
+	MaxListedNodes uint64
+}
+
+// Profile supplies the behavior that differs between the profiles.
+type Profile interface {
+	// NewPrivate returns the profile's state for a new node.
+	NewPrivate(*inode.Node) any
+	// Visible reports whether lookups and listings show a file.
+	Visible(*dfs.FileStatus) bool
+	// Bind is called after a lookup has been counted on n. It returns the node and status to
+	// report, or nil after undoing the lookup if the name must be looked up again.
+	Bind(n *inode.Node, s *dfs.FileStatus, listed bool) (*inode.Node, *dfs.FileStatus)
+	// Status returns a node's attributes, and whether its file has been unlinked.
+	Status(fuse.Caller, *inode.Node) (s *dfs.FileStatus, unlinked bool, err error)
+	// Evict releases the state of a node that the kernel has forgotten.
+	Evict(*inode.Node)
+}
+
+// Caching selects how much the kernel and this package may cache.
+type Caching struct {
+	// Revalidate checks a directory's identity before using it, and refetches ACLs.
+	Revalidate bool
+	// ShareHardLinks gives all links of a file one node.
+	ShareHardLinks bool
+	// KeepListings lets the kernel cache listings across opens.
+	KeepListings bool
+}
+
+// FS implements the shared requests. Others get go-fuse's default reply.
+type FS struct {
+	fuse.RawFileSystem
+	Config
+	Inodes  *inode.Table
+	Handles *handle.Table
+	Callers *identity.Callers
+	Leases  *kernelcache.Tracker // disabled unless the profile starts it
+
+	profile Profile
+	caching Caching
+}
+
+// New returns the shared part of a profile's file system.
+func New(cfg Config, profile Profile, caching Caching) *FS {
+	inodes := inode.NewTable(cfg.Root, cfg.Recovery, profile.NewPrivate)
+	return &FS{
+		RawFileSystem: fuse.NewDefaultRawFileSystem(), Config: cfg, profile: profile, caching: caching,
+		Inodes: inodes, Handles: handle.NewTable(cfg.Recovery), Leases: kernelcache.NewTracker(inodes),
+		Callers: identity.NewCallers(cfg.Client, cfg.AllowOther),
+	}
+}
+
+// String names the file system in go-fuse's messages.
+func (fs *FS) String() string { return "forebay" }
+
+// RestoreNamespace rebuilds the nodes and directory handles of a crashed daemon.
+func (fs *FS) RestoreNamespace(records *recovery.Records) {
+	fs.Inodes.Restore(records)
+	fs.Handles.Restore(records, recovery.KindDirHandle, func(nodeID uint64, c *recovery.Codec) handle.Handle {
+		d := &dirHandle{node: fs.Inodes.Get(nodeID)}
+		if d.Code(c); d.node == nil {
+			return nil
+		}
+		d.client = fs.Callers.Client(d.caller)
+		return d
+	})
+}
+
+// errnos maps error kinds to errno values. An application that uses a path rarely sees ESTALE,
+// because the kernel first repeats the path walk without its caches.
+var errnos = map[dfs.Kind]syscall.Errno{
+	dfs.NotFound:           syscall.ENOENT,
+	dfs.AlreadyExists:      syscall.EEXIST,
+	dfs.NotDirectory:       syscall.ENOTDIR,
+	dfs.IsDirectory:        syscall.EISDIR,
+	dfs.NotEmpty:           syscall.ENOTEMPTY,
+	dfs.InvalidArgument:    syscall.EINVAL,
+	dfs.NameTooLong:        syscall.ENAMETOOLONG,
+	dfs.PermissionDenied:   syscall.EACCES,
+	dfs.Incomplete:         syscall.EBUSY,
+	dfs.DeadlineExceeded:   syscall.ETIMEDOUT,
+	dfs.Canceled:           syscall.EINTR,
+	dfs.ResourceExhausted:  syscall.EAGAIN,
+	dfs.ReadOnly:           syscall.EROFS,
+	dfs.CrossMount:         syscall.EXDEV,
+	dfs.UnsupportedFeature: syscall.ENOTSUP,
+	dfs.Conflict:           syscall.EBUSY,
+	dfs.NoSpace:            syscall.ENOSPC,
+	dfs.Stale:              syscall.ESTALE,
+}
+
+// Errno converts an error to a FUSE status. An error without an errno is logged and becomes EIO.
+func (fs *FS) Errno(err error) fuse.Status {
+	if err == nil {
+		return fuse.OK
+	}
+	if errno, ok := errnos[dfs.KindOf(err)]; ok {
+		if errno == syscall.ETIMEDOUT { // the error includes the last response, which often has the cause
+			fs.Log.Warn("a FUSE request timed out", "error", err)
+		}
+		return fuse.Status(errno)
+	}
+	if errno := syscall.Errno(0); errors.As(err, &errno) {
+		return fuse.Status(errno)
+	}
+	fs.Log.Warn("a FUSE request failed", "error", err)
+	return fuse.EIO
+}
+
+// ErrReplaced returns the error for a node whose path no longer holds its file.
+func ErrReplaced(path dfs.Path) error {
+	return dfs.Errorf(dfs.Stale, "resolve", string(path), "another client has removed or replaced it")
+}
+
+// Lookup implements fuse.RawFileSystem. A missing name is an error instead of a negative entry, so
+// a file that another client creates is found at once.
+func (fs *FS) Lookup(_ <-chan struct{}, header *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	if fs.isReplaced(header.Caller, fs.Inodes.Get(header.NodeId)) {
+		return fuse.Status(syscall.ESTALE)
+	}
+	return fs.Resolve(header, name, out)
+}
+
+// Resolve fills out with the entry for a name. It retries while this mount changes the name during
+// the RPC.
+func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	for {
+		path, err := fs.Inodes.ChildPath(header.NodeId, name)
+		if err != nil {
+			return fs.Errno(err)
+		}
+		c, generation := fs.Callers.Client(header.Caller), fs.Inodes.Generation()
+		s, err := c.Stat(context.Background(), string(path))
+		if err != nil {
+			return fs.Errno(err)
+		}
+		if !fs.profile.Visible(s) {
+			return fuse.ENOENT
+		}
+		n, s := fs.Enter(inode.Entry{Dentry: inode.Dentry{Parent: header.NodeId, Name: name}, Generation: generation}, s, out)
+		if n == nil {
+			continue
+		}
+		if fs.Leases.Enabled() {
+			timeout := max(fs.TTL, fs.Leases.Timeout(c, n, path, s))
+			if out.SetAttrTimeout(timeout); out.EntryTimeout() > 0 {
+				out.SetEntryTimeout(timeout)
+			}
+		}
+		return fuse.OK
+	}
+}
+
+// Enter fills out with the node and attributes for status s, and counts one lookup. It sets e's
+// fields that derive from s. It returns the node and the status that it reported, or nil without
+// counting a lookup if s is out of date.
+func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inode.Node, *dfs.FileStatus) {
+	e.Inode, e.Dir, e.HardLinked = s.ID, s.IsDir(), s.Links > 1 && fs.caching.ShareHardLinks
+	n := fs.Inodes.Enter(e)
+	if n != nil {
+		n, s = fs.profile.Bind(n, s, e.Listed)
+	}
+	if n == nil {
+		return nil, nil
+	}
+	out.NodeId = n.ID
+	// OPEN does not say which link was used, so each use of a hard link needs its own lookup.
+	if !e.HardLinked || e.Dir {
+		out.SetEntryTimeout(fs.TTL)
+	}
+	out.SetAttrTimeout(fs.TTL)
+	fs.FillAttr(n, s, &out.Attr)
+	return n, s
+}
+
+// Forget implements fuse.RawFileSystem.
+func (fs *FS) Forget(id, lookups uint64) {
+	for _, n := range fs.Inodes.Forget(id, lookups) {
+		fs.profile.Evict(n)
+	}
+}
+
+// isReplaced reports whether another client has replaced a directory that the kernel still caches.
+// The kernel must then repeat its lookup first, or nodes created below the old directory would lose
+// their paths while being written. The client's metadata cache usually has the answer.
+func (fs *FS) isReplaced(caller fuse.Caller, dir *inode.Node) bool {
+	if dir == nil || dir.ID == inode.RootID || !fs.caching.Revalidate {
+		return false
+	}
+	path, err := fs.Inodes.Path(dir)
+	if err != nil {
+		return false
+	}
+	s, err := fs.Callers.Client(caller).Stat(context.Background(), string(path))
+	return err == nil && fs.Inodes.InodeOf(dir) != s.ID
+}
+
+// GetAttr implements fuse.RawFileSystem.
+func (fs *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
+	n := fs.Inodes.Get(in.NodeId)
+	if n == nil {
+		return fuse.ENOENT
+	}
+	s, unlinked, err := fs.profile.Status(in.Caller, n)
+	if err != nil {
+		return fs.Errno(err)
+	}
+	fs.FillAttr(n, s, &out.Attr)
+	out.SetTimeout(fs.TTL)
+	if unlinked {
+		out.Nlink = 0
+	} else if fs.Leases.Enabled() {
+		out.SetTimeout(max(fs.TTL, fs.Leases.Timeout(fs.Callers.Client(in.Caller), n, s.Path, s)))
+	}
+	return fuse.OK
+}
+
+// Readlink implements fuse.RawFileSystem.
+func (fs *FS) Readlink(_ <-chan struct{}, header *fuse.InHeader) ([]byte, fuse.Status) {
+	n := fs.Inodes.Get(header.NodeId)
+	if n == nil {
+		return nil, fuse.ENOENT
+	}
+	s, _, err := fs.profile.Status(header.Caller, n)
+	if err != nil {
+		return nil, fs.Errno(err)
+	}
+	if s.Symlink() == "" {
+		return nil, fuse.EINVAL
+	}
+	return []byte(linkTarget(s)), fuse.OK
+}
+
+// StatFs reports a very large capacity, because under stores do not report theirs.
+func (fs *FS) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
+	const blocks, files = 1 << 50 / ioBlockBytes, 1 << 40
+	out.Bsize, out.Frsize, out.NameLen = ioBlockBytes, ioBlockBytes, dfs.MaxNameBytes
+	out.Blocks, out.Bfree, out.Bavail = blocks, blocks, blocks
+	out.Files, out.Ffree = files, files
+	return fuse.OK
+}

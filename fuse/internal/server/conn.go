@@ -1,0 +1,268 @@
+// Package server owns a FUSE connection to the kernel. It mounts or resumes the connection, reads
+// requests, writes replies and sends notifications. go-fuse decodes the requests and dispatches
+// them to a file system.
+package server
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"reflect"
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/fuse/internal/mountpoint"
+	"github.com/forebay/forebay/fuse/internal/recovery"
+)
+
+// MaxTransferBytes is the size of the largest READ or WRITE, and of the kernel's readahead window.
+const MaxTransferBytes = 1 << 20
+
+// Conn is a FUSE connection. Until Mount or Resume attaches it to the kernel, invalidations do
+// nothing.
+type Conn struct {
+	server       *fuse.Server // sends notifications and manages backing files, but serves no requests
+	device       *os.File
+	fs           fuse.RawFileSystem
+	options      fuse.MountOptions
+	moved        bool // the mount was created elsewhere, so server does not know its path
+	disconnected chan struct{}
+}
+
+// NewConn returns a connection that is not attached yet.
+func NewConn() *Conn { return &Conn{disconnected: make(chan struct{})} }
+
+// Mount mounts fs at point. Requests block until Serve is called.
+func (c *Conn) Mount(fs fuse.RawFileSystem, point string, options fuse.MountOptions) error {
+	c.fs, c.options = fs, options
+	server, err := fuse.NewServer(fs, point, &options)
+	if err == nil {
+		c.server, c.device = server, deviceOf(server)
+	}
+	return err
+}
+
+// ReplaceStale is like Mount for a point that holds a stale mount.
+//
+// It avoids exposing the underlying directory, where applications would write files that never
+// reach the cluster: it mounts under tempDir, moves that mount beneath the stale one and then
+// detaches the stale one. That needs root and Linux 6.5. Otherwise there is a short gap.
+func (c *Conn) ReplaceStale(fs fuse.RawFileSystem, point, tempDir string, options fuse.MountOptions) error {
+	const moveMountBeneath = 0x200
+	temp, err := os.MkdirTemp(tempDir, "mount-")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(temp)
+	if err := c.Mount(fs, temp, options); err != nil {
+		return err
+	}
+	tree, err := unix.OpenTree(unix.AT_FDCWD, temp, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	if err == nil {
+		defer unix.Close(tree)
+		err = unix.MoveMount(tree, "", unix.AT_FDCWD, point, unix.MOVE_MOUNT_F_EMPTY_PATH|moveMountBeneath)
+	}
+	if c.moved = err == nil; c.moved {
+		return errors.Join(mountpoint.ClearStale(point), unix.Unmount(temp, unix.MNT_DETACH))
+	}
+	go c.server.Serve() // returns after the unmount
+	if err := errors.Join(c.server.Unmount(), mountpoint.ClearStale(point)); err != nil {
+		return err
+	}
+	return c.Mount(fs, point, options)
+}
+
+// Resume attaches to a crashed daemon's connection. The caller restores the file system, and then
+// calls Resend and Serve.
+//
+// The kernel sends INIT only once, but go-fuse waits for it. So go-fuse reads the saved INIT from a
+// socket, whose descriptor is then replaced by the device.
+func (c *Conn) Resume(
+	fs fuse.RawFileSystem, device *os.File, records *recovery.Records, options fuse.MountOptions,
+) error {
+	var init initRequest
+	records.Each(recovery.KindInit, func(_ recovery.Slot, codec *recovery.Codec) { init.code(codec) })
+	if err := records.Err(); err != nil {
+		return err
+	}
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(pair[0])
+	if _, err := unix.Write(pair[0], init.message()); err != nil {
+		return errors.Join(err, unix.Close(pair[1]))
+	}
+	options.DirectMount = false
+	if err := c.Mount(fs, fmt.Sprintf("/dev/fd/%d", pair[1]), options); err != nil {
+		return err
+	}
+	return unix.Dup3(int(device.Fd()), pair[1], unix.O_CLOEXEC)
+}
+
+// SaveInit saves the kernel's INIT request for Resume.
+func (c *Conn) SaveInit(state *recovery.State) {
+	state.Save(new(recovery.Slot), recovery.KindInit, (*initRequest)(c.server.KernelSettings()).code)
+}
+
+// Resend asks the kernel to resend all unanswered requests. It must be called before Serve, or
+// requests that this daemon is handling would be resent too.
+func (c *Conn) Resend() error { return c.notify(fuse.NOTIFY_RESEND, nil) }
+
+// Serve starts serving requests in the background. It calls done after the connection has ended and
+// all handlers have returned.
+func (c *Conn) Serve(log *slog.Logger, done func()) error {
+	raw, err := c.device.SyscallConn()
+	if err != nil {
+		return fmt.Errorf("find go-fuse's descriptor for /dev/fuse: %w", err)
+	}
+	// c.server has answered INIT, but the dispatcher needs the negotiated settings too.
+	protocol := fuse.NewProtocolServer(c.fs, new(c.options))
+	init := initRequest(*c.server.KernelSettings())
+	protocol.HandleRequest([][]byte{init.message()}, [][]byte{make([]byte, shortBytes)})
+	go func() {
+		newLoop(raw, protocol.HandleRequest, log, func() { close(c.disconnected) }).serve()
+		_ = c.device.Close()
+		done()
+	}()
+	return nil
+}
+
+// WaitMounted blocks until a new mount is usable. Serve must have been called.
+func (c *Conn) WaitMounted() error {
+	if c.moved {
+		return nil
+	}
+	return c.server.WaitMount()
+}
+
+// Disconnected returns a channel that is closed when the kernel ends the connection.
+func (c *Conn) Disconnected() <-chan struct{} { return c.disconnected }
+
+// Attached reports whether Mount or Resume has succeeded.
+func (c *Conn) Attached() bool { return c.server != nil }
+
+// Device returns the open /dev/fuse.
+func (c *Conn) Device() *os.File { return c.device }
+
+// Supports reports whether the kernel offered a capability, one of fuse.CAP_*.
+func (c *Conn) Supports(capability uint64) bool {
+	return c.server.KernelSettings().Flags64()&capability != 0
+}
+
+// InvalidateAttributes makes the kernel refetch a node's attributes, including its length. It never
+// blocks on other requests, and ignores unknown nodes.
+func (c *Conn) InvalidateAttributes(node uint64) {
+	if c.Attached() {
+		_ = c.server.InodeNotify(node, -1, 0)
+	}
+}
+
+// InvalidatePages makes the kernel write back and drop a node's pages and attributes. It waits for
+// reads and writes of the node, so the caller must not hold a lock that those need.
+func (c *Conn) InvalidatePages(node uint64) {
+	if c.Attached() {
+		_ = c.server.InodeNotify(node, 0, 0)
+	}
+}
+
+// DropEntry removes a name from the kernel's dentry cache. It waits for the directory's lock, so it
+// must not be called while handling a request that holds it, such as LOOKUP.
+func (c *Conn) DropEntry(parent uint64, name string) fuse.Status {
+	if !c.Attached() {
+		return fuse.OK
+	}
+	return c.server.EntryNotify(parent, name)
+}
+
+// ExpireEntry makes the kernel revalidate a name before its next use. Unlike DropEntry it leaves
+// the dentry in place, so getcwd(3) keeps working below it and mounts on it survive. It waits for
+// the directory's lock.
+func (c *Conn) ExpireEntry(parent uint64, name string) {
+	const expireOnly = 1 // FUSE_EXPIRE_ONLY
+	body := binary.NativeEndian.AppendUint64(nil, parent)
+	body = binary.NativeEndian.AppendUint32(body, uint32(len(name)))
+	body = binary.NativeEndian.AppendUint32(body, expireOnly)
+	_ = c.notify(fuse.NOTIFY_INVAL_ENTRY, append(body, name+"\x00"...)) // fails if the name is not cached
+}
+
+// RegisterBacking registers a passthrough backing file and returns its ID.
+func (c *Conn) RegisterBacking(file *os.File) (int32, error) {
+	id, errno := c.server.RegisterBackingFd(&fuse.BackingMap{Fd: int32(file.Fd())})
+	if errno != 0 {
+		return 0, errno
+	}
+	return id, nil
+}
+
+// UnregisterBacking releases the ID of a backing file.
+func (c *Conn) UnregisterBacking(id int32) { _ = c.server.UnregisterBackingFd(id) }
+
+// notify sends a notification that go-fuse has no method for.
+func (c *Conn) notify(code int32, body []byte) error {
+	message := append(make([]byte, headerBytes, headerBytes+len(body)), body...)
+	putHeader(message, len(message), -code)
+	raw, err := c.device.SyscallConn()
+	if err != nil {
+		return err
+	}
+	return send(raw, message)
+}
+
+// RaiseReadahead sets the kernel's readahead window for the mount at point to MaxTransferBytes. The
+// default of 128 KiB needs eight times as many requests. Without root it has no effect.
+func RaiseReadahead(point string) {
+	var s syscall.Stat_t
+	if syscall.Stat(point, &s) == nil {
+		path := fmt.Sprintf("/sys/class/bdi/%d:%d/read_ahead_kb", unix.Major(s.Dev), unix.Minor(s.Dev))
+		_ = os.WriteFile(path, fmt.Append(nil, MaxTransferBytes>>10), 0)
+	}
+}
+
+// resendBit is FUSE_UNIQUE_RESEND.
+const resendBit = 1 << 63
+
+// IsResent reports whether a request was first delivered to a daemon that crashed. It may have been
+// executed fully, partly or not at all.
+func IsResent(h *fuse.InHeader) bool { return h.Unique&resendBit != 0 }
+
+// RequestID returns an ID that is the same for every delivery of a request.
+func RequestID(h *fuse.InHeader) uint64 { return h.Unique &^ resendBit }
+
+// initRequest is the kernel's INIT request.
+type initRequest fuse.InitIn
+
+func (r *initRequest) code(c *recovery.Codec) {
+	for _, v := range []*uint32{&r.Opcode, &r.Major, &r.Minor, &r.MaxReadAhead, &r.Flags, &r.Flags2} {
+		recovery.Int(c, v)
+	}
+}
+
+// message returns the request in the kernel's wire format.
+func (r initRequest) message() []byte {
+	r.Length = uint32(binary.Size(r))
+	message, _ := binary.Append(nil, binary.NativeEndian, r) // cannot fail for fixed-size fields
+	return message
+}
+
+// deviceOf returns the server's /dev/fuse, or nil. go-fuse does not expose it, and opening it here
+// would mean reimplementing mounting with and without fusermount3.
+func deviceOf(s *fuse.Server) *os.File {
+	v := reflect.ValueOf(s)
+	for _, name := range []string{"fuseFD", "file"} {
+		if v.Elem().Kind() != reflect.Struct {
+			return nil
+		}
+		if v = v.Elem().FieldByName(name); v.Kind() != reflect.Pointer {
+			return nil
+		}
+	}
+	if v.Type() != reflect.TypeFor[*os.File]() {
+		return nil
+	}
+	return (*os.File)(v.UnsafePointer())
+}

@@ -1,0 +1,367 @@
+package server
+
+import (
+	"encoding/binary"
+	"errors"
+	"log/slog"
+	"math/bits"
+	"os"
+	"runtime"
+	"sync"
+	"syscall"
+	"time"
+	"unsafe"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+)
+
+// Tuning of the request loop. These values affect only performance.
+const (
+	fastReply        = 60 * time.Microsecond // a slower handler has waited for a server or a disk
+	fastRunLength    = 4                     // consecutive fast replies after which an opcode counts as fast
+	busyStreak       = 16                    // back-to-back fast replies after which fewer readers are kept
+	watchdogInterval = 2 * time.Millisecond  // also the gap between requests that ends a streak
+	maxParked        = 64                    // idle goroutines kept so that their stacks need not grow again
+)
+
+// Opcodes from the kernel's fuse.h.
+const (
+	opForget      = 2
+	opReadlink    = 5
+	opRead        = 15
+	opGetxattr    = 22
+	opListxattr   = 23
+	opReaddir     = 28
+	opIoctl       = 39
+	opBatchForget = 42
+	opReaddirplus = 44
+	opcodes       = 64 // higher opcodes share the last counter
+)
+
+// Message sizes.
+const (
+	headerBytes = int(unsafe.Sizeof(fuse.OutHeader{}))
+	// shortBytes fits most requests except writes, and all replies without a payload.
+	shortBytes      = 1 << 10
+	maxRequestBytes = MaxTransferBytes + 4<<10
+	// maxValueBytes fits a symlink target, an extended attribute or an ioctl result.
+	maxValueBytes = 64<<10 + shortBytes/2
+)
+
+// handler handles one request like fuse.ProtocolServer. It returns the length of the reply, which
+// is 0 if there is none.
+type handler func(request, reply [][]byte) (int, fuse.Status)
+
+// loop reads and answers the requests of one connection.
+//
+// Waking a thread is the largest cost of a fast request. So the goroutine that reads a request also
+// handles it, and starts another reader first only if the opcode has been slow. Meanwhile requests
+// queue in the kernel. A watchdog starts a reader if all are blocked, which limits head-of-line
+// blocking to two watchdog intervals.
+type loop struct {
+	device       syscall.RawConn
+	handle       handler
+	log          *slog.Logger
+	onDisconnect func()
+	busyReaders  int // target number of readers during a streak of fast requests
+	maxReaders   int // target number otherwise
+
+	goroutines sync.WaitGroup
+	wake       chan struct{} // turns a parked goroutine into a reader
+	stop       chan struct{}
+
+	mu       sync.Mutex
+	readers  int      // goroutines that are waiting for a request, or about to
+	parked   int      // goroutines that are waiting on wake
+	buffers  [][]byte // unused request buffers, at most maxReaders
+	received uint64
+	fastRuns [opcodes]uint8 // consecutive fast replies by opcode, up to fastRunLength
+	watching bool           // the watchdog is running
+	stopped  bool
+}
+
+func newLoop(device syscall.RawConn, handle handler, log *slog.Logger, onDisconnect func()) *loop {
+	cores := min(runtime.NumCPU(), 16)
+	return &loop{
+		device: device, handle: handle, log: log, onDisconnect: onDisconnect,
+		busyReaders: max(cores/2, 1), maxReaders: cores + 1,
+		wake: make(chan struct{}, maxParked), stop: make(chan struct{}),
+	}
+}
+
+// serve blocks until the connection has ended and all handlers have returned.
+func (l *loop) serve() {
+	l.mu.Lock()
+	l.addReaderLocked()
+	l.mu.Unlock()
+	l.goroutines.Wait()
+}
+
+func (l *loop) addReaderLocked() {
+	if l.readers++; l.parked == 0 {
+		l.goroutines.Go(l.work)
+		return
+	}
+	l.parked--
+	l.wake <- struct{}{}
+}
+
+// work alternates between reading requests and being parked.
+func (l *loop) work() {
+	r := &reader{}
+	for l.read(r) {
+		select {
+		case <-l.wake:
+		case <-l.stop:
+			return
+		}
+	}
+}
+
+// reader is the private state of one goroutine.
+type reader struct {
+	streak         int // back-to-back fast replies
+	request, reply [shortBytes]byte
+	in, out        [1][]byte
+}
+
+// read serves requests until there are enough other readers. It reports whether the goroutine
+// should park instead of exiting.
+func (l *loop) read(r *reader) bool {
+	r.streak = 0
+	for done := time.Now(); ; {
+		request, buffer, err := l.receive(r)
+		if err != nil {
+			l.disconnect(err)
+			return false
+		}
+		start, opcode := time.Now(), (*fuse.InHeader)(unsafe.Pointer(&request[0])).Opcode
+		if start.Sub(done) > watchdogInterval {
+			r.streak = 0
+		}
+		l.begin(opcode)
+		done = l.reply(r, opcode, request)
+		if keepReading, park := l.finish(r, opcode, done.Sub(start) < fastReply, buffer); !keepReading {
+			return park
+		}
+	}
+}
+
+// receive blocks for the next request. A long request stays in its large buffer, which is returned
+// as well. A short one is copied out, because thousands of them may block for a long time.
+func (l *loop) receive(r *reader) (request, large []byte, err error) {
+	buffer, n := l.getBuffer(), 0
+	closed := l.device.Control(func(fd uintptr) {
+		// These errors affect a single request. All others end the connection.
+		for err = syscall.EINTR; err == syscall.EINTR || err == syscall.ENOENT || err == syscall.ENOMEM; {
+			n, err = syscall.Read(int(fd), buffer)
+		}
+	})
+	switch err = errors.Join(closed, err); {
+	case err != nil:
+		return nil, nil, err
+	case n < int(unsafe.Sizeof(fuse.InHeader{})):
+		return nil, nil, syscall.EPROTO
+	case n > shortBytes:
+		return buffer[:n], buffer, nil
+	}
+	copy(r.request[:], buffer[:n])
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.putBufferLocked(buffer)
+	return r.request[:n], nil, nil
+}
+
+// requestBuffers holds buffers whose pages have all been faulted in. The kernel does not fault in
+// pages for a killed process, so a WRITE being copied into a fresh page would fail with EIO instead
+// of being resent.
+var requestBuffers = sync.Pool{New: func() any {
+	buffer := new([maxRequestBytes]byte)
+	for i := 0; i < len(buffer); i += os.Getpagesize() {
+		buffer[i], buffer[len(buffer)-1-i] = 0, 0
+	}
+	return buffer
+}}
+
+func (l *loop) getBuffer() []byte {
+	l.mu.Lock()
+	if last := len(l.buffers) - 1; last >= 0 {
+		defer l.mu.Unlock()
+		buffer := l.buffers[last]
+		l.buffers = l.buffers[:last]
+		return buffer
+	}
+	l.mu.Unlock()
+	return requestBuffers.Get().(*[maxRequestBytes]byte)[:]
+}
+
+// putBufferLocked keeps one buffer per reader out of the pool, which the garbage collector empties.
+func (l *loop) putBufferLocked(buffer []byte) {
+	if len(l.buffers) < l.maxReaders {
+		l.buffers = append(l.buffers, buffer)
+	} else {
+		requestBuffers.Put((*[maxRequestBytes]byte)(buffer))
+	}
+}
+
+// begin ensures that another reader or the watchdog covers the next request. FORGET never starts a
+// reader: the kernel does not wait for it, so the number of goroutines would be unbounded.
+func (l *loop) begin(opcode uint32) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.received++
+	l.readers--
+	switch {
+	case l.readers > 0:
+	case opcode == opForget || opcode == opBatchForget:
+		l.startWatchdogLocked()
+	case !l.watching || *l.fastRun(opcode) < fastRunLength:
+		l.addReaderLocked()
+	}
+}
+
+func (l *loop) fastRun(opcode uint32) *uint8 { return &l.fastRuns[min(opcode, opcodes-1)] }
+
+// finish records whether a reply was fast, and decides whether the goroutine keeps reading, parks
+// or exits.
+func (l *loop) finish(r *reader, opcode uint32, fast bool, buffer []byte) (keepReading, park bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if buffer != nil {
+		l.putBufferLocked(buffer)
+	}
+	if run := l.fastRun(opcode); fast {
+		*run, r.streak = min(*run+1, fastRunLength), r.streak+1
+	} else {
+		*run, r.streak = 0, 0
+	}
+	target := l.maxReaders
+	if r.streak >= busyStreak {
+		target = l.busyReaders
+		l.startWatchdogLocked()
+	}
+	switch {
+	case l.stopped:
+	case l.readers < target:
+		l.readers++
+		return true, false
+	case l.parked+len(l.wake) < maxParked:
+		l.parked++
+		return false, true
+	}
+	return false, false
+}
+
+// startWatchdogLocked runs the watchdog until an interval passes without a new request.
+func (l *loop) startWatchdogLocked() {
+	if l.watching {
+		return
+	}
+	l.watching = true
+	received := l.received
+	l.goroutines.Go(func() {
+		for progress := true; progress; {
+			time.Sleep(watchdogInterval)
+			received, progress = l.checkProgress(received)
+		}
+	})
+}
+
+// checkProgress starts a reader if all readers are blocked in handlers. It then treats every opcode
+// as slow, because more blocking requests may be queued.
+func (l *loop) checkProgress(before uint64) (received uint64, progress bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.received != before {
+		return l.received, true
+	}
+	if l.watching = false; l.readers == 0 && !l.stopped {
+		clear(l.fastRuns[:])
+		l.addReaderLocked()
+	}
+	return 0, false
+}
+
+// disconnect stops the loop after a read error.
+func (l *loop) disconnect(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.readers--; l.stopped {
+		return
+	}
+	if l.stopped = true; !errors.Is(err, syscall.ENODEV) { // ENODEV is a normal unmount
+		l.log.Error("cannot read FUSE requests; stopping the FUSE mount", "error", err)
+	}
+	close(l.stop)
+	l.onDisconnect()
+}
+
+// reply handles a request and sends the reply. It returns the time at which the handler finished,
+// because sending may wake an application that preempts this thread.
+func (l *loop) reply(r *reader, opcode uint32, request []byte) (finished time.Time) {
+	reply := r.reply[:]
+	if size := payloadBytes(opcode, request); size > 0 {
+		buffer, pool := payloadBuffer(size)
+		defer pool.Put(buffer)
+		reply = (*buffer)[shortBytes-headerBytes:] // aligns the payload to a cache line
+	}
+	r.in[0], r.out[0] = request, reply
+	n, status := l.handle(r.in[:], r.out[:])
+	if !status.Ok() { // go-fuse has logged the reason
+		copy(reply[8:headerBytes], request[8:]) // the request ID
+		n = putHeader(reply, headerBytes, -int32(status))
+	}
+	if finished = time.Now(); n > 0 {
+		// ENOENT means that the request was interrupted or has been answered.
+		err := send(l.device, reply[:n])
+		if err != nil && !errors.Is(err, syscall.ENOENT) && !errors.Is(err, syscall.ENODEV) {
+			l.log.Warn("the kernel rejected a FUSE reply", "opcode", opcode, "error", err)
+		}
+	}
+	r.in[0], r.out[0] = nil, nil
+	return finished
+}
+
+// putHeader sets a message's length and its error or notification code, and returns the length.
+func putHeader(message []byte, length int, code int32) int {
+	binary.NativeEndian.PutUint32(message, uint32(length))
+	binary.NativeEndian.PutUint32(message[4:], uint32(code))
+	return length
+}
+
+// send writes one message to the kernel, and may block. It avoids os.File.Write, which serializes
+// writers, and uses writev(2), by which the supervisor recognizes a blocked notification.
+func send(device syscall.RawConn, message []byte) (err error) {
+	closed := device.Control(func(fd uintptr) {
+		for err = syscall.EINTR; err == syscall.EINTR; {
+			_, err = unix.Writev(int(fd), [][]byte{message})
+		}
+	})
+	return errors.Join(closed, err)
+}
+
+// payloadBytes returns the maximum size of the variable part of a request's reply.
+func payloadBytes(opcode uint32, request []byte) int {
+	switch opcode {
+	case opRead, opReaddir, opReaddirplus:
+		if len(request) >= int(unsafe.Sizeof(fuse.ReadIn{})) {
+			return min(int((*fuse.ReadIn)(unsafe.Pointer(&request[0])).Size), MaxTransferBytes)
+		}
+	case opReadlink, opGetxattr, opListxattr, opIoctl:
+		return maxValueBytes
+	}
+	return 0
+}
+
+// payloadBuffers is indexed by log2 of the payload size.
+var payloadBuffers [21]sync.Pool
+
+func payloadBuffer(size int) (*[]byte, *sync.Pool) {
+	class := bits.Len(uint(size - 1))
+	pool := &payloadBuffers[class]
+	if buffer, ok := pool.Get().(*[]byte); ok {
+		return buffer, pool
+	}
+	return new(make([]byte, shortBytes+1<<class)), pool
+}

@@ -1,0 +1,291 @@
+// Package staging manages the local directory that holds copies of files while they are written.
+//
+// It allocates staging files, limits their total size, and preserves the ones that could not be
+// flushed. It never contacts the cluster.
+package staging
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+
+	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
+)
+
+const (
+	// maxSpareFiles bounds the empty files that are kept for reuse. When an archive is unpacked,
+	// creating and removing a staging file per entry can cost more than all other work.
+	maxSpareFiles = 32
+	// maxFileBytes is the largest file that ext4 supports.
+	maxFileBytes = 16 << 40
+	// maxPreservedNameBytes leaves space for a prefix and a suffix in a 255-byte file name.
+	maxPreservedNameBytes = 200
+	filePattern           = "forebay-*.staged"
+)
+
+// Dir is a staging directory. Several FUSE mounts may share one. Limit applies only to the files of
+// this Dir. It is safe for concurrent use.
+type Dir struct {
+	Path  string
+	Limit int64 // in bytes
+
+	state *recovery.State
+	used  atomic.Int64 // sum of the lengths of the copies
+
+	mu        sync.Mutex
+	spare     []*os.File
+	closed    bool
+	records   map[*os.File]*record
+	unclaimed map[uint64]*record // by ID, during recovery
+	lastID    uint64
+}
+
+// record is the recovery record of a staging file.
+type record struct {
+	path string
+	// id changes whenever the file is reused, so that a stale reference cannot reach the bytes of
+	// another file after a crash.
+	id   uint64
+	slot recovery.Slot
+}
+
+func (r *record) code(c *recovery.Codec) {
+	c.Text(&r.path)
+	recovery.Int(c, &r.id)
+}
+
+// Prepare creates the directory if necessary and returns its path. An empty path selects a per-user
+// directory under os.TempDir.
+//
+// A user who can rename files in the directory could remove unflushed data. Prepare therefore
+// rejects a directory that belongs to another user except root, or that others can write to without
+// the sticky bit.
+func Prepare(path string) (string, error) {
+	if path == "" {
+		path = filepath.Join(os.TempDir(), fmt.Sprintf("forebay-staging-%d", os.Getuid()))
+	}
+	if err := os.MkdirAll(path, 0o700); err != nil {
+		return "", dfs.Errorf(dfs.Unavailable, "mount", path, "create the staging directory: %v", err)
+	}
+	s, err := os.Stat(path)
+	if err != nil {
+		return "", dfs.Errorf(dfs.Unavailable, "mount", path, "stat the staging directory: %v", err)
+	}
+	owner := int(s.Sys().(*syscall.Stat_t).Uid)
+	if owner != os.Geteuid() && owner != 0 || s.Mode().Perm()&0o022 != 0 && s.Mode()&os.ModeSticky == 0 {
+		return "", dfs.Errorf(dfs.PermissionDenied, "mount", path,
+			"other users can rename files in the staging directory (owner %d, mode %v): choose another --staging-dir",
+			owner, s.Mode())
+	}
+	if err := disk.MakePrivateDir(disk.Real, path); err != nil {
+		return "", dfs.Errorf(dfs.Unavailable, "mount", path, "make the staging directory private: %v", err)
+	}
+	return path, nil
+}
+
+// New returns the staging directory at path, which must exist. state may be nil.
+func New(path string, limitBytes int64, state *recovery.State) *Dir {
+	return &Dir{
+		Path: path, Limit: limitBytes, state: state, records: make(map[*os.File]*record), lastID: state.Sequence(),
+	}
+}
+
+// Create returns an empty file that only this user can read. The caller must pass it to Discard or
+// Preserve, and accounts for its length separately with Resize.
+func (d *Dir) Create() (*os.File, error) {
+	for file := d.takeSpare(); file != nil; file = d.takeSpare() {
+		if info, err := os.Lstat(file.Name()); err == nil && info.Mode().IsRegular() {
+			return file, nil
+		}
+		// The file was removed from outside, so it could not be preserved after a failed flush.
+		_ = file.Close()
+		d.dropRecord(file)
+	}
+	file, err := os.CreateTemp(d.Path, filePattern)
+	if err != nil {
+		return nil, dfs.Errorf(dfs.NoSpace, "stage", d.Path, "%v: choose another --staging-dir", err)
+	}
+	d.assignID(file)
+	return file, nil
+}
+
+func (d *Dir) takeSpare() *os.File {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.spare) == 0 {
+		return nil
+	}
+	file := d.spare[len(d.spare)-1]
+	d.spare = d.spare[:len(d.spare)-1]
+	return file
+}
+
+// Discard empties a file and keeps it for reuse, or removes it.
+func (d *Dir) Discard(file *os.File) {
+	d.assignID(file)
+	_, err := file.Seek(0, io.SeekStart)
+	if err == nil {
+		err = file.Truncate(0)
+	}
+	d.mu.Lock()
+	reuse := err == nil && !d.closed && len(d.spare) < maxSpareFiles
+	if reuse {
+		d.spare = append(d.spare, file)
+	}
+	d.mu.Unlock()
+	if !reuse {
+		_ = file.Close()
+		_ = os.Remove(file.Name())
+		d.dropRecord(file)
+	}
+}
+
+// Close removes the spare files.
+func (d *Dir) Close() {
+	d.mu.Lock()
+	spare := d.spare
+	d.spare, d.closed = nil, true
+	d.mu.Unlock()
+	for _, file := range spare {
+		d.Discard(file)
+	}
+}
+
+// Resize accounts for a change of a copy's length, before the file is changed. It returns NoSpace
+// if growth would exceed the limit, and EFBIG for an unsupported length. Shrinking always succeeds.
+func (d *Dir) Resize(from, to int64) error {
+	if to > maxFileBytes {
+		return syscall.EFBIG
+	}
+	for {
+		used := d.used.Load()
+		if to > from && to-from > d.Limit-used {
+			return dfs.Errorf(dfs.NoSpace, "stage", d.Path,
+				"open files use %d of %d staging bytes and %d more are needed: close files or raise --staging-size",
+				used, d.Limit, to-from)
+		}
+		if d.used.CompareAndSwap(used, used+to-from) {
+			return nil
+		}
+	}
+}
+
+// Adjust changes the bytes in use by delta, regardless of the limit.
+func (d *Dir) Adjust(delta int64) { d.used.Add(delta) }
+
+// Used returns the bytes in use.
+func (d *Dir) Used() int64 { return d.used.Load() }
+
+// Preserve renames a copy that could not be flushed to unsent-INODE-NAME.RANDOM, so that an
+// operator can find it. It returns the file's path, which is unchanged after an error.
+func (d *Dir) Preserve(file *os.File, inode dfs.InodeID, name string) (string, error) {
+	d.dropRecord(file)
+	name = strings.ToValidUTF8(name[:min(len(name), maxPreservedNameBytes)], "")
+	target, err := os.CreateTemp(d.Path, fmt.Sprintf("unsent-%d-%s.*", inode, name))
+	if err != nil {
+		return file.Name(), err
+	}
+	_ = target.Close()
+	if err := os.Rename(file.Name(), target.Name()); err != nil {
+		_ = os.Remove(target.Name())
+		return file.Name(), err
+	}
+	return target.Name(), nil
+}
+
+// PreserveCopy is like Preserve for a file outside the directory, which it copies.
+func (d *Dir) PreserveCopy(file *os.File, inode dfs.InodeID, name string) (string, error) {
+	copied, err := os.CreateTemp(d.Path, filePattern)
+	if err != nil {
+		return "", err
+	}
+	_, err = io.Copy(copied, io.NewSectionReader(file, 0, maxFileBytes))
+	if err := errors.Join(err, copied.Close()); err != nil {
+		_ = os.Remove(copied.Name())
+		return "", err
+	}
+	return d.Preserve(copied, inode, name)
+}
+
+// ID returns the number by which a restarted daemon can Claim the file, or 0 if it has none.
+func (d *Dir) ID(file *os.File) uint64 {
+	if file == nil {
+		return 0
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if r := d.records[file]; r != nil {
+		return r.id
+	}
+	return 0
+}
+
+// assignID gives the file a new ID, which invalidates all references to its previous content.
+func (d *Dir) assignID(file *os.File) {
+	if d.state == nil {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	r := d.records[file]
+	if r == nil {
+		r = &record{path: file.Name()}
+		d.records[file] = r
+	}
+	d.lastID++
+	r.id = d.lastID
+	d.state.Save(&r.slot, recovery.KindStagingFile, r.code)
+}
+
+func (d *Dir) dropRecord(file *os.File) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if r := d.records[file]; r != nil {
+		d.state.Drop(&r.slot)
+		delete(d.records, file)
+	}
+}
+
+// Restore loads the crashed daemon's files. The caller then calls Claim for those it needs, and
+// RemoveUnclaimed. These three must not run concurrently with other methods.
+func (d *Dir) Restore(records *recovery.Records) {
+	d.unclaimed = make(map[uint64]*record)
+	records.Each(recovery.KindStagingFile, func(slot recovery.Slot, c *recovery.Codec) {
+		r := &record{slot: slot}
+		r.code(c)
+		d.unclaimed[r.id] = r
+	})
+}
+
+// Claim reopens a file of the crashed daemon. It returns nil and no error for an unknown ID.
+func (d *Dir) Claim(id uint64) (*os.File, error) {
+	r := d.unclaimed[id]
+	if r == nil {
+		return nil, nil
+	}
+	delete(d.unclaimed, id)
+	file, err := os.OpenFile(r.path, os.O_RDWR|syscall.O_NOFOLLOW, 0)
+	if err != nil {
+		d.state.Drop(&r.slot)
+		return nil, err
+	}
+	d.records[file] = r
+	return file, nil
+}
+
+// RemoveUnclaimed removes the crashed daemon's spare and partly fetched files.
+func (d *Dir) RemoveUnclaimed() {
+	for _, r := range d.unclaimed {
+		_ = os.Remove(r.path)
+		d.state.Drop(&r.slot)
+	}
+	d.unclaimed = nil
+}

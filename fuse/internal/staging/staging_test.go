@@ -1,0 +1,113 @@
+package staging
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// TestStagingBound checks that concurrent reservations never exceed the limit, and that oversized
+// ones do not make others fail.
+func TestStagingBound(t *testing.T) {
+	const limit, each, workers = 1000, 100, 10
+	s := New(t.TempDir(), limit, nil)
+	var wg sync.WaitGroup
+	for range workers {
+		wg.Go(func() {
+			for range 2000 {
+				if err := s.Resize(0, limit+1); !dfs.IsKind(err, dfs.NoSpace) {
+					t.Errorf("a reservation above the limit: %v", err)
+				}
+				if err := s.Resize(0, each); err != nil {
+					t.Errorf("what fits was refused: %v", err)
+					continue
+				}
+				if used := s.Used(); used > limit {
+					t.Errorf("%d bytes are used of %d", used, limit)
+				}
+				_ = s.Resize(each, 0)
+			}
+		})
+	}
+	wg.Wait()
+	if used := s.Used(); used != 0 {
+		t.Errorf("%d bytes are leaked", used)
+	}
+}
+
+// TestStagingEdges checks reservations at the limit, overflow and shrinking.
+func TestStagingEdges(t *testing.T) {
+	s := New("", 100, nil)
+	for _, c := range []struct {
+		from, to int64
+		ok       bool
+	}{{0, 100, true}, {0, 1, false}, {100, 40, true}, {40, 101, false}, {0, 1<<63 - 1, false}, {40, 40, true}, {40, 0, true}} {
+		if err := s.Resize(c.from, c.to); (err == nil) != c.ok {
+			t.Errorf("from %d to %d: %v", c.from, c.to, err)
+		}
+	}
+	if used := s.Used(); used != 0 {
+		t.Errorf("%d bytes are used", used)
+	}
+}
+
+// TestPreserve checks that each preserved copy gets a distinct, recognizable name.
+func TestPreserve(t *testing.T) {
+	s := New(t.TempDir(), 0, nil)
+	for _, name := range []string{"report.csv", "report.csv", strings.Repeat("ü", dfs.MaxNameBytes/2), "a*b", "*"} {
+		file, err := s.Create()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := file.WriteString(name); err != nil {
+			t.Fatal(err)
+		}
+		kept, err := s.Preserve(file, 17, name)
+		_ = file.Close()
+		if err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		if got, err := os.ReadFile(kept); err != nil || string(got) != name {
+			t.Errorf("%s holds %q: %v", kept, got, err)
+		}
+		if base := filepath.Base(kept); !strings.HasPrefix(base, "unsent-17-"+name[:1]) {
+			t.Errorf("%s was kept as %s", name, base)
+		}
+	}
+	if all, _ := os.ReadDir(s.Path); len(all) != 5 {
+		t.Errorf("5 copies were kept, and %d are there", len(all))
+	}
+}
+
+// TestPreserveFails checks that a copy that cannot be renamed stays in place, and that its path is
+// returned.
+func TestPreserveFails(t *testing.T) {
+	s := New(t.TempDir(), 0, nil)
+	file, err := s.Create()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	s.Path = filepath.Join(s.Path, "missing")
+	if kept, err := s.Preserve(file, 1, "f"); err == nil || kept != file.Name() {
+		t.Errorf("kept at %s: %v; it is at %s", kept, err, file.Name())
+	}
+	if _, err := s.Create(); !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), "--staging") {
+		t.Errorf("a missing directory: %v", err)
+	}
+}
+
+// FuzzRecord checks that no input makes decoding a record panic.
+func FuzzRecord(f *testing.F) {
+	f.Add([]byte{})
+	f.Add([]byte("\x02\x05\x01\x00\x00\x00\x00\x00\x01\x01\x01f\x00"))
+	f.Add([]byte("\x01\x01\x01\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"))
+	f.Fuzz(func(_ *testing.T, data []byte) {
+		(&record{}).code(recovery.NewDecoder(data))
+	})
+}

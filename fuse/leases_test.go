@@ -1,0 +1,202 @@
+package fuse
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+)
+
+// waitCached waits until the kernel answers stat(2) without a request. With ShortTTL, that requires
+// a cache lease.
+func (m *supervisedMount) waitCached(name string) {
+	m.Helper()
+	before := -1
+	waitFor(m.T, name+" is cached", func() bool {
+		_, err := os.Stat(m.at(name))
+		ok(m.T, err)
+		asked := m.command("stat-calls")
+		same := asked == before
+		before = asked
+		return same
+	})
+}
+
+func (m *supervisedMount) waitUntil(name string, is func(os.FileInfo) bool) {
+	m.Helper()
+	waitFor(m.T, name+" has changed", func() bool {
+		info, err := os.Stat(m.at(name))
+		return err == nil && is(info)
+	})
+}
+
+// waitGone waits until a name disappears. It requests no attributes, which would reveal the change
+// by themselves.
+func (m *supervisedMount) waitGone(name string) {
+	m.Helper()
+	waitFor(m.T, name+" is gone", func() bool {
+		return unix.Statx(unix.AT_FDCWD, m.at(name), unix.AT_STATX_DONT_SYNC, 0, &unix.Statx_t{}) == unix.ENOENT
+	})
+}
+
+// TestInvalidations checks that another client's changes invalidate what the kernel has cached
+// under a lease.
+func TestInvalidations(t *testing.T) {
+	all, masters := clusterOf(t, 1, 1)
+	c := all[0]
+	for name, test := range map[string]func(m *supervisedMount, dir, file dfs.Path){
+		"written": func(m *supervisedMount, _, file dfs.Path) {
+			f := m.reader("d/f")
+			m.waitCached("d/f")
+			ok(m.T, c.WriteFile(m.Context(), string(file), []byte("longer"), client.WithOverwrite()))
+			waitFor(m.T, "fstat shows the change", func() bool { info, err := f.Stat(); return err == nil && info.Size() == 6 })
+		},
+		"opened at once": func(m *supervisedMount, dir, file dfs.Path) {
+			ok(m.T, c.WriteFile(m.Context(), string(dir.Join("g")), []byte("another")), c.Rename(m.Context(), string(dir.Join("g")), string(file)))
+			checkContent(m.T, m.at("d/f"), "another")
+		},
+		"moved": func(m *supervisedMount, dir, file dfs.Path) {
+			ok(m.T, c.Rename(m.Context(), string(file), string(dir.Join("g"))))
+			m.waitGone("d/f")
+		},
+		"moved here first": func(m *supervisedMount, dir, file dfs.Path) {
+			ok(m.T, unix.Rename(m.at("d/f"), m.at("d/g")), c.Rename(m.Context(), string(dir.Join("g")), string(file)))
+			m.waitGone("d/g")
+		},
+		"directory moved here first": func(m *supervisedMount, _, _ dfs.Path) {
+			ok(m.T, unix.Rename(m.at("d"), m.at("e")), c.Rename(m.Context(), string(m.Root.Join("e").Join("f")), string(m.Root.Join("g"))))
+			m.waitGone("e/f")
+		},
+		"directory stays": func(m *supervisedMount, dir, _ dfs.Path) {
+			d := m.reader("d")
+			ok(m.T, c.SetAttr(m.Context(), string(dir), client.Attributes{Mode: new(uint32(0o700))}))
+			// Avoid the path, whose lookup would restore the dentry. A later invalidation shows
+			// that this one was delivered.
+			waitFor(m.T, "fstat shows the change", func() bool { info, err := d.Stat(); return err == nil && info.Mode().Perm() == 0o700 })
+			ok(m.T, c.Mkdir(m.Context(), string(m.Root.Join("later"))))
+			m.waitCached("later")
+			ok(m.T, c.Rename(m.Context(), string(m.Root.Join("later")), string(m.Root.Join("gone"))))
+			m.waitGone("later")
+			if at, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", d.Fd())); at != m.at("d") {
+				m.Errorf("the open directory is at %q: %v", at, err)
+			}
+		},
+		"leased to a dead daemon": func(m *supervisedMount, dir, file dfs.Path) {
+			m.kill()
+			ok(m.T, c.Rename(m.Context(), string(file), string(dir.Join("g"))))
+			m.waitGone("d/f")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := mountSupervised(t, c, daemonConfig{Masters: masters, ShortTTL: true})
+			dir := m.Root.Join("d")
+			ok(t, c.WriteFile(t.Context(), string(dir.Join("f")), []byte("old"), client.WithParents()))
+			m.waitCached("d/f")
+			test(m, dir, dir.Join("f"))
+		})
+	}
+}
+
+// proxy forwards TCP connections, and stalls them while it is locked, like a network partition.
+type proxy struct{ sync.RWMutex }
+
+func (w *proxy) Write(p []byte) (int, error) {
+	w.RLock()
+	defer w.RUnlock()
+	return len(p), nil
+}
+
+func (w *proxy) to(t *testing.T, address string) string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	ok(t, err)
+	t.Cleanup(func() { _ = l.Close() })
+	carry := func(to, from net.Conn) {
+		_, _ = io.Copy(io.MultiWriter(w, to), from)
+		_ = to.Close()
+	}
+	go func() {
+		for near, err := l.Accept(); err == nil; near, err = l.Accept() {
+			if far, err := net.Dial("tcp", address); err == nil {
+				go carry(near, far)
+				go carry(far, near)
+			}
+		}
+	}()
+	return l.Addr().String()
+}
+
+// TestPartitioned checks that a partitioned mount opens no old version, soon stops reporting old
+// attributes, and recovers afterwards.
+func TestPartitioned(t *testing.T) {
+	c, masters := clusterOf(t, 1, 1)
+	var w proxy
+	m := mountSupervised(t, c[0], daemonConfig{Masters: []string{w.to(t, masters[0])}, ShortTTL: true, Timeout: 2 * time.Second})
+	ok(t, m.c.WriteFile(t.Context(), string(m.Root.Join("f")), []byte("old")))
+	checkContent(t, m.at("f"), "old")
+	m.waitCached("f")
+	w.Lock()
+	heal := sync.OnceFunc(w.Unlock)
+	defer heal()
+	ok(t, m.c.WriteFile(t.Context(), string(m.Root.Join("f")), []byte("longer"), client.WithOverwrite()))
+	_, err := os.ReadFile(m.at("f"))
+	wantErr(t, "open", err, unix.ETIMEDOUT)
+	_, err = os.Stat(m.at("f"))
+	wantErr(t, "stat", err, unix.ETIMEDOUT)
+	heal()
+	m.waitUntil("f", func(info os.FileInfo) bool { return info.Size() == 6 })
+	checkContent(t, m.at("f"), "longer")
+}
+
+// TestNoLongTimeout checks that the kernel gets the default timeout unless a lease covers exactly
+// what it is given.
+func TestNoLongTimeout(t *testing.T) {
+	all, masters := clusterOf(t, 1, 1)
+	f, root := unmounted(t, all[0]), fuse.InHeader{NodeId: rootNode}
+	kernel := make(expiredNames, 100)
+	f.Leases.Start(t.Context().Done(), f.c, kernel, false)
+	long := func(name string) bool {
+		entry, attributes := &fuse.EntryOut{}, &fuse.AttrOut{}
+		wantStatus(t, fuse.OK, f.Lookup(nil, &root, name, entry))
+		wantStatus(t, fuse.OK, f.getAttr(entry.NodeId, attributes))
+		return max(entry.EntryTimeout(), entry.AttrTimeout(), attributes.Timeout()) > f.TTL
+	}
+	f.create(t, "plain", 0)
+	wantStatus(t, fuse.OK, f.write(f.create(t, "unsent", 0).Fh, 0, "x"))
+	wantStatus(t, fuse.OK, f.Link(nil, &fuse.LinkIn{InHeader: root, Oldnodeid: f.create(t, "linked", 0).NodeId}, "too", &fuse.EntryOut{}))
+	waitFor(t, "a file gets a lease", func() bool { return long("plain") })
+	if long("unsent") || long("linked") {
+		t.Error("a dirty or hard-linked file got a long timeout")
+	}
+	wantStatus(t, fuse.OK, f.Rename(nil, &fuse.RenameIn{InHeader: root, Newdir: rootNode}, "plain", "moved"))
+	waitFor(t, "the new name is expired", func() bool { return len(kernel) > 0 && <-kernel == "moved" })
+	uncached, err := client.New(client.Config{Host: host.NewReal(), Masters: masters, Identity: dfs.Identity{User: "root"}})
+	ok(t, err)
+	defer uncached.Close()
+	f = unmounted(t, uncached)
+	f.Leases.Start(t.Context().Done(), f.c, kernel, false)
+	if long("moved") {
+		t.Error("a client without a metadata cache gave a long timeout")
+	}
+}
+
+// expiredNames is a fake kernel that receives the names to expire.
+type expiredNames chan string
+
+func (expiredNames) InvalidateAttributes(uint64) {}
+
+func (e expiredNames) ExpireEntry(_ uint64, name string) {
+	select {
+	case e <- name:
+	default:
+	}
+}

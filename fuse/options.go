@@ -1,0 +1,132 @@
+package fuse
+
+import (
+	"cmp"
+	"log/slog"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/forebay/forebay/fuse/internal/server"
+	"github.com/forebay/forebay/fuse/supervisor"
+	"github.com/forebay/forebay/system/access"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// Profile selects the semantics of a mount.
+type Profile string
+
+const (
+	// General reads and writes with close-to-open consistency.
+	General Profile = "general"
+	// Dataset is read-only, and sees changes only after Options.MetadataTTL.
+	Dataset Profile = "dataset"
+)
+
+// Defaults for Options.
+const (
+	DefaultStagingBytes = 64 << 30
+	// DefaultPassthroughMinBytes is the size below which reading a file into the page cache costs
+	// little more than setting up passthrough.
+	DefaultPassthroughMinBytes = 4 << 20
+)
+
+// maxMetadataTTL ensures that accesses are reported often enough for policies. Lookups are the only
+// sign that a dataset mount's cached files are in use.
+const maxMetadataTTL = access.Interval
+
+// Options configure a mount. The zero value selects the defaults.
+type Options struct {
+	Root       dfs.Path // the directory to mount; the default is the whole namespace
+	Profile    Profile  // the default is General
+	ReadOnly   bool     // implied by Dataset
+	NoExec     bool     // forbid executing files
+	AllowOther bool     // let other users access the mount, each under their own name
+	ACL        bool     // support and enforce POSIX access control lists
+	LocalLocks bool     // keep file locks in the kernel, invisible to other mounts; implied by Dataset
+	Log        *slog.Logger
+
+	// StagingDir holds the files that are being written. The default is a per-user directory under
+	// os.TempDir. StagingBytes limits their total size.
+	StagingDir   string
+	StagingBytes int64
+
+	// NoPassthrough disables passthrough, which otherwise applies to files of at least
+	// PassthroughMinBytes that a worker on this machine has cached.
+	NoPassthrough       bool
+	PassthroughMinBytes int64
+
+	// MetadataTTL is how long the kernel caches names and attributes with the Dataset profile. The
+	// default is one minute.
+	MetadataTTL time.Duration
+
+	// Supervisor, if not nil, lets the mount survive a crash of this process. A daemon that resumes
+	// a mount must use the same options as its predecessor.
+	Supervisor *supervisor.Link
+
+	// Overrides for tests.
+	ttl               time.Duration
+	maxListedNodes    uint64
+	beforePassthrough func(*client.Client, *dfs.FileStatus, *fuseclient.VerifiedSet)
+	recoveryMemory    []byte // used without a supervisor
+}
+
+// withDefaults validates o and fills in the defaults.
+func (o Options) withDefaults() (Options, error) {
+	switch o.Profile = cmp.Or(o.Profile, General); o.Profile {
+	case General:
+		o.ttl, o.maxListedNodes = cmp.Or(o.ttl, time.Second), cmp.Or(o.maxListedNodes, 1<<15)
+	case Dataset:
+		// Listings create more nodes, because only files with nodes take part in batched lookups.
+		o.ttl, o.maxListedNodes = cmp.Or(o.ttl, o.MetadataTTL, time.Minute), cmp.Or(o.maxListedNodes, 1<<18)
+		o.ReadOnly, o.LocalLocks = true, true
+	default:
+		return o, dfs.Errorf(dfs.InvalidArgument, "mount", string(o.Profile),
+			"unknown profile: use %s or %s", General, Dataset)
+	}
+	if ttl := o.MetadataTTL; ttl != 0 && (o.Profile != Dataset || ttl < time.Second || ttl > maxMetadataTTL) {
+		return o, dfs.Errorf(dfs.InvalidArgument, "mount", "",
+			"invalid metadata TTL %v: it requires the %s profile and must be from 1s to %v", ttl, Dataset, maxMetadataTTL)
+	}
+	o.Root = cmp.Or(o.Root, dfs.Root)
+	o.StagingBytes = cmp.Or(max(o.StagingBytes, 0), DefaultStagingBytes)
+	o.PassthroughMinBytes = cmp.Or(max(o.PassthroughMinBytes, 0), DefaultPassthroughMinBytes)
+	if o.Log == nil {
+		o.Log = slog.New(slog.DiscardHandler)
+	}
+	return o, nil
+}
+
+// kernelOptions returns the options for go-fuse.
+func (o Options) kernelOptions() fuse.MountOptions {
+	k := fuse.MountOptions{
+		FsName: "forebay:" + string(o.Root), Name: "forebay", AllowOther: o.AllowOther, DirectMount: os.Geteuid() == 0,
+		Options:  []string{"default_permissions"}, // the kernel checks permissions without a request
+		MaxWrite: server.MaxTransferBytes, MaxReadAhead: server.MaxTransferBytes,
+		MaxBackground: 64,   // concurrent asynchronous requests, mostly readahead
+		DisableSplice: true, // replies are already in memory, and the largest do not fit into a pipe
+		EnableLocks:   !o.LocalLocks,
+		EnableAcl:     o.ACL,
+		// DIRECT_IO_ALLOW_MMAP lets writers of passthrough files map them. HANDLE_KILLPRIV_V2 saves
+		// a GETXATTR before each write. ATOMIC_O_TRUNC is left out, because it would truncate a
+		// running executable before the kernel could refuse the open.
+		ExtraCapabilities: fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_HANDLE_KILLPRIV_V2,
+	}
+	if o.ACL {
+		k.ExtraCapabilities |= fuse.CAP_DONT_MASK
+	}
+	if o.NoExec {
+		k.Options = append(k.Options, "noexec")
+	}
+	if o.ReadOnly {
+		k.DirectMountFlags = syscall.MS_NOSUID | syscall.MS_NODEV | syscall.MS_RDONLY
+		if !k.DirectMount {
+			k.Options = append(k.Options, "ro")
+		}
+	}
+	return k
+}

@@ -1,0 +1,232 @@
+package fuse
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// TestFilesOfOtherWriters checks that a file cannot be opened until its first version is complete,
+// and that the previous version is readable during an overwrite.
+func TestFilesOfOtherWriters(t *testing.T) {
+	c := cluster(t)
+	point := mount(t, c, Options{})
+	write := func(o ...client.Option) *client.Writer {
+		w, err := c.Create(t.Context(), "/f", o...)
+		ok(t, err)
+		_, err = w.Write([]byte("written by a client"))
+		ok(t, err)
+		return w
+	}
+	first := write()
+	if _, err := os.ReadFile(point + "/f"); !errors.Is(err, syscall.EBUSY) {
+		t.Errorf("before there is a version: %v", err)
+	}
+	ok(t, first.Close())
+	checkContent(t, point+"/f", "written by a client")
+	next := write(client.WithOverwrite())
+	checkContent(t, point+"/f", "written by a client")
+	if err := next.CloseWithError(errors.New("given up")); err == nil {
+		t.Error("a version that was given up is there")
+	}
+	checkContent(t, point+"/f", "written by a client")
+}
+
+// TestMknod checks mknod of regular and special files, and that a client cannot overwrite a special
+// file.
+func TestMknod(t *testing.T) {
+	c := cluster(t)
+	point := mount(t, c, Options{})
+	ok(t, syscall.Mknod(point+"/f", syscall.S_IFREG|0o640, 0))
+	if s, err := c.Stat(t.Context(), "/f"); err != nil || s.Length != 0 || s.Mode != 0o640 || !s.Completed {
+		t.Errorf("%+v: %v", s, err)
+	}
+	if err := syscall.Mknod(point+"/f", syscall.S_IFREG|0o640, 0); !errors.Is(err, syscall.EEXIST) {
+		t.Errorf("made twice: %v", err)
+	}
+	for what, mode := range map[string]uint32{"a pipe": syscall.S_IFIFO, "a socket": syscall.S_IFSOCK, "a device": syscall.S_IFCHR} {
+		ok(t, syscall.Mknod(point+"/"+what, mode|0o600, 259))
+		if _, err := c.Create(t.Context(), "/"+what, client.WithOverwrite(), client.WithWriteType(dfs.WriteMustCache)); !dfs.IsKind(err, dfs.AlreadyExists) {
+			t.Errorf("%s, written over: %v", what, err)
+		}
+	}
+	if s, err := c.Stat(t.Context(), "/a device"); err != nil || s.Special() != "char 1:3" {
+		t.Errorf("%+v: %v", s, err)
+	}
+	writeFile(t, point+"/f", "content")
+	if got, err := c.ReadFile(t.Context(), "/f"); err != nil || string(got) != "content" {
+		t.Errorf("%q: %v", got, err)
+	}
+}
+
+// TestRemovedByOthers checks that cached data stays readable after another client removes the file,
+// and that its name can be reused at once.
+func TestRemovedByOthers(t *testing.T) {
+	c := cluster(t)
+	point := mount(t, c, Options{})
+	writeFile(t, point+"/f", "content")
+	f := openRW(t, point+"/f", 0)
+	got := make([]byte, 7)
+	if _, err := f.ReadAt(got, 0); err != nil || string(got) != "content" {
+		t.Fatalf("%q: %v", got, err)
+	}
+	ok(t, c.Remove(t.Context(), "/f", client.RemoveOptions{}))
+	if _, err := f.ReadAt(got, 0); err != nil || string(got) != "content" {
+		t.Errorf("after the removal: %q, %v", got, err)
+	}
+	writeFile(t, point+"/f", "another")
+	if _, err := f.ReadAt(got, 0); err != nil || string(got) != "content" {
+		t.Errorf("beside a new file of its name: %q, %v", got, err)
+	}
+	ok(t, f.Close())
+	checkContent(t, point+"/f", "another")
+	if s, err := c.Stat(t.Context(), "/f"); err != nil || s.Length != 7 || s.Type != dfs.TypeFile {
+		t.Errorf("%+v: %v", s, err)
+	}
+}
+
+// TestMovedFiles checks that a file that a policy has archived stays readable at its path, after a
+// rename, and through a handle that was already open.
+func TestMovedFiles(t *testing.T) {
+	c := cluster(t)
+	point := mount(t, c, Options{})
+	path := filepath.Join(point, "hot", "dir", "file")
+	content := bytes.Repeat([]byte("0123456789abcdef"), 1<<17)
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	writeFile(t, path, string(content))
+	f, err := os.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if _, err := io.ReadFull(f, make([]byte, 100)); err != nil {
+		t.Fatal(err)
+	}
+	if err := admin.For(c).Mount(t.Context(), admin.Mount{Path: "/cold", URI: "file://" + t.TempDir()}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := admin.For(c).PutPolicy(t.Context(), &proto.Policy{Name: "old", Pattern: "/hot", MoveTo: "/cold"}, ""); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for {
+		if s, err := c.Stat(ctx, "/hot/dir/file"); err != nil {
+			t.Fatal(err)
+		} else if s.Symlink() != "" {
+			break
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+	if rest, err := io.ReadAll(f); err != nil || !bytes.Equal(rest, content[100:]) {
+		t.Errorf("the rest has %d bytes: %v", len(rest), err)
+	}
+	checkContent(t, path, string(content))
+	renamed := filepath.Join(point, "hot", "renamed")
+	if err := os.Rename(path, renamed); err != nil {
+		t.Fatal(err)
+	}
+	checkContent(t, renamed, string(content))
+	if to, err := os.Readlink(renamed); err != nil || to != "../cold/hot/dir/file" {
+		t.Errorf("the link leads to %q: %v", to, err)
+	}
+}
+
+// TestNestedMounts checks under-store mounts inside a FUSE mount: EXDEV between them, EROFS for a
+// read-only one, and visibility of external changes.
+func TestNestedMounts(t *testing.T) {
+	c, outside, archive := cluster(t), t.TempDir(), t.TempDir()
+	writeFile(t, archive+"/old", "from before")
+	ok(t, admin.For(c).Mount(t.Context(), admin.Mount{Path: "/other", URI: "file://" + outside, SyncInterval: 0}),
+		admin.For(c).Mount(t.Context(), admin.Mount{Path: "/archive", URI: "file://" + archive, ReadOnly: true, SyncInterval: -1}))
+	point := mount(t, c, Options{})
+
+	writeFile(t, point+"/f", "content")
+	if err := os.Rename(point+"/f", point+"/other/f"); !errors.Is(err, syscall.EXDEV) {
+		t.Errorf("renamed from one store to another: %v", err)
+	}
+	if out, err := exec.CommandContext(t.Context(), "mv", point+"/f", point+"/other/f").CombinedOutput(); err != nil {
+		t.Errorf("mv: %v\n%s", err, out)
+	}
+	checkContent(t, outside+"/f", "content")
+	if _, err := os.Stat(point + "/f"); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("mv left its source: %v", err)
+	}
+
+	checkContent(t, point+"/archive/old", "from before")
+	for what, err := range map[string]error{
+		"write": os.WriteFile(point+"/archive/new", []byte("x"), 0o644), "remove": os.Remove(point + "/archive/old"),
+		"append": appendTo(point+"/archive/old", "x"), "mkdir": os.Mkdir(point+"/archive/d", 0o755),
+	} {
+		if !errors.Is(err, syscall.EROFS) {
+			t.Errorf("%s in a read-only store: %v", what, err)
+		}
+	}
+	checkContent(t, archive+"/old", "from before")
+
+	writeFile(t, outside+"/made-there", "external")
+	checkContent(t, point+"/other/made-there", "external")
+	ok(t, os.Mkdir(outside+"/d", 0o755))
+	writeFile(t, outside+"/d/below", "deep")
+	checkContent(t, point+"/other/d/below", "deep")
+	writeFile(t, outside+"/made-there", strings.Repeat("longer ", 1000))
+	checkContent(t, point+"/other/made-there", strings.Repeat("longer ", 1000))
+}
+
+// appendTo appends to an existing file.
+func appendTo(path, text string) error {
+	f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(text)
+	return errors.Join(err, f.Close())
+}
+
+// TestTools checks that common shell tools produce the same tree as on the local disk.
+func TestTools(t *testing.T) {
+	point := mount(t, cluster(t), Options{})
+	local := t.TempDir()
+	const script = `set -e
+mkdir -p src/deep/er && cd src
+for i in 1 2 3 4 5; do echo "line $i" > deep/f$i; done
+ln -s ../deep/f1 deep/er/link && printf 'no newline' > .hidden && : > empty && chmod 750 deep && chmod 600 deep/f2
+sed -i 's/line/row/' deep/f3
+cat deep/f* > all && sort -r all -o all
+cd .. && cp -a src copy && tar cf src.tar src && mkdir out && tar xf src.tar -C out
+mv copy/deep copy/moved && rm -r src/deep/er && find copy -name 'f4' -delete
+touch -d '2020-02-02 02:02:02 UTC' copy/all && cp -p copy/all kept && dd if=/dev/zero of=sparse bs=1 count=1 seek=70000 2>/dev/null
+rm src.tar
+`
+	const show = `find . ! -type d -printf '%P %y %m %s %l\n' | sort; find . -type d -printf '%P %m\n' | sort
+find . -type f | sort | xargs sha256sum; stat -c %Y kept copy/all`
+	var results [2]string
+	for i, dir := range []string{local, filepath.Join(point, "tools")} {
+		ok(t, os.MkdirAll(dir, 0o755))
+		for _, line := range []string{script, show} {
+			out, err := shellIn(t.Context(), dir, line).CombinedOutput()
+			if err != nil {
+				t.Fatalf("in %s: %v\n%s", dir, err, out)
+			}
+			results[i] = string(out)
+		}
+	}
+	if results[0] != results[1] {
+		t.Errorf("on the local disk:\n%s\non the mount:\n%s", results[0], results[1])
+	}
+}

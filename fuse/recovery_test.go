@@ -1,0 +1,163 @@
+package fuse
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/host"
+)
+
+// TestRestored checks crashes at moments that a signal rarely hits. Each case begins with an open
+// file f that holds "unsent".
+func TestRestored(t *testing.T) {
+	c := cluster(t)
+	for name, test := range map[string]func(*testing.T, *testFS, *fuse.CreateOut){
+		"numbers": numbersAreNew, "released": diedInRelease, "copy gone": copyIsGone, "copy used again": copyIsAnothers,
+		"appended once": diedAfterFlush, "forgotten": nothingStays, "no directory": directoryIsForgotten,
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := isolated(t, c)
+			file := f.create(t, "f", syscall.O_RDWR)
+			wantStatus(t, fuse.OK, f.write(file.Fh, 0, "unsent"))
+			test(t, f, file)
+		})
+	}
+}
+
+// numbersAreNew checks that node and handle IDs are not reused after a crash.
+func numbersAreNew(t *testing.T, f *testFS, file *fuse.CreateOut) {
+	for i := range 3 {
+		f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+		f.Forget(file.NodeId, 1)
+		f = f.restarted(t, f.Recovery.Snapshot())
+		next := f.create(t, fmt.Sprint(i), 0)
+		if next.NodeId <= file.NodeId || next.Fh <= file.Fh {
+			t.Errorf("node %d and handle %d follow %d and %d", next.NodeId, next.Fh, file.NodeId, file.Fh)
+		}
+		file = next
+	}
+}
+
+// diedInRelease checks that a file is flushed if the daemon died while releasing its last handle.
+func diedInRelease(t *testing.T, f *testFS, file *fuse.CreateOut) {
+	f.Handles.Remove(file.Fh)
+	f = f.restarted(t, f.Recovery.Snapshot())
+	f.checkCluster(t, "f", "unsent")
+	f.checkIdle(t)
+}
+
+// copyIsGone checks that a writer gets EIO, after every crash, if its staging file was removed.
+func copyIsGone(t *testing.T, f *testFS, file *fuse.CreateOut) {
+	ok(t, os.Remove(infoOf(f.Inodes.Get(file.NodeId)).Copy.Name()))
+	for range 2 {
+		f = f.restarted(t, f.Recovery.Snapshot())
+		_, read := f.read(file.Fh)
+		wantStatus(t, fuse.EIO, read, f.write(file.Fh, 0, "x"), f.fsync(file.Fh))
+	}
+	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	f.checkCluster(t, "f", "")
+	f.checkIdle(t)
+}
+
+// copyIsAnothers checks that a stale record cannot claim a staging file that has been reused.
+func copyIsAnothers(t *testing.T, f *testFS, file *fuse.CreateOut) {
+	f.Files.OnSave = func(info content.Info, save func()) {
+		if info.Node.ID != file.NodeId {
+			save()
+		}
+	}
+	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	other := f.create(t, "other", syscall.O_RDWR)
+	wantStatus(t, fuse.OK, f.write(other.Fh, 0, "secret"))
+	if copies, _ := filepath.Glob(f.Files.Staging.Path + "/*"); len(copies) != 1 {
+		t.Fatalf("the file was not used again: %v", copies)
+	}
+	f = f.restarted(t, f.Recovery.Snapshot())
+	f.checkCluster(t, "f", "unsent")
+	f.checkRead(t, other.Fh, "secret")
+}
+
+// diedAfterFlush checks that an append is not repeated if the daemon died between a flush and
+// saving its outcome, whether or not another client wrote since.
+func diedAfterFlush(t *testing.T, f *testFS, file *fuse.CreateOut) {
+	wantStatus(t, fuse.OK, f.fsync(file.Fh))
+	want := "unsent"
+	for _, other := range []string{"", " theirs"} {
+		_, status := f.Write(nil, &fuse.WriteIn{Fh: file.Fh, Flags: syscall.O_APPEND}, []byte(" more"))
+		var first []byte
+		f.Files.OnSave = func(info content.Info, save func()) {
+			if save(); first == nil && info.Flushing {
+				first = f.Recovery.Snapshot()
+			}
+		}
+		wantStatus(t, fuse.OK, status, f.fsync(file.Fh))
+		if want += " more" + other; other != "" {
+			ok(t, f.c.WriteFile(t.Context(), string(f.Root.Join("f")), []byte(want)))
+		}
+		f = f.restarted(t, first)
+		wantStatus(t, fuse.OK, f.fsync(file.Fh))
+		f.checkCluster(t, "f", want)
+	}
+}
+
+// nothingStays checks that no records remain after the kernel has forgotten all nodes.
+func nothingStays(t *testing.T, f *testFS, file *fuse.CreateOut) {
+	root, dir := fuse.InHeader{NodeId: rootNode}, &fuse.EntryOut{}
+	wantStatus(t, fuse.OK, f.Mkdir(nil, &fuse.MkdirIn{InHeader: root, Mode: 0o755}, "d", dir), f.Rmdir(nil, &root, "d"))
+	f = f.restarted(t, f.Recovery.Snapshot())
+	wantStatus(t, fuse.OK, f.getAttr(dir.NodeId, &fuse.AttrOut{}))
+	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	f.Forget(file.NodeId, 1)
+	f.Forget(dir.NodeId, 1)
+	f.checkIdle(t)
+	if found, err := recovery.New(f.Recovery.Snapshot()).Recover(); err != nil || !found.Empty() {
+		t.Errorf("want nothing: %v, %v", found, err)
+	}
+}
+
+// directoryIsForgotten checks that a file falls back to another link if the directory of its
+// preferred one was forgotten.
+func directoryIsForgotten(t *testing.T, f *testFS, file *fuse.CreateOut) {
+	dir := &fuse.EntryOut{}
+	wantStatus(t, fuse.OK, f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "d", dir))
+	in := fuse.InHeader{NodeId: dir.NodeId}
+	wantStatus(t, fuse.OK, f.Link(nil, &fuse.LinkIn{InHeader: in, Oldnodeid: file.NodeId}, "g", &fuse.EntryOut{}), f.Lookup(nil, &in, "g", &fuse.EntryOut{}))
+	f.Forget(dir.NodeId, 1)
+	f = f.restarted(t, f.Recovery.Snapshot())
+	wantStatus(t, fuse.OK, f.fsync(file.Fh))
+	f.checkCluster(t, "f", "unsent")
+}
+
+// TestRestartKeepsCluster checks that a restarted daemon is bound to its predecessor's cluster, and
+// does not resume with a client of another one.
+func TestRestartKeepsCluster(t *testing.T) {
+	c := cluster(t)
+	f := isolated(t, c)
+	fresh, err := client.New(client.Config{Host: host.NewReal(), Masters: []string{"127.0.0.1:1"}})
+	ok(t, err)
+	defer fresh.Close()
+	o := f.m.options
+	o.recoveryMemory = f.Recovery.Snapshot()
+	newMounted(fresh, o)
+	if got, want := fuseclient.For(fresh).ClusterPin().Cluster().ID, fuseclient.For(c).ClusterPin().Cluster().ID; got != want || want == 0 {
+		t.Errorf("the restarted daemon is bound to cluster %v, want %v", got, want)
+	}
+
+	o.recoveryMemory = f.Recovery.Snapshot()
+	other := f.Recovery.Cluster()
+	other.ID += 2
+	recovery.New(o.recoveryMemory).SetCluster(other)
+	if _, err := newMounted(c, o).state.Recover(); !errors.Is(err, recovery.ErrInvalid) {
+		t.Errorf("resuming another cluster's mount: %v", err)
+	}
+}

@@ -1,0 +1,479 @@
+package fuse
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/server"
+	"github.com/forebay/forebay/fuse/supervisor"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+)
+
+// supervisorHelper makes the test binary act as a supervisor or its daemon. The test process cannot
+// be the supervisor: a new daemon closes its copies of the test's files, and would wait for the mount
+// that it has yet to serve.
+const supervisorHelper = "FOREBAY_TEST_SUPERVISOR"
+
+// daemonConfig configures the helper processes.
+type daemonConfig struct {
+	Masters        []string
+	Point, Staging string
+	Root           dfs.Path
+	Profile        Profile
+	Passthrough    bool
+	ShortTTL       bool // the kernel caches nothing without a lease
+	Timeout        time.Duration
+}
+
+func init() {
+	var plan daemonConfig
+	if json.Unmarshal([]byte(os.Getenv(supervisorHelper)), &plan) != nil {
+		return
+	}
+	link, err := supervisor.Inherit(os.Environ())
+	if err == nil && link == nil {
+		err = supervise()
+	} else if err == nil {
+		err = plan.serve(link)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+func supervise() (err error) {
+	var k supervisor.Supervisor
+	for range 1000 {
+		cmd := exec.Command(os.Args[0])
+		cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+		wait, failed := k.Start(cmd)
+		if failed != nil {
+			return failed
+		}
+		if err = wait(); err == nil {
+			break
+		}
+	}
+	return err
+}
+
+// serve mounts, prints its PID, or 0 if the kernel is too old, and then executes commands from stdin.
+func (p daemonConfig) serve(link *supervisor.Link) error {
+	c, err := client.New(client.Config{
+		Host: host.NewReal(), Masters: p.Masters, Identity: dfs.Identity{User: "root", Groups: []string{"root"}}, MetadataCache: p.Profile != Dataset,
+		Timeout: p.Timeout,
+	})
+	if err != nil {
+		return err
+	}
+	o := Options{Supervisor: link, Root: p.Root, Profile: p.Profile, StagingDir: p.Staging, Log: slog.Default()}
+	if p.ShortTTL {
+		o.ttl = time.Nanosecond
+	}
+	if p.Passthrough {
+		o = alwaysPassthrough(o)
+	}
+	m, err := Mount(c, p.Point, o)
+	if err != nil {
+		return err
+	}
+	if !m.conn.Supports(fuse.CAP_HAS_RESEND) || p.Passthrough && m.Passthrough() != nil {
+		fmt.Println(0)
+	} else {
+		fmt.Println(os.Getpid())
+	}
+	go func() {
+		for in := bufio.NewScanner(os.Stdin); in.Scan(); {
+			fmt.Println(runCommand(m, in.Text()))
+		}
+	}()
+	m.Wait()
+	return nil
+}
+
+func runCommand(m *Mounted, command string) int {
+	f := testFSOf(m)
+	switch command {
+	case "backing-files":
+		f.Files.Passthrough.ClearRetryDelays()
+		return len(f.Files.Backed.All())
+	case "stat-calls":
+		return int(f.c.Stats().MetadataCacheMisses + f.c.Stats().MetadataCacheHits)
+	case "invalidate":
+		f.Recovery.Invalidate()
+	case "hang": // blocks the next unlink
+		f.Inodes.Renames.Lock()
+	case "notify":
+		go func() {
+			for f.Kernel.DropEntry(rootNode, "none") != fuse.EBADF {
+			}
+		}()
+	case "die-in-overwrite":
+		f.Files.OnSave = func(info content.Info, save func()) {
+			if save(); info.Backing == content.Overwriting {
+				_, _ = info.Copy.WriteAt([]byte("torn"), 0)
+				_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
+				select {}
+			}
+		}
+	}
+	return 0
+}
+
+// supervisedMount is a mount whose daemon the test can kill.
+type supervisedMount struct {
+	*testing.T
+	daemonConfig
+	c                 *client.Client
+	pid               int
+	commands, replies *os.File
+}
+
+// mountSupervised mounts a directory of the test's own.
+func mountSupervised(t *testing.T, c *client.Client, plan daemonConfig) *supervisedMount {
+	if os.Geteuid() != 0 || syscall.Access("/dev/fuse", 6) != nil {
+		t.Skip("requires root and /dev/fuse")
+	}
+	plan.Point, plan.Staging, plan.Root = t.TempDir(), t.TempDir(), dfs.Path("/"+t.Name())
+	text, err := json.Marshal(plan)
+	ok(t, err, c.Mkdir(t.Context(), string(plan.Root), client.WithParents()))
+	in, commands, err := os.Pipe()
+	ok(t, err)
+	replies, out, err := os.Pipe()
+	ok(t, err)
+	cmd := exec.Command(os.Args[0])
+	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = append(os.Environ(), supervisorHelper+"="+string(text)), in, out, t.Output()
+	ok(t, cmd.Start(), in.Close(), out.Close())
+	abort := func() { _ = syscall.Unmount(plan.Point, syscall.MNT_FORCE|syscall.MNT_DETACH) }
+	watchdog := time.AfterFunc(3*time.Minute, abort) // the test's timeout cannot interrupt a blocked request
+	t.Cleanup(func() {
+		watchdog.Stop()
+		abort()
+		ok(t, cmd.Wait(), commands.Close(), replies.Close())
+	})
+	m := &supervisedMount{T: t, daemonConfig: plan, c: c, commands: commands, replies: replies}
+	if m.pid = m.readReply(); m.pid == 0 {
+		t.Skip("requires Linux 6.9")
+	}
+	return m
+}
+
+func (m *supervisedMount) readReply() (n int) {
+	m.Helper()
+	ok(m.T, m.replies.SetReadDeadline(time.Now().Add(30*time.Second)))
+	_, err := fmt.Fscanln(m.replies, &n)
+	ok(m.T, err)
+	return n
+}
+
+func (m *supervisedMount) command(what string) int {
+	m.Helper()
+	writeString(m.T, m.commands, what+"\n")
+	return m.readReply()
+}
+
+// kill kills the daemon and waits until the next one serves.
+func (m *supervisedMount) kill() {
+	m.Helper()
+	ok(m.T, syscall.Kill(m.pid, syscall.SIGKILL))
+	m.pid = m.readReply()
+}
+
+func (m *supervisedMount) at(name string) string { return filepath.Join(m.Point, name) }
+
+func (m *supervisedMount) reader(name string) *os.File {
+	m.Helper()
+	return (&passthroughTest{T: m.T, here: m.Point}).open(name, os.O_RDONLY)
+}
+
+// checkRead drops the page cache and checks the content of an open file.
+func (m *supervisedMount) checkRead(f *os.File, want string) {
+	m.Helper()
+	ok(m.T, unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
+	(&passthroughTest{T: m.T}).checkRead(filepath.Base(f.Name()), f, []byte(want))
+}
+
+func (m *supervisedMount) checkCluster(name, want string) {
+	m.Helper()
+	checkClusterFile(m.T, m.c, m.Root.Join(name), want)
+}
+
+// TestResumed checks what applications see when the daemon is killed.
+func TestResumed(t *testing.T) {
+	c, masters := clusterOf(t, 1, 1)
+	for name, test := range map[string]struct {
+		plan daemonConfig
+		run  func(*supervisedMount)
+	}{
+		"files": {run: filesSurvive}, "directories": {run: directoriesSurvive}, "locks": {run: locksEnd}, "stuck": {run: killedInNotify},
+		"invalid state": {run: remounted}, "storm": {run: killedAtWork}, "large writes": {run: killedInCopy}, "versions": {run: versionsStay},
+		"dataset": {daemonConfig{Profile: Dataset}, versionsStay}, "passthrough": {daemonConfig{Passthrough: true}, passthroughSurvives},
+		"passthrough storm": {daemonConfig{Passthrough: true}, killedAtWork},
+	} {
+		t.Run(name, func(t *testing.T) {
+			test.plan.Masters = masters
+			test.run(mountSupervised(t, c[0], test.plan))
+		})
+	}
+}
+
+// filesSurvive checks that unflushed writes to linked and unlinked files survive crashes, and stay
+// invisible to other clients until close.
+func filesSurvive(m *supervisedMount) {
+	t := m.T
+	writeFile(t, m.at("read"), "to be read")
+	writeFile(t, m.at("removed"), "has no name")
+	reader, removed := m.reader("read"), m.reader("removed")
+	writers := []*os.File{openRW(t, m.at("w"), os.O_CREATE), openRW(t, m.at("a"), os.O_CREATE|os.O_APPEND), openRW(t, m.Point, unix.O_TMPFILE)}
+	ok(t, os.Remove(m.at("removed")), os.Rename(m.at("w"), m.at("moved")))
+	for i := 1; i <= 3; i++ {
+		for _, w := range writers {
+			writeString(t, w, "more")
+		}
+		m.kill()
+		m.checkRead(reader, "to be read")
+		m.checkRead(removed, "has no name")
+		for _, w := range writers {
+			m.checkRead(w, strings.Repeat("more", i))
+		}
+		m.checkCluster("moved", "")
+	}
+	ok(t, unix.Linkat(int(writers[2].Fd()), "", unix.AT_FDCWD, m.at("named"), unix.AT_EMPTY_PATH))
+	for i, name := range []string{"moved", "a", "named"} {
+		ok(t, writers[i].Close())
+		m.checkCluster(name, "moremoremore")
+	}
+}
+
+// directoriesSurvive checks that a listing of a renamed directory misses no entry across a crash
+// while its entries are being removed.
+func directoriesSurvive(m *supervisedMount) {
+	const files = 120
+	ok(m.T, os.MkdirAll(m.at("a/d"), 0o755))
+	for i := range files {
+		ok(m.T, os.Symlink("x", m.at(fmt.Sprintf("a/d/%0200d", i))))
+	}
+	dir := m.reader("a/d")
+	ok(m.T, os.Rename(m.at("a"), m.at("b")))
+	for i := range files {
+		names, err := dir.Readdirnames(1)
+		ok(m.T, err)
+		ok(m.T, unix.Unlinkat(int(dir.Fd()), names[0], 0))
+		if i == files/2 {
+			m.kill()
+		}
+	}
+	ok(m.T, os.Remove(m.at("b/d")))
+}
+
+// locksEnd checks that a lock holder gets EIO and its writes are preserved, while a handle that had
+// unlocked is unaffected.
+func locksEnd(m *supervisedMount) {
+	t := m.T
+	writeFile(t, m.at("held"), "old")
+	writeFile(t, m.at("free"), "old")
+	held, free := openFile(t, m.at("held")), openFile(t, m.at("free"))
+	ok(t, unix.Flock(int(held.Fd()), unix.LOCK_EX), setLock(free, unix.F_SETLK, unix.F_WRLCK, 1, 1), setLock(free, unix.F_SETLK, unix.F_UNLCK, 0, 0))
+	writeString(t, held, "new")
+	m.kill()
+	_, err := held.WriteString("more")
+	wantErr(t, "write", err, unix.EIO)
+	wantErr(t, "close", held.Close(), unix.EIO)
+	checkContent(t, m.at("held"), "old")
+	if kept, _ := filepath.Glob(m.Staging + "/unsent-*"); len(kept) != 1 {
+		t.Errorf("preserved files: %v", kept)
+	}
+	writeString(t, free, "new")
+	ok(t, free.Close())
+	m.checkCluster("free", "new")
+}
+
+// killedInNotify kills the daemon while one of its threads is blocked in an invalidation, so that
+// it cannot exit.
+func killedInNotify(m *supervisedMount) {
+	writeFile(m.T, m.at("f"), "")
+	m.command("hang")
+	removed := make(chan error, 1)
+	go func() { removed <- unix.Unlink(m.at("f")) }()
+	m.command("notify")
+	waits := 0
+	waitFor(m.T, "a thread waits", func() bool {
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", m.pid))
+		for _, thread := range threads {
+			if text, _ := os.ReadFile(thread); bytes.Contains(text, []byte(") D ")) {
+				waits++
+			}
+		}
+		return waits > 5
+	})
+	m.kill()
+	ok(m.T, <-removed)
+}
+
+// remounted checks that an invalid recovery state leads to a new mount, and that old descriptors
+// fail.
+func remounted(m *supervisedMount) {
+	writeFile(m.T, m.at("f"), "closed")
+	f := openFile(m.T, m.at("f"))
+	m.command("invalidate")
+	m.kill()
+	_, err := f.WriteString("x")
+	wantErr(m.T, "write", err, unix.ENOTCONN)
+	f = openFile(m.T, m.at("f"))
+	m.kill()
+	m.checkRead(f, "closed")
+}
+
+// versionsStay checks that a handle gets no bytes of a newer version after a crash.
+func versionsStay(m *supervisedMount) {
+	first := patterned(1, 1, 100_000)
+	for _, name := range []string{"same", "changed"} {
+		ok(m.T, m.c.WriteFile(m.Context(), string(m.Root.Join(name)), first))
+	}
+	same, changed := m.reader("same"), m.reader("changed")
+	m.checkRead(changed, string(first))
+	m.kill()
+	m.checkRead(same, string(first))
+	ok(m.T, m.c.WriteFile(m.Context(), string(m.Root.Join("next")), patterned(1, 2, len(first))), m.c.Rename(m.Context(), string(m.Root.Join("next")), string(m.Root.Join("changed"))))
+	ok(m.T, unix.Fadvise(int(changed.Fd()), 0, 0, unix.FADV_DONTNEED))
+	if got, err := io.ReadAll(changed); !bytes.HasPrefix(first, got) || err != nil && !errors.Is(err, unix.ESTALE) {
+		m.Errorf("read %.16q: %v", got, err)
+	}
+}
+
+// passthroughSurvives kills the daemon between the steps of a backing file's life: open, adoption,
+// append, mapped write and overwrite.
+func passthroughSurvives(m *supervisedMount) {
+	t, want := m.T, strings.Repeat("data", 1<<10)
+	writeFile(t, m.at("f"), want)
+	var reader *os.File
+	waitFor(m.T, "it uses passthrough", func() bool {
+		reader = m.reader("f")
+		return m.command("backing-files") == 1 || reader.Close() != nil
+	})
+	m.kill()
+	checkContent(t, m.at("f"), want)
+	writer := openRW(t, m.at("f"), os.O_APPEND)
+	writeString(t, writer, "tail")
+	m.kill()
+	m.checkRead(reader, want+"tail")
+	ok(t, writer.Sync())
+	m.checkCluster("f", want+"tail")
+	mapped, err := unix.Mmap(int(writer.Fd()), 0, 4, unix.PROT_WRITE, unix.MAP_SHARED)
+	ok(t, err)
+	copy(mapped, "head")
+	want = "head" + want[4:] + "tail"
+	m.kill()
+	ok(t, unix.Munmap(mapped), writer.Sync())
+	m.checkCluster("f", want)
+	want = strings.Repeat("next", 1<<10)
+	ok(t, m.c.WriteFile(t.Context(), string(m.Root.Join("f")), []byte(want), client.WithOverwrite()))
+	m.command("die-in-overwrite")
+	checkContent(t, m.at("f"), want)
+	m.pid = m.readReply()
+	m.checkRead(reader, want)
+}
+
+// killedAtWork checks that busy applications see no errors and no repeated operations across
+// crashes.
+func killedAtWork(m *supervisedMount) {
+	const deaths = 20
+	var programs sync.WaitGroup
+	var stop atomic.Bool
+	var turns atomic.Int64
+	end := func() { stop.Store(true); programs.Wait() }
+	defer end()
+	repeat := func(do func(i int) error) {
+		programs.Go(func() {
+			for i := 0; !stop.Load(); i++ {
+				if err := do(i); err != nil {
+					m.Error(err)
+					stop.Store(true)
+				}
+			}
+		})
+	}
+	log, lines := openRW(m.T, m.at("log"), os.O_CREATE|os.O_APPEND), &strings.Builder{}
+	repeat(func(i int) error {
+		_, err := fmt.Fprintln(io.MultiWriter(log, lines), i)
+		return err
+	})
+	for p := range 3 {
+		repeat(func(i int) error {
+			defer turns.Add(1)
+			return lifeOfFile(m.at(fmt.Sprintf("%d-%d", p, i)), patterned(p, i, 50_000))
+		})
+	}
+	for range deaths {
+		before := turns.Load()
+		waitFor(m.T, "the applications make progress", func() bool { return turns.Load() > before+1 || stop.Load() })
+		m.kill()
+	}
+	end()
+	m.checkRead(log, lines.String())
+}
+
+// killedInCopy kills a new daemon while the kernel copies large writes into its buffers.
+func killedInCopy(m *supervisedMount) {
+	const deaths = 50
+	var programs sync.WaitGroup
+	var stop atomic.Bool
+	defer programs.Wait()
+	defer stop.Store(true)
+	for p := range 6 {
+		f, content := openRW(m.T, m.at(fmt.Sprint(p)), os.O_CREATE), patterned(p, 0, server.MaxTransferBytes)
+		programs.Go(func() {
+			for !stop.Load() {
+				if _, err := f.WriteAt(content, 0); err != nil {
+					m.Error(err)
+					return
+				}
+			}
+		})
+	}
+	for range deaths {
+		m.kill()
+	}
+}
+
+// lifeOfFile runs a sequence of calls that fails if any of them is skipped or repeated.
+func lifeOfFile(dir string, content []byte) error {
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(dir+"/a", os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o444)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(content)
+	if err := errors.Join(err, os.Rename(dir+"/a", dir+"/b"), f.Close(), os.Link(dir+"/b", dir+"/c")); err != nil {
+		return err
+	}
+	if got, err := os.ReadFile(dir + "/c"); err != nil || !bytes.Equal(got, content) {
+		return fmt.Errorf("%s has %d other bytes: %w", dir, len(got), err)
+	}
+	return errors.Join(os.Remove(dir+"/c"), os.Remove(dir+"/b"), os.Remove(dir))
+}

@@ -1,0 +1,159 @@
+package supervisor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"syscall"
+	"time"
+
+	"github.com/forebay/forebay/fuse/internal/mountpoint"
+	"github.com/forebay/forebay/fuse/internal/staging"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
+)
+
+const (
+	// maxResumes bounds consecutive resumes. A request that crashes the daemon would be resent
+	// forever, so after this many the mount is recreated.
+	maxResumes = 5
+	// healthyUptime is how long a daemon must run for its death to count as a new failure.
+	healthyUptime = 10 * time.Second
+	// maxLogBytes is the size above which a background mount's log is truncated at startup.
+	maxLogBytes = 1 << 20
+)
+
+var restartBackoff = flow.Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}
+
+// Daemon describes the command that serves a mount.
+type Daemon struct {
+	MountPoint     string
+	Path           string
+	Args, Env      []string
+	Stdout, Stderr io.Writer
+}
+
+// ExitError is the nonzero exit code of a process that has already printed its error.
+type ExitError int
+
+func (e ExitError) Error() string { return fmt.Sprintf("exit code %d", int(e)) }
+
+// Run runs the daemon and restarts it whenever it dies, until it exits cleanly. When ctx ends, the
+// daemon gets one SIGTERM and decides when to exit.
+//
+// If the first daemon fails before mounting, Run returns its error. Later failures are retried,
+// because the cluster may be down. A mount that cannot be resumed stays stale until it is replaced,
+// so that applications never write into the underlying directory.
+func Run(ctx context.Context, h host.Host, d Daemon) error {
+	runtime.LockOSThread() // Pdeathsig fires when the thread that started the child exits
+	defer runtime.UnlockOSThread()
+	var s Supervisor
+	defer s.Reset()
+	for deaths := 0; ; deaths++ {
+		start := time.Now()
+		err := s.runOnce(ctx, d)
+		stuck := errors.Is(err, ErrStuck)
+		if err == nil || deaths == 0 && !s.CanResume() && !stuck && !mountpoint.IsStale(d.MountPoint) {
+			return err
+		}
+		if time.Since(start) > healthyUptime {
+			deaths = 0
+		}
+		if deaths >= maxResumes || ctx.Err() != nil {
+			s.Reset()
+		}
+		if stuck && !s.CanResume() {
+			// This aborts the connection that the dead process still holds, even if it is in use.
+			_ = syscall.Unmount(d.MountPoint, syscall.MNT_FORCE)
+		}
+		if ctx.Err() == nil {
+			next := "remounting; applications must reopen their files"
+			if s.CanResume() {
+				next = "restarting it; open files stay valid"
+			}
+			fmt.Fprintf(d.Stderr, "forebay: the FUSE daemon for %s died (%v): %s\n", d.MountPoint, err, next)
+		}
+		if ctx.Err() != nil || deaths > 0 && restartBackoff.Wait(ctx, h, deaths) != nil {
+			s.Reset()
+			return mountpoint.ClearStale(d.MountPoint)
+		}
+	}
+}
+
+// runOnce runs one daemon. It gets its own process group, so that terminal signals reach it only
+// through the supervisor.
+func (s *Supervisor) runOnce(ctx context.Context, d Daemon) error {
+	cmd := exec.CommandContext(ctx, d.Path, d.Args...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = d.Env, d.Stdout, d.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	wait, err := s.Start(cmd)
+	if err != nil {
+		return err
+	}
+	err = wait()
+	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.Exited() { // not killed by a signal
+		return ExitError(exit.ExitCode())
+	}
+	if errors.Is(err, ctx.Err()) {
+		return nil // a clean exit after SIGTERM
+	}
+	return err
+}
+
+// Background starts the daemon in its own session and returns once the mount is served. The daemon's
+// output goes to mount.log in the staging directory; "" selects the default directory.
+//
+// If the daemon exits first, Background copies its output to d.Stderr and returns its exit code. If
+// ctx ends first, the daemon is terminated.
+func Background(ctx context.Context, d Daemon, stagingDir string) error {
+	if mountpoint.IsServed(d.MountPoint) {
+		return dfs.Errorf(dfs.AlreadyExists, "mount", d.MountPoint,
+			"a file system is already mounted there: run `umount %s` first", d.MountPoint)
+	}
+	stagingDir, err := staging.Prepare(stagingDir)
+	if err != nil {
+		return err
+	}
+	log, err := os.OpenFile(filepath.Join(stagingDir, "mount.log"), os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	start, err := log.Seek(0, io.SeekEnd)
+	if err == nil && start > maxLogBytes {
+		start, err = 0, log.Truncate(0)
+	}
+	if err != nil {
+		return err
+	}
+	cmd := exec.Command(d.Path, d.Args...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = d.Env, log, log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	for !mountpoint.IsServed(d.MountPoint) {
+		select {
+		case err := <-exited:
+			_, _ = io.Copy(d.Stderr, io.NewSectionReader(log, start, maxLogBytes))
+			if code := cmd.ProcessState.ExitCode(); code > 0 {
+				return ExitError(code)
+			}
+			return dfs.Errorf(dfs.Unavailable, "mount", d.MountPoint,
+				"the FUSE daemon exited during startup (%v): see %s", err, log.Name())
+		case <-ctx.Done():
+			return errors.Join(ctx.Err(), cmd.Process.Signal(syscall.SIGTERM))
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+	return nil
+}

@@ -1,0 +1,177 @@
+// Package supervisor keeps a FUSE mount alive across crashes of its daemon.
+//
+// The supervisor is a small parent process. It holds the kernel connection, the shared memory with
+// the recovery state, and the passthrough backing files, but never interprets them or handles a
+// request. When the daemon dies, applications block until its replacement has resumed.
+//
+// The parent calls [Run]. The daemon calls [Inherit] and passes the result to fuse.Mount.
+package supervisor
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// The daemon inherits, starting at firstFD, a socket to the supervisor, the shared memory and the
+// held files. keysVariable lists the keys of the held files. Each message on the socket is a key,
+// with a descriptor to hold or without one to drop the key.
+const (
+	keysVariable = "_FOREBAY_SUPERVISOR_KEYS"
+	firstFD      = 3
+	deviceKey    = 0 // the other keys are backing IDs
+	keyBytes     = 4
+	memoryBytes  = 1 << 30 // of address space; pages are allocated on use
+)
+
+// Supervisor holds the files that must outlive a daemon. The zero value is ready to use. It is not
+// safe for concurrent use, and its process must not access the mount while no daemon is running.
+type Supervisor struct {
+	memory     *os.File
+	held       map[int32]*os.File
+	incomplete bool // a descriptor was lost in transit
+}
+
+// CanResume reports whether the next daemon will resume an existing mount.
+func (s *Supervisor) CanResume() bool { return s.held[deviceKey] != nil }
+
+// Reset closes all held files. A mount without a daemon becomes stale, and blocked requests fail.
+func (s *Supervisor) Reset() {
+	for _, file := range s.held {
+		_ = file.Close()
+	}
+	_ = s.memory.Close()
+	*s = Supervisor{}
+}
+
+// Start starts a daemon. The caller must call wait, which is like cmd.Wait but can also return
+// ErrStuck before the process has exited. cmd.ProcessState must therefore not be used.
+func (s *Supervisor) Start(cmd *exec.Cmd) (wait func() error, err error) {
+	if !s.CanResume() {
+		if err := s.createMemory(); err != nil {
+			return nil, dfs.Errorf(dfs.Unavailable, "mount", "",
+				"create shared memory for crash recovery: %v: use --restart=false to run without it", err)
+		}
+	}
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("socketpair", err)
+	}
+	childSocket := os.NewFile(uintptr(pair[1]), "supervisor")
+	defer childSocket.Close()
+	cmd.ExtraFiles = []*os.File{childSocket, s.memory}
+	var keys []string
+	for key, file := range s.held {
+		keys, cmd.ExtraFiles = append(keys, fmt.Sprint(key)), append(cmd.ExtraFiles, file)
+	}
+	cmd.Env = append(cmd.Environ(), keysVariable+"="+strings.Join(keys, " "))
+	if err := cmd.Start(); err != nil {
+		return nil, errors.Join(err, unix.Close(pair[0]))
+	}
+	drained := make(chan struct{})
+	go func() {
+		defer close(drained)
+		s.receive(pair[0])
+	}()
+	return func() error {
+		defer unix.Close(pair[0])
+		err := waitForDeath(cmd)
+		_ = unix.Shutdown(pair[0], unix.SHUT_RD) // queued messages are still delivered
+		if <-drained; s.incomplete || !s.CanResume() {
+			s.Reset()
+		}
+		return err
+	}, nil
+}
+
+func (s *Supervisor) createMemory() error {
+	s.Reset()
+	fd, err := unix.MemfdCreate("forebay-recovery", unix.MFD_CLOEXEC)
+	if err != nil {
+		return err
+	}
+	s.memory, s.held = os.NewFile(uintptr(fd), "recovery"), make(map[int32]*os.File)
+	return s.memory.Truncate(memoryBytes)
+}
+
+// receive processes the daemon's messages until the socket is shut down.
+func (s *Supervisor) receive(socket int) {
+	message, control := make([]byte, keyBytes), make([]byte, unix.CmsgSpace(4))
+	for {
+		n, controlBytes, flags, _, err := unix.Recvmsg(socket, message, control, unix.MSG_CMSG_CLOEXEC)
+		if errors.Is(err, unix.EINTR) {
+			continue
+		}
+		if s.incomplete = s.incomplete || err != nil || flags&unix.MSG_CTRUNC != 0; n != keyBytes {
+			return
+		}
+		key := int32(binary.NativeEndian.Uint32(message))
+		_ = s.held[key].Close()
+		delete(s.held, key)
+		if all, _ := unix.ParseSocketControlMessage(control[:controlBytes]); len(all) == 1 {
+			if fds, _ := unix.ParseUnixRights(&all[0]); len(fds) == 1 {
+				s.held[key] = os.NewFile(uintptr(fds[0]), "held")
+			}
+		}
+	}
+}
+
+// ErrStuck means that the daemon was killed during a kernel invalidation, which waits for requests
+// that the daemon will never answer. The process exits once a new daemon answers them or the
+// connection is aborted.
+var ErrStuck = errors.New("killed while blocked in the kernel")
+
+const stuckCheckInterval = 500 * time.Millisecond
+
+func waitForDeath(cmd *exec.Cmd) error {
+	pid, exited := cmd.Process.Pid, make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	ticker := time.NewTicker(stuckCheckInterval)
+	defer ticker.Stop()
+	for wasStuck := false; ; {
+		select {
+		case err := <-exited:
+			return err
+		case <-ticker.C:
+		}
+		stuck := isStuck(pid)
+		if stuck && wasStuck { // one check could catch a process that is about to exit
+			return ErrStuck
+		}
+		wasStuck = stuck
+	}
+}
+
+// isStuck reports whether all remaining threads of a process have been killed and are in writev(2).
+// A thread that is still writing to a staging file uses another call, and must be waited for.
+func isStuck(pid int) bool {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", pid))
+	blocked := false
+	for _, thread := range threads {
+		status, err := os.ReadFile(thread + "/status")
+		if err != nil || strings.Contains(string(status), "\nState:\tZ") {
+			continue
+		}
+		var pending uint64
+		_, line, _ := strings.Cut(string(status), "\nSigPnd:")
+		if _, _ = fmt.Sscanf(line, "%x", &pending); pending&(1<<(unix.SIGKILL-1)) == 0 {
+			return false
+		}
+		call, err := os.ReadFile(thread + "/syscall") // not available on every system
+		if err == nil && !strings.HasPrefix(string(call), strconv.Itoa(unix.SYS_WRITEV)+" ") {
+			return false
+		}
+		blocked = true
+	}
+	return blocked
+}

@@ -1,0 +1,69 @@
+package fuse
+
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/fuse/internal/identity"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// TestPublish checks that an O_TMPFILE file is invisible until it is linked, and then has its
+// content, owner and mode.
+func TestPublish(t *testing.T) {
+	c := cluster(t)
+	here, there := mount(t, c, Options{}), mount(t, c, Options{})
+	f, err := os.OpenFile(here, os.O_RDWR|unix.O_TMPFILE, 0o440)
+	ok(t, err)
+	defer f.Close()
+	writeString(t, f, "whole")
+	ok(t, f.Chown(overflowID, -1), f.Sync())
+	if names, err := os.ReadDir(there); err != nil || len(names) != 0 {
+		t.Errorf("the unlinked file is visible: %v, %v", names, err)
+	}
+	publish := func(name string) error {
+		return unix.Linkat(unix.AT_FDCWD, filepath.Join("/proc/self/fd", strconv.Itoa(int(f.Fd()))), unix.AT_FDCWD, here+"/"+name, unix.AT_SYMLINK_FOLLOW)
+	}
+	ok(t, publish("f"))
+	checkContent(t, there+"/f", "whole")
+	if s, err := c.Stat(t.Context(), "/f"); err != nil || s.Mode != 0o440 || identity.NewNames().UID(s.Owner) != overflowID {
+		t.Errorf("the cluster has %+v: %v", s, err)
+	}
+	ok(t, publish("g"))
+	writeString(t, f, " and more")
+	ok(t, f.Close())
+	checkContent(t, there+"/f", "whole and more")
+	checkContent(t, there+"/g", "whole and more")
+}
+
+// TestPublishIntoRemovedDirectory checks that linking into a directory that another client has
+// removed fails and leaves the file usable.
+func TestPublishIntoRemovedDirectory(t *testing.T) {
+	c := cluster(t)
+	point := mount(t, c, Options{})
+	ok(t, os.Mkdir(point+"/d", 0o755))
+	f, err := os.OpenFile(point, os.O_RDWR|unix.O_TMPFILE, 0o600)
+	ok(t, err)
+	defer f.Close()
+	writeString(t, f, "text")
+	dir, err := os.Open(point + "/d")
+	ok(t, err)
+	defer dir.Close()
+	ok(t, c.Remove(t.Context(), "/d", client.RemoveOptions{}))
+	err = unix.Linkat(unix.AT_FDCWD, filepath.Join("/proc/self/fd", strconv.Itoa(int(f.Fd()))), int(dir.Fd()), "f", unix.AT_SYMLINK_FOLLOW)
+	if err != unix.ENOENT {
+		t.Errorf("%v", err)
+	}
+	got := make([]byte, 9)
+	if n, _ := f.ReadAt(got, 0); string(got[:n]) != "text" {
+		t.Errorf("it holds %q", got[:n])
+	}
+	if _, err := c.Stat(t.Context(), "/d/f"); !dfs.IsKind(err, dfs.NotFound) {
+		t.Errorf("the cluster has it: %v", err)
+	}
+}
