@@ -31,9 +31,12 @@ func TestPosixACL(t *testing.T) {
 // ACLs, modes and umasks.
 func TestPosixRandomACL(t *testing.T) {
 	skipWithoutACLs(t)
-	calls := strings.Split("setacl NAME access LIST|setacl NAME default LIST|setacl d access LIST|setacl d default LIST|getacl NAME access|"+
-		"getacl NAME default|removexattr NAME system.posix_acl_access|removexattr d system.posix_acl_default|listxattr NAME|chmod NAME MODE|"+
-		"umask MODE|open NAME RDWR|open NAME CREAT MODE|mkdir NAME MODE|stat NAME mode|unlink NAME|rmdir NAME|digest NAME|ls NAME|truncate NAME AT", "|")
+	calls := strings.Split("setacl NAME access LIST|setacl NAME default LIST|setacl d access LIST|setacl d default "+
+		"LIST|getacl NAME access|"+
+		"getacl NAME default|removexattr NAME system.posix_acl_access|removexattr d "+
+		"system.posix_acl_default|listxattr NAME|chmod NAME MODE|"+
+		"umask MODE|open NAME RDWR|open NAME CREAT MODE|mkdir NAME MODE|stat NAME mode|unlink NAME|rmdir "+
+		"NAME|digest NAME|ls NAME|truncate NAME AT", "|")
 	for _, call := range slices.Clone(calls) {
 		calls = append(calls, "ann: "+call)
 	}
@@ -49,10 +52,12 @@ func TestACLsApplyToEveryMount(t *testing.T) {
 	}
 	c, name := cluster(t), identity.NewNames().User(overflowID)
 	for p, entries := range map[dfs.Path]string{
-		"/open": "user:unknown-here:r--,other::r--", "/shut": "user:" + name + ":---,other::r--", "/foreign": "user:unknown-here:r--,other::---",
+		"/open": "user:unknown-here:r--,other::r--", "/shut": "user:" + name + ":---,other::r--",
+		"/foreign": "user:unknown-here:r--,other::---",
 	} {
 		ok(t, c.WriteFile(t.Context(), string(p), []byte("text")),
-			c.SetXattr(t.Context(), string(p), dfs.ACLXattr, []byte("user::rw-,group::r--,mask::r--,"+entries), client.XattrAny))
+			c.SetXattr(t.Context(), string(p), dfs.ACLXattr,
+				[]byte("user::rw-,group::r--,mask::r--,"+entries), client.XattrAny))
 	}
 	for _, o := range []Options{{}, {ACL: true}, {Profile: Dataset}, {Profile: Dataset, ACL: true}} {
 		o.AllowOther = true

@@ -44,7 +44,8 @@ func (f datasetFS) lookup(t *testing.T, name string) (node, length uint64) {
 
 // readNode reads without a handle, as the kernel does in the dataset profile.
 func (f datasetFS) readNode(node uint64, offset, size int) (string, fuse.Status) {
-	r, status := f.Read(nil, &fuse.ReadIn{InHeader: fuse.InHeader{NodeId: node}, Offset: uint64(offset)}, make([]byte, size))
+	r, status := f.Read(nil, &fuse.ReadIn{InHeader: fuse.InHeader{NodeId: node}, Offset: uint64(offset)},
+		make([]byte, size))
 	if status != fuse.OK {
 		return "", status
 	}
@@ -79,7 +80,8 @@ func TestDatasetVersions(t *testing.T) {
 		t.Errorf("node %d of %d bytes holds %q", now, length, got)
 	}
 	out := &fuse.AttrOut{}
-	if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: old}}, out); status != fuse.OK || out.Size != 5 || out.Nlink != 0 {
+	if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: old}}, out); status != fuse.OK ||
+		out.Size != 5 || out.Nlink != 0 {
 		t.Errorf("the old node has %d bytes and %d names: %v", out.Size, out.Nlink, status)
 	}
 	late := inode.Entry{Dentry: inode.Dentry{Parent: rootNode, Name: "a"}, Generation: f.Inodes.Generation()}
@@ -173,7 +175,8 @@ func manyFiles(t *testing.T, c *client.Client, n int) (want [][]byte) {
 	for i := range n {
 		size := []int{1, 4095, 4096, 4097, 64 << 10, 64<<10 + 1, 100 << 10, 131071, 300_001}[i%9]
 		want = append(want, patterned(i, 0, size))
-		ok(t, c.WriteFile(t.Context(), fmt.Sprintf("/set/%04d", i), want[i], client.WithWriteType(dfs.WriteCacheThrough)))
+		ok(t,
+			c.WriteFile(t.Context(), fmt.Sprintf("/set/%04d", i), want[i], client.WithWriteType(dfs.WriteCacheThrough)))
 	}
 	return want
 }
@@ -211,15 +214,16 @@ func TestDatasetEpochs(t *testing.T) {
 	}
 }
 
-// TestDatasetWithWriters checks that every read returns one whole version while another client keeps
-// replacing the files and the kernel keeps dropping pages and names.
+// TestDatasetWithWriters checks that every read returns one whole version while another client
+// keeps replacing the files and the kernel keeps dropping pages and names.
 func TestDatasetWithWriters(t *testing.T) {
 	const files, versions, readers = 25, 4, 8
 	clients, _ := clusterOf(t, 1, 2)
 	size := func(file, version int) int { return 20_000 + 977*file + 4099*version }
 	write := func(file, version int) {
-		ok(t, clients[1].WriteFile(t.Context(), fmt.Sprintf("/%04d", file), patterned(file, version, size(file, version)),
-			client.WithOverwrite(), client.WithWriteType(dfs.WriteCacheThrough)))
+		ok(t,
+			clients[1].WriteFile(t.Context(), fmt.Sprintf("/%04d", file), patterned(file, version, size(file, version)),
+				client.WithOverwrite(), client.WithWriteType(dfs.WriteCacheThrough)))
 	}
 	for i := range files {
 		write(i, 0)
@@ -243,7 +247,8 @@ func TestDatasetWithWriters(t *testing.T) {
 						continue // the version is gone, and the next open finds the new one
 					}
 					var file, version int
-					if n, _ := fmt.Sscanf(string(got[:min(len(got), 16)]), "%d/%d;", &file, &version); n != 2 || !bytes.Equal(got, patterned(i, version, size(i, version))) {
+					if n, _ := fmt.Sscanf(string(got[:min(len(got), 16)]), "%d/%d;", &file, &version); n != 2 ||
+						!bytes.Equal(got, patterned(i, version, size(i, version))) {
 						t.Errorf("%s: %d bytes are of no version, they begin with %.16q", path, len(got), got)
 						return
 					}
@@ -280,9 +285,11 @@ func TestDatasetByIndex(t *testing.T) {
 	waitFor(t, "a file is read with a batched lookup", func() bool {
 		files++
 		name, want := fmt.Sprint(files), patterned(files, 0, 30_000)
-		ok(t, c[1].WriteFile(t.Context(), string(dfs.Root.Join(name)), want, client.WithWriteType(dfs.WriteCacheThrough)))
+		ok(t,
+			c[1].WriteFile(t.Context(), string(dfs.Root.Join(name)), want, client.WithWriteType(dfs.WriteCacheThrough)))
 		for range 200 { // reach the read rate that enables batching, however slow the machine is
-			fuseclient.For(c[0]).ReadSmallFile(t.Context(), &dfs.FileStatus{Length: 1, Persist: dfs.Persisted}, make([]byte, 1), nil)
+			fuseclient.For(c[0]).ReadSmallFile(t.Context(), &dfs.FileStatus{Length: 1, Persist: dfs.Persisted},
+				make([]byte, 1), nil)
 		}
 		checkContent(t, filepath.Join(point, name), string(want))
 		return c[0].Stats().AccessesNoted > 0 // no other path reports a file's first read
@@ -302,7 +309,8 @@ func TestMetadataTTL(t *testing.T) {
 // change.
 func TestDataset(t *testing.T) {
 	c := cluster(t)
-	ok(t, c.Mkdir(t.Context(), "/train"), c.WriteFile(t.Context(), "/train/a", []byte("one")), c.WriteFile(t.Context(), "/outside", []byte("x")))
+	ok(t, c.Mkdir(t.Context(), "/train"), c.WriteFile(t.Context(), "/train/a", []byte("one")),
+		c.WriteFile(t.Context(), "/outside", []byte("x")))
 	point := mount(t, c, Options{Root: "/train", Profile: Dataset})
 	checkContent(t, point+"/a", "one")
 	names, err := os.ReadDir(point)
@@ -313,9 +321,11 @@ func TestDataset(t *testing.T) {
 		t.Errorf("a file outside the root is visible: %v", err)
 	}
 	for what, err := range map[string]error{
-		"write": os.WriteFile(point+"/b", nil, 0o644), "remove": os.Remove(point + "/a"), "rename": os.Rename(point+"/a", point+"/b"),
-		"chmod": os.Chmod(point+"/a", 0o600), "mkdir": os.Mkdir(point+"/d", 0o755), "truncate": os.Truncate(point+"/a", 0),
-		"link": os.Symlink("a", point+"/l"), "touch": os.Chtimes(point+"/a", time.Now(), time.Now()),
+		"write": os.WriteFile(point+"/b", nil, 0o644), "remove": os.Remove(point + "/a"),
+		"rename": os.Rename(point+"/a", point+"/b"),
+		"chmod":  os.Chmod(point+"/a", 0o600), "mkdir": os.Mkdir(point+"/d", 0o755),
+		"truncate": os.Truncate(point+"/a", 0),
+		"link":     os.Symlink("a", point+"/l"), "touch": os.Chtimes(point+"/a", time.Now(), time.Now()),
 	} {
 		if !errors.Is(err, syscall.EROFS) {
 			t.Errorf("%s: %v", what, err)

@@ -4,8 +4,8 @@
 // # Profiles
 //
 // The [General] profile reads and writes with close-to-open consistency. Writes go to a local
-// staging copy, which close(2) and fsync(2) upload as the file's next version. The [Dataset] profile
-// is read-only and lets the kernel cache everything for a fixed time.
+// staging copy, which close(2) and fsync(2) upload as the file's next version. The [Dataset]
+// profile is read-only and lets the kernel cache everything for a fixed time.
 //
 // # Read paths
 //
@@ -14,7 +14,8 @@
 //  1. The kernel's page cache, which is kept across opens while the file's version is unchanged.
 //  2. Passthrough: the kernel reads the cache file of a worker on this machine directly.
 //  3. A READ request served from the local copy of a file that is being written.
-//  4. A READ request served by the client, which uses a short-circuit read or streams from a worker.
+//  4. A READ request served by the client, which uses a short-circuit read or streams from a
+//     worker.
 //
 // The dataset profile uses only the first and the last.
 //

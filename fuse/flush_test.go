@@ -177,10 +177,12 @@ var twoWriterCases = map[string]func(writerPair){
 	"attributes": func(w writerPair) {
 		x, when := w.open(w.a, os.O_RDWR), time.Unix(1_000_000, 0)
 		w.pwrite(x, 0, "A")
-		ok(w.T, x.Chmod(0o600), os.Chmod(w.b, 0o440), os.Chtimes(w.b, when, when), unix.Setxattr(w.b, "user.k", []byte("v"), 0))
+		ok(w.T, x.Chmod(0o600), os.Chmod(w.b, 0o440), os.Chtimes(w.b, when, when),
+			unix.Setxattr(w.b, "user.k", []byte("v"), 0))
 		ok(w.T, os.Chown(w.b, 1234, 1234), x.Close())
 		s, err := w.c.Stat(w.Context(), string(w.path))
-		if err != nil || s.Mode != 0o440 || s.Owner != "1234" || !s.ModTime.Equal(when) || string(s.Xattr["user.k"]) != "v" {
+		if err != nil || s.Mode != 0o440 || s.Owner != "1234" || !s.ModTime.Equal(when) ||
+			string(s.Xattr["user.k"]) != "v" {
 			w.Errorf("the cluster has %+v: %v", s, err)
 		}
 		w.checkEverywhere("A.......")
@@ -248,7 +250,8 @@ var twoWriterCases = map[string]func(writerPair){
 		wg.Wait()
 		text, err := os.ReadFile(w.a)
 		ok(w.T, err)
-		if got := strings.Fields(string(text)); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
+		if got := strings.Fields(string(text)); !slices.Equal(slices.Sorted(slices.Values(got)),
+			slices.Sorted(slices.Values(want))) {
 			w.Errorf("%d lines of %d", len(got), len(want))
 		}
 		w.checkEverywhere(string(text))
@@ -267,7 +270,10 @@ func TestTwoWriters(t *testing.T) {
 	for name, test := range twoWriterCases {
 		t.Run(name, func(t *testing.T) {
 			file := strings.NewReplacer(" ", "-", "'", "").Replace(name)
-			w := writerPair{t, filepath.Join(one, file), filepath.Join(two, file), dfs.Path("/s/" + file), c[2], filepath.Join(store, file), staging}
+			w := writerPair{
+				t, filepath.Join(one, file), filepath.Join(two, file), dfs.Path("/s/" + file), c[2],
+				filepath.Join(store, file), staging,
+			}
 			writeFile(t, w.a, "........")
 			test(w)
 		})
@@ -303,7 +309,9 @@ func TestMappedPagesMerge(t *testing.T) {
 func TestConditionalOverwrite(t *testing.T) {
 	c, ctx, store := cluster(t), t.Context(), t.TempDir()
 	ok(t, admin.For(c).Mount(ctx, admin.Mount{Path: "/s", URI: "file://" + store, SyncInterval: -1}))
-	for _, kind := range []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteThrough, dfs.WriteAsyncThrough, dfs.WriteMustCache} {
+	for _, kind := range []dfs.WriteType{
+		dfs.WriteCacheThrough, dfs.WriteThrough, dfs.WriteAsyncThrough, dfs.WriteMustCache,
+	} {
 		path, as := dfs.Path("/s/"+kind.String()), client.WithWriteType(kind)
 		wants := func(what string, err error, want dfs.Kind) {
 			if t.Helper(); !dfs.IsKind(err, want) {
@@ -316,7 +324,8 @@ func TestConditionalOverwrite(t *testing.T) {
 		anyVersion := client.WithIfVersion(dfs.FileVersion{Inode: first.ID})
 		slow, err := c.Create(ctx, string(path), as, client.WithIfVersion(first.File()))
 		ok(t, err)
-		wants("during an open write", c.WriteFile(ctx, string(path), nil, as, anyVersion, client.WithoutTakeover()), dfs.Incomplete)
+		wants("during an open write",
+			c.WriteFile(ctx, string(path), nil, as, anyVersion, client.WithoutTakeover()), dfs.Incomplete)
 		ok(t, c.WriteFile(ctx, string(path), []byte("two"), as, client.WithIfVersion(first.File())))
 		_, err = slow.Write([]byte("old"))
 		wants("taken over", slow.CloseWithError(err), dfs.Stale)
@@ -340,13 +349,15 @@ func TestConditionalOverwrite(t *testing.T) {
 // TestStatInode checks that an inode number reveals no path that the caller cannot search.
 func TestStatInode(t *testing.T) {
 	c, ctx := cluster(t), t.Context()
-	ok(t, c.Mkdir(ctx, "/private", client.WithMode(0o700)), c.WriteFile(ctx, "/f", []byte("x")), c.Rename(ctx, "/f", "/private/g"))
+	ok(t, c.Mkdir(ctx, "/private", client.WithMode(0o700)), c.WriteFile(ctx, "/f", []byte("x")),
+		c.Rename(ctx, "/f", "/private/g"))
 	s, err := c.Stat(ctx, "/private/g")
 	ok(t, err)
 	if found, err := fuseclient.For(c).StatInode(ctx, s.ID); err != nil || found.Path != s.Path {
 		t.Errorf("found %+v: %v", found, err)
 	}
-	if found, err := fuseclient.For(fuseclient.For(c.As(dfs.Identity{User: "ann"})).AsGateway()).StatInode(ctx, s.ID); !dfs.IsKind(err, dfs.NotFound) {
+	if found, err := fuseclient.For(fuseclient.For(c.As(dfs.Identity{User: "ann"})).AsGateway()).StatInode(ctx,
+		s.ID); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("another user found %+v: %v", found, err)
 	}
 }
@@ -379,14 +390,18 @@ func TestBusyDirectoryCostsNoInvalidations(t *testing.T) {
 func TestReplacementIsNotReached(t *testing.T) {
 	f, ctx := isolated(t, cluster(t)), t.Context()
 	file, dir, open := f.create(t, "f", syscall.O_RDWR), &fuse.EntryOut{}, &fuse.OpenOut{}
-	wantStatus(t, fuse.OK, f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "d", dir))
+	wantStatus(t, fuse.OK,
+		f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "d", dir))
 	wantStatus(t, fuse.OK, f.OpenDir(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}}, open))
 	path, dirPath := f.Root.Join("f"), f.Root.Join("d")
-	ok(t, f.c.Rename(ctx, string(path), string(path+".old")), f.c.WriteFile(ctx, string(path), nil), f.c.SetXattr(ctx, string(path), "user.k", []byte("secret"), client.XattrAny))
-	ok(t, f.c.Rename(ctx, string(dirPath), string(dirPath+".old")), f.c.WriteFile(ctx, string(dirPath.Join("secret")), nil, client.WithParents()))
+	ok(t, f.c.Rename(ctx, string(path), string(path+".old")), f.c.WriteFile(ctx, string(path), nil),
+		f.c.SetXattr(ctx, string(path), "user.k", []byte("secret"), client.XattrAny))
+	ok(t, f.c.Rename(ctx, string(dirPath), string(dirPath+".old")),
+		f.c.WriteFile(ctx, string(dirPath.Join("secret")), nil, client.WithParents()))
 	of := fuse.InHeader{NodeId: file.NodeId}
 	_, get := f.GetXAttr(nil, &of, "user.k", make([]byte, 10))
 	_, list := f.ListXAttr(nil, &of, make([]byte, 10))
 	read := f.ReadDir(nil, &fuse.ReadIn{Fh: open.Fh}, fuse.NewDirEntryList(make([]byte, 1000), 0))
-	wantStatus(t, fuse.Status(syscall.ESTALE), get, list, read, f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: of}, "user.k", nil), f.RemoveXAttr(nil, &of, "user.k"))
+	wantStatus(t, fuse.Status(syscall.ESTALE), get, list, read,
+		f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: of}, "user.k", nil), f.RemoveXAttr(nil, &of, "user.k"))
 }

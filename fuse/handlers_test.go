@@ -27,12 +27,15 @@ import (
 func TestUnmounted(t *testing.T) {
 	c := cluster(t)
 	for name, test := range map[string]func(*testing.T, *testFS){
-		"late status": testLateStatus, "late lookup": testLateLookup, "failed create": testFailedCreate, "refused": testRefused, "full staging": testFullStaging,
-		"removed while written": testRemovedWhileWritten, "unsent": testUnsent, "lock handoff": testLockHandoff, "fenced": testFenced, "concurrent": testConcurrent, "fallocate": testFallocate,
+		"late status": testLateStatus, "late lookup": testLateLookup, "failed create": testFailedCreate,
+		"refused": testRefused, "full staging": testFullStaging,
+		"removed while written": testRemovedWhileWritten, "unsent": testUnsent, "lock handoff": testLockHandoff,
+		"fenced": testFenced, "concurrent": testConcurrent, "fallocate": testFallocate,
 		"removed elsewhere": testRemovedElsewhere, "renamed meanwhile": testRenamedMeanwhile,
 		"released late": testReleasedLate, "truncate by a reader": testTruncateByReader,
 		"rotated": testRotated, "supplanted": testSupplanted,
-		"old pages": testOldPages, "replaced before open": testReplacedBeforeOpen, "renewed": testSwitchVersion, "warm": testWarm,
+		"old pages": testOldPages, "replaced before open": testReplacedBeforeOpen,
+		"renewed": testSwitchVersion, "warm": testWarm,
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := unmounted(t, c)
@@ -95,7 +98,8 @@ func testReleasedLate(t *testing.T, f *testFS) {
 		t.Fatal(status)
 	}
 	second := &fuse.OpenOut{}
-	if status := f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: first.NodeId}, Flags: syscall.O_WRONLY}, second); status != fuse.OK {
+	if status := f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: first.NodeId}, Flags: syscall.O_WRONLY},
+		second); status != fuse.OK {
 		t.Fatal(status)
 	}
 	if status := f.truncateOpen(second, first.NodeId); status != fuse.OK {
@@ -157,7 +161,8 @@ func testOldPages(t *testing.T, f *testFS) {
 		out, _ := f.openNode(made.NodeId)
 		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
 		if keeps[0] || keeps[1] || out.OpenFlags&fuse.FOPEN_KEEP_CACHE == 0 {
-			t.Errorf("%s: pages are kept %v before the first read, %v after it", version, keeps, out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0)
+			t.Errorf("%s: pages are kept %v before the first read, %v after it",
+				version, keeps, out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0)
 		}
 	}
 }
@@ -169,7 +174,8 @@ func testReplacedBeforeOpen(t *testing.T, f *testFS) {
 		f.Release(nil, &fuse.ReleaseIn{Fh: f.create(t, name, 0).Fh})
 	}
 	old := f.nodeAt("old")
-	if status := f.Rename(nil, &fuse.RenameIn{InHeader: fuse.InHeader{NodeId: rootNode}, Newdir: rootNode}, "new", "old"); status != fuse.OK {
+	if status := f.Rename(nil, &fuse.RenameIn{InHeader: fuse.InHeader{NodeId: rootNode}, Newdir: rootNode}, "new",
+		"old"); status != fuse.OK {
 		t.Fatal(status)
 	}
 	if _, status := f.openNode(old.ID); status != fuse.Status(syscall.ESTALE) {
@@ -217,7 +223,9 @@ func testFailedCreate(t *testing.T, f *testFS) {
 	ok(t, f.c.WriteFile(t.Context(), "/failed", []byte("theirs")))
 	dir := f.Files.Staging.Path
 	f.Files.Staging.Path = filepath.Join(dir, "missing")
-	in := &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o444, Flags: syscall.O_WRONLY | syscall.O_TRUNC}
+	in := &fuse.CreateIn{
+		InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o444, Flags: syscall.O_WRONLY | syscall.O_TRUNC,
+	}
 	if status := f.Create(nil, in, "failed", &fuse.CreateOut{}); status != fuse.Status(syscall.ENOSPC) {
 		t.Errorf("without a staging directory: %v", status)
 	}
@@ -243,32 +251,64 @@ func testRefused(t *testing.T, f *testFS) {
 		got  fuse.Status
 		want syscall.Errno
 	}{
-		"read of no handle":        {read, syscall.EBADF},
-		"write of no handle":       {f.write(999, 0, "x"), syscall.EBADF},
-		"flush of no handle":       {f.Flush(nil, &fuse.FlushIn{Fh: 999}), syscall.EBADF},
-		"fallocate of no handle":   {f.Fallocate(nil, &fuse.FallocateIn{Fh: 999}), syscall.EBADF},
-		"listing of a file":        {f.ReadDir(nil, &fuse.ReadIn{Fh: file.Fh}, nil), syscall.EBADF},
-		"collapsing a range":       {f.Fallocate(nil, &fuse.FallocateIn{Fh: file.Fh, Mode: unix.FALLOC_FL_COLLAPSE_RANGE}), syscall.ENOTSUP},
-		"open of no node":          {f.Open(nil, &fuse.OpenIn{InHeader: missing}, &fuse.OpenOut{}), syscall.ENOENT},
-		"opendir of no node":       {f.OpenDir(nil, &fuse.OpenIn{InHeader: missing}, &fuse.OpenOut{}), syscall.ENOENT},
-		"getattr of no node":       {f.GetAttr(nil, &fuse.GetAttrIn{InHeader: missing}, &fuse.AttrOut{}), syscall.ENOENT},
+		"read of no handle":      {read, syscall.EBADF},
+		"write of no handle":     {f.write(999, 0, "x"), syscall.EBADF},
+		"flush of no handle":     {f.Flush(nil, &fuse.FlushIn{Fh: 999}), syscall.EBADF},
+		"fallocate of no handle": {f.Fallocate(nil, &fuse.FallocateIn{Fh: 999}), syscall.EBADF},
+		"listing of a file":      {f.ReadDir(nil, &fuse.ReadIn{Fh: file.Fh}, nil), syscall.EBADF},
+		"collapsing a range": {
+			f.Fallocate(nil, &fuse.FallocateIn{Fh: file.Fh, Mode: unix.FALLOC_FL_COLLAPSE_RANGE}), syscall.ENOTSUP,
+		},
+		"open of no node":    {f.Open(nil, &fuse.OpenIn{InHeader: missing}, &fuse.OpenOut{}), syscall.ENOENT},
+		"opendir of no node": {f.OpenDir(nil, &fuse.OpenIn{InHeader: missing}, &fuse.OpenOut{}), syscall.ENOENT},
+		"getattr of no node": {
+			f.GetAttr(nil, &fuse.GetAttrIn{InHeader: missing}, &fuse.AttrOut{}), syscall.ENOENT,
+		},
 		"lookup in no node":        {f.Lookup(nil, &missing, "x", &fuse.EntryOut{}), syscall.ENOENT},
 		"readlink of a file":       {notLink, syscall.EINVAL},
 		"readlink of no node":      {noNode, syscall.ENOENT},
 		"an attribute not set":     {noAttr, syscall.ENODATA},
 		"get a security attribute": {notOurs, syscall.ENODATA},
-		"set a security attribute": {f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: of}, "security.x", nil), syscall.ENOTSUP},
-		"mknod of a directory":     {f.Mknod(nil, &fuse.MknodIn{InHeader: here, Mode: syscall.S_IFDIR}, "x", &fuse.EntryOut{}), syscall.EINVAL},
-		"a name that is taken":     {f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: file.NodeId}, "plain", &fuse.EntryOut{}), syscall.EEXIST},
-		"a name for no node":       {f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: 999}, "x", &fuse.EntryOut{}), syscall.ENOENT},
-		"seeking in no handle":     {f.Lseek(nil, &fuse.LseekIn{Fh: 999, Whence: unix.SEEK_HOLE}, &fuse.LseekOut{}), syscall.EBADF},
-		"SEEK_END":                 {f.Lseek(nil, &fuse.LseekIn{Fh: file.Fh, Whence: unix.SEEK_END}, &fuse.LseekOut{}), syscall.EINVAL},
-		"exchanging names":         {f.Rename(nil, &fuse.RenameIn{InHeader: here, Newdir: rootNode, Flags: unix.RENAME_EXCHANGE}, "plain", "b"), syscall.EINVAL},
-		"rename over, refused":     {f.Rename(nil, &fuse.RenameIn{InHeader: here, Newdir: rootNode, Flags: unix.RENAME_NOREPLACE}, "source", "plain"), syscall.EEXIST},
-		"truncating a directory":   {f.SetAttr(nil, &fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: here, Valid: fuse.FATTR_SIZE}}, &fuse.AttrOut{}), syscall.EISDIR},
-		"rmdir of a file":          {f.Rmdir(nil, &here, "plain"), syscall.ENOTDIR},
-		"mkdir over a file":        {f.Mkdir(nil, &fuse.MkdirIn{InHeader: here}, "plain", &fuse.EntryOut{}), syscall.EEXIST},
-		"exclusive, over a file":   {f.Create(nil, &fuse.CreateIn{InHeader: here, Flags: syscall.O_EXCL}, "plain", &fuse.CreateOut{}), syscall.EEXIST},
+		"set a security attribute": {
+			f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: of}, "security.x", nil), syscall.ENOTSUP,
+		},
+		"mknod of a directory": {
+			f.Mknod(nil, &fuse.MknodIn{InHeader: here, Mode: syscall.S_IFDIR}, "x", &fuse.EntryOut{}), syscall.EINVAL,
+		},
+		"a name that is taken": {
+			f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: file.NodeId}, "plain", &fuse.EntryOut{}),
+			syscall.EEXIST,
+		},
+		"a name for no node": {
+			f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: 999}, "x", &fuse.EntryOut{}), syscall.ENOENT,
+		},
+		"seeking in no handle": {
+			f.Lseek(nil, &fuse.LseekIn{Fh: 999, Whence: unix.SEEK_HOLE}, &fuse.LseekOut{}), syscall.EBADF,
+		},
+		"SEEK_END": {
+			f.Lseek(nil, &fuse.LseekIn{Fh: file.Fh, Whence: unix.SEEK_END}, &fuse.LseekOut{}), syscall.EINVAL,
+		},
+		"exchanging names": {
+			f.Rename(nil, &fuse.RenameIn{InHeader: here, Newdir: rootNode, Flags: unix.RENAME_EXCHANGE}, "plain",
+				"b"), syscall.EINVAL,
+		},
+		"rename over, refused": {
+			f.Rename(nil, &fuse.RenameIn{InHeader: here, Newdir: rootNode, Flags: unix.RENAME_NOREPLACE}, "source",
+				"plain"), syscall.EEXIST,
+		},
+		"truncating a directory": {
+			f.SetAttr(nil,
+				&fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: here, Valid: fuse.FATTR_SIZE}},
+				&fuse.AttrOut{}), syscall.EISDIR,
+		},
+		"rmdir of a file": {f.Rmdir(nil, &here, "plain"), syscall.ENOTDIR},
+		"mkdir over a file": {
+			f.Mkdir(nil, &fuse.MkdirIn{InHeader: here}, "plain", &fuse.EntryOut{}), syscall.EEXIST,
+		},
+		"exclusive, over a file": {
+			f.Create(nil, &fuse.CreateIn{InHeader: here, Flags: syscall.O_EXCL}, "plain", &fuse.CreateOut{}),
+			syscall.EEXIST,
+		},
 	} {
 		if c.got != fuse.Status(c.want) {
 			t.Errorf("%s: %v, want %v", what, c.got, c.want)
@@ -285,7 +325,8 @@ func testFullStaging(t *testing.T, f *testFS) {
 		offset int
 		data   string
 		want   fuse.Status
-	}{{0, "12345678", fuse.OK}, {8, "9AB", fuse.Status(syscall.ENOSPC)}, {8, "9A", fuse.OK}, {0, "changed", fuse.OK}, {1 << 40, "x", fuse.Status(syscall.ENOSPC)}}
+	}{{0, "12345678", fuse.OK}, {8, "9AB", fuse.Status(syscall.ENOSPC)}, {8, "9A", fuse.OK}, {0, "changed", fuse.OK},
+		{1 << 40, "x", fuse.Status(syscall.ENOSPC)}}
 	for _, s := range steps {
 		if got := f.write(file.Fh, s.offset, s.data); got != s.want {
 			t.Errorf("%d bytes at %d: %v, want %v", len(s.data), s.offset, got, s.want)
@@ -294,7 +335,11 @@ func testFullStaging(t *testing.T, f *testFS) {
 	if got := f.Fallocate(nil, &fuse.FallocateIn{Fh: file.Fh, Length: 11}); got != fuse.Status(syscall.ENOSPC) {
 		t.Errorf("fallocate beyond the limit: %v", got)
 	}
-	size := &fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: fuse.InHeader{NodeId: file.NodeId}, Valid: fuse.FATTR_SIZE, Size: 11}}
+	size := &fuse.SetAttrIn{
+		SetAttrInCommon: fuse.SetAttrInCommon{
+			InHeader: fuse.InHeader{NodeId: file.NodeId}, Valid: fuse.FATTR_SIZE, Size: 11,
+		},
+	}
 	if got := f.SetAttr(nil, size, &fuse.AttrOut{}); got != fuse.Status(syscall.ENOSPC) {
 		t.Errorf("a length beyond the limit: %v", got)
 	}
@@ -319,7 +364,8 @@ func testRemovedWhileWritten(t *testing.T, f *testFS) {
 	})
 	for range 200 {
 		out := &fuse.AttrOut{}
-		if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: file.NodeId}}, out); status != fuse.OK || out.Nlink != 0 {
+		if status := f.GetAttr(nil, &fuse.GetAttrIn{InHeader: fuse.InHeader{NodeId: file.NodeId}},
+			out); status != fuse.OK || out.Nlink != 0 {
 			t.Fatalf("%v, with %d links", status, out.Nlink)
 		}
 	}
@@ -371,7 +417,9 @@ func testLockHandoff(t *testing.T, f *testFS) {
 		made := f.create(t, name, 0)
 		f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
 		file, status := f.openNode(made.NodeId)
-		lock := &fuse.LkIn{Fh: file.Fh, LkFlags: fuse.LK_FLOCK, Lk: fuse.FileLock{Typ: syscall.F_WRLCK, End: dfs.LockEnd}}
+		lock := &fuse.LkIn{
+			Fh: file.Fh, LkFlags: fuse.LK_FLOCK, Lk: fuse.FileLock{Typ: syscall.F_WRLCK, End: dfs.LockEnd},
+		}
 		if status |= f.SetLk(nil, lock); status != fuse.OK {
 			t.Fatal(status)
 		}
@@ -382,7 +430,8 @@ func testLockHandoff(t *testing.T, f *testFS) {
 		want, wantErrno := "first", fuse.OK
 		if next != "" {
 			want, wantErrno = next, fuse.EIO
-			if err := f.c.WriteFile(t.Context(), string("/"+dfs.Path(name)), []byte(next), client.WithOverwrite()); err != nil {
+			if err := f.c.WriteFile(t.Context(), string("/"+dfs.Path(name)), []byte(next),
+				client.WithOverwrite()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -434,10 +483,12 @@ func testFenced(t *testing.T, f *testFS) {
 // removed the file's directory.
 func testRemovedElsewhere(t *testing.T, f *testFS) {
 	dir, out := &fuse.EntryOut{}, &fuse.CreateOut{}
-	if status := f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "dir", dir); status != fuse.OK {
+	if status := f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "dir",
+		dir); status != fuse.OK {
 		t.Fatal(status)
 	}
-	if status := f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "f", out); status != fuse.OK {
+	if status := f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "f",
+		out); status != fuse.OK {
 		t.Fatal(status)
 	}
 	f.write(out.Fh, 0, "kept")
@@ -461,11 +512,13 @@ func testRemovedElsewhere(t *testing.T, f *testFS) {
 func testRenamedMeanwhile(t *testing.T, f *testFS) {
 	for _, above := range []bool{false, true} {
 		dir := &fuse.EntryOut{}
-		if status := f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, fmt.Sprint("logs", above), dir); status != fuse.OK {
+		if status := f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755},
+			fmt.Sprint("logs", above), dir); status != fuse.OK {
 			t.Fatal(status)
 		}
 		out := &fuse.CreateOut{}
-		if status := f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log", out); status != fuse.OK {
+		if status := f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log",
+			out); status != fuse.OK {
 			t.Fatal(status)
 		}
 		f.write(out.Fh, 0, "content")
@@ -515,7 +568,8 @@ func testConcurrent(t *testing.T, f *testFS) {
 		wg.Go(func() {
 			for i := range each {
 				out := &fuse.OpenOut{}
-				if status := f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: first.NodeId}}, out); status != fuse.OK {
+				if status := f.Open(nil, &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: first.NodeId}},
+					out); status != fuse.OK {
 					t.Errorf("open: %v", status)
 					return
 				}
@@ -608,10 +662,14 @@ func (f *testFS) find(t testing.TB, name string) (id uint64) {
 // testRotated checks that writes follow a file while another client renames it and its directory.
 func testRotated(t *testing.T, f *testFS) {
 	dir, log := &fuse.EntryOut{}, &fuse.CreateOut{}
-	wantStatus(t, fuse.OK, f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "var", dir))
-	wantStatus(t, fuse.OK, f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log", log))
+	wantStatus(t, fuse.OK,
+		f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "var", dir))
+	wantStatus(t, fuse.OK,
+		f.Create(nil, &fuse.CreateIn{InHeader: fuse.InHeader{NodeId: dir.NodeId}, Mode: 0o644}, "log", log))
 	ok(t, f.c.Mkdir(t.Context(), "/archive"))
-	for i, rename := range [][2]dfs.Path{{"/var/log", "/var/log.1"}, {"/var/log.1", "/archive/log"}, {"/archive", "/var/archive"}} {
+	for i, rename := range [][2]dfs.Path{
+		{"/var/log", "/var/log.1"}, {"/var/log.1", "/archive/log"}, {"/archive", "/var/archive"},
+	} {
 		ok(t, f.c.Rename(t.Context(), string(rename[0]), string(rename[1])))
 		wantStatus(t, fuse.OK, f.write(log.Fh, i, fmt.Sprint(i)), f.fsync(log.Fh))
 		if s, err := f.c.Stat(t.Context(), string(rename[0])); !dfs.IsKind(err, dfs.NotFound) {

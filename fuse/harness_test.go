@@ -47,7 +47,8 @@ func clusterOf(t testing.TB, masters, clients int) (all []*client.Client, addres
 		t.Fatal(err)
 	}
 	h := host.NewReal()
-	c, err := processes.StartCluster(h, processes.UpConfig{Dir: t.TempDir(), Masters: masters, Workers: 1, Port: port, Capacity: "512MiB"})
+	c, err := processes.StartCluster(h,
+		processes.UpConfig{Dir: t.TempDir(), Masters: masters, Workers: 1, Port: port, Capacity: "512MiB"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +64,8 @@ func clusterOf(t testing.TB, masters, clients int) (all []*client.Client, addres
 	}
 	for range clients {
 		cl, err := client.New(client.Config{
-			Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}}, Timeout: 20 * time.Second, MetadataCache: true,
+			Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+			Timeout: 20 * time.Second, MetadataCache: true,
 			Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger},
 		})
 		if err != nil {

@@ -106,13 +106,15 @@ func checkHistory(t *testing.T, c []*client.Client, steps int) {
 		defer mu.Unlock()
 		switch {
 		case err == nil:
-			histories[i] = append(histories[i], porcupine.Operation{ClientId: program, Input: input, Call: call, Output: output, Return: end})
+			histories[i] = append(histories[i],
+				porcupine.Operation{ClientId: program, Input: input, Call: call, Output: output, Return: end})
 		case errors.Is(err, syscall.ESTALE):
 			refused++ // the file was replaced, so this write had no effect
 		case errors.Is(err, syscall.EBUSY) && input != nil:
 			// A leader change interrupted the write. The mount retries it, so its outcome is
 			// unknown.
-			histories[i] = append(histories[i], porcupine.Operation{ClientId: program, Input: input, Call: call, Return: math.MaxInt64})
+			histories[i] = append(histories[i],
+				porcupine.Operation{ClientId: program, Input: input, Call: call, Return: math.MaxInt64})
 		default:
 			t.Errorf("file %d: %v", i, err)
 		}
@@ -162,7 +164,8 @@ func checkHistory(t *testing.T, c []*client.Client, steps int) {
 		if result, _ := porcupine.CheckOperationsVerbose(registerModel, h, time.Minute); result != porcupine.Ok {
 			t.Errorf("file %d: %v", i, result)
 			for _, op := range h {
-				t.Logf("%8.3f to %8.3f ms, program %d: %s", float64(op.Call)/1e6, float64(op.Return)/1e6, op.ClientId, registerModel.DescribeOperation(op.Input, op.Output))
+				t.Logf("%8.3f to %8.3f ms, program %d: %s", float64(op.Call)/1e6, float64(op.Return)/1e6, op.ClientId,
+					registerModel.DescribeOperation(op.Input, op.Output))
 			}
 		}
 	}
@@ -171,7 +174,9 @@ func checkHistory(t *testing.T, c []*client.Client, steps int) {
 
 // isWhole reports whether a read returned the content of some write.
 func isWhole(read porcupine.Operation, h []porcupine.Operation) bool {
-	return read.Output == "" || slices.ContainsFunc(h, func(op porcupine.Operation) bool { return op.Input == read.Output })
+	return read.Output == "" || slices.ContainsFunc(h, func(op porcupine.Operation) bool {
+		return op.Input == read.Output
+	})
 }
 
 // overlapsWrite reports whether the file was written in place during the read. No file system makes

@@ -59,10 +59,14 @@ func TestInvalidations(t *testing.T) {
 			f := m.reader("d/f")
 			m.waitCached("d/f")
 			ok(m.T, c.WriteFile(m.Context(), string(file), []byte("longer"), client.WithOverwrite()))
-			waitFor(m.T, "fstat shows the change", func() bool { info, err := f.Stat(); return err == nil && info.Size() == 6 })
+			waitFor(m.T, "fstat shows the change", func() bool {
+				info, err := f.Stat()
+				return err == nil && info.Size() == 6
+			})
 		},
 		"opened at once": func(m *supervisedMount, dir, file dfs.Path) {
-			ok(m.T, c.WriteFile(m.Context(), string(dir.Join("g")), []byte("another")), c.Rename(m.Context(), string(dir.Join("g")), string(file)))
+			ok(m.T, c.WriteFile(m.Context(), string(dir.Join("g")), []byte("another")),
+				c.Rename(m.Context(), string(dir.Join("g")), string(file)))
 			checkContent(m.T, m.at("d/f"), "another")
 		},
 		"moved": func(m *supervisedMount, dir, file dfs.Path) {
@@ -74,7 +78,8 @@ func TestInvalidations(t *testing.T) {
 			m.waitGone("d/g")
 		},
 		"directory moved here first": func(m *supervisedMount, _, _ dfs.Path) {
-			ok(m.T, unix.Rename(m.at("d"), m.at("e")), c.Rename(m.Context(), string(m.Root.Join("e").Join("f")), string(m.Root.Join("g"))))
+			ok(m.T, unix.Rename(m.at("d"), m.at("e")),
+				c.Rename(m.Context(), string(m.Root.Join("e").Join("f")), string(m.Root.Join("g"))))
 			m.waitGone("e/f")
 		},
 		"directory stays": func(m *supervisedMount, dir, _ dfs.Path) {
@@ -82,7 +87,10 @@ func TestInvalidations(t *testing.T) {
 			ok(m.T, c.SetAttr(m.Context(), string(dir), client.Attributes{Mode: new(uint32(0o700))}))
 			// Avoid the path, whose lookup would restore the dentry. A later invalidation shows
 			// that this one was delivered.
-			waitFor(m.T, "fstat shows the change", func() bool { info, err := d.Stat(); return err == nil && info.Mode().Perm() == 0o700 })
+			waitFor(m.T, "fstat shows the change", func() bool {
+				info, err := d.Stat()
+				return err == nil && info.Mode().Perm() == 0o700
+			})
 			ok(m.T, c.Mkdir(m.Context(), string(m.Root.Join("later"))))
 			m.waitCached("later")
 			ok(m.T, c.Rename(m.Context(), string(m.Root.Join("later")), string(m.Root.Join("gone"))))
@@ -140,7 +148,8 @@ func (w *proxy) to(t *testing.T, address string) string {
 func TestPartitioned(t *testing.T) {
 	c, masters := clusterOf(t, 1, 1)
 	var w proxy
-	m := mountSupervised(t, c[0], daemonConfig{Masters: []string{w.to(t, masters[0])}, ShortTTL: true, Timeout: 2 * time.Second})
+	m := mountSupervised(t, c[0],
+		daemonConfig{Masters: []string{w.to(t, masters[0])}, ShortTTL: true, Timeout: 2 * time.Second})
 	ok(t, m.c.WriteFile(t.Context(), string(m.Root.Join("f")), []byte("old")))
 	checkContent(t, m.at("f"), "old")
 	m.waitCached("f")
@@ -172,14 +181,17 @@ func TestNoLongTimeout(t *testing.T) {
 	}
 	f.create(t, "plain", 0)
 	wantStatus(t, fuse.OK, f.write(f.create(t, "unsent", 0).Fh, 0, "x"))
-	wantStatus(t, fuse.OK, f.Link(nil, &fuse.LinkIn{InHeader: root, Oldnodeid: f.create(t, "linked", 0).NodeId}, "too", &fuse.EntryOut{}))
+	wantStatus(t, fuse.OK,
+		f.Link(nil, &fuse.LinkIn{InHeader: root, Oldnodeid: f.create(t, "linked", 0).NodeId}, "too", &fuse.EntryOut{}))
 	waitFor(t, "a file gets a lease", func() bool { return long("plain") })
 	if long("unsent") || long("linked") {
 		t.Error("a dirty or hard-linked file got a long timeout")
 	}
 	wantStatus(t, fuse.OK, f.Rename(nil, &fuse.RenameIn{InHeader: root, Newdir: rootNode}, "plain", "moved"))
 	waitFor(t, "the new name is expired", func() bool { return len(kernel) > 0 && <-kernel == "moved" })
-	uncached, err := client.New(client.Config{Host: host.NewReal(), Masters: masters, Identity: dfs.Identity{User: "root"}})
+	uncached, err := client.New(client.Config{
+		Host: host.NewReal(), Masters: masters, Identity: dfs.Identity{User: "root"},
+	})
 	ok(t, err)
 	defer uncached.Close()
 	f = unmounted(t, uncached)

@@ -106,11 +106,13 @@ func TestLinkFromElsewhere(t *testing.T) {
 		t.Skip("switching users requires root")
 	}
 	point := mount(t, cluster(t), Options{AllowOther: true})
-	ok(t, os.Chmod(filepath.Dir(point), 0o755), os.Chmod(point, 0o755), os.Mkdir(point+"/pub", 0o777), os.Chmod(point+"/pub", 0o777), os.Mkdir(point+"/private", 0o700))
+	ok(t, os.Chmod(filepath.Dir(point), 0o755), os.Chmod(point, 0o755), os.Mkdir(point+"/pub", 0o777),
+		os.Chmod(point+"/pub", 0o777), os.Mkdir(point+"/private", 0o700))
 	writeFile(t, point+"/private/f", "text")
 	ok(t, os.Link(point+"/private/f", point+"/pub/g"))
 	checkContent(t, point+"/private/f", "text")
-	if got, err := runUnprivileged(t, point, "exec 3<pub/g; cat pub/g; rm pub/g; stat -L -c %s /proc/self/fd/3"); err != nil || got != "text4" {
+	if got, err := runUnprivileged(t, point,
+		"exec 3<pub/g; cat pub/g; rm pub/g; stat -L -c %s /proc/self/fd/3"); err != nil || got != "text4" {
 		t.Errorf("%q: %v", got, err)
 	}
 }

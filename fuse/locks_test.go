@@ -46,15 +46,20 @@ func TestLocksOfTwoMounts(t *testing.T) {
 	wantErr(t, "fcntl write lock on other bytes", setLock(fa, unix.F_SETLK, unix.F_WRLCK, 10, 0), unix.EAGAIN)
 	wantErr(t, "fcntl read lock on other bytes", setLock(fa, unix.F_SETLK, unix.F_RDLCK, 10, 0), nil)
 	holder := unix.Flock_t{Type: unix.F_RDLCK}
-	if err := unix.FcntlFlock(fa.Fd(), unix.F_GETLK, &holder); err != nil || holder.Type != unix.F_WRLCK || holder.Start != 0 || holder.Len != 10 || int(holder.Pid) != os.Getpid() {
+	if err := unix.FcntlFlock(fa.Fd(), unix.F_GETLK, &holder); err != nil || holder.Type != unix.F_WRLCK ||
+		holder.Start != 0 || holder.Len != 10 || int(holder.Pid) != os.Getpid() {
 		t.Errorf("F_GETLK: %+v, %v", holder, err)
 	}
 	wantErr(t, "flock, shared now", unix.Flock(int(fa.Fd()), unix.LOCK_SH), nil)
 	wantErr(t, "flock, shared by both", unix.Flock(int(fb.Fd()), unix.LOCK_SH|unix.LOCK_NB), nil)
 
 	for what, wait := range map[string]struct{ wait, free func() error }{
-		"flock": {func() error { return unix.Flock(int(fb.Fd()), unix.LOCK_EX) }, func() error { return unix.Flock(int(fa.Fd()), unix.LOCK_UN) }},
-		"fcntl": {func() error { return setLock(fb, unix.F_SETLKW, unix.F_WRLCK, 5, 10) }, func() error { return setLock(fa, unix.F_SETLK, unix.F_UNLCK, 10, 0) }},
+		"flock": {func() error { return unix.Flock(int(fb.Fd()), unix.LOCK_EX) }, func() error {
+			return unix.Flock(int(fa.Fd()), unix.LOCK_UN)
+		}},
+		"fcntl": {func() error { return setLock(fb, unix.F_SETLKW, unix.F_WRLCK, 5, 10) }, func() error {
+			return setLock(fa, unix.F_SETLK, unix.F_UNLCK, 10, 0)
+		}},
 	} {
 		got := make(chan error, 1)
 		go func() { got <- wait.wait() }()
@@ -154,7 +159,8 @@ func TestUncontendedLocksAreLocal(t *testing.T) {
 		ok(t, setLock(one, unix.F_SETLK, unix.F_UNLCK, 0, 0))
 		ok(t, unix.Flock(int(two.Fd()), unix.LOCK_EX))
 		if i%50 == 0 { // a refused lock takes a few milliseconds
-			wantErr(t, "flock through another descriptor", unix.Flock(int(one.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EAGAIN)
+			wantErr(t, "flock through another descriptor",
+				unix.Flock(int(one.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EAGAIN)
 		}
 		ok(t, unix.Flock(int(two.Fd()), unix.LOCK_UN))
 		if t.Failed() {
@@ -282,7 +288,9 @@ func TestDatabaseOfTwoMounts(t *testing.T) {
 	}
 	_, a, b := twoMounts(t)
 	run := func(path, script string) (string, error) {
-		out, err := exec.CommandContext(t.Context(), python, "-c", "import sqlite3, sys\ndb = sqlite3.connect(sys.argv[1], timeout=60, isolation_level=None)\n"+script, path+".db").CombinedOutput()
+		out, err := exec.CommandContext(t.Context(), python, "-c",
+			"import sqlite3, sys\ndb = sqlite3.connect(sys.argv[1], timeout=60, isolation_level=None)\n"+script,
+			path+".db").CombinedOutput()
 		return strings.TrimSpace(string(out)), err
 	}
 	if out, err := run(a, "db.execute('CREATE TABLE t(n)'); db.execute('INSERT INTO t VALUES(0)')"); err != nil {
@@ -291,14 +299,18 @@ func TestDatabaseOfTwoMounts(t *testing.T) {
 	var all sync.WaitGroup
 	for _, path := range []string{a, b} {
 		all.Go(func() {
-			if out, err := run(path, "for i in range(25):\n  db.execute('BEGIN IMMEDIATE')\n  db.execute('UPDATE t SET n=n+1')\n  db.execute('COMMIT')"); err != nil {
+			if out, err := run(path, "for i in range(25):\n  db.execute('BEGIN IMMEDIATE')\n  db.execute('UPDATE t "+
+				"SET n=n+1')\n  db.execute('COMMIT')"); err != nil {
 				t.Errorf("%v: %s", err, out)
 			}
 		})
 	}
 	all.Wait()
 	for _, path := range []string{a, b} {
-		if out, err := run(path, "print(db.execute('SELECT n FROM t').fetchone(), db.execute('PRAGMA integrity_check').fetchone())"); err != nil || out != "(50,) ('ok',)" {
+		if out, err := run(path,
+			"print(db.execute('SELECT n FROM t').fetchone(), db.execute('PRAGMA integrity_check').fetchone())"); err !=
+			nil ||
+			out != "(50,) ('ok',)" {
 			t.Errorf("it has %s: %v", out, err)
 		}
 	}
@@ -317,7 +329,9 @@ func (j *jumpingClock) Now() time.Time { return j.Host.Now().Add(time.Duration(j
 func TestLostLocks(t *testing.T) {
 	_, masters := clusterOf(t, 1, 0)
 	h := &jumpingClock{Host: host.NewReal()}
-	c, err := client.New(client.Config{Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true})
+	c, err := client.New(client.Config{
+		Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	path := filepath.Join(mount(t, c, Options{}), "f")
@@ -341,7 +355,8 @@ func TestLostLocks(t *testing.T) {
 		again := openFile(t, path)
 		text := make([]byte, 5)
 		n, _ := again.ReadAt(text, 0)
-		if err := errors.Join(unix.Flock(int(again.Fd()), unix.LOCK_EX|unix.LOCK_NB), again.Close()); err == nil && string(text[:n]) == "old" {
+		if err := errors.Join(unix.Flock(int(again.Fd()), unix.LOCK_EX|unix.LOCK_NB), again.Close()); err == nil &&
+			string(text[:n]) == "old" {
 			break
 		}
 		if time.Now().After(end) {
@@ -358,7 +373,9 @@ func TestLostLocks(t *testing.T) {
 func TestReadsUnderLostLocks(t *testing.T) {
 	_, masters := clusterOf(t, 1, 0)
 	h := &jumpingClock{Host: host.NewReal()}
-	c, err := client.New(client.Config{Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true})
+	c, err := client.New(client.Config{
+		Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	path := filepath.Join(mount(t, c, Options{}), "f")
@@ -385,7 +402,8 @@ func TestWhenLocksEnd(t *testing.T) {
 		t.Helper()
 		end := time.Now().Add(5 * time.Second)
 		for { // RELEASE is asynchronous
-			err := errors.Join(unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB), setLock(other, unix.F_SETLK, unix.F_WRLCK, 0, 0))
+			err := errors.Join(unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB),
+				setLock(other, unix.F_SETLK, unix.F_WRLCK, 0, 0))
 			ok(t, unix.Flock(int(other.Fd()), unix.LOCK_UN), setLock(other, unix.F_SETLK, unix.F_UNLCK, 0, 0))
 			if err == nil && !want || err != nil && !errors.Is(err, unix.EAGAIN) {
 				t.Errorf("%s: %v", what, err)
@@ -455,7 +473,9 @@ func TestLocalLocks(t *testing.T) {
 func TestUnflushedUnderLostLocks(t *testing.T) {
 	good, masters := clusterOf(t, 1, 1)
 	h := &jumpingClock{Host: host.NewReal()}
-	c, err := client.New(client.Config{Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true})
+	c, err := client.New(client.Config{
+		Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	staging := t.TempDir()

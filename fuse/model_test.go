@@ -56,7 +56,10 @@ func (w *twin) step(i int) {
 	}
 	switch kind := w.rnd.IntN(12); kind {
 	case 0, 1:
-		flags := []int{os.O_RDWR | os.O_CREATE, os.O_RDWR, os.O_RDWR | os.O_CREATE | os.O_EXCL, os.O_RDWR | os.O_TRUNC, os.O_RDWR | os.O_APPEND | os.O_CREATE}[w.rnd.IntN(5)]
+		flags := []int{
+			os.O_RDWR | os.O_CREATE, os.O_RDWR, os.O_RDWR | os.O_CREATE | os.O_EXCL, os.O_RDWR | os.O_TRUNC,
+			os.O_RDWR | os.O_APPEND | os.O_CREATE,
+		}[w.rnd.IntN(5)]
 		var files [2]*os.File
 		if w.both(fmt.Sprintf("%d: open %s %#x", i, name, flags), func(root string, side int) (err error) {
 			files[side], err = os.OpenFile(filepath.Join(root, name), flags, 0o644)
@@ -77,9 +80,13 @@ func (w *twin) step(i int) {
 	case 8:
 		w.both(fmt.Sprintf("%d: rmdir %s", i, name), at(syscall.Rmdir))
 	case 9:
-		w.both(fmt.Sprintf("%d: truncate %s %d", i, name, offset), at(func(p string) error { return syscall.Truncate(p, offset) }))
+		w.both(fmt.Sprintf("%d: truncate %s %d", i, name, offset), at(func(p string) error {
+			return syscall.Truncate(p, offset)
+		}))
 	case 10:
-		w.both(fmt.Sprintf("%d: symlink %s to %s", i, name, other), at(func(p string) error { return os.Symlink(filepath.Base(other), p) }))
+		w.both(fmt.Sprintf("%d: symlink %s to %s", i, name, other), at(func(p string) error {
+			return os.Symlink(filepath.Base(other), p)
+		}))
 	case 11:
 		w.compare(i, name)
 	}
@@ -94,7 +101,9 @@ func (w *twin) handle(i, kind int, data []byte, offset int64) {
 	files := w.open[n]
 	switch {
 	case kind == 2 || len(w.open) > 6:
-		w.both(fmt.Sprintf("%d: close %s", i, files[0].Name()), func(_ string, side int) error { return files[side].Close() })
+		w.both(fmt.Sprintf("%d: close %s", i, files[0].Name()), func(_ string, side int) error {
+			return files[side].Close()
+		})
 		w.open = append(w.open[:n], w.open[n+1:]...)
 	case kind == 3:
 		w.both(fmt.Sprintf("%d: write %s", i, files[0].Name()), func(_ string, side int) error {
@@ -113,7 +122,8 @@ func (w *twin) handle(i, kind int, data []byte, offset int64) {
 			return nil
 		})
 		if !bytes.Equal(got[0], got[1]) {
-			w.t.Fatalf("%d: read %s at %d: %d bytes here, %d on the mount, and not the same", i, files[0].Name(), offset, len(got[0]), len(got[1]))
+			w.t.Fatalf("%d: read %s at %d: %d bytes here, %d on the mount, and not the same",
+				i, files[0].Name(), offset, len(got[0]), len(got[1]))
 		}
 	}
 }
@@ -128,7 +138,8 @@ func (w *twin) compare(i int, name string) {
 		return
 	}
 	if a, b := info[0], info[1]; a.Mode() != b.Mode() || !a.IsDir() && a.Size() != b.Size() {
-		w.t.Fatalf("%d: %s is %v of %d bytes here, %v of %d on the mount", i, name, a.Mode(), a.Size(), b.Mode(), b.Size())
+		w.t.Fatalf("%d: %s is %v of %d bytes here, %v of %d on the mount",
+			i, name, a.Mode(), a.Size(), b.Mode(), b.Size())
 	}
 	var got [2][]byte
 	w.both(fmt.Sprintf("%d: read file %s", i, name), func(root string, side int) (err error) {
@@ -148,12 +159,16 @@ func TestLikeALocalDisk(t *testing.T) {
 	point := mount(t, cluster(t), Options{})
 	for seed := range uint64(seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			w := &twin{t: t, rnd: rand.New(rand.NewPCG(seed, 1)), roots: [2]string{t.TempDir(), filepath.Join(point, fmt.Sprint(seed))}}
+			w := &twin{
+				t: t, rnd: rand.New(rand.NewPCG(seed, 1)),
+				roots: [2]string{t.TempDir(), filepath.Join(point, fmt.Sprint(seed))},
+			}
 			if err := os.Mkdir(w.roots[1], 0o755); err != nil {
 				t.Fatal(err)
 			}
 			w.both("mkdir", func(root string, _ int) error {
-				return errors.Join(os.MkdirAll(filepath.Join(root, "a/c"), 0o755), os.Mkdir(filepath.Join(root, "b"), 0o755))
+				return errors.Join(os.MkdirAll(filepath.Join(root, "a/c"), 0o755),
+					os.Mkdir(filepath.Join(root, "b"), 0o755))
 			})
 			for i := range 400 {
 				w.step(i)
@@ -180,11 +195,15 @@ func (w *twin) attribute(i int) {
 	mode, when := uint32(w.rnd.IntN(0o10000)), time.Unix(w.rnd.Int64N(2e9), 0)
 	switch w.rnd.IntN(8) {
 	case 0:
-		w.both(fmt.Sprintf("%d: chmod %o %s", i, mode, name), at(func(p string) error { return syscall.Chmod(p, mode) }))
+		w.both(fmt.Sprintf("%d: chmod %o %s", i, mode, name), at(func(p string) error {
+			return syscall.Chmod(p, mode)
+		}))
 	case 1:
 		w.both(fmt.Sprintf("%d: utimes %s", i, name), at(func(p string) error { return os.Chtimes(p, when, when) }))
 	case 2:
-		w.both(fmt.Sprintf("%d: setxattr %s", i, name), at(func(p string) error { return unix.Setxattr(p, "user.k", []byte(fmt.Sprint(i)), 0) }))
+		w.both(fmt.Sprintf("%d: setxattr %s", i, name), at(func(p string) error {
+			return unix.Setxattr(p, "user.k", []byte(fmt.Sprint(i)), 0)
+		}))
 	case 3:
 		w.same(fmt.Sprintf("%d: getxattr %s", i, name), name, func(p string) (string, error) {
 			value := make([]byte, 20)
@@ -222,8 +241,12 @@ func (w *twin) attribute(i int) {
 			return
 		}
 		files, length := w.open[w.rnd.IntN(len(w.open))], w.rnd.Int64N(100_000)
-		w.both(fmt.Sprintf("%d: ftruncate %s %d", i, files[0].Name(), length), func(_ string, side int) error { return files[side].Truncate(length) })
-		w.both(fmt.Sprintf("%d: fsync %s", i, files[0].Name()), func(_ string, side int) error { return files[side].Sync() })
+		w.both(fmt.Sprintf("%d: ftruncate %s %d", i, files[0].Name(), length), func(_ string, side int) error {
+			return files[side].Truncate(length)
+		})
+		w.both(fmt.Sprintf("%d: fsync %s", i, files[0].Name()), func(_ string, side int) error {
+			return files[side].Sync()
+		})
 	}
 }
 
@@ -246,7 +269,10 @@ func TestAttributesLikeALocalDisk(t *testing.T) {
 	point := mount(t, cluster(t), Options{})
 	for seed := range uint64(seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			w := &twin{t: t, rnd: rand.New(rand.NewPCG(seed, 2)), roots: [2]string{t.TempDir(), filepath.Join(point, fmt.Sprint("attributes", seed))}}
+			w := &twin{
+				t: t, rnd: rand.New(rand.NewPCG(seed, 2)),
+				roots: [2]string{t.TempDir(), filepath.Join(point, fmt.Sprint("attributes", seed))},
+			}
 			ok(t, os.Mkdir(w.roots[1], 0o755))
 			for _, root := range w.roots {
 				ok(t, os.MkdirAll(root+"/a/c", 0o755), os.Mkdir(root+"/b", 0o755))

@@ -85,7 +85,9 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 
 // newMounted assembles a file system that is not attached to the kernel yet.
 func newMounted(c *client.Client, o Options) *Mounted {
-	m := &Mounted{options: o, client: c, conn: server.NewConn(), state: newRecoveryState(c, o), done: make(chan struct{})}
+	m := &Mounted{
+		options: o, client: c, conn: server.NewConn(), state: newRecoveryState(c, o), done: make(chan struct{}),
+	}
 	cfg := metadata.Config{
 		Client: fuseclient.For(c).AsGateway(), Kernel: m.conn, Recovery: m.state, Log: o.Log, Root: o.Root,
 		AllowOther: o.AllowOther, ACL: o.ACL, TTL: o.ttl, MaxListedNodes: o.maxListedNodes,
@@ -104,8 +106,8 @@ func newMounted(c *client.Client, o Options) *Mounted {
 	return m
 }
 
-// newRecoveryState opens the recovery state, if there is one, and binds it to c's cluster. Nodes and
-// staging files must never be used with a cluster that has replaced theirs.
+// newRecoveryState opens the recovery state, if there is one, and binds it to c's cluster. Nodes
+// and staging files must never be used with a cluster that has replaced theirs.
 func newRecoveryState(c *client.Client, o Options) *recovery.State {
 	memory := o.recoveryMemory
 	if o.Supervisor != nil {
@@ -120,7 +122,8 @@ func newRecoveryState(c *client.Client, o Options) *recovery.State {
 	}
 	pin.Notify(state.SetCluster)
 	state.OnInvalid = func() {
-		o.Log.Warn("the recovery state is full or incomplete; if the FUSE daemon dies, applications must reopen their files")
+		o.Log.Warn(
+			"the recovery state is full or incomplete; if the FUSE daemon dies, applications must reopen their files")
 	}
 	if o.Supervisor != nil {
 		o.Supervisor.OnFailure = state.Invalidate
@@ -138,7 +141,8 @@ func (m *Mounted) mount() (err error) {
 		return dfs.Errorf(dfs.NotFound, "mount", point, "the mount point must be a directory that exists")
 	}
 	if err != nil {
-		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v: mounting requires /dev/fuse, and root or fusermount3", err)
+		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v: mounting requires /dev/fuse, and root or fusermount3",
+			err)
 	}
 	if err = m.serve(); err == nil {
 		err = m.conn.WaitMounted()

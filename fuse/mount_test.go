@@ -17,7 +17,8 @@ import (
 // profile is rejected.
 func TestOptions(t *testing.T) {
 	o, err := Options{}.withDefaults()
-	if err != nil || o.Profile != General || o.Root != dfs.Root || o.ReadOnly || o.StagingBytes != DefaultStagingBytes || o.ttl != time.Second {
+	if err != nil || o.Profile != General || o.Root != dfs.Root || o.ReadOnly ||
+		o.StagingBytes != DefaultStagingBytes || o.ttl != time.Second {
 		t.Errorf("%+v: %v", o, err)
 	}
 	o, err = Options{Profile: Dataset, Root: "/train", StagingBytes: 5}.withDefaults()
@@ -49,10 +50,12 @@ func TestMountRefuses(t *testing.T) {
 		kind  dfs.Kind
 		says  string
 	}{
-		"no such directory":      {filepath.Join(dir, "missing"), Options{}, dfs.NotFound, "must be a directory"},
-		"a file":                 {file, Options{}, dfs.NotFound, "must be a directory"},
-		"no such profile":        {dir, Options{Profile: "x"}, dfs.InvalidArgument, "general"},
-		"staging in a file":      {dir, Options{StagingDir: filepath.Join(file, "x")}, dfs.Unavailable, "staging directory"},
+		"no such directory": {filepath.Join(dir, "missing"), Options{}, dfs.NotFound, "must be a directory"},
+		"a file":            {file, Options{}, dfs.NotFound, "must be a directory"},
+		"no such profile":   {dir, Options{Profile: "x"}, dfs.InvalidArgument, "general"},
+		"staging in a file": {
+			dir, Options{StagingDir: filepath.Join(file, "x")}, dfs.Unavailable, "staging directory",
+		},
 		"staging open to others": {dir, Options{StagingDir: open}, dfs.PermissionDenied, "--staging-dir"},
 	} {
 		m, err := Mount(unconnected(t), c.point, c.o)

@@ -90,7 +90,8 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if ttl := o.MetadataTTL; ttl != 0 && (o.Profile != Dataset || ttl < time.Second || ttl > maxMetadataTTL) {
 		return o, dfs.Errorf(dfs.InvalidArgument, "mount", "",
-			"invalid metadata TTL %v: it requires the %s profile and must be from 1s to %v", ttl, Dataset, maxMetadataTTL)
+			"invalid metadata TTL %v: it requires the %s profile and must be from 1s to %v",
+			ttl, Dataset, maxMetadataTTL)
 	}
 	o.Root = cmp.Or(o.Root, dfs.Root)
 	o.StagingBytes = cmp.Or(max(o.StagingBytes, 0), DefaultStagingBytes)

@@ -57,9 +57,12 @@ func TestMknod(t *testing.T) {
 	if err := syscall.Mknod(point+"/f", syscall.S_IFREG|0o640, 0); !errors.Is(err, syscall.EEXIST) {
 		t.Errorf("made twice: %v", err)
 	}
-	for what, mode := range map[string]uint32{"a pipe": syscall.S_IFIFO, "a socket": syscall.S_IFSOCK, "a device": syscall.S_IFCHR} {
+	for what, mode := range map[string]uint32{
+		"a pipe": syscall.S_IFIFO, "a socket": syscall.S_IFSOCK, "a device": syscall.S_IFCHR,
+	} {
 		ok(t, syscall.Mknod(point+"/"+what, mode|0o600, 259))
-		if _, err := c.Create(t.Context(), "/"+what, client.WithOverwrite(), client.WithWriteType(dfs.WriteMustCache)); !dfs.IsKind(err, dfs.AlreadyExists) {
+		if _, err := c.Create(t.Context(), "/"+what, client.WithOverwrite(),
+			client.WithWriteType(dfs.WriteMustCache)); !dfs.IsKind(err, dfs.AlreadyExists) {
 			t.Errorf("%s, written over: %v", what, err)
 		}
 	}
@@ -120,7 +123,8 @@ func TestMovedFiles(t *testing.T) {
 	if err := admin.For(c).Mount(t.Context(), admin.Mount{Path: "/cold", URI: "file://" + t.TempDir()}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := admin.For(c).PutPolicy(t.Context(), &proto.Policy{Name: "old", Pattern: "/hot", MoveTo: "/cold"}, ""); err != nil {
+	if _, err := admin.For(c).PutPolicy(t.Context(),
+		&proto.Policy{Name: "old", Pattern: "/hot", MoveTo: "/cold"}, ""); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -153,7 +157,8 @@ func TestNestedMounts(t *testing.T) {
 	c, outside, archive := cluster(t), t.TempDir(), t.TempDir()
 	writeFile(t, archive+"/old", "from before")
 	ok(t, admin.For(c).Mount(t.Context(), admin.Mount{Path: "/other", URI: "file://" + outside, SyncInterval: 0}),
-		admin.For(c).Mount(t.Context(), admin.Mount{Path: "/archive", URI: "file://" + archive, ReadOnly: true, SyncInterval: -1}))
+		admin.For(c).Mount(t.Context(),
+			admin.Mount{Path: "/archive", URI: "file://" + archive, ReadOnly: true, SyncInterval: -1}))
 	point := mount(t, c, Options{})
 
 	writeFile(t, point+"/f", "content")

@@ -39,7 +39,8 @@ func verifyWhole(c *client.Client, s *dfs.FileStatus, checks *fuseclient.Verifie
 		if _, _, whole := checks.Whole(); whole {
 			return
 		}
-		if file, err := c.OpenStatus(context.Background(), s, client.WithThisVersion(), fuseclient.WithVerifiedSet(checks)); err == nil {
+		if file, err := c.OpenStatus(context.Background(), s, client.WithThisVersion(),
+			fuseclient.WithVerifiedSet(checks)); err == nil {
 			_, _ = io.Copy(io.Discard, file)
 			_ = file.Close()
 		}
@@ -436,10 +437,13 @@ func reopenedThroughProc(l *passthroughTest) {
 func TestPassthroughWithoutCluster(t *testing.T) {
 	port, err := hosttest.FreePorts(clusterPorts)
 	ok(t, err)
-	cl, err := processes.StartCluster(host.NewReal(), processes.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "512MiB"})
+	cl, err := processes.StartCluster(host.NewReal(),
+		processes.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "512MiB"})
 	ok(t, err)
 	ok(t, cl.Ready(t.Context()))
-	c, err := client.New(client.Config{Host: host.NewReal(), Masters: cl.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: time.Second})
+	c, err := client.New(client.Config{
+		Host: host.NewReal(), Masters: cl.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: time.Second,
+	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	here, f := mountPassthrough(t, c, alwaysPassthrough(Options{}))

@@ -39,7 +39,8 @@ func TestPermissionsFollowPOSIX(t *testing.T) {
 		{bound, work, "d\ng\nx\ny"},
 		{rooted, work, "d\ng\nx\ny"},
 		{point + "/home", "mkdir -p p/q && cd p/q && chmod 0 .. && " + work, "d\ng\nx\ny"},
-		{point + "/home", "echo one > f && exec 3<f 4>>f && chmod 0 f && echo two >&4 && exec 4>&- && cat <&3", "one\ntwo"},
+		{point + "/home",
+			"echo one > f && exec 3<f 4>>f && chmod 0 f && echo two >&4 && exec 4>&- && cat <&3", "one\ntwo"},
 		{point + "/home", "echo x > r && chmod 444 r && touch -d @86400 r && stat -c %Y r", "86400"},
 		{point + "/home", "umask 777 && echo x > born && stat -c '%a %s' born", "0 2"},
 	} {
@@ -54,7 +55,10 @@ func TestPermissionsFollowPOSIX(t *testing.T) {
 		t.Fatal(got, err)
 	}
 	ok(t, c[1].SetAttr(t.Context(), "/home/shared", client.Attributes{Mode: new(uint32(0o600))}))
-	for _, line := range []string{"echo y >> home/shared", "cat home/shared", "cat team/vol/secret", "ls team/vol", "cat home/f", "echo y >> home/r"} {
+	for _, line := range []string{
+		"echo y >> home/shared", "cat home/shared", "cat team/vol/secret", "ls team/vol", "cat home/f",
+		"echo y >> home/r",
+	} {
 		if got, err := runUnprivileged(t, point, line); err == nil {
 			t.Errorf("%s is allowed: %q", line, got)
 		}
@@ -68,7 +72,8 @@ func TestMountOfAnOrdinaryUser(t *testing.T) {
 	ann := root.As(dfs.Identity{User: "ann", Groups: []string{"ann"}})
 	ctx := t.Context()
 	ok(t, root.Mkdir(ctx, "/all", client.WithMode(0o777)), root.Mkdir(ctx, "/private", client.WithMode(0o700)),
-		root.WriteFile(ctx, "/private/f", []byte("x"), client.WithMode(0o666)), root.WriteFile(ctx, "/all/roots", []byte("x"), client.WithMode(0o600)))
+		root.WriteFile(ctx, "/private/f", []byte("x"), client.WithMode(0o666)),
+		root.WriteFile(ctx, "/all/roots", []byte("x"), client.WithMode(0o600)))
 	f := testFSOf(assemble(t, ann, Options{Root: "/all"}))
 	file := f.create(t, "f", syscall.O_RDWR)
 	ok(t, ann.SetAttr(ctx, "/all/f", client.Attributes{Mode: new(uint32(0))}))
@@ -88,7 +93,8 @@ func TestMountOfAnOrdinaryUser(t *testing.T) {
 		"a mount writes root's file":        f.c.WriteFile(ctx, "/all/roots", nil, client.WithIfVersion(roots.File())),
 		"a client reads despite the mode":   readOwn,
 		"a client writes despite the mode":  ann.WriteFile(ctx, "/all/f", nil, client.WithIfVersion(own.File())),
-		"a client sets root's time":         ann.SetAttr(ctx, "/all/roots", client.Attributes{ModTime: new(time.Now())}),
+		"a client sets root's time": ann.SetAttr(ctx, "/all/roots",
+			client.Attributes{ModTime: new(time.Now())}),
 	} {
 		if !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("%s: %v", what, err)
@@ -132,7 +138,8 @@ func TestDirectoryTimes(t *testing.T) {
 	}
 	before := times(a)
 	writeFile(t, a+"/f", "content")
-	if s, err := c[1].Stat(t.Context(), "/d", client.WithSyncInterval(-1)); err != nil || s.ModTime.UnixNano() != before[0] {
+	if s, err := c[1].Stat(t.Context(), "/d", client.WithSyncInterval(-1)); err != nil ||
+		s.ModTime.UnixNano() != before[0] {
 		t.Errorf("writing to a file changed its directory: %+v, %v", s, err)
 	}
 }
@@ -142,7 +149,9 @@ func TestDirectoryTimes(t *testing.T) {
 func TestTimesAreClamped(t *testing.T) {
 	c := cluster(t)
 	path := mount(t, c, Options{}) + "/f"
-	for seconds, want := range map[int64]time.Time{0: time.Unix(0, 0), 1 << 36: dfs.MaxTime, -1 << 36: dfs.MinTime, math.MaxInt64: dfs.MaxTime} {
+	for seconds, want := range map[int64]time.Time{
+		0: time.Unix(0, 0), 1 << 36: dfs.MaxTime, -1 << 36: dfs.MinTime, math.MaxInt64: dfs.MaxTime,
+	} {
 		for _, dirty := range []bool{false, true} {
 			f, err := os.Create(path)
 			ok(t, err)
@@ -174,19 +183,25 @@ func TestOtherUsers(t *testing.T) {
 	}
 	c := cluster(t)
 	point := mount(t, c, Options{AllowOther: true})
-	ok(t, os.Chmod(filepath.Dir(point), 0o755), os.Chmod(point, 0o755), os.Mkdir(point+"/all", 0o777), os.Chmod(point+"/all", 0o777))
+	ok(t, os.Chmod(filepath.Dir(point), 0o755), os.Chmod(point, 0o755), os.Mkdir(point+"/all", 0o777),
+		os.Chmod(point+"/all", 0o777))
 	writeFile(t, point+"/secret", "root's")
 	writeFile(t, point+"/public", "public text")
 	ok(t, os.Chmod(point+"/secret", 0o600))
 	for _, c := range []struct{ line, want string }{
-		{"cat public", "public text"}, {"echo mine > all/f && cat all/f", "mine"}, {"chmod 640 all/f && stat -c %a all/f", "640"},
-		{"echo more >> all/f; cat all/f", "mine\nmore"}, {"mkdir all/d && mv all/f all/d/g && cat all/d/g", "mine\nmore"},
+		{"cat public", "public text"}, {"echo mine > all/f && cat all/f", "mine"},
+		{"chmod 640 all/f && stat -c %a all/f", "640"},
+		{"echo more >> all/f; cat all/f", "mine\nmore"},
+		{"mkdir all/d && mv all/f all/d/g && cat all/d/g", "mine\nmore"},
 	} {
 		if got, err := runUnprivileged(t, point, c.line); err != nil || got != c.want {
 			t.Errorf("%s: %q, %v; want %q", c.line, got, err, c.want)
 		}
 	}
-	for _, line := range []string{"cat secret", "echo x > public", "echo x > new", "rm public", "mv public all/x", "chmod 777 public", "chown 65534 public", "mkdir d", "ln -s x y", "truncate -s 0 public"} {
+	for _, line := range []string{
+		"cat secret", "echo x > public", "echo x > new", "rm public", "mv public all/x", "chmod 777 public",
+		"chown 65534 public", "mkdir d", "ln -s x y", "truncate -s 0 public",
+	} {
 		if got, err := runUnprivileged(t, point, line); err == nil {
 			t.Errorf("%s is allowed: %q", line, got)
 		}

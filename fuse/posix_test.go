@@ -245,7 +245,8 @@ func (s *side) run(g *group, dir string) (wrong []string) {
 			s.call(step.who, "chdir "+filepath.Join(s.root, dir))
 		}
 		if got := s.call(step.who, step.call); got != step.want {
-			wrong = append(wrong, fmt.Sprintf("%s: %s: %.150s: %s has %.200s, want %.200s", step.at, step.who, step.call, s.name, got, step.want))
+			wrong = append(wrong, fmt.Sprintf("%s: %s: %.150s: %s has %.200s, want %.200s",
+				step.at, step.who, step.call, s.name, got, step.want))
 		}
 	}
 	for who := range ready {
@@ -294,7 +295,8 @@ func tables(t *testing.T, o Options, pattern string) {
 		for i, g := range parse(t, file) {
 			t.Run(table+"/"+g.name, func(t *testing.T) {
 				dir := fmt.Sprintf("%s-%d", table, i)
-				ok(t, os.Mkdir(filepath.Join(native.root, dir), 0o755), os.Mkdir(filepath.Join(mounted.root, dir), 0o755))
+				ok(t, os.Mkdir(filepath.Join(native.root, dir), 0o755),
+					os.Mkdir(filepath.Join(mounted.root, dir), 0o755))
 				g.both(t, dir, native, mounted)
 			})
 		}

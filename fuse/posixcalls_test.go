@@ -109,9 +109,12 @@ func (w callArgs) mode(i int) uint32 { return uint32(w.number(i)) }
 
 var constants = map[string]int{
 	"RDONLY": unix.O_RDONLY, "WRONLY": unix.O_WRONLY, "RDWR": unix.O_RDWR, "CREAT": unix.O_CREAT, "EXCL": unix.O_EXCL,
-	"TRUNC": unix.O_TRUNC, "APPEND": unix.O_APPEND, "DIRECTORY": unix.O_DIRECTORY, "NOFOLLOW": unix.O_NOFOLLOW, "PATH": unix.O_PATH,
-	"NONBLOCK": unix.O_NONBLOCK, "TMPFILE": unix.O_TMPFILE, "SYNC": unix.O_SYNC, "DIRECT": unix.O_DIRECT, "NOATIME": unix.O_NOATIME,
-	"SET": unix.SEEK_SET, "CUR": unix.SEEK_CUR, "END": unix.SEEK_END, "DATA": unix.SEEK_DATA, "HOLE": unix.SEEK_HOLE,
+	"TRUNC": unix.O_TRUNC, "APPEND": unix.O_APPEND, "DIRECTORY": unix.O_DIRECTORY, "NOFOLLOW": unix.O_NOFOLLOW,
+	"PATH":     unix.O_PATH,
+	"NONBLOCK": unix.O_NONBLOCK, "TMPFILE": unix.O_TMPFILE, "SYNC": unix.O_SYNC, "DIRECT": unix.O_DIRECT,
+	"NOATIME": unix.O_NOATIME,
+	"SET":     unix.SEEK_SET, "CUR": unix.SEEK_CUR, "END": unix.SEEK_END, "DATA": unix.SEEK_DATA,
+	"HOLE": unix.SEEK_HOLE,
 	"KEEP": unix.FALLOC_FL_KEEP_SIZE, "PUNCH": unix.FALLOC_FL_PUNCH_HOLE, "ZERO": unix.FALLOC_FL_ZERO_RANGE,
 	"SH": unix.LOCK_SH, "EX": unix.LOCK_EX, "UN": unix.LOCK_UN, "NB": unix.LOCK_NB,
 	"RD": unix.F_RDLCK, "WR": unix.F_WRLCK, "UNLCK": unix.F_UNLCK,
@@ -124,7 +127,9 @@ var constants = map[string]int{
 func newCaller() *caller {
 	c := &caller{files: map[string]int{}, noted: map[string]unix.Statx_t{}}
 	c.calls = map[string]func(callArgs) any{}
-	for _, some := range []map[string]func(callArgs) any{c.namespaceCalls(), c.attributeCalls(), c.contentCalls(), c.helperCalls()} {
+	for _, some := range []map[string]func(callArgs) any{
+		c.namespaceCalls(), c.attributeCalls(), c.contentCalls(), c.helperCalls(),
+	} {
 		maps.Copy(c.calls, some)
 	}
 	return c
@@ -226,7 +231,8 @@ func (c *caller) namespaceCalls() map[string]func(callArgs) any {
 		"statfs": func(w callArgs) any { // PATH: the maximum name length, and whether the counts are plausible
 			var s unix.Statfs_t
 			err := unix.Statfs(w.path(0), &s)
-			return either(fmt.Sprint(s.Namelen, s.Bavail > 0 && s.Blocks >= s.Bfree && s.Files >= s.Ffree && s.Bsize > 0), err)
+			return either(
+				fmt.Sprint(s.Namelen, s.Bavail > 0 && s.Blocks >= s.Bfree && s.Files >= s.Ffree && s.Bsize > 0), err)
 		},
 	}
 }
@@ -251,7 +257,9 @@ func (c *caller) contentCalls() map[string]func(callArgs) any {
 		},
 		"poke": func(w callArgs) any { // LETTER TEXT OFFSET: writes through a shared mapping
 			text, offset := w.at(1), w.number(2)
-			return c.mapped(w, offset+len(text), unix.PROT_READ|unix.PROT_WRITE, func(m []byte) any { return copy(m[offset:], text) })
+			return c.mapped(w, offset+len(text), unix.PROT_READ|unix.PROT_WRITE, func(m []byte) any {
+				return copy(m[offset:], text)
+			})
 		},
 		"peek": func(w callArgs) any { // LETTER LENGTH OFFSET: reads through a shared mapping
 			n, offset := w.number(1), w.number(2)
@@ -293,7 +301,9 @@ func (c *caller) contentCalls() map[string]func(callArgs) any {
 		"getlock": func(w callArgs) any { // LETTER TYPE START LENGTH: the conflicting lock
 			l := unix.Flock_t{Type: int16(w.number(1)), Start: int64(w.number(2)), Len: int64(w.number(3))}
 			err := unix.FcntlFlock(uintptr(c.fd(w, 0)), unix.F_GETLK, &l)
-			return either(fmt.Sprint(map[int16]string{unix.F_RDLCK: "RD ", unix.F_WRLCK: "WR ", unix.F_UNLCK: "none "}[l.Type], l.Start, " ", l.Len), err)
+			return either(
+				fmt.Sprint(map[int16]string{unix.F_RDLCK: "RD ", unix.F_WRLCK: "WR ", unix.F_UNLCK: "none "}[l.Type],
+					l.Start, " ", l.Len), err)
 		},
 	}
 }
@@ -332,7 +342,8 @@ func (c *caller) attributeCalls() map[string]func(callArgs) any {
 			if w.at(3) != "" {
 				flags = unix.AT_SYMLINK_NOFOLLOW
 			}
-			return either(nil, unix.UtimesNanoAt(unix.AT_FDCWD, w.path(0), []unix.Timespec{moment(w.at(1)), moment(w.at(2))}, flags))
+			return either(nil,
+				unix.UtimesNanoAt(unix.AT_FDCWD, w.path(0), []unix.Timespec{moment(w.at(1)), moment(w.at(2))}, flags))
 		},
 		"setxattr": func(w callArgs) any { // PATH NAME VALUE [FLAGS]
 			return either(nil, unix.Setxattr(w.path(0), w.at(1), []byte(w.path(2)), w.number(3)))
@@ -376,19 +387,24 @@ func moment(word string) unix.Timespec {
 		return unix.Timespec{Nsec: unix.UTIME_OMIT}
 	}
 	seconds, nanoseconds, _ := strings.Cut(word, ".")
-	return unix.Timespec{Sec: int64(callArgs{seconds}.number(0)), Nsec: int64(callArgs{strings.TrimLeft(nanoseconds, "0")}.number(0))}
+	return unix.Timespec{
+		Sec: int64(callArgs{seconds}.number(0)), Nsec: int64(callArgs{strings.TrimLeft(nanoseconds, "0")}.number(0)),
+	}
 }
 
 // helperCalls returns the calls that are not single system calls.
 func (c *caller) helperCalls() map[string]func(callArgs) any {
 	return map[string]func(callArgs) any{
-		"stat":  func(w callArgs) any { return c.statFields(unix.AT_FDCWD, w.path(0), w[1:], 0) }, // PATH [FIELD...]
-		"lstat": func(w callArgs) any { return c.statFields(unix.AT_FDCWD, w.path(0), w[1:], unix.AT_SYMLINK_NOFOLLOW) },
+		"stat": func(w callArgs) any { return c.statFields(unix.AT_FDCWD, w.path(0), w[1:], 0) }, // PATH [FIELD...]
+		"lstat": func(w callArgs) any {
+			return c.statFields(unix.AT_FDCWD, w.path(0), w[1:], unix.AT_SYMLINK_NOFOLLOW)
+		},
 		"fstat": func(w callArgs) any { return c.statFields(c.fd(w, 0), "", w[1:], unix.AT_EMPTY_PATH) },
 		"note": func(w callArgs) any { // PATH...: for `moved`
 			for _, path := range w {
 				var s unix.Statx_t
-				if err := unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, unix.STATX_BASIC_STATS, &s); err != nil {
+				if err := unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW,
+					unix.STATX_BASIC_STATS, &s); err != nil {
 					return err
 				}
 				c.noted[path] = s
@@ -399,7 +415,9 @@ func (c *caller) helperCalls() map[string]func(callArgs) any {
 			var s unix.Statx_t
 			err := unix.Statx(unix.AT_FDCWD, w.path(0), unix.AT_SYMLINK_NOFOLLOW, unix.STATX_BASIC_STATS, &s)
 			old, moved := c.noted[w.at(0)], ""
-			for name, times := range map[string][2]unix.StatxTimestamp{"m": {old.Mtime, s.Mtime}, "c": {old.Ctime, s.Ctime}} {
+			for name, times := range map[string][2]unix.StatxTimestamp{
+				"m": {old.Mtime, s.Mtime}, "c": {old.Ctime, s.Ctime},
+			} {
 				if a, b := times[0], times[1]; b.Sec > a.Sec || b.Sec == a.Sec && b.Nsec > a.Nsec {
 					moved = map[string]string{"m": "m" + moved, "c": moved + "c"}[name]
 				}
@@ -434,7 +452,10 @@ func (c *caller) helperCalls() map[string]func(callArgs) any {
 			return nil
 		},
 		"bad": func(w callArgs) any { // CALL: passes an invalid address
-			number := map[string]uintptr{"stat": unix.SYS_STAT, "mkdir": unix.SYS_MKDIR, "unlink": unix.SYS_UNLINK, "readlink": unix.SYS_READLINK}[w.at(0)]
+			number := map[string]uintptr{
+				"stat": unix.SYS_STAT, "mkdir": unix.SYS_MKDIR, "unlink": unix.SYS_UNLINK,
+				"readlink": unix.SYS_READLINK,
+			}[w.at(0)]
 			_, _, no := unix.Syscall(number, 1, uintptr(unsafe.Pointer(&unix.Stat_t{})), 10)
 			return no
 		},
@@ -465,17 +486,23 @@ func (c *caller) statFields(dir int, path string, fields []string, flags int) an
 	if err := unix.Statx(dir, path, flags, unix.STATX_BASIC_STATS, &s); err != nil {
 		return err
 	}
-	kinds := map[uint16]string{unix.S_IFREG: "file", unix.S_IFDIR: "dir", unix.S_IFLNK: "link", unix.S_IFIFO: "fifo", unix.S_IFSOCK: "socket",
-		unix.S_IFCHR: "char", unix.S_IFBLK: "block"}
+	kinds := map[uint16]string{
+		unix.S_IFREG: "file", unix.S_IFDIR: "dir", unix.S_IFLNK: "link", unix.S_IFIFO: "fifo", unix.S_IFSOCK: "socket",
+		unix.S_IFCHR: "char", unix.S_IFBLK: "block",
+	}
 	var results []string
 	for _, field := range fields {
 		results = append(results, map[string]func() string{
-			"kind": func() string { return kinds[s.Mode&unix.S_IFMT] }, "mode": func() string { return fmt.Sprintf("%04o", s.Mode&0o7777) },
+			"kind": func() string { return kinds[s.Mode&unix.S_IFMT] }, "mode": func() string {
+				return fmt.Sprintf("%04o", s.Mode&0o7777)
+			},
 			"uid": func() string { return fmt.Sprint(s.Uid) }, "gid": func() string { return fmt.Sprint(s.Gid) },
 			"size": func() string { return fmt.Sprint(s.Size) }, "nlink": func() string { return fmt.Sprint(s.Nlink) },
 			"atime":  func() string { return fmt.Sprintf("%d.%09d", s.Atime.Sec, s.Atime.Nsec) },
 			"mtime":  func() string { return fmt.Sprintf("%d.%09d", s.Mtime.Sec, s.Mtime.Nsec) },
-			"length": func() string { return unlessDir(&s, s.Size) }, "links": func() string { return unlessDir(&s, uint64(s.Nlink)) },
+			"length": func() string { return unlessDir(&s, s.Size) }, "links": func() string {
+				return unlessDir(&s, uint64(s.Nlink))
+			},
 			"dated": func() string { return fmt.Sprint(s.Mtime.Sec < 1000) }, // set by utimens
 			"rdev":  func() string { return fmt.Sprint(s.Rdev_major, ":", s.Rdev_minor) },
 		}[field]())

@@ -78,9 +78,14 @@ func TestPosixRandom(t *testing.T) { randomCalls(t, Options{AllowOther: true}, r
 func TestPosixRandomPassthrough(t *testing.T) {
 	calls := slices.DeleteFunc(slices.Clone(randomCallTemplates), func(call string) bool {
 		// The first three leave little to read. Flushing mapped writes changes the mtime.
-		return strings.Contains(call, "TRUNC") || strings.Contains(call, "TMPFILE") || call == "truncate NAME 0" || strings.Contains(call, "dated")
+		return strings.Contains(call, "TRUNC") || strings.Contains(call, "TMPFILE") || call == "truncate NAME 0" ||
+			strings.Contains(call, "dated")
 	})
-	calls = append(calls, slices.Repeat([]string{"open NAME RDONLY 0 OPEN", "close OPEN", "close OPEN", "keep OPEN", "seen LEN AT", "seen LEN AT", "put TEXT AT"}, 6)...)
+	calls = append(calls,
+		slices.Repeat([]string{
+			"open NAME RDONLY 0 OPEN", "close OPEN", "close OPEN", "keep OPEN", "seen LEN AT",
+			"seen LEN AT", "put TEXT AT",
+		}, 6)...)
 	randomCalls(t, alwaysPassthrough(Options{AllowOther: true}), calls)
 }
 
@@ -111,7 +116,8 @@ func randomCalls(t *testing.T, o Options, calls []string) {
 				want, got := native.call(who, call), mounted.call(who, call)
 				trace = append(trace, fmt.Sprintf("%s: %.50s = %.60s", who, call, want))
 				if got != want {
-					t.Fatalf("%s has %.200s after\n%s", mounted.name, got, strings.Join(trace[max(0, len(trace)-40):], "\n"))
+					t.Fatalf("%s has %.200s after\n%s",
+						mounted.name, got, strings.Join(trace[max(0, len(trace)-40):], "\n"))
 				}
 			}
 		})

@@ -138,7 +138,8 @@ func mapAndWrite(t *testing.T, dir, elsewhere string) {
 		t.Fatalf("%v: %s", err, text)
 	}
 	got, err := os.ReadFile(elsewhere + "/f")
-	if err != nil || len(got) != 8192 || !bytes.Equal(got[4000:4200], bytes.Repeat([]byte("m"), 200)) || got[3999] != 0 || got[4200] != 0 {
+	if err != nil || len(got) != 8192 || !bytes.Equal(got[4000:4200], bytes.Repeat([]byte("m"), 200)) ||
+		got[3999] != 0 || got[4200] != 0 {
 		t.Errorf("%d bytes, %q: %v", len(got), got[3995:min(4005, len(got))], err)
 	}
 }
@@ -229,7 +230,8 @@ func renameWhatCannotBe(t *testing.T, dir, _ string) {
 		from, to string
 		want     error
 	}{
-		{"a", "a/b/c", syscall.EINVAL}, {"none", "f", syscall.ENOENT}, {"a", "f", syscall.ENOTDIR}, {"f", "a", syscall.EISDIR},
+		{"a", "a/b/c", syscall.EINVAL}, {"none", "f", syscall.ENOENT}, {"a", "f", syscall.ENOTDIR},
+		{"f", "a", syscall.EISDIR},
 		{"a", "full", syscall.ENOTEMPTY}, {"f", "f", nil}, {"a", "a", nil}, {"f", "none/f", syscall.ENOENT},
 	} {
 		if err := syscall.Rename(filepath.Join(dir, c.from), filepath.Join(dir, c.to)); !errors.Is(err, c.want) {
@@ -241,7 +243,8 @@ func renameWhatCannotBe(t *testing.T, dir, _ string) {
 // programAttributes checks extended attributes, including across a rename and from another mount.
 func programAttributes(t *testing.T, dir, elsewhere string) {
 	writeFile(t, dir+"/f", "")
-	ok(t, unix.Setxattr(dir+"/f", "user.one", []byte("1"), unix.XATTR_CREATE), unix.Setxattr(dir+"/f", "user.empty", nil, 0))
+	ok(t, unix.Setxattr(dir+"/f", "user.one", []byte("1"), unix.XATTR_CREATE),
+		unix.Setxattr(dir+"/f", "user.empty", nil, 0))
 	if err := unix.Setxattr(dir+"/f", "user.one", []byte("2"), unix.XATTR_CREATE); !errors.Is(err, syscall.EEXIST) {
 		t.Errorf("made twice: %v", err)
 	}
@@ -256,7 +259,8 @@ func programAttributes(t *testing.T, dir, elsewhere string) {
 	if n, err := unix.Getxattr(elsewhere+"/g", "user.one", nil); err != nil || n != 1 {
 		t.Errorf("its size is %d: %v", n, err)
 	}
-	if n, err := unix.Listxattr(elsewhere+"/g", make([]byte, 100)); err != nil || n != len("user.one\x00user.empty\x00") {
+	if n, err := unix.Listxattr(elsewhere+"/g", make([]byte, 100)); err != nil ||
+		n != len("user.one\x00user.empty\x00") {
 		t.Errorf("%d bytes of names: %v", n, err)
 	}
 	if _, err := unix.Listxattr(elsewhere+"/g", make([]byte, 3)); !errors.Is(err, syscall.ERANGE) {

@@ -33,7 +33,8 @@ var scripts = map[string]script{
 		make -s && ./answer && make -q answer
 		touch lib/twice.h && ! make -q answer && make -s
 		echo more >> lib/file7 && git commit -qam second && git gc -q && git fsck --strict 2>&1
-		test -z "$(git status --porcelain)" && git push -q origin main:copy && git -C $TMP/origin log --oneline copy | wc -l`, "42\n2"},
+		test -z "$(git status --porcelain)" && git push -q origin main:copy && git -C $TMP/origin log --oneline copy | wc -l`,
+		"42\n2"},
 
 	// Three writers and a reader share a database in WAL mode, which uses locks and a shared
 	// mapping.
@@ -55,7 +56,8 @@ var scripts = map[string]script{
 	"tar": {"tar diff go", `
 		cd "$(go env GOROOT)/src" && tar cf $TMP/a.tar net/http encoding && cd - >/dev/null
 		tar xpf $TMP/a.tar && ln -s net/http link && tar df $TMP/a.tar
-		rm $TMP/a.tar && tar cf - . | tar xpf - -C $TMP && diff -r . $TMP && diff -r encoding "$(go env GOROOT)/src/encoding" && readlink $TMP/link`, "net/http"},
+		rm $TMP/a.tar && tar cf - . | tar xpf - -C $TMP && diff -r . $TMP && diff -r encoding "$(go env GOROOT)/src/encoding" && readlink $TMP/link`,
+		"net/http"},
 
 	// Verifies concurrent random writes, with and without mmap.
 	"fio": {"fio", `

@@ -129,9 +129,11 @@ func nothingStays(t *testing.T, f *testFS, file *fuse.CreateOut) {
 // preferred one was forgotten.
 func directoryIsForgotten(t *testing.T, f *testFS, file *fuse.CreateOut) {
 	dir := &fuse.EntryOut{}
-	wantStatus(t, fuse.OK, f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "d", dir))
+	wantStatus(t, fuse.OK,
+		f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "d", dir))
 	in := fuse.InHeader{NodeId: dir.NodeId}
-	wantStatus(t, fuse.OK, f.Link(nil, &fuse.LinkIn{InHeader: in, Oldnodeid: file.NodeId}, "g", &fuse.EntryOut{}), f.Lookup(nil, &in, "g", &fuse.EntryOut{}))
+	wantStatus(t, fuse.OK, f.Link(nil, &fuse.LinkIn{InHeader: in, Oldnodeid: file.NodeId}, "g", &fuse.EntryOut{}),
+		f.Lookup(nil, &in, "g", &fuse.EntryOut{}))
 	f.Forget(dir.NodeId, 1)
 	f = f.restarted(t, f.Recovery.Snapshot())
 	wantStatus(t, fuse.OK, f.fsync(file.Fh))
@@ -149,7 +151,8 @@ func TestRestartKeepsCluster(t *testing.T) {
 	o := f.m.options
 	o.recoveryMemory = f.Recovery.Snapshot()
 	newMounted(fresh, o)
-	if got, want := fuseclient.For(fresh).ClusterPin().Cluster().ID, fuseclient.For(c).ClusterPin().Cluster().ID; got != want || want == 0 {
+	if got, want := fuseclient.For(fresh).ClusterPin().Cluster().ID,
+		fuseclient.For(c).ClusterPin().Cluster().ID; got != want || want == 0 {
 		t.Errorf("the restarted daemon is bound to cluster %v, want %v", got, want)
 	}
 

@@ -25,7 +25,8 @@ func newResendFixture(t *testing.T, c *client.Client) *resendFixture {
 	s.file = s.create(t, "f", syscall.O_RDWR|syscall.O_APPEND)
 	s.Release(nil, &fuse.ReleaseIn{Fh: s.create(t, "g", 0).Fh})
 	wantStatus(t, fuse.OK, s.Tmpfile(nil, &fuse.CreateIn{Mode: 0o600}, s.tmpfile), s.write(s.file.Fh, 0, "ab"))
-	wantStatus(t, fuse.OK, s.write(s.tmpfile.Fh, 0, "tmp"), s.Mkdir(nil, &fuse.MkdirIn{InHeader: s.in, Mode: 0o755}, "d", &s.out.EntryOut))
+	wantStatus(t, fuse.OK, s.write(s.tmpfile.Fh, 0, "tmp"),
+		s.Mkdir(nil, &fuse.MkdirIn{InHeader: s.in, Mode: 0o755}, "d", &s.out.EntryOut))
 	wantStatus(t, fuse.OK, s.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: s.in}, "user.old", []byte("x")))
 	s.in.Unique = 42
 	return s
@@ -62,7 +63,8 @@ var resendable = map[string]struct {
 	do   func(*resendFixture) fuse.Status
 }{
 	"append": {"d f=abc g", func(s *resendFixture) fuse.Status {
-		_, status := s.Write(nil, &fuse.WriteIn{InHeader: s.ofFile(), Fh: s.file.Fh, Flags: syscall.O_APPEND}, []byte("c"))
+		_, status := s.Write(nil,
+			&fuse.WriteIn{InHeader: s.ofFile(), Fh: s.file.Fh, Flags: syscall.O_APPEND}, []byte("c"))
 		return status
 	}},
 	"cut": {"d f=a g", func(s *resendFixture) fuse.Status {
@@ -76,9 +78,12 @@ var resendable = map[string]struct {
 	"opendir": {"d f=ab g", func(s *resendFixture) fuse.Status {
 		return s.OpenDir(nil, &fuse.OpenIn{InHeader: s.in}, &s.out.OpenOut)
 	}},
-	"tmpfile": {"d f=ab g", func(s *resendFixture) fuse.Status { return s.Tmpfile(nil, &fuse.CreateIn{InHeader: s.in}, &s.out) }},
+	"tmpfile": {"d f=ab g", func(s *resendFixture) fuse.Status {
+		return s.Tmpfile(nil, &fuse.CreateIn{InHeader: s.in}, &s.out)
+	}},
 	"create": {"d f=ab g n", func(s *resendFixture) fuse.Status {
-		return s.Create(nil, &fuse.CreateIn{InHeader: s.in, Mode: 0o444, Flags: syscall.O_RDWR | syscall.O_EXCL}, "n", &s.out)
+		return s.Create(nil,
+			&fuse.CreateIn{InHeader: s.in, Mode: 0o444, Flags: syscall.O_RDWR | syscall.O_EXCL}, "n", &s.out)
 	}},
 	"mkdir": {"d f=ab g n", func(s *resendFixture) fuse.Status {
 		return s.Mkdir(nil, &fuse.MkdirIn{InHeader: s.in, Mode: 0o755}, "n", &s.out.EntryOut)
@@ -86,7 +91,9 @@ var resendable = map[string]struct {
 	"mknod": {"d f=ab g n", func(s *resendFixture) fuse.Status {
 		return s.Mknod(nil, &fuse.MknodIn{InHeader: s.in, Mode: syscall.S_IFIFO | 0o644}, "n", &s.out.EntryOut)
 	}},
-	"symlink": {"d f=ab g n", func(s *resendFixture) fuse.Status { return s.Symlink(nil, &s.in, "f", "n", &s.out.EntryOut) }},
+	"symlink": {"d f=ab g n", func(s *resendFixture) fuse.Status {
+		return s.Symlink(nil, &s.in, "f", "n", &s.out.EntryOut)
+	}},
 	"link": {"d f=ab g n=ab", func(s *resendFixture) fuse.Status {
 		return s.Link(nil, &fuse.LinkIn{InHeader: s.in, Oldnodeid: s.file.NodeId}, "n", &s.out.EntryOut)
 	}},

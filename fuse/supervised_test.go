@@ -30,8 +30,8 @@ import (
 )
 
 // supervisorHelper makes the test binary act as a supervisor or its daemon. The test process cannot
-// be the supervisor: a new daemon closes its copies of the test's files, and would wait for the mount
-// that it has yet to serve.
+// be the supervisor: a new daemon closes its copies of the test's files, and would wait for the
+// mount that it has yet to serve.
 const supervisorHelper = "FOREBAY_TEST_SUPERVISOR"
 
 // daemonConfig configures the helper processes.
@@ -80,11 +80,13 @@ func supervise() (err error) {
 	return err
 }
 
-// serve mounts, prints its PID, or 0 if the kernel is too old, and then executes commands from stdin.
+// serve mounts, prints its PID, or 0 if the kernel is too old, and then executes commands from
+// stdin.
 func (p daemonConfig) serve(link *supervisor.Link) error {
 	c, err := client.New(client.Config{
-		Host: host.NewReal(), Masters: p.Masters, Identity: dfs.Identity{User: "root", Groups: []string{"root"}}, MetadataCache: p.Profile != Dataset,
-		Timeout: p.Timeout,
+		Host: host.NewReal(), Masters: p.Masters, Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+		MetadataCache: p.Profile != Dataset,
+		Timeout:       p.Timeout,
 	})
 	if err != nil {
 		return err
@@ -165,7 +167,8 @@ func mountSupervised(t *testing.T, c *client.Client, plan daemonConfig) *supervi
 	replies, out, err := os.Pipe()
 	ok(t, err)
 	cmd := exec.Command(os.Args[0])
-	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = append(os.Environ(), supervisorHelper+"="+string(text)), in, out, t.Output()
+	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = append(os.Environ(), supervisorHelper+"="+string(text)),
+		in, out, t.Output()
 	ok(t, cmd.Start(), in.Close(), out.Close())
 	abort := func() { _ = syscall.Unmount(plan.Point, syscall.MNT_FORCE|syscall.MNT_DETACH) }
 	watchdog := time.AfterFunc(3*time.Minute, abort) // the test's timeout cannot interrupt a blocked request
@@ -228,9 +231,12 @@ func TestResumed(t *testing.T) {
 		plan daemonConfig
 		run  func(*supervisedMount)
 	}{
-		"files": {run: filesSurvive}, "directories": {run: directoriesSurvive}, "locks": {run: locksEnd}, "stuck": {run: killedInNotify},
-		"invalid state": {run: remounted}, "storm": {run: killedAtWork}, "large writes": {run: killedInCopy}, "versions": {run: versionsStay},
-		"dataset": {daemonConfig{Profile: Dataset}, versionsStay}, "passthrough": {daemonConfig{Passthrough: true}, passthroughSurvives},
+		"files": {run: filesSurvive}, "directories": {run: directoriesSurvive}, "locks": {run: locksEnd},
+		"stuck":         {run: killedInNotify},
+		"invalid state": {run: remounted}, "storm": {run: killedAtWork}, "large writes": {run: killedInCopy},
+		"versions":          {run: versionsStay},
+		"dataset":           {daemonConfig{Profile: Dataset}, versionsStay},
+		"passthrough":       {daemonConfig{Passthrough: true}, passthroughSurvives},
 		"passthrough storm": {daemonConfig{Passthrough: true}, killedAtWork},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -247,7 +253,10 @@ func filesSurvive(m *supervisedMount) {
 	writeFile(t, m.at("read"), "to be read")
 	writeFile(t, m.at("removed"), "has no name")
 	reader, removed := m.reader("read"), m.reader("removed")
-	writers := []*os.File{openRW(t, m.at("w"), os.O_CREATE), openRW(t, m.at("a"), os.O_CREATE|os.O_APPEND), openRW(t, m.Point, unix.O_TMPFILE)}
+	writers := []*os.File{
+		openRW(t, m.at("w"), os.O_CREATE), openRW(t, m.at("a"), os.O_CREATE|os.O_APPEND),
+		openRW(t, m.Point, unix.O_TMPFILE),
+	}
 	ok(t, os.Remove(m.at("removed")), os.Rename(m.at("w"), m.at("moved")))
 	for i := 1; i <= 3; i++ {
 		for _, w := range writers {
@@ -296,7 +305,8 @@ func locksEnd(m *supervisedMount) {
 	writeFile(t, m.at("held"), "old")
 	writeFile(t, m.at("free"), "old")
 	held, free := openFile(t, m.at("held")), openFile(t, m.at("free"))
-	ok(t, unix.Flock(int(held.Fd()), unix.LOCK_EX), setLock(free, unix.F_SETLK, unix.F_WRLCK, 1, 1), setLock(free, unix.F_SETLK, unix.F_UNLCK, 0, 0))
+	ok(t, unix.Flock(int(held.Fd()), unix.LOCK_EX), setLock(free, unix.F_SETLK, unix.F_WRLCK, 1, 1),
+		setLock(free, unix.F_SETLK, unix.F_UNLCK, 0, 0))
 	writeString(t, held, "new")
 	m.kill()
 	_, err := held.WriteString("more")
@@ -357,7 +367,8 @@ func versionsStay(m *supervisedMount) {
 	m.checkRead(changed, string(first))
 	m.kill()
 	m.checkRead(same, string(first))
-	ok(m.T, m.c.WriteFile(m.Context(), string(m.Root.Join("next")), patterned(1, 2, len(first))), m.c.Rename(m.Context(), string(m.Root.Join("next")), string(m.Root.Join("changed"))))
+	ok(m.T, m.c.WriteFile(m.Context(), string(m.Root.Join("next")), patterned(1, 2, len(first))),
+		m.c.Rename(m.Context(), string(m.Root.Join("next")), string(m.Root.Join("changed"))))
 	ok(m.T, unix.Fadvise(int(changed.Fd()), 0, 0, unix.FADV_DONTNEED))
 	if got, err := io.ReadAll(changed); !bytes.HasPrefix(first, got) || err != nil && !errors.Is(err, unix.ESTALE) {
 		m.Errorf("read %.16q: %v", got, err)

@@ -27,11 +27,13 @@ func TestPublish(t *testing.T) {
 		t.Errorf("the unlinked file is visible: %v, %v", names, err)
 	}
 	publish := func(name string) error {
-		return unix.Linkat(unix.AT_FDCWD, filepath.Join("/proc/self/fd", strconv.Itoa(int(f.Fd()))), unix.AT_FDCWD, here+"/"+name, unix.AT_SYMLINK_FOLLOW)
+		return unix.Linkat(unix.AT_FDCWD, filepath.Join("/proc/self/fd", strconv.Itoa(int(f.Fd()))), unix.AT_FDCWD,
+			here+"/"+name, unix.AT_SYMLINK_FOLLOW)
 	}
 	ok(t, publish("f"))
 	checkContent(t, there+"/f", "whole")
-	if s, err := c.Stat(t.Context(), "/f"); err != nil || s.Mode != 0o440 || identity.NewNames().UID(s.Owner) != overflowID {
+	if s, err := c.Stat(t.Context(), "/f"); err != nil || s.Mode != 0o440 ||
+		identity.NewNames().UID(s.Owner) != overflowID {
 		t.Errorf("the cluster has %+v: %v", s, err)
 	}
 	ok(t, publish("g"))
@@ -55,7 +57,8 @@ func TestPublishIntoRemovedDirectory(t *testing.T) {
 	ok(t, err)
 	defer dir.Close()
 	ok(t, c.Remove(t.Context(), "/d", client.RemoveOptions{}))
-	err = unix.Linkat(unix.AT_FDCWD, filepath.Join("/proc/self/fd", strconv.Itoa(int(f.Fd()))), int(dir.Fd()), "f", unix.AT_SYMLINK_FOLLOW)
+	err = unix.Linkat(unix.AT_FDCWD, filepath.Join("/proc/self/fd", strconv.Itoa(int(f.Fd()))), int(dir.Fd()), "f",
+		unix.AT_SYMLINK_FOLLOW)
 	if err != unix.ENOENT {
 		t.Errorf("%v", err)
 	}

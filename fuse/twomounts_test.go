@@ -70,7 +70,9 @@ func TestTwoMounts(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 60 {
-			writeFile(t, filepath.Join(dir, string(rune('a'+i/26))+string(rune('a'+i%26))+"-a-name-that-takes-some-room-in-an-answer"), "")
+			writeFile(t,
+				filepath.Join(dir,
+					string(rune('a'+i/26))+string(rune('a'+i%26))+"-a-name-that-takes-some-room-in-an-answer"), "")
 		}
 		writeFile(t, filepath.Join(dir, "zz"), "old")
 		d, err := os.Open(dir)

@@ -107,8 +107,8 @@ func (s *Supervisor) runOnce(ctx context.Context, d Daemon) error {
 	return err
 }
 
-// Background starts the daemon in its own session and returns once the mount is served. The daemon's
-// output goes to mount.log in the staging directory; "" selects the default directory.
+// Background starts the daemon in its own session and returns once the mount is served. The
+// daemon's output goes to mount.log in the staging directory; "" selects the default directory.
 //
 // If the daemon exits first, Background copies its output to d.Stderr and returns its exit code. If
 // ctx ends first, the daemon is terminated.

@@ -69,7 +69,8 @@ func fuseMountCommand(a *app) *cobra.Command {
 				return err
 			}
 			if passthrough != "auto" && passthrough != "off" {
-				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--passthrough", "want auto or off, not %q", passthrough)
+				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--passthrough", "want auto or off, not %q",
+					passthrough)
 			}
 			o.Profile, o.NoPassthrough = fuse.Profile(profile), passthrough == "off"
 			if !background && !restart {
@@ -122,8 +123,8 @@ func optionalSize(flag, value string) (int64, error) {
 	return int64(size), dfs.Wrap(err, "parse flags", flag)
 }
 
-// withFlag returns a copy of args with flag added last, but before any "--". It overrides an earlier
-// flag of the same name.
+// withFlag returns a copy of args with flag added last, but before any "--". It overrides an
+// earlier flag of the same name.
 func withFlag(args []string, flag string) []string {
 	end := slices.Index(args, "--")
 	if end < 0 {
@@ -193,8 +194,8 @@ func serveFUSE(ctx context.Context, a *app, point string, o fuse.Options) error 
 }
 
 // MountHelper translates the arguments that mount(8) passes to mount.fuse.forebay into a command
-// line for `forebay mount`, which validates them. They are SOURCE POINT [-o OPTIONS], where SOURCE is
-// a directory of the namespace, optionally preceded by the masters' addresses.
+// line for `forebay mount`, which validates them. They are SOURCE POINT [-o OPTIONS], where SOURCE
+// is a directory of the namespace, optionally preceded by the masters' addresses.
 func MountHelper(args []string) []string {
 	out := []string{"mount", "--background"}
 	var operands []string

@@ -19,7 +19,8 @@ func mounted(t *testing.T, s *shell, args ...string) (*role, string) {
 		_ = f.Close()
 	}
 	point := t.TempDir()
-	r := beginIn(t, s.environ, append([]string{"mount", point, "--restart=false", "--staging-dir", t.TempDir()}, args...)...)
+	r := beginIn(t, s.environ,
+		append([]string{"mount", point, "--restart=false", "--staging-dir", t.TempDir()}, args...)...)
 	r.awaitOutput("is mounted at " + point)
 	return r, point
 }
@@ -61,7 +62,8 @@ func TestMountInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.stop()
-	for deadline := time.Now().Add(20 * time.Second); !strings.Contains(r.errs.String(), "in use"); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(20 * time.Second); !strings.Contains(r.errs.String(),
+		"in use"); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("it does not report that the mount is busy: %s", r.errs.String())
 		}
@@ -117,11 +119,14 @@ func TestMountHelper(t *testing.T) {
 	for line, want := range map[string]string{
 		"/data /mnt":                        "mount --background --root=/data -- /mnt",
 		"m1:1,m2:2/data /mnt -o rw,_netdev": "mount --background --master=m1:1,m2:2 --root=/data -- /mnt",
-		"m1:1 /mnt -n -s -o ro,x-systemd.automount,allow_other": "mount --background --read-only --allow-other --master=m1:1 --root=/ -- /mnt",
-		"/ /mnt -o profile=dataset,staging_size=1GiB":           "mount --background --profile=dataset --staging-size=1GiB --root=/ -- /mnt",
-		"/ /mnt -o noexec,noatime,nodiratime,relatime":          "mount --background --noexec --root=/ -- /mnt",
-		"/ /mnt -o noexec,exec":                                 "mount --background --noexec --noexec=false --root=/ -- /mnt",
-		"":                                                      "mount --background",
+		"m1:1 /mnt -n -s -o ro,x-systemd.automount,allow_other": "mount --background --read-only --allow-other " +
+			"--master=m1:1 --root=/ -- /mnt",
+		"/ /mnt -o profile=dataset,staging_size=1GiB": "mount --background --profile=dataset " +
+			"--staging-size=1GiB --root=/ -- /mnt",
+		"/ /mnt -o noexec,noatime,nodiratime,relatime": "mount --background --noexec --root=/ -- /mnt",
+		"/ /mnt -o noexec,exec": "mount --background --noexec --noexec=false " +
+			"--root=/ -- /mnt",
+		"": "mount --background",
 	} {
 		if got := MountHelper(strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%q: %q", line, got)

@@ -70,7 +70,8 @@ type appendResult struct {
 }
 
 // unlock saves the recovery record and releases mu. A restarted daemon therefore sees the file as
-// it was between two critical sections. The copy can be one request ahead, which the kernel resends.
+// it was between two critical sections. The copy can be one request ahead, which the kernel
+// resends.
 func (f *File) unlock() {
 	f.save()
 	f.mu.Unlock()

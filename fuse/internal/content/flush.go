@@ -340,7 +340,8 @@ func (f *File) Publish(c *client.Client, path dfs.Path, o ...client.Option) erro
 	if !f.state.hasCopy() {
 		return dfs.Errorf(dfs.NotFound, "link", string(path), "the file was closed")
 	}
-	w, err := c.Create(ctx, string(path), append(o, client.WithMode(f.status.Mode), client.WithModTime(f.status.ModTime))...)
+	w, err := c.Create(ctx, string(path),
+		append(o, client.WithMode(f.status.Mode), client.WithModTime(f.status.ModTime))...)
 	if err != nil {
 		return err
 	}

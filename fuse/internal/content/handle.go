@@ -78,7 +78,8 @@ func readOpenVersion(f *File, p []byte, offset int64) (n int, _ dfs.FileVersion,
 	f.mu.RLock()
 	// A file that qualifies for passthrough goes through the reader, which records verification.
 	if f.state == Remote && f.reader == nil && f.handles > 0 && offset == 0 &&
-		f.env.Passthrough.Verification(f.status) == nil && fuseclient.For(f.env.Client).ReadSmallFile(ctx, f.status, p, nil) {
+		f.env.Passthrough.Verification(f.status) == nil &&
+		fuseclient.For(f.env.Client).ReadSmallFile(ctx, f.status, p, nil) {
 		defer f.mu.RUnlock()
 		f.served.Store(true)
 		return int(f.status.Length), f.status.File(), nil
@@ -174,7 +175,8 @@ func (h *Handle) Flush() error {
 	return h.use().Flush()
 }
 
-// Release closes the handle and releases its locks. The caller has removed it from the handle table.
+// Release closes the handle and releases its locks. The caller has removed it from the handle
+// table.
 func (h *Handle) Release() {
 	_ = h.checkLocks() // fences its writes if it has lost a lock
 	h.file.release(h.writable)

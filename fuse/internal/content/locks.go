@@ -68,8 +68,8 @@ func (h *Handle) ConflictingLock(l dfs.Lock) (*dfs.HeldLock, error) {
 	return filelock.For(h.file.env.Client).Holder(context.Background(), r)
 }
 
-// Lock acquires a lock. With wait set, it blocks until the lock is free or ctx ends, without holding
-// any mutex. It returns EIO, and no lock, if the handle's earlier writes were discarded.
+// Lock acquires a lock. With wait set, it blocks until the lock is free or ctx ends, without
+// holding any mutex. It returns EIO, and no lock, if the handle's earlier writes were discarded.
 func (h *Handle) Lock(ctx context.Context, l dfs.Lock, wait bool) error {
 	f, c := h.file, h.file.env.Client
 	r, err := h.lockRequest(l)
@@ -113,7 +113,8 @@ func (h *Handle) UnlockOwner(owner uint64) {
 // survive a crash, so a restarted daemon fails the handles that held one.
 func (h *Handle) recordLockOwner(owner lockOwner, holds bool) {
 	env := h.file.env
-	if locker := h.locker.Load(); env.Recovery == nil || locker == nil || !holds && filelock.For(env.Client).Lost(locker) {
+	if locker := h.locker.Load(); env.Recovery == nil || locker == nil ||
+		!holds && filelock.For(env.Client).Lost(locker) {
 		return
 	}
 	env.Handles.Update(h, func() {

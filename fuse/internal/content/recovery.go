@@ -88,9 +88,9 @@ type restorer struct {
 	failed       map[*File]bool // has handles that must not read from the page cache
 }
 
-// Restore rebuilds the files and file handles of a crashed daemon, after the inode table. No request
-// may be served meanwhile. It contacts the cluster only to repair an interrupted overwrite of a
-// backing file. The caller must call finish once requests are being served.
+// Restore rebuilds the files and file handles of a crashed daemon, after the inode table. No
+// request may be served meanwhile. It contacts the cluster only to repair an interrupted overwrite
+// of a backing file. The caller must call finish once requests are being served.
 func (e *Env) Restore(records *recovery.Records, backingFiles map[int32]*os.File) (finish func(), err error) {
 	r := &restorer{env: e, backingFiles: backingFiles, dataLost: make(map[*File]bool), failed: make(map[*File]bool)}
 	e.Staging.Restore(records)

@@ -152,7 +152,9 @@ func (fs *FS) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadRes
 func (fs *FS) read(n *inode.Node, p []byte, offset int64) (int, error) {
 	ctx, v := context.Background(), versionOf(n)
 	s := v.status.Load()
-	if offset == 0 && fuseclient.For(fs.Client).ReadSmallFile(ctx, s, p, func() []*dfs.FileStatus { return fs.upcoming(n) }) {
+	if offset == 0 && fuseclient.For(fs.Client).ReadSmallFile(ctx, s, p, func() []*dfs.FileStatus {
+		return fs.upcoming(n)
+	}) {
 		return int(s.Length), nil
 	}
 	v.mu.Lock()

@@ -140,7 +140,8 @@ func withoutSetID(mode uint32) uint32 {
 }
 
 // killPriv clears the setuid and setgid bits after an unprivileged write. With
-// CAP_HANDLE_KILLPRIV_V2 the kernel leaves this to the file system, which saves a request per write.
+// CAP_HANDLE_KILLPRIV_V2 the kernel leaves this to the file system, which saves a request per
+// write.
 func (fs *FS) killPriv(caller fuse.Caller, n *inode.Node) error {
 	s := content.Of(n).LastStatus()
 	if s == nil || withoutSetID(s.Mode) == s.Mode {
@@ -171,11 +172,13 @@ func (fs *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, valu
 	ctx, c := context.Background(), fs.Callers.Client(in.Caller)
 	path, err := fs.VerifiedPath(&in.InHeader)
 	if err == nil {
-		// The request buffer is reused after this returns, but an RPC that timed out may still read it.
+		// The request buffer is reused after this returns, but an RPC that timed out may still read
+		// it.
 		err = c.SetXattr(ctx, string(path), inode.Escape(name), slices.Clone(value), mode)
 	}
 	if server.IsResent(&in.InHeader) && dfs.IsKind(err, dfs.AlreadyExists) {
-		if stored, getErr := c.Xattr(ctx, string(path), inode.Escape(name)); getErr == nil && slices.Equal(stored, value) {
+		if stored, getErr := c.Xattr(ctx, string(path), inode.Escape(name)); getErr == nil &&
+			slices.Equal(stored, value) {
 			err = nil
 		}
 	}

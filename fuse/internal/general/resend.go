@@ -42,7 +42,9 @@ func alreadyCreated(
 
 // alreadyRemoved reports whether a resent request's file has left its name, and if so updates the
 // inode table. Any file now at that name belongs to another client and must stay.
-func alreadyRemoved(c *client.Client, inodes *inode.Table, request *fuse.InHeader, at inode.Dentry, path dfs.Path) bool {
+func alreadyRemoved(
+	c *client.Client, inodes *inode.Table, request *fuse.InHeader, at inode.Dentry, path dfs.Path,
+) bool {
 	if !server.IsResent(request) {
 		return false
 	}

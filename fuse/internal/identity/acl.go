@@ -45,7 +45,9 @@ func (m *Names) EncodeACL(a dfs.ACL) []byte {
 			entries = append(entries, k)
 		}
 	}
-	slices.SortFunc(entries, func(a, b aclEntry) int { return cmp.Or(cmp.Compare(a.Tag, b.Tag), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(entries, func(a, b aclEntry) int {
+		return cmp.Or(cmp.Compare(a.Tag, b.Tag), cmp.Compare(a.ID, b.ID))
+	})
 	version := binary.LittleEndian.AppendUint32(nil, aclVersion)
 	value, _ := binary.Append(version, binary.LittleEndian, entries) // cannot fail for fixed-size fields
 	return value

@@ -46,7 +46,9 @@ func (c *Callers) OwnerClient(s *dfs.FileStatus) *client.Client {
 }
 
 func (c *Callers) identity(caller fuse.Caller) dfs.Identity {
-	id := dfs.Identity{User: c.User(caller.Uid), Groups: []string{c.Group(caller.Gid)}, Gateway: c.client.Identity().User}
+	id := dfs.Identity{
+		User: c.User(caller.Uid), Groups: []string{c.Group(caller.Gid)}, Gateway: c.client.Identity().User,
+	}
 	if caller.Uid != 0 { // root needs no supplementary groups
 		for _, gid := range c.groups.get(caller) {
 			if group := c.Group(parseID(gid)); group != id.Groups[0] {

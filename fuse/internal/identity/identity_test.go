@@ -56,10 +56,13 @@ func (u *fakeUsers) newNames() *Names {
 
 // TestIDs checks the mapping between names and IDs, including unknown and invalid ones.
 func TestIDs(t *testing.T) {
-	i := (&fakeUsers{names: map[string]string{"ann": "1001", "broken": "S-1-5", "toolarge": "4294967296", "minus": "4294967295"}}).newNames()
+	i := (&fakeUsers{
+		names: map[string]string{"ann": "1001", "broken": "S-1-5", "toolarge": "4294967296", "minus": "4294967295"},
+	}).newNames()
 	for name, want := range map[string]uint32{
-		"ann": 1001, "4242": 4242, "stranger": OverflowID, "": OverflowID, "-1": OverflowID, "broken": OverflowID, "toolarge": OverflowID,
-		"minus": OverflowID, // chown(2) reserves this ID
+		"ann": 1001, "4242": 4242, "stranger": OverflowID, "": OverflowID, "-1": OverflowID, "broken": OverflowID,
+		"toolarge": OverflowID,
+		"minus":    OverflowID, // chown(2) reserves this ID
 	} {
 		if got := i.UID(name); got != want {
 			t.Errorf("user %q is %d, want %d", name, got, want)
@@ -139,13 +142,16 @@ func TestGroups(t *testing.T) {
 // TestOnlyClearsSetID checks which attribute changes may be made as the file's owner.
 func TestOnlyClearsSetID(t *testing.T) {
 	s, root := &dfs.FileStatus{Mode: 0o6755}, "root"
-	for mode, want := range map[uint32]bool{0o755: true, 0o2755: true, 0o6755: true, 0o6777: false, 0o777: false, 0o754: false, 0o7755: false} {
+	for mode, want := range map[uint32]bool{
+		0o755: true, 0o2755: true, 0o6755: true, 0o6777: false, 0o777: false, 0o754: false, 0o7755: false,
+	} {
 		if got := OnlyClearsSetID(s, client.Attributes{Mode: &mode}); got != want {
 			t.Errorf("%04o to %04o: %v", s.Mode, mode, got)
 		}
 	}
 	plain := uint32(0o755)
-	if OnlyClearsSetID(s, client.Attributes{}) || OnlyClearsSetID(s, client.Attributes{Mode: &plain, Owner: &root}) || OnlyClearsSetID(&dfs.FileStatus{Mode: plain}, client.Attributes{Mode: new(uint32(0o4755))}) {
+	if OnlyClearsSetID(s, client.Attributes{}) || OnlyClearsSetID(s, client.Attributes{Mode: &plain, Owner: &root}) ||
+		OnlyClearsSetID(&dfs.FileStatus{Mode: plain}, client.Attributes{Mode: new(uint32(0o4755))}) {
 		t.Error("accepted an empty change, a new owner or a new bit")
 	}
 }

@@ -56,7 +56,8 @@ func (k *fakeKernel) at(p dfs.Path) Dentry { return Dentry{k.dirs[p.Parent()], p
 
 func (k *fakeKernel) lookUp(p dfs.Path) *Node {
 	inode, at := k.files[p], k.at(p)
-	return enter(k.table, at.Parent, at.Name, inode, k.table.Generation(), k.rnd.IntN(5) == 0, len(k.pathsOf(inode)) > 1)
+	return enter(k.table, at.Parent, at.Name, inode, k.table.Generation(), k.rnd.IntN(5) == 0,
+		len(k.pathsOf(inode)) > 1)
 }
 
 // step runs one random namespace operation.
@@ -155,7 +156,8 @@ func TestOpenFilesAreFound(t *testing.T) {
 				case p != "":
 					found++
 				case len(c.pathsOf(inode)) > 0 && len(kernels) == 1:
-					t.Fatalf("seed %d: inode %d is not found at %v:\n%v", seed, inode, c.pathsOf(inode), c.trace[max(0, len(c.trace)-12):])
+					t.Fatalf("seed %d: inode %d is not found at %v:\n%v",
+						seed, inode, c.pathsOf(inode), c.trace[max(0, len(c.trace)-12):])
 				}
 				if c.rnd.IntN(8) == 0 {
 					delete(k.open, n)

@@ -14,7 +14,9 @@ import (
 )
 
 func enter(t *Table, dir uint64, name string, inode dfs.InodeID, generation uint64, listed, hardLinked bool) *Node {
-	return t.Enter(Entry{Dentry: Dentry{dir, name}, Inode: inode, Generation: generation, Listed: listed, HardLinked: hardLinked})
+	return t.Enter(Entry{
+		Dentry: Dentry{dir, name}, Inode: inode, Generation: generation, Listed: listed, HardLinked: hardLinked,
+	})
 }
 
 // TestTableMatchesModel checks the table's paths against a map after each random operation.
@@ -97,10 +99,14 @@ func TestLateResponses(t *testing.T) {
 		listed   bool
 		accepted bool
 	}{
-		"nothing happened":            {func(*Table) {}, old, false, true},
-		"another client replaced it":  {func(*Table) {}, fresh, false, true},
-		"replaced here, old response": {func(t *Table) { enter(t, RootID, "f", fresh, t.Generation(), false, false) }, old, false, false},
-		"replaced here, new response": {func(t *Table) { enter(t, RootID, "f", fresh, t.Generation(), false, false) }, fresh, false, true},
+		"nothing happened":           {func(*Table) {}, old, false, true},
+		"another client replaced it": {func(*Table) {}, fresh, false, true},
+		"replaced here, old response": {func(t *Table) {
+			enter(t, RootID, "f", fresh, t.Generation(), false, false)
+		}, old, false, false},
+		"replaced here, new response": {func(t *Table) {
+			enter(t, RootID, "f", fresh, t.Generation(), false, false)
+		}, fresh, false, true},
 		"renamed over here": {func(t *Table) {
 			enter(t, RootID, "tmp", fresh, t.Generation(), false, false)
 			t.Rename(Dentry{RootID, "tmp"}, Dentry{RootID, "f"})

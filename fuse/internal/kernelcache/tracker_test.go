@@ -14,7 +14,8 @@ import (
 func TestTrackerIsBounded(t *testing.T) {
 	tr, now := NewTracker(nil), time.Now()
 	fill := func() (tracked int) {
-		for tracked <= maxTracked && tr.track(dfs.Path(fmt.Sprint("/", tracked)), grant{node: &inode.Node{ID: uint64(tracked)}, granted: now}) {
+		for tracked <= maxTracked &&
+			tr.track(dfs.Path(fmt.Sprint("/", tracked)), grant{node: &inode.Node{ID: uint64(tracked)}, granted: now}) {
 			tracked++
 		}
 		return tracked

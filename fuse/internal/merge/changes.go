@@ -166,7 +166,8 @@ func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, er
 	fixed := ch.FixedLength(ours.Length)
 	length, grown := theirs.Length, fixed > ch.BaseLength
 	ch.BaseLength, ch.Attempt = theirs.Length, Attempt{}
-	// Applications that all create a file with O_TRUNC and then write separate parts do not conflict.
+	// Applications that all create a file with O_TRUNC and then write separate parts do not
+	// conflict.
 	if ch.truncatedTo < 0 && ch.Rewritten &&
 		(ch.Untracked || slices.ContainsFunc(ch.spans, func(s span) bool { return differ(s, true) })) {
 		ch.truncatedTo = 0

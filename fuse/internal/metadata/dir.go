@@ -123,7 +123,9 @@ func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.Fil
 		if !fs.profile.Visible(s) {
 			continue
 		}
-		e := fuse.DirEntry{Name: inode.Unescape(s.Name), Mode: FileType(s), Ino: uint64(s.ID), Off: d.consumed + dotEntries}
+		e := fuse.DirEntry{
+			Name: inode.Unescape(s.Name), Mode: FileType(s), Ino: uint64(s.ID), Off: d.consumed + dotEntries,
+		}
 		if !add(d, e, s) {
 			d.pending = s
 			return fuse.OK
@@ -151,7 +153,8 @@ func (fs *FS) seekDir(d *dirHandle, n uint64) error {
 		d.generation = fs.Inodes.Generation()
 		d.replyEnd = d.closestPosition(n)
 		d.consumed = d.replyEnd.count
-		d.next, d.stop = iter.Pull2(d.client.List(context.Background(), string(path), client.WithStartAfter(d.replyEnd.name)))
+		d.next, d.stop = iter.Pull2(
+			d.client.List(context.Background(), string(path), client.WithStartAfter(d.replyEnd.name)))
 	}
 	for d.consumed < n {
 		if s, err := d.take(); s == nil || err != nil {

@@ -174,7 +174,8 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 		if !fs.profile.Visible(s) {
 			return fuse.ENOENT
 		}
-		n, s := fs.Enter(inode.Entry{Dentry: inode.Dentry{Parent: header.NodeId, Name: name}, Generation: generation}, s, out)
+		n, s := fs.Enter(inode.Entry{Dentry: inode.Dentry{Parent: header.NodeId, Name: name}, Generation: generation},
+			s, out)
 		if n == nil {
 			continue
 		}

@@ -57,17 +57,29 @@ func TestFill(t *testing.T) {
 		"whole sector": {dfs.FileStatus{Length: 512}, syscall.S_IFREG, 1, 512, 1},
 		"next sector":  {dfs.FileStatus{Length: 513}, syscall.S_IFREG, 1, 513, 2},
 		"directory":    {dfs.FileStatus{Type: dfs.TypeDirectory, Mode: 0o1777}, syscall.S_IFDIR | 0o1777, 1, 0, 0},
-		"link":         {dfs.FileStatus{Mode: 0o777, Type: dfs.TypeSymlink, Target: "../there"}, syscall.S_IFLNK | 0o777, 1, 8, 0},
-		"moved file": {dfs.FileStatus{Path: "/a/b", Mode: 0o777, Type: dfs.TypeSymlink, Target: "/cold/a/b", Xattr: map[string][]byte{dfs.MovedXattr: nil}},
-			syscall.S_IFLNK | 0o777, 1, uint64(len("../cold/a/b")), 0},
-		"pipe":         {dfs.FileStatus{Mode: 0o600, Type: dfs.TypeSpecial, Target: "fifo"}, syscall.S_IFIFO | 0o600, 1, 0, 0},
-		"unknown type": {dfs.FileStatus{Mode: 0o600, Type: dfs.TypeSpecial, Target: "door"}, syscall.S_IFREG | 0o600, 1, 0, 0},
+		"link": {
+			dfs.FileStatus{Mode: 0o777, Type: dfs.TypeSymlink, Target: "../there"}, syscall.S_IFLNK | 0o777, 1, 8, 0,
+		},
+		"moved file": {
+			dfs.FileStatus{
+				Path: "/a/b", Mode: 0o777, Type: dfs.TypeSymlink, Target: "/cold/a/b",
+				Xattr: map[string][]byte{dfs.MovedXattr: nil},
+			},
+			syscall.S_IFLNK | 0o777, 1, uint64(len("../cold/a/b")), 0,
+		},
+		"pipe": {
+			dfs.FileStatus{Mode: 0o600, Type: dfs.TypeSpecial, Target: "fifo"}, syscall.S_IFIFO | 0o600, 1, 0, 0,
+		},
+		"unknown type": {
+			dfs.FileStatus{Mode: 0o600, Type: dfs.TypeSpecial, Target: "door"}, syscall.S_IFREG | 0o600, 1, 0, 0,
+		},
 	} {
 		c.status.ID, c.status.ModTime, c.status.Owner, c.status.Group = 9, at, "1001", "unknown-group"
 		var a fuse.Attr
 		f.FillAttr(&inode.Node{}, &c.status, &a)
 		if a.Mode != c.mode || a.Nlink != c.nlink || a.Size != c.size || a.Blocks != c.blocks {
-			t.Errorf("%s: mode %o, %d links, %d bytes in %d sectors; want %o, %d, %d, %d", name, a.Mode, a.Nlink, a.Size, a.Blocks, c.mode, c.nlink, c.size, c.blocks)
+			t.Errorf("%s: mode %o, %d links, %d bytes in %d sectors; want %o, %d, %d, %d",
+				name, a.Mode, a.Nlink, a.Size, a.Blocks, c.mode, c.nlink, c.size, c.blocks)
 		}
 		if a.Ino != 9 || a.Uid != 1001 || a.Gid != identity.OverflowID || !a.ModTime().Equal(at) {
 			t.Errorf("%s: inode %d of %d:%d, changed %v", name, a.Ino, a.Uid, a.Gid, a.ModTime())

@@ -119,7 +119,8 @@ func copyXattr(dest, value []byte) (uint32, fuse.Status) {
 }
 
 // FetchACL returns a node's access or default ACL, or nil. It acts as the mount's own user, because
-// the kernel caches the result for all callers. An access ACL reflects this mount's view of the mode.
+// the kernel caches the result for all callers. An access ACL reflects this mount's view of the
+// mode.
 func (fs *FS) FetchACL(header *fuse.InHeader, name string) (dfs.ACL, error) {
 	n := fs.Inodes.Get(header.NodeId)
 	if n == nil {

@@ -74,7 +74,8 @@ type Registry struct {
 // NewRegistry returns a disabled registry.
 func NewRegistry(cfg Config) *Registry {
 	return &Registry{
-		cfg: cfg, verified: make(map[dfs.FileVersion]*fuseclient.VerifiedSet), retryAt: make(map[dfs.FileVersion]time.Time),
+		cfg: cfg, verified: make(map[dfs.FileVersion]*fuseclient.VerifiedSet),
+		retryAt: make(map[dfs.FileVersion]time.Time),
 	}
 }
 
@@ -137,7 +138,8 @@ func (r *Registry) Acquire(s *dfs.FileStatus) *File {
 	}
 	if file := openUnchanged(path, stamp, s.Length); file != nil {
 		f := &File{checks: checks}
-		if f.attach(file); fuseclient.For(r.cfg.Client).AcquireBackingFile(context.Background(), s, checks) && r.register(f) {
+		if f.attach(file); fuseclient.For(r.cfg.Client).AcquireBackingFile(context.Background(), s, checks) &&
+			r.register(f) {
 			return f
 		}
 		_ = file.Close()

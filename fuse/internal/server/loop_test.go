@@ -40,7 +40,9 @@ func newFakeKernel(t *testing.T) *fakeKernel {
 	device := os.NewFile(uintptr(pair[1]), "device")
 	raw, err := device.SyscallConn()
 	ok(t, err)
-	k, disconnected := &fakeKernel{t: t, socket: os.NewFile(uintptr(pair[0]), "kernel"), served: make(chan struct{})}, make(chan struct{})
+	k, disconnected := &fakeKernel{
+		t: t, socket: os.NewFile(uintptr(pair[0]), "kernel"), served: make(chan struct{}),
+	}, make(chan struct{})
 	k.loop = newLoop(raw, func(request, reply [][]byte) (int, fuse.Status) {
 		head := *(*fuse.InHeader)(unsafe.Pointer(&request[0][0]))
 		if head.NodeId == blockedNode {
@@ -50,7 +52,8 @@ func newFakeKernel(t *testing.T) *fakeKernel {
 			return 0, fuse.EIO
 		}
 		binary.NativeEndian.PutUint64(reply[0][8:], head.Unique)
-		return putHeader(reply[0], headerBytes+copy(reply[0][headerBytes:], request[0][unsafe.Sizeof(head):]), 0), fuse.OK
+		return putHeader(reply[0],
+			headerBytes+copy(reply[0][headerBytes:], request[0][unsafe.Sizeof(head):]), 0), fuse.OK
 	}, slog.New(slog.DiscardHandler), func() { close(disconnected) })
 	go func() { k.serve(); close(k.served) }()
 	t.Cleanup(func() {
@@ -140,7 +143,8 @@ func TestRepliesOfAllSizes(t *testing.T) {
 		all.Go(func() {
 			for _, size := range []int{64, shortBytes - 41, shortBytes - 40, shortBytes - 39, 4096, 4097, 100_000} {
 				body := bytes.Repeat([]byte{byte(size)}, size)
-				binary.NativeEndian.PutUint32(body[unsafe.Offsetof(fuse.ReadIn{}.Size)-unsafe.Sizeof(fuse.InHeader{}):], uint32(size))
+				binary.NativeEndian.PutUint32(
+					body[unsafe.Offsetof(fuse.ReadIn{}.Size)-unsafe.Sizeof(fuse.InHeader{}):], uint32(size))
 				if status, got := k.roundTrip(opRead, body); !status.Ok() || !bytes.Equal(got, body) {
 					t.Errorf("%d bytes of %d: %v", len(got), size, status)
 				}

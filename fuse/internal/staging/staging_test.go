@@ -46,7 +46,8 @@ func TestStagingEdges(t *testing.T) {
 	for _, c := range []struct {
 		from, to int64
 		ok       bool
-	}{{0, 100, true}, {0, 1, false}, {100, 40, true}, {40, 101, false}, {0, 1<<63 - 1, false}, {40, 40, true}, {40, 0, true}} {
+	}{{0, 100, true}, {0, 1, false}, {100, 40, true}, {40, 101, false}, {0, 1<<63 - 1, false},
+		{40, 40, true}, {40, 0, true}} {
 		if err := s.Resize(c.from, c.to); (err == nil) != c.ok {
 			t.Errorf("from %d to %d: %v", c.from, c.to, err)
 		}
