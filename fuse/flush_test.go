@@ -380,7 +380,7 @@ func TestBusyDirectoryCostsNoInvalidations(t *testing.T) {
 		_, err = c[0].CreateEmpty(ctx, fmt.Sprint("/d/", i))
 		ok(t, err)
 	}
-	if len(invalidations) > creates/10 { // one, and one more after each pause of a second
+	if len(invalidations) > creates/10 { // expect one, plus one after each pause of a second
 		t.Errorf("%d creates caused %d invalidations", creates, len(invalidations))
 	}
 }

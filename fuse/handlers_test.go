@@ -466,7 +466,7 @@ func testFenced(t *testing.T, f *testFS) {
 	}
 	out, _ := f.openNode(made.NodeId)
 	if got, status := f.read(out.Fh); got != "old" || status != fuse.OK {
-		t.Errorf("it says %q: %v", got, status)
+		t.Errorf("it holds %q: %v", got, status)
 	}
 	if _, status := f.read(made.Fh); status != fuse.EIO {
 		t.Errorf("the writer's read: %v, want EIO", status)

@@ -110,7 +110,7 @@ func TestLockedCounter(t *testing.T) {
 	ok(t, unix.Flock(int(f.Fd()), unix.LOCK_SH))
 	text := make([]byte, 10)
 	if n, _ := f.ReadAt(text, 0); string(text[:n]) != strconv.Itoa(4*each) {
-		t.Errorf("after %d changes it says %s", 4*each, text[:n])
+		t.Errorf("after %d changes it holds %s", 4*each, text[:n])
 	}
 }
 
@@ -129,7 +129,7 @@ func TestByteRangeLocks(t *testing.T) {
 				err := setLock(f, unix.F_OFD_SETLKW, unix.F_WRLCK, at, 2)
 				_, read := f.ReadAt(got, at)
 				if want := byte('a' + n - 1); n > 0 && got[0] != want {
-					t.Errorf("part %d says %q, want %q", i, got, want)
+					t.Errorf("range %d holds %q, want %q", i, got, want)
 				}
 				_, wrote := f.WriteAt([]byte{byte('a' + n)}, at)
 				if err := errors.Join(err, read, wrote, setLock(f, unix.F_OFD_SETLK, unix.F_UNLCK, at, 2)); err != nil {
@@ -143,7 +143,7 @@ func TestByteRangeLocks(t *testing.T) {
 	ok(t, setLock(f, unix.F_OFD_SETLKW, unix.F_RDLCK, 0, 0))
 	got := make([]byte, 8)
 	if _, err := f.ReadAt(got, 0); string(got) != "t.t.t.t." {
-		t.Errorf("in the end it says %q: %v", got, err)
+		t.Errorf("in the end it holds %q: %v", got, err)
 	}
 }
 
@@ -168,7 +168,7 @@ func TestUncontendedLocksAreLocal(t *testing.T) {
 		}
 	}
 	if got := c[0].Stats().LockRequests - asked; got != 1 {
-		t.Errorf("the masters were asked for %d locks", got)
+		t.Errorf("%d lock RPCs were sent", got)
 	}
 	other := openFile(t, b)
 	_, err := one.WriteAt([]byte("1"), 0) // not flushed
@@ -234,7 +234,7 @@ func TestKilledWhileWaiting(t *testing.T) {
 	for _, path := range []string{a, b} {
 		waits, readLine := start(path)
 		if got := readLine(); got != "waits" {
-			t.Fatalf("it says %q", got)
+			t.Fatalf("it holds %q", got)
 		}
 		time.Sleep(100 * time.Millisecond) // there is no way to observe that it is waiting
 		ok(t, waits.Process.Kill())
@@ -249,7 +249,7 @@ func TestKilledWhileWaiting(t *testing.T) {
 	ok(t, setLock(f, unix.F_SETLK, unix.F_UNLCK, 0, 0))
 	holder, readLine := start(b)
 	if got := readLine() + readLine(); !strings.Contains(got, "got it") {
-		t.Fatalf("it says %q", got)
+		t.Fatalf("it holds %q", got)
 	}
 	wantErr(t, "a lock of a program on the other mount", setLock(f, unix.F_SETLK, unix.F_WRLCK, 0, 0), unix.EAGAIN)
 	ok(t, holder.Process.Kill())
@@ -464,7 +464,7 @@ func TestLocalLocks(t *testing.T) {
 	wantErr(t, "a program of the same mount", unix.Flock(int(two.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EAGAIN)
 	ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB))
 	if got := c[0].Stats().LockRequests; got != 0 {
-		t.Errorf("the masters were asked for %d locks", got)
+		t.Errorf("%d lock RPCs were sent", got)
 	}
 }
 
@@ -518,7 +518,7 @@ func TestUnflushedUnderLostLocks(t *testing.T) {
 			}
 			ok(t, reader.Close())
 			if got, err := os.ReadFile(path); string(got) != want {
-				t.Errorf("it says %q, want %q: %v", got, want, err)
+				t.Errorf("it holds %q, want %q: %v", got, want, err)
 			}
 			kept, _ := filepath.Glob(filepath.Join(staging, "unsent-*-"+test.name+".*"))
 			if len(kept) > 0 != test.overwritten {

@@ -60,7 +60,7 @@ func TestMountRefuses(t *testing.T) {
 	} {
 		m, err := Mount(unconnected(t), c.point, c.o)
 		if m != nil || !dfs.IsKind(err, c.kind) || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v; want %v that says %q", name, err, c.kind, c.says)
+			t.Errorf("%s: %v; want %v containing %q", name, err, c.kind, c.says)
 		}
 	}
 }

@@ -215,7 +215,8 @@ sed -i 's/line/row/' deep/f3
 cat deep/f* > all && sort -r all -o all
 cd .. && cp -a src copy && tar cf src.tar src && mkdir out && tar xf src.tar -C out
 mv copy/deep copy/moved && rm -r src/deep/er && find copy -name 'f4' -delete
-touch -d '2020-02-02 02:02:02 UTC' copy/all && cp -p copy/all kept && dd if=/dev/zero of=sparse bs=1 count=1 seek=70000 2>/dev/null
+touch -d '2020-02-02 02:02:02 UTC' copy/all && cp -p copy/all kept &&
+  dd if=/dev/zero of=sparse bs=1 count=1 seek=70000 2>/dev/null
 rm src.tar
 `
 	const show = `find . ! -type d -printf '%P %y %m %s %l\n' | sort; find . -type d -printf '%P %m\n' | sort

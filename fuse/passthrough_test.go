@@ -196,12 +196,12 @@ func truncatedUnder(l *passthroughTest) {
 	ok(l.T, os.Truncate(l.here+"/cut", 5000))
 	l.checkRead("the reader", reader, want[:5000])
 	l.checkFile(l.there+"/cut", want[:5000])
-	ok(l.T, os.WriteFile(l.here+"/cut", []byte("anon"), 0)) // uses O_TRUNC
-	l.checkRead("the reader", reader, []byte("anon"))
-	l.checkFile(l.there+"/cut", []byte("anon"))
+	ok(l.T, os.WriteFile(l.here+"/cut", []byte("next"), 0)) // uses O_TRUNC
+	l.checkRead("the reader", reader, []byte("next"))
+	l.checkFile(l.there+"/cut", []byte("next"))
 	ok(l.T, os.Truncate(l.here+"/cut", 10))
-	l.checkRead("the reader", reader, []byte("anon\x00\x00\x00\x00\x00\x00"))
-	l.checkFile(l.there+"/cut", []byte("anon\x00\x00\x00\x00\x00\x00"))
+	l.checkRead("the reader", reader, []byte("next\x00\x00\x00\x00\x00\x00"))
+	l.checkFile(l.there+"/cut", []byte("next\x00\x00\x00\x00\x00\x00"))
 }
 
 func writtenInPlace(l *passthroughTest) {

@@ -67,6 +67,6 @@ func TestPublishIntoRemovedDirectory(t *testing.T) {
 		t.Errorf("it holds %q", got[:n])
 	}
 	if _, err := c.Stat(t.Context(), "/d/f"); !dfs.IsKind(err, dfs.NotFound) {
-		t.Errorf("the cluster has it: %v", err)
+		t.Errorf("the file exists in the cluster: %v", err)
 	}
 }

@@ -163,7 +163,7 @@ func TestInvalidOperations(t *testing.T) {
 	}
 	tr.Forget(file.ID, 1<<40) // more lookups than it has
 	if tr.Get(file.ID) != nil {
-		t.Error("a node that the kernel forgot is kept")
+		t.Error("a forgotten node is still in the table")
 	}
 	if err := tr.CheckIndexes(); err != nil {
 		t.Error(err)

@@ -71,7 +71,7 @@ func TestFill(t *testing.T) {
 			dfs.FileStatus{Mode: 0o600, Type: dfs.TypeSpecial, Target: "fifo"}, syscall.S_IFIFO | 0o600, 1, 0, 0,
 		},
 		"unknown type": {
-			dfs.FileStatus{Mode: 0o600, Type: dfs.TypeSpecial, Target: "door"}, syscall.S_IFREG | 0o600, 1, 0, 0,
+			dfs.FileStatus{Mode: 0o600, Type: dfs.TypeSpecial, Target: "portal"}, syscall.S_IFREG | 0o600, 1, 0, 0,
 		},
 	} {
 		c.status.ID, c.status.ModTime, c.status.Owner, c.status.Group = 9, at, "1001", "unknown-group"

@@ -81,7 +81,7 @@ func TestPreserve(t *testing.T) {
 		}
 	}
 	if all, _ := os.ReadDir(s.Path); len(all) != 5 {
-		t.Errorf("5 copies were kept, and %d are there", len(all))
+		t.Errorf("%d preserved files exist, want 5", len(all))
 	}
 }
 
@@ -96,7 +96,7 @@ func TestPreserveFails(t *testing.T) {
 	defer file.Close()
 	s.Path = filepath.Join(s.Path, "missing")
 	if kept, err := s.Preserve(file, 1, "f"); err == nil || kept != file.Name() {
-		t.Errorf("kept at %s: %v; it is at %s", kept, err, file.Name())
+		t.Errorf("Preserve returned %s, %v; the file is at %s", kept, err, file.Name())
 	}
 	if _, err := s.Create(); !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), "--staging") {
 		t.Errorf("a missing directory: %v", err)
