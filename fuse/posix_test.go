@@ -282,6 +282,11 @@ func newSide(t *testing.T, name, dir string) *side {
 // and errors. Both the local disk and the mount must match them.
 func TestPosixTable(t *testing.T) { tables(t, Options{AllowOther: true}, "testdata/posix/*.txt") }
 
+// TestPosixTablePassthrough runs the same tables with passthrough for every eligible file.
+func TestPosixTablePassthrough(t *testing.T) {
+	tables(t, alwaysPassthrough(Options{AllowOther: true}), "testdata/posix/*.txt")
+}
+
 func tables(t *testing.T, o Options, pattern string) {
 	if os.Geteuid() != 0 {
 		t.Skip("switching users requires root")

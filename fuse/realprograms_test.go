@@ -51,7 +51,9 @@ var scripts = map[string]script{
 				echo "FROM generate_series(1,10); COMMIT;"
 			done | sqlite3 -bail db >/dev/null || echo "writer $w failed"
 		) & done
-		for n in $(seq 10); do sqlite3 -cmd '.timeout 20000' db 'SELECT count(*)%10 FROM t' | grep -v '^0$' || true; done
+		for n in $(seq 10); do
+			sqlite3 -cmd '.timeout 20000' db 'SELECT count(*)%10 FROM t' | grep -v '^0$' || true
+		done
 		wait
 		sqlite3 db 'DELETE FROM t WHERE n%7=0; PRAGMA wal_checkpoint(TRUNCATE); VACUUM;' >/dev/null
 		cp db $TMP/copy
