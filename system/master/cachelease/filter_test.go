@@ -12,27 +12,27 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 )
 
-// TestNobodyMissesAName (INV-3, INV-5): when nothing is recalled at a name that is there, no client
-// with a lease has a filter without it.
-func TestNobodyMissesAName(t *testing.T) {
+// TestFiltersNeverHideNames checks that once no invalidation is pending for an existing name, no
+// client with a valid lease has a name filter that lacks it.
+func TestFiltersNeverHideNames(t *testing.T) {
 	waited, used := 0, 0
 	for seed := range uint64(300) {
 		onVirtualTime(t, seed, func(v *hosttest.Virtual, table *Table) {
 			rng := rand.New(rand.NewPCG(seed, 2))
 			var names []string
-			keepers, ids, filters := make([]*keeper, 3), make([]uint64, 3), make([]*dfs.NameFilter, 3)
-			for i := range keepers {
-				keepers[i] = &keeper{w: table.Open(dfs.SessionID(i + 1))}
+			clients, ids, filters := make([]*fakeClient, 3), make([]uint64, 3), make([]*dfs.NameFilter, 3)
+			for i := range clients {
+				clients[i] = &fakeClient{stream: table.Open(dfs.SessionID(i + 1))}
 			}
 			for step := range 200 {
-				i := rng.IntN(len(keepers))
-				switch k := keepers[i]; rng.IntN(8) {
+				i := rng.IntN(len(clients))
+				switch k := clients[i]; rng.IntN(8) {
 				case 0, 1:
 					f, id := new(dfs.NameFilter), uint64(step+1)
 					for _, name := range names {
 						f.Add(dfs.HashName(name))
 					}
-					if table.GrantNames(k.w.ID, id, dfs.RootID, f) {
+					if table.GrantNames(k.stream.ID, id, dfs.RootID, f) {
 						ids[i], filters[i] = id, f
 					}
 				case 2:
@@ -43,20 +43,21 @@ func TestNobodyMissesAName(t *testing.T) {
 					}
 					table.change(fmt.Sprint(step))
 				case 3, 4:
-					before := k.w
-					k.take(table)
-					if n := len(k.arrived); k.w != before || n > 0 && slices.Contains(k.arrived[n-1].Filters, ids[i]) {
+					before := k.stream
+					k.receive(table)
+					if n := len(k.arrived); k.stream != before ||
+						n > 0 && slices.Contains(k.arrived[n-1].Filters, ids[i]) {
 						filters[i] = nil
 					}
 				case 5:
 					for _, r := range k.arrived {
-						k.w.Acknowledge(r.Number)
+						k.stream.Acknowledge(r.Number)
 					}
 					k.arrived = nil
 				case 6:
 					k.ping++
 					k.pinged = v.Now()
-					k.w.Renew(k.ping)
+					k.stream.Renew(k.ping)
 				case 7:
 					_ = v.Sleep(context.Background(), time.Duration(rng.IntN(300))*time.Millisecond)
 				}
@@ -65,32 +66,33 @@ func TestNobodyMissesAName(t *testing.T) {
 						waited++
 						continue
 					}
-					for i, k := range keepers {
+					for i, k := range clients {
 						if filters[i] == nil || !v.Now().Before(k.lease) {
 							continue
 						}
 						if used++; !filters[i].MayHave(dfs.HashName(name)) {
-							panic(fmt.Sprintf("seed %d: a client says that %s is not there", seed, name))
+							panic(fmt.Sprintf("seed %d: a client's filter lacks the existing name %s", seed, name))
 						}
 					}
 				}
 			}
-			for _, k := range keepers {
-				k.w.Close()
+			for _, k := range clients {
+				k.stream.Close()
 			}
 			if _ = v.Sleep(context.Background(), 2*lease); len(table.filters)+len(table.filtered)+
 				len(table.blocked) != 0 || table.Busy() {
-				panic(fmt.Sprintf("seed %d: something is left: %+v", seed, table))
+				panic(fmt.Sprintf("seed %d: the table is not empty: %+v", seed, table))
 			}
 		})
 	}
 	if waited < 1000 || used < 1000 {
-		t.Errorf("%d waits and %d uses are too few to tell anything", waited, used)
+		t.Errorf("too little coverage: %d waits and %d cache hits", waited, used)
 	}
 }
 
-// TestFiltersAreBounded: a watch's oldest makes room, and holds up its directory until the client
-// has heard of that; beyond the table's bound none is given.
+// TestFiltersAreBounded checks that a stream at its limit loses its oldest filter, and that changes
+// to that directory wait for the client's acknowledgement. No filter is granted beyond the table's
+// limit.
 func TestFiltersAreBounded(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
 		w, none := table.Open(1), new(dfs.NameFilter)
@@ -101,10 +103,10 @@ func TestFiltersAreBounded(t *testing.T) {
 		table.change("new")
 		if r, _ := w.next(); !slices.Equal(r.Filters, []uint64{1}) || len(table.filters) != maxFiltersPerStream ||
 			len(table.At([]Dentry{at("new")}, 0).pending) != 1 {
-			t.Errorf("%d filters, and broken are %v", len(table.filters), r.Filters)
+			t.Errorf("%d filters, invalidated %v", len(table.filters), r.Filters)
 		}
 		if table.GrantNames(w.ID, 2, dfs.RootID, none) {
-			t.Error("a number is given twice")
+			t.Error("a filter ID was granted twice")
 		}
 		for i := range uint64(maxFilters) {
 			table.GrantNames(table.Open(dfs.SessionID(i+2)).ID, i+1000, dfs.InodeID(i), none)
@@ -116,27 +118,27 @@ func TestFiltersAreBounded(t *testing.T) {
 	})
 }
 
-// TestCountLeavesTheTree: a new directory changes the links of its parent, and nothing of what else
-// is in there.
-func TestCountLeavesTheTree(t *testing.T) {
+// TestLinkCountChangeSparesTree checks that a change of a directory's link count invalidates its
+// status but not its descendants.
+func TestLinkCountChangeSparesTree(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
 		w := table.Open(1)
-		told := func(c Change) string {
+		invalidate := func(c Change) string {
 			table.Invalidate([]Change{c})
 			r, _ := w.next()
 			return fmt.Sprint(r.GetPaths(), r.GetTrees())
 		}
-		table.ask(w, "file")
-		if got := told(Change{Count: true}); got != "[] []" {
-			t.Errorf("who has only gone through the directory is told %s", got)
+		table.grantFile(w, "file")
+		if got := invalidate(Change{Count: true}); got != "[] []" {
+			t.Errorf("a client that only traversed the directory received %s", got)
 		}
 		table.Grant(w.ID, dfs.Root, []Dentry{{}}, true)
-		table.ask(w, "file")
-		if got := told(Change{Count: true}); got != "[/] []" {
-			t.Errorf("who has its status is told %s", got)
+		table.grantFile(w, "file")
+		if got := invalidate(Change{Count: true}); got != "[/] []" {
+			t.Errorf("a client with the directory's status received %s", got)
 		}
-		if got := told(Change{}); got != "[] [/]" {
-			t.Errorf("of its next change he is told %s", got)
+		if got := invalidate(Change{}); got != "[] [/]" {
+			t.Errorf("after a change of the directory itself, the client received %s", got)
 		}
 		w.Close()
 	})

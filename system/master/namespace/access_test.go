@@ -14,31 +14,31 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// later is a host whose clock is ahead.
-type later struct {
+// shiftedHost is a host whose clock runs ahead by an offset.
+type shiftedHost struct {
 	host.Host
 	ahead time.Duration
 }
 
-func (h *later) Now() time.Time { return h.Host.Now().Add(h.ahead) }
+func (h *shiftedHost) Now() time.Time { return h.Host.Now().Add(h.ahead) }
 
-// accessBed is a leader with one mount, under a clock that the test moves.
-type accessBed struct {
+// accessFixture is a leader with one under-store mount and a clock that the test advances.
+type accessFixture struct {
 	*leader
 	t *testing.T
-	h *later
+	h *shiftedHost
 }
 
-func newAccessBed(t *testing.T) *accessBed {
-	h := &later{Host: host.NewReal()}
-	b := &accessBed{leader: &leader{h: h, tee: &tee{StateMachine: newMachine(t, h)}}, t: t, h: h}
+func newAccessFixture(t *testing.T) *accessFixture {
+	h := &shiftedHost{Host: host.NewReal()}
+	b := &accessFixture{leader: &leader{h: h, tee: &tee{StateMachine: newTestStateMachine(t, h)}}, t: t, h: h}
 	b.lead()
 	b.mount(t, "/m", false)
 	return b
 }
 
-// lead begins another leadership.
-func (b *accessBed) lead() {
+// lead starts a new epoch.
+func (b *accessFixture) lead() {
 	b.t.Helper()
 	if b.e != nil {
 		b.e.Close()
@@ -54,14 +54,14 @@ func (b *accessBed) lead() {
 	b.t.Cleanup(e.Close)
 }
 
-// file writes a file.
-func (b *accessBed) file(p dfs.Path) *inodestore.Inode {
+// file writes a file and returns its inode.
+func (b *accessFixture) file(p dfs.Path) *inodestore.Inode {
 	b.t.Helper()
-	b.end(b.t, asRoot, b.begin(b.t, asRoot, p, dfs.WriteCacheThrough))
-	return b.look(p)
+	b.complete(b.t, asRoot, b.create(b.t, asRoot, p, dfs.WriteCacheThrough))
+	return b.mustPeek(p)
 }
 
-func (b *accessBed) look(p dfs.Path) *inodestore.Inode {
+func (b *accessFixture) mustPeek(p dfs.Path) *inodestore.Inode {
 	b.t.Helper()
 	n, _, _, err := b.tee.Peek(p)
 	if err != nil || n == nil {
@@ -70,8 +70,8 @@ func (b *accessBed) look(p dfs.Path) *inodestore.Inode {
 	return n
 }
 
-// read notes that files were read, and tells whether that was logged.
-func (b *accessBed) read(lost []uint64, files ...*inodestore.Inode) bool {
+// read reports accesses to files, and returns whether that produced a journal entry.
+func (b *accessFixture) read(lost []uint64, files ...*inodestore.Inode) bool {
 	b.t.Helper()
 	mount := uint64(b.tee.Mounts().At("/m").ID)
 	var notes []*proto.FileAccess
@@ -89,13 +89,13 @@ func (b *accessBed) read(lost []uint64, files ...*inodestore.Inode) bool {
 	return b.tee.AppliedIndex() > before
 }
 
-// unread wants a file to count as unread for about so long: an hour less, or some more.
-func (b *accessBed) unread(what string, p dfs.Path, want time.Duration) {
+// wantIdle checks that the file at p was last accessed want ago, to within an hour.
+func (b *accessFixture) wantIdle(what string, p dfs.Path, want time.Duration) {
 	b.t.Helper()
 	err := b.tee.View(func(r inodestore.Reader) error {
-		at, err := LastAccess(r, b.look(p), b.tee.Mounts().At("/m").ID)
+		at, err := LastAccess(r, b.mustPeek(p), b.tee.Mounts().At("/m").ID)
 		if got := b.h.Now().Sub(at); err == nil && (got < want-time.Hour || got > want+time.Hour) {
-			b.t.Errorf("%s: %s counts as unread for %v, want %v", what, p, got, want)
+			b.t.Errorf("%s: %s has been idle for %v, want %v", what, p, got, want)
 		}
 		return err
 	})
@@ -106,59 +106,60 @@ func (b *accessBed) unread(what string, p dfs.Path, want time.Duration) {
 
 const day = 24 * time.Hour
 
-// TestAccess is the life of two files, of which one is read.
+// TestAccess checks the recorded access times of a file that is read and a file that is not.
 func TestAccess(t *testing.T) {
-	b := newAccessBed(t)
+	b := newAccessFixture(t)
 	a, idle := b.file("/m/a"), b.file("/m/idle")
 	if b.read(nil, a) {
-		t.Error("a reading of a new file was logged")
+		t.Error("an access to a new file was logged")
 	}
 	b.h.ahead = 3 * day
-	b.unread("before it is read", "/m/a", 3*day)
+	b.wantIdle("before the first read", "/m/a", 3*day)
 	if !b.read(nil, a) || b.read(nil, a) {
-		t.Error("want one record for two readings")
+		t.Error("want one record for two accesses")
 	}
 	b.h.ahead += access.RecordAfter - time.Hour
 	if b.read(nil, a) {
-		t.Error("a reading was logged although another one was known")
+		t.Error("an access was logged although a recent one was recorded")
 	}
-	b.unread("in use", "/m/a", access.RecordAfter-time.Hour)
+	b.wantIdle("in use", "/m/a", access.RecordAfter-time.Hour)
 	b.h.ahead += 2 * time.Hour
 	if !b.read(nil, a) {
-		t.Error("a later reading was not logged")
+		t.Error("an access after RecordAfter was not logged")
 	}
-	b.unread("in use", "/m/a", 0)
-	b.unread("not in use", "/m/idle", b.h.ahead)
+	b.wantIdle("in use", "/m/a", 0)
+	b.wantIdle("not in use", "/m/idle", b.h.ahead)
 	b.lead()
-	b.unread("with another leader", "/m/idle", b.h.ahead)
+	b.wantIdle("after a failover", "/m/idle", b.h.ahead)
 	b.read([]uint64{12345, uint64(b.tee.Mounts().At("/m").ID)})
-	b.unread("after notes were lost", "/m/idle", 0)
+	b.wantIdle("after access reports were lost", "/m/idle", 0)
 
 	b.h.ahead += 3 * day
 	out, err := b.e.Rename(background, asRoot, "/m/a", "/m/b", &proto.Rename{}, nil)
 	done(t, out, err)
-	b.unread("renamed", "/m/b", 3*day)
+	b.wantIdle("renamed", "/m/b", 3*day)
 	if b.read(nil, a) {
-		t.Error("a note of its old name was logged")
+		t.Error("an access under the old name was logged")
 	}
-	if !b.read(nil, b.look("/m/b")) {
-		t.Error("a note of its new name was not logged")
+	if !b.read(nil, b.mustPeek("/m/b")) {
+		t.Error("an access under the new name was not logged")
 	}
 	out, err = b.e.Remove(background, asRoot, "/m/b", &proto.Remove{}, nil)
 	done(t, out, err)
 	if b.read(nil, a, idle) == false || b.read(nil, a) {
-		t.Error("want a record of the file that is there alone")
+		t.Error("want a record only for the file that still exists")
 	}
 	checkRecords(t, b.tee.StateMachine)
 	if at, err := accessRecord(b.tee.store.Record, uint64(a.ID)); !at.IsZero() || err != nil {
-		t.Errorf("a file that is gone was read at %v, %v", at, err)
+		t.Errorf("a removed file has access time %v, %v", at, err)
 	}
 }
 
-// TestNothingIsColdAtFirst: before accesses were recorded, before a store was mounted, and between
-// a backup and now everything may have been read.
+// TestNothingIsColdAtFirst checks that files count as accessed during periods without access
+// records: before recording began, before their store was mounted, and between a backup and its
+// restore.
 func TestNothingIsColdAtFirst(t *testing.T) {
-	b := newAccessBed(t)
+	b := newAccessFixture(t)
 	old := b.h.Now().Add(-1000 * day).UnixNano()
 	set := func(p dfs.Path) {
 		b.file(p)
@@ -166,11 +167,11 @@ func TestNothingIsColdAtFirst(t *testing.T) {
 		done(t, out, err)
 	}
 	set("/m/a")
-	b.unread("unpacked just now", "/m/a", 0)
+	b.wantIdle("just created with an old modification time", "/m/a", 0)
 	b.h.ahead = 2 * day
-	b.unread("unpacked two days ago", "/m/a", 2*day)
+	b.wantIdle("created two days ago", "/m/a", 2*day)
 
-	// The state of a cluster that knew nothing of accesses.
+	// Delete all access records, as in a cluster that never recorded accesses.
 	var keys [][]byte
 	_ = b.tee.store.Records(inodestore.TableAccess, nil, nil, func(key, _ []byte) bool {
 		keys = append(keys, append([]byte(nil), key...))
@@ -184,29 +185,28 @@ func TestNothingIsColdAtFirst(t *testing.T) {
 	}); err != nil || len(keys) < 3 {
 		t.Fatal(len(keys), err)
 	}
-	b.unread("without records", "/m/a", 1002*day)
+	b.wantIdle("without records", "/m/a", 1002*day)
 	b.lead()
-	b.unread("after an upgrade", "/m/a", 0)
+	b.wantIdle("after an upgrade", "/m/a", 0)
 	b.h.ahead += 2 * day
 	b.lead()
-	b.unread("two days after an upgrade", "/m/a", 2*day)
+	b.wantIdle("two days after an upgrade", "/m/a", 2*day)
 	b.mount(t, "/late", false)
 	late := b.tee.Mounts().At("/late").ID
 	if at, err := lastAccess(b.tee.store.Record, &inodestore.Inode{ID: 1 << 40},
 		late); b.h.Now().Sub(at) > time.Hour || err != nil {
-		t.Errorf("files of a new mount count as read at %v, %v", at, err)
+		t.Errorf("files of a new mount have access time %v, %v", at, err)
 	}
 	if err := b.e.Renumber(background); err != nil {
 		t.Fatal(err)
 	}
-	b.unread("after a restore", "/m/a", 0)
+	b.wantIdle("after a restore", "/m/a", 0)
 }
 
-// TestFoundFilesAreInUse: what the store has anew, such as a directory that was renamed there, does
-// not count as unread since its modification time. While the mount itself is new no record is made
-// for it.
-func TestFoundFilesAreInUse(t *testing.T) {
-	b := newAccessBed(t)
+// TestSyncedFilesCountAsAccessed checks that a file discovered by a sync counts as accessed at that
+// time, not at its modification time. Files of a new mount need no record for that.
+func TestSyncedFilesCountAsAccessed(t *testing.T) {
+	b := newAccessFixture(t)
 	old := b.h.Now().Add(-1000 * day)
 	sync := func(name string, size int64) {
 		t.Helper()
@@ -224,12 +224,12 @@ func TestFoundFilesAreInUse(t *testing.T) {
 	before := records()
 	sync("first", 1)
 	if records() != before {
-		t.Error("a record was made for a file of a new mount")
+		t.Error("an access record was created for a file of a new mount")
 	}
 	b.h.ahead = 100 * day
-	b.unread("nobody reads it", "/m/first", 100*day)
+	b.wantIdle("never read", "/m/first", 100*day)
 	sync("moved", 1)
-	b.unread("found", "/m/moved", 0)
+	b.wantIdle("found", "/m/moved", 0)
 	sync("first", 2)
-	b.unread("changed in the store", "/m/first", 0)
+	b.wantIdle("changed in the store", "/m/first", 0)
 }

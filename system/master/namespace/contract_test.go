@@ -24,9 +24,9 @@ func as(user string) Request {
 	return Request{Identity: dfs.Identity{User: user, Groups: []string{user}}, Superuser: "root"}
 }
 
-// TestChecksAgree: what a Check says is what the mutation says right after it. Package master
-// changes the under store in between, so a Check that is milder would leave the store changed for
-// nothing, and one that is stricter would refuse.
+// TestChecksAgree checks that each Check method returns the same error kind as its mutation. The
+// master changes the under store between the two, so a lenient check would leave the store changed
+// by a failed operation, and a strict one would reject a valid operation.
 func TestChecksAgree(t *testing.T) {
 	for seed := range uint64(10) {
 		rng := rand.New(rand.NewPCG(seed, 3))
@@ -68,15 +68,15 @@ func TestChecksAgree(t *testing.T) {
 					&proto.CreateFile{Mode: 0o644, Recursive: yes, WriteType: proto.WriteType(dfs.WriteMustCache)})
 			}
 			if dfs.KindOf(check) != dfs.KindOf(verdict) || (check == nil) != (verdict == nil) {
-				t.Fatalf("seed %d, step %d, %s by %s: the check says %v, the mutation %v",
+				t.Fatalf("seed %d, step %d, %s by %s: the check returned %v, the mutation %v",
 					seed, step, what, r.Identity.User, check, verdict)
 			}
 		}
 	}
 }
 
-// TestPermissionTable: which class of bits counts for whom, alone: an owner is not helped by what
-// others may do.
+// TestPermissionTable checks that only the bits of the caller's class apply. For example, the bits
+// for others grant nothing to the owner.
 func TestPermissionTable(t *testing.T) {
 	n := &inodestore.Inode{Owner: "ann", Group: "staff"}
 	member := Request{Identity: dfs.Identity{User: "bob", Groups: []string{"bob", "staff"}}, Superuser: "root"}
@@ -97,7 +97,7 @@ func TestPermissionTable(t *testing.T) {
 	} {
 		n.Mode = c.mode
 		if got := allowed(&c.who, n, c.want); got != c.may {
-			t.Errorf("%s with mode %o asks for %d: %v", c.who.Identity.User, c.mode, c.want, got)
+			t.Errorf("%s with mode %o, permissions %d: allowed = %v", c.who.Identity.User, c.mode, c.want, got)
 		}
 		err := CheckAccess(&c.who, n, c.want, "read", "/f")
 		if (err == nil) != c.may || err != nil && !dfs.IsKind(err, dfs.PermissionDenied) {
@@ -106,10 +106,11 @@ func TestPermissionTable(t *testing.T) {
 	}
 }
 
-// TestXattrBounds: one value, and all of an inode, at their limits and one byte beyond.
+// TestXattrBounds checks the limits on one value and on an inode's total, at the limit and one byte
+// beyond.
 func TestXattrBounds(t *testing.T) {
 	l := newLeader(t)
-	l.end(t, asRoot, l.begin(t, asRoot, "/f", dfs.WriteMustCache))
+	l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	set := func(name string, size int) error {
 		out, err := l.e.SetXattr(background, asRoot, "/f", &proto.SetXattr{Name: name, Value: make([]byte, size)})
 		if err == nil {
@@ -118,10 +119,10 @@ func TestXattrBounds(t *testing.T) {
 		return err
 	}
 	if err := set("a", maxXattrBytes+1); !dfs.IsKind(err, dfs.InvalidArgument) {
-		t.Errorf("a value too large: %v", err)
+		t.Errorf("value too large: %v", err)
 	}
 	if err := set(strings.Repeat("n", dfs.MaxNameBytes+1), 1); !dfs.IsKind(err, dfs.InvalidArgument) {
-		t.Errorf("a name too long: %v", err)
+		t.Errorf("name too long: %v", err)
 	}
 	for _, name := range []string{"a", "b", "c"} {
 		if err := set(name, maxXattrBytes); err != nil {
@@ -130,13 +131,13 @@ func TestXattrBounds(t *testing.T) {
 	}
 	rest := maxXattrTotal - 3*(maxXattrBytes+1) - 1
 	if err := set("d", rest+1); !dfs.IsKind(err, dfs.NoSpace) {
-		t.Errorf("one byte too many in all: %v", err)
+		t.Errorf("total one byte over the limit: %v", err)
 	}
 	if err := set("d", rest); err != nil {
-		t.Errorf("exactly all: %v", err)
+		t.Errorf("total at the limit: %v", err)
 	}
-	if err := set("d", 1); err != nil { // what is replaced does not count
-		t.Errorf("a smaller value in its place: %v", err)
+	if err := set("d", 1); err != nil { // The replaced value does not count.
+		t.Errorf("replacing with a smaller value: %v", err)
 	}
 	out, err := l.e.SetXattr(background, asRoot, "/f", &proto.SetXattr{Name: "a", Remove: true})
 	done(t, out, err)
@@ -145,11 +146,11 @@ func TestXattrBounds(t *testing.T) {
 	}
 }
 
-// TestXattrCopies: a stored inode is immutable, so an attribute's value must not be the caller's
-// memory.
+// TestXattrCopies checks that SetXattr copies the caller's value, because stored inodes are
+// immutable.
 func TestXattrCopies(t *testing.T) {
 	l := newLeader(t)
-	l.end(t, asRoot, l.begin(t, asRoot, "/f", dfs.WriteMustCache))
+	l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	value := []byte("value")
 	out, err := l.e.SetXattr(background, asRoot, "/f", &proto.SetXattr{Name: "a", Value: value})
 	before := done(t, out, err)
@@ -157,18 +158,18 @@ func TestXattrCopies(t *testing.T) {
 	out, err = l.e.SetXattr(background, asRoot, "/f", &proto.SetXattr{Name: "b", Value: value})
 	done(t, out, err)
 	if got := string(l.peek(t, "/f").Xattr["a"]); got != "value" || len(before.Xattr) != 1 {
-		t.Errorf("the stored value is %q, the former inode has %d attributes", got, len(before.Xattr))
+		t.Errorf("the stored value is %q, and the old inode has %d attributes", got, len(before.Xattr))
 	}
 }
 
-// TestListPages: pages hold what was asked for, and at most maxListBytes, and together they are the
-// directory.
+// TestListPages checks that pages respect the requested limit and maxListBytes, and that together
+// they cover the directory.
 func TestListPages(t *testing.T) {
 	l := newLeader(t)
 	var last Outcome
 	for i := range 120 {
 		p := dfs.Path(fmt.Sprintf("/f%03d", i))
-		l.begin(t, asRoot, p, dfs.WriteMustCache)
+		l.create(t, asRoot, p, dfs.WriteMustCache)
 		out, err := l.e.SetXattr(background, asRoot, p, &proto.SetXattr{Name: "x", Value: make([]byte, maxXattrBytes)})
 		if last = out; err != nil {
 			t.Fatal(err)
@@ -203,7 +204,7 @@ func TestListPages(t *testing.T) {
 			}
 		}
 		if len(all) != 120 || !slices.IsSorted(all) || all[0] != "f000" || all[119] != "f119" {
-			t.Errorf("limit %d: %d entries in all", limit, len(all))
+			t.Errorf("limit %d: %d entries in total", limit, len(all))
 		}
 	}
 	if names, next := page("f118", 5); len(names) != 1 || next != "" {
@@ -211,10 +212,10 @@ func TestListPages(t *testing.T) {
 	}
 }
 
-// TestWaitApplied: it returns when its index is applied and not before, at once when it is, and
-// leaves nothing behind for a caller who gave up.
+// TestWaitApplied checks that WaitApplied returns exactly when its index is applied, and that a
+// canceled call leaves no waiter behind.
 func TestWaitApplied(t *testing.T) {
-	m := newMachine(t, host.NewReal())
+	m := newTestStateMachine(t, host.NewReal())
 	apply := func(index uint64) {
 		m.Apply([]journal.Entry{{Index: index, Data: appendEntry(nil, entryHeader{epoch: 1, sequence: index}, nil)}})
 	}
@@ -238,7 +239,7 @@ func TestWaitApplied(t *testing.T) {
 	gone, cancel := context.WithCancel(background)
 	cancel()
 	if err := m.WaitApplied(gone, 9); err == nil || waiting() != 3 {
-		t.Errorf("a caller who gave up: %v, %d wait", err, waiting())
+		t.Errorf("canceled call: %v, %d waiters", err, waiting())
 	}
 	for index := uint64(1); index <= 3; index++ {
 		apply(index)
@@ -247,15 +248,15 @@ func TestWaitApplied(t *testing.T) {
 		}
 	}
 	if err := m.WaitApplied(gone, 3); err != nil {
-		t.Errorf("what is applied needs no waiting: %v", err)
+		t.Errorf("waiting for an applied index: %v", err)
 	}
 }
 
-// disk is a real host with a disk in memory.
+// disk returns a real host whose disk is fs.
 func disk(fs vfs.FS) host.Host { return inodestoretest.NewDisk(fs) }
 
-// TestRestore: a machine that takes over a snapshot knows exactly what the one that wrote it knew,
-// wakes who waits for its index, and goes on from its position (INV-2).
+// TestRestore checks that a state machine restored from a snapshot has the source's state, wakes
+// waiters for the snapshot's index, and accepts the source's next entry.
 func TestRestore(t *testing.T) {
 	h := disk(vfs.NewMem())
 	open := func(dir string) *StateMachine {
@@ -281,13 +282,13 @@ func TestRestore(t *testing.T) {
 	l.mount(t, "/m", false)
 	r := asRoot
 	r.Session, r.Sequence = l.session(t, 5), 1
-	l.begin(t, r, "/m/f", dfs.WriteAsyncThrough)
+	l.create(t, r, "/m/f", dfs.WriteAsyncThrough)
 	index, err := from.Checkpoint("/snapshot")
 	if err != nil {
 		t.Fatal(err)
 	}
 	to := open("/to")
-	// Its own, older history.
+	// Give the target an older history of its own.
 	to.Apply([]journal.Entry{{Index: 1, Data: appendEntry(nil, entryHeader{epoch: 99, sequence: 1}, nil)}})
 	woken := make(chan error, 1)
 	go func() { woken <- to.WaitApplied(background, index) }()
@@ -304,7 +305,7 @@ func TestRestore(t *testing.T) {
 		t.Error("mounts, sessions or addresses are missing")
 	}
 	if a, ok := to.sessions.byID[r.Session].results[1]; !ok || a.version != 1 {
-		t.Errorf("the session's answer is %+v, %v", a, ok)
+		t.Errorf("the session's result is %+v, %v", a, ok)
 	}
 	taken := len(from.entries)
 	l.mkdir(t, "/later")
@@ -314,7 +315,7 @@ func TestRestore(t *testing.T) {
 		}
 	}
 	if err := to.Restore("/nowhere"); err == nil {
-		t.Error("restored from nothing")
+		t.Error("restoring a missing snapshot succeeded")
 	}
 	if got, want := dump(t, to), dump(t, from.StateMachine); got != want {
 		t.Errorf("after a failed restore: %s", firstDifference(got, want))
@@ -322,20 +323,20 @@ func TestRestore(t *testing.T) {
 	e.Close()
 }
 
-// TestSessionEdges: one nonce is one session however often it is asked for, also while the first
-// answer is under way; ends may be repeated; and what a session may say of sequences.
-func TestSessionEdges(t *testing.T) {
+// TestSessionEdgeCases checks that one nonce always yields one session, even while the first
+// OpenSession is pending, that CloseSession is idempotent, and how sequence numbers are validated.
+func TestSessionEdgeCases(t *testing.T) {
 	l := newLeader(t)
 	first, a, err := l.e.OpenSession(background, 77, "client")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, b, err := l.e.OpenSession(background, 77, "client") // perhaps before the first is applied
+	_, b, err := l.e.OpenSession(background, 77, "client") // possibly before the first is applied
 	if err != nil || a != b || first.Wait(background) != nil {
-		t.Errorf("sessions %d and %d of one nonce, %v", a, b, err)
+		t.Errorf("one nonce yielded sessions %d and %d, %v", a, b, err)
 	}
 	if _, c, err := l.e.OpenSession(background, 77, "client"); err != nil || c != a {
-		t.Errorf("and %d later, %v", c, err)
+		t.Errorf("a later retry yielded session %d, %v", c, err)
 	}
 	if got := l.tee.SessionIDs(); len(got) != 1 || got[0] != a {
 		t.Errorf("sessions %v", got)
@@ -350,7 +351,7 @@ func TestSessionEdges(t *testing.T) {
 	n := done(t, out, err)
 	again, err := l.e.Replay(r)
 	if id, _, _ := again.Result(); err != nil || !again.Replayed || id != n.ID {
-		t.Errorf("the remembered answer names inode %d, %v", id, err)
+		t.Errorf("the recorded result has inode %d, %v", id, err)
 	}
 	for range 2 {
 		if err := l.e.CloseSession(background, a); err != nil {
@@ -358,19 +359,19 @@ func TestSessionEdges(t *testing.T) {
 		}
 	}
 	if _, err := l.e.Replay(r); !dfs.IsKind(err, dfs.SessionExpired) || l.tee.HasSession(a) {
-		t.Errorf("after the end: %v", err)
+		t.Errorf("after CloseSession: %v", err)
 	}
 	if _, d, err := l.e.OpenSession(background, 77, "client"); err != nil || d == a {
-		t.Errorf("the nonce gave the closed session %d again, %v", d, err)
+		t.Errorf("the nonce yielded the closed session %d again, %v", d, err)
 	}
 	stranger := asRoot
-	stranger.Sequence = 4 // without a session there is nothing to remember it by
+	stranger.Sequence = 4 // A result cannot be recorded without a session.
 	if _, err := l.e.MakeDirectory(background, stranger, "/e", &proto.MakeDirectory{}, false); !dfs.IsKind(err,
 		dfs.SessionExpired) {
 		t.Errorf("a sequence without a session: %v", err)
 	}
 	l.e.Close()
 	if _, err := l.e.Replay(r); !dfs.IsKind(err, dfs.NotLeader) {
-		t.Errorf("after the leadership: %v", err)
+		t.Errorf("after the epoch ended: %v", err)
 	}
 }

@@ -2,6 +2,8 @@ package namespace
 
 import (
 	"context"
+	"encoding/binary"
+	"slices"
 	"sync"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -9,6 +11,8 @@ import (
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/cachelease"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Limits of the group commit.
@@ -127,4 +131,221 @@ func (e *Evaluator) newBatch() *batch {
 		sequence: e.sequence, effects: make([]effect, 0, capacity), results: map[dfs.SessionID]*sessionResults{},
 		due: e.h.NewEvent(), done: e.h.NewEvent(),
 	}
+}
+
+var buggifySmallBatch = host.NewBuggify("a journal entry is closed early")
+
+// Request holds the caller's identity and the options of one evaluation.
+type Request struct {
+	Identity     dfs.Identity
+	Superuser    string // the user that the master runs as
+	Session      dfs.SessionID
+	Sequence     uint64 // 0 for the master's own requests, which are not retried
+	AckedBelow   uint64
+	Lock         *PathLock   // the caller's path lock, which does not block this request
+	HasIntent    bool        // an intent is logged, and this mutation's entry deletes it
+	MetadataOnly bool        // fail with ErrNeedsStore if an under store may have the files
+	File         dfs.InodeID // if not 0, fail with ErrPrimaryMoved unless the path is this file
+	Removing     dfs.Path    // a directory that is being removed; hard links in it do not count
+	// Stored is the under store's entry for the inode after this mutation, if the caller has seen
+	// it.
+	Stored *ufs.Entry
+	// Operation is the client's operation, for the redo record of an intent.
+	Operation *proto.Operation
+	// More is the number of requests that the caller will evaluate right after this one. If it is
+	// not 0, the batch is not proposed until Proposal.Propose or Wait, so that all of them share
+	// one disk sync.
+	More int
+	// OnlyIf, if not nil, is called with the path's inode during the evaluation. The mutation fails
+	// with Stale if it returns false.
+	OnlyIf func(*inodestore.Inode) bool
+}
+
+// onlyIf checks r.OnlyIf.
+func (r *Request) onlyIf(n *inodestore.Inode, op string, p dfs.Path) error {
+	if r.OnlyIf == nil || r.OnlyIf(n) {
+		return nil
+	}
+	return dfs.Errorf(dfs.Stale, op, string(p), "the file has changed since it was examined")
+}
+
+// super reports whether r bypasses permission checks.
+func (r *Request) super() bool { return r.Identity.Superuser(r.Superuser) }
+
+// do evaluates one operation by calling f, after waiting for space in the batch and for path locks
+// that conflict with paths. A retry gets its recorded proposal without calling f.
+//
+// If f fails, its effects are discarded. The error may depend on pending proposals, so call
+// AwaitApplied before returning it to a client.
+func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(t *txn) error) (*Proposal, error) {
+	for {
+		e.mu.Lock()
+		wait := e.obstacle(r, paths)
+		if wait == nil {
+			break
+		}
+		if !e.open.empty() {
+			e.open.due.Set() // Do not hold back the batch while waiting.
+		}
+		e.mu.Unlock()
+		if r.MetadataOnly { // A path lock can be held for minutes.
+			return nil, ErrNeedsStore
+		}
+		if err := wait.Wait(ctx); err != nil {
+			return nil, err
+		}
+	}
+	defer e.mu.Unlock()
+	if e.failed != nil {
+		return nil, e.failed
+	}
+	if t, err := e.replay(r); t != nil || err != nil {
+		r.Lock.track(t)
+		return t, err
+	}
+	if e.triedInStore(&r) {
+		return nil, ErrNeedsStore
+	}
+	t := &e.txn
+	clear(t.effects)
+	*t = txn{e: e, effects: t.effects[:0]}
+	nextID, reserved := e.nextID, e.reserved
+	err := f(t)
+	if err == nil {
+		err = t.readErr
+	}
+	if err == nil && len(t.dirs) > 0 {
+		err = t.countSubdirs()
+	}
+	if err != nil {
+		if e.reserved != reserved {
+			// The new reservation was discarded with the effects. IDs beyond the logged one must
+			// not be assigned, or a new leader would assign them again.
+			e.nextID, e.reserved = nextID, reserved
+		}
+		return nil, err
+	}
+	proposal := t.commit(r)
+	r.Lock.track(proposal)
+	return proposal, nil
+}
+
+// obstacle returns the event to wait for if the batch is full or a path lock conflicts. Otherwise,
+// or if the epoch has ended, it returns nil. The caller holds e.mu.
+func (e *Evaluator) obstacle(r Request, paths []dfs.Path) host.Event {
+	if e.failed != nil {
+		return nil
+	}
+	if len(e.open.effects) >= maxBatchEffects || len(e.open.effects) > 0 && buggifySmallBatch.Taken(e.h) ||
+		e.open.bytes >= maxBatchBytes {
+		return e.open.done
+	}
+	if len(e.pathLocks) == 0 {
+		return nil
+	}
+	return e.conflict(r.Lock, paths)
+}
+
+// txn collects the effects of one operation, which join the open batch together or not at all.
+// Evaluator.mu is held throughout. Reads of e.view do not see the transaction's own effects, so an
+// operation that changes an inode twice must carry the modified copy.
+type txn struct {
+	e               *Evaluator
+	effects         []effect
+	after           []func()
+	result          result
+	files           map[dfs.InodeID]*inodestore.Inode // changed files with hard links; nil means removed
+	dirs            map[dfs.InodeID]int               // changes to subdirectory counts
+	touched         []*proto.DirectoryTime            // directories whose entries change
+	readErr         error                             // a failed read, which aborts the operation
+	allRecentlyRead bool                              // all files being synced already count as recently read
+}
+
+// putInode writes n, which must not be modified afterwards.
+func (t *txn) putInode(n *inodestore.Inode) {
+	t.effects = append(t.effects, effect{kind: effectPutInode, inode: n})
+}
+
+// deleteInode deletes n but not its records; drop deletes both.
+func (t *txn) deleteInode(n *inodestore.Inode) {
+	t.effects = append(t.effects, effect{kind: effectDeleteInode, parent: n.Parent, name: n.Name})
+}
+
+// putRecord writes a record. key and value must not be modified afterwards. An empty value must be
+// non-nil, because nil means deleted.
+func (t *txn) putRecord(table inodestore.Table, key, value []byte) {
+	t.effects = append(t.effects, effect{kind: effectPutRecord, table: table, key: key, value: value})
+}
+
+// deleteRecord deletes a record, which need not exist.
+func (t *txn) deleteRecord(table inodestore.Table, key []byte) {
+	t.effects = append(t.effects, effect{kind: effectDeleteRecord, table: table, key: key})
+}
+
+// then runs f on the leader after the effects are applied and before the callers are woken, without
+// holding any lock. f does not run if the epoch ends first, and must not use t.
+func (t *txn) then(f func()) { t.after = append(t.after, f) }
+
+// newID returns the next inode, session or mount ID, logging a new reservation if necessary. IDs
+// are never reused.
+func (t *txn) newID() uint64 {
+	e := t.e
+	if e.nextID >= e.reserved {
+		e.reserved = e.nextID + idReservation
+		t.putRecord(inodestore.TableMeta, metaNextID, binary.BigEndian.AppendUint64(nil, e.reserved))
+	}
+	id := e.nextID
+	e.nextID++
+	return id
+}
+
+// commit adds the transaction to the open batch and cannot fail. An operation without effects is
+// still logged if it has a result to record. The caller holds Evaluator.mu.
+func (t *txn) commit(r Request) *Proposal {
+	e := t.e
+	b := e.open
+	if r.HasIntent {
+		t.deleteRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
+	}
+	if n := len(t.effects); n > 0 {
+		t.effects[n-1].last = true
+	}
+	first := len(b.effects)
+	for i := range t.effects {
+		e.view.note(&t.effects[i], b.sequence)
+		if t.effects[i].table == inodestore.TableLock {
+			e.locks.note(&t.effects[i])
+		}
+		b.bytes += t.effects[i].size()
+	}
+	if first+len(t.effects) > cap(b.effects) {
+		// Double the capacity; append would grow a long slice by only a quarter.
+		b.effects = slices.Grow(b.effects, 2*first)
+	}
+	b.effects = append(b.effects, t.effects...)
+	end := len(b.effects)
+	b.after = append(b.after, t.after...)
+	t.result.sequence = r.Sequence
+	if r.Session != 0 && r.Sequence != 0 {
+		s := b.results[r.Session]
+		if s == nil {
+			s = &sessionResults{session: r.Session, results: make([]result, 0, 1+r.More)}
+			b.results[r.Session] = s
+		}
+		// A client cannot acknowledge the request that it is sending. Accepting that would drop
+		// this result from memory but not from the store.
+		s.ackedBelow = max(s.ackedBelow, min(r.AckedBelow, r.Sequence))
+		s.results = append(s.results, t.result)
+		e.pending[pendingKey{r.Session, r.Sequence}] = pendingResult{t.result, b}
+	}
+	if b.empty() {
+		if e.idleLocked() {
+			return &Proposal{result: t.result, e: e} // There is nothing to log or to wait for.
+		}
+		b.effects = append(b.effects, e.noopEffect())
+	}
+	if r.More == 0 {
+		b.due.Set()
+	}
+	return &Proposal{batch: b, result: t.result, e: e, first: first, end: end, touched: t.touched}
 }

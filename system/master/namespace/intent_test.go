@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// found asks as a retry does, which knows nothing of an earlier try.
-func (l *leader) found(t *testing.T, r Request) bool {
+// hasIntent reports whether a retry of r finds an intent.
+func (l *leader) hasIntent(t *testing.T, r Request) bool {
 	t.Helper()
 	r.HasIntent = false
 	if err := l.e.FindIntent(&r); err != nil {
@@ -19,8 +19,8 @@ func (l *leader) found(t *testing.T, r Request) bool {
 	return r.HasIntent
 }
 
-// TestIntents (INV-2): an intent is found by retries of its own mutation alone, from the moment
-// that Intend returns until the mutation's entry, a refusal, or the session's end takes it away.
+// TestIntents checks that only retries of the same mutation find an intent. It exists from
+// LogIntent until the mutation's entry, DropIntent, or the end of the session.
 func TestIntents(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
@@ -34,20 +34,20 @@ func TestIntents(t *testing.T) {
 	intend(&r)
 	other, foreign := r, r
 	other.Sequence, foreign.Session = 6, l.session(t, 2)
-	if !l.found(t, r) || l.found(t, other) || l.found(t, foreign) {
+	if !l.hasIntent(t, r) || l.hasIntent(t, other) || l.hasIntent(t, foreign) {
 		t.Errorf("found by its retry %t, by another mutation %t, by another session %t",
-			l.found(t, r), l.found(t, other), l.found(t, foreign))
+			l.hasIntent(t, r), l.hasIntent(t, other), l.hasIntent(t, foreign))
 	}
 	out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{}, false)
 	done(t, out, err)
-	if l.found(t, r) {
-		t.Error("the mutation's entry left its intent")
+	if l.hasIntent(t, r) {
+		t.Error("the intent remains after the mutation's entry")
 	}
 
 	intend(&other)
 	l.e.DropIntent(background, other)
-	if l.found(t, other) {
-		t.Error("a refusal left the intent")
+	if l.hasIntent(t, other) {
+		t.Error("the intent remains after DropIntent")
 	}
 
 	for _, sequence := range []uint64{9, 7, 8} {
@@ -61,30 +61,29 @@ func TestIntents(t *testing.T) {
 		t.Fatal(err)
 	}
 	if all, err := l.e.intents(r.Session); err != nil || len(all) != 0 {
-		t.Errorf("the session's end left %v: %v", all, err)
+		t.Errorf("intents %v remain after CloseSession: %v", all, err)
 	}
 	other.Sequence, other.HasIntent = 10, false
 	if err := l.e.LogIntent(background, &other, nil); !dfs.IsKind(err, dfs.SessionExpired) || other.HasIntent ||
-		l.found(t, other) {
-		t.Errorf("an intent of a session that has ended, which nobody would remove: %v", err)
+		l.hasIntent(t, other) {
+		t.Errorf("LogIntent in a closed session: %v, want SessionExpired and no intent", err)
 	}
 }
 
-// TestIntentsOfNobody: a request that cannot be retried leaves nothing in the journal.
-func TestIntentsOfNobody(t *testing.T) {
+// TestNoIntentWithoutSession checks that no intent is logged for a request that cannot be retried.
+func TestNoIntentWithoutSession(t *testing.T) {
 	l := newLeader(t)
 	for _, r := range []Request{asRoot, {Session: l.session(t, 1)}, {Sequence: 3}} {
-		if err := l.e.LogIntent(background, &r, nil); err != nil || r.HasIntent || l.found(t, r) {
-			t.Errorf("session %d, sequence %d: intended %t, %v", r.Session, r.Sequence, r.HasIntent, err)
+		if err := l.e.LogIntent(background, &r, nil); err != nil || r.HasIntent || l.hasIntent(t, r) {
+			t.Errorf("session %d, sequence %d: HasIntent = %t, %v", r.Session, r.Sequence, r.HasIntent, err)
 		}
 		l.e.DropIntent(background, r)
 	}
 }
 
-// TestIntentSurvivesItsLeader (INV-1): the next leader finds what the one before was about to do,
-// and answers the retry as if it had done it itself: with the directory that is there, as the
-// mutation wanted it.
-func TestIntentSurvivesItsLeader(t *testing.T) {
+// TestIntentSurvivesFailover checks that the next leader finds an intent, and that the retry adopts
+// the existing directory with the requested attributes.
+func TestIntentSurvivesFailover(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	r.Session, r.Sequence = l.session(t, 1), 1
@@ -102,7 +101,7 @@ func TestIntentSurvivesItsLeader(t *testing.T) {
 	if err := l.e.FindIntent(&r); err != nil || !r.HasIntent {
 		t.Fatalf("found %t: %v", r.HasIntent, err)
 	}
-	made := l.mkdir(t, "/d") // it came in from the store meanwhile
+	made := l.mkdir(t, "/d") // as if a sync had found it in the meantime
 	r.Identity = dfs.Identity{User: "ann", Groups: []string{"staff"}}
 	out, err := l.e.AdoptDirectory(background, r, "/d", &proto.MakeDirectory{Mode: 0o2750})
 	if n := done(t, out, err); n.ID != made.ID || n.Mode != 0o2750 || n.Owner != "ann" {
@@ -110,20 +109,20 @@ func TestIntentSurvivesItsLeader(t *testing.T) {
 	}
 	again, err := l.e.AdoptDirectory(background, r, "/d", &proto.MakeDirectory{Mode: 0o700})
 	if err != nil || !again.Proposal.Replayed || l.peek(t, "/d").Mode != 0o2750 {
-		t.Errorf("asked once more: %+v, %v, mode %o", again.Proposal, err, l.peek(t, "/d").Mode)
+		t.Errorf("second retry: %+v, %v, mode %o", again.Proposal, err, l.peek(t, "/d").Mode)
 	}
-	if l.found(t, r) {
-		t.Error("the intent is left")
+	if l.hasIntent(t, r) {
+		t.Error("the intent remains")
 	}
 }
 
-// TestAcknowledge: of what an earlier try has done only the answer is new, and a removal has
-// nothing to show.
+// TestAcknowledge checks that Acknowledge records a result for a change that an earlier attempt
+// made. The result of a removal has no inode.
 func TestAcknowledge(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	r.Session = l.session(t, 1)
-	file := l.begin(t, r, "/f", dfs.WriteMustCache)
+	file := l.create(t, r, "/f", dfs.WriteMustCache)
 	for i, c := range []struct {
 		path dfs.Path
 		want dfs.InodeID
@@ -134,7 +133,7 @@ func TestAcknowledge(t *testing.T) {
 			t.Errorf("%s: %+v", c.path, n)
 		}
 		if again, err := l.e.Acknowledge(background, r, c.path); err != nil || !again.Proposal.Replayed {
-			t.Errorf("%s, once more: %v", c.path, err)
+			t.Errorf("%s, retried: %v", c.path, err)
 		}
 	}
 }

@@ -18,16 +18,15 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// kernel is a folder of the local file system, on which a thread of its own acts as other users:
-// what may be done there is what applications expect of Forebay.
+// kernel runs system calls as other users in a local directory, on a dedicated thread. It is the
+// reference for permission checks.
 type kernel struct {
 	t    *testing.T
 	root string
 	acts chan func()
 }
 
-// The users and groups of the comparison, by their numbers; the kernel needs no names. ann and bob
-// share a group.
+// The numeric IDs of the test's users and groups. ann and bob are both in staff.
 var (
 	uids = map[string]int{"root": 0, "ann": 3001, "bob": 3002, "eve": 3003}
 	gids = map[string]int{"root": 0, "ann": 3001, "bob": 3002, "eve": 3003, "staff": 4000}
@@ -51,21 +50,22 @@ func newKernel(t *testing.T) *kernel {
 	}
 	ready := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // and never unlocked: the thread ends with the task, and nobody else becomes eve
+		// Never unlocked, so that no other goroutine inherits the thread's credentials.
+		runtime.LockOSThread()
 		ready <- unix.Unshare(unix.CLONE_FS)
-		syscall.Umask(0) // of this thread alone
+		syscall.Umask(0) // for this thread only
 		for act := range k.acts {
 			act()
 		}
 	}()
 	t.Cleanup(func() { close(k.acts) })
 	if err := <-ready; err != nil {
-		t.Skipf("no thread can have a umask of its own here: %v", err)
+		t.Skipf("cannot give a thread its own umask: %v", err)
 	}
 	return k
 }
 
-// as does something with the rights of a user, and gives the error.
+// as runs act with the credentials of user.
 func (k *kernel) as(user string, act func() error) (err error) {
 	done := make(chan struct{})
 	k.acts <- func() {
@@ -74,7 +74,7 @@ func (k *kernel) as(user string, act func() error) (err error) {
 		for _, g := range k.members(user) {
 			groups = append(groups, uint32(gids[g]))
 		}
-		// Raw, since the library would change all threads.
+		// Use a raw system call, because syscall.Setgroups changes all threads.
 		_, _, errno := syscall.RawSyscall(syscall.SYS_SETGROUPS, uintptr(len(groups)),
 			uintptr(unsafe.Pointer(&groups[0])), 0)
 		if errno != 0 {
@@ -93,19 +93,19 @@ func (k *kernel) as(user string, act func() error) (err error) {
 
 func (k *kernel) at(p dfs.Path) string { return filepath.Join(k.root, string(p)) }
 
-// perm is one comparison of a namespace with the kernel.
-type perm struct {
+// permissionComparison runs the same operations on a namespace and on the kernel.
+type permissionComparison struct {
 	k   *kernel
 	l   *leader
 	rng *rand.Rand
 }
 
-func (c *perm) request(user string) Request {
+func (c *permissionComparison) request(user string) Request {
 	return Request{Identity: dfs.Identity{User: user, Groups: c.k.members(user)}, Superuser: "root"}
 }
 
-// path is any but the root, which has rules of its own.
-func (c *perm) path() dfs.Path {
+// path returns a random path other than the root, which has special rules.
+func (c *permissionComparison) path() dfs.Path {
 	for {
 		if p := randomPath(c.rng); !p.IsRoot() {
 			return p
@@ -118,8 +118,8 @@ var modes = []uint32{
 	0o2755, 0o6777, 0o6766, 0o2640,
 }
 
-// operation is one by name, done at both.
-func (c *perm) operation(user string) (what string, here, there error) {
+// operation runs one random operation on both sides, and returns its description and both errors.
+func (c *permissionComparison) operation(user string) (what string, forebayErr, kernelErr error) {
 	p, to := c.path(), c.path()
 	mode := modes[c.rng.IntN(len(modes))]
 	r := c.request(user)
@@ -127,13 +127,13 @@ func (c *perm) operation(user string) (what string, here, there error) {
 	switch c.rng.IntN(10) {
 	case 0, 1:
 		what = "mkdir"
-		out, here = c.l.e.MakeDirectory(background, r, p, &proto.MakeDirectory{Mode: mode}, false)
-		there = c.k.as(user, func() error { return syscall.Mkdir(c.k.at(p), mode) })
+		out, forebayErr = c.l.e.MakeDirectory(background, r, p, &proto.MakeDirectory{Mode: mode}, false)
+		kernelErr = c.k.as(user, func() error { return syscall.Mkdir(c.k.at(p), mode) })
 	case 2:
 		what = "create"
-		out, here = c.l.e.Create(background, r, p,
+		out, forebayErr = c.l.e.Create(background, r, p,
 			&proto.CreateFile{Mode: mode, WriteType: proto.WriteType(dfs.WriteMustCache)})
-		there = c.k.as(user, func() error {
+		kernelErr = c.k.as(user, func() error {
 			fd, err := syscall.Open(c.k.at(p), syscall.O_CREAT|syscall.O_EXCL|syscall.O_WRONLY, mode)
 			if err == nil {
 				err = syscall.Close(fd)
@@ -142,15 +142,15 @@ func (c *perm) operation(user string) (what string, here, there error) {
 		})
 	case 3, 4:
 		what = "rename"
-		if p == to { // nothing is to be done, which the kernel allows to anybody
+		if p == to { // The kernel allows this no-op for any user.
 			return "", nil, nil
 		}
-		out, here = c.l.e.Rename(background, r, p, to, &proto.Rename{}, nil)
-		there = c.k.as(user, func() error { return syscall.Rename(c.k.at(p), c.k.at(to)) })
+		out, forebayErr = c.l.e.Rename(background, r, p, to, &proto.Rename{}, nil)
+		kernelErr = c.k.as(user, func() error { return syscall.Rename(c.k.at(p), c.k.at(to)) })
 	case 5:
 		what = "remove"
-		out, here = c.l.e.Remove(background, r, p, &proto.Remove{}, nil)
-		there = c.k.as(user, func() error {
+		out, forebayErr = c.l.e.Remove(background, r, p, &proto.Remove{}, nil)
+		kernelErr = c.k.as(user, func() error {
 			err := syscall.Unlink(c.k.at(p))
 			if errors.Is(err, syscall.EISDIR) {
 				err = syscall.Rmdir(c.k.at(p))
@@ -159,16 +159,16 @@ func (c *perm) operation(user string) (what string, here, there error) {
 		})
 	case 6:
 		what = "chown"
-		out, here, there = c.chown(user, p)
+		out, forebayErr, kernelErr = c.chown(user, p)
 	case 7:
 		what = "write"
 		if n, _, _, _ := c.l.tee.Peek(p); n == nil || n.IsDir() {
-			// Another mistake for each, which says nothing of rights.
+			// These cases fail for reasons other than permissions.
 			return "", nil, nil
 		}
-		out, here = c.l.e.Create(background, r, p,
+		out, forebayErr = c.l.e.Create(background, r, p,
 			&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache), Overwrite: true})
-		there = c.k.as(user, func() error {
+		kernelErr = c.k.as(user, func() error {
 			fd, err := syscall.Open(c.k.at(p), syscall.O_WRONLY, 0)
 			if err != nil {
 				return err
@@ -186,20 +186,20 @@ func (c *perm) operation(user string) (what string, here, there error) {
 		})
 	default:
 		what = "chmod"
-		out, here = c.l.e.SetAttribute(background, r, p, &proto.SetAttribute{Mode: &mode}, nil)
-		there = c.k.as(user, func() error { return syscall.Chmod(c.k.at(p), mode) })
+		out, forebayErr = c.l.e.SetAttribute(background, r, p, &proto.SetAttribute{Mode: &mode}, nil)
+		kernelErr = c.k.as(user, func() error { return syscall.Chmod(c.k.at(p), mode) })
 	}
-	if here == nil {
-		here = out.Proposal.Wait(background)
+	if forebayErr == nil {
+		forebayErr = out.Proposal.Wait(background)
 	}
-	if here == nil && there == nil {
+	if forebayErr == nil && kernelErr == nil {
 		c.compare(what, p, out.Inode)
 	}
-	return fmt.Sprintf("%s %s (to %s, mode %04o)", what, p, to, mode), here, there
+	return fmt.Sprintf("%s %s (to %s, mode %04o)", what, p, to, mode), forebayErr, kernelErr
 }
 
-// read asks what a client asks before it reads a file, or the entries of a directory.
-func (c *perm) read(r Request, p dfs.Path) error {
+// read makes the metadata calls with which a client opens a file or lists a directory.
+func (c *permissionComparison) read(r Request, p dfs.Path) error {
 	return c.l.tee.View(func(s inodestore.Reader) error {
 		n, _, err := c.l.tee.Status(s, &r, p)
 		switch {
@@ -214,10 +214,10 @@ func (c *perm) read(r Request, p dfs.Path) error {
 	})
 }
 
-// compare looks at the mode of what was changed: set-id bits go by themselves. What was made is put
-// right instead: whose group it gets, and what it has of its directory, Forebay decides by other
-// rules.
-func (c *perm) compare(what string, p dfs.Path, n *inodestore.Inode) {
+// compare checks that both sides have the same mode after a change, which may clear set-ID bits.
+// For a new inode it copies the owner and mode to the kernel instead, because Forebay's inheritance
+// rules differ.
+func (c *permissionComparison) compare(what string, p dfs.Path, n *inodestore.Inode) {
 	at := c.k.at(p)
 	switch what {
 	case "mkdir", "create":
@@ -230,13 +230,13 @@ func (c *perm) compare(what string, p dfs.Path, n *inodestore.Inode) {
 			c.k.t.Fatal(err)
 		}
 		if got := s.Mode & 0o7777; got != n.Mode {
-			c.k.t.Errorf("after %s %s has mode %04o, and %04o in the kernel", what, p, n.Mode, got)
+			c.k.t.Errorf("after %s, %s has mode %04o, but %04o in the kernel", what, p, n.Mode, got)
 		}
 	}
 }
 
-// chown gives a path another owner, another group, or both, which may be those that it has.
-func (c *perm) chown(user string, p dfs.Path) (out Outcome, here, there error) {
+// chown sets the owner of p, its group or both to random values.
+func (c *permissionComparison) chown(user string, p dfs.Path) (out Outcome, forebayErr, kernelErr error) {
 	owner, group := []string{"root", "ann", "bob", "eve"}[c.rng.IntN(4)],
 		[]string{"root", "ann", "bob", "eve", "staff"}[c.rng.IntN(5)]
 	op, uid, gid := &proto.SetAttribute{}, -1, -1
@@ -247,19 +247,19 @@ func (c *perm) chown(user string, p dfs.Path) (out Outcome, here, there error) {
 	if which != 1 {
 		op.Group, gid = &group, gids[group]
 	}
-	out, here = c.l.e.SetAttribute(background, c.request(user), p, op, nil)
-	return out, here, c.k.as(user, func() error { return syscall.Chown(c.k.at(p), uid, gid) })
+	out, forebayErr = c.l.e.SetAttribute(background, c.request(user), p, op, nil)
+	return out, forebayErr, c.k.as(user, func() error { return syscall.Chown(c.k.at(p), uid, gid) })
 }
 
-// TestMayAsInTheKernel: whatever users may do to names and modes here they may do on a local disk,
-// and the other way round: with the bits of every class, sticky directories, and directories that
-// cannot be searched. What both refuse may have two reasons, of which each may tell another one.
-func TestMayAsInTheKernel(t *testing.T) {
+// TestPermissionsMatchKernel checks that Forebay and the local file system allow the same
+// operations, including in sticky and unsearchable directories. Error codes are not compared,
+// because an operation can fail for several reasons.
+func TestPermissionsMatchKernel(t *testing.T) {
 	k := newKernel(t)
 	users := []string{"root", "ann", "ann", "bob", "bob", "eve"}
 	base, allowed := k.root, 0
 	for seed := range uint64(10) {
-		c := &perm{k: k, l: newLeader(t), rng: rand.New(rand.NewPCG(seed, 5))}
+		c := &permissionComparison{k: k, l: newLeader(t), rng: rand.New(rand.NewPCG(seed, 5))}
 		k.root = filepath.Join(base, fmt.Sprint(seed))
 		if err := errors.Join(os.Mkdir(k.root, 0o777), os.Chmod(k.root, 0o777)); err != nil {
 			t.Fatal(err)
@@ -269,12 +269,12 @@ func TestMayAsInTheKernel(t *testing.T) {
 		done(t, out, err)
 		for step := range 700 {
 			user := users[c.rng.IntN(len(users))]
-			what, here, there := c.operation(user)
-			if (here == nil) != (there == nil) {
+			what, forebayErr, kernelErr := c.operation(user)
+			if (forebayErr == nil) != (kernelErr == nil) {
 				t.Fatalf("seed %d, step %d: %s by %s\nForebay:    %v\nthe kernel: %v",
-					seed, step, what, user, here, there)
+					seed, step, what, user, forebayErr, kernelErr)
 			}
-			if here == nil {
+			if forebayErr == nil {
 				allowed++
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// sessionOn opens a session, and gives what its mutations come with.
+// sessionOn opens a session and returns a Request of user in it.
 func (l *leader) sessionOn(t *testing.T, nonce uint64, user string) Request {
 	t.Helper()
 	proposal, id, err := l.e.OpenSession(background, nonce, "client")
@@ -26,9 +26,8 @@ func (l *leader) sessionOn(t *testing.T, nonce uint64, user string) Request {
 	return r
 }
 
-// lock asks for locks, and waits until it is answered. It tells whether the session decides alone
-// now.
-func (l *leader) lock(r Request, op *proto.LockFile) (alone bool, err error) {
+// lock runs LockFile, waits for its entry, and reports whether the session holds a delegation.
+func (l *leader) lock(r Request, op *proto.LockFile) (delegated bool, err error) {
 	out, err := l.e.LockFile(background, r, op)
 	if err == nil {
 		err = out.Proposal.Wait(background)
@@ -40,56 +39,59 @@ func (l *leader) lock(r Request, op *proto.LockFile) (alone bool, err error) {
 	return count == 1, nil
 }
 
-func aLock(exclusive bool, start, end uint64) *proto.FileLock {
+func fileLock(exclusive bool, start, end uint64) *proto.FileLock {
 	return rpc.LockToProto(dfs.Lock{Exclusive: exclusive, Owner: 1, PID: 7, Start: start, End: end})
 }
 
-// TestSharesOfLocks: the first session decides alone until another one asks; then each has what
-// excludes nobody; and when one is left it decides alone again.
-func TestSharesOfLocks(t *testing.T) {
+// TestLockDelegation checks that the first session holds a delegation until another requests a
+// lock, that both can then hold compatible locks, and that the last remaining session gets a
+// delegation again.
+func TestLockDelegation(t *testing.T) {
 	l := newLeader(t)
-	f := l.end(t, asRoot, l.begin(t, asRoot, "/f", dfs.WriteMustCache))
+	f := l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	a, b := l.sessionOn(t, 1, "root"), l.sessionOn(t, 2, "root")
-	op := func(alone bool, locks ...*proto.FileLock) *proto.LockFile {
-		return &proto.LockFile{Path: "/f", Inode: uint64(f.ID), Delegate: alone, Locks: locks}
+	op := func(delegated bool, locks ...*proto.FileLock) *proto.LockFile {
+		return &proto.LockFile{Path: "/f", Inode: uint64(f.ID), Delegate: delegated, Locks: locks}
 	}
 	for i, step := range []struct {
-		who   Request
-		op    *proto.LockFile
-		alone bool
-		kind  dfs.Kind // Unknown: none
+		client    Request
+		op        *proto.LockFile
+		delegated bool
+		kind      dfs.Kind // Unknown means success
 	}{
-		{a, op(true, aLock(true, 0, 9)), true, dfs.Unknown},
-		{b, op(true, aLock(true, 20, 29)), false, dfs.Incomplete},
-		{a, op(false, aLock(true, 0, 9)), false, dfs.Unknown}, // it gives back
-		{b, op(true, aLock(true, 9, 9)), false, dfs.Conflict},
-		{b, op(true, aLock(true, 20, 29)), false, dfs.Conflict}, // other bytes, but both would write to the file
-		{b, op(true, aLock(false, 20, 29)), false, dfs.Unknown},
-		{a, op(true, aLock(true, 0, 20)), false, dfs.Conflict}, // and keeps what it had
-		{b, op(true, aLock(false, 20, 29), aLock(true, 0, 0)), false, dfs.Conflict},
+		{a, op(true, fileLock(true, 0, 9)), true, dfs.Unknown},
+		{b, op(true, fileLock(true, 20, 29)), false, dfs.Incomplete},
+		{a, op(false, fileLock(true, 0, 9)), false, dfs.Unknown}, // returns the delegation
+		{b, op(true, fileLock(true, 9, 9)), false, dfs.Conflict},
+		// Different ranges, but both sessions would write.
+		{b, op(true, fileLock(true, 20, 29)), false, dfs.Conflict},
+		{b, op(true, fileLock(false, 20, 29)), false, dfs.Unknown},
+		{a, op(true, fileLock(true, 0, 20)), false, dfs.Conflict}, // a keeps its earlier locks
+		{b, op(true, fileLock(false, 20, 29), fileLock(true, 0, 0)), false, dfs.Conflict},
 		{a, op(true), false, dfs.Unknown},
-		{b, op(false, aLock(true, 20, 29)), false, dfs.Unknown},
-		{a, op(true, aLock(false, 0, 20)), false, dfs.Conflict},
-		{b, op(true, aLock(false, 20, 29)), true, dfs.Unknown}, // nobody else has any
+		{b, op(false, fileLock(true, 20, 29)), false, dfs.Unknown},
+		{a, op(true, fileLock(false, 0, 20)), false, dfs.Conflict},
+		{b, op(true, fileLock(false, 20, 29)), true, dfs.Unknown}, // no other session has locks
 		{b, op(false), false, dfs.Unknown},
-		{a, op(false, aLock(false, 0, 20)), false, dfs.Unknown},
-		{a, &proto.LockFile{}, false, dfs.Unknown}, // everything, of all files
-		{b, op(true, aLock(true, 0, 9)), true, dfs.Unknown},
+		{a, op(false, fileLock(false, 0, 20)), false, dfs.Unknown},
+		{a, &proto.LockFile{}, false, dfs.Unknown}, // releases its locks on all files
+		{b, op(true, fileLock(true, 0, 9)), true, dfs.Unknown},
 		{a, &proto.LockFile{Path: "/", Inode: uint64(f.ID), Delegate: true}, false, dfs.Stale},
 		{a, &proto.LockFile{Path: "/none", Inode: uint64(f.ID), Delegate: true}, false, dfs.NotFound},
 	} {
-		alone, err := l.lock(step.who, step.op)
-		if alone != step.alone || (err == nil) != (step.kind == dfs.Unknown) ||
+		delegated, err := l.lock(step.client, step.op)
+		if delegated != step.delegated || (err == nil) != (step.kind == dfs.Unknown) ||
 			err != nil && !dfs.IsKind(err, step.kind) {
-			t.Fatalf("step %d: alone %v, %v", i, alone, err)
+			t.Fatalf("step %d: delegated %v, %v", i, delegated, err)
 		}
 	}
 }
 
-// TestWhoMayLock: who may read or write a file may lock it, and nobody else.
-func TestWhoMayLock(t *testing.T) {
+// TestLockPermissions checks that locking a file requires read or write permission, and that the
+// number of locks is limited.
+func TestLockPermissions(t *testing.T) {
 	l := newLeader(t)
-	f := l.end(t, asRoot, l.begin(t, asRoot, "/f", dfs.WriteMustCache))
+	f := l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	for i, c := range []struct {
 		mode uint32
 		may  bool
@@ -97,14 +99,14 @@ func TestWhoMayLock(t *testing.T) {
 		out, err := l.e.SetAttribute(background, asRoot, "/f", &proto.SetAttribute{Mode: &c.mode}, nil)
 		done(t, out, err)
 		_, err = l.lock(l.sessionOn(t, uint64(i+1), "ann"),
-			&proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: []*proto.FileLock{aLock(false, 0, 0)}})
+			&proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: []*proto.FileLock{fileLock(false, 0, 0)}})
 		if (err == nil) != c.may || err != nil && !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("mode %o: %v", c.mode, err)
 		}
 	}
 	many := make([]*proto.FileLock, maxLocksOfFile+1)
 	for i := range many {
-		many[i] = aLock(false, uint64(i), uint64(i))
+		many[i] = fileLock(false, uint64(i), uint64(i))
 	}
 	if _, err := l.lock(l.sessionOn(t, 99, "root"),
 		&proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: many}); !dfs.IsKind(err, dfs.NoSpace) {
@@ -112,23 +114,23 @@ func TestWhoMayLock(t *testing.T) {
 	}
 }
 
-// TestLocksOfRandomSessions: whatever sessions ask for, and however files and sessions end, no two
-// have locks that exclude each other, who decides alone is alone, no file or session that is gone
-// has any; and who reads the records anew knows what the leader knows.
+// TestLocksOfRandomSessions checks after each random operation that no two sessions hold
+// conflicting locks, that a delegation is exclusive, that deleted files and closed sessions have no
+// locks, and that the records match the leader's table.
 func TestLocksOfRandomSessions(t *testing.T) {
 	for seed := range uint64(20) {
 		rng, l := rand.New(rand.NewPCG(seed, 9)), newLeader(t)
-		var who [3]Request
+		var client [3]Request
 		files := []dfs.Path{"/a", "/b"}
-		for i := range who {
-			who[i] = l.sessionOn(t, uint64(i+1), "root")
+		for i := range client {
+			client[i] = l.sessionOn(t, uint64(i+1), "root")
 		}
 		for step := range 300 {
-			i, p := rng.IntN(len(who)), files[rng.IntN(len(files))]
+			i, p := rng.IntN(len(client)), files[rng.IntN(len(files))]
 			n := l.peek(t, p)
 			switch kind := rng.IntN(40); {
 			case n == nil:
-				l.end(t, asRoot, l.begin(t, asRoot, p, dfs.WriteMustCache))
+				l.complete(t, asRoot, l.create(t, asRoot, p, dfs.WriteMustCache))
 			case kind == 0:
 				out, err := l.e.Remove(background, asRoot, p, &proto.Remove{}, nil)
 				done(t, out, err)
@@ -137,24 +139,24 @@ func TestLocksOfRandomSessions(t *testing.T) {
 					&proto.Rename{}, nil)
 				done(t, out, err)
 			case kind == 2:
-				if err := l.e.CloseSession(background, who[i].Session); err != nil {
+				if err := l.e.CloseSession(background, client[i].Session); err != nil {
 					t.Fatal(err)
 				}
-				who[i] = l.sessionOn(t, uint64(1000+step), "root")
+				client[i] = l.sessionOn(t, uint64(1000+step), "root")
 			default:
 				op := &proto.LockFile{Path: string(p), Inode: uint64(n.ID), Delegate: rng.IntN(2) == 0}
 				for range rng.IntN(3) {
 					start := uint64(rng.IntN(10))
-					op.Locks = append(op.Locks, aLock(rng.IntN(3) == 0, start, start+uint64(rng.IntN(3))))
+					op.Locks = append(op.Locks, fileLock(rng.IntN(3) == 0, start, start+uint64(rng.IntN(3))))
 				}
-				if _, err := l.lock(who[i], op); err != nil && !dfs.IsKind(err, dfs.Conflict) &&
+				if _, err := l.lock(client[i], op); err != nil && !dfs.IsKind(err, dfs.Conflict) &&
 					!dfs.IsKind(err, dfs.Incomplete) {
 					t.Fatal(err)
 				}
 			}
 			again, err := l.tee.loadLocks()
 			if err != nil || !reflect.DeepEqual(again, l.e.locks) {
-				t.Fatalf("seed %d, step %d: the records say %+v, the leader knows %+v: %v",
+				t.Fatalf("seed %d, step %d: the records have %+v, the leader has %+v: %v",
 					seed, step, again, l.e.locks, err)
 			}
 			for id, sets := range again.files {
@@ -166,7 +168,8 @@ func TestLocksOfRandomSessions(t *testing.T) {
 						for _, x := range s.locks {
 							for _, y := range o.locks {
 								if x.ExcludesRemote(y) {
-									t.Fatalf("seed %d, step %d: %+v and %+v are held by two", seed, step, x, y)
+									t.Fatalf("seed %d, step %d: two sessions hold conflicting locks %+v and %+v",
+										seed, step, x, y)
 								}
 							}
 						}
@@ -178,8 +181,9 @@ func TestLocksOfRandomSessions(t *testing.T) {
 	}
 }
 
-// TestLocksOfSessionsThatAnOlderLeaderEnded: it knew nothing of their locks.
-func TestLocksOfSessionsThatAnOlderLeaderEnded(t *testing.T) {
+// TestLocksOfMissingSessions checks that loadLocks ignores the locks of sessions that no longer
+// exist.
+func TestLocksOfMissingSessions(t *testing.T) {
 	m := newLeader(t).tee.StateMachine
 	if err := m.store.Apply(m.store.AppliedIndex()+1, func(b inodestore.Batch) {
 		b.PutRecord(inodestore.TableLock, idKey(7), encodeLockSets([]lockSet{{session: 99, delegated: true}}))
@@ -191,14 +195,14 @@ func TestLocksOfSessionsThatAnOlderLeaderEnded(t *testing.T) {
 	}
 }
 
-// TestHeardBeforeItsLocksEnd: a client that speaks while its locks are about to be ended keeps
-// them.
-func TestHeardBeforeItsLocksEnd(t *testing.T) {
+// TestExpireLocksRechecksSilence checks that a client keeps its locks if it contacts the leader
+// just before they expire.
+func TestExpireLocksRechecksSilence(t *testing.T) {
 	l := newLeader(t)
-	f := l.end(t, asRoot, l.begin(t, asRoot, "/f", dfs.WriteMustCache))
+	f := l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	a := l.sessionOn(t, 1, "root")
 	if _, err := l.lock(a,
-		&proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: []*proto.FileLock{aLock(true, 0, 9)}}); err != nil {
+		&proto.LockFile{Path: "/f", Inode: uint64(f.ID), Locks: []*proto.FileLock{fileLock(true, 0, 9)}}); err != nil {
 		t.Fatal(err)
 	}
 	for _, silent := range []bool{false, true} {
@@ -206,7 +210,7 @@ func TestHeardBeforeItsLocksEnd(t *testing.T) {
 			t.Fatal(err)
 		}
 		if free := len(l.e.Unlocked([]dfs.InodeID{f.ID})) == 1; free != silent {
-			t.Errorf("silent: %v, and its locks are gone: %v", silent, free)
+			t.Errorf("silent = %v, but unlocked = %v", silent, free)
 		}
 	}
 }

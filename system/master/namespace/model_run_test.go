@@ -23,13 +23,13 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// lossy is a journal whose leader dies: after spare entries, one may still be applied with its
-// answer lost, and the rest never happened.
-type lossy struct {
+// lossyJournal simulates a leader failure after spare more entries. The next entry may still be
+// applied although it reports an error, and all later ones are lost.
+type lossyJournal struct {
 	journal.Journal
 
 	mu        sync.Mutex
-	spare     int // negative: no end
+	spare     int // negative means no failure
 	lastTaken bool
 }
 
@@ -44,7 +44,7 @@ func (p deadPending) Wait(ctx context.Context) (uint64, error) {
 	return 0, errDied
 }
 
-func (j *lossy) Propose(ctx context.Context, data []byte) journal.Pending {
+func (j *lossyJournal) Propose(ctx context.Context, data []byte) journal.Pending {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.spare != 0 {
@@ -58,33 +58,32 @@ func (j *lossy) Propose(ctx context.Context, data []byte) journal.Pending {
 	return deadPending{j.Journal.Propose(ctx, data)}
 }
 
-func (j *lossy) dieAfter(entries int, answerLost bool) {
+func (j *lossyJournal) dieAfter(entries int, replyLost bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.spare, j.lastTaken = entries, !answerLost
+	j.spare, j.lastTaken = entries, !replyLost
 }
 
-// trial runs random mutations against the namespace and the model, several in flight at a time,
-// with leaders that die and retries of what was in doubt. Since retries come in the order of the
-// first tries and a lost entry takes all later ones with it (INV-2), the model, which hears of each
-// mutation once, stays the judge of every answer.
+// trial runs random, pipelined mutations against the namespace and the model, with failovers and
+// retries. The model sees each mutation once. It stays a valid reference because retries keep their
+// original order, and because a lost entry also discards all later entries of its epoch.
 type trial struct {
-	t        *testing.T
-	rng      *rand.Rand
-	h        host.Host
-	store    inodestore.Store
-	m        *StateMachine
-	j        *lossy
-	e        *Evaluator
-	model    *model
-	mounted  bool // a store is mounted at the root, so that files wait to be persisted, or are
-	sessions [3]clientSession
-	inodes   map[int]dfs.InodeID // by the model's ids; a create that was lost and repeated gets another inode
-	begun    []begunVersion
-	flying   []*inFlight
-	trace    []string
-	deaths   int
-	replays  int
+	t         *testing.T
+	rng       *rand.Rand
+	h         host.Host
+	store     inodestore.Store
+	m         *StateMachine
+	j         *lossyJournal
+	e         *Evaluator
+	model     *model
+	mounted   bool // whether an under store is mounted at the root
+	sessions  [3]clientSession
+	inodes    map[int]dfs.InodeID // by model ID; a create that is lost and retried gets a new inode
+	begun     []begunVersion
+	pending   []*inFlight
+	trace     []string
+	failovers int
+	replays   int
 }
 
 type clientSession struct {
@@ -99,8 +98,7 @@ type begunVersion struct {
 	session int
 }
 
-// inFlight is a mutation whose answer was not waited for. send evaluates it, the first time and
-// again.
+// inFlight is a mutation that has not been awaited. send evaluates or retries it.
 type inFlight struct {
 	name     string
 	session  int
@@ -122,7 +120,7 @@ func newTrial(t *testing.T, seed uint64) *trial {
 	}
 	tr.lead()
 	if tr.mounted = seed%2 == 0; tr.mounted {
-		tr.sure(func() error {
+		tr.retry(func() error {
 			out, err := tr.e.Mount(background, Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"},
 				mounttable.Mount{Path: "/", URI: "mem://a"})
 			if dfs.IsKind(err, dfs.AlreadyExists) {
@@ -157,11 +155,11 @@ func (tr *trial) must(err error) {
 	}
 }
 
-// lead starts a machine from the store alone, and a leader that will die at a random entry.
+// lead restarts the state machine from the store, with a leader that fails at a random entry.
 func (tr *trial) lead() {
 	m, err := NewStateMachine(tr.h, tr.store)
 	tr.must(err)
-	tr.m, tr.j = m, &lossy{Journal: memjournal.Open(tr.h, m), spare: -1}
+	tr.m, tr.j = m, &lossyJournal{Journal: memjournal.Open(tr.h, m), spare: -1}
 	tr.e, err = NewEvaluator(tr.h, m, tr.j, nil)
 	tr.must(err)
 	tr.must(tr.e.Bootstrap(background, "root", "root", "m1", "a:1"))
@@ -173,15 +171,14 @@ func (tr *trial) lead() {
 	tr.j.dieAfter(20+tr.rng.IntN(200), tr.rng.IntN(2) == 0)
 }
 
-// failover ends the leadership and repeats at the next leader, in order, what nobody had an answer
-// to.
+// failover starts a new leader and retries all mutations in flight, in order.
 func (tr *trial) failover() {
-	tr.deaths++
+	tr.failovers++
 	tr.e.Close()
 	tr.must(tr.j.Journal.Close())
 	tr.lead()
-	tr.note("FAILOVER, %d in doubt", len(tr.flying))
-	for _, f := range tr.flying {
+	tr.note("FAILOVER, %d indeterminate", len(tr.pending))
+	for _, f := range tr.pending {
 		t, err := f.send()
 		if err != nil {
 			tr.fatalf("the retry of %s at the next leader: %v", f.name, err)
@@ -194,20 +191,20 @@ func (tr *trial) failover() {
 	}
 }
 
-// drain waits for every answer, through as many leaders as it takes.
+// drain waits for all mutations in flight, failing over as often as needed.
 func (tr *trial) drain() {
-	for len(tr.flying) > 0 {
-		f := tr.flying[0]
+	for len(tr.pending) > 0 {
+		f := tr.pending[0]
 		if err := f.proposal.Wait(background); err != nil {
 			tr.failover()
 			continue
 		}
-		tr.flying = tr.flying[1:]
+		tr.pending = tr.pending[1:]
 	}
 }
 
-// sure runs something of the leader's own until it succeeds, after all that is in flight.
-func (tr *trial) sure(what func() error) {
+// retry drains the mutations in flight and runs what, failing over until it succeeds.
+func (tr *trial) retry(what func() error) {
 	for {
 		tr.drain()
 		if what() == nil {
@@ -220,7 +217,7 @@ func (tr *trial) sure(what func() error) {
 func (tr *trial) openSession(i int) {
 	s := &tr.sessions[i]
 	*s = clientSession{nonce: tr.rng.Uint64() | 1}
-	tr.sure(func() error {
+	tr.retry(func() error {
 		t, id, err := tr.e.OpenSession(background, s.nonce, "trial")
 		if err == nil {
 			err = t.Wait(background)
@@ -232,9 +229,9 @@ func (tr *trial) openSession(i int) {
 
 func (tr *trial) closeSession(i int) {
 	old := tr.sessions[i]
-	tr.sure(func() error { return tr.e.CloseSession(background, old.id) })
+	tr.retry(func() error { return tr.e.CloseSession(background, old.id) })
 	tr.model.closeSession(i)
-	tr.collect() // names of files that went
+	tr.purge() // Purge the links of abandoned files.
 	_, err := tr.e.MakeDirectory(background,
 		Request{Identity: dfs.Identity{User: "root"}, Session: old.id, Sequence: old.sequence + 1}, "/zombie",
 		&proto.MakeDirectory{}, false)
@@ -244,8 +241,8 @@ func (tr *trial) closeSession(i int) {
 	tr.openSession(i)
 }
 
-func (tr *trial) collect() {
-	tr.sure(func() error {
+func (tr *trial) purge() {
+	tr.retry(func() error {
 		for {
 			n, err := tr.e.Purge(background, 1+tr.rng.IntN(5), func(*inodestore.Inode) {})
 			if err != nil || n == 0 {
@@ -255,7 +252,7 @@ func (tr *trial) collect() {
 	})
 }
 
-// mutate evaluates one mutation and compares its verdict with the model's.
+// mutate evaluates one mutation and compares its error with the model's.
 func (tr *trial) mutate(
 	name, user string, session int, want dfs.Kind, op func(Request) (Outcome, error), learn func(*Proposal),
 ) {
@@ -267,7 +264,7 @@ func (tr *trial) mutate(
 			Identity: dfs.Identity{User: user, Groups: []string{user}}, Superuser: "root", Session: s.id,
 			Sequence: sequence, AckedBelow: sequence,
 		}
-		for _, f := range tr.flying {
+		for _, f := range tr.pending {
 			if f.session == session {
 				r.AckedBelow = min(r.AckedBelow, f.sequence)
 			}
@@ -282,7 +279,7 @@ func (tr *trial) mutate(
 		proposal, err = send()
 	}
 	if got := dfs.KindOf(err); err != nil && got != want || err == nil && want != 0 {
-		tr.fatalf("%s by %s: %v, the model says %v", name, user, err, want)
+		tr.fatalf("%s by %s: %v, want %v", name, user, err, want)
 	}
 	if err != nil {
 		return
@@ -292,19 +289,19 @@ func (tr *trial) mutate(
 	}
 	learn(proposal)
 	f := &inFlight{name, session, sequence, proposal, send, learn}
-	tr.flying = append(tr.flying, f)
-	if tr.rng.IntN(10) == 0 { // the client's first message was only slow
-		tr.again(f)
+	tr.pending = append(tr.pending, f)
+	if tr.rng.IntN(10) == 0 { // Simulate a duplicate request.
+		tr.resend(f)
 	}
 }
 
-func (tr *trial) again(f *inFlight) {
+func (tr *trial) resend(f *inFlight) {
 	again, err := f.send()
 	if dfs.IsKind(err, dfs.NotLeader) {
 		return
 	}
 	if err != nil || !again.Replayed || again.result != f.proposal.result {
-		tr.fatalf("%s sent twice: %v, %+v, the first answer was %+v", f.name, err, again, f.proposal.result)
+		tr.fatalf("%s sent twice: %v, %+v, but the first result was %+v", f.name, err, again, f.proposal.result)
 	}
 }
 
@@ -327,7 +324,7 @@ func (tr *trial) step() {
 		to, noReplace := randomPath(tr.rng), tr.rng.IntN(4) == 0
 		want := tr.model.rename(user, p, to, noReplace)
 		tr.mutate(fmt.Sprintf("rename %s %s", p, to), user, session, want, func(r Request) (Outcome, error) {
-			return free(tr.e, func() (Outcome, error) {
+			return withPrimarySwap(tr.e, func() (Outcome, error) {
 				return tr.e.Rename(background, r, p, to, &proto.Rename{NoReplace: noReplace}, nil)
 			}, p, to)
 		}, nil)
@@ -335,15 +332,17 @@ func (tr *trial) step() {
 		recursive := tr.rng.IntN(3) == 0
 		want := tr.model.remove(user, p, recursive)
 		if want == 0 && recursive {
-			tr.moveOut(p)
+			tr.swapPrimariesOut(p)
 		}
 		tr.mutate("remove "+string(p), user, session, want, func(r Request) (Outcome, error) {
-			return free(tr.e, func() (Outcome, error) {
+			return withPrimarySwap(tr.e, func() (Outcome, error) {
 				return tr.e.Remove(background, r, p, &proto.Remove{Recursive: recursive}, nil)
 			}, p)
 		}, nil)
 		if want == 0 && recursive {
-			tr.collect() // until then writers reach their files below by id, which the model does not tell of
+			// Until the purge, writers can still reach removed files by ID, which the model does
+			// not represent.
+			tr.purge()
 		}
 	case 11, 12:
 		tr.change(user, session, p)
@@ -362,10 +361,10 @@ func (tr *trial) step() {
 	}
 }
 
-// moveOut does what a leader does before a directory goes: files below it that have names elsewhere
-// move there.
-func (tr *trial) moveOut(dir dfs.Path) {
-	tr.sure(func() error {
+// swapPrimariesOut moves primary links out of dir, as the leader does before it removes a
+// directory.
+func (tr *trial) swapPrimariesOut(dir dfs.Path) {
+	tr.retry(func() error {
 		var files []dfs.Path
 		var walk func(id dfs.InodeID, p dfs.Path)
 		walk = func(id dfs.InodeID, p dfs.Path) {
@@ -384,7 +383,7 @@ func (tr *trial) moveOut(dir dfs.Path) {
 			walk(n.ID, dir)
 		}
 		for _, file := range files {
-			if err := giveWay(tr.e, file, dir); err != nil {
+			if err := swapPrimary(tr.e, file, dir); err != nil {
 				return err
 			}
 		}
@@ -392,24 +391,26 @@ func (tr *trial) moveOut(dir dfs.Path) {
 	})
 }
 
-// free runs an operation that takes names, from which files that have others move first, as a
-// leader does.
-func free(e *Evaluator, op func() (Outcome, error), names ...dfs.Path) (Outcome, error) {
+// withPrimarySwap runs op. If op fails with ErrPrimaryLink, it moves the primary links away from
+// names and retries, as the leader does.
+func withPrimarySwap(e *Evaluator, op func() (Outcome, error), names ...dfs.Path) (Outcome, error) {
 	for {
 		out, err := op()
 		if !errors.Is(err, ErrPrimaryLink) {
 			return out, err
 		}
 		for _, p := range names {
-			if err := giveWay(e, p, ""); err != nil {
+			if err := swapPrimary(e, p, ""); err != nil {
 				return out, err
 			}
 		}
 	}
 }
 
-// itself runs an operation on the file that p names at the path where it lies, as a leader does.
-func itself(m *StateMachine, r Request, p dfs.Path, op func(r Request, at dfs.Path) (Outcome, error)) (Outcome, error) {
+// atPrimary runs op at the primary link of the file that p names, as the leader does.
+func atPrimary(
+	m *StateMachine, r Request, p dfs.Path, op func(r Request, at dfs.Path) (Outcome, error),
+) (Outcome, error) {
 	for {
 		at, id := m.PrimaryPath(&r, p)
 		r := r
@@ -418,7 +419,7 @@ func itself(m *StateMachine, r Request, p dfs.Path, op func(r Request, at dfs.Pa
 		if !errors.Is(err, ErrPrimaryMoved) {
 			return out, err
 		}
-		runtime.Gosched() // until what is proposed is applied
+		runtime.Gosched() // Wait for pending proposals to be applied.
 	}
 }
 
@@ -427,7 +428,7 @@ func itself(m *StateMachine, r Request, p dfs.Path, op func(r Request, at dfs.Pa
 // allow for.
 func (tr *trial) settleLinks(p dfs.Path) {
 	at, _ := tr.m.PrimaryPath(&Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}, p)
-	if at != p || slices.ContainsFunc(tr.flying, func(f *inFlight) bool {
+	if at != p || slices.ContainsFunc(tr.pending, func(f *inFlight) bool {
 		return strings.HasPrefix(f.name, "link ") || strings.HasPrefix(f.name, "rename ")
 	}) {
 		tr.drain()
@@ -447,12 +448,12 @@ func (tr *trial) create(user string, session int, p dfs.Path) {
 	learn := func(t *Proposal) {
 		id, v, _ := t.Result()
 		if v != version {
-			tr.fatalf("create %s gave version %d, the model says %d", p, v, version)
+			tr.fatalf("create %s returned version %d, want %d", p, v, version)
 		}
 		tr.inodes[n.id] = id
 	}
 	tr.mutate("create "+string(p), user, session, want, func(r Request) (Outcome, error) {
-		return itself(tr.m, r, p, func(r Request, p dfs.Path) (Outcome, error) {
+		return atPrimary(tr.m, r, p, func(r Request, p dfs.Path) (Outcome, error) {
 			return tr.e.Create(background, r, p, &proto.CreateFile{
 				Mode: 0o644, Overwrite: overwrite, Recursive: recursive, WriteType: proto.WriteType(w),
 				ReplicationMin: int32(w) % 2,
@@ -464,8 +465,8 @@ func (tr *trial) create(user string, session int, p dfs.Path) {
 	}
 }
 
-// endWrite completes or abandons a version that was begun at some time, mostly in the session that
-// began it.
+// endWrite completes or abandons a recently started version, usually in the session that started
+// it.
 func (tr *trial) endWrite(user string, session int) {
 	if len(tr.begun) == 0 {
 		return
@@ -477,7 +478,7 @@ func (tr *trial) endWrite(user string, session int) {
 	}
 	if tr.rng.IntN(4) == 0 {
 		if len(b.node.names) > 1 {
-			defer tr.collect() // of the other names, if the file goes
+			defer tr.purge() // If the file is deleted, purge its other links.
 		}
 		want := tr.model.abandon(user, session, b.node, b.version)
 		tr.mutate(fmt.Sprintf("abandon node %d v%d", b.node.id, b.version), user, session, want, func(
@@ -511,20 +512,20 @@ func (tr *trial) change(user string, session int, p dfs.Path) {
 		op.Owner, want = &owner, tr.model.chown(user, p, owner)
 	case 2:
 		pinned, copies := tr.rng.IntN(2) == 0, int32(tr.rng.IntN(3))
-		op.Pinned, op.ReplicationMin, want = &pinned, &copies, tr.model.keep(user, p, false)
+		op.Pinned, op.ReplicationMin, want = &pinned, &copies, tr.model.setPinOrTTL(user, p, false)
 	case 3:
 		ttl := int64(tr.rng.IntN(2)) * int64(time.Hour)
-		op.Ttl, want = &ttl, tr.model.keep(user, p, ttl > 0)
+		op.Ttl, want = &ttl, tr.model.setPinOrTTL(user, p, ttl > 0)
 	}
 	tr.mutate("set "+string(p), user, session, want, func(r Request) (Outcome, error) {
-		return itself(tr.m, r, p, func(r Request, p dfs.Path) (Outcome, error) {
+		return atPrimary(tr.m, r, p, func(r Request, p dfs.Path) (Outcome, error) {
 			return tr.e.SetAttribute(background, r, p, op, nil)
 		})
 	}, nil)
 }
 
-// persistOne reports one file of the queue as persisted, which changes nothing that the model knows
-// of. The queue is applied state, and what is proposed may have moved or replaced the file since.
+// persistOne reports a queued file as persisted, which does not affect the model. The report may be
+// stale, because the queue is read from the applied state.
 func (tr *trial) persistOne() {
 	queue, err := tr.m.PersistQueue(0, 3)
 	tr.must(err)
@@ -539,7 +540,7 @@ func (tr *trial) persistOne() {
 	tr.note("persisted %s v%d: %v", f.Path, f.Inode.Version, err)
 }
 
-// tree is the applied state in the model's words.
+// tree formats the applied state like model.String.
 func (tr *trial) tree() string {
 	var b strings.Builder
 	var walk func(id dfs.InodeID, path string)
@@ -547,7 +548,7 @@ func (tr *trial) tree() string {
 		tr.must(tr.store.List(id, "", func(n *inodestore.Inode) bool {
 			name := n.Name
 			if n, _ = tr.m.Resolve(tr.store, n, ""); n == nil {
-				fmt.Fprintf(&b, "%s/%s leads nowhere\n", path, name)
+				fmt.Fprintf(&b, "%s/%s is dangling\n", path, name)
 				return true
 			}
 			fmt.Fprintf(&b, "%s/%s dir=%v v%d/%d len=%d mode=%o %s:%s writing=%v\n",
@@ -562,12 +563,12 @@ func (tr *trial) tree() string {
 	return b.String()
 }
 
-// checkRecords: every record that goes along with inodes has its inode, and every inode the records
-// that it needs.
+// checkRecords checks that every per-inode record belongs to an inode, and that every inode has the
+// records that it needs.
 func checkRecords(t *testing.T, m *StateMachine) {
 	t.Helper()
 	root, _ := m.store.Child(0, "")
-	located := map[dfs.InodeID]*inodestore.Inode{dfs.RootID: root} // which has a record once it was changed
+	located := map[dfs.InodeID]*inodestore.Inode{dfs.RootID: root} // The root can have records too.
 	var walk func(id dfs.InodeID)
 	walk = func(id dfs.InodeID) {
 		_ = m.store.List(id, "", func(n *inodestore.Inode) bool {
@@ -575,15 +576,16 @@ func checkRecords(t *testing.T, m *StateMachine) {
 			if needsLocation(n) {
 				value, _ := m.store.Record(inodestore.TableLocation, idKey(uint64(n.ID)))
 				if l, err := decodeLocation(value); err != nil || l.parent != n.Parent || l.name != n.Name {
-					t.Errorf("inode %d %q: its location says %v, %v", n.ID, n.Name, l, err)
+					t.Errorf("inode %d %q: its location record is %v, %v", n.ID, n.Name, l, err)
 				}
 			}
 			if value, _ := m.store.Record(inodestore.TableReplicas,
 				idKey(uint64(n.ID))); replicated(n) != (value != nil) {
-				t.Errorf("inode %d %q: at least %d copies, and its record is %v", n.ID, n.Name, n.ReplicationMin, value)
+				t.Errorf("inode %d %q: ReplicationMin is %d, but its record is %v",
+					n.ID, n.Name, n.ReplicationMin, value)
 			}
 			if _, found, err := openWriteOf(m.store.Record, n.ID); found != n.Writing || err != nil {
-				t.Errorf("inode %d %q: being written is %v, it has an open write: %v, %v",
+				t.Errorf("inode %d %q: Writing is %v, but open write found is %v, %v",
 					n.ID, n.Name, n.Writing, found, err)
 			}
 			if n.IsDir() {
@@ -599,13 +601,14 @@ func checkRecords(t *testing.T, m *StateMachine) {
 			names[id]++
 			if value, _ := m.store.Record(inodestore.TableHardLink, linkKey(id, n.ID)); value == nil ||
 				located[id] == nil {
-				t.Errorf("alias %d %q: its record is %v, its file %+v", n.ID, n.Name, value, located[id])
+				t.Errorf("secondary link %d %q: its record is %v, its file %+v", n.ID, n.Name, value, located[id])
 			}
 		}
 	}
 	for _, n := range located {
 		if names[n.ID] != secondaryLinks(n) {
-			t.Errorf("inode %d %q: it counts %d aliases and has %d", n.ID, n.Name, secondaryLinks(n), names[n.ID])
+			t.Errorf("inode %d %q: it counts %d secondary links but has %d",
+				n.ID, n.Name, secondaryLinks(n), names[n.ID])
 		}
 	}
 	dirs := map[dfs.InodeID]uint64{}
@@ -617,7 +620,7 @@ func checkRecords(t *testing.T, m *StateMachine) {
 	for id, n := range located {
 		value, _ := m.store.Record(inodestore.TableDirs, idKey(uint64(id)))
 		if count, _ := binary.Uvarint(value); (value != nil) != n.IsDir() || count != dirs[id] {
-			t.Errorf("inode %d %q: it has %d directories, and its record is %v", n.ID, n.Name, dirs[id], value)
+			t.Errorf("inode %d %q: it has %d subdirectories, but its record is %v", n.ID, n.Name, dirs[id], value)
 		}
 	}
 	for table, fits := range map[inodestore.Table]func(n *inodestore.Inode, key []byte) bool{
@@ -640,7 +643,7 @@ func checkRecords(t *testing.T, m *StateMachine) {
 	} {
 		_ = m.store.Records(table, nil, nil, func(key, _ []byte) bool {
 			if n := located[dfs.InodeID(keyID(key))]; n == nil || !fits(n, key) {
-				t.Errorf("table %c: record %x is of inode %+v", table, key, n)
+				t.Errorf("table %c: record %x does not match inode %+v", table, key, n)
 			}
 			return true
 		})
@@ -649,42 +652,42 @@ func checkRecords(t *testing.T, m *StateMachine) {
 		id := keyID(key)
 		if n := located[dfs.InodeID(id)]; id != allFiles && m.Mounts().ByID(dfs.MountID(id)) == nil &&
 			(n == nil || n.IsDir()) {
-			t.Errorf("access record %x is of inode %+v", key, n)
+			t.Errorf("access record %x does not match inode %+v", key, n)
 		}
 		return true
 	})
 	_ = m.store.Records(inodestore.TableTTL, nil, nil, func(key, _ []byte) bool {
 		if n := located[dfs.InodeID(keyID(key[8:]))]; n == nil || string(ttlKey(expiry(n), n.ID)) != string(key) {
-			t.Errorf("TTL record %x is of inode %+v", key, n)
+			t.Errorf("TTL record %x does not match inode %+v", key, n)
 		}
 		return true
 	})
 }
 
-// TestModel: every answer and the final tree are the model's, whatever fails on the way.
+// TestModel checks that every result and the final tree match the model, despite failovers.
 func TestModel(t *testing.T) {
-	deaths, replays := 0, 0
+	failovers, replays := 0, 0
 	for seed := range uint64(30) {
 		tr := newTrial(t, seed)
 		for range 2500 {
 			tr.step()
-			if tr.rng.IntN(12) == 0 || len(tr.flying) > 40 {
+			if tr.rng.IntN(12) == 0 || len(tr.pending) > 40 {
 				tr.drain()
 			}
 			if tr.rng.IntN(500) == 0 {
 				tr.failover()
 			}
 		}
-		tr.collect()
+		tr.purge()
 		if got, want := tr.tree(), tr.model.String(); got != want {
 			tr.fatalf("seed %d: the tree differs: %s", seed, firstDifference(got, want))
 		}
 		checkRecords(t, tr.m)
-		deaths, replays = deaths+tr.deaths, replays+tr.replays
+		failovers, replays = failovers+tr.failovers, replays+tr.replays
 		tr.e.Close()
 		tr.must(tr.j.Journal.Close())
 	}
-	if deaths < 20 || replays == 0 { // how many answers are lost depends on the machine's pace
-		t.Errorf("%d leaders died and %d answers were given again: the test does not do what it says", deaths, replays)
+	if failovers < 20 || replays == 0 { // The number of replays depends on scheduling.
+		t.Errorf("too little coverage: %d failovers and %d replayed results", failovers, replays)
 	}
 }

@@ -10,9 +10,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// model is the namespace as a person would write it down: a tree of nodes, versions of files, who
-// writes what, and the rules of permission. It shares no code with the package, and is the judge of
-// it in TestModel.
+// model is a simple reference implementation of the namespace for TestModel: a tree of nodes with
+// versions, open writes and permissions. It shares no code with the package.
 type model struct {
 	root   *node
 	writes map[writeKey]*write
@@ -20,21 +19,21 @@ type model struct {
 }
 
 type node struct {
-	id          int // the model's own; maps to the inode's
-	names       []hung
-	children    map[string]*node // nil for files
-	mode        uint32
-	owner       string
-	group       string
-	version     uint32 // readable
-	last        uint32
-	writing     bool
-	length      int64
-	removedFrom bool
+	id       int // a model ID, not an inode ID
+	names    []modelDentry
+	children map[string]*node // nil for files
+	mode     uint32
+	owner    string
+	group    string
+	version  uint32 // the readable version
+	last     uint32
+	writing  bool
+	length   int64
+	deleted  bool
 }
 
-// hung is a name of a node.
-type hung struct {
+// modelDentry is one name of a node.
+type modelDentry struct {
 	parent *node
 	name   string
 }
@@ -60,7 +59,7 @@ func (n *node) may(user string, bits uint32) bool {
 		return true
 	}
 	mode := n.mode
-	switch user { // every user of the test is in its own group alone
+	switch user { // Each test user belongs only to the group of the same name.
 	case n.owner:
 		mode >>= 6
 	case n.group:
@@ -69,8 +68,8 @@ func (n *node) may(user string, bits uint32) bool {
 	return mode&bits == bits
 }
 
-// find walks to p. It gives the node (nil when missing), the last directory on the way, and how
-// many names are missing.
+// find resolves p. It returns the node or nil, the last existing directory, and the number of
+// missing components.
 func (m *model) find(user string, p dfs.Path) (n, last *node, missing int, kind dfs.Kind) {
 	n, last = m.root, m.root
 	for _, name := range p.Components() {
@@ -91,7 +90,7 @@ func (m *model) find(user string, p dfs.Path) (n, last *node, missing int, kind 
 	return n, last, missing, 0
 }
 
-// existing walks to p, which must be there.
+// existing resolves p, which must exist.
 func (m *model) existing(user string, p dfs.Path) (*node, dfs.Kind) {
 	n, _, _, kind := m.find(user, p)
 	if kind == 0 && n == nil {
@@ -106,22 +105,22 @@ func (m *model) add(parent *node, name, user string, mode uint32, dir bool) *nod
 	if dir {
 		n.children = map[string]*node{}
 	}
-	n.hang(parent, name)
+	n.addName(parent, name)
 	return n
 }
 
-func (n *node) hang(parent *node, name string) {
+func (n *node) addName(parent *node, name string) {
 	parent.children[name] = n
-	n.names = append(n.names, hung{parent, name})
+	n.names = append(n.names, modelDentry{parent, name})
 }
 
-// take takes one of n's names away.
-func (n *node) take(parent *node, name string) {
+// removeName removes one of n's names.
+func (n *node) removeName(parent *node, name string) {
 	delete(parent.children, name)
-	n.names = slices.DeleteFunc(n.names, func(h hung) bool { return h == hung{parent, name} })
+	n.names = slices.DeleteFunc(n.names, func(h modelDentry) bool { return h == modelDentry{parent, name} })
 }
 
-// parents makes what is missing above p.
+// parents creates the missing ancestors of p.
 func (m *model) parents(user string, p dfs.Path, last *node, missing int, recursive bool) (*node, dfs.Kind) {
 	if missing > 1 && !recursive {
 		return nil, dfs.NotFound
@@ -183,8 +182,8 @@ func (m *model) create(user string, session int, p dfs.Path, overwrite, recursiv
 	return n, n.last, 0
 }
 
-// ending finds a write that user and session may complete or abandon.
-func (m *model) ending(user string, session int, n *node, version uint32) dfs.Kind {
+// checkEndWrite checks that user and session may complete or abandon a version.
+func (m *model) checkEndWrite(user string, session int, n *node, version uint32) dfs.Kind {
 	w := m.writes[writeKey{n, version}]
 	switch {
 	case w == nil:
@@ -198,7 +197,7 @@ func (m *model) ending(user string, session int, n *node, version uint32) dfs.Ki
 }
 
 func (m *model) complete(user string, session int, n *node, version uint32, length int64) dfs.Kind {
-	if kind := m.ending(user, session, n, version); kind != 0 {
+	if kind := m.checkEndWrite(user, session, n, version); kind != 0 {
 		return kind
 	}
 	delete(m.writes, writeKey{n, version})
@@ -207,7 +206,7 @@ func (m *model) complete(user string, session int, n *node, version uint32, leng
 }
 
 func (m *model) abandon(user string, session int, n *node, version uint32) dfs.Kind {
-	if kind := m.ending(user, session, n, version); kind != 0 {
+	if kind := m.checkEndWrite(user, session, n, version); kind != 0 {
 		return kind
 	}
 	m.endWrite(n, version)
@@ -222,31 +221,31 @@ func (m *model) endWrite(n *node, version uint32) {
 	}
 }
 
-// unlink takes a node out, with all of its names. Writers below a removed directory reach their
-// files until garbage collection has, which the test runs to its end after each removal.
+// unlink removes a node with all of its names. The model has no purge queue, so the test purges
+// after each removal.
 func (m *model) unlink(n *node) {
 	for _, h := range slices.Clone(n.names) {
-		n.take(h.parent, h.name)
+		n.removeName(h.parent, h.name)
 	}
 	m.forget(n)
 }
 
-// unname takes one name, and the node with its last.
-func (m *model) unname(n, parent *node, name string) {
-	if n.take(parent, name); len(n.names) == 0 {
+// dropLink removes one name, and deletes the node if it was the last.
+func (m *model) dropLink(n, parent *node, name string) {
+	if n.removeName(parent, name); len(n.names) == 0 {
 		m.forget(n)
 	}
 }
 
 func (m *model) forget(n *node) {
-	n.removedFrom = true
+	n.deleted = true
 	delete(m.writes, writeKey{n, n.last})
 	for name, child := range n.children {
-		m.unname(child, n, name)
+		m.dropLink(child, n, name)
 	}
 }
 
-func (m *model) mayTake(user string, parent, n *node) bool {
+func (m *model) mayUnlink(user string, parent, n *node) bool {
 	if user == "root" {
 		return true
 	}
@@ -266,12 +265,12 @@ func (m *model) remove(user string, p dfs.Path, recursive bool) dfs.Kind {
 		return kind
 	case n == nil:
 		return dfs.NotFound
-	case !m.mayTake(user, parent, n):
+	case !m.mayUnlink(user, parent, n):
 		return dfs.PermissionDenied
 	case !recursive && len(n.children) > 0:
 		return dfs.NotEmpty
 	}
-	m.unname(n, parent, p.Name())
+	m.dropLink(n, parent, p.Name())
 	return 0
 }
 
@@ -293,7 +292,7 @@ func (m *model) link(user string, from, to dfs.Path) dfs.Kind {
 	case !last.may(user, 3), user != "root" && user != n.owner && !n.may(user, 6):
 		return dfs.PermissionDenied
 	}
-	n.hang(last, to.Name())
+	n.addName(last, to.Name())
 	return 0
 }
 
@@ -307,7 +306,7 @@ func (m *model) rename(user string, from, to dfs.Path, noReplace bool) dfs.Kind 
 		return kind
 	case n == nil:
 		return dfs.NotFound
-	case !m.mayTake(user, parent, n):
+	case !m.mayUnlink(user, parent, n):
 		return dfs.PermissionDenied
 	}
 	target, last, missing, kind := m.find(user, to)
@@ -322,7 +321,7 @@ func (m *model) rename(user string, from, to dfs.Path, noReplace bool) dfs.Kind 
 		return dfs.PermissionDenied
 	case target != nil && noReplace:
 		return dfs.AlreadyExists
-	case target != nil && !m.mayTake(user, last, target):
+	case target != nil && !m.mayUnlink(user, last, target):
 		return dfs.PermissionDenied
 	case n.dir() && last != parent && !n.may(user, 2):
 		return dfs.PermissionDenied
@@ -334,10 +333,10 @@ func (m *model) rename(user string, from, to dfs.Path, noReplace bool) dfs.Kind 
 		return dfs.NotEmpty
 	}
 	if target != nil {
-		m.unname(target, last, to.Name())
+		m.dropLink(target, last, to.Name())
 	}
-	n.take(parent, from.Name())
-	n.hang(last, to.Name())
+	n.removeName(parent, from.Name())
+	n.addName(last, to.Name())
 	return 0
 }
 
@@ -365,8 +364,9 @@ func (m *model) chown(user string, p dfs.Path, owner string) dfs.Kind {
 	return 0
 }
 
-// keep is a pin or a TTL: the right to write is enough, and a directory takes pins alone.
-func (m *model) keep(user string, p dfs.Path, ttl bool) dfs.Kind {
+// setPinOrTTL checks setting a pin or a TTL. Both need write permission, and a directory cannot
+// have a TTL.
+func (m *model) setPinOrTTL(user string, p dfs.Path, ttl bool) dfs.Kind {
 	n, kind := m.existing(user, p)
 	switch {
 	case kind != 0:
@@ -379,16 +379,16 @@ func (m *model) keep(user string, p dfs.Path, ttl bool) dfs.Kind {
 	return 0
 }
 
-// closeSession abandons what a session was writing.
+// closeSession abandons the session's open writes.
 func (m *model) closeSession(session int) {
 	for k, w := range m.writes {
-		if w.session == session && !k.node.removedFrom {
+		if w.session == session && !k.node.deleted {
 			m.endWrite(k.node, k.version)
 		}
 	}
 }
 
-// String is the tree, one line for each node.
+// String formats the tree, one line per node.
 func (m *model) String() string {
 	var b strings.Builder
 	var walk func(n *node, path string)
@@ -409,7 +409,7 @@ func (m *model) String() string {
 	return b.String()
 }
 
-// randomPath is short and of few names, so that operations meet.
+// randomPath returns a path from a small set, so that operations often conflict.
 func randomPath(rng *rand.Rand) dfs.Path {
 	p := dfs.Root
 	for range rng.IntN(4) {

@@ -10,15 +10,15 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// proposed is an entry that was noted in an overlay, at one of its three stages.
+// proposed is an entry that has been added to an overlay.
 type proposed struct {
 	sequence uint64
 	effects  []effect
 }
 
-// TestOverlayModel: whatever is applied of what was proposed, and in whatever order that is
-// noticed, the overlay shows the state behind the last proposal; when all is applied nothing is
-// left in it.
+// TestOverlayModel checks that the overlay always shows the state after the last proposal,
+// regardless of which entries are applied and in which order they are retired. It must end up
+// empty.
 func TestOverlayModel(t *testing.T) {
 	for seed := range uint64(5) {
 		rng, store := rand.New(rand.NewPCG(seed, 2)), newStore(t)
@@ -110,8 +110,8 @@ func TestOverlayModel(t *testing.T) {
 	}
 }
 
-// TestPendingWritesOfASession: what a session has begun is found by its id alone, in order, until
-// it is deleted.
+// TestPendingWritesOfASession checks that openWrites returns a session's pending open writes in
+// inode order.
 func TestPendingWritesOfASession(t *testing.T) {
 	o := newOverlay(newStore(t))
 	note := func(sequence uint64, table inodestore.Table, inode uint64, value []byte) {
@@ -122,9 +122,9 @@ func TestPendingWritesOfASession(t *testing.T) {
 		note(1, inodestore.TableOpenWrite, inode, write(4))
 	}
 	note(2, inodestore.TableOpenWrite, 8, write(5))
-	note(2, inodestore.TableLocation, 9, write(4)) // the bytes of another table may look the same
+	note(2, inodestore.TableLocation, 9, write(4)) // the same bytes in another table
 	o.note(&effect{kind: effectDeleteRecord, table: inodestore.TableOpenWrite, key: idKey(20)}, 3)
-	note(4, inodestore.TableOpenWrite, 300, write(5)) // taken over
+	note(4, inodestore.TableOpenWrite, 300, write(5)) // superseded by another session
 	if got := o.openWrites(4); !slices.Equal(got, []dfs.InodeID{7, 1 << 40}) {
 		t.Errorf("session 4 writes %v", got)
 	}

@@ -62,7 +62,7 @@ func (c *PathLock) Unlock() {
 		c.release()
 		return
 	}
-	c.e.h.Go("release-claim", func() {
+	c.e.h.Go("release-path-lock", func() {
 		_ = last.wait(context.Background()) // It returns when the epoch ends, at the latest.
 		c.release()
 	})

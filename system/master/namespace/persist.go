@@ -3,6 +3,9 @@ package namespace
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strconv"
+	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
@@ -151,4 +154,194 @@ func (m *StateMachine) Unpersisted(from dfs.InodeID, limit int) (files []File, n
 		return errors.Join(err, fault)
 	})
 	return files, next, err
+}
+
+// An inode's mode and ownership can legitimately differ from its under store's: a server that is
+// not root cannot chown, ACLs exist only in the namespace, and a read-only store is never changed.
+// A sync must not undo such differences, yet it must follow a chmod or chown made in the store. So
+// the inode remembers what the store last had whenever that differs from its own attributes, and a
+// sync adopts only what has changed since.
+
+func attributesOf(n *inodestore.Inode) ufs.Attributes {
+	return ufs.Attributes{Mode: n.Mode, Owner: n.Owner, Group: n.Group}
+}
+
+func attributesIn(e ufs.Entry) ufs.Attributes {
+	return ufs.Attributes{Mode: e.Mode, Owner: e.Owner, Group: e.Group}
+}
+
+// StoredAttributes returns the attributes that n had in its under store when it was last seen
+// there.
+func StoredAttributes(n *inodestore.Inode) ufs.Attributes {
+	fields := strings.SplitN(n.StoredAttributes, "\x00", 3)
+	mode, err := strconv.ParseUint(fields[0], 8, 32)
+	if err != nil || len(fields) != 3 {
+		return attributesOf(n)
+	}
+	return ufs.Attributes{Mode: uint32(mode), Owner: fields[1], Group: fields[2]}
+}
+
+func setStored(n *inodestore.Inode, a ufs.Attributes) {
+	if n.StoredAttributes = ""; a != attributesOf(n) {
+		n.StoredAttributes = fmt.Sprintf("%o\x00%s\x00%s", a.Mode, a.Owner, a.Group)
+	}
+}
+
+// recordStored records e, which Forebay has just written, as n's entry in the under store. It does
+// nothing if e is nil or comes from a store without ownership.
+func recordStored(n *inodestore.Inode, e *ufs.Entry) {
+	if e != nil && e.Owner != "" {
+		setStored(n, attributesIn(*e))
+	}
+}
+
+// recordOverwritten is recordStored for a completed write. A store keeps the mode of the file that
+// a write replaces, so another program's chmod during the write shows in e and is adopted.
+func recordOverwritten(before, n *inodestore.Inode, e *ufs.Entry) {
+	if e != nil && e.Owner != "" && before.Persist == dfs.Persisted &&
+		(e.Mode^StoredAttributes(before).Mode)&0o1777 != 0 {
+		chmod(n, e.Mode)
+	}
+	recordStored(n, e)
+}
+
+// keepStored preserves the store's attributes across a change from before to after at p that was
+// not applied to the store.
+func (e *Evaluator) keepStored(p dfs.Path, before, after *inodestore.Inode) {
+	if attributesOf(before) == attributesOf(after) || before.Persist != dfs.Persisted {
+		return
+	}
+	if mount, _ := e.m.Mounts().Resolve(p); mount != nil && mount.POSIX {
+		setStored(after, StoredAttributes(before))
+	}
+}
+
+// AttributesChanged reports whether e's mode or ownership has changed in the store since n saw it.
+func AttributesChanged(n *inodestore.Inode, e ufs.Entry) bool {
+	return e.Owner != "" && attributesIn(e) != StoredAttributes(n)
+}
+
+// adoptAttributes applies to n what has changed in the store, and reports whether anything has.
+func adoptAttributes(n *inodestore.Inode, e ufs.Entry) bool {
+	if !AttributesChanged(n, e) {
+		return false
+	}
+	was := StoredAttributes(n)
+	if e.Owner != was.Owner {
+		n.Owner = e.Owner
+	}
+	if e.Group != was.Group {
+		n.Group = e.Group
+	}
+	chmod(n, e.Mode) // After a chown too, which must not leave a set-ID bit that the store lacks.
+	setStored(n, attributesIn(e))
+	return true
+}
+
+// AsStored returns an inode with the permissions that a sync with e would give it. n is the known
+// inode for e, or nil. The result is for permission checks only.
+func AsStored(n *inodestore.Inode, e ufs.Entry) *inodestore.Inode {
+	if n == nil {
+		return &inodestore.Inode{Name: e.Name, Mode: e.Mode, Owner: e.Owner, Group: e.Group}
+	}
+	current := *n
+	adoptAttributes(&current, e)
+	return &current
+}
+
+// CheckRemoval returns PermissionDenied unless r may remove n from the directory parent.
+func CheckRemoval(r *Request, parent, n *inodestore.Inode, p dfs.Path) error {
+	return checkUnlink(r, parent, n, "remove", p)
+}
+
+// NewAttributes returns the attributes that an entry created by r in parent gets in the under
+// store. With a default ACL, the mode grants no more than the ACL does.
+func NewAttributes(r *Request, parent *inodestore.Inode, mode uint32) ufs.Attributes {
+	if a := dfs.ACLIn(parent.Xattr, dfs.DefaultACLXattr); a != nil {
+		mode = a.Plain(a.Limit(mode))
+	}
+	return ufs.Attributes{Mode: mode, Owner: r.Identity.User, Group: groupOf(r, parent)}
+}
+
+// PlainAttributes returns the attributes that n should have in an under store, which gets no ACL.
+func PlainAttributes(n *inodestore.Inode) ufs.Attributes {
+	return ufs.Attributes{Mode: dfs.ACLIn(n.Xattr, dfs.ACLXattr).Plain(n.Mode), Owner: n.Owner, Group: n.Group}
+}
+
+// SetDirectoryPersisted records that the caller has created the directory p in the under store,
+// where it has the entry stored. The caller's lock covers p or something below it.
+func (e *Evaluator) SetDirectoryPersisted(ctx context.Context, lock *PathLock, p dfs.Path, stored *ufs.Entry) error {
+	return e.update(ctx, lock, p, func(n *inodestore.Inode) bool {
+		if !n.IsDir() || n.Persist == dfs.Persisted {
+			return false
+		}
+		n.Persist = dfs.Persisted
+		recordStored(n, stored)
+		return true
+	})
+}
+
+// SyncAttributes adopts what has changed in the mode and ownership of the mount point p.
+func (e *Evaluator) SyncAttributes(ctx context.Context, lock *PathLock, p dfs.Path, stored ufs.Entry) error {
+	return e.update(ctx, lock, p, func(n *inodestore.Inode) bool { return adoptAttributes(n, stored) })
+}
+
+// replacement returns the Replaces field for the object at path. It includes the path because a
+// rename can change the fingerprint. It is empty in a mount that never syncs, where the fingerprint
+// may have been out of date when the overwrite began.
+func (e *Evaluator) replacement(path, fingerprint string) string {
+	p, err := dfs.ParsePath(path)
+	if err != nil {
+		return ""
+	}
+	if mount, _ := e.m.Mounts().Resolve(p); mount == nil || mount.SyncInterval < 0 {
+		return ""
+	}
+	return string(p) + "\x00" + fingerprint
+}
+
+// Superseded reports whether another program has written e, the store's entry at p, since the
+// unpersisted file n overwrote the object that was there.
+func Superseded(n *inodestore.Inode, p dfs.Path, e ufs.Entry) bool {
+	fingerprint, ok := strings.CutPrefix(n.Replaces, string(p)+"\x00")
+	return ok && e.Size >= 0 && e.Fingerprint != fingerprint
+}
+
+// replacedInStore reports whether e is another file than n, as opposed to a new version of it: it
+// has other content, and another owner or group or fewer permissions. Rights that were granted on
+// n, such as those of open descriptors, must not carry over to it.
+func replacedInStore(n *inodestore.Inode, e ufs.Entry) bool {
+	was := StoredAttributes(n)
+	return !n.IsDir() && e.Owner != "" && e.Fingerprint != n.Fingerprint &&
+		(e.Owner != was.Owner || e.Group != was.Group || was.Mode&^e.Mode&0o666 != 0)
+}
+
+// SetUnpublished sets the Unpublished flag of the file id at p and clears its Replaces field.
+func (e *Evaluator) SetUnpublished(
+	ctx context.Context, lock *PathLock, p dfs.Path, id dfs.InodeID, unpublished bool,
+) error {
+	return e.update(ctx, lock, p, func(n *inodestore.Inode) bool {
+		n.Unpublished, n.Replaces = unpublished, ""
+		return n.ID == id
+	})
+}
+
+// update logs the leader's own edit of the inode at p, if there is one and edit returns true, and
+// waits until it is applied. edit must not change a field that other records depend on.
+func (e *Evaluator) update(ctx context.Context, lock *PathLock, p dfs.Path, edit func(*inodestore.Inode) bool) error {
+	r := Request{Identity: dfs.Identity{User: "root"}, Lock: lock}
+	t, err := e.do(ctx, r, lock.paths, func(t *txn) error {
+		f, err := lookup(e.view, &r, p)
+		if err != nil || f.inode == nil {
+			return err
+		}
+		if n := *f.inode; edit(&n) {
+			t.putInode(&n)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return t.Wait(ctx)
 }

@@ -3,6 +3,8 @@ package namespace
 import (
 	"encoding/binary"
 	"math"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -120,4 +122,193 @@ func needsLocation(n *inodestore.Inode) bool {
 // bounds.
 func replicated(n *inodestore.Inode) bool {
 	return !n.IsDir() && n.Version > 0 && (n.ReplicationMin > 0 || n.ReplicationMax > 0)
+}
+
+// putLocation writes the location record of n.
+func (t *txn) putLocation(n *inodestore.Inode) {
+	t.putRecord(inodestore.TableLocation, idKey(uint64(n.ID)), location{n.Parent, n.Name}.encode())
+}
+
+// reindex updates the location, persist, replication and TTL records of a file that changes from
+// before to n without moving. Renames use relocate instead.
+func (t *txn) reindex(before, n *inodestore.Inode) {
+	switch {
+	case n.Persist == dfs.ToBePersisted:
+		t.putRecord(inodestore.TablePersist, idKey(uint64(n.ID)), []byte{})
+	case before.Persist == dfs.ToBePersisted:
+		t.deleteRecord(inodestore.TablePersist, idKey(uint64(n.ID)))
+	}
+	switch {
+	case needsLocation(n):
+		t.putLocation(n)
+	case needsLocation(before):
+		t.deleteRecord(inodestore.TableLocation, idKey(uint64(n.ID)))
+	}
+	switch {
+	case replicated(n):
+		t.putRecord(inodestore.TableReplicas, idKey(uint64(n.ID)), []byte{})
+	case replicated(before):
+		t.deleteRecord(inodestore.TableReplicas, idKey(uint64(n.ID)))
+	}
+	was, is := expiry(before), expiry(n)
+	if was.Equal(is) && before.Completed() == n.Completed() {
+		return
+	}
+	if !was.IsZero() {
+		t.deleteRecord(inodestore.TableTTL, ttlKey(was, n.ID))
+	}
+	if !is.IsZero() && n.Completed() {
+		t.putRecord(inodestore.TableTTL, ttlKey(is, n.ID), []byte{})
+	}
+}
+
+// persistParents marks the ancestors of n as persisted, because the driver has created them. It
+// stops at a mount point or at an ancestor that is already marked.
+func (t *txn) persistParents(n *inodestore.Inode) error {
+	for up := n; up.Parent != 0; {
+		parent, err := inodeByID(t.e.view, t.e.view.record, up.Parent)
+		if err != nil {
+			return err
+		}
+		if parent == nil || parent.Persist == dfs.Persisted || parent.MountID != 0 {
+			return nil
+		}
+		marked := *parent
+		marked.Persist = dfs.Persisted
+		t.putInode(&marked)
+		up = parent
+	}
+	return nil
+}
+
+// persistUp marks dir and its ancestors as persisted.
+func (t *txn) persistUp(dir *inodestore.Inode) error {
+	if dir.Persist == dfs.Persisted || dir.MountID != 0 {
+		return nil
+	}
+	marked := *dir
+	marked.Persist = dfs.Persisted
+	t.putInode(&marked)
+	return t.persistParents(dir)
+}
+
+// recordReader reads a record from the applied state or the overlay.
+type recordReader func(inodestore.Table, []byte) ([]byte, error)
+
+// inodeByID finds an inode through its location record or its open write. It returns nil if it has
+// neither.
+func inodeByID(t tree, record recordReader, id dfs.InodeID) (*inodestore.Inode, error) {
+	value, err := record(inodestore.TableLocation, idKey(uint64(id)))
+	if err != nil {
+		return nil, err
+	}
+	if value == nil {
+		open, found, err := openWriteOf(record, id)
+		if err != nil || !found {
+			return nil, err
+		}
+		return open.find(t, id)
+	}
+	l, err := decodeLocation(value)
+	if err != nil {
+		return nil, err
+	}
+	return l.find(t, id)
+}
+
+// openWriteOf returns the open write of an inode, if it has one.
+func openWriteOf(record recordReader, id dfs.InodeID) (open openWrite, found bool, err error) {
+	value, err := record(inodestore.TableOpenWrite, idKey(uint64(id)))
+	if err != nil || value == nil {
+		return openWrite{}, false, err
+	}
+	open, err = decodeOpenWrite(value)
+	return open, err == nil, err
+}
+
+// find returns the inode at l if it has the given ID, and nil otherwise. A location can be stale
+// inside a removed directory.
+func (l location) find(t tree, id dfs.InodeID) (*inodestore.Inode, error) {
+	n, err := t.Child(l.parent, l.name)
+	if err != nil || n == nil || n.ID != id {
+		return nil, err
+	}
+	return n, nil
+}
+
+// maxTreeDepth bounds the walk to the root. A longer chain would be a cycle.
+const maxTreeDepth = dfs.MaxPathBytes
+
+// pathOf returns the path of n by following the location records of its ancestors. It returns
+// NotFound if one of them was removed.
+func pathOf(t tree, record recordReader, n *inodestore.Inode) (dfs.Path, error) {
+	names := []string{}
+	for depth := 0; n.ID != dfs.RootID; depth++ {
+		if depth > maxTreeDepth {
+			panic("namespace: the tree has a cycle")
+		}
+		names = append(names, n.Name)
+		if n.Parent == dfs.RootID {
+			break
+		}
+		up, err := inodeByID(t, record, n.Parent)
+		if err != nil {
+			return "", err
+		}
+		if up == nil {
+			return "", dfs.Errorf(dfs.NotFound, "find path", "", "inode %d is in a removed directory", n.ID)
+		}
+		n = up
+	}
+	var b strings.Builder
+	for i := len(names) - 1; i >= 0; i-- {
+		b.WriteByte('/')
+		b.WriteString(names[i])
+	}
+	if b.Len() == 0 {
+		return dfs.Root, nil
+	}
+	return dfs.Path(b.String()), nil
+}
+
+// Due is a file whose TTL has expired. The file may have changed since it was listed, so act on it
+// with Request.OnlyIf.
+type Due struct {
+	Path   dfs.Path
+	Inode  *inodestore.Inode
+	Action dfs.TTLAction
+}
+
+// DueTTLs returns up to limit expired files in order of expiry, starting at the cursor after. next
+// is the cursor of the following page, or nil at the end.
+func (m *StateMachine) DueTTLs(now time.Time, after []byte, limit int) (due []Due, next []byte, err error) {
+	err = m.View(func(r inodestore.Reader) error {
+		var fault error
+		err := r.Records(inodestore.TableTTL, nil, after, func(key, _ []byte) bool {
+			if len(due) == limit {
+				next = slices.Clone(key)
+			}
+			if len(key) != 16 || keyID(key) > uint64(now.UnixNano()) || len(due) == limit {
+				return false
+			}
+			n, err := inodeByID(r, r.Record, dfs.InodeID(keyID(key[8:])))
+			if err != nil {
+				fault = err
+				return false
+			}
+			if n == nil {
+				return true
+			}
+			p, err := pathOf(r, r.Record, n)
+			if err == nil {
+				due = append(due, Due{p, n, n.TTLAction})
+			}
+			return true
+		})
+		if err == nil {
+			err = fault
+		}
+		return err
+	})
+	return due, next, err
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// TestRecordsComeBack: records of every size are read as they were written, with names of any
-// bytes, and what is cut off within its numbers is refused: half a number is another one.
-func TestRecordsComeBack(t *testing.T) {
+// TestRecordsRoundTrip checks that locations and open writes survive encoding, and that records
+// truncated within a number are rejected.
+func TestRecordsRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 3))
 	number := func() uint64 { return r.Uint64() >> r.IntN(64) }
 	for range 2000 {
@@ -25,7 +25,7 @@ func TestRecordsComeBack(t *testing.T) {
 		}
 		l := location{dfs.InodeID(number()), string(name)}
 		if got, err := decodeLocation(l.encode()); err != nil || got != l {
-			t.Fatalf("%+v came back as %+v, %v", l, got, err)
+			t.Fatalf("%+v decoded as %+v, %v", l, got, err)
 		}
 		w := openWrite{
 			location: l, version: uint32(number()), session: dfs.SessionID(number()),
@@ -33,23 +33,22 @@ func TestRecordsComeBack(t *testing.T) {
 		}
 		b := w.encode()
 		if got, err := decodeOpenWrite(b); err != nil || got != w {
-			t.Fatalf("%+v came back as %+v, %v", w, got, err)
+			t.Fatalf("%+v decoded as %+v, %v", w, got, err)
 		}
 		if _, err := decodeOpenWrite(b[:r.IntN(len(b)-len(name))]); !dfs.IsKind(err, dfs.Corrupted) {
-			t.Fatalf("%x is read although its numbers are cut off: %v", b, err)
+			t.Fatalf("truncation of %x: %v, want Corrupted", b, err)
 		}
 	}
 	if _, err := decodeLocation(nil); !dfs.IsKind(err, dfs.Corrupted) {
 		t.Errorf("an empty location: %v", err)
 	}
 	if keyID(idKey(77)) != 77 || keyID([]byte("short")) != 0 {
-		t.Error("a key that is too short names an inode")
+		t.Error("keyID does not round-trip, or accepts a short key")
 	}
 }
 
-// TestDecoderPrimitives: values come back in their order; behind the first fault there are only
-// zeros, and no loop over the rest goes on; bytes that were read cannot be appended to what follows
-// them.
+// TestDecoderPrimitives checks that values decode in order, that the decoder returns zeros and has
+// no input left after an error, and that appending to a decoded slice does not overwrite the input.
 func TestDecoderPrimitives(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 3))
 	for range 500 {
@@ -63,10 +62,10 @@ func TestDecoderPrimitives(t *testing.T) {
 		d := decoder{b: b}
 		if gu, gv, gf, gt := d.uvarint(), d.varint(), d.uint64(), d.bytes(); gu != u || gv != v || gf != fixed ||
 			string(gt) != text {
-			t.Fatalf("%d, %d, %d and %d bytes came back as %d, %d, %d and %d bytes",
+			t.Fatalf("%d, %d, %d and %d bytes decoded as %d, %d, %d and %d bytes",
 				u, v, fixed, len(text), gu, gv, gf, len(gt))
 		} else if _ = append(gt, '!'); d.byte() != 'e' || d.err != nil || len(d.b) != 0 {
-			t.Fatalf("an append to what was read changed what follows, or something is left: %v, %x", d.err, d.b)
+			t.Fatalf("append overwrote the input, or input remains: %v, %x", d.err, d.b)
 		}
 		d = decoder{b: b[:r.IntN(len(b)-1)]}
 		d.uvarint()
@@ -74,17 +73,17 @@ func TestDecoderPrimitives(t *testing.T) {
 		d.uint64()
 		d.bytes()
 		if d.err == nil || len(d.b) != 0 || d.byte() != 0 || d.uvarint() != 0 || d.bytes() != nil {
-			t.Fatalf("cut off at %d of %d it goes on: %v", len(d.b), len(b), d.err)
+			t.Fatalf("decoding truncated input continued with %d of %d bytes left: %v", len(d.b), len(b), d.err)
 		}
 	}
 	huge := decoder{b: binary.AppendUvarint(nil, math.MaxUint64)}
 	if huge.bytes() != nil || huge.err == nil {
-		t.Error("a length beyond the entry is believed")
+		t.Error("a length beyond the end of the input was accepted")
 	}
 }
 
-// TestExpired: only complete files die, at their moment and not before; a time to live of centuries
-// does not wrap round to the past.
+// TestExpired checks that only complete files expire, exactly at their deadline, and that a huge
+// TTL does not overflow.
 func TestExpired(t *testing.T) {
 	born := time.Unix(1000, 0)
 	file := inodestore.Inode{Version: 1, ModTime: born, TTL: time.Minute}
@@ -94,13 +93,13 @@ func TestExpired(t *testing.T) {
 		after  time.Duration
 		want   bool
 	}{
-		{"at its moment", func(*inodestore.Inode) {}, time.Minute, true},
-		{"a moment before", func(*inodestore.Inode) {}, time.Minute - 1, false},
-		{"without one", func(n *inodestore.Inode) { n.TTL = 0 }, 1000 * time.Hour, false},
+		{"at the deadline", func(*inodestore.Inode) {}, time.Minute, true},
+		{"just before the deadline", func(*inodestore.Inode) {}, time.Minute - 1, false},
+		{"no TTL", func(n *inodestore.Inode) { n.TTL = 0 }, 1000 * time.Hour, false},
 		{"negative", func(n *inodestore.Inode) { n.TTL = -5 }, time.Hour, false},
 		{"a directory", func(n *inodestore.Inode) { n.Type = dfs.TypeDirectory }, time.Hour, false},
 		{"never completed", func(n *inodestore.Inode) { n.Version = 0 }, time.Hour, false},
-		{"for ever", func(n *inodestore.Inode) { n.TTL = math.MaxInt64 }, 1e6 * time.Hour, false},
+		{"maximum TTL", func(n *inodestore.Inode) { n.TTL = math.MaxInt64 }, 1e6 * time.Hour, false},
 	} {
 		n := file
 		if tt.change(&n); Expired(&n, born.Add(tt.after)) != tt.want {
@@ -109,8 +108,8 @@ func TestExpired(t *testing.T) {
 	}
 }
 
-// TestEveryMode compares all 512 modes, for each class of caller and each set of rights, with what
-// ls would print of them.
+// TestEveryMode checks all 512 modes, for each class of caller and set of permissions, against the
+// mode's rwx notation.
 func TestEveryMode(t *testing.T) {
 	member := Request{Identity: dfs.Identity{User: "bob", Groups: []string{"staff"}}, Superuser: "root"}
 	both := Request{Identity: dfs.Identity{User: "ann", Groups: []string{"staff"}}, Superuser: "root"}
@@ -123,7 +122,8 @@ func TestEveryMode(t *testing.T) {
 			}
 		}
 		n := &inodestore.Inode{Owner: "ann", Group: "staff", Mode: mode}
-		for class, who := range []Request{both, member, stranger} { // who is of two classes is judged by the first
+		// The owner's bits take precedence over the group's.
+		for class, who := range []Request{both, member, stranger} {
 			for want := uint32(1); want < 8; want++ {
 				may := true
 				for bit, letter := range "xwr" {
@@ -132,14 +132,14 @@ func TestEveryMode(t *testing.T) {
 					}
 				}
 				if allowed(&who, n, want) != may {
-					t.Fatalf("%s: %s asks for %d and gets %v", text, who.Identity.User, want, !may)
+					t.Fatalf("%s: %s, permissions %d: allowed = %v", text, who.Identity.User, want, !may)
 				}
 			}
 		}
 	}
 }
 
-// listedNames is a store of which only listings are asked.
+// listedNames is an inodestore.Reader that implements only List.
 type listedNames struct {
 	inodestore.Reader
 	names map[dfs.InodeID]map[string]bool
@@ -154,14 +154,13 @@ func (l listedNames) List(dir dfs.InodeID, _ string, yield func(*inodestore.Inod
 	return nil
 }
 
-// TestAbsenceModel: what is called absent is absent, for directories that were made, learned,
-// dropped and made again, also while names go without a word; and the count, which bounds memory,
-// is that of what is remembered.
-func TestAbsenceModel(t *testing.T) {
+// TestNameCacheModel checks that the name cache never reports an existing name as absent, under
+// random creations and removals, and that its size accounting is exact.
+func TestNameCacheModel(t *testing.T) {
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 4))
 		a, base := newNameCache(), listedNames{names: map[dfs.InodeID]map[string]bool{}}
-		for dir := range dfs.InodeID(4) { // there from the beginning: nothing is known of them
+		for dir := range dfs.InodeID(4) { // These directories exist but are not cached.
 			base.names[dir] = map[string]bool{"0": true, "1": true}
 		}
 		answered := 0
@@ -182,7 +181,7 @@ func TestAbsenceModel(t *testing.T) {
 				delete(there, name)
 			case a.absent(dir, name):
 				if answered++; there[name] {
-					t.Fatalf("seed %d: %s is in directory %d, and is called absent", seed, name, dir)
+					t.Fatalf("seed %d: %s exists in directory %d but is reported absent", seed, name, dir)
 				}
 			case !there[name]:
 				if err := a.missed(base, dir, nil); err != nil {
@@ -194,11 +193,11 @@ func TestAbsenceModel(t *testing.T) {
 				total += len(s.hashes) + dirWeight
 			}
 			if total != a.total {
-				t.Fatalf("seed %d: %d are remembered, %d are counted", seed, total, a.total)
+				t.Fatalf("seed %d: the cache's size is %d, but it counts %d", seed, total, a.total)
 			}
 		}
 		if answered < 500 {
-			t.Errorf("seed %d: it answered %d times: the test shows little", seed, answered)
+			t.Errorf("seed %d: too little coverage: %d cache hits", seed, answered)
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 var asRoot = Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}
 
-// done waits for a mutation that must succeed.
+// done waits for a mutation to succeed and returns its inode.
 func done(t *testing.T, out Outcome, err error) *inodestore.Inode {
 	t.Helper()
 	if err == nil {
@@ -28,14 +28,14 @@ func done(t *testing.T, out Outcome, err error) *inodestore.Inode {
 	return out.Inode
 }
 
-func (l *leader) begin(t *testing.T, r Request, p dfs.Path, w dfs.WriteType) *inodestore.Inode {
+func (l *leader) create(t *testing.T, r Request, p dfs.Path, w dfs.WriteType) *inodestore.Inode {
 	t.Helper()
 	out, err := l.e.Create(background, r, p,
 		&proto.CreateFile{Mode: 0o644, WriteType: proto.WriteType(w), Overwrite: true})
 	return done(t, out, err)
 }
 
-func (l *leader) end(t *testing.T, r Request, n *inodestore.Inode) *inodestore.Inode {
+func (l *leader) complete(t *testing.T, r Request, n *inodestore.Inode) *inodestore.Inode {
 	t.Helper()
 	out, err := l.e.Complete(background, r,
 		&proto.CompleteFile{Inode: uint64(n.ID), Version: n.LastVersion, Fingerprint: "f"}, nil)
@@ -72,7 +72,7 @@ func (l *leader) peek(t *testing.T, p dfs.Path) *inodestore.Inode {
 	return n
 }
 
-func (l *leader) collect(t *testing.T) {
+func (l *leader) purge(t *testing.T) {
 	t.Helper()
 	for {
 		n, err := l.e.Purge(background, 2, func(*inodestore.Inode) {})
@@ -85,9 +85,9 @@ func (l *leader) collect(t *testing.T) {
 	}
 }
 
-// TestFullSessionGetsOut: a session at its bound gets its old answers, and gets out by
-// acknowledging with the very request that the bound would refuse.
-func TestFullSessionGetsOut(t *testing.T) {
+// TestFullSessionRecovers checks that a session at its result limit can still replay results, and
+// that a new request succeeds if it acknowledges earlier ones.
+func TestFullSessionRecovers(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	r.Session = l.session(t, 4)
@@ -105,12 +105,12 @@ func TestFullSessionGetsOut(t *testing.T) {
 	r.Sequence = 17
 	if out, err := l.e.MakeDirectory(background, r, "/d", &proto.MakeDirectory{Recursive: true}, false); err != nil ||
 		!out.Proposal.Replayed {
-		t.Errorf("the answer of a full session: %+v, %v", out.Proposal, err)
+		t.Errorf("replay in a full session: %+v, %v", out.Proposal, err)
 	}
 	r.Sequence = maxResultsPerSession + 1
 	_, err := l.e.MakeDirectory(background, r, "/e", &proto.MakeDirectory{}, false)
 	if !dfs.IsKind(err, dfs.ResourceExhausted) {
-		t.Errorf("one too many: %v", err)
+		t.Errorf("mutation beyond the limit: %v", err)
 	}
 	r.AckedBelow = maxResultsPerSession
 	out, err := l.e.MakeDirectory(background, r, "/e", &proto.MakeDirectory{}, false)
@@ -118,12 +118,12 @@ func TestFullSessionGetsOut(t *testing.T) {
 	r.Sequence = 17
 	if _, err := l.e.MakeDirectory(background, r, "/e", &proto.MakeDirectory{}, false); !dfs.IsKind(err,
 		dfs.InvalidArgument) {
-		t.Errorf("a mutation that was acknowledged long ago: %v", err)
+		t.Errorf("retry of an acknowledged mutation: %v", err)
 	}
 }
 
-// TestAcknowledgingTooMuch: a client that acknowledges what it has not asked loses nothing of its
-// own.
+// TestAcknowledgingTooMuch checks that a request's result is recorded even if its AckedBelow
+// exceeds its own sequence number.
 func TestAcknowledgingTooMuch(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
@@ -136,8 +136,8 @@ func TestAcknowledgingTooMuch(t *testing.T) {
 	}
 }
 
-// TestIDsStayReserved (INV-7): an operation that fails after it took the first id of a new range
-// must not leave the range in use and unlogged.
+// TestIDsStayReserved checks that a new range of IDs is logged even if the operation that first
+// used it failed.
 func TestIDsStayReserved(t *testing.T) {
 	l := newLeader(t)
 	l.e.mu.Lock()
@@ -145,7 +145,7 @@ func TestIDsStayReserved(t *testing.T) {
 	l.e.mu.Unlock()
 	_, err := l.e.do(background, asRoot, nil, func(tx *txn) error {
 		tx.newID()
-		return dfs.Errorf(dfs.NotEmpty, "test", "", "refused after all")
+		return dfs.Errorf(dfs.NotEmpty, "test", "", "injected failure")
 	})
 	if !dfs.IsKind(err, dfs.NotEmpty) {
 		t.Fatal(err)
@@ -153,12 +153,13 @@ func TestIDsStayReserved(t *testing.T) {
 	n := l.mkdir(t, "/d")
 	logged, _ := l.tee.store.Record(inodestore.TableMeta, metaNextID)
 	if uint64(n.ID) >= keyID(logged) {
-		t.Errorf("inode %d was given out, and a failover would start again at %d", n.ID, keyID(logged))
+		t.Errorf("inode %d was assigned, but the next leader would start at %d", n.ID, keyID(logged))
 	}
 }
 
-// TestMkdirMarksItsParents: directories that mkdir -p made in the store count as persisted, or
-// their removal would leave them there to come back.
+// TestMkdirMarksItsParents checks that parents created in the under store by a recursive mkdir are
+// marked persisted. Otherwise a removal would leave them in the store, and a sync would restore
+// them.
 func TestMkdirMarksItsParents(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
@@ -173,36 +174,36 @@ func TestMkdirMarksItsParents(t *testing.T) {
 	}
 }
 
-// TestRepliesNameTheInode: a replay rebuilds the reply from the inode's id, so answers that change
-// nothing carry it too.
-func TestRepliesNameTheInode(t *testing.T) {
+// TestResultsIncludeInode checks that the results of no-op mutations include the inode ID, from
+// which a replay rebuilds the reply.
+func TestResultsIncludeInode(t *testing.T) {
 	l := newLeader(t)
 	d := l.mkdir(t, "/d")
 	out, err := l.e.MakeDirectory(background, asRoot, "/d", &proto.MakeDirectory{Recursive: true}, false)
 	done(t, out, err)
 	if id, _, _ := out.Proposal.Result(); id != d.ID {
-		t.Errorf("mkdir of what exists answers inode %d, want %d", id, d.ID)
+		t.Errorf("mkdir of an existing directory returned inode %d, want %d", id, d.ID)
 	}
 	out, err = l.e.Rename(background, asRoot, "/d", "/d", &proto.Rename{}, nil)
 	done(t, out, err)
 	if id, _, _ := out.Proposal.Result(); id != d.ID {
-		t.Errorf("renaming to itself answers inode %d, want %d", id, d.ID)
+		t.Errorf("rename to the same path returned inode %d, want %d", id, d.ID)
 	}
 }
 
-// TestGarbageTakesLateRecords: what a writer proposes about a file below a removed directory goes
-// with the file, also when it is not applied yet when the collector comes by.
-func TestGarbageTakesLateRecords(t *testing.T) {
+// TestPurgeRemovesPendingRecords checks that Purge deletes a removed file's records even if they
+// are proposed but not yet applied.
+func TestPurgeRemovesPendingRecords(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	l.mkdir(t, "/m/d")
 	var begun []*inodestore.Inode
 	for i := range 20 {
-		begun = append(begun, l.begin(t, asRoot, dfs.Path(fmt.Sprintf("/m/d/%d", i)), dfs.WriteAsyncThrough))
+		begun = append(begun, l.create(t, asRoot, dfs.Path(fmt.Sprintf("/m/d/%d", i)), dfs.WriteAsyncThrough))
 	}
 	out, err := l.e.Remove(background, asRoot, "/m/d", &proto.Remove{Recursive: true}, nil)
 	done(t, out, err)
-	for i, n := range begun { // evaluated and not waited for, the collector right behind
+	for i, n := range begun { // Do not wait, so that Purge runs while these are pending.
 		op := &proto.CompleteFile{Inode: uint64(n.ID), Version: n.LastVersion}
 		if i%2 == 0 {
 			_, err = l.e.Complete(background, asRoot, op, nil)
@@ -213,16 +214,16 @@ func TestGarbageTakesLateRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	l.collect(t)
+	l.purge(t)
 	checkRecords(t, l.tee.StateMachine)
 	if queue, _ := l.tee.PersistQueue(0, 10); len(queue) > 0 {
-		t.Errorf("the queue holds %v of removed files", queue)
+		t.Errorf("the persist queue holds removed files: %v", queue)
 	}
 }
 
-// TestCloseSessionTakesPendingWrites: writes that are proposed and not applied end with their
-// session, and after the end is proposed no new one begins.
-func TestCloseSessionTakesPendingWrites(t *testing.T) {
+// TestCloseSessionAbandonsPendingWrites checks that CloseSession also abandons writes that are not
+// applied yet, and that no write can start once it is proposed.
+func TestCloseSessionAbandonsPendingWrites(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	for round := range 20 {
@@ -236,7 +237,7 @@ func TestCloseSessionTakesPendingWrites(t *testing.T) {
 		}
 		closed := make(chan error, 1)
 		go func() { closed <- l.e.CloseSession(background, r.Session) }()
-		for { // until it is refused
+		for { // until the session is closed
 			r.Sequence++
 			_, err := l.e.Create(background, r, dfs.Path(fmt.Sprintf("/late%d-%d", round, r.Sequence)),
 				&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)})
@@ -254,24 +255,27 @@ func TestCloseSessionTakesPendingWrites(t *testing.T) {
 	left := 0
 	_ = l.tee.store.Records(inodestore.TableOpenWrite, nil, nil, func(_, _ []byte) bool { left++; return true })
 	if left > 0 {
-		t.Errorf("%d writes of closed sessions go on for ever", left)
+		t.Errorf("%d open writes of closed sessions remain", left)
 	}
 	checkRecords(t, l.tee.StateMachine)
 }
 
-// TestWritesBelongToTheirSession: others can neither publish nor drop what a session is writing.
+// TestWritesBelongToTheirSession checks that only a write's own session and user can complete or
+// abandon it.
 func TestWritesBelongToTheirSession(t *testing.T) {
 	l := newLeader(t)
 	ann := Request{Identity: dfs.Identity{User: "ann"}, Superuser: "root", Session: l.session(t, 1), Sequence: 1}
 	mode := uint32(0o777)
 	out, err := l.e.SetAttribute(background, asRoot, "/", &proto.SetAttribute{Mode: &mode}, nil)
 	done(t, out, err)
-	n := l.begin(t, ann, "/f", dfs.WriteMustCache)
+	n := l.create(t, ann, "/f", dfs.WriteMustCache)
 	complete := &proto.CompleteFile{Inode: uint64(n.ID), Version: 1, Length: 3}
-	other, thief, nobody := ann, ann, asRoot
+	other, impostor, sessionless := ann, ann, asRoot
 	other.Session, other.Sequence = l.session(t, 2), 1
-	thief.Identity.User, thief.Sequence = "bob", 2 // session ids are no secret
-	for name, r := range map[string]Request{"another session": other, "another user": thief, "no session": nobody} {
+	impostor.Identity.User, impostor.Sequence = "bob", 2 // Session IDs are not secret.
+	for name, r := range map[string]Request{
+		"another session": other, "another user": impostor, "no session": sessionless,
+	} {
 		if _, err := l.e.Complete(background, r, complete, nil); !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("complete by %s: %v", name, err)
 		}
@@ -287,12 +291,12 @@ func TestWritesBelongToTheirSession(t *testing.T) {
 		t.Errorf("a write in a session that does not exist: %v", err)
 	}
 	ann.Sequence = 2
-	l.end(t, ann, n)
+	l.complete(t, ann, n)
 }
 
-// TestHostileNumbers: each is refused before it is narrowed to a type where it means something
-// else.
-func TestHostileNumbers(t *testing.T) {
+// TestOutOfRangeNumbers checks that invalid numbers are rejected before a conversion can truncate
+// them.
+func TestOutOfRangeNumbers(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	for name, op := range map[string]*proto.CreateFile{
@@ -312,7 +316,7 @@ func TestHostileNumbers(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	n := l.begin(t, asRoot, "/m/f", dfs.WriteMustCache)
+	n := l.create(t, asRoot, "/m/f", dfs.WriteMustCache)
 	for _, length := range []int64{-1, math.MinInt64, math.MaxInt64, n.BlockSize * MaxFileBlocks} {
 		_, err := l.e.Complete(background, asRoot,
 			&proto.CompleteFile{Inode: uint64(n.ID), Version: 1, Length: length}, nil)
@@ -320,7 +324,7 @@ func TestHostileNumbers(t *testing.T) {
 			t.Errorf("length %d: %v", length, err)
 		}
 	}
-	l.end(t, asRoot, n)
+	l.complete(t, asRoot, n)
 	action, ttl, low, mode := proto.TTLAction(256), int64(-5), int32(-1), uint32(0o10000)
 	for name, op := range map[string]*proto.SetAttribute{
 		"action": {TtlAction: &action}, "ttl": {Ttl: &ttl}, "min": {ReplicationMin: &low}, "mode": {Mode: &mode},
@@ -336,7 +340,7 @@ func TestHostileNumbers(t *testing.T) {
 	}
 }
 
-// TestTTLKeysSort: expiries at both ends of time come in their order, and none wraps round.
+// TestTTLKeysSort checks that TTL keys sort by expiry time without overflow, even at extreme times.
 func TestTTLKeysSort(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	times := []time.Time{
@@ -345,13 +349,13 @@ func TestTTLKeysSort(t *testing.T) {
 	}
 	for i := range times[1:] {
 		if a, b := ttlKey(times[i], 1), ttlKey(times[i+1], 1); string(a) > string(b) {
-			t.Errorf("%v comes after %v", times[i], times[i+1])
+			t.Errorf("%v sorts after %v", times[i], times[i+1])
 		}
 	}
 	l := newLeader(t)
 	for i, at := range []int64{math.MinInt64, -1, 1, math.MaxInt64} {
 		p := dfs.Path(fmt.Sprintf("/f%d", i))
-		l.end(t, asRoot, l.begin(t, asRoot, p, dfs.WriteMustCache))
+		l.complete(t, asRoot, l.create(t, asRoot, p, dfs.WriteMustCache))
 		ttl := int64(math.MaxInt64)
 		if at < 2 {
 			ttl = 5
@@ -370,13 +374,14 @@ func TestTTLKeysSort(t *testing.T) {
 	checkRecords(t, l.tee.StateMachine)
 }
 
-// TestOnlyIf: upkeep that decided on an old list does nothing to what has the path now.
+// TestOnlyIf checks that a request with OnlyIf does not affect another file that has since taken
+// the path.
 func TestOnlyIf(t *testing.T) {
 	l := newLeader(t)
-	old := l.end(t, asRoot, l.begin(t, asRoot, "/f", dfs.WriteMustCache))
+	old := l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	out, err := l.e.Remove(background, asRoot, "/f", &proto.Remove{}, nil)
 	done(t, out, err)
-	l.end(t, asRoot, l.begin(t, asRoot, "/f", dfs.WriteMustCache))
+	l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	r := asRoot
 	r.OnlyIf = func(n *inodestore.Inode) bool { return n.ID == old.ID }
 	if _, err := l.e.Remove(background, r, "/f", &proto.Remove{}, nil); !dfs.IsKind(err, dfs.Stale) {
@@ -390,9 +395,9 @@ func TestOnlyIf(t *testing.T) {
 	}
 }
 
-// TestGoneDirectoryKeepsWhatWaits (contract C3): a directory that vanished from the store keeps
-// files that only Forebay has, and goes once they are gone.
-func TestGoneDirectoryKeepsWhatWaits(t *testing.T) {
+// TestSyncKeepsDirectoryWithUnpersistedFiles checks that a directory that has vanished from the
+// under store is kept while it contains unpersisted files.
+func TestSyncKeepsDirectoryWithUnpersistedFiles(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	sync := func(dir dfs.Path, entries ...SyncEntry) int {
@@ -404,15 +409,15 @@ func TestGoneDirectoryKeepsWhatWaits(t *testing.T) {
 		return n
 	}
 	sync("/m", SyncEntry{Entry: ufs.Entry{Name: "d", Dir: true}})
-	l.end(t, asRoot, l.begin(t, asRoot, "/m/d/waits", dfs.WriteAsyncThrough))
+	l.complete(t, asRoot, l.create(t, asRoot, "/m/d/waits", dfs.WriteAsyncThrough))
 	gone := SyncEntry{Entry: ufs.Entry{Name: "d"}, Gone: true}
 	sync("/m", gone)
 	if n := l.peek(t, "/m/d"); n == nil || n.Persist != dfs.NotPersisted || l.peek(t, "/m/d/waits") == nil {
-		t.Fatalf("the directory was %+v, and its file must not be lost", n)
+		t.Fatalf("the directory or its unpersisted file was lost: %+v", n)
 	}
 	asFile := SyncEntry{Entry: ufs.Entry{Name: "d", Size: 5, Fingerprint: "x"}}
 	if n := sync("/m", gone, asFile); n != 0 || l.peek(t, "/m/d/waits") == nil {
-		t.Errorf("%d changes although a file waits below", n)
+		t.Errorf("%d changes although the directory has an unpersisted file", n)
 	}
 	if queue, err := l.tee.PersistQueue(0, 9); err != nil || len(queue) != 1 {
 		t.Errorf("queue %v, %v", queue, err)
@@ -423,8 +428,8 @@ func TestGoneDirectoryKeepsWhatWaits(t *testing.T) {
 	}
 }
 
-// TestClosedEvaluatorProposesNothing (INV-6): when Close returns, the next evaluator's Barrier can
-// count on it.
+// TestClosedEvaluatorProposesNothing checks that nothing is proposed after Close returns, which the
+// next leader's barrier relies on.
 func TestClosedEvaluatorProposesNothing(t *testing.T) {
 	l := newLeader(t)
 	for i := range 50 {
@@ -436,13 +441,12 @@ func TestClosedEvaluatorProposesNothing(t *testing.T) {
 	}
 	if _, err := l.e.MakeDirectory(background, asRoot, "/late", &proto.MakeDirectory{},
 		false); !dfs.IsKind(err, dfs.NotLeader) {
-		t.Errorf("after the end: %v", err)
+		t.Errorf("after Close: %v", err)
 	}
 }
 
-// TestClaimWaitersShareAnEvent: callers that give up leave nothing behind while a claim is held for
-// long.
-func TestClaimWaitersShareAnEvent(t *testing.T) {
+// TestPathLockWaitersShareAnEvent checks that canceled waiters for a path lock use no memory.
+func TestPathLockWaitersShareAnEvent(t *testing.T) {
 	l := newLeader(t)
 	lock, err := l.e.LockPaths(background, "/a")
 	if err != nil {
@@ -452,12 +456,12 @@ func TestClaimWaitersShareAnEvent(t *testing.T) {
 	gone, cancel := context.WithCancel(background)
 	cancel()
 	if _, err := l.e.LockPaths(gone, "/a"); err == nil {
-		t.Fatal("claimed twice")
+		t.Fatal("a conflicting path lock was granted")
 	}
 	first := l.e.lockWait
 	for range 100 {
 		if _, err := l.e.LockPaths(gone, "/a/b"); err == nil {
-			t.Fatal("claimed twice")
+			t.Fatal("a conflicting path lock was granted")
 		}
 	}
 	if l.e.lockWait != first {
@@ -465,13 +469,13 @@ func TestClaimWaitersShareAnEvent(t *testing.T) {
 	}
 }
 
-// TestEntriesAreBoundedInBytes: large attributes close an entry long before their number does.
+// TestEntriesAreBoundedInBytes checks that a batch of large effects is closed at maxBatchBytes.
 func TestEntriesAreBoundedInBytes(t *testing.T) {
 	l := newLeader(t)
 	var last Outcome
 	for i := range 400 {
 		p := dfs.Path(fmt.Sprintf("/f%d", i))
-		l.begin(t, asRoot, p, dfs.WriteMustCache)
+		l.create(t, asRoot, p, dfs.WriteMustCache)
 		out, err := l.e.SetXattr(background, asRoot, p,
 			&proto.SetXattr{Name: "user.x", Value: make([]byte, maxXattrBytes)})
 		if err != nil {
@@ -487,27 +491,27 @@ func TestEntriesAreBoundedInBytes(t *testing.T) {
 	}
 }
 
-// TestAbsenceIsBounded: directories with no names count too.
-func TestAbsenceIsBounded(t *testing.T) {
+// TestNameCacheIsBounded checks that empty directories count toward the name cache's limit.
+func TestNameCacheIsBounded(t *testing.T) {
 	a := newNameCache()
 	for i := range maxNames/dirWeight + 10 {
 		a.addEmpty(dfs.InodeID(i))
 		if i > 100 && i%1000 != 0 {
-			a.dirs[dfs.InodeID(i)].hashes = nil // as those that were only asked: cheaper for the test
+			a.dirs[dfs.InodeID(i)].hashes = nil // Save memory in the test.
 		}
 	}
 	if a.total > maxNames || len(a.dirs) > maxNames/dirWeight {
-		t.Errorf("%d directories, %d in all", len(a.dirs), a.total)
+		t.Errorf("%d directories, total size %d", len(a.dirs), a.total)
 	}
 	a.drop(5)
 	a.addEmpty(7)
 	a.put(7, "x")
 	if a.absent(7, "x") || !a.absent(7, "y") {
-		t.Error("wrong after the bound was met")
+		t.Error("wrong lookup results after the limit was reached")
 	}
 }
 
-func TestSizesFromStoresAreTamed(t *testing.T) {
+func TestSyncHandlesExtremeSizes(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	_, err := l.e.SyncChildren(background, nil, "/m", []SyncEntry{
@@ -525,15 +529,16 @@ func TestSizesFromStoresAreTamed(t *testing.T) {
 	}
 }
 
-// TestApplyOfNothing: a journal may hand over an empty group.
-func TestApplyOfNothing(t *testing.T) {
+// TestApplyEmptyGroup checks that Apply accepts zero entries.
+func TestApplyEmptyGroup(t *testing.T) {
 	l := newLeader(t)
 	if errs := l.tee.StateMachine.Apply(nil); len(errs) != 0 {
 		t.Errorf("%v", errs)
 	}
 }
 
-// FuzzDecodeRecords: the small records never panic, and what they give is written as it was read.
+// FuzzDecodeRecords checks that the record decoders never panic, and that decoded records
+// round-trip.
 func FuzzDecodeRecords(f *testing.F) {
 	f.Add(location{7, "name"}.encode())
 	f.Add(openWrite{location{7, "name"}, 2, 9, dfs.WriteThrough}.encode())
@@ -552,7 +557,7 @@ func FuzzDecodeRecords(f *testing.F) {
 		if a, err := decodeResults(1, b); err == nil {
 			again, err := decodeResults(1, appendResults(nil, a))
 			if err != nil || len(again.results) != len(a.results) || again.ackedBelow != a.ackedBelow {
-				t.Errorf("answers %+v became %+v, %v", a, again, err)
+				t.Errorf("results %+v became %+v, %v", a, again, err)
 			}
 		}
 		_, _ = mounttable.Decode(b)

@@ -21,7 +21,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// tee is a leader's machine that keeps every entry it applied, for replicas to apply after it.
+// tee is a state machine that records the entries it applies, so that tests can replay them on
+// followers.
 type tee struct {
 	*StateMachine
 	mu      sync.Mutex
@@ -37,7 +38,7 @@ func (t *tee) Apply(entries []journal.Entry) []error {
 	return t.StateMachine.Apply(entries)
 }
 
-// leader is an evaluator on a fresh namespace.
+// leader is an evaluator on a new namespace.
 type leader struct {
 	h   host.Host
 	tee *tee
@@ -47,7 +48,7 @@ type leader struct {
 func newLeader(t testing.TB) *leader {
 	t.Helper()
 	h := host.NewReal()
-	l := &leader{h: h, tee: &tee{StateMachine: newMachine(t, h)}}
+	l := &leader{h: h, tee: &tee{StateMachine: newTestStateMachine(t, h)}}
 	e, err := NewEvaluator(h, l.tee.StateMachine, memjournal.Open(h, l.tee), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -60,7 +61,7 @@ func newLeader(t testing.TB) *leader {
 	return l
 }
 
-func newMachine(t testing.TB, h host.Host) *StateMachine {
+func newTestStateMachine(t testing.TB, h host.Host) *StateMachine {
 	t.Helper()
 	store, err := inodestore.OpenHeap(h, "")
 	if err != nil {
@@ -73,7 +74,7 @@ func newMachine(t testing.TB, h host.Host) *StateMachine {
 	return m
 }
 
-// dump is the whole state as text.
+// dump formats the state of m as text.
 func dump(t testing.TB, m *StateMachine) string {
 	t.Helper()
 	var b strings.Builder
@@ -109,7 +110,7 @@ func dump(t testing.TB, m *StateMachine) string {
 	return b.String()
 }
 
-// mutateRandomly runs one random operation of a session.
+// mutateRandomly runs one random operation in r's session.
 func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 	names := []string{"a", "b", "c"}
 	path := func() dfs.Path {
@@ -135,8 +136,8 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 		}
 		id, v, _ := out.Proposal.Result()
 		switch rng.IntN(6) {
-		case 0: // it goes on being written
-		case 1: // if it never had content all names go
+		case 0: // Leave the write open.
+		case 1: // Abandoning a file that was never completed removes all of its links.
 			_, _ = l.e.Link(ctx, own, p, path())
 			_, err = l.e.Abandon(ctx, own, &proto.AbandonFile{Inode: uint64(id), Version: v})
 		default:
@@ -145,12 +146,12 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 		}
 	case 4:
 		from, to := path(), path()
-		out, err = free(l.e, func() (Outcome, error) {
+		out, err = withPrimarySwap(l.e, func() (Outcome, error) {
 			return l.e.Rename(ctx, r, from, to, &proto.Rename{}, nil)
 		}, from, to)
 	case 5:
 		p, recursive := path(), rng.IntN(2) == 0
-		out, err = free(l.e, func() (Outcome, error) {
+		out, err = withPrimarySwap(l.e, func() (Outcome, error) {
 			return l.e.Remove(ctx, r, p, &proto.Remove{Recursive: recursive}, nil)
 		}, p)
 	case 8, 9:
@@ -164,16 +165,16 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 		return err
 	}
 	if err != nil {
-		return nil // refused, which is fine
+		return nil // Random operations may fail.
 	}
 	if rng.IntN(4) == 0 {
 		return out.Proposal.Wait(ctx)
 	}
-	return nil // many proposals in flight is what the overlay is for
+	return nil // Leave the proposal in flight, to exercise the overlay.
 }
 
-// TestReplicasConverge: a follower that applies the entries by decoding them, in other groups, ends
-// with the leader's state, and so does a restart in the middle.
+// TestReplicasConverge checks that a follower reaches the leader's state when it decodes the
+// entries, applies them in different groups, and restarts at random.
 func TestReplicasConverge(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 9))
@@ -194,14 +195,15 @@ func TestReplicasConverge(t *testing.T) {
 		if err := l.e.AwaitApplied(context.Background()); err != nil {
 			t.Fatal(err)
 		}
-		for tries := 0; !l.e.idleNow(); tries++ { // applied is one thing, noticed by the task of each entry another
+		// Entries leave the overlay asynchronously after they are applied.
+		for tries := 0; !l.e.idleNow(); tries++ {
 			if tries > 1000 {
 				t.Fatalf("seed %d: the overlay does not empty although everything is applied", seed)
 			}
 			_ = l.h.Sleep(context.Background(), time.Millisecond)
 		}
 		want := dump(t, l.tee.StateMachine)
-		follower := newMachine(t, l.h)
+		follower := newTestStateMachine(t, l.h)
 		for entries := l.tee.entries; len(entries) > 0; {
 			n := 1 + rng.IntN(min(5, len(entries)))
 			for _, err := range follower.Apply(entries[:n]) {
@@ -210,7 +212,7 @@ func TestReplicasConverge(t *testing.T) {
 				}
 			}
 			entries = entries[n:]
-			if rng.IntN(10) == 0 { // a restart: everything in memory comes from the store
+			if rng.IntN(10) == 0 { // Restart from the store.
 				if follower, err = NewStateMachine(l.h, follower.store); err != nil {
 					t.Fatal(err)
 				}
@@ -221,7 +223,7 @@ func TestReplicasConverge(t *testing.T) {
 		}
 		if got, want := len(follower.sessions.byID[session].results),
 			len(l.tee.sessions.byID[session].results); got != want {
-			t.Errorf("seed %d: the follower remembers %d answers, the leader %d", seed, got, want)
+			t.Errorf("seed %d: the follower has %d results, the leader %d", seed, got, want)
 		}
 	}
 }
@@ -242,9 +244,9 @@ func firstDifference(got, want string) string {
 	return fmt.Sprintf("%d lines, want %d", len(a), len(b))
 }
 
-// TestGapIsRefused: an entry whose predecessor was lost changes nothing (INV-2).
+// TestGapIsRefused checks that an entry whose predecessor was lost has no effect.
 func TestGapIsRefused(t *testing.T) {
-	m := newMachine(t, host.NewReal())
+	m := newTestStateMachine(t, host.NewReal())
 	entry := func(index, epoch, sequence uint64) journal.Entry {
 		e := effect{
 			kind: effectPutRecord, table: inodestore.TableMeta, key: []byte("k"),
@@ -302,18 +304,18 @@ func FuzzDecodeEntry(f *testing.F) {
 		for i := range effects {
 			if e := &effects[i]; e.kind == effectPutInode {
 				if e.inode, err = inodestore.DecodeInode(e.parent, e.name, e.value); err != nil {
-					t.Fatalf("an inode that was passed: %v", err)
+					t.Fatalf("an inode accepted by decodeEntry does not decode: %v", err)
 				}
 			}
 		}
 		again, effects2, err := decodeEntry(nil, appendEntry(nil, h, effects))
 		if err != nil || again != h || len(effects2) != len(effects) {
-			t.Fatalf("not a fixed point: %v, %d and %d effects", err, len(effects), len(effects2))
+			t.Fatalf("the entry does not round-trip: %v, %d and %d effects", err, len(effects), len(effects2))
 		}
 	})
 }
 
-// TestLargeInodeInEntry: values beyond the two-byte length come back whole.
+// TestLargeInodeInEntry checks that inodes whose length needs more than two bytes round-trip.
 func TestLargeInodeInEntry(t *testing.T) {
 	for _, size := range []int{0, 100, 1 << 14, 1<<14 + 1, 200_000} {
 		n := &inodestore.Inode{
@@ -331,8 +333,9 @@ func TestLargeInodeInEntry(t *testing.T) {
 	}
 }
 
-// TestAbsenceNeverHidesAName: names of new and of learnt directories against the plain lookup.
-func TestAbsenceNeverHidesAName(t *testing.T) {
+// TestNameCacheNeverHidesAName checks lookups in a directory before and after the name cache loads
+// its names.
+func TestNameCacheNeverHidesAName(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
 	r := Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}
@@ -349,14 +352,14 @@ func TestAbsenceNeverHidesAName(t *testing.T) {
 			&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}))
 	}
 	l.e.mu.Lock()
-	*l.e.view.absent = *newNameCache() // as after a failover: nothing is known of the directory
+	*l.e.view.absent = *newNameCache() // empty, as after a failover
 	l.e.mu.Unlock()
 	for i := range 300 {
 		name := dfs.Path(fmt.Sprintf("/d/%d", i%100))
 		_, err := l.e.Create(ctx, r, name, &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)})
 		exists := i%100 < 50 || i >= 100
 		if exists != dfs.IsKind(err, dfs.AlreadyExists) {
-			t.Fatalf("step %d, %s: exists %v, create says %v", i, name, exists, err)
+			t.Fatalf("step %d, %s: exists %v, but Create returned %v", i, name, exists, err)
 		}
 	}
 	for i := range 2 * learnAfterMisses {
@@ -370,21 +373,21 @@ func TestAbsenceNeverHidesAName(t *testing.T) {
 	defer l.e.mu.Unlock()
 	s := l.e.view.absent.dirs[dir.ID]
 	if s == nil || len(s.hashes) != 100 {
-		t.Fatalf("the busy directory's names were not learnt: %+v", s)
+		t.Fatalf("the directory's names were not cached: %+v", s)
 	}
 	for i := range 100 {
 		if l.e.view.absent.absent(dir.ID, fmt.Sprint(i)) {
-			t.Errorf("name %d is called absent", i)
+			t.Errorf("name %d is reported absent", i)
 		}
 	}
 	if !l.e.view.absent.absent(dir.ID, "never") {
-		t.Error("a name that never was is not called absent")
+		t.Error("a missing name is not reported absent")
 	}
 }
 
-// TestClaimsExclude: what a claim covers waits, what it does not goes on, and the holder itself is
-// not stopped.
-func TestClaimsExclude(t *testing.T) {
+// TestPathLocksExclude checks that a path lock blocks conflicting paths, but not unrelated paths or
+// its holder.
+func TestPathLocksExclude(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
 	r := Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}
@@ -393,22 +396,22 @@ func TestClaimsExclude(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := l.e.MakeDirectory(ctx, r, "/free", &proto.MakeDirectory{}, false); err != nil {
-		t.Errorf("a path beside the claim: %v", err)
+		t.Errorf("unrelated path: %v", err)
 	}
 	for _, p := range []dfs.Path{"/a", "/a/b", "/a/b/c", "/"} {
 		short, cancel := context.WithTimeout(ctx, 2e6)
 		if _, err := l.e.MakeDirectory(short, r, p, &proto.MakeDirectory{}, false); err == nil {
-			t.Errorf("%s was changed under a claim of another", p)
+			t.Errorf("%s was changed despite another caller's path lock", p)
 		}
 		if _, err := l.e.LockPaths(short, p, "/elsewhere"); err == nil {
-			t.Errorf("%s was claimed twice", p)
+			t.Errorf("%s was locked twice", p)
 		}
 		cancel()
 	}
 	own := r
 	own.Lock = lock
 	if _, err := l.e.MakeDirectory(ctx, own, "/a", &proto.MakeDirectory{}, false); err != nil {
-		t.Errorf("the holder itself: %v", err)
+		t.Errorf("lock holder: %v", err)
 	}
 	done := make(chan error, 1)
 	go func() {
@@ -417,13 +420,12 @@ func TestClaimsExclude(t *testing.T) {
 	}()
 	lock.Unlock()
 	if err := <-done; err != nil {
-		t.Errorf("after the release: %v", err)
+		t.Errorf("after Unlock: %v", err)
 	}
 }
 
-// TestFailedCommitEndsTheLeadership: when the journal loses an entry, everybody who waits is told,
-// and nothing more is evaluated.
-func TestFailedCommitEndsTheLeadership(t *testing.T) {
+// TestFailedCommitEndsTheEpoch checks that all calls fail after the journal has lost an entry.
+func TestFailedCommitEndsTheEpoch(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
 	r := Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}
@@ -433,10 +435,10 @@ func TestFailedCommitEndsTheLeadership(t *testing.T) {
 		t.Errorf("after a lost entry: %v", err)
 	}
 	if _, err := l.e.LockPaths(ctx, "/x"); err == nil {
-		t.Error("a claim was given after the end")
+		t.Error("LockPaths succeeded after the epoch ended")
 	}
 	if err := l.e.AwaitApplied(ctx); err == nil {
-		t.Error("settled after the end")
+		t.Error("AwaitApplied succeeded after the epoch ended")
 	}
 }
 
@@ -469,7 +471,7 @@ func TestSessionBounds(t *testing.T) {
 	out, err := l.e.MakeDirectory(ctx, Request{Identity: r.Identity, Superuser: "root"}, "/other",
 		&proto.MakeDirectory{}, false)
 	if err != nil || out.Proposal.Wait(ctx) != nil {
-		t.Errorf("others go on: %v", err)
+		t.Errorf("request outside the full session: %v", err)
 	}
 	_, err = l.e.MakeDirectory(ctx, Request{Identity: r.Identity, Session: 12345, Sequence: 1}, "/x",
 		&proto.MakeDirectory{}, false)

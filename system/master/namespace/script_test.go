@@ -21,9 +21,9 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// TestScripts runs the scenarios of testdata: each block is a list of operations, each line of the
-// output an answer. `go test ./system/master/namespace -rewrite` writes the answers anew; read the
-// difference before you commit it.
+// TestScripts runs the scripts in testdata. Each block lists operations, and its output has one
+// result per operation. To update the output, run `go test ./system/master/namespace -rewrite` and
+// review the diff.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := newScript(t)
@@ -31,8 +31,8 @@ func TestScripts(t *testing.T) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			var out strings.Builder
 			for line := range strings.SplitSeq(d.Input, "\n") {
-				if answer := s.line(line); answer != "" {
-					fmt.Fprintln(&out, answer)
+				if output := s.line(line); output != "" {
+					fmt.Fprintln(&out, output)
 				}
 			}
 			s.checkClean(t)
@@ -41,23 +41,22 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// checkClean holds the records against the inodes after each block, unless removed directories are
-// still being collected.
+// checkClean runs checkRecords unless the purge queue has entries.
 func (s *script) checkClean(t *testing.T) {
 	t.Helper()
-	garbage := 0
+	queued := 0
 	if err := s.store.Records(inodestore.TablePurgeQueue, nil, nil, func(_, _ []byte) bool {
-		garbage++
+		queued++
 		return true
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if garbage == 0 {
+	if queued == 0 {
 		checkRecords(t, s.m)
 	}
 }
 
-// script is one namespace under test, with its leader.
+// script is the namespace and leader on which a script runs.
 type script struct {
 	h        host.Host
 	store    inodestore.Store
@@ -82,7 +81,7 @@ func newScript(t testing.TB) *script {
 
 func (s *script) ctx() context.Context { return context.Background() }
 
-// lead starts a machine on the store and a new leadership, as after a failover.
+// lead restarts the state machine from the store and starts a new epoch, as in a failover.
 func (s *script) lead() {
 	m, err := NewStateMachine(s.h, s.store)
 	if err != nil {
@@ -123,14 +122,14 @@ func (s *script) line(line string) string {
 			args = append(args, f)
 		}
 	}
-	answer, err := s.run(verb, args, opts)
+	output, err := s.run(verb, args, opts)
 	if err != nil {
 		return err.Error()
 	}
-	if answer == "" {
-		answer = "ok"
+	if output == "" {
+		output = "ok"
 	}
-	return answer
+	return output
 }
 
 func (s *script) path(args []string, i int) dfs.Path {
@@ -165,7 +164,7 @@ func (s *script) wait(out Outcome, err error) (Outcome, error) {
 	return out, out.Proposal.Wait(s.ctx())
 }
 
-func (s *script) forgotten(n *inodestore.Inode) { s.removed = append(s.removed, n.Name) }
+func (s *script) onFreed(n *inodestore.Inode) { s.removed = append(s.removed, n.Name) }
 
 func (s *script) run(verb string, args []string, opts map[string]string) (string, error) {
 	p := s.path(args, 0)
@@ -176,7 +175,7 @@ func (s *script) run(verb string, args []string, opts map[string]string) (string
 		"change-mount": s.changeMount, "sync": s.sync,
 		"persisted": s.persisted, "persist": s.persist, "tables": s.tables, "find": s.find,
 		"writes": s.writes, "queue": s.queue,
-		"needs-store": s.needsStore, "left": s.left,
+		"needs-store": s.needsStore, "check-old-path": s.checkOldPath,
 	}[verb]; ok {
 		return f(p, args, opts)
 	}
@@ -192,7 +191,7 @@ func (s *script) run(verb string, args []string, opts map[string]string) (string
 		return "", err
 	case "no-session":
 		s.session = 0
-	case "again": // the next mutation repeats the sequence of the last one
+	case "again": // The next mutation reuses the last sequence number.
 		s.sequence--
 	case "close-session":
 		err := s.e.CloseSession(s.ctx(), s.session)
@@ -200,14 +199,14 @@ func (s *script) run(verb string, args []string, opts map[string]string) (string
 	case "failover":
 		s.e.Close()
 		s.lead()
-	case "garbage":
-		n, err := s.e.Purge(s.ctx(), int(number(opts, "limit")), s.forgotten)
+	case "purge":
+		n, err := s.e.Purge(s.ctx(), int(number(opts, "limit")), s.onFreed)
 		return fmt.Sprintf("%d steps, files freed: %s", n, s.freed()), err
 	case "due":
 		return s.due()
-	case "collect": // all of the garbage, and not what it frees
+	case "purge-all": // Empty the purge queue without listing the freed files.
 		for {
-			if n, err := s.e.Purge(s.ctx(), 3, s.forgotten); n == 0 || err != nil {
+			if n, err := s.e.Purge(s.ctx(), 3, s.onFreed); n == 0 || err != nil {
 				s.removed = nil
 				return "", err
 			}
@@ -254,7 +253,7 @@ func (s *script) create(p dfs.Path, args []string, opts map[string]string) (stri
 	id, version, _ := out.Proposal.Result()
 	replayed := ""
 	if out.Proposal.Replayed {
-		replayed = " (first answer)"
+		replayed = " (replayed)"
 	}
 	return fmt.Sprintf("inode %d version %d%s", id, version, replayed), nil
 }
@@ -274,7 +273,7 @@ func (s *script) abandon(_ dfs.Path, _ []string, opts map[string]string) (string
 	return "", err
 }
 
-// put creates and completes.
+// put creates and completes a file.
 func (s *script) put(p dfs.Path, args []string, opts map[string]string) (string, error) {
 	out, err := s.wait(s.e.Create(s.ctx(), s.request(), p, s.createOp(args, opts)))
 	if err != nil {
@@ -292,10 +291,10 @@ func (s *script) rm(p dfs.Path, args []string, _ map[string]string) (string, err
 		Recursive: flag(args, "-r"), Directory: flag(args, "-d"), File: flag(args, "file"),
 		CacheOnly: flag(args, "cache-only"),
 	}
-	_, err := s.wait(s.e.Remove(s.ctx(), s.request(), p, op, s.forgotten))
+	_, err := s.wait(s.e.Remove(s.ctx(), s.request(), p, op, s.onFreed))
 	if errors.Is(err, ErrPrimaryLink) {
-		if err = giveWay(s.e, p, ""); err == nil {
-			_, err = s.wait(s.e.Remove(s.ctx(), s.request(), p, op, s.forgotten))
+		if err = swapPrimary(s.e, p, ""); err == nil {
+			_, err = s.wait(s.e.Remove(s.ctx(), s.request(), p, op, s.onFreed))
 		}
 	}
 	return "", err
@@ -304,12 +303,12 @@ func (s *script) rm(p dfs.Path, args []string, _ map[string]string) (string, err
 func (s *script) mv(p dfs.Path, args []string, _ map[string]string) (string, error) {
 	rename := func() error {
 		_, err := s.wait(s.e.Rename(s.ctx(), s.request(), p, s.path(args, 1),
-			&proto.Rename{NoReplace: flag(args, "-n")}, s.forgotten))
+			&proto.Rename{NoReplace: flag(args, "-n")}, s.onFreed))
 		return err
 	}
 	err := rename()
 	if errors.Is(err, ErrPrimaryLink) {
-		if err = errors.Join(giveWay(s.e, p, ""), giveWay(s.e, s.path(args, 1), "")); err == nil {
+		if err = errors.Join(swapPrimary(s.e, p, ""), swapPrimary(s.e, s.path(args, 1), "")); err == nil {
 			err = rename()
 		}
 	}
@@ -319,8 +318,9 @@ func (s *script) mv(p dfs.Path, args []string, _ map[string]string) (string, err
 	return "", err
 }
 
-// giveWay does what a leader does before the name at which a file lies can go.
-func giveWay(e *Evaluator, p, removing dfs.Path) error {
+// swapPrimary makes another link the primary link of the file at p, as the leader does before it
+// removes p.
+func swapPrimary(e *Evaluator, p, removing dfs.Path) error {
 	s, needed, err := e.PlanSwap(p, removing)
 	if err != nil || !needed {
 		return err
@@ -460,8 +460,8 @@ func (s *script) changeMount(p dfs.Path, args []string, opts map[string]string) 
 	return "", err
 }
 
-// sync tells what the under store says of children: name:size:fingerprint, name/ for directories,
-// -name for gone ones.
+// sync applies an under-store listing. Its arguments are name:size:fingerprint for a file, name/
+// for a directory, and -name for a deleted entry.
 func (s *script) sync(p dfs.Path, args []string, _ map[string]string) (string, error) {
 	var entries []SyncEntry
 	loaded := false
@@ -479,7 +479,7 @@ func (s *script) sync(p dfs.Path, args []string, _ map[string]string) (string, e
 			entries = append(entries, SyncEntry{Entry: ufs.Entry{Name: parts[0], Size: size, Fingerprint: parts[2]}})
 		}
 	}
-	n, err := s.e.SyncChildren(s.ctx(), nil, p, entries, loaded, s.forgotten)
+	n, err := s.e.SyncChildren(s.ctx(), nil, p, entries, loaded, s.onFreed)
 	return fmt.Sprintf("%d changed, freed: %s", n, s.freed()), err
 }
 
@@ -494,14 +494,14 @@ func (s *script) persist(p dfs.Path, _ []string, _ map[string]string) (string, e
 	return "", err
 }
 
-// tables counts the records that go along with inodes: what should be gone must be gone.
+// tables counts the records in each table, so that scripts can detect leaks.
 func (s *script) tables(dfs.Path, []string, map[string]string) (string, error) {
 	var out []string
 	for _, t := range []struct {
 		table inodestore.Table
 		name  string
 	}{{inodestore.TableLocation, "locations"}, {inodestore.TableTTL, "ttls"}, {inodestore.TablePersist, "persist"},
-		{inodestore.TableOpenWrite, "writes"}, {inodestore.TablePurgeQueue, "garbage"},
+		{inodestore.TableOpenWrite, "writes"}, {inodestore.TablePurgeQueue, "purge"},
 		{inodestore.TableMount, "mounts"}, {inodestore.TableSession, "sessions"}} {
 		n := 0
 		if err := s.store.Records(t.table, nil, nil, func(_, _ []byte) bool { n++; return true }); err != nil {
@@ -512,13 +512,13 @@ func (s *script) tables(dfs.Path, []string, map[string]string) (string, error) {
 	return strings.Join(out, " "), nil
 }
 
-// find is the path of an inode that something refers to by id.
+// find returns the path of an inode, given its ID.
 func (s *script) find(_ dfs.Path, _ []string, opts map[string]string) (string, error) {
 	p, _, err := s.m.PathOf(dfs.InodeID(number(opts, "inode")))
 	return string(p), err
 }
 
-// writes lists the open writes, and whether each leads to its file.
+// writes lists the open writes and the files that they refer to.
 func (s *script) writes(dfs.Path, []string, map[string]string) (string, error) {
 	var out []string
 	err := s.store.Records(inodestore.TableOpenWrite, nil, nil, func(key, value []byte) bool {
@@ -528,7 +528,7 @@ func (s *script) writes(dfs.Path, []string, map[string]string) (string, error) {
 			out = append(out, err.Error())
 			return true
 		}
-		at := "leads nowhere"
+		at := "dangling"
 		if n, err := w.find(s.store, id); err == nil && n != nil {
 			at = n.Name
 		}
@@ -541,7 +541,7 @@ func (s *script) writes(dfs.Path, []string, map[string]string) (string, error) {
 	return strings.Join(out, ", "), err
 }
 
-// queue lists what waits to be persisted.
+// queue lists the persist queue.
 func (s *script) queue(_ dfs.Path, _ []string, opts map[string]string) (string, error) {
 	limit := 100
 	if opts["limit"] != "" {
@@ -562,8 +562,9 @@ func (s *script) needsStore(_ dfs.Path, _ []string, opts map[string]string) (str
 	return fmt.Sprint(s.e.NeedsStore(dfs.InodeID(number(opts, "inode")), uint32(number(opts, "version")))), nil
 }
 
-// left asks whether a writer may take what it left at a path that its file no longer has.
-func (s *script) left(p dfs.Path, _ []string, _ map[string]string) (string, error) {
+// checkOldPath checks whether a writer may claim the object that it wrote at its file's former
+// path.
+func (s *script) checkOldPath(p dfs.Path, _ []string, _ map[string]string) (string, error) {
 	return "", s.e.CheckOldPath(Request{
 		Identity: dfs.Identity{User: s.user, Groups: []string{s.user}}, Superuser: "root",
 	}, p, "complete")

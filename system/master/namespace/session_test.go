@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// newStore is a store in memory.
+// newStore returns an in-memory inode store.
 func newStore(t testing.TB) inodestore.Store {
 	t.Helper()
 	s, err := inodestore.OpenHeap(host.NewReal(), "")
@@ -23,10 +23,9 @@ func newStore(t testing.TB) inodestore.Store {
 	return s
 }
 
-// TestAnswersModel: a replica that follows, one that starts again at any moment and a plain table
-// of what was answered and not yet acknowledged remember the same; and the store keeps no record of
-// which all is acknowledged.
-func TestAnswersModel(t *testing.T) {
+// TestSessionResultsModel checks that a running replica and a restarted one hold exactly the
+// unacknowledged results, and that fully acknowledged records are deleted.
+func TestSessionResultsModel(t *testing.T) {
 	for seed := range uint64(10) {
 		rng, store := rand.New(rand.NewPCG(seed, 7)), newStore(t)
 		table, want := newSessionTable(), map[uint64]result{}
@@ -36,7 +35,7 @@ func TestAnswersModel(t *testing.T) {
 			t.Fatal(err)
 		}
 		next, acked := uint64(1), uint64(0)
-		var late []uint64 // sequences that were overtaken on their way
+		var late []uint64 // sequence numbers that arrive out of order
 		for index := range uint64(300) {
 			a := &sessionResults{session: id}
 			for range 1 + rng.IntN(5) {
@@ -48,12 +47,12 @@ func TestAnswersModel(t *testing.T) {
 				if len(late) > 0 && rng.IntN(2) == 0 {
 					sequence, late = late[0], append(late[1:], sequence)
 				}
-				if sequence < acked { // refused before it is evaluated
+				if sequence < acked { // The evaluator would reject this request.
 					continue
 				}
 				a.results = append(a.results,
 					result{sequence, dfs.InodeID(rng.Uint32()), rng.Uint32(), int64(rng.IntN(9)) - 4})
-				if rng.IntN(3) == 0 { // as commit has it: nobody acknowledges what it asks now
+				if rng.IntN(3) == 0 { // As in the evaluator, a request never acknowledges itself.
 					a.ackedBelow = max(a.ackedBelow, min(acked+uint64(rng.IntN(8)), sequence))
 				}
 			}
@@ -76,25 +75,25 @@ func TestAnswersModel(t *testing.T) {
 			if err := again.load(store); err != nil {
 				t.Fatal(err)
 			}
-			for what, s := range map[string]*session{"follows": table.byID[id], "starts again": again.byID[id]} {
+			for what, s := range map[string]*session{"running": table.byID[id], "restarted": again.byID[id]} {
 				if !maps.Equal(s.results, want) || s.ackedBelow != acked || s.nonce != 77 || s.client != "client" {
-					t.Fatalf("seed %d, entry %d: who %s has %d answers from %d on, want %d from %d on",
+					t.Fatalf("seed %d, entry %d: the %s replica has %d results from %d on, want %d from %d on",
 						seed, index, what, len(s.results), s.ackedBelow, len(want), acked)
 				}
 				if i := slices.IndexFunc(s.records, func(r resultRecord) bool { return r.last < acked }); i >= 0 {
-					t.Fatalf("seed %d, entry %d: who %s keeps %+v, of which all is acknowledged",
+					t.Fatalf("seed %d, entry %d: the %s replica keeps the fully acknowledged record %+v",
 						seed, index, what, s.records[i])
 				}
 			}
 		}
 		if acked < 50 || len(want) == 0 {
-			t.Errorf("seed %d: acknowledged below %d, %d answers: the test shows little", seed, acked, len(want))
+			t.Errorf("seed %d: too little coverage: acknowledged below %d, %d results", seed, acked, len(want))
 		}
 	}
 }
 
-// TestSessionRecords: heads and answers are told apart by their keys, a session's end takes its
-// nonce along, and what belongs to nobody leaves nothing behind.
+// TestSessionRecords checks that session heads and results are distinguished by key, that deleting
+// a session deletes its nonce, and that records without a session are ignored.
 func TestSessionRecords(t *testing.T) {
 	table := newSessionTable()
 	observe := func(key, value []byte) {
@@ -104,46 +103,46 @@ func TestSessionRecords(t *testing.T) {
 		}
 	}
 	one := appendResults(nil, &sessionResults{results: []result{{sequence: 3}}})
-	observe(resultsKey(5, 3), one) // of a session that has ended
+	observe(resultsKey(5, 3), one) // the session has ended
 	observe(idKey(5), nil)
-	observe([]byte("odd"), one) // of no version
+	observe([]byte("odd"), one) // an unknown key format
 	observe(nil, nil)
 	if len(table.byID)+len(table.byNonce) != 0 {
-		t.Errorf("%d sessions, %d nonces from nothing", len(table.byID), len(table.byNonce))
+		t.Errorf("%d sessions and %d nonces, want none", len(table.byID), len(table.byNonce))
 	}
 	observe(idKey(5), sessionHead(50, "ann"))
 	observe(idKey(6), sessionHead(60, ""))
-	observe(idKey(7), []byte("cut")) // a head that is cut off names nobody, and must not stop a master
+	observe(idKey(7), []byte("cut")) // A truncated head must not stop the master.
 	observe(resultsKey(5, 3), one)
-	observe(resultsKey(5, 3), nil) // the table forgets by what is acknowledged, and not by this
+	observe(resultsKey(5, 3), nil) // Results are dropped by acknowledgement, not by record deletion.
 	if s := table.byID[5]; s.client != "ann" || len(s.results) != 1 || table.byNonce[50] != 5 ||
 		table.byNonce[60] != 6 || table.byID[6].client != "" {
 		t.Errorf("%+v, %v", s, table.byNonce)
 	}
 	observe(idKey(5), nil)
 	if _, there := table.byNonce[50]; there || table.byID[5] != nil || table.byNonce[60] != 6 {
-		t.Errorf("after the end: %v", table.byNonce)
+		t.Errorf("after the session was deleted: %v", table.byNonce)
 	}
 	for name, value := range map[string][]byte{
-		"empty": {}, "half an answer": one[:len(one)-1],
-		"a number too long": append(one[:len(one):len(one)], binary.AppendUvarint(nil, 1<<63)[:5]...),
+		"empty": {}, "truncated result": one[:len(one)-1],
+		"unterminated varint": append(one[:len(one):len(one)], binary.AppendUvarint(nil, 1<<63)[:5]...),
 	} {
 		if err := table.observe(resultsKey(6, 1), value); !dfs.IsKind(err, dfs.Corrupted) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	if n := len(table.byID[6].results); n != 0 {
-		t.Errorf("%d answers of damaged records", n)
+		t.Errorf("%d results were loaded from damaged records", n)
 	}
 }
 
-// TestRoomForAnswers: a session is full at its bound, unless the request that asks makes the room
-// that it needs.
-func TestRoomForAnswers(t *testing.T) {
+// TestSessionCapacity checks that a session at its result limit accepts only requests that
+// acknowledge a result.
+func TestSessionCapacity(t *testing.T) {
 	s := &session{results: map[uint64]result{}}
 	for i := range uint64(maxResultsPerSession) {
 		if err := s.checkCapacity(0); err != nil {
-			t.Fatalf("with %d answers: %v", i, err)
+			t.Fatalf("with %d results: %v", i, err)
 		}
 		s.results[100+i] = result{}
 	}

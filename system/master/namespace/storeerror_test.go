@@ -17,11 +17,11 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// failingStore fails reads while broken, and Apply while full.
+// failingStore fails reads while broken is set, and Apply while full is set.
 type failingStore struct {
 	inodestore.Store
 	broken, full bool
-	unreadable   string // an entry that cannot be read, while all else can
+	unreadable   string // the name of a single entry whose reads fail
 }
 
 var errBroken = errors.New("the disk is broken")
@@ -84,15 +84,15 @@ func newFailing(t *testing.T) (*leader, *failingStore) {
 	return l, s
 }
 
-// TestQueueWithUnreadableEntry: an entry of the persist queue that cannot be read, or whose
-// directory cannot, fails the page. A shorter page would read as the end of the queue, and an
-// unmount would drop the only copies behind it.
+// TestQueueWithUnreadableEntry checks that PersistQueue fails if a queued file or its directory
+// cannot be read. A short page would look like the end of the queue, and an unmount could then drop
+// unpersisted files.
 func TestQueueWithUnreadableEntry(t *testing.T) {
 	l, s := newFailing(t)
 	l.mount(t, "/m", false)
 	l.mkdir(t, "/m/dir")
 	for _, p := range []dfs.Path{"/m/first", "/m/dir/second", "/m/third"} {
-		l.end(t, asRoot, l.begin(t, asRoot, p, dfs.WriteAsyncThrough))
+		l.complete(t, asRoot, l.create(t, asRoot, p, dfs.WriteAsyncThrough))
 	}
 	for _, name := range []string{"first", "second", "third", "dir"} {
 		s.unreadable = name
@@ -110,19 +110,19 @@ func TestQueueWithUnreadableEntry(t *testing.T) {
 	}
 }
 
-// TestBrokenDisk: when the state cannot be read, every operation says so, and none decides as if
-// there were nothing: a create would hide a file, a removal would leave what it names.
+// TestBrokenDisk checks that every operation returns a read error of the inode store instead of
+// treating the entry as absent, which could make a create hide an existing file.
 func TestBrokenDisk(t *testing.T) {
 	l, s := newFailing(t)
 	l.mount(t, "/m", false)
 	l.mkdir(t, "/d")
 	session := l.session(t, 1)
-	n := l.begin(t, asRoot, "/m/open", dfs.WriteAsyncThrough)
-	waits := l.end(t, asRoot, l.begin(t, asRoot, "/m/waits", dfs.WriteAsyncThrough))
+	n := l.create(t, asRoot, "/m/open", dfs.WriteAsyncThrough)
+	waits := l.complete(t, asRoot, l.create(t, asRoot, "/m/waits", dfs.WriteAsyncThrough))
 	if err := l.e.AwaitApplied(background); err != nil {
 		t.Fatal(err)
 	}
-	for tries := 0; !l.e.idleNow() && tries < 1000; tries++ {
+	for attempts := 0; !l.e.idleNow() && attempts < 1000; attempts++ {
 		_ = l.h.Sleep(background, time.Millisecond)
 	}
 	l.e.mu.Lock()
@@ -175,54 +175,54 @@ func TestBrokenDisk(t *testing.T) {
 			_, err := l.e.CheckSetAttribute(asRoot, "/d", &proto.SetAttribute{})
 			return err
 		},
-		"left":        func() error { return l.e.CheckOldPath(asRoot, "/m/x", "complete") },
-		"path":        func() error { _, _, err := l.tee.PathOf(n.ID); return err },
-		"queue":       func() error { _, err := l.tee.PersistQueue(0, 5); return err },
-		"due":         func() error { _, _, err := l.tee.DueTTLs(time.Now(), nil, 5); return err },
-		"peek":        func() error { _, _, _, err := l.tee.Peek("/d"); return err },
-		"new machine": func() error { _, err := NewStateMachine(l.h, s); return err },
-		"new leader":  func() error { _, err := NewEvaluator(l.h, l.tee.StateMachine, nil, nil); return err },
+		"check old path":    func() error { return l.e.CheckOldPath(asRoot, "/m/x", "complete") },
+		"path":              func() error { _, _, err := l.tee.PathOf(n.ID); return err },
+		"queue":             func() error { _, err := l.tee.PersistQueue(0, 5); return err },
+		"due":               func() error { _, _, err := l.tee.DueTTLs(time.Now(), nil, 5); return err },
+		"peek":              func() error { _, _, _, err := l.tee.Peek("/d"); return err },
+		"new state machine": func() error { _, err := NewStateMachine(l.h, s); return err },
+		"new evaluator":     func() error { _, err := NewEvaluator(l.h, l.tee.StateMachine, nil, nil); return err },
 	} {
 		if err := op(); !errors.Is(err, errBroken) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	if l.tee.Address("m1") != "" {
-		t.Error("an address that cannot be read")
+		t.Error("Address returned a value although the store cannot be read")
 	}
 	s.broken = false
 	if after := dump(t, l.tee.StateMachine); after != before {
-		t.Errorf("something changed: %s", firstDifference(after, before))
+		t.Errorf("the state changed: %s", firstDifference(after, before))
 	}
-	l.end(t, asRoot, n)
+	l.complete(t, asRoot, n)
 	checkRecords(t, l.tee.StateMachine)
 }
 
-// TestApplyCannotFollow: a replica whose disk refuses what the log says has no other way than to
-// stop, with what to do.
-func TestApplyCannotFollow(t *testing.T) {
+// TestApplyPanicsOnWriteError checks that a replica that cannot write an entry's effects panics
+// with advice for the operator.
+func TestApplyPanicsOnWriteError(t *testing.T) {
 	l, s := newFailing(t)
 	l.e.Close()
 	s.full = true
 	defer func() {
 		if text := fmt.Sprint(recover()); !strings.Contains(text, "the disk is broken") ||
 			!strings.Contains(text, "repair its disk") {
-			t.Errorf("it stopped with %q", text)
+			t.Errorf("panic message is %q", text)
 		}
 	}()
 	l.tee.StateMachine.Apply([]journal.Entry{
 		{Index: 1000, Data: appendEntry(nil, entryHeader{epoch: 5, sequence: 1}, nil)},
 	})
-	t.Error("it went on")
+	t.Error("Apply did not panic")
 }
 
-// TestDamagedRecords: a machine does not open on records that no version wrote.
+// TestDamagedRecords checks that malformed records cause errors.
 func TestDamagedRecords(t *testing.T) {
 	for name, put := range map[string]func(b inodestore.Batch){
 		"mount":   func(b inodestore.Batch) { b.PutRecord(inodestore.TableMount, idKey(5), []byte("{")) },
-		"answers": func(b inodestore.Batch) { b.PutRecord(inodestore.TableSession, resultsKey(5, 1), []byte{0xff}) },
+		"results": func(b inodestore.Batch) { b.PutRecord(inodestore.TableSession, resultsKey(5, 1), []byte{0xff}) },
 	} {
-		m := newMachine(t, host.NewReal())
+		m := newTestStateMachine(t, host.NewReal())
 		if err := m.store.Apply(1, put); err != nil {
 			t.Fatal(err)
 		}
@@ -230,7 +230,7 @@ func TestDamagedRecords(t *testing.T) {
 			t.Errorf("%s: opened", name)
 		}
 	}
-	m := newMachine(t, host.NewReal())
+	m := newTestStateMachine(t, host.NewReal())
 	if err := m.store.Apply(1, func(b inodestore.Batch) {
 		b.PutRecord(inodestore.TableOpenWrite, idKey(7), []byte{})
 		b.PutRecord(inodestore.TableLocation, idKey(8), []byte{})
@@ -244,7 +244,8 @@ func TestDamagedRecords(t *testing.T) {
 	}
 }
 
-// TestTruncatedEntries: no prefix of an entry is taken for a whole one with other effects.
+// TestTruncatedEntries checks that a prefix of an entry decodes only if it ends at an effect
+// boundary.
 func TestTruncatedEntries(t *testing.T) {
 	n := &inodestore.Inode{ID: 5, Parent: 1, Name: "name", Owner: "o", Length: 7, BlockSize: 1 << 20}
 	effects := []effect{{kind: effectPutInode, inode: n}, {kind: effectDeleteInode, parent: 3, name: "x"},
@@ -252,7 +253,7 @@ func TestTruncatedEntries(t *testing.T) {
 		{kind: effectDeleteRecord, table: 'l', key: []byte("key")},
 		{kind: effectResults, results: &sessionResults{session: 9, ackedBelow: 4, results: []result{{5, 6, 7, 8}}}}}
 	whole := appendEntry(nil, entryHeader{1, 2, 3}, effects)
-	ends := map[int]int{} // where an effect ends: how many there are by then
+	ends := map[int]int{} // number of effects by the offset at which they end
 	for i := range len(effects) + 1 {
 		ends[len(appendEntry(nil, entryHeader{1, 2, 3}, effects[:i]))] = i
 	}
@@ -263,14 +264,14 @@ func TestTruncatedEntries(t *testing.T) {
 			t.Errorf("%d of %d bytes: %d effects, %v", cut, len(whole), len(got), err)
 		}
 		if err != nil && !dfs.IsKind(err, dfs.Corrupted) {
-			t.Errorf("%d bytes: kind of %v", cut, err)
+			t.Errorf("%d bytes: %v, want Corrupted", cut, err)
 		}
 	}
 	for name, b := range map[string][]byte{
 		"an unknown effect": append(whole[:len(whole):len(whole)], 99), "a newer format": {entryFormat + 1},
 	} {
 		if _, _, err := decodeEntry(nil, b); err == nil {
-			t.Errorf("%s was read", name)
+			t.Errorf("%s was decoded without error", name)
 		}
 	}
 }

@@ -11,35 +11,35 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// threeNames are those of the file of a namedBed, the first of which is where it lies. Nobody asks
-// by the last one.
+// threeNames are the links of the file in a linkFixture. The first is the primary link, and the
+// last is used only to observe the file.
 var threeNames = []dfs.Path{"/m/a/f", "/m/b/g", "/m/c/h"}
 
-// namedBed is a leader whose namespace has a file of ann's with three names, each in a directory of
-// its own, beside a file of bob's. It was eve's before.
-type namedBed struct {
+// linkFixture is a leader with a file that eve created and ann now owns. The file has three links,
+// each in a separate directory that also contains a file of bob's.
+type linkFixture struct {
 	*leader
 	t *testing.T
 }
 
-// fileState is what a file can be in when it gets names, or comes into when it has them.
+// fileState is a state that a file enters before or after it gets its links.
 type fileState struct {
 	name   string
 	create *proto.CreateFile
-	begun  bool                                     // it never had any content
-	after  func(b *namedBed, p dfs.Path, id uint64) // p is where it lies
+	begun  bool                                        // the file was never completed
+	after  func(b *linkFixture, p dfs.Path, id uint64) // p is the primary link
 }
 
-func newNamedBed(t *testing.T, mode uint32, s fileState, late bool) *namedBed {
+func newLinkFixture(t *testing.T, mode uint32, s fileState, late bool) *linkFixture {
 	t.Helper()
-	b := &namedBed{newLeader(t), t}
+	b := &linkFixture{newLeader(t), t}
 	b.mount(t, "/m", false)
 	out, err := b.e.SetAttribute(background, asRoot, "/m", &proto.SetAttribute{Mode: &mode}, nil)
 	done(t, out, err)
 	for _, p := range threeNames {
 		out, err := b.e.MakeDirectory(background, asRoot, p.Parent(), &proto.MakeDirectory{Mode: 0o777}, false)
 		done(t, out, err)
-		b.end(t, as("bob"), b.begin(t, as("bob"), p.Parent().Join("other"), dfs.WriteMustCache))
+		b.complete(t, as("bob"), b.create(t, as("bob"), p.Parent().Join("other"), dfs.WriteMustCache))
 		out, err = b.e.SetAttribute(background, asRoot, p.Parent(), &proto.SetAttribute{Mode: &mode}, nil)
 		done(t, out, err)
 	}
@@ -51,7 +51,7 @@ func newNamedBed(t *testing.T, mode uint32, s fileState, late bool) *namedBed {
 	out, err = b.e.Create(background, as("eve"), threeNames[0], op)
 	n := done(t, out, err)
 	if !s.begun {
-		b.end(t, as("eve"), n)
+		b.complete(t, as("eve"), n)
 	}
 	prepare := func() {
 		b.set(threeNames[0], &proto.SetAttribute{Owner: new("ann")})
@@ -72,8 +72,8 @@ func newNamedBed(t *testing.T, mode uint32, s fileState, late bool) *namedBed {
 	return b
 }
 
-// set changes an attribute of the file that lies at p.
-func (b *namedBed) set(p dfs.Path, op *proto.SetAttribute) {
+// set changes attributes of the file whose primary link is p.
+func (b *linkFixture) set(p dfs.Path, op *proto.SetAttribute) {
 	b.t.Helper()
 	out, err := b.e.SetAttribute(background, asRoot, p, op, nil)
 	done(b.t, out, err)
@@ -81,27 +81,27 @@ func (b *namedBed) set(p dfs.Path, op *proto.SetAttribute) {
 
 var fileStates = []fileState{
 	{name: "complete"},
-	{name: "never complete", begun: true},
-	{name: "written anew", after: func(b *namedBed, p dfs.Path, _ uint64) {
-		b.begin(b.t, as("ann"), p, dfs.WriteMustCache)
+	{name: "never completed", begun: true},
+	{name: "being overwritten", after: func(b *linkFixture, p dfs.Path, _ uint64) {
+		b.create(b.t, as("ann"), p, dfs.WriteMustCache)
 	}},
-	{name: "with a time to live", after: func(b *namedBed, p dfs.Path, _ uint64) {
+	{name: "with a TTL", after: func(b *linkFixture, p dfs.Path, _ uint64) {
 		b.set(p, &proto.SetAttribute{Ttl: new(int64(time.Hour))})
 	}},
-	{name: "pinned", after: func(b *namedBed, p dfs.Path, _ uint64) {
+	{name: "pinned", after: func(b *linkFixture, p dfs.Path, _ uint64) {
 		b.set(p, &proto.SetAttribute{Pinned: new(true)})
 	}},
-	{name: "with copies", after: func(b *namedBed, p dfs.Path, _ uint64) {
+	{name: "with replicas", after: func(b *linkFixture, p dfs.Path, _ uint64) {
 		b.set(p, &proto.SetAttribute{ReplicationMin: new(int32(2))})
 	}},
-	{name: "locked", after: func(b *namedBed, p dfs.Path, id uint64) {
+	{name: "locked", after: func(b *linkFixture, p dfs.Path, id uint64) {
 		if _, err := b.lock(b.sessionOn(b.t, 9, "root"),
-			&proto.LockFile{Path: string(p), Inode: id, Locks: []*proto.FileLock{aLock(false, 0, 9)}}); err != nil {
+			&proto.LockFile{Path: string(p), Inode: id, Locks: []*proto.FileLock{fileLock(false, 0, 9)}}); err != nil {
 			b.t.Error(err)
 		}
 	}},
 	{name: "to be persisted", create: &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteAsyncThrough)}},
-	{name: "persisted", after: func(b *namedBed, p dfs.Path, id uint64) {
+	{name: "persisted", after: func(b *linkFixture, p dfs.Path, id uint64) {
 		if err := b.e.SetPersisted(background, nil, p, dfs.InodeID(id), 1,
 			ufs.Entry{Fingerprint: "print"}); err != nil {
 			b.t.Error(err)
@@ -111,8 +111,9 @@ var fileStates = []fileState{
 		create: &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache), Symlink: "there"}},
 }
 
-// tells is all that the last name tells of the file, and what the leader's lists have of it.
-func (b *namedBed) tells() string {
+// describe returns the file's status as seen through its last link, and the sizes of the leader's
+// work queues.
+func (b *linkFixture) describe() string {
 	b.t.Helper()
 	text := ""
 	err := b.tee.View(func(r inodestore.Reader) error {
@@ -144,83 +145,84 @@ func (b *namedBed) tells() string {
 	}
 	for _, f := range listed {
 		if n := b.peek(b.t, f.Path); n == nil || n.ID != f.Inode.ID {
-			b.t.Errorf("a list has inode %d at %s, where %+v lies", f.Inode.ID, f.Path, n)
+			b.t.Errorf("a queue has inode %d at %s, but that path holds %+v", f.Inode.ID, f.Path, n)
 		}
 	}
-	return fmt.Sprintf("%s, %d wait, %d have copies, %d die", text, len(waiting), len(copied), len(due))
+	return fmt.Sprintf("%s, %d to persist, %d replicated, %d expiring", text, len(waiting), len(copied), len(due))
 }
 
-// nameOp is an operation by one of the names.
+// nameOp is an operation on one of the file's links.
 type nameOp struct {
 	name string
-	do   func(b *namedBed, r Request, p dfs.Path) (Outcome, error)
-	// What it answers ann and bob about a complete file, and where the directories have the sticky
-	// bit; 0: it succeeds.
+	do   func(b *linkFixture, r Request, p dfs.Path) (Outcome, error)
+	// want holds the error kinds on a complete file for ann and bob, and then for both again in
+	// sticky directories. 0 means success.
 	want [4]dfs.Kind
 }
 
-const refused, exists = dfs.PermissionDenied, dfs.AlreadyExists
+const denied, exists = dfs.PermissionDenied, dfs.AlreadyExists
 
 var (
-	everybody = [4]dfs.Kind{}
-	annAlone  = [4]dfs.Kind{0, refused, 0, refused}
-	nobody    = always(refused)
-	// Who may write to a directory takes names out of it; with the sticky bit the owner of the file
-	// decides, or of what is replaced.
-	unlessSticky = [4]dfs.Kind{0, 0, 0, refused}
-	eachHisOwn   = [4]dfs.Kind{0, 0, refused, refused}
+	allAllowed = [4]dfs.Kind{}
+	ownerOnly  = [4]dfs.Kind{0, denied, 0, denied}
+	allDenied  = always(denied)
+	// In a sticky directory, only a file's owner may remove or replace it.
+	unlessSticky   = [4]dfs.Kind{0, 0, 0, denied}
+	deniedIfSticky = [4]dfs.Kind{0, 0, denied, denied}
 )
 
 func always(k dfs.Kind) [4]dfs.Kind { return [4]dfs.Kind{k, k, k, k} }
 
-// aboutIt are operations on the file, whatever its name.
-func aboutIt(
-	op func(b *namedBed, r Request, p dfs.Path) (Outcome, error),
-) func(*namedBed, Request, dfs.Path) (Outcome, error) {
-	return func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
-		return itself(b.tee.StateMachine, r, p, func(r Request, at dfs.Path) (Outcome, error) { return op(b, r, at) })
+// onFile adapts op to run at the primary link, whichever link it is given.
+func onFile(
+	op func(b *linkFixture, r Request, p dfs.Path) (Outcome, error),
+) func(*linkFixture, Request, dfs.Path) (Outcome, error) {
+	return func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
+		return atPrimary(b.tee.StateMachine, r, p, func(r Request, at dfs.Path) (Outcome, error) {
+			return op(b, r, at)
+		})
 	}
 }
 
-func setting(op *proto.SetAttribute) func(*namedBed, Request, dfs.Path) (Outcome, error) {
-	return aboutIt(func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
+func setting(op *proto.SetAttribute) func(*linkFixture, Request, dfs.Path) (Outcome, error) {
+	return onFile(func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
 		return b.e.SetAttribute(background, r, p, op, nil)
 	})
 }
 
-func removing(op *proto.Remove) func(*namedBed, Request, dfs.Path) (Outcome, error) {
-	return func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
-		return free(b.e, func() (Outcome, error) { return b.e.Remove(background, r, p, op, nil) }, p)
+func removing(op *proto.Remove) func(*linkFixture, Request, dfs.Path) (Outcome, error) {
+	return func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
+		return withPrimarySwap(b.e, func() (Outcome, error) { return b.e.Remove(background, r, p, op, nil) }, p)
 	}
 }
 
-// renaming gives the two paths from the name that is asked by.
+// renaming returns a rename whose source and target are derived from the given link.
 func renaming(
 	noReplace bool, paths func(p dfs.Path) (from, to dfs.Path),
-) func(*namedBed, Request, dfs.Path) (Outcome, error) {
-	return func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
+) func(*linkFixture, Request, dfs.Path) (Outcome, error) {
+	return func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
 		from, to := paths(p)
-		return free(b.e, func() (Outcome, error) {
+		return withPrimarySwap(b.e, func() (Outcome, error) {
 			return b.e.Rename(background, r, from, to, &proto.Rename{NoReplace: noReplace}, nil)
 		}, from, to)
 	}
 }
 
-func linking(paths func(p dfs.Path) (from, to dfs.Path)) func(*namedBed, Request, dfs.Path) (Outcome, error) {
-	return func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
+func linking(paths func(p dfs.Path) (from, to dfs.Path)) func(*linkFixture, Request, dfs.Path) (Outcome, error) {
+	return func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
 		from, to := paths(p)
 		return b.e.Link(background, r, from, to)
 	}
 }
 
-func overwriting(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
+func overwriting(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
 	return b.e.Create(background, r, p,
 		&proto.CreateFile{Overwrite: true, WriteType: proto.WriteType(dfs.WriteMustCache)})
 }
 
 var nameOps = []nameOp{
-	{"begin a version", aboutIt(overwriting), annAlone},
-	{"write a version", aboutIt(func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
+	{"begin a version", onFile(overwriting), ownerOnly},
+	{"write a version", onFile(func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
 		out, err := overwriting(b, r, p)
 		if err != nil {
 			return out, err
@@ -228,94 +230,94 @@ var nameOps = []nameOp{
 		return b.e.Complete(background, r, &proto.CompleteFile{
 			Inode: uint64(out.Inode.ID), Version: out.Inode.LastVersion, Length: 7, Path: string(p),
 		}, nil)
-	}), annAlone},
-	{"create", func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
+	}), ownerOnly},
+	{"create", func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
 		return b.e.Create(background, r, p, &proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)})
 	}, always(exists)},
-	{"change its mode", setting(&proto.SetAttribute{Mode: new(uint32(0o604))}), annAlone},
-	{"give it away", setting(&proto.SetAttribute{Owner: new("eve")}), nobody},
-	{"pin it", setting(&proto.SetAttribute{Pinned: new(true)}), annAlone},
-	{"have it copied", setting(&proto.SetAttribute{ReplicationMin: new(int32(3))}), annAlone},
-	{"have it die", setting(&proto.SetAttribute{Ttl: new(int64(time.Minute))}), annAlone},
-	{"note an attribute", aboutIt(func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
+	{"chmod", setting(&proto.SetAttribute{Mode: new(uint32(0o604))}), ownerOnly},
+	{"chown", setting(&proto.SetAttribute{Owner: new("eve")}), allDenied},
+	{"pin it", setting(&proto.SetAttribute{Pinned: new(true)}), ownerOnly},
+	{"set replicas", setting(&proto.SetAttribute{ReplicationMin: new(int32(3))}), ownerOnly},
+	{"set TTL", setting(&proto.SetAttribute{Ttl: new(int64(time.Minute))}), ownerOnly},
+	{"set xattr", onFile(func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
 		return b.e.SetXattr(background, r, p, &proto.SetXattr{Name: "user.x", Value: []byte("1")})
-	}), annAlone},
-	{"persist it", aboutIt(func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
+	}), ownerOnly},
+	{"persist it", onFile(func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
 		return b.e.RequestPersist(background, r, p)
-	}), annAlone},
-	{"lock it", func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
+	}), ownerOnly},
+	{"lock it", func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
 		with := b.sessionOn(b.t, 5, r.Identity.User)
 		id := fileID(b.peek(b.t, p))
 		out, err := b.e.LockFile(background, with,
-			&proto.LockFile{Path: string(p), Inode: uint64(id), Locks: []*proto.FileLock{aLock(false, 0, 5)}})
+			&proto.LockFile{Path: string(p), Inode: uint64(id), Locks: []*proto.FileLock{fileLock(false, 0, 5)}})
 		return Outcome{Proposal: out.Proposal}, err
-	}, everybody},
+	}, allAllowed},
 	{"remove", removing(&proto.Remove{}), unlessSticky},
 	{"remove it as a directory", removing(&proto.Remove{Directory: true}), always(dfs.NotDirectory)},
 	{"remove it from the cache", removing(&proto.Remove{CacheOnly: true}), always(dfs.InvalidArgument)},
-	{"remove its directory", func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
-		if err := giveWay(b.e, p, p.Parent()); err != nil {
+	{"remove its directory", func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
+		if err := swapPrimary(b.e, p, p.Parent()); err != nil {
 			return Outcome{}, err
 		}
 		return b.e.Remove(background, r, p.Parent(), &proto.Remove{Recursive: true}, nil)
-	}, eachHisOwn},
+	}, deniedIfSticky},
 	{"rename", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) { return p, p + "2" }), unlessSticky},
 	{"rename it elsewhere", renaming(true, func(p dfs.Path) (dfs.Path, dfs.Path) { return p, "/m/new" }), unlessSticky},
 	{"rename it over another file", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) {
 		return p, p.Parent().Join("other")
-	}), eachHisOwn},
+	}), deniedIfSticky},
 	{"rename another file over it", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) {
 		return p.Parent().Join("other"), p
-	}), eachHisOwn},
+	}), deniedIfSticky},
 	{"rename it over a directory", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) {
 		return p, "/m/c"
-	}), [4]dfs.Kind{dfs.IsDirectory, dfs.IsDirectory, refused, refused}},
-	{"rename it over itself", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) {
+	}), [4]dfs.Kind{dfs.IsDirectory, dfs.IsDirectory, denied, denied}},
+	{"rename it over its own link", renaming(false, func(p dfs.Path) (dfs.Path, dfs.Path) {
 		return p, threeNames[2]
 	}), unlessSticky},
-	{"rename it beside itself", renaming(true, func(p dfs.Path) (dfs.Path, dfs.Path) {
+	{"rename it over its own link without replacing", renaming(true, func(p dfs.Path) (dfs.Path, dfs.Path) {
 		return p, threeNames[2]
-	}), [4]dfs.Kind{exists, exists, exists, refused}},
-	{"link", linking(func(p dfs.Path) (dfs.Path, dfs.Path) { return p, p + "2" }), annAlone},
+	}), [4]dfs.Kind{exists, exists, exists, denied}},
+	{"link", linking(func(p dfs.Path) (dfs.Path, dfs.Path) { return p, p + "2" }), ownerOnly},
 	{"link another file there", linking(func(p dfs.Path) (dfs.Path, dfs.Path) {
 		return p.Parent().Join("other"), p
 	}), always(exists)},
-	{"make a directory there", func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
+	{"make a directory there", func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
 		return b.e.MakeDirectory(background, r, p, &proto.MakeDirectory{Recursive: true}, false)
 	}, always(exists)},
-	{"make a directory below", func(b *namedBed, r Request, p dfs.Path) (Outcome, error) {
+	{"make a directory below", func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
 		return b.e.MakeDirectory(background, r, p.Join("d"), &proto.MakeDirectory{Recursive: true}, false)
 	}, always(dfs.NotDirectory)},
 }
 
-// play runs the operation in a namespace of its own, and gives its answer with what is so after it.
-func (op *nameOp) play(t *testing.T, s fileState, user string, mode uint32, by dfs.Path, late bool) (dfs.Kind, string) {
+// run runs the operation in a new namespace, and returns its error kind and the resulting state.
+func (op *nameOp) run(t *testing.T, s fileState, user string, mode uint32, by dfs.Path, late bool) (dfs.Kind, string) {
 	t.Helper()
-	b := newNamedBed(t, mode, s, late)
+	b := newLinkFixture(t, mode, s, late)
 	defer b.e.Close()
 	out, err := op.do(b, as(user), by)
 	if err == nil {
 		err = out.Proposal.Wait(background)
 	}
-	b.collect(t)
+	b.purge(t)
 	checkRecords(t, b.tee.StateMachine)
 	kind := dfs.Kind(0)
 	if err != nil {
 		kind = dfs.KindOf(err)
 	}
-	return kind, b.tells()
+	return kind, b.describe()
 }
 
-// TestOneFileByEachName: an operation answers and does the same by whichever name of a file it is
-// asked, whatever the file is in, and whether it came into that before it had several names or
-// after.
-func TestOneFileByEachName(t *testing.T) {
+// TestAllLinksAreEquivalent checks that an operation has the same result and effect through a
+// primary and a secondary link, in every file state, whether that state was entered before or after
+// linking.
+func TestAllLinksAreEquivalent(t *testing.T) {
 	for _, op := range nameOps {
 		t.Run(op.name, func(t *testing.T) {
 			for i, want := range op.want {
 				user, mode := []string{"ann", "bob"}[i%2], []uint32{0o777, 0o1777}[i/2]
 				for _, by := range threeNames[:2] {
-					if kind, _ := op.play(t, fileStates[0], user, mode, by, true); kind != want {
+					if kind, _ := op.run(t, fileStates[0], user, mode, by, true); kind != want {
 						t.Errorf("%s by %s in a directory with mode %o: %v, want %v", by, user, mode, kind, want)
 					}
 				}
@@ -324,12 +326,12 @@ func TestOneFileByEachName(t *testing.T) {
 				first := ""
 				for _, late := range []bool{false, true} {
 					for _, by := range threeNames[:2] {
-						kind, tells := op.play(t, s, "ann", 0o777, by, late)
-						if tells = fmt.Sprintf("%v: %s", kind, tells); first == "" {
-							first = tells
-						} else if tells != first {
-							t.Errorf("%s, by %s, its state came last: %v\n got  %s\n want %s",
-								s.name, by, late, tells, first)
+						kind, state := op.run(t, s, "ann", 0o777, by, late)
+						if state = fmt.Sprintf("%v: %s", kind, state); first == "" {
+							first = state
+						} else if state != first {
+							t.Errorf("%s, through %s, state entered after linking: %v\n got  %s\n want %s",
+								s.name, by, late, state, first)
 						}
 					}
 				}
