@@ -136,7 +136,7 @@ func (m *Member) Remove(ctx context.Context, id string) error {
 	}
 	all := slices.DeleteFunc(slices.Clone(m.members()), func(y journal.Member) bool { return y.ID == id })
 	if len(all) == len(m.members()) {
-		return dfs.Errorf(dfs.InvalidArgument, "remove member", id, "not a member")
+		return dfs.Errorf(dfs.InvalidArgument, "remove member", id, "it is not a member")
 	}
 	return m.changeMembers(ctx, "remove member", all)
 }
@@ -195,7 +195,7 @@ func (m *Member) Transfer(ctx context.Context, id string) error {
 		return nil
 	}
 	if !slices.Contains(m.others(), id) {
-		return dfs.Errorf(dfs.InvalidArgument, op, id, "not another member of the cluster")
+		return dfs.Errorf(dfs.InvalidArgument, op, id, "there is no such voter besides the leader")
 	}
 	if !m.transferTo(id, transferTimeout) {
 		return dfs.Errorf(dfs.Unavailable, op, id, "the target did not become the leader in time")

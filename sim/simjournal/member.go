@@ -287,7 +287,8 @@ func (m *Member) stepDown() {
 	m.peers = nil
 	for _, index := range sortedKeys(m.pending) {
 		m.pending[index].resolve(0,
-			dfs.Errorf(dfs.NotLeader, "propose", "", "leadership was lost; the proposal may or may not take effect"))
+			dfs.Errorf(dfs.NotLeader, "propose", "",
+				"leadership was lost during the operation; the proposal may or may not take effect"))
 	}
 }
 
@@ -300,5 +301,5 @@ func errClosed(op string) error {
 
 // notLeader returns the error for a request that requires the leader.
 func (m *Member) notLeader(op string) error {
-	return dfs.Errorf(dfs.NotLeader, op, "", "this member is not the leader: find the leader and retry")
+	return dfs.Errorf(dfs.NotLeader, op, "", "this member is not the leader: retry on the leader")
 }

@@ -314,7 +314,8 @@ func (m *Member) Propose(ctx context.Context, data []byte) journal.Pending {
 	p := &pending{m: m, done: m.node.NewEvent()}
 	if len(data) > maxEntryBytes {
 		p.resolve(0,
-			dfs.Errorf(dfs.InvalidArgument, "propose", "", "%d bytes, the limit is %d: propose less at a time",
+			dfs.Errorf(dfs.InvalidArgument, "propose", "",
+				"the entry has %d bytes, but the limit is %d: propose smaller batches",
 				len(data), maxEntryBytes))
 		return p
 	}

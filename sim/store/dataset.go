@@ -59,8 +59,9 @@ var numbered = regexp.MustCompile(`^([^%]*)%0([1-9])d([^%]*)$`)
 func parsePattern(text string, limit int) (pattern, error) {
 	m := numbered.FindStringSubmatch(text)
 	if m == nil {
-		return pattern{}, fmt.Errorf("%q is no pattern: want a name with one fixed-width number, such as file-%%06d",
-			text)
+		return pattern{},
+			fmt.Errorf("%q is not a valid pattern: want a name with one fixed-width number, such as file-%%06d",
+				text)
 	}
 	p := pattern{before: m[1], after: m[3], width: int(m[2][0] - '0')}
 	if len(strconv.Itoa(limit)) > p.width {

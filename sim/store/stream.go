@@ -83,7 +83,7 @@ type writer struct {
 // may resume from there.
 func (w *writer) Write(p []byte) (int, error) {
 	if w.done != nil || w.aborted {
-		return 0, dfs.Errorf(dfs.InvalidArgument, "write", w.path, "the writer was already committed or aborted")
+		return 0, dfs.Errorf(dfs.InvalidArgument, "write", w.path, "the writer is already committed or aborted")
 	}
 	taken := 0
 	for taken < len(p) {
@@ -102,7 +102,8 @@ func (w *writer) Write(p []byte) (int, error) {
 func (w *writer) Commit(ctx context.Context) (e ufs.Entry, err error) {
 	lost := w.done != nil
 	if w.aborted {
-		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path, "the writer was already aborted")
+		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, "commit", w.path,
+			"the writer is already committed or aborted")
 	}
 	err = w.h.request(ctx, Commit, w.path, func() error {
 		if !lost {

@@ -259,7 +259,7 @@ func (t *tree) put(op, path string, n *node) error {
 // in an object store.
 func (t *tree) canCreate(path string) error {
 	if path == "" {
-		return dfs.Errorf(dfs.IsDirectory, "create", path, "the path must not be the root")
+		return dfs.Errorf(dfs.IsDirectory, "create", path, "the root is a directory: give a path below it")
 	}
 	if err := ufs.CheckPath("create", path); err != nil {
 		return err
@@ -294,7 +294,8 @@ func (t *tree) remove(path string) error {
 	case err != nil:
 		return err
 	case path == "":
-		return dfs.Errorf(dfs.InvalidArgument, "remove", path, "cannot remove the root")
+		return dfs.Errorf(dfs.InvalidArgument, "remove", path,
+			"the root cannot be removed: unmount the under store instead")
 	case n.dir && !t.isEmpty(n, path):
 		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove its entries first")
 	}
