@@ -35,13 +35,13 @@ func TestAccesses(t *testing.T) {
 	}
 	h.by.Store(int64(10 * access.Slack))
 	w.register(nil)
-	if got := w.beat(&proto.HeartbeatRequest{Accessed: notes[:1]}).AccessesTaken; got != 1 {
-		t.Errorf("%d notes of a worker were taken", got)
+	if got := w.heartbeat(&proto.HeartbeatRequest{Accessed: notes[:1]}).AccessesTaken; got != 1 {
+		t.Errorf("%d accesses from a worker were accepted, want 1", got)
 	}
 	if got := r.must(&proto.Operation{
 		Kind: &proto.Operation_NoteAccess{NoteAccess: &proto.NoteAccess{Files: notes[1:2]}},
 	}).Count; got != 1 {
-		t.Errorf("%d notes of a client were taken", got)
+		t.Errorf("%d accesses from a client were accepted, want 1", got)
 	}
 	list := func(asked bool) []*proto.FileStatus {
 		return r.must(&proto.Operation{
@@ -61,7 +61,7 @@ func TestAccesses(t *testing.T) {
 			Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: "/m/a", Access: asked}},
 		}).Status
 		if all := list(asked); (one.AccessTime != 0) != asked || all[0].AccessTime != one.AccessTime {
-			t.Errorf("asked %v: accessed at %d, in a listing %v", asked, one.AccessTime, all[0])
+			t.Errorf("requested %v: access time %d, but the listing has %v", asked, one.AccessTime, all[0])
 		}
 	}
 }

@@ -18,7 +18,7 @@ func opACL(p, name, list string) *proto.Operation {
 // TestACLWithoutAKernel checks that the master enforces ACLs for clients that are not FUSE mounts.
 func TestACLWithoutAKernel(t *testing.T) {
 	const list = "user::rwx,user:ann:rwx,user:bob:--x,group::---,mask::rwx,other::rwx"
-	r := mounted(t)
+	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 	r.must(opACL("/m/d", dfs.ACLXattr, list))
 	r.must(opACL("/m/d", dfs.DefaultACLXattr, list))

@@ -87,9 +87,9 @@ func (j *scriptedJournal) Barrier(ctx context.Context) error {
 	return j.Journal.Barrier(ctx)
 }
 
-type refused struct{ err error }
+type failedProposal struct{ err error }
 
-func (r refused) Wait(context.Context) (uint64, error) { return 0, r.err }
+func (r failedProposal) Wait(context.Context) (uint64, error) { return 0, r.err }
 
 func (j *scriptedJournal) Propose(ctx context.Context, data []byte) journal.Pending {
 	var err error
@@ -98,7 +98,7 @@ func (j *scriptedJournal) Propose(ctx context.Context, data []byte) journal.Pend
 		if j.refusing != nil {
 			j.refusing()
 		}
-		return refused{err}
+		return failedProposal{err}
 	}
 	return j.Journal.Propose(ctx, data)
 }
@@ -132,7 +132,7 @@ func TestChangeMembership(t *testing.T) {
 		return strings.Join(out, " ")
 	}
 	change := func(req *proto.ChangeMembershipRequest) (string, error) {
-		q, err := r.m.ChangeMembership(within(t), req)
+		q, err := r.m.ChangeMembership(testContext(t), req)
 		return ids(q), rpc.FromStatus(err)
 	}
 	add := func(id, address string) *proto.ChangeMembershipRequest {
@@ -161,14 +161,14 @@ func TestChangeMembership(t *testing.T) {
 			t.Errorf("%s: %q, %v; want %q, kind %v", c.what, got, err, c.want, c.kind)
 		}
 	}
-	q, err := r.m.Membership(within(t), nil)
+	q, err := r.m.Membership(testContext(t), nil)
 	if err != nil || q.Term != 7 || q.Leader != "127.0.0.1:1" || ids(q) != "memory m3" || !q.Members[0].Voter ||
 		!q.Members[0].Leader {
 		t.Errorf("quorum %v, %v", q, err)
 	}
 	j.with(func() { j.fault = dfs.Errorf(dfs.Unavailable, "list members", "", "no majority") })
-	if _, err := r.m.Membership(within(t), nil); !dfs.IsKind(rpc.FromStatus(err), dfs.Unavailable) {
-		t.Errorf("a quorum that cannot be listed: %v", err)
+	if _, err := r.m.Membership(testContext(t), nil); !dfs.IsKind(rpc.FromStatus(err), dfs.Unavailable) {
+		t.Errorf("Membership with a failing journal: %v", err)
 	}
 }
 
@@ -178,7 +178,7 @@ func TestTransfer(t *testing.T) {
 	behind := dfs.Errorf(dfs.Unavailable, "transfer leadership", "m2", "it has not caught up")
 	for name, c := range map[string]struct {
 		target string
-		move   func(j *scriptedJournal, tries int) error
+		move   func(j *scriptedJournal, attempts int) error
 		want   dfs.Kind
 		asked  string // the targets passed to the journal, in order
 	}{
@@ -190,14 +190,14 @@ func TestTransfer(t *testing.T) {
 			j.with(func() { j.leader = "m9" })
 			return nil
 		}, 0, ""},
-		"after catching up": {"m2", func(j *scriptedJournal, tries int) error {
-			if tries < 3 {
+		"after catching up": {"m2", func(j *scriptedJournal, attempts int) error {
+			if attempts < 3 {
 				return behind
 			}
 			j.with(func() { j.leader = "m2" })
 			return nil
 		}, 0, "m2 m2 m2"},
-		"another took over": {"m2", func(j *scriptedJournal, _ int) error {
+		"another master is elected": {"m2", func(j *scriptedJournal, _ int) error {
 			j.with(func() { j.leader = "m3" })
 			return nil
 		}, dfs.Unavailable, "m2"},
@@ -243,7 +243,7 @@ func TestReportNamesProblems(t *testing.T) {
 		if got := report(); !strings.Contains(got, "no worker is live") {
 			t.Errorf("without workers: %s", got)
 		}
-		lease := r.join("w1", nil)
+		lease := r.registerWorker("w1", nil)
 		if got := report(); got != "" {
 			t.Errorf("a healthy cluster: %s", got)
 		}
@@ -259,7 +259,7 @@ func TestReportNamesProblems(t *testing.T) {
 		}
 		half.before = func(i int) {
 			if got := report(); i == 1 && !strings.Contains(got, "worker w2 at w2:1 is still registering") {
-				t.Errorf("half a registration: %s", got)
+				t.Errorf("during a registration: %s", got)
 			}
 		}
 		if err := r.m.register(half); err != nil {
@@ -285,15 +285,15 @@ func TestReportNamesProblems(t *testing.T) {
 		}
 		j.with(func() { j.leader = "m2" })
 		if err := r.m.Ready(); err != nil {
-			t.Errorf("not ready although another leads: %v", err)
+			t.Errorf("not ready although another master leads: %v", err)
 		}
 		l.end()
 	}, useJournal(j))
 }
 
-// TestNotLeaderSaysWhy checks that a NotLeader error names the leader, or the reason why this
+// TestNotLeaderExplainsCause checks that a NotLeader error names the leader, or the reason why this
 // master cannot lead.
-func TestNotLeaderSaysWhy(t *testing.T) {
+func TestNotLeaderExplainsCause(t *testing.T) {
 	j := &scriptedJournal{}
 	onVirtualTime(t, func(r *rig) {
 		l := r.m.leader.Swap(nil)
@@ -319,7 +319,7 @@ func TestNotLeaderSaysWhy(t *testing.T) {
 		j.with(func() { j.fault = nil })
 		r.sleep(leaderErrorLifetime + time.Second)
 		if err := answer(); strings.Contains(err.Detail, "no space") {
-			t.Errorf("long after: %v", err)
+			t.Errorf("after leaderErrorLifetime: %v", err)
 		}
 		j.with(func() { j.leader = "m2" })
 		if err := answer(); err.Leader != "" { // m2 has never led, so its address is unknown.
@@ -337,18 +337,18 @@ func TestRejectedEntryEndsTheEpoch(t *testing.T) {
 		j.with(func() { j.refuse = dfs.Errorf(dfs.NoSpace, "append", "/disk", "no space left") })
 		if _, err := r.do(opMkdir("/refused")); !dfs.IsKind(err, dfs.Unavailable) ||
 			!strings.Contains(err.Error(), "no space left") {
-			t.Errorf("the refused one: %v", err)
+			t.Errorf("the rejected mutation: %v", err)
 		}
-		r.until("a new leadership serves", func() bool { l := r.m.leader.Load(); return l != nil && l != old })
+		r.until("a new epoch serves", func() bool { l := r.m.leader.Load(); return l != nil && l != old })
 		if now := r.m.leader.Load(); now.term != old.term {
 			t.Errorf("term %d, want the same %d", now.term, old.term)
 		}
 		r.must(opMkdir("/after"))
 		if _, err := r.do(opStat("/refused")); !dfs.IsKind(err, dfs.NotFound) {
-			t.Errorf("what was refused: %v", err)
+			t.Errorf("stat of the rejected directory: %v", err)
 		}
 		if old.Ctx.Err() == nil {
-			t.Error("the old leadership's tasks go on")
+			t.Error("the old epoch's context was not canceled")
 		}
 	}, useJournal(j))
 }
@@ -365,13 +365,13 @@ func TestLeadsOnceTheBarrierPasses(t *testing.T) {
 		_, _ = r.do(opMkdir("/refused"))
 		r.sleep(5 * time.Second)
 		if r.m.Serving() {
-			t.Fatal("it leads without having passed its barrier")
+			t.Fatal("the master serves although its barrier failed")
 		}
 		if err := r.m.notLeader("ask"); !strings.Contains(err.Detail, "no space left") {
-			t.Errorf("why it does not lead: %v", err)
+			t.Errorf("NotLeader lacks the cause: %v", err)
 		}
 		j.with(func() { j.barrier = nil })
-		r.until("it leads", r.m.Serving)
+		r.until("the master leads", r.m.Serving)
 		r.must(opMkdir("/after"))
 	}, useJournal(j))
 }
@@ -380,19 +380,21 @@ func TestLeadsOnceTheBarrierPasses(t *testing.T) {
 func TestSoftStateStartsEmpty(t *testing.T) {
 	j := &scriptedJournal{}
 	onVirtualTime(t, func(r *rig) {
-		lease := r.join("w1", held(9, 1, false, 0, 1))
+		lease := r.registerWorker("w1", cachedFile(9, 1, false, 0, 1))
 		old := r.m.leader.Load()
 		j.with(func() { j.refuse = dfs.Errorf(dfs.NoSpace, "append", "", "no space left") })
 		_, _ = r.do(opMkdir("/refused"))
-		r.until("a new leadership serves", func() bool { l := r.m.leader.Load(); return l != nil && l != old })
+		r.until("a new epoch serves", func() bool { l := r.m.leader.Load(); return l != nil && l != old })
 		if r.m.blockMap.Len() != 0 || len(r.m.workers.List()) != 0 {
 			t.Errorf("%d blocks, workers %v", r.m.blockMap.Len(), r.m.workers.List())
 		}
-		if !r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Added: held(9, 1, false, 2)}).Register {
+		if !r.heartbeat(&proto.HeartbeatRequest{
+			Worker: "w1", Lease: lease, Added: cachedFile(9, 1, false, 2),
+		}).Register {
 			t.Error("a worker kept its lease from the previous epoch")
 		}
 		if r.m.blockMap.Len() != 0 {
-			t.Error("a report without a lease was taken")
+			t.Error("a block report without a lease was accepted")
 		}
 	}, useJournal(j))
 }
@@ -403,7 +405,7 @@ func TestGaugesRead(t *testing.T) {
 	r := newRig(t)
 	r.must(opSession(1))
 	r.must(opMkdir("/d"))
-	r.join("w1", held(9, 1, false, 0, 1))
+	r.registerWorker("w1", cachedFile(9, 1, false, 0, 1))
 	gauges := r.m.Gauges()
 	for name, want := range map[string]float64{
 		"serving": 1, "inodes": 2, "sessions": 1, "blocks": 2, "workers": 1, "registrations_running": 0, "term": 1,
@@ -420,14 +422,14 @@ func TestGaugesRead(t *testing.T) {
 	if gauges["applied_index"]() < 3 || gauges["commit_index"]() < gauges["applied_index"]() {
 		t.Errorf("applied %v, committed %v", gauges["applied_index"](), gauges["commit_index"]())
 	}
-	if res, err := r.m.Checkpoint(within(t), nil); err != nil || res.Index != 0 {
+	if res, err := r.m.Checkpoint(testContext(t), nil); err != nil || res.Index != 0 {
 		t.Errorf("checkpoint of a journal in memory: %v, %v", res, err)
 	}
 	if l := r.m.leader.Swap(nil); l != nil {
 		defer l.end()
 	}
 	if gauges["serving"]() != 0 {
-		t.Error("serving without a leadership")
+		t.Error("the serving gauge is set without an epoch")
 	}
 }
 
@@ -456,10 +458,11 @@ func TestLocate(t *testing.T) {
 		if got, err := locate("/f", 0, 2); err != nil || got != "0 1" {
 			t.Errorf("by path, before any registration: %q, %v", got, err)
 		}
-		r.join("w1", held(s.Id, 1, false, 0, 3))
-		r.join("w2", held(s.Id, 1, false, 3))
+		r.registerWorker("w1", cachedFile(s.Id, 1, false, 0, 3))
+		r.registerWorker("w2", cachedFile(s.Id, 1, false, 3))
 		r.sleep(time.Minute) // The safe start is over, and both workers are lost.
-		first, second := r.join("w1", held(s.Id, 1, false, 0, 3)), r.join("w2", held(s.Id, 1, false, 3))
+		first, second := r.registerWorker("w1", cachedFile(s.Id, 1, false, 0, 3)),
+			r.registerWorker("w2", cachedFile(s.Id, 1, false, 3))
 		_, _ = first, second
 		for _, c := range []struct {
 			path         string
@@ -478,7 +481,7 @@ func TestLocate(t *testing.T) {
 			t.Errorf("too many: %v", err)
 		}
 		if _, err := locate("/none", 0, 1); !dfs.IsKind(err, dfs.NotFound) {
-			t.Errorf("of nothing: %v", err)
+			t.Errorf("missing path: %v", err)
 		}
 		if got := r.must(opStat("/f")).Status.CachedBytes; got != 1<<20+5 {
 			// The first block and the short last one.

@@ -20,61 +20,61 @@ import (
 // registration is an in-memory Register stream that delivers a list of requests.
 type registration struct {
 	grpc.ServerStream
-	ctx      context.Context
-	requests []*proto.RegisterRequest
-	before   func(i int) // called before request i is delivered
-	end      error       // returned after the last request; nil means io.EOF
-	given    int
-	answers  []*proto.RegisterResponse
+	ctx       context.Context
+	requests  []*proto.RegisterRequest
+	before    func(i int) // called before request i is delivered
+	end       error       // returned after the last request; nil means io.EOF
+	delivered int
+	responses []*proto.RegisterResponse
 }
 
 func (s *registration) Context() context.Context { return s.ctx }
 
 func (s *registration) Recv() (*proto.RegisterRequest, error) {
-	if s.given == len(s.requests) {
+	if s.delivered == len(s.requests) {
 		if s.end != nil {
 			return nil, s.end
 		}
 		return nil, io.EOF
 	}
 	if s.before != nil {
-		s.before(s.given)
+		s.before(s.delivered)
 	}
-	s.given++
-	return s.requests[s.given-1], nil
+	s.delivered++
+	return s.requests[s.delivered-1], nil
 }
 
 func (s *registration) Send(res *proto.RegisterResponse) error {
-	s.answers = append(s.answers, res)
+	s.responses = append(s.responses, res)
 	return nil
 }
 
 func worker(id string) *proto.WorkerInfo { return &proto.WorkerInfo{Id: id, Address: id + ":1"} }
 
-// join registers a worker that holds files, and returns its lease.
-func (r *rig) join(id string, files []*proto.CachedFile) uint64 {
+// registerWorker registers a worker that holds files, and returns its lease.
+func (r *rig) registerWorker(id string, files []*proto.CachedFile) uint64 {
 	r.t.Helper()
 	s := &registration{
 		ctx: context.Background(), requests: []*proto.RegisterRequest{{Worker: worker(id), Files: files, Last: true}},
 	}
-	if err := r.m.register(s); err != nil || len(s.answers) != 1 {
-		r.t.Fatalf("register %s: %v, %d answers", id, err, len(s.answers))
+	if err := r.m.register(s); err != nil || len(s.responses) != 1 {
+		r.t.Fatalf("register %s: %v, %d answers", id, err, len(s.responses))
 	}
-	return s.answers[0].Lease
+	return s.responses[0].Lease
 }
 
 // heartbeat sends a heartbeat that acknowledges the previous response.
 func (r *rig) heartbeat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse {
 	r.t.Helper()
-	req.AckedSequence = r.heard[req.Lease]
+	req.AckedSequence = r.lastSequence[req.Lease]
 	res, err := r.m.Heartbeat(context.Background(), req)
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	if r.heard == nil {
-		r.heard = map[uint64]uint64{}
+	if r.lastSequence == nil {
+		r.lastSequence = map[uint64]uint64{}
 	}
-	r.heard[req.Lease] = res.Sequence
+	r.lastSequence[req.Lease] = res.Sequence
 	return res
 }
 
@@ -89,20 +89,20 @@ func (r *rig) commands(id string, lease uint64, action proto.WorkerCommand_Actio
 	return out
 }
 
-// async writes an ASYNC_THROUGH file whose block is on holder, or nowhere if that is empty.
-func (r *rig) async(p, holder string, length int64) *proto.FileStatus {
+// writeAsync writes an ASYNC_THROUGH file whose block is on holder, or nowhere if that is empty.
+func (r *rig) writeAsync(p, holder string, length int64) *proto.FileStatus {
 	r.t.Helper()
 	s := r.must(opCreate(p, dfs.WriteAsyncThrough)).Status
 	return r.must(opComplete(s, dfs.WriteAsyncThrough, length, "", holder)).Status
 }
 
-// wrote executes the PERSIST command c as a worker would, and returns its result.
-func (r *rig) wrote(c *proto.WorkerCommand, content string) []*proto.PersistResult {
+// runPersist executes the PERSIST command c as a worker would, and returns its result.
+func (r *rig) runPersist(c *proto.WorkerCommand, content string) []*proto.PersistResult {
 	r.t.Helper()
 	if _, err := r.store(c.Staged, content); err != nil {
 		r.t.Error(err)
 	}
-	return persisted(c, nil)
+	return persistResult(c, nil)
 }
 
 // stored returns the content at a path of the store mem://a, and whether it exists.
@@ -115,8 +115,8 @@ func (r *rig) stored(path string) (content string, there bool) {
 	return string(text), err == nil
 }
 
-// persisted returns a worker's result for the PERSIST command c.
-func persisted(c *proto.WorkerCommand, err error) []*proto.PersistResult {
+// persistResult returns a worker's result for the PERSIST command c.
+func persistResult(c *proto.WorkerCommand, err error) []*proto.PersistResult {
 	res := &proto.PersistResult{
 		Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath, Staged: c.Staged,
 	}
@@ -126,18 +126,18 @@ func persisted(c *proto.WorkerCommand, err error) []*proto.PersistResult {
 	return []*proto.PersistResult{res}
 }
 
-// TestFreeNamesTheVersion checks that a FREE command names its version, so that a late one cannot
+// TestFreeIncludesVersion checks that a FREE command names its version, so that a late one cannot
 // drop a newer version.
-func TestFreeNamesTheVersion(t *testing.T) {
+func TestFreeIncludesVersion(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lease := r.join("w1", nil)
+		lease := r.registerWorker("w1", nil)
 		s := r.must(opCreate("/m/f", dfs.WriteCacheThrough)).Status
 		fingerprint, _ := r.store("f", "data")
 		r.must(opComplete(s, dfs.WriteCacheThrough, 4, fingerprint, "w1"))
 		r.must(&proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m/f"}}})
-		if told := r.commands("w1", lease, proto.WorkerCommand_FREE); len(told) != 1 || told[0].Version != 1 {
-			t.Errorf("told %v", told)
+		if sent := r.commands("w1", lease, proto.WorkerCommand_FREE); len(sent) != 1 || sent[0].Version != 1 {
+			t.Errorf("received %v", sent)
 		}
 	})
 }
@@ -147,14 +147,14 @@ func TestFreeNamesTheVersion(t *testing.T) {
 func TestReportOfOlderVersion(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lease := r.join("w1", nil)
-		r.async("/m/f", "w1", 4)
+		lease := r.registerWorker("w1", nil)
+		r.writeAsync("/m/f", "w1", 4)
 		r.sleep(time.Second)
 		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 		again := opCreate("/m/f", dfs.WriteAsyncThrough)
 		again.GetCreateFile().Overwrite = true
 		r.must(opComplete(r.must(again).Status, dfs.WriteAsyncThrough, 4, "", "w1"))
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(c[0], "old!")})
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(c[0], "old!")})
 		r.sleep(time.Second)
 		s := rpc.StatusFromProto(r.must(opStat("/m/f")).Status)
 		if content, there := r.stored("f"); there || s.Persist != dfs.ToBePersisted {
@@ -168,20 +168,20 @@ func TestReportOfOlderVersion(t *testing.T) {
 func TestReportAfterUnmount(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lease := r.join("w1", nil)
-		r.async("/m/f", "w1", 4)
+		lease := r.registerWorker("w1", nil)
+		r.writeAsync("/m/f", "w1", 4)
 		unmount := &proto.Operation{Kind: &proto.Operation_Unmount{Unmount: &proto.UnmountUfs{Path: "/m"}}}
 		if _, err := r.do(unmount); !dfs.IsKind(err, dfs.Conflict) || !strings.Contains(err.Error(), "/m/f") {
-			t.Errorf("unmounting what waits: %v", err)
+			t.Errorf("unmount with an unpersisted file: %v", err)
 		}
 		r.sleep(time.Second)
 		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 		r.must(opRemove("/m/f", false))
 		r.must(unmount)
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(c[0], "data")})
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(c[0], "data")})
 		r.sleep(time.Second)
 		if _, there := r.stored(c[0].Staged); !there {
-			t.Error("a store that is no longer ours was changed")
+			t.Error("an unmounted store was changed")
 		}
 	})
 }
@@ -204,36 +204,36 @@ func TestSessionsExpireBySilence(t *testing.T) {
 		for minute := range 25 {
 			r.sleep(time.Minute)
 			if err := as(keeps, keep()); err != nil {
-				t.Errorf("minute %d: keeping: %v", minute, err)
+				t.Errorf("minute %d: keep-alive: %v", minute, err)
 			}
 			if err := as(works, opStat("/")); err != nil {
-				t.Errorf("minute %d: working: %v", minute, err)
+				t.Errorf("minute %d: stat: %v", minute, err)
 			}
 			if has := r.m.state.HasSession(dfs.SessionID(silent)); minute < 9 && !has || minute > 11 && has {
-				t.Errorf("minute %d: the silent session is there: %v", minute, has)
+				t.Errorf("minute %d: the silent session exists: %v", minute, has)
 			}
 		}
 		if err := as(silent, keep()); !dfs.IsKind(err, dfs.SessionExpired) {
-			t.Errorf("keeping what expired: %v", err)
+			t.Errorf("keep-alive of an expired session: %v", err)
 		}
 		if err := as(works, opMkdir("/d")); err != nil {
-			t.Errorf("a mutation of the one that works: %v", err)
+			t.Errorf("mutation in an active session: %v", err)
 		}
 	})
 }
 
-// TestRootIsMountedWhenItCan checks that a new cluster retries mounting its root store until that
+// TestRootMountIsRetried checks that a new cluster retries mounting its root store until that
 // is reachable.
-func TestRootIsMountedWhenItCan(t *testing.T) {
-	tries := 0
+func TestRootMountIsRetried(t *testing.T) {
+	attempts := 0
 	onVirtualTime(t, func(r *rig) {
 		if r.m.RootMounted() {
 			t.Error("mounted although the store cannot be opened")
 		}
 		r.must(opStat("/")) // The master serves requests meanwhile.
 		r.sleep(20 * time.Second)
-		if !r.m.RootMounted() || tries != 3 {
-			t.Errorf("mounted %v after %d tries", r.m.RootMounted(), tries)
+		if !r.m.RootMounted() || attempts != 3 {
+			t.Errorf("mounted %v after %d attempts", r.m.RootMounted(), attempts)
 		}
 		if s := r.must(opStat("/")).Status; s.MountId == 0 {
 			t.Errorf("the root is %v", s)
@@ -242,7 +242,7 @@ func TestRootIsMountedWhenItCan(t *testing.T) {
 		open := c.OpenStore
 		c.RootURI = "mem://a"
 		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
-			if tries++; tries < 3 {
+			if attempts++; attempts < 3 {
 				return nil, dfs.Errorf(dfs.Unavailable, "open", uri, "not yet")
 			}
 			return open(ctx, uri, o)
@@ -261,7 +261,7 @@ func TestTTLOfReadOnlyMount(t *testing.T) {
 		}
 		r.must(opMount("/ro", "mem://a", true))
 		f, pinned := r.must(opStat("/ro/f")).Status, r.must(opStat("/ro/pinned")).Status
-		lease := r.join("w1", append(held(f.Id, 1, false, 0), held(pinned.Id, 1, false, 0)...))
+		lease := r.registerWorker("w1", append(cachedFile(f.Id, 1, false, 0), cachedFile(pinned.Id, 1, false, 0)...))
 		ttl, action, pin := int64(time.Millisecond), proto.TTLAction(dfs.TTLDelete), true
 		for p, op := range map[string]*proto.SetAttribute{"/ro/f": {}, "/ro/pinned": {Pinned: &pin}} {
 			op.Path, op.Ttl, op.TtlAction = p, &ttl, &action
@@ -270,7 +270,7 @@ func TestTTLOfReadOnlyMount(t *testing.T) {
 		r.sleep(3 * time.Second)
 		freed := r.commands("w1", lease, proto.WorkerCommand_FREE)
 		if len(freed) != 1 || freed[0].Inode != f.Id {
-			t.Errorf("told to free %v", freed)
+			t.Errorf("FREE commands: %v", freed)
 		}
 		for _, p := range []string{"/ro/f", "/ro/pinned"} {
 			if s := r.must(opStat(p)).Status; s.Ttl != 0 {
@@ -287,7 +287,7 @@ func TestFailingTTLDoesNotBlockOthers(t *testing.T) {
 		open := c.OpenStore
 		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
 			s, err := open(ctx, uri, o)
-			return &refusing{Store: s, op: "remove", path: "stuck"}, err
+			return &faultyStore{Store: s, op: "remove", path: "stuck"}, err
 		}
 	}
 	onVirtualTime(t, func(r *rig) {
@@ -309,7 +309,7 @@ func TestFailingTTLDoesNotBlockOthers(t *testing.T) {
 		}
 		r.sleep(5 * time.Second)
 		if _, err := r.do(opStat("/m/goes")); !dfs.IsKind(err, dfs.NotFound) {
-			t.Errorf("behind a stuck file: %v", err)
+			t.Errorf("the file queued after an unremovable one: %v", err)
 		}
 		r.must(opStat("/m/stuck"))
 	}, refuse)
@@ -321,14 +321,14 @@ func TestUnmountScansWholeQueue(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
 		r.must(opMount("/mm", "mem://b", false))
-		r.join("w1", nil)
+		r.registerWorker("w1", nil)
 		for i := range persister.PageSize + 3 {
-			r.async(fmt.Sprintf("/m/%d", i), "w1", 4)
+			r.writeAsync(fmt.Sprintf("/m/%d", i), "w1", 4)
 		}
-		r.async("/mm/last", "w1", 4)
+		r.writeAsync("/mm/last", "w1", 4)
 		unmount := &proto.Operation{Kind: &proto.Operation_Unmount{Unmount: &proto.UnmountUfs{Path: "/mm"}}}
 		if _, err := r.do(unmount); !dfs.IsKind(err, dfs.Conflict) || !strings.Contains(err.Error(), "/mm/last") {
-			t.Errorf("unmounting what waits behind a page: %v", err)
+			t.Errorf("unmount with an unpersisted file on the second page: %v", err)
 		}
 		r.must(opRemove("/mm/last", false))
 		r.must(unmount)

@@ -22,9 +22,9 @@ func (r *rig) fillCommandQueue(files int) (lease uint64, inodes map[uint64]bool)
 	var all []*proto.CachedFile
 	inodes = map[uint64]bool{}
 	for _, s := range r.must(opList("/m/d")).Entries {
-		all, inodes[s.Id] = append(all, held(s.Id, s.Version, false, 0)...), true
+		all, inodes[s.Id] = append(all, cachedFile(s.Id, s.Version, false, 0)...), true
 	}
-	lease = r.join("w1", all)
+	lease = r.registerWorker("w1", all)
 	for range backlog {
 		r.m.workers.Enqueue("w1", &proto.WorkerCommand{Action: proto.WorkerCommand_UNPIN})
 	}
@@ -54,19 +54,19 @@ func TestTreesWaitForWorkers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			onVirtualTime(t, func(r *rig) {
-				lease, untold := r.fillCommandQueue(files)
-				if len(untold) != files {
-					t.Errorf("the worker holds %d files", len(untold))
+				lease, missing := r.fillCommandQueue(files)
+				if len(missing) != files {
+					t.Errorf("the worker holds %d files", len(missing))
 				}
 				answered := r.start(c.op)
 				for range 15 {
 					r.sleep(500 * time.Millisecond)
-					for _, told := range r.commands("w1", lease, c.want) {
-						delete(untold, told.Inode)
+					for _, sent := range r.commands("w1", lease, c.want) {
+						delete(missing, sent.Inode)
 					}
 				}
-				if len(untold) > 0 || !answered.IsSet() {
-					t.Errorf("the worker has not heard of %d files; answered: %v", len(untold), answered.IsSet())
+				if len(missing) > 0 || !answered.IsSet() {
+					t.Errorf("no command arrived for %d files; operation finished: %v", len(missing), answered.IsSet())
 				}
 			})
 		})

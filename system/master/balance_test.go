@@ -13,7 +13,7 @@ import (
 // inaccessible paths, instead of reporting that there is nothing to do.
 func TestJobRequestsCheckPaths(t *testing.T) {
 	r := newRig(t)
-	r.files([]string{"/closed"}, "/closed/f", "/writable")
+	r.createFiles([]string{"/closed"}, "/closed/f", "/writable")
 	r.must(opMode("/closed", 0o700, false))
 	r.must(opMode("/closed/f", 0o666, false))
 	r.must(opMode("/writable", 0o622, false))
@@ -42,7 +42,7 @@ func TestDropMisplacedWaitsForBlockMap(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.SafeStart = time.Hour })
 	r.must(opMount("/m", "mem://a", false))
 	r.mustPut("/m/stored", "")
-	r.files([]string{"/dir"}, "/cached")
+	r.createFiles([]string{"/dir"}, "/cached")
 	for p, settled := range map[string]bool{"/m/stored": false, "/dir": true, "/cached": true} {
 		answer, err := r.jobs().DropMisplaced(t.Context(), &proto.DropMisplacedRequest{Identity: r.identity(), Path: p})
 		if answer.GetSettled() != settled || !settled && !dfs.IsKind(rpc.FromStatus(err), dfs.Unavailable) {

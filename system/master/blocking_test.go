@@ -19,39 +19,39 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// stopping is a store that applies a change and then blocks until the test releases it.
-type stopping struct {
+// blockingStore is a store that applies a change and then blocks until the test releases it.
+type blockingStore struct {
 	ufs.Store
 	on      *atomic.Bool
 	reached chan struct{}
 	pass    chan struct{}
 }
 
-func (s *stopping) hold() {
+func (s *blockingStore) hold() {
 	if s.on.CompareAndSwap(true, false) {
 		close(s.reached)
 		<-s.pass
 	}
 }
 
-func (s *stopping) Rename(ctx context.Context, a, b string, o ufs.RenameOptions) error {
+func (s *blockingStore) Rename(ctx context.Context, a, b string, o ufs.RenameOptions) error {
 	err := s.Store.Rename(ctx, a, b, o)
 	s.hold()
 	return err
 }
 
-func (s *stopping) Remove(ctx context.Context, p string) error {
+func (s *blockingStore) Remove(ctx context.Context, p string) error {
 	err := s.Store.Remove(ctx, p)
 	s.hold()
 	return err
 }
 
-func (r *rig) stopStore(s *stopping) func(*Config) {
+func (r *rig) withBlockingStore(s *blockingStore) func(*Config) {
 	return func(c *Config) {
 		open := c.OpenStore
 		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
 			inner, err := open(ctx, uri, o)
-			return &stopping{inner, s.on, s.reached, s.pass}, err
+			return &blockingStore{inner, s.on, s.reached, s.pass}, err
 		}
 	}
 }
@@ -78,8 +78,8 @@ func TestRetryJoinsTheFirstAttempt(t *testing.T) {
 		"remove": func() *proto.Operation { return opRemove("/m/f", false) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := &stopping{on: &atomic.Bool{}, reached: make(chan struct{}), pass: make(chan struct{})}
-			r := newRig(t, (*rig)(nil).stopStore(s))
+			s := &blockingStore{on: &atomic.Bool{}, reached: make(chan struct{}), pass: make(chan struct{})}
+			r := newRig(t, (*rig)(nil).withBlockingStore(s))
 			r.session = r.must(opSession(3)).Session
 			r.must(opMount("/m", "mem://a", false))
 			if _, err := r.store("f", "data"); err != nil {
@@ -89,20 +89,20 @@ func TestRetryJoinsTheFirstAttempt(t *testing.T) {
 			first := op()
 			first.Sequence = 50
 			s.on.Store(true)
-			ctx, cancel := context.WithCancel(within(t))
+			ctx, cancel := context.WithCancel(testContext(t))
 			gaveUp := make(chan error, 1)
 			go func() { gaveUp <- r.send(ctx, first) }()
 			<-s.reached
 			cancel()
 			if err := <-gaveUp; !dfs.IsKind(err, dfs.Canceled) {
-				t.Errorf("the caller that gave up: %v", err)
+				t.Errorf("the canceled caller: %v", err)
 			}
 			const retries = 5
 			answers := make(chan error, retries)
 			for range retries {
 				again := op()
 				again.Sequence = 50
-				go func() { answers <- r.send(within(t), again) }()
+				go func() { answers <- r.send(testContext(t), again) }()
 			}
 			time.Sleep(5 * time.Millisecond)
 			close(s.pass)
@@ -113,7 +113,7 @@ func TestRetryJoinsTheFirstAttempt(t *testing.T) {
 			}
 			last := op()
 			last.Sequence = 50
-			if err := r.send(within(t), last); err != nil {
+			if err := r.send(testContext(t), last); err != nil {
 				t.Errorf("a late retry: %v", err)
 			}
 			if _, err := r.do(opStatNow("/m/f")); !dfs.IsKind(err, dfs.NotFound) {
@@ -126,9 +126,9 @@ func TestRetryJoinsTheFirstAttempt(t *testing.T) {
 	}
 }
 
-// TestNothingComesBack checks that removing or renaming a file also removes its older version from
-// the under store.
-func TestNothingComesBack(t *testing.T) {
+// TestOldVersionIsRemovedFromStore checks that removing or renaming a file also removes its older
+// version from the under store.
+func TestOldVersionIsRemovedFromStore(t *testing.T) {
 	for name, take := range map[string]*proto.Operation{
 		"remove": opRemove("/m/f", false), "rename": opRename("/m/f", "/m/g"),
 	} {
@@ -174,7 +174,7 @@ func TestCompleteIsVerified(t *testing.T) {
 	stolen := opComplete(s, dfs.WriteThrough, 4, victim, "")
 	stolen.GetCompleteFile().Path = "/m/victim"
 	if _, err := r.do(stolen); !dfs.IsKind(err, dfs.Conflict) {
-		t.Errorf("another file's object was taken: %v", err)
+		t.Errorf("CompleteFile with another file's object: %v", err)
 	}
 	r.must(opRename("/m/f", "/m/g"))
 	left, err := r.store("f", "late") // The worker commits at the old path.
@@ -204,8 +204,8 @@ func TestTTLSparesOnlyCopies(t *testing.T) {
 			SetAttribute: &proto.SetAttribute{Path: "/only", Ttl: &ttl, TtlAction: &free},
 		},
 	})
-	r.until("the TTL is spent", func() bool { return r.must(opStat("/only")).Status.Ttl == 0 })
-	for _, c := range w.beat(&proto.HeartbeatRequest{}).Commands {
+	r.until("the TTL is cleared", func() bool { return r.must(opStat("/only")).Status.Ttl == 0 })
+	for _, c := range w.heartbeat(&proto.HeartbeatRequest{}).Commands {
 		if c.Action == proto.WorkerCommand_FREE {
 			t.Error("the only copy was freed")
 		}
@@ -229,7 +229,7 @@ func TestStuckFilesDoNotBlockOthers(t *testing.T) {
 		r.must(opComplete(last, dfs.WriteAsyncThrough, 4, "", holder))
 	}
 	if c := w.await(r, proto.WorkerCommand_PERSIST); c.Inode != last.Id {
-		t.Errorf("told to persist %v", c)
+		t.Errorf("unexpected PERSIST command %v", c)
 	}
 }
 
@@ -272,7 +272,7 @@ func TestIncompleteOperations(t *testing.T) {
 		nil, {}, {Kind: &proto.Operation_CreateFile{}}, {Kind: &proto.Operation_GetStatus{}},
 		{Kind: (*proto.Operation_Rename)(nil)}, opStat("/"),
 	}
-	res, err := r.m.Execute(within(t), &proto.OperationBatch{Operations: ops})
+	res, err := r.m.Execute(testContext(t), &proto.OperationBatch{Operations: ops})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -282,7 +282,7 @@ func TestIncompleteOperations(t *testing.T) {
 		}
 	}
 	if res.Results[5].Status == nil {
-		t.Error("the good one got no answer")
+		t.Error("the valid operation has no status")
 	}
 }
 
@@ -301,7 +301,7 @@ func TestLocateBounds(t *testing.T) {
 		t.Errorf("far beyond the end: %v %v", res, err)
 	}
 	if _, err := locate("", math.MaxUint32, 5); !dfs.IsKind(err, dfs.InvalidArgument) {
-		t.Errorf("indexes that wrap round: %v", err)
+		t.Errorf("overflowing block indexes: %v", err)
 	}
 }
 
@@ -342,9 +342,9 @@ func newFlakyRig(t *testing.T) (*rig, *flakyJournal) {
 	return r, j
 }
 
-// TestLeadershipComesAndGoes checks that exactly one working epoch remains after many rapid
+// TestRapidLeadershipChanges checks that exactly one working epoch remains after many rapid
 // leadership changes.
-func TestLeadershipComesAndGoes(t *testing.T) {
+func TestRapidLeadershipChanges(t *testing.T) {
 	r, j := newFlakyRig(t)
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -362,7 +362,7 @@ func TestLeadershipComesAndGoes(t *testing.T) {
 		for range 40 {
 			if l := r.m.leader.Load(); l != nil {
 				for range 3 {
-					_ = r.send(within(t), opMkdir(fmt.Sprint("/d", time.Now().UnixNano())))
+					_ = r.send(testContext(t), opMkdir(fmt.Sprint("/d", time.Now().UnixNano())))
 				}
 			}
 			time.Sleep(time.Millisecond)
@@ -390,13 +390,13 @@ func TestReadsWaitForLeadershipCheck(t *testing.T) {
 	}
 	j.verify.Store(&hold)
 	first, second := make(chan error, 1), make(chan error, 1)
-	go func() { first <- r.send(within(t), opStat("/")) }()
+	go func() { first <- r.send(testContext(t), opStat("/")) }()
 	<-began
-	go func() { second <- r.send(within(t), opStat("/")) }()
+	go func() { second <- r.send(testContext(t), opStat("/")) }()
 	short, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 	defer cancel()
 	if err := r.send(short, opStat("/")); !dfs.IsKind(err, dfs.DeadlineExceeded) {
-		t.Errorf("a caller whose time ran out: %v", err)
+		t.Errorf("read past its deadline: %v", err)
 	}
 	pass <- struct{}{}
 	if err := <-first; err != nil {
@@ -414,7 +414,7 @@ func TestReadsWaitForLeadershipCheck(t *testing.T) {
 	refuse := func(context.Context) error { return dfs.Errorf(dfs.NotLeader, "verify", "", "deposed") }
 	j.verify.Store(&refuse)
 	for name, op := range map[string]*proto.Operation{"status": opStat("/"), "an error": opRemove("/none", false)} {
-		if err := r.send(within(t), op); !dfs.IsKind(err, dfs.NotLeader) {
+		if err := r.send(testContext(t), op); !dfs.IsKind(err, dfs.NotLeader) {
 			t.Errorf("%s after a failed check: %v", name, err)
 		}
 	}

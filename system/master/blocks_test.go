@@ -15,11 +15,11 @@ import (
 
 // fakeWorker plays a worker that calls the Blocks service over gRPC.
 type fakeWorker struct {
-	t     *testing.T
-	c     proto.BlocksClient
-	id    string
-	lease uint64
-	heard uint64
+	t            *testing.T
+	c            proto.BlocksClient
+	id           string
+	lease        uint64
+	lastSequence uint64
 }
 
 func (r *rig) serve(t *testing.T) host.Conn {
@@ -43,7 +43,7 @@ func (r *rig) serve(t *testing.T) host.Conn {
 	return conn
 }
 
-func within(t *testing.T) context.Context {
+func testContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	t.Cleanup(cancel)
 	return ctx
@@ -51,7 +51,7 @@ func within(t *testing.T) context.Context {
 
 func (s *fakeWorker) register(batches ...[]*proto.CachedFile) {
 	s.t.Helper()
-	stream, err := s.c.Register(within(s.t))
+	stream, err := s.c.Register(testContext(s.t))
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -67,18 +67,18 @@ func (s *fakeWorker) register(batches ...[]*proto.CachedFile) {
 		if err != nil {
 			s.t.Fatal(rpc.FromStatus(err))
 		}
-		s.lease, s.heard = res.Lease, 0
+		s.lease, s.lastSequence = res.Lease, 0
 	}
 }
 
-func (s *fakeWorker) beat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse {
+func (s *fakeWorker) heartbeat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse {
 	s.t.Helper()
-	req.Worker, req.Lease, req.AckedSequence = s.id, s.lease, s.heard
-	res, err := s.c.Heartbeat(within(s.t), req)
+	req.Worker, req.Lease, req.AckedSequence = s.id, s.lease, s.lastSequence
+	res, err := s.c.Heartbeat(testContext(s.t), req)
 	if err != nil {
 		s.t.Fatal(rpc.FromStatus(err))
 	}
-	s.heard = res.Sequence
+	s.lastSequence = res.Sequence
 	return res
 }
 
@@ -86,8 +86,8 @@ func (s *fakeWorker) beat(req *proto.HeartbeatRequest) *proto.HeartbeatResponse 
 func (s *fakeWorker) await(r *rig, action proto.WorkerCommand_Action) *proto.WorkerCommand {
 	s.t.Helper()
 	var found *proto.WorkerCommand
-	r.until("the worker is told to "+action.String(), func() bool {
-		for _, c := range s.beat(&proto.HeartbeatRequest{}).Commands {
+	r.until("the worker receives "+action.String(), func() bool {
+		for _, c := range s.heartbeat(&proto.HeartbeatRequest{}).Commands {
 			if c.Action == action {
 				found = c
 			}
@@ -97,7 +97,7 @@ func (s *fakeWorker) await(r *rig, action proto.WorkerCommand_Action) *proto.Wor
 	return found
 }
 
-func held(inode uint64, version uint32, unpersisted bool, blocks ...uint32) []*proto.CachedFile {
+func cachedFile(inode uint64, version uint32, unpersisted bool, blocks ...uint32) []*proto.CachedFile {
 	return []*proto.CachedFile{{Inode: inode, Version: version, Blocks: blocks, Unpersisted: unpersisted}}
 }
 
@@ -112,10 +112,10 @@ func opLocate(inode uint64, version, count uint32) *proto.Operation {
 func TestRegistrationAndReports(t *testing.T) {
 	r := newRig(t)
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
-	if !w.beat(&proto.HeartbeatRequest{}).Register {
-		t.Error("an unknown worker was not told to register")
+	if !w.heartbeat(&proto.HeartbeatRequest{}).Register {
+		t.Error("an unknown worker was not asked to register")
 	}
-	w.register(held(9, 1, false, 0, 1), held(9, 1, false, 2))
+	w.register(cachedFile(9, 1, false, 0, 1), cachedFile(9, 1, false, 2))
 	r.until("safe start is over", func() bool { return r.batch(opLocate(9, 1, 4))[0].Error == nil })
 	res := r.must(opLocate(9, 1, 4))
 	for i, want := range []int{1, 1, 1, 0} {
@@ -123,7 +123,7 @@ func TestRegistrationAndReports(t *testing.T) {
 			t.Errorf("block %d is at %v, want %d holders", i, got, want)
 		}
 	}
-	w.beat(&proto.HeartbeatRequest{Removed: held(9, 1, false, 1), Added: held(9, 1, false, 3)})
+	w.heartbeat(&proto.HeartbeatRequest{Removed: cachedFile(9, 1, false, 1), Added: cachedFile(9, 1, false, 3)})
 	res = r.must(opLocate(9, 1, 4))
 	if len(res.Blocks[1].Workers) != 0 || len(res.Blocks[3].Workers) != 1 {
 		t.Errorf("after a report: %v", res.Blocks)
@@ -132,7 +132,7 @@ func TestRegistrationAndReports(t *testing.T) {
 	if len(workers) != 1 || workers[0].Blocks != 3 || !workers[0].Registered {
 		t.Errorf("workers %v", workers)
 	}
-	w.register(held(9, 1, false, 0)) // The worker returns with fewer blocks.
+	w.register(cachedFile(9, 1, false, 0)) // The worker returns with fewer blocks.
 	res = r.must(opLocate(9, 1, 4))
 	if len(res.Blocks[0].Workers) != 1 || len(res.Blocks[2].Workers) != 0 {
 		t.Errorf("after registering again: %v", res.Blocks)
@@ -145,7 +145,7 @@ func TestRegistrationsQueue(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.WorkerLostAfter = 50 * time.Millisecond })
 	c := proto.NewBlocksClient(r.serve(t))
 	hello := func(id string) proto.Blocks_RegisterClient {
-		stream, err := c.Register(within(t))
+		stream, err := c.Register(testContext(t))
 		if err != nil ||
 			stream.Send(&proto.RegisterRequest{Worker: &proto.WorkerInfo{Id: id, Address: id + ":1"}}) != nil {
 			t.Fatal(err)
@@ -155,17 +155,17 @@ func TestRegistrationsQueue(t *testing.T) {
 	for r.m.registering.TryAcquire(1) { // Take all slots.
 	}
 	waiting := hello("w1")
-	r.until("it is live", func() bool { return r.m.workers.Live("w1") })
+	r.until("the worker is live", func() bool { return r.m.workers.Live("w1") })
 	time.Sleep(150 * time.Millisecond) // Three times WorkerLostAfter; this rig uses the real clock.
 	if !r.m.workers.Live("w1") || r.m.workers.AllReported() {
-		t.Error("a worker that waits for its turn is lost, or counts as registered")
+		t.Error("a worker waiting for a slot is lost, or counts as registered")
 	}
 	r.m.registering.Release(1)
 	answer, err := waiting.Recv()
 	if err != nil || answer.Lease == 0 {
 		t.Fatalf("admitted: %v, %v", answer, err)
 	}
-	if err := waiting.Send(&proto.RegisterRequest{Files: held(9, 1, false, 0), Last: true}); err != nil {
+	if err := waiting.Send(&proto.RegisterRequest{Files: cachedFile(9, 1, false, 0), Last: true}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := waiting.Recv(); err != nil || r.m.blockMap.Len() != 1 {
@@ -175,7 +175,7 @@ func TestRegistrationsQueue(t *testing.T) {
 
 func TestRegistrationWithoutNameIsRefused(t *testing.T) {
 	r := newRig(t)
-	stream, err := proto.NewBlocksClient(r.serve(t)).Register(within(t))
+	stream, err := proto.NewBlocksClient(r.serve(t)).Register(testContext(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -199,7 +199,7 @@ func TestAsyncPersist(t *testing.T) {
 		t.Fatalf("command %v", c)
 	}
 	// The first attempt fails, so the command is repeated.
-	w.beat(&proto.HeartbeatRequest{
+	w.heartbeat(&proto.HeartbeatRequest{
 		Persisted: []*proto.PersistResult{{Inode: c.Inode, Version: c.Version, MountId: c.MountId, UfsPath: c.UfsPath,
 			Error: rpc.ErrorToProto(dfs.Errorf(dfs.NoSpace, "persist", "f", "the store is full"))}},
 	})
@@ -208,7 +208,7 @@ func TestAsyncPersist(t *testing.T) {
 		return err == nil && rep.ToPersist == 1 && len(rep.Problems) > 0
 	})
 	w.await(r, proto.WorkerCommand_PERSIST)
-	w.beat(&proto.HeartbeatRequest{Persisted: r.wrote(c, "data")})
+	w.heartbeat(&proto.HeartbeatRequest{Persisted: r.runPersist(c, "data")})
 	if set := w.await(r, proto.WorkerCommand_SET_PERSISTED); set.Inode != s.Id {
 		t.Errorf("command %v", set)
 	}
@@ -227,7 +227,7 @@ func TestReconcile(t *testing.T) {
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	kept := r.must(opCreate("/kept", dfs.WriteMustCache)).Status
 	r.must(opComplete(kept, dfs.WriteMustCache, 4, "", ""))
-	files := append(held(kept.Id, 1, true, 0), held(4711, 1, true, 0)...)
+	files := append(cachedFile(kept.Id, 1, true, 0), cachedFile(4711, 1, true, 0)...)
 	w.register(files)
 	set := w.await(r, proto.WorkerCommand_SET_PERSISTED)
 	if set.Inode != 4711 {
@@ -243,7 +243,7 @@ func TestPinAndFreeReachHolders(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := r.must(opStat("/m/f")).Status
-	w.register(held(s.Id, 1, false, 0))
+	w.register(cachedFile(s.Id, 1, false, 0))
 	pinned := true
 	r.must(&proto.Operation{
 		Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/m/f", Pinned: &pinned}},
@@ -261,7 +261,7 @@ func TestPinAndFreeReachHolders(t *testing.T) {
 	if got := r.must(opStat("/m/f")).Status.CachedBytes; got != 4 {
 		t.Errorf("%d bytes cached before the worker reports their removal, want 4", got)
 	}
-	w.beat(&proto.HeartbeatRequest{Removed: held(s.Id, 1, false, 0)})
+	w.heartbeat(&proto.HeartbeatRequest{Removed: cachedFile(s.Id, 1, false, 0)})
 	if got := r.must(opStat("/m/f")).Status.CachedBytes; got != 0 {
 		t.Errorf("%d bytes cached after, want 0", got)
 	}
@@ -270,18 +270,18 @@ func TestPinAndFreeReachHolders(t *testing.T) {
 func TestLostWorker(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.WorkerLostAfter = 50 * time.Millisecond })
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
-	w.register(held(9, 1, false, 0))
+	w.register(cachedFile(9, 1, false, 0))
 	r.until("the worker is lost", func() bool { return r.m.blockMap.Len() == 0 })
 	rep, err := r.m.Report(context.Background(), nil)
 	if err != nil || len(rep.Problems) < 2 {
 		t.Errorf("problems %v, %v", rep.GetProblems(), err)
 	}
-	if !w.beat(&proto.HeartbeatRequest{}).Register {
-		t.Error("a lost worker was not told to register")
+	if !w.heartbeat(&proto.HeartbeatRequest{}).Register {
+		t.Error("a lost worker was not asked to register")
 	}
 }
 
-func TestMountsKeepSecretsFromPeople(t *testing.T) {
+func TestListMountsRedactsSecrets(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
 	shown := r.must(&proto.Operation{Kind: &proto.Operation_ListMounts{ListMounts: &proto.ListMounts{}}}).Mounts
@@ -289,7 +289,7 @@ func TestMountsKeepSecretsFromPeople(t *testing.T) {
 		t.Errorf("mounts %v", shown)
 	}
 	c := proto.NewBlocksClient(r.serve(t))
-	given, err := c.Mounts(within(t), &proto.MountsRequest{})
+	given, err := c.Mounts(testContext(t), &proto.MountsRequest{})
 	if err != nil || len(given.Mounts) != 1 || given.Mounts[0].Options["secret_key"] != "hush" {
 		t.Errorf("workers get %v, %v", given, err)
 	}

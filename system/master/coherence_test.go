@@ -30,7 +30,7 @@ type cachingClient struct {
 	session uint64
 	id      uint64
 	err     error // the RPC's result; valid once over is set
-	over    host.Event
+	ended   host.Event
 }
 
 func (w *cachingClient) Context() context.Context             { return w.ctx }
@@ -50,13 +50,13 @@ func (r *rig) openStream(session uint64) *cachingClient {
 	}
 	w := &cachingClient{
 		r: r, in: host.NewQueue[*proto.CallbackRequest](r.h, 9), out: host.NewQueue[*proto.CallbackResponse](r.h, 9),
-		session: session, over: r.h.NewEvent(),
+		session: session, ended: r.h.NewEvent(),
 	}
 	w.ctx, w.cancel = r.h.WithCancel(context.Background())
-	r.h.Go("watch", func() {
+	r.h.Go("callbacks", func() {
 		w.err = rpc.FromStatus((&callbacksServer{m: r.m}).Open(w))
 		w.cancel() // as gRPC does
-		w.over.Set()
+		w.ended.Set()
 	})
 	w.send(&proto.CallbackRequest{Session: session})
 	first := w.receive()
@@ -84,16 +84,16 @@ func (w *cachingClient) receive() *proto.CallbackResponse {
 	return r
 }
 
-// lease sends a ping and waits for its pong.
-func (w *cachingClient) lease(ping uint64) {
+// renew sends a ping and waits for its pong.
+func (w *cachingClient) renew(ping uint64) {
 	w.send(&proto.CallbackRequest{Ping: ping})
 	if r := w.receive(); r.Pong != ping {
 		w.r.t.Fatalf("ping %d is answered by %v", ping, r)
 	}
 }
 
-// ask gets the status of each path, and requires a cache lease for it.
-func (w *cachingClient) ask(paths ...string) {
+// mustLease gets the status of each path, and requires a cache lease for it.
+func (w *cachingClient) mustLease(paths ...string) {
 	for _, p := range paths {
 		if w.leaseOn(p) == 0 {
 			w.r.t.Fatalf("no cache lease for %s", p)
@@ -125,8 +125,8 @@ func (r *rig) start(op *proto.Operation) (answered host.Event) {
 	return answered
 }
 
-// files creates directories and empty, world-readable files.
-func (r *rig) files(dirs []string, files ...string) {
+// createFiles creates directories and empty, world-readable files.
+func (r *rig) createFiles(dirs []string, files ...string) {
 	for _, d := range dirs {
 		r.must(opMkdir(d))
 	}
@@ -163,17 +163,17 @@ func TestChangesWaitForInvalidation(t *testing.T) {
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			onVirtualTime(t, func(r *rig) {
-				r.files([]string{"/d", "/e"}, "/d/f", "/d/g", "/e/x")
+				r.createFiles([]string{"/d", "/e"}, "/d/f", "/d/g", "/e/x")
 				w := r.openStream(0)
-				w.lease(1)
-				w.ask("/d/f")
+				w.renew(1)
+				w.mustLease("/d/f")
 				answers := []host.Event{r.start(c.change)}
 				for _, op := range c.held {
 					answers = append(answers, r.start(op))
 				}
 				for i, op := range c.free {
 					if !r.start(op).IsSet() {
-						t.Errorf("free operation %d waits: %v", i, op)
+						t.Errorf("unrelated operation %d is blocked: %v", i, op)
 					}
 				}
 				if broken := w.receive(); !slices.Equal(broken.Paths, c.paths) ||
@@ -182,14 +182,14 @@ func TestChangesWaitForInvalidation(t *testing.T) {
 				}
 				for i, a := range answers {
 					if a.IsSet() {
-						t.Errorf("answer %d did not wait", i)
+						t.Errorf("operation %d did not wait for the invalidation", i)
 					}
 				}
 				w.send(&proto.CallbackRequest{Acknowledged: 1})
 				r.sleep(time.Millisecond)
 				for i, a := range answers {
 					if !a.IsSet() {
-						t.Errorf("answer %d still waits", i)
+						t.Errorf("operation %d is still blocked", i)
 					}
 				}
 				w.cancel()
@@ -202,20 +202,20 @@ func TestChangesWaitForInvalidation(t *testing.T) {
 // nothing is created below a new directory, while another client's invalidation for it is pending.
 func TestPendingInvalidationBlocksDependents(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
-		r.files([]string{"/d", "/e", "/e/below", "/other"}, "/d/f")
+		r.createFiles([]string{"/d", "/e", "/e/below", "/other"}, "/d/f")
 		slow, quick := r.openStream(0), r.openStream(0)
-		slow.lease(1)
-		slow.ask("/d/f")
+		slow.renew(1)
+		slow.mustLease("/d/f")
 		r.start(opRemove("/d/f", false))
 		filtered := r.h.NewEvent()
 		r.h.Go("filter", func() {
 			if res, _ := r.do(quick.opFilter("/d/none", 5)); len(res.GetNames()) != dfs.NameFilterBytes {
-				t.Errorf("no filter is given: %v", res)
+				t.Errorf("the result has no name filter: %v", res)
 			}
 			filtered.Set()
 		})
 		if r.sleep(time.Millisecond); filtered.IsSet() {
-			t.Error("the filter is given at once")
+			t.Error("the name filter was returned before the acknowledgement")
 		}
 		slow.send(&proto.CallbackRequest{Acknowledged: slow.receive().Number})
 		_ = filtered.Wait(context.Background())
@@ -223,7 +223,7 @@ func TestPendingInvalidationBlocksDependents(t *testing.T) {
 		r.start(opRename("/e", "/d"))
 		made := r.start(opMkdir("/d/below/new"))
 		if made.IsSet() || !r.start(opMkdir("/other/new")).IsSet() {
-			t.Error("what is made below the new directory does not wait, or what is made elsewhere does")
+			t.Error("mkdir below the renamed directory was not blocked, or an unrelated mkdir was")
 		}
 		slow.send(&proto.CallbackRequest{Acknowledged: slow.receive().Number})
 		_ = made.Wait(context.Background())
@@ -231,7 +231,7 @@ func TestPendingInvalidationBlocksDependents(t *testing.T) {
 		_, _ = r.do(slow.opFilter("/other/none", 7))
 		r.start(opMkdir("/other/unknown"))
 		if made = r.start(opMkdir("/other/unknown/new")); made.IsSet() {
-			t.Error("what is made below a directory that a filter does not have does not wait")
+			t.Error("mkdir below a directory that a client's filter lacks was not blocked")
 		}
 		slow.send(&proto.CallbackRequest{Acknowledged: slow.receive().Number})
 		_ = made.Wait(context.Background())
@@ -248,37 +248,37 @@ func TestLeasesWithHardLinks(t *testing.T) {
 		change *proto.Operation
 		broken bool
 	}{
-		{"mode, by the first name", opMode("/d/f", 0o600, false), true},
-		{"mode, by another name", opMode("/e/h", 0o600, false), true},
-		{"one more name", opLink("/e/h", "/e/i"), true},
-		{"one name less", opRemove("/e/h", false), true},
-		{"the first name less", opRemove("/d/f", false), true},
-		{"a file over one of its names", opRename("/e/x", "/e/h"), true},
-		{"another name renamed", opRename("/e/h", "/e/i"), false},
+		{"chmod through the primary link", opMode("/d/f", 0o600, false), true},
+		{"chmod through a secondary link", opMode("/e/h", 0o600, false), true},
+		{"add a link", opLink("/e/h", "/e/i"), true},
+		{"remove a secondary link", opRemove("/e/h", false), true},
+		{"remove the primary link", opRemove("/d/f", false), true},
+		{"rename over a secondary link", opRename("/e/x", "/e/h"), true},
+		{"rename a secondary link", opRename("/e/h", "/e/i"), false},
 		{"mode of the primary link's directory", opMode("/d", 0o711, false), true},
 		{"another file", opMode("/e/x", 0o600, false), false},
 	} {
 		onVirtualTime(t, func(r *rig) {
-			r.files([]string{"/d", "/e"}, "/d/f", "/e/x")
+			r.createFiles([]string{"/d", "/e"}, "/d/f", "/e/x")
 			r.must(opLink("/d/f", "/e/g"))
 			r.must(opLink("/d/f", "/e/h"))
 			w := r.openStream(0)
-			w.lease(1)
-			if w.ask("/d/f"); w.leaseOn("/e/g") != 0 {
+			w.renew(1)
+			if w.mustLease("/d/f"); w.leaseOn("/e/g") != 0 {
 				t.Errorf("%s: a secondary link got a lease", c.what)
 			}
 			answered := r.start(c.change)
 			if waits := !answered.IsSet(); waits != c.broken {
 				t.Errorf("%s: invalidated is %v, want %v", c.what, waits, c.broken)
 			} else if waits {
-				told := w.receive()
-				if len(told.Paths)+len(told.Trees) == 0 {
-					t.Errorf("%s: the stream received %v", c.what, told)
+				invalidation := w.receive()
+				if len(invalidation.Paths)+len(invalidation.Trees) == 0 {
+					t.Errorf("%s: the stream received %v", c.what, invalidation)
 				}
-				w.send(&proto.CallbackRequest{Acknowledged: told.Number})
+				w.send(&proto.CallbackRequest{Acknowledged: invalidation.Number})
 				r.sleep(time.Millisecond)
 				if !answered.IsSet() {
-					t.Errorf("%s: it still waits", c.what)
+					t.Errorf("%s: the change is still blocked", c.what)
 				}
 			}
 			w.cancel()
@@ -290,10 +290,10 @@ func TestLeasesWithHardLinks(t *testing.T) {
 // then loses its stream and its cache leases.
 func TestSilentCachingClient(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
-		r.files(nil, "/f", "/g")
+		r.createFiles(nil, "/f", "/g")
 		w := r.openStream(0)
-		w.lease(1)
-		w.ask("/f", "/g")
+		w.renew(1)
+		w.mustLease("/f", "/g")
 		began := r.h.Now()
 		r.must(opMode("/f", 0o600, false))
 		if d := r.h.Now().Sub(began); d < coherence.StreamLease*9/10 || d > coherence.StreamLease*11/10 {
@@ -304,11 +304,11 @@ func TestSilentCachingClient(t *testing.T) {
 		if d := r.h.Now().Sub(began); d > 10*time.Millisecond {
 			t.Errorf("the second change waited %v", d)
 		}
-		if _ = w.over.Wait(context.Background()); !dfs.IsKind(w.err, dfs.DeadlineExceeded) {
+		if _ = w.ended.Wait(context.Background()); !dfs.IsKind(w.err, dfs.DeadlineExceeded) {
 			t.Errorf("the stream ended with %v", w.err)
 		}
-		if n, watches := r.m.leader.Load().leases.Len(); n != 0 || watches != 0 {
-			t.Errorf("%d leases of %d streams are left", n, watches)
+		if n, streams := r.m.leader.Load().leases.Len(); n != 0 || streams != 0 {
+			t.Errorf("%d leases of %d streams are left", n, streams)
 		}
 	})
 }
@@ -317,13 +317,13 @@ func TestSilentCachingClient(t *testing.T) {
 // without acknowledging.
 func TestPingsWithoutAcknowledgement(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
-		r.files(nil, "/f")
+		r.createFiles(nil, "/f")
 		w := r.openStream(0)
-		w.lease(1)
-		w.ask("/f")
+		w.renew(1)
+		w.mustLease("/f")
 		changed := r.start(opMode("/f", 0o600, false))
 		for ping := range uint64(8) {
-			if !w.over.IsSet() {
+			if !w.ended.IsSet() {
 				w.send(&proto.CallbackRequest{Ping: ping + 2})
 			}
 			r.sleep(coherence.StreamLease / 5)
@@ -338,10 +338,10 @@ func TestPingsWithoutAcknowledgement(t *testing.T) {
 // expired, and that the client receives its invalidations before its next lease.
 func TestClientWithoutLease(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
-		r.files(nil, "/f", "/g")
+		r.createFiles(nil, "/f", "/g")
 		w := r.openStream(0)
-		w.lease(1)
-		w.ask("/f", "/g")
+		w.renew(1)
+		w.mustLease("/f", "/g")
 		r.sleep(10 * coherence.StreamLease)
 		if !r.start(opMode("/f", 0o600, false)).IsSet() {
 			t.Error("the change waits for a client without a lease")
@@ -349,10 +349,10 @@ func TestClientWithoutLease(t *testing.T) {
 		w.send(&proto.CallbackRequest{Ping: 2})
 		r.sleep(time.Millisecond)
 		if first := w.receive(); !slices.Equal(first.Paths, []string{"/f"}) {
-			t.Errorf("first it hears %v", first)
+			t.Errorf("first response: %v, want the invalidation", first)
 		}
 		if second := w.receive(); second.Pong != 2 {
-			t.Errorf("then it hears %v", second)
+			t.Errorf("second response: %v, want the pong", second)
 		}
 		if r.start(opMode("/g", 0o600, false)).IsSet() {
 			t.Error("the change does not wait, although the client has a lease again")
@@ -365,33 +365,33 @@ func TestClientWithoutLease(t *testing.T) {
 // TestRetriedChange checks that a replayed result also waits for the invalidations.
 func TestRetriedChange(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
-		r.files(nil, "/f")
+		r.createFiles(nil, "/f")
 		w := r.openStream(0)
-		w.lease(1)
-		w.ask("/f")
+		w.renew(1)
+		w.mustLease("/f")
 		other := &rig{t: r.t, h: r.h, m: r.m, user: "root", session: r.must(opSession(77)).Session}
 		op := opMode("/f", 0o600, false)
 		op.Sequence = 1
 		answers := []host.Event{r.h.NewEvent(), r.h.NewEvent()}
 		for _, a := range answers {
-			r.h.Go("try", func() { other.must(op); a.Set() })
+			r.h.Go("attempt", func() { other.must(op); a.Set() })
 			r.sleep(time.Millisecond)
 		}
 		w.receive()
 		if answers[0].IsSet() || answers[1].IsSet() {
-			t.Error("a try was answered before the change was acknowledged")
+			t.Error("an attempt returned before the invalidation was acknowledged")
 		}
 		w.send(&proto.CallbackRequest{Acknowledged: 1})
 		r.sleep(time.Millisecond)
 		if !answers[0].IsSet() || !answers[1].IsSet() {
-			t.Error("a try still waits")
+			t.Error("an attempt is still blocked")
 		}
 		w.cancel()
 	})
 }
 
-// lead starts a new epoch, as an election would.
-func (r *rig) lead() {
+// newEpoch starts a new epoch, as an election would.
+func (r *rig) newEpoch() {
 	l := r.m.leader.Swap(nil)
 	l.end()
 	r.m.lead(l.term)
@@ -401,8 +401,8 @@ func (r *rig) lead() {
 // or one lease has passed, and that it unmarks the clients that did not return.
 func TestGracePeriod(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
-		r.files(nil, "/f")
-		r.lead()
+		r.createFiles(nil, "/f")
+		r.newEpoch()
 		if !r.start(opStat("/f")).IsSet() || !r.start(opMode("/f", 0o600, false)).IsSet() {
 			t.Error("the new leader waits although no client was caching")
 		}
@@ -410,33 +410,33 @@ func TestGracePeriod(t *testing.T) {
 		gone := r.openStream(0)
 		gone.cancel()
 		r.sleep(2 * coherence.StreamLease) // Wait until its mark is removed.
-		one.lease(1)
-		one.ask("/f")
-		r.lead()
+		one.renew(1)
+		one.mustLease("/f")
+		r.newEpoch()
 		read, written := r.start(opStat("/f")), r.start(opMode("/f", 0o640, false))
-		if _ = one.over.Wait(context.Background()); !dfs.IsKind(one.err, dfs.NotLeader) {
+		if _ = one.ended.Wait(context.Background()); !dfs.IsKind(one.err, dfs.NotLeader) {
 			t.Errorf("the stream at the old leader ended with %v", one.err)
 		}
 		one = r.openStream(one.session)
 		if read.IsSet() || written.IsSet() {
-			t.Error("the new leader answers before all watchers are back")
+			t.Error("the new leader replied before all caching clients reconnected")
 		}
 		r.openStream(two.session)
 		r.sleep(time.Millisecond)
 		if !read.IsSet() || !written.IsSet() {
-			t.Error("all watchers are back, and the new leader does not answer")
+			t.Error("the new leader does not reply although all caching clients reconnected")
 		}
-		r.lead()
+		r.newEpoch()
 		r.openStream(one.session)
 		began := r.h.Now()
 		r.must(opStat("/f"))
 		if d := r.h.Now().Sub(began); d < coherence.StreamLease*9/10 {
-			t.Errorf("the leader answered after %v, and one cachingClient was missing", d)
+			t.Errorf("the leader replied after only %v although a caching client was missing", d)
 		}
 		r.sleep(time.Millisecond)
 		if left, err := r.m.state.CachingSessions(); err != nil ||
 			!slices.Equal(left, []dfs.SessionID{dfs.SessionID(one.session)}) {
-			t.Errorf("marked are %v: %v", left, err)
+			t.Errorf("caching sessions: %v, %v", left, err)
 		}
 	})
 }

@@ -26,9 +26,9 @@ type drainingWorker struct {
 	closed bool
 }
 
-// beats sends the workers' heartbeats for ten seconds, and returns the status of the first
+// runHeartbeats sends the workers' heartbeats for ten seconds, and returns the status of the first
 // decommissioning worker.
-func (r *rig) beats(workers ...*drainingWorker) *proto.DecommissioningWorker {
+func (r *rig) runHeartbeats(workers ...*drainingWorker) *proto.DecommissioningWorker {
 	r.t.Helper()
 	for range 20 {
 		for _, w := range workers {
@@ -38,7 +38,7 @@ func (r *rig) beats(workers ...*drainingWorker) *proto.DecommissioningWorker {
 	}
 	all, err := r.decommission(false)
 	if err != nil || len(all) == 0 {
-		r.t.Fatalf("%v leave, %v", all, err)
+		r.t.Fatalf("decommissioning workers: %v, %v", all, err)
 	}
 	return all[0]
 }
@@ -54,28 +54,29 @@ func TestReadyToStop(t *testing.T) {
 		held := func(s *proto.FileStatus) []*proto.CachedFile {
 			return []*proto.CachedFile{{Inode: s.Id, Version: s.Version, Blocks: []uint32{0}, Unpersisted: true}}
 		}
-		a, b := &drainingWorker{id: "a", lease: r.join("a", nil)}, &drainingWorker{id: "b", lease: r.join("b", nil)}
+		a, b := &drainingWorker{id: "a", lease: r.registerWorker("a", nil)},
+			&drainingWorker{id: "b", lease: r.registerWorker("b", nil)}
 		create := r.must(opCreate("/m/f", dfs.WriteMustCache)).Status
 		r.heartbeat(&proto.HeartbeatRequest{Worker: "a", Lease: a.lease, Added: held(create)})
 
 		if _, err := r.decommission(false, "a:1", "nobody"); !dfs.IsKind(err, dfs.NotFound) ||
 			!strings.Contains(err.Error(), "nobody") {
-			t.Errorf("one of two is not there: %v", err)
+			t.Errorf("with an unknown worker: %v", err)
 		}
 		r.user = "ann"
 		if _, err := r.decommission(false, "a"); !dfs.IsKind(err, dfs.PermissionDenied) {
-			t.Errorf("ann takes a worker away: %v", err)
+			t.Errorf("Decommission by an ordinary user: %v", err)
 		}
 		r.user = "root"
 		if all, err := r.decommission(false, "a:1"); err != nil || len(all) != 1 || all[0].Id != "a" || all[0].Ready {
 			t.Fatalf("%v, %v", all, err)
 		}
 		a.closed = true
-		if w := r.beats(a, b); w.Ready || w.Writing != 1 || w.Files != 0 {
+		if w := r.runHeartbeats(a, b); w.Ready || w.Writing != 1 || w.Files != 0 {
 			t.Errorf("while a file is written: %v", w)
 		}
 		r.must(opComplete(create, dfs.WriteMustCache, 4, "", "a"))
-		if w := r.beats(a, b); w.Ready || w.Files != 1 || w.Job == 0 {
+		if w := r.runHeartbeats(a, b); w.Ready || w.Files != 1 || w.Job == 0 {
 			t.Errorf("with the only copy: %v", w)
 		}
 		if _, err := r.jobs().Control(context.Background(), &proto.ControlJobRequest{
@@ -84,30 +85,30 @@ func TestReadyToStop(t *testing.T) {
 			t.Error(err) // There is no executor, so the test adds the replica itself.
 		}
 		r.heartbeat(&proto.HeartbeatRequest{Worker: "b", Lease: b.lease, Added: held(create)})
-		r.beats(a, b)
+		r.runHeartbeats(a, b)
 		for range 4 { // Wait out the backoff after the canceled job.
-			r.beats(a, b)
+			r.runHeartbeats(a, b)
 		}
-		if w := r.beats(a, b); !w.Ready {
+		if w := r.runHeartbeats(a, b); !w.Ready {
 			t.Errorf("with another copy: %v", w)
 		}
 		if n := r.m.Gauges()["workers_decommissioned"](); n != 1 {
-			t.Errorf("%v workers can be stopped, say the metrics", n)
+			t.Errorf("workers_decommissioned is %v, want 1", n)
 		}
 		a.closed = false
-		a.lease = r.join("a", held(create)) // It restarts, and briefly accepts writes.
+		a.lease = r.registerWorker("a", held(create)) // It restarts, and briefly accepts writes.
 		if all, _ := r.decommission(false); all[0].Ready {
 			t.Error("ready, though it has just started")
 		}
-		if w := r.beats(a, b); w.Ready {
-			t.Errorf("ready, though it has not closed: %v", w)
+		if w := r.runHeartbeats(a, b); w.Ready {
+			t.Errorf("ready although it still accepts writes: %v", w)
 		}
 		a.closed = true
-		if w := r.beats(a, b); !w.Ready {
-			t.Errorf("closed again: %v", w)
+		if w := r.runHeartbeats(a, b); !w.Ready {
+			t.Errorf("after it stopped accepting writes again: %v", w)
 		}
 		if all, err := r.decommission(true, "a"); err != nil || len(all) != 0 || r.m.workers.IsDecommissioning("a") {
-			t.Errorf("it is to stay: %v, %v", all, err)
+			t.Errorf("after canceling the decommission: %v, %v", all, err)
 		}
 	})
 }
@@ -122,7 +123,7 @@ func TestDecommissionTogether(t *testing.T) {
 		r.must(opMount("/m", "mem://a", false))
 		all := []*drainingWorker{{id: "a"}, {id: "b"}, {id: "c"}}
 		for _, w := range all {
-			w.lease = r.join(w.id, nil)
+			w.lease = r.registerWorker(w.id, nil)
 		}
 		holds := func(s *proto.FileStatus, workers ...*drainingWorker) {
 			for _, w := range workers {
@@ -144,12 +145,12 @@ func TestDecommissionTogether(t *testing.T) {
 			t.Fatal(err)
 		}
 		all[0].closed, all[1].closed = true, true
-		told := func(what string, ready bool, files int64, then func()) {
+		check := func(what string, ready bool, files int64, then func()) {
 			t.Helper()
-			r.beats(all...)
+			r.runHeartbeats(all...)
 			workers, err := r.decommission(false)
 			if err != nil || len(workers) != 2 {
-				t.Fatalf("%s: %v leave, %v", what, workers, err)
+				t.Fatalf("%s: decommissioning workers: %v, %v", what, workers, err)
 			}
 			for _, w := range workers {
 				if w.Ready != ready || w.Files != files {
@@ -164,19 +165,19 @@ func TestDecommissionTogether(t *testing.T) {
 					t.Error(err)
 				}
 				for range 6 { // Wait out the backoff after the canceled job.
-					r.beats(all...)
+					r.runHeartbeats(all...)
 				}
 			}
 		}
 		// The workers still hold its blocks.
-		told("both have the only copies", false, 2, func() { r.must(opRemove("/m/removed", false)) })
-		told("one was removed", false, 1, func() { holds(both, all[2]) })
-		told("one that stays has the other", true, 0, func() {})
+		check("only decommissioning workers have replicas", false, 2, func() { r.must(opRemove("/m/removed", false)) })
+		check("one file was removed", false, 1, func() { holds(both, all[2]) })
+		check("a remaining worker has a replica", true, 0, func() {})
 		if _, err := r.decommission(false, "c"); err != nil {
 			t.Error(err)
 		}
 		if workers, _ := r.decommission(false); len(workers) != 3 || workers[0].Ready || workers[1].Ready {
-			t.Errorf("the one that had it leaves too, and still: %v", workers)
+			t.Errorf("ready although the last holder is decommissioning too: %v", workers)
 		}
 	})
 }
@@ -193,20 +194,20 @@ func TestDecommissionByAddress(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		leaves := func(what string, cancel bool, name string, want ...string) {
+		wantList := func(what string, cancel bool, name string, want ...string) {
 			t.Helper()
 			all, err := r.decommission(cancel, name)
 			if err != nil || !slices.Equal(idsOf(all), want) {
-				t.Errorf("%s: %v leave, %v", what, idsOf(all), err)
+				t.Errorf("%s: decommissioning workers: %v, %v", what, idsOf(all), err)
 			}
 		}
 		join("z")
-		leaves("the first", false, "host:1", "z")
+		wantList("first worker", false, "host:1", "z")
 		r.sleep(time.Hour)
 		join("a")
-		leaves("its successor", false, "host:1", "z", "a")
-		leaves("its successor again", false, "host:1", "z", "a")
-		leaves("the first is forgotten", true, "z", "a")
-		leaves("the other one stays", true, "host:1")
+		wantList("its successor", false, "host:1", "z", "a")
+		wantList("its successor again", false, "host:1", "z", "a")
+		wantList("cancel the first by ID", true, "z", "a")
+		wantList("cancel the second by address", true, "host:1")
 	})
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// refusing is a store that fails one kind of operation.
-type refusing struct {
+// faultyStore is a store that fails one kind of operation.
+type faultyStore struct {
 	ufs.Store
 	op   string // "stat", "list", "mkdir", "rename", "remove" or "set"
 	path string // "" matches every path
@@ -18,7 +18,7 @@ type refusing struct {
 	off  bool
 }
 
-func (s *refusing) refuse(op, path string) error {
+func (s *faultyStore) refuse(op, path string) error {
 	if s.off || op != s.op || s.path != "" && s.path != path {
 		return nil
 	}
@@ -29,35 +29,35 @@ func (s *refusing) refuse(op, path string) error {
 	return dfs.Errorf(kind, op, path, "the store refuses")
 }
 
-func (s *refusing) Stat(ctx context.Context, path string) (ufs.Entry, error) {
+func (s *faultyStore) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	if err := s.refuse("stat", path); err != nil {
 		return ufs.Entry{}, err
 	}
 	return s.Store.Stat(ctx, path)
 }
 
-func (s *refusing) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
+func (s *faultyStore) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
 	if err := s.refuse("list", dir); err != nil {
 		return func(yield func(ufs.Entry, error) bool) { yield(ufs.Entry{}, err) }
 	}
 	return s.Store.List(ctx, dir, after)
 }
 
-func (s *refusing) Mkdir(ctx context.Context, path string, mode ufs.Attributes) error {
+func (s *faultyStore) Mkdir(ctx context.Context, path string, mode ufs.Attributes) error {
 	if err := s.refuse("mkdir", path); err != nil {
 		return err
 	}
 	return s.Store.Mkdir(ctx, path, mode)
 }
 
-func (s *refusing) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+func (s *faultyStore) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	if err := s.refuse("rename", from); err != nil {
 		return err
 	}
 	return s.Store.Rename(ctx, from, to, o)
 }
 
-func (s *refusing) Remove(ctx context.Context, path string) error {
+func (s *faultyStore) Remove(ctx context.Context, path string) error {
 	if err := s.refuse("remove", path); err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func (s *refusing) Remove(ctx context.Context, path string) error {
 }
 
 // SetAttr implements ufs.AttrSetter.
-func (s *refusing) SetAttr(
+func (s *faultyStore) SetAttr(
 	ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time,
 ) error {
 	if err := s.refuse("set", path); err != nil {

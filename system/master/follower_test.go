@@ -14,27 +14,27 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// onceLeader returns one read index, and NotLeader after that.
-type onceLeader struct {
+// oneShotLeader returns one read index, and NotLeader after that.
+type oneShotLeader struct {
 	proto.UnimplementedFollowersServer
 	index atomic.Uint64
 }
 
-func (l *onceLeader) ReadIndex(context.Context, *proto.ReadIndexRequest) (*proto.ReadIndexResponse, error) {
+func (l *oneShotLeader) ReadIndex(context.Context, *proto.ReadIndexRequest) (*proto.ReadIndexResponse, error) {
 	if index := l.index.Swap(0); index != 0 {
 		return &proto.ReadIndexResponse{Index: index}, nil
 	}
 	return nil, rpc.ToStatus(dfs.Errorf(dfs.NotLeader, "give the read index", "", "no longer"))
 }
 
-// TestFollowerAndItsIndex checks that a follower serves a read only from a state that the leader's
+// TestFollowerReadIndex checks that a follower serves a read only from a state that the leader's
 // read index covers exactly, and redirects everything but plain reads.
-func TestFollowerAndItsIndex(t *testing.T) {
+func TestFollowerReadIndex(t *testing.T) {
 	server, err := host.NewReal().Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	leader := &onceLeader{}
+	leader := &oneShotLeader{}
 	proto.RegisterFollowersServer(server, leader)
 	server.Serve()
 	defer server.Stop(t.Context())
@@ -49,21 +49,21 @@ func TestFollowerAndItsIndex(t *testing.T) {
 	}
 	if got := ask(t.Context(), r.m.state.AppliedIndex()-1); !dfs.IsKind(rpc.ErrorFromProto(got.Error),
 		dfs.Unavailable) {
-		t.Errorf("ahead of its index it answered %v", got)
+		t.Errorf("state ahead of the read index: %v", got)
 	}
 	got := ask(t.Context(), r.m.state.AppliedIndex())
 	if got.Error != nil || got.Results[0].Status.GetPath() != "/d" {
-		t.Fatalf("at its index it answered %v", got)
+		t.Fatalf("state at the read index: %v", got)
 	}
 	for _, res := range got.Results[1:] {
 		if !dfs.IsKind(rpc.ErrorFromProto(res.Error), dfs.NotLeader) {
-			t.Errorf("what is no plain read was answered with %v", res)
+			t.Errorf("an operation other than a plain read returned %v", res)
 		}
 	}
 	soon, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if got := ask(soon, r.m.state.AppliedIndex()+1000); got.Error == nil {
-		t.Errorf("behind its index it answered %v", got)
+		t.Errorf("state behind the read index: %v", got)
 	}
 }
 
@@ -71,10 +71,10 @@ func TestFollowerAndItsIndex(t *testing.T) {
 // invalidation is unacknowledged.
 func TestReadIndexWaitsForInvalidations(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
-		r.files(nil, "/f")
+		r.createFiles(nil, "/f")
 		w := r.openStream(0)
-		w.lease(1)
-		w.ask("/f")
+		w.renew(1)
+		w.mustLease("/f")
 		r.start(opMode("/f", 0o600, false))
 		ask := func() (*proto.ReadIndexResponse, error) {
 			soon, cancel := r.h.WithTimeout(context.Background(), coherence.StreamLease/10)
@@ -106,9 +106,9 @@ func TestTransferToTheLeader(t *testing.T) {
 func TestReadIndexOfANewLeader(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		w := r.openStream(0)
-		w.lease(1)
+		w.renew(1)
 		begun := r.h.Now()
-		r.lead()
+		r.newEpoch()
 		if _, err := r.m.ReadIndex(context.Background(), nil); err != nil ||
 			r.h.Now().Sub(begun) < coherence.StreamLease {
 			t.Errorf("answered after %v, within the lease: %v", r.h.Now().Sub(begun), err)
@@ -121,17 +121,17 @@ func TestReadIndexOfANewLeader(t *testing.T) {
 // from its old state.
 func TestLeaderOnlyRequests(t *testing.T) {
 	r := newRig(t)
-	r.files(nil, "/f")
+	r.createFiles(nil, "/f")
 	r.m.leader.Swap(nil).end()
 	failure := func(_ any, err error) error { return rpc.FromStatus(err) }
 	ready := map[string]uint32{r.m.cfg.ID: uint32(namespace.LatestVersion)}
 	for call, err := range map[string]error{
-		"ReadIndex": failure(r.m.ReadIndex(within(t), nil)),
-		"Upgrade":   failure(r.m.Upgrade(within(t), &proto.UpgradeRequest{LatestVersions: ready})),
+		"ReadIndex": failure(r.m.ReadIndex(testContext(t), nil)),
+		"Upgrade":   failure(r.m.Upgrade(testContext(t), &proto.UpgradeRequest{LatestVersions: ready})),
 		"DropMisplaced": failure(
-			r.jobs().DropMisplaced(within(t), &proto.DropMisplacedRequest{Identity: r.identity(), Path: "/f"})),
+			r.jobs().DropMisplaced(testContext(t), &proto.DropMisplacedRequest{Identity: r.identity(), Path: "/f"})),
 		"PersistStatus": failure(
-			r.jobs().PersistStatus(within(t), &proto.PersistStatusRequest{Identity: r.identity(), Path: "/"})),
+			r.jobs().PersistStatus(testContext(t), &proto.PersistStatusRequest{Identity: r.identity(), Path: "/"})),
 	} {
 		if !dfs.IsKind(err, dfs.NotLeader) {
 			t.Errorf("%s: %v", call, err)
@@ -139,7 +139,7 @@ func TestLeaderOnlyRequests(t *testing.T) {
 	}
 	// A follower read needs the leader's read index, whatever its consistency.
 	for consistency := range proto.Consistency_name {
-		got := r.m.execute(within(t), &proto.OperationBatch{
+		got := r.m.execute(testContext(t), &proto.OperationBatch{
 			AnyMaster: true, Consistency: proto.Consistency(consistency), Operations: []*proto.Operation{opList("/")},
 		})
 		if !dfs.IsKind(rpc.ErrorFromProto(got.Error), dfs.Unavailable) {

@@ -18,7 +18,7 @@ func TestHardLinkSparesForeignObject(t *testing.T) {
 	r.must(opLink("/m/first", "/m/second"))
 	r.mustStore("second", "theirs")
 	if _, err := r.do(opRemove("/m/first", false)); !dfs.IsKind(err, dfs.AlreadyExists) {
-		t.Errorf("remove the first name: %v", err)
+		t.Errorf("remove the primary link: %v", err)
 	}
 	r.must(opRemove("/m/second", false)) // as the error advises
 	r.must(opRemove("/m/first", false))
@@ -70,9 +70,9 @@ func TestConditionalRemovalSeesForeignChange(t *testing.T) {
 func TestPersistLosesRaceForPath(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lease := r.join("w1", nil)
+		lease := r.registerWorker("w1", nil)
 		r.heartbeat(&proto.HeartbeatRequest{
-			Worker: "w1", Lease: lease, Added: held(r.async("/m/f", "w1", 4).Id, 1, true, 0),
+			Worker: "w1", Lease: lease, Added: cachedFile(r.writeAsync("/m/f", "w1", 4).Id, 1, true, 0),
 		})
 		r.renaming.Store(new(func() { r.mustStore("f", "theirs") }))
 		for range 3 {
@@ -85,13 +85,13 @@ func TestPersistLosesRaceForPath(t *testing.T) {
 	})
 }
 
-// TestTreeRemovalSparesForeignNamesake removes a directory in which another program has created an
+// TestTreeRemovalSparesForeignObject removes a directory in which another program has created an
 // object with the name of an unpublished file.
-func TestTreeRemovalSparesForeignNamesake(t *testing.T) {
-	r := mounted(t)
+func TestTreeRemovalSparesForeignObject(t *testing.T) {
+	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 	r.must(opList("/m/d"))
-	r.async("/m/d/f", "", 4)
+	r.writeAsync("/m/d/f", "", 4)
 	r.mustStore("d/f", "theirs")
 	if _, err := r.do(opRemove("/m/d", true)); !dfs.IsKind(err, dfs.NotEmpty) {
 		t.Errorf("remove: %v, want NotEmpty", err)
@@ -104,7 +104,7 @@ func TestTreeRemovalSparesForeignNamesake(t *testing.T) {
 // TestSyncSkipsAbandonedVersion checks that content from the store never gets the number of an
 // abandoned overwrite, whose blocks a worker may still hold.
 func TestSyncSkipsAbandonedVersion(t *testing.T) {
-	r := mounted(t)
+	r := newMountedRig(t)
 	r.mustPut("/m/f", "THROUGH")
 	create := opCreate("/m/f", dfs.WriteMustCache)
 	create.GetCreateFile().Overwrite = true

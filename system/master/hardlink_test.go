@@ -19,10 +19,10 @@ func opLink(source, target string) *proto.Operation {
 	return &proto.Operation{Kind: &proto.Operation_LinkFile{LinkFile: &proto.LinkFile{Source: source, Target: target}}}
 }
 
-// linked returns a rig with one persisted file that has all the given names. The first is its
+// newLinkedRig returns a rig with one persisted file that has all the given names. The first is its
 // primary link.
-func linked(t *testing.T, names ...string) *rig {
-	r := mounted(t)
+func newLinkedRig(t *testing.T, names ...string) *rig {
+	r := newMountedRig(t)
 	r.mustPut(names[0], "THROUGH")
 	for _, name := range names[1:] {
 		r.must(opLink(names[0], name))
@@ -30,8 +30,8 @@ func linked(t *testing.T, names ...string) *rig {
 	return r
 }
 
-// one checks that names are all links of one file, and that the under store has it.
-func (r *rig) one(names ...string) {
+// wantLinks checks that names are all links of one file, and that the under store has it.
+func (r *rig) wantLinks(names ...string) {
 	r.t.Helper()
 	for _, name := range names {
 		s, err := r.do(opStatNow(name))
@@ -44,9 +44,11 @@ func (r *rig) one(names ...string) {
 // TestSwapOfAnEarlierLeader checks that a new leader finishes a primary link swap without losing a
 // link, whether or not the under store had renamed the file.
 func TestSwapOfAnEarlierLeader(t *testing.T) {
-	for name, moved := range map[string]bool{"before the store's part": false, "after it": true} {
+	for name, moved := range map[string]bool{
+		"before the under-store rename": false, "after the under-store rename": true,
+	} {
 		t.Run(name, func(t *testing.T) {
-			r := linked(t, "/m/f", "/m/g", "/m/h")
+			r := newLinkedRig(t, "/m/f", "/m/g", "/m/h")
 			e, ctx := r.m.leader.Load().Evaluator, context.Background()
 			s, needed, err := e.PlanSwap("/m/f", "")
 			if err != nil || !needed {
@@ -60,11 +62,11 @@ func TestSwapOfAnEarlierLeader(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			r.lead()
-			r.one("/m/f", "/m/g", "/m/h")
+			r.newEpoch()
+			r.wantLinks("/m/f", "/m/g", "/m/h")
 			r.must(opRemove("/m/g", false))
 			r.must(opRemove("/m/f", false))
-			r.one("/m/h")
+			r.wantLinks("/m/h")
 		})
 	}
 }
@@ -72,24 +74,24 @@ func TestSwapOfAnEarlierLeader(t *testing.T) {
 // TestRenamePrimaryLink checks renaming a primary link, and renaming another file over one of its
 // links.
 func TestRenamePrimaryLink(t *testing.T) {
-	r := linked(t, "/m/f", "/m/g")
+	r := newLinkedRig(t, "/m/f", "/m/g")
 	r.must(opRename("/m/f", "/m/z"))
-	r.one("/m/z", "/m/g")
+	r.wantLinks("/m/z", "/m/g")
 	r.mustPut("/m/new", "THROUGH")
 	r.must(opRename("/m/new", "/m/g"))
-	r.one("/m/z")
+	r.wantLinks("/m/z")
 	if s := r.must(opStatNow("/m/g")).Status; s.Length != int64(len("/m/new")) {
 		t.Errorf("%v", s)
 	}
 }
 
-// slowly is a state machine that delays Apply while on is set.
-type slowly struct {
+// slowStateMachine is a state machine that delays Apply while on is set.
+type slowStateMachine struct {
 	journal.StateMachine
 	on *atomic.Bool
 }
 
-func (s slowly) Apply(entries []journal.Entry) []error {
+func (s slowStateMachine) Apply(entries []journal.Entry) []error {
 	if s.on.Load() {
 		time.Sleep(20 * time.Millisecond)
 	}
@@ -100,10 +102,10 @@ func (s slowly) Apply(entries []journal.Entry) []error {
 // link is still being applied.
 func TestRemoveDuringFirstLink(t *testing.T) {
 	late := &atomic.Bool{}
-	r := mounted(t, func(c *Config) {
+	r := newMountedRig(t, func(c *Config) {
 		h := c.Host
 		c.OpenJournal = func(sm journal.StateMachine) (journal.Journal, error) {
-			return memjournal.Open(h, slowly{sm, late}), nil
+			return memjournal.Open(h, slowStateMachine{sm, late}), nil
 		}
 	})
 	r.mustPut("/m/f", "THROUGH")
@@ -117,12 +119,12 @@ func TestRemoveDuringFirstLink(t *testing.T) {
 	if err := out.Proposal.Wait(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	r.one("/m/g")
+	r.wantLinks("/m/g")
 }
 
 // TestOperationsThroughLinks checks that operations on a file work through any of its links.
 func TestOperationsThroughLinks(t *testing.T) {
-	r := linked(t, "/m/f", "/m/d")
+	r := newLinkedRig(t, "/m/f", "/m/d")
 	id := r.must(opStat("/m/d")).Status.Id
 	mode := uint32(0o600)
 	for _, p := range []string{"/m/f", "/m/d"} {
@@ -133,12 +135,12 @@ func TestOperationsThroughLinks(t *testing.T) {
 			{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: p, Mode: &mode}}},
 			{Kind: &proto.Operation_Load{Load: &proto.Load{Path: p}}},
 		} {
-			if err := r.send(within(t), op); err != nil {
+			if err := r.send(testContext(t), op); err != nil {
 				t.Errorf("%T by %s: %v", op.Kind, p, err)
 			}
 		}
 	}
-	if err := r.send(within(t), &proto.Operation{
+	if err := r.send(testContext(t), &proto.Operation{
 		Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: "/m", Recursive: true}},
 	}); err != nil {
 		t.Error(err)
@@ -147,7 +149,7 @@ func TestOperationsThroughLinks(t *testing.T) {
 
 // TestRetriedUnlink checks that a retried unlink also returns the file's remaining path.
 func TestRetriedUnlink(t *testing.T) {
-	r := linked(t, "/m/f", "/m/g")
+	r := newLinkedRig(t, "/m/f", "/m/g")
 	for range 2 {
 		op := opRemove("/m/f", false)
 		op.Sequence = 1000
@@ -157,53 +159,53 @@ func TestRetriedUnlink(t *testing.T) {
 	}
 }
 
-// TestFileThatTheStoreLost checks that a file's links disappear when the under store loses or
+// TestLinksOfVanishedFile checks that a file's links disappear when the under store loses or
 // renames the file, and that its directory can still be removed.
-func TestFileThatTheStoreLost(t *testing.T) {
-	r := linked(t, "/m/f", "/m/g", "/m/h")
+func TestLinksOfVanishedFile(t *testing.T) {
+	r := newLinkedRig(t, "/m/f", "/m/g", "/m/h")
 	if err := r.space.Open(r.h, "a").Rename(context.Background(), "f", "g", ufs.RenameOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	r.must(opListNow("/m"))
 	r.until("the store's file is seen", func() bool { _, err := r.do(opStat("/m/g")); return err == nil })
-	r.until("the other name goes", func() bool { return names(r.must(opListNow("/m"))) == "g" })
+	r.until("the other link is removed", func() bool { return entryNames(r.must(opListNow("/m"))) == "g" })
 
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/x", "THROUGH")
 	r.must(opLink("/m/d/x", "/m/y"))
 	r.remove("d/x")
-	if err := r.send(within(t), opRemove("/m/d", true)); err != nil {
+	if err := r.send(testContext(t), opRemove("/m/d", true)); err != nil {
 		t.Error(err)
 	}
 }
 
-// bounded is an in-memory journal with the Raft journal's limit on entry size.
-type bounded struct {
+// sizeLimitedJournal is an in-memory journal with the Raft journal's limit on entry size.
+type sizeLimitedJournal struct {
 	journal.Journal
 	refused *atomic.Int64
 }
 
-type refusedEntry struct{ error }
+type rejectedEntry struct{ error }
 
-func (r refusedEntry) Wait(context.Context) (uint64, error) { return 0, r.error }
+func (r rejectedEntry) Wait(context.Context) (uint64, error) { return 0, r.error }
 
-func (b bounded) Propose(ctx context.Context, data []byte) journal.Pending {
+func (b sizeLimitedJournal) Propose(ctx context.Context, data []byte) journal.Pending {
 	if len(data) > raftjournal.MaxEntryBytes {
 		b.refused.Add(1)
-		return refusedEntry{dfs.Errorf(dfs.InvalidArgument, "propose", "", "%d bytes", len(data))}
+		return rejectedEntry{dfs.Errorf(dfs.InvalidArgument, "propose", "", "%d bytes", len(data))}
 	}
 	return b.Journal.Propose(ctx, data)
 }
 
-// TestTreeOfManyNames checks that purging directories that share their files, as backups do, never
+// TestPurgeOfManyLinks checks that purging directories that share their files, as backups do, never
 // exceeds the journal's entry size.
-func TestTreeOfManyNames(t *testing.T) {
+func TestPurgeOfManyLinks(t *testing.T) {
 	const files, snapshots = 300, 100
 	refused := &atomic.Int64{}
 	r := newRig(t, func(c *Config) {
 		h := c.Host
 		c.OpenJournal = func(sm journal.StateMachine) (journal.Journal, error) {
-			return bounded{memjournal.Open(h, sm), refused}, nil
+			return sizeLimitedJournal{memjournal.Open(h, sm), refused}, nil
 		}
 	})
 	r.must(opMkdir("/b"))
@@ -226,20 +228,20 @@ func TestTreeOfManyNames(t *testing.T) {
 		}
 	}
 	r.must(opRemove("/b/0", true)) // The files survive at their other links.
-	r.until("the files are at their other names alone", func() bool {
+	r.until("only the other links remain", func() bool {
 		res := r.must(opList("/b/1"))
 		return len(res.Entries) == files && res.Entries[files-1].Links == snapshots-1
 	})
 	r.must(opRemove("/b", true))
-	r.until("all of it is collected", func() bool { return r.m.state.Store().Stats().Inodes == 1 })
+	r.until("the tree is purged", func() bool { return r.m.state.Store().Stats().Inodes == 1 })
 	if n := refused.Load(); n > 0 {
 		t.Errorf("%d entries were too large", n)
 	}
 }
 
-// TestExpiredWithAllNames checks that a TTL removes all links of a file and its object, and nothing
+// TestTTLRemovesAllLinks checks that a TTL removes all links of a file and its object, and nothing
 // else.
-func TestExpiredWithAllNames(t *testing.T) {
+func TestTTLRemovesAllLinks(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
 		for _, name := range []string{"f", "stays"} {
@@ -259,9 +261,10 @@ func TestExpiredWithAllNames(t *testing.T) {
 			},
 		})
 		r.sleep(20 * time.Second)
-		if got, below := names(r.must(opListNow("/m"))), names(r.must(opListNow("/m/d"))); got != "d/ stays" ||
+		if got, below := entryNames(r.must(opListNow("/m"))),
+			entryNames(r.must(opListNow("/m/d"))); got != "d/ stays" ||
 			below != "empty" {
-			t.Errorf("left are %q, and %q in the directory", got, below)
+			t.Errorf("the root has %q, and the directory has %q", got, below)
 		}
 		for _, name := range []string{"f", "g", "d/h"} {
 			if got := r.inStore(name); got != "nothing" {
@@ -271,23 +274,23 @@ func TestExpiredWithAllNames(t *testing.T) {
 	})
 }
 
-// TestSwapWhileTheStoreIsAway checks that removing a primary link during an under-store outage
+// TestSwapDuringStoreOutage checks that removing a primary link during an under-store outage
 // loses no link, with or without a failover.
-func TestSwapWhileTheStoreIsAway(t *testing.T) {
-	for name, change := range map[string]func(*rig){"one leader": func(*rig) {}, "two leaders": func(r *rig) {
-		r.lead()
+func TestSwapDuringStoreOutage(t *testing.T) {
+	for name, change := range map[string]func(*rig){"without failover": func(*rig) {}, "with failover": func(r *rig) {
+		r.newEpoch()
 	}} {
 		t.Run(name, func(t *testing.T) {
-			r := linked(t, "/m/f", "/m/g")
+			r := newLinkedRig(t, "/m/f", "/m/g")
 			r.down.Store(true)
 			ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 			defer cancel()
 			if err := r.send(ctx, opRemove("/m/f", false)); err == nil {
-				t.Fatal("it was removed from a store that is away")
+				t.Fatal("the removal succeeded although the store is down")
 			}
 			change(r)
 			r.down.Store(false)
-			r.until("the file can be asked for by its other name", func() bool {
+			r.until("the file is reachable through its other link", func() bool {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 				defer cancel()
 				return r.send(ctx, opStatNow("/m/g")) == nil
@@ -296,7 +299,7 @@ func TestSwapWhileTheStoreIsAway(t *testing.T) {
 				// The first removal may have completed.
 				t.Fatal(err)
 			}
-			r.one("/m/g")
+			r.wantLinks("/m/g")
 		})
 	}
 }

@@ -24,9 +24,9 @@ func (r *rig) intents() int {
 	return n
 }
 
-// died simulates a leader that failed after logging the intent of the session's next mutation and
-// changing the under store.
-func (r *rig) died(change func(ctx context.Context) error) {
+// simulateLeaderCrash simulates a leader that failed after logging the intent of the session's next
+// mutation and changing the under store.
+func (r *rig) simulateLeaderCrash(change func(ctx context.Context) error) {
 	r.t.Helper()
 	ctx := context.Background()
 	req := namespace.Request{Session: dfs.SessionID(r.session), Sequence: r.seq + 1}
@@ -45,14 +45,14 @@ func (r *rig) died(change func(ctx context.Context) error) {
 // after changing the under store, whether or not a sync sees the change before the retry.
 func TestRetryAfterLeaderDied(t *testing.T) {
 	for name, c := range map[string]struct {
-		op     *proto.Operation
-		change func(r *rig) func(context.Context) error
-		look   []string // paths to sync before the retry
-		again  dfs.Kind
-		check  func(r *rig)
+		op        *proto.Operation
+		change    func(r *rig) func(context.Context) error
+		syncPaths []string // paths to sync before the retry
+		again     dfs.Kind
+		check     func(r *rig)
 	}{
 		"mkdir": {
-			op: opMkdir("/m/new"), look: []string{"/m/new"}, again: dfs.AlreadyExists,
+			op: opMkdir("/m/new"), syncPaths: []string{"/m/new"}, again: dfs.AlreadyExists,
 			change: func(r *rig) func(context.Context) error {
 				return func(ctx context.Context) error {
 					return r.space.Open(r.h, "a").Mkdir(ctx, "new", ufs.Attributes{Mode: 0o700})
@@ -66,7 +66,7 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 			},
 		},
 		"rename": {
-			op: opRename("/m/d/f", "/m/moved"), look: []string{"/m/d/f", "/m/moved"}, again: dfs.NotFound,
+			op: opRename("/m/d/f", "/m/moved"), syncPaths: []string{"/m/d/f", "/m/moved"}, again: dfs.NotFound,
 			change: func(r *rig) func(context.Context) error {
 				return func(ctx context.Context) error {
 					return r.space.Open(r.h, "a").Rename(ctx, "d/f", "moved", ufs.RenameOptions{})
@@ -75,7 +75,7 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 			check: func(r *rig) { r.must(opStat("/m/moved")) },
 		},
 		"remove": {
-			op: opRemove("/m/d/f", false), look: []string{"/m/d/f"}, again: dfs.NotFound,
+			op: opRemove("/m/d/f", false), syncPaths: []string{"/m/d/f"}, again: dfs.NotFound,
 			change: func(r *rig) func(context.Context) error {
 				return func(ctx context.Context) error { return r.space.Open(r.h, "a").Remove(ctx, "d/f") }
 			},
@@ -84,12 +84,12 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 	} {
 		for _, synced := range []bool{false, true} {
 			t.Run(name, func(t *testing.T) {
-				r := mounted(t)
+				r := newMountedRig(t)
 				r.must(opMkdir("/m/d"))
 				r.mustPut("/m/d/f", "THROUGH")
-				r.died(c.change(r))
+				r.simulateLeaderCrash(c.change(r))
 				if synced {
-					for _, p := range c.look {
+					for _, p := range c.syncPaths {
 						_, _ = r.do(opStatNow(p)) // The path may be gone.
 					}
 				}
@@ -122,7 +122,7 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 // missing from the store is an error.
 func TestRenameTargetOverwritten(t *testing.T) {
 	for _, intended := range []bool{true, false} {
-		r := mounted(t)
+		r := newMountedRig(t)
 		r.mustPut("/m/new", "THROUGH")
 		r.mustPut("/m/f", "THROUGH")
 		const later = "what another client wrote after the rename"
@@ -130,7 +130,7 @@ func TestRenameTargetOverwritten(t *testing.T) {
 			return r.space.Open(r.h, "a").Rename(ctx, "new", "f", ufs.RenameOptions{})
 		}
 		if intended {
-			r.died(change)
+			r.simulateLeaderCrash(change)
 		} else if err := change(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -138,14 +138,14 @@ func TestRenameTargetOverwritten(t *testing.T) {
 		op := opRename("/m/new", "/m/f")
 		for try := range 2 {
 			if _, err := r.do(op); (err == nil) != intended {
-				t.Errorf("intended %v, try %d: %v", intended, try, err)
+				t.Errorf("intent %v, attempt %d: %v", intended, try, err)
 			}
 		}
 		if _, err := r.do(opStat("/m/new")); dfs.IsKind(err, dfs.NotFound) != intended {
-			t.Errorf("intended %v: the source: %v", intended, err)
+			t.Errorf("intent %v: the source: %v", intended, err)
 		}
 		if s := r.must(opStatNow("/m/f")).Status; s.Length != int64(len(later)) || r.intents() != 0 {
-			t.Errorf("intended %v: the target is %v, with %d intents left", intended, s, r.intents())
+			t.Errorf("intent %v: the target is %v, with %d intents left", intended, s, r.intents())
 		}
 	}
 }

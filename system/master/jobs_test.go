@@ -40,7 +40,7 @@ func TestSubmitRefuses(t *testing.T) {
 	r.must(opMkdir("/a/dir"))
 	r.must(opMkdir("/a/it[s]"))
 	r.must(opMkdir("/outside"))
-	r.files(nil, "/a/file")
+	r.createFiles(nil, "/a/file")
 	for _, test := range []struct {
 		kind, path, target string
 		want               dfs.Kind // Unknown means accepted
@@ -76,16 +76,16 @@ func TestSubmitRefuses(t *testing.T) {
 	r.must(opMount("/b", "mem://b", false))
 	if _, err := r.submit(&proto.JobSpec{Kind: job.Move, Paths: []string{"/a"}, Target: "/b/a"}); !dfs.IsKind(err,
 		dfs.InvalidArgument) || !strings.Contains(err.Error(), "mount point") {
-		t.Errorf("a mount is moved: %v", err)
+		t.Errorf("move of a mount point: %v", err)
 	}
 	if _, err := r.submit(&proto.JobSpec{Kind: job.Move, Paths: []string{"/ro"}, Target: "/b/ro"}); !dfs.IsKind(err,
 		dfs.ReadOnly) {
-		t.Errorf("something leaves a read-only mount: %v", err)
+		t.Errorf("move out of a read-only mount: %v", err)
 	}
 	r.user = "ann"
-	r.submitted(0)
+	r.wantJobs(0)
 	r.user = "root"
-	r.submitted(5)
+	r.wantJobs(5)
 	// These could be the same server.
 	for at, endpoint := range map[string]string{"/s1": "one:9000", "/s2": "two:9000"} {
 		op := opMount(at, "s3://data", false)
@@ -101,8 +101,8 @@ func TestSubmitRefuses(t *testing.T) {
 	}
 }
 
-// submitted checks how many jobs the rig's user can see.
-func (r *rig) submitted(want int) {
+// wantJobs checks how many jobs the rig's user can see.
+func (r *rig) wantJobs(want int) {
 	r.t.Helper()
 	answer, err := r.jobs().List(context.Background(), &proto.ListJobsRequest{Identity: r.identity()})
 	if err != nil || len(answer.Jobs) != want {
@@ -110,8 +110,9 @@ func (r *rig) submitted(want int) {
 	}
 }
 
-// leases starts n executors that each wait for a task, and returns a queue of their results.
-func (r *rig) leases(ctx context.Context, n int, wait time.Duration) *host.Queue[string] {
+// startExecutors starts n executors that each wait for a task, and returns a queue of their
+// results.
+func (r *rig) startExecutors(ctx context.Context, n int, wait time.Duration) *host.Queue[string] {
 	got := host.NewQueue[string](r.h, n)
 	for i := range n {
 		r.h.Go("executor", func() {
@@ -130,7 +131,7 @@ func (r *rig) leases(ctx context.Context, n int, wait time.Duration) *host.Queue
 	return got
 }
 
-func (r *rig) next(q *host.Queue[string], want string) {
+func (r *rig) wantLeaseResult(q *host.Queue[string], want string) {
 	r.t.Helper()
 	ctx, cancel := r.h.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
@@ -145,42 +146,42 @@ func TestExecutorsWait(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		load := &proto.JobSpec{Kind: job.Load, Paths: []string{"/"}}
 		gone, leave := r.h.WithCancel(context.Background())
-		left := r.leases(gone, 5, time.Minute)
-		stay := r.leases(context.Background(), 3, time.Minute)
+		left := r.startExecutors(gone, 5, time.Minute)
+		stay := r.startExecutors(context.Background(), 3, time.Minute)
 		r.sleep(time.Second)
 		leave()
 		for range 5 {
-			r.next(left, "canceled")
+			r.wantLeaseResult(left, "canceled")
 		}
 		began := r.h.Now()
 		for i := range 2 {
 			if _, err := r.submit(load); err != nil {
 				t.Error(err)
 			}
-			r.next(stay, fmt.Sprint("job ", i+1))
+			r.wantLeaseResult(stay, fmt.Sprint("job ", i+1))
 		}
 		if waited := r.h.Now().Sub(began); waited > time.Second {
 			t.Errorf("executors took %v to wake up", waited)
 		}
 		// The third executor gets the first job's task when its lease expires.
-		r.next(stay, "job 1")
+		r.wantLeaseResult(stay, "job 1")
 		if waited := r.h.Now().Sub(began); waited < job.LeaseTime || waited > job.LeaseTime+2*time.Second {
 			t.Errorf("a lost task came back after %v", waited)
 		}
-		r.next(r.leases(context.Background(), 1, 0), "job 2")
-		r.next(r.leases(context.Background(), 1, 0), "none")
+		r.wantLeaseResult(r.startExecutors(context.Background(), 1, 0), "job 2")
+		r.wantLeaseResult(r.startExecutors(context.Background(), 1, 0), "none")
 	})
 }
 
-// TestWaitersAreSentAway checks that Resign releases the waiting executors.
-func TestWaitersAreSentAway(t *testing.T) {
+// TestResignReleasesExecutors checks that Resign releases the waiting executors.
+func TestResignReleasesExecutors(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
-		waiting := r.leases(context.Background(), 4, time.Minute)
+		waiting := r.startExecutors(context.Background(), 4, time.Minute)
 		r.sleep(time.Second)
 		began := r.h.Now()
 		r.m.Resign(context.Background())
 		for range 4 {
-			r.next(waiting, "not leader")
+			r.wantLeaseResult(waiting, "not leader")
 		}
 		if waited := r.h.Now().Sub(began); waited > time.Second {
 			t.Errorf("it took %v", waited)
@@ -188,8 +189,8 @@ func TestWaitersAreSentAway(t *testing.T) {
 	})
 }
 
-// TestPoliciesAreTheSuperusers checks that other users can list policies but not change them.
-func TestPoliciesAreTheSuperusers(t *testing.T) {
+// TestPoliciesRequireSuperuser checks that other users can list policies but not change them.
+func TestPoliciesRequireSuperuser(t *testing.T) {
 	r := newRig(t)
 	put := &proto.PoliciesRequest{Identity: r.identity(), Put: &proto.Policy{Name: "p", Pattern: "/x", Pin: new(true)}}
 	if answer, err := r.jobs().Policies(t.Context(), put); err != nil || answer.Set.Job != 1 {
@@ -199,7 +200,7 @@ func TestPoliciesAreTheSuperusers(t *testing.T) {
 	for _, q := range []*proto.PoliciesRequest{{Put: put.Put}, {Remove: "p"}, {Run: true}} {
 		q.Identity = r.identity()
 		if _, err := r.jobs().Policies(t.Context(), q); !dfs.IsKind(rpc.FromStatus(err), dfs.PermissionDenied) {
-			t.Errorf("ann does %v: %v", q, err)
+			t.Errorf("%v by an ordinary user: %v", q, err)
 		}
 	}
 	if answer, err := r.jobs().Policies(t.Context(), &proto.PoliciesRequest{Identity: r.identity()}); err != nil ||
@@ -227,7 +228,7 @@ func TestSubmittedOnce(t *testing.T) {
 	}
 	r.must(opRename("/a/dir", "/a/moved"))
 	if again, err := r.jobs().Submit(t.Context(), request); err != nil || again.Id != first.Id {
-		t.Errorf("it comes again: %v, %v", again, err)
+		t.Errorf("retried Submit: %v, %v", again, err)
 	}
 	r.user = "ann" // Another user has guessed the nonce.
 	request.Identity = r.identity()
@@ -272,12 +273,12 @@ func TestNoTasksOfLostJobs(t *testing.T) {
 		r.h.Go("submit", func() {
 			defer submitted.Set()
 			if _, err := r.submit(&proto.JobSpec{Kind: job.Free, Paths: []string{"/d"}}); err == nil {
-				t.Error("the job is taken")
+				t.Error("Submit succeeded although its entry was rejected")
 			}
 		})
 		if given, _ := r.jobs().Lease(ctx,
 			&proto.LeaseTaskRequest{Executor: "x", WaitNs: int64(time.Minute)}); given.GetTask() != nil {
-			t.Errorf("an executor has %v", given.Task)
+			t.Errorf("an executor leased a task of the lost job: %v", given.Task)
 		}
 		_ = submitted.Wait(ctx)
 	}, useJournal(j))

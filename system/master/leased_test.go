@@ -11,13 +11,13 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// deposed is a journal whose leadership checks fail while *now is set.
-type deposed struct {
+// deposedJournal is a journal whose leadership checks fail while *now is set.
+type deposedJournal struct {
 	journal.Journal
 	now *bool
 }
 
-func (d deposed) VerifyLeader(ctx context.Context) error {
+func (d deposedJournal) VerifyLeader(ctx context.Context) error {
 	if *d.now {
 		return dfs.Errorf(dfs.NotLeader, "verify leader", "", "another leads")
 	}
@@ -28,9 +28,11 @@ func (d deposed) VerifyLeader(ctx context.Context) error {
 // under a valid stream lease.
 func TestLeasedReads(t *testing.T) {
 	type ops = []*proto.Operation
-	ask := func(path string, watch uint64, leased bool) *proto.Operation {
+	ask := func(path string, streamID uint64, leased bool) *proto.Operation {
 		return &proto.Operation{
-			Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: path, StreamId: watch, Leased: leased}},
+			Kind: &proto.Operation_GetStatus{
+				GetStatus: &proto.GetStatus{Path: path, StreamId: streamID, Leased: leased},
+			},
 		}
 	}
 	for name, c := range map[string]struct {
@@ -40,15 +42,17 @@ func TestLeasedReads(t *testing.T) {
 		"leased": {func(_ *rig, w *cachingClient) ops {
 			return ops{ask("/f", w.id, true), ask("/", w.id, true)}
 		}, true},
-		"absent":        {func(_ *rig, w *cachingClient) ops { return ops{ask("/none", w.id, true)} }, true},
-		"not said":      {func(_ *rig, w *cachingClient) ops { return ops{ask("/f", w.id, false)} }, false},
-		"no watch":      {func(*rig, *cachingClient) ops { return ops{ask("/f", 0, true)} }, false},
-		"another's":     {func(_ *rig, w *cachingClient) ops { return ops{ask("/f", w.id+2, true)} }, false},
-		"beside a list": {func(_ *rig, w *cachingClient) ops { return ops{ask("/f", w.id, true), opList("/")} }, false},
-		"beside others": {func(_ *rig, w *cachingClient) ops {
+		"absent":               {func(_ *rig, w *cachingClient) ops { return ops{ask("/none", w.id, true)} }, true},
+		"not marked as leased": {func(_ *rig, w *cachingClient) ops { return ops{ask("/f", w.id, false)} }, false},
+		"no stream":            {func(*rig, *cachingClient) ops { return ops{ask("/f", 0, true)} }, false},
+		"another stream":       {func(_ *rig, w *cachingClient) ops { return ops{ask("/f", w.id+2, true)} }, false},
+		"batched with a listing": {func(_ *rig, w *cachingClient) ops {
+			return ops{ask("/f", w.id, true), opList("/")}
+		}, false},
+		"batched with another stream": {func(_ *rig, w *cachingClient) ops {
 			return ops{ask("/f", w.id, true), ask("/f", w.id+2, true)}
 		}, false},
-		"run out": {func(r *rig, w *cachingClient) ops {
+		"lease expired": {func(r *rig, w *cachingClient) ops {
 			r.sleep(2 * coherence.StreamLease)
 			return ops{ask("/f", w.id, true)}
 		}, false},
@@ -60,9 +64,9 @@ func TestLeasedReads(t *testing.T) {
 	} {
 		cutOff := false
 		onVirtualTime(t, func(r *rig) {
-			r.files(nil, "/f")
+			r.createFiles(nil, "/f")
 			w := r.openStream(0)
-			w.lease(1)
+			w.renew(1)
 			cutOff = true
 			for _, res := range r.batch(c.batch(r, w)...) {
 				if refused := dfs.Kind(res.Error.GetKind()) == dfs.NotLeader; refused == c.answered {
@@ -74,7 +78,7 @@ func TestLeasedReads(t *testing.T) {
 			open := c.OpenJournal
 			c.OpenJournal = func(sm journal.StateMachine) (journal.Journal, error) {
 				j, err := open(sm)
-				return deposed{j, &cutOff}, err
+				return deposedJournal{j, &cutOff}, err
 			}
 		})
 	}

@@ -10,16 +10,16 @@ import (
 )
 
 // opLock requests exclusive whole-file locks, or releases them if locks is 0.
-func opLock(s *proto.FileStatus, alone bool, locks int) *proto.Operation {
-	op := &proto.LockFile{Path: s.Path, Inode: s.Id, Delegate: alone, Notify: true}
+func opLock(s *proto.FileStatus, delegate bool, locks int) *proto.Operation {
+	op := &proto.LockFile{Path: s.Path, Inode: s.Id, Delegate: delegate, Notify: true}
 	for range locks {
 		op.Locks = append(op.Locks, &proto.FileLock{Exclusive: true, Owner: 1, Pid: 7, End: dfs.LockEnd})
 	}
 	return &proto.Operation{Kind: &proto.Operation_LockFile{LockFile: op}}
 }
 
-// in makes the rig use w's session for the following operations.
-func (r *rig) in(w *cachingClient) *rig {
+// useSession makes the rig use w's session for the following operations.
+func (r *rig) useSession(w *cachingClient) *rig {
 	r.session = w.session
 	return r
 }
@@ -29,7 +29,7 @@ func (r *rig) in(w *cachingClient) *rig {
 func TestDelegationIsReturned(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		a, b := r.openStream(0), r.openStream(0)
-		f := r.in(a).must(opCreate("/f", dfs.WriteMustCache)).Status
+		f := r.useSession(a).must(opCreate("/f", dfs.WriteMustCache)).Status
 		r.must(opComplete(f, dfs.WriteMustCache, 0, "", ""))
 		if got := r.must(opLock(f, true, 1)); got.Count != 1 || time.Duration(got.LeaseNs) != sessions.MaxLockLease {
 			t.Errorf("the first lock: %v", got)
@@ -40,28 +40,28 @@ func TestDelegationIsReturned(t *testing.T) {
 			}).Locks
 		}
 		if all := list(); len(all) != 1 || all[0].Lock != nil || all[0].Session != a.session {
-			t.Errorf("one decides alone, and listed are %v", all)
+			t.Errorf("locks during a delegation: %v", all)
 		}
-		if _, err := r.in(b).do(opLock(f, true, 1)); !dfs.IsKind(err, dfs.Incomplete) {
-			t.Errorf("asked by another: %v", err)
+		if _, err := r.useSession(b).do(opLock(f, true, 1)); !dfs.IsKind(err, dfs.Incomplete) {
+			t.Errorf("conflicting request: %v", err)
 		}
 		if got := a.receive(); len(got.Locks) != 1 || got.Locks[0] != f.Id {
-			t.Errorf("who decides alone hears %v", got)
+			t.Errorf("the delegation's holder received %v", got)
 		}
-		r.in(a).must(opLock(f, false, 1))
+		r.useSession(a).must(opLock(f, false, 1))
 		if got := b.receive(); len(got.Locks) != 1 || got.Locks[0] != f.Id {
-			t.Errorf("who waits hears %v", got)
+			t.Errorf("the waiter received %v", got)
 		}
 		if all := list(); len(all) != 1 || all[0].Lock.GetPid() != 7 || !all[0].Lock.GetExclusive() {
-			t.Errorf("one lock is held, and listed are %v", all)
+			t.Errorf("locks: %v, want one exclusive lock", all)
 		}
-		if _, err := r.in(b).do(opLock(f, true, 1)); !dfs.IsKind(err, dfs.Conflict) {
-			t.Errorf("asked again: %v", err)
+		if _, err := r.useSession(b).do(opLock(f, true, 1)); !dfs.IsKind(err, dfs.Conflict) {
+			t.Errorf("second conflicting request: %v", err)
 		}
-		r.in(a).must(opLock(f, false, 0))
+		r.useSession(a).must(opLock(f, false, 0))
 		b.receive()
-		if got := r.in(b).must(opLock(f, true, 1)); got.Count != 1 {
-			t.Errorf("once it is free: %v", got)
+		if got := r.useSession(b).must(opLock(f, true, 1)); got.Count != 1 {
+			t.Errorf("after the release: %v", got)
 		}
 	})
 }
@@ -89,11 +89,11 @@ func TestSilentClientsLoseTheirLocks(t *testing.T) {
 			}
 		}
 		if silent := r.h.Now().Sub(locked); silent < sessions.MaxLockLease {
-			t.Errorf("it is given away after %v", silent)
+			t.Errorf("the lock was reassigned after only %v", silent)
 		}
 		r.session = a
 		if _, err := r.do(opLock(f, false, 1)); !dfs.IsKind(err, dfs.Incomplete) {
-			t.Errorf("who was silent asks again: %v", err)
+			t.Errorf("request by the former holder: %v", err)
 		}
 	})
 }
@@ -114,7 +114,7 @@ func TestRetriedLock(t *testing.T) {
 		if all := r.must(&proto.Operation{
 			Kind: &proto.Operation_ListLocks{ListLocks: &proto.ListLocks{Path: "/f"}},
 		}).Locks; len(all) != 0 {
-			t.Errorf("held are %v", all)
+			t.Errorf("locks: %v, want none", all)
 		}
 	})
 }
@@ -130,15 +130,15 @@ func TestWaitersOfEndedLocks(t *testing.T) {
 			f := r.must(opCreate("/f", dfs.WriteMustCache)).Status
 			r.must(opComplete(f, dfs.WriteMustCache, 0, "", ""))
 			r.must(opLock(f, true, 1))
-			if _, err := r.in(b).do(opLock(f, true, 1)); !dfs.IsKind(err, dfs.Incomplete) {
-				t.Errorf("it is locked: %v", err)
+			if _, err := r.useSession(b).do(opLock(f, true, 1)); !dfs.IsKind(err, dfs.Incomplete) {
+				t.Errorf("conflicting request: %v", err)
 			}
 			if removed {
 				r.must(opRemove("/f", false))
 			}
 			r.sleep(2 * sessions.MaxLockLease)
 			if got := b.receive(); len(got.Locks) != 1 || got.Locks[0] != f.Id {
-				t.Errorf("removed %v: who waits hears %v", removed, got)
+				t.Errorf("removed %v: the waiter received %v", removed, got)
 			}
 			if left := r.m.leader.Load().sessions.Waiting(); left != 0 {
 				t.Errorf("removed %v: files with waiters: %v", removed, left)

@@ -27,16 +27,16 @@ import (
 // rig is a master with an in-memory journal, and in-memory under stores that tests can change
 // directly.
 type rig struct {
-	t        testing.TB
-	h        host.Host
-	m        *Master
-	space    *mem.Space
-	down     atomic.Bool            // makes the under stores unreachable
-	renaming atomic.Pointer[func()] // runs once, before the next rename in an under store
-	session  uint64
-	seq      uint64
-	user     string
-	heard    map[uint64]uint64 // the last heartbeat sequence, by worker lease
+	t            testing.TB
+	h            host.Host
+	m            *Master
+	space        *mem.Space
+	down         atomic.Bool            // makes the under stores unreachable
+	renaming     atomic.Pointer[func()] // runs once, before the next rename in an under store
+	session      uint64
+	seq          uint64
+	user         string
+	lastSequence map[uint64]uint64 // the last heartbeat sequence, by worker lease
 }
 
 func newRig(t testing.TB, change ...func(*Config)) *rig {
@@ -108,28 +108,28 @@ func (r *rig) open(_ context.Context, uri string, _ map[string]string) (ufs.Stor
 	if r.down.Load() {
 		return nil, dfs.Errorf(dfs.Unavailable, "open under store", uri, "connection refused: is it running?")
 	}
-	return &switchable{
+	return &switchableStore{
 		Store: r.space.Open(r.h, strings.TrimPrefix(uri, "mem://")), down: &r.down, renaming: &r.renaming,
 	}, nil
 }
 
-// switchable is a store that can be made unreachable.
-type switchable struct {
+// switchableStore is a store that can be made unreachable.
+type switchableStore struct {
 	ufs.Store
 	down     *atomic.Bool
 	renaming *atomic.Pointer[func()]
 }
 
-func (s *switchable) Unwrap() ufs.Store { return s.Store }
+func (s *switchableStore) Unwrap() ufs.Store { return s.Store }
 
-func (s *switchable) Stat(ctx context.Context, path string) (ufs.Entry, error) {
+func (s *switchableStore) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	if s.down.Load() {
 		return ufs.Entry{}, dfs.Errorf(dfs.Unavailable, "stat", path, "connection refused")
 	}
 	return s.Store.Stat(ctx, path)
 }
 
-func (s *switchable) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+func (s *switchableStore) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	if s.down.Load() {
 		return dfs.Errorf(dfs.Unavailable, "rename", from, "connection refused")
 	}
@@ -304,12 +304,12 @@ func (r *rig) run(verb string, a []string) (string, error) {
 			op = opListNow(a[0])
 		}
 		res, err := r.do(op)
-		return names(res), err
+		return entryNames(res), err
 	}
 	return r.mutate(verb, a)
 }
 
-func names(res *proto.Result) string {
+func entryNames(res *proto.Result) string {
 	var out []string
 	for _, e := range res.Entries {
 		name := dfs.Path(e.Path).Name()

@@ -96,15 +96,15 @@ func TestBatchBounds(t *testing.T) {
 	for i := range ops {
 		ops[i] = opStat("/")
 	}
-	res, err := r.m.Execute(within(t), &proto.OperationBatch{Operations: ops})
+	res, err := r.m.Execute(testContext(t), &proto.OperationBatch{Operations: ops})
 	if err != nil || dfs.Kind(res.GetError().GetKind()) != dfs.InvalidArgument {
 		t.Errorf("an oversized batch: %v %v", res.GetError(), err)
 	}
-	if res, err := r.m.Execute(within(t), &proto.OperationBatch{}); err != nil || res.Error != nil ||
+	if res, err := r.m.Execute(testContext(t), &proto.OperationBatch{}); err != nil || res.Error != nil ||
 		len(res.Results) != 0 {
 		t.Errorf("an empty batch: %v %v", res, err)
 	}
-	empty, err := r.m.Execute(within(t), &proto.OperationBatch{Operations: []*proto.Operation{{}}})
+	empty, err := r.m.Execute(testContext(t), &proto.OperationBatch{Operations: []*proto.Operation{{}}})
 	if err != nil || dfs.Kind(empty.Results[0].GetError().GetKind()) != dfs.InvalidArgument &&
 		dfs.Kind(empty.Results[0].GetError().GetKind()) != dfs.UnsupportedFeature {
 		t.Errorf("an operation without a kind: %v %v", empty, err)
@@ -121,7 +121,7 @@ func TestConcurrentCreatesOfOneName(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range callers {
 			wg.Go(func() {
-				res, err := r.m.Execute(within(t),
+				res, err := r.m.Execute(testContext(t),
 					&proto.OperationBatch{
 						Identity:   &proto.Identity{User: "root"},
 						Operations: []*proto.Operation{opCreate(p, dfs.WriteMustCache)},
@@ -140,7 +140,7 @@ func TestConcurrentCreatesOfOneName(t *testing.T) {
 			}
 		}
 		if n != 1 {
-			t.Fatalf("round %d: %d callers made the file", round, n)
+			t.Fatalf("round %d: %d creates succeeded, want 1", round, n)
 		}
 	}
 }
@@ -150,7 +150,7 @@ func TestSessionExpiry(t *testing.T) {
 	r.session = r.must(opSession(5)).Session
 	r.must(opCreate("/open", dfs.WriteMustCache))
 	r.until("the silent session is closed and its open file dropped", func() bool {
-		res, err := r.m.Execute(within(t), &proto.OperationBatch{
+		res, err := r.m.Execute(testContext(t), &proto.OperationBatch{
 			Identity: &proto.Identity{User: "root"}, Operations: []*proto.Operation{opStat("/open")},
 		})
 		return err == nil && dfs.Kind(res.Results[0].GetError().GetKind()) == dfs.NotFound
@@ -160,7 +160,7 @@ func TestSessionExpiry(t *testing.T) {
 	}
 	keep := &proto.Operation{Kind: &proto.Operation_KeepAlive{KeepAlive: &proto.KeepAlive{}}}
 	if _, err := r.do(keep); !dfs.IsKind(err, dfs.SessionExpired) {
-		t.Errorf("keeping an expired session: %v", err)
+		t.Errorf("keep-alive of an expired session: %v", err)
 	}
 }
 
@@ -190,10 +190,10 @@ func TestTTL(t *testing.T) {
 			SetAttribute: &proto.SetAttribute{Path: "/keep", Ttl: &ttl, TtlAction: &free},
 		},
 	})
-	r.until("the TTL is spent", func() bool { return r.must(opStat("/keep")).Status.Ttl == 0 })
+	r.until("the TTL is cleared", func() bool { return r.must(opStat("/keep")).Status.Ttl == 0 })
 }
 
-func TestRecursiveRemovalIsCollected(t *testing.T) {
+func TestRecursiveRemovalIsPurged(t *testing.T) {
 	r := newRig(t)
 	for d := range 3 {
 		r.must(opMkdir(fmt.Sprintf("/t%d", d)))
@@ -214,7 +214,7 @@ func TestRecursiveRemovalIsCollected(t *testing.T) {
 // reply.
 func TestStreamAnswersEveryBatch(t *testing.T) {
 	r := newRig(t)
-	stream, err := proto.NewMetadataClient(r.serve(t)).Stream(within(t))
+	stream, err := proto.NewMetadataClient(r.serve(t)).Stream(testContext(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -251,14 +251,15 @@ func TestNotLeaderNamesTheLeader(t *testing.T) {
 	if l := r.m.leader.Swap(nil); l != nil {
 		defer l.end()
 	}
-	res, err := r.m.Execute(within(t), &proto.OperationBatch{Operations: []*proto.Operation{opStat("/")}})
+	res, err := r.m.Execute(testContext(t), &proto.OperationBatch{Operations: []*proto.Operation{opStat("/")}})
 	if err != nil || dfs.Kind(res.GetError().GetKind()) != dfs.NotLeader {
 		t.Errorf("a master that does not lead: %v %v", res, err)
 	}
-	if _, err := r.m.Heartbeat(within(t), &proto.HeartbeatRequest{}); !dfs.IsKind(rpc.FromStatus(err), dfs.NotLeader) {
+	if _, err := r.m.Heartbeat(testContext(t),
+		&proto.HeartbeatRequest{}); !dfs.IsKind(rpc.FromStatus(err), dfs.NotLeader) {
 		t.Errorf("heartbeat: %v", err)
 	}
-	if _, err := r.m.ChangeMembership(within(t),
+	if _, err := r.m.ChangeMembership(testContext(t),
 		&proto.ChangeMembershipRequest{}); !dfs.IsKind(rpc.FromStatus(err), dfs.NotLeader) {
 		t.Errorf("change quorum: %v", err)
 	}

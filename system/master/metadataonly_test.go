@@ -55,14 +55,14 @@ func TestNewFilesNeedNoStore(t *testing.T) {
 			r.must(opRename("/m/e", "/m/f"))
 		}, false},
 		"persisted": {func(r *rig, lease uint64) { r.persist("w1", lease) }, true},
-		"perhaps there": {func(r *rig, lease uint64) {
+		"publish indeterminate": {func(r *rig, lease uint64) {
 			lose = true
 			r.persist("w1", lease)
 		}, true},
-		"perhaps there, for all that a new leader knows": {func(r *rig, lease uint64) {
+		"publish indeterminate before a failover": {func(r *rig, lease uint64) {
 			lose = true
 			r.persist("w1", lease)
-			r.lead()
+			r.newEpoch()
 			r.until("the master leads", r.m.Serving)
 		}, true},
 	} {
@@ -72,10 +72,10 @@ func TestNewFilesNeedNoStore(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				onVirtualTime(t, func(r *rig) {
 					r.must(opMount("/m", "mem://a", false))
-					lease := r.join("w1", nil)
-					r.async("/m/f", "w1", 4)
+					lease := r.registerWorker("w1", nil)
+					r.writeAsync("/m/f", "w1", 4)
 					c.before(r, lease)
-					r.async("/m/new", "w1", 4)
+					r.writeAsync("/m/new", "w1", 4)
 					changes = 0
 					r.must(&proto.Operation{Kind: op.Kind})
 					if changes > 0 != c.needed {
@@ -95,7 +95,7 @@ func (r *rig) persist(worker string, lease uint64) {
 	r.t.Helper()
 	r.sleep(time.Second)
 	for _, c := range r.commands(worker, lease, proto.WorkerCommand_PERSIST) {
-		r.heartbeat(&proto.HeartbeatRequest{Worker: worker, Lease: lease, Persisted: r.wrote(c, "data")})
+		r.heartbeat(&proto.HeartbeatRequest{Worker: worker, Lease: lease, Persisted: r.runPersist(c, "data")})
 	}
 	r.sleep(100 * time.Millisecond)
 }
@@ -105,8 +105,8 @@ func (r *rig) persist(worker string, lease uint64) {
 func TestEmptyFilesWait(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lease := r.join("w1", nil)
-		told := func() (paths []string) {
+		lease := r.registerWorker("w1", nil)
+		persistPaths := func() (paths []string) {
 			for _, c := range r.commands("w1", lease, proto.WorkerCommand_PERSIST) {
 				paths = append(paths, c.UfsPath)
 			}
@@ -119,7 +119,7 @@ func TestEmptyFilesWait(t *testing.T) {
 		over.GetCreateFile().Overwrite = true
 		writing := r.must(over).Status
 		for _, p := range []string{"/m/gone", "/m/stays", "/m/future"} {
-			r.async(p, "", 0)
+			r.writeAsync(p, "", 0)
 		}
 		future := r.h.Now().Add(time.Hour).UnixNano()
 		r.must(&proto.Operation{
@@ -127,16 +127,16 @@ func TestEmptyFilesWait(t *testing.T) {
 		})
 		r.sleep(persister.EmptyFileDelay / 2)
 		r.must(opRemove("/m/gone", false))
-		if p := told(); len(p) != 1 || p[0] != "future" {
+		if p := persistPaths(); len(p) != 1 || p[0] != "future" {
 			t.Errorf("at once: %v", p)
 		}
 		r.sleep(2 * persister.EmptyFileDelay)
-		if p := told(); len(p) != 1 || p[0] != "stays" {
+		if p := persistPaths(); len(p) != 1 || p[0] != "stays" {
 			t.Errorf("after a while: %v", p)
 		}
 		r.must(opComplete(writing, dfs.WriteAsyncThrough, 4, "", "w1"))
 		r.sleep(persister.EmptyFileDelay / 2)
-		if p := told(); len(p) != 1 || p[0] != "written" {
+		if p := persistPaths(); len(p) != 1 || p[0] != "written" {
 			t.Errorf("once it is written: %v", p)
 		}
 	})

@@ -17,10 +17,10 @@ func opUnmount(p string) *proto.Operation {
 // TestRefusedUnmounts checks that an unmount changes nothing when it fails because of unpersisted
 // files, a nested mount or missing permission.
 func TestRefusedUnmounts(t *testing.T) {
-	r := mounted(t)
+	r := newMountedRig(t)
 	r.must(opMount("/mm", "mem://b", false))
 	r.must(opMkdir("/m/d"))
-	r.async("/m/d/waits", "", 4)
+	r.writeAsync("/m/d/waits", "", 4)
 	r.mustPut("/mm/f", "MUST_CACHE")
 	unmount := func(p string, want dfs.Kind, says string) {
 		t.Helper()
@@ -30,7 +30,7 @@ func TestRefusedUnmounts(t *testing.T) {
 			t.Errorf("%s: %v, want kind %v", p, err, want)
 		}
 		if after := r.tree("/"); after != before {
-			t.Errorf("a refusal changed something:\n%s\nwas\n%s", after, before)
+			t.Errorf("a failed unmount changed the namespace:\n%s\nwas\n%s", after, before)
 		}
 	}
 	unmount("/m", dfs.Conflict, "/m/d/waits")
@@ -61,7 +61,7 @@ func TestRefusedUnmounts(t *testing.T) {
 // TestRefusedMounts checks that a failed mount changes nothing and leaks no store handle.
 func TestRefusedMounts(t *testing.T) {
 	var open atomic.Int64
-	r := mounted(t, withStore(func(s ufs.Store) ufs.Store { open.Add(1); return &counting{s, &open} }))
+	r := newMountedRig(t, withStore(func(s ufs.Store) ufs.Store { open.Add(1); return &closeCountingStore{s, &open} }))
 	r.must(opMkdir("/full"))
 	r.must(opMkdir("/full/d"))
 	r.mustPut("/f", "MUST_CACHE")
@@ -77,10 +77,10 @@ func TestRefusedMounts(t *testing.T) {
 	r.down.Store(true)
 	if _, err := r.do(opMount("/new", "mem://b", false)); !dfs.IsKind(err, dfs.Unavailable) ||
 		!strings.Contains(err.Error(), "mem://b") || strings.Contains(err.Error(), "hush") {
-		t.Errorf("a store that is away: %v", err)
+		t.Errorf("unreachable store: %v", err)
 	}
 	if after := r.tree("/"); after != before || len(r.m.state.Mounts().All()) != 1 {
-		t.Errorf("a refusal changed something:\n%s\nwas\n%s", after, before)
+		t.Errorf("a failed mount changed the namespace:\n%s\nwas\n%s", after, before)
 	}
 	if open.Load() != handles {
 		t.Errorf("%d handles are open, before %d", open.Load(), handles)
@@ -89,13 +89,13 @@ func TestRefusedMounts(t *testing.T) {
 	r.must(opMount("/new", "mem://b", false))
 }
 
-// counting is a store that decrements a counter when it is closed.
-type counting struct {
+// closeCountingStore is a store that decrements a counter when it is closed.
+type closeCountingStore struct {
 	ufs.Store
 	open *atomic.Int64
 }
 
-func (c *counting) Close() error {
+func (c *closeCountingStore) Close() error {
 	c.open.Add(-1)
 	return dfs.Errorf(dfs.Unavailable, "close", "", "injected close failure")
 }

@@ -15,24 +15,24 @@ import (
 
 // openMany opens a multiplexed stream whose channels 1 and 2 hold leases on /f and /g.
 func (r *rig) openMany() *cachingClient {
-	r.files(nil, "/f", "/g")
+	r.createFiles(nil, "/f", "/g")
 	w := &cachingClient{
 		r: r, in: host.NewQueue[*proto.CallbackRequest](r.h, 9), out: host.NewQueue[*proto.CallbackResponse](r.h, 9),
-		over: r.h.NewEvent(),
+		ended: r.h.NewEvent(),
 	}
 	w.ctx, w.cancel = r.h.WithCancel(context.Background())
-	r.h.Go("watch", func() {
+	r.h.Go("callbacks", func() {
 		w.err = rpc.FromStatus((&callbacksServer{m: r.m}).OpenMany(w))
 		w.cancel()
-		w.over.Set()
+		w.ended.Set()
 	})
 	for i, path := range []string{"/f", "/g"} {
 		channel := uint64(i + 1)
 		w.session = r.must(opSession(channel + 100)).Session
 		w.send(&proto.CallbackRequest{Channel: channel, Session: w.session})
 		w.id = w.receiveIn(channel).StreamId
-		w.leaseIn(channel, 1)
-		w.ask(path)
+		w.renewIn(channel, 1)
+		w.mustLease(path)
 	}
 	return w
 }
@@ -45,7 +45,7 @@ func (w *cachingClient) receiveIn(channel uint64) *proto.CallbackResponse {
 	return r
 }
 
-func (w *cachingClient) leaseIn(channel, ping uint64) {
+func (w *cachingClient) renewIn(channel, ping uint64) {
 	w.send(&proto.CallbackRequest{Channel: channel, Ping: ping})
 	if r := w.receiveIn(channel); r.Pong != ping {
 		w.r.t.Fatalf("ping %d is answered by %v", ping, r)
@@ -57,8 +57,8 @@ func (w *cachingClient) leaseIn(channel, ping uint64) {
 func (r *rig) wantStreams(want int) {
 	r.sleep(2 * coherence.StreamLease)
 	marked, err := r.m.state.CachingSessions()
-	if _, watches := r.m.leader.Load().leases.Len(); watches != want || len(marked) != want || err != nil {
-		r.t.Errorf("%d streams and %d marked sessions, want %d; %v", watches, len(marked), want, err)
+	if _, streams := r.m.leader.Load().leases.Len(); streams != want || len(marked) != want || err != nil {
+		r.t.Errorf("%d streams and %d marked sessions, want %d; %v", streams, len(marked), want, err)
 	}
 }
 
@@ -69,14 +69,14 @@ func TestChannelsAcknowledgeSeparately(t *testing.T) {
 		w := r.openMany()
 		defer w.cancel()
 		answered := r.start(opMode("/f", 0o600, false))
-		told := w.receiveIn(1)
-		if !slices.Equal(told.Paths, []string{"/f"}) {
-			t.Errorf("told %v", told)
+		invalidation := w.receiveIn(1)
+		if !slices.Equal(invalidation.Paths, []string{"/f"}) {
+			t.Errorf("received %v", invalidation)
 		}
 		for _, channel := range []uint64{2, 7, 1} {
-			w.send(&proto.CallbackRequest{Channel: channel, Acknowledged: told.Number})
+			w.send(&proto.CallbackRequest{Channel: channel, Acknowledged: invalidation.Number})
 			if r.sleep(time.Millisecond); answered.IsSet() != (channel == 1) {
-				t.Errorf("after channel %d has acknowledged the change is answered: %v", channel, answered.IsSet())
+				t.Errorf("after an acknowledgement on channel %d, the change finished: %v", channel, answered.IsSet())
 			}
 		}
 	})
@@ -92,10 +92,10 @@ func TestChannelsEndSeparately(t *testing.T) {
 		kind    dfs.Kind
 		left    int
 	}{
-		{"leaves", func(_ *rig, w *cachingClient) {
+		{"closes", func(_ *rig, w *cachingClient) {
 			w.send(&proto.CallbackRequest{Channel: 1, Close: true})
 		}, 1, dfs.DeadlineExceeded, 1},
-		{"leaves while it is being opened", func(r *rig, w *cachingClient) {
+		{"closes while it is being opened", func(r *rig, w *cachingClient) {
 			w.send(&proto.CallbackRequest{Channel: 3, Session: r.must(opSession(9)).Session})
 			w.send(&proto.CallbackRequest{Channel: 3, Close: true})
 		}, 3, dfs.Canceled, 2},
@@ -115,7 +115,7 @@ func TestChannelsEndSeparately(t *testing.T) {
 					t.Errorf("it ends with %v, want %v", err, c.kind)
 				}
 				w.send(&proto.CallbackRequest{Channel: c.channel, Ping: 2}) // A late ping is ignored.
-				w.leaseIn(2, 2)
+				w.renewIn(2, 2)
 				r.wantStreams(c.left)
 				w.send(&proto.CallbackRequest{Channel: 9, Session: r.must(opSession(10)).Session})
 				w.in.Close()
@@ -130,8 +130,8 @@ func TestChannelsEndWithTheEpoch(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		w := r.openMany()
 		r.m.leader.Load().leases.End()
-		if r.sleep(time.Millisecond); !w.over.IsSet() || !dfs.IsKind(w.err, dfs.NotLeader) {
-			t.Errorf("over: %v, with %v", w.over.IsSet(), w.err)
+		if r.sleep(time.Millisecond); !w.ended.IsSet() || !dfs.IsKind(w.err, dfs.NotLeader) {
+			t.Errorf("stream ended: %v, with %v", w.ended.IsSet(), w.err)
 		}
 	})
 }
@@ -139,7 +139,7 @@ func TestChannelsEndWithTheEpoch(t *testing.T) {
 // TestStataheadSkipsStore checks that a prefetched status never causes an under-store request.
 func TestStataheadSkipsStore(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
-		r.files(nil, "/known")
+		r.createFiles(nil, "/known")
 		r.must(opMount("/m", "mem://ahead", false))
 		for path, answered := range map[string]bool{"/known": true, "/m/unknown": false} {
 			op := opStat(path)

@@ -17,28 +17,28 @@ import (
 func TestPersistBackoff(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lease := r.join("w1", nil)
+		lease := r.registerWorker("w1", nil)
 		r.heartbeat(&proto.HeartbeatRequest{
-			Worker: "w1", Lease: lease, Added: held(r.async("/m/f", "w1", 4).Id, 1, true, 0),
+			Worker: "w1", Lease: lease, Added: cachedFile(r.writeAsync("/m/f", "w1", 4).Id, 1, true, 0),
 		})
 		full := dfs.Errorf(dfs.NoSpace, "persist", "f", "the store is full")
-		told := r.h.Now()
+		sent := r.h.Now()
 		var waits []time.Duration
 		for range 10 {
 			var c []*proto.WorkerCommand
-			for tries := 0; len(c) == 0; tries++ {
-				if tries > 4000 {
-					r.t.Fatalf("not told again after waits of %v", waits)
+			for attempts := 0; len(c) == 0; attempts++ {
+				if attempts > 4000 {
+					r.t.Fatalf("the command was not repeated after waits of %v", waits)
 				}
 				r.sleep(50 * time.Millisecond)
 				c = r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 			}
 			if len(c) != 1 {
-				t.Errorf("told %d times at once", len(c))
+				t.Errorf("%d commands at once, want 1", len(c))
 			}
-			waits = append(waits, r.h.Now().Sub(told).Round(time.Second))
-			told = r.h.Now()
-			r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: persisted(c[0], full)})
+			waits = append(waits, r.h.Now().Sub(sent).Round(time.Second))
+			sent = r.h.Now()
+			r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: persistResult(c[0], full)})
 			r.sleep(10 * time.Millisecond)
 			rep, err := r.m.Report(context.Background(), nil)
 			if err != nil || rep.ToPersist != 1 ||
@@ -47,7 +47,7 @@ func TestPersistBackoff(t *testing.T) {
 			}
 		}
 		if got, want := fmt.Sprint(waits), "[0s 1s 2s 4s 8s 16s 32s 1m0s 1m0s 1m0s]"; got != want {
-			t.Errorf("told after %s, want %s", got, want)
+			t.Errorf("commands after %s, want %s", got, want)
 		}
 	})
 }
@@ -57,25 +57,25 @@ func TestPersistBackoff(t *testing.T) {
 func TestPersistLease(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		first := r.join("w1", nil)
-		s := r.async("/m/f", "w1", 4)
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: first, Added: held(s.Id, 1, true, 0)})
+		first := r.registerWorker("w1", nil)
+		s := r.writeAsync("/m/f", "w1", 4)
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: first, Added: cachedFile(s.Id, 1, true, 0)})
 		r.sleep(time.Second)
 		if c := r.commands("w1", first, proto.WorkerCommand_PERSIST); len(c) != 1 {
-			r.t.Fatalf("told %v", c)
+			r.t.Fatalf("received %v", c)
 		}
 		began := r.h.Now()
 		for r.h.Now().Sub(began) < persister.Lease-5*time.Second {
 			r.sleep(time.Second)
 			if c := r.commands("w1", first, proto.WorkerCommand_PERSIST); len(c) != 0 {
-				r.t.Fatalf("told again after %v, within its lease", r.h.Now().Sub(began))
+				r.t.Fatalf("the command was repeated after %v, within its lease", r.h.Now().Sub(began))
 			}
 		}
 		r.sleep(10 * time.Second)
 		if c := r.commands("w1", first, proto.WorkerCommand_PERSIST); len(c) != 1 {
 			t.Errorf("after the lease: %v", c)
 		}
-		second := r.join("w2", held(s.Id, 1, true, 0))
+		second := r.registerWorker("w2", cachedFile(s.Id, 1, true, 0))
 		for range 40 { // Only w2 sends heartbeats.
 			r.sleep(time.Second)
 			if c := r.commands("w2", second, proto.WorkerCommand_PERSIST); len(c) == 1 {
@@ -90,7 +90,7 @@ func TestPersistLease(t *testing.T) {
 func TestPersistReasons(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		r.async("/m/f", "", 4)
+		r.writeAsync("/m/f", "", 4)
 		problems := func() string {
 			r.sleep(2 * time.Second)
 			rep, err := r.m.Report(context.Background(), nil)
@@ -102,7 +102,7 @@ func TestPersistReasons(t *testing.T) {
 		if got := problems(); !strings.Contains(got, `not persisted yet: /m/f: waiting for workers to register`) {
 			t.Errorf("without workers: %s", got)
 		}
-		r.join("w1", nil)
+		r.registerWorker("w1", nil)
 		if got := problems(); !strings.Contains(got, `/m/f: no live worker holds its data`) {
 			t.Errorf("without a holder: %s", got)
 		}
@@ -114,14 +114,14 @@ func TestPersistReasons(t *testing.T) {
 func TestPersistEmptyFile(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lost := r.join("w0", nil)
+		lost := r.registerWorker("w0", nil)
 		_ = lost
 		r.sleep(DefaultWorkerLostAfter + 5*time.Second) // w0 is now lost.
-		lease := r.join("w1", nil)
-		r.async("/m/empty", "", 0)
+		lease := r.registerWorker("w1", nil)
+		r.writeAsync("/m/empty", "", 0)
 		r.sleep(persister.EmptyFileDelay + time.Second)
 		if c := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(c) != 1 || c[0].Length != 0 {
-			t.Errorf("told %v", c)
+			t.Errorf("received %v", c)
 		}
 	})
 }
@@ -130,8 +130,8 @@ func TestPersistEmptyFile(t *testing.T) {
 func TestPersistNewerVersion(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lease := r.join("w1", nil)
-		r.async("/m/f", "w1", 4)
+		lease := r.registerWorker("w1", nil)
+		r.writeAsync("/m/f", "w1", 4)
 		r.sleep(time.Second)
 		old := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 		over := opCreate("/m/f", dfs.WriteAsyncThrough)
@@ -140,20 +140,21 @@ func TestPersistNewerVersion(t *testing.T) {
 		r.sleep(time.Second)
 		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 		if len(old) != 1 || len(c) != 1 || c[0].Version != 2 {
-			r.t.Fatalf("told %v, then %v", old, c)
+			r.t.Fatalf("commands %v, then %v", old, c)
 		}
 		r.heartbeat(&proto.HeartbeatRequest{
-			Worker: "w1", Lease: lease, Persisted: persisted(old[0], dfs.Errorf(dfs.NoSpace, "persist", "", "full")),
+			Worker: "w1", Lease: lease,
+			Persisted: persistResult(old[0], dfs.Errorf(dfs.NoSpace, "persist", "", "full")),
 		})
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(old[0], "old!")})
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(old[0], "old!")})
 		r.sleep(5 * time.Second)
 		if s := r.must(opStat("/m/f")).Status; dfs.PersistState(s.Persist) != dfs.ToBePersisted {
 			t.Errorf("an old version's report made the new one %v", dfs.PersistState(s.Persist))
 		}
 		if again := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(again) != 0 {
-			t.Errorf("told %v again although the worker is at it", again)
+			t.Errorf("the outstanding command was repeated: %v", again)
 		}
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(c[0], "newer")})
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(c[0], "newer")})
 		r.sleep(time.Second)
 		if s := r.must(opStat("/m/f")).Status; dfs.PersistState(s.Persist) != dfs.Persisted || s.Fingerprint == "" {
 			t.Errorf("status %v", s)
@@ -168,15 +169,15 @@ func TestPersistNewerVersion(t *testing.T) {
 func TestPersistInRootMount(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.until("the root is mounted", r.m.RootMounted)
-		lease := r.join("w1", nil)
+		lease := r.registerWorker("w1", nil)
 		r.must(opMkdir("/d"))
-		r.async("/d/f", "w1", 4)
+		r.writeAsync("/d/f", "w1", 4)
 		r.sleep(time.Second)
 		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 		if len(c) != 1 || c[0].UfsPath != "d/f" {
-			r.t.Fatalf("told %v", c)
+			r.t.Fatalf("received %v", c)
 		}
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(c[0], "data")})
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(c[0], "data")})
 		r.sleep(time.Second)
 		if s := r.must(opStat("/d/f")).Status; dfs.PersistState(s.Persist) != dfs.Persisted {
 			t.Errorf("status %v", s)
@@ -198,30 +199,32 @@ func TestLatePersist(t *testing.T) {
 		meanwhile func(r *rig)
 		want      string // the final content at the path
 	}{
-		"removed":             {func(r *rig) { r.must(opRemove("/m/f", false)) }, ""},
-		"renamed":             {func(r *rig) { r.must(opRename("/m/f", "/m/g")) }, ""},
-		"overwritten through": {through, "newer"},
-		"another's by now": {func(r *rig) {
+		"removed":                  {func(r *rig) { r.must(opRemove("/m/f", false)) }, ""},
+		"renamed":                  {func(r *rig) { r.must(opRename("/m/f", "/m/g")) }, ""},
+		"overwritten with THROUGH": {through, "newer"},
+		"path reused by another program": {func(r *rig) {
 			r.must(opRemove("/m/f", false))
 			_, _ = r.store("f", "other")
 		}, "other"},
-		"another file's by now": {func(r *rig) { r.must(opRename("/m/f", "/m/g")); through(r) }, "newer"},
+		"path reused by another file": {func(r *rig) { r.must(opRename("/m/f", "/m/g")); through(r) }, "newer"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onVirtualTime(t, func(r *rig) {
 				r.must(opMount("/m", "mem://a", false))
-				lease := r.join("w1", nil)
-				r.async("/m/f", "w1", 4)
+				lease := r.registerWorker("w1", nil)
+				r.writeAsync("/m/f", "w1", 4)
 				r.sleep(time.Second)
-				told := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
+				sent := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 				c.meanwhile(r)
-				r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(told[0], "data")})
+				r.heartbeat(&proto.HeartbeatRequest{
+					Worker: "w1", Lease: lease, Persisted: r.runPersist(sent[0], "data"),
+				})
 				r.sleep(time.Second)
 				if got, _ := r.stored("f"); got != c.want {
 					t.Errorf("the store has %q at the path, want %q", got, c.want)
 				}
-				if _, there := r.stored(told[0].Staged); there {
-					t.Errorf("%s is left", told[0].Staged)
+				if _, there := r.stored(sent[0].Staged); there {
+					t.Errorf("%s is left", sent[0].Staged)
 				}
 			})
 		})
@@ -233,25 +236,25 @@ func TestLatePersist(t *testing.T) {
 func TestPublishOnce(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lease := r.join("w1", nil)
-		r.async("/m/f", "w1", 4)
+		lease := r.registerWorker("w1", nil)
+		r.writeAsync("/m/f", "w1", 4)
 		r.sleep(time.Second)
 		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)[0]
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: persisted(c, nil)})
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: persistResult(c, nil)})
 		r.sleep(3 * time.Second)
 		again := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
 		if s := r.must(opStat("/m/f")).Status; len(again) != 1 || dfs.PersistState(s.Persist) != dfs.ToBePersisted {
-			t.Fatalf("after a report of an object that is not there: told %v, status %v", again, s)
+			t.Fatalf("after a result without a staged object: commands %v, status %v", again, s)
 		}
 		for range 2 {
-			r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(again[0], "data")})
+			r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(again[0], "data")})
 			r.sleep(time.Second)
 		}
 		if set := r.commands("w1", lease, proto.WorkerCommand_SET_PERSISTED); len(set) != 1 {
-			t.Errorf("a report that came twice: told %v", set)
+			t.Errorf("commands after a duplicate result: %v", set)
 		}
 		if _, there := r.stored(c.Staged); there {
-			t.Error("what was written twice is left")
+			t.Error("the duplicate's staged object remains")
 		}
 		if got, _ := r.stored("f"); got != "data" {
 			t.Errorf("the store has %q", got)
@@ -264,16 +267,16 @@ func TestPublishOnce(t *testing.T) {
 func TestPersistResultIsChecked(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lease := r.join("w1", nil)
-		r.async("/m/f", "w1", 4)
+		lease := r.registerWorker("w1", nil)
+		r.writeAsync("/m/f", "w1", 4)
 		r.sleep(time.Second)
 		c := r.commands("w1", lease, proto.WorkerCommand_PERSIST)[0]
 		_, _ = r.store("precious", "another's")
 		c.Staged = "precious"
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: persisted(c, nil)})
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: persistResult(c, nil)})
 		r.sleep(500 * time.Millisecond)
 		if got, _ := r.stored("precious"); got != "another's" {
-			t.Errorf("the store has %q where it was not to be touched", got)
+			t.Errorf("the unrelated object now holds %q", got)
 		}
 		if s := r.must(opStat("/m/f")).Status; dfs.PersistState(s.Persist) == dfs.Persisted {
 			t.Error("the file counts as persisted")
@@ -286,17 +289,17 @@ func TestPersistResultIsChecked(t *testing.T) {
 func TestPersistAfterRegistration(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lease := r.join("w1", nil)
-		s := r.async("/m/f", "w1", 4)
+		lease := r.registerWorker("w1", nil)
+		s := r.writeAsync("/m/f", "w1", 4)
 		r.sleep(time.Second)
-		if told := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(told) != 1 {
-			r.t.Fatalf("told %v", told)
+		if sent := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(sent) != 1 {
+			r.t.Fatalf("received %v", sent)
 		}
 		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease}) // Acknowledge the command.
-		lease = r.join("w1", held(s.Id, 1, true, 0))
+		lease = r.registerWorker("w1", cachedFile(s.Id, 1, true, 0))
 		r.sleep(2 * time.Second)
-		if told := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(told) != 1 {
-			t.Errorf("after registering again it received %v", told)
+		if sent := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(sent) != 1 {
+			t.Errorf("after registering again it received %v", sent)
 		}
 	})
 }
@@ -306,22 +309,22 @@ func TestPersistAfterRegistration(t *testing.T) {
 func TestPersistCommandsAreBounded(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lease := r.join("w1", nil)
+		lease := r.registerWorker("w1", nil)
 		const extra = 30
 		for i := range persister.MaxInFlight + extra {
-			r.async(fmt.Sprintf("/m/%d", i), "w1", 4)
+			r.writeAsync(fmt.Sprintf("/m/%d", i), "w1", 4)
 		}
 		r.sleep(3 * time.Second)
-		told := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
-		if len(told) != persister.MaxInFlight {
-			t.Errorf("%d commands are out, the bound is %d", len(told), persister.MaxInFlight)
+		sent := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
+		if len(sent) != persister.MaxInFlight {
+			t.Errorf("%d commands are outstanding, want %d", len(sent), persister.MaxInFlight)
 		}
-		for _, c := range told[:extra] {
-			r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.wrote(c, "data")})
+		for _, c := range sent[:extra] {
+			r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: r.runPersist(c, "data")})
 		}
 		r.sleep(3 * time.Second)
 		if more := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(more) != extra {
-			t.Errorf("%d more were told after %d reports", len(more), extra)
+			t.Errorf("%d more commands after %d results", len(more), extra)
 		}
 		for i := range persister.MaxInFlight + extra {
 			r.must(opRemove(fmt.Sprintf("/m/%d", i), false))
@@ -329,7 +332,7 @@ func TestPersistCommandsAreBounded(t *testing.T) {
 		r.sleep(3 * time.Second)
 		p := r.m.leader.Load().persister
 		if p.Len() != 0 {
-			t.Errorf("%d removed files are remembered for ever", p.Len())
+			t.Errorf("the persister still tracks %d removed files", p.Len())
 		}
 	})
 }

@@ -23,17 +23,17 @@ func (s fullStore) Create(ctx context.Context, path string, mode ufs.CreateOptio
 	*s.begun = append(*s.begun, path)
 	w, err := s.Store.Create(ctx, path, mode)
 	if s.kind != dfs.Unknown {
-		w = refusedWriter{w, s.kind}
+		w = failingWriter{w, s.kind}
 	}
 	return w, err
 }
 
-type refusedWriter struct {
+type failingWriter struct {
 	ufs.Writer
 	kind dfs.Kind
 }
 
-func (w refusedWriter) Commit(context.Context) (ufs.Entry, error) {
+func (w failingWriter) Commit(context.Context) (ufs.Entry, error) {
 	return ufs.Entry{}, dfs.Errorf(w.kind, "commit", "", "the store's own words")
 }
 
@@ -46,20 +46,20 @@ func TestFullTarget(t *testing.T) {
 		probes  int
 		refused bool
 	}{
-		"room":                 {dfs.Unknown, &proto.JobSpec{Kind: job.Copy}, 1, false},
-		"full":                 {dfs.NoSpace, &proto.JobSpec{Kind: job.Move}, 1, true},
-		"read-only underneath": {dfs.ReadOnly, &proto.JobSpec{Kind: job.Copy}, 1, true},
-		"away for a moment":    {dfs.Unavailable, &proto.JobSpec{Kind: job.Copy}, 1, false},
-		"full, to be pruned":   {dfs.NoSpace, &proto.JobSpec{Kind: job.Copy, Delete: true}, 1, false},
-		"a stranger's":         {dfs.NoSpace, &proto.JobSpec{Kind: job.Copy}, 0, false},
-		"dry run":              {dfs.NoSpace, &proto.JobSpec{Kind: job.Copy, DryRun: true}, 0, false},
+		"free space":         {dfs.Unknown, &proto.JobSpec{Kind: job.Copy}, 1, false},
+		"full":               {dfs.NoSpace, &proto.JobSpec{Kind: job.Move}, 1, true},
+		"read-only store":    {dfs.ReadOnly, &proto.JobSpec{Kind: job.Copy}, 1, true},
+		"store unavailable":  {dfs.Unavailable, &proto.JobSpec{Kind: job.Copy}, 1, false},
+		"full, to be pruned": {dfs.NoSpace, &proto.JobSpec{Kind: job.Copy, Delete: true}, 1, false},
+		"unauthorized user":  {dfs.NoSpace, &proto.JobSpec{Kind: job.Copy}, 0, false},
+		"dry run":            {dfs.NoSpace, &proto.JobSpec{Kind: job.Copy, DryRun: true}, 0, false},
 	} {
 		var begun []string
 		onVirtualTime(t, func(r *rig) {
 			r.must(opMount("/a", "mem://a", false))
 			r.must(opMkdir("/a/dir"))
 			test.spec.Paths, test.spec.Target = []string{"/a/dir"}, "/a/copy"
-			if name == "a stranger's" {
+			if name == "unauthorized user" {
 				r.user = "stranger"
 			}
 			_, err := r.submit(test.spec)
@@ -67,7 +67,7 @@ func TestFullTarget(t *testing.T) {
 				t.Errorf("%s: %v, after writes to %q", name, err, begun)
 			}
 			if err != nil && (!dfs.IsKind(err, test.store) || !strings.Contains(err.Error(), "own words")) {
-				t.Errorf("%s: %v does not tell what the store said", name, err)
+				t.Errorf("%s: %v lacks the store's error", name, err)
 			}
 			for _, path := range begun {
 				if _, there := r.stored(path); there {

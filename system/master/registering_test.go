@@ -15,9 +15,9 @@ import (
 func TestReplacedWorker(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		old := r.join("w1", nil)
-		other := r.join("w2", nil)
-		r.async("/m/f", "w1", 4)
+		old := r.registerWorker("w1", nil)
+		other := r.registerWorker("w2", nil)
+		r.writeAsync("/m/f", "w1", 4)
 		again := worker("w1-again")
 		again.Address = worker("w1").Address
 		s := &registration{ctx: context.Background(), requests: []*proto.RegisterRequest{{Worker: again, Last: true}}}
@@ -29,14 +29,14 @@ func TestReplacedWorker(t *testing.T) {
 			live[w.Id] = w.Live
 		}
 		if live["w1"] || !live["w2"] || !live["w1-again"] || len(live) != 3 {
-			t.Errorf("live are %v", live)
+			t.Errorf("liveness by worker: %v", live)
 		}
 		if !r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: old}).Register ||
 			r.heartbeat(&proto.HeartbeatRequest{Worker: "w2", Lease: other}).Register {
-			t.Error("the replaced worker is known still, or the other one is not")
+			t.Error("the replaced worker's lease is still valid, or the other worker's is not")
 		}
 		if n := r.m.blockMap.Blocks("w1"); n != 0 {
-			t.Errorf("it holds %d blocks still", n)
+			t.Errorf("the replaced worker still has %d blocks", n)
 		}
 	})
 }
@@ -46,7 +46,8 @@ func TestReplacedWorker(t *testing.T) {
 func TestLostWhileRegistering(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		s := &registration{ctx: context.Background(), requests: []*proto.RegisterRequest{
-			{Worker: worker("w1"), Files: held(9, 1, false, 0, 1)}, {Files: held(9, 1, false, 2), Last: true}}}
+			{Worker: worker("w1"), Files: cachedFile(9, 1, false, 0, 1)},
+			{Files: cachedFile(9, 1, false, 2), Last: true}}}
 		s.before = func(i int) {
 			if i == 1 {
 				r.sleep(DefaultWorkerLostAfter + 5*time.Second)
@@ -59,7 +60,7 @@ func TestLostWhileRegistering(t *testing.T) {
 			t.Errorf("%d blocks of a lost worker are left", n)
 		}
 		if r.m.RegisteredWorkers() != 0 {
-			t.Error("it counts as registered")
+			t.Error("the worker counts as registered")
 		}
 	})
 }
@@ -78,10 +79,10 @@ func TestRegistrationErrors(t *testing.T) {
 		"no id": {
 			[]*proto.RegisterRequest{{Worker: &proto.WorkerInfo{Address: "a:1"}}}, nil, dfs.InvalidArgument,
 		},
-		"no address":   {[]*proto.RegisterRequest{{Worker: &proto.WorkerInfo{Id: "w"}}}, nil, dfs.InvalidArgument},
-		"ends in half": {[]*proto.RegisterRequest{{Worker: worker("w"), Files: held(9, 1, false, 0)}}, nil, 0},
-		"breaks in half": {
-			[]*proto.RegisterRequest{{Worker: worker("w"), Files: held(9, 1, false, 0)}}, broken, dfs.Unavailable,
+		"no address":  {[]*proto.RegisterRequest{{Worker: &proto.WorkerInfo{Id: "w"}}}, nil, dfs.InvalidArgument},
+		"ends midway": {[]*proto.RegisterRequest{{Worker: worker("w"), Files: cachedFile(9, 1, false, 0)}}, nil, 0},
+		"fails midway": {
+			[]*proto.RegisterRequest{{Worker: worker("w"), Files: cachedFile(9, 1, false, 0)}}, broken, dfs.Unavailable,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -93,12 +94,12 @@ func TestRegistrationErrors(t *testing.T) {
 					t.Errorf("%v", err)
 				}
 				if r.m.RegisteredWorkers() != 0 {
-					t.Error("it counts as registered")
+					t.Error("the worker counts as registered")
 				}
 				if len(c.requests) > 0 && c.requests[0].Worker.GetId() == "w" &&
 					c.requests[0].Worker.GetAddress() != "" {
 					if res := r.heartbeat(&proto.HeartbeatRequest{Worker: "w", Lease: 1}); !res.Register {
-						t.Error("it may go on without its blocks")
+						t.Error("a heartbeat was accepted after an incomplete registration")
 					}
 				}
 				if held := r.m.registering.Held(); held != 0 {
@@ -114,10 +115,10 @@ func TestRegistrationErrors(t *testing.T) {
 func TestSecondProcessWithOneID(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		s := &registration{ctx: context.Background(), requests: []*proto.RegisterRequest{
-			{Worker: worker("w1"), Files: held(9, 1, false, 0)}, {Files: held(9, 1, false, 1), Last: true}}}
+			{Worker: worker("w1"), Files: cachedFile(9, 1, false, 0)}, {Files: cachedFile(9, 1, false, 1), Last: true}}}
 		s.before = func(i int) {
 			if i == 1 {
-				r.join("w1", held(9, 1, false, 5))
+				r.registerWorker("w1", cachedFile(9, 1, false, 5))
 			}
 		}
 		if err := r.m.register(s); !dfs.IsKind(err, dfs.Conflict) {
@@ -153,16 +154,16 @@ func TestReconcileStates(t *testing.T) {
 		r.must(again)
 		var files []*proto.CachedFile
 		for _, f := range []*proto.FileStatus{replaced, writing, removed, waits, kept, over} {
-			files = append(files, held(f.Id, 1, true, 0)...)
+			files = append(files, cachedFile(f.Id, 1, true, 0)...)
 		}
-		files = append(files, held(over.Id, 2, true, 0)...)
+		files = append(files, cachedFile(over.Id, 2, true, 0)...)
 		if _, err := r.put("/m/through", "THROUGH"); err != nil {
 			t.Error(err)
 		}
 		again = opCreate("/m/through", dfs.WriteAsyncThrough)
 		again.GetCreateFile().Overwrite = true
 		newer := r.must(again).Status
-		files = append(files, held(newer.Id, 2, true, 0)...)
+		files = append(files, cachedFile(newer.Id, 2, true, 0)...)
 		abandoned := put("/abandoned", dfs.WriteMustCache)
 		again = opCreate("/abandoned", dfs.WriteMustCache)
 		again.GetCreateFile().Overwrite = true
@@ -170,8 +171,8 @@ func TestReconcileStates(t *testing.T) {
 		r.must(&proto.Operation{
 			Kind: &proto.Operation_AbandonFile{AbandonFile: &proto.AbandonFile{Inode: next.Id, Version: next.Version}},
 		})
-		files = append(files, held(next.Id, 2, true, 0)...)
-		lease := r.join("w1", files)
+		files = append(files, cachedFile(next.Id, 2, true, 0)...)
+		lease := r.registerWorker("w1", files)
 		got := map[uint64]int{}
 		for _, c := range r.commands("w1", lease, proto.WorkerCommand_SET_PERSISTED) {
 			got[c.Inode]++
@@ -185,7 +186,7 @@ func TestReconcileStates(t *testing.T) {
 			{"being overwritten", over, 0}, {"the next version of a persisted one", newer, 0},
 			{"the next version, which was abandoned", abandoned, 1}} {
 			if got[c.file.Id] != c.want {
-				t.Errorf("%s: told %d times that it may be evicted, want %d", c.what, got[c.file.Id], c.want)
+				t.Errorf("%s: %d SET_PERSISTED commands, want %d", c.what, got[c.file.Id], c.want)
 			}
 		}
 	})

@@ -14,20 +14,20 @@ func TestRemoveTreePermissions(t *testing.T) {
 		modes map[string]uint32
 		want  dfs.Kind
 	}{
-		"all open":             {map[string]uint32{}, 0},
-		"empty one shut":       {map[string]uint32{"/m/d/empty": 0o700}, 0},
-		"files shut":           {map[string]uint32{"/m/d/f": 0o600, "/m/d/sub/g": 0o400}, 0},
-		"full one shut":        {map[string]uint32{"/m/d/sub": 0o700}, dfs.PermissionDenied},
-		"full one read-only":   {map[string]uint32{"/m/d/sub": 0o755}, dfs.PermissionDenied},
-		"full one not search":  {map[string]uint32{"/m/d/sub": 0o776}, dfs.PermissionDenied},
-		"top shut":             {map[string]uint32{"/m/d": 0o755}, dfs.PermissionDenied},
-		"parent shut":          {map[string]uint32{"/m": 0o755}, dfs.PermissionDenied},
-		"sticky parent":        {map[string]uint32{"/m": 0o1777}, dfs.PermissionDenied},
-		"write without read":   {map[string]uint32{"/m/d/sub": 0o773}, 0},
-		"deep inside one shut": {map[string]uint32{"/m/d/sub/deep": 0o711}, dfs.PermissionDenied},
+		"all writable":                     {map[string]uint32{}, 0},
+		"empty directory inaccessible":     {map[string]uint32{"/m/d/empty": 0o700}, 0},
+		"files inaccessible":               {map[string]uint32{"/m/d/f": 0o600, "/m/d/sub/g": 0o400}, 0},
+		"non-empty directory inaccessible": {map[string]uint32{"/m/d/sub": 0o700}, dfs.PermissionDenied},
+		"non-empty directory read-only":    {map[string]uint32{"/m/d/sub": 0o755}, dfs.PermissionDenied},
+		"non-empty directory unsearchable": {map[string]uint32{"/m/d/sub": 0o776}, dfs.PermissionDenied},
+		"top directory read-only":          {map[string]uint32{"/m/d": 0o755}, dfs.PermissionDenied},
+		"parent read-only":                 {map[string]uint32{"/m": 0o755}, dfs.PermissionDenied},
+		"sticky parent":                    {map[string]uint32{"/m": 0o1777}, dfs.PermissionDenied},
+		"write without read":               {map[string]uint32{"/m/d/sub": 0o773}, 0},
+		"nested directory read-only":       {map[string]uint32{"/m/d/sub/deep": 0o711}, dfs.PermissionDenied},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := mounted(t)
+			r := newMountedRig(t)
 			dirs := []string{"/m/d", "/m/d/empty", "/m/d/sub", "/m/d/sub/deep"}
 			for _, p := range dirs {
 				r.must(opMkdir(p))
@@ -63,7 +63,7 @@ func TestRemoveTreePermissions(t *testing.T) {
 // TestRefusedRemovals checks that invalid removals delete nothing, and that a cache-only removal
 // leaves the under store unchanged.
 func TestRefusedRemovals(t *testing.T) {
-	r := mounted(t)
+	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/f", "THROUGH")
 	r.must(opMkdir("/m/empty"))
@@ -73,10 +73,10 @@ func TestRefusedRemovals(t *testing.T) {
 		recursive bool
 		want      dfs.Kind
 	}{
-		"a full directory": {"/m/d", false, dfs.NotEmpty},
-		"nothing":          {"/m/none", false, dfs.NotFound},
-		"nothing, all":     {"/m/none", true, dfs.NotFound},
-		"below a file":     {"/m/d/f/x", true, dfs.NotDirectory},
+		"non-empty directory": {"/m/d", false, dfs.NotEmpty},
+		"nothing":             {"/m/none", false, dfs.NotFound},
+		"missing, recursive":  {"/m/none", true, dfs.NotFound},
+		"below a file":        {"/m/d/f/x", true, dfs.NotDirectory},
 	} {
 		if _, err := r.do(opRemove(c.path, c.recursive)); !dfs.IsKind(err, c.want) {
 			t.Errorf("%s: %v, want kind %v", name, err, c.want)
@@ -88,13 +88,13 @@ func TestRefusedRemovals(t *testing.T) {
 		}
 	}
 	if after := r.tree("/"); after != before || r.inStore("d/f") != "file" {
-		t.Errorf("something went:\n%s\nwas\n%s", after, before)
+		t.Errorf("a failed removal changed the namespace:\n%s\nwas\n%s", after, before)
 	}
 	cached := opRemove("/m/d", true)
 	cached.GetRemove().CacheOnly = true
 	r.must(cached)
 	if r.inStore("d/f") != "file" {
-		t.Error("a removal of what is cached reached the store")
+		t.Error("a cache-only removal changed the store")
 	}
 	r.must(opStatNow("/m/d/f"))
 	r.must(opRemove("/m/empty", false))

@@ -19,8 +19,8 @@ func TestNextLeaderFinishes(t *testing.T) {
 		"remove": opRemove("/m/d", true), "rename": opRename("/m/d", "/m/e"),
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := &stopping{on: &atomic.Bool{}, reached: make(chan struct{}), pass: make(chan struct{})}
-			r := newRig(t, (*rig)(nil).stopStore(s))
+			s := &blockingStore{on: &atomic.Bool{}, reached: make(chan struct{}), pass: make(chan struct{})}
+			r := newRig(t, (*rig)(nil).withBlockingStore(s))
 			r.session = r.must(opSession(3)).Session
 			r.must(opMount("/m", "mem://a", false))
 			r.must(opMkdir("/m/d"))
@@ -29,16 +29,16 @@ func TestNextLeaderFinishes(t *testing.T) {
 			op.Sequence = 50
 			s.on.Store(true)
 			first := make(chan error, 1)
-			go func() { first <- r.send(within(t), op) }()
+			go func() { first <- r.send(testContext(t), op) }()
 			<-s.reached
-			r.lead()
+			r.newEpoch()
 			if _, err := r.do(opRename("/m/d", "/m/other")); !dfs.IsKind(err, dfs.NotFound) {
 				t.Errorf("another rename of the directory: %v", err)
 			}
 			close(s.pass)
 			<-first
 			r.must(opMkdir("/m/d"))
-			if err := r.send(within(t), op); err != nil || r.intents() != 0 {
+			if err := r.send(testContext(t), op); err != nil || r.intents() != 0 {
 				t.Errorf("the retry: %v, with %d intents left", err, r.intents())
 			}
 			r.must(opStatNow("/m/d"))
@@ -46,10 +46,10 @@ func TestNextLeaderFinishes(t *testing.T) {
 	}
 }
 
-// absentStore is a store whose removals have an unknown outcome.
-type absentStore struct{ ufs.Store }
+// unreachableRemover is a store whose removals have an unknown outcome.
+type unreachableRemover struct{ ufs.Store }
 
-func (absentStore) Remove(context.Context, string) error {
+func (unreachableRemover) Remove(context.Context, string) error {
 	return dfs.Errorf(dfs.Unavailable, "remove", "", "no answer")
 }
 
@@ -60,7 +60,7 @@ func TestFailedMutationLosesItsRedoRecord(t *testing.T) {
 		open := c.OpenStore
 		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
 			inner, err := open(ctx, uri, o)
-			return absentStore{inner}, err
+			return unreachableRemover{inner}, err
 		}
 	})
 	r.session = r.must(opSession(3)).Session
@@ -74,13 +74,13 @@ func TestFailedMutationLosesItsRedoRecord(t *testing.T) {
 	}
 }
 
-// origin is a journal that reports only whether it was restored from a backup.
-type origin struct {
+// restoredJournal is a journal that reports only whether it was restored from a backup.
+type restoredJournal struct {
 	journal.Journal
 	restored bool
 }
 
-func (o origin) Status() journal.Status { return journal.Status{Restored: o.restored} }
+func (o restoredJournal) Status() journal.Status { return journal.Status{Restored: o.restored} }
 
 // TestFromBackup checks which records count as restored, for a master that started a minute ago.
 func TestFromBackup(t *testing.T) {
@@ -89,7 +89,7 @@ func TestFromBackup(t *testing.T) {
 		age            time.Duration
 		restored, want bool
 	}{{2 * time.Minute, false, false}, {2 * time.Minute, true, true}, {time.Second, true, false}} {
-		m := &Master{started: now.Add(-time.Minute), journal: origin{restored: c.restored}}
+		m := &Master{started: now.Add(-time.Minute), journal: restoredJournal{restored: c.restored}}
 		if got := m.fromBackup(now.Add(-c.age)); got != c.want {
 			t.Errorf("%+v: fromBackup returned %v", c, got)
 		}
@@ -100,14 +100,14 @@ func TestFromBackup(t *testing.T) {
 // a silent worker would be (seeds 1582 and 347).
 func TestUnregisteredWorkerIsAwaited(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
-		r.files(nil)
+		r.createFiles(nil)
 		for step, want := range []bool{true, false, true, false} {
 			if step == 2 {
 				r.must(
 					opComplete(r.must(opCreate("/f", dfs.WriteMustCache)).Status, dfs.WriteMustCache, 1, "", "unheard"))
 			}
 			r.sleep(DefaultWorkerLostAfter * 2 / 3)
-			r.join("w1", nil)
+			r.registerWorker("w1", nil)
 			_, err := r.do(&proto.Operation{
 				Kind: &proto.Operation_LocateBlocks{LocateBlocks: &proto.LocateBlocks{Inode: 7, Version: 1, Count: 1}},
 			})

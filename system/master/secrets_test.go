@@ -50,7 +50,7 @@ func TestRepliesHideXattrs(t *testing.T) {
 			}
 			for _, s := range append(res.Entries, res.Status) {
 				if s != nil && len(s.Xattr) > 0 {
-					t.Errorf("%s tells a stranger %q", c.what, s.Xattr)
+					t.Errorf("%s reveals %q without read permission", c.what, s.Xattr)
 				}
 			}
 		}

@@ -12,14 +12,14 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// asked is a store that records the paths of SetAttr calls.
-type asked struct {
+// attrRecordingStore is a store that records the paths of SetAttr calls.
+type attrRecordingStore struct {
 	ufs.Store
 	paths []string
 	then  func(path string) error // called after each change; may be nil
 }
 
-func (s *asked) SetAttr(
+func (s *attrRecordingStore) SetAttr(
 	ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time,
 ) error {
 	s.paths = append(s.paths, path)
@@ -31,11 +31,11 @@ func (s *asked) SetAttr(
 	return err
 }
 
-// askedRig returns a mounted rig whose stores record SetAttr calls.
-func askedRig(t *testing.T) (*rig, *asked) {
+// newAttrRecordingRig returns a mounted rig whose stores record SetAttr calls.
+func newAttrRecordingRig(t *testing.T) (*rig, *attrRecordingStore) {
 	t.Helper()
-	a := &asked{}
-	r := mounted(t, withStore(func(s ufs.Store) ufs.Store { a.Store = s; return a }))
+	a := &attrRecordingStore{}
+	r := newMountedRig(t, withStore(func(s ufs.Store) ufs.Store { a.Store = s; return a }))
 	return r, a
 }
 
@@ -51,9 +51,9 @@ func opMode(p string, mode uint32, recursive bool) *proto.Operation {
 
 func ptr[T any](v T) *T { return &v }
 
-// TestWhatReachesTheStore checks that only the mode, owner, group and time of persisted files are
+// TestAttributesSentToStore checks that only the mode, owner, group and time of persisted files are
 // sent to the under store.
-func TestWhatReachesTheStore(t *testing.T) {
+func TestAttributesSentToStore(t *testing.T) {
 	for name, c := range map[string]struct {
 		path string
 		op   *proto.SetAttribute
@@ -70,18 +70,18 @@ func TestWhatReachesTheStore(t *testing.T) {
 		},
 		"mode and pinned":  {"/m/f", &proto.SetAttribute{Mode: ptr[uint32](0o600), Pinned: ptr(true)}, []string{"f"}},
 		"a directory":      {"/m/d", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, []string{"d"}},
-		"here alone":       {"/m/cached", &proto.SetAttribute{Mode: ptr[uint32](0o600)}, nil},
+		"unpersisted":      {"/m/cached", &proto.SetAttribute{Mode: ptr[uint32](0o600)}, nil},
 		"the mount's root": {"/m", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, []string{""}},
 		"no mount":         {"/", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, nil},
 		"read-only":        {"/ro/f", &proto.SetAttribute{Mode: ptr[uint32](0o600)}, nil},
 		"children first": {
 			"/m/d", &proto.SetAttribute{Mode: ptr[uint32](0o700), Recursive: true}, []string{"d/a", "d/b", "d"},
 		},
-		"a file, all of it": {"/m/f", &proto.SetAttribute{Mode: ptr[uint32](0o600), Recursive: true},
+		"a file, recursive": {"/m/f", &proto.SetAttribute{Mode: ptr[uint32](0o600), Recursive: true},
 			[]string{"f"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r, a := askedRig(t)
+			r, a := newAttrRecordingRig(t)
 			r.must(opMkdir("/m/d"))
 			for _, p := range []string{"/m/f", "/m/d/a", "/m/d/b"} {
 				r.mustPut(p, "THROUGH")
@@ -108,17 +108,17 @@ func TestWhatReachesTheStore(t *testing.T) {
 // TestRejectedAttributesSkipStore checks that denied and invalid changes reach neither the under
 // store nor the namespace.
 func TestRejectedAttributesSkipStore(t *testing.T) {
-	r, a := askedRig(t)
+	r, a := newAttrRecordingRig(t)
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/f", "THROUGH")
 	before := r.tree("/m")
 	r.user = "bob"
 	for name, op := range map[string]*proto.Operation{
-		"mode":         opMode("/m/d/f", 0o777, false),
-		"owner":        opSet("/m/d/f", &proto.SetAttribute{Owner: ptr("bob")}),
-		"time":         opSet("/m/d/f", &proto.SetAttribute{ModTime: ptr(int64(1))}),
-		"all of it":    opMode("/m/d", 0o777, true),
-		"what is mine": opMode("/m", 0o777, true),
+		"mode":                   opMode("/m/d/f", 0o777, false),
+		"owner":                  opSet("/m/d/f", &proto.SetAttribute{Owner: ptr("bob")}),
+		"time":                   opSet("/m/d/f", &proto.SetAttribute{ModTime: ptr(int64(1))}),
+		"recursive":              opMode("/m/d", 0o777, true),
+		"mount point, recursive": opMode("/m", 0o777, true),
 	} {
 		if _, err := r.do(op); !dfs.IsKind(err, dfs.PermissionDenied) {
 			t.Errorf("%s by another user: %v", name, err)
@@ -129,15 +129,15 @@ func TestRejectedAttributesSkipStore(t *testing.T) {
 		op   *proto.Operation
 		want dfs.Kind
 	}{
-		"nothing there": {opMode("/m/none", 0o600, false), dfs.NotFound},
-		"nothing, all":  {opMode("/m/none", 0o600, true), dfs.NotFound},
-		"below a file":  {opMode("/m/d/f/x", 0o600, false), dfs.NotDirectory},
-		"TTL of a dir":  {opSet("/m/d", &proto.SetAttribute{Ttl: ptr(int64(1))}), dfs.InvalidArgument},
-		"negative TTL":  {opSet("/m/d/f", &proto.SetAttribute{Ttl: ptr(int64(-1))}), dfs.InvalidArgument},
+		"missing":            {opMode("/m/none", 0o600, false), dfs.NotFound},
+		"missing, recursive": {opMode("/m/none", 0o600, true), dfs.NotFound},
+		"below a file":       {opMode("/m/d/f/x", 0o600, false), dfs.NotDirectory},
+		"TTL of a dir":       {opSet("/m/d", &proto.SetAttribute{Ttl: ptr(int64(1))}), dfs.InvalidArgument},
+		"negative TTL":       {opSet("/m/d/f", &proto.SetAttribute{Ttl: ptr(int64(-1))}), dfs.InvalidArgument},
 		"unknown action": {
 			opSet("/m/d/f", &proto.SetAttribute{TtlAction: ptr(proto.TTLAction(99))}), dfs.InvalidArgument,
 		},
-		"more than at most": {
+		"minimum above maximum": {
 			opSet("/m/d/f", &proto.SetAttribute{ReplicationMin: ptr(int32(3)), ReplicationMax: ptr(int32(2))}),
 			dfs.InvalidArgument,
 		},
@@ -160,8 +160,8 @@ func TestRecursiveChangeResumes(t *testing.T) {
 	order := []string{"d/a", "d/e/x", "d/e", "d/z", "d"}
 	for i, at := range []string{"d/a", "d/e", "d/e/x", "d/z", "d"} {
 		t.Run(at, func(t *testing.T) {
-			broken := &refusing{op: "set", path: at, off: true}
-			r := mounted(t, withStore(func(s ufs.Store) ufs.Store { broken.Store = s; return broken }))
+			broken := &faultyStore{op: "set", path: at, off: true}
+			r := newMountedRig(t, withStore(func(s ufs.Store) ufs.Store { broken.Store = s; return broken }))
 			r.must(opMkdir("/m/d"))
 			r.must(opMkdir("/m/d/e"))
 			for _, p := range []string{"/m/d/a", "/m/d/e/x", "/m/d/z"} {
@@ -189,7 +189,7 @@ func TestRecursiveChangeResumes(t *testing.T) {
 				here := r.must(opStat("/m/" + p)).Status.Mode
 				e, err := r.space.Open(r.h, "a").Stat(context.Background(), p)
 				if err != nil || here != 0o711 || e.Mode&0o777 != 0o711 {
-					t.Errorf("%s has mode %o here and %o in the store, %v", p, here, e.Mode, err)
+					t.Errorf("%s has mode %o in the namespace and %o in the store, %v", p, here, e.Mode, err)
 				}
 			}
 		})
@@ -199,7 +199,7 @@ func TestRecursiveChangeResumes(t *testing.T) {
 // TestRecursiveChangeSkipsRemoved checks that files removed during a recursive change are neither
 // errors nor counted.
 func TestRecursiveChangeSkipsRemoved(t *testing.T) {
-	r, a := askedRig(t)
+	r, a := newAttrRecordingRig(t)
 	r.must(opMkdir("/m/d"))
 	for i := range 5 {
 		r.mustPut(fmt.Sprint("/m/d/", i), "THROUGH")

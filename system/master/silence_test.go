@@ -14,10 +14,10 @@ import (
 func TestProvisionalLocationsExpire(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
-		lease := r.join("w1", nil)
-		kept := r.async("/m/kept", "w1", 4)
-		r.async("/m/lost", "w1", 4)
-		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Added: held(kept.Id, 1, true, 0)})
+		lease := r.registerWorker("w1", nil)
+		kept := r.writeAsync("/m/kept", "w1", 4)
+		r.writeAsync("/m/lost", "w1", 4)
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Added: cachedFile(kept.Id, 1, true, 0)})
 		for _, want := range []int64{2, 1, 1} {
 			for range DefaultWorkerLostAfter/time.Second + 1 {
 				r.sleep(time.Second)
@@ -28,7 +28,7 @@ func TestProvisionalLocationsExpire(t *testing.T) {
 			}
 		}
 		if len(r.m.blockMap.Locate(dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(kept.Id), Version: 1}})) != 1 {
-			t.Error("the block that was reported is forgotten")
+			t.Error("the confirmed block was dropped")
 		}
 	})
 }
@@ -45,11 +45,11 @@ func (h pausedHost) Now() time.Time { return h.Host.Now().Add(*h.lost) }
 func TestPausedLeader(t *testing.T) {
 	var lost time.Duration
 	onVirtualTime(t, func(r *rig) {
-		r.join("w1", nil)
+		r.registerWorker("w1", nil)
 		r.sleep(1500 * time.Millisecond)
 		lost = 5 * time.Minute
 		if r.sleep(5 * time.Second); !r.m.workers.Live("w1") {
-			t.Error("a worker is lost for the time in which its leader heard nothing")
+			t.Error("a worker was declared lost because the leader was paused")
 		}
 		if r.sleep(DefaultWorkerLostAfter); r.m.workers.Live("w1") {
 			t.Error("a worker that stays silent is not lost")

@@ -23,7 +23,7 @@ func TestStalePinsAreReleased(t *testing.T) {
 	r.must(opSet("/m/unpinned", &proto.SetAttribute{Pinned: new(false)}))
 	r.must(opRemove("/m/removed", false))
 	var released []uint64
-	for _, c := range r.commands("late", r.join("late", held), proto.WorkerCommand_UNPIN) {
+	for _, c := range r.commands("late", r.registerWorker("late", held), proto.WorkerCommand_UNPIN) {
 		released = append(released, c.Inode)
 	}
 	if want := []uint64{held[1].Inode, held[2].Inode}; !slices.Equal(released, want) {

@@ -10,31 +10,32 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// endless is a stream that always has another batch.
-type endless struct{ rpc.OperationStream }
+// endlessStream is a stream that always has another batch.
+type endlessStream struct{ rpc.OperationStream }
 
-func (endless) Recv() (*proto.OperationBatch, error) { return &proto.OperationBatch{}, nil }
+func (endlessStream) Recv() (*proto.OperationBatch, error) { return &proto.OperationBatch{}, nil }
 
-// ledBy is a journal that implements only Leader.
-type ledBy struct {
+// fixedLeaderJournal is a journal that implements only Leader.
+type fixedLeaderJournal struct {
 	journal.Journal
 	leader string
 }
 
-func (j ledBy) Leader() string { return j.leader }
+func (j fixedLeaderJournal) Leader() string { return j.leader }
 
 // TestFollowerEndsStream checks that a follower ends a stream after one batch, but only if another
 // master is the leader.
 func TestFollowerEndsStream(t *testing.T) {
 	for leader, ends := range map[string]bool{"": false, "m1": false, "m2": true} {
 		s := &leaderOnlyStream{
-			OperationStream: endless{}, m: &Master{cfg: Config{ID: "m1"}, journal: ledBy{leader: leader}},
+			OperationStream: endlessStream{},
+			m:               &Master{cfg: Config{ID: "m1"}, journal: fixedLeaderJournal{leader: leader}},
 		}
 		if b, err := s.Recv(); b == nil || err != nil {
-			t.Errorf("led by %q, the first batch: %v, %v", leader, b, err)
+			t.Errorf("leader %q, first batch: %v, %v", leader, b, err)
 		}
 		if _, err := s.Recv(); errors.Is(err, io.EOF) != ends {
-			t.Errorf("led by %q, after it: %v, want the end: %v", leader, err, ends)
+			t.Errorf("leader %q, second batch: %v, want EOF: %v", leader, err, ends)
 		}
 	}
 }

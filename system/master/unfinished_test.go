@@ -23,43 +23,44 @@ func TestUnfinishedWritesAreDropped(t *testing.T) {
 			})
 		},
 		"removed":          func(r *rig, _ *proto.FileStatus) { r.must(opRemove("/m/f", false)) },
-		"taken over":       func(r *rig, _ *proto.FileStatus) { r.must(overwrite("/m/f")) },
+		"superseded":       func(r *rig, _ *proto.FileStatus) { r.must(overwrite("/m/f")) },
 		"its session ends": func(r *rig, _ *proto.FileStatus) { r.session = 0; r.sleep(12 * time.Minute) },
 	} {
 		for _, before := range []bool{false, true} {
 			onVirtualTime(t, func(r *rig) {
 				r.must(opMount("/m", "mem://a", false))
 				if before {
-					r.async("/m/f", "", 4)
+					r.writeAsync("/m/f", "", 4)
 				}
 				r.session = r.must(opSession(1)).Session
 				s := r.must(overwrite("/m/f")).Status
 				leases := map[string]uint64{
-					"w1": r.join("w1", nil), "w2": r.join("w2", held(s.Id, s.Version, true, 0, 3)),
+					"w1": r.registerWorker("w1", nil),
+					"w2": r.registerWorker("w2", cachedFile(s.Id, s.Version, true, 0, 3)),
 				}
 				r.heartbeat(&proto.HeartbeatRequest{
-					Worker: "w1", Lease: leases["w1"], Added: held(s.Id, s.Version, true, 1),
+					Worker: "w1", Lease: leases["w1"], Added: cachedFile(s.Id, s.Version, true, 1),
 				})
-				told := func(when string, want int) {
+				check := func(when string, want int) {
 					for w, lease := range leases {
 						n := 0
 						for _, c := range r.heartbeat(&proto.HeartbeatRequest{Worker: w, Lease: lease}).Commands {
 							if c.Action != proto.WorkerCommand_PERSIST && c.Inode == s.Id {
 								n++
 								if c.Action != proto.WorkerCommand_FREE || c.Version != s.Version && c.Version != 0 {
-									t.Errorf("%s, with a version before it %v: %s is told %v", what, before, w, c)
+									t.Errorf("%s, overwrite %v: %s received %v", what, before, w, c)
 								}
 							}
 						}
 						if n != want {
-							t.Errorf("%s, with a version before it %v: %s, %s is told %d times, want %d",
+							t.Errorf("%s, overwrite %v: %s, %s received %d commands, want %d",
 								what, before, when, w, n, want)
 						}
 					}
 				}
-				told("while it is being written", 0)
+				check("while it is being written", 0)
 				end(r, s)
-				told("afterwards", 1)
+				check("afterwards", 1)
 			}, func(c *Config) { c.WorkerLostAfter = time.Hour })
 		}
 	}

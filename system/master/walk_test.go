@@ -122,9 +122,9 @@ func TestWalkEnds(t *testing.T) {
 	}
 }
 
-// TestWalkSeesWhatAVisitAdds checks that entries created while visiting a directory are visited
+// TestWalkVisitsNewEntries checks that entries created while visiting a directory are visited
 // too, which load relies on.
-func TestWalkSeesWhatAVisitAdds(t *testing.T) {
+func TestWalkVisitsNewEntries(t *testing.T) {
 	r := newRig(t)
 	r.must(opMkdir("/d"))
 	var got []string

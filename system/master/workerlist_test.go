@@ -31,11 +31,11 @@ func TestListWorkersPlacement(t *testing.T) {
 		placement, batch := ask(&proto.ListWorkers{Placement: true}), r.m.execute(t.Context(), &proto.OperationBatch{})
 		if placement.WorkersPartial != young || placement.WorkersVersion != first.WorkersVersion ||
 			(batch.WorkersVersion == 0) != young {
-			t.Errorf("after %v: partial %v, version %x, a batch tells %x",
+			t.Errorf("after %v: partial %v, version %x, batch reply has %x",
 				age, placement.WorkersPartial, placement.WorkersVersion, batch.WorkersVersion)
 		}
 		if !young && batch.WorkersVersion != first.WorkersVersion {
-			t.Errorf("a batch tells version %x, the placement has %x", batch.WorkersVersion, first.WorkersVersion)
+			t.Errorf("the batch reply has version %x, the placement has %x", batch.WorkersVersion, first.WorkersVersion)
 		}
 	}
 	r.m.workers.Begin(&proto.WorkerInfo{Id: "w2", Address: "a:2"}, r.h.Now())

@@ -13,8 +13,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// mounted returns a rig with a session and the store mem://a mounted at /m.
-func mounted(t *testing.T, change ...func(*Config)) *rig {
+// newMountedRig returns a rig with a session and the store mem://a mounted at /m.
+func newMountedRig(t *testing.T, change ...func(*Config)) *rig {
 	t.Helper()
 	r := newRig(t, change...)
 	r.session = r.must(opSession(3)).Session
@@ -103,7 +103,7 @@ func TestCompleteConfirms(t *testing.T) {
 		}, dfs.Conflict, "/m/g"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := mounted(t)
+			r := newMountedRig(t)
 			r.must(opMkdir("/m/d"))
 			s := r.must(opCreate("/m/d/f", dfs.WriteThrough)).Status
 			commit := func() string { return r.mustStore("d/f", "data") }
@@ -140,7 +140,7 @@ func TestCompleteConfirms(t *testing.T) {
 				t.Errorf("published %v: %v", published, st)
 			}
 			if c.want == 0 && r.inStore(strings.TrimPrefix(c.at, "/m/")) != "file" {
-				t.Error("the store does not have it where the namespace says")
+				t.Error("the store has no file at the final path")
 			}
 			l := r.m.leader.Load()
 			if err := l.lockFree("/m"); err != nil {
@@ -171,43 +171,43 @@ func TestStoreRefuses(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		refuse refusing
+		refuse faultyStore
 		op     func() *proto.Operation
 	}{
-		"mkdir":       {refusing{op: "mkdir"}, func() *proto.Operation { return opMkdir("/m/new") }},
-		"rename":      {refusing{op: "rename"}, func() *proto.Operation { return opRename("/m/f", "/m/g") }},
-		"rename over": {refusing{op: "rename"}, func() *proto.Operation { return opRename("/m/f", "/m/other") }},
-		"rename unkept": {refusing{op: "remove", path: "other"}, func() *proto.Operation {
+		"mkdir":       {faultyStore{op: "mkdir"}, func() *proto.Operation { return opMkdir("/m/new") }},
+		"rename":      {faultyStore{op: "rename"}, func() *proto.Operation { return opRename("/m/f", "/m/g") }},
+		"rename over": {faultyStore{op: "rename"}, func() *proto.Operation { return opRename("/m/f", "/m/other") }},
+		"rename unpersisted over persisted": {faultyStore{op: "remove", path: "other"}, func() *proto.Operation {
 			return opRename("/m/cached", "/m/other")
 		}},
-		"rename earlier": {refusing{op: "remove", path: "twice"}, func() *proto.Operation {
+		"rename unpersisted overwrite": {faultyStore{op: "remove", path: "twice"}, func() *proto.Operation {
 			return opRename("/m/twice", "/m/thrice")
 		}},
-		"rename local dir": {refusing{op: "rename", path: "local"}, func() *proto.Operation {
+		"rename local dir": {faultyStore{op: "rename", path: "local"}, func() *proto.Operation {
 			return opRename("/m/local", "/m/elsewhere")
 		}},
-		"remove": {refusing{op: "remove"}, func() *proto.Operation { return opRemove("/m/f", false) }},
-		"remove tree": {refusing{op: "remove", path: "d/e/deep"}, func() *proto.Operation {
+		"remove": {faultyStore{op: "remove"}, func() *proto.Operation { return opRemove("/m/f", false) }},
+		"remove tree": {faultyStore{op: "remove", path: "d/e/deep"}, func() *proto.Operation {
 			return opRemove("/m/d", true)
 		}},
-		"remove, list": {refusing{op: "list", path: "d/e"}, func() *proto.Operation {
+		"remove, list": {faultyStore{op: "list", path: "d/e"}, func() *proto.Operation {
 			return opRemove("/m/d", true)
 		}},
-		"chmod": {refusing{op: "set"}, func() *proto.Operation { return chmod("/m/f") }},
-		"unknown, stat": {refusing{op: "stat", path: "unseen"}, func() *proto.Operation {
+		"chmod": {faultyStore{op: "set"}, func() *proto.Operation { return chmod("/m/f") }},
+		"unknown, stat": {faultyStore{op: "stat", path: "unseen"}, func() *proto.Operation {
 			return opRemove("/m/unseen", false)
 		}},
-		"create, unknown": {refusing{op: "stat", path: "free"}, func() *proto.Operation {
+		"create, unknown": {faultyStore{op: "stat", path: "free"}, func() *proto.Operation {
 			return opCreate("/m/free", dfs.WriteThrough)
 		}},
-		"rename to unknown": {refusing{op: "stat", path: "free"}, func() *proto.Operation {
+		"rename to unknown": {faultyStore{op: "stat", path: "free"}, func() *proto.Operation {
 			return opRename("/m/f", "/m/free")
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			broken := &c.refuse
 			broken.off = true
-			r := mounted(t, withStore(func(s ufs.Store) ufs.Store { broken.Store = s; return broken }))
+			r := newMountedRig(t, withStore(func(s ufs.Store) ufs.Store { broken.Store = s; return broken }))
 			for _, p := range []string{"/m/f", "/m/other"} {
 				r.mustPut(p, "THROUGH")
 			}
@@ -260,7 +260,7 @@ func (r *rig) tree(p dfs.Path) string {
 // TestRenameAlreadyInStore checks that a rename succeeds if the under store has already applied it,
 // as after a leader's crash.
 func TestRenameAlreadyInStore(t *testing.T) {
-	r := mounted(t)
+	r := newMountedRig(t)
 	r.mustPut("/m/f", "THROUGH")
 	if err := r.space.Open(r.h, "a").Rename(context.Background(), "f", "g", ufs.RenameOptions{}); err != nil {
 		t.Fatal(err)
@@ -279,7 +279,7 @@ func TestRenameAlreadyInStore(t *testing.T) {
 // TestRemoveAlreadyInStore checks that removing a file or tree succeeds if the under store has
 // already lost all or part of it.
 func TestRemoveAlreadyInStore(t *testing.T) {
-	r := mounted(t)
+	r := newMountedRig(t)
 	r.mustPut("/m/f", "THROUGH")
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/a", "THROUGH")
@@ -301,7 +301,7 @@ func TestRemoveAlreadyInStore(t *testing.T) {
 // TestUnpersistedRenames checks that after an unpersisted file is renamed, a sync restores neither
 // the old target nor the file's older version.
 func TestUnpersistedRenames(t *testing.T) {
-	r := mounted(t)
+	r := newMountedRig(t)
 	r.mustPut("/m/over", "THROUGH")
 	r.mustPut("/m/f", "THROUGH")
 	r.mustPut("/m/f", "MUST_CACHE") // The first version stays in the store.
@@ -322,8 +322,8 @@ func TestUnpersistedRenames(t *testing.T) {
 // TestInterruptedTreeRemoval checks that an interrupted removal advises a retry, and that the retry
 // succeeds.
 func TestInterruptedTreeRemoval(t *testing.T) {
-	slow := &refusing{op: "remove", path: "d/b", kind: dfs.DeadlineExceeded, off: true}
-	r := mounted(t, withStore(func(s ufs.Store) ufs.Store { slow.Store = s; return slow }))
+	slow := &faultyStore{op: "remove", path: "d/b", kind: dfs.DeadlineExceeded, off: true}
+	r := newMountedRig(t, withStore(func(s ufs.Store) ufs.Store { slow.Store = s; return slow }))
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/a", "THROUGH")
 	r.mustPut("/m/d/b", "THROUGH")
@@ -347,7 +347,7 @@ func TestMountChecksFirst(t *testing.T) {
 	var answer func() (ufs.Entry, error)
 	r := newRig(t, withStore(func(s ufs.Store) ufs.Store {
 		opened++
-		return &rootAnswers{s, func() (ufs.Entry, error) { return answer() }, &closed}
+		return &fakeRootStore{s, func() (ufs.Entry, error) { return answer() }, &closed}
 	}))
 	answer = func() (ufs.Entry, error) { return ufs.Entry{}, dfs.Errorf(dfs.NotFound, "stat", "", "no such bucket") }
 	if _, err := r.do(opMount("/m", "mem://a", false)); !dfs.IsKind(err, dfs.NotFound) ||
@@ -370,21 +370,21 @@ func TestMountChecksFirst(t *testing.T) {
 	}
 }
 
-// rootAnswers is a store whose root entry the test supplies.
-type rootAnswers struct {
+// fakeRootStore is a store whose root entry the test supplies.
+type fakeRootStore struct {
 	ufs.Store
 	root   func() (ufs.Entry, error)
 	closed *int
 }
 
-func (s *rootAnswers) Stat(ctx context.Context, path string) (ufs.Entry, error) {
+func (s *fakeRootStore) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	if path == "" {
 		return s.root()
 	}
 	return s.Store.Stat(ctx, path)
 }
 
-func (s *rootAnswers) Close() error { *s.closed++; return s.Store.Close() }
+func (s *fakeRootStore) Close() error { *s.closed++; return s.Store.Close() }
 
 // TestRecursiveAttributes checks that a recursive chmod changes every entry, including in the under
 // store if that supports it.
@@ -393,8 +393,8 @@ func TestRecursiveAttributes(t *testing.T) {
 		"supported": 0, "not supported": dfs.UnsupportedFeature, "vanished": dfs.NotFound,
 	} {
 		t.Run(name, func(t *testing.T) {
-			broken := &refusing{op: "set", kind: kind, off: kind == 0}
-			r := mounted(t, withStore(func(s ufs.Store) ufs.Store { broken.Store = s; return broken }))
+			broken := &faultyStore{op: "set", kind: kind, off: kind == 0}
+			r := newMountedRig(t, withStore(func(s ufs.Store) ufs.Store { broken.Store = s; return broken }))
 			r.must(opMkdir("/m/d"))
 			r.mustPut("/m/d/there", "THROUGH")
 			r.mustPut("/m/d/here", "MUST_CACHE")
@@ -422,7 +422,7 @@ func TestRecursiveAttributes(t *testing.T) {
 
 // TestBulkOperations checks the errors and counts of free, persist and load.
 func TestBulkOperations(t *testing.T) {
-	r := mounted(t)
+	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/through", "THROUGH")
 	r.mustPut("/m/d/cached", "MUST_CACHE")
@@ -451,15 +451,15 @@ func TestBulkOperations(t *testing.T) {
 		"free a directory":           {free("/m/d", false, false), dfs.IsDirectory, 0},
 		"free all":                   {free("/m/d", true, false), 0, 1},
 		"free all by force":          {free("/m/d", true, true), 0, 2},
-		"free what is pinned":        {free("/m/d/pinned", false, false), dfs.InvalidArgument, 0},
+		"free a pinned file":         {free("/m/d/pinned", false, false), dfs.InvalidArgument, 0},
 		"free by force":              {free("/m/d/pinned", false, true), 0, 1},
-		"free what is here alone":    {free("/m/d/cached", false, false), 0, 0},
-		"free nothing":               {free("/m/none", false, false), dfs.NotFound, 0},
+		"free an unpersisted file":   {free("/m/d/cached", false, false), 0, 0},
+		"free a missing path":        {free("/m/none", false, false), dfs.NotFound, 0},
 		"persist a directory":        {persist("/m/d", false), dfs.IsDirectory, 0},
-		"persist what is persisted":  {persist("/m/d/through", false), 0, 0},
-		"persist what is being made": {persist("/m/d/open", false), dfs.Incomplete, 0},
-		"persist nothing":            {persist("/m/none", true), dfs.NotFound, 0},
-		"load nothing":               {load("/m/none"), dfs.NotFound, 0},
+		"persist a persisted file":   {persist("/m/d/through", false), 0, 0},
+		"persist an incomplete file": {persist("/m/d/open", false), dfs.Incomplete, 0},
+		"persist a missing path":     {persist("/m/none", true), dfs.NotFound, 0},
+		"load a missing path":        {load("/m/none"), dfs.NotFound, 0},
 		"load all":                   {load("/m"), 0, 6},
 	} {
 		res, err := r.do(c.op)
@@ -469,14 +469,14 @@ func TestBulkOperations(t *testing.T) {
 	}
 	if res := r.must(persist("/m", true)); res.Count != 1 {
 		// This comes last because it changes the other counts.
-		t.Errorf("persisting all: %d, want the one that is here alone", res.Count)
+		t.Errorf("recursive persist queued %d files, want 1", res.Count)
 	}
 }
 
 // TestRetryOfEveryMutation checks that resending each write-through mutation returns its first
 // result and changes nothing.
 func TestRetryOfEveryMutation(t *testing.T) {
-	r := mounted(t)
+	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 	for _, p := range []string{"/m/d/f", "/m/d/g", "/m/d/h"} {
 		r.mustPut(p, "THROUGH")
@@ -497,7 +497,7 @@ func TestRetryOfEveryMutation(t *testing.T) {
 		before := r.tree("/")
 		again, err := r.do(op) // The operation keeps its sequence number.
 		if err != nil || again.Status.GetId() != first.Status.GetId() || again.Count != first.Count {
-			t.Errorf("%s: %v, %v; the first answer was %v", name, again, err, first)
+			t.Errorf("%s: %v, %v; the first result was %v", name, again, err, first)
 		}
 		if after := r.tree("/"); after != before {
 			t.Errorf("%s changed something again:\n%s\nwas\n%s", name, after, before)
