@@ -176,7 +176,7 @@ func (e *Evaluator) change(
 		if err := edit(t, &n); err != nil {
 			return err
 		}
-		e.keepStored(p, f.inode, &n)
+		keepStored(e.m.Mounts(), p, f.inode, &n)
 		recordStored(&n, r.Stored)
 		t.putInode(&n)
 		t.reindex(f.inode, &n)
@@ -223,7 +223,7 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 	return e.change(ctx, r, p, what, func(t *txn, n *inodestore.Inode) error {
 		t.attributesChanged(n, false)
 		if op.Name == dfs.ACLXattr || op.Name == dfs.DefaultACLXattr {
-			return e.setACL(&r, n, op, p)
+			return setACL(&r, n, op, p)
 		}
 		if err := checkAccess(&r, n, permWrite, what, p); err != nil {
 			return err

@@ -235,8 +235,7 @@ func (e *Evaluator) fail(err error) {
 		}
 	}
 	clear(e.inFlight)
-	waiting, tell := e.lockWait, e.onFatal
-	e.lockWait = nil
+	waiting, onFatal := e.pathLocks.takeWaiters(), e.onFatal
 	e.mu.Unlock()
 	e.cancel()
 	for _, b := range doomed {
@@ -245,8 +244,8 @@ func (e *Evaluator) fail(err error) {
 	if waiting != nil {
 		waiting.Set()
 	}
-	if first && tell != nil {
-		tell(err)
+	if first && onFatal != nil {
+		onFatal(err)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -41,7 +42,7 @@ func (e *Evaluator) Complete(
 			n.Unpublished, n.Replaces = false, ""
 			recordOverwritten(before, &n, r.Stored)
 		} else if before.Persist == dfs.Persisted && before.Fingerprint != "" {
-			n.Replaces = e.replacement(op.Path, before.Fingerprint)
+			n.Replaces = replacement(e.m.Mounts(), op.Path, before.Fingerprint)
 		}
 		t.publish(before, &n)
 		if err := t.keepAccessTime(&n, e.now()); err != nil {
@@ -76,7 +77,7 @@ func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile) (*inodestor
 	n, open, err := e.writing(r, cmp.Or(dfs.SessionID(op.CreateSession), r.Session), dfs.InodeID(op.Inode),
 		op.Version, what, op.Path)
 	if err == nil {
-		err = e.checkStillWritable(what, op.Path)
+		err = checkStillWritable(e.m.Mounts(), what, op.Path)
 	}
 	if err == nil {
 		err = checkLength(op.Length, n.BlockSize, what, op.Path)
@@ -86,12 +87,12 @@ func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile) (*inodestor
 
 // checkStillWritable rejects a write whose under-store mount became read-only after it began, so
 // that a migration of the mount misses no file. It trusts the writer's path, to avoid a lookup.
-func (e *Evaluator) checkStillWritable(op, path string) error {
+func checkStillWritable(mounts *mounttable.Table, op, path string) error {
 	p, err := dfs.ParsePath(path)
 	if err != nil {
 		return nil
 	}
-	if mount, _ := e.m.Mounts().Resolve(p); mount != nil && mount.ReadOnly {
+	if mount, _ := mounts.Resolve(p); mount != nil && mount.ReadOnly {
 		return dfs.Errorf(dfs.ReadOnly, op, path, "the mount at %s became read-only while the file was being written",
 			mount.Path)
 	}
@@ -127,7 +128,7 @@ func (e *Evaluator) NeedsStore(id dfs.InodeID, version uint32) bool {
 func (e *Evaluator) writing(
 	r *Request, session dfs.SessionID, id dfs.InodeID, version uint32, op, path string,
 ) (*inodestore.Inode, openWrite, error) {
-	n, open, err := e.openVersion(id, version, op, path)
+	n, open, err := e.view.openVersion(id, version, op, path)
 	if err != nil {
 		return n, open, err
 	}
@@ -160,10 +161,9 @@ func (e *Evaluator) CheckOldPath(r Request, p dfs.Path, op string) error {
 	return checkAccess(&r, f.deepest, permWrite|permExecute, op, p)
 }
 
-// openVersion returns the inode and open write of a version, regardless of its session. The caller
-// holds e.mu.
-func (e *Evaluator) openVersion(id dfs.InodeID, version uint32, op, path string) (*inodestore.Inode, openWrite, error) {
-	open, found, err := openWriteOf(e.view.record, id)
+// openVersion returns the inode and open write of a version, regardless of its session.
+func (o *overlay) openVersion(id dfs.InodeID, version uint32, op, path string) (*inodestore.Inode, openWrite, error) {
+	open, found, err := openWriteOf(o.record, id)
 	if err != nil {
 		return nil, openWrite{}, dfs.Wrap(err, op, path)
 	}
@@ -172,7 +172,7 @@ func (e *Evaluator) openVersion(id dfs.InodeID, version uint32, op, path string)
 			"version %d of inode %d is not being written: it was completed, removed, taken over by another writer, "+
 				"or its session expired", version, id)
 	}
-	n, err := open.find(e.view, id)
+	n, err := open.find(o, id)
 	if err == nil && n == nil {
 		err = dfs.Errorf(dfs.NotFound, op, path, "the file was removed while it was being written")
 	}

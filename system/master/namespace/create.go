@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -48,7 +49,7 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 	var out Outcome
 	var err error
 	out.Proposal, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
-		if err := e.checkWritable(what, p, dfs.WriteType(op.WriteType)); err != nil {
+		if err := checkWritable(e.m.Mounts(), what, p, dfs.WriteType(op.WriteType)); err != nil {
 			return err
 		}
 		f, err := lookup(e.view, &r, p)
@@ -78,7 +79,8 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 // changing anything.
 func (e *Evaluator) CheckCreate(r Request, p dfs.Path, op *proto.CreateFile) error {
 	const what = "create"
-	if err := cmp.Or(checkCreate(op, p), e.checkWritable(what, p, dfs.WriteType(op.WriteType))); err != nil {
+	if err := cmp.Or(checkCreate(op, p),
+		checkWritable(e.m.Mounts(), what, p, dfs.WriteType(op.WriteType))); err != nil {
 		return err
 	}
 	e.mu.Lock()
@@ -101,8 +103,8 @@ func (e *Evaluator) CheckCreate(r Request, p dfs.Path, op *proto.CreateFile) err
 
 // checkWritable rejects writes to read-only mounts, and write types that need an under store where
 // none is mounted.
-func (e *Evaluator) checkWritable(op string, p dfs.Path, w dfs.WriteType) error {
-	mount, rel := e.m.Mounts().Resolve(p)
+func checkWritable(mounts *mounttable.Table, op string, p dfs.Path, w dfs.WriteType) error {
+	mount, rel := mounts.Resolve(p)
 	if mount == nil {
 		if w == dfs.WriteMustCache {
 			return nil

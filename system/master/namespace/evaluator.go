@@ -42,24 +42,22 @@ type Evaluator struct {
 	stopped      host.Event            // set when nothing more will be proposed
 	leases       *cachelease.Table     // see SetLeaseTable; may be nil
 
-	mu         sync.Mutex // guards the following fields; never held while blocking
-	view       *overlay
-	open       *batch
-	sequence   uint64
-	nextID     uint64
-	reserved   uint64
-	versions   uint32 // new file versions are above this; see Renumber
-	lastTime   int64
-	failed     error
-	pending    map[pendingKey]pendingResult
-	nonces     map[uint64]dfs.SessionID // sessions that are proposed but not yet applied
-	txn        txn                      // reused, to avoid allocations
-	inFlight   map[uint64]*batch        // proposed batches by sequence
-	pathLocks  []*PathLock
-	locks      *lockTable
-	firstNew   uint64               // the first inode ID of this epoch
-	publishing map[dfs.InodeID]bool // new files that may be in their under store; see Publishing
-	lockWait   host.Event           // set when any path lock is released; nil without waiters
+	mu        sync.Mutex // guards the following fields; never held while blocking
+	view      *overlay
+	open      *batch
+	sequence  uint64
+	nextID    uint64
+	reserved  uint64
+	versions  uint32 // new file versions are above this; see Renumber
+	lastTime  int64
+	failed    error
+	pending   map[pendingKey]pendingResult
+	nonces    map[uint64]dfs.SessionID // sessions that are proposed but not yet applied
+	txn       txn                      // reused, to avoid allocations
+	inFlight  map[uint64]*batch        // proposed batches by sequence
+	pathLocks pathLockTable
+	locks     *lockTable
+	newFiles  newFileSet
 }
 
 // pendingKey identifies a mutation that is not applied yet, so that a retry can share its result.
@@ -82,14 +80,15 @@ func NewEvaluator(h host.Host, m *StateMachine, j journal.Journal, onFatal func(
 		h: h, m: m, j: j, epoch: h.Rand().Uint64() | 1, onFatal: onFatal,
 		slots: host.NewSemaphore(h, maxInFlight), view: newOverlay(m.store),
 		pending: map[pendingKey]pendingResult{}, nonces: map[uint64]dfs.SessionID{},
-		inFlight: map[uint64]*batch{}, publishing: map[dfs.InodeID]bool{}, stopped: h.NewEvent(),
+		inFlight: map[uint64]*batch{}, stopped: h.NewEvent(),
 	}
 	next, err := m.store.Record(inodestore.TableMeta, metaNextID)
 	if err != nil {
 		return nil, err
 	}
 	e.nextID = max(keyID(next), uint64(dfs.RootID)+1)
-	e.reserved, e.firstNew = e.nextID, e.nextID
+	e.reserved = e.nextID
+	e.newFiles = newFileSet{firstID: e.nextID, publishing: map[dfs.InodeID]bool{}}
 	versions, err := m.store.Record(inodestore.TableMeta, metaVersions)
 	if err != nil {
 		return nil, err
@@ -240,10 +239,7 @@ func (e *Evaluator) obstacle(r Request, paths []dfs.Path) host.Event {
 		e.open.bytes >= maxBatchBytes {
 		return e.open.done
 	}
-	if len(e.pathLocks) == 0 {
-		return nil
-	}
-	return e.conflict(r.Lock, paths)
+	return e.pathLocks.conflict(e.h, r.Lock, paths)
 }
 
 // txn collects the effects of one operation, which join the open batch together or not at all.

@@ -127,7 +127,7 @@ func (e *Evaluator) planLink(r *Request, from, to dfs.Path) (file, parent *inode
 		err = src.mustExist(what, from)
 	}
 	if err == nil {
-		file, err = e.resolve(src.inode)
+		file, err = e.view.resolveLink(src.inode)
 	}
 	if err != nil {
 		return nil, nil, dfs.Wrap(err, what, string(from))
@@ -167,24 +167,24 @@ func (e *Evaluator) planLink(r *Request, from, to dfs.Path) (file, parent *inode
 	return file, dst.deepest, err
 }
 
-// resolve returns the file that n links to, or n itself if it is not a secondary link. It returns
-// NotFound if the file is gone. The caller holds e.mu.
-func (e *Evaluator) resolve(n *inodestore.Inode) (*inodestore.Inode, error) {
+// resolveLink returns the file that n links to, or n itself if it is not a secondary link. It
+// returns NotFound if the file is gone.
+func (o *overlay) resolveLink(n *inodestore.Inode) (*inodestore.Inode, error) {
 	id := linkedFile(n)
 	if id == 0 {
 		return n, nil
 	}
-	file, err := inodeByID(e.view, e.view.record, id)
+	file, err := inodeByID(o, o.record, id)
 	if err == nil && file == nil {
 		err = dfs.Errorf(dfs.NotFound, "resolve hard link", n.Name, "inode %d no longer exists: remove the link", id)
 	}
 	return file, err
 }
 
-// resolveOrSelf is like resolve, but returns a dangling link itself, so that it can be removed or
-// replaced.
-func (e *Evaluator) resolveOrSelf(n *inodestore.Inode) (*inodestore.Inode, error) {
-	file, err := e.resolve(n)
+// resolveLinkOrSelf is like resolveLink, but returns a dangling link itself, so that it can be
+// removed or replaced.
+func (o *overlay) resolveLinkOrSelf(n *inodestore.Inode) (*inodestore.Inode, error) {
+	file, err := o.resolveLink(n)
 	if dfs.IsKind(err, dfs.NotFound) {
 		return n, nil
 	}

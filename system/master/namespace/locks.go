@@ -250,7 +250,7 @@ func (e *Evaluator) mayLock(r *Request, op *proto.LockFile, what string) error {
 	if err != nil {
 		return dfs.Wrap(err, what, op.Path)
 	}
-	file, err := e.resolveOrSelf(f.inode)
+	file, err := e.view.resolveLinkOrSelf(f.inode)
 	if err != nil {
 		return dfs.Wrap(err, what, op.Path)
 	}

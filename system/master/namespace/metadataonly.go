@@ -27,31 +27,43 @@ const maxPublishing = 10_000
 func (e *Evaluator) Publishing(id dfs.InodeID) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if len(e.publishing) >= maxPublishing { // Disable the optimization for the rest of the epoch.
-		e.publishing, e.firstNew = nil, math.MaxUint64
+	e.newFiles.beginPublish(id)
+}
+
+// newFileSet tracks which files of an epoch cannot be in an under store yet. Evaluator.mu guards
+// it.
+type newFileSet struct {
+	firstID    uint64               // the first inode ID of this epoch
+	publishing map[dfs.InodeID]bool // new files that may be in their under store
+}
+
+// beginPublish records that the under store may have a file from now on.
+func (s *newFileSet) beginPublish(id dfs.InodeID) {
+	if len(s.publishing) >= maxPublishing { // Disable the optimization for the rest of the epoch.
+		s.publishing, s.firstID = nil, math.MaxUint64
 	}
-	if uint64(id) >= e.firstNew {
-		e.publishing[id] = true
+	if uint64(id) >= s.firstID {
+		s.publishing[id] = true
 	}
 }
 
-// published forgets a file that is now Persisted. The caller holds e.mu.
-func (e *Evaluator) published(id dfs.InodeID) { delete(e.publishing, id) }
+// endPublish forgets a file that is now Persisted.
+func (s *newFileSet) endPublish(id dfs.InodeID) { delete(s.publishing, id) }
 
-// neverStored reports whether the under store definitely has nothing of n. The caller holds e.mu.
-func (e *Evaluator) neverStored(n *inodestore.Inode) bool {
+// neverStored reports whether the under store definitely has nothing of n.
+func (s *newFileSet) neverStored(n *inodestore.Inode) bool {
 	if linkedFile(n) != 0 { // The store has a file only at its primary link.
 		return true
 	}
-	return uint64(n.ID) >= e.firstNew && !n.IsDir() && n.LastVersion == 1 && !n.Writing &&
-		n.Persist == dfs.ToBePersisted && !e.publishing[n.ID]
+	return uint64(n.ID) >= s.firstID && !n.IsDir() && n.LastVersion == 1 && !n.Writing &&
+		n.Persist == dfs.ToBePersisted && !s.publishing[n.ID]
 }
 
 // checkMetadataOnly returns ErrNeedsStore if r is MetadataOnly and the under store may have any of
-// files, which can be nil. The caller holds e.mu.
-func (e *Evaluator) checkMetadataOnly(r *Request, files ...*inodestore.Inode) error {
+// files, which can be nil.
+func (s *newFileSet) checkMetadataOnly(r *Request, files ...*inodestore.Inode) error {
 	for _, n := range files {
-		if r.MetadataOnly && n != nil && !e.neverStored(n) {
+		if r.MetadataOnly && n != nil && !s.neverStored(n) {
 			return ErrNeedsStore
 		}
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -26,7 +27,7 @@ func (e *Evaluator) MakeDirectory(
 			out.Inode, t.result.inode = f.inode, f.inode.ID
 			return existing(f.inode, op.Recursive, p)
 		}
-		if err := e.checkDirectory(p); err != nil {
+		if err := checkDirectory(e.m.Mounts(), p); err != nil {
 			return err
 		}
 		state := dfs.NotPersisted
@@ -61,8 +62,8 @@ func existing(n *inodestore.Inode, recursive bool, p dfs.Path) error {
 }
 
 // checkDirectory checks that p's under-store mount allows a new directory there.
-func (e *Evaluator) checkDirectory(p dfs.Path) error {
-	mount, rel := e.m.Mounts().Resolve(p)
+func checkDirectory(mounts *mounttable.Table, p dfs.Path) error {
+	mount, rel := mounts.Resolve(p)
 	if mount != nil && mount.ReadOnly {
 		return dfs.Errorf(dfs.ReadOnly, "mkdir", string(p), "the mount at %s is read-only", mount.Path)
 	}
@@ -80,7 +81,7 @@ func (e *Evaluator) CheckMakeDirectory(r Request, p dfs.Path, op *proto.MakeDire
 	if f.inode != nil {
 		return true, existing(f.inode, op.Recursive, p)
 	}
-	if err := e.checkDirectory(p); err != nil {
+	if err := checkDirectory(e.m.Mounts(), p); err != nil {
 		return false, err
 	}
 	if f.missing > 1 && !op.Recursive {

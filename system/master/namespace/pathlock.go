@@ -2,6 +2,7 @@ package namespace
 
 import (
 	"context"
+	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -29,9 +30,9 @@ func (e *Evaluator) LockPaths(ctx context.Context, paths ...dfs.Path) (*PathLock
 			defer e.mu.Unlock()
 			return nil, e.failed
 		}
-		wait := e.conflict(nil, paths)
+		wait := e.pathLocks.conflict(e.h, nil, paths)
 		if wait == nil {
-			e.pathLocks = append(e.pathLocks, c)
+			e.pathLocks.add(c)
 			e.mu.Unlock()
 			return c, nil
 		}
@@ -71,35 +72,51 @@ func (c *PathLock) Unlock() {
 // release removes the lock and wakes all waiters. It is idempotent.
 func (c *PathLock) release() {
 	c.e.mu.Lock()
-	for i, x := range c.e.pathLocks {
-		if x == c {
-			c.e.pathLocks = append(c.e.pathLocks[:i], c.e.pathLocks[i+1:]...)
-			break
-		}
-	}
-	waiting := c.e.lockWait
-	c.e.lockWait = nil
+	c.e.pathLocks.remove(c)
+	waiting := c.e.pathLocks.takeWaiters()
 	c.e.mu.Unlock()
 	if waiting != nil {
 		waiting.Set()
 	}
 }
 
+// pathLockTable holds the path locks of an epoch. Evaluator.mu guards it.
+type pathLockTable struct {
+	held     []*PathLock
+	released host.Event // set when any lock is released; nil without waiters
+}
+
+func (t *pathLockTable) add(c *PathLock) { t.held = append(t.held, c) }
+
+func (t *pathLockTable) remove(c *PathLock) {
+	if i := slices.Index(t.held, c); i >= 0 {
+		t.held = slices.Delete(t.held, i, i+1)
+	}
+}
+
+// takeWaiters returns the event that wakes all current waiters, or nil if there are none. The
+// caller must set it.
+func (t *pathLockTable) takeWaiters() host.Event {
+	released := t.released
+	t.released = nil
+	return released
+}
+
 // conflict returns an event to wait for if a lock other than own conflicts with paths, and nil
 // otherwise. All waiters share one event, so abandoned waiters use no memory. The scan is linear,
-// but the master limits the number of locks. The caller holds e.mu.
-func (e *Evaluator) conflict(own *PathLock, paths []dfs.Path) host.Event {
-	for _, c := range e.pathLocks {
+// but the master limits the number of locks.
+func (t *pathLockTable) conflict(h host.Host, own *PathLock, paths []dfs.Path) host.Event {
+	for _, c := range t.held {
 		if c == own {
 			continue
 		}
 		for _, p := range c.paths {
 			for _, q := range paths {
 				if p.Contains(q) || q.Contains(p) {
-					if e.lockWait == nil {
-						e.lockWait = e.h.NewEvent()
+					if t.released == nil {
+						t.released = h.NewEvent()
 					}
-					return e.lockWait
+					return t.released
 				}
 			}
 		}

@@ -105,7 +105,7 @@ func checkUnlink(r *Request, parent, n *inodestore.Inode, op string, p dfs.Path)
 // ACL always agrees with its mode, and an ACL that is equivalent to the mode is not stored.
 
 // setACL sets or removes an access or default ACL. As on Linux, removing a missing one succeeds.
-func (e *Evaluator) setACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) error {
+func setACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) error {
 	const what = "set ACL"
 	if err := checkOwner(r, n, what, p); err != nil {
 		return err

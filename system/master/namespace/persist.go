@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -67,7 +68,7 @@ func (e *Evaluator) RequestPersist(ctx context.Context, r Request, p dfs.Path) (
 		if n.IsDir() || n.Persist != dfs.NotPersisted || isContentless(n) {
 			return nil
 		}
-		if err := e.checkWritable("persist", p, dfs.WriteAsyncThrough); err != nil {
+		if err := checkWritable(e.m.Mounts(), "persist", p, dfs.WriteAsyncThrough); err != nil {
 			return err
 		}
 		if n.Version == 0 {
@@ -118,7 +119,7 @@ func (e *Evaluator) SetPersisted(
 		t.putInode(&after)
 		t.reindex(n, &after)
 		if err = t.persistParents(&after); err == nil {
-			e.published(id)
+			e.newFiles.endPublish(id)
 		}
 		return err
 	})
@@ -207,11 +208,11 @@ func recordOverwritten(before, n *inodestore.Inode, e *ufs.Entry) {
 
 // keepStored preserves the store's attributes across a change from before to after at p that was
 // not applied to the store.
-func (e *Evaluator) keepStored(p dfs.Path, before, after *inodestore.Inode) {
+func keepStored(mounts *mounttable.Table, p dfs.Path, before, after *inodestore.Inode) {
 	if attributesOf(before) == attributesOf(after) || before.Persist != dfs.Persisted {
 		return
 	}
-	if mount, _ := e.m.Mounts().Resolve(p); mount != nil && mount.POSIX {
+	if mount, _ := mounts.Resolve(p); mount != nil && mount.POSIX {
 		setStored(after, StoredAttributes(before))
 	}
 }
@@ -289,12 +290,12 @@ func (e *Evaluator) SyncAttributes(ctx context.Context, lock *PathLock, p dfs.Pa
 // replacement returns the Replaces field for the object at path. It includes the path because a
 // rename can change the fingerprint. It is empty in a mount that never syncs, where the fingerprint
 // may have been out of date when the overwrite began.
-func (e *Evaluator) replacement(path, fingerprint string) string {
+func replacement(mounts *mounttable.Table, path, fingerprint string) string {
 	p, err := dfs.ParsePath(path)
 	if err != nil {
 		return ""
 	}
-	if mount, _ := e.m.Mounts().Resolve(p); mount == nil || mount.SyncInterval < 0 {
+	if mount, _ := mounts.Resolve(p); mount == nil || mount.SyncInterval < 0 {
 		return ""
 	}
 	return string(p) + "\x00" + fingerprint

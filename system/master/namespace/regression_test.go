@@ -458,13 +458,13 @@ func TestPathLockWaitersShareAnEvent(t *testing.T) {
 	if _, err := l.e.LockPaths(gone, "/a"); err == nil {
 		t.Fatal("a conflicting path lock was granted")
 	}
-	first := l.e.lockWait
+	first := l.e.pathLocks.released
 	for range 100 {
 		if _, err := l.e.LockPaths(gone, "/a/b"); err == nil {
 			t.Fatal("a conflicting path lock was granted")
 		}
 	}
-	if l.e.lockWait != first {
+	if l.e.pathLocks.released != first {
 		t.Error("each waiter has its own event")
 	}
 }

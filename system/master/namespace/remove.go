@@ -33,7 +33,7 @@ func (e *Evaluator) Remove(
 		if err != nil {
 			return err
 		}
-		if err := e.checkMetadataOnly(&r, n); err != nil {
+		if err := e.newFiles.checkMetadataOnly(&r, n); err != nil {
 			return err
 		}
 		if op.CacheOnly {
@@ -113,7 +113,7 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 	case op.File && f.inode.IsDir():
 		return nil, dfs.Errorf(dfs.IsDirectory, what, string(p), "it is a directory: remove it recursively")
 	}
-	file, err := e.resolveOrSelf(f.inode)
+	file, err := e.view.resolveLinkOrSelf(f.inode)
 	if err == nil {
 		err = r.onlyIf(file, what, p)
 	}

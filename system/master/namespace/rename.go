@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -24,7 +25,7 @@ func (e *Evaluator) Rename(
 		if err != nil {
 			return err
 		}
-		if err := e.checkMetadataOnly(&r, plan.source, plan.replaced); err != nil {
+		if err := e.newFiles.checkMetadataOnly(&r, plan.source, plan.replaced); err != nil {
 			return err
 		}
 		t.result.inode, t.result.version = fileID(plan.source), plan.source.Version
@@ -118,7 +119,7 @@ func (e *Evaluator) CheckRename(r Request, from, to dfs.Path, noReplace bool) (s
 func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (renamePlan, error) {
 	const what = "rename"
 	var plan renamePlan
-	if err := e.checkRenamePaths(from, to); err != nil {
+	if err := checkRenamePaths(e.m.Mounts(), from, to); err != nil {
 		return plan, err
 	}
 	src, err := lookup(e.view, r, from)
@@ -126,10 +127,10 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 		err = src.mustExist(what, from)
 	}
 	if err == nil {
-		_, err = e.resolve(src.inode)
+		_, err = e.view.resolveLink(src.inode)
 	}
 	if err == nil {
-		err = e.checkUnlinkName(r, src.parent, src.inode, what, from)
+		err = e.view.checkUnlinkName(r, src.parent, src.inode, what, from)
 	}
 	if err != nil {
 		return plan, dfs.Wrap(err, what, string(from))
@@ -164,7 +165,7 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 	}
 	plan.replaced = dst.inode
 	if r.OnlyIf != nil {
-		file, err := e.resolveOrSelf(dst.inode)
+		file, err := e.view.resolveLinkOrSelf(dst.inode)
 		if err == nil {
 			err = r.onlyIf(file, what, to)
 		}
@@ -175,7 +176,7 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 	if noReplace {
 		return plan, dfs.Errorf(dfs.AlreadyExists, what, string(to), "it exists, and replacing it was not requested")
 	}
-	if err := e.checkUnlinkName(r, plan.parent, dst.inode, what, to); err != nil {
+	if err := e.view.checkUnlinkName(r, plan.parent, dst.inode, what, to); err != nil {
 		return plan, err
 	}
 	if err := checkMove(r, &src, plan.parent, from); err != nil {
@@ -191,9 +192,9 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 }
 
 // checkUnlinkName is checkUnlink for an entry that may be a secondary link, in which case the
-// file's owner counts. The caller holds e.mu.
-func (e *Evaluator) checkUnlinkName(r *Request, parent, n *inodestore.Inode, what string, p dfs.Path) error {
-	file, err := e.resolveOrSelf(n)
+// file's owner counts.
+func (o *overlay) checkUnlinkName(r *Request, parent, n *inodestore.Inode, what string, p dfs.Path) error {
+	file, err := o.resolveLinkOrSelf(n)
 	if err != nil {
 		return err
 	}
@@ -211,7 +212,7 @@ func checkMove(r *Request, src *found, to *inodestore.Inode, p dfs.Path) error {
 
 // checkRenamePaths rejects a rename of the root, of a directory into itself, of a mount point or
 // its ancestors, between mounts, or in a read-only mount.
-func (e *Evaluator) checkRenamePaths(from, to dfs.Path) error {
+func checkRenamePaths(mounts *mounttable.Table, from, to dfs.Path) error {
 	const what = "rename"
 	if from.IsRoot() || to.IsRoot() {
 		return dfs.Errorf(dfs.InvalidArgument, what, string(from), "the root cannot be renamed or replaced")
@@ -219,14 +220,13 @@ func (e *Evaluator) checkRenamePaths(from, to dfs.Path) error {
 	if from != to && from.Contains(to) {
 		return dfs.Errorf(dfs.InvalidArgument, what, string(from), "the target %q is inside it", to)
 	}
-	table := e.m.Mounts()
 	for _, p := range []dfs.Path{from, to} {
-		if table.At(p) != nil || len(table.Below(p)) > 0 {
+		if mounts.At(p) != nil || len(mounts.Below(p)) > 0 {
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "it is or contains a mount point: unmount first")
 		}
 	}
-	a, _ := table.Resolve(from)
-	b, rel := table.Resolve(to)
+	a, _ := mounts.Resolve(from)
+	b, rel := mounts.Resolve(to)
 	if a != b {
 		return dfs.Errorf(dfs.CrossMount, what, string(from),
 			"%q is in another under-store mount: copy with 'forebay fs cp' and then remove the source", to)

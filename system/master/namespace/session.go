@@ -286,7 +286,7 @@ func (e *Evaluator) replay(r Request) (*Proposal, error) {
 	e.m.mu.RLock()
 	defer e.m.mu.RUnlock()
 	s := e.m.sessions.byID[r.Session]
-	if s == nil || e.closing(r.Session) {
+	if s == nil || e.view.sessionClosing(r.Session) {
 		return nil, dfs.Errorf(dfs.SessionExpired, "check session", "",
 			"session %d has expired or was never opened: open a new one", r.Session)
 	}
@@ -304,9 +304,9 @@ func (e *Evaluator) replay(r Request) (*Proposal, error) {
 	return nil, s.checkCapacity(r.AckedBelow)
 }
 
-// closing reports whether the end of a session is proposed but not yet applied.
-func (e *Evaluator) closing(id dfs.SessionID) bool {
-	p, pending := e.view.records[recordKey{inodestore.TableSession, string(idKey(uint64(id)))}]
+// sessionClosing reports whether the end of a session is proposed but not yet applied.
+func (o *overlay) sessionClosing(id dfs.SessionID) bool {
+	p, pending := o.records[recordKey{inodestore.TableSession, string(idKey(uint64(id)))}]
 	return pending && p.value == nil
 }
 
