@@ -106,7 +106,7 @@ func TestRefusedRemovals(t *testing.T) {
 // TestCacheOnlyRemovalKeepsUnpersistedData checks that a cache-only removal discards the only copy
 // of a file only if it is forced.
 func TestCacheOnlyRemovalKeepsUnpersistedData(t *testing.T) {
-	r := mounted(t)
+	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/f", "MUST_CACHE")
 	var op *proto.Operation
