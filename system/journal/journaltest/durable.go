@@ -19,7 +19,7 @@ func testRestart(t *testing.T, e *env) {
 	for i := range e.d.Members {
 		e.wantAll(i, entrySet{"a", 20}, entrySet{"b", 30})
 	}
-	for range 2 { // The second restart has no new entries.
+	for range 2 { // Restart twice. The second restart must replay the same entries.
 		flushed := make([]uint64, e.d.Members)
 		for i := range e.d.Members {
 			e.kill(i)

@@ -43,7 +43,7 @@ type Journal struct {
 
 	mu       sync.Mutex
 	last     uint64 // index of the last proposal
-	reported bool   // Leadership has reported the gain
+	reported bool   // Leadership has already returned term 1
 }
 
 var _ journal.Journal = (*Journal)(nil)
@@ -232,7 +232,8 @@ func (j *Journal) Status() journal.Status {
 // Close implements journal.Journal. It waits until the queued proposals are applied. Proposals that
 // are blocked on a full queue fail with Unavailable.
 func (j *Journal) Close() error {
-	// Set closed first, so that a caller that finds the queue closed also finds the journal closed.
+	// Set j.closed before closing the queue, so that a caller that finds the queue closed also
+	// finds the journal closed.
 	j.closed.Set()
 	j.queue.Close()
 	return j.stopped.Wait(context.Background())

@@ -61,8 +61,9 @@ func (j *Journal) checkpointInto(dir string) (index uint64, size int64, err erro
 	return index, size, err
 }
 
-// restoredName is a file beside a journal that began with a backup. The first start records the
-// backup in the member's identity, and the members then start a new generation of the cluster.
+// restoredName is the name of a marker file in a journal directory that was restored from a backup.
+// On its first start, the member records that backup in its identity. The members then start a new
+// generation of the cluster.
 const restoredName = "restored"
 
 // Restore initializes config.Dir from a backup and returns the backup's index. Every member in
@@ -85,7 +86,8 @@ func Restore(config Config, backup io.Reader) (uint64, error) {
 		return 0, dfs.Errorf(dfs.Corrupted, op, dir, "not a Forebay backup: %v", err)
 	}
 	if err := config.unpack(fs, index, stream); err != nil {
-		err = errors.Join(err, fs.RemoveAll(dir)) // The directory held nothing else.
+		// Removing dir is safe, because it was empty before the restore.
+		err = errors.Join(err, fs.RemoveAll(dir))
 		var disk syscall.Errno
 		if errors.As(err, &disk) {
 			return 0, diskError(err, op, dir)

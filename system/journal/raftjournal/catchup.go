@@ -15,7 +15,8 @@ import (
 const (
 	catchUpBytesPerSecond = 6 << 20
 	catchUpStep           = 5 * time.Millisecond
-	// The maximum per batch, which bounds the stall if the quorum starts to need this follower.
+	// catchUpSteps is the maximum number of sleeps of catchUpStep before one batch is sent. It
+	// bounds how long commits stall if the quorum starts to need this follower.
 	catchUpSteps = 100
 )
 
@@ -30,7 +31,7 @@ type catchUpLimiter struct {
 	host      host.Host
 	ctx       context.Context // canceled when the journal stops
 	appended  *atomic.Int64   // bytes appended to this member's log
-	committed sync.Map        // raft.ServerID -> the commit index at its previous batch
+	committed sync.Map        // maps a follower's raft.ServerID to the commit index when its previous batch was sent
 }
 
 // wait blocks until batch may be sent. Raft sends each follower's entries from one goroutine.

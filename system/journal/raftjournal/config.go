@@ -73,9 +73,10 @@ const (
 	// MaxEntryBytes is the maximum size of a proposal. Together with maxAppendEntries, it bounds
 	// the memory used for replication.
 	MaxEntryBytes = 4 << 20
-	// MaxInFlight is the maximum number of proposals in Raft at a time. Three keep the disk busy
-	// (one being prepared, one synced and one applied) while later operations accumulate into
-	// larger batches. That measured 296k operations per second, against 105k without a limit.
+	// MaxInFlight is the maximum number of proposals in Raft at a time. Three keep the disk busy:
+	// one being prepared, one being synced and one being applied. Meanwhile, further operations
+	// accumulate into larger batches. The measured rate was 296,000 operations per second with this
+	// limit, and 105,000 without it.
 	MaxInFlight = 3
 	// maxAppendEntries is the maximum number of entries per AppendEntries request and per Apply
 	// call.

@@ -146,8 +146,8 @@ func (s segmentFS) Create(dir, name string, size uint64) (types.WritableFile, er
 	if err != nil {
 		return nil, err
 	}
-	// The last batch and the index (4 bytes per entry) can still extend past size and hit a full
-	// disk. repairTail handles that case.
+	// Preallocation does not rule out ENOSPC later: the segment's last batch and its index (4 bytes
+	// per entry) can extend past size. repairTail handles that case.
 	if err := preallocate(f, int64(size)); err != nil {
 		return nil, errors.Join(err, f.Close(), s.fs.Remove(path))
 	}

@@ -181,8 +181,8 @@ func TestMetaFileIsFull(t *testing.T) {
 	}
 }
 
-// TestSegmentFS checks that a failed directory sync is sticky, that Create does not overwrite a
-// segment, and that OpenWriter does not create one.
+// TestSegmentFS checks that Sync keeps failing once a directory sync has failed, that Create does
+// not overwrite a segment, and that OpenWriter does not create one.
 func TestSegmentFS(t *testing.T) {
 	var broken atomic.Bool
 	memory := vfs.NewMem()
@@ -207,7 +207,7 @@ func TestSegmentFS(t *testing.T) {
 	if err := w.Sync(); !errors.Is(err, syscall.EIO) {
 		t.Errorf("second Sync after a failed directory sync: %v", err)
 	}
-	if again, err := seg.OpenWriter("/log", "1.wal"); err != nil || again.Sync() != nil { // as in a repair
+	if again, err := seg.OpenWriter("/log", "1.wal"); err != nil || again.Sync() != nil {
 		t.Errorf("after reopening: %v", err)
 	}
 	if _, err := seg.Create("/log", "1.wal", 4096); !oserror.IsExist(err) {

@@ -47,15 +47,16 @@ type leaderExit struct {
 
 // Timing of the failure detector.
 const (
-	// campaignStagger gives the previous member time to win its election: two syncs plus scheduling
-	// delay.
+	// campaignStagger is the delay between the early elections of consecutive members. It gives the
+	// earlier member time to win, which takes two disk syncs plus scheduling delay.
 	campaignStagger = 40 * time.Millisecond
-	// preVoteRetryInterval allows for members that detect the failure slightly later.
+	// preVoteRetryInterval is the time between pre-vote attempts. A pre-vote is retried because
+	// other members may detect the leader's failure slightly later.
 	preVoteRetryInterval = 5 * time.Millisecond
 	preVoteAttempts      = 12
 	preVoteTimeout       = 50 * time.Millisecond
-	// probeAttempts covers the interval in which an exiting process has closed its connections but
-	// not yet its listener.
+	// probeAttempts is how many times probe dials the leader. One attempt is not enough, because an
+	// exiting process can close its connections before it closes its listener.
 	probeAttempts = 6
 	probeTimeout  = 100 * time.Millisecond
 )
@@ -130,7 +131,8 @@ func (v *failureDetector) run() {
 		case <-v.ctx.Done():
 			return
 		}
-		if time.Since(begun) > 2*every { // Messages from the leader may still be unread.
+		if time.Since(begun) > 2*every {
+			// This process was stalled, so messages from a live leader may still be unread.
 			v.mu.Lock()
 			v.resumedAt = time.Now()
 			v.mu.Unlock()
@@ -256,7 +258,8 @@ func (v *failureDetector) preVote(others []raft.Server, term uint64) bool {
 			grants <- err == nil && response.Granted
 		})
 	}
-	need := (len(others) + 2) / 2 // the grants needed for a majority of len(others)+2, besides our own
+	// A majority of all len(others)+2 voters needs this many grants besides our own vote.
+	need := (len(others) + 2) / 2
 	late := time.NewTimer(preVoteTimeout)
 	defer late.Stop()
 	for range others {

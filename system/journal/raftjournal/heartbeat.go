@@ -29,8 +29,9 @@ func (v *failureDetector) heartbeat(rpc raft.RPC) {
 	v.mu.Lock()
 	v.lastHeartbeat = time.Now()
 	v.mu.Unlock()
-	// Raft resets its election timer only for messages that it sees. If its loop is busy, it is
-	// processing another message, which does the same.
+	// Also offer the heartbeat to Raft, so that Raft resets its election timer. If Raft's loop is
+	// busy, the heartbeat can be dropped, because the message that Raft is processing resets the
+	// timer too.
 	select {
 	case v.rpcs <- raft.RPC{Command: request, RespChan: make(chan raft.RPCResponse, 1)}:
 	default:

@@ -41,10 +41,11 @@ type origin struct {
 	Index   uint64
 }
 
-// admission owns the identity, and decides which connections carry Raft's messages.
+// admission stores this member's identity, and decides which connections may carry Raft messages.
 //
-// Invariant: the identity changes only while the member has no history and no admitted connection
-// is open. Every message that Raft sees therefore comes from the cluster that the directory names.
+// Invariant: the identity changes only while the member has no log entries from a leader and no
+// admitted connection is open. Every message that Raft sees therefore comes from the cluster that
+// the identity names.
 type admission struct {
 	*Journal
 	process uint64      // random; it distinguishes two processes with the same member ID
@@ -55,7 +56,7 @@ type admission struct {
 	mu        sync.Mutex
 	id        identity
 	open      int               // admitted connections, in both directions
-	inbound   map[net.Conn]bool // the accepted connections among them
+	inbound   map[net.Conn]bool // the admitted connections that a peer opened
 	waiting   error             // why the cluster has not been bootstrapped
 	refusal   error             // why the last refused connection was refused
 	refusedAt time.Time
@@ -291,8 +292,9 @@ func (a *admission) admit(conn net.Conn, peer hello) error {
 		a.refusal, a.refusedAt = err, a.host.Now()
 		if peer.Cluster.ID == a.id.Cluster.ID && peer.Cluster.Generation > a.id.Cluster.Generation &&
 			!a.hasHistory(a.id) {
-			// Connections of the old generation may linger half open. Without them, the peer's next
-			// attempt succeeds.
+			// The peer is from a newer generation, but open connections from the old generation
+			// prevent this member from joining it. Close them, so that the peer's next attempt
+			// succeeds.
 			for old := range a.inbound {
 				_ = old.Close()
 			}
@@ -331,7 +333,9 @@ func (a *admission) adopt(peer hello) error {
 			"master %s was restored from a backup of cluster %v that cluster %v was not restored from: stop the "+
 				"old masters and restore them too", id.Member, id.Backup.Cluster.ID, peer.Cluster)
 	}
-	if len(a.config.Peers) == 1 { // markLearner assumed that this was the only member.
+	if len(a.config.Peers) == 1 {
+		// This member was configured as the only one, so markLearner skipped it. It is joining an
+		// existing cluster after all, so make it a learner now.
 		if err := a.log.meta.SetStable(learnerKey, binary.BigEndian.AppendUint64(nil, 1)); err != nil {
 			return err
 		}

@@ -86,7 +86,8 @@ const maxInternalEntries = 256
 // commands are applied. An unreadable entry counts as a command, which may delay a read but cannot
 // make it stale.
 func (s *logStore) lastCommand(index, applied uint64) uint64 {
-	// Prune here: few internal entries accumulate between two reads.
+	// Bound the memory used by s.internal. Doing so here is enough, because this function is called
+	// often.
 	if s.internal.count() > maxInternalEntries {
 		s.internal.forget(applied)
 	}

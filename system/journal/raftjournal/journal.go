@@ -32,14 +32,14 @@ type Journal struct {
 	lock       io.Closer
 	log        *logStore
 	snapshots  *snapshotStore
-	snapshotAt atomic.Int64 // log.appended at the last local snapshot
+	snapshotAt atomic.Int64 // the value of log.appended when this member last took a snapshot
 	transport  *raft.NetworkTransport
 	checks     *leaderChecks
 	detector   *failureDetector
 	admission  *admission
 	raft       *raft.Raft
 
-	slots  *host.Semaphore // each proposal holds a slot until it is resolved
+	slots  *host.Semaphore // limits the proposals in flight; each holds one slot until it completes
 	notify chan bool       // receives leadership changes from Raft
 
 	running atomic.Bool // set once Open has started Raft
@@ -70,7 +70,7 @@ var _ journal.Journal = (*Journal)(nil)
 type pending struct {
 	journal *Journal
 	done    host.Event
-	slot    bool // resolve must release a slot
+	slot    bool // p holds one of the MaxInFlight proposal slots, which resolve must release
 	index   uint64
 	err     error
 }
@@ -255,9 +255,10 @@ func (j *Journal) Status() journal.Status {
 	return st
 }
 
-// watchLeadership records Raft's leadership notifications until stop closes j.notify. Raft blocks
-// until each one is received, so the term read after a gain is either that leadership's term or is
-// followed by a loss.
+// watchLeadership records Raft's leadership notifications until stop closes j.notify.
+//
+// A notification carries no term, so the term is read afterwards. If it has already changed by
+// then, a notification of the loss follows and corrects it.
 func (j *Journal) watchLeadership() {
 	for gained := range j.notify {
 		term := uint64(0)

@@ -27,7 +27,7 @@ type learner struct {
 	memberTransport
 	journal  *Journal
 	stable   *stableStore
-	begin    uint64 // the last index that all initial members start with
+	begin    uint64 // the index of the initial configuration entry, or of the restored backup
 	promoted atomic.Bool
 	warnOnce sync.Once // logs learnerRefusalMessage once
 	rpcs     chan raft.RPC

@@ -111,8 +111,9 @@ func (s *logStore) repair() error {
 	if s.writeErr == nil {
 		return nil
 	}
-	// ErrSealed hides the real cause of a failed rotation, so repair at once to find it. This
-	// cannot loop, because ErrSealed only follows a successful append.
+	// raft-wal returns ErrSealed, instead of the real cause, after it has failed to start a new
+	// segment. Repair without the usual delay in that case, to find the cause. This cannot loop,
+	// because ErrSealed occurs only after a successful append.
 	now := s.host.Now()
 	if !errors.Is(s.writeErr, wal.ErrSealed) && now.Sub(s.repairedAt) < repairInterval {
 		return s.writeErr

@@ -303,7 +303,7 @@ func TestOpenLogFailures(t *testing.T) {
 		memory := vfs.NewMem()
 		disk := errorfs.Wrap(memory, errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if n++; n == at && op.Kind != errorfs.OpFileClose && op.Kind != errorfs.OpStat {
-				// Callers of Stat treat errors as absence.
+				// Stat is exempt above, because its callers treat any error as "does not exist".
 				failed = true
 				return syscall.ENOSPC
 			}

@@ -233,7 +233,7 @@ func (j *Journal) startRaft() (err error) {
 		return errors.Join(corruptedError("start raft", j.config.Dir, "%v", err), j.transport.Close())
 	}
 	j.detector.start(received)
-	if waited { // The wait has taken the place of the first election timeout.
+	if waited { // bootstrapAlone has already waited for a leader, so start an election without waiting again.
 		j.host.Go("journal campaign", j.detector.campaign)
 	}
 	return nil

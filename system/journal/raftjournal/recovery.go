@@ -62,8 +62,8 @@ func Recover(config Config) (result Recovery, err error) {
 		return result, err
 	}
 
-	// Write the generation first. With only the new membership, this member could still connect to
-	// the old ones.
+	// Write the new generation before the new membership. If a crash left only the new membership,
+	// the old members would still accept connections from this one.
 	id.Cluster, id.Recovered = nextGeneration(id.Cluster, j.host.Now()), true
 	if err := j.log.writeIdentity(id); err != nil {
 		return result, err

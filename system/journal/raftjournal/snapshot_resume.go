@@ -102,7 +102,8 @@ func matchingFiles(fs fileSystem, dir string, have map[string]string) (reused []
 		}
 		name := fs.PathJoin(dir, rel)
 		if info, err := fs.Stat(name); err != nil || info.IsDir() {
-			// Returning an error would block the transfer forever.
+			// Skip a file that this snapshot lacks. An error here would make every later transfer
+			// fail too.
 			continue
 		}
 		ours, err := fileDigest(fs, name)

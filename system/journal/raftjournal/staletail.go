@@ -40,8 +40,9 @@ func (v *failureDetector) appendAfterSnapshot(rpc raft.RPC, request *raft.Append
 	}
 }
 
-// staleEntry fills log with an entry of term 0 if Raft reads the first entry of a stale tail. That
-// term conflicts with every leader's, so Raft truncates the tail and stores the leader's entries.
+// staleEntry reports whether index is the entry that appendAfterSnapshot wants Raft to see as
+// conflicting. If so, it fills log with a fake entry of term 0. That term differs from every
+// leader's, so Raft forgets its stale last entry and stores the leader's entries.
 func (j *Journal) staleEntry(index uint64, log *raft.Log) bool {
 	if index == 0 || !j.staleIndex.CompareAndSwap(index, 0) {
 		return false

@@ -98,14 +98,14 @@ func repairSegment(file vfs.File, info types.SegmentInfo, keep uint64) (tailEnd,
 	return end, zeroFrom(file, end.offset)
 }
 
-// scanTail returns the end of the first complete batch that brings the segment to limit entries, or
-// of the last complete batch. stray reports whether an index frame follows that end. Like raft-wal,
-// it verifies the checksum of a batch only if no frames follow, since a followed batch was
-// acknowledged.
+// scanTail finds where the valid data of a segment ends: after the first complete batch that brings
+// it to limit entries, or else after its last complete batch. stray reports whether an index frame
+// follows that point. Like raft-wal, scanTail verifies the checksum of only the last batch, because
+// earlier ones were synced and acknowledged.
 //
-// If a damaged batch precedes a torn one, it becomes the last batch after the repair and is then
-// indistinguishable from a torn write. The loss is detected if the state machine is ahead of the
-// log.
+// If a corrupt batch directly precedes a torn one, the repair leaves the corrupt batch last, and it
+// then looks like a torn write too. Open detects that loss only if the state machine has applied
+// the lost entries.
 func scanTail(file io.ReaderAt, limit uint64) (end tailEnd, stray bool, err error) {
 	var before, now tailEnd
 	var sum uint32 // checksum of the batch that ends at end
