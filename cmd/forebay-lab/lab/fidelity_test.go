@@ -78,7 +78,7 @@ func TestFidelityInvalidFlags(t *testing.T) {
 		{"calibrate --slices 0", "at least 1"},
 		{"calibrate --time-limit 0s", "positive time limit"},
 		{"fidelity --slices -1", "at least 1"},
-		{"fidelity --model " + file, "version is not 2"},
+		{"fidelity --model " + file, "version is not 3"},
 		{"fidelity --model " + file + ".not", "calibrate --out"},
 		{"fidelity now", "unknown command"},
 	} {

@@ -84,8 +84,8 @@ func TestHelp(t *testing.T) {
 		}
 		if f := cmd.Flags().Lookup("forebay"); f != nil {
 			binaries++
-			if filepath.Base(f.DefValue) != "forebay" || !filepath.IsAbs(f.DefValue) {
-				t.Errorf("%s: the binary is %v", cmd.CommandPath(), f.DefValue)
+			if path := f.Value.String(); filepath.Base(path) != "forebay" || !filepath.IsAbs(path) {
+				t.Errorf("%s: the binary is %v", cmd.CommandPath(), path)
 			}
 		}
 	}
