@@ -84,9 +84,11 @@ func Run(ctx context.Context, cfg Config, out io.Writer) error {
 	return os.RemoveAll(dir)
 }
 
-// run starts the clients only after a leader is elected, so that the history does not begin with
-// failures. It stops the nemesis before the clients, so that they observe the last fault's effects.
-// It closes the proxies last, because closing them earlier would be an unrecorded fault.
+// run starts the cluster, the clients and the fault injector (the nemesis), and stops them in a
+// deliberate order. Clients start only after a leader is elected, so that the history does not
+// begin with failures. The nemesis stops before the clients, so that the clients observe the
+// effects of the last fault. The network proxies close last, because closing them earlier would be
+// an unrecorded fault.
 func run(
 	ctx context.Context, cfg Config, dir string, schedule *nemesis.Schedule, record *history.Writer, now func() int64,
 ) error {

@@ -14,8 +14,8 @@ import (
 	"github.com/forebay/forebay/linearizability/nemesis"
 )
 
-// smallConfig returns a configuration with one tree group and one key group, each with one client
-// of every behavior.
+// smallConfig returns a configuration with two groups of clients, one working on directory trees
+// and one on extended attributes. Each group has one client of each behavior in package load.
 func smallConfig(seed uint64, d time.Duration) Config {
 	return Config{Masters: 3, Groups: 2, Clients: 4, ThinkTime: 15 * time.Millisecond, Seed: seed, Duration: d}
 }
@@ -74,11 +74,13 @@ func TestSimulationErrors(t *testing.T) {
 	}
 }
 
-// TestPositions checks that without faults every successful mutation has a journal position, and
-// that the positions are a valid linearization even when mutations share an entry.
+// TestPositions checks that, without faults, every successful mutation reports its position in the
+// journal. Ordering the mutations by position must give a valid linearization, even when several of
+// them are batched into one journal entry.
 func TestPositions(t *testing.T) {
 	cfg := smallConfig(3, 1100*time.Millisecond)
-	// Use bursts, because mutations share an entry only while three entries are in flight.
+	// Use many clients, because the master batches mutations into one journal entry only when three
+	// entries are already in flight.
 	cfg.NoFaults, cfg.Clients, cfg.ThinkTime = true, 64, 100*time.Millisecond
 	_, h := simulated(t, cfg)
 	batched := 0

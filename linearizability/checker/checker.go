@@ -1,6 +1,8 @@
-// Package checker decides whether a history is linearizable. For each subject it first tries the
-// journal's order as a witness, and runs Porcupine if that fails. It minimizes violations to a
-// window that is small enough to read.
+// Package checker decides whether a history is linearizable. A history consists of independent
+// subjects, each of which is one directory tree or one set of extended attributes. For each
+// subject, the checker first tests whether the order of the masters' journal is a valid
+// linearization, which is fast. If it is not, the checker runs a full search with Porcupine. It
+// reduces each violation to a time window that is small enough to read.
 //
 // # Interpreting a verdict
 //
@@ -8,9 +10,9 @@
 // every operation takes effect between its call and its return. The report also counts operations
 // by outcome, because a history of mostly unknown outcomes passes trivially.
 //
-// The cost depends mainly on how many operations overlap. A subject that exceeds its timeout is
-// undecided, which is not a pass. The report names it so that it can be checked with a longer
-// timeout.
+// The cost depends mainly on how many operations overlap. A subject whose check times out is
+// undecided, which is not a pass. The report names such subjects, so that they can be checked again
+// with a longer timeout.
 package checker
 
 import (
@@ -36,10 +38,10 @@ const (
 
 // Config configures Check.
 type Config struct {
-	Timeout time.Duration // per subject; 0 means one minute
-	Jobs    int           // subjects checked concurrently; 0 means GOMAXPROCS
-	// NoWitness passes every subject to Porcupine. This is slower, but the verdict then does not
-	// depend on this package's own search.
+	Timeout time.Duration // Timeout limits the check of each subject (a tree or a key); 0 means one minute.
+	Jobs    int           // Jobs is the number of subjects that are checked concurrently; 0 means GOMAXPROCS.
+	// NoWitness skips the fast check that replays operations in journal order, and always runs
+	// Porcupine. This is slower, but the verdict then does not depend on this package's own search.
 	NoWitness bool
 }
 
@@ -56,14 +58,17 @@ type Report struct {
 	Keys       Count          `json:"keys"`
 	CLI        Count          `json:"cli"` // operations issued through the CLI
 	Faults     map[string]int `json:"faults"`
-	Witnessed  int            `json:"witnessed"` // subjects verified by the journal's order, without Porcupine
+	// Witnessed counts the subjects that were verified by replaying the journal's order, without
+	// Porcupine.
+	Witnessed int `json:"witnessed"`
 	// CheckSeconds and CheckMemoryMiB are the cost of the check. Memory is the Go heap, including
 	// the history.
-	CheckSeconds   float64   `json:"checkSeconds"`
-	CheckMemoryMiB uint64    `json:"checkMemoryMiB"`
-	Illegal        []string  `json:"illegal,omitempty"`    // subjects that are not linearizable
-	Undecided      []string  `json:"undecided,omitempty"`  // subjects that timed out
-	Violations     []*Window `json:"violations,omitempty"` // for the first few illegal subjects
+	CheckSeconds   float64  `json:"checkSeconds"`
+	CheckMemoryMiB uint64   `json:"checkMemoryMiB"`
+	Illegal        []string `json:"illegal,omitempty"`   // subjects that are not linearizable
+	Undecided      []string `json:"undecided,omitempty"` // subjects that timed out
+	// Violations holds minimized histories for the first few subjects in Illegal.
+	Violations []*Window `json:"violations,omitempty"`
 }
 
 // Count counts operations by outcome.
@@ -71,7 +76,7 @@ type Count struct {
 	Subjects int `json:"subjects"`
 	All      int `json:"all"`
 	OK       int `json:"ok"`
-	Failed   int `json:"failed"`  // definite errors
+	Failed   int `json:"failed"`  // Failed counts errors which guarantee that the operation had no effect.
 	Unknown  int `json:"unknown"` // no response
 }
 
@@ -125,7 +130,8 @@ func Check(h *history.History, cfg Config) *Report {
 	return r
 }
 
-// checkSubjects checks the subjects concurrently.
+// checkSubjects checks the history of each subject (a tree or a key) concurrently, and records the
+// results in r.
 func (r *Report) checkSubjects(bySubject map[string][]*history.Op, cfg Config) {
 	var mu sync.Mutex
 	var jobs sync.WaitGroup
@@ -163,7 +169,8 @@ func (r *Report) checkSubjects(bySubject map[string][]*history.Op, cfg Config) {
 // forever is a time after every operation.
 const forever = int64(1<<63 - 2)
 
-// decide runs Porcupine on the prefix of a subject's history up to the time until.
+// decide runs Porcupine on the operations of one subject (a tree or a key), ignoring everything
+// after the time until.
 func decide(subject string, ops []*history.Op, until int64, timeout time.Duration) porcupine.CheckResult {
 	return porcupine.CheckOperationsTimeout(model.Of(subject), model.Operations(ops, until), timeout)
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/forebay/forebay/linearizability/history"
 )
 
-// registerHistory returns a history of n writes to one register, each read twice. The second read
-// of write number stale returns the previous value.
+// registerHistory returns a history of n writes to one register, each followed by two reads. After
+// the write whose number is stale, the second read wrongly returns the previous value. Pass 0 for a
+// correct history.
 func registerHistory(n, stale int) *history.History {
 	h := &history.History{Header: history.Header{Seed: 1, Masters: 3, Clients: 2}}
 	for i := 1; i <= n; i++ {
@@ -89,7 +90,8 @@ func TestWindow(t *testing.T) {
 // TestUndecided checks that a timeout does not count as a pass.
 func TestUndecided(t *testing.T) {
 	h := &history.History{}
-	for i := range 40 { // Concurrent unknown writes can take any order, and none explains the read.
+	// The search must try every order of these concurrent writes, and none explains the read.
+	for i := range 40 {
 		h.Ops = append(h.Ops,
 			&history.Op{
 				Kind: history.Set, Subject: "key-1", Path: fmt.Sprint(i), Value: "1", Call: 1, Return: 2,

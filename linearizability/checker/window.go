@@ -13,13 +13,14 @@ import (
 	"github.com/forebay/forebay/linearizability/model"
 )
 
-// Window is a minimized violation: no order of the operations up to End explains the reads in the
-// window. The violation depends on all mutations before Begin, but on no reads before it.
+// Window is the part of a history that shows a violation: no order of the operations up to End
+// explains the results of the reads between Begin and End. Mutations before Begin are still needed
+// to reproduce the violation, but reads before Begin are not.
 type Window struct {
 	Subject string `json:"subject"`
 	Begin   int64  `json:"begin"` // nanoseconds since the start of the run
 	End     int64  `json:"end"`
-	// Last is the operation whose result completes the violation.
+	// Last describes the operation whose result first makes the history non-linearizable.
 	Last string `json:"last"`
 	// Operations is the number of operations in the window.
 	Operations int `json:"operations"`
@@ -27,9 +28,9 @@ type Window struct {
 	ops []*history.Op // operations up to End, without unneeded reads
 }
 
-// shrink minimizes a violation. Every prefix of a linearizable history is linearizable, and so is
-// the history without some of its reads. shrink therefore uses binary search to find the shortest
-// failing prefix, and then to drop as many early reads as possible.
+// shrink minimizes a history that is not linearizable. It finds the shortest prefix that still
+// fails, and then drops as many early reads as possible. Both steps can use binary search, because
+// truncating a linearizable history or dropping reads from it always leaves it linearizable.
 func shrink(subject string, ops []*history.Op, timeout time.Duration) *Window {
 	illegal := func(ops []*history.Op, until int64) bool {
 		return decide(subject, ops, until, timeout) == porcupine.Illegal

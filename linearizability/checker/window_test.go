@@ -63,8 +63,8 @@ func TestCorruptedRead(t *testing.T) {
 	}
 }
 
-// TestManyViolations checks that all illegal subjects are listed but only the first few are
-// minimized.
+// TestManyViolations checks that the report lists every key whose history is not linearizable, but
+// minimizes only the first few.
 func TestManyViolations(t *testing.T) {
 	h := registers(rand.New(rand.NewPCG(1, 3)), 9, 300)
 	seen := map[string]bool{}

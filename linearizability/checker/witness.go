@@ -11,15 +11,17 @@ import (
 	"github.com/forebay/forebay/linearizability/model"
 )
 
-// stepsPerOperation limits the witness's work. A subject that needs more is better left to
-// Porcupine, which memoizes states.
+// stepsPerOperation limits the replay in journal order to this many model steps per operation, on
+// average. A history that needs more is better left to Porcupine, which memoizes states.
 const stepsPerOperation = 50
 
-// witness tries to linearize a subject in journal order, which avoids most of the search.
+// witness looks for a linearization of a history by following the order of the masters' journal,
+// which avoids most of Porcupine's search.
 //
-// Mutations are applied in order of position. Reads and definite errors change nothing, so each is
-// placed at the first point where real time allows it and the model agrees. Only mutations without
-// a position need a search: those that were retried, had no response, or came from the CLI.
+// Mutations are applied in the order of their journal positions. Reads and failed mutations change
+// nothing, so each is placed at the first point where real time allows it and the model agrees with
+// its result. Only mutations without a position need a search: those that were retried, had no
+// response, or came from the CLI.
 //
 // An operation is placed only after all operations that returned before its call, and only if the
 // model accepts its result. A complete replay is therefore a valid linearization even if the system
@@ -30,8 +32,8 @@ type witness struct {
 	steps int // remaining budget of model steps
 }
 
-// witnessed reports whether the journal's order shows that a subject is linearizable. It ignores
-// reads without a response, and does not modify ops.
+// witnessed reports whether replaying the operations on a subject (a tree or a key) in journal
+// order yields a valid linearization. It ignores reads without a response, and does not modify ops.
 func witnessed(subject string, ops []*history.Op) bool {
 	ops = slices.DeleteFunc(slices.Clone(ops), func(o *history.Op) bool { return o.IsRead() && !hasResult(o) })
 	slices.SortStableFunc(ops, func(a, b *history.Op) int { return cmp.Compare(a.Call, b.Call) })
@@ -44,14 +46,14 @@ func hasResult(o *history.Op) bool { return o.Result != history.Unknown }
 // mayMutate reports whether an operation may have had an effect.
 func mayMutate(o *history.Op) bool { return !o.IsRead() && (o.Result == history.OK || !hasResult(o)) }
 
-// replay continues a depth-first search from state. open holds the operations that real time allows
-// next, and may be modified. later holds the rest, sorted by call time. If all positions are
-// correct there is about one candidate per level, and the work is proportional to operations times
-// clients.
+// replay continues a depth-first search for a linearization from state. open holds the operations
+// that may come next without violating real-time order, and may be modified. later holds the other
+// remaining operations, sorted by call time. If all journal positions are correct, the search
+// rarely backtracks, and its cost is the number of operations times the number of clients.
 func (w *witness) replay(state any, open, later []*history.Op) bool {
 	open, later = w.observe(state, open, later)
 	if !slices.ContainsFunc(open, hasResult) {
-		// Only unknown operations remain, and they may never have happened.
+		// Only operations without a response remain, and they may never have taken effect.
 		return true
 	}
 	for _, o := range candidates(open) {
@@ -60,7 +62,8 @@ func (w *witness) replay(state any, open, later []*history.Op) bool {
 		}
 		ok, after := w.step(state, o)
 		if !ok || !hasResult(o) && after == state {
-			// Save an unknown mutation for a state in which it has an effect.
+			// Skip a mutation that the model rejects. Also postpone one without a response if it
+			// would have no effect here, because a later read may depend on it.
 			continue
 		}
 		if w.replay(after, slices.DeleteFunc(slices.Clone(open), func(other *history.Op) bool {
@@ -72,14 +75,15 @@ func (w *witness) replay(state any, open, later []*history.Op) bool {
 	return false
 }
 
-// step applies one model step and charges it to the budget.
+// step applies o to the model and decrements the remaining number of steps.
 func (w *witness) step(state any, o *history.Op) (ok bool, after any) {
 	w.steps--
 	return w.model.Step(state, o, nil)
 }
 
-// observe consumes the reads and definite errors that state explains. It then moves to open the
-// operations that were called before the earliest return among the rest.
+// observe linearizes, at the current state, every read and failed mutation whose result matches
+// that state, and removes it from open. It also moves operations from later to open, as long as
+// they were called before every remaining open operation returned.
 func (w *witness) observe(state any, open, later []*history.Op) (stillOpen, stillLater []*history.Op) {
 	firstReturn := int64(math.MaxInt64)
 	taken := func(o *history.Op) bool {
@@ -94,7 +98,8 @@ func (w *witness) observe(state any, open, later []*history.Op) (stillOpen, stil
 		return false
 	}
 	open = slices.DeleteFunc(open, taken)
-	for ; len(later) > 0 && later[0].Call <= firstReturn; later = later[1:] { // respects real-time order
+	// An operation called after firstReturn cannot precede the one that returned then.
+	for ; len(later) > 0 && later[0].Call <= firstReturn; later = later[1:] {
 		if !taken(later[0]) {
 			open = append(open, later[0])
 		}
@@ -102,9 +107,10 @@ func (w *witness) observe(state any, open, later []*history.Op) (stillOpen, stil
 	return open, later
 }
 
-// candidates returns the mutations that may come next, most likely first: those with the lowest
-// position, those without a position, and those without a response. A mutation that had no effect
-// shares its position with the next one.
+// candidates returns the mutations in open that may be linearized next, most likely first: those
+// with the lowest journal position, then those without a position, then those without a response.
+// Several mutations can have the lowest position, because one that had no effect shares its
+// position with the next.
 func candidates(open []*history.Op) []*history.Op {
 	var first, unplaced, unknown []*history.Op
 	for _, o := range open {

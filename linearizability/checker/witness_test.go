@@ -29,8 +29,8 @@ func unknown(o *history.Op) *history.Op {
 	return o
 }
 
-// TestWitness checks which histories the witness verifies, and that positions never change the
-// verdict.
+// TestWitness checks which histories can be verified by replaying them in journal order, and that
+// wrong or missing journal positions never change the verdict.
 func TestWitness(t *testing.T) {
 	type ops = []*history.Op
 	for name, tt := range map[string]struct {
@@ -65,8 +65,8 @@ func TestWitness(t *testing.T) {
 	}
 }
 
-// TestWitnessAgreesWithPorcupine checks on random histories that the witness accepts none that
-// Porcupine rejects.
+// TestWitnessAgreesWithPorcupine checks on random histories that the replay in journal order never
+// accepts a history that Porcupine rejects.
 func TestWitnessAgreesWithPorcupine(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 4))
 	passed, illegal := 0, 0
@@ -99,8 +99,8 @@ func TestWitnessAgreesWithPorcupine(t *testing.T) {
 	}
 }
 
-// TestWitnessOnLongHistory checks that the witness verifies 100,000 operations on one key, sixteen
-// at a time, without Porcupine.
+// TestWitnessOnLongHistory checks that the replay in journal order verifies 100,000 operations on
+// one key, about sixteen of which overlap at any time, without falling back to Porcupine.
 func TestWitnessOnLongHistory(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 4))
 	h := &history.History{}

@@ -11,8 +11,9 @@ import (
 	"github.com/forebay/forebay/linearizability/model"
 )
 
-// treeHistory generates a linearizable history of overlapping tree operations with correct
-// positions. It draws random results until the model accepts one.
+// treeHistory generates a linearizable history of overlapping operations on a directory tree, with
+// correct journal positions. For each step, it draws random operations and results until the model
+// accepts one.
 func treeHistory(rng *rand.Rand, n int) (ops []*history.Op) {
 	pick := func(of ...string) string { return of[rng.IntN(len(of))] }
 	paths, m := []string{"a", "b", "a/a", "b/a"}, model.Of("tree-1")
@@ -32,9 +33,9 @@ func treeHistory(rng *rand.Rand, n int) (ops []*history.Op) {
 	return ops
 }
 
-// TestWitnessAcceptsCorrectTrees checks that the witness verifies correct tree histories, even if
-// one mutation lacks its position or result. Tree states are compared by pointer, so the tests on
-// keys do not cover this.
+// TestWitnessAcceptsCorrectTrees checks that the replay in journal order verifies correct histories
+// of a directory tree, even if one mutation lacks its journal position or its result. Trees need
+// their own test, because the replay compares tree states by pointer and key states by value.
 func TestWitnessAcceptsCorrectTrees(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 5))
@@ -51,8 +52,9 @@ func TestWitnessAcceptsCorrectTrees(t *testing.T) {
 	}
 }
 
-// TestWitnessRejectsCorruptedTrees checks that the witness accepts a corrupted history with
-// plausible positions only if Porcupine does.
+// TestWitnessRejectsCorruptedTrees corrupts one operation of a correct history but keeps its
+// journal position. It checks that the replay in journal order rejects the result whenever
+// Porcupine does.
 func TestWitnessRejectsCorruptedTrees(t *testing.T) {
 	for name, corrupt := range map[string]func(*history.Op){
 		"applied before its call":   func(o *history.Op) { o.Call, o.Return = o.Call+80, o.Return+80 },
@@ -79,8 +81,8 @@ func TestWitnessRejectsCorruptedTrees(t *testing.T) {
 	}
 }
 
-// TestWitnessGivesUp checks that the witness does not try all 30! orders of mutations without
-// positions.
+// TestWitnessGivesUp checks that the replay in journal order stops at its step limit, instead of
+// trying all 30! orders of 30 concurrent mutations that have no journal positions.
 func TestWitnessGivesUp(t *testing.T) {
 	ops := []*history.Op{get("never written", 3, 4)}
 	for i := range 30 {

@@ -47,8 +47,8 @@ func (w *Writer) Op(o *Op) { w.add(o) }
 // Fault appends a healed fault.
 func (w *Writer) Fault(f *Fault) { w.add(f) }
 
-// add appends a line. It counts lines even after an error, so that an incomplete file never has a
-// matching trailer.
+// add appends a line. It counts lines even after a write error, so that the count in the last line
+// can never match a file with missing lines.
 func (w *Writer) add(line any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -50,20 +50,26 @@ const (
 // Values of Op.Kind. Paths are relative to the subject's directory, and "" is the directory itself.
 const (
 	// Operations on a tree, which is a directory and everything below it.
-	Create   = "create"   // creates an empty file, which is open for writing until Complete
-	Complete = "complete" // completes the file created with the same token, even if it was renamed
-	Abandon  = "abandon"  // removes the file created with the same token, if it is still open
-	Mkdir    = "mkdir"
-	Rename   = "rename" // like rename(2); with OnlyNew it does not replace the target
-	Remove   = "remove" // recursive, unless OnlyEmpty is set
-	Chmod    = "chmod"  // sets the mode
-	Stat     = "stat"   // Found is the entry
-	List     = "list"   // Found is all entries, sorted and separated by spaces
+	Create = "create" // Create creates an empty file, which stays open for writing until Complete.
+	// Complete closes the file that was created with the same Op.Token, even if it was renamed.
+	Complete = "complete"
+	// Abandon removes the file that was created with the same Op.Token, if it is still open.
+	Abandon = "abandon"
+	Mkdir   = "mkdir"
+	Rename  = "rename" // like rename(2); with OnlyNew it does not replace the target
+	Remove  = "remove" // Remove is recursive, unless Op.Only is OnlyEmpty.
+	Chmod   = "chmod"  // sets the mode
+	Stat    = "stat"   // Stat returns one entry, which is recorded in Op.Found.
+	List    = "list"   // List returns all entries, which are recorded in Op.Found, sorted and separated by spaces.
 
 	// Operations on a key, which is a directory whose extended attributes hold the data.
-	Set   = "set"   // sets attribute Path to Value; OnlyNew and OnlyOld require it to be absent or present
-	Unset = "unset" // removes attribute Path
-	Get   = "get"   // Found is all attributes as name=value, sorted and separated by spaces
+	// Set sets the attribute named Op.Path to Op.Value. With OnlyNew the attribute must be absent,
+	// and with OnlyOld it must be present.
+	Set   = "set"
+	Unset = "unset" // Unset removes the attribute named Op.Path.
+	// Get returns all attributes, which are recorded in Op.Found as name=value pairs, sorted and
+	// separated by spaces.
+	Get = "get"
 )
 
 // Values of Op.Only.
@@ -78,7 +84,7 @@ var (
 	keyOps  = []string{Set, Unset, Get}
 )
 
-// Prefixes of subject names.
+// Op.Subject starts with one of these prefixes, which selects the model that checks the operation.
 const (
 	TreePrefix = "tree-"
 	KeyPrefix  = "key-"
@@ -160,7 +166,7 @@ type History struct {
 	Faults []*Fault
 }
 
-// check validates an operation. The models assume that it passed.
+// check validates an operation. Package model assumes that all operations are valid.
 func (o *Op) check() error {
 	switch {
 	case strings.HasPrefix(o.Subject, TreePrefix) && slices.Contains(treeOps, o.Kind):

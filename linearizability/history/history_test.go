@@ -95,7 +95,8 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-// TestResultOf checks that only errors which guarantee no effect are recorded as definite.
+// TestResultOf checks that an error is recorded by its kind only if it guarantees that the
+// operation had no effect, and otherwise as Unknown.
 func TestResultOf(t *testing.T) {
 	for want, err := range map[string]error{
 		OK: nil, "not found": dfs.Errorf(dfs.NotFound, "stat", "/a", ""),

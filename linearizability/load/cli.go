@@ -21,12 +21,13 @@ import (
 // more than an RPC.
 const cliThinkTime = 50 * time.Millisecond
 
-// runCommands is the main loop of the CLI client. It starts one process per operation, rotates
-// through the groups, and kills a process that exceeds its deadline.
+// runCommands is the main loop of the client that uses the CLI. It starts one process per
+// operation, and kills a process that exceeds its deadline. Successive operations work on the files
+// of different client groups.
 //
-// An operation's interval spans the whole process, so it is longer than the request. That can hide
-// a violation but cannot cause a false one. Each process opens a new session and has to find the
-// leader, which exercises those paths more than the other clients do.
+// An operation's recorded interval spans the whole process, so it is longer than the request. That
+// can hide a violation but cannot cause a false one. Each process opens a new session and has to
+// find the leader, which exercises that code more than the other clients do.
 func (w *worker) runCommands(ctx context.Context, groups []*group) {
 	for i := 0; ctx.Err() == nil; i++ {
 		w.group = groups[i%len(groups)]
@@ -46,9 +47,10 @@ func (w *worker) runCommands(ctx context.Context, groups []*group) {
 	}
 }
 
-// treeCommand picks a command that maps to a single model operation. That excludes touch, which
-// stats, creates and completes. mv first checks whether its target is a directory, so the target is
-// always the subject's root.
+// treeCommand picks a random CLI command on a directory tree. Each command must correspond to a
+// single operation of the model. That excludes touch, which stats, creates and completes a file. mv
+// first checks whether its target is a directory, so the target is always the tree's root, for
+// which the result cannot change.
 func (w *worker) treeCommand(s *subject) (*history.Op, []string) {
 	p := w.path()
 	at, top := string(s.at(p)), string(s.dir)
@@ -70,8 +72,8 @@ func (w *worker) treeCommand(s *subject) (*history.Op, []string) {
 	return &history.Op{Kind: history.Chmod, Path: p, Mode: mode}, []string{"chmod", fmt.Sprintf("%o", mode), at}
 }
 
-// keyCommand picks a command that reads, writes or removes the register. The CLI has no conditional
-// writes.
+// keyCommand picks a random CLI command that reads, writes or removes an extended attribute. The
+// CLI has no conditional writes.
 func (w *worker) keyCommand(s *subject) (*history.Op, []string) {
 	w.seq++
 	value, dir := fmt.Sprintf("%d.%d", w.id, w.seq), string(s.dir)
@@ -86,8 +88,9 @@ func (w *worker) keyCommand(s *subject) (*history.Op, []string) {
 	return &history.Op{Kind: history.Unset, Path: register}, []string{"setfattr", "-x", register, dir}
 }
 
-// command runs one CLI process. Unparsable output is recorded as a successful read that no model
-// accepts. Recording it as Unknown would let a command that prints garbage pass.
+// command runs one CLI process. If the output of a read cannot be parsed, command returns a value
+// that the checker is certain to reject. Recording the outcome as Unknown would let a command that
+// prints garbage pass.
 func command(ctx context.Context, cli []string, o *history.Op, args []string) (found string, err error) {
 	out, err := exec.CommandContext(ctx, cli[0], slices.Concat(cli[1:], []string{"--json", "fs"}, args)...).Output()
 	if err != nil || !o.IsRead() {

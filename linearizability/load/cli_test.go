@@ -6,8 +6,9 @@ import (
 	"github.com/forebay/forebay/linearizability/history"
 )
 
-// TestCommandResults checks how a CLI process's output and exit code are recorded. Only the exit
-// code can make an error definite. TestShortRun covers the real binary.
+// TestCommandResults checks how a CLI process's output and exit code are recorded. An error message
+// alone, without the matching exit code, must be recorded as Unknown. TestShortRun covers the real
+// binary.
 func TestCommandResults(t *testing.T) {
 	for _, tt := range []struct{ do, script, result, found string }{
 		{history.Mkdir, `test "$*" = "--json fs it"`, history.OK, ""},

@@ -14,9 +14,9 @@ import (
 // register is the name of the attribute that clients overwrite repeatedly.
 const register = "v"
 
-// keyOp performs one random operation on a key. Most are reads and conditional or unconditional
-// writes of the register. A few append a unique attribute that is never removed, so that a lost
-// write shows in every later read.
+// keyOp performs one random operation on the extended attributes of a directory. Most operations
+// read all attributes, or write or remove the one named by register. A few add a uniquely named
+// attribute that is never removed, so that every later read would reveal its loss.
 func (w *worker) keyOp(ctx context.Context, s *subject) {
 	w.seq++
 	value := fmt.Sprintf("%d.%d", w.id, w.seq)

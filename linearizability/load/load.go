@@ -38,9 +38,11 @@ import (
 
 // Config configures the clients.
 type Config struct {
-	Host    host.Host // runs all clients
-	Seed    uint64
-	Groups  int // number of client groups, alternating between trees and keys
+	Host host.Host // runs all clients
+	Seed uint64
+	// Groups is the number of client groups. Even groups work on directory trees, and odd groups on
+	// extended attributes.
+	Groups  int
 	Clients int // clients per group
 	// Connect creates a client with its own session and connections. The client contacts the master
 	// with index first, and tries another if a master is unresponsive for timeout.
@@ -54,19 +56,23 @@ type Config struct {
 	CLI []string
 }
 
-// Limits on a subject, and operation deadlines.
+// These constants limit how long clients work on one tree or key, and set the deadlines of
+// operations.
 const (
 	maxOps     = 2000
 	maxUnknown = 6
-	// maxAge is below the session timeout. When a session expires, the master removes its open
-	// files, which the model does not describe.
+	// maxAge limits how long clients work on one tree or key. It is below the session timeout,
+	// because the master removes the open files of an expired session, and the model does not
+	// describe that.
 	maxAge               = time.Minute
 	defaultDeadline      = 8 * time.Second
 	maxShortDeadline     = 150 * time.Millisecond
 	reconnectingDeadline = 300 * time.Millisecond
 	stickyDeadline       = 60 * time.Millisecond
 	masterTimeout        = 2 * time.Second
-	stickyMasterTimeout  = time.Minute // for sticky clients
+	// stickyMasterTimeout is long, so that a client with the sticky behavior keeps using an
+	// unresponsive master.
+	stickyMasterTimeout = time.Minute
 	// shortDeadlinesPerMille is how many operations in a thousand get a deadline of at most
 	// maxShortDeadline.
 	shortDeadlinesPerMille = 20
@@ -75,7 +81,8 @@ const (
 	retryDelay = 20 * time.Millisecond
 )
 
-// subject is one tree or key. All clients in the group update its counters.
+// subject is the directory on which a group of clients currently works, either as a tree of files
+// or as a key with extended attributes. All clients in the group update its counters.
 type subject struct {
 	name      string
 	dir       dfs.Path
@@ -84,14 +91,15 @@ type subject struct {
 	unknown   atomic.Int64
 }
 
-// exhausted reports whether the subject has reached a limit. Clients call it before each operation,
-// so a subject can exceed maxOps by one operation per client.
+// exhausted reports whether the subject has reached its limit on operations, unknown outcomes or
+// age, and must be replaced. Clients check this before each operation, so a subject can exceed
+// maxOps by one operation per client.
 func (s *subject) exhausted(now time.Time) bool {
 	return s.ops.Load() >= maxOps || s.unknown.Load() >= maxUnknown || now.Sub(s.createdAt) >= maxAge
 }
 
-// group is a set of clients that share one subject at a time. mu is held while the next subject is
-// created.
+// group is a set of clients that work on the same directory (the subject) at any time. mu is held
+// while the next subject is created.
 type group struct {
 	cfg    *Config
 	number int
@@ -110,10 +118,12 @@ const (
 	reconnecting
 	sticky
 	followerReading // like normal, with follower reads
-	viaCLI          // like normal, through the CLI; its Go client only creates subjects
+	// viaCLI is like normal, but runs the CLI for each operation. It uses a Go client only to
+	// create directories for new subjects.
+	viaCLI
 )
 
-// behaviors is the cycle of behaviors within a group.
+// behaviors is assigned to the clients of a group in round-robin order.
 var behaviors = []behavior{normal, reconnecting, sticky, followerReading}
 
 // worker is one client, which performs operations sequentially.
@@ -178,8 +188,8 @@ func Run(ctx context.Context, cfg Config) error {
 	return all.Wait(context.WithoutCancel(ctx))
 }
 
-// run performs operations until ctx is done. If no subject can be created it retries; group.subject
-// provides the delay.
+// run performs operations until ctx is done. If the directory to work on cannot be created, run
+// tries again. This does not spin, because group.subject sleeps after a failure.
 func (w *worker) run(ctx context.Context) {
 	ctx = client.WithJournalPosition(ctx, &w.position)
 	for ctx.Err() == nil {
@@ -202,9 +212,9 @@ func (w *worker) run(ctx context.Context) {
 // sleep waits for d or until ctx is done.
 func (g *group) sleep(ctx context.Context, d time.Duration) { _ = g.cfg.Host.Sleep(ctx, d) }
 
-// subject returns the group's current subject, creating a new one if it is exhausted, or nil if
-// creation fails. The name of a failed subject is never reused, because its mkdir may still take
-// effect.
+// subject returns the directory on which the group currently works. If that directory has reached
+// its limits, subject creates a new one, and returns nil if that fails. The name from a failed
+// attempt is never reused, because its mkdir may still take effect.
 func (g *group) subject(ctx context.Context, c *client.Client) *subject {
 	if g.mu.Lock(ctx) != nil {
 		return nil
@@ -261,7 +271,7 @@ func (w *worker) withDeadline(ctx context.Context) (context.Context, context.Can
 }
 
 // roll returns a random number below 100 that selects the next operation. Values below readPercent
-// select a read.
+// select a read, and a client with the sticky behavior gets only those.
 func (w *worker) roll() int {
 	if w.behavior == sticky {
 		return w.rng.IntN(readPercent)

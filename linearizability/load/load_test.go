@@ -118,8 +118,9 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// TestSubjectLimits checks that a group replaces its subject at each limit, and never uses a
-// subject whose creation failed.
+// TestSubjectLimits checks that a group of clients moves to a new directory when it reaches the
+// limit on operations, unknown outcomes or age. The group must never use a directory whose creation
+// failed.
 func TestSubjectLimits(t *testing.T) {
 	cluster, _ := nodetest.Cluster(t)
 	var made atomic.Int64
@@ -180,7 +181,8 @@ func TestConnectError(t *testing.T) {
 	}
 }
 
-// TestBehaviors checks each behavior's deadlines, operation mix and reconnection after a timeout.
+// TestBehaviors checks, for each kind of client, the deadlines, the share of reads, and whether it
+// reconnects after a timeout.
 func TestBehaviors(t *testing.T) {
 	for _, tt := range []struct {
 		behavior      behavior

@@ -22,7 +22,7 @@ func (w *worker) path() string {
 	return p
 }
 
-// at returns the absolute path for a path relative to the subject.
+// at returns the absolute path for a path that is relative to s.dir.
 func (s *subject) at(path string) dfs.Path {
 	if path == "" {
 		return s.dir
@@ -70,8 +70,8 @@ func (w *worker) stat(ctx context.Context, s *subject, o *history.Op) {
 	})
 }
 
-// list records a List. Half of the time it lists the subject's root, where most changes are
-// visible.
+// list lists a directory and records the result. Half of the time it lists the tree's root, where
+// most changes are visible.
 func (w *worker) list(ctx context.Context, s *subject, o *history.Op) {
 	o.Kind = history.List
 	if w.rng.IntN(2) == 0 {

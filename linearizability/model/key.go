@@ -21,8 +21,8 @@ var keyModel = porcupine.Model{
 	DescribeState:     func(state any) string { return state.(string) },
 }
 
-// stepKey applies o to a key's state, a sorted list of name=value pairs. It compares only the part
-// before "=", so that "a" and "a1" sort correctly.
+// stepKey applies o to a set of extended attributes, represented as a sorted list of name=value
+// pairs. The list is ordered by name alone. Comparing whole pairs would put "a1=x" before "a=x".
 func stepKey(state string, o *history.Op) (result, found, after string) {
 	if o.Kind == history.Get {
 		return history.OK, state, state

@@ -1,13 +1,14 @@
-// Package model defines the sequential specification of the namespace as two Porcupine models: a
-// tree of files and directories, and a key with a register and appended values. The models are
-// pure: a step returns a new state and does not modify the old one.
+// Package model defines the sequential specification of the namespace as two Porcupine models. The
+// tree model describes files and directories, and the key model describes the extended attributes
+// of one directory. The models are pure: a step returns a new state and does not modify the old
+// one.
 //
 // # Unknown outcomes
 //
-// An operation without a response may take effect at any time after its call, or never. Operations
-// gives it an infinite return time, and the step function accepts any result for it. Porcupine can
-// therefore place it wherever its effect is observed, or at the very end, which is equivalent to
-// never. Reads without a response are dropped.
+// An operation without a response may take effect at any time after its call, or never. The
+// function Operations gives such an operation an infinite return time, and the models accept any
+// result for it. Porcupine can therefore place it wherever its effect is observed, or at the very
+// end, which is equivalent to never. Reads without a response are dropped.
 package model
 
 import (
@@ -23,7 +24,7 @@ import (
 // seed is shared by all hashes, so that equal states hash equally.
 var seed = maphash.MakeSeed()
 
-// Of returns the model for a subject.
+// Of returns the tree model or the key model, depending on the prefix of subject (see history.Op).
 func Of(subject string) porcupine.Model {
 	if strings.HasPrefix(subject, history.KeyPrefix) {
 		return keyModel
@@ -31,9 +32,9 @@ func Of(subject string) porcupine.Model {
 	return treeModel
 }
 
-// Operations converts the prefix of a subject's history up to the time until into Porcupine
-// operations. Later calls are dropped, and operations that return later are treated as Unknown.
-// Every such prefix of a linearizable history is linearizable.
+// Operations converts a history, cut off at the time until, into Porcupine operations. Later calls
+// are dropped, and operations that return later are treated as Unknown. If the whole history is
+// linearizable, so is the result.
 func Operations(ops []*history.Op, until int64) []porcupine.Operation {
 	out := make([]porcupine.Operation, 0, len(ops))
 	lost := 0
@@ -52,7 +53,8 @@ func Operations(ops []*history.Op, until int64) []porcupine.Operation {
 				continue
 			}
 			lost++
-			// Use a separate row in the visualization, because the real client continues.
+			// Give the operation its own client ID. It never ends, so it would overlap the real
+			// client's later operations in the visualization.
 			client, end = unknownClientBase+lost, math.MaxInt64
 		}
 		out = append(out, porcupine.Operation{ClientId: client, Input: o, Call: o.Call, Return: end})
@@ -79,8 +81,9 @@ func step[S any](next func(S, *history.Op) (result, found string, after S)) func
 	}
 }
 
-// accepts reports whether o's result matches the model's. The writer of a removed file can get any
-// of several errors, or briefly none if a parent directory was removed.
+// accepts reports whether o's recorded result matches the model's result. The model returns
+// anyResult for the writer of a removed file, because that writer can get any of several errors, or
+// can even succeed if a parent directory was removed just before.
 func accepts(o *history.Op, result string) bool {
 	return o.Result == result || result == anyResult
 }

@@ -143,9 +143,9 @@ func random(rng *rand.Rand, token int) *history.Op {
 	return o
 }
 
-// errorMayDiffer reports whether o is a rename with several possible errors, of which the model and
-// the kernel may report different ones: the source is missing, or one path is an ancestor of the
-// other.
+// errorMayDiffer reports whether o is a rename for which the model and the kernel may report
+// different errors. That can happen if the source is missing, or if one path is an ancestor of the
+// other, because several errors then apply.
 func errorMayDiffer(t *tree, o *history.Op) bool {
 	if o.Kind != history.Rename {
 		return false

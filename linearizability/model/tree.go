@@ -36,8 +36,8 @@ var (
 	invalid       = dfs.InvalidArgument.String()
 )
 
-// tree is a state of treeModel. Trees have at most 39 entries, so a sorted slice is the fastest
-// representation. Every entry's parent is also an entry, except at the top level.
+// tree is a state of treeModel. The workload uses only 39 distinct paths, so a sorted slice is the
+// fastest representation. The parent of every entry is either the root or another entry.
 //
 // A tree is immutable, because the checker backtracks to earlier states.
 type tree struct {
@@ -47,10 +47,12 @@ type tree struct {
 
 // entry is a file or a directory.
 type entry struct {
-	path   string
-	mode   uint32
-	dir    bool
-	writer int // the token of an uncompleted Create, or 0
+	path string
+	mode uint32
+	dir  bool
+	// writer is the history.Op.Token of the Create while the file is open for writing, and
+	// otherwise 0.
+	writer int
 }
 
 // String formats all entries with their full paths.
@@ -121,8 +123,8 @@ func below(dir, path string) bool {
 	return len(path) > len(dir) && path[len(dir)] == '/' && path[:len(dir)] == dir
 }
 
-// empty reports whether dir has no children. It scans all entries, because characters that sort
-// before "/" can separate a directory from its children.
+// empty reports whether dir has no children. It scans all entries, because children need not
+// directly follow their directory in sorted order: "a-b" sorts between "a" and "a/b".
 func (t *tree) empty(dir string) bool {
 	return !slices.ContainsFunc(t.entries, func(e entry) bool { return below(dir, e.path) })
 }
@@ -156,7 +158,8 @@ func (t *tree) step(o *history.Op) (result, found string, after *tree) {
 	case history.Mkdir, history.Create:
 		return t.add(o, e, kind, inDirectory)
 	case history.Rename:
-		if below(o.Path, o.To) { // whether or not the source exists
+		if below(o.Path, o.To) {
+			// Renaming a path into its own subtree is invalid even if the source does not exist.
 			return invalid, "", t
 		}
 	}
@@ -181,8 +184,8 @@ func (t *tree) step(o *history.Op) (result, found string, after *tree) {
 	panic("unknown operation " + o.Kind) // unreachable: history.Read rejects it
 }
 
-// endWrite completes or abandons a file. It finds the file by token, because it may have been
-// renamed.
+// endWrite completes or abandons an open file. It finds the file by the token of its Create instead
+// of by path, because the file may have been renamed.
 func (t *tree) endWrite(o *history.Op) (result, found string, after *tree) {
 	i := slices.IndexFunc(t.entries, func(e entry) bool { return e.writer == o.Token })
 	switch {

@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// diskDelayFactor scales Step.Delay to a sync delay of up to half a second, which is longer than an
-// election.
+// diskDelayFactor scales Step.Delay, which is at most 100 ms, to the delay of a slow disk's syncs.
+// The result is up to half a second, which is longer than an election takes.
 const diskDelayFactor = 5
 
 // injectHostFault gives a master a slow disk, a full disk or a skewed clock for the duration of the

@@ -81,7 +81,8 @@ func TestCloseWhileCut(t *testing.T) {
 	}
 }
 
-// TestRetry checks that retry repeats a failing attempt with a live context.
+// TestRetry checks that retry repeats a failing attempt until it succeeds, and passes it a context
+// that has not expired.
 func TestRetry(t *testing.T) {
 	attempts := 0
 	err := (&Nemesis{}).retry("add m1", func(ctx context.Context) error {

@@ -20,7 +20,8 @@ type loss struct {
 	count int64
 }
 
-// Lose makes all links lose the given fraction of their chunks until Heal is called.
+// Lose makes all links lose the given fraction of their data until Heal is called. Each read from a
+// proxied connection is lost or delivered as a unit, called a chunk.
 func (n *Network) Lose(share float64, seed uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -34,8 +35,10 @@ func (n *Network) Lost() int64 {
 	return n.loss.count
 }
 
-// applyLoss returns the chunk as it will arrive, and whether the connection breaks after it. The
-// random sequence depends only on the seed, but which chunk gets which draw depends on timing.
+// applyLoss decides at random whether c is lost. A lost chunk is either delayed, as by a
+// retransmission, or truncated, in which case breaks is true and the caller must close the
+// connection. The random sequence depends only on the seed, but which chunks it affects depends on
+// timing.
 func (n *Network) applyLoss(c chunk) (arrives chunk, breaks bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

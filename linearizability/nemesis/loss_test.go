@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestApplyLoss checks that the loss rate is as configured and depends on the seed, and that a lost
-// chunk is either delayed or truncated with its connection.
+// TestApplyLoss checks that data is lost at the configured rate, in a pattern that depends on the
+// seed. Lost data must either arrive late, or arrive truncated and break its connection.
 func TestApplyLoss(t *testing.T) {
 	lost := func(seed uint64) (which []int) {
 		n := NewNetwork(nil)

@@ -125,7 +125,9 @@ func (n *Nemesis) inject(ctx context.Context, s Step, target *testcluster.Node, 
 		return n.wipe(ctx, s, target)
 	case Replace:
 		return n.replace(ctx, s, target)
-	case Stall: // Pause before the leader steps down, which it does after 200 ms without responses.
+	case Stall:
+		// Hold back the followers' responses, and then pause the target. The pause must begin
+		// within 200 ms, or a leader would step down first.
 		n.cut(target, false, true)
 		sleep(ctx, s.Delay/2)
 		target.Pause()
@@ -200,8 +202,8 @@ func (n *Nemesis) slow(by time.Duration) {
 	}
 }
 
-// cut partitions target and with from the other masters, in the outbound direction, the inbound
-// direction or both. It returns the names of the partitioned masters.
+// cut partitions target, together with any masters in with, from the remaining masters. outbound
+// and inbound select the directions to cut. It returns the names of the partitioned masters.
 func (n *Nemesis) cut(target *testcluster.Node, outbound, inbound bool, with ...*testcluster.Node) (names string) {
 	masters := n.Cluster.Nodes("master")
 	minority := append([]*testcluster.Node{target}, with...)
@@ -226,8 +228,9 @@ func (n *Nemesis) cut(target *testcluster.Node, outbound, inbound bool, with ...
 	return strings.Join(all, "+")
 }
 
-// isolate partitions a minority from the other masters. With five or more masters it isolates a
-// pair, which is the stronger test: the two can vote for each other but must not form a quorum.
+// isolate partitions a minority from the other masters. With five or more masters it isolates two
+// of them. That is a stronger test, because the two can vote for each other but must not form a
+// quorum.
 func (n *Nemesis) isolate(s Step, target *testcluster.Node) string {
 	if masters := n.Cluster.Nodes("master"); len(masters) > 4 {
 		return n.cut(target, true, true, masters[s.Node])
@@ -235,7 +238,7 @@ func (n *Nemesis) isolate(s Step, target *testcluster.Node) string {
 	return n.cut(target, true, true)
 }
 
-// transfer asks a master to transfer leadership to any other.
+// transfer requests that a master transfer its leadership to any other master.
 func (n *Nemesis) transfer(ctx context.Context, leader *testcluster.Node) error {
 	return n.admin(ctx, leader, func(ctx context.Context, to proto.AdminClient) error {
 		_, err := to.ChangeMembership(ctx,

@@ -27,7 +27,8 @@ type Network struct {
 	wg    sync.WaitGroup
 }
 
-// link is the state of one direction between two masters. The next Heal closes healed.
+// link is the state of the traffic from one master to another. The channel healed is closed by the
+// next call to Network.Heal.
 type link struct {
 	healed chan struct{}
 	cut    bool

@@ -27,9 +27,11 @@ import (
 
 // Fault kinds.
 const (
-	Kill     = "kill"      // SIGKILL, then a restart with the same data
-	Pause    = "pause"     // SIGSTOP and SIGCONT
-	Stall    = "stall"     // a pause while peers' responses are in flight, which arrive just after it
+	Kill  = "kill"  // SIGKILL, then a restart with the same data
+	Pause = "pause" // SIGSTOP and SIGCONT
+	// Stall pauses a master while its peers' responses are held back, and delivers those responses
+	// just after it resumes.
+	Stall    = "stall"
 	Isolate  = "isolate"   // a two-way partition of a minority
 	Deaf     = "deaf"      // a master can send but not receive
 	Mute     = "mute"      // a master can receive but not send
@@ -46,9 +48,10 @@ const (
 	Clock    = "clock"     // a master's clock jumps forward or backward, and later back
 )
 
-// maxJumpMs keeps the difference between any two clock readings, plus a subject's maximum age,
-// below the session timeout. A larger jump would expire sessions and remove their open files, which
-// the model does not describe.
+// maxJumpMs limits clock jumps, so that they never expire a client's session. A jump in one
+// direction followed by one in the other, plus the minute for which clients work on one directory,
+// must stay below the session timeout. The master removes the open files of an expired session, and
+// the model does not describe that.
 const maxJumpMs = 4 * 60_000
 
 // weightedFault is a fault kind with its relative frequency.
@@ -70,8 +73,10 @@ type Step struct {
 	Leader   bool // target the current leader instead of Node
 	Node     int
 	Duration time.Duration
-	// Delay is the delay for Slow and DiskSlow, and the time between the request and the kill for
-	// Snapshot. Stall buffers responses for half of it.
+	// Delay depends on the fault. For Slow it is the added network latency, and for DiskSlow it
+	// determines the added sync latency. For Snapshot it is the longest wait between requesting the
+	// snapshot and killing the master. For Stall, responses are held back for half of it before the
+	// pause.
 	Delay    time.Duration
 	Jump     time.Duration // for Clock
 	LossRate float64       // fraction of chunks lost, for Loss
@@ -125,7 +130,8 @@ func (s *Schedule) Next() Step {
 	}
 }
 
-// choose returns the next kind from the initial permutation, and after that draws kinds by weight.
+// choose returns the kind of the next fault. It first returns every kind once, in random order, and
+// after that draws kinds by weight.
 func (s *Schedule) choose() string {
 	if len(s.first) > 0 {
 		f := s.faults[s.first[0]].name

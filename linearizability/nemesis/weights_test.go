@@ -94,8 +94,8 @@ func TestOwnerOfSockets(t *testing.T) {
 	}
 }
 
-// TestIdentifyMaster checks that a connection is unidentified before the cluster starts and when it
-// comes from another process.
+// TestIdentifyMaster checks that IdentifyMaster returns "" before the cluster has started, and for
+// a connection from a process that is not a master.
 func TestIdentifyMaster(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

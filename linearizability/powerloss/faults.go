@@ -75,9 +75,9 @@ func (f *Faults) loadDuration(ns *atomic.Int64) time.Duration {
 // delaySync sleeps before a sync, so that the written data stays volatile during the delay.
 func (f *Faults) delaySync() { time.Sleep(f.loadDuration(&f.SyncDelayNs)) }
 
-// Now implements host.Host, adding the clock skew. Sleeps and timeouts are not affected.
-// Differences between readings are, which is harsher than setting the system clock, where Go would
-// use the monotonic clock.
+// Now implements host.Host, adding the injected clock skew. Sleeps and timeouts are not affected,
+// but durations computed from two calls of Now are. That is harsher than changing the real system
+// clock, because Go would compute such durations from the monotonic clock.
 func (h Host) Now() time.Time {
 	f := h.disk.faults
 	return h.Host.Now().Add(f.loadDuration(&f.SkewNs))

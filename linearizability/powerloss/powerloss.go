@@ -66,8 +66,10 @@ type Disk struct {
 	dir    string
 	faults *Faults
 
-	mu    sync.Mutex
-	files map[uint64]*undoLog // by inode number, which the undo log's hard link keeps from being reused
+	mu sync.Mutex
+	// files is keyed by inode number. Each undo log holds a hard link to its file, so the number
+	// cannot be reused.
+	files map[uint64]*undoLog
 }
 
 // Create implements vfs.FS.
@@ -169,9 +171,9 @@ func (f *file) SyncTo(length int64) (bool, error) {
 	return full, err
 }
 
-// Each file has two companions: a hard link, and an undo log of records that consist of an offset,
-// a length and the old bytes. The first record after a sync is a size record, whose length field
-// holds the file's size.
+// For each data file, the undo directory holds a hard link to the file and an undo log. A log
+// record consists of an offset, a length and the old bytes. The first record after a sync instead
+// stores the file's size in its length field, and has the offset sizeRecord.
 const (
 	linkSuffix   = ".file"
 	undoSuffix   = ".before"
@@ -201,8 +203,8 @@ func newUndoLog(path string, f vfs.File) (*undoLog, error) {
 }
 
 // saveOld logs the bytes that a write is about to replace. The lock is not held during the write
-// itself, so overlapping concurrent writes may be logged out of order. The rollback still restores
-// the contents from before both.
+// itself, so overlapping concurrent writes may be logged in a different order than they are
+// applied. This is harmless, because the rollback undoes all of them.
 func (n *undoLog) saveOld(f vfs.File, offset int64, length int) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -231,9 +233,9 @@ func (n *undoLog) append(offset, length int64, old []byte) error {
 	return err
 }
 
-// synced discards the undo records if the sync succeeded, and returns err. Writes concurrent with a
-// sync may count as synced, as on a real disk. After a failed sync the records are kept, so those
-// writes are lost with the power.
+// synced takes the result err of a sync, discards the undo records if err is nil, and returns err.
+// Writes concurrent with a sync may count as synced, as on a real disk. After a failed sync the
+// records are kept, so a power loss still undoes those writes.
 func (n *undoLog) synced(err error) error {
 	if err != nil {
 		return err
@@ -248,7 +250,8 @@ func (n *undoLog) synced(err error) error {
 		n.bytes = 0
 		return n.log.Truncate(0)
 	}
-	return n.append(sizeRecord, sizeRecord, nil) // marks the file as clean
+	// A size record with a size of -1 means that the file has no unsynced writes.
+	return n.append(sizeRecord, sizeRecord, nil)
 }
 
 // Rollback undoes the unsynced writes of the dead process whose undo logs are in dir, and removes

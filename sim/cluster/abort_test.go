@@ -24,7 +24,7 @@ func TestAbortIsRetried(t *testing.T) {
 		w.Abort()
 		return nil
 	})
-	b.advance(time.Minute) // longer than one background attempt
+	b.advance(time.Minute) // Outlast the client's first attempt to abort the write.
 	b.restart(0)
 	b.advance(15 * time.Second)
 	b.step("look", func(ctx context.Context) error {

@@ -16,10 +16,9 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestBalance checks that, after workers are added, a balance job moves cached blocks to the
-// workers that readers choose, despite leader and worker crashes and under-store errors. It must
-// keep the old replica while the new one cannot be created, and must not change the number of
-// replicas.
+// TestBalance checks that, after workers are added, a balance job moves each cached block to the
+// worker that clients would now read it from, despite crashes and under-store errors. The job must
+// keep the old replica until the new one exists, and must not change the number of replicas.
 func TestBalance(t *testing.T) {
 	const files = 20
 	b := newTestCluster(t, 8, Config{Masters: 3, Workers: 4, Jobs: true})
@@ -170,8 +169,10 @@ func TestBalanceConcurrentChange(t *testing.T) {
 		}
 	}
 	for what, test := range map[string]struct {
-		change  change
-		blocks  int // over all versions; -1 if an overwritten version may remain cached
+		change change
+		// blocks is the expected number of blocks on all workers. It is -1 if the number is
+		// unpredictable because an overwritten version may remain cached.
+		blocks  int
 		content []byte
 	}{
 		"overwritten":              {overwrite(dfs.WriteCacheThrough), -1, data(1)},
@@ -223,8 +224,8 @@ func TestBalanceSourceWorkerDies(t *testing.T) {
 	b.wantContent("/d/f", large())
 }
 
-// TestBalanceStaleStatus checks that Balance fails with Stale, and fetches nothing, if the caller's
-// status is shorter than the current file.
+// TestBalanceStaleStatus checks that Balance fails with Stale, and fetches nothing, if the
+// FileStatus passed to it has a smaller length than the file now has.
 func TestBalanceStaleStatus(t *testing.T) {
 	b := newUnbalancedCluster(t)
 	b.step("balance", func(ctx context.Context) error {

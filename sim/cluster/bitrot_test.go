@@ -141,8 +141,8 @@ func (r *bitRotCluster) bits() (n uint64) {
 }
 
 // TestBitRot checks that bit flips on workers' disks never cause a read to return wrong data, even
-// across restarts. Persisted files must stay readable. Unpersisted files may be reported as lost,
-// but only if the stored bits are wrong, not after a transient read error.
+// across restarts. Persisted files must stay readable. An unpersisted file may be reported as lost
+// if it was corrupted on disk, but not if a bit flipped only during a read.
 func TestBitRot(t *testing.T) {
 	for _, kind := range []struct {
 		name   string

@@ -67,11 +67,12 @@ const (
 // Config describes a cluster. Zero values select the defaults. The cluster does not model TLS,
 // authentication (every client is the superuser), or reads between workers.
 type Config struct {
-	Masters         int
-	Workers         int
-	WorkerBytes     int64 // cache capacity of each worker
-	SyntheticBlocks int   // blocks that each worker reports without holding them
-	Racks           int   // number of racks that nodes are distributed over
+	Masters     int
+	Workers     int
+	WorkerBytes int64 // cache capacity of each worker
+	// SyntheticBlocks is the number of fake blocks that each worker adds to its block reports.
+	SyntheticBlocks int
+	Racks           int // number of racks that nodes are distributed over
 	Store           store.Model
 	Jobs            bool // run a job executor on each worker
 	Pebble          bool // masters use the Pebble inode store; the caller must call Close
@@ -121,12 +122,16 @@ type Cluster struct {
 	stores     inodestore.Heaps
 	pebbles    pebbleStores
 	recoveries uint64
-	pin        rpc.ClusterPin // shared by all clients, unless ClientOn overrides it
-	// Misconfigured makes workers that refuse to start retry, instead of ending the run.
+	// pin records the ID of the cluster that first responded to a client. All clients share it,
+	// unless ClientOn overrides it.
+	pin rpc.ClusterPin
+	// Misconfigured is set while a fault has put workers on the wrong directories. A worker that
+	// fails to start then retries, instead of ending the run.
 	Misconfigured bool
 	Workers       []*world.Node
 	workers       []*worker.Worker
-	machine       *world.Machine // shared by all nodes; nil if each node has its own
+	// machine is the hardware that all nodes share if Config.OneMachine is set, and otherwise nil.
+	machine *world.Machine
 }
 
 // New creates the nodes and schedules their services to start. The services come up once the world
@@ -262,8 +267,8 @@ func (c *Cluster) StartWorker(i int) {
 	})
 }
 
-// startWorker wires up a worker. Its client for reading from other workers uses ReadNoCache, so
-// that data it persists on their behalf is not cached locally.
+// startWorker wires up the i-th worker. The worker reads from other workers through a client with
+// ReadNoCache, so that it does not cache the blocks that it fetches only to persist them.
 func (c *Cluster) startWorker(i int, server host.Server) error {
 	n := c.Workers[i]
 	peers, err := client.New(client.Config{
@@ -288,7 +293,7 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 	server.Serve()
 	w.Start()
 	if c.cfg.Jobs {
-		// Stops when the node crashes.
+		// The executor needs no cleanup, because it stops when the node crashes.
 		executor.Start(executor.Config{Host: n, Client: peers, Name: n.Name(), Logger: c.log(n)})
 	}
 	c.workers[i] = w
@@ -394,8 +399,9 @@ func (c *Cluster) HasLearner() bool { return c.quorum.HasLearner() }
 // received a response yet.
 func (c *Cluster) Identity() dfs.Cluster { return c.pin.Cluster() }
 
-// Recover crashes all masters, empties the directories of all but the most advanced one, and starts
-// a new generation of the cluster from it. The caller restarts the masters.
+// Recover simulates disaster recovery after the loss of a quorum. It crashes all masters, keeps the
+// directories of the master with the most recent journal, empties those of the others, and
+// increments the cluster's generation number. The caller restarts the masters.
 func (c *Cluster) Recover() {
 	for i := range c.Masters {
 		c.CrashMaster(i)

@@ -63,8 +63,8 @@ func (b *testCluster) writeUnpersisted(from, to int) {
 	})
 }
 
-// slowCommitStore takes a second to commit a file, and verySlow stretches that to about 15 minutes,
-// during which only workers have the data.
+// slowCommitStore is an under store that takes a second to commit a file. The fault verySlow
+// stretches that to about 15 minutes, during which only workers have the data.
 var (
 	slowCommitStore = store.Model{Latency: store.Latencies{store.Commit: {Median: time.Second, P99: time.Second}}}
 	verySlow        = store.Faults{Slow: 1000}
@@ -89,7 +89,8 @@ func TestDecommission(t *testing.T) {
 		b.c.CrashMaster(leader)
 		b.writeUnpersisted(60, 80)
 		b.c.Workers[2].Crash()
-		b.advance(time.Duration(seed) * 15 * time.Second) // long enough with seed 2 to be declared lost
+		// With seed 2, the worker stays down long enough for the leader to declare it lost.
+		b.advance(time.Duration(seed) * 15 * time.Second)
 		b.restart(leader, 2)
 		b.c.Workers[0].Crash() // decommissioning must survive the restart
 		b.restart(-1, 0)
@@ -133,7 +134,8 @@ func TestDecommissionTooFewWorkers(t *testing.T) {
 		t.Errorf("too few workers: %v", w)
 	}
 	b.advance(10 * time.Second)
-	for i := range 40 { // single-replica files must move even though the others are blocked
+	// Files with one replica must move to the other worker, even though files with two cannot.
+	for i := range 40 {
 		blocks := []dfs.BlockLocation(nil)
 		b.step("locate", func(ctx context.Context) (err error) {
 			blocks, err = b.client.Locate(ctx, string(name(i)))
@@ -167,7 +169,7 @@ func TestDecommissionTooFewWorkers(t *testing.T) {
 		return err
 	})
 	b.advance(2 * time.Second)
-	b.writeUnpersisted(1, 2) // needs two replicas
+	b.writeUnpersisted(1, 2) // This write needs two replicas, so both workers must accept writes again.
 }
 
 // TestDecommissionNoFreeSpace checks that decommissioning keeps the data and reports the reason

@@ -89,7 +89,8 @@ func TestLeaderOnlyReads(t *testing.T) {
 			b.followerReads() != 0 {
 			return fmt.Errorf("with a metadata sync: %v; followers served %d", err, b.followerReads())
 		}
-		for range b.client.List(ctx, "/") { // loads the complete directory
+		// List once at the leader, so that the directory is loaded from the under store.
+		for range b.client.List(ctx, "/") {
 		}
 		for s, err := range reader.List(ctx, "/") {
 			if err != nil || s.Path != name(0) {
@@ -145,8 +146,8 @@ func TestFollowersMatchLeader(t *testing.T) {
 	}
 }
 
-// TestClientsSpreadOverFollowers checks that every follower serves some clients, and that a single
-// master serves follower reads as the leader.
+// TestClientsSpreadOverFollowers checks that every follower serves some clients. In a cluster with
+// one master, the leader must serve the reads that are meant for followers.
 func TestClientsSpreadOverFollowers(t *testing.T) {
 	for _, masters := range []int{1, 5} {
 		b := newTestCluster(t, 1, Config{Masters: masters, Workers: 1})

@@ -10,8 +10,8 @@ import (
 // worker does not hold and no client reads. This simulates the block reports of 3,000 full workers
 // without the 36 GB that 100 million real blocks would need.
 //
-// Each synthetic file has one block, which maximizes the report size. Consecutive files belong to
-// consecutive workers and never change.
+// Each synthetic file has one block, which maximizes the report size. The files are assigned to the
+// workers round-robin and never change.
 type syntheticInventory struct {
 	*blockstore.Store
 	blocks  int

@@ -54,8 +54,9 @@ func emptyStore(t *testing.T) *blockstore.Store {
 	return c.Worker(0).Store()
 }
 
-// TestRegistrationStorm checks that a new leader serves requests while it rebuilds the block map,
-// that workers waiting to register count as live, and that the rebuild uses the modeled CPU time.
+// TestRegistrationStorm checks a failover after which all workers re-register at once. The new
+// leader must serve requests while it rebuilds the block map, and must count workers that wait to
+// register as live. The rebuild must use the CPU time that the cost model predicts.
 func TestRegistrationStorm(t *testing.T) {
 	const workers, blocks, slow = 100, 4000, 20
 	w := world.New(3)

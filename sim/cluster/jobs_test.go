@@ -25,8 +25,8 @@ const jobFiles = 1300
 var jobCases = []struct {
 	spec *proto.JobSpec
 	name string // defaults to the job kind
-	// brief marks jobs that use few executors and would finish before any crash. For them, the test
-	// slows down listings and crashes all workers.
+	// brief marks a job that runs on few workers and would normally finish before the test crashes
+	// anything. For such a job, the test slows down listings and crashes all workers.
 	brief  bool
 	before func(b *testCluster)
 	check  func(ctx context.Context, b *testCluster, i int, source dfs.Path) error
@@ -95,7 +95,7 @@ var jobCases = []struct {
 		})
 		b.advance(20 * time.Second)
 	}, check: func(ctx context.Context, b *testCluster, _ int, p dfs.Path) error {
-		if p == fileWithAttrs { // its minimum replication restores the replicas
+		if p == fileWithAttrs { // This file has a minimum replication, so the cluster restores its replicas.
 			return nil
 		}
 		return b.checkReplicas(ctx, p, 0)
@@ -130,8 +130,8 @@ func (b *testCluster) checkTwoReplicas(ctx context.Context, p dfs.Path) error {
 	if err != nil || len(blocks[0].Workers) >= 2 {
 		return err
 	}
-	// Cached data is not fsynced, so the crashed worker may have lost its replica. No other replica
-	// may be missing.
+	// Cached data is not fsynced, so the crashed worker may have lost its replica. Cache the file
+	// again, and verify that the missing replica lands on that worker.
 	s, err := b.client.Stat(ctx, string(p))
 	if err != nil {
 		return err
@@ -147,8 +147,8 @@ func (b *testCluster) checkTwoReplicas(ctx context.Context, p dfs.Path) error {
 // Every checkEvery-th file gets special setup in some test cases.
 const checkEvery = 37
 
-// extraneous is a set of files that exist only in the target of a sync. Some of their directories
-// also exist in the source.
+// extraneous is a set of files that exist only in the target of a copy job with Delete set, so the
+// job must remove them. Some of their directories also exist in the source.
 var extraneous = store.Dataset{Dir: "copy/%04d", File: "old%06d", Files: 36, PerDir: 4, Size: 10}
 
 var jobData = store.Dataset{Dir: "data/%04d", File: "f%06d", Files: jobFiles, PerDir: 200, Size: 1000}
@@ -241,8 +241,8 @@ func TestJobsSurvive(t *testing.T) {
 			if test.before != nil {
 				test.before(b)
 			}
-			// Unlike the real drivers, this store does not retry, and an overwrite takes about ten
-			// requests.
+			// Keep the error rate lower for jobs that write. The simulated under store does not
+			// retry as the real drivers do, and an overwrite needs about ten requests to succeed.
 			errorRate := 0.2
 			if test.spec.Verify { // each retry of a task verifies its files again
 				errorRate = 0.04
@@ -287,15 +287,16 @@ func TestJobsSurvive(t *testing.T) {
 				return err
 			})
 			if test.spec.Kind != job.Move && !test.spec.Verify && !test.spec.Data {
-				// A move has no source left, and verification rereads everything.
+				// Moves cannot be rerun, because the source is gone, and verifying jobs reread all
+				// data on every run.
 				b.wantNoWorkOnRerun(test.spec)
 			}
 		})
 	}
 }
 
-// wantNoWorkOnRerun runs a job again and checks that it transfers nothing. It ignores the probe
-// that is written when the job is submitted.
+// wantNoWorkOnRerun runs a job again and checks that it transfers nothing. It starts counting after
+// the submission, which may write a small test object to the under store.
 func (b *testCluster) wantNoWorkOnRerun(spec *proto.JobSpec) {
 	b.t.Helper()
 	id := b.submitJob(spec)
@@ -353,7 +354,7 @@ func TestPoliciesSurvive(t *testing.T) {
 				return nil
 			case err != nil || dir == 0 || s.Pinned != (dir == 1) || (s.ReplicationMin == 2) != (dir == 2):
 				return fmt.Errorf("%s is %+v, %v", p, s, err)
-			case dir == 2: // created by repair jobs
+			case dir == 2: // Repair jobs must have created the second replica.
 				return b.checkReplicas(ctx, p, 2)
 			}
 			return nil
@@ -361,8 +362,8 @@ func TestPoliciesSurvive(t *testing.T) {
 	}
 }
 
-// minReplicas returns the lowest replica count of any block of the first files, according to the
-// master.
+// minReplicas returns the lowest replica count, according to the master, among the blocks of the
+// files name(0) to name(files-1).
 func (b *testCluster) minReplicas(files int) int {
 	b.t.Helper()
 	lowest := len(b.c.Workers)
@@ -507,8 +508,9 @@ func (b *testCluster) replicaCount(p dfs.Path) (n int) {
 	return n
 }
 
-// TestHotFile checks that a frequently read file gains replicas up to its policy's limit and loses
-// them when the reads stop, while an equally hot file without a policy keeps one replica.
+// TestHotFile checks that a frequently read file gains replicas up to its policy's limit, and loses
+// them when the reads stop. A file that is read equally often but matches no policy must keep one
+// replica.
 func TestHotFile(t *testing.T) {
 	history := func(seed uint64) (out string) {
 		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 5, Jobs: true})
@@ -561,8 +563,8 @@ func TestHotFile(t *testing.T) {
 	}
 }
 
-// TestJobRateLimitIsGlobal checks that a job's rate limits apply to all workers together, even
-// across a failover, and that the job comes close to them.
+// TestJobRateLimitIsGlobal checks that a job's rate limits apply to the sum over all workers, even
+// across a failover, and that the job runs nearly as fast as the limits allow.
 func TestJobRateLimitIsGlobal(t *testing.T) {
 	const files, size, rate = 400, 1 << 17, 5 << 17
 	for _, test := range []struct {

@@ -110,8 +110,8 @@ type heldRange struct {
 }
 
 // TestRangeLocksUnderFaults checks that programs never hold conflicting byte-range locks at the
-// same time. They acquire, upgrade, downgrade and time out on shared and exclusive locks while
-// leaders crash and a client pauses.
+// same time. The programs acquire, upgrade and downgrade locks with random timeouts, while leaders
+// crash and a client pauses.
 func TestRangeLocksUnderFaults(t *testing.T) {
 	for seed := range uint64(4) {
 		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 1, Racks: 3})
@@ -181,7 +181,9 @@ func TestRangeLocksUnderFaults(t *testing.T) {
 						if ask(p.Exclusive) == nil {
 							has(p)
 							_ = n.Sleep(context.Background(), time.Duration(rng.IntN(100))*time.Millisecond)
-							if p.Exclusive { // others may acquire it before the downgrade returns
+							if p.Exclusive {
+								// Record the downgrade first, because other programs may get a
+								// shared lock before the call returns.
 								p.Exclusive = false
 								_ = ask(false)
 							} else if ask(true) == nil { // a failed upgrade keeps the shared lock

@@ -65,8 +65,9 @@ func (c *Cluster) withLocalCosts(n *world.Node, s ufs.Store) ufs.Store {
 	return &localStore{s, n, &c.cfg.Model.Store, &c.cfg.Model.Disk}
 }
 
-// localStore charges a node for under-store requests that transfer data. The cost of other requests
-// is included in the cost of their operations.
+// localStore wraps an under store and charges a node CPU and disk time for reading and writing
+// objects. Metadata requests are not charged here, because the model includes them in the cost of
+// the namespace operation that issues them.
 type localStore struct {
 	ufs.Store
 	n    *world.Node
@@ -140,8 +141,8 @@ func (w *localWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Commit implements ufs.Writer. The bytes queue at the disk, and concurrent commits share the fixed
-// cost (see world.DiskConfig.GroupCommit).
+// Commit implements ufs.Writer. It waits for the simulated disk to write the bytes, and then for a
+// sync, which concurrent commits can share (see world.DiskConfig.GroupCommit).
 func (w *localWriter) Commit(ctx context.Context) (ufs.Entry, error) {
 	if err := w.s.n.Flush(ctx, perKiB(w.s.m.FlushKiBNs, w.written)); err != nil {
 		return ufs.Entry{}, err

@@ -17,15 +17,16 @@ import (
 // simulated disk. Each master's Pebble store instead lives on a private, thread-safe file system in
 // memory, which takes no virtual time and loses everything unsynced in a crash.
 //
-// The bytes of Pebble's files depend on the timing of those goroutines; the keys and values do not.
-// To keep the history a function of the seed, the bytes never enter the simulation: a checkpoint is
-// kept here, and the journal gets a file with its number.
+// The layout of Pebble's files depends on the timing of those goroutines, although the stored keys
+// and values do not. To keep runs deterministic, Pebble's files never enter the simulation.
+// Checkpoints are kept in pebbleStores.checkpoints, and the journal's snapshot contains only an
+// index into that slice.
 
 // pebbleStores holds the Pebble stores of a cluster's masters.
 type pebbleStores struct {
 	disks       map[*world.Node]*vfs.MemFS
 	open        map[*world.Node]*pebbleStore
-	checkpoints []*vfs.MemFS // each has one checkpoint, in checkpointDir
+	checkpoints []*vfs.MemFS // Each file system in checkpoints holds one Pebble checkpoint, in checkpointDir.
 }
 
 const (
@@ -63,8 +64,8 @@ func (c *Cluster) openState(n *world.Node) (inodestore.Store, error) {
 	if p.disks[n] == nil {
 		p.disks[n] = vfs.NewCrashableMem()
 	}
-	// The inode cache is small enough to evict. Pebble's log is dropped because it is written from
-	// Pebble's goroutines.
+	// The inode cache is small, so that evictions occur. Pebble's log messages are discarded,
+	// because they come from goroutines that the simulator does not control.
 	opts := inodestore.Options{InodeCacheBytes: 64 << 10, BlockCacheBytes: 1 << 20, Logger: discard}
 	s, err := inodestore.OpenPebble(pebbleHost{n, p.disks[n]}, stateDir, opts)
 	if err != nil {

@@ -92,7 +92,8 @@ func TestFailoverReportsNoLostFiles(t *testing.T) {
 	b.step("write", func(ctx context.Context) error {
 		return b.client.WriteFile(ctx, "/f", data(0), client.WithWriteType(dfs.WriteAsyncThrough))
 	})
-	// One worker stays up, because a leader with no workers waits indefinitely.
+	// Crash only the worker that has the file. A leader with no registered workers would never
+	// declare the file lost.
 	for i, w := range b.c.Workers {
 		if b.c.Worker(i).Store().NumBlocks() > 0 {
 			w.Crash()
@@ -106,9 +107,9 @@ func TestFailoverReportsNoLostFiles(t *testing.T) {
 	b.wantPersistStatus("after the registration timeout", b.client, "/", [3]int{0, 0, 1})
 }
 
-// TestPersistStatusFollowsNames checks that PersistStatus finds a waiting file after a rename and
-// through each hard link, and not after its removal. Operators rely on an empty result before
-// shutting down.
+// TestPersistStatusFollowsNames checks that PersistStatus finds a file that awaits persistence
+// under its new name after a rename, and under each of its hard links, but not after its removal.
+// This matters because operators take an empty result to mean that it is safe to shut down.
 func TestPersistStatusFollowsNames(t *testing.T) {
 	b := newTestCluster(t, 2, Config{Masters: 1, Workers: 2})
 	b.step("write", func(ctx context.Context) (err error) {
@@ -119,7 +120,7 @@ func TestPersistStatusFollowsNames(t *testing.T) {
 		}
 		return err
 	})
-	for _, w := range b.c.Workers { // keeps the files in the queue
+	for _, w := range b.c.Workers { // Pausing the workers prevents the files from being persisted.
 		w.Pause()
 	}
 	b.step("persist", func(ctx context.Context) error {

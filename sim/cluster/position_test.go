@@ -10,8 +10,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestPositionsOverFailovers checks that every kind of mutation returns a journal position, that
-// positions increase across failovers, and that a rejected mutation resets the position to zero.
+// TestPositionsOverFailovers checks that every kind of mutation returns the position of its entry
+// in the journal, and that these positions keep increasing across failovers. A rejected mutation
+// must return position zero.
 func TestPositionsOverFailovers(t *testing.T) {
 	b := newTestCluster(t, 1, Config{Masters: 3, Workers: 1})
 	var reported atomic.Uint64

@@ -53,14 +53,15 @@ func (b *testCluster) wantReplicas(what string, p dfs.Path, want int) {
 	b.step(what, func(ctx context.Context) error { return b.checkReplicas(ctx, p, want) })
 }
 
-// large returns data that fills six blocks when written with inBlocks, so that each worker keeps
-// some blocks and drops others.
+// large returns data that fills six blocks when written with the option inBlocks. With several
+// blocks, a worker may have to keep some blocks of the file and drop others.
 func large() []byte { return bytes.Repeat([]byte("0123456"), 6<<20/7) }
 
 var inBlocks = client.WithBlockSize(1 << 20)
 
-// TestExcessReplicasAreDropped checks that each block is reduced to the file's maximum replication,
-// on the workers that readers choose, and that neither a job nor a policy exceeds the maximum.
+// TestExcessReplicasAreDropped checks that replicas beyond a file's maximum replication are
+// dropped, and that the remaining ones are on the workers that clients read from. Neither a job nor
+// a policy may exceed the maximum.
 func TestExcessReplicasAreDropped(t *testing.T) {
 	b := newTestCluster(t, 6, Config{Masters: 1, Workers: 4, Jobs: true})
 	b.step("write", func(ctx context.Context) error { return b.client.WriteFile(ctx, "/f", large(), inBlocks) })

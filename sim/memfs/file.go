@@ -78,7 +78,8 @@ func (f *file) Sync() error {
 // SyncData implements vfs.File.
 func (f *file) SyncData() error { return f.Sync() }
 
-// SyncTo implements vfs.File. It guarantees nothing and is a no-op.
+// SyncTo implements vfs.File. It is a no-op, which is allowed because SyncTo does not guarantee
+// durability.
 func (*file) SyncTo(int64) (fullSync bool, err error) { return false, nil }
 
 // Prefetch implements vfs.File.

@@ -39,8 +39,8 @@ func readAll(t *testing.T, fs *FS, name string) []byte {
 	return data
 }
 
-// TestPackingPreservesCorruption checks that a flipped bit anywhere in generated content is read
-// back. Otherwise packing would hide bit rot and bugs that write wrong bytes.
+// TestPackingPreservesCorruption checks that a file with one flipped bit reads back with that bit
+// still flipped. Otherwise the compact encoding would hide bit rot and bugs that write wrong bytes.
 func TestPackingPreservesCorruption(t *testing.T) {
 	fs := New()
 	for _, size := range []int{7, 8, 9, maxSparseBytes, maxSparseBytes + 1} {

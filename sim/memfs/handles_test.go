@@ -7,7 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// process keeps files and directories open while their names change.
+// process is a simulated program that keeps files and directories open while it renames and removes
+// them.
 type process struct {
 	fs   vfs.FS
 	rng  *rand.Rand
@@ -19,8 +20,8 @@ type keptOpen struct{ vfs.File }
 
 func (keptOpen) Close() error { return nil }
 
-// step performs one random operation. Directories are renamed only within their parent, because
-// Pebble's MemFS could otherwise sync a cycle.
+// step performs one random operation. It never moves a directory to another parent, because in
+// Pebble's MemFS that can create a cycle among the synced directory entries.
 func (p *process) step() (seen string, err error) {
 	dir := func() string { return []string{"/d", "/e"}[p.rng.IntN(2)] }
 	name := func() string { return dir() + []string{"/a", "/b"}[p.rng.IntN(2)] }
@@ -54,8 +55,8 @@ func (p *process) step() (seen string, err error) {
 }
 
 // TestHandlesMatchPebble checks that writes and syncs through open handles behave as in Pebble's
-// MemFS while names change. After each step it compares the crash state and verifies that earlier
-// copies are unchanged.
+// MemFS while files are renamed and removed. After each step it compares what a crash would leave
+// in the two file systems, and verifies that the previous result of Synced has not changed.
 func TestHandlesMatchPebble(t *testing.T) {
 	for seed := range uint64(12) {
 		ours, theirs := New(), vfs.NewCrashableMem()

@@ -227,7 +227,7 @@ func (fs *FS) Lock(name string) (io.Closer, error) {
 	return &lock{fs.locked, name}, nil
 }
 
-// lock is a held entry of FS.locked.
+// lock is a file lock returned by FS.Lock.
 type lock struct {
 	locked map[string]bool // nil after Close
 	name   string
@@ -273,7 +273,8 @@ func (*FS) GetDiskUsage(string) (vfs.DiskUsage, error) { return vfs.DiskUsage{},
 // Unwrap implements vfs.FS.
 func (*FS) Unwrap() vfs.FS { return nil }
 
-// Exchange durably swaps the entries of one name in the root directories of two file systems.
+// Exchange swaps the file or directory called name in the root of a with the one in the root of b,
+// and syncs both roots.
 func Exchange(a, b *FS, name string) {
 	x, y := a.root.entries[name], b.root.entries[name]
 	a.root.set(name, y)

@@ -118,8 +118,8 @@ func TestMatchesPebble(t *testing.T) {
 	}
 }
 
-// TestPackedIsSmall checks that the data and meta files of a small cached file take only a few
-// words.
+// TestPackedIsSmall checks that the two files in which a worker caches a small file (data and
+// metadata) each take less than 100 bytes of memory.
 func TestPackedIsSmall(t *testing.T) {
 	var data, meta node
 	data.write(content.Of("/f", 0).Bytes(4096), 0)

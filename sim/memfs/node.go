@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// node is a file or a directory. The zero value is an empty file. A file stays packed until it is
-// synced or receives bytes that cannot be packed, so small files in a worker's cache usually stay
-// packed.
+// node is a file or a directory. The zero value is an empty file. A file starts in a compact
+// encoding (see packed) and is converted to plain bytes when it is synced or receives data that the
+// encoding cannot represent. Small files in a worker's cache usually stay compact.
 type node struct {
 	packed packed
 	*body  // nil while the file is packed
@@ -32,7 +32,7 @@ func (n *node) isDir() bool { return n.body != nil && n.entries != nil }
 // set sets a directory entry, or removes it if child is nil. The first change to a name after a
 // sync is recorded in undo.
 func (n *node) set(name string, child *node) {
-	name = strings.Clone(name) // avoid retaining the whole path
+	name = strings.Clone(name) // Copy the name, because a substring would keep the whole path in memory.
 	if _, noted := n.undo[name]; !noted && n.undo != nil {
 		n.undo[name] = n.entries[name]
 	}

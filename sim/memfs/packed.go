@@ -8,10 +8,12 @@ import (
 )
 
 // packed is a compact, lossless encoding of a file's contents. The empty string is an empty file.
-// Any other value starts with a format byte and a 4-byte size, followed by:
+// Any other value starts with a format byte and a 4-byte size. There are two formats:
 //
-//	generated  the content.ID that determines all bytes (a cached copy of a simulated file)
-//	sparse     index (1 byte) and value (uvarint) of each nonzero word (a worker's meta file)
+//   - generated stores only the content.ID from which all bytes can be regenerated. It suits cached
+//     copies of the workload's files.
+//   - sparse stores the index (1 byte) and value (uvarint) of each nonzero 8-byte word. It suits a
+//     worker's meta files, which are mostly zeros.
 type packed string
 
 const (
@@ -53,8 +55,9 @@ func (k packed) read(p []byte, offset int) {
 }
 
 // with returns the file that results from writing p at offset, or false if neither format can
-// represent it. The generated format requires a write of the whole file and verifies every byte. A
-// sparse file is re-encoded on each write, which is cheap because its size is bounded.
+// represent the result. It uses the generated format only if p covers the whole file and equals the
+// output of a content.ID. Otherwise it re-encodes the whole file in the sparse format, which is
+// cheap because sparse files are small.
 func (k packed) with(p []byte, offset int) (packed, bool) {
 	size := max(k.size(), offset+len(p))
 	out := binary.LittleEndian.AppendUint32(make([]byte, 1, 128), uint32(size))

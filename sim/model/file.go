@@ -74,7 +74,7 @@ const (
 	maxCores = 4096
 	maxRate  = 1e12
 
-	maxSpread = 3 // the 99th percentile is 1,000 times the median
+	maxSpread = 3 // At this spread, the 99th percentile is 1,000 times the median.
 )
 
 // Check returns an error that lists all out-of-range values by their JSON keys. It does not check
@@ -143,8 +143,8 @@ func (c *validator) fail(key string, value float64, want string) {
 	c.err = errors.Join(c.err, fmt.Errorf("%s: %v, want %s", key, value, want))
 }
 
-// ns validates a duration in nanoseconds. Fractions are allowed, because per-KiB costs can be below
-// one.
+// ns validates a duration in nanoseconds. Fractions are allowed, because a per-KiB cost can be less
+// than a nanosecond.
 func (c *validator) ns(key string, value float64) {
 	if !(value >= 0 && value <= maxNs) || math.IsNaN(value) {
 		c.fail(key, value, fmt.Sprintf("0 to %g nanoseconds", maxNs))
@@ -158,8 +158,8 @@ func (c *validator) spread(key string, value float64) {
 	}
 }
 
-// tableKeys validates the keys of a table. They must include Other and, unless allowed is nil, be a
-// subset of allowed.
+// tableKeys validates the keys of Model.Methods or Model.Operations. The keys must include Other
+// and, unless allowed is nil, must all be listed in allowed.
 func (c *validator) tableKeys(key string, names, allowed []string) {
 	if !slices.Contains(names, Other) {
 		c.err = errors.Join(c.err, fmt.Errorf("%s: missing the default entry %q", key, Other))

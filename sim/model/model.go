@@ -39,14 +39,19 @@ type Model struct {
 	Time    time.Time `json:"time"`
 	Machine Machine   `json:"machine"`
 
-	Cores       int     `json:"cores"`       // per machine
-	Slack       float64 `json:"slack"`       // see world.Machine
-	QueueSpread float64 `json:"queueSpread"` // see world.Machine
-	SpinShare   float64 `json:"spinShare"`   // see world.Costs
-	LatencyNs   float64 `json:"latencyWaitNs"`
-	WakeupNs    float64 `json:"wakeupNs"`    // cost of waking a goroutine
-	StartNs     float64 `json:"startWaitNs"` // delay before a new goroutine runs
-	// Fraction of the run-queue wait that is added to StartNs.
+	Cores int `json:"cores"` // per machine
+	// Slack is the overhead of context switches and the kernel, as a fraction of the CPU work; see
+	// world.Machine.
+	Slack float64 `json:"slack"`
+	// QueueSpread is the random variation of the wait for a core; see world.Machine.
+	QueueSpread float64 `json:"queueSpread"`
+	// SpinShare is the fraction of a message's cost that threads spend spinning; see world.Costs.
+	SpinShare float64 `json:"spinShare"`
+	LatencyNs float64 `json:"latencyWaitNs"`
+	WakeupNs  float64 `json:"wakeupNs"`    // cost of waking a goroutine
+	StartNs   float64 `json:"startWaitNs"` // delay before a new goroutine runs
+	// StartShare is the fraction of the current run-queue wait that a new goroutine waits in
+	// addition to StartNs.
 	StartShare float64 `json:"startQueueShare"`
 	IdleNs     float64 `json:"idleNs"`  // cost of receiving a message while idle
 	SleepNs    float64 `json:"sleepNs"` // added to IdleNs after a long idle period
@@ -101,8 +106,9 @@ type Disk struct {
 	CreateNs   float64 `json:"createNs"`
 	WriteKiBNs float64 `json:"writeKiBNs"`
 	SyncCPUNs  float64 `json:"syncNs"`
-	SyncNs     float64 `json:"syncWaitNs"` // the median
-	// Standard deviation of the logarithm of sync times, also for the journal and the under store.
+	SyncNs     float64 `json:"syncWaitNs"` // SyncNs is the median duration of a sync.
+	// SyncSpread is the standard deviation of the logarithm of sync durations. It also applies to
+	// syncs of the journal and the under store.
 	SyncSpread     float64 `json:"syncSpread"`
 	BytesPerSecond float64 `json:"writeBytesPerSecond"`
 }
@@ -156,9 +162,9 @@ func (m *Model) Idle(idle time.Duration) time.Duration {
 	return time.Duration(m.IdleNs + m.SleepNs)
 }
 
-// sleepAfter is the idle time after which a process is expensive to wake. By then its threads have
-// stopped spinning, and a hypervisor, which polls for 200 µs (KVM's halt_poll_ns), has given the
-// core away.
+// sleepAfter is the idle time after which a process is expensive to wake. By then the process's
+// threads have stopped spinning, and the hypervisor has descheduled the virtual CPU (KVM polls for
+// 200 µs first; see halt_poll_ns).
 const sleepAfter = 350 * time.Microsecond
 
 // Spread implements world.Costs.
@@ -228,8 +234,8 @@ func (m *Model) NewMachine() *world.Machine {
 	return on
 }
 
-// DiskConfig returns the model's disk configuration. Free operations get one nanosecond, because
-// zero would select the default.
+// DiskConfig returns the model's disk configuration. Operations that should cost nothing get a cost
+// of one nanosecond, because zero would select the default cost.
 func (m *Model) DiskConfig() world.DiskConfig {
 	return world.DiskConfig{
 		Rate: m.Disk.BytesPerSecond, ReadRate: 1e15, Op: 1, Sync: max(time.Duration(m.Disk.SyncNs), 1),

@@ -24,9 +24,9 @@ func (c Content) ID() content.ID { return content.Of(string(c.Name), c.Write) }
 // Bytes returns the whole content.
 func (c Content) Bytes() []byte { return c.ID().Bytes(int(c.Size)) }
 
-// FirstMismatch compares got, the result of reading want bytes at offset, with the content. It
-// returns the file offset of the first difference, or -1. If the length is wrong, the difference is
-// at the end of the shorter one.
+// FirstMismatch compares got, the result of reading want bytes at offset, with the expected
+// content. It returns the file offset of the first difference, or -1 if there is none. If got is
+// too short or too long, the difference is at the first missing or extra byte.
 func (c Content) FirstMismatch(got []byte, offset, want int64) int64 {
 	if at := c.ID().FirstMismatch(got, offset); at >= 0 {
 		return offset + int64(at)
@@ -48,15 +48,15 @@ func (o Contents) CheckRead(client int, p dfs.Path, c Content, got []byte, offse
 	return at < 0
 }
 
-// Versions checks that each write increments a file's version exactly once, which is the only way
-// to detect a duplicated overwrite. The version must grow by at least the number of acknowledged
-// writes, and by at most the number of started writes.
+// Versions checks that each write increments a file's version exactly once. An overwrite that is
+// applied twice leaves the same content, so only the version reveals it. The version must grow by
+// at least the number of acknowledged writes, and by at most the number of started writes.
 type Versions struct{ Log *Log }
 
 // WriteCount counts the writes to a file since its first observed version.
 type WriteCount struct {
 	First                 uint32 // the first observed version, or 0
-	Acknowledged, Started uint32 // writes since then
+	Acknowledged, Started uint32 // These count the writes since First was observed.
 }
 
 // Check checks a version that was observed while no write was in progress. The first observation

@@ -11,7 +11,8 @@ func convergence() Convergence {
 	return Convergence{&Log{Now: func() time.Duration { return 0 }, Mix: func(string) {}}}
 }
 
-// TestJobsConverge checks that faults excuse a failed job, but not one that never finishes.
+// TestJobsConverge checks that a failed job is acceptable in a run with faults, and that a job that
+// never finishes is always a violation.
 func TestJobsConverge(t *testing.T) {
 	for _, test := range []struct {
 		state            string

@@ -28,8 +28,8 @@ func (o *ExclusiveCreates) Begin(p dfs.Path) {
 	o.races[p].begun++
 }
 
-// End checks the outcome of a create. Errors other than AlreadyExists leave it unknown. Clients are
-// numbered from 1.
+// End checks the result of a create by a client, whose number must be at least 1. An error other
+// than AlreadyExists is ignored, because the create may or may not have happened.
 func (o *ExclusiveCreates) End(p dfs.Path, client int, err error) {
 	r := o.races[p]
 	switch {
@@ -51,8 +51,9 @@ func (o *ExclusiveCreates) Winner(p dfs.Path) int {
 	return 0
 }
 
-// CheckRead checks that a read returned the content of one writer, identified by found. If winner
-// was known when the read started, it must be that writer.
+// CheckRead checks a read of p. found is the client whose content the read returned, or 0 if the
+// content matches no client. winner is the result of Winner when the read started. If winner is not
+// 0, found must equal it.
 func (o *ExclusiveCreates) CheckRead(client int, p dfs.Path, winner, found int) {
 	if found == 0 || winner != 0 && found != winner {
 		o.log.Report("exclusive-create", "client %d: %s has the content of client %d, but client %d created it",

@@ -15,8 +15,8 @@ type Durability struct {
 	hits    map[dfs.FileVersion][]hit
 }
 
-// Disk identifies the contents of a worker's disk. It changes with a wipe, and moves with the
-// contents when an operator attaches them to another worker.
+// Disk identifies the contents of a worker's disk. A wiped disk gets a new ID. A disk that an
+// operator attaches to another worker keeps its ID.
 type Disk int
 
 // Layout describes how a file version is divided into blocks.
@@ -67,23 +67,26 @@ func (o *Durability) RecordHit(f dfs.FileVersion, d Disk, from, to int64) {
 	o.hits[f] = append(o.hits[f], hit{d, from, to})
 }
 
-// Retire records that the cluster declared a disk safe to remove. The disk stops being a holder and
-// does not count as hit, so its removal excuses no loss.
+// Retire records that the cluster declared a disk safe to remove, as at the end of decommissioning.
+// The disk no longer counts as holding any block. Removing it is not a fault, so any data loss that
+// results is a violation.
 func (o *Durability) Retire(d Disk) {
-	for b, disks := range o.holders { // the order has no effect
+	for b, disks := range o.holders { // Map iteration order does not affect the result.
 		o.holders[b] = slices.DeleteFunc(disks, func(x Disk) bool { return x == d })
 	}
 }
 
-// AnyHit reports whether a fault hit any part of a file version on any disk.
+// AnyHit reports whether a fault destroyed or corrupted any part of a file version on any disk.
 func (o *Durability) AnyHit(f dfs.FileVersion) bool { return len(o.hits[f]) > 0 }
 
-// WasHit reports whether a fault hit a part of the range [from, to) of a file version on a disk.
+// WasHit reports whether a fault destroyed or corrupted any of the bytes [from, to) of a file
+// version on disk d.
 func (o *Durability) WasHit(f dfs.FileVersion, d Disk, from, to int64) bool {
 	return slices.Contains(o.HitDisks(f, from, to), d)
 }
 
-// HitDisks returns the disks on which a fault hit a part of the range [from, to) of a file version.
+// HitDisks returns the disks on which a fault destroyed or corrupted any of the bytes [from, to) of
+// a file version.
 func (o *Durability) HitDisks(f dfs.FileVersion, from, to int64) (disks []Disk) {
 	for _, h := range o.hits[f] {
 		if h.from < to && from < h.to && !slices.Contains(disks, h.disk) {
@@ -93,9 +96,13 @@ func (o *Durability) HitDisks(f dfs.FileVersion, from, to int64) (disks []Disk) 
 	return disks
 }
 
-// ExcusedBlocks returns the blocks whose loss is explained by faults. For such a block, every known
-// holder was hit or is listed in unavailable, and those disks number at least replicas. The second
-// condition covers holders that could not be observed because their worker was down.
+// ExcusedBlocks returns the blocks of a file that the injected faults may legitimately have made
+// unreadable. A disk counts as failed for a block if a fault damaged the block on it, or if the
+// disk is listed in unavailable.
+//
+// A block is returned if every disk known to hold it has failed, and at least replicas disks have
+// failed in total. The count is needed because a replica is not recorded if its worker was down
+// when the write returned.
 func (o *Durability) ExcusedBlocks(l Layout, replicas int, unavailable []Disk) (blocks []uint32) {
 	for index := range l.Blocks() {
 		from, to := l.Span(index)

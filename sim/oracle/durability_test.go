@@ -7,8 +7,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestExcusedBlocks checks that a block is excused only when each of its holders was hit within
-// that block.
+// TestExcusedBlocks checks that the loss of a block is acceptable only if faults damaged that very
+// block on every disk that held it.
 func TestExcusedBlocks(t *testing.T) {
 	l := Layout{File: dfs.FileVersion{Inode: 7, Version: 2}, Length: 150, BlockSize: 100}
 	const a, b, c Disk = 0, 1, 2

@@ -12,7 +12,7 @@ const maxRecorded = 20
 // help to find the cause. The simulator runs one goroutine at a time, so Log needs no lock.
 type Log struct {
 	Now         func() time.Duration // returns the virtual time
-	Mix         func(text string)    // adds text to the run's history hash
+	Mix         func(text string)    // Mix adds text to the hash of the run's events.
 	OnViolation func(Violation)      // if not nil, called for every violation
 	Recorded    []Violation          // the first maxRecorded violations
 	Count       int

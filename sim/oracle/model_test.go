@@ -52,7 +52,7 @@ func TestTreeAgainstMap(t *testing.T) {
 				delete(model, p)
 			case k == 6:
 				move(files[r.IntN(len(files))], under())
-			case k == 7: // over another file
+			case k == 7: // Rename a file over another file.
 				move(files[r.IntN(len(files))], files[r.IntN(len(files))])
 			case k == 8 && len(dirs) > 0:
 				fresh++

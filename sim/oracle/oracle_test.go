@@ -34,8 +34,8 @@ func expect(t *testing.T, b *Log, when string, texts ...string) {
 
 func failed(kind dfs.Kind) error { return dfs.Errorf(kind, "test", "/x", "injected error") }
 
-// TestLog checks that all violations are counted and added to the history, and that the first
-// twenty are stored.
+// TestLog checks that all violations are counted and passed to Log.Mix, and that the first twenty
+// are stored.
 func TestLog(t *testing.T) {
 	b, mixed := newLog()
 	callbacks := 0
@@ -129,7 +129,7 @@ func TestRegisters(t *testing.T) {
 	if n := write(nil) + write(nil); n != 3 {
 		t.Fatalf("the first two values sum to %d, want 3", n)
 	}
-	o.EndRead(early, []byte("1")) // it started before both writes
+	o.EndRead(early, []byte("1")) // The stale value is valid, because this read started before both writes.
 	expect(t, b, "before and during")
 	o.EndRead(o.BeginRead(0, 9), []byte("1"))
 	expect(t, b, "stale", "client 9: register 0 returned 1")
@@ -150,7 +150,7 @@ func TestRegisters(t *testing.T) {
 	if n, _ := o.BeginWrite(0); n != 4 {
 		t.Fatal("want value 4")
 	}
-	o.EndRead(o.BeginRead(0, 8), []byte("4")) // read before it is acknowledged
+	o.EndRead(o.BeginRead(0, 8), []byte("4")) // A read may see a write that is still in progress.
 	o.EndRead(o.BeginRead(0, 9), []byte("3"))
 	expect(t, b, "a later read returns an older value", "client 8 saw it")
 	for range maxIndeterminate {
@@ -185,8 +185,8 @@ func TestVersions(t *testing.T) {
 	}
 }
 
-// TestExclusiveCreates checks that two winners, a loser's content, and a conflict without a
-// competitor are all reported.
+// TestExclusiveCreates checks that the oracle reports two successful creates of one file, a file
+// with the content of a create that failed, and AlreadyExists when no other create had started.
 func TestExclusiveCreates(t *testing.T) {
 	b, _ := newLog()
 	o := NewExclusiveCreates(b)

@@ -23,7 +23,7 @@ type trackedFile struct {
 // cachedPages lists the pages that one worker held at the last check.
 type cachedPages struct {
 	worker  string
-	process any // changes when the worker restarts
+	process any // process identifies the worker's process, and changes when the worker restarts.
 	pages   []int64
 }
 
@@ -39,8 +39,8 @@ func (o *Pins) Untrack(f dfs.FileVersion) {
 	o.tracked = slices.DeleteFunc(o.tracked, func(w *trackedFile) bool { return w.status.File() == f })
 }
 
-// Check compares a worker's pages with those at the previous check. A missing page is excused if
-// damaged reports that a disk fault affected it.
+// Check reports pinned pages that a worker held at the previous check but no longer holds. It
+// ignores a missing page if damaged reports that a disk fault affected the page.
 func (o *Pins) Check(
 	worker string, process any, store *blockstore.Store, damaged func(f dfs.FileVersion, offset int64) bool,
 ) {

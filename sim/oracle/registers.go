@@ -9,26 +9,29 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Registers checks that metadata and file contents are linearizable across clients. A register
-// holds a counter that one writer at a time increments. A read that starts after a value was
-// acknowledged, or returned by another read, must return that value or a later one. It must never
-// return a value that was not written.
+// Registers checks that metadata and file contents are linearizable across clients. A register is a
+// counter, stored in a file or an extended attribute, that one writer at a time increments. A read
+// that starts after a value was acknowledged, or returned by another read, must return that value
+// or a later one. A read must never return a value that was not written.
 //
-// A failed write may take effect at any later time, even after acknowledged writes, so its value is
-// always accepted. A register is no longer written after maxIndeterminate failed writes.
+// A failed write may take effect at any later time, even after acknowledged writes, so a read may
+// always return its value. A register is no longer written after maxIndeterminate failed writes.
 type Registers struct {
 	log       *Log
 	registers []register
 }
 
 type register struct {
-	started, observed uint64 // highest value that a write started with, and that a client observed
-	by                string // which client observed it and when, for violation messages
+	// Started is the highest value that any write has attempted. observed is the highest value that
+	// was acknowledged or read.
+	started, observed uint64
+	by                string // by describes the client that first saw observed, for violation messages.
 	indeterminate     []uint64
 	writing           bool
 }
 
-// maxIndeterminate limits the failed writes per register, because each one weakens the check.
+// maxIndeterminate limits the failed writes per register. A read may always return the value of a
+// failed write, so too many of them would make the check meaningless.
 const maxIndeterminate = 8
 
 // NewRegisters returns n registers with the value 0.
@@ -115,6 +118,6 @@ func (o *Registers) EndReadNotFound(l RegisterRead, err error) {
 // Path returns the path of register i.
 func (o *Registers) Path(i int) dfs.Path { return dfs.Path("/boards/b" + strconv.Itoa(i)) }
 
-// InContent reports whether register i is stored as the content of a file. The second half of the
-// registers are; the first half are extended attributes of directories.
+// InContent reports whether register i is stored as the content of a file, rather than as an
+// extended attribute of a directory. The upper half of the registers are files.
 func (o *Registers) InContent(i int) bool { return i >= (len(o.registers)+1)/2 }

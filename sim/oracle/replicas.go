@@ -4,8 +4,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Replicas checks that a write has all its replicas at the moment it is acknowledged. A later disk
-// loss would rarely reveal a missing replica, because most files are persisted by then.
+// Replicas checks that a write has all its replicas at the moment it is acknowledged. Waiting for a
+// disk failure to expose a missing replica would rarely work, because most files are persisted
+// before any disk fails.
 type Replicas struct{ Log *Log }
 
 // CheckAcknowledged checks the replica count of one block of a file that was just acknowledged.
@@ -16,8 +17,8 @@ func (o Replicas) CheckAcknowledged(client int, p dfs.Path, block uint32, replic
 	}
 }
 
-// Sessions checks that, without faults, a live client keeps its session, which exactly-once retries
-// depend on.
+// Sessions checks that a live client never loses its session in a run without faults. The master
+// needs the session to deduplicate the client's retries.
 type Sessions struct{ Log *Log }
 
 // CheckExpired checks the number of sessions that expired in a run without faults.

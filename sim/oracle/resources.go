@@ -5,9 +5,9 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Capacity checks that no tier of a worker exceeds its capacity. The caller skips workers that have
-// just started: recovery adopts everything on the disk, including evictions that a crash undid, and
-// the evictor needs time to catch up (see tier.ForceReserve).
+// Capacity checks that no tier of a worker exceeds its capacity. The caller must skip workers that
+// have just started. A starting worker loads every block on its disk, including evicted blocks
+// whose deletion a crash undid, and needs time to evict the excess (see tier.ForceReserve).
 type Capacity struct{ Log *Log }
 
 // Check checks the tiers of one worker.

@@ -10,8 +10,9 @@ import (
 // Tree is a model of the files that a single client owns. It checks that acknowledged files exist,
 // that removed files do not, and that nothing else appears.
 //
-// order and dirs are slices so that random choices among them are deterministic. A path affected by
-// an indeterminate operation is removed from files and dirs, along with its ancestors.
+// order and dirs are slices so that random choices among them are deterministic. When an operation
+// fails with an unknown outcome, the paths that it touched and their ancestors are removed from
+// files and dirs.
 type Tree struct {
 	Log            *Log
 	Client         int
@@ -25,7 +26,7 @@ type Tree struct {
 type File struct {
 	Content
 	WriteType dfs.WriteType
-	Replicas  int    // replicas of each block that the write guaranteed before persistence
+	Replicas  int    // Replicas is the number of replicas that each block must have until the file is persisted.
 	Layout    Layout // set when the write is acknowledged
 	Mode      uint32 // 0 if never changed
 	Attribute string // value of the xattr AttributeName; empty if unset
@@ -35,12 +36,12 @@ type File struct {
 // State maps paths to their expected files. A nil file means that the path does not exist.
 type State map[dfs.Path]*File
 
-// Indeterminate is a mutation with an unknown outcome. One of its states must hold at the end of
-// the run.
+// Indeterminate is a mutation with an unknown outcome. At the end of the run, the file system must
+// match one of States.
 type Indeterminate struct {
 	Op      string
 	States  []State
-	Subtree bool // everything below the paths is unknown too
+	Subtree bool // Subtree is set if everything below the paths in States is also unknown.
 }
 
 // Len returns the number of known files.
@@ -117,8 +118,9 @@ func renamedPath(p, from, to dfs.Path) dfs.Path {
 	return to + "/" + dfs.Path(from.Relative(p))
 }
 
-// RecordIndeterminate records a mutation that results in either before or after, which must have
-// the same paths. It removes those paths and their ancestors from the model.
+// RecordIndeterminate records a mutation with an unknown outcome. before and after are the states
+// without and with the mutation, and must have the same keys. RecordIndeterminate removes those
+// paths and their ancestors from the model.
 func (t *Tree) RecordIndeterminate(what string, before, after State) {
 	t.indeterminates = append(t.indeterminates, Indeterminate{Op: what, States: []State{before, after}})
 	for p := range before {
@@ -207,8 +209,8 @@ func (t *Tree) CheckStatus(p dfs.Path, s *dfs.FileStatus) {
 // AttributeName is the name of the extended attribute that File.Attribute models.
 const AttributeName = "user.oracle"
 
-// CheckListing checks a complete listing of dir. It must contain all known entries, and may contain
-// others only if they are indeterminate.
+// CheckListing checks a complete listing of dir. The listing must contain every entry in the model.
+// Any other entry must stem from a mutation with an unknown outcome.
 func (t *Tree) CheckListing(dir dfs.Path, names []string) {
 	want := t.children(dir)
 	for _, name := range names {
@@ -247,8 +249,9 @@ func (f *File) WrittenThrough() bool {
 	return f.WriteType == dfs.WriteThrough || f.WriteType == dfs.WriteCacheThrough
 }
 
-// CheckResolved checks, once the cluster is idle, that one of the states of d holds completely.
-// found must report whether a path holds the given file, or does not exist if the file is nil.
+// CheckResolved checks that the file system fully matches one of the possible outcomes of d. Call
+// it once the cluster is idle. found must report whether a path holds the given file or, if the
+// file is nil, whether the path does not exist.
 func (t *Tree) CheckResolved(d Indeterminate, found func(dfs.Path, *File) bool) {
 	if d.Subtree {
 		return

@@ -55,8 +55,8 @@ func TestTreeTracksMutations(t *testing.T) {
 	tree.RecordRemove("/never")
 }
 
-// TestIndeterminate checks that an indeterminate operation removes its paths and their ancestors
-// from the model, and excuses only those paths.
+// TestIndeterminate checks that an operation with an unknown outcome removes its paths and their
+// ancestors from the model, and that all other paths are still checked.
 func TestIndeterminate(t *testing.T) {
 	b, _ := newLog()
 	tree := Tree{Log: b}
@@ -126,8 +126,8 @@ func TestCheckStatus(t *testing.T) {
 	expect(t, b, "lost and resurrected", "/f was acknowledged and is lost", "/g was removed but still exists")
 }
 
-// TestIndeterminateRename checks that a failed directory rename does not excuse a lost or
-// duplicated file.
+// TestIndeterminateRename checks that a lost or duplicated file is reported even if its directory
+// was the subject of a rename with an unknown outcome.
 func TestIndeterminateRename(t *testing.T) {
 	b, _ := newLog()
 	tree := Tree{Log: b}

@@ -31,7 +31,8 @@ func (o *Foreign) Protect(e *ForeignEntry) {
 	o.entries = append(o.entries, e)
 }
 
-// Check reports a protected entry, once, if intact is false for all of its paths.
+// Check reports a violation if a protected entry is no longer intact at any of its paths. Each
+// entry is reported at most once.
 func (o *Foreign) Check(e *ForeignEntry, intact func(dfs.Path, *ForeignEntry) bool) {
 	if !e.protected {
 		return

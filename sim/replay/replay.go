@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// Save returns everything needed to replay a run. If ctx is done, the run was interrupted and no
-// history is saved.
+// Save returns everything needed to replay a run. If ctx is done, the run was interrupted, so the
+// result has no history hash to compare a replay with.
 func Save(ctx context.Context, o scenario.Outcome) (saved.Run, error) {
 	text, err := o.Scenario.Text()
 	if err != nil {
@@ -42,9 +42,10 @@ func Scenario(r saved.Run) (*scenario.Scenario, error) {
 // ErrOtherVersion means that a run was saved by a different version of the code.
 var ErrOtherVersion = errors.New("version mismatch")
 
-// Run replays a saved run with its seed and with the outputs in o. It returns ErrOtherVersion,
-// without running, if the code version differs. If the history differs, it returns the complete
-// outcome and an error. anyVersion disables both checks.
+// Run replays a saved run with its original seed. The other options come from o. If the run was
+// saved by a different version of the code, Run returns ErrOtherVersion without running. If the
+// replay's history hash differs from the saved one, Run returns the outcome and an error.
+// anyVersion disables both checks.
 func Run(ctx context.Context, r saved.Run, o scenario.Options, anyVersion bool) (scenario.Outcome, error) {
 	if err := r.Check(saved.Version()); err != nil && !anyVersion {
 		return scenario.Outcome{}, fmt.Errorf("%w: %w; build that commit, or use --any-version", ErrOtherVersion, err)

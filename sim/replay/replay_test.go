@@ -33,7 +33,7 @@ func run(t *testing.T, seed uint64) saved.Run {
 	return r
 }
 
-// TestReplay checks that a replay reproduces the saved history.
+// TestReplay checks that a replay produces the same history hash as the saved run.
 func TestReplay(t *testing.T) {
 	r := run(t, 7)
 	if r.Name != "small" || r.Seed != 7 || r.Kind != "a" || r.Failure != "b" || r.Version != saved.Version() {

@@ -1,9 +1,10 @@
 // Package saved reads and writes saved simulator runs. A saved run consists of a scenario, a seed,
-// the code version, and the resulting history and failure.
+// the code version, a hash of the run's events (its history), and its failure, if any.
 //
-// There are two encodings: a scenario file with a header of comments, which `sim run --scenario`
-// accepts unchanged, and the first key of a trace file. The package treats the scenario as opaque
-// text. `sim sweep` and `sim shrink` write saved runs, and `sim replay` and `sim shrink` read them.
+// A run is saved in one of two encodings. The first is a scenario file with a header of YAML
+// comments, which `sim run --scenario` accepts unchanged. The second is a JSON object under the
+// first key of a trace file. The package treats the scenario as opaque text. `sim sweep` and `sim
+// shrink` write saved runs, and `sim replay` and `sim shrink` read them.
 package saved
 
 import (
@@ -34,8 +35,10 @@ type Run struct {
 	Version string `yaml:"version" json:"version"` // code version; see Version
 	Name    string `yaml:"name" json:"name"`       // scenario name
 	Seed    uint64 `yaml:"seed" json:"seed"`
-	History string `yaml:"history,omitempty" json:"history,omitempty"` // empty if the run was interrupted
-	// Failure kind: the oracle's name, or how the run ended.
+	// History is the hash of the run's events. It is empty if the run was interrupted.
+	History string `yaml:"history,omitempty" json:"history,omitempty"`
+	// Kind classifies the failure. It is the name of the oracle that reported a violation, or else
+	// describes how the run ended.
 	Kind string `yaml:"kind,omitempty" json:"kind,omitempty"`
 	// Failure message; empty if the run passed.
 	Failure string `yaml:"failure,omitempty" json:"failure,omitempty"`
@@ -174,7 +177,7 @@ func parse(text string) (r Run, err error) {
 }
 
 // Check returns an error if r was saved by a different code version, in which case the same seed
-// may give a different run. CheckHistory detects whether it actually did.
+// may give a different run. Use CheckHistory to find out whether a replay really differed.
 func (r Run) Check(version string) error {
 	if r.Version != version {
 		return fmt.Errorf(

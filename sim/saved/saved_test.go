@@ -35,7 +35,7 @@ func TestBothEncodings(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := example
-	// An empty line separates the header from any comments at the start of the scenario.
+	// The comment at the start of example.Scenario must not be parsed as part of the header.
 	if got, err := Load(path); err != nil || got != want {
 		t.Errorf("%v\n got %+v\nwant %+v", err, got, want)
 	}

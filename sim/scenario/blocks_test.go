@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// TestCheckBlocks checks that checkBlocks passes on a healthy cluster, and reports orphaned blocks
-// and those of a dead worker.
+// TestCheckBlocks checks that checkBlocks passes on a healthy cluster. It must report blocks of
+// deleted files that workers still hold, and blocks that the block map lists for a dead worker.
 func TestCheckBlocks(t *testing.T) {
 	s := &Scenario{
 		Name: "blocks", Masters: 1, Workers: 2, Clients: 1, Racks: 1, Duration: time.Minute, Rate: 1, FileSize: 5000,
@@ -39,7 +39,7 @@ func TestCheckBlocks(t *testing.T) {
 	}
 	ok(t, r.step(t.Context(), 10*time.Second))
 	n := len(r.heldBlocks())
-	if n < 5 || n > 10 { // a TTL frees the replicas of some files
+	if n < 5 || n > 10 { // Some files have a TTL that has already evicted their blocks.
 		t.Fatalf("workers hold %d blocks for 10 files", n)
 	}
 	judged(nil, "")

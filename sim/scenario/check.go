@@ -23,8 +23,8 @@ const finalCheckTimeout = 10 * time.Minute
 // workerCheckInterval is the time between two calls of checkWorkers.
 const workerCheckInterval = time.Second
 
-// monitorWorkers calls checkWorkers now and periodically afterwards. It is used only in runs with a
-// settle time.
+// monitorWorkers calls checkWorkers now and periodically afterwards. It is used only if
+// Scenario.Settle is set.
 func (r *run) monitorWorkers() {
 	r.checkWorkers()
 	r.w.Sched.After(workerCheckInterval, r.monitorWorkers)
@@ -41,10 +41,10 @@ type workerStart struct {
 const capacityGrace, capacityGraceSlowDisk = 3 * time.Second, 30 * time.Second
 
 // checkWorkers runs the capacity and pin oracles on every running worker. It skips the capacity
-// check just after a restart, because recovery adopts everything on the disk and the evictor needs
-// time to catch up.
+// check just after a restart, because a starting worker loads every block on its disk and needs
+// time to evict the excess.
 //
-// It takes no virtual time and runs no worker goroutine, so it does not disturb the run.
+// checkWorkers takes no virtual time and runs no worker goroutine, so it does not disturb the run.
 func (r *run) checkWorkers() {
 	if r.workerStarts == nil {
 		r.workerStarts = make([]workerStart, len(r.cluster.Workers))
@@ -70,27 +70,28 @@ func (r *run) checkWorkers() {
 	}
 }
 
-// reachesLeader reports whether a worker can communicate with a leader. A restarted worker keeps
-// the blocks of removed files until the leader instructs it to drop them.
+// reachesLeader reports whether a worker can communicate with a leader. If it cannot, a restarted
+// worker may stay over capacity, because only the leader can instruct it to drop the blocks of
+// removed files.
 func (r *run) reachesLeader(worker *world.Node) bool {
 	l := r.cluster.Leader()
 	return l >= 0 && !r.w.Net.IsCut(r.cluster.Masters[l].Name(), worker.Name()) &&
 		!r.w.Net.IsCut(worker.Name(), r.cluster.Masters[l].Name())
 }
 
-// settle ends all faults, waits for the users to finish and for the settle time to pass, and runs
-// the final check of all acknowledged state.
+// settle ends all faults, waits for the simulated users to finish and for Scenario.Settle to pass,
+// and then runs the final check, which verifies every acknowledged change.
 //
-// No faults are active during the final check, so any error is a violation. It uses a new client,
-// because the users' cached state could hide a problem. For an indeterminate operation it accepts
-// either outcome, but nothing else.
+// No faults are active during the final check, so any error is a violation. The check uses a new
+// client, because the users' caches could hide a problem. An operation with an unknown outcome must
+// have been applied either completely or not at all.
 func (r *run) settle(ctx context.Context) error {
 	if r.s.Settle == 0 {
 		return nil
 	}
 	r.heal()
-	// Allow for an operation that started at the last moment, its asynchronous abort, and the
-	// following pause.
+	// A user may start an operation just before the workload ends. Wait long enough for that
+	// operation to time out and be aborted, and for the user's pause after it.
 	users := operationTimeout + 20*time.Second
 	if r.maxClockOffset > 0 { // timeouts take longer on a slow clock
 		users += users / 5
@@ -141,8 +142,8 @@ type checker struct {
 	replicated []*dfs.FileStatus      // files with a minimum replication
 }
 
-// checkAll verifies each user's acknowledged and indeterminate state, and then the shared state. It
-// continues after a violation, so that one run reports as many problems as possible.
+// checkAll compares each user's files with that user's model, and then checks the files that users
+// share. It continues after a violation, so that one run reports as many problems as possible.
 func (j *checker) checkAll() {
 	if !j.connect() {
 		return
@@ -199,8 +200,9 @@ func (j *checker) listAllFiles(ctx context.Context) error {
 	return err
 }
 
-// request calls do with the operation timeout and reports any error as a violation. NotFound is
-// left to do, which knows whether the file must exist.
+// request calls do with the operation timeout and reports any error except NotFound as a violation.
+// do must handle NotFound itself, because only do has the information whether the file should
+// exist.
 func (j *checker) request(do func(ctx context.Context) error) { j.requestWithin(operationTimeout, do) }
 
 // requestWithin is like request with a different timeout.
@@ -257,7 +259,7 @@ func (j *checker) readExcept(
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // read-only
+	defer func() { _ = f.Close() }()
 	for index := range s.Blocks() {
 		if slices.Contains(skip, index) {
 			continue
@@ -274,7 +276,8 @@ func (j *checker) readExcept(
 }
 
 // checkStored checks that the under store holds the content of a file that Forebay has declared
-// persisted. It takes no time, and no fault affects it.
+// persisted. It inspects the simulated store directly, so it takes no virtual time and is immune to
+// injected faults.
 func (r *run) checkStored(clientID int, p dfs.Path, f *oracle.File) {
 	if !r.cluster.Store.HasContent(string(p[1:]), f.ID(), f.Size) {
 		e, err := r.cluster.Store.Peek(string(p[1:]))
@@ -300,8 +303,9 @@ func (j *checker) checkListing(ctx context.Context, u *user, dir dfs.Path) error
 // matches reports whether p holds f, or does not exist if f is nil. An incomplete file counts as
 // nonexistent, and blocks that faults have destroyed are skipped.
 //
-// It syncs p first, because a mutation may have reached the under store but not the namespace. A
-// rename that is recovered this way loses the file's attributes, so contentOnly skips them.
+// matches first forces a metadata sync of p, because a failed mutation may have reached the under
+// store but not the namespace. A renamed file that is discovered by a sync has lost its attributes,
+// so callers set contentOnly for renames to skip comparing them.
 func (j *checker) matches(p dfs.Path, f *oracle.File, contentOnly bool) bool {
 	there := false
 	j.request(func(ctx context.Context) error {
@@ -343,7 +347,8 @@ func (j *checker) checkExpired(u *user, m expiringFile) {
 	})
 }
 
-// checkRegister reads a register one last time, to verify that no observed value was lost.
+// checkRegister reads register i (see oracle.Registers) one last time, to verify that it has not
+// gone back to an older value.
 func (j *checker) checkRegister(ctx context.Context, i int) error {
 	p, l := j.r.registers.Path(i), j.r.registers.BeginRead(i, j.id)
 	text, err := []byte(nil), error(nil)
@@ -361,9 +366,9 @@ func (j *checker) checkRegister(ctx context.Context, i int) error {
 	return err
 }
 
-// checkLeftovers reports files in the under store that are neither acknowledged nor indeterminate,
-// because the next sync would resurrect them. It scans only the users' homes, since there may be
-// ten million shared files.
+// checkLeftovers reports files in the under store that no client's model accounts for. Such a file
+// would reappear in the namespace at the next metadata sync. Only the users' home directories are
+// scanned, because there may be ten million shared files.
 func (j *checker) checkLeftovers() {
 	known := map[dfs.Path]*user{}
 	for _, u := range j.r.users {
@@ -374,8 +379,8 @@ func (j *checker) checkLeftovers() {
 	}
 }
 
-// checkLeftoversIn recursively scans one directory of the under store. Forebay's temporary objects
-// are not listed; a later startup removes them.
+// checkLeftoversIn recursively scans one directory of the under store. The listing omits Forebay's
+// temporary objects, which are harmless because a later startup removes them.
 func (j *checker) checkLeftoversIn(u *user, dir dfs.Path) {
 	for e, err := range j.r.store.List(context.Background(), string(dir[1:]), "") {
 		if err != nil {
@@ -392,12 +397,13 @@ func (j *checker) checkLeftoversIn(u *user, dir dfs.Path) {
 	}
 }
 
-// sessionEnds is the name of a probe in package namespace.
+// sessionEnds is the name of the probe (a coverage counter) that package namespace increments when
+// a client session ends.
 const sessionEnds = "a session ends"
 
-// checkLeaks checks the leader's numbers of registrations and sessions. A client may have several
-// sessions (one per route, plus any abandoned after a fault), but their number must not grow with
-// the operations.
+// checkLeaks checks that the leader has no worker registration in progress and a bounded number of
+// client sessions. A client may have several sessions, including some abandoned after a fault, but
+// the number must not grow with the number of operations.
 func (r *run) checkLeaks() {
 	o := oracle.Leaks{Log: r.violations}
 	if r.faultFree() {
@@ -422,11 +428,12 @@ const blockReportDelay = 2 * time.Second
 // beingWritten is the placeholder version of an incomplete file. It matches any version.
 const beingWritten = 0
 
-// checkBlocks compares the leader's block map with the workers' blocks, and those with the existing
-// file versions. It retries for a while, because the final check's own reads change the caches.
-// versions is nil if the files could not be listed.
+// checkBlocks checks that the leader's block map matches the blocks on the workers, and that
+// workers have dropped the blocks of deleted files. It retries for a while, because the final
+// check's own reads have just changed the caches. there maps each existing file to its version, and
+// is nil if the files could not be listed.
 func (r *run) checkBlocks(ctx context.Context, there map[dfs.InodeID]uint32) error {
-	if r.s.Blocks > 0 { // synthetic blocks would never match
+	if r.s.Blocks > 0 { // The block map has synthetic blocks that no worker holds.
 		return nil
 	}
 	for i := 0; ; i++ {
@@ -461,8 +468,11 @@ var leaveCachedBlocks = []string{
 
 // mustBeDropped reports whether it is a violation for a worker to still hold f. Pinned and
 // unpersisted blocks are never evicted, so they must be dropped when their file is removed or
-// overwritten, even under faults. Other blocks of a removed file must be dropped only if the run
-// had no fault and none of leaveCachedBlocks, and the file was not read just before its removal.
+// overwritten, even under faults.
+//
+// Dropping other blocks is best effort. It is required only if the file was removed, was not read
+// just before its removal, and the run had neither faults nor any of the operations in
+// leaveCachedBlocks.
 func (r *run) mustBeDropped(f blockstore.CachedFile, there map[dfs.InodeID]uint32) bool {
 	version, ok := there[f.File.Inode]
 	if f.Unpersisted || f.Pinned {
@@ -489,8 +499,8 @@ func (r *run) heldBlocks() (all []blockstore.CachedFile) {
 // faultFree reports whether the run has had no faults and has no buggify points enabled.
 func (r *run) faultFree() bool { return r.report.Faults == 0 && len(r.s.Buggify) == 0 }
 
-// convergeLimit exceeds the time after which any job fails. A persist job makes ten attempts and
-// waits a minute for a worker in each.
+// convergeLimit is how long to wait for jobs and repairs. It is longer than any job can take to
+// fail: a persist job, for example, makes ten attempts and waits a minute for a worker in each.
 const convergeLimit = 20 * time.Minute
 
 // await runs the simulation until done returns true, or for at most convergeLimit.
@@ -503,7 +513,7 @@ func (r *run) await(ctx context.Context, done func() bool) error {
 	return nil
 }
 
-// validateJobs waits for the scenario's jobs to finish and checks their states. It runs before the
+// checkJobs waits for the scenario's jobs to finish and checks their states. It runs before the
 // final check, which needs an idle cluster.
 func (r *run) checkJobs(ctx context.Context) error {
 	running := func(j JobOutcome) bool { return !j.ended }
@@ -511,15 +521,16 @@ func (r *run) checkJobs(ctx context.Context) error {
 		return err
 	}
 	for _, j := range r.report.Jobs {
-		// A small cache may fill up.
+		// If the scenario limits the cache size, a job may fail for lack of space even without
+		// faults.
 		oracle.Convergence{Log: r.violations}.CheckJob(j.Job, j.State, j.ended, r.faultFree() && r.s.WorkerCache == 0)
 	}
 	return nil
 }
 
-// checkCopies verifies in the under store the copies of the shared files that successful jobs have
-// made, following later moves. It skips copies whose move failed, because their location is
-// unknown.
+// checkCopies verifies the copies of /shared that successful copy and move jobs have left in the
+// under store. It skips a copy that a later job modified or failed to move, because the expected
+// contents are then unknown.
 func (j *checker) checkCopies() {
 	var copies []string
 	for i, spec := range j.r.s.Jobs {

@@ -155,8 +155,8 @@ func TestTruncatedFile(t *testing.T) {
 	}
 }
 
-// TestUnderStoreConfig checks that scenario keys override the named store model, and that invalid
-// values are rejected.
+// TestUnderStoreConfig checks that scenario keys override the values of an under-store preset, and
+// that invalid values are rejected.
 func TestUnderStoreConfig(t *testing.T) {
 	object, err := UnderStore{Model: storeObject}.model()
 	if err != nil || object.StreamBytes == 0 {

@@ -33,8 +33,9 @@ func TestConvergenceIsChecked(t *testing.T) {
 	}
 }
 
-// TestCheckCopies checks that the output of a successful job is verified in the under store. No job
-// actually runs, so every expected file is missing.
+// TestCheckCopies checks that the final check looks for the output of a successful job in the under
+// store, and ignores a failed job. The test only sets the job states and runs no job, so any file
+// that is looked for is reported as missing.
 func TestCheckCopies(t *testing.T) {
 	for states, want := range map[[2]string]string{
 		{"done", "done"}:   "/b/0000/file-0000000",

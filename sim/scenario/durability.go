@@ -23,9 +23,9 @@ import (
 type workerDisk struct {
 	id oracle.Disk
 	// failed holds the file versions for which the disk has returned EIO since the worker started.
-	// The zero version stands for all other paths.
+	// An error on any other path is recorded under the zero FileVersion.
 	failed map[dfs.FileVersion]bool
-	// recovered is when a restart last cleared a non-empty failed.
+	// recovered is the time of the last worker restart that followed an I/O error.
 	recovered time.Duration
 }
 
@@ -42,8 +42,9 @@ func (r *run) workerWith(d oracle.Disk) int {
 	return slices.IndexFunc(r.disks, func(x workerDisk) bool { return x.id == d })
 }
 
-// watchDisks records every flipped bit and I/O error of the workers' disks. An I/O error is not a
-// hit: it may hide data until the worker restarts, but must not destroy any.
+// watchDisks records every flipped bit and I/O error on the workers' disks. Only flipped bits count
+// as damage. An I/O error may make data unreadable until the worker restarts, but must not cause
+// data loss.
 func (r *run) watchDisks() {
 	r.disks = make([]workerDisk, len(r.cluster.Workers))
 	for i, n := range r.cluster.Workers {
@@ -58,21 +59,22 @@ func (r *run) watchDisks() {
 				d.failed[f] = true
 			case data && h.Offset >= 0:
 				r.durable.RecordHit(f, r.disk(i), h.Offset, h.Offset+1)
-			case ok: // the header and the checksums
+			case ok: // Damage to a file's header or checksums affects the whole file.
 				r.durable.RecordHit(f, r.disk(i), 0, math.MaxInt64)
 			}
 		})
 	}
 }
 
-// forgetDiskErrors is called when a worker restarts.
+// forgetDiskErrors clears the record of a disk's I/O errors. It is called when the worker restarts.
 func (r *run) forgetDiskErrors(worker int) {
 	if d := &r.disks[worker]; d.failed != nil {
 		d.failed, d.recovered = nil, r.w.Sched.Elapsed()
 	}
 }
 
-// destroyDisk stops a worker and wipes its disk. Everything that was on the disk counts as hit.
+// destroyDisk stops a worker, wipes its disk, and records all files that were on the disk as
+// destroyed by a fault.
 func (r *run) destroyDisk(worker int) {
 	for _, f := range r.cluster.OnDisk(worker) {
 		r.durable.RecordHit(f, r.disk(worker), 0, math.MaxInt64)
@@ -97,8 +99,8 @@ func (r *run) unreadable(worker int, f dfs.FileVersion) bool {
 	return slices.ContainsFunc(w.Store().Tiers(), func(t *proto.TierInfo) bool { return t.Failed })
 }
 
-// blockOn reports whether a worker serves a whole block, and whether it protects it from eviction
-// as unpersisted.
+// blockOn reports whether a worker holds all of block b, and whether the worker has marked the
+// block as unpersisted, which protects it from eviction.
 func (r *run) blockOn(worker int, b dfs.BlockID) (held, protected bool) {
 	w := r.cluster.Worker(worker)
 	if w == nil {
@@ -118,15 +120,17 @@ func (r *run) recordHolders(b dfs.BlockID) {
 	}
 }
 
-// recordAcknowledged records the version and the holders of a file whose write has just returned,
-// and checks the number of replicas. It must run before any other goroutine does, because a replica
-// that arrives even a moment later was acknowledged too early.
+// recordAcknowledged records the version of a file whose write has just returned and the workers
+// that hold its blocks, and checks the number of replicas. The caller must not yield between the
+// write and this call. Otherwise a replica that was still being written at the acknowledgement
+// could finish and hide the violation.
 func (u *user) recordAcknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus) {
 	r := u.r
 	f.Layout = oracle.Layout{File: s.File(), Length: f.Size, BlockSize: s.BlockSize}
 	if f.Writes.First == 0 {
 		f.Writes = oracle.WriteCount{First: s.Version}
-	} else if r.cluster.Recovered() && s.Version > f.Writes.First+1000 { // a new generation skips versions
+	} else if r.cluster.Recovered() && s.Version > f.Writes.First+1000 {
+		// Version numbers jump ahead after a disaster recovery.
 		f.Writes = oracle.WriteCount{First: s.Version - 1, Started: 1}
 	}
 	if f.WrittenThrough() {
@@ -149,8 +153,8 @@ func (u *user) recordAcknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus)
 				copies = append(copies, r.disk(i))
 			}
 		}
-		// The file may have been persisted before a late response, or an operator may have removed
-		// a holder's disk.
+		// Too few replicas are acceptable if the file is already persisted, or if an operator moved
+		// a disk to another worker during the write.
 		if !r.cluster.Store.HasContent(string(p[1:]), f.ID(), f.Size) && !activeAt(r.movedUntil, u.began) {
 			oracle.Replicas{Log: r.violations}.CheckAcknowledged(u.id, p, index, len(copies), f.Replicas)
 		}
@@ -160,8 +164,9 @@ func (u *user) recordAcknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus)
 // auditInterval is the minimum time between two calls of auditReplicas for one user.
 const auditInterval = 500 * time.Millisecond
 
-// auditReplicas checks that every intact holder keeps the blocks of the user's unpersisted files
-// and protects them from eviction. The user must not have an operation in progress.
+// auditReplicas checks that workers still hold the blocks of the user's unpersisted files and
+// protect them from eviction, except where a fault damaged a replica. The user must not have an
+// operation in progress.
 func (u *user) auditReplicas() {
 	r := u.r
 	u.audited = r.w.Sched.Elapsed()
@@ -210,15 +215,16 @@ func (r *run) lostBlocks(s *dfs.FileStatus, f *oracle.File) []uint32 {
 	}, f.Replicas, nil)
 }
 
-// mayBeUnreachable reports whether a DataLost error is legitimate for f: every holder of some block
-// was hit, has I/O errors, or has been declared lost by the leader. The last two are temporary, and
-// the final check reads those blocks.
+// mayBeUnreachable reports whether a DataLost error is legitimate for f. It is if, for some block,
+// every replica is damaged, is on a disk with I/O errors, or is on a worker that the leader has
+// declared lost. The last two conditions are temporary, so the final check still requires such
+// blocks to be readable.
 func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 	r := u.r
 	if f.WrittenThrough() || r.faultFree() {
 		return false
 	}
-	away := slices.Clone(r.moved) // the leader lists them under other addresses, or not at all
+	away := slices.Clone(r.moved) // The leader may not have learned yet where these moved disks are.
 	if !activeAt(r.movedUntil, u.began-r.s.workerLostAfter()) {
 		away = nil
 	}

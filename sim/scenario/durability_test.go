@@ -10,8 +10,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestLossIsExcusedOnlyByHits damages the only replica of a MUST_CACHE file in several ways. Only a
-// fault that really destroyed that replica may go unreported.
+// TestLossIsExcusedOnlyByHits damages the only replica of a MUST_CACHE file in several ways. It
+// checks that the loss is reported as a violation unless an injected fault destroyed that very
+// replica.
 func TestLossIsExcusedOnlyByHits(t *testing.T) {
 	drop := func(r *run, holder int, f dfs.FileVersion) { r.cluster.Worker(holder).Store().Free(f.Inode, 0) }
 	fault := func(r *run, kind string, worker int) {
@@ -39,7 +40,8 @@ func TestLossIsExcusedOnlyByHits(t *testing.T) {
 		}},
 	} {
 		report := runWithFinalCheck(t, func(ctx context.Context, u *user) {
-			u.r.s.Settle = swarmSettle // until the leader stops waiting for workers
+			// Settle long enough for the leader to stop waiting for a missing worker.
+			u.r.s.Settle = swarmSettle
 			u.r.writeTypes = []dfs.WriteType{dfs.WriteMustCache}
 			ok(t, u.write(ctx))
 			f := u.tree.File(u.tree.Files()[0]).Layout.File

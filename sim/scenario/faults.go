@@ -46,15 +46,17 @@ func (f *activeFault) finish() {
 	}
 }
 
-// scheduleFaults sets a timer for each fault. Faults that are due after heal are never injected.
+// scheduleFaults sets a timer for each fault. A fault whose timer fires after run.heal has been
+// called is skipped.
 func (r *run) scheduleFaults() {
 	for _, f := range r.s.Faults {
 		r.scheduleFault(f, f.At, 0)
 	}
 }
 
-// scheduleFault schedules the n-th occurrence of f, which in turn schedules its end and the next
-// occurrence. It uses timers because a goroutine must not call Crash and would die with its node.
+// scheduleFault schedules the n-th occurrence of f, which in turn schedules its own end and the
+// next occurrence. Faults run in timer callbacks, because a simulated goroutine must not call
+// Crash, and would itself die if its node crashed.
 func (r *run) scheduleFault(f Fault, after time.Duration, n int) {
 	r.w.Sched.After(after, func() {
 		if r.healed {
@@ -95,8 +97,9 @@ func restartWorker(r *run, _ Fault, n int) func() {
 	return func() { r.restart(i) }
 }
 
-// cutZone partitions the workers and clients of a zone from all other nodes. Masters stay on the
-// outside. The under store is not accessed through the simulated network and remains reachable.
+// cutZone partitions the workers and clients of a zone from all other nodes, including any masters
+// in that zone. The under store is not accessed through the simulated network and remains
+// reachable.
 func cutZone(r *run, f Fault, _ int) func() {
 	var inside, outside []string
 	for _, n := range r.w.Nodes() {
@@ -154,8 +157,9 @@ func killLeader(r *run, _ Fault, n int) func() {
 	}
 }
 
-// cutLeader partitions the leader from the other masters but not from clients, so it must step down
-// on its own. Without a leader it does nothing, but still counts as a fault.
+// cutLeader partitions the leader from the other masters but not from clients, so the leader must
+// detect the loss of its quorum and step down. If there is no leader, cutLeader does nothing but
+// still counts as a fault.
 func cutLeader(r *run, _ Fault, _ int) func() {
 	i := r.cluster.Leader()
 	if i < 0 {
@@ -172,8 +176,9 @@ func cutLeader(r *run, _ Fault, _ int) func() {
 	return func() { r.w.Net.Join(leader, others) } // leaves other faults' partitions in place
 }
 
-// denyLeaderInbound drops all messages from the other masters to the leader. They still receive its
-// heartbeats and hold no election, but it cannot commit and must step down on its own.
+// denyLeaderInbound drops all messages from the followers to the leader. The followers still
+// receive heartbeats, so they start no election. The leader cannot commit anything and must step
+// down on its own.
 func denyLeaderInbound(r *run, _ Fault, n int) func() {
 	leader := r.leaderNode(n)
 	each := func(mode func(from, to string)) {

@@ -82,7 +82,8 @@ func (r *run) restart(worker int) {
 // the worker returns.
 func wipeWorker(r *run, f Fault, n int) func() {
 	i := slices.Index(r.cluster.Workers, r.workerNode(f, n))
-	if r.operatorErrorActive { // the worker may have parts of two disks
+	if r.operatorErrorActive {
+		// Skip the wipe: the worker may be running on directories from two different disks.
 		return func() {}
 	}
 	r.destroyDisk(i)
@@ -109,8 +110,8 @@ func cutWorker(r *run, f Fault, n int) func() {
 	return func() { r.w.Net.Join([]string{node.Name()}, others) }
 }
 
-// drift makes each node's clock run up to 10% fast or slow. The accumulated offsets remain after
-// the fault ends.
+// drift makes each node's clock run up to 10% fast or slow. When the fault ends, the clocks return
+// to the normal rate but keep the offsets that they have accumulated.
 func drift(r *run, f Fault, n int) func() {
 	r.driftUntil = max(r.driftUntil, r.w.Sched.Elapsed()+f.For)
 	r.maxClockOffset += f.For / 5
@@ -152,9 +153,9 @@ func slowNIC(r *run, f Fault, n int) func() {
 
 const slowNICRate = 1e6
 
-// diskFault returns a fault that injects faults into a worker's disk. A disk has one set of faults
-// at a time, so the first overlapping fault to end clears them. After I/O errors the worker is
-// restarted, because it disables a failing disk until then.
+// diskFault returns a fault that applies the given DiskFaults to a worker's disk. If two such
+// faults overlap on one disk, the first to end clears both. A fault that causes I/O errors restarts
+// the worker when it ends, because a worker does not use a failed disk again until it restarts.
 func diskFault(faults world.DiskFaults) func(r *run, f Fault, n int) func() {
 	return func(r *run, f Fault, n int) func() {
 		node := r.workerNode(f, n)

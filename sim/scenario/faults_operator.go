@@ -24,8 +24,9 @@ var (
 	probeCloneRefused = host.NewProbe("a copy of a running worker is refused")
 )
 
-// operatorError wraps a fault so that only one operator error is active at a time, and none before
-// the cluster has served a client. begin returns nil if the error is not possible in this cluster.
+// operatorError wraps a fault that simulates an operator's mistake, so that only one such fault is
+// active at a time, and none before the cluster has served a client. begin returns nil if the
+// mistake is not possible in this cluster.
 func operatorError(begin func(r *run, f Fault, n int) (end func())) func(*run, Fault, int) func() {
 	return func(r *run, f Fault, n int) func() {
 		if r.operatorErrorActive || r.draining || !r.cluster.Identity().Known() || r.cluster.HasLearner() {
@@ -65,8 +66,8 @@ func wipeMaster(r *run, _ Fault, n int) func() {
 	return r.startMasters
 }
 
-// emptyMasters restarts all masters, count of them on empty directories. restore puts the original
-// directories back.
+// emptyMasters restarts all masters. count of them, starting at index first, get empty directories.
+// restore puts the original directories back.
 func (r *run) emptyMasters(first, count int) (restore func()) {
 	dirs := make([]cluster.MasterDirs, count)
 	swap := func() {
@@ -82,8 +83,9 @@ func (r *run) emptyMasters(first, count int) (restore func()) {
 	return swap
 }
 
-// wipeMajority starts a majority of the masters on empty directories. They must neither bootstrap a
-// new cluster nor elect a survivor, which may lack acknowledged changes.
+// wipeMajority starts a majority of the masters on empty directories. These masters must not
+// bootstrap a new cluster. They also must not elect a master that kept its data, because that
+// master may lack acknowledged changes.
 func wipeMajority(r *run, _ Fault, n int) func() {
 	if len(r.cluster.Masters) < 3 {
 		return nil
@@ -99,18 +101,19 @@ func wipeMajority(r *run, _ Fault, n int) func() {
 }
 
 // loseMajority destroys all masters but one, from which the operator recovers the cluster. Workers
-// and clients must follow it into the new generation without losing data.
+// and clients must rejoin the recovered cluster without losing data.
 func loseMajority(r *run, _ Fault, _ int) func() {
 	r.cluster.Recover()
 	return r.startMasters
 }
 
-// wipeMasters starts all masters on empty directories, so that they bootstrap another cluster,
-// which reuses the old inode IDs for other files. A new client reads the shared files from it.
+// wipeMasters starts all masters on empty directories, so that they bootstrap a second cluster,
+// which reuses the old inode IDs for different files. A new client reads the shared files through
+// the second cluster, to verify that workers do not serve it blocks cached for the first.
 func wipeMasters(r *run, _ Fault, _ int) func() {
 	for i := range r.cluster.Workers {
 		if w := r.cluster.Worker(i); w == nil || !w.Cluster().Known() {
-			return nil // it might join the other cluster
+			return nil // A worker that has not joined the original cluster yet could join the new one.
 		}
 	}
 	restore := r.emptyMasters(0, len(r.cluster.Masters))
@@ -152,7 +155,7 @@ func (r *run) twoWorkers(f Fault, n int) (i, j int, ok bool) {
 	return i, j, i != j && healthy(i) && healthy(j)
 }
 
-// recordMovedDisks records that a fault detaches the disks of some workers until it ends.
+// recordMovedDisks records that f takes the given workers' disks away from them for its duration.
 func (r *run) recordMovedDisks(f Fault, workers ...int) {
 	r.movedUntil = r.w.Sched.Elapsed() + f.For
 	for _, i := range workers {
@@ -162,8 +165,8 @@ func (r *run) recordMovedDisks(f Fault, workers ...int) {
 	}
 }
 
-// swapWorkers permanently exchanges the disks of two workers, so that each ID gets the other's
-// address.
+// swapWorkers permanently exchanges the disks of two workers. A worker's ID is stored on its disk,
+// so each ID reappears at the other worker's address.
 func swapWorkers(r *run, f Fault, n int) func() {
 	i, j, ok := r.twoWorkers(f, n)
 	if !ok {
@@ -188,7 +191,8 @@ func swapTiers(r *run, f Fault, n int) func() {
 	stop := func() { r.cluster.Workers[i].Crash(); r.cluster.Workers[j].Crash() }
 	start := func() { r.restart(i); r.restart(j) }
 	stop()
-	if len(r.cluster.OnDisk(i)) == 0 || len(r.cluster.OnDisk(j)) == 0 { // workers may adopt an empty tier
+	if len(r.cluster.OnDisk(i)) == 0 || len(r.cluster.OnDisk(j)) == 0 {
+		// A worker is allowed to start on an empty tier directory, so there is nothing to test.
 		return start
 	}
 	swap := func(misconfigured bool) {
@@ -210,9 +214,9 @@ func swapTiers(r *run, f Fault, n int) func() {
 	}
 }
 
-// cloneWorker starts one worker on a copy of another's disk, as a cloned virtual machine would. The
-// copy is destroyed when the fault ends. Unless another fault interferes, the original keeps its
-// ID.
+// cloneWorker starts one worker on a copy of another worker's disk, as happens when a virtual
+// machine is cloned. Both then have the same ID. Unless another fault interferes, the leader must
+// reject the clone and keep the original. The copy is destroyed when the fault ends.
 func cloneWorker(r *run, f Fault, n int) func() {
 	i, j, ok := r.twoWorkers(f, n)
 	if !ok {
@@ -244,13 +248,15 @@ func cloneWorker(r *run, f Fault, n int) func() {
 
 const kindRetireWorker = "retire-worker"
 
-// retireLimit is how long the operator waits for a worker to become ready before cancelling.
+// retireLimit is how long the simulated operator waits for a decommissioning worker to become safe
+// to remove, before cancelling the decommissioning.
 const retireLimit = 15 * time.Second
 
 var probeRetired = host.NewProbe("a decommissioned worker is wiped")
 
-// retireWorker decommissions a worker and wipes its disk as soon as the leader reports it ready.
-// The worker comes back empty after Fault.For. The wipe excuses no loss.
+// retireWorker decommissions a worker and wipes its disk as soon as the leader reports it safe to
+// remove. The worker comes back empty after Fault.For. Any data loss that the wipe causes is a
+// violation.
 func retireWorker(r *run, f Fault, n int) func() {
 	i := slices.Index(r.cluster.Workers, r.workerNode(f, n))
 	if r.draining || r.operatorErrorActive || r.s.Workers <= max(r.s.Replicas, 1) || r.cluster.Worker(i) == nil {
@@ -269,14 +275,16 @@ func retireWorker(r *run, f Fault, n int) func() {
 		if !awaitReady(operator, c, id) || r.disk(i) != disk {
 			ctx, cancel := operator.WithTimeout(context.Background(), retireLimit)
 			defer cancel()
-			_ = recommission(ctx, c) // the final check retries it
+			_ = recommission(ctx, c) // If this fails, the final check recommissions the worker.
 			done()
 			return
 		}
 		probeRetired.Reached(operator)
 		r.w.Sched.After(0, func() { // a goroutine must not crash a node
 			r.faultsUntil = max(r.faultsUntil, r.w.Sched.Elapsed()+f.For)
-			if r.disks[i].failed != nil { // the worker could not hand over what it cannot read
+			if r.disks[i].failed != nil {
+				// A disk with I/O errors may hold blocks that could not be copied away, so their
+				// loss is acceptable.
 				r.destroyDisk(i)
 			} else {
 				r.durable.Retire(r.disk(i))
@@ -288,7 +296,8 @@ func retireWorker(r *run, f Fault, n int) func() {
 	return func() {}
 }
 
-// awaitReady decommissions a worker and reports whether it became ready within retireLimit.
+// awaitReady decommissions a worker and reports whether it became safe to remove within
+// retireLimit.
 func awaitReady(n *world.Node, c *client.Client, id string) bool {
 	ctx, cancel := n.WithTimeout(context.Background(), retireLimit)
 	defer cancel()

@@ -13,9 +13,10 @@ type FaultImpact struct {
 	// latency.
 	LastFailure time.Duration `json:"lastFailureNs"`
 	Worst       time.Duration `json:"worstNs"`
-	// For leader faults, Serving is the time from At until a master served again, and Complete
-	// until its block map covered all live workers. Blocks is the size of the map at that point.
-	// Zero means not observed.
+	// The next three fields are set only for faults that target the leader, and are zero if the
+	// event was not observed. Serving is the time from At until a master served requests again.
+	// Complete is the time from At until all live workers had registered their blocks with that
+	// master. Blocks is the size of the block map at that point.
 	Serving  time.Duration `json:"servingNs,omitempty"`
 	Complete time.Duration `json:"blockMapNs,omitempty"`
 	Blocks   int64         `json:"blocks,omitempty"`
@@ -68,8 +69,8 @@ func (r *run) recordImpact(before time.Duration, err error) {
 	}
 }
 
-// measureRecovery records when a leader serves again and when all live workers have registered with
-// it, including partitioned ones.
+// measureRecovery records, after a leader fault, when a master serves again and when all running
+// workers have registered with it. A partitioned worker counts as running.
 func (r *run) measureRecovery() {
 	t := r.currentImpact()
 	if t == nil || !t.recovering() {

@@ -57,8 +57,8 @@ func TestFaultImpacts(t *testing.T) {
 	}
 }
 
-// TestNextStep checks that the simulation advances to the next sample or the limit, but in short
-// steps for as long as a leader is recovering.
+// TestNextStep checks that nextStep returns the next sampling time, capped at the limit, except
+// that it takes short steps while the cluster recovers from a leader fault.
 func TestNextStep(t *testing.T) {
 	r, at := newImpactRun(t)
 	for _, tt := range []struct{ from, limit, want time.Duration }{

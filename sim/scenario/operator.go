@@ -18,10 +18,11 @@ import (
 // Policy is a rule as given to `forebay policy add`, limited to the options that affect replication
 // and data movement. The first matching policy applies.
 type Policy struct {
-	Pattern     string `yaml:"pattern"`
-	Replicas    int32  `yaml:"replicas,omitempty"`
-	HotReplicas int32  `yaml:"hotReplicas,omitempty"` // maximum replicas of a hot file
-	// Reads per second that one replica serves; 0 selects the default.
+	Pattern  string `yaml:"pattern"`
+	Replicas int32  `yaml:"replicas,omitempty"`
+	// HotReplicas is the maximum number of replicas of a frequently read file.
+	HotReplicas int32 `yaml:"hotReplicas,omitempty"`
+	// HotReads is the number of reads per second that justifies one replica; 0 selects the default.
 	HotReads int32 `yaml:"hotReads,omitempty"`
 
 	OlderThan time.Duration `yaml:"olderThan,omitempty"`
@@ -91,12 +92,13 @@ func (s *Scenario) validateJobs() (err error) {
 // JobOutcome is the result of a job, or its last observed state if it was still running when the
 // scenario ended.
 type JobOutcome struct {
-	Job    string        `json:"job"`
-	State  string        `json:"state"` // as in `forebay job ls`, or "not submitted"
-	Files  int64         `json:"files"`
-	Bytes  int64         `json:"bytes"`
-	Failed int64         `json:"failed"`
-	Took   time.Duration `json:"tookNs"` // until the last poll
+	Job    string `json:"job"`
+	State  string `json:"state"` // as in `forebay job ls`, or "not submitted"
+	Files  int64  `json:"files"`
+	Bytes  int64  `json:"bytes"`
+	Failed int64  `json:"failed"`
+	// Took is the time from the submission to the last poll of the job's state.
+	Took time.Duration `json:"tookNs"`
 
 	ended bool
 }
@@ -158,8 +160,8 @@ func (r *run) trackJob(n *world.Node, j Job, out *JobOutcome) {
 	}
 }
 
-// recordHottest remembers the version of the first shared file once a client has opened it. The
-// file never changes.
+// recordHottest records the version of the first shared file, which is the most frequently read
+// one, when a client opens it. The file never changes.
 func (r *run) recordHottest(s *dfs.FileStatus) {
 	if r.hottest == nil && s.Path == sharedPath(0) {
 		r.hottest = &blockstore.Ref{File: s.File(), Length: s.Length, BlockSize: s.BlockSize, Persisted: true}
@@ -179,7 +181,8 @@ func (r *run) hottestReplicas() (n int) {
 	return n
 }
 
-// movedTables returns the number of tables that a policy has completely moved in the under store.
+// movedTables returns the number of table files (see Scenario.Tables) that a policy has moved to
+// their archive path in the under store.
 func (r *run) movedTables() (n int) {
 	for _, p := range r.s.Policies {
 		for i := 0; p.MoveTo != "" && i < r.s.Tables.Count; i++ {

@@ -24,8 +24,8 @@ func (s *Scenario) needsJobs() bool {
 	return n > 0 || slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind == kindRetireWorker })
 }
 
-// job persists, syncs, moves and checks a small tree with jobs. A job may fail under faults, but
-// one that reports success must have done its work.
+// job runs persist, copy, move and consistency jobs on a small tree. A job may fail under faults,
+// but a job that reports success must have done its work.
 func (u *user) job(ctx context.Context) error {
 	dir := u.scratch()
 	from, synced, moved := dir.Join("from"), dir.Join("synced"), dir.Join("moved")
@@ -45,9 +45,9 @@ func (u *user) job(ctx context.Context) error {
 	)
 }
 
-// mirror runs copy --delete while the under store fails every request for one source path. The
-// target's file of that name must survive, because an error does not prove that the source lacks
-// it. Once the under store recovers, the job must remove the file.
+// mirror runs a copy job with --delete while the under store fails every request for one source
+// path. The job must not delete the file of that name in the target, because an error does not
+// prove that the source lacks the file. Once the under store recovers, the job must delete it.
 func (u *user) mirror(ctx context.Context) error {
 	dir := u.scratch()
 	from, to := dir.Join("from"), dir.Join("to")
@@ -130,7 +130,8 @@ func (u *user) drain(ctx context.Context) error {
 	return recommission(ctx, u.c)
 }
 
-// recommission recommissions all workers, including those left over from an interrupted drain.
+// recommission cancels the decommissioning of every worker, including any that an interrupted drain
+// operation left in that state.
 func recommission(ctx context.Context, c *client.Client) error {
 	decommissioning, err := admin.For(c).Decommission(ctx)
 	for i := 0; err == nil && i < len(decommissioning); i++ {

@@ -22,8 +22,8 @@ import (
 // stops at its first error, so each step knows the exact state and no indeterminate outcome has to
 // be tracked.
 
-// runSteps runs steps until one fails. A cluster that applied the earlier steps exactly once must
-// not reject a later one.
+// runSteps runs steps until one fails. An error such as NotFound or AlreadyExists is reported as a
+// violation, because it means that an earlier step was lost or a step was applied twice.
 func (u *user) runSteps(what string, p dfs.Path, steps ...func() error) error {
 	for i, step := range steps {
 		if err := step(); err != nil {
@@ -40,14 +40,15 @@ func (u *user) scratch() dfs.Path {
 	return dfs.Path(fmt.Sprintf("/scratch/%d-%d", u.id, u.seq))
 }
 
-// lockLease returns the lease under which a client holds its locks.
+// lockLease returns the duration of the lease under which a client holds its file locks.
 func (s *Scenario) lockLease() time.Duration {
 	const longest = 30 * time.Second
 	return min(longest, cmp.Or(s.SessionTimeout, longest))
 }
 
-// lock briefly locks one of two shared files, or a byte range of it. Leases assume that clocks run
-// at nearly the same rate, so a lock is not checked within one lease of a clock fault.
+// lock briefly locks one of two shared files, or a byte range of it. Lock leases assume that clocks
+// run at nearly the same rate, so mutual exclusion is not checked for a lock that is granted during
+// a clock fault or within one lease duration after it.
 func (u *user) lock(ctx context.Context) error {
 	p := dfs.Path(fmt.Sprintf("/locks/%d", u.rng.IntN(2)))
 	s, err := u.c.CreateEmpty(ctx, string(p), client.WithParents(), client.WithWriteType(dfs.WriteMustCache))
@@ -88,8 +89,9 @@ func (u *user) lock(ctx context.Context) error {
 	return err
 }
 
-// link creates a hard link, writes through it, and removes the primary link, under which the under
-// store has the object.
+// link creates a hard link to a file, writes through the new link, and removes the file's original
+// name. The removal is the hard case, because the under store keeps the object under the original
+// name.
 func (u *user) link(ctx context.Context) error {
 	dir := u.scratch()
 	first, second, third := dir.Join("d").Join("first"), dir.Join("second"), dir.Join("third")
@@ -131,7 +133,7 @@ func (u *user) readRanges(ctx context.Context) error {
 	if err != nil {
 		return u.checkReadError(ctx, p, u.tree.File(p), err)
 	}
-	defer func() { _ = f.Close() }() // read-only
+	defer func() { _ = f.Close() }()
 	pieces := make([]client.Range, 12)
 	stride := want.Size/int64(len(pieces)) + 1
 	length := max(stride>>u.rng.IntN(3), 1)
@@ -186,7 +188,7 @@ func (u *user) walk(ctx context.Context) error {
 		if err != nil {
 			return u.checkReadError(ctx, p, want, err)
 		}
-		defer func() { _ = f.Close() }() // read-only
+		defer func() { _ = f.Close() }()
 		var got bytes.Buffer
 		if _, err = io.Copy(&got, f); err == nil {
 			oracle.Contents{Log: u.r.violations}.CheckRead(u.id, p, want.Content, got.Bytes(), 0, want.Size)
@@ -195,8 +197,8 @@ func (u *user) walk(ctx context.Context) error {
 	})
 }
 
-// mount adds a second, read-only mount of the under store, and checks that a shared file is visible
-// there until it is unmounted.
+// mount mounts the under store again, read-only, at a second path. It checks that a shared file is
+// visible under that path, and disappears after the unmount.
 func (u *user) mount(ctx context.Context) error {
 	i, ok := u.pickShared()
 	if !ok {

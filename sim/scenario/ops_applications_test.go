@@ -10,7 +10,7 @@ import (
 )
 
 // TestLongOperationsFinish checks that, without faults, every multi-step operation completes with
-// every write type. One that always stopped early would check nothing.
+// every write type. An operation that always failed early would never reach its later checks.
 func TestLongOperationsFinish(t *testing.T) {
 	for _, kind := range []dfs.WriteType{
 		dfs.WriteMustCache, dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough,

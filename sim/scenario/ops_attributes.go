@@ -84,8 +84,8 @@ func (u *user) deniedAccess(ctx context.Context) error {
 	return err
 }
 
-// free evicts the cached replicas of a file. It records nothing, because later reads must return
-// the same bytes.
+// free evicts the cached replicas of a file. It does not update the model, because eviction must
+// not change what later reads return.
 func (u *user) free(ctx context.Context) error {
 	p, own := u.pickOwn()
 	if i, ok := u.pickShared(); ok && (!own || u.rng.IntN(2) == 0) {
@@ -116,8 +116,8 @@ func (u *user) persist(ctx context.Context) error {
 	}), err)
 }
 
-// loadMetadata loads the metadata of all shared files. They all predate the mount, so a lower count
-// is a violation.
+// loadMetadata loads the metadata of all shared files from the under store. The files exist from
+// the start of the run, so it is a violation if fewer are found.
 func (u *user) loadMetadata(ctx context.Context) error {
 	if u.r.s.Files == 0 {
 		return nil
@@ -129,8 +129,8 @@ func (u *user) loadMetadata(ctx context.Context) error {
 	return err
 }
 
-// locate gets the block locations of one of the user's files. Locations are only hints, so it
-// checks only that a file has blocks exactly if it is not empty.
+// locate gets the block locations of one of the user's files. Locations are only hints, so the only
+// check is that an empty file has no blocks and any other file has some.
 func (u *user) locate(ctx context.Context) error {
 	p, ok := u.pickOwn()
 	if !ok {
@@ -144,8 +144,9 @@ func (u *user) locate(ctx context.Context) error {
 	return err
 }
 
-// writeRegister writes the next value to a random register. Half of the registers are file contents
-// and half are extended attributes, which exercise different code paths.
+// writeRegister writes the next value to a random register, which is a counter that all clients
+// share (see oracle.Registers). Half of the registers are stored as file contents and half as
+// extended attributes, to exercise both code paths.
 func (u *user) writeRegister(ctx context.Context) error {
 	i := u.rng.IntN(u.r.registers.Len())
 	number, ok := u.r.registers.BeginWrite(i)
@@ -163,8 +164,8 @@ func (u *user) writeRegister(ctx context.Context) error {
 	return err
 }
 
-// readRegister reads a random register. The oracle fixes the lowest acceptable value before the
-// request is sent.
+// readRegister reads a random register (see oracle.Registers), and checks that the value is at
+// least as new as any that a client had seen before the read started.
 func (u *user) readRegister(ctx context.Context) error {
 	i := u.rng.IntN(u.r.registers.Len())
 	p, l := u.r.registers.Path(i), u.r.registers.BeginRead(i, u.id)
@@ -198,7 +199,8 @@ func (u *user) contendedCreate(ctx context.Context) error {
 	winner := u.r.creates.Winner(p)
 	text, err := u.c.ReadFile(ctx, string(p))
 	if err == nil {
-		found, _ := strconv.Atoi(string(text)) // 0 matches no client
+		// Unparsable content yields 0, which CheckRead reports as a violation.
+		found, _ := strconv.Atoi(string(text))
 		u.r.creates.CheckRead(u.id, p, winner, found)
 	}
 	if dfs.IsKind(err, dfs.Incomplete) || dfs.IsKind(err, dfs.NotFound) && winner == 0 {

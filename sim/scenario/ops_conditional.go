@@ -11,18 +11,20 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// sharedLogs is how many files all users append to. Few files mean many conflicts.
+// sharedLogs is the number of files that all users append to. It is small, so that appends often
+// conflict.
 const sharedLogs = 2
 
 // appendLog holds, for each shared log, the records whose appends were acknowledged.
 type appendLog [sharedLogs][]string
 
-// appendRecord appends a unique record to a shared log as a FUSE mount does: it reads a version and
-// conditionally overwrites it. Half of the writers preempt an open write, so that some uploads
-// finish after they were superseded.
+// appendRecord appends a unique record to a shared log file in the way that a FUSE mount does: it
+// reads the file, and overwrites it on the condition that the version has not changed. Half of the
+// calls preempt any write in progress, so that some uploads finish after a newer one has started.
 //
 // Every version that is read must contain each previously acknowledged record exactly once. Half of
-// the reads sync with the under store first, to detect a late upload that replaced the object.
+// the reads force a metadata sync first, to detect a preempted upload that has overwritten the
+// newer object in the under store.
 func (u *user) appendRecord(ctx context.Context) error {
 	i := u.rng.IntN(sharedLogs)
 	p, acknowledged := dfs.Path(fmt.Sprintf("/logs/%d", i)), u.r.appends[i]
@@ -86,7 +88,7 @@ func (u *user) readVersion(ctx context.Context, s *dfs.FileStatus) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = f.Close() }() // read-only
+	defer func() { _ = f.Close() }()
 	return readAt(f, 0, s.Length)
 }
 
@@ -120,11 +122,13 @@ func (u *user) directoryTimes(ctx context.Context) error {
 		if err := step(); err != nil {
 			return err
 		}
-		after, err := u.c.Stat(ctx, string(dir), client.WithSyncInterval(-1)) // an option bypasses the cache
+		// Passing an option makes Stat bypass the client's metadata cache.
+		after, err := u.c.Stat(ctx, string(dir), client.WithSyncInterval(-1))
 		if err != nil {
 			return err
 		}
-		// The first time may come from another clock: the under store's, or an earlier leader's.
+		// In the first step, the mtime only has to change. Its previous value may come from a clock
+		// that is ahead, such as the under store's or an earlier leader's.
 		advanced := after.ModTime.After(before.ModTime) || i == 0 && !after.ModTime.Equal(before.ModTime)
 		if !advanced || !after.ChangeTime.After(before.ChangeTime) {
 			u.r.violations.Report("acknowledged",

@@ -35,9 +35,9 @@ func (u *user) contendedRename(ctx context.Context) error {
 	return nil
 }
 
-// contendedStep removes a directory, moves one into or out of another, or writes a file. If a
-// directory operation has an unknown outcome, the final check must sync contendedDir first. A
-// failed write only excludes its own file from that check.
+// contendedStep removes a directory, moves one directory into or out of another, or writes a file.
+// It records failures for checkContendedDir. After a failed write, that check ignores the file.
+// After a directory operation with an unknown outcome, the check forces a metadata sync first.
 func (u *user) contendedStep(ctx context.Context) error {
 	some := func() dfs.Path { return contendedDir.Join(fmt.Sprintf("d%d", u.rng.IntN(contendedSubdirs))) }
 	var err error
@@ -52,7 +52,7 @@ func (u *user) contendedStep(ctx context.Context) error {
 		u.seq++
 		c := oracle.Content{Name: dir.Join(fmt.Sprintf("%d-%d", u.id, u.seq)), Size: 100}
 		err = u.createExclusive(ctx, c.Name, c.Bytes(), client.WithWriteType(dfs.WriteCacheThrough))
-		if err != nil { // the object may exist in the under store until a sync loads it
+		if err != nil { // The failed write may have left an object that is not in the namespace.
 			u.r.contendedFailedWrites[c.Name.Name()] = true
 			return nil
 		}

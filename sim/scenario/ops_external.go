@@ -23,8 +23,9 @@ var probeCollision = host.NewProbe("another program takes a name that a client i
 // storePath returns the path in the under store of a path in the namespace.
 func storePath(p dfs.Path) string { return string(p[1:]) }
 
-// foreignPut creates a file, or a symbolic link if e.Symlink is set, as the other program. It never
-// replaces anything, and reports whether it created the entry.
+// foreignPut creates a file, or a symbolic link if e.Symlink is set, directly in the under store,
+// as a program that bypasses Forebay would. It never replaces anything, and reports whether it
+// created the entry.
 func (r *run) foreignPut(p dfs.Path, e *oracle.ForeignEntry) bool {
 	s := r.cluster.Store
 	if _, err := s.Peek(storePath(p)); !dfs.IsKind(err, dfs.NotFound) {
@@ -37,7 +38,8 @@ func (r *run) foreignPut(p dfs.Path, e *oracle.ForeignEntry) bool {
 	return s.Put(storePath(p), e.Content.ID(), e.Content.Size) == nil
 }
 
-// foreignIntact reports whether the under store has an entry of the other program, unchanged, at p.
+// foreignIntact reports whether e, which was created directly in the under store, is still
+// unchanged at p.
 func (r *run) foreignIntact(p dfs.Path, e *oracle.ForeignEntry) bool {
 	found, err := r.cluster.Store.Peek(storePath(p))
 	if err != nil || e.Symlink != "" {
@@ -47,16 +49,19 @@ func (r *run) foreignIntact(p dfs.Path, e *oracle.ForeignEntry) bool {
 		r.cluster.Store.HasContent(storePath(p), e.Content.ID(), e.Content.Size)
 }
 
-// collision is the state of one externalCreate operation. The client has written dir/own and listed
-// dir. The other program creates the entry name in dir, and keeps a file in the directory outside.
+// collision is the state of one operation in which a client and an external program use the same
+// name. The client has written the file own in dir, and has listed dir. The external program then
+// creates the path name, also in dir, directly in the under store. It keeps another file in the
+// directory outside, as a target for symbolic links.
 type collision struct {
 	*user
 	dir, own, name, outside dfs.Path
-	entry                   *oracle.ForeignEntry // at or below name
+	entry                   *oracle.ForeignEntry // entry is what the external program creates, at or below name.
 }
 
-// collisionRequests lists requests that conflict with the other program's entry but do not request
-// its removal. Each of them may be rejected.
+// collisionRequests lists client requests that conflict with an entry that an external program
+// created in the under store. None of them explicitly targets that entry, so the entry must
+// survive. Forebay may reject any of the requests.
 var collisionRequests = []struct {
 	what string
 	do   func(c *collision, ctx context.Context) error
@@ -102,7 +107,8 @@ var collisionRequests = []struct {
 		if _, err := c.c.Link(ctx, string(c.own), string(c.name)); err != nil {
 			return err
 		}
-		return c.c.Remove(ctx, string(c.own), client.RemoveOptions{}) // the object moves to the remaining name
+		// Removing the original name makes Forebay move the object to the link's name.
+		return c.c.Remove(ctx, string(c.own), client.RemoveOptions{})
 	}},
 	{"a write below it", func(c *collision, ctx context.Context) error {
 		p := c.name.Join("victim")
@@ -110,8 +116,9 @@ var collisionRequests = []struct {
 	}},
 }
 
-// createAndModify creates the contested name. If that is acknowledged, the name denotes the
-// client's file, and the client's next operation on it must not affect the other program's entry.
+// createAndModify creates a file at the path that the external program also uses, and then removes,
+// renames, changes or persists it. If the create succeeded, the path refers to the client's file,
+// so the second operation must not affect the external program's entry.
 func (c *collision) createAndModify(ctx context.Context) error {
 	if err := c.put(ctx, c.name, c.newFile(c.name, 100)); err != nil {
 		return err
@@ -130,8 +137,8 @@ func (c *collision) createAndModify(ctx context.Context) error {
 	return nil
 }
 
-// newCollision writes and lists a directory, and has the other program create a file beside it that
-// nothing may ever change.
+// newCollision writes a file in a new directory and lists that directory. It also creates a file in
+// a sibling directory, directly in the under store, which Forebay must never change.
 func (u *user) newCollision(ctx context.Context) (*collision, error) {
 	top := u.scratch()
 	c := &collision{user: u, dir: top + "/d", own: top + "/d/own", name: top + "/d/x", outside: top + "/outside"}
@@ -152,9 +159,9 @@ func (u *user) newCollision(ctx context.Context) (*collision, error) {
 	return c, err
 }
 
-// externalCreate makes the other program create a file, a link or a directory just before or during
-// a request that involves the same name. The entry must survive, whatever the outcome of the
-// request.
+// externalCreate simulates an external program that creates a file, a link or a directory in the
+// under store, just before or during a client request that involves the same name. The program's
+// entry must survive, whatever the outcome of the request.
 func (u *user) externalCreate(ctx context.Context) error {
 	c, err := u.newCollision(ctx)
 	if err != nil {
@@ -168,7 +175,8 @@ func (u *user) externalCreate(ctx context.Context) error {
 	case 1:
 		c.entry.Paths[0] = c.name.Join("inner")
 	}
-	c.entry.Content = oracle.Content{Name: c.entry.Paths[0], Size: 100} // same size as the client's files
+	// Match the size of the client's files, so that size alone cannot distinguish them.
+	c.entry.Content = oracle.Content{Name: c.entry.Paths[0], Size: 100}
 	over := false
 	create := func() {
 		if !over && u.r.foreignPut(c.entry.Paths[0], c.entry) {
@@ -178,7 +186,7 @@ func (u *user) externalCreate(ctx context.Context) error {
 	}
 	if u.rng.IntN(2) == 0 {
 		create()
-	} else { // between a few microseconds and the latency of an object store
+	} else { // Create the entry during the request, after a random delay of up to 128 ms.
 		u.r.w.Sched.After(time.Duration(u.rng.Int64N(int64(time.Millisecond)<<u.rng.IntN(8))), create)
 	}
 	err = request.do(c, ctx)
@@ -195,9 +203,9 @@ func ignoreRejection(err error) error {
 	return err
 }
 
-// externalSymlink makes the other program put a symbolic link to a directory into a tree, which the
-// client then removes, moves or prunes. The link must appear as a link, and its target must stay
-// untouched.
+// externalSymlink creates a symbolic link to a directory directly in the under store. The client
+// then deletes or moves the tree that contains the link. Forebay must show the link as a link, and
+// must not follow it and change the target.
 func (u *user) externalSymlink(ctx context.Context) error {
 	c, err := u.newCollision(ctx)
 	if err != nil {
@@ -229,9 +237,10 @@ func (u *user) externalSymlink(ctx context.Context) error {
 	return ignoreRejection(err)
 }
 
-// externalChange makes the other program replace, remove and create files in one directory, one of
-// them while the client reads it. That read must return one whole version or fail. After the sync
-// interval, the client must see all changes.
+// externalChange simulates an external program that replaces, removes and creates files directly in
+// the under store. The client reads the replaced file at the same time, and must get either the old
+// content, the new content or an error. After the metadata sync interval, the client must see all
+// three changes.
 func (u *user) externalChange(ctx context.Context) error {
 	dir, store := u.scratch(), u.r.cluster.Store
 	size := int64(100)
@@ -266,7 +275,7 @@ func (u *user) externalChange(ctx context.Context) error {
 	}
 
 	var opts []client.Option
-	wait := u.r.s.SyncInterval * 5 / 4 // a master's clock may drift
+	wait := u.r.s.SyncInterval * 5 / 4 // Allow 25% extra, because the master's clock may run slow.
 	if wait == 0 || wait > 5*time.Second {
 		wait, opts = 0, []client.Option{client.WithSyncInterval(0)}
 	}
@@ -281,8 +290,9 @@ func (u *user) externalChange(ctx context.Context) error {
 	return err
 }
 
-// staleness describes how the client's view of dir differs from the given files, or returns "". It
-// uses either a listing or lookups, so that neither relies on a sync by the other.
+// staleness describes how the client's view of dir differs from the expected files, or returns ""
+// if it matches. Half of the calls skip the listing, so that lookups are also tested without a
+// listing that has already synced the directory.
 func (u *user) staleness(
 	ctx context.Context, dir dfs.Path, files []*oracle.File, removed dfs.Path, opts []client.Option,
 ) (string, error) {

@@ -35,8 +35,8 @@ func (u *user) writeType() dfs.WriteType {
 	return u.r.writeTypes[u.rng.IntN(len(u.r.writeTypes))]
 }
 
-// put writes f to p. Unless more includes WithOverwrite, the create is exclusive, so that a
-// duplicate execution fails.
+// put writes f to p. Unless the options in more include WithOverwrite, the create is exclusive, so
+// that it fails if the cluster executes it twice.
 func (u *user) put(ctx context.Context, p dfs.Path, f *oracle.File, more ...client.Option) error {
 	opts := append([]client.Option{client.WithWriteType(f.WriteType), client.WithBlockSize(int64(u.r.s.BlockSize))},
 		more...)
@@ -68,8 +68,9 @@ func (u *user) create(ctx context.Context, p dfs.Path, data []byte, opts ...clie
 	return w, err
 }
 
-// recordWrite records the outcome of writing f over before, which is nil for a new file. It checks
-// that a written-through file is already in the under store.
+// recordWrite records in the model the outcome of writing f to p. before is the file that p held
+// previously, or nil. After a successful write-through, recordWrite checks that the file is already
+// in the under store.
 func (u *user) recordWrite(p dfs.Path, before, f *oracle.File, err error) {
 	if err != nil {
 		u.tree.RecordIndeterminate("write", oracle.State{p: before}, oracle.State{p: f})
@@ -96,7 +97,9 @@ func (u *user) write(ctx context.Context) error {
 	p := u.newPath("")
 	f := u.newFile(p, int64(u.r.s.FileSize))
 	var more []client.Option
-	if u.rng.IntN(8) == 0 { // when the TTL expires, the file stays and only its persisted replicas are freed
+	if u.rng.IntN(8) == 0 {
+		// With TTLFree, expiry keeps the file and only evicts its cached data, if that is
+		// persisted.
 		more = append(more, client.WithTTL(5*time.Second, dfs.TTLFree))
 	}
 	err := u.put(ctx, p, f, more...)
@@ -115,8 +118,9 @@ func (u *user) writeLarge(ctx context.Context) error {
 	return err
 }
 
-// overwrite replaces one of the user's files with content of a random length. It carries the write
-// count over, so that the version number reveals a duplicate execution.
+// overwrite replaces one of the user's files with content of a random length. It counts the write
+// in the model, so that a later check of the version number can detect a write that was applied
+// twice.
 func (u *user) overwrite(ctx context.Context) error {
 	p, ok := u.pickOwn()
 	if !ok {
@@ -206,7 +210,8 @@ func (u *user) checkAbsent(ctx context.Context, p dfs.Path) error {
 func (u *user) mkdir(ctx context.Context) error {
 	// Limit the directories, because the final check lists each one.
 	const most = 8
-	if u.tree.Len() == 0 || len(u.tree.Dirs()) >= most { // the first write creates the home directory
+	if u.tree.Len() == 0 || len(u.tree.Dirs()) >= most {
+		// The home directory does not exist until the user has written a file.
 		return nil
 	}
 	p := u.newPath("d")
@@ -256,8 +261,8 @@ func (u *user) removeTree(ctx context.Context) error {
 	return u.checkAbsent(ctx, dir)
 }
 
-// expiringFile is a file with a TTL. Its expiry is computed from the time before the create
-// request, so the master's expiry cannot be earlier.
+// expiringFile is a file with a TTL. expiry is computed from the time just before the create
+// request was sent, so the master must not delete the file any earlier.
 type expiringFile struct {
 	path   dfs.Path
 	expiry time.Duration // earliest time at which the file may be deleted

@@ -50,7 +50,7 @@ func (u *user) scan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // read-only
+	defer func() { _ = f.Close() }()
 	size := int64(t.Size)
 	c := oracle.Content{Name: p, Write: 0, Size: size}
 	read := func(offset, length int64) error {

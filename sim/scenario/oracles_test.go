@@ -147,7 +147,8 @@ func TestModelTracksOperations(t *testing.T) {
 		}
 		for _, name := range operationNames() {
 			if name == "job" || name == "mirror" || name == "external-symlink" {
-				// This cluster has no executors; see TestLongOperationsFinish.
+				// These operations need job executors, which this cluster lacks.
+				// TestLongOperationsFinish covers them.
 				continue
 			}
 			for range 6 {
@@ -189,7 +190,8 @@ func TestFailuresAreIndeterminate(t *testing.T) {
 			defer cancel()
 			ok(t, u.node.Sleep(ctx, time.Second))
 			for len(u.tree.Indeterminates()) == 0 {
-				_ = operations[name](u, late) // replace does nothing if it picks the same file twice
+				// Loop, because replace does nothing if it picks the same file twice.
+				_ = operations[name](u, late)
 			}
 			for p := range u.tree.Indeterminates()[0].States[0] {
 				if u.tree.File(p) != nil || !u.tree.IsIndeterminate(p) {
@@ -320,8 +322,8 @@ func TestFaultsHealIndependently(t *testing.T) {
 	})
 }
 
-// oneWay returns a description of the problem if the reachability of to from from differs from
-// want.
+// oneWay checks whether node from can send messages to node to. It returns "" if the result equals
+// want, and otherwise a description of the mismatch.
 func oneWay(r *run, from, to string, want bool) string {
 	if got := !r.w.Net.IsCut(from, to); got != want {
 		return fmt.Sprintf("%s reaches %s: %v; ", from, to, got)

@@ -37,7 +37,7 @@ func TestCovered(t *testing.T) {
 }
 
 // TestSweepCounts checks that a sweep counts seeds that failed to start, keeps the first failure,
-// and reports missed targets.
+// and lists the operations and faults that no seed exercised.
 func TestSweepCounts(t *testing.T) {
 	w := &Sweep{Coverage: map[string]int{}}
 	s := &Scenario{Duration: time.Second}

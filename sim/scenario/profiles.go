@@ -8,10 +8,12 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// A profile narrows a swarm scenario to one area. A general seed spreads its few hundred operations
-// over dozens of kinds, and overlapping faults block most of them, so it rarely triggers a bug that
-// needs two particular operations close together. A focused seed runs few kinds of operations at a
-// high rate, under few kinds of faults.
+// A profile restricts a randomly generated scenario to one area of the system, such as locks or
+// failover. It runs a few kinds of operations at a high rate, under a few kinds of faults.
+//
+// Profiles are needed because an unrestricted scenario spreads a few hundred operations over dozens
+// of kinds, and overlapping faults block most of them. Such a scenario rarely triggers a bug that
+// needs two particular operations close together.
 type profile struct {
 	name string
 	// The operations and faults that every seed of the profile has.
@@ -28,7 +30,8 @@ var general = profile{name: "general"}
 
 var leaderFaults = []string{kindKillLeader, kindCutLeader, "pause-leader", "deny-leader-inbound"}
 
-// profiles is indexed by the seed modulo its length, so that even a short sweep runs each of them.
+// profiles lists the profiles. Seed n uses profiles[n%len(profiles)], so that even a short range of
+// seeds runs each of them.
 var profiles = []profile{
 	general,
 	{
@@ -49,12 +52,15 @@ var profiles = []profile{
 		name:           "locks",
 		operations:     []string{"lock", "register-write", "register-read"},
 		moreOperations: []string{"contended-create", "stat"},
-		oneOf:          []string{kindKillLeader, "isolate-client"}, // each new leader restarts the leases
-		moreFaults:     append([]string{"cut-client", "isolate-client", "lossy-network", kindCutZone}, leaderFaults...),
+		// Use only one of these, because a failover renews all lock leases and would keep an
+		// isolated client's lease from expiring.
+		oneOf:      []string{kindKillLeader, "isolate-client"},
+		moreFaults: append([]string{"cut-client", "isolate-client", "lossy-network", kindCutZone}, leaderFaults...),
 		configure: func(s *Scenario, rng *rand.Rand) {
 			s.Masters, s.Workers, s.Clients = 3, 1+rng.IntN(2), 4+rng.IntN(4)
 			s.Mix["lock"] *= 3
-			s.SessionTimeout = time.Duration(3+rng.IntN(2)) * time.Second // so that faults outlast leases
+			// Use short leases, so that they can expire during a fault.
+			s.SessionTimeout = time.Duration(3+rng.IntN(2)) * time.Second
 		},
 	},
 	general,
@@ -198,7 +204,7 @@ func (s *Scenario) focus(rng *rand.Rand, p profile, kinds []string) {
 			continue
 		}
 		f := s.swarmFault(rng, kind)
-		if always { // early and repeatedly
+		if always { // The profile's main faults start early and repeat.
 			f.At, f.For = warmUp+f.At/5, min(f.For+time.Second, 6*time.Second)
 			f.Every = f.For + time.Second + time.Duration(rng.Int64N(int64(3*time.Second)))
 		}

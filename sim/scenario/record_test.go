@@ -50,7 +50,9 @@ func TestRecord(t *testing.T) {
 		} else if !ok {
 			t.Errorf("the timeline does not contain %q", want)
 		}
-		if strings.Contains(want, "  ") { // these occur many times
+		if strings.Contains(want, "  ") {
+			// Only the position of "crashes", the one string without a space, constrains later
+			// matches.
 			continue
 		}
 		after = rest
@@ -90,7 +92,7 @@ func TestText(t *testing.T) {
 		}
 		back.Name = s.Name
 		if len(s.WriteTypes) == 0 && len(back.WriteTypes) == 0 {
-			back.WriteTypes = s.WriteTypes // empty or nil
+			back.WriteTypes = s.WriteTypes // The round trip may turn an empty map into nil.
 		}
 		if err := s.Check(); err != nil || !reflect.DeepEqual(s, back) {
 			t.Errorf("%v:\n%+v\nwas written as\n%s\nand read as\n%+v", err, s, text, back)

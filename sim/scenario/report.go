@@ -34,13 +34,14 @@ type Report struct {
 	Buggify        map[string]int             `json:"buggify,omitempty"` // hit count of each buggify point
 	Violations     []string                   `json:"violations"`
 	ViolationCount int                        `json:"violationCount"`
-	Settled        bool                       `json:"settled"`          // the scenario includes the final check
-	Oracle         string                     `json:"oracle,omitempty"` // the oracle that reported the first violation
-	History        string                     `json:"history"`          // hash of all events; equal for identical runs
-	Totals         Totals                     `json:"totals"`
-	Impacts        []*FaultImpact             `json:"faultImpacts"` // in chronological order
-	Jobs           []JobOutcome               `json:"jobs,omitempty"`
-	Series         Series                     `json:"series"`
+	// Settled is set if the scenario ends with a final check of all files.
+	Settled bool           `json:"settled"`
+	Oracle  string         `json:"oracle,omitempty"` // the oracle that reported the first violation
+	History string         `json:"history"`          // hash of all events; equal for identical runs
+	Totals  Totals         `json:"totals"`
+	Impacts []*FaultImpact `json:"faultImpacts"` // in chronological order
+	Jobs    []JobOutcome   `json:"jobs,omitempty"`
+	Series  Series         `json:"series"`
 
 	began time.Time
 }

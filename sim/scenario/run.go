@@ -40,8 +40,8 @@ type Options struct {
 	copyMessages bool // see world.World.CopyMessages
 }
 
-// run is the state of one simulation. The world runs one goroutine at a time, so it needs no lock.
-// The violations, fault impacts, samples and faults that it accumulates are all bounded.
+// run is the state of one simulation. The simulator runs one goroutine at a time, so run needs no
+// lock. Its memory use stays bounded however long the simulation lasts.
 type run struct {
 	appends appendLog
 
@@ -70,21 +70,25 @@ type run struct {
 	workerStarts []workerStart // indexed by worker
 
 	faults []*activeFault // active faults
-	healed bool           // no new faults are injected
+	healed bool           // healed is set when the workload has ended, and prevents new faults.
 	lossy  int            // number of active lossy-network faults
 
-	draining            bool          // a drain or a retire-worker fault is decommissioning a worker
-	operatorErrorActive bool          // an operator error is active
-	moved               []oracle.Disk // disks that operator errors have moved
-	movedUntil          time.Duration // the latest end of those errors
-	faultsUntil         time.Duration // the latest end of any fault that has begun
-	earlierFaultsUntil  time.Duration // faultsUntil before the latest fault began
-	storeFaultUntil     time.Duration // the latest end of a fault of the under store
-	driftUntil          time.Duration // the same for drift
-	jumpUntil           time.Duration // the same for clock jumps of masters
-	maxClockOffset      time.Duration // maximum offset between two clocks caused by drift
+	draining bool // draining is set while an operation or a fault is decommissioning a worker.
+	// operatorErrorActive is set during a fault that simulates an operator's mistake.
+	operatorErrorActive bool
+	moved               []oracle.Disk // moved lists the disks that such faults have attached to another worker.
+	movedUntil          time.Duration // movedUntil is when the last fault that moved a disk ends.
+	faultsUntil         time.Duration // faultsUntil is when the last of the faults injected so far ends.
+	// earlierFaultsUntil is the value of faultsUntil before the most recent fault began.
+	earlierFaultsUntil time.Duration
+	storeFaultUntil    time.Duration // storeFaultUntil is when the last under-store fault ends.
+	driftUntil         time.Duration // driftUntil is when the last clock drift fault ends.
+	jumpUntil          time.Duration // jumpUntil is when the last clock jump on a master ends.
+	maxClockOffset     time.Duration // maximum offset between two clocks caused by drift
 
-	lastRead map[dfs.InodeID]time.Duration // last read time of files that may have unreported cached blocks
+	// lastRead holds the time of each file's last read, for as long as the blocks that the read
+	// cached may not have been reported to the master.
+	lastRead map[dfs.InodeID]time.Duration
 
 	contendedIndeterminate bool            // a directory operation in contendedDir had an unknown outcome
 	contendedFailedWrites  map[string]bool // names of files in contendedDir whose writes failed
@@ -144,7 +148,7 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	r.registers, r.creates, r.pins = oracle.NewRegisters(r.violations, max(s.Registers, 1)),
 		oracle.NewExclusiveCreates(r.violations), oracle.NewPins(r.violations)
 	r.exclusion.Log, r.foreign.Log = r.violations, r.violations
-	model, _ := s.Store.model() // validated by Check
+	model, _ := s.Store.model() // Scenario.Check has validated both models.
 	costs, _ := s.costs()
 	r.cluster = cluster.New(w, cluster.Config{
 		Masters: s.Masters, Workers: s.Workers, Racks: s.Racks, WorkerBytes: int64(s.WorkerCache), Log: o.Log,
@@ -158,7 +162,7 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	r.store = r.cluster.Store
 	r.watchDisks()
 	for _, name := range expandWeights(slices.Sorted(maps.Keys(s.WriteTypes)), s.WriteTypes) {
-		t, _ := dfs.ParseWriteType(name) // validated by Check
+		t, _ := dfs.ParseWriteType(name) // Scenario.Check has validated the name.
 		r.writeTypes = append(r.writeTypes, t)
 	}
 	return r
@@ -189,7 +193,8 @@ func (r *run) populateStore() {
 			continue
 		}
 		if err := r.cluster.Store.Declare(d); err != nil {
-			panic(fmt.Sprintf("populate the under store: %v", err)) // the patterns are constants
+			// Declare cannot fail, because the name patterns are constants.
+			panic(fmt.Sprintf("populate the under store: %v", err))
 		}
 	}
 }

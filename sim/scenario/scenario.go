@@ -70,28 +70,34 @@ type Scenario struct {
 	Clients     int           `yaml:"clients"`
 	Racks       int           `yaml:"racks,omitempty"`
 	Duration    time.Duration `yaml:"duration"`
-	// fault-free time between the workload and the final check; 0 skips the check.
+	// Settle is the fault-free time between the end of the workload and the final check of all
+	// files. Zero skips that check.
 	Settle time.Duration `yaml:"settle,omitempty"`
-	// With Batch, Order, Hot and Mix, the Workload of all clients if there are no groups.
-	Rate        float64        `yaml:"rate,omitempty"`
-	Batch       int            `yaml:"batch,omitempty"`
-	Order       string         `yaml:"order,omitempty"`
-	Hot         Hot            `yaml:"hot,omitempty"`
-	Mix         map[string]int `yaml:"mix,omitempty"`
-	Groups      []Group        `yaml:"groups,omitempty"`
-	Files       int            `yaml:"files,omitempty"`
-	FileSize    Size           `yaml:"fileSize,omitempty"`
-	LargeSize   Size           `yaml:"largeSize,omitempty"` // size limit for large writes; 0 means 4 MiB
-	BlockSize   Size           `yaml:"blockSize,omitempty"` // for written files; 0 selects the cluster's default
-	WorkerCache Size           `yaml:"workerCache,omitempty"`
-	// Workers that acknowledge an ASYNC_THROUGH write; 0 means 1.
-	Replicas   int            `yaml:"replicas,omitempty"`
-	Registers  int            `yaml:"registers,omitempty"` // number of linearizable registers; 0 means 1
+	// Rate, Batch, Order, Hot and Mix describe the workload of all clients if Groups is empty. See
+	// Workload for their meanings.
+	Rate      float64        `yaml:"rate,omitempty"`
+	Batch     int            `yaml:"batch,omitempty"`
+	Order     string         `yaml:"order,omitempty"`
+	Hot       Hot            `yaml:"hot,omitempty"`
+	Mix       map[string]int `yaml:"mix,omitempty"`
+	Groups    []Group        `yaml:"groups,omitempty"`
+	Files     int            `yaml:"files,omitempty"`
+	FileSize  Size           `yaml:"fileSize,omitempty"`
+	LargeSize Size           `yaml:"largeSize,omitempty"` // size limit for large writes; 0 means 4 MiB
+	// BlockSize applies to files that clients write; 0 selects the cluster's default.
+	BlockSize   Size `yaml:"blockSize,omitempty"`
+	WorkerCache Size `yaml:"workerCache,omitempty"`
+	// Replicas is the number of workers that must store an ASYNC_THROUGH write before it is
+	// acknowledged; 0 means 1.
+	Replicas int `yaml:"replicas,omitempty"`
+	// Registers is the number of shared counters that test linearizability; 0 means 1.
+	Registers  int            `yaml:"registers,omitempty"`
 	WriteTypes map[string]int `yaml:"writeTypes,omitempty"`
-	Tables     Tables         `yaml:"tables,omitempty"` // read by the scan operation
+	Tables     Tables         `yaml:"tables,omitempty"` // Tables are the large files that the scan operation reads.
 	Policies   []Policy       `yaml:"policies,omitempty"`
 	Jobs       []Job          `yaml:"jobs,omitempty"`
-	// Total synthetic blocks that workers report without holding them.
+	// Blocks is the total number of fake blocks that workers add to their block reports, to load
+	// the master.
 	Blocks int        `yaml:"blocks,omitempty"`
 	Store  UnderStore `yaml:"store,omitempty"`
 	Faults []Fault    `yaml:"faults,omitempty"`
@@ -131,16 +137,18 @@ func (s *Size) UnmarshalYAML(n *yaml.Node) error {
 	return err
 }
 
-// Fault schedules a fault, once or repeatedly. Every is measured from start to start, so a fault
-// overlaps itself if For exceeds it. Zone applies only to cut-zone.
+// Fault schedules a fault that starts at At and lasts for For. If Every is set, the fault starts
+// again at that interval, and overlaps itself if For is longer. Zone applies only to the cut-zone
+// fault.
 type Fault struct {
 	At    time.Duration `yaml:"at"`
 	Every time.Duration `yaml:"every,omitempty"` // 0 means once
 	For   time.Duration `yaml:"for,omitempty"`
 	Kind  string        `yaml:"kind"`
 	Zone  string        `yaml:"zone,omitempty"`
-	// For a brownout: the under store's latency factor, its additional error rate, and the
-	// remaining fraction of its limits.
+	// Slow, Errors and Capacity apply only to a brownout of the under store. Slow multiplies its
+	// latencies, Errors is the additional fraction of requests that fail, and Capacity scales down
+	// its request limits.
 	Slow     float64 `yaml:"slow,omitempty"`
 	Errors   float64 `yaml:"errors,omitempty"`
 	Capacity float64 `yaml:"capacity,omitempty"`
@@ -276,7 +284,8 @@ func checkTimeout(key string, d time.Duration) error {
 	return nil
 }
 
-// checkMix validates a mix. It iterates in key order, so that the error message is deterministic.
+// checkMix validates a map from operation names to weights. It iterates in key order, so that the
+// error message is deterministic.
 func checkMix(where string, mix map[string]int) (err error) {
 	total := 0
 	for _, name := range slices.Sorted(maps.Keys(mix)) {
@@ -315,8 +324,8 @@ func (s *Scenario) checkBuggify() (err error) {
 	return err
 }
 
-// checkFaults validates the faults, numbering them from 1 in errors. A fault may last beyond
-// Duration, in which case heal ends it.
+// checkFaults validates the faults, numbering them from 1 in errors. A fault may last beyond the
+// scenario's duration; it is then ended early, before the final check.
 func (s *Scenario) checkFaults() (err error) {
 	for i, f := range s.Faults {
 		if _, ok := faultKinds[f.Kind]; !ok {
@@ -340,8 +349,8 @@ func (s *Scenario) checkFaults() (err error) {
 	return err
 }
 
-// faultNames returns the sorted fault kinds. Seeds draw from them in this order, so a rename that
-// changes the order also changes what every seed does.
+// faultNames returns the sorted fault kinds. Random scenarios are generated from this list, so a
+// rename that changes the order also changes the scenario of every seed.
 func faultNames() []string { return slices.Sorted(maps.Keys(faultKinds)) }
 
 // MarshalYAML implements yaml.Marshaler. It uses the largest unit that represents the size exactly.

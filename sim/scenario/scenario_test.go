@@ -257,7 +257,7 @@ func TestSweep(t *testing.T) {
 	missed := w.Missed(o)
 	for _, name := range swarmOperations() {
 		if slices.Contains(missed, "operation "+name) && !slices.Contains(longOperations, name) {
-			// See TestLongOperationsFinish.
+			// TestLongOperationsFinish covers the long operations.
 			t.Errorf("no %s ever succeeded", name)
 		}
 	}
@@ -325,9 +325,9 @@ func TestZeroCopyMessages(t *testing.T) {
 	}
 }
 
-// TestMetadataCacheConsistency checks that the metadata cache breaks no guarantee under faults. The
-// two seeds fail if mutations do not wait for invalidations. `forebay-lab sim sweep
-// --metadata-cache` runs more.
+// TestMetadataCacheConsistency checks that the clients' metadata cache causes no violation under
+// faults. The two seeds were chosen because they fail if the master acknowledges a mutation before
+// clients have invalidated their caches. `forebay-lab sim sweep --metadata-cache` runs more seeds.
 func TestMetadataCacheConsistency(t *testing.T) {
 	told := func(o Outcome) {
 		if o.Failure != (Failure{}) {
@@ -341,8 +341,8 @@ func TestMetadataCacheConsistency(t *testing.T) {
 }
 
 // TestFailoverGap checks that the p99 latency of reads and writes stays below one virtual second
-// while leaders crash repeatedly. It regresses to 1.4 s or more if clients replace their worker
-// list with a new leader's empty one.
+// while leaders crash repeatedly. The latency rises to 1.4 s or more if clients accept the empty
+// worker list of a new leader with which no worker has registered yet.
 func TestFailoverGap(t *testing.T) {
 	s, err := Load("leader-death")
 	if err != nil {

@@ -12,7 +12,8 @@ type Sample struct {
 	At         time.Duration `json:"atNs"` // end of the step
 	Operations int           `json:"operations"`
 	Failed     int           `json:"failed"`
-	// Over the operations that finished in the step, including failed ones.
+	// Median, P99 and Max are latencies of the operations that finished in this step, including
+	// failed ones.
 	Median time.Duration `json:"medianNs"`
 	P99    time.Duration `json:"p99Ns"`
 	Max    time.Duration `json:"maxNs"`
@@ -45,7 +46,7 @@ type Series struct {
 // maxSamples covers half an hour at the minimum step of one second.
 const maxSamples = 1800
 
-// sampler collects a run's Series. It runs between events and does not affect the history.
+// sampler collects a run's Series. It runs between simulated events and does not affect the run.
 type sampler struct {
 	r      *run
 	series Series
@@ -148,7 +149,7 @@ type Totals struct {
 	Misses        int64         `json:"misses"`
 	HitRatio      float64       `json:"hitRatio"`
 	MasterCores   float64       `json:"masterCores"`    // mean CPU usage of the busiest master, in cores
-	MasterPeak    float64       `json:"masterCoresMax"` // maximum over all steps
+	MasterPeak    float64       `json:"masterCoresMax"` // MasterPeak is the highest CPU usage in any sample, in cores.
 	MasterQueue   time.Duration `json:"masterQueueMaxNs"`
 	StoreRead     uint64        `json:"storeReadBytes"`
 	StoreWritten  uint64        `json:"storeWrittenBytes"`

@@ -157,8 +157,10 @@ func TestAllScenariosRun(t *testing.T) {
 			for i := range s.Faults {
 				s.Faults[i].At, s.Faults[i].For = time.Duration(6+5*i)*time.Second, 3*time.Second
 			}
-			s.Jobs = s.Jobs[:min(len(s.Jobs), 1)] // later jobs depend on the first and start too late
-			s.Rate = min(4, 1000*s.Rate)          // stays 0 if there are groups
+			// Keep only the first job. The others depend on it and would start after the shortened
+			// run has ended.
+			s.Jobs = s.Jobs[:min(len(s.Jobs), 1)]
+			s.Rate = min(4, 1000*s.Rate) // The top-level rate must stay 0 in a scenario with groups.
 			for i := range s.Groups {
 				s.Groups[i].Rate, s.Groups[i].From = 4, 0
 			}

@@ -14,8 +14,9 @@ import (
 // This file implements swarm testing (Groce et al. 2012): each seed enables a random subset of
 // features. A fault that is always enabled would hide the bugs that occur only without it.
 
-// swarmSettle exceeds the cluster's own recovery times: a worker is declared lost after 30 s, and
-// failed work is retried within 32 s.
+// swarmSettle is the fault-free time before the final check of a generated scenario. It exceeds the
+// cluster's own recovery times: a worker is declared lost after 30 s, and failed work is retried
+// within 32 s.
 const swarmSettle = 45 * time.Second
 
 // swarmOperations returns all operations except scan, which needs tables and only measures
@@ -31,8 +32,8 @@ func swarmFaults() []string { return faultNames() }
 // may narrow the scenario to one area.
 //
 // Swarm uses its own random source, so changes to production code do not affect the scenarios.
-// Adding an operation, a fault kind or a random draw here does, which is why saved runs include the
-// scenario text.
+// Adding an operation, a fault kind or a random draw to this package does change them. Saved runs
+// therefore include the text of the scenario, not just the seed.
 func Swarm(seed uint64, kinds []string) *Scenario {
 	return swarm(seed, kinds, profiles[seed%uint64(len(profiles))])
 }
@@ -56,7 +57,8 @@ func swarm(seed uint64, kinds []string, p profile) *Scenario {
 // One seed in pebbleOdds runs its masters on the Pebble inode store.
 const pebbleOdds = 5
 
-// generalSwarm draws from all operations and all given kinds of faults.
+// generalSwarm generates a random scenario that may use any operation and any of the given fault
+// kinds.
 func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 	s := &Scenario{
 		Name: fmt.Sprintf("swarm-%d", seed), Masters: 1 + 2*rng.IntN(2), Workers: 1 + rng.IntN(5),
@@ -107,8 +109,8 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 	return s
 }
 
-// longOperations lists the multi-step operations. Only some seeds enable them, because they would
-// crowd out the others.
+// longOperations lists the multi-step operations. Only some seeds enable them, because they take so
+// long that few other operations would run.
 var longOperations = []string{
 	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount",
 	"persist-status",
@@ -126,8 +128,8 @@ func (s *Scenario) swarmLongOperations(rng *rand.Rand) {
 	}
 }
 
-// swarmJobs adds random jobs on the shared files. It adds a replication policy only if the caches
-// are large.
+// swarmJobs adds random jobs on the shared files. It may also add a replication policy, but only if
+// the workers' caches have the default size, which leaves space for the extra replicas.
 func (s *Scenario) swarmJobs(rng *rand.Rand) {
 	for _, j := range []Job{
 		{Kind: job.Load}, {Kind: job.Free}, {Kind: job.Balance}, {Kind: job.Consistency},
@@ -191,7 +193,7 @@ func (s *Scenario) swarmData(rng *rand.Rand) {
 	if rng.IntN(2) == 0 {
 		s.BlockSize = Size(1+rng.IntN(3)) * dfs.PageSizeBytes
 	}
-	if rng.IntN(3) > 0 { // large files would otherwise dominate the CPU time
+	if rng.IntN(3) > 0 { // Usually limit the size of large files, which are slow to simulate.
 		s.LargeSize = 200 << 10
 	}
 	if rng.IntN(2) == 0 {
@@ -205,8 +207,9 @@ func (s *Scenario) swarmData(rng *rand.Rand) {
 	}
 }
 
-// swarmFault returns a fault that starts in the first half of the workload, which leaves time for
-// its effects. Half of the faults repeat, but never overlap themselves.
+// swarmFault returns a fault with random timing. The fault starts in the first half of the
+// workload, so that its effects have time to show. Half of the faults repeat, but never overlap
+// themselves.
 func (s *Scenario) swarmFault(rng *rand.Rand, kind string) Fault {
 	between := func(low, high time.Duration) time.Duration { return low + time.Duration(rng.Int64N(int64(high-low))) }
 	f := Fault{

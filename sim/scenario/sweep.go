@@ -13,14 +13,17 @@ import (
 
 // Sweep summarizes the runs of many seeds.
 type Sweep struct {
-	Seeds      int            `json:"seeds"`
-	Operations int            `json:"operations"`
-	Faults     int            `json:"faults"`
-	Simulated  time.Duration  `json:"simulatedNs"`
-	Wall       time.Duration  `json:"wallNs"`   // real time of the whole sweep
-	Coverage   map[string]int `json:"coverage"` // number of seeds that reached each coverage target
-	Failed     []uint64       `json:"failedSeeds"`
-	// Hash over all seeds; a difference between equal sweeps indicates nondeterminism.
+	Seeds      int           `json:"seeds"`
+	Operations int           `json:"operations"`
+	Faults     int           `json:"faults"`
+	Simulated  time.Duration `json:"simulatedNs"`
+	Wall       time.Duration `json:"wallNs"` // real time of the whole sweep
+	// Coverage maps each operation, fault, probe and buggify point to the number of seeds that
+	// exercised it.
+	Coverage map[string]int `json:"coverage"`
+	Failed   []uint64       `json:"failedSeeds"`
+	// History combines the history hashes of all seeds. If two sweeps over the same seeds differ in
+	// it, the simulation is not deterministic.
 	History string `json:"history"`
 	First   string `json:"firstFailure,omitempty"`
 }
@@ -39,9 +42,9 @@ type SweepOptions struct {
 	Profile string
 }
 
-// RunSweep runs a range of seeds, each in its own world, and continues after failures. It calls
-// onOutcome in seed order, so that the output of two sweeps can be diffed. If ctx is done, it
-// returns the results so far and ctx.Err().
+// RunSweep runs a range of seeds, each in its own simulation, and continues after failures. It
+// passes each outcome to told in seed order, so that the output of two sweeps can be diffed. If ctx
+// is done, it returns the results so far and ctx.Err().
 func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, error) {
 	sweep := &Sweep{Coverage: map[string]int{}, Failed: []uint64{}}
 	if _, ok := profileNamed(o.Profile); !ok && o.Profile != "" {
@@ -52,7 +55,8 @@ func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, 
 	}
 	began := time.Now()
 	defer func() { sweep.Wall = time.Since(began) }()
-	// The channel holds the seeds in progress, in order, and limits them to Jobs.
+	// running queues one result channel per seed in progress, in seed order. Its capacity limits
+	// the concurrent seeds to o.Jobs.
 	running := make(chan chan Outcome, max(o.Jobs-1, 0))
 	go func() {
 		defer close(running)
@@ -107,8 +111,8 @@ func (w *Sweep) add(o Outcome) {
 	}
 }
 
-// covered returns the coverage targets that a seed reached. An operation counts only if it
-// succeeded at least once, and a fault only if it was injected.
+// covered returns the operations, faults, probes and buggify points that a seed exercised. An
+// operation counts only if it succeeded at least once, and a fault only if it was injected.
 func (o Outcome) covered() map[string]bool {
 	all := map[string]bool{}
 	for name, k := range o.Report.Kinds {
@@ -136,7 +140,8 @@ func (o Outcome) covered() map[string]bool {
 
 const someFailure = "an operation fails"
 
-// coverageTargets returns everything that at least one seed of the sweep should reach.
+// coverageTargets returns the operations, faults, probes and buggify points that at least one seed
+// of the sweep should exercise.
 func (o SweepOptions) coverageTargets() []string {
 	all := []string{someFailure}
 	add := func(kind string, names []string) {
@@ -159,8 +164,8 @@ func (o SweepOptions) faults() []string {
 	return o.Kinds
 }
 
-// Missed returns the coverage targets that no seed reached. Short sweeps miss many; a target that
-// thousands of seeds miss indicates untested code.
+// Missed returns the operations, faults, probes and buggify points that no seed exercised. A short
+// sweep misses many. An item that thousands of seeds miss indicates untested code.
 func (w *Sweep) Missed(o SweepOptions) []string {
 	var missed []string
 	for _, name := range o.coverageTargets() {

@@ -7,10 +7,11 @@ import (
 	"github.com/forebay/forebay/sim/store"
 )
 
-// UnderStore configures the under store's performance. Nonzero fields override those of the named
-// model, so a limit can be changed but not removed.
+// UnderStore configures the under store's performance. Model selects a preset, and the other fields
+// override the preset's values if they are nonzero. A limit of the preset can therefore be changed
+// but not removed.
 type UnderStore struct {
-	// Instant (no latency, the default) or object (a cloud object store).
+	// Model is "instant" (no latency, the default) or "object" (a cloud object store).
 	Model           string  `yaml:"model,omitempty"`
 	StreamBandwidth Size    `yaml:"streamBandwidth,omitempty"` // bytes per second per stream
 	TotalBandwidth  Size    `yaml:"totalBandwidth,omitempty"`  // bytes per second in total
@@ -86,8 +87,8 @@ func (f Fault) checkStore() error {
 	return f.storeFaults().Check()
 }
 
-// injectStoreFault injects a fault into the under store. Only one is active at a time, so the first
-// overlapping fault to end clears it.
+// injectStoreFault injects a fault into the under store. If two such faults overlap, the second
+// replaces the first, and the under store recovers as soon as either ends.
 func injectStoreFault(r *run, f Fault, _ int) func() {
 	r.storeFaultUntil = max(r.storeFaultUntil, r.w.Sched.Elapsed()+f.For)
 	_ = r.cluster.Store.SetFaults(f.storeFaults()) // validated by Check

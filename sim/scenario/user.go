@@ -16,12 +16,13 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// operation performs one operation of a mix. It works on files that an oracle models: the read-only
-// shared files, the user's own files, or files that all users modify.
+// operation performs one step of a client's workload. It must work on files whose expected state is
+// known: the read-only shared files, the user's own files, or files that all users modify and an
+// oracle tracks.
 type operation func(u *user, ctx context.Context) error
 
-// operationTable lists the operations that a mix may name. Seeds draw from them in this order, so
-// reordering the table changes what every seed and every saved regression does.
+// operationTable lists the operations that Scenario.Mix may name. Random choices depend on this
+// order, so reordering the table changes what every seed and every saved regression does.
 var operationTable = []struct {
 	name string
 	run  operation
@@ -120,7 +121,7 @@ type user struct {
 
 	group  *group
 	number int // index within the group
-	taken  int // shared files read so far, with orderEpochs
+	taken  int // taken counts the shared files picked so far. It is used only with orderEpochs.
 
 	c    *client.Client
 	rng  *rand.Rand
@@ -190,10 +191,9 @@ func (u *user) connect() bool {
 	return err == nil
 }
 
-// runOperation performs one operation and records its outcome in the report, the current sample and
-// the active fault's impact. The outcome is also added to the history hash, so that runs that
-// differ in a single result have different hashes. An operation that has no file to work on
-// succeeds immediately.
+// runOperation performs one operation and records its latency and error in the run's statistics. It
+// also adds the outcome to the history hash, so that runs that differ in a single result have
+// different hashes. An operation that has no file to work on succeeds immediately.
 func (u *user) runOperation(ctx context.Context, name string) {
 	bounded, cancel := u.node.WithTimeout(ctx, operationTimeout)
 	defer cancel()
@@ -207,7 +207,8 @@ func (u *user) runOperation(ctx context.Context, name string) {
 	u.r.recordImpact(before, err)
 	u.r.w.Sched.MixText(name)
 	u.r.w.Sched.Mix(uint64(dfs.KindOf(err)))
-	// Operations check NotFound themselves, and a register is Incomplete during its first write.
+	// Two errors are acceptable without faults. Each operation checks for itself whether NotFound
+	// is legitimate, and a register's file is Incomplete while it is first being written.
 	expected := err == nil || dfs.IsKind(err, dfs.NotFound) ||
 		name == "register-read" && dfs.IsKind(err, dfs.Incomplete)
 	if !expected && u.r.mustSucceed() {
@@ -307,8 +308,8 @@ func (u *user) readAndCheck(ctx context.Context, p dfs.Path, want *oracle.File) 
 	return u.checkReadError(ctx, p, want, err)
 }
 
-// checkReadError records a read of a file that must exist, checks that any error is legitimate, and
-// returns it.
+// checkReadError takes the result of reading a file that must exist, and reports a violation if err
+// claims data loss that no fault explains. It also records the time of the read, and returns err.
 func (u *user) checkReadError(ctx context.Context, p dfs.Path, f *oracle.File, err error) error {
 	if u.r.s.Settle > 0 {
 		u.r.lastRead[f.Layout.File.Inode] = u.r.w.Sched.Elapsed()
@@ -337,7 +338,7 @@ func (u *user) fetch(ctx context.Context, p dfs.Path, offset, length int64) ([]b
 		return nil, err
 	}
 	u.r.recordHottest(f.Status())
-	defer func() { _ = f.Close() }() // read-only
+	defer func() { _ = f.Close() }()
 	return readAt(f, offset, length)
 }
 
@@ -366,7 +367,9 @@ func (u *user) list(ctx context.Context) error {
 		dir = sharedPath(i).Parent()
 	}
 	var opts []client.Option
-	if u.rng.IntN(3) == 0 { // a sync must not remove unpersisted files
+	if u.rng.IntN(3) == 0 {
+		// Force a metadata sync, to verify that it does not drop unpersisted files from the
+		// listing.
 		opts = append(opts, client.WithSyncInterval(0))
 	}
 	var names []string

@@ -13,10 +13,12 @@ import (
 // Clients run in a closed loop: each waits for a response and then pauses. Rate is therefore
 // reached only if operations take no time.
 type Workload struct {
-	Rate  float64        `yaml:"rate,omitempty"`  // operations per second per client
-	Batch int            `yaml:"batch,omitempty"` // operations between pauses, which grow in proportion; 0 means 1
+	Rate float64 `yaml:"rate,omitempty"` // operations per second per client
+	// Batch is the number of operations that run back to back; 0 means 1. Pauses are lengthened to
+	// keep the mean Rate.
+	Batch int            `yaml:"batch,omitempty"`
 	Order string         `yaml:"order,omitempty"` // access order of the shared files: random (default) or epochs
-	Hot   Hot            `yaml:"hot,omitempty"`   // only with random order
+	Hot   Hot            `yaml:"hot,omitempty"`   // Hot may be set only if Order is random.
 	Mix   map[string]int `yaml:"mix,omitempty"`   // weight of each operation
 
 	// From and Until limit when a group is active. Zero means no limit.
@@ -24,8 +26,8 @@ type Workload struct {
 	Until time.Duration `yaml:"until,omitempty"`
 }
 
-// Hot skews accesses: the fraction Share goes to the first Files shared files, and the rest is
-// uniform over all files.
+// Hot makes some shared files more popular than others. The fraction Share of accesses goes to the
+// first Files files. The remaining accesses are spread uniformly over all files.
 type Hot struct {
 	Files int     `yaml:"files"`
 	Share float64 `yaml:"share"`
@@ -139,8 +141,9 @@ func (u *user) pause(n int) time.Duration {
 	return time.Duration(u.rng.ExpFloat64() * float64(batch) * float64(time.Second) / u.group.Rate)
 }
 
-// pickShared returns the index of a shared file. With orderEpochs, client i of n takes every n-th
-// position of the group's order, starting at i.
+// pickShared returns the index of the next shared file to access. With orderEpochs, the n clients
+// of a group share one shuffled list of the files, and client i takes every n-th file, starting at
+// the i-th.
 func (u *user) pickShared() (i int, ok bool) {
 	files := u.r.s.Files
 	switch {

@@ -13,9 +13,9 @@ type Context = context.Context
 // virtualContext is a context that ends at a virtual time or when it is canceled.
 //
 // A standard context may use goroutines and real timers, which would wake tasks in a
-// nondeterministic order. Here cancellation walks the tree synchronously: waiters first, then
-// callbacks, then children, each in the order in which they were added. Waiters are only scheduled;
-// none runs until the walk is complete.
+// nondeterministic order. A virtualContext is canceled synchronously instead. It first wakes its
+// waiting tasks, then runs its callbacks, and then cancels its children, each in the order in which
+// they were added. The woken tasks do not run until the whole cancellation is complete.
 type virtualContext struct {
 	context.Context // the parent
 	s               *Scheduler
@@ -26,8 +26,9 @@ type virtualContext struct {
 	timer           *Timer
 	parent          *virtualContext
 	children        []*virtualContext // in creation order, which is the order of cancellation
-	// Finished children and callbacks are removed in batches, because removing each one would cost
-	// a scan per request on a long-lived context.
+	// Canceled children and stopped callbacks are only counted at first, and are removed later in
+	// batches. Removing each one immediately would scan the list once per request on a long-lived
+	// context.
 	ended       int // finished entries in children
 	first, last *contextWaiter
 	after       []*callback
@@ -56,9 +57,9 @@ func (s *Scheduler) WithCancel(ctx Context) (Context, context.CancelFunc) {
 	return c, func() { c.cancel(context.Canceled) }
 }
 
-// WithTimeout is like context.WithTimeout, in virtual time. now is the reading of the node's clock,
-// on which the deadline is based. An earlier deadline of the parent takes precedence. Skewing the
-// node's clock later does not change when the context ends.
+// WithTimeout is like context.WithTimeout, in virtual time. now is the current time on the node's
+// clock, and is used only to compute the value that Deadline returns. An earlier deadline of the
+// parent takes precedence. Skewing the node's clock later does not change when the context ends.
 func (s *Scheduler) WithTimeout(ctx Context, now time.Time, d time.Duration) (Context, context.CancelFunc) {
 	c := s.child(ctx)
 	at := now.Add(d)
@@ -102,7 +103,8 @@ func contextOf(ctx Context) *virtualContext {
 	case c == nil:
 		panic("sched: waiting on a context of package context: use the host's WithCancel or WithTimeout")
 	case ctx.Done() != c.Done():
-		// Canceling the standard context would not wake the task.
+		// A standard cancelable context wraps the virtual one. Canceling that wrapper would not
+		// wake the task.
 		panic("sched: a standard cancelable context wraps the host's context: use the host's WithCancel or WithTimeout")
 	}
 	return c

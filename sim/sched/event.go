@@ -5,7 +5,7 @@ package sched
 type Event struct {
 	s     *Scheduler
 	set   bool
-	first waiter // most events have one waiter
+	first waiter // first is stored inline, because most events have only one waiter.
 	more  []waiter
 }
 
@@ -38,9 +38,10 @@ func (e *Event) Set() {
 	e.first, e.more = waiter{}, nil
 }
 
-// Wait blocks until the event is set or ctx is done, and returns nil or ctx.Err(). If both happen
-// before the task resumes, the event wins, so that a handoff is not lost. Wait panics outside a
-// task or on a standard cancelable context.
+// Wait blocks until the event is set, and returns nil, or until ctx is done, and returns ctx.Err().
+// If both happen before the task resumes, Wait returns nil, so that a lock or other resource handed
+// to the task is not lost. Wait panics if it is called outside a task or with a standard cancelable
+// context.
 func (e *Event) Wait(ctx Context) error {
 	t := e.s.running()
 	if e.set {

@@ -11,8 +11,8 @@ type event struct {
 	generation uint64 // the task's generation when the event was scheduled
 }
 
-// stale reports whether the event is obsolete. A stale event never becomes live again, so it can be
-// dropped early.
+// stale reports whether the event is obsolete, because its timer was stopped or its task has
+// already been woken. A stale event never becomes valid again, so it can be dropped early.
 func (e *event) stale() bool {
 	if e.timer != nil {
 		return e.timer.fire == nil
@@ -46,8 +46,9 @@ const (
 	compactFraction = 2
 )
 
-// push adds an event, first compacting the heap if most of it is stale. Only stale timers and
-// sleeps are counted, because other stale events are popped soon anyway.
+// push adds an event, first compacting the heap if most of it is stale. h.stale counts only stopped
+// timers and interrupted sleeps, which may lie far in the future. Other stale events are due
+// immediately and are popped soon anyway.
 func (h *eventHeap) push(e event) {
 	if h.stale > compactMinStale && h.stale > len(h.heap)/compactFraction {
 		h.compact()

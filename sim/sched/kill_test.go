@@ -222,7 +222,7 @@ func TestKillBeforeStart(t *testing.T) {
 	}
 	victim := s.NewGroup("victim")
 	ran := false
-	for range 5 { // three reuse coroutines
+	for range 5 { // Three of the five tasks reuse the idle coroutines.
 		victim.Go("task", func() { ran = true })
 	}
 	victim.Kill()
@@ -290,7 +290,7 @@ func TestStaleEventsAreCounted(t *testing.T) {
 			_ = s.Sleep(ctx, 100*time.Second)
 			timer := s.After(time.Hour, func() { t.Error("a stopped timer fired") })
 			timer.Stop()
-			timer.Stop() // counts once
+			timer.Stop() // The second Stop must not count the timer as stale again.
 		})
 		e := s.NewEvent()
 		g.Go("waiter", func() {
@@ -501,8 +501,8 @@ func TestMix(t *testing.T) {
 	}
 }
 
-// TestEmptyRun checks that Run returns immediately without live events, and that Stop defers
-// deadlock detection to the next Run.
+// TestEmptyRun checks that Run returns immediately if no events are pending, and that a deadlock is
+// not reported by a Run that ends with Stop, but by the next one.
 func TestEmptyRun(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()

@@ -60,7 +60,9 @@ func randomProgram(rng *rand.Rand) program {
 		for range rng.IntN(20) {
 			o := op{rng.IntN(opKinds), unique(), rng.IntN(5)}
 			p.tasks[i] = append(p.tasks[i], o)
-			if o.kind == opSleep || o.kind == opWait { // separate tasks that were woken at the same instant
+			if o.kind == opSleep || o.kind == opWait {
+				// Sleep after each wait, so that tasks that were woken at the same instant continue
+				// at different times.
 				p.tasks[i] = append(p.tasks[i], op{opSleep, unique(), -1})
 			}
 		}

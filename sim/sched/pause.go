@@ -17,8 +17,8 @@ func (g *Group) Resumes() int { return g.resumes }
 // Paused reports whether the group is paused.
 func (g *Group) Paused() bool { return g.paused }
 
-// Resume unpauses the group. All held events are rescheduled at the current time, in an order
-// chosen by the seed.
+// Resume unpauses the group. The events that became due during the pause are rescheduled at the
+// current time, in an order chosen by the seed.
 func (g *Group) Resume() {
 	held := g.held
 	g.paused, g.held = false, nil
@@ -27,7 +27,8 @@ func (g *Group) Resume() {
 		if !e.stale() {
 			g.s.push(event{at: g.s.local(), timer: e.timer, task: e.task, generation: e.generation})
 		} else if e.timer != nil {
-			// Counted when it was stopped, but no longer in the heap.
+			// Timer.Stop counted this event as a stale heap entry, but it is not in the heap. Undo
+			// that.
 			g.s.events.stale = max(g.s.events.stale-1, 0)
 		}
 	}
@@ -63,7 +64,7 @@ func (s *Scheduler) currentGroup() *Group {
 	return s.current.group
 }
 
-// hasHeldEvents reports whether any event is waiting for a Resume.
+// hasHeldEvents reports whether a paused group has events that will run when it resumes.
 func (s *Scheduler) hasHeldEvents() bool {
 	for _, g := range s.groups {
 		if len(g.held) > 0 {

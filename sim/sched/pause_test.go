@@ -115,8 +115,8 @@ func TestKillWhilePaused(t *testing.T) {
 	}
 }
 
-// TestStoppedWhilePaused checks that a held timer that is stopped during the pause does not fire on
-// Resume.
+// TestStoppedWhilePaused checks that a timer that becomes due during a pause, and is then stopped,
+// does not fire on Resume.
 func TestStoppedWhilePaused(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -140,7 +140,8 @@ func TestStoppedWhilePaused(t *testing.T) {
 	}
 }
 
-// TestDeadlockAfterResume checks that a deadlock is reported only once no events are held.
+// TestDeadlockAfterResume checks that a deadlock is not reported while a paused group has pending
+// events, but is reported after Resume.
 func TestDeadlockAfterResume(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()
@@ -157,7 +158,8 @@ func TestDeadlockAfterResume(t *testing.T) {
 	}
 }
 
-// TestPausesFollowTheSeed checks that the seed determines the order of held events.
+// TestPausesFollowTheSeed checks that the seed determines the order in which the events delayed by
+// a pause run.
 func TestPausesFollowTheSeed(t *testing.T) {
 	run := func(seed uint64) (history uint64, order string) {
 		s := New(seed)

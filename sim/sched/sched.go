@@ -62,8 +62,8 @@ func New(seed uint64) *Scheduler {
 // charged with Spend.
 func (s *Scheduler) Elapsed() time.Duration { return time.Duration(s.local()) }
 
-// EventTime returns the time of the current event, which is Elapsed without the time charged by
-// Spend. Resource models use it to make reservations.
+// EventTime returns the time of the current event. Unlike Elapsed, it excludes the time that the
+// running task has charged with Spend. The models of cores, disks and NICs use it to queue work.
 func (s *Scheduler) EventTime() time.Duration { return time.Duration(s.now) }
 
 // local returns the running task's local time, or the scheduler's time if no task is running.
@@ -132,8 +132,9 @@ func (s *Scheduler) After(d time.Duration, f func()) *Timer {
 	return t
 }
 
-// push schedules an event. It always draws a tiebreaker, even without a tie; otherwise the random
-// sequence would depend on the heap's contents, and compaction would change the order.
+// push schedules an event. It draws a random tiebreaker for every event, even if no other has the
+// same time. Otherwise the random sequence would depend on which stale events are still in the
+// heap, and compaction would change the run.
 func (s *Scheduler) push(e event) {
 	e.tie = s.order.Uint32()
 	s.ids++
@@ -172,8 +173,8 @@ func (s *Scheduler) Run(limit time.Duration) error {
 	return nil
 }
 
-// step executes one event. Stale events do not affect the count, the clock or the history, so
-// dropping them early changes nothing.
+// step executes one event. A stale event does not affect the event count, the clock or the history
+// hash, so it makes no difference whether compaction removed the event earlier.
 func (s *Scheduler) step(e event) {
 	if e.stale() {
 		if e.timer != nil || e.sleep {

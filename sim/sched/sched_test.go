@@ -554,8 +554,8 @@ func BenchmarkSwitch(b *testing.B) {
 
 func waitsInVain(s *Scheduler) { _ = s.NewEvent().Wait(context.Background()) }
 
-// TestDeadlockStacks checks that a deadlock report has the parent and the stack of one task per
-// name, and that capturing them resumes no task.
+// TestDeadlockStacks checks that a deadlock report has one stack trace per task name, that it names
+// the task that started the blocked one, and that capturing the stacks resumes no task.
 func TestDeadlockStacks(t *testing.T) {
 	s := New(1)
 	defer s.Teardown()

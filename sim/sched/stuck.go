@@ -12,18 +12,18 @@ import (
 )
 
 // Deadlock is the error that ends a run when tasks are blocked and no event is left to wake them.
-// It usually indicates a lost wakeup or an unreleased lock. It is detected only in worlds without
-// periodic background tasks.
+// It usually indicates a lost wakeup or an unreleased lock. A periodic background task hides a
+// deadlock, because it always has an event pending.
 type Deadlock struct {
 	At      time.Duration
 	Waiting []string // sorted "group/task" names, with counts
-	Stacks  []string // one stack for each of the first maxStacks names
+	Stacks  []string // Stacks has one stack trace per distinct task name, up to maxStacks.
 }
 
 const maxStacks = 20
 
-// stackTrace returns the parent and the stack of a blocked task. It briefly switches to the
-// coroutine to capture the stack; the task stays blocked.
+// stackTrace returns the stack of a blocked task and the name of the task that started it. It
+// briefly switches to the coroutine to capture the stack; the task stays blocked.
 func (t *Task) stackTrace() string {
 	t.next()
 	return fmt.Sprintf("\n\n%s/%s, started by %s: %s", t.group.name, t.name, cmp.Or(t.parent, "no task"), t.s.stack)
@@ -74,8 +74,9 @@ var onStuck = func(report string) {
 	os.Exit(2)
 }
 
-// watchdog detects a scheduler that makes no progress. It is the only goroutine that runs
-// concurrently with tasks and reads the real clock. It reads only beats until it detects a hang.
+// watchdog detects a scheduler that makes no progress. It runs on the only goroutine that is
+// concurrent with tasks and reads the real clock. To avoid data races, it reads nothing but the
+// counter beats until it has detected a hang.
 type watchdog struct {
 	beats atomic.Uint64
 	done  chan struct{}

@@ -13,8 +13,8 @@ import (
 // Invariants:
 //   - At most one event wakes a task from a wait. Each event records the task's generation, which
 //     is incremented whenever the task resumes, finishes or is killed.
-//   - A task is in its group's list from Go until it finishes or the group is killed.
-//   - debt is zero while the task is parked.
+//   - A task is in its group's list from Group.Go until the task finishes or the group is killed.
+//   - debt, the time charged with Spend, is zero while the task is parked.
 type Task struct {
 	s          *Scheduler
 	id         uint64
@@ -24,7 +24,7 @@ type Task struct {
 	work       func()
 	generation uint64 // events for an earlier generation are stale
 	debt       int64  // nanoseconds by which the local clock is ahead of the scheduler's
-	until      int64  // local time when it parked; it cannot resume earlier
+	until      int64  // until is the task's local time when it last blocked. The task cannot resume before then.
 
 	next  func() (struct{}, bool)
 	stop  func()
@@ -167,8 +167,9 @@ func (s *Scheduler) coroutine() *Task {
 	return t
 }
 
-// perform runs a task to completion and reports whether the coroutine can be reused. After a panic
-// it cannot, and the task stays in its group because the run is over.
+// perform runs a task to completion and reports whether its coroutine can be reused. If the task
+// panics, perform records the fault and returns false. It skips the cleanup in that case, because
+// the run is over.
 func (s *Scheduler) perform(t *Task) bool {
 	defer func() {
 		if cause := recover(); cause != nil { // recover here, because iter.Pull would lose the stack
@@ -193,7 +194,8 @@ func (s *Scheduler) resume(t *Task) {
 	t.generation++
 	t.parked = false
 	t.debt = 0
-	s.watchdog.beat(s.count) // publishes the writes that stuckReport reads
+	// This atomic store also makes the writes above visible to the watchdog's goroutine.
+	s.watchdog.beat(s.count)
 	t.next()
 	s.current = nil
 }
@@ -221,9 +223,10 @@ func (t *Task) park() {
 		if !t.parked {
 			return
 		}
-		t.s.stack = debug.Stack() // switched to by stackTrace, not resumed
+		// stackTrace switched to this coroutine only to get its stack, so yield again.
+		t.s.stack = debug.Stack()
 	}
-	runtime.Goexit() // killed; unlike a panic, Goexit cannot be recovered
+	runtime.Goexit() // The task was killed. Use Goexit, because the task's code could recover from a panic.
 }
 
 // wake schedules a parked task to resume if it is still in the given generation. If it is woken
@@ -235,10 +238,10 @@ func (s *Scheduler) wake(t *Task, generation uint64) {
 }
 
 // Spend advances the running task's local clock by d without blocking, which delays everything that
-// it does next. It does nothing outside a task.
+// the task does next. It does nothing outside a task.
 //
-// Use it for work under a sync.Mutex, where a task must not block. Other tasks may see that work's
-// in-memory effects early, but the task's later messages and wakeups are delayed correctly.
+// Use Spend for work under a sync.Mutex, where a task must not block. Other tasks may see that
+// work's in-memory effects early, but the task's later messages and wakeups are delayed correctly.
 func (s *Scheduler) Spend(d time.Duration) {
 	if s.current != nil && d > 0 {
 		s.current.debt += int64(d)

@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// rounds shrinks each part of the scenario in turn until a round changes nothing. It returns false
-// if the search was cut short.
+// rounds shrinks each part of the scenario in turn, and repeats until nothing changes. It returns
+// false if the run limit or the context ended the search first.
 func (x *search) rounds() bool {
 	for !x.exhausted() {
 		before := x.best
@@ -74,7 +74,8 @@ func (x *search) groups() {
 	}
 }
 
-// keys removes entries from a map of weights and sets the remaining weights to 1.
+// keys shrinks a map of weights, such as the operation mix. It removes the entries that the failure
+// does not need, and tries to set the remaining weights to 1.
 func (x *search) keys(what string, of func(*scenario.Scenario) *map[string]int) {
 	names := func(s *scenario.Scenario) []string { return slices.Sorted(maps.Keys(*of(s))) }
 	x.list(what, len(names(x.best.Scenario)), func(s *scenario.Scenario, from, to int) {
@@ -92,7 +93,8 @@ func (x *search) keys(what string, of func(*scenario.Scenario) *map[string]int) 
 	}
 }
 
-// times shortens the run. It removes the settle time first, which speeds up all later runs.
+// times shortens the run. It first tries to remove the settle time and with it the final check,
+// which makes all later trial runs faster.
 func (x *search) times() {
 	if x.try(func(s *scenario.Scenario) { s.Settle = 0 }) {
 		x.logf("without settling")
@@ -162,9 +164,9 @@ func (x *search) sizes() {
 	}, func(s *scenario.Scenario, n int) { s.FileSize = scenario.Size(n) })
 }
 
-// list removes ranges from a list of n elements, from the longest ranges down to single elements.
-// cut removes the range [from, to) from a scenario. Starting with long ranges removes most
-// irrelevant elements in a few runs.
+// list removes the elements that the failure does not need from a list of n elements. cut must
+// remove the range [from, to) from a scenario. list tries long ranges first and halves their length
+// down to one, which removes most irrelevant elements in a few runs.
 func (x *search) list(what string, n int, cut func(s *scenario.Scenario, from, to int)) {
 	for size := n; size >= 1; size /= 2 {
 		for at := 0; at < n; {
@@ -179,8 +181,9 @@ func (x *search) list(what string, n int, cut func(s *scenario.Scenario, from, t
 	}
 }
 
-// number bisects for the smallest failing value of at least least, to a precision of step. To save
-// runs, it assumes that the failure is monotonic in the value.
+// number shrinks a numeric setting, which get and set access. It bisects between least and the
+// current value for the smallest value at which the scenario still fails, to a precision of step.
+// To save runs, it assumes that all larger values fail too.
 func (x *search) number(
 	what string, least, step int, get func(*scenario.Scenario) int, set func(*scenario.Scenario, int),
 ) {

@@ -9,8 +9,9 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// TestAnyFailure checks, for random failure conditions, that the result keeps exactly what the
-// failure needs and that no scenario is run twice with the same seed.
+// TestAnyFailure shrinks a scenario under randomly chosen conditions for failure. It checks that
+// the result keeps exactly what the failure needs, and that no scenario is run twice with the same
+// seed.
 func TestAnyFailure(t *testing.T) {
 	operations := []string{"read", "write", "rename", "stat", "list"}
 	for seed := range uint64(25) {

@@ -34,7 +34,7 @@ const (
 // Options configures a search. Zero values select the defaults.
 type Options struct {
 	Runs     int       // maximum number of runs, including the first
-	Seeds    int       // seeds to try per candidate
+	Seeds    int       // Seeds is the number of seeds to try on each reduced scenario.
 	Progress io.Writer // if not nil, receives a line for each reduction
 	// Run runs a scenario and must not modify it. The default uses scenario.Run.
 	Run func(ctx context.Context, s *scenario.Scenario, seed uint64) scenario.Outcome
@@ -81,8 +81,9 @@ func run(ctx context.Context, s *scenario.Scenario, seed uint64) scenario.Outcom
 	return scenario.Outcome{Seed: seed, Scenario: s, Report: report, Failure: scenario.FailureOf(report, err)}
 }
 
-// search is the state of one Shrink call. best always fails with the same kind as first. seen holds
-// the candidates already tried with the current seeds, which are not run again.
+// search is the state of one Shrink call. first is the original failing run, and best is the
+// smallest run so far that fails with the same Failure.Kind. seen holds the scenarios already tried
+// with the current seeds, so that none is run twice.
 type search struct {
 	ctx         context.Context
 	o           Options
@@ -110,7 +111,7 @@ func (x *search) try(change func(s *scenario.Scenario)) bool {
 		out := x.o.Run(x.ctx, s, x.best.Seed+i)
 		if x.ctx.Err() == nil && out.Failure.Kind == x.first.Failure.Kind {
 			if out.Seed != x.best.Seed {
-				clear(x.seen) // candidates that passed may fail with the new seeds
+				clear(x.seen) // Scenarios that passed with the old seed may fail with the new one.
 			}
 			x.best = out
 			return true

@@ -235,8 +235,8 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestNothingToShrink checks the errors for a passing run and for an interrupted search, which must
-// keep its progress.
+// TestNothingToShrink checks that Shrink returns ErrNoFailure for a passing run, and that an
+// interrupted search returns the smallest scenario found so far.
 func TestNothingToShrink(t *testing.T) {
 	if r, err := Shrink(t.Context(), large(), 1, failing(func(*scenario.Scenario, uint64) string {
 		return ""

@@ -31,8 +31,9 @@ func (m *Member) tick() {
 	}
 }
 
-// mayCampaign reports whether the member may request votes. A learner may do so only to bootstrap
-// the cluster, while its log is empty.
+// mayCampaign reports whether the member may request votes. A learner, which is a member that
+// started with an empty disk, may do so only while its log is still empty, in order to bootstrap a
+// new cluster.
 func (m *Member) mayCampaign() bool { return m.isMember() && (!m.s.learner || m.s.last() == 0) }
 
 // checkLease makes a leader step down if it has had no contact with a majority for a whole lease
@@ -136,8 +137,8 @@ func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm ui
 }
 
 // becomeLeader starts a term as leader. It appends a no-op entry, which commits the entries of
-// earlier terms so that reads can be served (sections 5.4.2 and 8). All peers start with a full
-// lease.
+// earlier terms so that reads can be served (sections 5.4.2 and 8). Every peer counts as just
+// contacted, so that the leader's lease does not expire immediately.
 func (m *Member) becomeLeader() {
 	term := m.s.term
 	m.role, m.leaderID, m.term, m.transferring = leader, m.id, term, false

@@ -75,8 +75,9 @@ func (m *Member) commitInternal(ctx context.Context, op string, e entry) error {
 	return nil
 }
 
-// CommitIndex implements journal.Journal. It skips internal entries, because the state machine
-// never sees them and a reader would wait forever.
+// CommitIndex implements journal.Journal. It skips internal entries (no-ops and membership
+// changes). The state machine never sees those, so a reader that waited for such an index to be
+// applied would wait forever.
 func (m *Member) CommitIndex() uint64 {
 	for i := m.commit; i > m.s.trimmed; i-- {
 		if e := m.s.at(i); e != nil && !e.internal() {
@@ -86,8 +87,9 @@ func (m *Member) CommitIndex() uint64 {
 	return m.sm.AppliedIndex()
 }
 
-// Leadership implements journal.Journal. Changes between two calls are coalesced; a higher term
-// implies an intervening loss. It must be called from a single goroutine.
+// Leadership implements journal.Journal. It reports only the latest state, so if it returns two
+// different nonzero terms in a row, leadership was lost in between. It must be called from a single
+// goroutine.
 func (m *Member) Leadership(ctx context.Context) (uint64, error) {
 	if err := m.waitUntil(ctx, "watch leadership", func() bool { return m.term != m.reportedTerm }); err != nil {
 		return 0, err
@@ -114,7 +116,8 @@ func (m *Member) Members(context.Context) ([]journal.Member, error) {
 // Add implements journal.Journal. Adding an existing ID updates its address. The new member votes
 // immediately, without a learner phase, because simulated logs are short.
 func (m *Member) Add(ctx context.Context, x journal.Member) error {
-	if m.stopped() { // a closed single member still has the leader role
+	if m.stopped() {
+		// Check this first, because the only member of a cluster keeps the leader role after Close.
 		return errClosed("add member")
 	}
 	if m.role != leader {
@@ -128,7 +131,8 @@ func (m *Member) Add(ctx context.Context, x journal.Member) error {
 // Remove implements journal.Journal. A leader that removes itself steps down when it applies the
 // change (dissertation, section 4.2.2).
 func (m *Member) Remove(ctx context.Context, id string) error {
-	if m.stopped() { // a closed single member still has the leader role
+	if m.stopped() {
+		// Check this first, because the only member of a cluster keeps the leader role after Close.
 		return errClosed("remove member")
 	}
 	if m.role != leader {
@@ -348,7 +352,8 @@ func (m *Member) installSnapshot(term uint64, from string, snap *snapshot) (ok b
 	if snap.index <= m.commit { // replicated through the log meanwhile
 		return true, m.s.term
 	}
-	// Sync the store first, so that a crash cannot leave the state ahead of the log.
+	// Simulate the fsync of the snapshot before restoring it, so that a crash cannot leave the
+	// state machine ahead of the log.
 	m.sync()
 	if m.stopped() {
 		return false, m.s.term
@@ -367,8 +372,8 @@ func (m *Member) installSnapshot(term uint64, from string, snap *snapshot) (ok b
 	return true, m.s.term
 }
 
-// restore writes a snapshot to a directory and passes it to the state machine, which consumes it.
-// Leftovers from a crash are overwritten by the next restore.
+// restore writes a snapshot's files to a directory and passes the directory to the state machine,
+// which takes ownership of it. Files left by a crash are overwritten by the next restore.
 func (m *Member) restore(snap *snapshot) error {
 	fs := m.node.FS()
 	dir := fmt.Sprintf("simjournal-restore-%s-%d", m.id, snap.index)
@@ -424,7 +429,7 @@ func readTree(fs vfs.FS, dir, below string, into map[string][]byte) error {
 			return err
 		}
 		data, err := io.ReadAll(f)
-		_ = f.Close() // read-only
+		_ = f.Close()
 		if err != nil {
 			return err
 		}

@@ -30,8 +30,9 @@ const (
 	leader
 )
 
-// Member is one running Raft member. It implements journal.Journal. Code between two waits is
-// atomic in the simulator, so the only lock is applying.
+// Member is one running Raft member. It implements journal.Journal. The simulator switches
+// goroutines only when one blocks, so the fields need no lock. The mutex in the field applying only
+// serializes calls to the state machine.
 type Member struct {
 	q    *Quorum
 	node *world.Node
@@ -58,26 +59,28 @@ type Member struct {
 
 	votes        map[string]bool
 	peers        map[string]*progress // set only on the leader
-	round        uint64               // current round of leadership checks
+	round        uint64               // round is the sequence number of the latest VerifyLeader call.
 	transferring bool
 	term         uint64 // term in which this member leads, or 0
 	reportedTerm uint64 // the last value returned by Leadership
 }
 
-// progress is the leader's view of a peer. match is the last entry that the peer has acknowledged
-// as synced in this term, and counts toward commitment. next is a guess and is greater than match.
+// progress is the leader's view of a peer. match is the last index that the peer has acknowledged
+// as synced in this term, and is used to advance the commit index. next is the index of the next
+// entry to send, and is greater than match.
 type progress struct {
 	next, match uint64
 	lastContact time.Duration
-	round       uint64 // last leadership check that it acknowledged
+	round       uint64 // round is the highest Member.round that the peer has acknowledged.
 	waiting     bool   // a request is in flight
 }
 
 var _ journal.Journal = (*Member)(nil)
 
-// Open starts a member as a follower on its existing store. It returns Corrupted if the state
-// machine and the log are inconsistent, which means that acknowledged entries are missing. The
-// caller must eventually call Close, or Quorum.Crashed if the node crashes.
+// Open starts a member as a follower, using the log, vote and snapshot left by its previous
+// process. It returns Corrupted if the state machine and the log are inconsistent, which means that
+// acknowledged entries are missing. The caller must eventually call Close, or Quorum.Crashed if the
+// node crashes.
 func (q *Quorum) Open(node *world.Node, id string, sm journal.StateMachine) (*Member, error) {
 	s := q.stores[id]
 	if s == nil {
@@ -161,8 +164,9 @@ type waiter struct {
 	ready host.Event
 }
 
-// notify wakes the waiters whose conditions now hold. It evaluates the conditions itself, because
-// waking all waiters on every change would dominate the simulation's cost.
+// notify wakes the goroutines in waitUntil whose conditions now hold. It evaluates the conditions
+// on their behalf, because waking every goroutine on every change would dominate the simulation's
+// cost.
 func (m *Member) notify() {
 	over := m.stopped()
 	left := m.waiters[:0]
@@ -234,8 +238,9 @@ func (m *Member) majority(ok func(id string) bool) bool {
 	return n > len(all)/2
 }
 
-// send runs do in a goroutine on the receiver, if it is running and reachable. Messages may be
-// silently lost, delayed or reordered. do must not refer to the sender's mutable state.
+// send simulates a message to another member: it runs do in a goroutine on the receiver, if the
+// receiver is running and reachable. Messages may be silently lost, delayed or reordered. do must
+// not refer to the sender's mutable state.
 func (m *Member) send(to, name string, bytes int, do func(p *Member)) {
 	node := m.q.nodes[to]
 	if node == nil || m.stopped() {
@@ -264,9 +269,9 @@ func (m *Member) sync() {
 	_ = m.node.Sleep(m.ctx, world.LogNormal(m.node.Rand(), t.Sync, t.Spread))
 }
 
-// becomeFollower makes the member a follower in term, which must not be less than its own. Only a
-// higher term clears the vote. It need not sync, because every vote and acknowledgement in the new
-// term syncs first.
+// becomeFollower makes the member a follower in the given term, which must not be less than its
+// current term. Only a higher term clears the vote. The new term is not synced here, because the
+// member syncs before it grants any vote or acknowledges any entry in that term.
 func (m *Member) becomeFollower(term uint64, leaderID string) {
 	if term > m.s.term {
 		m.s.term, m.s.vote = term, ""

@@ -80,7 +80,8 @@ func TestLogMatchingModel(t *testing.T) {
 	sharedAll := 0
 	for seed := range uint64(25) {
 		rng := rand.New(rand.NewPCG(seed, 5))
-		// Parity keeps the terms of the two suffixes distinct.
+		// log appends a random suffix to shared. One caller gets even terms and the other odd
+		// terms, so that the two suffixes always conflict.
 		log := func(shared []entry, parity uint64) []entry {
 			out, term := slices.Clone(shared), uint64(2+parity)
 			for range 1 + rng.IntN(12) {
@@ -148,7 +149,9 @@ func TestMajorities(t *testing.T) {
 			for i := range rng.IntN(7) {
 				id := fmt.Sprint("p", i)
 				members, have = append(members, journal.Member{ID: id}), append(have, 0)
-				if rng.IntN(5) > 0 { // otherwise it was just added and has no progress
+				if rng.IntN(5) > 0 {
+					// The remaining members simulate newly added peers, which have no progress
+					// entry yet.
 					have[i+1] = rng.Uint64N(10)
 					m.peers[id] = &progress{match: have[i+1]}
 				}

@@ -51,14 +51,18 @@ import (
 )
 
 // Timing holds the journal's timeouts and costs. Lease is shorter than Heartbeat, so that a
-// partitioned leader steps down before its followers elect another. Safety does not depend on that.
+// partitioned leader steps down before its followers elect a new one. That order is not required
+// for safety.
 type Timing struct {
-	Heartbeat time.Duration // a follower campaigns after one to two times this without a leader
+	// Heartbeat is the election timeout. A follower starts an election after a random time between
+	// Heartbeat and twice that without contact from a leader.
+	Heartbeat time.Duration
 	Lease     time.Duration // a leader steps down after this long without a majority
 	Sync      time.Duration // duration of a log fsync
 	Snapshot  int           // entries between snapshots; 0 means 100,000
-	Spread    float64       // variability of Sync, which is the median; see world.LogNormal
-	Entry     time.Duration // CPU time per entry written
+	// Spread is the random variation of sync times around the median Sync; see world.LogNormal.
+	Spread float64
+	Entry  time.Duration // CPU time per entry written
 }
 
 func (t Timing) snapshot() int {
@@ -127,8 +131,12 @@ type store struct {
 	trimmed     uint64  // index of the last compacted entry
 	trimmedTerm uint64  // term of that entry
 
-	recovered dfs.Cluster // identity set by Quorum.Recover; if zero, the state machine has it
-	learner   bool        // it started empty and has not caught up or taken part in the bootstrap election
+	// recovered is the cluster identity assigned by Quorum.Recover. If it is zero, the identity in
+	// the state machine applies.
+	recovered dfs.Cluster
+	// learner is set while a member that started with an empty disk has neither caught up with a
+	// leader nor voted in the cluster's first election.
+	learner bool
 
 	scanned uint64           // last index scanned for membership changes
 	changed []journal.Member // latest membership change found, or nil
@@ -152,8 +160,9 @@ func (s *store) at(index uint64) *entry {
 	return &s.log[index-s.trimmed-1]
 }
 
-// termAt returns the term of the entry at index, and whether it is known. It stays known for the
-// last compacted entry and the snapshot's index, which the consistency check of section 5.3 needs.
+// termAt returns the term of the entry at index, and whether it is known. The term remains known
+// for the last compacted entry and for the snapshot's last entry, because the AppendEntries
+// consistency check needs it (section 5.3).
 func (s *store) termAt(index uint64) (uint64, bool) {
 	if e := s.at(index); e != nil {
 		return e.term, true
@@ -167,7 +176,8 @@ func (s *store) termAt(index uint64) (uint64, bool) {
 	return 0, false
 }
 
-// truncate removes the entries from index on. Their replacements must be synced again.
+// truncate removes the entries from index on. It lowers synced accordingly, so that entries
+// appended later at those indexes are synced again.
 func (s *store) truncate(index uint64) {
 	if index <= s.last() {
 		s.log = s.log[:index-s.trimmed-1]
@@ -176,7 +186,8 @@ func (s *store) truncate(index uint64) {
 	}
 }
 
-// trim removes the entries up to index. It copies the rest, so that their memory can be freed.
+// trim removes the entries up to index. It copies the remaining entries to a new slice, so that the
+// memory of the removed ones can be freed.
 func (s *store) trim(index uint64) {
 	if index <= s.trimmed {
 		return
@@ -185,7 +196,7 @@ func (s *store) trim(index uint64) {
 	term, _ := s.termAt(index)
 	s.log = append([]entry(nil), s.log[index-s.trimmed:]...)
 	s.trimmed, s.trimmedTerm = index, term
-	s.scanned, s.changed = index, nil // the snapshot covers the trimmed entries
+	s.scanned, s.changed = index, nil // Membership changes in the trimmed entries are now in the snapshot.
 }
 
 // crash discards the unsynced entries.
@@ -233,10 +244,10 @@ func (q *Quorum) SwapDisk(id string, d Disk) Disk {
 	return previous
 }
 
-// Recover models the recovery from a lost majority. All initial members must be stopped. The one
-// with the most recent log survives, so no committed entry is lost, and continues under the
-// identity c. The others get a copy of its log, as if they had been added again. Recover returns
-// the survivor's ID.
+// Recover models disaster recovery after the loss of a majority. All initial members must be
+// stopped. Recover keeps the most recent log, so that no committed entry is lost, and assigns the
+// cluster the new identity c. The other members get a copy of that log, as if they had been added
+// again. Recover returns the ID of the member whose log was kept.
 func (q *Quorum) Recover(c dfs.Cluster) (survivor string) {
 	lastTerm := func(s *store) uint64 { term, _ := s.termAt(s.last()); return term }
 	survivor = slices.MaxFunc(q.initial, func(a, b journal.Member) int {
@@ -252,8 +263,8 @@ func (q *Quorum) Recover(c dfs.Cluster) (survivor string) {
 	return survivor
 }
 
-// HasLearner reports whether some initial member has an empty disk or is still catching up from
-// one.
+// HasLearner reports whether some initial member has an empty disk, or started with one and has not
+// yet caught up with the leader.
 func (q *Quorum) HasLearner() bool {
 	return slices.ContainsFunc(q.initial, func(m journal.Member) bool {
 		return q.stores[m.ID] == nil || q.stores[m.ID].learner

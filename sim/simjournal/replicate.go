@@ -30,7 +30,9 @@ func (m *Member) syncLog() {
 		if m.stopped() {
 			return
 		}
-		if cuts == m.truncations { // a truncation invalidates the sync
+		if cuts == m.truncations {
+			// If the log was truncated during the sync, the entries up to target may be new and
+			// unsynced.
 			m.s.synced = max(m.s.synced, target)
 			m.advanceCommit()
 			m.notify()
@@ -38,9 +40,10 @@ func (m *Member) syncLog() {
 	}
 }
 
-// advanceCommit commits the highest entry of the current term that a majority has synced, and with
-// it all earlier ones. Replicas of older terms do not count, because such an entry can still be
-// overwritten (section 5.4.2, figure 8). The leader's own sync counts like any other member's.
+// advanceCommit commits the highest entry that a majority has synced, and with it all earlier ones,
+// but only if that entry is from the current term. An entry from an older term can still be
+// overwritten even if a majority has it (section 5.4.2, figure 8). The leader counts toward the
+// majority only for entries that it has synced itself.
 func (m *Member) advanceCommit() {
 	if m.role != leader {
 		return
@@ -136,9 +139,10 @@ func (m *Member) sendEntries(id string, p *progress, term uint64) {
 	})
 }
 
-// handleResponse processes a follower's response. A higher term deposes the leader, and responses
-// from earlier terms are ignored. match never decreases, and each rejection decreases next, so the
-// search for the common prefix terminates.
+// handleResponse processes a follower's response to AppendEntries or a snapshot. A higher term
+// deposes the leader, and responses from earlier terms are ignored. Each rejection decreases
+// p.next, so the leader eventually finds the index at which the two logs agree. p.match never
+// decreases.
 func (m *Member) handleResponse(p *progress, term uint64, ok bool, match, theirs, round uint64) {
 	if theirs > m.s.term {
 		m.lastContact = m.now()
@@ -161,11 +165,11 @@ func (m *Member) handleResponse(p *progress, term uint64, ok bool, match, theirs
 }
 
 // appendEntries handles an AppendEntries request (section 5.3). On rejection, match is a hint for
-// the next attempt.
+// the leader's next attempt.
 //
-// It acknowledges only after syncing, and rejects if the log was truncated or the term changed
-// meanwhile. It commits no further than the request's last entry, because later entries may be from
-// another leader.
+// The follower acknowledges only after syncing the entries, and rejects the request if its log was
+// truncated or its term changed during the sync. It advances its commit index no further than the
+// request's last entry, because any later entries in its log may be from another leader.
 func (m *Member) appendEntries(
 	term uint64, from string, prev, prevTerm uint64, entries []entry, commit uint64,
 ) (ok bool, match, ours uint64) {
@@ -188,7 +192,7 @@ func (m *Member) appendEntries(
 		return false, min(prev, m.s.last()), m.s.term
 	}
 	if lastTerm, _ := m.s.termAt(last); lastTerm == term && last >= commit {
-		m.s.learner = false // it has everything that was committed, in this term or before
+		m.s.learner = false // The member has caught up: it now has every committed entry.
 	}
 	if to := min(commit, last); to > m.commit {
 		m.commit = to
@@ -220,8 +224,8 @@ func (m *Member) storeEntry(e entry) {
 // of the log after a crash.
 func (m *Member) applicable() uint64 { return min(m.commit, m.s.synced) }
 
-// applyLog applies committed entries in order. It holds applying, so that no snapshot is installed
-// in the middle of a batch.
+// applyLog applies committed entries in order. It holds the mutex m.applying for each batch, so
+// that no snapshot is installed in the middle of one.
 func (m *Member) applyLog() {
 	for m.waitUntil(m.ctx, "", func() bool { return m.applicable() > m.applied }) == nil {
 		if m.applying.Lock(m.ctx) != nil {
@@ -272,20 +276,20 @@ func (m *Member) applyBatch() {
 	}
 }
 
-// pending is a proposal in progress. It holds a slot of Member.slots until it is applied,
-// leadership is lost, or the member is closed.
+// pending is a proposal in progress. It counts against the limit on concurrent proposals
+// (Member.slots) until it is applied, leadership is lost, or the member is closed.
 type pending struct {
 	m     *Member
 	term  uint64
-	key   uint64 // its key in Member.pending
+	key   uint64 // key is the proposal's log index, under which it is stored in Member.pending.
 	slot  bool
 	done  host.Event
 	index uint64
 	err   error
 }
 
-// resolve completes the proposal once. It releases the slot first, so that the woken caller can
-// propose again immediately.
+// resolve completes the proposal. Later calls do nothing. It releases the proposal's share of
+// Member.slots before waking the caller, so that the caller can propose again immediately.
 func (p *pending) resolve(index uint64, err error) {
 	if p.done.IsSet() {
 		return
@@ -308,8 +312,8 @@ func (p *pending) Wait(ctx context.Context) (uint64, error) {
 	return p.index, p.err
 }
 
-// Propose implements journal.Journal. It blocks only to wait for a slot, which ctx bounds. It takes
-// ownership of data.
+// Propose implements journal.Journal. It blocks only while maxInFlight proposals are already in
+// progress, and stops waiting when ctx is done. It takes ownership of data.
 func (m *Member) Propose(ctx context.Context, data []byte) journal.Pending {
 	p := &pending{m: m, done: m.node.NewEvent()}
 	if len(data) > maxEntryBytes {

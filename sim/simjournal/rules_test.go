@@ -123,8 +123,9 @@ func TestVoteIsSynced(t *testing.T) {
 	})
 }
 
-// TestPreVotes checks that a pre-vote changes no state, and is rejected by a leader, by a member
-// with a leader, and by a member with a more recent log.
+// TestPreVotes checks that a pre-vote changes no state. It must be rejected by the leader, by a
+// member that is in contact with a leader, and by a member whose log is more recent than the
+// candidate's.
 func TestPreVotes(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -217,8 +218,8 @@ func TestFollowersCommit(t *testing.T) {
 	})
 }
 
-// TestCommitOnlyCurrentTerm checks that a majority commits only entries of the leader's term, and
-// older ones with them (section 5.4.2).
+// TestCommitOnlyCurrentTerm checks that the leader commits an entry from an older term only
+// together with an entry from its own term, even if a majority has the older one (section 5.4.2).
 func TestCommitOnlyCurrentTerm(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -271,7 +272,8 @@ func TestHandleResponse(t *testing.T) {
 		}{
 			{"agrees", 2, true, 3, 4, 3, false},
 			{"is behind", 2, false, 1, 2, 0, false},
-			// Next must decrease, or the search never ends.
+			// progress.next must decrease even though the follower's hint is higher, or the leader
+			// would retry forever.
 			{"is ahead with conflicting entries", 2, false, 9, 3, 0, false},
 			{"has nothing", 2, false, 0, 1, 0, false},
 			{"a response from an earlier term", 1, true, 5, 4, 0, true},
@@ -518,8 +520,8 @@ func TestMembershipRules(t *testing.T) {
 	}
 }
 
-// TestBounds checks the limits on the size and number of proposals, and that a proposal waiting for
-// a slot honors its context.
+// TestBounds checks the limits on the size of a proposal and on the number in progress, and that a
+// proposal blocked by the second limit returns when its context ends.
 func TestBounds(t *testing.T) {
 	f := newTestCluster(t, 2, 3)
 	f.run(2 * time.Second)
@@ -611,8 +613,8 @@ func TestAppliesOnlySyncedEntries(t *testing.T) {
 	})
 }
 
-// TestWipedMajority checks that two empty members of three elect no leader, whether the survivor is
-// running or not.
+// TestWipedMajority checks that no leader is elected after two of three members lose their disks,
+// whether or not the third member is running.
 func TestWipedMajority(t *testing.T) {
 	f := newTestCluster(t, 5, 3)
 	f.run(2 * time.Second)

@@ -23,7 +23,7 @@ func newSuiteCluster(seed uint64, members int) *suiteCluster {
 	v := &suiteCluster{w: world.New(seed)}
 	v.test = v.w.NewNode("test", world.NodeConfig{})
 	var initialMembers []journal.Member
-	for i := range members + 1 { // and a spare
+	for i := range members + 1 { // Create one extra node, which the suite can add as a new member.
 		v.nodes = append(v.nodes, v.w.NewNode(v.id(i), world.NodeConfig{Rack: fmt.Sprint("r", i)}))
 		if i < members {
 			initialMembers = append(initialMembers, v.Member(i))

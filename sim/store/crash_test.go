@@ -14,8 +14,10 @@ import (
 // the store, and otherwise not at all. An unfinished write must leave no file.
 func TestCallerDies(t *testing.T) {
 	for _, tt := range []struct {
-		name  string
-		dies  time.Duration // since the request started; it reaches the store after 50 ms
+		name string
+		// dies is when the caller crashes, measured from the start of the request. The request
+		// reaches the store after 50 ms.
+		dies  time.Duration
 		do    func(ctx context.Context, h ufs.Store) error
 		there map[string]bool // whether each path must exist afterwards
 	}{
@@ -79,7 +81,8 @@ func TestBrokenStreams(t *testing.T) {
 		}
 	})
 	if share := float64(broken) / files; share < 0.12 || share > 0.27 {
-		// 1 - 0.9^2, within about 3.5 standard deviations.
+		// Each stream has two chunks that fail with probability 0.1, so 19% should break. The
+		// bounds are about 3.5 standard deviations from that.
 		t.Errorf("%d of %d streams broke, want about 19 %%", broken, files)
 	}
 	if c := s.Counts(); c.ReadBytes != got || c.Errors != uint64(broken) {

@@ -36,7 +36,8 @@ func (d Dataset) Path(i int) string {
 	return ufs.Join(dir, fmt.Sprintf(d.File, i))
 }
 
-// Content returns the content of the i-th file, which is version 0 of its path.
+// Content returns the ID from which the bytes of the i-th file are generated. It is derived from
+// the file's path.
 func (d Dataset) Content(i int) content.ID { return content.Of("/"+d.Path(i), 0) }
 
 // perDir returns the number of files in each directory but the last.
@@ -100,7 +101,9 @@ func (p pattern) index(name string) int {
 // set is a validated Dataset.
 type set struct {
 	Dataset
-	parent string  // parent of the numbered directories, or the only directory
+	// parent is the directory that contains the numbered directories or, if there are none, the
+	// files.
+	parent string
 	dirs   pattern // zero if there is only one directory
 	file   pattern
 }
@@ -146,15 +149,15 @@ func (d Dataset) check() (*set, error) {
 	return s, nil
 }
 
-// level is the part of a dataset in one directory: either the numbered directories or the files
-// [first, first+count).
+// level describes the generated entries of one directory of a dataset. They are the subdirectories
+// or the files with the numbers [first, first+count).
 type level struct {
 	set          *set
 	directories  bool
 	first, count int
 }
 
-// top returns the level of the directory in which the dataset is declared.
+// top describes the entries of the dataset's top directory.
 func (s *set) top() *level {
 	if s.dirs.width == 0 {
 		return &level{set: s, count: s.Files}
@@ -170,8 +173,8 @@ func (l *level) pattern() pattern {
 	return l.set.file
 }
 
-// child returns a new node for the declared entry name, or nil. A caller that modifies the node
-// must store it.
+// child returns a new node for the generated entry called name, or nil if there is none. The node
+// is not kept, so a caller that modifies it must store it in the tree.
 func (l *level) child(name string) *node {
 	if l == nil {
 		return nil
@@ -183,8 +186,8 @@ func (l *level) child(name string) *node {
 	return l.node(i)
 }
 
-// node returns a new node for entry i of the level. A file's fingerprint is derived from its
-// content, so it is stable.
+// node returns a new node for the entry with number i. A file's fingerprint is derived from its
+// content ID, so repeated calls return the same fingerprint.
 func (l *level) node(i int) *node {
 	if l.directories {
 		first := i * l.set.PerDir
@@ -195,7 +198,8 @@ func (l *level) node(i int) *node {
 	return &node{id: id, size: l.set.Size, mode: 0o644, modTime: initialTime, fingerprintID: uint64(id)}
 }
 
-// after returns the first number whose name sorts after name, which need not match the pattern.
+// after returns the number of the first entry whose name sorts after the given name. That name need
+// not match the pattern.
 func (l *level) after(name string) int {
 	low, high := l.first, l.first+l.count
 	for low < high {

@@ -131,8 +131,8 @@ func TestInvalidDatasets(t *testing.T) {
 	}
 }
 
-// TestDeclaredFiles checks the paths, contents and listings of declared files, including a partial
-// last directory.
+// TestDeclaredFiles checks the paths, contents and listings of the files that a dataset generates,
+// including a last directory that is not full.
 func TestDeclaredFiles(t *testing.T) {
 	for _, d := range []Dataset{
 		{Dir: "a/b/%02d", File: "%05d.x", Files: 25, PerDir: 10, Size: 100},

@@ -100,8 +100,8 @@ func step(t *testing.T, r *rand.Rand, declared, plain ufs.Store) string {
 	return what
 }
 
-// TestDeclaredMatchesWritten checks that, under random operations, a declared dataset behaves like
-// the same files written to the in-memory driver.
+// TestDeclaredMatchesWritten checks that, under random operations, the generated files of a dataset
+// behave like real files in the in-memory under-store driver.
 func TestDeclaredMatchesWritten(t *testing.T) {
 	d := Dataset{Dir: "set/%02d", File: "f%02d", Files: 11, PerDir: 4, Size: 5}
 	for seed := range uint64(30) {
@@ -135,8 +135,9 @@ func TestDeclaredMatchesWritten(t *testing.T) {
 	}
 }
 
-// TestGeneratedContentIsNotStored checks that a sink stores bytes only if they deviate from
-// generated content, and reads back correctly for any chunking.
+// TestGeneratedContentIsNotStored checks that a sink keeps the written bytes only if it cannot
+// regenerate them from a content ID. The data must read back correctly however it was split into
+// writes.
 func TestGeneratedContentIsNotStored(t *testing.T) {
 	id := Dataset{Dir: "d", File: "%01d", Files: 1}.Content(0)
 	const size = 4000

@@ -12,10 +12,11 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// handle implements ufs.Store for one node, or for direct access.
+// handle implements ufs.Store. A handle with a node simulates latency and faults for that node's
+// requests. A handle without one accesses the files directly and instantly.
 type handle struct {
 	s *Store
-	n *world.Node // nil for direct access
+	n *world.Node // n is nil for direct access, which has no latency or faults.
 }
 
 var (
@@ -47,9 +48,9 @@ func (h *handle) wait(ctx context.Context, d time.Duration) error {
 	return h.n.Sleep(ctx, d)
 }
 
-// request simulates one request. It runs do atomically when the request reaches the store, even if
-// the caller later times out or crashes. With direct access, do runs immediately and is not
-// counted.
+// request simulates one request. It runs do atomically at the time when the request reaches the
+// store, so the effect remains even if the caller then times out or crashes. On a handle without a
+// node, do runs immediately and the request is not counted.
 func (h *handle) request(ctx context.Context, kind Request, path string, do func() error) error {
 	if err := ctx.Err(); err != nil {
 		return dfs.Wrap(err, kind.String(), path)

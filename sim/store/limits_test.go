@@ -92,8 +92,8 @@ func TestLatencyIsLognormal(t *testing.T) {
 	}
 }
 
-// TestRequestsTakeTheirTime checks request latency with and without a brownout, and that a mutation
-// takes effect halfway through it.
+// TestRequestsTakeTheirTime checks the latency of requests with and without Faults.Slow, and that a
+// mutation takes effect after half of its latency.
 func TestRequestsTakeTheirTime(t *testing.T) {
 	s, w := empty(t, Model{Latency: every(100 * time.Millisecond)})
 	onNode(t, w, s, func(n *world.Node, h ufs.Store) {

@@ -41,8 +41,8 @@ func TestListWhileRemoving(t *testing.T) {
 	}
 }
 
-// TestAttributesOfDeclaredFiles checks that SetAttr on a declared file changes only the given
-// attributes of that file.
+// TestAttributesOfDeclaredFiles checks that SetAttr on a file generated from a dataset changes only
+// the given attributes, and only on that file.
 func TestAttributesOfDeclaredFiles(t *testing.T) {
 	s, _ := empty(t, Model{})
 	d := Dataset{Dir: "d", File: "%01d", Files: 2, Size: 30}

@@ -69,7 +69,7 @@ type Model struct {
 	RequestRate float64 // requests per second, with a one-second burst; 0 means unlimited
 	ErrorRate   float64 // fraction of requests that fail without effect
 	LostReplies float64 // fraction of mutations that are applied but return an error
-	Breaks      float64 // stream failures per MiB
+	Breaks      float64 // Breaks is the probability that a stream fails, per MiB transferred.
 }
 
 // ObjectStore models a public cloud's object store, accessed from the same region. The values are
@@ -120,9 +120,9 @@ func (m Model) Check() error {
 // Faults is the set of faults currently injected into the store. The zero value means none.
 type Faults struct {
 	Down     bool    // outage: all requests and streams fail
-	Slow     float64 // factor on latencies and transfer times; 0 means 1
+	Slow     float64 // Slow multiplies latencies and transfer times; 0 means 1.
 	Errors   float64 // additional fraction of requests that fail
-	Capacity float64 // remaining fraction of the request limits; 0 means 1
+	Capacity float64 // Capacity multiplies Model.Requests and Model.RequestRate; 0 means 1.
 
 	LostReplies float64 // additional fraction of mutations that are applied but return an error
 	Breaks      float64 // additional fraction of stream chunks that fail
@@ -149,7 +149,7 @@ func (t Faults) Check() error {
 // slow returns the slowdown factor, which is at least 1.
 func (t Faults) slow() float64 { return max(t.Slow, 1) }
 
-// capacity returns the remaining fraction of the request limits.
+// capacity returns the factor, at most 1, by which the faults scale the store's request limits.
 func (t Faults) capacity() float64 {
 	if t.Capacity == 0 {
 		return 1

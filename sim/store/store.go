@@ -50,8 +50,9 @@ type Store struct {
 	rng    *rand.Rand
 	counts Counts
 
-	free   int64   // when all queued transfers will have finished
-	ends   []int64 // end times of active requests, if they are limited
+	free int64 // when all queued transfers will have finished
+	// ends holds the end times of active requests. It is used only if Model.Requests sets a limit.
+	ends   []int64
 	tokens float64 // token bucket for Model.RequestRate
 	filled int64   // when tokens was last refilled
 }
@@ -76,7 +77,8 @@ func New(w *world.World, name string, m Model) (*Store, error) {
 	return s, nil
 }
 
-// Declare adds a dataset. Its directory must be empty or nonexistent. It takes no virtual time.
+// Declare adds a dataset, whose files are generated on demand and use no memory. The dataset's
+// directory must be empty or nonexistent. Declare takes no virtual time.
 func (s *Store) Declare(d Dataset) error {
 	set, err := d.check()
 	if err != nil {
@@ -114,7 +116,7 @@ func (s *Store) Peek(path string) (ufs.Entry, error) {
 	return n.entry(name), nil
 }
 
-// SetFaults replaces the injected faults. Requests in progress are affected from their next step.
+// SetFaults replaces the injected faults. Open streams are affected from their next chunk on.
 func (s *Store) SetFaults(t Faults) error {
 	if err := t.Check(); err != nil {
 		return fmt.Errorf("under-store faults: %w", err)
@@ -155,9 +157,10 @@ func (s *Store) On(n *world.Node) ufs.Store { return &handle{s: s, n: n} }
 // clock returns the store's time, which clock faults do not affect.
 func (s *Store) clock() time.Time { return time.Unix(sched.Epoch, 0).Add(s.w.Sched.Elapsed()) }
 
-// admit decides the fate of a request: the delays before and after it takes effect, whether its
-// response is lost, and any rejection. It always draws the same random numbers, so that enabling a
-// fault does not change later latencies.
+// admit decides the outcome of a request. there and back are the delays before and after the
+// request takes effect, lost reports whether its response is lost, and err is set if it is
+// rejected. admit draws the same number of random values on every call, so that enabling a fault
+// does not change later latencies.
 func (s *Store) admit(kind Request, path string) (there, back time.Duration, lost bool, err error) {
 	s.counts.Requests++
 	z, chance, reply := s.rng.NormFloat64(), s.rng.Float64(), s.rng.Float64()
@@ -172,7 +175,7 @@ func (s *Store) admit(kind Request, path string) (there, back time.Duration, los
 	case !s.withinLimits(now):
 		s.counts.Throttled++
 		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "throttled: reduce the request rate")
-		kind = Stat // a throttled request fails quickly
+		kind = Stat // A throttled request fails quickly, so give it the latency of a Stat.
 	case chance < s.model.ErrorRate+s.faults.Errors:
 		s.counts.Errors++
 		err = dfs.Errorf(dfs.Unavailable, kind.String(), path, "the store had an internal error: try again")
@@ -208,8 +211,9 @@ func (s *Store) withinLimits(now int64) bool {
 	return true
 }
 
-// busy counts a request or a stream chunk as active until end. It records a time instead of relying
-// on a release call, because the caller may crash.
+// busy counts a request or a stream chunk against the concurrency limit until the time end. It
+// records the end time instead of relying on a later release call, because the caller may crash
+// first.
 func (s *Store) busy(end int64) {
 	if s.model.Requests <= 0 {
 		return
@@ -251,8 +255,8 @@ func (s *Store) transfer(n *world.Node, size int, to bool) time.Duration {
 	return time.Duration(end - now)
 }
 
-// breaks reports whether a stream fails within its next size bytes. The model's probability is
-// proportional to size, so it barely depends on the chunking.
+// breaks reports whether a stream fails within its next size bytes. Model.Breaks is scaled by size,
+// so that a stream's overall failure rate barely depends on how it is divided into chunks.
 func (s *Store) breaks(size int) bool {
 	return s.rng.Float64() < s.model.Breaks*float64(size)/(1<<20)+s.faults.Breaks
 }

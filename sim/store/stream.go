@@ -133,13 +133,16 @@ func (w *writer) Commit(ctx context.Context) (e ufs.Entry, err error) {
 // Abort implements ufs.Writer. It does not undo a Commit.
 func (w *writer) Abort() { w.aborted, w.sink = true, sink{} }
 
-// sink accumulates written data, as a content ID for as long as the bytes match one.
+// sink accumulates the data written to a file. As long as the bytes equal the output of a
+// content.ID, it stores only that ID, to save memory.
 type sink struct {
 	id    content.ID
 	size  int64
-	known bool   // all bytes so far match id
-	plain bool   // the bytes are stored in data
-	data  []byte // all bytes if plain; otherwise a prefix too short to identify
+	known bool // all bytes so far match id
+	plain bool // the bytes are stored in data
+	// data holds all bytes if plain is set. Otherwise it buffers the first bytes, until there are
+	// enough to derive id.
+	data []byte
 }
 
 // add appends p. At the first byte that does not match the content ID, it regenerates the earlier

@@ -144,8 +144,9 @@ func TestConformance(t *testing.T) {
 	}{{"without time", Model{}, false}, {"with latency", slow, false}, {"retried", broken, true}} {
 		t.Run(test.name, func(t *testing.T) {
 			ufstest.Run(t, func(t *testing.T) ufs.Store {
-				// With some other seeds, a retry mistakes NotFound for the success of its first
-				// attempt.
+				// The seed matters. With some seeds, an operation on a missing path is retried
+				// after an injected error, and the retry wrapper takes NotFound to mean that the
+				// first attempt succeeded.
 				w := world.New(5)
 				t.Cleanup(w.Close)
 				s, err := New(w, "store", test.model)

@@ -13,8 +13,9 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// tree is the store's namespace. Declared files are computed on demand, and the nodes map overlays
-// later changes.
+// tree is the store's namespace. The files of a dataset (see Store.Declare) are computed on demand.
+// The map nodes holds all other entries and all changes to dataset files, and takes precedence. A
+// deleted dataset entry is recorded there as a tombstone.
 //
 // Invariants:
 //   - The parent of every node in the map is the root or is in the map, so that a rename finds all
@@ -29,10 +30,11 @@ type tree struct {
 	version uint64 // counter for fingerprints; never repeats
 }
 
-// node is a file, a directory, a symbolic link, or the tombstone of a declared entry.
+// node is a file, a directory, a symbolic link, or a tombstone that marks a dataset's entry as
+// deleted.
 type node struct {
 	dir, tombstone bool
-	declared       *level // the declared entries of this directory
+	declared       *level // declared describes the entries that a dataset generates in this directory.
 	id             content.ID
 	size           int64
 	data           []byte // immutable content, if it is not generated from id
@@ -43,8 +45,9 @@ type node struct {
 	symlink        string // the target, if the node is a symbolic link
 }
 
-// initialTime is the modification time of declared entries.
-// UTC, as masters decode it, so that they can share inodes.
+// initialTime is the modification time of a dataset's files and directories. It is in UTC, like the
+// times that masters decode, so that the inodes of different masters compare equal and can share
+// memory.
 var initialTime = time.Unix(sched.Epoch, 0).Add(-time.Hour).UTC()
 
 func newTree() tree { return tree{root: &node{dir: true, mode: 0o755, modTime: initialTime}} }
@@ -74,7 +77,8 @@ func (n *node) fill(p []byte, offset int64) {
 	n.id.Fill(p, offset)
 }
 
-// child returns the entry name of dir, which is at path, or nil.
+// child returns the entry called name in the directory dir, or nil if there is none. path is the
+// path of dir.
 func (t *tree) child(dir *node, path, name string) *node {
 	if n, ok := t.nodes.Get(key(path, name)); ok {
 		if n.tombstone {
@@ -85,8 +89,8 @@ func (t *tree) child(dir *node, path, name string) *node {
 	return dir.declared.child(name)
 }
 
-// lookup returns the node at path, or a NotFound or NotDirectory error. Stored nodes take
-// precedence over declared ones.
+// lookup returns the node at path, or a NotFound or NotDirectory error. A node in t.nodes takes
+// precedence over one generated from a dataset.
 func (t *tree) lookup(op, path string) (*node, error) {
 	if err := ufs.CheckPath(op, path); err != nil {
 		return nil, err
@@ -117,7 +121,8 @@ func (t *tree) get(path string) *node {
 	return n
 }
 
-// stored visits the stored children of dir, including tombstones, whose names sort after after.
+// stored visits the children of dir that are in t.nodes, including tombstones, in name order. It
+// starts after the name after.
 func (t *tree) stored(dir, after string, visit func(name string, n *node) bool) {
 	prefix := key(dir, "")
 	t.nodes.Ascend(prefix+after, func(k string, n *node) bool {
@@ -129,8 +134,8 @@ func (t *tree) stored(dir, after string, visit func(name string, n *node) bool) 
 	})
 }
 
-// children visits the stored and declared children of a directory whose names sort after after, in
-// order.
+// children visits the entries of a directory in name order, starting after the name after. It
+// merges the entries in t.nodes with those generated from a dataset.
 func (t *tree) children(n *node, dir, after string, visit func(name string, n *node) bool) {
 	l, next, more := n.declared, 0, true
 	if l == nil {
@@ -157,8 +162,8 @@ func (t *tree) children(n *node, dir, after string, visit func(name string, n *n
 	}
 }
 
-// page returns a copy of up to limit entries of a directory. Unmappable names do not count, so only
-// the last page is short.
+// page returns up to limit entries of a directory. It skips names that are not valid in Forebay's
+// namespace without counting them, so only the last page has fewer than limit entries.
 func (t *tree) page(dir, after string, limit int) ([]ufs.Entry, error) {
 	n, err := t.lookup("list", dir)
 	if err != nil {
@@ -184,8 +189,8 @@ func (t *tree) isEmpty(n *node, dir string) bool {
 	return empty
 }
 
-// set stores a node at a path whose parent exists. It also materializes any declared ancestors,
-// stopping at the first one that is already in the map.
+// set stores a node at a path whose parent exists. Any ancestors that so far exist only as
+// generated dataset directories are added to t.nodes too.
 func (t *tree) set(path string, n *node) {
 	if path == "" {
 		t.root = n
@@ -201,8 +206,8 @@ func (t *tree) set(path string, n *node) {
 	t.nodes.Set(key(dir, name), n)
 }
 
-// detach removes the node at path. A declared node is replaced by a tombstone, which uses memory
-// until its directory is removed.
+// detach removes the node at path. An entry generated from a dataset is hidden by a tombstone
+// instead, which uses memory until its directory is removed.
 func (t *tree) detach(path string) {
 	dir, name := ufs.Split(path)
 	if parent := t.get(dir); parent.declared.child(name) != nil {
@@ -306,8 +311,9 @@ func (t *tree) remove(path string) error {
 	return nil
 }
 
-// rename is atomic: it validates everything before making any change. Declared files move with
-// their directory's node in constant time, and keep the content derived from their original paths.
+// rename moves a file or directory. It validates everything before making any change, so it is
+// atomic. The generated files of a dataset move with their directory in constant time, and keep the
+// content derived from their original paths.
 func (t *tree) rename(from, to string, now time.Time) error {
 	if err := ufs.CheckRename(from, to); err != nil {
 		return err
@@ -341,8 +347,8 @@ func (t *tree) rename(from, to string, now time.Time) error {
 	return nil
 }
 
-// move rekeys all stored descendants of from, including tombstones, which must keep hiding the
-// declared files.
+// move updates the keys in t.nodes of all descendants of a renamed directory. That includes
+// tombstones, which must keep hiding deleted dataset files at the new path.
 func (t *tree) move(from, to string) {
 	type child struct {
 		name string

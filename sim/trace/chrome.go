@@ -18,14 +18,15 @@ import (
 // chromeEvent is one entry of traceEvents. Phase is X for a span, i for an instant, s and f for the
 // start and end of an arrow, and M for metadata.
 type chromeEvent struct {
-	Name  string         `json:"name"`
-	Cat   string         `json:"cat,omitempty"`
-	Phase string         `json:"ph"`
-	At    microseconds   `json:"ts"`
-	Took  *microseconds  `json:"dur,omitempty"`
-	Pid   int            `json:"pid"`
-	Tid   int            `json:"tid"`
-	Scope string         `json:"s,omitempty"`  // scope of an instant: t, p or g
+	Name  string        `json:"name"`
+	Cat   string        `json:"cat,omitempty"`
+	Phase string        `json:"ph"`
+	At    microseconds  `json:"ts"`
+	Took  *microseconds `json:"dur,omitempty"`
+	Pid   int           `json:"pid"`
+	Tid   int           `json:"tid"`
+	// Scope applies to instants: t for a thread, p for a process, or g for global.
+	Scope string         `json:"s,omitempty"`
 	ID    uint64         `json:"id,omitempty"` // ID of an arrow
 	Bind  string         `json:"bp,omitempty"`
 	Args  map[string]any `json:"args,omitempty"`
@@ -39,8 +40,9 @@ func (m microseconds) MarshalJSON() ([]byte, error) {
 	return fmt.Appendf(nil, "%d.%03d", m/1000, m%1000), nil
 }
 
-// Chrome writes a record as a trace file. It stores origin under the first key, "forebay", so that
-// it can be read without parsing the rest.
+// Chrome writes a record as a trace file. origin describes the run that produced the record. It is
+// stored under the first key, "forebay", so that it can be read without parsing the rest of the
+// file.
 func Chrome(w io.Writer, r Record, origin any) error {
 	b := bufio.NewWriter(w)
 	head, err := json.Marshal(origin)
@@ -99,8 +101,9 @@ type row struct {
 	lanes      []time.Duration // when each lane becomes free
 }
 
-// layOut assigns each event to the first free lane of its row, because viewers drop spans that
-// partly overlap on one thread. Rows are sorted by node and then by kind.
+// layOut assigns each event to a thread in the viewer. Events of one kind on one node form a row,
+// which gets as many threads as it has concurrent spans, because viewers drop spans that partly
+// overlap on one thread. Rows are sorted by node and then by kind.
 func layOut(all []Event) layout {
 	rows := map[[2]string]*row{}
 	of := make([]*row, len(all))
@@ -125,7 +128,8 @@ func layOut(all []Event) layout {
 	return assignIDs(sorted, of, lane)
 }
 
-// assignIDs numbers the processes and threads from 1. The numbers depend on the filter.
+// assignIDs numbers the viewer's processes and threads from 1. Only nodes and rows that have events
+// get a number, so the numbers differ between filters.
 func assignIDs(rows []*row, of []*row, lane []int) layout {
 	l := layout{at: make([]thread, len(of))}
 	first := map[*row]thread{}
@@ -158,8 +162,8 @@ func metadata(name string, pid, tid int, key string, value any) chromeEvent {
 	return chromeEvent{Name: name, Phase: "M", Pid: pid, Tid: tid, Args: map[string]any{key: value}}
 }
 
-// assignLane returns the first free lane for an event, and lane 0 for an instant. Events must be
-// passed in order of their start times.
+// assignLane returns the index of the row's first thread that is free when e starts. Events without
+// a duration always go on thread 0. Events must be passed in order of their start times.
 func (r *row) assignLane(e *Event) int {
 	if !e.Span {
 		return 0
@@ -168,7 +172,8 @@ func (r *row) assignLane(e *Event) int {
 	if i < 0 {
 		i, r.lanes = len(r.lanes), append(r.lanes, 0)
 	}
-	// An empty span occupies one nanosecond, so that a simultaneous one gets another lane.
+	// Treat an empty span as one nanosecond long, so that another span at the same time gets a
+	// different thread.
 	r.lanes[i] = max(e.End(), e.At+1)
 	return i
 }

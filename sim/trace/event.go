@@ -52,8 +52,8 @@ const DefaultKeep = 1_000_000
 // simulator runs one goroutine at a time.
 //
 // A long run has tens of millions of events, and the last ones before a violation matter most, so
-// they are kept in a ring buffer. The filter is applied when an event ends, before it enters the
-// buffer; a narrow filter therefore covers a longer period.
+// the recorder keeps only the latest in a ring buffer. Events that the filter rejects never enter
+// the buffer, so with a narrow filter the buffer covers a longer period.
 type Recorder struct {
 	filter  Filter
 	keep    int

@@ -49,7 +49,7 @@ func (o *observer) Note(node, kind, text string) {
 	o.r.Instant(Event{At: o.now(), Kind: k, Node: node, What: text})
 	if k == Process && text == "crashes" {
 		o.r.endNodeSpans(node, o.now())
-		for e, s := range o.open { // the order does not matter
+		for e, s := range o.open { // Map iteration order does not affect the result.
 			if s.ended {
 				delete(o.open, e)
 				delete(o.flows, e)
@@ -78,8 +78,9 @@ func (o *observer) Call(s world.CallStep) {
 	}
 }
 
-// message extracts a description from a message. Each batch on a long-lived stream becomes its own
-// span, matched by batch ID; a response to an unknown batch is ignored.
+// message updates the spans for one message of an RPC. On the long-lived metadata stream, a request
+// batch starts its own span, and the response with the same batch ID ends it. Any other request
+// only adds a description to the RPC's span.
 func (o *observer) message(e endpoint, s world.CallStep) {
 	isRequest := (s.Step == world.CallSent) != s.AtServer // the message is a request
 	switch m := s.Message.(type) {
@@ -103,8 +104,9 @@ func (o *observer) message(e endpoint, s world.CallStep) {
 	}
 }
 
-// begin starts the span of one endpoint. The client side allocates the flow ID, and the server side
-// reuses it if it is still known.
+// begin starts the span for the client or the server side of an RPC. The client side allocates the
+// Event.Flow ID that links the two spans. The server side reuses that ID, unless the client's span
+// has already ended.
 func (o *observer) begin(e endpoint, s world.CallStep, what string, at time.Duration) {
 	client := endpoint{call: e.call, batch: e.batch}
 	event := Event{At: at, Kind: Call, Node: s.From, Peer: s.To, What: what}
@@ -118,7 +120,8 @@ func (o *observer) begin(e endpoint, s world.CallStep, what string, at time.Dura
 	o.open[e] = o.r.Begin(event)
 }
 
-// annotate adds the first description of an RPC to its span, and its path to the current operation.
+// annotate adds the description what to an RPC's span, unless the span already has one. On the
+// client side, it also adds the request's path to the span of the current workload operation.
 func (o *observer) annotate(e endpoint, what string) {
 	s := o.open[e]
 	if s == nil || what == "" || strings.Contains(s.e.What, " ") {
@@ -130,7 +133,8 @@ func (o *observer) annotate(e endpoint, what string) {
 	}
 }
 
-// path adds the first path in what to the client's current operation, unless it already has one.
+// path finds the first file path in the description what, and appends it to the span of the
+// client's current workload operation, unless that span already has a path.
 func (o *observer) path(s world.CallStep, what string) {
 	user := o.r.users[s.From]
 	if user == nil || strings.Contains(user.e.What, " ") {
@@ -144,7 +148,8 @@ func (o *observer) path(s world.CallStep, what string) {
 	}
 }
 
-// finish ends the span of one endpoint. The client side also releases the flow ID.
+// finish ends the span for one side of an RPC. On the client side, it also forgets the RPC's
+// Event.Flow ID.
 func (o *observer) finish(e endpoint, outcome string) {
 	if s := o.open[e]; s != nil {
 		s.End(o.now(), outcome)

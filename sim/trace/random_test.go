@@ -25,7 +25,7 @@ func TestAnyRecordCanBeViewed(t *testing.T) {
 			spans++
 		}
 		for range 200 {
-			// Often zero.
+			// The step is often zero, so that many events are simultaneous.
 			now += time.Duration(rnd.IntN(3)) * time.Microsecond * time.Duration(rnd.IntN(200_000))
 			node := fmt.Sprintf("c%d", rnd.IntN(12))
 			switch kind := rnd.IntN(6); {

@@ -88,7 +88,8 @@ func (l line) text(e *Event, server string) (took, text string) {
 // long reports whether a span's end gets its own line.
 func (e *Event) long() bool { return e.Span && !e.Open && e.Took >= longSpan }
 
-// served maps each flow ID to the index of its server span, if its client span is also present.
+// served finds the RPCs for which both the client and the server span were recorded. It maps the
+// Event.Flow ID of each to the index of the server span.
 func served(all []Event) map[uint64]int {
 	calls, out := map[uint64]bool{}, map[uint64]int{}
 	for i := range all {

@@ -73,8 +73,8 @@ func small(t *testing.T, r *trace.Recorder) (history uint64, end time.Duration) 
 	return w.Sched.History(), w.Sched.Elapsed()
 }
 
-// record runs the small cluster and returns its record. The history does not depend on the filter,
-// so records are comparable.
+// record runs the cluster of the function small and returns the recorded events. The simulation is
+// the same for every filter, so the results of different calls can be compared.
 func record(t *testing.T, keep int, f trace.Filter) trace.Record {
 	t.Helper()
 	r := trace.New(keep, f)

@@ -17,8 +17,9 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// Wire overheads and the stream window of host.Real. They affect only transfer times and flow
-// control. HTTP/2 frame splitting, header compression and pings are not modeled.
+// These are the per-message overheads in bytes and the flow control window of the real gRPC
+// transport (host.Real). They affect only transfer times and flow control. HTTP/2 frame splitting,
+// header compression and pings are not modeled.
 const (
 	frameBytes  = 13
 	headerBytes = 60
@@ -26,14 +27,15 @@ const (
 	windowBytes = 8 << 20
 )
 
-// direction is one direction of a call, as seen by its receiver. queue holds at most one window
-// plus one message, because a sender may send whenever the window is positive.
+// direction is the receive state for one direction of a call. queue holds at most one flow control
+// window of data plus one message, because a sender may send a whole message as long as any window
+// is left.
 //
-// Flow control is per stream. gRPC's connection window is not modeled, so a slow stream never
+// Flow control is per stream. gRPC's connection-level window is not modeled, so a slow stream never
 // blocks others.
 type direction struct {
 	queue    []frame
-	closed   bool // half-closed, or the status has arrived
+	closed   bool // closed is set when the sender has half-closed the stream or the final status has arrived.
 	err      error
 	ready    host.Event // wakes a blocked receiver
 	last     int        // size of the last message received
@@ -42,7 +44,7 @@ type direction struct {
 	writable host.Event // wakes a blocked sender
 }
 
-// set sets and clears an optional event.
+// set signals the event *e, if there is one, and resets *e to nil.
 func set(e *host.Event) {
 	if *e != nil {
 		(*e).Set()
@@ -50,8 +52,8 @@ func set(e *host.Event) {
 	}
 }
 
-// call holds the client and server state of one unary or streaming RPC. Each side learns about the
-// other only through a pipe.
+// call holds the client and server state of one unary or streaming RPC. Although both sides share
+// this struct, they affect each other only by sending messages over the simulated connection.
 type call struct {
 	x      *session
 	id     uint64
@@ -138,8 +140,9 @@ func (k *call) open(first *frame) {
 	})
 }
 
-// remaining returns the time until the call's deadline. Like grpc-timeout it is sent as a duration,
-// so clock skew has no effect and the handler's deadline is later by the latency.
+// remaining returns the time until the call's deadline. Like the grpc-timeout header, the deadline
+// is sent as a duration. Clock skew therefore has no effect, and the handler's deadline is later
+// than the client's by the network latency.
 func (k *call) remaining() (time.Duration, bool) {
 	at, bounded := k.ctx.Deadline()
 	return at.Sub(k.x.client.Now()), bounded
@@ -163,8 +166,8 @@ func (k *call) sendStatus(err error, last *frame) {
 	})
 }
 
-// arriveHeader stores the first header that arrives. The status carries it too, in case the handler
-// never sent one.
+// arriveHeader stores the response header at the client, unless one has already arrived. The final
+// status also carries the header, in case the handler never sent it separately.
 func (k *call) arriveHeader(md metadata.MD) {
 	if !k.gotHeader {
 		k.gotHeader, k.clientHeader = true, md
@@ -221,8 +224,9 @@ func asStatus(err error) error {
 	return status.FromContextError(err).Err()
 }
 
-// receive decodes the next message of h into into. Queued messages are delivered before the status.
-// Window updates go through back in units of a quarter window, to limit the number of messages.
+// receive waits for the next message in direction h and decodes it into into. Queued messages are
+// delivered before the final status. After every quarter window of consumed data, receive sends a
+// flow control update to the sender on the pipe back.
 func (k *call) receive(ctx context.Context, atServer bool, h *direction, back *pipe, into any) error {
 	n := k.end(atServer)
 	for len(h.queue) == 0 {

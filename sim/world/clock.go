@@ -9,13 +9,14 @@ import (
 // clock is the deviation of a machine's clock from the world's time. Drift also affects sleeps and
 // timeouts, as it does with a real monotonic clock.
 type clock struct {
-	skew  time.Duration // offset at the time since
-	since time.Duration // in world time
+	// skew is the clock's offset from the world's time, as of the world time in the field since.
+	skew  time.Duration
+	since time.Duration // since is the world time at which skew was last set.
 	rate  float64       // seconds gained per second
 }
 
-// span converts a duration on this clock to world time. It rounds up, so that repeatedly sleeping
-// for the remaining time terminates.
+// span converts a duration on this clock to world time. It rounds up, because otherwise a loop that
+// sleeps for the time remaining until a deadline might never reach the deadline.
 func (c *clock) span(d time.Duration) time.Duration {
 	if c.rate == 0 {
 		return d
@@ -23,7 +24,8 @@ func (c *clock) span(d time.Duration) time.Duration {
 	return time.Duration(math.Ceil(float64(d) / (1 + c.rate)))
 }
 
-// maxDrift is far above realistic drift (1e-4), but keeps the clock moving forward.
+// maxDrift is the largest rate that SetDrift accepts. It is far above realistic drift (1e-4), but
+// small enough that the clock still moves forward.
 const maxDrift = 0.5
 
 // Skew returns how far the node's clock is ahead of the world's.

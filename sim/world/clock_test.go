@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TestDrift checks that drift affects Now, sleeps and timeouts, that the skew remains after it
-// ends, and that it combines with a jump.
+// TestDrift checks that clock drift affects Now, sleeps and timeouts. The accumulated offset must
+// remain after the drift ends, and drift must add to an offset set with SetSkew.
 func TestDrift(t *testing.T) {
 	for _, rate := range []float64{-0.2, 1e-4, 0.25} {
 		w := New(1)

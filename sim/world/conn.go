@@ -23,8 +23,10 @@ type conn struct {
 	incarnation int
 	target      string
 	current     *session
-	dial        host.Event // set when the current connection attempt ends; nil if there is none
-	closed      bool
+	// dial is signaled when the current connection attempt ends. It is nil if no attempt is in
+	// progress.
+	dial   host.Event
+	closed bool
 }
 
 // Dial implements host.Host. It never fails and sends nothing; a bad target fails the first call.
@@ -83,8 +85,8 @@ func (c *conn) connect(ctx context.Context) (*session, error) {
 		return nil, refused("no such host")
 	}
 	roundTrip := net.latency(c.node.nic, to.nic) + net.latency(to.nic, c.node.nic)
-	// Partitions are checked only at the start. One that begins during the round trip delays the
-	// first message instead.
+	// Check for a partition only at the start of the handshake. A partition that begins later lets
+	// the handshake succeed, and delays the first message instead.
 	if net.isCut(c.node.nic, to.nic) || net.isCut(to.nic, c.node.nic) {
 		if err := c.node.Sleep(ctx, connectTimeout); err != nil {
 			return nil, status.FromContextError(err).Err()
@@ -134,7 +136,8 @@ func (k *call) invoke(args, reply any) error {
 	k.open(&f)
 	if !k.fromServer.closed {
 		k.fromServer.ready = k.x.client.NewEvent()
-		_ = k.fromServer.ready.Wait(context.Background()) // also set when ctx ends
+		// This wait needs no context, because canceling the call also signals the event.
+		_ = k.fromServer.ready.Wait(context.Background())
 	}
 	k.fillCallOptions()
 	if k.fromServer.err != nil {

@@ -23,7 +23,7 @@ func TestDialing(t *testing.T) {
 		target string
 		code   codes.Code
 		text   string
-		took   time.Duration // lower bound; the upper bound is 10 ms more
+		took   time.Duration // took is the minimum latency. The call may take up to 10 ms longer.
 	}{
 		{"served", func(*pair) {}, "server:1", codes.OK, "", 2 * time.Millisecond},
 		{"no such host", func(*pair) {}, "unknown:1", codes.Unavailable, "no such host", 0},
@@ -127,8 +127,8 @@ func TestCloseWhileDialing(t *testing.T) {
 	})
 }
 
-// TestCloseWithCalls checks that Close fails calls immediately, cancels their handlers one message
-// later, and is idempotent.
+// TestCloseWithCalls checks that Close fails calls immediately at the client, cancels their
+// handlers after one network latency, and is idempotent.
 func TestCloseWithCalls(t *testing.T) {
 	p := newPair(t, 1)
 	p.steady()

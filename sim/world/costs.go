@@ -58,7 +58,8 @@ func (k *call) charge(server, sends bool, body any, size int) {
 	d := costs.Message(Message{Method: k.method, Server: server, Sends: sends, Bytes: size, Body: body})
 	d = n.w.vary(d, costs.Spread())
 	if idle := n.w.Sched.Elapsed() - n.busyUntil; !sends && idle >= 0 {
-		d += costs.Idle(max(idle, n.idle)) // n.idle has the idle time from before the receiver's wakeup
+		// Waking the receiver has just used a core, so take the preceding idle time from n.idle.
+		d += costs.Idle(max(idle, n.idle))
 		n.idle = 0
 	}
 	spin := time.Duration(costs.Spin() * float64(d))
@@ -83,8 +84,9 @@ func (w *World) costsRand() *rand.Rand {
 	return w.costsRng
 }
 
-// spend is like Compute, but cannot be canceled. If the goroutine's local clock is ahead, it first
-// waits for the world to catch up, so that the core is not reserved in the meantime.
+// spend is like Compute, but cannot be canceled. If the goroutine has charged time with
+// sched.Spend, it first sleeps until that time has passed. Otherwise it would reserve a core for a
+// future time and block other work until then.
 func (n *Node) spend(d time.Duration) {
 	ctx := context.Background() // never canceled
 	if n.w.Sched.Elapsed() > n.w.Sched.EventTime() {

@@ -136,8 +136,8 @@ func TestIdle(t *testing.T) {
 	})
 }
 
-// TestSyncTransactions checks that a sync starts a transaction on an idle disk and otherwise joins
-// the next one.
+// TestSyncTransactions checks that a sync on an idle disk starts a file system transaction, and
+// that a sync during a transaction waits for the next one.
 func TestSyncTransactions(t *testing.T) {
 	m := NewMachine(1)
 	for _, c := range []struct{ at, takes, want time.Duration }{
@@ -156,8 +156,8 @@ func TestSyncTransactions(t *testing.T) {
 	}
 }
 
-// TestSpreadOfCosts checks that the spread varies message costs deterministically without changing
-// their mean.
+// TestSpreadOfCosts checks that Costs.Spread varies message costs deterministically without
+// changing their mean.
 func TestSpreadOfCosts(t *testing.T) {
 	used := func(seed uint64, spread float64) time.Duration {
 		p := newPair(t, seed)
@@ -208,8 +208,8 @@ func TestSharedMachine(t *testing.T) {
 	}
 }
 
-// TestWakeupAndStartCosts checks that woken goroutines queue for a core, and that new ones are
-// delayed without using one.
+// TestWakeupAndStartCosts checks that a woken goroutine must wait for a core, and that a new
+// goroutine is delayed but uses no CPU time.
 func TestWakeupAndStartCosts(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -259,7 +259,8 @@ func TestStartWhenBusy(t *testing.T) {
 	w.Sched.After(11*time.Millisecond, func() {
 		n.Go("late", func() {
 			if at := w.Sched.Elapsed(); at != 17*time.Millisecond {
-				// 11 ms + 1 ms + half of the remaining 10 ms.
+				// The goroutine is created at 11 ms, and waits 1 ms plus half of the 10 ms for
+				// which the core is still busy.
 				t.Errorf("it began at %v", at)
 			}
 		})
@@ -269,8 +270,8 @@ func TestStartWhenBusy(t *testing.T) {
 	}
 }
 
-// TestGroupCommit checks that concurrent syncs share a transaction, that their bytes queue, and
-// that their CPU time is charged.
+// TestGroupCommit checks that concurrent syncs share one file system transaction, that their data
+// is written sequentially, and that their CPU time is charged.
 func TestGroupCommit(t *testing.T) {
 	w := New(1)
 	defer w.Close()
@@ -370,14 +371,16 @@ func TestLogNormal(t *testing.T) {
 	}
 }
 
-// TestSpin checks that spinning adds no latency and is not charged on a busy machine.
+// TestSpin checks that the CPU time that threads spend spinning (Costs.Spin) adds no latency, and
+// is not charged on a busy machine.
 func TestSpin(t *testing.T) {
 	for busy, want := range map[bool]time.Duration{false: 200 * time.Millisecond, true: 150 * time.Millisecond} {
 		p := newPair(t, 1)
 		p.w.Costs = &fixedCosts{serve: 100 * time.Millisecond, spin: 0.25}
 		if busy {
 			p.server.on = NewMachine(1)
-			p.server.on.Slack = 0.001 // keeps the core busy when the work ends
+			// The overhead makes the machine still count as busy when the work ends.
+			p.server.on.Slack = 0.001
 		}
 		p.run(func(c client) {
 			before := p.w.Sched.Elapsed()

@@ -16,10 +16,10 @@ const (
 	registerStream = blockStreams + "Register"
 	bytesPerCharge = 1024
 
-	// registerPerKiloByte is the cost of decoding a block report of single-block files (14 bytes
-	// each) into a map of 20 million blocks. Files with 16 blocks cost five times as much per byte.
-	// It is based on 0.70 µs per block in BenchmarkTakeBatch of system/master (2026-11-25, on a
-	// loaded machine).
+	// registerPerKiloByte is the CPU time that the master needs per KiB of a worker's block report.
+	// It assumes files of one block (14 bytes each in the report) and a block map of 20 million
+	// blocks. Files with 16 blocks cost five times as much per byte. The value is based on 0.70 µs
+	// per block in BenchmarkTakeBatch of system/master (2026-11-25, on a loaded machine).
 	registerPerKiloByte = 50 * time.Microsecond
 )
 
@@ -36,9 +36,9 @@ func DefaultCPU(method string, bytes int) time.Duration {
 	return d + time.Duration(bytes/bytesPerCharge)*perKiloByte
 }
 
-// chargeMessage charges World.CPU for a stream message before the handler sees it. Data streams are
-// charged only when they open. With calibrated Costs it applies only to registrations, which
-// calibration does not measure.
+// chargeMessage charges the server the CPU time that World.CPU assigns to a stream message, before
+// the handler sees the message. Messages on data streams are free. If World.Costs is set, only
+// worker registrations are charged here, because the calibrated model does not cover them.
 func (k *call) chargeMessage() error {
 	n := k.x.server.node
 	if n.w.CPU == nil || n.w.Costs != nil && k.method != registerStream || strings.HasPrefix(k.method, dataStreams) {

@@ -56,7 +56,8 @@ func receive(stream testpb.TestService_FullDuplexCallClient) error {
 	return err
 }
 
-// TestRegistrationsCost checks that a report of 10,000 single-block files costs the measured 7 ms.
+// TestRegistrationsCost checks that DefaultCPU charges about 7 ms, the measured time, for a block
+// report of 10,000 single-block files.
 func TestRegistrationsCost(t *testing.T) {
 	const batch = 10_000 * 14
 	if d := DefaultCPU(registerStream, batch); d < 6*time.Millisecond || d > 8*time.Millisecond {

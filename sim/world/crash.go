@@ -14,15 +14,16 @@ import (
 // unsynced writes survive. The result satisfies three invariants:
 //
 //   - Everything that was synced survives.
-//   - Anything else that survives was written at that location.
+//   - Any other surviving data was really written at that location.
 //   - Renames are atomic: a file is never lost between two names or mixed with the file it
 //     replaces.
 //
-// Three trees are involved. before is what the process saw. after starts as the synced state and
-// becomes the result. durable has the names of before with the synced contents of each file, which
-// determines the contents of a file whose name was not synced.
+// The computation uses three file systems. crash.before is the state that the process saw.
+// crash.after starts as the synced state and becomes the result. crash.durable has every name in
+// before, but only the synced contents of each file. It supplies the contents of a file whose data
+// was synced but whose name was not.
 //
-// As in a journaling file system, a prefix of the unsynced renames survives.
+// As in a journaling file system, unsynced renames survive in order, up to a random point.
 
 // tornBlock is the disk's atomic write unit. Writes can be torn only at its boundaries.
 const tornBlock = 4096
@@ -34,7 +35,8 @@ func (d *disk) crash() {
 		d: d, before: d.mem, after: after, survivalPercent: d.rng.IntN(101), unchanged: map[string]bool{},
 		fresh: map[string]bool{},
 	}
-	c.syncDirectories(c.before, "") // changes what is synced, so it must come after the copy
+	// Sync the directories only now, so that after, copied above, lacks the unsynced names.
+	c.syncDirectories(c.before, "")
 	c.durable = c.before.Synced()
 	c.rename(d.renames)
 	c.directory("")
@@ -55,7 +57,8 @@ type crash struct {
 	after           *memfs.FS       // the result
 	survivalPercent int             // percentage of unsynced changes that survive
 	unchanged       map[string]bool // names involved in renames that were lost
-	fresh           map[string]bool // targets of surviving renames whose source name was not synced
+	// fresh holds the targets of surviving renames whose source name had never been synced.
+	fresh map[string]bool
 }
 
 func (c *crash) survives() bool { return c.d.rng.IntN(100) < c.survivalPercent }
@@ -78,11 +81,13 @@ func (c *crash) syncDirectories(fs *memfs.FS, dir string) {
 	c.sync(fs.OpenDir(dir))
 }
 
-// rename applies a random prefix of the renames to after, and marks the names of the rest as
-// unchanged. If a source name was never synced, after lacks the file, so the target is marked fresh
-// and entry later builds it from durable.
+// rename applies a random prefix of the unsynced renames to c.after. It adds the names involved in
+// the remaining renames to c.unchanged. If the source name of a surviving rename was never synced,
+// c.after lacks the file. The target is then added to c.fresh, and the method entry creates it
+// later.
 func (c *crash) rename(all []renamed) {
-	happened, made := 0, map[string]bool{} // made holds names that were re-created since the last sync
+	// Made holds the names that were created again since the last sync.
+	happened, made := 0, map[string]bool{}
 	for happened < len(all) && c.survives() {
 		r := all[happened]
 		if r.from == "" {
@@ -91,7 +96,7 @@ func (c *crash) rename(all []renamed) {
 			continue
 		}
 		if c.after.MkdirAll(c.after.PathDir(r.to), 0o755) != nil {
-			// Blocked by a file whose removal was not synced.
+			// A file whose removal was not synced occupies the path of the target's directory.
 			break
 		}
 		happened++
@@ -128,7 +133,8 @@ func names(fs vfs.FS, dir string) []string {
 	return all
 }
 
-// directory decides the fate of each old and new entry of dir.
+// directory decides, for each entry that dir had at its last sync or just before the crash, whether
+// the entry survives.
 func (c *crash) directory(dir string) {
 	had, has := names(c.before, dir), names(c.after, dir)
 	all := slices.Compact(slices.Sorted(slices.Values(append(slices.Clone(had), has...))))
@@ -143,7 +149,8 @@ func (c *crash) directory(dir string) {
 			if c.survives() {
 				c.must(c.after.RemoveAll(path))
 			}
-		case is && c.replaced(path): // keep either the old or the new entry
+		case is && c.replaced(path):
+			// The name was reused for another file. Keep either the old or the new one.
 			if c.survives() {
 				c.must(c.after.RemoveAll(path))
 				c.entry(path, false)
@@ -161,7 +168,8 @@ func (c *crash) replaced(path string) bool {
 	return one != other || !one && string(read(c.after, path)) != string(read(c.durable, path))
 }
 
-// entry computes the contents of a surviving entry. there reports whether after already has it.
+// entry computes the post-crash contents of a file or directory whose name survives. there reports
+// whether c.after already has that name.
 func (c *crash) entry(path string, there bool) {
 	if isDir(c.before, path) {
 		if !there {
@@ -186,8 +194,9 @@ func (c *crash) sync(f vfs.File, err error) {
 	c.must(f.Close())
 }
 
-// tear mixes the synced and the current content of a file. The length is between the two, and each
-// block comes from one of them. Blocks past the synced length always come from the current content.
+// tear simulates torn writes. It mixes a file's synced content old with its current content now.
+// The result's length is between those of the two, and each block comes entirely from one or the
+// other. Blocks past the end of old always come from now.
 func (c *crash) tear(old, now []byte) []byte {
 	length := len(old)
 	if grown := len(now) - len(old); grown > 0 && c.survives() {

@@ -16,7 +16,7 @@ import (
 // These tests apply random operations to a disk, crash it, and compare the result with a model.
 // Each block is tagged with its file and version, so the origin of every byte is known.
 
-// inode is a file in the model.
+// inode is the expected state of a file.
 type inode struct {
 	id      uint32
 	version uint32
@@ -40,7 +40,7 @@ type nameState struct {
 	since   []*inode
 }
 
-// diskModel pairs a disk with its model.
+// diskModel applies operations to a simulated disk and tracks the disk's expected state.
 type diskModel struct {
 	t     *testing.T
 	fs    vfs.FS

@@ -15,13 +15,17 @@ import (
 // DiskConfig describes a disk's performance. Zero values select the defaults, which resemble a data
 // center NVMe disk.
 type DiskConfig struct {
-	Rate        float64       // bytes per second for reads and writes
-	ReadRate    float64       // bytes per second for reads, such as from the page cache; 0 means Rate
-	Op          time.Duration // fixed time per read
-	Sync        time.Duration // fixed time per sync
-	CPU         DiskCPU
-	GroupCommit bool    // concurrent syncs share the fixed time, and only their bytes queue
-	Spread      float64 // standard deviation of the logarithm of sync times, with GroupCommit
+	Rate     float64       // bytes per second for reads and writes
+	ReadRate float64       // bytes per second for reads, such as from the page cache; 0 means Rate
+	Op       time.Duration // fixed time per read
+	Sync     time.Duration // fixed time per sync
+	CPU      DiskCPU
+	// GroupCommit makes concurrent syncs share one wait of duration Sync, as in a journaling file
+	// system. Their data is still written sequentially.
+	GroupCommit bool
+	// Spread is the standard deviation of the logarithm of sync times. It applies only with
+	// GroupCommit.
+	Spread float64
 }
 
 // withDefaults returns c with defaults for its zero fields.
@@ -84,9 +88,9 @@ func (d *disk) use(fixed time.Duration, bytes int, rate float64) {
 	d.w.Sched.Spend(time.Duration(*free - now))
 }
 
-// work charges the running goroutine for CPU time without blocking. It reserves the core from the
-// current event's time, even if the goroutine's local clock is ahead, so that the core does not sit
-// idle until then.
+// work charges the running goroutine for CPU time without blocking. It reserves a core starting at
+// the time of the current event, even if the goroutine has already charged time beyond that. A
+// later reservation would keep the core idle in between.
 func (d *disk) work(cpu time.Duration) {
 	if cpu > 0 {
 		d.w.Sched.Spend(max(cpu, d.n.core(d.w.Sched.EventTime(), cpu)-d.ahead()))
@@ -98,7 +102,8 @@ func (d *disk) ahead() time.Duration { return d.w.Sched.Elapsed() - d.w.Sched.Ev
 
 func (d *disk) written(n int) { d.work(d.cfg.CPU.KiB * time.Duration(n) / 1024) }
 
-// sync charges for syncing a handle's writes, and commits the affected renames.
+// sync charges the time to sync the writes made through f. If f is a directory, it also makes
+// pending renames durable.
 func (d *disk) sync(f *diskFile) {
 	d.work(d.cfg.CPU.Sync)
 	if d.cfg.GroupCommit {
@@ -188,7 +193,8 @@ func (d *disk) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCate
 // Unwrap implements vfs.FS.
 func (d *disk) Unwrap() vfs.FS { return d.FS }
 
-// diskFile adds costs and faults to an open file. After a crash it refers to the discarded tree.
+// diskFile adds costs and faults to an open file. A handle that was opened before a crash no longer
+// refers to the node's disk.
 type diskFile struct {
 	vfs.File
 	d        *disk
@@ -244,9 +250,9 @@ func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
 	return n, err
 }
 
-// Sync implements vfs.File. It syncs the whole file, but charges only for this handle's writes. It
-// takes effect immediately, so a crash during the sync may lose the acknowledgement but not the
-// data.
+// Sync implements vfs.File. It syncs the whole file, but charges time only for the writes made
+// through this handle. The data becomes durable at the start of that time, so a crash in the middle
+// of a sync never loses the data.
 func (f *diskFile) Sync() error {
 	if err := f.syncError(); err != nil {
 		return err
@@ -255,9 +261,10 @@ func (f *diskFile) Sync() error {
 	return f.File.Sync()
 }
 
-// commitRenames handles the sync of a directory. If a pending rename involves the directory, all
-// pending renames are committed together with their directories, like one journal transaction.
-// Otherwise a file could be lost between two names.
+// commitRenames makes pending renames durable when f, a directory, is synced. If any pending rename
+// involves that directory, it syncs the source and target directories of all pending renames, as
+// one file system journal transaction would. Syncing only one side of a rename could lose the file
+// in a crash.
 func (f *diskFile) commitRenames() {
 	d := f.d
 	here := func(r renamed) bool {
@@ -266,7 +273,8 @@ func (f *diskFile) commitRenames() {
 	if f.directory == nil || !slices.ContainsFunc(d.renames, here) {
 		return
 	}
-	if !slices.ContainsFunc(d.renames, func(r renamed) bool { return r.from != "" && here(r) }) { // only creations
+	if !slices.ContainsFunc(d.renames, func(r renamed) bool { return r.from != "" && here(r) }) {
+		// The directory has pending creations but no pending renames.
 		d.renames = slices.DeleteFunc(d.renames, here)
 		return
 	}

@@ -19,8 +19,9 @@ type DiskFaults struct {
 	SyncErrors  float64 // fraction of syncs that fail with EIO and sync nothing
 	SyncDrops   bool    // a failed sync discards the file's unsynced writes, as Linux may; the next sync succeeds
 	Slow        float64 // factor on operation times; 0 means 1
-	RotReads    float64 // bits flipped per MiB read; the stored data is unaffected
-	RotWrites   float64 // bits flipped per MiB written
+	// RotReads is the number of bits flipped per MiB read. It does not change the stored data.
+	RotReads  float64
+	RotWrites float64 // bits flipped per MiB written
 }
 
 // Check validates the faults and reports all errors at once.

@@ -268,7 +268,7 @@ func TestDiskErrorRates(t *testing.T) {
 				}
 			}
 			for i := range tries {
-				if i == tries/2 { // setting the faults again must not reseed them
+				if i == tries/2 { // Setting the same faults again must not restart the random sequence.
 					b.fault(b.n.disk.faults.DiskFaults)
 					failures += "|"
 				}
@@ -338,8 +338,8 @@ func TestSlowDisk(t *testing.T) {
 	}
 }
 
-// TestBitRot checks the rate and count of flipped bits, that read errors are transient and write
-// errors permanent, and that the caller's buffer is not modified.
+// TestBitRot checks the rate and count of flipped bits. A bit flipped in a read must not change the
+// stored data. A bit flipped in a write must change the stored data but not the caller's buffer.
 func TestBitRot(t *testing.T) {
 	const size, rate = 4 << 20, 300
 	b := newDiskTest(t, 1)
@@ -429,7 +429,8 @@ func TestDiskFaultsAreIndependent(t *testing.T) {
 		}
 		var out strings.Builder
 		for _, n := range []*Node{ill, well} {
-			for i := range 10 { // the reads consume random numbers, but no write fails
+			// Only reads have faults here. They consume random numbers but do not change the files.
+			for i := range 10 {
 				file, err := n.FS().Create(fmt.Sprint("f", i), vfs.WriteCategoryUnspecified)
 				if err != nil {
 					t.Fatal(err)
@@ -460,7 +461,8 @@ func TestDiskFaultsAreIndependent(t *testing.T) {
 	}
 }
 
-// TestSyncDrops checks that a failed sync discards unsynced writes only, and is reported as a hit.
+// TestSyncDrops checks that, with SyncDrops, a failed sync discards only the unsynced writes, and
+// that the error is reported to the OnDiskHit callback.
 func TestSyncDrops(t *testing.T) {
 	w := New(1)
 	defer w.Close()

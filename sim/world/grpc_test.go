@@ -72,7 +72,8 @@ func randomScript(rng *rand.Rand) script {
 	if rng.IntN(3) == 0 {
 		s.End = rng.IntN(ends)
 	}
-	if s.End != normally { // messages in flight during a cancellation may or may not arrive
+	if s.End != normally {
+		// Send no responses in a call that is cut short, because they may or may not arrive.
 		s.Replies, s.Header = nil, false
 	}
 	return s
@@ -363,7 +364,7 @@ func TestMatchesRealGRPC(t *testing.T) {
 		sc := randomScript(rand.New(rand.NewPCG(seed, 42)))
 		scriptsByEnd[sc.End]++
 		if sc.End == timedOut && scriptsByEnd[timedOut] > 40 {
-			sc.End = normally // each takes real time
+			sc.End = normally // Limit the scripts that time out, because each one waits in real time.
 		}
 		wantSeen, wantServed, err := runScript(real, real, "127.0.0.1:0", sc)
 		if sc.End == timedOut && errors.Is(err, errNotReceived) {

@@ -18,7 +18,8 @@ func (w *World) EnableBuggify(paths []string) {
 	for _, p := range paths {
 		w.hooks.enabled[p] = true
 	}
-	w.buggifyRand = w.stream("rare paths") // the name seeds the source, so it must not change
+	// This string seeds the random source, so changing it would change the run of every seed.
+	w.buggifyRand = w.stream("rare paths")
 }
 
 // HookCounts returns how often each probe was reached and each buggify point fired.

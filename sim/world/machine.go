@@ -13,14 +13,15 @@ type Machine struct {
 	// Slack is the time for which a core is unusable after some work, as a fraction of that work.
 	// It models context switches and kernel overhead.
 	Slack float64
-	// QueueSpread is the standard deviation of the logarithm of the wait for a core, relative to
-	// FIFO order. It does not change the total work.
+	// QueueSpread adds random variation to the wait for a core, which is otherwise first come,
+	// first served. It is the standard deviation of the logarithm of the wait, and does not change
+	// the total work.
 	QueueSpread float64
 
 	cores    []int64 // when each core becomes free
 	diskFree int64   // when the disk becomes free
 	commit   int64   // when the current file system transaction becomes durable
-	next     int64   // when the next one does, or 0 if none is waiting
+	next     int64   // next is when the following transaction becomes durable, or 0 if no sync is waiting for one.
 }
 
 // NewMachine returns a machine with the given number of cores, at least one.
@@ -47,8 +48,9 @@ func (m *Machine) disk(at, d time.Duration) time.Duration {
 	return time.Duration(m.diskFree) - at
 }
 
-// sync returns the time until a sync that takes d is durable. Syncs that arrive during a
-// transaction share the next one.
+// sync returns how long a sync that starts at time at has to wait. On an idle disk, it starts a
+// file system transaction that takes d. Syncs that arrive while a transaction is in progress all
+// wait for the next one.
 func (m *Machine) sync(at, d time.Duration) time.Duration {
 	now := int64(at)
 	if now >= m.commit {
@@ -82,7 +84,8 @@ func (n *Node) Flush(ctx context.Context, d time.Duration) error {
 	return n.Sleep(ctx, n.on.disk(n.w.Sched.Elapsed(), d))
 }
 
-// Commit waits for a file system transaction on the machine's disk. It takes d without contention.
+// Commit waits for a file system transaction on the machine's disk. The wait is d if the disk is
+// idle, and longer if another transaction is in progress.
 func (n *Node) Commit(ctx context.Context, d time.Duration) error {
 	return n.Sleep(ctx, n.on.sync(n.w.Sched.Elapsed(), d))
 }

@@ -15,7 +15,7 @@ import (
 // Large responses are the exception; see encodeResponse.
 type codec struct {
 	encoding.CodecV2
-	copies bool // see World.CopyMessages
+	copies bool // copies disables passing large responses by reference; see World.CopyMessages.
 }
 
 // codecFor returns the codec that opts select. Like gRPC, it returns Internal for an unregistered

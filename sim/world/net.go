@@ -51,8 +51,9 @@ type Net struct {
 	cut      map[[2]string]uint64 // ID of the active cut of each (from, to) link
 	cuts     uint64
 	sessions []*session // open connections, oldest first
-	// pairs indexes sessions by their sorted node names. It is built lazily on the first long cut,
-	// because a large cluster has millions of sessions.
+	// pairs indexes sessions by the sorted names of their two nodes. It is built only when a cut
+	// first lasts long enough to break connections, because a large cluster has millions of
+	// sessions.
 	pairs    map[[2]string][]*session
 	Messages uint64
 	Bytes    uint64
@@ -74,7 +75,8 @@ func (n *Net) Cut(from, to string) {
 	n.cutLink(link)
 }
 
-// cutLink cuts a link that is not yet cut, and starts its keepalive timer.
+// cutLink cuts a link that is not yet cut. It sets a timer that breaks the link's connections if
+// the cut lasts for the keepalive timeout.
 func (n *Net) cutLink(link [2]string) {
 	n.cuts++
 	mark := n.cuts
@@ -153,15 +155,16 @@ func (n *Net) latency(from, to *nic) time.Duration {
 // pipe is one direction of a connection. It delivers messages in order, with head-of-line blocking
 // as in TCP, and delivers nothing once closed.
 //
-// The first packet has a timer once the NICs have accepted all of it. At most one quantum per pipe
-// is queued at the NICs, so that connections share bandwidth equally.
+// A pipe queues at most quantum bytes at the NICs at a time, so that connections share bandwidth
+// equally. Only the oldest undelivered message has a delivery timer, which is set once all of its
+// bytes have been queued.
 type pipe struct {
 	net         *Net
 	from, to    *nic
 	first, last *packet // queue of undelivered messages
 	unsent      *packet // first message that the NICs have not fully accepted
-	passed      int64   // when the accepted bytes will have passed the NICs
-	credit      int32   // bytes left in the current quantum
+	passed      int64   // passed is the time at which the NICs finish transmitting the bytes queued so far.
+	credit      int32   // credit is how many more bytes the pipe may queue before other connections get a turn.
 	retransmits int16   // retransmissions of the first message
 	closed      bool    // messages in flight are dropped
 }
@@ -194,8 +197,8 @@ func (p *pipe) send(size int, arrive func()) {
 	}
 }
 
-// feed passes unsent bytes to the NICs, one quantum at a time. Most messages fit in one quantum and
-// need no extra event.
+// feed queues unsent bytes at the NICs, at most quantum bytes at a time, and sets a timer to
+// continue if more remain. Most messages are smaller than that and need no such timer.
 func (p *pipe) feed() {
 	n := p.net
 	now := int64(n.w.Sched.Elapsed())
@@ -269,8 +272,8 @@ func (n *Net) carry(from, to *nic, size int) int64 {
 	return max(occupy(&from.sendFree, now, size, from.rate), occupy(&to.receiveFree, now, size, to.rate))
 }
 
-// occupy adds size bytes at time at to a queue that is busy until *free, and returns when they are
-// done.
+// occupy queues size bytes at time at on a NIC queue that is busy until *free. It advances *free
+// and returns the time at which the bytes have been transmitted.
 func occupy(free *int64, at int64, size int, rate float64) int64 {
 	if rate <= 0 {
 		return at

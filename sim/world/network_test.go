@@ -42,7 +42,7 @@ func (p *pair) handle(name string, handler grpc.StreamHandler) {
 	}
 }
 
-// steady sets a constant latency of one millisecond.
+// steady sets a constant network latency of one millisecond between all nodes.
 func (p *pair) steady() {
 	p.w.Net.Topology = Topology{Rack: time.Millisecond, Zone: time.Millisecond, Far: time.Millisecond}
 }
@@ -364,7 +364,7 @@ func TestSendDatagram(t *testing.T) {
 		w.Net.SendDatagram(a, b, "letter", 100, func() {
 			arrived++
 			if err := b.Sleep(background, time.Second); err != nil {
-				// Arrive runs in a goroutine, so it may block.
+				// The callback runs in a goroutine, so it must be allowed to sleep.
 				t.Error(err)
 			}
 		})

@@ -39,7 +39,7 @@ func TestReserveNIC(t *testing.T) {
 func TestNICIsShared(t *testing.T) {
 	for _, link := range []struct {
 		name   string
-		server bool // whose NIC is busy for a second
+		server bool // server selects the server's NIC instead of the client's as the one that is kept busy.
 		out    bool
 		slow   bool // whether the call must be delayed
 	}{

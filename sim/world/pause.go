@@ -27,8 +27,8 @@ func (n *Node) Resume() {
 // Paused reports whether the process is paused.
 func (n *Node) Paused() bool { return n.group.Paused() }
 
-// scheduleKeepalive periodically breaks the connections of a process for as long as it stays
-// paused.
+// scheduleKeepalive simulates keepalive failures. After each keepalive timeout for which the
+// process stays paused, it breaks the process's connections.
 func (n *Node) scheduleKeepalive(resumes int) {
 	group := n.group
 	n.w.Sched.After(keepaliveTimeout, func() {
@@ -36,7 +36,8 @@ func (n *Node) scheduleKeepalive(resumes int) {
 			return
 		}
 		for _, x := range slices.Clone(n.w.Net.sessions) {
-			if (x.client == n) != (x.server.node == n) { // a loopback connection is paused at both ends
+			if (x.client == n) != (x.server.node == n) {
+				// Skip loopback connections: both ends are paused, so neither detects a timeout.
 				x.abort("the peer did not respond for 15 s")
 			}
 		}

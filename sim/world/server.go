@@ -28,8 +28,10 @@ type server struct {
 	serving  bool
 	draining bool // Stop was called, so new calls are rejected
 	dead     bool
-	open     []*call    // calls in progress, in arrival order
-	idle     host.Event // set when open becomes empty; nil if there is no waiter
+	open     []*call // calls in progress, in arrival order
+	// idle is signaled when the last call in progress ends. It is nil if no goroutine waits for
+	// that.
+	idle host.Event
 }
 
 type method struct {
@@ -134,8 +136,8 @@ func (s *server) accept(k *call, md metadata.MD, left time.Duration, bounded boo
 	s.node.Go(k.method, func() { s.serve(k, md, left, bounded) })
 }
 
-// serve runs a call on the server. The handler's deadline counts from the arrival. The call is
-// removed from open before its status is sent, so that Stop does not wait for the network.
+// serve runs a call on the server. The handler's timeout starts when the call arrives. The call is
+// removed from s.open before its status is sent, so that Stop does not wait for the network.
 func (s *server) serve(k *call, md metadata.MD, left time.Duration, bounded bool) {
 	ctx := metadata.NewIncomingContext(context.Background(), md)
 	ctx = peer.NewContext(ctx, &peer.Peer{Addr: address(k.x.client.name)})
@@ -180,7 +182,7 @@ func (s *server) handle(k *call, bounded bool) (*frame, error) {
 		k.charge(true, false, nil, 0)
 		return nil, m.stream.Handler(m.impl, &serverStream{k})
 	}
-	if !bounded { // as in host.Real
+	if !bounded { // The real server also rejects a unary call without a deadline.
 		return nil, status.Errorf(codes.InvalidArgument,
 			"%s: the request has no deadline; set one on the caller's context", k.method)
 	}

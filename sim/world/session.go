@@ -12,9 +12,11 @@ import (
 // session is an established connection between two processes. It ends when either one crashes, the
 // keepalive times out, or the client closes it.
 type session struct {
-	client       *Node
-	server       *server
-	incarnations [2]int // incarnations of the client and the server
+	client *Node
+	server *server
+	// incarnations holds the start counts of the client and server nodes at connection time, to
+	// detect restarts.
+	incarnations [2]int
 	c2s, s2c     pipe
 	calls        []*call // calls in progress, in start order
 	ended        bool    // the client starts no more calls on it
@@ -75,8 +77,8 @@ func without(calls []*call, k *call) []*call {
 	return calls
 }
 
-// close removes the session and drops its messages in flight. The caller must end its calls with
-// fail and cancel.
+// close removes the session and drops its messages in flight. The caller must also end the
+// session's calls, with x.fail on the client side and x.cancel on the server side.
 func (x *session) close(n *Net) {
 	x.ended, x.closed = true, true
 	x.c2s.closed, x.s2c.closed = true, true

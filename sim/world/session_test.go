@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestBetween checks that the lazy index of sessions covers both roles, and sessions created before
-// and after it was built.
+// TestBetween checks that Net.between finds the sessions between two nodes whichever node is the
+// client, and whether they were created before or after its index was built.
 func TestBetween(t *testing.T) {
 	w := New(1)
 	defer w.Close()

@@ -25,7 +25,8 @@ func (s *clientStream) Header() (metadata.MD, error) {
 		if k.headerReady == nil {
 			k.headerReady = k.x.client.NewEvent()
 		}
-		_ = k.headerReady.Wait(context.Background()) // also set when the call ends
+		// This wait needs no context, because the end of the call also signals the event.
+		_ = k.headerReady.Wait(context.Background())
 	}
 	return k.clientHeader, nil
 }
@@ -88,7 +89,8 @@ func (s *clientStream) status() error {
 		if k.fromServer.ready == nil {
 			k.fromServer.ready = k.x.client.NewEvent()
 		}
-		_ = k.fromServer.ready.Wait(context.Background()) // also set when the call ends
+		// This wait needs no context, because the end of the call also signals the event.
+		_ = k.fromServer.ready.Wait(context.Background())
 	}
 	return k.fromServer.err
 }

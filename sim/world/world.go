@@ -90,8 +90,8 @@ func (w *World) Nodes() []*Node { return w.order }
 // Zone returns the node's zone.
 func (n *Node) Zone() string { return n.nic.zone }
 
-// Node is a machine that runs one process. The disk, NIC, cores and clock survive a crash; group,
-// rng and servers are replaced on restart.
+// Node is a machine that runs one process. The disk, NIC, cores and clock survive a crash. The
+// process's goroutines, random source and servers do not.
 type Node struct {
 	w           *World
 	name        string
@@ -101,7 +101,7 @@ type Node struct {
 	used        time.Duration // total CPU time
 	queue       time.Duration // longest wait for a core since the last call of LongestQueue
 	busyUntil   time.Duration // when all charged work is done
-	idle        time.Duration // longest idle period since the last idle cost was charged
+	idle        time.Duration // idle is the longest idle period since the node was last charged Costs.Idle.
 	clock       clock
 	incarnation int // incremented on each start
 
@@ -155,8 +155,8 @@ func (w *World) NewNode(name string, cfg NodeConfig) *Node {
 	return n
 }
 
-// begin starts a new incarnation, with a new random source so that it does not repeat earlier
-// choices.
+// begin starts a new process on the node. The process gets a new random source, so that it does not
+// repeat the choices of its predecessor.
 func (n *Node) begin() {
 	n.incarnation++
 	n.group = n.w.Sched.NewGroup(n.name)
@@ -259,7 +259,8 @@ func (n *Node) Crash() {
 	n.group.Kill()
 	n.group.Retire()
 	for _, s := range n.servers {
-		s.dead, s.methods = true, nil // peers may retain the server, so let its services be garbage collected
+		// Peers may still refer to s, so drop its services to let them be garbage collected.
+		s.dead, s.methods = true, nil
 	}
 	n.w.Net.reset(n)
 	n.servers = map[string]*server{}

@@ -132,7 +132,7 @@ func TestLatency(t *testing.T) {
 		defer cancel()
 		before = p.w.Sched.Elapsed()
 		if _, err := c.UnaryCall(ctx, &testpb.SimpleRequest{Payload: payload(12_500_000)}); err != nil {
-			// 10 ms at 10 Gbit/s, each way.
+			// The payload should take 10 ms in each direction at 10 Gbit/s.
 			t.Error(err)
 		}
 		if took := p.w.Sched.Elapsed() - before; took.Round(time.Millisecond) != 30*time.Millisecond {
@@ -404,7 +404,7 @@ func TestDiskTime(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			_, _ = f.Write(make([]byte, 20_000_000)) // 20 ms
+			_, _ = f.Write(make([]byte, 20_000_000)) // Syncing these bytes takes 20 ms at 1 GB/s.
 			_ = f.Sync()
 			_ = n.Sleep(background, 0)
 		})

@@ -22,7 +22,8 @@ const (
 	wordBytes          = 8
 )
 
-// Of returns the content ID for a version of the file first written at the absolute path.
+// Of returns the content ID for one version of a file. path is the absolute path at which the file
+// was written, before any rename.
 func Of(path string, version uint64) ID {
 	h := uint64(14695981039346656037) // FNV-1a
 	for i := range len(path) {
