@@ -86,6 +86,9 @@ func mount(t testing.TB, c *client.Client, o Options) string {
 // mounted is like mount, but returns the Mounted.
 func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("slow: mounts through the kernel")
+	}
 	if f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil {
 		t.Skipf("FUSE is unavailable: %v", err)
 	} else {

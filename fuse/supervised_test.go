@@ -156,6 +156,9 @@ type supervisedMount struct {
 
 // mountSupervised mounts a directory of the test's own.
 func mountSupervised(t *testing.T, c *client.Client, plan daemonConfig) *supervisedMount {
+	if testing.Short() {
+		t.Skip("slow: mounts through the kernel")
+	}
 	if os.Geteuid() != 0 || syscall.Access("/dev/fuse", 6) != nil {
 		t.Skip("requires root and /dev/fuse")
 	}

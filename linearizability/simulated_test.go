@@ -38,6 +38,9 @@ func simulated(t *testing.T, cfg Config) (string, *history.History) {
 // TestSimulated checks that a simulated cluster is linearizable under every supported fault, and
 // that the faults affect the clients.
 func TestSimulated(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	_, h := simulated(t, smallConfig(1, 22*time.Second))
 	r := checker.Check(h, checker.Config{})
 	if r.Verdict != checker.Linearizable || !r.Simulated || r.Trees.OK < 300 || r.Keys.OK < 300 ||

@@ -113,6 +113,9 @@ func TestContentIsUnique(t *testing.T) {
 }
 
 func TestRememberedFilesAreBounded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	l := &load{files: map[dfs.Path]digest{}}
 	for i := range maxTracked + 10 {
 		l.remember(dfs.Path("/"+strconv.Itoa(i)), nil)

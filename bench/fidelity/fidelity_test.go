@@ -47,6 +47,9 @@ func testModel() *model.Model {
 // TestDriverInTheSimulator checks that every kind of workload runs deterministically in the
 // simulator and charges the right nodes.
 func TestDriverInTheSimulator(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	for _, w := range smallWorkloads() {
 		p, err := predict(testModel(), w, 0, 1)
 		if err != nil {
@@ -81,6 +84,9 @@ func TestDriverInTheSimulator(t *testing.T) {
 // TestParametersHaveEffect checks that making each parameter worse slows down a workload that
 // depends on it.
 func TestParametersHaveEffect(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	write := func(t dfs.WriteType) Workload {
 		return Workload{Op: opWrite, Type: t, Callers: 2, Workers: 1, Bytes: 64 * kib, Ops: 8}
 	}
@@ -130,6 +136,9 @@ func TestParametersHaveEffect(t *testing.T) {
 // TestFitFindsAModel checks that fitting to samples simulated with one model yields a model with
 // the same predictions.
 func TestFitFindsAModel(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	truth := testModel()
 	var samples []Sample
 	for _, w := range reduceIfQuick(calibration(), true) {

@@ -9,6 +9,9 @@ import (
 
 // TestQuorumOf checks that a small single-member run records each measurement.
 func TestQuorumOf(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	rec := record.New("test", io.Discard)
 	if err := quorumOf(t.Context(), Config{Runs: 1, Files: 2_000, Rec: rec}, 1); err != nil {
 		t.Fatal(err)

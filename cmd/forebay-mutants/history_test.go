@@ -42,6 +42,9 @@ var changes = []struct{ name, file, find, replace string }{
 // must alter a seed's history, and an unchanged tree must not. Use -count=1, because the test cache
 // does not track those files.
 func TestProductionCodeRuns(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	root, err := filepath.Abs(filepath.Join("..", ".."))
 	if err != nil {
 		t.Fatal(err)

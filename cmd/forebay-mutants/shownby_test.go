@@ -90,6 +90,9 @@ func TestShownByOutcomes(t *testing.T) {
 // TestRunTest builds a small module with and without a bug, and checks that a kill is distinguished
 // from a compile error and from a missing, skipped or always failing test.
 func TestRunTest(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	root := t.TempDir()
 	for name, text := range map[string]string{
 		"go.mod":        "module m\n\ngo 1.21\n",

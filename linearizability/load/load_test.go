@@ -54,6 +54,9 @@ func read(t *testing.T, w *history.Writer, text *bytes.Buffer) *history.History 
 // history. It also checks that after the cluster stops they record unknown outcomes and exit
 // promptly.
 func TestLoad(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	cluster, _ := nodetest.Cluster(t)
 	var text bytes.Buffer
 	var made atomic.Int64

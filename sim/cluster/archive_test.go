@@ -20,6 +20,9 @@ import (
 // policy archives a tree, and that all files end up archived. Meanwhile the leader and a worker
 // crash, and the under store fails 10% of requests.
 func TestArchiveWhileRead(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	const files = 400
 	b := newTestCluster(t, 11, Config{Masters: 3, Workers: 4, Jobs: true})
 	set := store.Dataset{Dir: "data/%04d", File: "f%06d", Files: files, PerDir: 100, Size: 1000}

@@ -122,6 +122,9 @@ func TestCheckJob(t *testing.T) {
 // TestCheckConcurrentChanges checks that a consistency job does not report changes that clients
 // make through Forebay while it runs.
 func TestCheckConcurrentChanges(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	b := newTestCluster(t, 12, Config{Masters: 1, Workers: 3, Jobs: true, Store: store.Model{Latency: store.Latencies{
 		store.List:   {Median: 50 * time.Millisecond, P99: 200 * time.Millisecond},
 		store.Commit: {Median: 50 * time.Millisecond, P99: 200 * time.Millisecond}}}})

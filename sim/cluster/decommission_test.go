@@ -76,6 +76,9 @@ func canStop(w *proto.DecommissioningWorker) bool { return w.Ready }
 // loses no acknowledged data and preserves replica counts. Meanwhile clients write, the under store
 // stalls, and the leader and another worker crash.
 func TestDecommission(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	for seed := range uint64(3) {
 		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 4, Jobs: true, Store: slowCommitStore})
 		if err := b.c.Store.SetFaults(verySlow); err != nil {
@@ -223,6 +226,9 @@ func TestDecommissionNoFreeSpace(t *testing.T) {
 // TestDecommissionLargeFiles checks that multi-block files stay intact when a worker is
 // decommissioned while clients rename, remove and overwrite them.
 func TestDecommissionLargeFiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	const files = 24
 	b := newTestCluster(t, 21, Config{Masters: 1, Workers: 3, Jobs: true})
 	whole := func(i int) []byte { return bytes.Repeat(data(i), 50+i*3) } // 2 to 6 MB

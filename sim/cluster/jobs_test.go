@@ -213,6 +213,9 @@ func (b *testCluster) restart(master int, workers ...int) {
 // TestJobsSurvive checks that each kind of job processes every file correctly despite a leader
 // crash, a worker crash and under-store errors, and that running it again does no work.
 func TestJobsSurvive(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	for _, test := range jobCases {
 		t.Run(cmp.Or(test.name, test.spec.Kind), func(t *testing.T) {
 			latency, dying := store.Latencies{
@@ -512,6 +515,9 @@ func (b *testCluster) replicaCount(p dfs.Path) (n int) {
 // them when the reads stop. A file that is read equally often but matches no policy must keep one
 // replica.
 func TestHotFile(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	history := func(seed uint64) (out string) {
 		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 5, Jobs: true})
 		hot, other := dfs.Path("/hot/file"), dfs.Path("/other")

@@ -99,6 +99,9 @@ func step(rng *rand.Rand, fs vfs.FS) (seen string, err error) {
 // TestMatchesPebble checks that random operations and crashes give the same results as on Pebble's
 // MemFS.
 func TestMatchesPebble(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	for seed := range uint64(100) {
 		ours, theirs := New(), vfs.NewCrashableMem()
 		a, b := rand.New(rand.NewPCG(seed, 1)), rand.New(rand.NewPCG(seed, 1))

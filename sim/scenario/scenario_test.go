@@ -248,6 +248,9 @@ func TestTrace(t *testing.T) {
 // TestSweep checks that a short sweep passes, covers the basic operations, is independent of
 // concurrency, and finds an injected violation.
 func TestSweep(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	var told []uint64
 	o := SweepOptions{First: 1, Count: 12, Jobs: 2}
 	w, err := RunSweep(t.Context(), o, func(one Outcome) { told = append(told, one.Seed) })
@@ -344,6 +347,9 @@ func TestMetadataCacheConsistency(t *testing.T) {
 // while leaders crash repeatedly. The latency rises to 1.4 s or more if clients accept the empty
 // worker list of a new leader with which no worker has registered yet.
 func TestFailoverGap(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	s, err := Load("leader-death")
 	if err != nil {
 		t.Fatal(err)

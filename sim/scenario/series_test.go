@@ -144,6 +144,9 @@ func newWorld(t *testing.T) *world.World {
 // TestAllScenariosRun checks that a scaled-down version of every built-in scenario has no
 // violations and performs each of its operations.
 func TestAllScenariosRun(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	for _, name := range Names() {
 		t.Run(name, func(t *testing.T) {
 			s, err := Load(name)

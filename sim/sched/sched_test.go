@@ -521,9 +521,10 @@ func TestHeapProperty(t *testing.T) {
 				}
 			}
 		}
+		last.tie, last.id = 0, 0 // Events pushed since the last pop may win a tie against it.
 		for len(h.heap) > 0 {
 			e := h.pop()
-			if before(&e, &last) && e.at <= last.at && e.at != last.at {
+			if before(&e, &last) {
 				t.Fatalf("seed %d: out of order", seed)
 			}
 			if !e.stale() {

@@ -144,9 +144,9 @@ func TestConformance(t *testing.T) {
 	}{{"without time", Model{}, false}, {"with latency", slow, false}, {"retried", broken, true}} {
 		t.Run(test.name, func(t *testing.T) {
 			ufstest.Run(t, func(t *testing.T) ufs.Store {
-				// The seed matters. With some seeds, an operation on a missing path is retried
-				// after an injected error, and the retry wrapper takes NotFound to mean that the
-				// first attempt succeeded.
+				// The seed matters. With some seeds, the removal of a missing path is retried after
+				// an injected error. It then succeeds, because ufs.Retry cannot know that the first
+				// attempt did not remove the path, while the suite expects NotFound.
 				w := world.New(5)
 				t.Cleanup(w.Close)
 				s, err := New(w, "store", test.model)

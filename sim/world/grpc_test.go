@@ -357,6 +357,9 @@ func simulated(t *testing.T, seed uint64, sc script) (seen, served []string) {
 // TestMatchesRealGRPC checks that thousands of random RPCs produce the same messages, metadata,
 // statuses and cancellations on real gRPC and in the simulator.
 func TestMatchesRealGRPC(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	const scripts = 2000
 	scriptsByEnd := map[int]int{}
 	real := host.NewReal()

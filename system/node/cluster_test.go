@@ -269,6 +269,9 @@ func TestAsyncThroughArrives(t *testing.T) {
 
 // TestThreeMasters checks that stopping the leader delays writes only briefly and loses nothing.
 func TestThreeMasters(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	c, cl := start(t, 3, 1)
 	ctx := context.Background()
 	var before int

@@ -167,6 +167,9 @@ func (s site) brief() context.Context {
 // TestWipedMaster checks that a worker and a client that outlive their cluster exchange nothing
 // with its replacement, which uses the same inode IDs for other files.
 func TestWipedMaster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	s := newSite(t, 1)
 	m, w, old := s.master(0), s.worker(0), s.client()
 	s.awaitWorkers(m, 1)
@@ -226,6 +229,9 @@ func TestWipedMaster(t *testing.T) {
 // TestMasterRolledBack checks that a worker is refused by a master whose directories were replaced
 // by an older copy, and is admitted again when the right ones are back.
 func TestMasterRolledBack(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	s := newSite(t, 1)
 	m, w := s.master(0), s.worker(0)
 	s.awaitWorkers(m, 1)
@@ -324,6 +330,9 @@ func TestInodeStoreOfAnotherCluster(t *testing.T) {
 // TestRestoreTwice checks that a worker keeps the files of a backup, and drops the versions that a
 // discarded generation wrote. Two restores within a minute allocate the same version numbers.
 func TestRestoreTwice(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	s := newSite(t, 1)
 	m, w, c := s.master(0), s.worker(0), s.client()
 	s.awaitWorkers(m, 1)
@@ -389,6 +398,9 @@ func (m *Master) baseVersion(s site) uint32 {
 // TestRecoverMaster checks that data that only a worker holds survives the loss of two masters of
 // three.
 func TestRecoverMaster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	s := newSite(t, 3)
 	masters := []*Master{s.master(0), s.master(1), s.master(2)}
 	s.worker(0)
@@ -496,6 +508,9 @@ func TestFullDiskFailsReadiness(t *testing.T) {
 // TestDeadWorkerOutlivesLeader checks that a new leader reports a worker that died under its
 // predecessor.
 func TestDeadWorkerOutlivesLeader(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	s := newSite(t, 1)
 	cfg := s.masterConfig(0)
 	cfg.Master.Worker.Lost.Timeout = 2 * time.Second

@@ -32,6 +32,9 @@ func TestLargeSubmissions(t *testing.T) {
 // TestLargeAttributesAtOnce checks that concurrent mutations that together exceed one journal entry
 // do not cause a leader election.
 func TestLargeAttributesAtOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	c, cl := start(t, 1, 1)
 	const files = 400
 	value := make([]byte, 60<<10)

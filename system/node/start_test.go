@@ -360,7 +360,7 @@ func TestProfiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		for path, want := range map[string]int{
-			"/debug/pprof/heap": want, "/debug/pprof/profile?seconds=0": want, "/healthz": http.StatusOK,
+			"/debug/pprof/heap": want, "/debug/pprof/profile?seconds=1": want, "/healthz": http.StatusOK,
 		} {
 			answer, err := http.Get("http://" + d.Addr() + path)
 			if err != nil {

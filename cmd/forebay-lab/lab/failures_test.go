@@ -29,6 +29,9 @@ func setTempDir(t *testing.T) string {
 // TestServerExits checks that when a server exits unexpectedly, every experiment fails with the
 // server's log output, prints no figures or success message, and writes no results.
 func TestServerExits(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	setTempDir(t)
 	binary, source, results := failingBinary(t), t.TempDir(), t.TempDir()
 	if err := os.WriteFile(filepath.Join(source, "file"), []byte("x"), 0o600); err != nil {

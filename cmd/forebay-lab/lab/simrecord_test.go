@@ -139,6 +139,9 @@ func TestSimReplayErrors(t *testing.T) {
 // TestSaveFailure checks that a saved failure can be replayed and run as a scenario, and that an
 // empty directory disables saving.
 func TestSaveFailure(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	dir := filepath.Join(t.TempDir(), "failures")
 	s := scenario.Swarm(5, nil)
 	report, err := scenario.Run(t.Context(), s, scenario.Options{Seed: 5})

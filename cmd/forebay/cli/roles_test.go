@@ -152,6 +152,9 @@ func TestUpStopsAndComesBack(t *testing.T) {
 // TestRolesStopAndComeBack checks that a master and a worker configured with --set serve, stop
 // cleanly and keep their state, and that jobs wait for a job-worker if the worker runs none.
 func TestRolesStopAndComeBack(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	dir, port := t.TempDir(), freePorts(t, 3)
 	at := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", port+i) }
 	set := func(role string, pairs ...string) []string {

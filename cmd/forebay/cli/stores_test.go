@@ -141,6 +141,9 @@ func TestUnseenEntriesSurvive(t *testing.T) {
 // TestPersistConflict checks that persisting a file does not overwrite one that another program has
 // created at the same path.
 func TestPersistConflict(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	s, dir := ownCluster(t), t.TempDir()
 	s.play("/m", dir, []step{
 		{line: "fs mount AT LOCAL"},
@@ -243,6 +246,9 @@ func TestStickyDirectoryUsesCurrentOwner(t *testing.T) {
 }
 
 func TestReplacedDirectoryStore(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	s, dir := ownCluster(t), filepath.Join(t.TempDir(), "share")
 	local(t, dir, map[string]string{"f": "cached"})
 	s.play("/m", dir, []step{
@@ -320,6 +326,9 @@ func wantNamed(t *testing.T, command, output string, keys []string) {
 // TestDirectoryRenameSurvivesRestart interrupts a rename in a bucket, restarts the cluster, and
 // expects the rename to finish without its client.
 func TestDirectoryRenameSurvivesRestart(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	server, state := s3fake.Start(t), t.TempDir()
 	for i := range 100 {
 		server.Put(fmt.Sprintf("from/%02d", i), fmt.Sprint(i))
@@ -348,6 +357,9 @@ func TestDirectoryRenameSurvivesRestart(t *testing.T) {
 }
 
 func TestHungStore(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	server := s3fake.Start(t)
 	server.Put("dir/f", "cached")
 	s := ownCluster(t)

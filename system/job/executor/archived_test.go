@@ -122,6 +122,9 @@ func (s *stores) rot(mount, name string) {
 // TestArchivedFiles checks that jobs and policies treat an archived file as its content, never lose
 // that content, and remove it with its stub.
 func TestArchivedFiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	type files = map[string]string
 	const log, kept = "/hot/d/log", "/cold/hot/d/log"
 	for name, c := range map[string]struct {

@@ -97,6 +97,9 @@ func TestReadOnlyDirectoriesAreCopied(t *testing.T) {
 
 // TestActions checks each job kind on files in each state, and that a second run changes nothing.
 func TestActions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	c := connect(t)
 	ctx := t.Context()
 	write(t, c, "/d/cached", "/d/pinned")

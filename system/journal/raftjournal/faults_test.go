@@ -89,6 +89,9 @@ func wantEntries(t *testing.T, sm *journaltest.Recorder, prefix string, count in
 // TestCrash checks that every acknowledged entry survives a machine crash while segments rotate and
 // snapshots trim the log.
 func TestCrash(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	fs := vfs.NewCrashableMem()
 	c := singleMemberConfig(fs)
 	c.SnapshotEntries, c.Timing.TrimInterval = 40, 5*time.Millisecond
@@ -184,6 +187,9 @@ func (f faultyFile) SyncData() error {
 // TestDiskFull checks that proposals fail with NoSpace while the disk is full, that the journal
 // recovers when space is freed, and that exactly the acknowledged entries remain.
 func TestDiskFull(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	for _, how := range []string{"nothing", "torn", "unsynced"} {
 		for _, entryBytes := range []int{10, 3000} { // Large entries also fail during rotations.
 			t.Run(fmt.Sprint(how, entryBytes), func(t *testing.T) { testDiskFull(t, how, entryBytes) })

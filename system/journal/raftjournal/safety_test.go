@@ -101,6 +101,9 @@ func startOnSlowDisks(t *testing.T, tune func(*Config)) (c *cluster, delay *atom
 // TestSlowDisks checks that syncs slower than the lease and the heartbeat timeout do not depose the
 // leader.
 func TestSlowDisks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	c, delay := startOnSlowDisks(t, longTimeouts)
 	at := stableLeader(t, c.running[:3])
@@ -118,6 +121,9 @@ func TestSlowDisks(t *testing.T) {
 // TestElectionOnSlowDisks checks that a leader is replaced although the syncs of one vote take
 // longer than the configured election timeout.
 func TestElectionOnSlowDisks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	c, delay := startOnSlowDisks(t, func(*Config) {})
 	at := stableLeader(t, c.running[:3])
@@ -130,6 +136,9 @@ func TestElectionOnSlowDisks(t *testing.T) {
 // TestTransferToHungMember checks that repeated transfers to a member that does not answer leave
 // the leader able to commit (hashicorp/raft issue 696).
 func TestTransferToHungMember(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	c, _ := startMembers(t, 3, longTimeouts)
 	at := stableLeader(t, c.running[:3])

@@ -36,6 +36,9 @@ func TestConformance(t *testing.T) {
 // TestMetamorphic checks that the heap and Pebble drivers behave identically under random
 // operations.
 func TestMetamorphic(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	for name, opts := range pebbleVariants {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(6) {

@@ -77,6 +77,9 @@ func fillField(rng *rand.Rand, f reflect.Value) {
 }
 
 func TestRoundTrip(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	rng := rand.New(rand.NewPCG(1, 2))
 	for i := range 20000 {
 		n := defaults(dfs.FileType(i % 2))

@@ -21,7 +21,7 @@ import (
 	"github.com/forebay/forebay/system/node"
 )
 
-// Binary builds the forebay command and returns its path.
+// Binary builds the forebay command and returns its path. With -short, it skips the test.
 func Binary(t testing.TB) string {
 	t.Helper()
 	return build(t, "forebay")
@@ -36,6 +36,9 @@ func Lab(t testing.TB) string {
 
 func build(t testing.TB, name string) string {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("slow: builds and runs", name)
+	}
 	binary := filepath.Join(t.TempDir(), name)
 	if out, err := exec.Command("go", "build", "-o", binary,
 		"github.com/forebay/forebay/cmd/"+name).CombinedOutput(); err != nil {

@@ -3,6 +3,7 @@ package testcluster_test
 import (
 	"bytes"
 	"context"
+	"flag"
 	"fmt"
 	"io/fs"
 	"net"
@@ -24,6 +25,9 @@ import (
 var binary string
 
 func TestMain(m *testing.M) {
+	if flag.Parse(); testing.Short() {
+		return // These tests all run real processes, which is slow.
+	}
 	os.Exit(func() int {
 		dir, err := os.MkdirTemp("", "forebay-bin-")
 		if err != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// These tests check the procedures in docs/guide/recovery.md for masters that have lost their disks.
+// These tests check the procedures in docs/guide/recovery.md for masters that have lost their
+// disks.
 
 // erase deletes directories of a stopped master.
 func erase(t *testing.T, dir string, master *testcluster.Node, subdirs ...string) {

@@ -239,3 +239,30 @@ func TestMountHelper(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestBackgroundMount checks that "mount --background" returns once the mount serves requests, and
+// that it reports a mount that fails to start.
+func TestBackgroundMount(t *testing.T) {
+	requireFUSE(t)
+	if os.Geteuid() != 0 {
+		t.Skip("umount(2) requires root")
+	}
+	c, dir := start(t, 1, 1)
+	point := t.TempDir()
+	args := []string{"mount", point, "--background", "--staging-dir", t.TempDir()}
+	if _, stderr, code := forebay(t, c, append(args, "--root", "/missing")...); code == 0 ||
+		!strings.Contains(stderr, "/missing") {
+		t.Errorf("mounting a missing directory: exit code %d: %s", code, stderr)
+	}
+	if _, stderr, code := forebay(t, c, args...); code != 0 {
+		t.Fatalf("exit code %d: %s", code, stderr)
+	}
+	defer syscall.Unmount(point, syscall.MNT_DETACH) // The supervisor then exits.
+	if err := os.WriteFile(filepath.Join(point, "f"), []byte("hello"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the file reaches the under store", func() error {
+		_, err := os.Stat(filepath.Join(dir, "under", "f"))
+		return err
+	})
+}

@@ -170,6 +170,9 @@ type grant struct {
 // TestPassthroughRandom checks, under random operations, that files in passthrough keep their
 // content, stay cached unless freed, and never exceed half of the tier.
 func TestPassthroughRandom(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	const capacity = 12
 	for seed := range uint64(2) {
 		rnd := rand.New(rand.NewPCG(seed, 31))
