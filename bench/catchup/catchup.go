@@ -92,9 +92,9 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	return r.report, nil
 }
 
-// execute kills a follower, applies the operations that it will miss, and then runs the phases
-// under load. SIGKILL leaves the follower's log as a machine failure would. The callers start after
-// the bulk load, so that it does not affect the first baseline.
+// execute kills a follower, applies the operations that the follower will miss, and then runs the
+// phases under load. The clients whose latency is measured start only after those operations, so
+// that the first baseline phase is undisturbed.
 func (r *run) execute(ctx context.Context) error {
 	follower := r.follower(r.c.Leader(ctx))
 	follower.Kill()
@@ -112,7 +112,7 @@ func (r *run) execute(ctx context.Context) error {
 }
 
 // phases runs the phases in order. The empty master joins the same cluster after the follower has
-// caught up, so both receive about the same amount of data.
+// caught up, so the two masters have about the same amount of data to fetch.
 func (r *run) phases(ctx context.Context, follower *testcluster.Node) error {
 	r.baseline(ctx, Before)
 	err := r.catchUp(ctx, Behind, follower, func(ctx context.Context) error {
@@ -145,8 +145,9 @@ func (r *run) baseline(ctx context.Context, phase string) {
 	}
 }
 
-// catchUp measures a phase that lasts until the function until returns. It always stops the usage
-// sampler first, so that the sampler does not outlive the cluster.
+// catchUp measures one phase in which node catches up with the leader. The phase ends when the
+// function until returns. catchUp samples memory and disk usage meanwhile, and stops sampling
+// before it returns.
 func (r *run) catchUp(
 	ctx context.Context, phase string, node *testcluster.Node, until func(context.Context) error,
 ) error {
@@ -185,8 +186,9 @@ func (r *run) waitCaughtUp(ctx context.Context, follower *testcluster.Node) erro
 	}
 }
 
-// add adds a new master as a voter. The request fails with a retryable error while the master is
-// still a learner, so add returns when the master counts toward the quorum.
+// add adds a new master to the Raft group as a voter. The leader rejects the request with a
+// retryable error until the new master has caught up, so add returns only when the new master
+// counts toward the quorum.
 func (r *run) add(ctx context.Context, fresh *testcluster.Node) error {
 	change := &proto.ChangeMembershipRequest{
 		Change: &proto.ChangeMembershipRequest_Add{
@@ -205,7 +207,7 @@ func (r *run) startClients(ctx context.Context) <-chan error {
 	failed := make(chan error, 1)
 	errs := make([]error, r.cfg.Callers+1)
 	var wg sync.WaitGroup
-	// Use a session nonce above those that Fill used.
+	// Each client session needs a unique nonce. 1<<60 is above all those that metadata.Fill used.
 	wg.Go(func() {
 		_, errs[r.cfg.Callers] = metadata.Trickle(ctx, r.conn.execute, "/load", 1<<60, r.cfg.BatchInterval)
 	})
@@ -216,9 +218,9 @@ func (r *run) startClients(ctx context.Context) <-chan error {
 	return failed
 }
 
-// caller creates directories sequentially and records their latency. It has its own client, which
-// must find the leader as an application would. The last operation is not canceled, because that
-// would be reported as a failure.
+// caller creates directories one after another and records the latency of each Mkdir. It uses a
+// client of its own, which must find the leader as an application would. When ctx is done, the
+// Mkdir in flight is allowed to finish, because a canceled operation would fail the run.
 func (r *run) caller(ctx context.Context, dir dfs.Path) error {
 	cl, err := r.c.Client(nil)
 	if err != nil {

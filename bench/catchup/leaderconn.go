@@ -10,8 +10,9 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// leaderConn sends batches to the current leader and follows leader changes, which can happen on a
-// busy machine. Retries are safe because batches belong to sessions. It is safe for concurrent use.
+// leaderConn sends batches of metadata operations to the current leader and follows leader changes,
+// which can happen on a busy machine. Retries are safe, because the master deduplicates the
+// operations of a client session. A leaderConn is safe for concurrent use.
 type leaderConn struct {
 	h      host.Host
 	finder *rpc.LeaderFinder
@@ -42,8 +43,9 @@ func (d *leaderConn) call(ctx context.Context, send func(host.Conn) error) error
 	}
 }
 
-// execute is a metadata.ExecuteFunc. It retries retryable errors until ctx is done. Other errors
-// are returned either as the error or inside the result.
+// execute sends a batch to the leader, and retries NotLeader and Unavailable until ctx is done. If
+// the leader replied, any error is in the result's Error field. Otherwise execute returns the
+// error.
 func (d *leaderConn) execute(ctx context.Context, b *proto.OperationBatch) (res *proto.ResultBatch, err error) {
 	failed := d.call(ctx, func(conn host.Conn) error {
 		if res, err = proto.NewMetadataClient(conn).Execute(ctx, b); err != nil {

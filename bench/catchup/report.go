@@ -36,9 +36,10 @@ type Latency struct {
 	P99Ratio   float64       `json:"p99Ratio"` // P99 divided by the P99 of the baseline phases
 }
 
-// Usage holds the duration of one catch-up and the peak resource usage, in bytes, of the
-// catching-up master and of the largest other master. OthersBefore is the others' memory at the
-// start. Memory is the resident set size, and hard-linked files count once.
+// Usage holds the duration of one catch-up and the peak memory and disk usage during it, in bytes.
+// Memory and Disk describe the master that catches up. The Others fields hold the maximum over the
+// remaining masters; OthersBefore is their memory at the start of the phase. Memory means resident
+// set size.
 type Usage struct {
 	Phase        string        `json:"phase"`
 	Took         time.Duration `json:"tookNs"`
@@ -76,8 +77,8 @@ func (s *samples) beginPhase(phase string) {
 	s.phase = phase
 }
 
-// add records an operation in the phase in which it finished, so that an operation delayed by a
-// catch-up counts toward it.
+// add records an operation under the phase in which the operation finished. An operation that a
+// catch-up delayed is thus counted in the catch-up phase, even if it started earlier.
 func (s *samples) add(start time.Time, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,8 +139,9 @@ func (r *Report) Table() string {
 	return b.String()
 }
 
-// Write writes the manifest, report, table and raw data to a new directory dir/EXPERIMENT/TIME and
-// returns it. An error can leave the directory incomplete.
+// Write creates the directory dir/EXPERIMENT/TIME and returns its path. It stores there the
+// description of the run (m), the report as JSON and as a table, and the raw data. An error can
+// leave the directory incomplete.
 func (r *Report) Write(dir string, m record.Manifest) (string, error) {
 	to := filepath.Join(dir, m.Experiment, m.Time.Format("20060102-150405"))
 	if err := os.MkdirAll(to, 0o755); err != nil {

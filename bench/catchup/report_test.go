@@ -37,7 +37,7 @@ func TestSamplesOfPhases(t *testing.T) {
 	phases := []string{Before, Behind, Between, Empty, After}
 	for _, phase := range phases {
 		s.beginPhase(phase)
-		s.add(time.Now(), time.Hour) // at least one per phase
+		s.add(time.Now(), time.Hour) // ensures that every phase has a sample
 	}
 	close(ended)
 	callers.Wait()
@@ -55,8 +55,8 @@ func TestSamplesOfPhases(t *testing.T) {
 	}
 }
 
-// TestSummaryWithFewSamples checks that empty phases are omitted, and that there is no ratio
-// without a baseline.
+// TestSummaryWithFewSamples checks that phases without samples are omitted from the report, and
+// that P99Ratio stays 0 if no baseline phase has samples.
 func TestSummaryWithFewSamples(t *testing.T) {
 	var r Report
 	r.summarize(newSamples())

@@ -45,19 +45,22 @@ type Config struct {
 	Clients          int
 	Connections      int           // shared connections to each server; 0 gives each client its own
 	DedicatedStreams bool          // clients on one connection do not share streams
-	ThinkTime        time.Duration // delay between a client's operations in the paced phase
+	ThinkTime        time.Duration // delay between a client's operations, except in the full-speed phase
 	Duration         time.Duration // length of each phase
-	Statuses         int           // number of batched stats, rounded up to whole batches
+	Statuses         int           // number of stat operations in the batched phase, rounded up to whole batches
 	CachingClients   int           // number of clients with a metadata cache, as FUSE mounts have
-	Stragglers       int           // number of slow clients, and of dead clients; 0 skips their phase
+	// Stragglers is the number of slow clients, and also the number of dead clients, that the last
+	// phase adds. If it is 0, that phase is skipped.
+	Stragglers int
 	// Profiles, if set, is a directory for the servers' heap and goroutine profiles.
 	Profiles string
 	Rec      *record.Recorder
 }
 
-// Phase holds the results of one phase and the servers' resource usage at its end. The quantiles
-// cover all operations. MinOps, MaxOps, Slowest and Fastest compare whole clients, and so reveal
-// starvation that the quantiles would hide.
+// Phase holds the results of one phase and the servers' resource usage at its end. Median, P99 and
+// Max cover all operations. MinOps and MaxOps are the fewest and most operations that any one
+// client completed, and Slowest and Fastest are the highest and lowest mean latency of any one
+// client. These four reveal a starved client, which the quantiles would hide.
 type Phase struct {
 	Name         string          `json:"name"`
 	Operations   int             `json:"operations"`
@@ -78,7 +81,7 @@ type Phase struct {
 // Report holds the results of a successful run.
 type Report struct {
 	Clients     int     `json:"clients"`
-	Connections int     `json:"connections"` // to each server
+	Connections int     `json:"connections"` // number of connections to each server
 	Idle        Usage   `json:"masterIdle"`
 	Phases      []Phase `json:"phases"`
 }
@@ -98,7 +101,8 @@ func (cfg Config) checkFDLimit() error {
 		return err
 	}
 	limit.Cur = limit.Max
-	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil { // inherited by the servers
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		// The server processes inherit this limit.
 		return err
 	}
 	available := int(min(limit.Max, math.MaxInt32)) - reservedFDs - fdsPerStraggler*cfg.Stragglers
@@ -155,7 +159,8 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	return f.run()
 }
 
-// fleet is the set of clients. During a phase each member is used by one goroutine.
+// fleet is the set of simulated users of the cluster, each with a real client. During a phase, each
+// client is used by one goroutine.
 type fleet struct {
 	cfg       Config
 	ctx       context.Context
@@ -163,7 +168,9 @@ type fleet struct {
 	httpAddrs map[string]string // HTTP addresses of the servers, by role
 	shared    *connPool
 	all       []*member
-	carriers  []*client.Client // one per connection, if streams are shared
+	// carriers holds one extra client per connection, whose streams to the master the other clients
+	// share. It is empty if streams are not shared.
+	carriers []*client.Client
 }
 
 // member is one client and its expected state. It stops working after its first error, which fails
@@ -181,7 +188,7 @@ type member struct {
 
 // The shared files that all clients read.
 const (
-	maxSharedFiles = 1000 // also limited to the number of clients
+	maxSharedFiles = 1000 // there are never more shared files than clients
 	fileBytes      = 4 << 10
 )
 
@@ -290,7 +297,7 @@ func (f *fleet) run() (*Report, error) {
 		work func()
 	}{
 		{"arrive", func() {
-			// Each member keeps its own error.
+			// A failure is stored in the client's err field, and is reported when the phase ends.
 			_ = forEach(len(f.all), 256, func(i int) error { f.all[i].do(f.all[i].arrive, f.ctx); return nil })
 		}},
 		{fmt.Sprintf("one operation every %v", f.cfg.ThinkTime), func() { f.work(f.cfg.ThinkTime) }},
@@ -378,7 +385,7 @@ func (f *fleet) work(pause time.Duration) {
 			m.files = f.files()
 			wait := pause * time.Duration(i) / time.Duration(len(f.all))
 			for m.err == nil && sleep(ctx, wait) {
-				m.do(m.operation, f.ctx) // f.ctx, so that the end of the phase does not cancel it
+				m.do(m.operation, f.ctx) // f.ctx outlives the phase, so the last operation can finish
 				wait = pause
 			}
 		})
@@ -413,9 +420,9 @@ func (m *member) arrive(ctx context.Context) error {
 	return m.c.WriteFile(ctx, string(m.path), nil, client.WithWriteType(dfs.WriteMustCache), client.WithMode(m.mode))
 }
 
-// operation performs the next step of a cycle: change the own file's mode, stat it, and read two
-// shared files. It verifies each response, because on shared connections a reply could reach the
-// wrong client.
+// operation performs the next step of a four-step cycle: chmod the client's own file, stat that
+// file, read a shared file, and read another shared file. It verifies each response, because on a
+// shared connection a bug could deliver a reply to the wrong client.
 func (m *member) operation(ctx context.Context) error {
 	m.step++
 	switch m.step % 4 {
@@ -437,7 +444,8 @@ func (m *member) operation(ctx context.Context) error {
 	return err
 }
 
-// close closes the clients before the shared connections, which they need to end their sessions.
+// close closes the clients and then the shared connections. The order matters, because a client
+// needs its connection to end its session.
 func (f *fleet) close() {
 	_ = forEach(len(f.all), 64, func(i int) error { return f.all[i].c.Close() })
 	for _, c := range f.carriers {

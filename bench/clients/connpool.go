@@ -6,8 +6,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// connPool holds the connections that clients share. Only close closes them, because other clients
-// still use a connection after one client is done with it.
+// connPool holds the connections that clients share. A client cannot close a pooled connection,
+// because other clients still use it. connPool.close closes them all at the end.
 type connPool struct {
 	real  host.Host
 	count int // connections per server; 0 disables sharing
@@ -16,7 +16,8 @@ type connPool struct {
 	open map[connKey]host.Conn
 }
 
-// connKey identifies one connection to a server. A client uses the same number for all servers.
+// connKey identifies a pooled connection by the server's address and an index below connPool.count.
+// A client uses the same index for all servers.
 type connKey struct {
 	target string
 	number int
@@ -26,8 +27,9 @@ func newConnPool(h host.Host, count int) *connPool {
 	return &connPool{real: h, count: count, open: map[connKey]host.Conn{}}
 }
 
-// host returns the host for one client. It hides host.SharedDisk, so that the client cannot use
-// short-circuit reads.
+// host returns the host.Host through which one client dials. The result does not implement
+// host.SharedDisk, so the client must read over the network and cannot open the worker's files
+// directly.
 func (l *connPool) host(client int) host.Host {
 	return struct{ host.Host }{&pooledHost{l.real, l, client}}
 }

@@ -87,7 +87,8 @@ func TestDo(t *testing.T) {
 	}
 }
 
-// fakeMaster answers batched stats with the members' modes. change, if set, corrupts the response.
+// fakeMaster responds to batches of stat operations with the file modes in its map. change, if set,
+// corrupts the response.
 type fakeMaster struct {
 	proto.MetadataClient
 	modes  map[string]uint32
@@ -110,7 +111,8 @@ func (s *fakeMaster) Execute(
 	return response, s.err
 }
 
-// TestBatch checks that a batch wraps around the members, and that any wrong result is an error.
+// TestBatch checks that a batch of stats continues with the first client's file after the last
+// one's, and that any wrong result is an error.
 func TestBatch(t *testing.T) {
 	f := &fleet{ctx: t.Context()}
 	modes := map[string]uint32{}

@@ -15,21 +15,21 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// The file that stragglers read is larger than a stream's flow-control window, so the worker blocks
-// sending it.
+// Slow and dead clients ("stragglers") start reading the file at longPath. The file is larger than
+// a gRPC stream's flow-control window, so the worker blocks while sending it.
 const (
 	longPath       = dfs.Path("/long")
 	longBytes      = 16 << 20
 	stragglerPhase = "with slow and dead clients"
 )
 
-// runWithStragglers repeats the paced phase next to slow and dead clients. Slow clients share
-// connections with the others. Dead clients go silent without closing their connections, as after a
-// power loss.
+// runWithStragglers repeats the phase in which clients pause between operations, now with slow and
+// dead clients ("stragglers") also connected. Slow clients share connections with the ordinary
+// clients. Dead clients go silent without closing their connections, as after a power loss.
 //
-// The stragglers' latencies are not measured, and they are created before the phase so that their
-// setup does not count toward its CPU time. By then only the last few dead clients still hold a
-// cache lease that a mutation must wait for.
+// The stragglers' latencies are not measured. They are created before the phase, so that their
+// setup does not count toward its CPU time. As a result, the cache leases of all but the last few
+// dead clients have expired when the phase starts, and no longer delay mutations.
 func (f *fleet) runWithStragglers() (Phase, error) {
 	long := bytes.Repeat(content(0), longBytes/fileBytes)
 	if err := f.all[0].c.WriteFile(f.ctx, string(longPath), long,
@@ -61,8 +61,9 @@ func (f *fleet) runWithStragglers() (Phase, error) {
 	return p, errors.Join(err, <-slowErr)
 }
 
-// straggler creates a client that holds every kind of server resource: a session, a cache lease on
-// a file that a member will change, an unfinished write and an unfinished read.
+// straggler creates a client that is to become slow or dead. The client holds every kind of server
+// resource: a session, a cache lease on a file that another client will change, an unfinished write
+// and an unfinished read.
 func (f *fleet) straggler(ctx context.Context, h host.Host, i int) (*client.Client, *client.File, error) {
 	c, err := f.c.Client(func(cfg *client.Config) { cfg.Host, cfg.Timeout, cfg.MetadataCache = h, opTimeout, true })
 	if err != nil {
@@ -156,7 +157,8 @@ func (w *blackholeHost) proxyTo(target string) (string, error) {
 	return l.Addr().String(), nil
 }
 
-// forward copies data until the proxy is cut. It never propagates a close.
+// forward copies data between two connections until w.cut is set or either side fails. It closes
+// neither connection, so the server does not notice when the client goes away.
 func (w *blackholeHost) forward(to, from net.Conn) {
 	buf := make([]byte, 32<<10)
 	for {

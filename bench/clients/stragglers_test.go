@@ -16,8 +16,8 @@ import (
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
-// TestStragglers checks that the servers keep the stragglers' streams open, and still serve every
-// other client.
+// TestStragglers checks that the servers keep the streams of slow and dead clients open, and still
+// serve every other client.
 func TestStragglers(t *testing.T) {
 	const subscribed, stragglers = 6, 3
 	r, err := Run(t.Context(), Config{
@@ -40,8 +40,8 @@ func TestStragglers(t *testing.T) {
 	}
 }
 
-// TestBlackholeHost checks that after the cut the server receives nothing, not even the client's
-// close, until the proxy is closed.
+// TestBlackholeHost checks that once the proxy stops forwarding, the server receives nothing, not
+// even the end of the client's connection, until the proxy itself is closed.
 func TestBlackholeHost(t *testing.T) {
 	ok := func(err error) {
 		t.Helper()

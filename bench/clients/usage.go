@@ -18,10 +18,11 @@ import (
 
 // Usage is the resource usage of a server process.
 type Usage struct {
-	MemoryBytes     int64 `json:"memoryBytes"` // resident set size
-	Descriptors     int   `json:"descriptors"`
-	Goroutines      int   `json:"goroutines"`
-	CallbackStreams int   `json:"callbackStreams,omitempty"` // callback streams, on a master
+	MemoryBytes int64 `json:"memoryBytes"` // resident set size
+	Descriptors int   `json:"descriptors"`
+	Goroutines  int   `json:"goroutines"`
+	// Open invalidation streams to clients; masters only.
+	CallbackStreams int `json:"callbackStreams,omitempty"`
 }
 
 // usage returns a server's resource usage from /proc and its metrics endpoint. If the endpoint does

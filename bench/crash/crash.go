@@ -60,8 +60,9 @@ type Config struct {
 	Out       io.Writer
 }
 
-// Report holds the statistics of a run. Kills counts kills from which the cluster recovered.
-// MasterKills and WorkerKills count all kills, so their sum is one higher if it did not.
+// Report holds the statistics of a run. Kills counts the kills from which the cluster recovered.
+// MasterKills and WorkerKills count all kills, so their sum is Kills+1 if the cluster did not
+// recover from the last one.
 type Report struct {
 	Kills        int           `json:"kills"`
 	MasterKills  int           `json:"masterKills"`
@@ -73,8 +74,8 @@ type Report struct {
 	RecoverMax   time.Duration `json:"recoverMaxNs"`
 }
 
-// opTimeout is longer than an election, so most operations survive a master's death. readyTimeout
-// limits both recovery and persistence.
+// opTimeout is longer than a leader election, so most operations survive a master's death.
+// readyTimeout limits the wait for the cluster to recover, and the wait for files to be persisted.
 const (
 	writers      = 4
 	readers      = 2
@@ -83,8 +84,9 @@ const (
 	maxTracked   = 500_000 // limit on the files that are checked; enough for several hours
 )
 
-// types lists the write types of the load, which also name the top-level directories. The first
-// keeps data only on workers, so it does not survive disk loss.
+// types lists the write types that the workload uses. Each has a top-level directory named after
+// it. MUST_CACHE comes first, so that runs with LoseDisks can skip it: it keeps data only on
+// workers.
 var types = []dfs.WriteType{dfs.WriteMustCache, dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough}
 
 // Run runs the crash test. It returns an error if data was lost or corrupted, the cluster did not
@@ -253,10 +255,10 @@ func (l *load) addViolation(format string, args ...any) {
 	l.violations = append(l.violations, fmt.Errorf(format, args...))
 }
 
-// write creates, renames and removes this writer's files until the load stops. It abandons a path
-// after any error.
+// write creates, renames and removes this writer's files until the workload stops. After an error
+// the state of the path is unknown, so the path is never used or checked again.
 //
-// With LoseDisks, ASYNC_THROUGH writes use two durable replicas, of which at most one is lost
+// With LoseDisks, ASYNC_THROUGH writes go to two workers, because one worker may lose its disk
 // before the file is persisted.
 func (l *load) write(ctx context.Context, id int) {
 	rng := rand.New(rand.NewPCG(l.cfg.Seed, uint64(100+id)))
@@ -304,8 +306,8 @@ func content(p dfs.Path, size int) []byte {
 	return out
 }
 
-// digest identifies a file's contents. Keeping the bytes would limit a soak test to its first
-// minutes.
+// digest identifies a file's contents by length and checksum. Keeping the contents themselves would
+// exhaust memory within minutes.
 type digest struct {
 	length   int
 	checksum uint64
@@ -341,9 +343,9 @@ func (l *load) rememberRemoved(p dfs.Path) {
 	}
 }
 
-// waitPersisted waits until the acknowledged files from index from onward are persisted, verifies
-// them, and returns the next index. It reads the under store's directory directly, so that a cached
-// copy cannot mask a missing file.
+// waitPersisted waits until the acknowledged files l.order[from:] are persisted, verifies their
+// contents, and returns the value of from for the next call. It reads the under store's directory
+// directly, so that a cached copy cannot mask a missing file.
 func (l *load) waitPersisted(ctx context.Context, from int) (int, error) {
 	deadline := time.Now().Add(readyTimeout) // deadline for persistence; verification may take longer
 	l.mu.Lock()
@@ -435,8 +437,8 @@ func (l *load) describeFile(ctx context.Context, p dfs.Path) string {
 	return text
 }
 
-// verify checks all acknowledged and removed files after recovery. The load must have stopped,
-// because it reads the load's state without the lock.
+// verify checks all acknowledged and removed files after recovery. The writers and readers must
+// have stopped, because verify does not lock l.mu.
 func (l *load) verify(ctx context.Context) error {
 	if err := l.ready(ctx); err != nil {
 		return err
@@ -455,8 +457,8 @@ func (l *load) verify(ctx context.Context) error {
 	return l.err()
 }
 
-// compare reads every acknowledged file and returns all violations, including those that readers
-// found earlier. It stops at ten.
+// compare reads back the acknowledged files and returns all violations, including those that the
+// readers found earlier. It stops reading once there are ten violations.
 func (l *load) compare(ctx context.Context) error {
 	l.report.Acknowledged = len(l.files)
 	if len(l.files) == 0 {

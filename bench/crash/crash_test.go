@@ -44,7 +44,8 @@ func TestLostDisks(t *testing.T) {
 	}
 }
 
-// TestVerifyDetectsViolations checks that changed, lost and resurrected files are reported.
+// TestVerifyDetectsViolations checks that verify reports files that were changed or lost, and
+// removed files that still exist.
 func TestVerifyDetectsViolations(t *testing.T) {
 	dir := t.TempDir()
 	under := filepath.Join(dir, "under")

@@ -16,7 +16,7 @@ import (
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
-// newEmbeddedLoad returns a load on an in-process cluster.
+// newEmbeddedLoad returns the crash test's workload, connected to an in-process cluster.
 func newEmbeddedLoad(t *testing.T) (l *load, under string) {
 	t.Helper()
 	c, under := nodetest.Embedded(t)
@@ -153,7 +153,7 @@ func TestCompareDetectsViolations(t *testing.T) {
 	if err := l.client.Mkdir(t.Context(), "/directory"); err != nil {
 		t.Fatal(err)
 	}
-	l.remember("/directory", nil) // acknowledged as a file
+	l.remember("/directory", nil) // record the directory as a file, so that reading it fails
 	if err := l.compare(t.Context()); err == nil || !strings.Contains(err.Error(), "inode ") ||
 		!strings.Contains(err.Error(), "worker ") {
 		t.Errorf("a file that cannot be read: %v", err)

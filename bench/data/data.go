@@ -33,8 +33,8 @@ type Config struct {
 
 const threads = 8
 
-// sizes holds the file sizes and counts. The measurement names describe full; tests use smaller
-// sizes.
+// sizes holds the file sizes and counts of a benchmark. Real runs use the value full, whose sizes
+// appear in the names of the measurements. Tests use smaller sizes.
 type sizes struct {
 	large, small int // file sizes in bytes
 	files        int // small files read per round; a quarter as many are written

@@ -131,7 +131,6 @@ func TestFailedWrites(t *testing.T) {
 	c, under := nodetest.Embedded(t)
 	b := smallBench(t, c, under, 1)
 	if err := c.Mkdir(t.Context(), "/THROUGH-1"); err != nil {
-		// Conflicts with the third write type's directory.
 		t.Fatal(err)
 	}
 	if err := b.writes(1); !dfs.IsKind(err, dfs.AlreadyExists) {

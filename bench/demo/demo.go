@@ -214,8 +214,9 @@ func readOne(
 	return got(f, [sha256.Size]byte(h.Sum(nil)), n)
 }
 
-// readNative records the source files' checksums and lengths. It reads them twice and times the
-// second pass, which comes from the page cache. The source must not change afterwards.
+// readNative reads the source files directly from the local disk and records their checksums and
+// lengths. It reads them twice and times the second pass, which is served from the page cache. The
+// files must not change afterwards.
 func (d *demo) readNative() error {
 	native := func(f *file) (io.ReadCloser, error) { return os.Open(filepath.Join(d.cfg.Source, f.rel)) }
 	keep := func(f *file, checksum [sha256.Size]byte, n int64) error {
@@ -238,8 +239,8 @@ func (d *demo) mount() error {
 		admin.Mount{Path: mountPoint, URI: d.cfg.Source, ReadOnly: true, Shared: true, SyncInterval: -1})
 }
 
-// list walks the under-store mount and compares names and sizes with the source. It ignores files
-// beyond the scan's limits.
+// list walks the under-store mount and compares names and sizes with the source directory. It
+// ignores files that scanSource left out because of MaxFiles or MaxBytes.
 func (d *demo) list() error {
 	start := time.Now()
 	sizes := map[string]int64{}

@@ -19,8 +19,8 @@ import (
 	"github.com/forebay/forebay/system/node/testcluster"
 )
 
-// TestStepsDetectChanges modifies the source before a step, and checks that exactly that step fails
-// and names the file.
+// TestStepsDetectChanges modifies a source file just before one step of the demo, and checks that
+// exactly that step fails with an error that names the file.
 func TestStepsDetectChanges(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	files := map[string][]byte{
@@ -199,8 +199,8 @@ func TestVerifyFailover(t *testing.T) {
 	}
 }
 
-// TestFailoverGap checks that the gap is the longest interval between acknowledgements that ends
-// after the kill.
+// TestFailoverGap checks how FailoverGap is computed: among the intervals between consecutive
+// acknowledgements that end after the leader was killed, it is the longest.
 func TestFailoverGap(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	at := func(ms int) time.Time { return time.UnixMilli(int64(ms)) }
@@ -214,7 +214,7 @@ func TestFailoverGap(t *testing.T) {
 		// The interval containing the kill counts in full.
 		{[]int{0, 10, 400, 450}, 20, 390 * time.Millisecond},
 		{[]int{0, 10, 20, 30}, 25, 10 * time.Millisecond},
-		{[]int{50, 60}, 10, 10 * time.Millisecond}, // the first acknowledgement has no interval
+		{[]int{50, 60}, 10, 10 * time.Millisecond}, // no interval precedes the first acknowledgement
 	} {
 		d := &demo{
 			cfg: Config{Out: io.Discard}, ctx: t.Context(), client: c, c: &testcluster.Cluster{}, report: &Report{},

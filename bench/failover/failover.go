@@ -1,15 +1,15 @@
 // Package failover repeatedly stops the leader of a real cluster under a steady write load, and
 // measures how long writes stall. It fails if any write fails or any acknowledged write is lost.
 //
-// A failover's gap is the longest interval between consecutive acknowledgements, across all
-// writers, that ends between this failure and the next. It therefore includes any stall while the
-// old leader rejoins. The worst gap is the same measure for the single writer that waited longest.
+// The "gap" of a failover is the longest time in which no writer received an acknowledgement. All
+// stalls that end before the next failure are considered, including any while the old leader
+// rejoins. The "worst" gap is the longest time that a single writer waited.
 //
-// After each failure the old leader is restarted and must catch up before the next one. A clean
-// failover takes one election; more indicate failed or unnecessary elections.
+// After each failure the old leader is restarted, and must catch up before the next failure. A
+// clean failover takes one election; more indicate failed or unnecessary elections.
 //
-// All processes run on one machine, so the kernel closes a killed leader's connections at once.
-// Pause models a dead machine or network, which the followers can detect only by timeout.
+// All processes run on one machine, so the kernel closes a killed leader's connections at once. The
+// Pause method models a dead machine or network, which the followers can detect only by timeout.
 package failover
 
 import (
@@ -33,7 +33,7 @@ type Method string
 // The failure methods.
 const (
 	Kill  Method = "kill"  // SIGKILL
-	Stop  Method = "stop"  // SIGTERM, which transfers leadership first
+	Stop  Method = "stop"  // SIGTERM, on which the leader transfers leadership and exits
 	Pause Method = "pause" // SIGSTOP, then SIGCONT after two seconds
 )
 
@@ -147,9 +147,9 @@ type injector struct {
 	rng *rand.Rand
 }
 
-// next makes the current leader fail and returns once it has rejoined. The random delay beforehand
-// decorrelates the failure from the heartbeats. The final term is read from the old leader after it
-// has caught up.
+// next makes the current leader fail, and returns once that master has rejoined as a follower. It
+// first sleeps for a random time, so that failures do not always hit the same point of the
+// heartbeat cycle.
 func (b *injector) next(ctx context.Context) (Event, error) {
 	if err := sleep(ctx, 200*time.Millisecond+time.Duration(b.rng.Int64N(int64(300*time.Millisecond)))); err != nil {
 		return Event{}, err
@@ -234,9 +234,9 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// measure fills in the gaps of all events. acks holds each writer's acknowledgement times in order,
-// and end is when the load was stopped. A writer that is still waiting at end counts as
-// acknowledged then, so that a final stall is not missed.
+// measure sets Gap and Worst in all events. acks holds each writer's acknowledgement times in
+// order, and end is the time at which the load was stopped. measure adds an artificial
+// acknowledgement at end for each writer, so that a stall that never ended is also counted.
 func measure(events []Event, acks [][]time.Duration, end time.Duration) {
 	acks = slices.Clone(acks)
 	for i, one := range acks {

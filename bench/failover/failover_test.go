@@ -68,8 +68,9 @@ func TestMeasureFinalStall(t *testing.T) {
 	}
 }
 
-// TestMeasureProperties checks on random data that the gap is at most the worst writer's, at least
-// every stall in its range, and independent of the writers' order.
+// TestMeasureProperties checks three properties of Event.Gap on random data: it never exceeds
+// Event.Worst, no stall between the failure and the next one is longer, and it does not depend on
+// the order of the writers.
 func TestMeasureProperties(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for range 300 {

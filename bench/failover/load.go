@@ -27,14 +27,14 @@ type load struct {
 	done      sync.WaitGroup
 }
 
-// writer models one application, with its own client that must find each new leader. Only its
-// goroutine uses acks and err until it has finished.
+// writer models one application. It has its own client, which must find each new leader. The
+// writer's goroutine owns acks and err until that goroutine has finished.
 type writer struct {
 	dir    dfs.Path
 	client *client.Client
-	acks   []time.Duration // times since the load started
+	acks   []time.Duration // time of each acknowledgement, relative to the start of the load
 	err    error
-	failed atomic.Bool // set after err
+	failed atomic.Bool // once true, other goroutines may read err
 }
 
 // startLoad starts n writers, each in its own directory.
@@ -71,7 +71,7 @@ func (w *writer) write(ctx context.Context, l *load) {
 	}
 }
 
-// kinds is the length of the cycle of operations.
+// kinds is the number of different operations that a writer cycles through. See writer.step.
 const kinds = 4
 
 // step performs operation i. The cycle is: write a MUST_CACHE file, write a file with the default
@@ -150,9 +150,9 @@ func (l *load) stop() ([][]time.Duration, error) {
 	return acks, l.err()
 }
 
-// verify checks every acknowledged operation, through the clients that went through the failovers,
-// and returns their number. It also checks that renamed files are gone from their old names. It
-// reports the first error of each writer.
+// verify checks the effect of every acknowledged operation and returns the number of operations. It
+// uses the writers' own clients, which lived through the failovers. The error holds the first
+// failed check of each writer.
 func (l *load) verify(ctx context.Context) (n int, err error) {
 	errs := make([]error, len(l.writers))
 	var all sync.WaitGroup

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestConfigDefaults checks that only zero fields get defaults, and that Quick overrides the slice
-// count and operation counts.
+// TestConfigDefaults checks that only zero fields get defaults, and that Quick reduces the number
+// of runs and of operations per run.
 func TestConfigDefaults(t *testing.T) {
 	c := Config{}.withDefaults()
 	want := DefaultQuiet

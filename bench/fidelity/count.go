@@ -10,9 +10,9 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// counts holds the numbers of messages that one client sent and received. The model must reproduce
-// how many operations share a message (see fitter.fitScheduling). Everything except the Data
-// service counts as metadata.
+// counts holds the number of gRPC messages that one client sent and received. The counts show how
+// many operations are batched into a message, which the simulator must reproduce (see
+// fitter.fitScheduling). Messages of the Data service count as data, and all others as metadata.
 type counts struct{ metadata, data atomic.Int64 }
 
 // of returns the counter for a gRPC method.

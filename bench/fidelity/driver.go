@@ -13,8 +13,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// driver runs workloads on a real or simulated host. It must block only through the host, and never
-// while holding a lock.
+// driver runs workloads on a real or simulated host. So that the simulator can schedule it, the
+// driver must sleep and wait only through host.Host, and never while holding a lock.
 type driver struct {
 	h           host.Host
 	c           *client.Client
@@ -23,8 +23,8 @@ type driver struct {
 	dirs        int                                     // number of directories created, used for unique names
 }
 
-// slice holds the results of one short run of a workload. Wall is measured by the host's clock,
-// which is virtual in the simulator.
+// slice holds the results of one short run of a workload, about 0.1 s long. Wall is the elapsed
+// time on the host's clock, which is virtual in the simulator.
 type slice struct {
 	Ops       int
 	Wall      time.Duration
@@ -32,14 +32,14 @@ type slice struct {
 	Metadata  int64           // messages between the client and the masters
 }
 
-// job is a prepared slice of a workload: ops operations, which may run concurrently. Each verifies
-// its result.
+// job is the work for one short run of a workload: ops calls of op, which may run concurrently. op
+// verifies the result of its operation.
 type job struct {
 	ops int
 	op  func(ctx context.Context, i int) error
 }
 
-// maxSlice is the time limit for a slice.
+// maxSlice is the time limit for one short run of a workload.
 const maxSlice = time.Minute
 
 // run runs a job with the given number of callers, and stops at the first error. The callers take
@@ -63,7 +63,7 @@ func (d *driver) run(ctx context.Context, callers int, j job) (slice, error) {
 					next.Store(int64(j.ops)) // stops the other callers
 					return err
 				}
-				// Each operation has its own element, so no lock is needed.
+				// Each operation writes its own element of Latencies, so no lock is needed.
 				s.Latencies[i] = d.h.Now().Sub(at)
 			}
 		})
@@ -80,8 +80,8 @@ func (d *driver) dir(ctx context.Context) (dfs.Path, error) {
 	return p, d.c.Mkdir(ctx, string(p), client.WithWriteType(dfs.WriteMustCache))
 }
 
-// prepare sets up a workload. The returned function prepares the job for one slice, which is not
-// part of the measurement.
+// prepare sets up a workload. It returns a function that creates the files and directories for the
+// next short run, and returns that run's job. This setup is not timed.
 func (d *driver) prepare(ctx context.Context, w Workload) (next func(ctx context.Context) (job, error), err error) {
 	switch w.Op {
 	case opStatus, opList:
@@ -184,7 +184,7 @@ func (d *driver) load(ctx context.Context, files, size int) (func(int) dfs.Path,
 
 func sourceName(i int) string { return fmt.Sprintf("sample-%06d", i) }
 
-// prefillFiles is the number of files that each worker caches before it is measured. An empty
+// prefillFiles is the number of files that each worker caches before measurements start. An empty
 // worker is several times slower, because it creates and syncs a directory for almost every file.
 const prefillFiles = 600
 

@@ -82,8 +82,8 @@ func TestDriverVerifiesResults(t *testing.T) {
 	})
 }
 
-// TestDriverStopsAtAnError checks that the first error stops all callers, and that a hanging slice
-// times out.
+// TestDriverStopsAtAnError checks that the first error stops all callers, and that a run whose
+// operations hang times out.
 func TestDriverStopsAtAnError(t *testing.T) {
 	inSimulator(t, func(ctx context.Context, s *simulation) {
 		boom, done := errors.New("boom"), 0

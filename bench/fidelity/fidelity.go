@@ -4,20 +4,22 @@
 //
 // # Noise
 //
-// Each workload runs in many short slices, and only slices with little background load count (see
-// Quiet). The simulated machine gets the same background load. Costs are derived from CPU time,
-// which is less sensitive to it than latency. All statistics are medians.
+// Each workload is run many times for about 0.1 s. Such a short run is called a slice. Only slices
+// during which other processes used little CPU are counted (see Quiet), and the simulated machine
+// gets the same background load. Costs are derived from CPU time, which background load distorts
+// less than latency. All statistics are medians.
 //
 // # Calibration
 //
 // Calibrate measures about twenty workloads, each of which is dominated by one model parameter. For
-// example, a single caller's latency depends on the cost of a wake-up, and the CPU time of many
-// callers on the cost of a message. The fit then runs these workloads in the simulator, and adjusts
-// one parameter at a time until both agree.
+// example, the latency of a single caller depends mostly on the cost of waking a process, and the
+// CPU time of many callers depends mostly on the cost of a message. Calibrate then runs these
+// workloads in the simulator, and adjusts one parameter at a time until the simulated results match
+// the real ones.
 //
-// The held-out workloads used for the comparison differ from these in callers, sizes and workers,
-// and never influence the model. A model is valid only for the machine and roughly the hour in
-// which it was calibrated.
+// The comparison uses a second, held-out set of workloads, which differ in callers, sizes and
+// workers and never influence the model. A model is valid only for the machine, and roughly the
+// hour, in which it was calibrated.
 package fidelity
 
 import (
@@ -40,10 +42,11 @@ type Config struct {
 	Quick    bool      // run a short smoke test whose figures are not meaningful
 	Seed     uint64    // seed for the simulator
 	Progress io.Writer // may be nil
-	Raw      io.Writer // receives a CSV line per real slice; may be nil
+	Raw      io.Writer // receives a CSV line for each short run on real processes; may be nil
 }
 
-// withDefaults fills in zero fields. Quick overrides Quiet with a single slice.
+// withDefaults fills in zero fields. If c.Quick is set, each workload is measured only once,
+// whatever c.Quiet says.
 func (c Config) withDefaults() Config {
 	if c.Quiet.Cores == 0 {
 		c.Quiet.Cores = runtime.NumCPU()
@@ -79,11 +82,11 @@ func reduceIfQuick(all []Workload, quick bool) []Workload {
 	return all
 }
 
-// measureAll measures the workloads on real processes and returns their samples in order.
+// measureAll measures the workloads on real processes and returns one Sample for each, in order.
 //
-// It runs one slice of every workload per round, so that changes in machine speed affect all of
-// them equally. To do so it keeps one cluster per worker count running throughout; idle clusters
-// use little CPU.
+// It proceeds in rounds, and runs every workload briefly in each round, so that changes in machine
+// speed affect all workloads equally. Workloads need clusters of different sizes. All of these
+// clusters stay up throughout, which is harmless because an idle cluster uses little CPU.
 func measureAll(ctx context.Context, cfg Config, what string, all []Workload) (out []Sample, err error) {
 	rigs := rigs{cfg: cfg, of: map[int]*rig{}}
 	defer func() { err = errors.Join(err, rigs.close()) }()
@@ -127,8 +130,9 @@ func Calibrate(ctx context.Context, cfg Config) (*model.Model, []Sample, error) 
 	return m, samples, err
 }
 
-// modelOf fits a model to the calibration samples. It first measures the disk's sync variance,
-// while nothing else of the experiment is running.
+// modelOf fits a model to the calibration samples. It first measures how much the disk's fsync
+// latency varies. The clusters must have been stopped, so that they do not disturb that
+// measurement.
 func modelOf(samples []Sample, cfg Config) (*model.Model, error) {
 	spread, err := syncSpread(os.TempDir())
 	if err != nil {
@@ -184,9 +188,9 @@ func compareAll(ctx context.Context, cfg Config, m *model.Model, real []Sample) 
 	return r, nil
 }
 
-// CalibrateAndRun is like Run, but if m is nil it calibrates a model in the same rounds as the
-// comparison, so that both see the same machine speed. The model is still fitted only to the
-// calibration workloads.
+// CalibrateAndRun is like Run, but if m is nil it also calibrates a model. It interleaves the
+// calibration workloads with the comparison workloads, so that both sets see the same machine
+// speed. The model is still fitted only to the calibration workloads.
 func CalibrateAndRun(ctx context.Context, cfg Config, m *model.Model) (*Report, error) {
 	if m != nil {
 		return Run(ctx, cfg, m)

@@ -45,7 +45,7 @@ func testModel() *model.Model {
 }
 
 // TestDriverInTheSimulator checks that every kind of workload runs deterministically in the
-// simulator and charges the right nodes.
+// simulator, and that its CPU time is charged to the nodes that take part in it.
 func TestDriverInTheSimulator(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -99,8 +99,8 @@ func TestParametersHaveEffect(t *testing.T) {
 		{"latency", status, func(m *model.Model) { m.LatencyNs *= 10 }},
 		{"turn", status, func(m *model.Model) { m.WakeupNs *= 10 }},
 		{"start", status, func(m *model.Model) { m.StartNs *= 100 }},
-		// A status workload would not do: its callers are batched, so the client and master
-		// alternate on any number of cores.
+		// This case uses reads. A stat workload sends all operations in one batch, so the client
+		// and master take turns and would be no slower on one core.
 		{"one core", Workload{Op: opWarm, Callers: 8, Workers: 1, Bytes: 64 * kib, Ops: 64}, func(m *model.Model) {
 			m.Cores = 1
 		}},
@@ -253,7 +253,8 @@ func TestBrokenCluster(t *testing.T) {
 	}
 }
 
-// TestReport checks the median errors, groups and causes for known rows.
+// TestReport checks, for hand-made rows, the report's median errors, its grouping by operation, and
+// its explanations of the largest errors.
 func TestReport(t *testing.T) {
 	row := func(op string, real, sim float64, change func(r, s *Sample)) Row {
 		r := Sample{
@@ -295,7 +296,8 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// TestQuietSlicesCount checks that only the quietest slices contribute to a sample.
+// TestQuietSlicesCount checks that only the runs with the least background load contribute to a
+// Sample.
 func TestQuietSlicesCount(t *testing.T) {
 	w := Workload{Op: opStatus, Callers: 1, Workers: 1, Ops: 10}
 	one := func(wall time.Duration, others float64) sliceResult {

@@ -22,7 +22,9 @@ type fitter struct {
 	samples []Sample
 	out     io.Writer // progress output
 	err     error     // the first error
-	set     func()    // if not nil, copies the parameters being fitted into the model
+	// Set, if not nil, is called before each simulation. It writes the parameters being fitted back
+	// into m, which is needed for parameters that m stores by value in a map.
+	set func()
 }
 
 // The gRPC methods with their own costs. All others use model.Other.
@@ -33,8 +35,8 @@ const (
 	writeMethod   = "/forebay.v1.Data/Write"
 )
 
-// fitModel fits a model to the calibration samples. spread is the result of syncSpread, and quick
-// shortens the search. After the first error, later stages do nothing.
+// fitModel fits a model to the calibration samples. spread is the variability of the disk's fsync
+// latency, as returned by syncSpread. quick shortens the search.
 func fitModel(samples []Sample, cores int, spread float64, quick bool, out io.Writer) (*model.Model, error) {
 	f := &fitter{samples: samples, out: out, m: initialModel(cores)}
 	f.m.Disk.SyncSpread = min(spread, 2)
@@ -44,7 +46,7 @@ func fitModel(samples []Sample, cores int, spread float64, quick bool, out io.Wr
 	}
 	f.slack()
 	f.status()
-	f.reads() // a rough fit, which the scheduling stage needs
+	f.reads() // fitScheduling simulates reads, so it needs a first estimate of their cost
 	f.spread(&f.m.QueueSpread, f.real(opWarm, 8, 64*kib, 0))
 	f.mutations()
 	f.fitScheduling(turns, starts, shares)
@@ -81,7 +83,8 @@ func initialModel(cores int) *model.Model {
 	}
 }
 
-// real returns the measured sample of a calibration workload.
+// real returns the sample that was measured on real processes for one calibration workload. It sets
+// f.err if there is none.
 func (f *fitter) real(op string, callers, size int, t dfs.WriteType) Sample {
 	for _, s := range f.samples {
 		w := s.Workload
@@ -96,7 +99,8 @@ func (f *fitter) real(op string, callers, size int, t dfs.WriteType) Sample {
 	return Sample{}
 }
 
-// sim simulates a shortened version of real's workload with the current model and a fixed seed.
+// sim simulates a shortened version of the sample's workload, with the current model and a fixed
+// seed.
 func (f *fitter) sim(real Sample) Sample {
 	w := real.Workload
 	w.Ops = min(w.Ops, max(30*w.Callers, 200))
@@ -113,8 +117,9 @@ func (f *fitter) sim(real Sample) Sample {
 	return s
 }
 
-// client returns the client's CPU time per operation in nanoseconds, and master the master's. Both
-// exclude the cost of metadata messages and journal entries, whose number depends on batching.
+// client returns the client's CPU time per operation in nanoseconds. The method master does the
+// same for the master. Both subtract the cost of metadata messages and journal entries, because
+// batching makes the number of those per operation vary.
 func (f *fitter) client(s Sample) float64 {
 	return s.ClientCPU*1e3 - s.Messages*f.m.Methods[streamMethod].Client.MessageNs
 }
@@ -123,14 +128,15 @@ func (f *fitter) master(s Sample) float64 {
 	return s.MasterCPU*1e3 - s.Messages*f.m.Methods[streamMethod].Server.MessageNs - s.Entries*f.m.Journal.EntryNs
 }
 
-// workerCPU returns the workers' CPU time per operation in nanoseconds. Data messages are not
-// batched, so nothing is excluded.
+// workerCPU returns the workers' CPU time per operation in nanoseconds. Unlike fitter.client and
+// fitter.master it includes the cost of messages, because data messages are not batched.
 func workerCPU(s Sample) float64 { return s.WorkerCPU * 1e3 }
 func medianNs(s Sample) float64  { return float64(s.Median) }
 
-// typicalNs returns the geometric mean of the median latency and the mean latency implied by
-// throughput. It is used to fit batched operations, because simulated callers batch more than real
-// ones and fitting to CPU time alone would make them too fast.
+// typicalNs returns the geometric mean of the median latency and the mean latency (callers divided
+// by throughput). The costs of batched operations are fitted to this value instead of CPU time. The
+// simulator forms larger batches than real processes do, so costs fitted to CPU time would make
+// simulated operations too fast.
 func typicalNs(s Sample) float64 {
 	return math.Sqrt(medianNs(s) * 1e9 * float64(s.Workload.Callers) / max(s.Throughput, 1e-9))
 }
@@ -138,12 +144,13 @@ func typicalNs(s Sample) float64 {
 // maxParam is the upper bound of a parameter, within the model's valid range.
 const maxParam = 9e8
 
-// solve adjusts one parameter so that the simulated metric matches the real one, assuming a linear
-// relationship. units is the minimum number of times that an operation incurs the parameter, and
-// determines the first step. A parameter without effect is left unchanged.
+// solve adjusts *param so that the metric of(sample) is the same in the simulator as in the real
+// sample. It assumes that the metric is linear in the parameter. units is a lower bound on the
+// slope: the number of times that one operation pays the cost *param. A parameter without effect is
+// left unchanged.
 //
-// It takes a single secant step, limited to twice the first step in case the slope is nearly flat.
-// More steps would only fit noise; repeated passes refine the result.
+// solve takes one trial step based on units, and then one secant step. The secant step is limited
+// to twice the trial step, in case the slope is nearly flat. More steps would only fit noise.
 func (f *fitter) solve(param *float64, real Sample, of func(Sample) float64, units float64) {
 	if f.err != nil {
 		return
@@ -191,7 +198,8 @@ func fitLine(x1, y1, x2, y2 float64) (a, b float64) {
 	return a, b
 }
 
-// status fits the costs of messages and of a stat, and their variance.
+// status fits the CPU costs of a metadata message and of a stat operation, and the variability of
+// the message cost.
 func (f *fitter) status() {
 	f.costs()
 	f.spread(&f.m.MessageSpread, f.real(opStatus, 1, 0, 0))
@@ -224,12 +232,15 @@ func (f *fitter) fitScheduling(turns, starts, shares []float64) {
 		f.m.StartShare, time.Duration(f.m.LatencyNs), time.Duration(f.m.IdleNs), f.m.MessageSpread))
 }
 
-// costs fits the costs of stream messages and stats, IdleNs, LatencyNs and SpinShare.
+// costs fits the CPU costs of a metadata message and of a stat operation. It also fits the cost of
+// waking an idle process (IdleNs), the network latency (LatencyNs) and SpinShare.
 //
-// The cost of waking an idle process is hard to separate from the cost of a message, so a message
-// keeps at least half of its cost with free wake-ups. A single caller's latency and CPU time bound
-// the wake-up cost. Any remaining latency is attributed to the network, and any excess CPU time to
-// spinning.
+// Wake-ups and messages occur together, so their costs are hard to separate. costs first fits the
+// message cost as if wake-ups were free, and later never lowers it below half of that value. It
+// sets IdleNs to the largest value at which a single simulated caller exceeds neither the real
+// latency nor the real CPU time. If the simulated latency is then too low, the rest is attributed
+// to the network. If it is too high, part of the CPU time is attributed to spinning, which delays
+// no operation.
 func (f *fitter) costs() {
 	single, few, many := f.real(opStatus, 1, 0, 0), f.real(opStatus, 8, 0, 0), f.real(opStatus, 64, 0, 0)
 	f.m.IdleNs, f.m.LatencyNs, f.m.SpinShare = 0, 0, 0
@@ -253,8 +264,9 @@ func (f *fitter) costs() {
 	}
 }
 
-// spread fits a variance parameter by bisection on the ratio of the 90th percentile to the median,
-// which grows with it and depends on little else.
+// spread fits a parameter that controls how much a cost varies at random. It bisects until the
+// ratio of the 90th percentile latency to the median matches the real sample. That ratio grows with
+// the parameter and depends on little else.
 func (f *fitter) spread(param *float64, real Sample) {
 	const maximum, halvings = 1.5, 7
 	ratio := func(s Sample) float64 { return float64(s.P90) / float64(max(s.Median, 1)) }
@@ -270,8 +282,9 @@ func (f *fitter) spread(param *float64, real Sample) {
 	*param = low
 }
 
-// messages fits the per-message and per-stat costs to the CPU time of two busy workloads. On an
-// idle machine, searching for work would distort them.
+// messages fits the CPU cost per metadata message and per stat operation. It uses two samples, with
+// few and with many callers, which differ in the number of messages per operation. Both must keep
+// the machine busy, because on an idle machine the Go scheduler spends CPU time searching for work.
 func (f *fitter) messages(few, many Sample) {
 	a, b := f.sim(few), f.sim(many)
 	x, op := f.m.Methods[streamMethod], f.m.Operations[model.Status]
@@ -285,15 +298,17 @@ func (f *fitter) messages(few, many Sample) {
 	f.m.Methods[streamMethod], f.m.Operations[model.Status] = x, op
 }
 
-// entries is like messages for the costs of a journal entry and of an operation in it.
+// entries fits the master's CPU cost per journal entry and per operation op. It uses two samples,
+// with few and with many callers, which differ in the number of entries per operation.
 func (f *fitter) entries(few, many Sample, op *model.Operation) {
 	rest := func(s Sample) float64 { return f.master(s) + s.Entries*f.m.Journal.EntryNs }
 	f.m.Journal.EntryNs, op.ServerNs = fitLine(few.Entries, rest(few), many.Entries, rest(many))
 }
 
-// distance returns the model's total error on the workloads that are sensitive to scheduling. It
-// uses log ratios, so that half and double count equally. Message counts have half weight, because
-// they also affect throughput and latency.
+// distance returns the model's total error on the workloads that are sensitive to goroutine
+// scheduling. Each error is the absolute log of simulated/real, so that half and double count
+// equally. Errors in message counts have half weight, because they already show up in throughput
+// and latency.
 func (f *fitter) distance() float64 {
 	off := func(a, b float64) float64 { return math.Abs(math.Log(max(a, 1e-9) / max(b, 1e-9))) }
 	total := 0.0

@@ -13,7 +13,7 @@ import (
 // TestSolveLinear checks that solve finds a linear parameter in one call, limits its step and
 // range, and leaves a parameter alone if it has no effect or already fits.
 func TestSolveLinear(t *testing.T) {
-	const measured = -1 // marks the real sample for the metric function
+	const measured = -1 // a value of Entries by which the metric function recognizes the real sample
 	for _, tt := range []struct {
 		name                           string
 		start, slope, level, want, per float64
@@ -48,8 +48,8 @@ func TestSolveLinear(t *testing.T) {
 	}
 }
 
-// TestDistance checks that a model has zero distance to its own samples and a large one after its
-// costs change.
+// TestDistance checks that fitter.distance is zero when the samples were simulated with the model
+// itself, and large after the model's message costs are changed.
 func TestDistance(t *testing.T) {
 	f := &fitter{m: testModel()}
 	for _, w := range calibration() {

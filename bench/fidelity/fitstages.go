@@ -34,7 +34,8 @@ func (f *fitter) mutations() {
 		{&f.m.SleepNs, single, f.client, 1}, {&f.m.Journal.SyncNs, single, medianNs, 1},
 	})
 	made := f.real(opCreate, 64, 0, 0)
-	half := f.m.Operations[model.Create] // create and complete are assumed to cost the same
+	// Creating a file takes a Create and a Complete, assumed to cost the same.
+	half := f.m.Operations[model.Create]
 	f.solveIn(func() { f.m.Operations[model.Create], f.m.Operations[model.Complete] = half, half }, []goal{
 		{&half.ClientNs, made, f.client, 1}, {&half.ServerNs, made, typicalNs, 128},
 	})
@@ -54,8 +55,9 @@ func (f *fitter) reads() {
 }
 
 // writes fits the costs of writes and cold reads. It assumes that a write stream costs a worker as
-// much as a read stream. The write types separate the costs of the under store, the cache tier and
-// syncs. Cold reads come last, because they also write to a tier.
+// much as a read stream. THROUGH writes touch only the under store and MUST_CACHE writes only the
+// cache, so comparing write types separates those costs. Cold reads are fitted last, because they
+// also write to the cache and so depend on the write costs.
 func (f *fitter) writes() {
 	through := func(callers, size int) Sample { return f.real(opWrite, callers, size, dfs.WriteThrough) }
 	both := func(callers, size int) Sample { return f.real(opWrite, callers, size, dfs.WriteCacheThrough) }
@@ -74,7 +76,9 @@ func (f *fitter) writes() {
 		{&store.WriteKiBNs, through(4, 4*mib), workerCPU, 4 * mib / kib},
 		{&store.WriteNs, through(8, 64*kib), workerCPU, 1},
 		{&disk.WriteKiBNs, cached(4, 4*mib), workerCPU, 4 * mib / kib}, {&disk.CreateNs, both(8, 64*kib), workerCPU, 1},
-		// A cold read also creates a cache file, so its total cost bounds CreateNs.
+		// A cold read opens a file in the under store (OpenNs) and creates a cache file (CreateNs).
+		// If the simulated cold read is too expensive even with OpenNs at zero, then CreateNs was
+		// overestimated above, and the second goal lowers it.
 		{&store.OpenNs, cold, workerCPU, 1}, {&disk.CreateNs, cold, workerCPU, 1},
 		{&disk.SyncCPUNs, cached(8, 64*kib), workerCPU, 1},
 		{&perKiB, cached(4, 4*mib), medianNs, 4 * mib / kib}, {&disk.SyncNs, cached(1, 64*kib), medianNs, 1},
@@ -88,16 +92,17 @@ func (f *fitter) writes() {
 	f.logStage("cold reads")
 }
 
-// goal is a parameter and the measurement to fit it to.
+// goal asks for *param to be adjusted until the simulator reproduces metric(real).
 type goal struct {
 	param  *float64
 	real   Sample
 	metric func(Sample) float64
-	units  float64 // minimum number of times an operation incurs the parameter; 0 means 1
+	units  float64 // minimum number of times that one operation pays the cost *param; 0 means 1
 }
 
-// solveIn solves the goals in order, each using the results of the earlier ones. set copies
-// parameters that are held outside the model into it.
+// solveIn solves the goals in order, each using the results of the earlier ones. A goal's parameter
+// may be a local copy of a map element of the model. set must write such copies back into the
+// model.
 func (f *fitter) solveIn(set func(), goals []goal) {
 	f.set = set
 	for _, g := range goals {
@@ -107,8 +112,9 @@ func (f *fitter) solveIn(set func(), goals []goal) {
 	f.set = nil
 }
 
-// slack computes the model's Slack from the idle time during CPU-bound workloads. It does so only
-// for up to four cores, because these workloads cannot saturate more.
+// slack sets Model.Slack, which accounts for cores that sit idle although there is work to do. It
+// derives the value from the idle time measured during CPU-bound workloads. With more than four
+// cores these workloads cannot saturate the machine, so Slack is left unchanged.
 func (f *fitter) slack() {
 	full := []Sample{f.real(opWarm, 8, 64*kib, 0), f.real(opWarm, 4, 4*mib, 0), f.real(opCold, 8, 64*kib, 0)}
 	busy := medianOf(full, func(s Sample) float64 {

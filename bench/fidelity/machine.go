@@ -17,8 +17,8 @@ func machineCPU() time.Duration {
 }
 
 // statBusy sums the user, nice, system, irq, softirq and steal times in the first line of
-// /proc/stat (see proc(5)). The unit is 10 ms, so the background load of a short slice is accurate
-// only to a few percent.
+// /proc/stat (see proc(5)). The kernel counts in units of 10 ms, so over a run of 0.1 s the result
+// is accurate only to a few percent of the machine.
 func statBusy(text string) time.Duration {
 	line, _, _ := strings.Cut(text, "\n")
 	fields := strings.Fields(line)

@@ -4,8 +4,8 @@ import "github.com/forebay/forebay/system/dfs"
 
 const kib, mib = 1 << 10, 1 << 20
 
-// calibration returns the workloads that a model is fitted to. Each is used by a stage of the fit,
-// and all have one worker. The operation counts keep slices short.
+// calibration returns the workloads that a model is fitted to. All use one worker. The operation
+// counts are chosen so that one run of a workload takes about 0.1 s.
 func calibration() []Workload {
 	all := []Workload{
 		{Op: opStatus, Callers: 1, Ops: 1500},
@@ -35,8 +35,8 @@ func calibration() []Workload {
 	return all
 }
 
-// heldOut returns the workloads that a model must predict. None is used for calibration, and only
-// these have three workers.
+// heldOut returns the workloads on which a model's predictions are tested. None is used for
+// calibration. Some use three workers, whereas calibration always uses one.
 func heldOut() []Workload {
 	return []Workload{
 		{Op: opStatus, Callers: 2, Workers: 1, Ops: 3000},

@@ -55,15 +55,16 @@ func startRig(ctx context.Context, binary, dir string, workers int) (*rig, error
 
 func (r *rig) close() error { return errors.Join(r.c.Close(), r.cluster.Close()) }
 
-// rigs holds one rig per worker count.
+// rigs holds the running clusters, one for each number of workers that a workload needs.
 type rigs struct {
 	cfg  Config
 	of   map[int]*rig
 	dirs []string
 }
 
-// get returns the rig with the given number of workers, starting and prefilling it if needed. A rig
-// is kept even if prefilling fails, so that close stops it.
+// get returns the cluster with the given number of workers. On first use it starts the cluster and
+// caches some files in the workers. The cluster is remembered even if caching fails, so that close
+// stops it.
 func (s *rigs) get(ctx context.Context, workers int) (*rig, error) {
 	if r := s.of[workers]; r != nil {
 		return r, nil
@@ -109,8 +110,8 @@ func writeSourceFiles(dir string, files, size int) error {
 	return nil
 }
 
-// cpuUsage holds cumulative CPU time by role. The real client's time includes the driver, which is
-// free in the simulator.
+// cpuUsage holds cumulative CPU time by role. On real processes, client includes the CPU time of
+// the benchmark code itself, which costs nothing in the simulator.
 type cpuUsage struct {
 	client, master, worker time.Duration
 	machine                time.Duration // all processes on the machine
@@ -130,18 +131,19 @@ func (u cpuUsage) since(v cpuUsage) cpuUsage {
 // ours returns the CPU time of the experiment's own processes.
 func (u cpuUsage) ours() time.Duration { return u.client + u.master + u.worker }
 
-// measured is a slice with the CPU time that it used.
+// measured holds the results of one short run of a workload, and the CPU time that the run used.
 type measured struct {
 	slice
 	cpuUsage
 }
 
-// others returns the fraction of the machine that other processes used during the slice.
+// others returns the fraction of the machine's CPU capacity that unrelated processes used during
+// the run.
 func (m measured) others(cores int) float64 {
 	return max(0, float64(m.machine-m.ours())/float64(m.Wall)/float64(cores))
 }
 
-// measure runs one slice of a workload.
+// measure runs one job and records its results and CPU time.
 func (r *rig) measure(ctx context.Context, callers int, j job) (measured, error) {
 	before := r.used()
 	s, err := r.run(ctx, callers, j)

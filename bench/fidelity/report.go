@@ -13,15 +13,16 @@ import (
 
 // Report compares measured and simulated results.
 type Report struct {
-	Model            *model.Model `json:"model"`
-	Calibration      []Sample     `json:"calibration,omitempty"` // set if the run also calibrated the model
-	Rows             []Row        `json:"rows"`
-	ThroughputError  float64      `json:"throughputErrorMedian"` // medians of the rows' absolute errors
-	LatencyError     float64      `json:"medianLatencyErrorMedian"`
-	P99Error         float64      `json:"p99ErrorMedian"`
-	ByOperation      []Group      `json:"byOperation"`
-	Worst            []Cause      `json:"worst"`
-	OthersDuringReal float64      `json:"othersMedian"` // median fraction of the machine used by other processes
+	Model       *model.Model `json:"model"`
+	Calibration []Sample     `json:"calibration,omitempty"` // set if the run also calibrated the model
+	Rows        []Row        `json:"rows"`
+	// This and the next two fields are medians, over all rows, of the absolute relative error.
+	ThroughputError  float64 `json:"throughputErrorMedian"`
+	LatencyError     float64 `json:"medianLatencyErrorMedian"`
+	P99Error         float64 `json:"p99ErrorMedian"`
+	ByOperation      []Group `json:"byOperation"`
+	Worst            []Cause `json:"worst"`
+	OthersDuringReal float64 `json:"othersMedian"` // median fraction of the machine used by other processes
 }
 
 // Row compares one workload. Each error is simulated/measured - 1, so +1 means double and -0.5
@@ -42,8 +43,8 @@ type Group struct {
 	Latency    float64 `json:"medianLatencyErrorMedian"`
 }
 
-// Cause describes a row with a large error and its possible reasons. Error is the larger of the
-// throughput and median latency errors.
+// Cause describes a workload that the simulator predicted badly, and the possible reasons. Error is
+// the throughput error or the median latency error, whichever has the larger magnitude.
 type Cause struct {
 	Name  string  `json:"name"`
 	Error float64 `json:"error"`

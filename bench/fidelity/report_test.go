@@ -45,8 +45,9 @@ func TestWhy(t *testing.T) {
 	}
 }
 
-// TestAggregateProperties checks on random rows that the median errors are medians, that Worst
-// holds the largest errors in order, and that every row is in a group.
+// TestAggregateProperties checks on random rows that about half of the rows lie within each
+// reported median error, that Worst holds the largest errors in order, and that ByOperation covers
+// every row.
 func TestAggregateProperties(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 6))

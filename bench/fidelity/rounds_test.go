@@ -26,13 +26,14 @@ func newTrial(one func(ctx context.Context, i int) error) *trial {
 
 func idle(context.Context, int) error { return nil }
 
-// TestRounds checks that the first slice is a warm-up, that a round ends after one more quiet slice
-// or at its time limit, and that every slice is written as CSV.
+// TestRounds checks trial.round. The first run of a workload must be treated as a warm-up. Each
+// round must end after one more run with little background load, or at the time limit. Every run
+// must be written as a CSV line.
 func TestRounds(t *testing.T) {
 	for name, c := range map[string]struct {
 		others float64
 		budget time.Duration
-		slices []int // total after each round
+		slices []int // expected total number of runs after each round
 	}{"all are quiet": {math.Inf(1), time.Hour, []int{2, 3, 4}}, "none is": {-1, 0, []int{2, 2, 2}}} {
 		tr, raw := newTrial(idle), bytes.NewBufferString(RawHeader)
 		q := Quiet{Cores: 1, Slices: 3, Others: c.others, TimeLimit: c.budget}
@@ -80,7 +81,8 @@ func TestRoundErrors(t *testing.T) {
 	}
 }
 
-// TestOthersShare checks the background load fraction, and that it is never negative.
+// TestOthersShare checks the computed fraction of the machine that other processes used, which must
+// never be negative.
 func TestOthersShare(t *testing.T) {
 	for _, c := range []struct {
 		machine, ours time.Duration
@@ -174,7 +176,6 @@ func TestWriteSourceFiles(t *testing.T) {
 	for i := range 3 {
 		data, err := os.ReadFile(filepath.Join(dir, sourceName(i)))
 		if err != nil || len(data) != 1000 || bytes.Count(data, []byte{0}) > 100 {
-			// Zeros could be stored or sent compressed.
 			t.Errorf("file %d has %d bytes: %v", i, len(data), err)
 		}
 	}

@@ -12,24 +12,25 @@ import (
 	"github.com/forebay/forebay/sim/model"
 )
 
-// Sample summarizes a workload's slices. The percentiles cover individual operations, and the other
-// values are medians over the slices.
+// Sample summarizes several short runs ("slices") of one workload. The percentiles cover individual
+// operations, and the other values are medians over the runs.
 type Sample struct {
 	Workload   Workload      `json:"workload"`
 	Throughput float64       `json:"operationsPerSecond"`
 	Median     time.Duration `json:"medianNs"`
 	P90        time.Duration `json:"p90Ns"`
 	P99        time.Duration `json:"p99Ns"`
-	ClientCPU  float64       `json:"clientCpuUs"` // per operation
+	ClientCPU  float64       `json:"clientCpuUs"` // CPU time per operation, in microseconds
 	MasterCPU  float64       `json:"masterCpuUs"`
 	WorkerCPU  float64       `json:"workerCpuUs"`
-	Messages   float64       `json:"metadataMessages"` // per operation
-	Entries    float64       `json:"journalEntries"`   // per operation; 0 if not counted
+	Messages   float64       `json:"metadataMessages"` // metadata messages per operation
+	Entries    float64       `json:"journalEntries"`   // journal entries per operation; 0 if not counted
 	Others     float64       `json:"others"`           // fraction of the machine used by other processes
 	Slices     int           `json:"slices"`
 }
 
-// Quiet defines which slices have little enough background load to count.
+// Quiet configures how measurements avoid noise from other processes. A workload is repeated in
+// short runs ("slices"), and a slice is quiet if other processes used little CPU during it.
 type Quiet struct {
 	Cores     int
 	Slices    int           // number of quiet slices to collect
@@ -37,17 +38,20 @@ type Quiet struct {
 	TimeLimit time.Duration // time limit per workload, after which the quietest slices are used
 }
 
-// DefaultQuiet finishes quickly on an idle machine.
+// DefaultQuiet holds the default noise settings, with which measurements finish quickly on an idle
+// machine.
 var DefaultQuiet = Quiet{Slices: 5, Others: 0.04, TimeLimit: 3 * time.Second}
 
-// sliceResult is a measured slice with its journal entry count and background load.
+// sliceResult holds the results of one short run, the number of journal entries that the run wrote,
+// and the fraction of the machine that other processes used meanwhile.
 type sliceResult struct {
 	measured
 	entries float64
 	others  float64
 }
 
-// trial collects the slices of one workload across rounds. The time limit bounds their number.
+// trial collects the short runs ("slices") of one workload. Quiet.TimeLimit bounds the time spent
+// on them.
 type trial struct {
 	w     Workload
 	r     *rig
@@ -57,9 +61,10 @@ type trial struct {
 	spent time.Duration
 }
 
-// round runs slices until done of them were quiet, or the time limit's share for done rounds is
-// used up. Slices last about 0.1 s, because background load comes and goes within seconds and a
-// long run would never be quiet.
+// round performs round number done, counted from 1, for this workload. It repeats short runs until
+// a total of done runs had little background load, or until the workload has used done/q.Slices of
+// its time limit. Runs last about 0.1 s, because background load comes and goes within seconds and
+// would disturb every long run.
 func (t *trial) round(ctx context.Context, done int, q Quiet, raw io.Writer) error {
 	budget := q.TimeLimit * time.Duration(done) / time.Duration(q.Slices)
 	for start, before := time.Now(), t.spent; t.quiet < done &&
@@ -71,7 +76,7 @@ func (t *trial) round(ctx context.Context, done int, q Quiet, raw io.Writer) err
 	return nil
 }
 
-// slice runs one slice and writes it to raw.
+// slice performs one short run of the workload, and writes a CSV line about it to raw.
 func (t *trial) slice(ctx context.Context, q Quiet, raw io.Writer) error {
 	j, err := t.next(ctx)
 	if err != nil {
@@ -98,9 +103,9 @@ const RawHeader = "workload,slice,operations,wall_ns,client_cpu_ns,master_cpu_ns
 // entries returns the journal's commit index.
 func (r *rig) entries(ctx context.Context) uint64 { return r.cluster.CommitIndex(ctx) }
 
-// summarize combines the quietest slices, at least two if available, and sorts all in place. It
-// pools their latencies before taking quantiles, because the 99th percentile of one short slice is
-// close to its maximum.
+// summarize combines the runs with the least background load into a Sample. It uses q.Slices runs,
+// or two if that is more, and reorders all. It pools the latencies of these runs before taking
+// quantiles, because one short run has too few operations for a 99th percentile.
 func summarize(w Workload, all []sliceResult, q Quiet) Sample {
 	slices.SortStableFunc(all, func(a, b sliceResult) int { return cmp.Compare(a.others, b.others) })
 	all = all[:min(len(all), max(q.Slices, 2))]
@@ -138,7 +143,8 @@ func medianOf[T any](all []T, of func(T) float64) float64 {
 	return values[(len(values)-1)/2]
 }
 
-// simulate runs one simulated slice per seed, with the given background load, and summarizes them.
+// simulate runs the workload in the simulator once per seed and summarizes the runs. others is the
+// fraction of the simulated machine that background load uses.
 func simulate(m *model.Model, w Workload, others float64, seeds ...uint64) (Sample, error) {
 	var all []sliceResult
 	for _, seed := range seeds {

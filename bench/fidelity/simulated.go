@@ -19,7 +19,8 @@ const (
 	simLimit  = 10 * time.Minute
 )
 
-// predicted is a simulated slice with the CPU time charged to its nodes.
+// predicted holds the results of one simulated run, and the CPU time charged to the simulated
+// nodes.
 type predicted struct {
 	slice
 	cpuUsage
@@ -27,7 +28,7 @@ type predicted struct {
 	History uint64
 }
 
-// predict simulates one slice of a workload with all nodes on one machine, as in the real run.
+// predict simulates one short run of a workload with all nodes on one machine, as in the real run.
 // others is the fraction of the machine used by background load. The result depends only on the
 // arguments.
 func predict(m *model.Model, w Workload, others float64, seed uint64) (*predicted, error) {
@@ -71,8 +72,8 @@ type simulation struct {
 	others     float64
 }
 
-// Background load arrives in short bursts at random times, and gets its share however busy the
-// machine is.
+// Simulated background load consists of bursts of CPU work of length backgroundBurst, which arrive
+// however busy the machine is. It uses at most the fraction maxBackgroundLoad of the machine.
 const (
 	backgroundBurst   = 100 * time.Microsecond
 	maxBackgroundLoad = 0.9
@@ -107,7 +108,7 @@ func (s *simulation) put(dir string, files, size int) error {
 	return nil
 }
 
-// work runs a short warm-up and then one measured slice, as the real run does.
+// work runs the workload twice, as on real processes: a short warm-up and then the measured run.
 func (s *simulation) work(w Workload) error {
 	ctx := context.Background()
 	if err := s.node.Sleep(ctx, simWarmUp); err != nil {
@@ -146,8 +147,8 @@ func (s *simulation) work(w Workload) error {
 	return nil
 }
 
-// usedNow returns the cumulative CPU time by role. The machine total stays 0, because the
-// background load is an input here.
+// usedNow returns the cumulative CPU time by role. It leaves cpuUsage.machine at 0. That field
+// serves to measure background load, which is known in a simulation.
 func (s *simulation) usedNow() cpuUsage {
 	u := cpuUsage{client: s.node.CPUTime()}
 	for _, n := range s.cluster.Masters {

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestSlack checks that slack is derived from the real machine's idle time and limits the simulated
-// machine's utilization.
+// TestSlack checks that Model.Slack is derived from the time that real cores sat idle under full
+// load, and that simulated cores then sit idle for the same fraction of the time.
 func TestSlack(t *testing.T) {
 	for cores, want := range map[int]float64{2: 0.25, 16: 0} {
 		f := &fitter{m: initialModel(cores)}
@@ -26,8 +26,9 @@ func TestSlack(t *testing.T) {
 	}
 }
 
-// TestSlackWithBackgroundLoad checks that background load is capped by the slack, so that run
-// queues stay bounded.
+// TestSlackWithBackgroundLoad checks that a simulation finishes when both Model.Slack and the
+// background load are high. Together they would need more than the whole machine, so predict must
+// reduce the background load.
 func TestSlackWithBackgroundLoad(t *testing.T) {
 	m := initialModel(2)
 	m.Slack = 0.9

@@ -16,7 +16,7 @@ type Workload struct {
 	Bytes   int           `json:"bytes,omitempty"`   // size of each file read or written
 	Entries int           `json:"entries,omitempty"` // size of the listed directory
 	Type    dfs.WriteType `json:"writeType,omitempty"`
-	Ops     int           `json:"ops"` // operations per slice
+	Ops     int           `json:"ops"` // operations in one run of the workload
 }
 
 // Values of Workload.Op.

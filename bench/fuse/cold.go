@@ -61,7 +61,8 @@ func (b *bench) uncached(ctx context.Context, s server, run int) error {
 	if err != nil {
 		return err
 	}
-	order := rand.New(rand.NewPCG(7, uint64(run))).Perm(b.cfg.Files) // defeats statahead
+	// Random order prevents the daemon from prefetching attributes.
+	order := rand.New(rand.NewPCG(7, uint64(run))).Perm(b.cfg.Files)
 	return b.withNewMount(ctx, s, func(t Target) error {
 		return b.measure(t, shuffledStat, run, func() (int64, int64, error) {
 			return int64(len(order)), 0, partitioned(len(order), threads, func(i int) error {
@@ -72,9 +73,10 @@ func (b *bench) uncached(ctx context.Context, s server, run int) error {
 	})
 }
 
-// cold reads files whose data is only on the under store's disk; the masters still have their
-// metadata. The local disk's equivalent is the "evicted" row. No other FUSE mount may be running,
-// because it could hold a passthrough backing file.
+// cold measures reads of files whose data is only on the under store's disk; the masters still have
+// their metadata. The comparable measurement for the local disk is the one named "evicted". No
+// other FUSE mount may be running, because it could keep a cached file open and so prevent the
+// worker from freeing that file.
 func (b *bench) cold(ctx context.Context, s server, run int) error {
 	if err := b.free(ctx); err != nil {
 		return err
@@ -94,9 +96,9 @@ func (b *bench) cold(ctx context.Context, s server, run int) error {
 	})
 }
 
-// load caches the data set in the worker before any FUSE mount reads it. After a short-circuit
-// miss, a FUSE mount uses streams for its next thousand requests, so the first measured run would
-// not use passthrough.
+// load caches the data set in the worker before any FUSE mount reads it. If a FUSE mount finds a
+// file missing from the local worker, it stops trying to open the worker's files directly for its
+// next thousand requests. The first measured run would then not use FUSE passthrough.
 func (b *bench) load(ctx context.Context) error {
 	const callers = 64 // enough for requests to be batched
 	var files []*dfs.FileStatus
@@ -121,8 +123,9 @@ func (b *bench) load(ctx context.Context) error {
 	return errors.Join(err, syncAll(b.under))
 }
 
-// free empties the worker's cache. The master's view lags by a heartbeat, so free checks the
-// worker's directory and repeats the Free call.
+// free empties the worker's cache. The master learns of newly cached blocks only with the next
+// heartbeat, so one Free call can miss some. free therefore repeats the call until the worker's
+// directory holds no data.
 func (b *bench) free(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, backgroundTimeout)
 	defer cancel()
@@ -150,8 +153,9 @@ func holdsData(dir string) (found bool) {
 	return found
 }
 
-// listings lists a huge directory once on each target. The cluster's copy is created through a
-// client, so that loading metadata from the under store is not measured.
+// listings measures listing a huge directory, once on each file system under test. Forebay's
+// directory is created through a client, so that loading metadata from the under store is not
+// measured.
 func (b *bench) listings(ctx context.Context, servers []server) error {
 	if b.cfg.Entries == 0 {
 		return nil
@@ -180,8 +184,9 @@ func (b *bench) listings(ctx context.Context, servers []server) error {
 	return b.listHuge(b.native())
 }
 
-// listHuge lists the huge directory and notes the daemon's memory at the start, middle and end. The
-// daemon must keep a node for each entry that the kernel caches.
+// listHuge lists the huge directory, and adds a note with the FUSE daemon's memory usage at the
+// start, in the middle and at the end. Memory grows because the daemon must keep a node for each
+// entry that the kernel caches.
 func (b *bench) listHuge(t Target) error {
 	dir := filepath.Join(t.Dir, "huge")
 	if t.isForebay {
@@ -221,11 +226,13 @@ func listNames(dir string, want int, batch func(before int)) error {
 	}
 }
 
-// megabytes returns the resident memory of the target's FUSE daemon, or 0 if it has none.
+// megabytes returns the resident memory of the file system's FUSE daemon in MB, or 0 if there is no
+// daemon.
 func (t Target) megabytes() int {
 	var size, resident int
 	if len(t.Daemons) > 0 {
-		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", t.Daemons[0])) // cpu reports a missing process
+		// On error the result is 0; Target.cpu reports a daemon that exited.
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", t.Daemons[0]))
 		_, _ = fmt.Sscan(string(text), &size, &resident)
 	}
 	return resident * os.Getpagesize() / 1e6

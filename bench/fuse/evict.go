@@ -14,8 +14,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// evict drops the target's files from the kernel's page cache. It does not affect the files that
-// its daemon reads from.
+// evict drops the data set's files under t.Dir from the kernel's page cache. For a FUSE mount, the
+// underlying files that the daemon reads stay cached.
 func (b *bench) evict(t Target) error {
 	return b.cfg.Rec.Uncounted("drop the page cache, "+t.Name, func() error {
 		if err := dropPages(filepath.Join(t.Dir, "large")); err != nil {
@@ -46,8 +46,8 @@ func syncAll(dir string) error {
 	return unix.Syncfs(int(f.Fd()))
 }
 
-// warmBackingFiles reads the files that a target's daemon serves from, so that they are in the page
-// cache.
+// warmBackingFiles reads the underlying files from which t's FUSE daemon serves data, so that they
+// are in the page cache.
 func (b *bench) warmBackingFiles(t Target) error {
 	if t.backingDir == "" {
 		return nil

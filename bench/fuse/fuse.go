@@ -63,16 +63,19 @@ type Config struct {
 	Masters       int      // 3 for a replicated journal
 	MetadataFiles int      // number of files to create, rename and remove
 	Entries       int      // size of the huge directory; 0 skips it
-	Loopback      []string // command that calls Loopback with two more arguments; nil skips it
-	Rclone        string   // path of rclone; empty skips it
-	Peers         []Target
-	Rec           *record.Recorder
+	// Loopback is the command that runs the function Loopback in a new process. The source
+	// directory and the mount point are appended to it. If nil, the loopback file system is not
+	// measured.
+	Loopback []string
+	Rclone   string // path of rclone; empty skips it
+	Peers    []Target
+	Rec      *record.Recorder
 }
 
 // Part is a group of measurements that can run by itself.
 type Part string
 
-// The parts.
+// The groups of measurements.
 const (
 	Small    Part = "small"    // reads of small files: first epoch, warm and evicted
 	Large    Part = "large"    // reads of the large file
@@ -99,7 +102,7 @@ type Target struct {
 
 	backingDir string // the directory that the daemon reads from, if known
 	isForebay  bool   // whether this is a Forebay FUSE mount
-	once       bool   // measure only in run 1, because it is very slow
+	once       bool   // measure this file system only once, because it is very slow
 }
 
 const (
@@ -155,19 +158,22 @@ func Run(ctx context.Context, cfg Config) error {
 	return b.onNewMounts(ctx, others)
 }
 
-// capacityBytes returns a worker capacity at which nothing is evicted and the large file can use
-// passthrough, which is limited to half of a tier.
+// capacityBytes returns the worker's cache capacity: three times the size of the data set. Nothing
+// is then evicted, and the large file qualifies for FUSE passthrough, which may pin at most half of
+// a cache tier.
 func (cfg Config) capacityBytes() int64 {
 	return 3 * (int64(largeBytes) + int64(cfg.Files)*cfg.fileBytes())
 }
 
 func (cfg Config) fileBytes() int64 { return cmp.Or(int64(cfg.KiB)<<10, smallBytes) }
 
-// native returns the under store's directory as a target: the same disk and files, without a
-// daemon.
+// native returns the baseline for the FUSE mounts: the under store's own directory, which holds the
+// same files on the same disk but involves no daemon.
 func (b *bench) native() Target { return Target{Name: "native", Dir: b.under} }
 
-// rounds alternates between the targets, so that changes in machine speed affect all of them.
+// rounds runs the measurements of small files, large files, stats and metadata operations. It
+// alternates between the file systems under test, so that changes in machine speed affect all of
+// them.
 func (b *bench) rounds(ctx context.Context, servers []server) error {
 	permanent := []Target{b.native()}
 	for _, peer := range b.cfg.Peers {
@@ -206,8 +212,8 @@ func (b *bench) rounds(ctx context.Context, servers []server) error {
 	return nil
 }
 
-// onNewMounts runs the parts that need new FUSE mounts. It must run last, because it empties the
-// worker.
+// onNewMounts runs the measurements that need a new FUSE mount each time. It must run last, because
+// the cold reads empty the worker's cache.
 func (b *bench) onNewMounts(ctx context.Context, others []server) error {
 	servers := b.cfg.wanted(append([]server{general}, others...))
 	for _, p := range []struct {
@@ -263,7 +269,7 @@ func (b *bench) writeDataSet(dir string) error {
 
 func name(i int) string { return fmt.Sprintf("%06d.jpg", i) }
 
-// round runs the large-file, stat and metadata measurements once on one target.
+// round runs the large-file, stat and metadata measurements once on one file system.
 func (b *bench) round(ctx context.Context, t Target, run int) error {
 	small, large := filepath.Join(t.Dir, "small"), filepath.Join(t.Dir, "large")
 	steps := []struct {
@@ -291,7 +297,7 @@ func (b *bench) round(ctx context.Context, t Target, run int) error {
 			return err
 		}
 	}
-	if t.Dir != b.under { // Otherwise the page cache would hold one copy per target.
+	if t.Dir != b.under { // Otherwise the page cache would hold one copy of the large file per FUSE mount.
 		if err := dropPages(large); err != nil {
 			return err
 		}
@@ -361,7 +367,8 @@ func (b *bench) each(dir string, fn func(path string) error) (ops, size int64, e
 var buffers = sync.Pool{New: func() any { buf := make([]byte, 1<<20); return &buf }}
 
 // verifyFile reads a file in 1 MiB pieces and compares it with want. It uses raw system calls,
-// because os.Open registers FUSE files, but not disk files, with the poller.
+// because os.Open registers FUSE files with Go's poller but does not register disk files, which
+// would bias the comparison.
 func verifyFile(path string, want []byte) error {
 	fd, err := call(unix.SYS_OPENAT, path, "", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

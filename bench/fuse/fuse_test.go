@@ -21,8 +21,8 @@ func shrinkLargeFile(t *testing.T) {
 	t.Cleanup(func() { largeBytes = before })
 }
 
-// TestRun checks that every measurement runs on every target, including a peer, and that nothing
-// stays mounted.
+// TestRun checks that every measurement runs on every file system, including a directory given in
+// Config.Peers, and that nothing stays mounted.
 func TestRun(t *testing.T) {
 	if f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil {
 		t.Skipf("cannot mount FUSE file systems: %v", err)
@@ -66,7 +66,7 @@ func TestRun(t *testing.T) {
 
 // TestVerifyFile checks that wrong, extra and missing bytes are reported with the file's name.
 func TestVerifyFile(t *testing.T) {
-	want := bytes.Repeat([]byte("0123456789"), 250_000) // more than two pieces
+	want := bytes.Repeat([]byte("0123456789"), 250_000) // longer than two of verifyFile's 1 MiB reads
 	other := bytes.Clone(want)
 	other[len(other)-1]++
 	for name, tt := range map[string]struct {

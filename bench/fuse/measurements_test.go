@@ -27,8 +27,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// checkFurtherRows checks the rows that exist only for some targets, and which daemons' CPU time
-// was counted.
+// checkFurtherRows checks the measurements that only some file systems have, and that server CPU
+// time is counted for FUSE mounts but not for the local disk.
 func checkFurtherRows(t *testing.T, rec *record.Recorder, files int64) {
 	t.Helper()
 	for _, target := range []string{"general", "loopback"} {
@@ -185,8 +185,9 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// TestMetadataRows checks that the warm-up records no rows, that a peer has no persistence rows,
-// and that its directory is cleaned up.
+// TestMetadataRows runs the metadata benchmarks on a plain directory. It checks that the warm-up
+// records no rows, that there are no "until persisted" rows, and that the directory is empty
+// afterwards.
 func TestMetadataRows(t *testing.T) {
 	b := &bench{cfg: Config{MetadataFiles: 19, Rec: record.New("fuse", io.Discard)}}
 	peer := Target{Name: "peer", Dir: t.TempDir()}

@@ -26,8 +26,8 @@ const (
 // backgroundTimeout limits waits for the cluster's background work.
 const backgroundTimeout = 10 * time.Minute
 
-// metadataOps lists the operations on empty files. They use raw system calls, because os.Rename
-// first looks up its target.
+// metadataOps lists the measured metadata operations, which act on empty files. They use raw system
+// calls, because os.Rename would add an lstat of the new name.
 var metadataOps = []struct {
 	name string
 	fn   func(path string) error
@@ -52,9 +52,10 @@ var metadataOps = []struct {
 // atFDCWD is AT_FDCWD as a system call argument.
 const atFDCWD = ^uintptr(-unix.AT_FDCWD - 1)
 
-// call makes a raw system call on a path, and retries on EINTR. If second is not empty, it replaces
-// the argument b. With an ordinary call, the Go runtime would poll the blocked thread every 20 µs,
-// which adds a tenth to the CPU time.
+// call makes a raw *at system call on path with the further arguments a and b, and retries on
+// EINTR. If second is not empty, it is passed as a path in place of b. A raw call bypasses the Go
+// scheduler, which would otherwise poll the blocked thread every 20 µs and add 10% to the measured
+// CPU time.
 func call(number uintptr, path, second string, a, b uintptr) (result uintptr, err error) {
 	first, other, errno := []byte(path+"\x00"), []byte(second+"\x00"), unix.EINTR
 	for errno == unix.EINTR {
@@ -87,8 +88,9 @@ func read(fd uintptr, p []byte) (int, error) {
 	}
 }
 
-// metadata runs metadataOps on files spread over dirs directories. It uses a new tree each time,
-// because targets share the underlying directory.
+// metadata measures metadataOps on files that are spread over dirs directories. It creates a new
+// directory tree each time, because several of the file systems under test are backed by the same
+// directory.
 func (b *bench) metadata(ctx context.Context, t Target, run, dirs int, layout string) error {
 	top, err := os.MkdirTemp(t.Dir, "names")
 	if err != nil {
@@ -100,7 +102,7 @@ func (b *bench) metadata(ctx context.Context, t Target, run, dirs int, layout st
 		}
 	}
 	n := b.cfg.MetadataFiles
-	if run == 0 { // there is no cache to warm up
+	if run == 0 { // the warm-up needs only a few files, because there is no cache to fill
 		n = min(n, threads)
 	}
 	for _, s := range metadataOps {
@@ -119,9 +121,9 @@ func (b *bench) metadata(ctx context.Context, t Target, run, dirs int, layout st
 	return b.drain(ctx)
 }
 
-// measureMetadata records do. On a Forebay FUSE mount with waits set, it records a second row that
-// includes waiting for persistence, so that the next operation does not pay for this one's
-// background work.
+// measureMetadata measures do. If t is a Forebay FUSE mount and waits is set, it then waits until
+// the changes have reached the under store, and records a second row that includes the wait. The
+// wait also keeps this background work out of the next measurement.
 func (b *bench) measureMetadata(ctx context.Context, t Target, name string, run int, waits bool, do work) error {
 	if !t.isForebay || !waits {
 		return b.measure(t, name, run, do)
@@ -134,7 +136,8 @@ func (b *bench) measureMetadata(ctx context.Context, t Target, name string, run 
 	})
 }
 
-// drain waits until all files are persisted. The polling counts toward the leader's CPU time.
+// drain waits until all files are persisted to the under store. It polls the leader, which adds
+// slightly to the measured CPU time.
 func (b *bench) drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, backgroundTimeout)
 	defer cancel()

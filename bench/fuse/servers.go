@@ -25,11 +25,12 @@ type server struct {
 	flags    []string // flags for forebay mount, if command is nil
 	command  []string // another daemon, run with the source directory and mount point
 	readOnly bool
-	once     bool // see Target
+	once     bool // measure this file system only once, because it is very slow
 }
 
-// The configurations of Forebay's FUSE mount. The one without passthrough is read-only, because
-// passthrough does not affect the metadata benchmarks.
+// The configurations of Forebay's FUSE mount that are measured. The configuration without
+// passthrough is marked read-only to skip the create, rename and remove benchmarks, which
+// passthrough does not affect.
 var (
 	general = server{name: "general", flags: []string{"--profile", "general"}}
 	dataset = server{
@@ -41,8 +42,8 @@ var (
 	}
 )
 
-// Daemons lists the targets that Config.Exclude can skip. With many files, each takes minutes per
-// round.
+// Daemons lists the names of the FUSE file systems that Config.Exclude can skip. With many files,
+// each adds minutes to every round.
 var Daemons = []string{general.name, forebayServers[1].name, dataset.name, "loopback"}
 
 // wanted removes the excluded servers.
@@ -68,8 +69,9 @@ func (cfg Config) others() (all []server) {
 	return all
 }
 
-// mount starts a server at a new mount point. The caller must call end. For Forebay, the target's
-// Daemons include all masters and the worker, with the FUSE daemon first, as megabytes expects.
+// mount mounts the file system s at a new mount point. The caller must call end to unmount it. For
+// Forebay, t.Daemons lists the FUSE daemon first, which Target.megabytes relies on, and then its
+// supervisor, the masters and the worker.
 func (b *bench) mount(ctx context.Context, s server) (t Target, end func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -78,7 +80,7 @@ func (b *bench) mount(ctx context.Context, s server) (t Target, end func(), err 
 	if s.command != nil {
 		return s.start(ctx, b.under, filepath.Join(filepath.Dir(b.under), name))
 	}
-	// With the supervisor, as in production.
+	// --restart runs the daemon under a supervisor process, as in production.
 	m, err := b.c.Mount(ctx, name, append([]string{"--restart"}, s.flags...)...)
 	if err != nil {
 		return t, nil, err
@@ -166,7 +168,8 @@ func poll(ctx context.Context, done func() (bool, error)) error {
 	}
 }
 
-// cpu returns the total CPU time of the target's daemons. It fails if one has exited.
+// cpu returns the total CPU time of the processes that serve the file system. It fails if any of
+// them has exited.
 func (t Target) cpu() (sum time.Duration, err error) {
 	for _, pid := range t.Daemons {
 		used := testcluster.ProcessCPU(pid)

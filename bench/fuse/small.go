@@ -14,14 +14,16 @@ import (
 const (
 	firstEpoch = "list and read 100 KiB files, first epoch"
 	warm       = "read 100 KiB files, warm"
-	// The kernel has the pages but must revalidate them, as between epochs.
+	// In this pass the kernel still has the pages, but the cached attributes have expired and must
+	// be revalidated, as happens between the epochs of a training job.
 	warmRevalidated   = "read 100 KiB files, warm, after a second"
 	evicted           = "read 100 KiB files, evicted"
 	warmAfterEviction = "read 100 KiB files, warm, after they were evicted"
 )
 
-// smallRuns measures the small files, alternating between the targets. Each run uses a new FUSE
-// mount, because its behavior depends on earlier reads, so there is no warm-up.
+// smallRuns measures reads of the small files, alternating between the file systems under test. A
+// FUSE mount's behavior depends on earlier reads, so each run uses a new mount and there is no
+// warm-up run.
 func (b *bench) smallRuns(ctx context.Context, permanent []Target, servers []server) error {
 	for run := 1; run <= b.cfg.Runs; run++ {
 		for _, t := range permanent {

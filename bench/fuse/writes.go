@@ -9,8 +9,8 @@ import (
 	"slices"
 )
 
-// writes measures writing a sixteenth of the large file to each target, in small pieces like a log
-// and in large pieces like a checkpoint.
+// writes measures sequential writes of a 64 MiB file on each file system. It writes once in 4 KiB
+// pieces, like a log, and once in 1 MiB pieces, like a checkpoint.
 func (b *bench) writes(ctx context.Context, servers []server) error {
 	for run := range b.cfg.Runs + 1 {
 		// The first write is a warm-up.
@@ -32,8 +32,9 @@ func (b *bench) writes(ctx context.Context, servers []server) error {
 	return nil
 }
 
-// write records one row without and one with the close, because Forebay makes the data durable in
-// close and a local disk does not.
+// write writes a file in pieces of the given size and records two rows: the time of the writes
+// alone, and the time including close. Forebay makes the data durable in close, whereas a local
+// disk does not.
 func (b *bench) write(t Target, run, piece int) error {
 	content := b.large[:len(b.large)/16]
 	path, name := filepath.Join(t.Dir, fmt.Sprintf("written-%d-%d", b.mounts, piece)),

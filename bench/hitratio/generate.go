@@ -30,7 +30,7 @@ func Generate(name string, accesses int, seed uint64) (*Trace, error) {
 	case "zipf", "scans":
 		popular := rand.NewZipf(r, skew, 1, uint64(accesses/5))
 		for i := range accesses {
-			if name == "scans" && i%(accesses/20) < accesses/50 { // two fifths of the time
+			if name == "scans" && i%(accesses/20) < accesses/50 { // scans make up two fifths of the accesses
 				// Scans use negative keys, each only once.
 				b.add(-1-i, 1)
 				continue
@@ -67,7 +67,7 @@ func query(b *builder[int], r *rand.Rand, accesses int) {
 	today := 30 + len(b.trace.Accesses)*400/accesses
 	days := 1 + int(rand.NewZipf(r, 1.5, 1, 29).Uint64())
 	chosen := 1 + r.IntN(5)
-	if r.IntN(200) == 0 { // a report
+	if r.IntN(200) == 0 { // one query in 200 reads a single column of all partitions
 		days, chosen = today, 1
 	}
 	first := r.IntN(3) * r.IntN(columns) / 2 // favors the first columns

@@ -20,14 +20,14 @@ func TestByHand(t *testing.T) {
 	}{
 		{"1 2 3 4 1 2 5 1 2 3 4 5", 3, map[string]int{"lru": 2, "sieve": 2, "s3-fifo": 2, Optimum: 5}},
 		{"1 2 3 4 1 2 5 1 2 3 4 5", 4, map[string]int{"lru": 4, Optimum: 6}},
-		// a is used twice before a scan. S3-FIFO needs a third access to keep it.
+		// Object a is accessed twice before a scan. S3-FIFO would keep a only after three accesses.
 		{"a a b c d e a", 3,
 			map[string]int{"lru": 1, "s3-fifo": 1, "sieve": 2, "w-tinylfu": 2, "epoch": 2, Optimum: 2}},
 		{"a a a b c d e a", 3,
 			map[string]int{"lru": 2, "s3-fifo": 3, "sieve": 3, "w-tinylfu": 3, "epoch": 3, Optimum: 3}},
-		// three epochs in the same order, on which LRU never hits
+		// Three epochs read the objects in the same order, so LRU never hits.
 		{"1 2 3 4 1 2 3 4 1 2 3 4", 2, map[string]int{"lru": 0, "epoch": 3, Optimum: 3}},
-		{"1 1 1", 0, map[string]int{"lru": 0, Optimum: 0}}, // larger than the cache
+		{"1 1 1", 0, map[string]int{"lru": 0, Optimum: 0}}, // the object is larger than the cache
 	} {
 		trace, err := Read("by hand", strings.NewReader(strings.ReplaceAll(test.accesses, " ", "\n")))
 		if err != nil {
@@ -129,7 +129,8 @@ func TestGenerated(t *testing.T) {
 		}
 	}
 	if got := ratios["epochs epoch"]; got < .08 {
-		// At best, a tenth of the accesses hit in nine of ten epochs.
+		// The cache holds a tenth of the files and the first of ten epochs always misses, so the
+		// best possible hit ratio is 0.09.
 		t.Errorf("the epoch policy's hit ratio is %.4f, want nearly .09", got)
 	}
 }

@@ -28,8 +28,9 @@ func newContent() *content {
 	return c
 }
 
-// piece returns piece k of file i in a set. The caller must not modify it. Both multipliers are
-// odd, so neighboring files and pieces never share an offset.
+// piece returns the k-th MiB of file i of s. The caller must not modify the result. The offset into
+// the pool is a hash of i and k. Its multipliers are odd, so neighboring files and pieces get
+// different offsets.
 func (c *content) piece(s Set, i, k int) []byte {
 	at := (i*2654435761 + k*40503 + len(s.Name)) % numOffsets
 	return c.pool[at : at+int(min(pieceBytes, s.Bytes-int64(k)*pieceBytes))]

@@ -138,7 +138,7 @@ func TestScheduleErrors(t *testing.T) {
 	}{
 		"given up": {over, ScheduleConfig{Runs: 1, Tasks: 100, Jobs: 10}, context.Canceled.Error()},
 		"no tasks": {t.Context(), ScheduleConfig{Runs: 1, Tasks: 0, Jobs: 10}, "nothing to do"},
-		// Fewer tasks than segments.
+		// The work is measured in ten segments, so with five tasks a segment is empty.
 		"too few tasks": {t.Context(), ScheduleConfig{Runs: 1, Tasks: 5, Jobs: 10}, "nothing to do"},
 	} {
 		tt.cfg.Rec = record.New("x", io.Discard)
@@ -149,8 +149,8 @@ func TestScheduleErrors(t *testing.T) {
 	}
 }
 
-// TestDriver checks that the driver lists contiguous ranges, completes each task once and counts
-// journal records.
+// TestDriver checks that the fake directory listings cover contiguous path ranges, that each task
+// is completed once, and that journal records are counted.
 func TestDriver(t *testing.T) {
 	const tasks = 3*job.ListingTasks + 7
 	d := newDriver(tasks)

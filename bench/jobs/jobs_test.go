@@ -16,8 +16,8 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
-// fakeRclone returns a script that copies directly from the S3 server's directory and then runs the
-// command after.
+// fakeRclone returns the path of a script that stands in for rclone. The script copies directly
+// from the S3 server's directory, and then runs the shell command given in after.
 func fakeRclone(t *testing.T, after string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "rclone")
@@ -30,7 +30,8 @@ mkdir -p "$2" && cp -r "$(dirname "$(dirname "$2")")/buckets/${1#bench:}/." "$2"
 	return path
 }
 
-// TestLoad checks that both sides load and verify both sets.
+// TestLoad checks that Forebay and rclone each copy and verify a set of small files and a set of
+// large files.
 func TestLoad(t *testing.T) {
 	cfg := loadConfig(t)
 	cfg.Binary, cfg.Rclone = nodetest.Binary(t), fakeRclone(t, "true")
@@ -136,7 +137,8 @@ func TestEach(t *testing.T) {
 	}
 }
 
-// TestSchedule checks that all tasks complete and that the segments add up.
+// TestSchedule checks that all tasks complete, and that each tenth of the work gets a row and a
+// heap sample.
 func TestSchedule(t *testing.T) {
 	rec := record.New("jobs-schedule", io.Discard)
 	tasks, jobs, err := Schedule(t.Context(), ScheduleConfig{Runs: 1, Tasks: 5000, Jobs: 300, Rec: rec})

@@ -2,8 +2,9 @@
 // `rclone copy` from the same server to the local disk. Schedule stresses the scheduler alone with
 // very many tasks and jobs.
 //
-// Both sides of Load start empty, and their results are verified byte by byte. The cluster is
-// verified with the S3 server stopped, so the data must come from its cache.
+// In Load, the cluster's cache and rclone's destination both start empty, and both copies are
+// verified byte by byte. The cluster's copy is read with the S3 server stopped, so the data must
+// come from the cache.
 package jobs
 
 import (
@@ -89,15 +90,16 @@ func Load(ctx context.Context, cfg LoadConfig) error {
 				return err
 			}
 		}
-		slices.Reverse(sides) // alternate which side goes first
+		slices.Reverse(sides) // alternate whether Forebay or rclone goes first
 	}
 	cfg.Rec.Note("server CPU covers all masters and workers; client CPU is rclone's, or that of this process while " +
 		"it waits for the job; the S3 server is in neither")
 	return nil
 }
 
-// loadBench is the state of one comparison. dir holds the bucket and the output of all runs. The S3
-// server is restarted for each run, so that one side does not warm it up for the other.
+// loadBench is the state of one comparison between Forebay and rclone. dir holds the bucket and the
+// output of all runs. The S3 server is restarted for each run, so that neither tool benefits from a
+// server that the other has warmed up.
 type loadBench struct {
 	cfg  LoadConfig
 	dir  string
@@ -215,7 +217,8 @@ func (b *loadBench) byForebay(ctx context.Context, run int) error {
 }
 
 // resetCaches gives each run the same starting state. It syncs earlier writes and drops large
-// source files from the page cache, where the amount left would depend on the previous run.
+// source files from the page cache. Otherwise the previous run would determine how much of them is
+// still cached.
 func (b *loadBench) resetCaches(server *s3server.Server, s Set) error {
 	syscall.Sync()
 	if b.cfg.Cold {
@@ -223,7 +226,7 @@ func (b *loadBench) resetCaches(server *s3server.Server, s Set) error {
 	}
 	for i := 0; i < s.Files && s.Bytes >= discardedBytes; i++ {
 		if f, err := os.Open(filepath.Join(server.Dir, bucket, s.name(i))); err == nil {
-			// A missing file fails the run later.
+			// Errors are ignored. If a file is missing, the measurement itself fails.
 			_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 			_ = f.Close()
 		}
@@ -234,7 +237,7 @@ func (b *loadBench) resetCaches(server *s3server.Server, s Set) error {
 // discard removes the large files below dir. Small files stay until the end, because ext4 skips
 // recently deleted inodes when allocating, which would slow down the next run.
 func discard(dir string) {
-	// Anything left is removed at the end.
+	// Errors are ignored, because Load removes the whole directory at the end.
 	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return nil

@@ -15,8 +15,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// ScheduleConfig configures Schedule. Tasks and Jobs must each be at least 10, the number of
-// segments.
+// ScheduleConfig configures Schedule. Tasks and Jobs must each be at least 10, because the work is
+// measured in ten equal segments.
 type ScheduleConfig struct {
 	Runs  int
 	Tasks int // tasks in the large job
@@ -36,9 +36,10 @@ const (
 	segments    = 10
 )
 
-// Schedule measures the scheduler's CPU time per task and its memory, in this process and without a
-// journal. Each row covers an equal segment of the work, so any slowdown over time is visible.
-// tasks and jobs are the last run's heap sizes during the large job and while jobs were queued.
+// Schedule measures the job scheduler's CPU time per task and its memory, in this process and
+// without a journal. It records a row for each tenth of the work, so any slowdown over time is
+// visible. It returns two series of heap sizes from the last run: tasks was sampled while one large
+// job ran, and jobs while many small jobs were being queued.
 func Schedule(ctx context.Context, cfg ScheduleConfig) (tasks, jobs Heap, err error) {
 	for run := range cfg.Runs {
 		if tasks, err = cfg.large(ctx, run+1); err != nil {
@@ -51,8 +52,9 @@ func Schedule(ctx context.Context, cfg ScheduleConfig) (tasks, jobs Heap, err er
 	return tasks, jobs, nil
 }
 
-// large runs one job with many tasks. It also notes how many tasks were open at once, because the
-// scheduler lists a job incrementally and its memory must not grow with the job.
+// large runs one job with many tasks. It also notes the largest number of unfinished tasks that the
+// scheduler held at once. The scheduler creates tasks incrementally, so this number must not grow
+// with the size of the job.
 func (cfg ScheduleConfig) large(ctx context.Context, run int) (Heap, error) {
 	d := newDriver(cfg.Tasks)
 	if err := d.submit("root"); err != nil {
@@ -109,8 +111,9 @@ func (cfg ScheduleConfig) queued(ctx context.Context, run int) (Heap, error) {
 	return queued, d.checkFinished(tasks)
 }
 
-// measure records one segment of work, and then the heap size after a garbage collection, which is
-// not timed. reached is the total progress after the segment.
+// measure calls work and records a row for it. It then runs an untimed garbage collection and
+// samples the heap size. reached is the number of tasks or jobs handled so far, and is stored with
+// the sample.
 func (cfg ScheduleConfig) measure(
 	ctx context.Context, name string, run, reached int, d *driver, work func() int,
 ) error {
@@ -142,9 +145,10 @@ func (h Heap) String() string {
 	return strings.Join(text, ", ")
 }
 
-// driver stands in for the master and the executors. It answers listing tasks with the configured
-// number of tasks, and completes all other tasks at once. Its clock advances one millisecond per
-// task, so runs are deterministic.
+// driver stands in for the master and for the workers that execute tasks. When it leases a task
+// that lists a directory, it reports made-up results that yield the configured number of new tasks.
+// It completes all other tasks at once. Its clock advances one millisecond per task, so runs are
+// deterministic.
 type driver struct {
 	s      *job.Scheduler
 	now    time.Time
@@ -177,8 +181,9 @@ func (d *driver) log() {
 	}
 }
 
-// step leases tasks up to the limit and completes the oldest, until it has completed one that is
-// not a listing. It returns false if no tasks are left.
+// step leases tasks until it holds maxLeased, and completes the oldest. It repeats this until it
+// has completed a task that processes files, as opposed to one that lists a directory. It returns
+// false if no tasks are left.
 func (d *driver) step() bool {
 	for {
 		for len(d.held) < maxLeased {

@@ -17,16 +17,18 @@ import (
 	"github.com/forebay/forebay/system/journal/raftjournal"
 )
 
-// loop is a replicated log without a real state machine. propose must preserve the order of its
-// calls.
+// loop is a replicated log without a real state machine, used as a baseline for the masters'
+// throughput.
 type loop struct {
-	// Returns a function that waits for the commit.
+	// propose appends an entry, and returns a function that waits for the entry to commit. Entries
+	// must be appended in the order of the calls.
 	propose func(context.Context, []byte) func(context.Context) error
 	stop    func()
 }
 
-// run proposes enough entries of shape s for the given number of operations, keeping inFlight of
-// them outstanding. It returns the number of operations covered.
+// run proposes as many entries as the given number of operations would fill, and keeps inFlight
+// entries outstanding. s gives the size of an entry and the operations per entry. run returns the
+// number of operations that the entries represent.
 func (l *loop) run(ctx context.Context, s shape, operations, inFlight int) (int64, error) {
 	entries := max(int(float64(operations)/s.operations), 1)
 	var pending []func(context.Context) error
@@ -47,7 +49,7 @@ func (l *loop) run(ctx context.Context, s shape, operations, inFlight int) (int6
 	return int64(float64(entries) * s.operations), nil
 }
 
-// close stops the members. It does nothing if l is nil.
+// close stops the members of the Raft group. It does nothing if l is nil.
 func (l *loop) close() {
 	if l != nil {
 		l.stop()
@@ -55,7 +57,8 @@ func (l *loop) close() {
 }
 
 // journalLoop starts Forebay's journal with n members on loopback and one disk, without masters. It
-// returns after the leader's barrier, so that the election is not measured.
+// returns once a leader is elected and has committed an entry, so that the election is not
+// measured.
 func journalLoop(ctx context.Context, n int) (*loop, error) {
 	members, err := loopback(n)
 	if err != nil {

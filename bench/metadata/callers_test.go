@@ -39,7 +39,8 @@ func TestParallel(t *testing.T) {
 	}
 }
 
-// TestShapeWithoutEntries checks that a run without proposals yields a usable shape.
+// TestShapeWithoutEntries checks that the average entry size is computed without dividing by zero
+// when no entries were proposed.
 func TestShapeWithoutEntries(t *testing.T) {
 	for _, p := range []proposed{{}, {entries: 7, bytes: 900}} {
 		if s := p.since(p, 10); s.operations != 10 || s.bytes != 0 || s.single().bytes != 0 {

@@ -102,7 +102,8 @@ func workloads(ctx context.Context, n *network, run, total int) map[string]func(
 	}
 }
 
-// prepared returns a network on a fake after calling prepare.
+// prepared returns a network benchmark that is connected to a fake master, after network.prepare
+// has created its files.
 func prepared(t *testing.T) (*network, *fake) {
 	t.Helper()
 	f := newFake()
@@ -113,7 +114,7 @@ func prepared(t *testing.T) (*network, *fake) {
 	return n, f
 }
 
-// filled returns a network on a fake with 100 files inserted directly.
+// filled returns a network benchmark that is connected to a fake master with 100 files.
 func filled() (*network, *fake) {
 	f := newFake()
 	n := &network{call: f.execute}
@@ -173,7 +174,7 @@ func TestWorkloadsDetectWrongResults(t *testing.T) {
 			n, f := filled()
 			left := 300
 			f.corrupt = func(q *proto.Operation, r *proto.Result) *proto.Result {
-				if r.Status == nil { // a session or directory result
+				if r.Status == nil { // leave the results of OpenSession and MakeDirectory intact
 					return r
 				}
 				if left--; left == 0 {
@@ -200,7 +201,8 @@ func TestWorkloadsCanceled(t *testing.T) {
 	}
 }
 
-// TestEach checks that each caller does its share in order and that any error is returned.
+// TestEach checks that each caller performs its part of the operations in order, and that any error
+// is returned.
 func TestEach(t *testing.T) {
 	n := &network{}
 	for _, total := range []int{0, 63, 64, 65, 1000} {
@@ -238,7 +240,7 @@ func TestEmptyMeasurement(t *testing.T) {
 	}); err == nil || !strings.Contains(err.Error(), "too few") {
 		t.Errorf("%v", err)
 	}
-	cfg.Files = 100 // fewer than one journal entry holds
+	cfg.Files = 100 // too few operations to fill one journal entry
 	if err := Journal(t.Context(), cfg); err == nil {
 		t.Error("a journal without an entry was measured")
 	}
@@ -282,8 +284,8 @@ func TestTreePathsOfAnySize(t *testing.T) {
 	}
 }
 
-// TestSequencesModel checks under concurrency that ackedBelow never decreases and never passes an
-// open sequence number.
+// TestSequencesModel checks under concurrency that ackedBelow never decreases, and never exceeds a
+// sequence number that has not been released.
 func TestSequencesModel(t *testing.T) {
 	s := &sequences{open: map[uint64]bool{}}
 	var mu sync.Mutex

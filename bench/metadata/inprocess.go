@@ -1,14 +1,14 @@
 // Package metadata benchmarks the master, both in this process and through gRPC. Each measurement
 // warms up, runs several times and verifies its results. No worker or under store is involved.
 //
-// The measurements bound each other. Inode store lookups bound stats, and the journal alone bounds
-// durable creates. In-process creates add the namespace, and the gRPC measurements add the network,
-// with unary, coalesced and batched calls. When a row regresses, first check the row that bounds
-// it.
+// The measurements add one layer at a time. The rate of inode store lookups is an upper bound for
+// stats, and the rate of the journal alone is an upper bound for durable creates. In-process
+// creates add the namespace code, and the gRPC measurements add the network. When a result
+// regresses, first check the measurement of the layer below it.
 //
 // Operations per second depend on the whole machine and its background load, so compare them only
-// within one run. Operations per server CPU-second reflect the code's cost. For in-process
-// measurements, that is the CPU time of this process.
+// within one run. Operations per server CPU-second reflect the code's cost. In-process measurements
+// use the CPU time of this process instead.
 package metadata
 
 import (
@@ -87,9 +87,9 @@ func (cfg Config) timed(name string, serverCPU func() time.Duration, work func(r
 // noServerCPU is the server CPU time of an in-process measurement.
 func noServerCPU() time.Duration { return 0 }
 
-// Lookups compares cached lookups of 4-component paths in the Pebble store and the heap store. The
-// heap store is the upper bound, and the difference is the cost of supporting state larger than
-// memory.
+// Lookups measures cached lookups of 4-component paths in two inode stores: the one backed by
+// Pebble and the purely in-memory ("heap") one. The difference is the cost of supporting a
+// namespace larger than memory.
 func Lookups(cfg Config) error {
 	dir, err := os.MkdirTemp("", "forebay-bench-")
 	if err != nil {
@@ -339,7 +339,8 @@ func createSome(
 	return nil
 }
 
-// Fill creates n files as fast as possible. Each call on a cluster needs a different run.
+// Fill creates n files as fast as possible. run determines the directory names and session nonces,
+// so each call on the same cluster must pass a different value.
 func Fill(ctx context.Context, send ExecuteFunc, run, n int) (int64, error) {
 	return createAll(ctx, execute(send), run, n)
 }
@@ -357,8 +358,9 @@ func Trickle(ctx context.Context, send ExecuteFunc, dir string, nonce uint64, pa
 	return done.Load(), err
 }
 
-// Journal measures the durable journal alone, with three entries in flight that are as large as
-// group commit makes them. It is the upper bound for creates on this disk.
+// Journal measures the durable journal without a master. It keeps three entries in flight, each the
+// size of 512 operations, as a busy master's group commit does. The result is the upper bound for
+// creates on this disk.
 func Journal(ctx context.Context, cfg Config) error {
 	dir, err := os.MkdirTemp("", "forebay-bench-")
 	if err != nil {

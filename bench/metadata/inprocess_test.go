@@ -38,8 +38,8 @@ func TestStoresHoldTheSame(t *testing.T) {
 	}
 }
 
-// TestLoop checks that a nil loop can be closed, that commit errors are returned, and that entries
-// have the requested shape.
+// TestLoop checks that a nil loop can be closed, that loop.run returns commit errors, and that it
+// proposes the right number of entries of the requested size.
 func TestLoop(t *testing.T) {
 	var none *loop
 	none.close()
@@ -47,7 +47,8 @@ func TestLoop(t *testing.T) {
 	l := &loop{propose: func(context.Context, []byte) func(context.Context) error {
 		return func(context.Context) error { return broken }
 	}}
-	for _, operations := range []int{1, 100} { // the error occurs in the final wait, and inside the loop
+	// With 1 the error occurs after the last proposal, and with 100 between proposals.
+	for _, operations := range []int{1, 100} {
 		if _, err := l.run(t.Context(), shape{operations: 2, bytes: 10}, operations, 3); !errors.Is(err, broken) {
 			t.Errorf("%d operations: %v", operations, err)
 		}

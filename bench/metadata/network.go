@@ -57,13 +57,14 @@ type network struct {
 	paths  []string
 }
 
-// statusFiles is large enough to span many directories and small enough to stay in the master's
-// cache.
+// statusFiles is the number of files that the stat measurements use. It is large enough to span
+// many directories and small enough to stay in the master's cache.
 const statusFiles = 10_000
 
-// run measures each kind of call, from slowest to fastest. Slow kinds get fewer operations, so that
-// runs take similar times. Each kind of create uses its own range of run numbers, to keep
-// directories and session nonces distinct.
+// run measures stats and creates with each style of RPC: unary, coalesced and batched. The slower
+// styles get fewer operations, so that all runs take similar times. Directory names and session
+// nonces are derived from the run number, so some create measurements add an offset to keep theirs
+// unique.
 func (n *network) run(ctx context.Context) error {
 	if err := n.prepare(ctx); err != nil {
 		return err
@@ -285,11 +286,12 @@ func (n *network) createsCoalesced(ctx context.Context, run, callers, total int)
 	})
 }
 
-// sequences allocates a session's sequence numbers, starting at 1, and tracks which have completed.
-// It is safe for concurrent use.
+// sequences allocates a session's sequence numbers, starting at 1, and tracks which operations have
+// completed. It is safe for concurrent use.
 //
-// Every number below ackedBelow has been released. This matters because the master then discards
-// those results, and a retry would fail. low never decreases and is at most last+1.
+// The client sends the result of ackedBelow to the master, which then discards its saved results
+// for all lower numbers. ackedBelow must therefore never pass an operation that could still be
+// retried.
 type sequences struct {
 	mu   sync.Mutex
 	last uint64

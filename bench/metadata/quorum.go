@@ -26,11 +26,16 @@ import (
 // quorumSizes lists the cluster sizes to measure.
 var quorumSizes = []int{1, 3, 5}
 
-// Quorums measures durable creates on 1, 3 and 5 in-process masters, next to the journal alone and
-// stock hashicorp/raft with the same number of members. Those two get entries of the same size and
-// concurrency as the masters proposed, so batching does not explain any difference. A third
-// baseline gives hashicorp/raft one entry per operation. Finally it measures stats at each
-// consistency level.
+// Quorums measures durable creates on 1, 3 and 5 in-process masters. It compares them with three
+// baselines that have the same number of members:
+//
+//   - Forebay's journal without masters;
+//   - stock hashicorp/raft;
+//   - stock hashicorp/raft with one entry per operation.
+//
+// The first two baselines get entries of the same size and concurrency as the masters proposed, so
+// batching does not explain any difference. Finally Quorums measures stats at each consistency
+// level.
 //
 // All members share this machine's cores and disk, so five masters do five times the work of one.
 func Quorums(ctx context.Context, cfg Config) error {
@@ -46,8 +51,8 @@ func Quorums(ctx context.Context, cfg Config) error {
 // masterGCPercent is the GOGC that a master process sets.
 const masterGCPercent = 400
 
-// quorumOf measures one cluster size. It interleaves the variants, so that changes in disk speed
-// affect all of them.
+// quorumOf measures a cluster of n masters and its baselines. It alternates between them, so that
+// changes in disk speed affect all of them.
 func quorumOf(ctx context.Context, cfg Config, n int) error {
 	q, err := startMasters(ctx, n)
 	if err != nil {
@@ -90,7 +95,7 @@ func quorumOf(ctx context.Context, cfg Config, n int) error {
 		}{
 			{"journal alone, %d members", alone, like, raftjournal.MaxInFlight, cfg.Files},
 			{"bare hashicorp/raft, %d members", bare, like, raftjournal.MaxInFlight, cfg.Files},
-			// Much slower.
+			// This baseline is much slower, so it gets a tenth of the operations.
 			{"bare, one entry per operation, %d members", bare, like.single(), callers * batchSize, cfg.Files / 10},
 		} {
 			err := one.timed(fmt.Sprintf(baseline.name, n), noServerCPU, func(int) (int64, error) {
@@ -233,7 +238,7 @@ func (c counted) Propose(ctx context.Context, data []byte) journal.Pending {
 	return c.Journal.Propose(ctx, data)
 }
 
-// proposed is a snapshot of a tally.
+// proposed holds the number of journal entries and bytes proposed up to some moment.
 type proposed struct{ entries, bytes int64 }
 
 func (q *masters) entries() proposed { return proposed{q.tally.entries.Load(), q.tally.bytes.Load()} }
@@ -244,18 +249,18 @@ type shape struct {
 	bytes      int
 }
 
-// single returns the shape of an entry with only one of the operations.
+// single returns the size that an entry would have without batching, that is, with one operation.
 func (s shape) single() shape { return shape{1, int(float64(s.bytes) / s.operations)} }
 
-// since returns the average shape of the entries proposed after before, which held the given number
-// of operations.
+// since returns the average size and operation count of the journal entries proposed between the
+// snapshots before and p. operations is the total number of operations in those entries.
 func (p proposed) since(before proposed, operations int) shape {
 	entries := max(p.entries-before.entries, 1)
 	return shape{float64(operations) / float64(entries), int((p.bytes - before.bytes) / entries)}
 }
 
-// statusBatch is the number of stats per call. A run has statusRounds stats per file, because stats
-// are fast.
+// statusBatch is the number of stats per call. A run performs statusRounds stats for each created
+// file, because stats are much faster than creates.
 const (
 	statusBatch  = 64
 	statusRounds = 8

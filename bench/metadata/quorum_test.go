@@ -26,7 +26,8 @@ func TestQuorumOf(t *testing.T) {
 	}
 }
 
-// TestShape checks the average entry shape computed from two tallies.
+// TestShape checks the average size and operation count of a journal entry, computed from two
+// snapshots of the proposal counters.
 func TestShape(t *testing.T) {
 	got := proposed{entries: 14, bytes: 5000}.since(proposed{entries: 4, bytes: 1000}, 80)
 	if got != (shape{operations: 8, bytes: 400}) || got.single() != (shape{operations: 1, bytes: 50}) {

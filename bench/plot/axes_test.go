@@ -62,8 +62,8 @@ func TestDecades(t *testing.T) {
 	}
 }
 
-// TestFiguresOfSamples checks that rates are per second, that latency and hit ratio skip empty
-// steps, and that large block counts are scaled.
+// TestFiguresOfSamples checks that rates are per second, that the latency and hit ratio lines skip
+// intervals without operations, and that large block counts are shown in millions.
 func TestFiguresOfSamples(t *testing.T) {
 	r := &scenario.Report{Series: scenario.Series{Step: 2 * time.Second, Samples: []scenario.Sample{
 		{At: 2 * time.Second, Operations: 10, Failed: 4, Median: time.Millisecond, Hits: 1, Misses: 3, Blocks: 5,

@@ -24,7 +24,8 @@ const (
 	dpi    = 96
 	// maxMarkedFaults limits the faults that are drawn, because more would hide the lines.
 	maxMarkedFaults = 40
-	// maxLabeledFaults is the most faults that get labels. With more, none is labeled.
+	// maxLabeledFaults is the largest number of faults that a plot labels. If a run has more, no
+	// fault is labeled.
 	maxLabeledFaults = 8
 )
 
@@ -104,8 +105,8 @@ func (f *figure) scale(p *plot.Plot, r *scenario.Report) {
 		p.Y.Scale, p.Y.Tick.Marker = plot.LogScale{}, decades{}
 		return
 	}
-	// Leave space above the lines for fault labels. A fixed top keeps percentages comparable across
-	// runs.
+	// Leave space above the lines for fault labels. Plots of percentages set f.top, so that their
+	// axis is the same in every run.
 	p.Y.Min, p.Y.Max, p.Y.Tick.Marker = 0, high*1.12, ticks{maxSteps: 7}
 	if f.top > 0 {
 		p.Y.Max = f.top * 1.04
@@ -250,7 +251,8 @@ func (f *figure) markFaults(p *plot.Plot, r *scenario.Report) error {
 func write(p *plot.Plot, legend plot.Legend, path string) error {
 	c := vgimg.NewWith(vgimg.UseWH(width, height), vgimg.UseDPI(dpi), vgimg.UseBackgroundColor(color.White))
 	all := draw.Crop(draw.New(c), vg.Points(6), -vg.Points(14), vg.Points(6), -vg.Points(6))
-	// One line of the legend fits beside the title.
+	// Shrink the plot to make space for the legend above it. The legend's first line (12 points)
+	// fits beside the title and needs no extra space.
 	above := legend.Rectangle(all).Size().Y - vg.Points(12)
 	p.Draw(draw.Crop(all, 0, 0, 0, -max(above, 0)))
 	legend.Draw(all)

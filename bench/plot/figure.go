@@ -52,8 +52,9 @@ func timeSeries(r *scenario.Report, label string, of func(*scenario.Sample) (y f
 	return l
 }
 
-// figures returns all figures for a report. Rates are per second. Latency lines skip steps in which
-// no operation finished, so that they do not drop to zero during an outage.
+// figures returns all figures for a report. Rates are per second. Latency lines skip sampling
+// intervals in which no operation finished, so that latency does not appear to be zero during an
+// outage.
 func figures(r *scenario.Report) []*figure {
 	step := r.Series.Step.Seconds()
 	rate := func(n float64) float64 { return n / max(step, 1e-9) }
@@ -79,7 +80,7 @@ func figures(r *scenario.Report) []*figure {
 				})),
 				timeSeries(r, "median", ended(func(s *scenario.Sample) float64 { return milliseconds(s.Median) })),
 			}},
-		// A step without page reads has no hit ratio.
+		// An interval without page reads has no hit ratio, so it is skipped.
 		{name: "hits", title: "Worker cache hit ratio", unit: "page reads (%)", top: 100, lines: []line{
 			timeSeries(r, "hit ratio", func(s *scenario.Sample) (float64, bool) {
 				return 100 * float64(s.Hits) / float64(max(s.Hits+s.Misses, 1)), s.Hits+s.Misses > 0

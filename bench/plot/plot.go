@@ -18,8 +18,9 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// Write creates dir and writes report.json, the raw data as CSV, and the plots. It skips empty
-// plots and removes earlier versions of them. An error can leave the directory incomplete.
+// Write creates dir and writes report.json, the raw data as CSV, and the plots. If a plot would be
+// empty, Write skips it and removes any file that an earlier run left under its name. An error can
+// leave the directory incomplete.
 func Write(dir string, r *scenario.Report) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -78,8 +79,9 @@ type column struct {
 	of   func(*scenario.Sample) float64
 }
 
-// columns defines series.csv. Scripts depend on the names, which end in their unit, so only append
-// to it. Counts are per step rather than cumulative, so they are not affected by process restarts.
+// columns defines the columns of series.csv. Scripts depend on their names and order, so add new
+// columns only at the end. Counts cover one sampling interval. Cumulative counts would be reset by
+// process restarts.
 var columns = []column{
 	{"time_s", func(s *scenario.Sample) float64 { return s.At.Seconds() }},
 	{"operations", func(s *scenario.Sample) float64 { return float64(s.Operations) }},
@@ -106,8 +108,8 @@ var columns = []column{
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// seriesRows returns a header and one row per step. Numbers have no exponents, which some
-// spreadsheets treat as text.
+// seriesRows returns a header and one row per sampling interval. Numbers have no exponents, because
+// some spreadsheets treat such numbers as text.
 func seriesRows(r *scenario.Report) [][]string {
 	head := make([]string, len(columns))
 	for i, c := range columns {

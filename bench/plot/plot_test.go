@@ -91,8 +91,8 @@ func rows(t *testing.T, path string) [][]string {
 	return all
 }
 
-// TestFaultsAreMarked checks that a fault shades the expected share of the plot, and that the line
-// has its color.
+// TestFaultsAreMarked inspects the pixels of a plot. The shaded area must match the fault's share
+// of the run, and the data line must be drawn in the first palette color.
 func TestFaultsAreMarked(t *testing.T) {
 	dir := t.TempDir()
 	shaded := func(r *scenario.Report) (share float64, lined bool) {
@@ -121,7 +121,8 @@ func TestFaultsAreMarked(t *testing.T) {
 		}
 		return float64(n) / float64(m.Bounds().Dx()*m.Bounds().Dy()), lined
 	}
-	if share, lined := shaded(report()); share < 0.08 || share > 0.17 || !lined { // a sixth of the plot area
+	if share, lined := shaded(report()); share < 0.08 || share > 0.17 || !lined {
+		// The fault lasts 10 of 60 seconds.
 		t.Errorf("%.3f of the plot is shaded; line drawn: %v", share, lined)
 	}
 	calm := report()

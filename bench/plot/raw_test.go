@@ -16,8 +16,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// TestStep checks that step picks the smallest sufficient step, falling back to 1, 2 or 5 times a
-// power of ten.
+// TestStep checks that ticks.step picks the smallest listed tick spacing that is large enough, and
+// otherwise 1, 2 or 5 times a power of ten.
 func TestStep(t *testing.T) {
 	minutes := []float64{1, 15, 60}
 	for _, tt := range []struct {
@@ -47,7 +47,7 @@ func TestScale(t *testing.T) {
 		{figure{lines: []line{{ys: []float64{3, 100}}, {ys: []float64{50}}}}, 0, 112},
 		{figure{top: 100, lines: []line{{ys: []float64{3}}}}, 0, 104},
 		{figure{log: true, lines: []line{{ys: []float64{0, 0.3}}, {ys: []float64{42}}}}, 0.1, 100},
-		// The maximum must not be on the edge.
+		// A maximum that is exactly a power of ten gets another decade above it.
 		{figure{log: true, lines: []line{{ys: []float64{5, 10}}}}, 1, 100},
 	} {
 		p := plot.New()

@@ -24,8 +24,8 @@ func TestQuantile(t *testing.T) {
 	}
 }
 
-// TestQuantileIsSmallest checks on random data that the result is the smallest value that covers
-// the fraction q.
+// TestQuantileIsSmallest checks on random data that Quantile returns the smallest value v such that
+// at least the fraction q of all values is at most v.
 func TestQuantileIsSmallest(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	for range 500 {

@@ -48,8 +48,8 @@ func readRaw(t *testing.T, dir string) []Row {
 	return rows
 }
 
-// TestTableFromRaw checks on random rows that the table can be regenerated from the raw data and
-// the manifest.
+// TestTableFromRaw checks on random rows that the table can be regenerated from raw.csv and the
+// run's Manifest.
 func TestTableFromRaw(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	names := []string{"plain", "with, comma", `with "quotes"`, "write 64 MiB MUST_CACHE", "ünï"}
@@ -126,7 +126,7 @@ func TestWriteFailsAtAnyFile(t *testing.T) {
 	}
 }
 
-// TestField checks that field returns the first exact match.
+// TestField checks that field returns the value from the first line whose name matches exactly.
 func TestField(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "info")
 	text := "processor\t: 0\nmodel name\t: A CPU @ 2: GHz\nmodel name\t: another\nMemTotal:       16 " +

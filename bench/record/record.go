@@ -1,6 +1,6 @@
-// Package record stores benchmark results: one row of raw data per run, a manifest for reproducing
-// them, and a generated table of medians. The table shows CPU time next to throughput, because CPU
-// time is less affected by other load on the machine.
+// Package record stores benchmark results: one row of raw data per run, a table of medians, and a
+// manifest that records the command, commit and machine. The table shows CPU time next to
+// throughput, because CPU time is less affected by other load on the machine.
 package record
 
 import (
@@ -45,8 +45,8 @@ type Row struct {
 	Ops       int64 // verified operations
 	Bytes     int64 // data transferred; 0 for metadata operations
 	Wall      time.Duration
-	ServerCPU time.Duration // all server processes; 0 if they run in this process
-	ClientCPU time.Duration // this process
+	ServerCPU time.Duration // CPU time of all server processes; 0 if the servers run in this process
+	ClientCPU time.Duration // CPU time of this process
 }
 
 // Recorder collects rows in memory until Write, so that a failed experiment leaves no partial
@@ -66,7 +66,7 @@ func New(experiment string, out io.Writer) *Recorder {
 	}}
 }
 
-// Note adds a note to the manifest.
+// Note adds a line of free text to the results. It appears in manifest.json and below the table.
 func (r *Recorder) Note(format string, args ...any) {
 	r.Manifest.Notes = append(r.Manifest.Notes, fmt.Sprintf(format, args...))
 }
@@ -153,8 +153,8 @@ func (r *Recorder) names() []string {
 	return out
 }
 
-// Table formats each measurement's median run and the notes as Markdown. It depends only on the
-// rows and the manifest, so it can be regenerated from the files that Write produces.
+// Table formats each measurement's median run, followed by the notes, as Markdown. Write saves
+// everything that the table is computed from, so the table can be regenerated.
 func (r *Recorder) Table() string {
 	var b strings.Builder
 	m := r.Manifest.Machine
@@ -179,8 +179,8 @@ func (r *Recorder) Table() string {
 	return b.String() + "\n"
 }
 
-// Write writes the manifest, raw data and table to a new directory dir/EXPERIMENT/TIME and returns
-// it. An error can leave the directory incomplete.
+// Write writes manifest.json, raw.csv and table.md to a new directory dir/EXPERIMENT/TIME, and
+// returns the directory's path. An error can leave the directory incomplete.
 func (r *Recorder) Write(dir string) (string, error) {
 	to := filepath.Join(dir, r.Manifest.Experiment, r.Manifest.Time.Format("20060102-150405"))
 	if err := os.MkdirAll(to, 0o755); err != nil {

@@ -9,8 +9,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// local reads the file with short-circuit reads, divided among the given number of readers. It
-// returns only the bytes read that way, so a fallback to streams fails the measurement.
+// local reads the file directly from the worker's disk (short-circuit reads), divided among the
+// given number of readers. It returns only the number of bytes read that way. If the client falls
+// back to gRPC, the count is too low and the caller fails the measurement.
 func (b *bench) local(readers int) (int64, error) {
 	before := b.localClient.Stats().BytesLocal
 	errs := make([]error, readers)

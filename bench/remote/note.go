@@ -7,8 +7,9 @@ import (
 	"github.com/forebay/forebay/bench/record"
 )
 
-// Note adds a note for each measurement with its throughput relative to the bare stream, and its
-// CPU time per gigabyte. Ratios are computed within each run before taking the median.
+// Note adds a line to the results for each measurement, with its throughput relative to the
+// baseline (a bare gRPC stream) and its CPU time per gigabyte. It computes the ratio for each run
+// and then takes the median, so that changes in machine speed cancel out.
 func Note(rec *record.Recorder) {
 	bare := rec.Runs(bareStream)
 	for _, name := range []string{bareStream, checksummedStream, workerStream, wholeFile, localFile, localTogether} {

@@ -41,7 +41,7 @@ import (
 // Config configures a run.
 type Config struct {
 	Binary string   // path of forebay
-	Bare   []string // command that calls Serve
+	Bare   []string // command that runs the baseline server by calling Serve
 	Bytes  int64    // file size, a multiple of the page size
 	Runs   int
 	Rec    *record.Recorder
@@ -77,14 +77,15 @@ func Serve(ctx context.Context, out io.Writer) error {
 	fmt.Fprintln(out, listener.Addr())
 	context.AfterFunc(ctx, server.Stop)
 	if err := server.Serve(listener); !errors.Is(err, grpc.ErrServerStopped) {
-		// Ctx may be done before Serve starts.
+		// ErrServerStopped means that ctx was done before Serve started, and is not a failure.
 		return err
 	}
 	return nil
 }
 
-// The baseline's window and buffer sizes were the fastest in an early prototype. They are
-// independent of package host, so that tuning there shows up in the comparison.
+// These gRPC window and buffer sizes gave the baseline its highest throughput. They are
+// deliberately not shared with package host, so that a change to Forebay's settings does not also
+// move the baseline.
 const (
 	windowBytes = 8 << 20
 	socketBytes = 1 << 20
@@ -111,7 +112,7 @@ const bareBytes = 256 << 20 // larger than CPU caches
 func newBare() (bare, error) {
 	memory := make([]byte, bareBytes)
 	for i := range memory {
-		memory[i] = byte(i >> 12) // otherwise the kernel would map one shared zero page
+		memory[i] = byte(i >> 12) // untouched pages would all map to the kernel's shared zero page
 	}
 	file, err := os.CreateTemp("", "forebay-bench-")
 	if err != nil {
@@ -124,8 +125,9 @@ func newBare() (bare, error) {
 	return bare{memory: memory, file: file}, nil
 }
 
-// Read sends the requested pages from memory, using the worker's message format. If CachedOnly is
-// set, it reads them from the file and adds checksums.
+// Read sends the requested pages from memory, using the worker's message format. The benchmark
+// reuses the CachedOnly field to select the second baseline, which reads the pages from a file and
+// adds checksums.
 func (b bare) Read(q *proto.ReadRequest, stream grpc.ServerStreamingServer[proto.ReadResponse]) error {
 	page := rpc.NewReadPage()
 	for at := q.Offset; at < q.Offset+q.Length; at += dfs.PageSizeBytes {
@@ -181,7 +183,8 @@ func (p *process) stop() {
 	_ = p.cmd.Wait()
 }
 
-// remoteHost hides host.SharedDisk, which disables short-circuit reads.
+// remoteHost wraps a host.Host so that it no longer implements host.SharedDisk. A client on it must
+// read through gRPC, as if it were on another machine.
 type remoteHost struct{ host.Host }
 
 // bench holds the servers, the clients and the file.

@@ -31,7 +31,8 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// TestRun checks on real processes that every measurement reads the whole file and gets a note.
+// TestRun checks on real processes that every measurement reads the whole file, and is compared
+// with the baseline below the table.
 func TestRun(t *testing.T) {
 	t.Setenv(serving, "1")
 	rec := record.New("remote", io.Discard)

@@ -21,11 +21,11 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// TestNote checks that ratios are computed within each run, so that a slow run does not affect
-// them.
+// TestNote checks that throughput ratios are computed within each run, so that they stay the same
+// when the whole machine is slower in one run.
 func TestNote(t *testing.T) {
 	rec := record.New("remote", io.Discard)
-	// Varying machine speed.
+	// The machine has a different speed in each run.
 	for run, bare := range []time.Duration{time.Second, 4 * time.Second, 2 * time.Second} {
 		for name, times := range map[string]time.Duration{bareStream: 1, workerStream: 2, wholeFile: 4} {
 			rec.Add(record.Row{
@@ -50,7 +50,7 @@ func TestNote(t *testing.T) {
 	}
 }
 
-// fakeStream records the chunks that it is sent, and fails after limit of them.
+// fakeStream records the chunks sent to it, and fails once it has received limit chunks.
 type fakeStream struct {
 	grpc.ServerStreamingServer[proto.ReadResponse]
 	limit   int

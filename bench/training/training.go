@@ -1,9 +1,11 @@
-// Package training runs real training loops (workloads/ml) on a data set in S3. It reads the data
-// through both profiles of the FUSE mount, directly from S3, and from a local copy.
+// Package training runs real training loops (workloads/ml) on a data set in S3. Each loop reads the
+// data in four ways: through each of the two profiles of the FUSE mount, directly from S3, and from
+// a local copy.
 //
-// The sample count, the samples' bytes and the final loss must be identical on every target. Each
+// The sample count, the samples' bytes and the final loss must be identical for all four. Each
 // epoch is a new process that resumes from the previous checkpoint, so a corrupted checkpoint is
-// detected too. The targets may differ only in time, which is reported as accelerator utilization.
+// detected too. Only the speed may differ. It is reported as the fraction of the time that an
+// emulated GPU was busy and not waiting for data.
 package training
 
 import (
@@ -37,8 +39,9 @@ type Config struct {
 	Rec               *record.Recorder
 }
 
-// The accelerator time per sample in the MLPerf Storage configurations: a V100 with ResNet-50 (195
-// ms for 64), and an A100 with DLRM (7 ms for 8,192). See https://github.com/mlcommons/storage.
+// The time that a GPU needs per sample, which the training scripts emulate. The values are from the
+// MLPerf Storage benchmark: ResNet-50 on a V100 (195 ms for 64 images), and the DLRM recommendation
+// model on an A100 (7 ms for 8,192 ad-click records). See https://github.com/mlcommons/storage.
 const (
 	imageStep = 195 * time.Millisecond / 64
 	clickStep = 7 * time.Millisecond / 8192
@@ -59,15 +62,16 @@ var loops = []loop{
 	{"clicks and embeddings, PyTorch", false, clickStep, []string{"clicks_torch.py"}},
 }
 
-// target is a location for a loop's data and checkpoints.
+// target is one of the storage setups being compared. It gives the locations of the training data
+// and of the checkpoints.
 type target struct{ name, data, checkpoints string }
 
-// report is a loop's JSON output for one epoch.
+// report is the JSON that a training script prints after one epoch.
 type report struct {
 	Samples int64   `json:"samples"`
 	Seconds float64 `json:"seconds"`
 	CPU     float64 `json:"cpu"`
-	Busy    float64 `json:"busy"`   // seconds of accelerator time
+	Busy    float64 `json:"busy"`   // seconds for which the emulated GPU was busy
 	Digest  string  `json:"digest"` // hash of all samples' bytes
 	Loss    string  `json:"loss"`
 }
@@ -78,11 +82,12 @@ type run struct {
 	c       *testcluster.Cluster
 	keys    []string // environment variables with the S3 credentials
 	targets []target
-	busy    map[string][]float64 // accelerator utilization per epoch, by loop and target
+	busy    map[string][]float64 // GPU utilization in each epoch, by training script and storage setup
 }
 
-// Run trains every loop on every target, interleaved by epoch, and fails if their results differ.
-// It needs permission to mount FUSE file systems. The cluster's cache is empty at the start.
+// Run runs every training script on every storage setup, alternating between the setups after each
+// epoch, and fails if their results differ. It needs permission to mount FUSE file systems. The
+// cluster's cache is empty at the start.
 func Run(ctx context.Context, cfg Config) error {
 	dir, err := os.MkdirTemp("", "forebay-training-")
 	if err != nil {
@@ -179,7 +184,8 @@ func (r *run) start(ctx context.Context, dir string) (stop func(), err error) {
 		stops = append(stops, m.Unmount)
 		points[profile] = m.Point()
 	}
-	// The dataset profile is read-only, so its checkpoints go through the general profile.
+	// A FUSE mount with the dataset profile is read-only, so that setup writes its checkpoints to
+	// the FUSE mount with the general profile.
 	r.targets = []target{
 		{"local disk", filepath.Join(local, "data"), filepath.Join(local, "own")},
 		{"S3", "http://" + store.Address + "/data", filepath.Join(local, "s3")},
@@ -214,7 +220,7 @@ func (r *run) script(ctx context.Context, python, script string, args ...string)
 	return out, nil
 }
 
-// epoch trains one epoch on each target and compares the results.
+// epoch trains one epoch on each storage setup, and checks that all produce the same results.
 func (r *run) epoch(ctx context.Context, l loop, epoch int) error {
 	var first *report
 	for _, t := range r.targets {

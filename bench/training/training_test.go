@@ -14,9 +14,10 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
-// python returns a fake interpreter. It generates a one-file data set, and reports checksums of
-// that file and of its growing checkpoint as the digest and loss. It runs the shell code change
-// before reporting.
+// python returns the path of a shell script that stands in for the Python interpreter. Run as
+// data.py, the script creates a data set of one file. Run as a training script, it appends a line
+// to its checkpoint, runs the shell code in change, and prints a report. The report's digest is the
+// checksum of the data file, and its loss is the checksum of the checkpoint.
 func python(t *testing.T, change string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "python")
@@ -36,8 +37,8 @@ echo '{"samples": 1, "seconds": 2, "cpu": 0.5, "busy": 1.5, "digest": "'$digest'
 	return path
 }
 
-// TestRun checks that every loop runs on every target with its own checkpoints, and that nothing
-// stays mounted.
+// TestRun checks that every training script runs on every storage setup with separate checkpoints,
+// and that nothing stays mounted.
 func TestRun(t *testing.T) {
 	if f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil {
 		t.Skipf("cannot mount FUSE file systems: %v", err)
@@ -73,8 +74,8 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestDifferences checks that a different digest or loss, a failing loop and a missing report are
-// errors.
+// TestDifferences checks that an epoch fails if two storage setups yield different data or a
+// different loss, if the training script fails, or if it prints no report.
 func TestDifferences(t *testing.T) {
 	for change, want := range map[string]string{
 		"":                                  "",

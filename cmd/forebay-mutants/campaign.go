@@ -9,13 +9,14 @@ import (
 	"time"
 )
 
-// Possible outcomes for a mutant.
+// Possible outcomes for a mutant, which is a deliberately injected bug. A mutant is "killed" if the
+// bug is detected.
 const (
 	killed        = "killed"
 	killedByTest  = "killed by a test"
 	survived      = "SURVIVED"
-	invalid       = "INVALID" // does not apply or build, or its control run fails
-	wronglyKilled = "KILLED"  // killed although its file says that it cannot be
+	invalid       = "INVALID" // the mutant does not apply or build, or the check fails even without the bug
+	wronglyKilled = "KILLED"  // detected, although the mutant's file says that it cannot be
 	explained     = "explained"
 )
 
@@ -23,14 +24,14 @@ const (
 type result struct {
 	*mutant
 	Outcome string  `json:"outcome"`
-	Seed    int     `json:"seed,omitempty"` // the killing seed, or 0 if no single seed failed
+	Seed    int     `json:"seed,omitempty"` // the seed that detected the bug, or 0 if no single seed failed
 	Message string  `json:"message"`        // the failure message, or why the mutant is invalid
-	Seconds float64 `json:"seconds"`        // build and sweep time
+	Seconds float64 `json:"seconds"`        // time to build and check the mutant
 }
 
 // campaign runs a set of mutants, up to jobs at a time.
 type campaign struct {
-	root, dir string // the checkout, and a directory for binaries
+	root, dir string // root of the checkout, and a directory for binaries
 	jobs      int
 	progress  io.Writer
 	build     func(ctx context.Context, root string, m *mutant, binary string) error
@@ -45,23 +46,23 @@ type campaign struct {
 	finished int
 }
 
-// A mutant's sweep counts as hung after hangAfter plus hangFactor times the baseline duration. This
-// is the only way to detect an infinite loop, and the margin is wide so that a busy machine does
-// not trigger it.
+// The simulations of a mutant count as hung after hangAfter plus hangFactor times their duration on
+// the unchanged code. A timeout is the only way to detect an infinite loop. The margin is wide so
+// that a busy machine does not trigger it.
 const (
 	hangAfter  = 60 * time.Second
 	hangFactor = 10
 )
 
-// run sweeps the unchanged tree over the largest seed count of any mutant, and then runs the
-// mutants. The baseline comes first because a seed that fails without a bug would kill every
-// mutant. Results are in the order of mutants.
+// run checks the mutants and returns their results in the same order. It first simulates the
+// unchanged code with every seed that any mutant will use, because a seed that fails without a bug
+// would make every bug appear detected.
 func (c *campaign) run(ctx context.Context, mutants []*mutant) ([]result, error) {
 	limit := 0
 	for _, m := range mutants {
 		limit = max(limit, m.Seeds)
 	}
-	if limit == 0 { // Every mutant is checked by a test, which runs its own baseline.
+	if limit == 0 { // Every mutant is checked by a unit test, so no simulations are needed.
 		return c.runAll(ctx, mutants, 0, false)
 	}
 	start := time.Now()
@@ -78,7 +79,8 @@ func (c *campaign) run(ctx context.Context, mutants []*mutant) ([]result, error)
 	return c.runAll(ctx, mutants, seedTime, v.unreached)
 }
 
-// baseline sweeps the unchanged tree and returns the mean time per seed.
+// baseline simulates the unchanged code with the given number of seeds, and returns the mean time
+// per seed.
 func (c *campaign) baseline(
 	ctx context.Context, binary string, seeds int,
 ) (v verdict, seedTime time.Duration, err error) {
@@ -92,9 +94,9 @@ func (c *campaign) baseline(
 	return v, time.Since(start) / time.Duration(seeds), err
 }
 
-// runAll runs the mutants. seedTime is the baseline time per seed. baselineUnreached reports
-// whether the baseline had unreached probes, in which case an unreached probe does not kill a
-// mutant.
+// runAll runs the mutants. seedTime is the time per seed on the unchanged code. A mutant normally
+// counts as detected if its runs never reach some probe (a marker for a rare state). That rule is
+// disabled if baselineUnreached is set, which means that the unchanged code also missed a probe.
 func (c *campaign) runAll(
 	ctx context.Context, mutants []*mutant, seedTime time.Duration, baselineUnreached bool,
 ) ([]result, error) {
@@ -159,7 +161,7 @@ func (c *campaign) runOne(ctx context.Context, m *mutant, seedTime time.Duration
 	return r
 }
 
-// sweepMutant builds a mutant and sweeps it.
+// sweepMutant builds forebay-lab with the mutant's bug, and runs 'sim sweep' with that binary.
 func (c *campaign) sweepMutant(ctx context.Context, m *mutant, seedTime time.Duration) (verdict, error) {
 	binary := filepath.Join(c.dir, m.Name)
 	if err := c.build(ctx, c.root, m, binary); err != nil {

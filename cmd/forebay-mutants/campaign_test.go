@@ -98,8 +98,8 @@ func TestOutcomes(t *testing.T) {
 	}
 }
 
-// TestBounds checks that a mutant is invalid if its lowered bounds fail without the bug, and is
-// otherwise swept with both.
+// TestBounds checks mutants that lower a limit in addition to injecting a bug. Such a mutant is
+// invalid if the lower limit alone causes a failure. Otherwise it is simulated with both edits.
 func TestBounds(t *testing.T) {
 	for _, alone := range []verdict{{}, {failed: true, seed: 2, message: "too low"}} {
 		c, _ := fakeCampaign(verdict{}, nil)
@@ -127,8 +127,9 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestUnchangedTree checks that a failing baseline stops the campaign unless its seeds are skipped,
-// and that probes which the baseline does not reach kill no mutant.
+// TestUnchangedTree checks that a seed that fails on the unchanged code stops the command, unless
+// -skip-failing-seeds is set. It also checks that missing coverage does not count as detecting a
+// bug if the unchanged code lacks that coverage too.
 func TestUnchangedTree(t *testing.T) {
 	c, _ := fakeCampaign(verdict{failed: true, seed: 5, message: "it is lost"}, nil)
 	if _, err := c.run(t.Context(), namedMutants("a")); err == nil || !strings.Contains(err.Error(), "fails seed 5") {

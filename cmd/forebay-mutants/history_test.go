@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// evicting is a scenario that exercises all the changes below: it has more files than the caches
-// hold, and a leader failure.
+// evicting is a scenario that executes every line that TestProductionCodeRuns edits. It has more
+// files than the caches hold, and a leader failure.
 const evicting = `
 description: many files and little cache
 masters: 3
@@ -38,9 +38,9 @@ var changes = []struct{ name, file, find, replace string }{
 		"persistInterval = 210 * time.Millisecond"},
 }
 
-// TestProductionCodeRuns checks that the simulator executes production code: each one-line change
-// must alter a seed's history, and an unchanged tree must not. Use -count=1, because the test cache
-// does not track those files.
+// TestProductionCodeRuns checks that the simulator executes production code. Each one-line change
+// to that code must alter the hash of a simulated run, and rebuilding the unchanged code must not.
+// Use -count=1, because the test cache does not notice changes to the production code.
 func TestProductionCodeRuns(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")

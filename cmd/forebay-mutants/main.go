@@ -1,12 +1,13 @@
-// Command forebay-mutants runs mutation tests. It injects known bugs into the production code, one
-// at a time, and checks that a simulator sweep detects each. The bugs are the .mutant files in
-// sim/mutants. With -real it uses linearizability/mutants and runs the linearizability checker on
-// real masters instead. A mutant can also name a unit test that must fail.
+// Command forebay-mutants runs mutation tests. It injects known bugs ("mutants") into the
+// production code, one at a time, and checks that randomized simulations ('forebay-lab sim sweep')
+// detect each. The bugs are the .mutant files in sim/mutants. With -real it uses
+// linearizability/mutants and runs the linearizability checker on real masters instead. A mutant
+// can also name a unit test that must fail.
 //
 // The checkout is never modified: each mutant is built in a temporary directory with go build
-// -overlay. The command fails if the unchanged tree fails, if a mutant survives without an
-// explanation in its file, if an explained mutant is killed, or if a mutant no longer applies or
-// builds. See docs/guide/mutation-testing.md.
+// -overlay. The command fails if the unchanged code fails, or if a mutant no longer applies or
+// builds. It also fails if a bug goes undetected, unless the mutant's file explains why it must; in
+// that case, detecting the bug is a failure. See docs/guide/mutation-testing.md.
 package main
 
 import (

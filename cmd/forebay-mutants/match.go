@@ -54,7 +54,8 @@ func replaceCode(source, find, replacement string) (changed string, matches int)
 	if matches != 1 {
 		return source, matches
 	}
-	// The separator after the match stays in the source, so the replacement must not repeat it.
+	// The match ends at its last token, so a following comma or newline stays in the source. Trim
+	// the replacement to its tokens too, or that separator would appear twice.
 	if kept := scan(replacement); len(kept) > 0 {
 		return source[:start] + replacement[kept[0].start:kept[len(kept)-1].end] + source[end:], 1
 	}

@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// maxSeeds limits a mutant's seed count. A bug that needs more seeds would not be found in
-// practice.
+// maxSeeds limits the number of simulated runs that a mutant may ask for. A bug that needs more
+// runs would not be found in practice.
 const maxSeeds = 10_000
 
 // suffix is the file name extension of mutants.
@@ -46,13 +46,13 @@ type mutant struct {
 	File     string `json:"file"` // slash-separated, relative to the checkout
 	Bug      string `json:"bug"`
 	Contract string `json:"contract"`
-	// Seeds is the number of seeds, starting at 1, within which a sweep must detect the bug. It is
-	// 0 if ShownBy is set.
+	// Seeds is the number of simulated runs, with seeds starting at 1, within which the bug must be
+	// detected. It is 0 if ShownBy names a unit test instead.
 	Seeds   int     `json:"seeds,omitempty"`
 	ShownBy testRef `json:"shownBy,omitzero"`
-	Why     string  `json:"why,omitempty"` // why a test is needed instead of seeds
-	// Explained says why the simulator cannot detect the bug. It is empty if the mutant must be
-	// killed.
+	Why     string  `json:"why,omitempty"` // why the simulator cannot detect the bug, so that ShownBy is needed
+	// Explained says why the simulator cannot detect the bug. It is empty if the bug must be
+	// detected.
 	Explained string `json:"explained,omitempty"`
 	edits     []edit
 }
@@ -60,7 +60,9 @@ type mutant struct {
 // edit replaces one piece of code in one file.
 type edit struct {
 	file, find, replace string
-	bound               bool // the edit only lowers a limit, and must be harmless by itself
+	// bound marks an edit that only lowers a limit, so that small simulations reach it. Such an
+	// edit must cause no failure by itself.
+	bound bool
 }
 
 // load reads the mutants in dir, sorted by name. It reports all parse errors together.
@@ -240,7 +242,8 @@ func (m *mutant) apply(read func(file string) (string, error)) (map[string]strin
 	return changed, nil
 }
 
-// bounds returns a copy of m with only its bound edits, or nil if it has none.
+// bounds returns a copy of m that has only the edits that lower limits, and so has no bug. It
+// returns nil if m has no such edits.
 func (m *mutant) bounds() *mutant {
 	control := *m
 	control.edits = slices.DeleteFunc(slices.Clone(m.edits), func(e edit) bool { return !e.bound })

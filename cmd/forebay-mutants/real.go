@@ -33,8 +33,9 @@ func buildReal(ctx context.Context, root string, m *mutant, dir string) error {
 
 var violationPattern = regexp.MustCompile(`(?m)^verdict: violation.*\n  (.*)`)
 
-// checkReal runs seeds until one finds a violation. Other failures, such as a cluster that does not
-// recover, do not kill the mutant; the last one is returned if no seed finds a violation.
+// checkReal runs 'forebay-lab check run' with one seed after another until it finds a
+// linearizability violation. Other failures, such as a cluster that does not recover, do not count
+// as detecting the bug. The last such failure is returned if no seed finds a violation.
 func checkReal(ctx context.Context, dir string, seeds int, _ time.Duration, _ *skippedSeeds) (verdict, error) {
 	var failed error
 	for seed := 1; seed <= seeds; seed++ {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestCheckReal checks that only a violation kills a mutant, and that another failure is returned
-// only if no seed finds a violation.
+// TestCheckReal checks that only a linearizability violation counts as detecting a bug, and that
+// any other failure is returned only if no seed finds a violation.
 func TestCheckReal(t *testing.T) {
 	for name, c := range map[string]struct {
 		script string

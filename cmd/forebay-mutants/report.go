@@ -13,13 +13,13 @@ import (
 	"time"
 )
 
-// campaignReport is the JSON report of a campaign.
+// campaignReport is the JSON report of one invocation of the command.
 type campaignReport struct {
 	Command       string    `json:"command"`
 	Commit        string    `json:"commit"`
 	Machine       string    `json:"machine"`
 	Time          time.Time `json:"time"`
-	Killed        int       `json:"killed"` // killed by seeds
+	Killed        int       `json:"killed"` // number of bugs that a simulated or real run detected
 	KilledByTests int       `json:"killedByTests"`
 	Explained     int       `json:"explained"`
 	Mutants       []result  `json:"mutants"`
@@ -98,7 +98,8 @@ func shorten(message string) string {
 	return message
 }
 
-// checkResults returns an error unless every mutant was killed, or survived with an explanation.
+// checkResults returns an error unless every bug was detected, or is declared undetectable in its
+// mutant file and indeed went undetected.
 func checkResults(results []result) error {
 	bad := len(results) - count(results, killed) - count(results, killedByTest) - count(results, explained)
 	if bad > 0 {

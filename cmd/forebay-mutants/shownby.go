@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// testRef names the test that detects a mutant which no seed detects. The test must fail with the
-// bug and pass without it.
+// testRef names the unit test that detects a bug that the simulator cannot detect. The test must
+// fail with the bug and pass without it.
 type testRef struct {
 	Package string `json:"package"` // relative to the checkout, such as ./system/master
 	Test    string `json:"test"`
@@ -49,9 +49,9 @@ func (s testRef) check(root string) error {
 // testLimit is the time after which a test counts as hung, and so as failed.
 const testLimit = time.Minute
 
-// runTest runs a mutant's test without and then with the bug. It returns an error if the test is
-// missing, does not build, or fails without the bug. Building is a separate step so that a compile
-// error does not count as a kill.
+// runTest runs a mutant's unit test without and then with the bug. It returns an error if the test
+// is missing, does not build, or fails without the bug. Building is a separate step, so that a
+// compile error does not count as detecting the bug.
 func runTest(ctx context.Context, root, dir string, m *mutant) (verdict, error) {
 	binary := filepath.Join(dir, m.Name+".test")
 	defer removeBinary(binary)

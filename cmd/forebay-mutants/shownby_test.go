@@ -23,7 +23,8 @@ why: nothing in a run asks again
 --- end
 `
 
-// TestParseShownBy checks that shown-by and why replace seeds and cannot be combined with it.
+// TestParseShownBy checks that a mutant file may have the keys "shown-by" and "why" instead of
+// "seeds", but not in addition to it.
 func TestParseShownBy(t *testing.T) {
 	m, err := parse("name", byTest)
 	if err != nil || m.ShownBy != (testRef{"./system/a", "TestMemory"}) ||
@@ -49,8 +50,9 @@ func TestParseShownBy(t *testing.T) {
 	}
 }
 
-// TestShownByOutcomes checks that a mutant is killed if its test fails, survives if the test
-// passes, and is invalid if the test fails without the bug. No seeds are swept.
+// TestShownByOutcomes checks mutants that name a unit test. The bug counts as detected if the test
+// fails and as undetected if it passes. The mutant is invalid if the test also fails without the
+// bug. No simulations run.
 func TestShownByOutcomes(t *testing.T) {
 	c, _ := fakeCampaign(verdict{failed: true, seed: 1, message: "the unchanged tree was swept"}, nil)
 	mutants := namedMutants("shown", "passes", "broken")
@@ -87,8 +89,8 @@ func TestShownByOutcomes(t *testing.T) {
 	}
 }
 
-// TestRunTest builds a small module with and without a bug, and checks that a kill is distinguished
-// from a compile error and from a missing, skipped or always failing test.
+// TestRunTest builds a small module with and without a bug. It checks that runTest distinguishes a
+// detected bug from a compile error, and from a test that is missing, skipped or always failing.
 func TestRunTest(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")

@@ -17,16 +17,16 @@ import (
 	"time"
 )
 
-// verdict is the result of sweeping or testing one binary.
+// verdict is the result of running the simulations or the unit test on one binary.
 type verdict struct {
 	failed    bool
 	seed      int    // the first failing seed, or 0 if no single seed failed
-	unreached bool   // no seed failed, but some probe was never reached
+	unreached bool   // no seed failed, but some expected rare state (a probe) never occurred
 	message   string // the first line of the failure
 }
 
 // skippedSeeds holds the seeds whose failures are ignored because they also fail on the unchanged
-// tree. collect is set while the baseline sweep fills it.
+// code. collect is true while the unchanged code runs, and makes skip record every failing seed.
 type skippedSeeds struct {
 	seeds   map[int]bool
 	collect bool
@@ -104,8 +104,9 @@ var (
 	lastError  = regexp.MustCompile(`(?:sim: no seed reached|panic:|fatal error:).*`)
 )
 
-// sweep runs seeds from 1 until a seed that is not skipped fails, or until limit expires. It
-// returns an error only if the binary cannot be started or ctx is done.
+// sweep runs 'sim sweep' with the given binary, starting at seed 1. It stops at the first failing
+// seed that is not in skipped, or when limit expires. It returns an error only if the binary cannot
+// be started or ctx is done.
 func sweep(ctx context.Context, binary string, seeds int, limit time.Duration, skipped *skippedSeeds) (verdict, error) {
 	bounded, stop := context.WithTimeout(ctx, limit)
 	defer stop()

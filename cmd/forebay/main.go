@@ -13,7 +13,8 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli"
 )
 
-// main acts as a mount(8) helper if the program's name starts with "mount.".
+// main runs the forebay command. If the program was invoked under a name that starts with "mount.",
+// it first translates the arguments that mount(8) passes to its helpers.
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // A second Ctrl-C kills the process.

@@ -30,9 +30,9 @@ func TestMain(m *testing.M) {
 // readme is one run of the README's quick start, in a temporary directory.
 type readme struct {
 	t        *testing.T
-	dir      string // replaces /tmp/forebay
+	dir      string // used in place of /tmp/forebay in the README's commands
 	environ  []string
-	results  map[string]string // the latest output of each line
+	results  map[string]string // the latest output of each command line
 	up       *exec.Cmd
 	upOutput *bytes.Buffer // the output of forebay up
 }
@@ -52,7 +52,8 @@ func newReadme(t *testing.T) *readme {
 		t.Fatal(err)
 	}
 	r.file(filepath.Join(bin, "forebay"), 0o755, fmt.Sprintf("#!/bin/sh\nexec '%s' \"$@\"\n", self))
-	// Make forebay up use free ports, by recording them as those of an earlier run.
+	// Make forebay up use free ports, by writing the cluster.json that an earlier run on those
+	// ports would have left.
 	layout, _ := json.Marshal(map[string]any{"masters": 1, "workers": 3, "port": port, "capacity": "4GiB"})
 	r.file(filepath.Join(r.dir, "cluster.json"), 0o644, string(layout))
 	for _, entry := range os.Environ() {
@@ -129,7 +130,7 @@ func (r *readme) ok(line string) string {
 	return out
 }
 
-// until repeats a line until right accepts its output.
+// until runs a command line repeatedly until the function right accepts its output.
 func (r *readme) until(line string, right func(out string) bool) {
 	r.t.Helper()
 	for range 150 {
@@ -209,8 +210,8 @@ func contains(parts ...string) func(r *readme, line string) {
 	}
 }
 
-// TestQuickStart runs every command in the README's quick start and checks its effect. An unknown
-// line fails the test, so the README cannot change unnoticed.
+// TestQuickStart runs every command in the README's quick start and checks its effect. A command
+// for which the test has no check is a failure, so the README cannot change unnoticed.
 func TestQuickStart(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -254,7 +255,8 @@ func TestQuickStart(t *testing.T) {
 		"forebay policy add shared /go --hot-replicas 3 --hot-reads 1": contains(),
 		read: contains(),
 		"forebay fs location /go/src/net/net.go": func(r *readme, line string) {
-			// Each reader picks a replica at random.
+			// A new replica is filled only when a read picks its worker, and reads pick at random.
+			// Repeat the reads until all three workers have the file.
 			for tries := 0; strings.Count(r.ok(line), "worker-") != 3; tries++ {
 				if tries == 4 {
 					r.t.Fatalf("a hot file is not on three workers:\n%s", r.results[line])

@@ -24,7 +24,8 @@ const (
 	tabColumns     = 4
 )
 
-// exempt matches recorded results, generated code, fuzz inputs and the files that list the words.
+// exempt matches the files that are not checked: recorded results, generated code, fuzz inputs, and
+// the files that must mention the retired words.
 var exempt = regexp.MustCompile(`^results/.*/|\.pb\.go$|testdata/fuzz/|go\.(mod|sum)$|^\.ci/(tools/prose/|retired)`)
 
 func main() {
@@ -89,11 +90,12 @@ func parseWords(list string) (map[string]string, error) {
 var (
 	// word splits text and camel-case identifiers into words.
 	word = regexp.MustCompile(`[A-Z]?[a-z]+|[A-Z]+\b`)
-	// properName matches names from elsewhere that contain a retired word.
+	// properName matches external names that contain a retired word and are allowed anyway.
 	properName = regexp.MustCompile("ZooKeeper|[\"`]nobody[\"`]")
 )
 
-// check returns the problems of one file. Line 0 is the file's name.
+// check returns the problems of one file. It checks the file's name too, and reports that as line
+// 0.
 func check(name, text string, retired map[string]string) (problems []string) {
 	code := strings.HasSuffix(name, ".go") || strings.HasSuffix(name, ".proto")
 	for n, line := range strings.Split(name+"\n"+text, "\n") {
@@ -102,7 +104,8 @@ func check(name, text string, retired map[string]string) (problems []string) {
 			for j := i + 1; j <= min(i+3, len(words)); j++ {
 				phrase := strings.ToLower(strings.Join(words[i:j], " "))
 				if replacement, ok := retired[phrase]; ok {
-					problems = append(problems, fmt.Sprintf("%s:%d: %q is retired; use: %s", name, n, phrase, replacement))
+					problems = append(problems,
+						fmt.Sprintf("%s:%d: %q is retired; use: %s", name, n, phrase, replacement))
 				}
 			}
 		}

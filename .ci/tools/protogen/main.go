@@ -143,7 +143,8 @@ func strict(code string) string {
 	}
 	formatted, err := format.Source([]byte(checked))
 	if err != nil || checked == code {
-		// If formatting fails, the plugin's output has changed; let the compiler report where.
+		// Formatting fails only if the patterns above no longer fit the plugin's output. Return the
+		// unformatted code, so that the compiler reports the broken line.
 		return checked
 	}
 	return string(formatted)

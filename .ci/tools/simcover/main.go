@@ -1,7 +1,7 @@
 // Command simcover reports how much production code the simulator executes. It builds forebay-lab
-// with coverage of system/..., runs a sweep and each small scenario, and prints statement coverage
-// by package. It fails if any run fails, or if the master, worker, job or client packages are below
-// the minimum. Run it with make sim-cover.
+// with coverage of system/..., runs 'sim sweep' and each small built-in scenario, and prints
+// statement coverage by package. It fails if any run fails, or if the coverage of the master,
+// worker, job or client packages is below -min-coverage. Run it with make sim-cover.
 //
 // Generated code and packages that forebay-lab does not link are not counted.
 package main
@@ -24,7 +24,8 @@ import (
 
 const module = "github.com/forebay/forebay/"
 
-// maxWorkers excludes large scenarios, which take minutes and gigabytes but run the same code.
+// Scenarios with more than maxWorkers workers are skipped. They take minutes and gigabytes, but run
+// the same code as small ones.
 const maxWorkers = 100
 
 // groups lists the package trees that must reach the minimum coverage.

@@ -19,8 +19,8 @@ type benchGroup struct {
 	run  func(metadata.Config) error
 }
 
-// minFiles is the smallest file count that gives every caller in every benchmark at least one
-// operation. The tightest case is unary creates, which divide a twentieth of the files among 64
+// minFiles is the smallest value of --files that gives every caller in every benchmark at least one
+// operation. The limiting benchmark is unary creates, which divides files/20 creates among 64
 // callers.
 const minFiles = 2_000
 
@@ -33,13 +33,18 @@ func benchCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Benchmark metadata and data operations",
-		Long: `Run the metadata and data benchmarks and print a table of results.
+		Long: `Measure how many metadata operations per second the masters can serve, and how fast clients can
+read and write files. The command runs everything on this machine and prints a table.
 
-In-process benchmarks cover cached lookups, durable creates, the journal alone, and clusters
-of 1, 3 and 5 masters. gRPC benchmarks start server processes and cover unary, coalesced and
-batched stats and creates, cold and warm reads, and each write type.
+The benchmarks come in groups, which --only selects:
+  lookups  path lookups in the master's inode store
+  journal  appends to the master's journal (its Raft log), without the rest of the master
+  creates  durable file creates on one master, without the network
+  quorum   creates and stats on clusters of 1, 3 and 5 masters
+  network  stats and creates over gRPC, sent one by one and in batches
+  data     uncached and cached reads, and writes of each write type
 
-Machine speed varies over time, so compare ratios within one run.`,
+Machine speed varies over time, so compare figures only within one run.`,
 		Example: `  forebay-lab bench --out results
   forebay-lab bench --only lookups,creates --runs 5
   forebay-lab bench --only quorum --files 200000
@@ -103,9 +108,9 @@ Machine speed varies over time, so compare ratios within one run.`,
 		},
 	}
 	binaryFlag(cmd, &binary)
-	cmd.Flags().StringVar(&out, "out", "", "directory for the manifest, raw data and table (default: print only)")
+	cmd.Flags().StringVar(&out, "out", "", "save the table and raw data in this directory (default: print only)")
 	cmd.Flags().IntVar(&runs, "runs", 3, "number of measured runs per benchmark, after one warm-up run")
-	cmd.Flags().IntVar(&files, "files", 400_000, "number of files in the lookup working set and in each run of creates")
+	cmd.Flags().IntVar(&files, "files", 400_000, "number of files that each run looks up or creates")
 	cmd.Flags().StringSliceVar(&only, "only", nil,
 		"groups to run: lookups, journal, creates, quorum, network, data (default: all)")
 	cmd.Flags().StringVar(&match, "match", "", "run only metadata benchmarks whose name contains this string")

@@ -36,18 +36,19 @@ func cacheCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cache",
 		Short: "Compare cache eviction policies on access traces",
-		Long: `Replay access traces against the workers' eviction policies (worker.eviction) and print the
-hit ratio of each policy at several cache sizes. "optimum" is Belady's algorithm, which is an
-upper bound when all objects have the same size.
+		Long: `Find out which cache eviction policy (the setting worker.eviction) suits a workload best. The
+command replays access traces against each policy and prints the hit ratio at several cache
+sizes. The policy "optimum" is Belady's algorithm, which knows all future accesses. No policy
+can beat it when all objects have the same size.
 
-Synthetic traces:
+Built-in synthetic traces:
   zipf    a few popular objects
   scans   zipf, interrupted by scans of objects that are never read again
   epochs  ML training: every file once per epoch, in random order
   olap    queries on the most recent partitions of tables
 
-A trace file has one line per access: the object's name and, optionally, its size in bytes.
-The default size is 1.
+To use your own trace, pass a CSV file with --trace. It has one line per access: the object's
+name and, optionally, its size in bytes. The default size is 1.
 
   key,bytes
   /data/train/0001.jpg,104857
@@ -70,7 +71,7 @@ The default size is 1.
 		"cache sizes in ascending order, in `percent` of the total size of a trace's objects")
 	flags.IntVar(&f.accesses, "accesses", 500_000, "number of accesses in each synthetic trace")
 	flags.Uint64Var(&f.seed, "seed", 1, "random seed for synthetic traces")
-	flags.StringVar(&f.out, "out", "", "write the manifest, raw data and plots to `dir`/eviction (default: print only)")
+	flags.StringVar(&f.out, "out", "", "save the table, raw data and plots in `dir`/eviction (default: print only)")
 	flags.BoolVar(&f.asJSON, "json", false, "print the results as JSON")
 	return cmd
 }
@@ -176,13 +177,14 @@ func cacheTable(traces []*hitratio.Trace, all []hitratio.Result, sizes int) stri
 	return b.String()
 }
 
-// write stores the manifest, raw data and table in dir, and a plot per trace if there are at least
-// two cache sizes. Everything except the manifest is deterministic.
+// write saves the results in dir: manifest.json, the raw data, the table and, if there are at least
+// two cache sizes, a plot per trace. Only manifest.json differs between identical runs.
 func (f *cacheFlags) write(dir string, all []hitratio.Result, table string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	// Only the recorder's manifest is used, because its rows hold timings.
+	// Use the Recorder only to describe the commit and machine. Its rows are meant for timings and
+	// cannot hold hit ratios.
 	manifest := record.New("eviction", io.Discard).Manifest
 	manifest.Notes = []string{fmt.Sprintf("seed %d", f.seed)}
 	text, err := json.MarshalIndent(manifest, "", "  ")

@@ -17,9 +17,9 @@ func fidelityFlags(cmd *cobra.Command, cfg *fidelity.Config) {
 	binaryFlag(cmd, &cfg.Binary)
 	f := cmd.Flags()
 	f.IntVar(&cfg.Quiet.Slices, "slices", fidelity.DefaultQuiet.Slices,
-		"number of low-noise time slices to collect per workload")
+		"number of short runs per workload that must be undisturbed by other processes")
 	f.DurationVar(&cfg.Quiet.TimeLimit, "time-limit", fidelity.DefaultQuiet.TimeLimit,
-		"time limit per workload; when it expires, the least noisy slices are used")
+		"time limit per workload; when it expires, the least disturbed runs are used")
 	f.BoolVar(&cfg.Quick, "quick", false, "run a short smoke test whose figures are not meaningful")
 }
 
@@ -40,11 +40,12 @@ func calibrateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "calibrate",
 		Short: "Measure this machine and write a cost model for the simulator",
-		Long: `Run one master, one worker and a client on this machine, and measure the CPU cost of
-operations, messages and bytes, and the latency of the network and disk.
+		Long: `Measure what Forebay's operations cost on this machine, so that the simulator can predict real
+performance. The command runs one master, one worker and a client. It measures the CPU time per
+operation, message and byte, and the latency of the network and the disk.
 
-The output is a JSON cost model for the --model flag of 'fidelity' and 'sim run'.
-See docs/guide/simulator-fidelity.md.`,
+The result is a JSON file of these costs, called a cost model. Pass it to 'fidelity' or 'sim run'
+with --model. See docs/guide/simulator-fidelity.md.`,
 		Example: "  forebay-lab calibrate --out model.json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

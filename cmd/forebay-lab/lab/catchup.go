@@ -10,17 +10,19 @@ import (
 	"github.com/forebay/forebay/bench/record"
 )
 
-// catchUpCommand returns the catch-up command. The manifest is created before the run so that it
-// records the start time.
+// catchUpCommand returns the catch-up command.
 func catchUpCommand() *cobra.Command {
 	var cfg catchup.Config
 	var out string
 	cmd := &cobra.Command{
 		Use:   "catch-up",
 		Short: "Measure how quickly a lagging master catches up under load",
-		Long: `Stop one of three masters, apply many operations, restart the master, and then add a fourth.
-Report how long each takes to catch up, the effect on client latency, and the memory and disk
-usage of the masters.`,
+		Long: `Measure how long a master that has fallen behind needs to catch up with the leader, and how much
+that slows down clients.
+
+The command stops one of three masters, applies many operations, and restarts the stopped master.
+It then adds a fourth, empty master. For both it reports the time to catch up, the clients'
+latency meanwhile, and the memory and disk usage of the masters.`,
 		Example: `  forebay-lab catch-up --operations 5000000 --out results`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -47,13 +49,13 @@ usage of the masters.`,
 	binaryFlag(cmd, &cfg.Binary)
 	cmd.Flags().IntVar(&cfg.Operations, "operations", 5_000_000, "number of operations that the stopped master misses")
 	cmd.Flags().DurationVar(&cfg.Window, "window", 10*time.Second,
-		"length of the baseline measurements before, between and after the catch-ups")
+		"how long to measure normal latency before, between and after the two catch-ups")
 	cmd.Flags().IntVar(&cfg.Callers, "callers", 8, "number of clients whose latency is measured")
 	cmd.Flags().DurationVar(&cfg.Interval, "interval", 15*time.Millisecond,
-		"delay between two operations of one caller")
+		"delay between two operations of one measured client")
 	cmd.Flags().DurationVar(&cfg.BatchInterval, "batch-interval", 10*time.Millisecond,
-		"delay between two batches of 64 background creates")
+		"delay between two batches of background load; each batch creates 64 files")
 	cmd.Flags().DurationVar(&cfg.Timeout, "timeout", 5*time.Minute, "time limit for each master to catch up")
-	cmd.Flags().StringVar(&out, "out", "", "directory for the manifest, raw data and tables (default: print only)")
+	cmd.Flags().StringVar(&out, "out", "", "save the tables and raw data in this directory (default: print only)")
 	return cmd
 }

@@ -40,8 +40,8 @@ type verdictError struct {
 // Error implements error.
 func (e *verdictError) Error() string { return e.text }
 
-// ExitCode returns the process exit code for err. A linearizability verdict takes precedence over
-// any errors joined with it.
+// ExitCode returns the process exit code for err. If err contains a linearizability violation or an
+// undecided check, that determines the code, even if other errors are joined with it.
 func ExitCode(err error) int {
 	var v *verdictError
 	switch {
@@ -53,9 +53,10 @@ func ExitCode(err error) int {
 	return 1
 }
 
-// checkFlags holds the flags that check run, verify and report share. timeout applies to each tree
-// or key separately, so the whole check can take much longer. jobs of them are checked
-// concurrently, and memory use grows with jobs.
+// checkFlags holds the flags that check run, check verify and check report share. A history is
+// checked in independent parts, one for each directory tree or key that clients worked on. timeout
+// applies to each part, so the whole check can take much longer. jobs is the number of parts that
+// are checked at once; memory use grows with it.
 type checkFlags struct {
 	timeout time.Duration
 	jobs    int
@@ -64,15 +65,24 @@ type checkFlags struct {
 	out     string
 }
 
+// historyPartsHelp ends the help text of each check subcommand.
+const historyPartsHelp = `A history consists of independent parts, which are checked separately. Each part holds the
+operations on one directory tree ("tree") or on one directory's extended attributes ("key").
+
+Exit codes: 0 linearizable, 2 violation, 3 undecided within --timeout, 1 any other failure.`
+
 // checkCommand returns the check command group. Recording and checking are separate so that a
 // history can be checked again with a longer timeout or a changed checker.
 func checkCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check",
 		Short: "Check that a cluster is linearizable under faults",
-		Long: `Run clients against real masters while killing, pausing, partitioning and replacing the
-masters. Record every operation with its start and end time, and use Porcupine to search for a
-sequential order that explains all results.
+		Long: `Test whether the masters stay linearizable under faults: every operation must appear to take
+effect at a single instant between its start and its end.
+
+Clients run against real masters while the masters are killed, paused, partitioned and replaced.
+Every operation is recorded with its start time, end time and result. This record is called the
+history. The Porcupine checker then searches for a sequential order that explains all results.
 
 Exit codes: 0 linearizable, 2 violation, 3 undecided within --timeout, 1 any other failure.
 See docs/guide/linearizability.md for the history format and past results.`,
@@ -84,11 +94,11 @@ See docs/guide/linearizability.md for the history format and past results.`,
 // flags adds the shared flags to cmd. --out is not among them because its meaning differs by
 // command.
 func (c *checkFlags) flags(cmd *cobra.Command) {
-	cmd.Flags().DurationVar(&c.timeout, "timeout", time.Minute, "time limit for checking one tree or key")
+	cmd.Flags().DurationVar(&c.timeout, "timeout", time.Minute, "time limit for checking one part of the history")
 	cmd.Flags().IntVar(&c.jobs, "jobs", 0,
-		"number of trees and keys to check concurrently (default: the number of cores)")
+		"number of parts of the history to check concurrently (default: the number of cores)")
 	cmd.Flags().BoolVar(&c.witness, "witness", true,
-		"try the journal order before searching; if false, Porcupine checks everything")
+		"save time by first trying the order in which the masters committed the operations")
 	cmd.Flags().BoolVar(&c.asJSON, "json", false, "print the report as JSON")
 }
 
@@ -101,7 +111,14 @@ func checkRunCommand() *cobra.Command {
 	minOperations, simulated := 0, false
 	cmd := &cobra.Command{
 		Use:   "run",
-		Short: "Record a history and check it",
+		Short: "Run clients under faults and check that the results are linearizable",
+		Long: `Test whether the masters stay linearizable under faults: every operation must appear to take
+effect at a single instant between its start and its end.
+
+The command starts masters and clients, injects faults, and records every operation with its start
+time, end time and result. It saves this record, called the history, and then checks it.
+
+` + historyPartsHelp,
 		Example: `  forebay-lab check run
   forebay-lab check run --masters 5 --duration 10m --seed 7 --out /tmp/check
   forebay-lab check run --faults pause,stall --duration 5m
@@ -114,7 +131,7 @@ func checkRunCommand() *cobra.Command {
 					"check run: want a duration of at least 2s, and at least one master, one group and one client")
 			}
 			if _, err := nemesis.NewSchedule(cfg.Seed, cfg.Masters, cfg.Faults...); err != nil {
-				return err // fail before overwriting an earlier history
+				return err // reject bad flags before overwriting an earlier history file
 			}
 			makeHistory := linearizability.Run
 			if simulated {
@@ -155,7 +172,7 @@ func checkRunCommand() *cobra.Command {
 		"directory for the history and for visualizations and timelines of violations")
 	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "number of masters")
 	cmd.Flags().IntVar(&cfg.Groups, "groups", 4,
-		"number of client groups; each group works on one tree or key at a time")
+		"number of client groups; the clients of a group all work on the same part")
 	cmd.Flags().IntVar(&cfg.Clients, "clients", 4, "number of clients per group")
 	cmd.Flags().DurationVar(&cfg.Duration, "duration", time.Minute, "length of the run")
 	cmd.Flags().DurationVar(&cfg.ThinkTime, "think-time", 0,
@@ -165,7 +182,8 @@ func checkRunCommand() *cobra.Command {
 		"run the masters and clients in the simulator, with the faults that it supports")
 	cmd.Flags().BoolVar(&cfg.NoFaults, "no-faults", false, "inject no faults")
 	cmd.Flags().StringSliceVar(&cfg.Faults, "faults", nil,
-		"fault kinds to inject: "+strings.Join(nemesis.Names(), ",")+" (default: all)")
+		"faults to inject, as described in docs/guide/linearizability.md: "+strings.Join(nemesis.Names(), ",")+
+			" (default: all)")
 	cmd.Flags().IntVar(&minOperations, "min-operations", 0, "fail if the history has fewer operations than this")
 	return cmd
 }
@@ -174,7 +192,12 @@ func checkRunCommand() *cobra.Command {
 func checkVerifyCommand() *cobra.Command {
 	var c checkFlags
 	cmd := &cobra.Command{
-		Use: "verify HISTORY", Short: "Check a recorded history", Args: cobra.ExactArgs(1),
+		Use: "verify HISTORY", Short: "Check a recorded history for linearizability",
+		Long: `Find out whether an earlier run was linearizable, for example to repeat an undecided check with a
+longer --timeout. HISTORY is the file of recorded operations that 'check run' wrote.
+
+` + historyPartsHelp,
+		Args:    cobra.ExactArgs(1),
 		Example: `  forebay-lab check verify check-results/history.jsonl --timeout 5m --json`,
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], 0) },
 	}
@@ -187,7 +210,12 @@ func checkVerifyCommand() *cobra.Command {
 func checkReportCommand() *cobra.Command {
 	var c checkFlags
 	cmd := &cobra.Command{
-		Use: "report HISTORY", Short: "Check a history and write a visualization and timeline of each violation",
+		Use: "report HISTORY", Short: "Check a recorded history and explain each violation",
+		Long: `Find out why an earlier run was not linearizable. HISTORY is the file of recorded operations that
+'check run' wrote. The command checks it again. For each violation it writes a text timeline and
+an HTML visualization of the operations and faults involved.
+
+` + historyPartsHelp,
 		Args:    cobra.ExactArgs(1),
 		Example: `  forebay-lab check report check-results/history.jsonl --out /tmp/why`,
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], 0) },
@@ -200,7 +228,8 @@ func checkReportCommand() *cobra.Command {
 // checkHistory checks the history at path and prints the report. If c.out is set, it also writes
 // files that explain each violation.
 //
-// Output errors take precedence over the verdict, and the verdict over having too few operations.
+// It returns the first of these errors: the output could not be written, the history is not
+// linearizable, the check was undecided, or the history has fewer than minOperations operations.
 // The minimum exists because a cluster that never responds is trivially linearizable.
 func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations int) error {
 	h, err := linearizability.Read(path)

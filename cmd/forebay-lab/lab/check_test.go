@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// historyFile writes a history that sets one key twice and then reads found, and returns its path.
+// historyFile writes a history in which one key is set to 1, set to 2 and then read, and returns
+// the file's path. found is the result of the read.
 func historyFile(t *testing.T, found string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "history.jsonl")
@@ -103,7 +104,8 @@ func TestCheckSimulated(t *testing.T) {
 	}
 }
 
-// TestCheckWithoutWitness checks that --witness=false passes every subject to Porcupine.
+// TestCheckWithoutWitness checks that with --witness=false the checker skips the shortcut of trying
+// the journal's order, and searches the whole history with Porcupine.
 func TestCheckWithoutWitness(t *testing.T) {
 	out, err := check(t, "verify", historyFile(t, "v=2"), "--witness=false")
 	if err != nil ||

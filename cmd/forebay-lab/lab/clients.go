@@ -25,11 +25,15 @@ func clientsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "clients",
 		Short: "Load one master and one worker with thousands of clients",
-		Long: `Start a master, a worker and many clients. Each client has its own session, callback stream
-and workload, and verifies its results. Print latencies, fairness across clients, and the
-memory, file descriptors and goroutines of both servers. Any error fails the command.
+		Long: `Measure how one master and one worker cope with thousands of concurrent clients.
 
-By default clients share connections and streams, like the threads of one application. With
+Each client has its own session, changes and reads files, and verifies the results. The run has
+several phases: the clients connect, work with pauses (--think-time), work at full speed, and
+finally work alongside slow and dead clients. For each phase the command prints the latency, how
+evenly the clients were served, and the memory, file descriptors and goroutines of both servers.
+Any error fails the command.
+
+By default clients share connections and gRPC streams, like the threads of one application. With
 --connections 0 each client has its own connection to each server, subject to this process's
 file descriptor limit.`,
 		Example: `  forebay-lab clients --out results
@@ -44,7 +48,8 @@ file descriptor limit.`,
 					cfg.Clients, cfg.Connections, cfg.ThinkTime, cfg.Duration)
 			}
 			if cfg.Stragglers < 0 || cfg.Stragglers > 200 {
-				// Each straggler holds a page and one of the worker's 512 write slots.
+				// Each slow or dead client leaves a write unfinished, and a worker accepts only 512
+				// concurrent writes.
 				return fmt.Errorf("clients: %d stragglers: want 0 to 200", cfg.Stragglers)
 			}
 			if cfg.CachingClients < 0 || cfg.CachingClients > cfg.Clients {
@@ -88,18 +93,18 @@ file descriptor limit.`,
 	f.IntVar(&cfg.Connections, "connections", 100,
 		"number of shared connections to each server; 0 gives each client its own")
 	f.IntVar(&cfg.CachingClients, "caching-clients", -1,
-		"number of clients with a metadata cache and callback stream; -1 means all")
+		"number of clients that cache metadata, as FUSE mounts do; -1 means all")
 	f.BoolVar(&cfg.DedicatedStreams, "dedicated-streams", false,
 		"give each client its own streams to the master, even on a shared connection")
 	f.IntVar(&cfg.Stragglers, "stragglers", 32,
 		"number of slow clients, and of dead clients, added in a final phase; 0 skips it")
 	f.DurationVar(&cfg.ThinkTime, "think-time", 10*time.Second,
-		"delay between two operations of one client in the paced phase")
+		"pause between two operations of one client, except in the full-speed phase")
 	f.DurationVar(&cfg.Duration, "duration", 20*time.Second, "length of each phase")
 	f.StringVar(&cfg.Profiles, "server-profiles", "",
 		"directory for heap and goroutine profiles of the servers, taken at the end")
 	f.StringVar(&profile, "cpuprofile", "", "write a CPU profile of the clients to `file`")
-	f.StringVar(&out, "out", "", "directory for the manifest, raw data, report and plot (default: print only)")
+	f.StringVar(&out, "out", "", "save the report, raw data and plot in this directory (default: print only)")
 	f.BoolVar(&asJSON, "json", false, "print the report as JSON")
 	return cmd
 }
@@ -145,8 +150,8 @@ func clientsResults(out string, rec *record.Recorder, r *clients.Report, table s
 			return dir, err
 		}
 	}
-	// Plot the paced phase. In the others, latency is mostly queueing that the clients cause
-	// themselves.
+	// Plot the phase in which clients pause between operations. In the other phases the clients
+	// overload the servers, so latency is mostly queueing time.
 	paced := r.Phases[1]
 	return dir, plot.Distribution(filepath.Join(dir, "latencies.png"),
 		fmt.Sprintf("Latency of %d clients on one master and one worker: %s", r.Clients, paced.Name),

@@ -18,8 +18,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// failoverReport returns a report of n failovers with gaps of 1 to n milliseconds. The worst
-// writer's gap is twice as long.
+// failoverReport returns a report of n failovers, in which all writes stall for 1 to n
+// milliseconds. The slowest writer always stalls twice as long.
 func failoverReport(n int) *failover.Report {
 	r := &failover.Report{Acknowledged: 1000, Took: time.Minute}
 	for i := range n {
@@ -155,7 +155,7 @@ func TestMasterInvalidConfig(t *testing.T) {
 	}
 }
 
-// TestExitCodes checks that ExitCode finds a verdict inside wrapped and joined errors.
+// TestExitCodes checks that ExitCode finds a verdictError inside wrapped and joined errors.
 func TestExitCodes(t *testing.T) {
 	violation, undecided := &verdictError{codeViolation, "x"}, &verdictError{codeUndecided, "x"}
 	for _, c := range []struct {

@@ -26,6 +26,11 @@ func failoverCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "failover",
 		Short: "Measure write unavailability during repeated leader failures",
+		Long: `Measure how long writes stall when the leading master fails.
+
+The command starts 3 masters and a worker, and runs a steady load of writes. It repeatedly makes
+the leader fail, waits for a new leader, and brings the old one back. It prints the distribution
+of the stalls, and fails if any write fails or any acknowledged write is lost.`,
 		Example: `  forebay-lab failover --kills 100 --out results
   forebay-lab failover --method pause --kills 20`,
 		Args: cobra.NoArgs,
@@ -57,7 +62,7 @@ func failoverCommand() *cobra.Command {
 		"how the leader fails: kill (SIGKILL), stop (SIGTERM, with leadership transfer) or pause (SIGSTOP)")
 	cmd.Flags().IntVar(&cfg.Writers, "writers", 8, "number of concurrent writers, each with its own client")
 	cmd.Flags().Uint64Var(&cfg.Seed, "seed", 0, "random seed for the failure times (default: the current time)")
-	cmd.Flags().StringVar(&out, "out", "", "directory for the manifest, raw data and plot (default: print only)")
+	cmd.Flags().StringVar(&out, "out", "", "save the table, raw data and plot in this directory (default: print only)")
 	return cmd
 }
 
@@ -74,8 +79,8 @@ func collect(r *failover.Report, figure func(failover.Event) time.Duration) (val
 func gap(d failover.Event) time.Duration      { return d.Gap }
 func worstGap(d failover.Event) time.Duration { return d.Worst }
 
-// failoverSummary formats the distribution of gaps. It includes the minimum and maximum because,
-// with 100 failovers, the 99th percentile is a single sample.
+// failoverSummary formats the distribution of the times for which writes stalled. It includes the
+// minimum and maximum because, with 100 failovers, the 99th percentile is a single sample.
 func failoverSummary(cfg failover.Config, r *failover.Report) string {
 	text := fmt.Sprintf("%-16s %8s %8s %8s %8s %8s\n", "gap (ms)", "min", "median", "p90", "p99", "max")
 	row := func(name string, values []time.Duration) {

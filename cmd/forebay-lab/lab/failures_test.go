@@ -149,7 +149,8 @@ func TestBenchWritesResults(t *testing.T) {
 		t.Errorf("%v: written table differs from printed table:\n%s", err, table)
 	}
 	raw, err := os.ReadFile(filepath.Join(strings.TrimSpace(dir), "raw.csv"))
-	if err != nil || strings.Count(string(raw), "\n") != 3 { // a header and one row per store
+	if err != nil || strings.Count(string(raw), "\n") != 3 {
+		// A header and one row for each of the two inode stores.
 		t.Errorf("%v\n%s", err, raw)
 	}
 	file := filepath.Join(results, "file")

@@ -23,12 +23,13 @@ func fidelityCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "fidelity",
 		Short: "Compare the simulator's predictions with real processes",
-		Long: `Run the same workloads on real processes and in the simulator, and print the throughput, median
-and 99th percentile of both, with the simulator's error. None of the workloads is used for
-calibration.
+		Long: `Measure how accurately the simulator predicts the performance of real processes. The command runs
+the same workloads on real processes and in the simulator. It prints the throughput and the median
+and 99th percentile latency of both, with the simulator's relative error.
 
-Without --model the command calibrates first. This is more accurate, because machine speed
-varies over time.`,
+The simulator needs a cost model, which holds the cost of each operation on this machine (see
+'calibrate'). Without --model, the command measures one itself, using different workloads. That
+is more accurate than an older model, because machine speed varies over time.`,
 		Example: `  forebay-lab fidelity --out results
   forebay-lab fidelity --model model.json --json`,
 		Args: cobra.NoArgs,
@@ -63,14 +64,14 @@ varies over time.`,
 	f := cmd.Flags()
 	f.StringVar(&from, "model", "", "cost model `file` written by calibrate (default: calibrate first)")
 	f.StringVar(&out, "out", "",
-		"write the manifest, model, raw data and table to `dir`/fidelity/TIME (default: print only)")
+		"save the table, raw data and cost model in `dir`/fidelity/TIME (default: print only)")
 	f.Uint64Var(&cfg.Seed, "seed", 1, "random seed for the simulator")
 	f.BoolVar(&asJSON, "json", false, "print the report as JSON")
 	return cmd
 }
 
 // writeFidelity writes the report and its inputs to a new time-stamped directory, which it returns.
-// The model is included so that the simulated half can be reproduced on any machine.
+// The cost model is included, so that the simulated results can be reproduced on any machine.
 func writeFidelity(dir string, r *fidelity.Report, raw []byte) (string, error) {
 	manifest := record.New("fidelity", io.Discard).Manifest
 	to := filepath.Join(dir, "fidelity", manifest.Time.Format("20060102-150405"))

@@ -38,7 +38,7 @@ func TestFidelityCommands(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// With so few operations, noise can make an individual cost 0.
+	// With --quick, noise can make any single cost 0, so check only a sum.
 	if _, reads := m.Methods["/forebay.v1.Data/Read"]; m.Commit == "" || m.Machine.Kernel == "" || !reads ||
 		m.Journal.EntryNs+m.Journal.SyncNs <= 0 {
 		t.Errorf("the model: %+v", m)

@@ -23,12 +23,15 @@ func fuseCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "fuse",
 		Short: "Benchmark the FUSE mount against the local disk and other file systems",
-		Long: `Start a cluster and mount it with both profiles. Read small and large files, and list, create,
-rename and remove files. Run the same operations on the local disk, go-fuse's loopback, rclone
-and any directory given with --peer.
+		Long: `Measure how fast Forebay's FUSE mount is compared with the local disk and other file systems.
 
-Compare the CPU time per operation, which includes this process and the daemons of the file
-system under test. The command needs permission to mount FUSE file systems.`,
+The command starts a cluster and mounts it with the general (read-write) profile and with the
+dataset (read-only) profile. It reads small and large files, and lists, creates, renames and
+removes files. It runs the same operations on the local disk, on go-fuse's loopback file system
+(a minimal FUSE daemon), and optionally on an rclone mount and any directory given with --peer.
+
+The most stable result is the CPU time per operation, which includes this process and the daemons
+of the file system under test. The command needs permission to mount FUSE file systems.`,
 		Example: `  forebay-lab fuse --rclone .bin/rclone --out results
   forebay-lab fuse --files 20000 --entries 1000000 --peer other=/mnt/other --peer-pid other=4711
   forebay-lab fuse --files 200000 --kib 32 --only small --exclude loopback`,
@@ -76,26 +79,29 @@ system under test. The command needs permission to mount FUSE file systems.`,
 		},
 	}
 	binaryFlag(cmd, &cfg.Binary)
-	cmd.Flags().StringVar(&out, "out", "", "directory for the manifest, raw data and table (default: print only)")
+	cmd.Flags().StringVar(&out, "out", "", "save the table and raw data in this directory (default: print only)")
 	cmd.Flags().IntVar(&cfg.Runs, "runs", 3, "number of measured runs per benchmark, after one warm-up run")
 	cmd.Flags().IntVar(&cfg.Files, "files", 1000, "number of small files in the data set")
 	cmd.Flags().IntVar(&cfg.KiB, "kib", 100,
 		"size of a small file in KiB; memory holds up to three copies of a warm data set")
-	cmd.Flags().StringSliceVar(&only, "only", nil, fmt.Sprintf("run only these `parts`: %v", fuse.Parts))
-	cmd.Flags().StringSliceVar(&cfg.Exclude, "exclude", nil, fmt.Sprintf("skip these `targets`: %q", fuse.Daemons))
+	cmd.Flags().StringSliceVar(&only, "only", nil, fmt.Sprintf("run only these `groups` of benchmarks: %v", fuse.Parts))
+	cmd.Flags().StringSliceVar(&cfg.Exclude, "exclude", nil,
+		fmt.Sprintf("skip the FUSE mounts with these `names`: %q", fuse.Daemons))
 	cmd.Flags().StringArrayVar(&peers, "peer", nil,
-		"also measure the mounted directory `NAME=PATH`, which receives a copy of the data set")
+		"also measure another mounted file system, given as `NAME=PATH`; the data set is copied into it")
 	cmd.Flags().StringArrayVar(&pids, "peer-pid", nil,
-		"count the CPU time of process `NAME=PID` toward a peer (repeatable)")
+		"count a daemon's CPU time toward the --peer of that name, given as `NAME=PID` (repeatable)")
 	cmd.Flags().IntVar(&cfg.Masters, "masters", 3, "number of masters")
 	cmd.Flags().IntVar(&cfg.MetadataFiles, "metadata-files", 300,
 		"number of files to create, rename and remove in the metadata benchmarks")
-	cmd.Flags().IntVar(&cfg.Entries, "entries", 50_000, "number of entries in the large directory; 0 skips it")
+	cmd.Flags().IntVar(&cfg.Entries, "entries", 50_000,
+		"number of entries in the directory of the listing benchmark; 0 skips that benchmark")
 	cmd.Flags().StringVar(&cfg.Rclone, "rclone", "", "also measure a mount by this rclone `binary` (needs fusermount3)")
 	return cmd
 }
 
-// parsePeers converts the values of --peer and --peer-pid into targets.
+// parsePeers converts the values of --peer and --peer-pid into a list of additional file systems to
+// measure.
 func parsePeers(peers, pids []string) (all []fuse.Target, err error) {
 	for _, peer := range peers {
 		name, path, ok := strings.Cut(peer, "=")

@@ -8,8 +8,8 @@ import (
 	"github.com/forebay/forebay/bench/fuse"
 )
 
-// TestParsePeers checks that PIDs are assigned to peers by name, and that malformed values and
-// unknown peers are rejected.
+// TestParsePeers checks that each --peer-pid is assigned to the --peer of the same name, and that
+// malformed values and unknown names are rejected.
 func TestParsePeers(t *testing.T) {
 	peers := []string{"a=/mnt/a", "b=/mnt/b=c"}
 	got, err := parsePeers(peers, []string{"b=7", "b=8"})

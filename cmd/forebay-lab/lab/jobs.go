@@ -18,7 +18,11 @@ import (
 
 // jobsCommand returns the jobs command group.
 func jobsCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "jobs", Short: "Benchmark load jobs and the job scheduler"}
+	cmd := &cobra.Command{
+		Use: "jobs", Short: "Benchmark load jobs and the job scheduler",
+		Long: `Measure the performance of background jobs ('forebay job'): how fast a job loads data into the
+cache, and how well the master's job scheduler scales.`,
+	}
 	cmd.AddCommand(jobsLoadCommand(), jobsScheduleCommand())
 	return cmd
 }
@@ -32,9 +36,12 @@ func jobsLoadCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "load",
 		Short: "Compare a load job with rclone copy, reading from a real S3 server",
-		Long: `Fill a bucket on a local S3 server (versitygw). Then alternate between loading it into the
-workers of a new cluster and copying it to an empty directory with rclone. Every file is
-verified afterwards; the cluster's files are verified with the S3 server stopped.
+		Long: `Measure how fast a load job copies an S3 bucket into the workers' cache, compared with rclone
+copying the same bucket to the local disk.
+
+The command fills a bucket on a local S3 server (versitygw), and then alternates between a load
+job on a new cluster and an rclone copy into an empty directory. It verifies every file
+afterwards. The cluster's files are read with the S3 server stopped, so they must be cached.
 
 'make versitygw rclone' installs both programs in .bin, which is searched in addition to PATH.
 Without rclone only the cluster is measured. The disk needs space for two copies of the large
@@ -43,7 +50,7 @@ files, and for one more copy of the small files per run and tool.`,
   forebay-lab jobs load --files 5000 --large-files 0 --runs 1`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			// Skip empty sets, so that either file size can be measured alone.
+			// Skip a file size whose count is 0, so that the other size can be measured alone.
 			small.Name, large.Name, small.Bytes, large.Bytes = "small", "large", smallKiB<<10, largeMiB<<20
 			for _, s := range []jobs.Set{small, large} {
 				if s.Files > 0 {
@@ -79,7 +86,7 @@ files, and for one more copy of the small files per run and tool.`,
 	cmd.Flags().StringVar(&cfg.VersityGW, "versitygw", "",
 		"path of the S3 server (default: $FOREBAY_VERSITYGW, or found in PATH or .bin)")
 	cmd.Flags().StringVar(&cfg.Rclone, "rclone", "", "path of rclone (default: found in PATH or next to forebay)")
-	cmd.Flags().StringVar(&out, "out", "", "directory for the manifest, raw data and table (default: print only)")
+	cmd.Flags().StringVar(&out, "out", "", "save the table and raw data in this directory (default: print only)")
 	cmd.Flags().IntVar(&cfg.Runs, "runs", 3, "number of runs per tool")
 	cmd.Flags().IntVar(&cfg.Workers, "workers", 4, "number of workers")
 	cmd.Flags().BoolVar(&cfg.Cold, "cold", false,
@@ -108,9 +115,12 @@ func jobsScheduleCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "schedule",
 		Short: "Benchmark the scheduler with one very large job and with many queued jobs",
-		Long: `Run the scheduler alone, without network or disk: first one job with many tasks, then many jobs
-queued at once. Each row covers an equal share of the work, so that any slowdown over time is
-visible. The notes, and two plots with --out, show the heap size after each share.`,
+		Long: `Measure whether the master's job scheduler stays fast and small as jobs grow. The scheduler splits
+each background job into tasks and assigns them to workers.
+
+The command runs the scheduler alone, without network or disk: first with one job of many tasks,
+and then with many jobs queued at once. The table has a row for each tenth of the work, so that any
+slowdown over time is visible. The heap size after each tenth is printed below the table.`,
 		Example: `  forebay-lab jobs schedule --out results
   forebay-lab jobs schedule --jobs 100000`,
 		Args: cobra.NoArgs,
@@ -132,7 +142,8 @@ visible. The notes, and two plots with --out, show the heap size after each shar
 			})
 		},
 	}
-	cmd.Flags().StringVar(&out, "out", "", "directory for the manifest, raw data and table (default: print only)")
+	cmd.Flags().StringVar(&out, "out", "",
+		"save the table, raw data and heap plots in this directory (default: print only)")
 	cmd.Flags().IntVar(&cfg.Runs, "runs", 3, "number of runs per benchmark")
 	cmd.Flags().IntVar(&cfg.Tasks, "tasks", 1_000_000, "number of tasks in the large job")
 	cmd.Flags().IntVar(&cfg.Jobs, "jobs", 10_000, "number of jobs queued at once")

@@ -36,6 +36,9 @@ import (
 func Command() *cobra.Command {
 	root := &cobra.Command{
 		Use: "forebay-lab", Short: "Run Forebay's demos, benchmarks, fault tests and simulator",
+		Long: `Find out how fast Forebay is, and whether it stays correct when things fail. Each command is an
+experiment that runs on this machine. It starts any servers that it needs, checks the results and
+cleans up, so it needs no existing cluster. Start with 'forebay-lab demo'.`,
 		SilenceUsage: true, SilenceErrors: true,
 	}
 	root.AddCommand(demoCommand(), crashCommand(), failoverCommand(), benchCommand(), fuseCommand(), jobsCommand(),
@@ -75,6 +78,12 @@ func demoCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Run a demo cluster of 3 masters and 3 workers, including a leader failure",
+		Long: `See Forebay cache real files and survive the failure of its leading master.
+
+The command starts 3 masters and 3 workers on this machine, and reads a local directory through the
+cluster twice: first uncached and then cached. It verifies the contents and compares the speed
+with reading the directory directly. Finally it kills the leader during writes, and checks that no
+acknowledged write is lost. The source directory is not modified.`,
 		Example: `  forebay-lab demo
   forebay-lab demo --source /usr/share --files 5000`,
 		Args: cobra.NoArgs,
@@ -105,6 +114,11 @@ func crashCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "crash",
 		Short: "Kill random servers under load and check that no acknowledged write is lost",
+		Long: `Test whether acknowledged writes survive server crashes.
+
+The command starts 3 masters and 3 workers, and keeps writing, renaming, removing and reading files.
+Meanwhile it kills one random server after another with SIGKILL and restarts it. It fails if an
+acknowledged file is lost or corrupted, or if the cluster does not recover within a minute.`,
 		Example: "  forebay-lab crash --kills 200 --seed 7\n" +
 			"  forebay-lab crash --lose-disks --duration 10m   # ASYNC_THROUGH writes must survive disk loss",
 		Args: cobra.NoArgs,

@@ -20,7 +20,7 @@ import (
 	"github.com/forebay/forebay/linearizability/checker"
 )
 
-// clientsReport returns a report with two phases, of which the second is paced.
+// clientsReport returns a report with two phases. The second is the phase that gets plotted.
 func clientsReport() *clients.Report {
 	return &clients.Report{
 		Clients: 40, Connections: 3, Idle: clients.Usage{MemoryBytes: 30e6, Descriptors: 9, Goroutines: 50},
@@ -180,8 +180,8 @@ func TestRunExperiment(t *testing.T) {
 	}
 }
 
-// TestCheckReportLines checks that the text report lists operation counts, faults, violations and
-// undecided subjects.
+// TestCheckReportLines checks that the text report lists operation counts, faults, violations, and
+// the trees and keys whose check timed out.
 func TestCheckReportLines(t *testing.T) {
 	var out bytes.Buffer
 	printReport(&out, &checker.Report{Verdict: "a violation", Masters: 3, Clients: 16, Seconds: 61.25, Seed: 7,

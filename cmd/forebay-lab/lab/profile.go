@@ -13,22 +13,24 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// The simulator allocates much more than it retains, and each collection scans up to 100,000
-// goroutine stacks, so it runs with a high GOGC. Runs with manyBlocks or more keep the default,
-// because their heap is mostly the block map.
+// The simulator allocates much more than it retains, and each garbage collection scans up to
+// 100,000 goroutine stacks, so it runs with GOGC=simGCPercent. Scenarios with at least manyBlocks
+// blocks keep the default GOGC. Their live heap is already large, and a high GOGC would multiply
+// it.
 const (
 	simGCPercent = 250
 	manyBlocks   = 1_000_000
 )
 
-// Runs with manyFiles or more end with over 10 GB of live heap. They reserve manyFilesBytes up
-// front and collect only when they reach it.
+// Scenarios with at least manyFiles files end with over 10 GB of live heap. They reserve
+// manyFilesBytes of memory up front, and collect garbage only when the heap reaches that size.
 const (
 	manyFiles      = 1_000_000
 	manyFilesBytes = 16_500_000_000
 )
 
-// Runs with many nodes or files access their heap randomly, so they benefit from huge pages.
+// Scenarios with at least manyNodes workers and clients access their heap randomly, so they reserve
+// manyNodesBytes of heap on huge pages to reduce TLB misses.
 const (
 	manyNodes      = 1000
 	manyNodesBytes = 4 << 30
@@ -37,11 +39,12 @@ const (
 // hugeHeap ensures that the process requests huge pages only once.
 var hugeHeap sync.Once
 
-// tuneRuntime configures the Go runtime for a single run of s. The simulator runs one goroutine at
-// a time, and a second processor adds migrations that cost a quarter of the run time. GOMAXPROCS,
-// GOGC and GOMEMLIMIT in the environment take precedence.
+// tuneRuntime configures the Go runtime for a single run of s. It sets GOMAXPROCS to 1, because the
+// simulator runs one goroutine at a time and moving it between cores would cost a quarter of the
+// run time. GOMAXPROCS, GOGC and GOMEMLIMIT in the environment take precedence.
 //
-// Sweeps do not use it, because they run one small simulation per processor.
+// The sim sweep command does not call tuneRuntime, because it runs one small simulation on each
+// core.
 func tuneRuntime(s *scenario.Scenario) {
 	if os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(1)
@@ -66,7 +69,7 @@ func gcSettings(s *scenario.Scenario) (percent int, limitBytes int64) {
 	case s.Blocks >= manyBlocks:
 		return 100, math.MaxInt64
 	case s.Files >= manyFiles && len(s.Jobs)+len(s.Policies) > 0:
-		// Without jobs or policies, most files are never accessed.
+		// Only jobs and policies touch all files. Without them the heap stays small.
 		return -1, manyFilesBytes
 	}
 	return simGCPercent, math.MaxInt64

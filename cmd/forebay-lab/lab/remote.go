@@ -13,8 +13,8 @@ import (
 // bareCommand is the name of the hidden command that serves the baseline gRPC stream.
 const bareCommand = "bare-stream"
 
-// remoteCommand returns the remote command. The baseline server runs in a separate process, like
-// the worker, so that both sides of the comparison cross a process boundary.
+// remoteCommand returns the remote command. The baseline server runs in a separate process, as the
+// worker does, so that the comparison is fair.
 func remoteCommand() *cobra.Command {
 	cfg := remote.Config{}
 	var out, profile string
@@ -22,10 +22,14 @@ func remoteCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "remote",
 		Short: "Compare reads from a worker with a bare gRPC stream",
-		Long: `Read a file from a worker in another process, both through its gRPC stream and through the Go
-client. As a baseline, read the same number of bytes from a server that sends chunks from memory.
+		Long: `Measure how much overhead Forebay adds when a client reads cached data over the network.
 
-Compare throughput and CPU time within one run. One operation is one read of the whole file.`,
+The command reads a file from a worker in another process, both with raw gRPC calls and through
+the Go client. As a baseline, it reads the same number of bytes from a minimal gRPC server that
+sends them from memory.
+
+Compare throughput and CPU time only within one run. In the table, one operation is one read of
+the whole file.`,
 		Example: `  forebay-lab remote --out results
   forebay-lab remote --mib 256 --runs 9`,
 		Args: cobra.NoArgs,
@@ -58,7 +62,7 @@ Compare throughput and CPU time within one run. One operation is one read of the
 	cmd.Flags().IntVar(&cfg.Runs, "runs", 7, "number of measured runs per benchmark, after one warm-up run")
 	cmd.Flags().Int64Var(&mebibytes, "mib", 512, "size of the file in MiB")
 	cmd.Flags().StringVar(&profile, "cpuprofile", "", "write a CPU profile of the client to `file`")
-	cmd.Flags().StringVar(&out, "out", "", "directory for the manifest, raw data and table (default: print only)")
+	cmd.Flags().StringVar(&out, "out", "", "save the table and raw data in this directory (default: print only)")
 	return cmd
 }
 

@@ -24,19 +24,24 @@ func simCommand() *cobra.Command {
 	sim := &cobra.Command{
 		Use:   "sim",
 		Short: "Run production code in the deterministic simulator",
-		Args:  cobra.NoArgs, // makes an unknown subcommand an error
-		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Long: `Find bugs, and predict how large clusters behave, without needing the machines. The simulator runs
+Forebay's production code in one process, with simulated clocks, networks and disks.
+
+A scenario is a YAML file that describes a cluster, its workload and its faults. A seed determines
+all random choices, so the same scenario and seed always produce the same run.`,
+		Args: cobra.NoArgs, // makes an unknown subcommand an error
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	sim.AddCommand(simRunCommand(), simSweepCommand(), simReplayCommand(), simShrinkCommand(), simScenariosCommand(),
 		simResultsCommand())
 	return sim
 }
 
-// overrides holds the flags that override scenario keys. A zero value means that the flag was not
-// set. Other invalid values are rejected by the scenario's own validation.
+// overrides holds the flags that override settings of the scenario file. A zero value means that
+// the flag was not set. Invalid values are rejected when the scenario is validated.
 //
-// Like the seed, overrides determine the run, so every message that says how to reproduce a run
-// includes them.
+// A run cannot be reproduced without its overrides, so messages that print a command to reproduce a
+// run must include them.
 type overrides struct {
 	workers, clients, blocks int
 	duration                 time.Duration
@@ -51,7 +56,8 @@ func (o overrides) apply(s *scenario.Scenario) (flagText string) {
 		override(&s.Rate, "rate", o.rate)
 }
 
-// load is like apply for --faults and --model, which can fail to parse or load.
+// load applies --faults and --model to s, and returns them as command-line flags. It fails if a
+// fault kind is unknown or the model cannot be read.
 func (o overrides) load(s *scenario.Scenario, seed uint64) (flagText string, err error) {
 	if o.faults != "" {
 		kinds, err := scenario.ParseFaults(o.faults)
@@ -94,13 +100,16 @@ func simRunCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run",
 		Short: "Run one scenario",
-		Long: `Run a cluster of production code on simulated machines, with the workload and faults that a
-scenario file describes. Every read is checked. The report ends with a history hash, which is
-the same for identical runs.
+		Long: `See how a cluster behaves under a given workload and faults, without needing the machines. The
+command runs Forebay's production code on simulated machines, and verifies the result of every
+read. A scenario is a YAML file that describes the cluster, the workload and the faults.
+
+The same scenario and seed always produce the same run. The report ends with the "history", a hash
+of everything that happened, which shows whether two runs were identical.
 
 To record the run, use --timeline for a text log, --trace for a file that Perfetto and
 'sim replay' can open, or --trace-scheduler for every scheduling step. Recording does not
-change the history.`,
+change the run.`,
 		Example: `  forebay-lab sim run --scenario mixed --seed 7
   forebay-lab sim run --scenario my.yaml --workers 300 --clients 3000 --json
   forebay-lab sim run --scenario leader-death --seed 3 --timeline - --from 19s --to 25s --node c3
@@ -156,12 +165,14 @@ change the history.`,
 	f.Uint64Var(&o.Seed, "seed", 1, "random seed")
 	f.IntVar(&over.workers, "workers", 0, "override the number of workers")
 	f.IntVar(&over.clients, "clients", 0, "override the number of clients")
-	f.IntVar(&over.blocks, "blocks", 0, "override the number of synthetic blocks that workers report")
+	f.IntVar(&over.blocks, "blocks", 0,
+		"override the number of dummy blocks that workers report, to load the master's block map")
 	f.DurationVar(&over.duration, "duration", 0, "override the simulated duration")
 	f.Float64Var(&over.rate, "rate", 0, "override the operations per second per client")
 	f.StringVar(&over.faults, "faults", "",
-		"override the faults with all, none, or comma-separated `kinds`, scheduled by the seed")
-	f.StringVar(&over.model, "model", "", "use the cost model in `file`, written by calibrate")
+		"override the faults: all, none, or comma-separated `kinds`; the seed determines their times")
+	f.StringVar(&over.model, "model", "",
+		"take the CPU, disk and network costs from this `file`, written by 'calibrate'")
 	f.StringVar(&profile, "cpuprofile", "", "write a CPU profile to `file`")
 	f.BoolVar(&traceScheduler, "trace-scheduler", false, "log every scheduling step to standard error")
 	f.BoolVar(&quiet, "quiet", false, "do not print progress")
@@ -184,8 +195,10 @@ func firstError(a, b error) error {
 func simScenariosCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:     "scenarios",
-		Short:   "List the built-in scenarios",
+		Use:   "scenarios",
+		Short: "List the built-in scenarios",
+		Long: `Show which simulations are built in. A scenario describes a simulated cluster, its workload and its
+faults. To run one, pass its name to 'sim run --scenario'.`,
 		Example: "  forebay-lab sim scenarios",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -219,7 +232,8 @@ const sweepGCPercent = 400
 
 // simSweepCommand returns the sim sweep command. It prints statistics for the completed seeds even
 // if the sweep fails or is interrupted. It then returns the first of these errors: the sweep could
-// not continue, a seed failed, or a probe was never reached.
+// not continue, a seed failed, or no seed reached some probe (a marker for a rare state in the
+// code).
 func simSweepCommand() *cobra.Command {
 	var opts scenario.SweepOptions
 	var faults string
@@ -227,10 +241,13 @@ func simSweepCommand() *cobra.Command {
 	var asJSON, allowUnreached bool
 	cmd := &cobra.Command{
 		Use:   "sweep",
-		Short: "Run many seeds on small clusters with faults",
-		Long: `Simulate a small cluster for each seed, with a subset of the operations and faults chosen by
-the seed. The command fails if any seed violates a contract. It also fails if no seed reaches
-some operation, fault or probe, because the sweep then says nothing about that case.
+		Short: "Search for bugs by simulating many small clusters with random faults",
+		Long: `Search for bugs by running many short, randomized simulations. Each seed determines a small
+cluster, a mix of operations, and the faults to inject. The command fails if any run breaks one of
+Forebay's guarantees, for example by returning stale data or losing an acknowledged write.
+
+It also fails if the runs together never exercise some operation, fault or probe, because that
+case then remains untested. A probe is a marker for a rare state in the production code.
 
 Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 		Example: `  forebay-lab sim sweep --seeds 2000 --faults all
@@ -297,7 +314,7 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 	f.Lookup("jobs").DefValue = "one per core"
 	f.StringVar(&faults, "faults", "all", "faults to inject: all, none, or comma-separated `kinds`")
 	f.StringVar(&opts.Profile, "profile", "",
-		"use one `profile` for all seeds: "+strings.Join(scenario.ProfileNames(), ", "))
+		"focus all seeds on one `area`: "+strings.Join(scenario.ProfileNames(), ", "))
 	f.StringVar(&profile, "cpuprofile", "", "write a CPU profile to `file`")
 	f.BoolVar(&allowUnreached, "allow-unreached", false,
 		"do not fail if an operation, fault or probe is never reached (for short sweeps)")

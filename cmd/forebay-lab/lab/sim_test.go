@@ -48,7 +48,7 @@ mix: {read: 3, write: 1}
 `
 
 // TestSimRunOutput checks that the report goes to standard output and progress to standard error,
-// and that the history depends only on the seed.
+// and that the hash of the run's events depends only on the seed.
 func TestSimRunOutput(t *testing.T) {
 	file := scenarioFile(t, tinyScenario)
 	histories := map[string]string{}
@@ -177,8 +177,8 @@ func TestSimScenarios(t *testing.T) {
 	}
 }
 
-// TestSimSweep checks that a short sweep prints statistics and fails because of unreached probes,
-// and that an interrupted sweep or run fails.
+// TestSimSweep checks that a sweep of one seed prints statistics and then fails, because one seed
+// cannot cover every operation and fault. It also checks that an interrupted sweep or run fails.
 func TestSimSweep(t *testing.T) {
 	out, _, err := runSplit(t.Context(), "sim", "sweep", "--first-seed", "7", "--seeds", "1", "--json")
 	var w scenario.Sweep

@@ -15,9 +15,9 @@ import (
 	"github.com/forebay/forebay/sim/trace"
 )
 
-// recordFlags selects which events of a run are recorded and where they are written. The last
-// maxEvents events are buffered in memory and written after the run, so that output does not slow
-// it down.
+// recordFlags selects which events of a simulated run are recorded and where they are written. The
+// last maxEvents events are buffered in memory and written after the run, so that output does not
+// slow down the simulation.
 type recordFlags struct {
 	trace, timeline string
 	from, to        time.Duration
@@ -81,8 +81,8 @@ func (r *recordFlags) writeOutcome(cmd *cobra.Command, recorder *trace.Recorder,
 	return r.write(cmd.OutOrStdout(), recorder.Record(o.Report.Simulated), origin)
 }
 
-// write writes the trace and timeline of the run origin. The timeline starts with a comment that
-// identifies the run.
+// write writes the recorded events as a trace, a timeline or both. origin identifies the scenario
+// and seed that produced them, and appears in a comment at the top of the timeline.
 func (r *recordFlags) write(stdout io.Writer, record trace.Record, origin saved.Run) error {
 	if r.trace != "" {
 		if err := toFile(r.trace, stdout, func(w io.Writer) error {

@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// historyOf extracts the history hash from a report.
+// historyOf extracts from a printed report the hash that identifies the simulated run.
 func historyOf(t *testing.T, out string) string {
 	t.Helper()
 	found := regexp.MustCompile(`history ([0-9a-f]{16})`).FindStringSubmatch(out)
@@ -31,8 +31,8 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-// TestSimRecord checks that recording does not change the history, that filters select the right
-// events, and that a trace can be replayed.
+// TestSimRecord checks that recording events does not change a simulated run, that filters select
+// the right events, and that a trace can be replayed.
 func TestSimRecord(t *testing.T) {
 	file, dir := scenarioFile(t, tinyScenario), t.TempDir()
 	plain, _, err := runSplit(t.Context(), "sim", "run", "--scenario", file, "--seed", "4", "--quiet")
@@ -86,8 +86,8 @@ func TestSimRecord(t *testing.T) {
 	}
 }
 
-// TestSimReplayErrors checks the errors for a different history, a different version, an invalid
-// file and invalid flags.
+// TestSimReplayErrors checks the errors for a replay that differs from the saved run, a file from
+// another version, an invalid file and invalid flags.
 func TestSimReplayErrors(t *testing.T) {
 	text := strings.TrimPrefix(tinyScenario, "\n")
 	good := saved.Run{
@@ -136,8 +136,8 @@ func TestSimReplayErrors(t *testing.T) {
 	}
 }
 
-// TestSaveFailure checks that a saved failure can be replayed and run as a scenario, and that an
-// empty directory disables saving.
+// TestSaveFailure checks that a saved failure can be replayed and run as a scenario, and that
+// nothing is saved if the directory name is empty.
 func TestSaveFailure(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")

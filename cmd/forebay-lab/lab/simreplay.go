@@ -10,9 +10,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario"
 )
 
-// simReplayCommand returns the sim replay command. It succeeds if the replay has the same history
-// as the saved run, even if that run has violations. The timeline goes to standard output by
-// default.
+// simReplayCommand returns the sim replay command. It succeeds if the replay is identical to the
+// saved run, even if that run found violations. The timeline goes to standard output by default.
 func simReplayCommand() *cobra.Command {
 	var record recordFlags
 	var o scenario.Options
@@ -20,12 +19,13 @@ func simReplayCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replay FILE",
 		Short: "Replay a saved run and print its timeline",
-		Long: `Replay a file written by 'sim run --trace', 'sim sweep --save' or 'sim shrink', and print its
-events. The command fails if the history differs from the saved one, or if another version of
-forebay-lab wrote the file.
+		Long: `See step by step what happened in a simulated run, usually one that failed. The command repeats
+the run and prints a timeline of its events. FILE is written by 'sim run --trace', 'sim sweep' or
+'sim shrink'.
 
-After a code change, use --any-version to run the same seed and scenario anyway. The run may
-then differ from the saved one.`,
+The command fails if the repeated run differs from the saved one, or if another version of
+forebay-lab wrote the file. After a code change, use --any-version to run the same seed and
+scenario anyway.`,
 		Example: `  forebay-lab sim replay sim-failures/seed-17.yaml --from 20s --node c3
   forebay-lab sim replay mixed-7.json --timeline all.txt --trace again.json`,
 		Args: cobra.ExactArgs(1),
@@ -58,7 +58,7 @@ then differ from the saved one.`,
 	}
 	record.add(cmd, "-")
 	cmd.Flags().BoolVar(&anyVersion, "any-version", false,
-		"replay a file saved by another version, without comparing histories")
+		"replay a file saved by another version, and allow the run to differ from the saved one")
 	cmd.Flags().BoolVar(&quiet, "quiet", false, "do not print progress")
 	return cmd
 }

@@ -25,9 +25,12 @@ func simResultsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "results",
 		Short: "Run scenarios and write their reports, raw data and plots",
-		Long: `Run scenarios in sequence and write a directory sim-NAME for each. It holds report.json,
-manifest.json, raw data as CSV, and plots of throughput, latency, cache hits, master load and
-network traffic over simulated time. With --blocks, the directory is sim-NAME-BLOCKS.`,
+		Long: `Produce reports and plots that show how a simulated cluster performs over time. A scenario
+describes a cluster, its workload and its faults; 'sim scenarios' lists the built-in ones.
+
+The command runs each scenario and writes a directory sim-NAME for it. The directory holds a JSON
+report, raw data as CSV, and plots of throughput, latency, cache hits, master load and network
+traffic. With --blocks, the directory is named sim-NAME-BLOCKS.`,
 		Example: `  forebay-lab sim results --out results
   forebay-lab sim results --scenario registration-storm --blocks 1000000`,
 		Args: cobra.NoArgs,
@@ -49,7 +52,8 @@ network traffic over simulated time. With --blocks, the directory is sim-NAME-BL
 	f.StringVar(&out, "out", "results", "parent `directory` of the results")
 	f.StringSliceVar(&names, "scenario", nil,
 		"`names` or files of the scenarios to run (default: all built-in scenarios)")
-	f.IntVar(&blocks, "blocks", 0, "override the number of synthetic blocks that workers report")
+	f.IntVar(&blocks, "blocks", 0,
+		"override the number of dummy blocks that workers report, to load the master's block map")
 	f.Uint64Var(&seed, "seed", 1, "random seed")
 	return cmd
 }
@@ -65,7 +69,7 @@ func simResult(cmd *cobra.Command, out, name string, blocks int, seed uint64) er
 		s.Blocks = blocks
 		dir += fmt.Sprintf("-%d", blocks)
 	}
-	// Create the manifest before the run so that it records the start time.
+	// record.New notes the current time, so call it before the run.
 	manifest := record.New(dir, io.Discard).Manifest
 	manifest.Notes = []string{fmt.Sprintf("seed %d; all times except wallNs are simulated", seed)}
 	tuneRuntime(s)

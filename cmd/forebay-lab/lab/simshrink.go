@@ -22,7 +22,7 @@ type shrinkTarget struct {
 }
 
 // load returns the scenario to minimize and sets the default output file. Given only a seed, it
-// returns the scenario that a sweep with all faults generates for that seed.
+// returns the random scenario that 'sim sweep --faults all' generates for that seed.
 func (s *shrinkTarget) load(args []string) (*scenario.Scenario, error) {
 	switch {
 	case len(args) == 1 && (s.seedSet || s.name != ""):
@@ -66,9 +66,12 @@ func simShrinkCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "shrink [FILE]",
 		Short: "Minimize a failing run",
-		Long: `Remove everything that a failure does not depend on: faults, operation kinds, clients, workers,
-files and time. The result fails the same check first, possibly with a different seed. It is
-written to a file that 'sim run --scenario', 'sim replay' and 'sim shrink' accept.
+		Long: `Reduce a failing simulation to the smallest one that still fails, so that the bug is easier to
+understand. FILE is a failing run saved by 'sim sweep'. Alternatively, give --seed.
+
+The command removes faults, kinds of operations, clients, workers, files and time for as long as
+the run fails in the same way, possibly with another seed. It writes the result to a file that
+'sim run --scenario', 'sim replay' and 'sim shrink' accept.
 
 The search is deterministic and bounded by --runs. If interrupted, the command writes the
 smallest failing run found so far.`,
@@ -100,24 +103,25 @@ smallest failing run found so far.`,
 	}
 	f := cmd.Flags()
 	f.Uint64Var(&target.seed, "seed", 0,
-		"seed of the failing run; without --scenario, the sweep's scenario for this seed is used")
+		"seed of the failing run; without --scenario, it refers to a seed of 'sim sweep'")
 	f.StringVar(&target.name, "scenario", "",
 		"scenario `file`, or the name of a built-in scenario (see 'sim scenarios')")
 	f.StringVar(&target.out, "out", "", "output `file` (default: the run's name with .small.yaml)")
 	f.IntVar(&o.Runs, "runs", shrink.DefaultRuns, "try at most this many runs")
-	f.IntVar(&o.Seeds, "seeds", shrink.DefaultSeeds, "try each change with this many seeds")
+	f.IntVar(&o.Seeds, "seeds", shrink.DefaultSeeds, "number of seeds with which to try each smaller scenario")
 	f.BoolVar(&quiet, "quiet", false, "do not print progress")
 	return cmd
 }
 
-// writeShrunk saves the minimized run with its history hash, which sim replay verifies, and prints
-// a summary.
+// writeShrunk saves the minimized run and prints a summary. The file includes a hash of the run's
+// events, with which sim replay verifies that it reproduced the run.
 func writeShrunk(cmd *cobra.Command, r *shrink.Result, file string) error {
 	run, err := replay.Save(cmd.Context(), r.Last)
 	if err != nil {
 		return err
 	}
-	if r.Last.Report != nil { // The last run completed even if the search was interrupted.
+	if r.Last.Report != nil {
+		// r.Last is a complete run even if the search was interrupted, so its hash is valid.
 		run.History = r.Last.Report.History
 	}
 	run.Note = r.Summary()

@@ -19,15 +19,20 @@ func trainingCommand() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
 		Use:   "training",
-		Short: "Train models through the FUSE mount, from S3 and from local disk, and compare",
-		Long: `Start an S3 server with a generated data set and run the training loops in workloads/ml:
-PyTorch on JPEG files and on a click table with embeddings, and TensorFlow on JPEG files and on
-TFRecords. Each epoch is a new process that resumes from the last checkpoint. The samples,
-their bytes and the loss must be identical on every target.
+		Short: "Compare ML training through the FUSE mount with S3 and the local disk",
+		Long: `Check that ML training jobs get correct data through Forebay's FUSE mount, and measure whether the
+data arrives fast enough to keep a GPU busy.
 
-An accelerator from the MLPerf Storage configurations is emulated, and its utilization is
-recorded in the manifest. The command needs permission to mount FUSE file systems.
+The command generates a data set in a local S3 server, and trains small PyTorch and TensorFlow
+models on JPEG files, TFRecord files and a table of ad-click records. Each model is trained on
+four kinds of storage: a local copy, S3 directly, and a FUSE mount with each of the profiles
+general and dataset. The command fails unless all four yield the same data and the same loss.
 
+No GPU is needed. The scripts emulate the time that a GPU would take per sample, using figures
+from the MLPerf Storage benchmark. The output shows the samples per second, and the percentage of
+the time that this GPU would have been busy instead of waiting for data.
+
+The command needs permission to mount FUSE file systems.
 ` + "`make validate-ml`" + " installs the frameworks and runs this command.",
 		Example: "  forebay-lab training --torch /usr/bin/python3 --samples 200\n  forebay-lab training --torch " +
 			"~/torch/bin/python --tensorflow ~/tf/bin/python --out results",
@@ -58,13 +63,14 @@ recorded in the manifest. The command needs permission to mount FUSE file system
 		},
 	}
 	binaryFlag(cmd, &cfg.Binary)
-	cmd.Flags().StringVar(&cfg.S3Server, "s3-server", cfg.S3Server, "path of the versitygw binary")
+	cmd.Flags().StringVar(&cfg.S3Server, "s3-server", cfg.S3Server, "path of versitygw, the S3 server to run")
 	cmd.Flags().StringVar(&cfg.Scripts, "scripts", "workloads/ml", "directory of the training scripts")
 	cmd.Flags().StringVar(&cfg.Torch, "torch", "", "`python` interpreter with PyTorch, torchvision and boto3")
 	cmd.Flags().StringVar(&cfg.TensorFlow, "tensorflow", "", "`python` interpreter with TensorFlow and Pillow")
 	cmd.Flags().IntVar(&cfg.Samples, "samples", 1000,
-		"number of images in the data set; the click table has 100 times as many rows")
-	cmd.Flags().IntVar(&cfg.Epochs, "epochs", 3, "number of epochs per training loop and target")
-	cmd.Flags().StringVar(&out, "out", "", "directory for the manifest, raw data and table (default: print only)")
+		"number of images to generate; the ad-click table gets 100 times as many rows")
+	cmd.Flags().IntVar(&cfg.Epochs, "epochs", 3,
+		"number of passes over the data set, for each model and kind of storage")
+	cmd.Flags().StringVar(&out, "out", "", "save the table and raw data in this directory (default: print only)")
 	return cmd
 }

@@ -14,7 +14,10 @@ import (
 // adminCommand groups the commands for operators. They contact each master directly and need
 // neither a leader nor a session.
 func adminCommand(a *app) *cobra.Command {
-	journal := group(&cobra.Command{Use: "journal", Short: "Manage the masters' Raft journal"},
+	journal := group(&cobra.Command{
+		Use: "journal", Short: "Manage the masters' Raft journal",
+		Long: `Manage the journal, the log of all metadata changes that the masters replicate with Raft.`,
+	},
 		quorumCommand(a), checkpointCommand(a))
 	return group(&cobra.Command{Use: "admin", Short: "Operate a cluster"},
 		reportCommand(a), doctorCommand(a), backupCommand(a), restoreCommand(a), recoverCommand(a),
@@ -37,7 +40,8 @@ func (a *app) onMasters(do func(ctx context.Context, m *admin.Masters, args []st
 func reportCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "report", Short: "Summarize the state of the masters and workers", Args: cobra.NoArgs,
-		Long:    "Print the leader's summary of the cluster. If there is no leader, print that of any master.",
+		Long: "Print an overview of the cluster: the leader's state, journal and namespace size, and " +
+			"each\nworker's state and cache usage. If there is no leader, print the view of any master.",
 		Example: "  forebay admin report\n  forebay admin report --json",
 		RunE: a.onMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
 			r, err := m.Report(ctx)
@@ -134,7 +138,10 @@ The exit code is 1 if there are any problems.`,
 
 func checkpointCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "checkpoint", Short: "Take a checkpoint on each master and trim its journal", Args: cobra.NoArgs,
+		Use: "checkpoint", Short: "Take a checkpoint on each master and trim its journal",
+		Long: `Reduce the disk space that the masters' journal (their log of metadata changes) uses. Each master
+writes its current state to disk, and then deletes the journal entries that it no longer needs.`,
+		Args:    cobra.NoArgs,
 		Example: "  forebay admin journal checkpoint",
 		RunE: a.onMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
 			out := &listing{a: a}
@@ -178,15 +185,16 @@ func quorumCommand(a *app) *cobra.Command {
   forebay admin journal quorum remove master-1
   forebay admin journal quorum transfer any`
 	quorum.AddCommand(
-		command("add ID JOURNAL-ADDRESS", "Add a master", 2,
+		command("add ID JOURNAL-ADDRESS",
+			"Add a running master to the Raft group, given its master.id and master.journal.address", 2,
 			func(ctx context.Context, m *admin.Masters, args []string) (*admin.Membership, error) {
 				return m.AddMember(ctx, args[0], args[1])
 			}),
-		command("remove ID", "Remove a master", 1,
+		command("remove ID", "Remove the master with this ID from the Raft group", 1,
 			func(ctx context.Context, m *admin.Masters, args []string) (*admin.Membership, error) {
 				return m.RemoveMember(ctx, args[0])
 			}),
-		command("transfer ID|any", "Make another master the leader", 1,
+		command("transfer ID|any", "Make the master with this ID the leader; with 'any', the current leader chooses", 1,
 			func(ctx context.Context, m *admin.Masters, args []string) (*admin.Membership, error) {
 				return m.TransferLeadership(ctx, args[0])
 			}),
@@ -209,10 +217,12 @@ func printMembership(a *app, q *admin.Membership) error {
 func upgradeCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "upgrade", Short: "Finish a rolling upgrade by enabling the new build's features", Args: cobra.NoArgs,
-		Long: `Raise the cluster version to the latest that the masters' build supports.
+		Long: `Finish a rolling upgrade, after every master has been restarted with the new build. The command
+raises the cluster version, which determines the features that the masters may use, to the latest
+that the new build supports.
 
-Until you do, operations that older masters cannot apply are refused, and any master can be
-rolled back to the older build. Afterwards, rollback is impossible. Nothing changes unless
+Until you run it, features that older masters do not understand are refused, and any master can
+be rolled back to the older build. Afterwards, rollback is impossible. Nothing changes unless
 every master responds and runs the new build.`,
 		Example: "  forebay admin backup before.backup && forebay admin upgrade",
 		RunE: a.onMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {

@@ -50,15 +50,17 @@ func (f *fakeMaster) Report(ctx context.Context, _ *pb.ReportRequest) (*pb.Repor
 	return r, rpc.ToStatus(err)
 }
 
-// Quorum implements pb.AdminServer.
+// Membership implements pb.AdminServer.
 func (f *fakeMaster) Membership(context.Context, *pb.MembershipRequest) (*pb.MembershipResponse, error) {
 	f.count()
 	r, err := f.quorum()
 	return r, rpc.ToStatus(err)
 }
 
-// ChangeQuorum implements pb.AdminServer.
-func (f *fakeMaster) ChangeMembership(_ context.Context, r *pb.ChangeMembershipRequest) (*pb.MembershipResponse, error) {
+// ChangeMembership implements pb.AdminServer.
+func (f *fakeMaster) ChangeMembership(
+	_ context.Context, r *pb.ChangeMembershipRequest,
+) (*pb.MembershipResponse, error) {
 	f.count()
 	answer, err := f.change(r)
 	return answer, rpc.ToStatus(err)
@@ -77,7 +79,8 @@ func (f *fakeMaster) Backup(r *pb.BackupRequest, stream pb.Admin_BackupServer) e
 	return rpc.ToStatus(f.backup(r, stream))
 }
 
-// masters serves the fakes on loopback and returns an environment that lists them in order.
+// masters serves the fake masters on loopback, and returns an environment whose FOREBAY_MASTERS
+// lists them in order.
 func masters(t *testing.T, fakes ...*fakeMaster) (environ []string) {
 	t.Helper()
 	h := host.NewReal()
@@ -101,8 +104,8 @@ func reporter(r *pb.ReportResponse) *fakeMaster {
 	return &fakeMaster{report: func(context.Context) (*pb.ReportResponse, error) { return r, nil }}
 }
 
-// TestReportQueriesMastersConcurrently uses masters that respond only once all three have been
-// queried.
+// TestReportQueriesMastersConcurrently checks that admin report queries all masters in parallel.
+// The fake masters respond only once all three have received a request.
 func TestReportQueriesMastersConcurrently(t *testing.T) {
 	var all sync.WaitGroup
 	all.Add(3)

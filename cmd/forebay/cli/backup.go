@@ -62,8 +62,8 @@ the backup.`,
 	return cmd
 }
 
-// backupToFile passes write a temporary file, and renames it to target once it is complete and
-// synced. An interrupted backup therefore never leaves a file that looks usable.
+// backupToFile calls write with a temporary file, and renames that file to target once it is
+// complete and synced. An interrupted backup therefore never leaves a file that looks usable.
 func backupToFile(target string, write func(io.Writer) error) error {
 	const op = "back up"
 	if _, err := os.Lstat(target); !errors.Is(err, fs.ErrNotExist) {
@@ -113,9 +113,11 @@ func restoreCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "restore FILE|URI", Short: "Initialize a new master on this machine from a backup",
 		Args: cobra.ExactArgs(1),
-		Long: `Restore a backup into the empty directories master.journal.dir and master.metadata.dir, to
-create a new cluster. Run it with the same backup for each master in master.peers, then start
-them all. The masters wait until every one of them has been restored.`,
+		Long: `Create a new cluster from a backup made with 'forebay admin backup'. The command writes the backup
+into this machine's master.journal.dir and master.metadata.dir, which must be empty.
+
+Run it with the same backup on each master in master.peers, and then start the masters. They wait
+until every one of them has been restored.`,
 		Example: "  forebay admin restore /backup/forebay.backup --config /etc/forebay/forebay.yaml && systemctl " +
 			"start forebay-master",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -158,8 +160,8 @@ func readFromFile(file string, use func(io.Reader, int64) error) error {
 	return use(f, info.Size())
 }
 
-// restoreBackup restores a backup into the configured directories. If the backup is truncated or
-// fails its checksums, the master refuses to start from them.
+// restoreBackup restores a backup into the configured journal and metadata directories. If the
+// backup is truncated or fails its checksums, the master refuses to start from those directories.
 func restoreBackup(a *app, backup io.Reader, size int64, cfg *config.Config) error {
 	bar := a.newProgress("restore")
 	bar.expect(size)
@@ -175,7 +177,7 @@ func restoreBackup(a *app, backup io.Reader, size int64, cfg *config.Config) err
 	return nil
 }
 
-// isURI reports whether location is a URI rather than a local path.
+// isURI reports whether its argument is a URI rather than a local path.
 func isURI(place string) bool { return strings.Contains(place, "://") }
 
 // withObject opens the store that contains the object at uri, and calls use with the store and the
@@ -211,7 +213,7 @@ func backupToStore(ctx context.Context, a *app, uri string, options []string, wr
 		} else if !dfs.IsKind(err, dfs.NotFound) {
 			return err
 		}
-		// A backup contains under-store credentials.
+		// Use mode 0600, because a backup contains under-store credentials.
 		w, err := s.Create(ctx, name, ufs.CreateOptions{Mode: 0o600})
 		if err != nil {
 			return err
@@ -245,8 +247,10 @@ func recoverCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "recover", Short: "Recover a cluster from one surviving master after losing the majority",
 		Args: cobra.NoArgs,
-		Long: `Make the stopped master on this machine the only member of its cluster. Everything in its
-journal is kept, but changes that only the lost masters had are gone. Workers keep their data.
+		Long: `Bring a cluster back after most of its masters are permanently lost, so that no leader can be
+elected. The command makes the stopped master on this machine the only member of the cluster.
+Everything in this master's journal is kept, but changes that only the lost masters had are gone.
+Workers keep their data.
 
 Run this on one master only, start that master, and then add empty masters with
 'forebay admin journal quorum add'. The command refuses to run if a majority is still

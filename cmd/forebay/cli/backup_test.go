@@ -109,7 +109,7 @@ func TestBackupSyncFails(t *testing.T) {
 	}
 }
 
-// TestBackupAny checks that a follower's backup is requested only with --any.
+// TestBackupAny checks that the backup request allows a follower to respond only if --any is given.
 func TestBackupAny(t *testing.T) {
 	asked := false
 	m := backupSender(1, nil, "a")

@@ -31,8 +31,8 @@ type Streams struct {
 	Out, Err io.Writer
 }
 
-// app is the state of one invocation. It is used from the command's goroutine, except that a
-// transfer calls printError from other goroutines while holding its lock.
+// app is the state of one invocation of the command. Only the command's goroutine uses it, except
+// that concurrent file copies call printError while holding transfer.mu.
 type app struct {
 	Streams
 	out        *bufio.Writer // buffers Out; flushed on exit and before long waits
@@ -43,8 +43,8 @@ type app struct {
 	config     *config.Loaded
 	client     *client.Client
 	servesFUSE bool // the client serves a FUSE mount
-	dataset    bool // that mount has the dataset profile
-	started    bool // set once parsing is over; earlier errors are usage errors
+	dataset    bool // the FUSE mount uses the read-only dataset profile
+	started    bool // set once the command line is parsed; any earlier error is a usage error
 }
 
 // globalFlags are the flags that every command accepts.
@@ -72,7 +72,7 @@ func Main(ctx context.Context, args []string, streams Streams, environ []string)
 	root.SetErr(streams.Err)
 	err := root.ExecuteContext(ctx)
 	if a.client != nil {
-		_ = a.client.Close() // The command has already waited for its writes.
+		_ = a.client.Close() // The command has already waited for its writes, so an error here loses nothing.
 	}
 	if flushed := a.out.Flush(); err == nil && flushed != nil {
 		err = flushed
@@ -84,8 +84,13 @@ func Main(ctx context.Context, args []string, streams Streams, environ []string)
 // then skip the root's, which validates the global flags.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
-		Use:           "forebay",
-		Short:         "Forebay, a distributed caching file system",
+		Use:   "forebay",
+		Short: "Forebay, a distributed caching file system",
+		Long: `Forebay is a distributed file system that caches data from slower storage, such as S3 or NFS.
+
+That storage is called an under store. Masters hold the namespace, a single directory tree in which
+the under stores are mounted. Workers cache file data in memory or on local disks. A file is
+"persisted" once it has been written to its under store.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Version:       Version,
@@ -187,7 +192,9 @@ func (a *app) connect() (*client.Client, error) {
 	}
 	hostname, _ := os.Hostname() // The name only labels sessions and locks, so it may be empty.
 	other, relaxed := consistencies[c.Consistency]
-	relaxed = relaxed && (!a.servesFUSE || a.dataset) // POSIX semantics need cache leases from the leader.
+	// A FUSE mount with the general profile ignores client.consistency. It caches metadata under
+	// leases, which only the leader grants.
+	relaxed = relaxed && (!a.servesFUSE || a.dataset)
 	what, linger := "cli", time.Duration(0)
 	if a.servesFUSE {
 		what, linger = "mount", rpc.DefaultLinger
@@ -272,8 +279,8 @@ func isTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// failures prints the errors of a command that continues after errors, and remembers the first. It
-// is not safe for concurrent use.
+// failures collects the errors of a command that continues after an error. It prints each error and
+// remembers the first. It is not safe for concurrent use.
 type failures struct{ first error }
 
 // add records and prints err, unless it is nil.

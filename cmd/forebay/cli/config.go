@@ -15,7 +15,8 @@ func configCommand(a *app) *cobra.Command {
 	var origin bool
 	show := &cobra.Command{
 		Use: "show", Short: "Print the effective configuration", Args: cobra.NoArgs,
-		Long: "Print the value of every key after applying the file, the environment and flags.\nSecrets " +
+		Long: "Print the value of every configuration key, after applying the configuration file, " +
+			"environment\nvariables and flags. Secrets " +
 			"are masked.",
 		Example: "  forebay config show --origin\n  FOREBAY_CLIENT_TIMEOUT=5s forebay config show --origin --json",
 		RunE: func(*cobra.Command, []string) error {

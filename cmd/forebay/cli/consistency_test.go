@@ -22,7 +22,8 @@ func (echoMaster) Stream(stream rpc.OperationStream) error {
 	})
 }
 
-// TestConsistencyReachesTheMaster checks that client.consistency determines what reads request.
+// TestConsistencyReachesTheMaster checks that the client.consistency setting determines the
+// consistency level in read requests.
 func TestConsistencyReachesTheMaster(t *testing.T) {
 	var addresses []any
 	for range 2 {

@@ -136,7 +136,8 @@ func TestGetNames(t *testing.T) {
 		t.Errorf("the directory holds %v, want %v", got, want)
 	}
 	s.play(at, dir, []step{
-		{line: "fs get -f AT/e/f LOCAL/link"}, // replaces the link, not its target
+		// Replaces the symbolic link itself, not the file that it points to.
+		{line: "fs get -f AT/e/f LOCAL/link"},
 		{line: "fs get -rf AT/e LOCAL"},
 		{line: "fs get -f AT/e/f LOCAL/d", code: exitOK}, // copies into the directory
 	})
@@ -241,14 +242,15 @@ func TestPipes(t *testing.T) {
 	case <-time.After(20 * time.Second):
 		t.Fatal("put ignored the interrupt while waiting for the pipe")
 	}
-	if f, err := os.OpenFile(pipe, os.O_WRONLY|syscall.O_NONBLOCK, 0); err == nil { // Unblock the reader.
+	if f, err := os.OpenFile(pipe, os.O_WRONLY|syscall.O_NONBLOCK, 0); err == nil {
+		// Unblock the goroutine that is still opening the pipe.
 		_ = f.Close()
 	}
 	s.play(at, "", []step{{line: "fs test AT/silent", code: exitError}})
 }
 
-// TestManyFilesInParallel copies more files than the concurrency limit in, within and out of the
-// namespace.
+// TestManyFilesInParallel checks that a tree with more files than the concurrency limit survives a
+// round trip through put, cp and get.
 func TestManyFilesInParallel(t *testing.T) {
 	s, at := shared(t)
 	dir, want := t.TempDir(), map[string]string{}

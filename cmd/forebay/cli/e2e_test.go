@@ -50,7 +50,7 @@ func startShell(t *testing.T, dir string) (*shell, func() error) {
 		}
 		c, err := node.StartCluster(h, node.UpConfig{Dir: dir, Masters: 1, Workers: 2, Port: port, Capacity: "256MiB"})
 		if err != nil {
-			last = err // A port was taken.
+			last = err // Another process took one of the ports; try others.
 			continue
 		}
 		stop := func() error {
@@ -183,7 +183,7 @@ func TestTransfers(t *testing.T) {
 	s.fails(exitUsage, "fs", "cp", "-r", "/in-THROUGH", "/in-THROUGH/sub")
 }
 
-// TestWithConsistency checks the commands that print contents and metadata.
+// TestReading checks the commands that print contents and metadata.
 func TestReading(t *testing.T) {
 	s := newShell(t)
 	dir := localTree(t)

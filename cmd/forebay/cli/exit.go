@@ -31,8 +31,8 @@ const (
 	exitInterrupted = 130
 )
 
-// exitMeanings maps each error kind to an exit code, and is the source of the help topic. Give a
-// new kind its own code only if scripts would handle it differently.
+// exitMeanings maps each error kind to an exit code, and is the source of 'forebay help
+// exit-codes'. Give a new kind its own code only if scripts would handle it differently.
 var exitMeanings = []struct {
 	code    int
 	meaning string
@@ -63,9 +63,9 @@ var exitMeanings = []struct {
 // errFalse produces exit code 1 without a message.
 var errFalse = errors.New("false")
 
-// exit prints err, unless it has been printed, and returns the exit code. Errors from cobra's
-// parsing are treated as usage errors. A child process has printed its own error, so only its code
-// is passed on.
+// exit prints err, unless it has already been printed, and returns the exit code. Errors from
+// parsing the command line become usage errors. If err reports the exit of a child process, exit
+// returns the child's code and prints nothing, because the child has printed its own error.
 func (a *app) exit(err error) int {
 	switch {
 	case err == nil:

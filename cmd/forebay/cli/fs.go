@@ -20,8 +20,9 @@ func fsCommand(a *app) *cobra.Command {
 	fs := &cobra.Command{
 		Use:   "fs",
 		Short: "Work with files and directories",
-		Long: `Work with files and directories. Paths are absolute paths in the namespace, such as /a/b.
-Control characters in names are escaped in text output and preserved in JSON.`,
+		Long: `Work with the files and directories in Forebay's namespace, the directory tree that the cluster
+serves. Paths are absolute, such as /a/b. Control characters in names are escaped in text output
+and preserved in JSON.`,
 	}
 	group(fs, lsCommand(a), statCommand(a), duCommand(a), countCommand(a), testCommand(a), locationCommand(a))
 	fs.AddCommand(catCommand(a), headCommand(a), tailCommand(a), checksumCommand(a))
@@ -35,15 +36,16 @@ Control characters in names are escaped in text output and preserved in JSON.`,
 	return fs
 }
 
-// lsCommand streams entries, so it needs constant memory for a directory of any size. With --json,
-// all paths share one array.
+// lsCommand returns the ls command. It prints entries as they arrive, so it needs constant memory
+// for a directory of any size. With --json, the entries of all paths go into one array.
 func lsCommand(a *app) *cobra.Command {
 	var recursive, human, directory bool
 	var sync time.Duration
 	cmd := &cobra.Command{
 		Use: "ls PATH...", Short: "List directories", Args: cobra.MinimumNArgs(1),
-		Long: `List directories. Each line shows the mode, owner, group, length, persistence state, cached
-percentage, modification time and path.
+		Long: `List directories. Each line shows the mode, owner, group and length, whether the file has been
+persisted to the under store (the backing S3 bucket or directory), how much of it is cached, the
+modification time and the path.
 
 An under store can hold entries that have no valid path, such as the S3 key a//b. Each one is
 reported as an error.`,
@@ -146,7 +148,8 @@ func cachedPercent(s *dfs.FileStatus) int64 {
 	return 100 * s.CachedBytes / s.Length
 }
 
-// statCommand prints one JSON object per path rather than an array.
+// statCommand returns the stat command. With --json it prints a separate object for each path, not
+// one array.
 func statCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "stat PATH...", Short: "Show all metadata of files and directories", Args: cobra.MinimumNArgs(1),
@@ -199,7 +202,8 @@ func duCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// countCommand is cheaper than du because it does not request block locations.
+// countCommand returns the count command. It is cheaper than du, because it does not request block
+// locations.
 func countCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "count PATH...", Short: "Count directories, files and bytes", Args: cobra.MinimumNArgs(1),
@@ -210,7 +214,8 @@ func countCommand(a *app) *cobra.Command {
 	}
 }
 
-// runUsage returns a RunE function that prints the usage of each path separately.
+// runUsage returns a RunE function that sums the files and bytes below each path argument, and
+// prints each sum with line.
 func runUsage(a *app, opts []client.Option, line func(admin.Usage, io.Writer)) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		out := &listing{a: a}
@@ -260,7 +265,7 @@ func testCommand(a *app) *cobra.Command {
 		}
 		some := !s.IsDir() && s.Length > 0
 		if s.IsDir() && *tests["s"] {
-			// One entry is enough.
+			// The first entry proves that the directory is not empty.
 			for _, err := range c.List(ctx, string(path)) {
 				if err != nil {
 					return err

@@ -16,7 +16,7 @@ func TestNamesTable(t *testing.T) {
 	s, at := shared(t)
 	s.play(at, "", []step{
 		{line: "fs mkdir AT/a AT/b"},
-		{line: "fs mkdir AT/a AT/c", code: exitExists, errs: "AT/a"}, // c is still created
+		{line: "fs mkdir AT/a AT/c", code: exitExists, errs: "AT/a"}, // AT/c is created despite the error
 		{line: "fs test -d AT/c"},
 		{line: "fs mkdir -p AT/a"},
 		{line: "fs mkdir AT/x/y", code: exitNotFound, errs: "AT/x"},
@@ -29,7 +29,8 @@ func TestNamesTable(t *testing.T) {
 		{line: "fs touch AT/f AT/a/g"},
 		{line: "fs mkdir -p AT/f", code: exitExists, errs: "AT/f"},
 		{line: "fs mkdir AT/f/z", code: exitWrongState, errs: "AT/f"},
-		{line: "fs touch AT/none/f AT/h", code: exitNotFound, errs: "AT/none"}, // h is still created
+		// AT/h is created despite the error.
+		{line: "fs touch AT/none/f AT/h", code: exitNotFound, errs: "AT/none"},
 		{line: "fs test -z AT/h"},
 		{line: "fs mv AT/f AT/h", code: exitExists, errs: "AT/h"},
 		{line: "fs mv -f AT/f AT/h"},
@@ -42,10 +43,11 @@ func TestNamesTable(t *testing.T) {
 		{line: "fs mv AT/a AT/moved"},
 		{line: "fs ls AT/moved", has: "AT/moved/g\n"},
 		{line: "fs rm AT/moved", code: exitWrongState, errs: "AT/moved"},
-		{line: "fs rm AT/none AT/moved/g", code: exitNotFound, errs: "AT/none"}, // g is still removed
+		// AT/moved/g is removed despite the error.
+		{line: "fs rm AT/none AT/moved/g", code: exitNotFound, errs: "AT/none"},
 		{line: "fs test AT/moved/g", code: exitError},
 		{line: "fs rm -f AT/none AT/moved/h"},
-		{line: "fs rm AT/moved"}, // now empty
+		{line: "fs rm AT/moved"}, // needs no -r, because the directory is now empty
 		{line: "fs rm -rf AT/moved AT/x"},
 		{line: "fs rm -r /", code: exitUsage, errs: "/"},
 		{line: "fs count AT", out: fmt.Sprintf("%10d dirs %10d files %16d bytes  AT\n", 4, 0, 0)},
@@ -90,7 +92,7 @@ func TestAttributesTable(t *testing.T) {
 	s.ok("fs", "mkdir", "-p", at+"/d/e")
 	s.ok("fs", "touch", at+"/d/f", at+"/d/e/g")
 	s.play(at, "", []step{
-		// Continues after the error.
+		// chmod continues with the next path after an error.
 		{line: "fs chmod 600 AT/d/f AT/none AT/d/e/g", code: exitNotFound, errs: "AT/none"},
 		{line: "fs ls AT/d/e", has: "-rw-------"},
 		{line: "fs chmod 711 AT/d"},
@@ -168,7 +170,8 @@ func TestXattrTable(t *testing.T) {
 	}
 }
 
-// TestLocksTable checks the output of "fs locks" for each type of lock and for a delegation.
+// TestLocksTable checks the output of "fs locks" for each type of lock, and for a file whose
+// locking the master has delegated to a client.
 func TestLocksTable(t *testing.T) {
 	s, at := shared(t)
 	s.ok("fs", "touch", at+"/f")
@@ -301,7 +304,8 @@ func TestMountTable(t *testing.T) {
 		{line: "fs free AT/m", code: exitWrongState, errs: "AT/m"},
 		{line: "fs free -r AT/m", has: "AT/m: "},
 		{line: "fs persist AT/none", code: exitNotFound, errs: "AT/none"},
-		{line: "fs unmount AT/m/f AT/m", code: exitNotFound, errs: "AT/m/f"}, // m is still unmounted
+		// AT/m is unmounted despite the error for AT/m/f.
+		{line: "fs unmount AT/m/f AT/m", code: exitNotFound, errs: "AT/m/f"},
 		{line: "fs ls AT", has: "AT/f\n"},
 		{line: "fs umount AT/m", code: exitNotFound, errs: "AT/m"},
 	})

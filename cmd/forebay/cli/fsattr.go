@@ -17,8 +17,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// parseMode parses an octal mode. Symbolic modes such as u+x are not supported, because only the
-// master could apply them atomically.
+// parseMode parses an octal mode. Symbolic modes such as u+x are not supported. They depend on the
+// current mode, and a client cannot read and change the mode atomically.
 func parseMode(text string) (uint32, error) {
 	mode, err := strconv.ParseUint(text, 8, 32)
 	if err != nil || mode > 0o7777 {
@@ -105,7 +105,8 @@ func pinCommand(a *app, pin bool) *cobra.Command {
 
 func ttlCommand(a *app) *cobra.Command {
 	var action string
-	cmd := attributeCommand(a, "set-ttl DURATION PATH...", "Set the time to live of paths (0 removes it)",
+	cmd := attributeCommand(a, "set-ttl DURATION PATH...",
+		"Make paths expire after a time to live (TTL); a TTL of 0 cancels expiry",
 		"  forebay fs set-ttl 72h /scratch/run-17\n  forebay fs set-ttl --action free 24h /dataset   # drop cached "+
 			"copies only\n  forebay fs set-ttl 0 /scratch/keep",
 		func(text string) (client.Attributes, error) {
@@ -118,11 +119,13 @@ func ttlCommand(a *app) *cobra.Command {
 			return client.Attributes{TTL: &ttl, TTLAction: &at}, err
 		})
 	cmd.Aliases = []string{"setTtl"}
-	cmd.Flags().StringVar(&action, "action", "delete", "what to do on expiry: delete the path, or free its cached data")
+	cmd.Flags().StringVar(&action, "action", "delete",
+		"what to do on expiry: delete (remove the path) or free (drop only its cached data)")
 	return cmd
 }
 
-// getXattrCommand prints values quoted in text output and in base64 in JSON.
+// getXattrCommand returns the getfattr command. Attribute values are quoted in text output and
+// base64-encoded in JSON.
 func getXattrCommand(a *app) *cobra.Command {
 	var name string
 	cmd := &cobra.Command{
@@ -159,8 +162,9 @@ func getXattrCommand(a *app) *cobra.Command {
 // lockInfo is the JSON form of a lock. Start and End are inclusive, and are set only for fcntl
 // locks.
 type lockInfo struct {
-	Path      string  `json:"path"`
-	Kind      string  `json:"kind"` // "flock", "fcntl", or "any" for a delegation
+	Path string `json:"path"`
+	// "flock", "fcntl", or "any" if the master has delegated the file's locks to Client.
+	Kind      string  `json:"kind"`
 	Exclusive bool    `json:"exclusive"`
 	Start     *uint64 `json:"start,omitempty"`
 	End       *uint64 `json:"end,omitempty"`
@@ -169,15 +173,16 @@ type lockInfo struct {
 	Session   uint64  `json:"session"`
 }
 
-// locksCommand lists the locks that the master knows of. It does not query a client that holds a
-// delegation, because that would revoke it.
+// locksCommand returns the locks command, which lists the locks that the master has recorded. If
+// the master has delegated a file's locking to one client, that client's individual locks are not
+// listed, because fetching them would revoke the delegation.
 func locksCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "locks PATH...", Short: "List the holders of file locks", Args: cobra.MinimumNArgs(1),
 		Long: `List the flock and fcntl locks on files: the type, byte range, process and client.
 
-While only one client locks a file, the master delegates its locks to that client, and only
-the delegation is listed.`,
+While only one client locks a file, the master lets that client manage the file's locks by itself.
+The output then shows only that the file is "delegated" to that client, not the individual locks.`,
 		Example: "  forebay fs locks /db/app.sqlite",
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

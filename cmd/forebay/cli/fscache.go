@@ -41,7 +41,8 @@ func freeCommand(a *app) *cobra.Command {
 	var recursive, force bool
 	cmd := &cobra.Command{
 		Use: "free PATH...", Short: "Drop cached copies of persisted files", Args: cobra.MinimumNArgs(1),
-		Long:    "Drop the cached copies of files that are in the under store. Unpersisted data is never dropped.",
+		Long: "Free cache space by dropping the workers' cached copies of files. The files remain in the " +
+			"under\nstore and are fetched again when read. Files that are not yet in the under store stay cached.",
 		Example: "  forebay fs free -r /dataset",
 	}
 	cmd.Flags().BoolVarP(&recursive, "recursive", "r", false, "free everything below directories")
@@ -56,16 +57,17 @@ func freeCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// loadCommand fills the cache by reading each file, so blocks end up on the workers that readers
-// will contact.
+// loadCommand returns the load command. It fills the cache by reading each file like any other
+// client, so each block ends up on the worker that later readers will contact.
 func loadCommand(a *app) *cobra.Command {
 	var metadataOnly bool
 	var parallel int
 	cmd := &cobra.Command{
 		Use: "load PATH...", Short: "Load files into the cache", Args: cobra.MinimumNArgs(1),
-		Long: `Load the metadata of everything below the paths from the under store, then read every file
-once so that workers cache it. The data passes through this process; for large trees, use
-'forebay job submit load'.`,
+		Long: `Cache files ahead of time, so that their first read is fast. The command lists everything below
+the paths in the under store, and then reads each file once so that the workers cache it.
+
+The data passes through this process. For large trees, use 'forebay job submit load'.`,
 		Example: "  forebay fs load -j 16 /dataset\n  forebay fs load --metadata-only /bucket",
 	}
 	cmd.Flags().BoolVar(&metadataOnly, "metadata-only", false, "load metadata but not file contents")
@@ -125,8 +127,9 @@ func replicationCommand(a *app) *cobra.Command {
 		Use: "set-replication [--min N] [--max N] PATH...", Aliases: []string{"setReplication"},
 		Args:  cobra.MinimumNArgs(1),
 		Short: "Set the minimum and maximum number of cached replicas",
-		Long: `Set how many workers cache each block of the files. Once a file is persisted, the cluster adds
-and removes replicas in the background. New files do not inherit the setting.`,
+		Long: `Set the minimum and maximum number of workers that cache each block of a file. The cluster adds
+and removes replicas in the background, starting once the file has been written to the under
+store. Files that are created later do not inherit the setting.`,
 		Example: "  forebay fs set-replication -R --min 2 --max 3 /models\n  forebay fs set-replication --max 0 " +
 			"/models/current   # no limit",
 	}
@@ -160,11 +163,12 @@ func persistCommand(a *app) *cobra.Command {
 	var recursive, status bool
 	cmd := &cobra.Command{
 		Use: "persist (PATH... | --status [PATH])", Short: "Write unpersisted files to the under store",
-		Long: `Start writing files that exist only on workers to the under store, in the background.
+		Long: `Write files that exist only in the workers' cache to the under store, so that they survive the
+loss of those workers. The command returns at once, and the files are written in the background.
 
-With --status, start nothing and list the pending files below PATH (default /) that you are
-allowed to see. The exit code is 0 if none are pending, 1 if some are waiting, 10 if some are
-failing and being retried, and 7 if some are lost.`,
+With --status, the command starts nothing. It lists the files below PATH (default /) that are still
+waiting to be written and that you are allowed to see. The exit code is then 0 if there are none,
+1 if some are waiting, 10 if some are failing and being retried, and 7 if some are lost.`,
 		Example: "  forebay fs persist -r /results\n  forebay fs persist --status /results",
 	}
 	cmd.Flags().BoolVarP(&recursive, "recursive", "r", false, "persist everything below directories")
@@ -206,8 +210,8 @@ type pendingInfo struct {
 	Reason   string `json:"reason,omitempty"`
 }
 
-// printPending streams the files, and returns an error whose kind reflects the worst state among
-// them.
+// printPending prints the files that wait to be persisted. It returns an error that selects the
+// exit code for the worst state among them: lost, then failing, then waiting.
 func printPending(a *app, path dfs.Path, files iter.Seq2[*pb.PendingFile, error]) error {
 	out := &listing{a: a}
 	defer out.end()

@@ -14,15 +14,18 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// mountCommand passes options to the under-store driver, which validates them.
+// mountCommand returns the fs mount command. It does not validate -O options; the under-store
+// driver does.
 func mountCommand(a *app) *cobra.Command {
 	var m admin.Mount
 	var options []string
 	cmd := &cobra.Command{
 		Use: "mount PATH URI", Short: "Mount an under store in the namespace", Args: cobra.ExactArgs(2),
-		Long: `Mount an under store in the namespace. The store is an S3 bucket, or a directory that every
-master and worker sees at the same path. Changes that other programs make in the store appear
-within the sync interval.`,
+		Long: `Make the contents of external storage (an "under store") available at PATH in Forebay's namespace.
+URI names an S3 bucket, or a directory that every master and worker sees at the same path.
+
+Changes that other programs make in the under store become visible within the --sync interval.
+To access Forebay as a local file system, use 'forebay mount' instead.`,
 		Example: `  forebay fs mount /nfs file:///mnt/nfs
   forebay fs mount /bucket s3://bucket/prefix -O access_key=K -O secret_key=S
 
@@ -52,7 +55,8 @@ within the sync interval.`,
 	return cmd
 }
 
-const syncUsage = "compare metadata with the under store when it is older than this `interval`: a duration, 0s for " +
+const syncUsage = "re-read cached metadata from the under store once it is older than this `interval`: a " +
+	"duration, 0s for " +
 	"every access, or never"
 
 // syncFlag is a sync interval as a flag value.
@@ -77,9 +81,9 @@ func mountUpdateCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "update PATH", Short: "Change an under-store mount's credentials, options or sync interval",
 		Args: cobra.ExactArgs(1),
-		Long: `Change the settings of an under-store mount in place. Its metadata and cached data are kept,
-as are the settings that you do not specify. New options are tested against the store first;
-if they do not work, nothing changes.`,
+		Long: `Change the settings of an under store that was mounted with 'forebay fs mount', without losing its
+cached metadata and data. Settings that you do not specify stay as they are. New options are first
+tested against the under store; if they do not work, nothing changes.`,
 		Example: "  forebay fs mount update -O access_key=K2 -O secret_key=S2 /bucket   # rotate credentials\n" +
 			"  forebay fs mount update --sync never /imagenet\n" +
 			"  forebay fs mount update --accept-store /nfs   # the share was replaced on purpose",
@@ -93,7 +97,7 @@ if they do not work, nothing changes.`,
 		"reject all changes below the mount point; --read-only=false makes it writable")
 	shared := f.Bool("shared", false, "let all users see it in 'fs mounts'; --shared=false hides it")
 	f.BoolVar(&u.AcceptStore, "accept-store", false,
-		"accept a replaced directory or a new endpoint; files missing there disappear at the next sync")
+		"confirm that the store's directory or endpoint was replaced; files missing from the new one disappear")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if f.Changed("sync") {
 			u.SyncInterval = &sync
@@ -139,8 +143,9 @@ func unmountCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "unmount PATH...", Aliases: []string{"umount"}, Short: "Unmount under stores from the namespace",
 		Args: cobra.MinimumNArgs(1),
-		Long: `Remove under-store mounts from the namespace. The stores themselves are not changed. A mount
-with unpersisted files is refused.`,
+		Long: `Remove under stores that were mounted with 'forebay fs mount' from the namespace. The data in the
+under store is not changed. The command fails if a file below PATH has not been written to the
+under store yet, because that file would be lost.`,
 		Example: "  forebay fs unmount /bucket",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			if force {
@@ -149,7 +154,8 @@ with unpersisted files is refused.`,
 			return admin.For(c).Unmount(ctx, path)
 		}),
 	}
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "discard MUST_CACHE files instead of searching for them")
+	cmd.Flags().BoolVarP(&force, "force", "f", false,
+		"discard files that were written only to the cache (write type MUST_CACHE)")
 	return cmd
 }
 
@@ -164,7 +170,8 @@ type mountInfo struct {
 	Options      map[string]string `json:"options,omitempty"`
 }
 
-// mountsCommand lists mounts. The master has already masked secrets in their options.
+// mountsCommand returns the fs mounts command. It can print the mounts' options, because the master
+// has already masked the secrets in them.
 func mountsCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "mounts", Short: "List under-store mounts", Args: cobra.NoArgs, Example: "  forebay fs mounts --json",
@@ -208,11 +215,12 @@ func migrateCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "migrate PATH URI", Short: "Move a mount to another under store while it is in use",
 		Args: cobra.ExactArgs(2),
-		Long: `Move an under-store mount to another store while applications keep reading it.
+		Long: `Move the data of the under store that is mounted at PATH to another under store, for example from
+NFS to S3, while applications keep reading it.
 
-All files are copied to URI, which must be empty. The mount then becomes read-only while a
-second pass copies what has changed, and finally the new store replaces the old one
-atomically. Paths do not change, and open files stay open.
+All files are copied to URI, which must be empty. PATH then becomes read-only while a second pass
+copies what has changed, and finally the new store replaces the old one atomically. Paths do not
+change, and open files stay open.
 
 The old store is left untouched and mounted read-only at PATH.migration. Unmount it once none
 of its files are open. If the command is interrupted, run it again to resume.`,

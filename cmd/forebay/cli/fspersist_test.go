@@ -23,8 +23,8 @@ func TestPersistStatusCommand(t *testing.T) {
 	})
 }
 
-// TestPersistStatusCodes checks that the worst state determines the exit code and that reasons are
-// printed.
+// TestPersistStatusCodes checks that the file in the worst state (lost, then failing, then waiting)
+// determines the exit code, and that the reasons for failures are printed.
 func TestPersistStatusCodes(t *testing.T) {
 	files := []*pb.PendingFile{
 		{Path: "/a\n"},

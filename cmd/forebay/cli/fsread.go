@@ -62,7 +62,7 @@ func tailCommand(a *app) *cobra.Command {
 		Use: "tail PATH...", Short: "Print the end of files",
 		Example: "  forebay fs tail -c 64KiB /logs/today",
 	}, func(n int64) (offset, length int64) {
-		if n == 0 { // An offset of 0 would mean the beginning.
+		if n == 0 { // Without this case, offset -0 would print the whole file.
 			return 0, 0
 		}
 		return -n, -1
@@ -95,7 +95,8 @@ func newHash(algorithm string) (hash.Hash, error) {
 	return nil, dfs.Errorf(dfs.InvalidArgument, "checksum", algorithm, "want sha256 or crc32c")
 }
 
-// checksumCommand reads the file through the workers, so it verifies the whole read path.
+// checksumCommand returns the checksum command. It computes the checksum from data read through the
+// workers, so it also verifies the whole read path.
 func checksumCommand(a *app) *cobra.Command {
 	var algorithm string
 	cmd := &cobra.Command{

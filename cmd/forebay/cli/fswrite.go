@@ -54,7 +54,7 @@ func cpCommand(a *app) *cobra.Command {
 			return dfs.Errorf(dfs.IsDirectory, "cp", string(source), "use -r to copy a directory")
 		case status.IsDir() && source.Contains(target):
 			return dfs.Errorf(dfs.InvalidArgument, "cp", string(source), "a directory cannot be copied into itself")
-		case source == target && flags.force: // Without -f, this fails with AlreadyExists.
+		case source == target && flags.force: // Without -f, the copy fails later with AlreadyExists.
 			return dfs.Errorf(dfs.InvalidArgument, "cp", string(source), "a file cannot be copied onto itself")
 		}
 		t := a.newTransfer(ctx, "cp", flags.parallel)
@@ -65,7 +65,8 @@ func cpCommand(a *app) *cobra.Command {
 }
 
 // copyTree copies a file or a directory tree, merging into existing directories. Symbolic links are
-// copied as links, except for the stubs of archived files, whose content is copied.
+// copied as links. The exception is a link that a policy left behind when it archived a file: the
+// file's content is copied instead.
 func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool, opts []client.Option) error {
 	return c.WalkDir(t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
 		path := dfs.Path(visited)
@@ -104,8 +105,8 @@ func copyLink(ctx context.Context, c *client.Client, link string, at dfs.Path, f
 	if !force || !dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
-	// The temporary name depends only on the target, so a repeated copy finds and removes what an
-	// interrupted one left.
+	// The temporary name depends only on the destination path. If an interrupted copy left a
+	// temporary link behind, the next copy therefore finds and removes it.
 	name := fnv.New64a()
 	_, _ = name.Write([]byte(at)) // Hashes never fail.
 	part := at.Parent().Join(fmt.Sprintf(".forebay-%x.part", name.Sum64()))
@@ -118,7 +119,7 @@ func copyLink(ctx context.Context, c *client.Client, link string, at dfs.Path, f
 	}
 	err = c.Rename(ctx, string(part), string(at))
 	if err != nil {
-		// Report the rename's error.
+		// Clean up, but return the error from Rename even if Remove also fails.
 		_ = c.Remove(context.WithoutCancel(ctx), string(part), client.RemoveOptions{FileOnly: true})
 	}
 	return err
@@ -141,13 +142,14 @@ func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, 
 	return w.CloseWithError(err)
 }
 
-// mvCommand relies on the master to check atomically that the target does not exist. With -f it
-// behaves like rename(2).
+// mvCommand returns the mv command. Without -f, the master checks that the target does not exist,
+// atomically with the rename. With -f, the command behaves like rename(2).
 func mvCommand(a *app) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use: "mv SOURCE TARGET", Short: "Rename a file or directory", Args: cobra.ExactArgs(2),
-		Long:    "Rename a file or directory. To move between under-store mounts, copy and remove instead.",
+		Long: "Rename a file or directory. SOURCE and TARGET must be in the same under store. To move files " +
+			"to\nanother under store, use 'forebay job submit move'.",
 		Example: "  forebay fs mv /dataset/.tmp /dataset/ready",
 	}
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "replace the target if it exists")
@@ -168,8 +170,8 @@ func lnCommand(a *app) *cobra.Command {
 	var symbolic bool
 	cmd := &cobra.Command{
 		Use: "ln SOURCE TARGET", Short: "Create a hard or symbolic link", Args: cobra.ExactArgs(2),
-		Long: `Make TARGET a hard link to the file SOURCE. Both must be in the same under-store mount. The
-store holds the file once, under its original name.
+		Long: `Make TARGET a hard link to the file SOURCE. Both paths must be in the same under store. The under
+store keeps one copy of the file, under its original name.
 
 With -s, make TARGET a symbolic link to SOURCE.`,
 		Example: "  forebay fs ln /models/v7/weights.bin /models/current.bin\n  forebay fs ln -s v7 /models/current",
@@ -199,16 +201,17 @@ func rmCommand(a *app) *cobra.Command {
 		Long: `Remove files and directories from the namespace and from the under store. Symbolic links are
 removed, never followed.
 
-With -r, nothing is removed if another program has added an entry to the tree since Forebay
-listed it. With --cache-only, nothing is removed if a file has not been persisted yet. --force
-overrides both checks.`,
+Two safety checks prevent data loss, and --force skips both:
+  - With -r, nothing is removed if the under store has files in the tree that Forebay has not
+    seen, because another program added them.
+  - With --cache-only, nothing is removed if a file has not been written to the under store yet.`,
 		Example: "  forebay fs rm /dataset/old.tar\n  forebay fs rm -r /scratch/run-17\n  forebay fs rm " +
 			"--cache-only -r /bucket/prefix   # the under store keeps it",
 	}
 	f := cmd.Flags()
 	f.BoolVarP(&o.Recursive, "recursive", "r", false, "remove directories and their contents")
 	f.BoolVarP(&o.Force, "force", "f", false,
-		"ignore missing paths, and skip the checks of -r and --cache-only")
+		"ignore missing paths, and skip the safety checks")
 	f.BoolVar(&o.CacheOnly, "cache-only", false, "remove from the namespace and cache, but not from the under store")
 	cmd.RunE = a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		err := c.Remove(ctx, string(path), o)

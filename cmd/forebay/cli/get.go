@@ -59,9 +59,10 @@ type getter struct {
 	flags copyFlags
 }
 
-// get copies a file or a tree to target. It never follows a local symbolic link below the directory
-// that the user named, because an earlier source may have created that link. inside is true if
-// target is itself below that directory.
+// get copies a file or a tree to the local path target. It never follows a symbolic link below the
+// destination directory given on the command line. An earlier source could have created such a
+// link, to redirect later files outside that directory. inside reports whether target itself lies
+// below the destination directory.
 func (g *getter) get(source dfs.Path, target string, inside bool) error {
 	status, err := g.c.Stat(g.t.ctx, string(source))
 	switch {
@@ -84,7 +85,8 @@ func (g *getter) get(source dfs.Path, target string, inside bool) error {
 		}
 		err = os.MkdirAll(at, 0o755)
 		if info, e := os.Lstat(at); (inside || path != source) && e == nil && info.Mode()&os.ModeSymlink != 0 {
-			// A later copy cannot replace the directory with a link.
+			// This check cannot race with other copies, because no copy can replace a directory
+			// with a link.
 			err = dfs.Errorf(dfs.NotDirectory, "get", at,
 				"it is a symbolic link, not a directory: remove it, or choose another target")
 		}
@@ -99,7 +101,8 @@ func (g *getter) file(s *dfs.FileStatus, target string) error {
 }
 
 // copy writes a temporary file next to target and renames it when it is complete. The initial Lstat
-// only avoids a useless download; commit makes the atomic check.
+// only avoids a useless download. The check that prevents overwriting is in getter.commit, and is
+// atomic.
 func (g *getter) copy(s *dfs.FileStatus, target string) error {
 	if _, err := os.Lstat(target); err == nil && !g.flags.force {
 		return dfs.Errorf(dfs.AlreadyExists, "get", target, "local file: use -f to overwrite it")
@@ -134,8 +137,8 @@ func (g *getter) copy(s *dfs.FileStatus, target string) error {
 	return localError("get", target, err)
 }
 
-// link creates a local symbolic link. It uses a temporary directory because a temporary name cannot
-// be reserved for a link.
+// link creates the local symbolic link target, which points to the path to. It first creates the
+// link in a temporary directory, because there is no equivalent of os.CreateTemp for links.
 func (g *getter) link(to, target string) error {
 	dir, err := os.MkdirTemp(filepath.Dir(target), ".forebay-*.part")
 	if err != nil {

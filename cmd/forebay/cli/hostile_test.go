@@ -19,7 +19,7 @@ import (
 )
 
 // TestUnknownCommands checks that an unknown subcommand is a usage error with a suggestion, and
-// that a bare group prints its help.
+// that a parent command such as "fs" prints its help when run without arguments.
 func TestUnknownCommands(t *testing.T) {
 	for _, args := range [][]string{
 		{"fs", "lss", "/"}, {"admin", "bogus"}, {"admin", "journal", "bogus"},
@@ -262,15 +262,16 @@ func TestTreeCopyContinuesAfterErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.ok("fs", "mkdir", "/t")
-	s.ok("fs", "touch", "/t/taken")                                   // a file where a directory is needed
-	_, errs := s.fails(exitUsage, "fs", "put", "-r", dir+"/.", "/t2") // The first error is for bad\xff.
+	s.ok("fs", "touch", "/t/taken") // a file where a directory is needed
+	// The exit code is that of the first error, the invalid name bad\xff.
+	_, errs := s.fails(exitUsage, "fs", "put", "-r", dir+"/.", "/t2")
 	if strings.Count(errs, "\n") != 2 {
 		t.Errorf("want two errors, got %q", errs)
 	}
 	s.ok("fs", "test", "-f", "/t2/zz/c")
 	s.ok("fs", "test", "-f", "/t2/good/a")
 	code, _, errs := forebay(t, s.environ, "fs", "cp", "-r", "/t2", "/t")
-	if code != exitOK { // copies to /t/t2
+	if code != exitOK { // /t exists, so the copy goes to /t/t2 and avoids /t/taken
 		t.Errorf("cp: code %d, %q", code, errs)
 	}
 	s.ok("fs", "mkdir", "/target")

@@ -22,8 +22,9 @@ import (
 func jobCommand(a *app) *cobra.Command {
 	return group(&cobra.Command{
 		Use: "job", Short: "Submit and manage background jobs",
-		Long: `A job processes whole directory trees on the workers, in the background. It survives the end
-of this command, worker failures and master failover, and does not repeat finished work.`,
+		Long: `Submit and manage jobs. A job applies one operation, such as load or copy, to whole directory trees.
+It runs in the background on the workers and continues after this command exits. It survives
+worker failures and master failover without repeating finished work.`,
 		Example: "  forebay job submit load /dataset --replicas 2\n  forebay job ls\n  forebay job watch 1",
 	}, jobSubmitCommand(a), jobListCommand(a, "ls", "List queued, running and paused jobs", false),
 		jobListCommand(a, "history", "List finished jobs", true),
@@ -34,9 +35,12 @@ of this command, worker failures and master failover, and does not repeat finish
 		jobControlCommand(a, "resume", "Resume paused jobs", pb.ControlJobRequest_RESUME))
 }
 
-// jobInfo is the JSON form of a job. Times are null until they occur. Counts are of files unless
-// noted: Bytes includes retries, Done includes Unchanged, Removed counts entries deleted from the
-// target, and Tasks counts unfinished tasks.
+// jobInfo is the JSON form of a job. Started and Finished are null until the job starts or
+// finishes.
+//
+// Found, Done, Unchanged and Failed count files, and Done includes Unchanged. Bytes includes data
+// that was transferred again by a retry. Removed counts the entries deleted from the target of a
+// copy. Tasks counts the unfinished tasks.
 type jobInfo struct {
 	ID         uint64     `json:"id"`
 	Kind       string     `json:"kind"`
@@ -48,7 +52,7 @@ type jobInfo struct {
 	Created    *time.Time `json:"created"`
 	Started    *time.Time `json:"started"`
 	Finished   *time.Time `json:"finished"`
-	Listed     bool       `json:"listed"` // the walk is over, so Found is final
+	Listed     bool       `json:"listed"` // all directories have been listed, so Found is final
 	Found      int64      `json:"found"`
 	FoundBytes int64      `json:"foundBytes"`
 	Done       int64      `json:"done"`
@@ -95,12 +99,15 @@ func describeJob(j *pb.Job) jobInfo {
 // jobState returns the name of the job's state in lower case.
 func jobState(j *pb.Job) string { return strings.ToLower(strings.TrimPrefix(j.State.String(), "JOB_")) }
 
-// jobSubmitCommand has one subcommand per job kind, each with only the flags that apply to it.
+// jobSubmitCommand returns the job submit command. It has one subcommand per job kind, each with
+// only the flags that apply to that kind.
 func jobSubmitCommand(a *app) *cobra.Command {
 	submit := &cobra.Command{
 		Use: "submit", Short: "Submit a job and print its ID",
-		Long: `Submit a job, which runs with your permissions. A path is a file, a directory tree, or a quoted
-glob pattern: * and ? match within one name, and [ab] matches one of several characters.`,
+		Long: `Submit a background job and print its ID. The job runs with your permissions.
+
+Each PATH is a file, a directory tree, or a quoted glob pattern: * and ? match within one name,
+and [ab] matches one of several characters.`,
 	}
 	var kinds []*cobra.Command
 	for _, k := range job.Kinds {
@@ -111,9 +118,31 @@ glob pattern: * and ? match within one name, and [ab] matches one of several cha
 	return group(submit, append(kinds, jobKindCommand(a, syncKind))...)
 }
 
-// syncKind exists only on the command line. It submits a copy job with Delete set.
+// syncKind describes "job submit sync". The master has no such job kind; the command submits a copy
+// job with Delete set.
 var syncKind = job.Kind{
 	Name: "sync", Short: "make one tree identical to another by copying and deleting", HasTarget: true,
+}
+
+// jobHelp holds the long help texts of job kinds. jobKindCommand builds those that are missing
+// here.
+var jobHelp = map[string]string{
+	job.Load: `Cache files ahead of time, so that their first read is fast. The command submits a background job
+in which the workers fetch the files from the under store, and prints the job's ID.`,
+	job.Free: `Free cache space by dropping the workers' cached copies of files. The files remain in the under
+store, and files that are not there yet stay cached. The command submits a background job and
+prints its ID.`,
+	job.Persist: `Write files that exist only in the workers' cache to the under store, so that they survive the
+loss of those workers. The command submits a background job and prints its ID.`,
+	job.Replicate: `Copy files to more workers, until each block is cached on as many workers as --replicas or the
+file's own minimum requires (see 'forebay fs set-replication'). The command submits a background
+job and prints its ID.`,
+	job.Balance: `Redistribute cached data after adding workers. Each block is assigned to particular workers, where
+readers look for it first. New workers take over some of these assignments but have none of the
+data, so their first reads would go to the under store.
+
+The command submits a background job and prints its ID. The job caches each block on its newly
+assigned workers, and then drops the old copies.`,
 }
 
 var jobExamples = map[string]string{
@@ -137,8 +166,8 @@ var jobExamples = map[string]string{
 
 // deleteHelp describes, per job kind, what happens to files that exist only in the target.
 var deleteHelp = map[string]string{
-	job.Copy: "Files that exist only in TARGET are kept. With --delete they are removed, but only after\nevery " +
-		"file was copied and the source's under store confirms that it lacks them.",
+	job.Copy: "Files that exist only in TARGET are kept. With --delete they are removed, but only after\nall other " +
+		"files were copied and the source's under store confirms that they do not exist there.",
 	syncKind.Name: "Files that exist only in TARGET are removed after every file was copied. This is the same " +
 		"as\n`copy --delete`, and the job is listed as a copy.",
 	job.Move: "Files that exist only in TARGET are kept.",
@@ -154,12 +183,12 @@ func jobKindCommand(a *app, k job.Kind) *cobra.Command {
 	watch := false
 	cmd := &cobra.Command{
 		Use: k.Name + " PATH...", Short: strings.ToUpper(k.Short[:1]) + k.Short[1:], Args: cobra.MinimumNArgs(1),
-		Example: jobExamples[k.Name],
+		Long: jobHelp[k.Name], Example: jobExamples[k.Name],
 	}
 	f := cmd.Flags()
 	f.BoolVarP(&watch, "watch", "w", false, "wait for the job to finish, like 'job watch'")
 	f.Int32Var(&spec.Priority, "priority", 0,
-		"1 runs before your other jobs and -1 after them; other users keep their fair share")
+		"1 runs this job before your other jobs, and -1 after them; other users' jobs are not affected")
 	f.Uint64Var(&spec.After, "after", 0,
 		"start only after the job with this `ID` has succeeded; the paths need not exist until then")
 	rate := ""
@@ -181,7 +210,7 @@ func jobKindCommand(a *app, k job.Kind) *cobra.Command {
 	if k.HasTarget {
 		cmd.Use, cmd.Args = k.Name+" SOURCE TARGET", cobra.ExactArgs(2)
 		cmd.Long = cmd.Short +
-			".\n\nTARGET is the new path of SOURCE itself. Files in TARGET that differ are replaced.\n" +
+			".\n\nSOURCE becomes TARGET; it is not placed inside TARGET. Files in TARGET that differ are replaced.\n" +
 			deleteHelp[k.Name] + "\n" +
 			"Modes, times and extended attributes are preserved, and so are owners if you are the superuser."
 		f.BoolVar(&spec.DryRun, "dry-run", false, "change nothing; count the actions and print the first few")
@@ -190,11 +219,13 @@ func jobKindCommand(a *app, k job.Kind) *cobra.Command {
 	}
 	if k.Name == job.Consistency {
 		cmd.Long = cmd.Short + ".\n\n" +
-			`Report files that are missing from one side or differ between the two. If there are any, the
-job fails and 'job watch' exits with 1. Unpersisted files do not count as differences.
+			`The job reports each file that exists only in Forebay's namespace or only in the under store, or
+that differs between the two. If there are any, the job fails and 'job watch' exits with 1. Files
+that have not been written to the under store yet do not count as differences.
 
-With --repair, update the namespace from the under store and drop cached copies that differ. A
-file that the under store has lost is reported, and kept while a worker has any part of it.`
+With --repair, the job updates the namespace from the under store and drops cached copies that
+differ. A file that has vanished from the under store is reported, but is not removed while a
+worker still caches any part of it.`
 		f.BoolVar(&spec.Repair, "repair", false, "repair the differences that can be repaired without losing data")
 		f.BoolVar(&spec.Data, "data", false, "also compare all cached data with the under store")
 	}
@@ -231,7 +262,8 @@ file that the under store has lost is reported, and kept while a worker has any 
 	return cmd
 }
 
-// jobListCommand streams jobs, newest first. Only the superuser sees other users' jobs.
+// jobListCommand returns job ls, or job history if ended is set. Both print the newest job first.
+// Only the superuser sees other users' jobs.
 func jobListCommand(a *app, use, short string, ended bool) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: cobra.NoArgs, Example: "  forebay job " + use + " --json",
@@ -254,10 +286,12 @@ func jobListCommand(a *app, use, short string, ended bool) *cobra.Command {
 	}
 }
 
-// jobColumns has fixed minimum widths because rows are streamed. Longer values are not truncated.
+// jobColumns is the format of a row in a job list. The column widths are fixed, because rows are
+// printed as they arrive. Longer values are not truncated.
 const jobColumns = "%-6v  %-9v  %-8v  %-10v  %-16v  %-7v  %-9v  %v\n"
 
-// jobLine writes one row of a job list. A "+" means that more files may still be found.
+// jobLine writes one row of a job list. A "+" after the file count means that the job is still
+// listing directories and may find more files.
 func jobLine(w io.Writer, j *pb.Job) {
 	n, more := j.Counts, "+"
 	if j.Listed {
@@ -290,7 +324,7 @@ func (a *app) onJobs(do func(ctx context.Context, c *client.Client, id uint64) e
 	})
 }
 
-// jobStatCommand succeeds if the job exists, even if the job has failed.
+// jobStatCommand returns the job stat command, which exits with 0 even if the job has failed.
 func jobStatCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "stat ID...", Short: "Show the state and progress of jobs", Args: cobra.MinimumNArgs(1),
@@ -414,7 +448,7 @@ canceled. Ctrl-C stops waiting but does not cancel the job.`,
 }
 
 // watchJob polls a job until it finishes, and prints the result. On a terminal it shows a progress
-// bar. The client's retries cover a master failover.
+// bar. It survives a master failover, because the client retries each request.
 func watchJob(ctx context.Context, a *app, c *client.Client, id uint64) error {
 	var bar *progressbar.ProgressBar
 	for {
@@ -438,7 +472,7 @@ func watchJob(ctx context.Context, a *app, c *client.Client, id uint64) error {
 		if bar != nil {
 			bar.Describe(barText(j))
 			bar.ChangeMax64(max(j.Counts.Found, j.Counts.Done+j.Counts.Failed, 1))
-			// A full bar would clear itself early.
+			// Keep the bar below 100% while the job runs, because a full bar erases itself.
 			_ = bar.Set64(min(j.Counts.Done+j.Counts.Failed, max(j.Counts.Found-1, 0)))
 		}
 		if err := a.h.Sleep(ctx, pollInterval); err != nil {
@@ -471,7 +505,8 @@ func jobEnded(a *app, j *pb.Job) error {
 	return nil
 }
 
-// printJob prints the details of a job. The counts of a running job can decrease if a task is lost.
+// printJob prints the details of a job. The counts of a running job can decrease between calls, if
+// a worker fails and its unfinished task is run again.
 func printJob(a *app, j *pb.Job) error {
 	if a.asJSON() {
 		return a.printJSON(describeJob(j))

@@ -21,7 +21,7 @@ import (
 type fakeJobs struct {
 	pb.UnimplementedJobsServer
 	mu       sync.Mutex
-	jobs     []*pb.Job // newest first; entries with the same ID are returned in turn
+	jobs     []*pb.Job // newest first; successive Get calls return successive entries with the same ID
 	policies *pb.PolicySet
 	err      error // if set, returned by every RPC
 	page     int   // jobs per List response; 0 means all
@@ -152,7 +152,8 @@ func TestWhatIsSubmitted(t *testing.T) {
 		{"copy /a /b --delete --verify --dry-run",
 			&pb.JobSpec{Kind: "copy", Paths: []string{"/a"}, Target: "/b", Delete: true, Verify: true, DryRun: true}},
 		{"move --verify /a /b", &pb.JobSpec{Kind: "move", Paths: []string{"/a"}, Target: "/b", Verify: true}},
-		{"load -- -x", &pb.JobSpec{Kind: "load", Paths: []string{"-x"}}}, // only the master rejects this
+		// The command does not validate paths; a real master would reject this one.
+		{"load -- -x", &pb.JobSpec{Kind: "load", Paths: []string{"-x"}}},
 		{line: "load"}, {line: "copy /a"}, {line: "copy /a /b /c"}, {line: "move /a /b --delete"},
 		{line: "free /a --replicas 2"},
 		{line: "persist /a --force"}, {line: "replicate /a --metadata-only"}, {line: "load /a --after x"},
@@ -347,7 +348,7 @@ func TestPolicyRequests(t *testing.T) {
 		line string
 		want *pb.PoliciesRequest // nil if the command must be rejected without an RPC
 	}{
-		{"add n /p/*", put("", &pb.Policy{})}, // only the master rejects this
+		{"add n /p/*", put("", &pb.Policy{})}, // a policy without actions, which a real master would reject
 		{"add n /p/* --pin", put("", &pb.Policy{Pin: new(true)})},
 		{"add n /p/* --pin=false --expire=false", put("", &pb.Policy{Pin: new(false), Expire: new(false)})},
 		{"add n /p/* --replicas 0", put("", &pb.Policy{Replicas: new(int32(0))})},

@@ -84,7 +84,8 @@ func TestPrintJob(t *testing.T) {
 	}
 }
 
-// TestDescribeJob checks that JSON has lower-case states and null for future times.
+// TestDescribeJob checks that a job's JSON form has a lower-case state, and null times if the job
+// has not started or finished.
 func TestDescribeJob(t *testing.T) {
 	for state, want := range map[pb.JobState]string{
 		pb.JobState_JOB_QUEUED: "queued", pb.JobState_JOB_RUNNING: "running", pb.JobState_JOB_PAUSED: "paused",

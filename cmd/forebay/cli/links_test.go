@@ -12,7 +12,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// client returns root's client of the shell's cluster, which is closed when the test ends.
+// client returns a client of the test cluster that acts as root. The client is closed when the test
+// ends.
 func (s *shell) client() *client.Client {
 	s.t.Helper()
 	masters := ""
@@ -98,8 +99,8 @@ func TestHardLinks(t *testing.T) {
 	})
 }
 
-// TestGetDoesNotFollowLinks checks that a link copied from one source cannot redirect another
-// source outside the target.
+// TestGetDoesNotFollowLinks checks that a symbolic link that one get created locally cannot
+// redirect the files of a later get to a place outside the destination directory.
 func TestGetDoesNotFollowLinks(t *testing.T) {
 	s, dir := shared(t)
 	local, outside := t.TempDir(), t.TempDir()
@@ -110,7 +111,7 @@ func TestGetDoesNotFollowLinks(t *testing.T) {
 			{line: "fs get -r AT/a/d LOCAL"},
 			{line: "fs get -r AT/b/d LOCAL", code: exitWrongState, errs: "it is a symbolic link"},
 		})
-	s.link(outside, dir+"/a/data") // This time the source itself is the link.
+	s.link(outside, dir+"/a/data") // Repeat the attack with a link that is itself the argument of get.
 	s.play(dir, local,
 		[]step{
 			{line: "fs mkdir AT/b/data"}, {line: "fs put - AT/b/data/planted", in: "x"},

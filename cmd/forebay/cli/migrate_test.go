@@ -26,7 +26,8 @@ func TestMigrateTable(t *testing.T) {
 		{line: "fs migrate AT/m file://LOCAL/none", code: exitNotFound, errs: "none"},
 		{line: "fs migrate AT/m file://LOCAL/full", code: exitWrongState, errs: "choose an empty directory"},
 		{line: "fs test -e AT/m.migration", code: exitError},
-		{line: "fs mount --read-only AT/m.migration file://LOCAL/new"}, // the state after step 1
+		// As left by a migration that was interrupted before it copied anything.
+		{line: "fs mount --read-only AT/m.migration file://LOCAL/new"},
 		{line: "fs migrate AT/m file://LOCAL/third", code: exitExists, errs: "unmount it first"},
 		{line: "fs migrate AT/m file://LOCAL/new --verify", has: "AT/m is now stored in file://LOCAL/new"},
 		{line: "fs cat AT/m/d/f", out: "content"},
@@ -36,7 +37,8 @@ func TestMigrateTable(t *testing.T) {
 		{line: "fs unmount AT/m.migration"},
 		{line: "fs unmount AT/m"},
 		{line: "fs mount --read-only --shared --sync 1h AT/m file://LOCAL/old"},
-		{line: "fs mount AT/m.migration file://LOCAL/third"}, // the state after an interrupted last copy
+		// As left by a migration that was interrupted during its final copy.
+		{line: "fs mount AT/m.migration file://LOCAL/third"},
 		{line: "fs migrate AT/m file://LOCAL/third", code: exitUsage, errs: "--read-only=false"},
 		{line: "fs migrate AT/m file://LOCAL/third --read-only=false", has: "now"},
 		{line: "fs put LOCAL/full/f AT/m/d/more"},

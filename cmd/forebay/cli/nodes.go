@@ -17,17 +17,18 @@ import (
 
 // nodeCommands returns the commands that run servers in the foreground.
 func nodeCommands(a *app) []*cobra.Command {
-	worker := roleCommand(a, "worker", "Run a worker", node.RunWorker,
+	worker := roleCommand(a, "worker", "Run a worker, which caches file data and serves it to clients", node.RunWorker,
 		"  forebay worker --config /etc/forebay/forebay.yaml\n"+
 			"  forebay worker --set worker.tiers=MEM:/dev/shm/forebay:8GiB,SSD:/ssd/forebay:200GiB")
 	worker.AddCommand(workerCommands(a)...)
 	return []*cobra.Command{
 		upCommand(a),
-		roleCommand(a, "master", "Run a master", node.RunMaster,
+		roleCommand(a, "master", "Run a master, which stores the namespace and coordinates the workers", node.RunMaster,
 			"  forebay master --config /etc/forebay/forebay.yaml\n"+
 				"  FOREBAY_MASTER_JOURNAL_DIR=/fast/journal forebay master --set master.address=10.0.0.1:19998"),
 		worker,
-		roleCommand(a, "job-worker", "Run a job executor that caches no data", node.RunJobWorker,
+		roleCommand(a, "job-worker", "Run a job worker, which executes background jobs but has no cache",
+			node.RunJobWorker,
 			"  forebay job-worker --master 10.0.0.1:19998 --set executor.tasks=16\n"+
 				"  forebay worker --set executor.tasks=0   # a worker that runs no jobs"),
 	}
@@ -47,10 +48,11 @@ func roleCommand(a *app, name, short string, run runRole, example string) *cobra
 	var set []string
 	cmd := &cobra.Command{
 		Use: name, Short: short, Example: example, Args: cobra.NoArgs,
-		Long: short + ` until it receives SIGINT or SIGTERM.
+		Long: short + `.
 
-Settings come from the configuration file, FOREBAY_* variables and --set; later sources
-override earlier ones. 'forebay config show --origin' lists them all.`,
+The server runs in the foreground until it receives SIGINT or SIGTERM. Settings come from the
+configuration file, FOREBAY_* environment variables and --set; later sources override earlier
+ones. 'forebay config show --origin' lists them all.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			flags, err := settings(set)
 			if err != nil {
@@ -86,15 +88,19 @@ func settings(set []string) (map[string]config.Flag, error) {
 	return flags, nil
 }
 
-// upCommand ignores the configuration file, so the same --dir always gives the same cluster.
+// upCommand returns the up command. It ignores the configuration file, so the same --dir always
+// gives the same cluster.
 func upCommand(a *app) *cobra.Command {
 	cfg := node.UpConfig{}
 	level := ""
 	cmd := &cobra.Command{
 		Use: "up", Short: "Run a local cluster in one process", Args: cobra.NoArgs,
-		Long: `Run masters and workers in this process, listening on loopback. The directory DIR/under is
-mounted at / as the under store. Ctrl-C stops the cluster; run the command again with the same
---dir to resume it.`,
+		Long: `Start a complete cluster on this machine, to try Forebay or to develop against it. The masters and
+workers run in this process and listen on loopback.
+
+All state is kept in the directory given by --dir. Its subdirectory "under" is the cluster's backing
+storage (the under store). Ctrl-C stops the cluster; run the command again with the same --dir to
+resume it.`,
 		Example: "  forebay up --dir /tmp/forebay\n  forebay up --dir /tmp/forebay --masters 3 --workers 2",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Dir == "" {

@@ -43,10 +43,11 @@ type fileInfo struct {
 	Xattr              map[string][]byte `json:"xattr,omitempty"`
 	Fingerprint        string            `json:"fingerprint"`
 	CachedBytes        int64             `json:"cachedBytes"`
-	HotReplicas        int32             `json:"hotReplicas"`          // replicas while the file is hot, or 0
-	Target             string            `json:"target,omitempty"`     // of a symbolic link
-	AccessTime         *time.Time        `json:"accessTime,omitempty"` // accurate to a day; set only on request
-	Links              int               `json:"links"`                // number of hard links
+	// Number of replicas while the file is read frequently, or 0.
+	HotReplicas int32      `json:"hotReplicas"`
+	Target      string     `json:"target,omitempty"`     // the path that a symbolic link points to
+	AccessTime  *time.Time `json:"accessTime,omitempty"` // accurate to a day; set only on request
+	Links       int        `json:"links"`                // number of hard links
 }
 
 // describe converts a status to its JSON form.
@@ -100,7 +101,8 @@ func escape(text string) string {
 	return out.String()
 }
 
-// asJSON reports whether the output is JSON, which excludes headers and progress bars.
+// asJSON reports whether the user asked for JSON output. If so, commands must not print headers or
+// progress bars.
 func (a *app) asJSON() bool { return a.flags.output == "json" }
 
 // printf writes to standard output. A write error is kept by the buffer and reported by the final
@@ -135,8 +137,8 @@ type listing struct {
 	items int
 }
 
-// add prints one item: asJSON in JSON mode, and otherwise whatever line writes. The caller must
-// call end, even after an error.
+// add prints one item. In JSON mode it prints the value asJSON, and otherwise it calls line to
+// print the text form. The caller must call end, even after an error.
 func (l *listing) add(asJSON any, line func(w io.Writer)) error {
 	if !l.a.asJSON() {
 		line(l.a.out)

@@ -85,7 +85,7 @@ func TestStatForms(t *testing.T) {
 		object["xattr"].(map[string]any)["user.x"] != "AP8=" {
 		t.Errorf("the object is %s", text)
 	}
-	others := []string{"xattrs"} // a count in text, but a map in JSON
+	others := []string{"xattrs"} // only the text output has this field; JSON has the map "xattr" instead
 	statRows(info, func(cells ...any) {
 		key := cells[0].(string)
 		if _, known := object[key]; !known && !slices.Contains(others, key) {

@@ -19,17 +19,22 @@ import (
 func policyCommand(a *app) *cobra.Command {
 	return group(&cobra.Command{
 		Use: "policy", Short: "Manage caching, replication and tiering policies",
-		Long: `A policy applies actions, such as pinning or expiry, to the files that match a pattern and
-conditions. The cluster enforces policies periodically, in jobs that run at most a tenth of the
-time and appear in 'forebay job history'. If two policies set the same action, the one that is
-listed first wins.`,
+		Long: `Manage policies. A policy is a standing rule that applies actions, such as pinning or deleting, to
+all files that match a path pattern and optional conditions on age or size.
+
+Policies form an ordered list, which 'forebay policy ls' shows. If several policies match a file
+and set the same action, the first of them in the list wins.
+
+The cluster enforces policies periodically, with background jobs that appear in
+'forebay job history'. These jobs run for at most a tenth of the time.`,
 		Example: "  forebay policy add models /models --pin --replicas 2\n" +
 			"  forebay policy add cold '/logs/*' --older-than 30d --free\n  forebay policy explain /logs/2026/a.log",
 	}, policyAddCommand(a), policyListCommand(a), policyRemoveCommand(a), policyExplainCommand(a), policyRunCommand(a))
 }
 
-// policyInfo is the JSON form of a policy. An action is omitted if it is unset; false explicitly
-// disables it, overriding later policies. Ages are Go durations and sizes are bytes.
+// policyInfo is the JSON form of a policy. An action that the policy does not set is omitted. An
+// action set to false is disabled, even if a policy further down the list enables it. Ages are Go
+// durations and sizes are bytes.
 type policyInfo struct {
 	Name        string `json:"name"`
 	Pattern     string `json:"pattern"`
@@ -83,17 +88,25 @@ func ageFlag(name, text string) (int64, error) {
 	return int64(d), nil
 }
 
-// policyAddCommand leaves conflicting actions for the master to reject.
+// policyAddCommand returns the policy add command. It does not check for conflicting actions, such
+// as --pin with --free; the master rejects those.
 func policyAddCommand(a *app) *cobra.Command {
 	var older, younger, unread, read, larger, smaller, before, moveTo string
 	var pin, free, persist, expire bool
 	var replicas, hotReplicas, hotReads int32
 	cmd := &cobra.Command{
 		Use: "add NAME PATTERN", Short: "Add a policy, or replace the policy with that name", Args: cobra.ExactArgs(2),
-		Long: `Add a policy for the files that match PATTERN, which is a directory tree or a quoted glob.
+		Long: `Add a policy: a standing rule that the cluster applies to matching files, now and in the future.
+An existing policy with the same NAME is replaced.
 
-Each action can be enabled (--pin) or disabled (--pin=false). An action that you do not mention
-is decided by later policies, or keeps its per-file setting.`,
+A file matches if it is covered by PATTERN (a directory tree or a quoted glob) and meets all of the
+given conditions on age and size, such as --older-than. The actions, such as --pin or --expire,
+say what to do with the matching files. At least one action is required.
+
+Policies form an ordered list, which 'forebay policy ls' shows. A new policy goes to the end,
+unless you use --before. If several policies match a file, each action is decided by the first
+policy in the list that sets it. For example, --pin=false overrides --pin in a policy further down.
+If no policy sets an action, the file keeps its own setting, such as one made with 'forebay fs pin'.`,
 		Example: "  forebay policy add models /models --pin --replicas 2\n  forebay policy add large '/logs/*/*.gz' " +
 			"--larger-than 1GiB --older-than 7d --free\n" +
 			"  forebay policy add scratch /tmp --older-than 48h --expire\n  forebay policy add safe /results " +
@@ -108,16 +121,19 @@ is decided by later policies, or keeps its per-file setting.`,
 	f.StringVar(&read, "read-within", "", "match files read or modified within this `age` (at least 1d)")
 	f.StringVar(&larger, "larger-than", "", "match files larger than this `size`, such as 1GiB")
 	f.StringVar(&smaller, "smaller-than", "", "match files smaller than this `size`")
-	f.BoolVar(&pin, "pin", false, "protect their cached data from eviction")
-	f.Int32Var(&replicas, "replicas", 0, "keep at least this `number` of cached replicas")
-	f.Int32Var(&hotReplicas, "hot-replicas", 0, "allow up to this `number` of replicas while a file is read frequently")
+	f.BoolVar(&pin, "pin", false, "protect the cached data of matching files from eviction")
+	f.Int32Var(&replicas, "replicas", 0, "keep at least this `number` of cached replicas of each matching file")
+	f.Int32Var(&hotReplicas, "hot-replicas", 0,
+		"allow up to this `number` of replicas while a matching file is read frequently")
 	f.Int32Var(&hotReads, "hot-reads", 0,
 		"with --hot-replicas, the `reads` per second that one replica should serve (default 100)")
-	f.BoolVar(&free, "free", false, "drop their cached copies once they are persisted")
-	f.BoolVar(&persist, "persist", false, "write them to the under store if they exist only on workers")
-	f.StringVar(&moveTo, "move-to", "", "archive them under this `directory`, leaving links at the original paths")
-	f.BoolVar(&expire, "expire", false, "delete them, including from the under store")
-	f.StringVar(&before, "before", "", "insert the policy before the policy with this `name`")
+	f.BoolVar(&free, "free", false, "drop the cached copies of matching files that are in the under store")
+	f.BoolVar(&persist, "persist", false, "write matching files to the under store if they exist only in the cache")
+	f.StringVar(&moveTo, "move-to", "",
+		"move matching files below this `directory`, leaving symbolic links at the original paths")
+	f.BoolVar(&expire, "expire", false, "delete matching files, including from the under store")
+	f.StringVar(&before, "before", "",
+		"put this policy ahead of the policy with this `name` in the list, so that it takes precedence")
 	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) (err error) {
 		p := &pb.Policy{Name: args[0], Pattern: args[1]}
 		for _, v := range []struct {
@@ -151,7 +167,7 @@ is decided by later policies, or keeps its per-file setting.`,
 		if f.Changed("hot-replicas") {
 			p.HotReplicas = &hotReplicas
 		}
-		// For these two, the zero value means unset.
+		// HotReads and MoveTo need no such check, because their zero values mean unset.
 		p.HotReads, p.MoveTo = hotReads, moveTo
 		_, err = admin.For(c).PutPolicy(ctx, p, before)
 		return err
@@ -161,7 +177,7 @@ is decided by later policies, or keeps its per-file setting.`,
 
 func policyListCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List policies in order of precedence", Args: cobra.NoArgs,
+		Use: "ls", Short: "List policies; where two conflict, the one listed first wins", Args: cobra.NoArgs,
 		Example: "  forebay policy ls --json",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
 			set, err := admin.For(c).Policies(ctx)
@@ -211,7 +227,10 @@ func conditionsText(p *pb.Policy) string {
 
 func policyRemoveCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm NAME...", Short: "Remove policies without undoing their effects", Args: cobra.MinimumNArgs(1),
+		Use: "rm NAME...", Short: "Remove policies without undoing their effects",
+		Long: `Remove policies, so that the cluster stops applying them. Changes that a policy has already made
+remain; for example, files that it pinned stay pinned.`,
+		Args:    cobra.MinimumNArgs(1),
 		Example: "  forebay policy rm cold",
 		RunE: a.run(func(ctx context.Context, c *client.Client, args []string) error {
 			var failed failures
@@ -225,7 +244,7 @@ func policyRemoveCommand(a *app) *cobra.Command {
 }
 
 // explanation is the JSON form of how one policy applies to one file. Actions lists all of the
-// policy's actions, including those that an earlier policy overrides.
+// policy's actions, including those that a policy higher in the list overrides.
 type explanation struct {
 	Policy  string `json:"policy"`
 	Matches bool   `json:"matches"`
@@ -233,11 +252,15 @@ type explanation struct {
 	Actions string `json:"actions"`
 }
 
-// policyExplainCommand evaluates policies with the same code as the cluster, but with the local
-// clock. The actions that it prints may not have been enforced yet.
+// policyExplainCommand returns the policy explain command. It evaluates policies with the same code
+// as the cluster, but with this machine's clock. The cluster may not have applied the printed
+// actions yet.
 func policyExplainCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "explain PATH...", Short: "Show which policies match a file, and why", Args: cobra.MinimumNArgs(1),
+		Use: "explain PATH...", Short: "Show which policies match a file, and why",
+		Long: `Show what the policies do to a file. The first line gives the combined actions. Each further line
+names one policy, and says whether it matches the file and why.`,
+		Args:    cobra.MinimumNArgs(1),
 		Example: "  forebay policy explain /logs/2026/a.log",
 		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			s, err := c.Stat(ctx, string(path), client.WithAccess())
@@ -287,8 +310,9 @@ func policyRunCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "run", Short: "Enforce all policies now and wait for the result", Args: cobra.NoArgs,
 		Example: "  forebay policy run",
-		Long: "Enforce all policies now and wait for the result. If a run is already in progress, another\nis " +
-			"queued after it, and the command waits only for the first.",
+		Long: "Apply all policies to the matching files now, instead of at the next periodic run, and wait for\nthe " +
+			"result. If a run is already in progress, the command waits for that run instead. A new run\nis " +
+			"then queued after it.",
 		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
 			set, err := admin.For(c).RunPolicies(ctx)
 			if err != nil {

@@ -63,8 +63,8 @@ func TestPolicies(t *testing.T) {
 	s.waits(" 0 cached", "fs", "du", "/logs/a.log")
 }
 
-// TestArchivedFile checks that cp, get and policy explain use an archived file's content rather
-// than its stub.
+// TestArchivedFile checks a file that a --move-to policy has replaced with a symbolic link. cp, get
+// and policy explain must use the moved file and not the link.
 func TestArchivedFile(t *testing.T) {
 	s, dir := shared(t)
 	here := t.TempDir()

@@ -23,14 +23,17 @@ type copyFlags struct {
 	blockSize string
 }
 
-// register adds the flags to cmd. writes adds those that apply to new files in the namespace.
+// register adds the flags to cmd. If writes is set, the command creates files in Forebay, and also
+// gets --write-type and --block-size.
 func (f *copyFlags) register(cmd *cobra.Command, writes bool) {
 	flags := cmd.Flags()
 	flags.BoolVarP(&f.recursive, "recursive", "r", false, "copy directories recursively")
 	flags.BoolVarP(&f.force, "force", "f", false, "overwrite existing files")
 	flags.IntVarP(&f.parallel, "jobs", "j", 4, "copy this many `files` at a time")
 	if writes {
-		flags.StringVarP(&f.writeType, "write-type", "w", "", "CACHE_THROUGH, MUST_CACHE, THROUGH or ASYNC_THROUGH")
+		flags.StringVarP(&f.writeType, "write-type", "w", "", "where to write: CACHE_THROUGH (cache and under "+
+			"store), MUST_CACHE (cache only), THROUGH (under store only) or ASYNC_THROUGH (cache now, under "+
+			"store later)")
 		flags.StringVar(&f.blockSize, "block-size", "", "block `size` of the new files")
 	}
 }
@@ -63,8 +66,9 @@ func putCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "put LOCAL... PATH", Aliases: []string{"copyFromLocal"}, Short: "Copy local files into the namespace",
 		Args: cobra.MinimumNArgs(2),
-		Long: `Copy local files into the namespace. If PATH is a directory, they are copied into it. Otherwise
-the single source becomes PATH. If LOCAL is -, read from standard input.`,
+		Long: `Copy local files into Forebay. If PATH is an existing directory, the files are copied into it.
+Otherwise there must be only one LOCAL, and PATH is the name of its copy. If LOCAL is -, the data
+is read from standard input.`,
 		Example: "  forebay fs put train.tar /dataset/train.tar\n  forebay fs put -r -j 8 ./images /dataset\n  tar " +
 			"c . | forebay fs put - /backup/today.tar",
 	}
@@ -139,8 +143,8 @@ type putter struct {
 	recursive bool
 }
 
-// put starts copying one source. The transfer reports errors for individual files; put returns only
-// errors that concern the whole source.
+// put starts copying one local file or directory. Errors for individual files are recorded in p.t.
+// put returns only errors that concern the whole source.
 func (p *putter) put(source string, target dfs.Path) error {
 	if source == "-" {
 		return p.write(p.t.a.input(p.t.ctx, func() (io.Reader, error) { return p.t.a.In, nil }), target, 0o644)
@@ -218,7 +222,8 @@ func (p *putter) tree(source string, target dfs.Path) error {
 			return nil
 		}
 		at, err := rebase(target, source, path)
-		if err != nil && d.IsDir() { // Its descendants have no valid path either.
+		if err != nil && d.IsDir() {
+			// The directory's name is invalid in Forebay, so skip everything below it.
 			return p.t.directory(err)
 		}
 		if err != nil {

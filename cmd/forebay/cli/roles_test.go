@@ -149,8 +149,9 @@ func TestUpStopsAndComesBack(t *testing.T) {
 	}
 }
 
-// TestRolesStopAndComeBack checks that a master and a worker configured with --set serve, stop
-// cleanly and keep their state, and that jobs wait for a job-worker if the worker runs none.
+// TestRolesStopAndComeBack checks that a master and a worker configured with --set serve requests,
+// stop cleanly and keep their state across a restart. The worker is configured to run no jobs, so a
+// job must stay queued until a job-worker starts.
 func TestRolesStopAndComeBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -206,7 +207,7 @@ func TestRolesStopAndComeBack(t *testing.T) {
 			}
 		}
 	}
-	// A server that cannot get its resources fails immediately.
+	// A second master with the same ports and directories fails immediately.
 	taken := begin(t, master...)
 	s.waits("leader", "admin", "report")
 	if code, _, errs := forebay(t, nil, master...); code == exitOK || !strings.Contains(errs, "forebay: ") {

@@ -54,21 +54,21 @@ func shared(t *testing.T) (s *shell, dir string) {
 		t.Fatal("the shared cluster did not start")
 	}
 	s = &shell{t: t, environ: sharedCluster.shell.environ}
-	// Unique even with -count.
+	// The counter keeps the name unique when go test -count repeats a test.
 	dir = fmt.Sprintf("/%s-%d", strings.ReplaceAll(t.Name(), "/", "_"), sharedCluster.tests.Add(1))
 	s.ok("fs", "mkdir", dir)
 	return s, dir
 }
 
-// step is one command and its expected result. AT stands for the test's directory in the namespace,
-// and LOCAL for a local directory.
+// step is one command line and its expected result. In all strings, AT is replaced by the test's
+// directory in Forebay, and LOCAL by a local directory.
 type step struct {
 	line string // split at spaces
 	in   string // standard input
 	code int
 	out  string // the exact output, if not empty
 	has  string // a substring of standard output
-	errs string // a substring of standard error, which must be empty if this is
+	errs string // a substring of standard error; "" means that standard error must be empty
 }
 
 // play runs the steps in order, and continues after a failed one.

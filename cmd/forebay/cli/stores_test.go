@@ -43,7 +43,8 @@ func poll(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// ownCluster starts a cluster for a test that needs doctor's whole output, or restarts.
+// ownCluster starts a private cluster, for tests that check the output of admin doctor and so must
+// not see other tests' problems.
 func ownCluster(t *testing.T) *shell {
 	s, stop := startShell(t, t.TempDir())
 	t.Cleanup(func() { _ = stop() })
@@ -55,8 +56,8 @@ func (s *shell) doctor() string {
 	return out
 }
 
-// mountDirectory mounts a new directory that holds files below the test's directory in the shared
-// cluster. It returns the mount point and the directory.
+// mountDirectory creates a local directory with the given files, and mounts it as an under store in
+// the shared cluster. It returns the mount point (at) and the local directory (dir).
 func mountDirectory(t *testing.T, files map[string]string, flags ...string) (s *shell, at, dir string) {
 	s, at = shared(t)
 	at, dir = at+"/m", t.TempDir()
@@ -113,9 +114,9 @@ func TestStoreSymlinks(t *testing.T) {
 	s.play(at, dir, []step{{line: "fs ls --sync 0s AT", has: "AT/renamed -> elsewhere"}})
 }
 
-// TestUnseenEntriesSurvive checks that no command replaces an entry that another program created
-// after the directory was listed. On a mount that never syncs, only the store's conditional create
-// prevents it.
+// TestUnseenEntriesSurvive checks that no command overwrites a file that another program created in
+// the under store after Forebay listed the directory. With --sync never, Forebay cannot know of the
+// file, so the under store's create-if-absent operation must prevent the overwrite.
 func TestUnseenEntriesSurvive(t *testing.T) {
 	for sync, lines := range map[string][]string{
 		"1m": {
@@ -195,7 +196,7 @@ func TestStorePermissions(t *testing.T) {
 		{line: "--user 1234 fs mkdir -p --mode 700 AT/home/a/b"},
 		{line: "--user 1234 fs put - AT/home/a/b/f", in: "x"},
 		{line: "--user 1234 fs chmod 4755 AT/home/a/b/f"},
-		// The host has no such user, so the file stays root's in the store.
+		// This machine has no user "stranger", so in the under store the file belongs to root.
 		{line: "--user stranger fs put - AT/tmp/f", in: "x"},
 		{line: "--user stranger fs chmod 4755 AT/tmp/f"},
 		{line: "fs ls AT/tmp", has: "stranger"},
@@ -218,7 +219,9 @@ func TestStorePermissions(t *testing.T) {
 	s.play(at, dir, []step{{line: "--user 1234 fs cat AT/private/deep/f", code: 5, errs: "may not search"}})
 }
 
-// TestStickyDirectoryUsesCurrentOwner replaces a user's file with root's, before any sync is due.
+// TestStickyDirectoryUsesCurrentOwner checks that the sticky bit is enforced against a file's
+// current owner in the under store, not the cached owner. Another program replaces a user's file
+// with one owned by root, and the user must then be unable to remove or rename it.
 func TestStickyDirectoryUsesCurrentOwner(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("chown needs root")
@@ -261,7 +264,8 @@ func TestReplacedDirectoryStore(t *testing.T) {
 		{line: "fs cat AT/f", out: "cached"},
 		{line: "admin doctor", code: 1, has: "--accept-store"},
 	})
-	check(t, os.Remove(dir), os.Rename(dir+".away", dir)) // fails if anything was written into the replacement
+	// Remove fails if Forebay wrote anything into the substitute directory.
+	check(t, os.Remove(dir), os.Rename(dir+".away", dir))
 	s.play("/m", dir, []step{{line: "fs put - AT/g", in: "g"}, {line: "admin doctor", has: "no problems"}})
 
 	check(t, os.Rename(dir, dir+".old"), os.Mkdir(dir, 0o755))
@@ -273,8 +277,8 @@ func TestReplacedDirectoryStore(t *testing.T) {
 	wantFile(t, dir+"/h", "h")
 }
 
-// TestAwkwardKeys checks that every key of a bucket is either transferred or reported, and that the
-// exit code shows which.
+// TestAwkwardKeys uses a bucket with unusual keys, some of which are not valid paths. Commands must
+// either process each key or name it in an error, and must then exit with a nonzero code.
 func TestAwkwardKeys(t *testing.T) {
 	long := strings.Repeat("n", 200)
 	reachable := []string{
@@ -323,8 +327,9 @@ func wantNamed(t *testing.T, command, output string, keys []string) {
 	}
 }
 
-// TestDirectoryRenameSurvivesRestart interrupts a rename in a bucket, restarts the cluster, and
-// expects the rename to finish without its client.
+// TestDirectoryRenameSurvivesRestart makes a directory rename in a bucket fail halfway, and
+// restarts the cluster. The master must then finish the rename, although the client that requested
+// it is gone.
 func TestDirectoryRenameSurvivesRestart(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -420,8 +425,8 @@ func TestListFileOnSyncingMount(t *testing.T) {
 	s.play(at, dir, []step{{line: "fs ls AT/f", has: "AT/f"}})
 }
 
-// TestMinIOAsSecondWriter runs the commands against a versioned bucket that another client also
-// changes.
+// TestMinIOAsSecondWriter checks that commands neither overwrite nor delete objects that another S3
+// client has added. It uses a versioned bucket on a real MinIO server.
 func TestMinIOAsSecondWriter(t *testing.T) {
 	server := s3server.StartMinIO(t)
 	bucket := server.Bucket(t)
@@ -452,14 +457,14 @@ func TestMinIOAsSecondWriter(t *testing.T) {
 	wantFile(t, target+"/moved/unseen", "dir/unseen")
 }
 
-// TestUnwritableStoreRoot checks overwrites and asynchronous writes on a share whose top directory
-// the server may not write to.
+// TestUnwritableStoreRoot checks that overwrites and asynchronous writes work in a subdirectory of
+// an under store whose top directory is not writable.
 func TestUnwritableStoreRoot(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"team/f": "old"})
 	root, err := os.Open(dir)
 	check(t, err)
 	defer func() { _ = root.Close() }()
-	const immutable = 0x10 // FS_IMMUTABLE_FL, which stops even root
+	const immutable = 0x10 // FS_IMMUTABLE_FL, which prevents writes even by root
 	flags, err := unix.IoctlGetUint32(int(root.Fd()), unix.FS_IOC_GETFLAGS)
 	if err != nil || unix.IoctlSetPointerInt(int(root.Fd()), unix.FS_IOC_SETFLAGS, int(flags|immutable)) != nil {
 		t.Skip("cannot make a directory immutable here")
@@ -471,8 +476,9 @@ func TestUnwritableStoreRoot(t *testing.T) {
 	poll(t, "the file is persisted", func() bool { _, err := os.Stat(dir + "/team/g"); return err == nil })
 }
 
-// TestDelayedOverwriteSparesLaterWrite checks that an unpersisted overwrite does not destroy a
-// later change by another program.
+// TestDelayedOverwriteSparesLaterWrite overwrites files in the cache only, after which another
+// program changes the same files in the under store. Persisting, renaming or removing the cached
+// files must not destroy those later changes.
 func TestDelayedOverwriteSparesLaterWrite(t *testing.T) {
 	s, dir := ownCluster(t), t.TempDir()
 	local(t, dir, map[string]string{"persisted": "old", "moved": "old", "removed": "old", "earlier": "old"})
@@ -500,7 +506,9 @@ func TestDelayedOverwriteSparesLaterWrite(t *testing.T) {
 	}
 }
 
-// TestOverwriteRechecksPermissions replaces a user's file with root's while the user overwrites it.
+// TestOverwriteRechecksPermissions checks that permissions are checked again when an overwrite is
+// closed. While a user is overwriting a file, another program replaces it with a file owned by
+// root, so Close must fail.
 func TestOverwriteRechecksPermissions(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("chown needs root")
@@ -523,7 +531,9 @@ func TestOverwriteRechecksPermissions(t *testing.T) {
 	})
 }
 
-// TestCopiesDropSetID copies, as root, the setuid file of a user that the host does not know.
+// TestCopiesDropSetID checks that a copy made by root loses the setuid and setgid bits if the
+// original's owner does not exist on this machine. The copy belongs to root in the under store, so
+// it would otherwise be setuid root.
 func TestCopiesDropSetID(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("chown needs root")
@@ -554,8 +564,9 @@ func TestRecreatedDirectoryIsListed(t *testing.T) {
 	s.play(at, dir, []step{{line: "fs ls --sync 0s AT/d", has: "AT/d/new"}})
 }
 
-// TestRenameOntoItselfThroughAnotherMount checks that this rename fails with an error other than
-// CrossMount, after which mv(1) would copy and then delete the file.
+// TestRenameOntoItselfThroughAnotherMount renames a file onto itself, using two under-store mounts
+// that expose the same directory. The error must not be CrossMount (EXDEV), because mv(1) would
+// then fall back to copying and deleting, which would destroy the file.
 func TestRenameOntoItselfThroughAnotherMount(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"d/f": "x"})
 	s.ok("fs", "mount", at+"2", dir+"/d")

@@ -181,7 +181,8 @@ func TestProgressCounts(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if got := p.bar.State().CurrentNum; got != 1000 { // each byte was read and written
+	if got := p.bar.State().CurrentNum; got != 1000 {
+		// 500 bytes, counted once when read and once when written.
 		t.Errorf("%d bytes are counted, want 1000", got)
 	}
 	if _, err := p.writer(&limitedWriter{}).Write([]byte("x")); err == nil {

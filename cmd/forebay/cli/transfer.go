@@ -26,11 +26,13 @@ func (a *app) newTransfer(ctx context.Context, what string, parallel int) *trans
 	return &transfer{a: a, ctx: ctx, group: host.NewGroup(a.h, max(parallel, 1)), progress: a.newProgress(what)}
 }
 
-// start blocks until a slot is free, and runs copyOne in the background. It returns an error only
-// if the command was interrupted, in which case the caller must stop its walk.
+// start runs copyOne in the background, after waiting until fewer than the maximum number of copies
+// are running. It returns an error only if the command was interrupted, in which case the caller
+// must stop starting copies.
 func (t *transfer) start(copyOne func() error) error {
 	if err := t.ctx.Err(); err != nil {
-		// Check this even if a slot is free, or every remaining file would report an error.
+		// Group.Go would not notice the interrupt unless it had to wait. Each remaining file would
+		// then be started and report its own error.
 		return err
 	}
 	return t.group.Go(t.ctx, "transfer", func() error {
@@ -49,8 +51,9 @@ func (t *transfer) fail(err error) {
 	t.failed.add(t.a, err)
 }
 
-// directory converts the result of creating a directory into the result of a walk function. After
-// an error it skips the directory, or stops the walk if the command was interrupted.
+// directory takes the result of creating a destination directory, and returns what the WalkDir
+// callback should return. After an error it records the error and skips that directory, or stops
+// the walk if the command was interrupted.
 func (t *transfer) directory(err error) error {
 	if err == nil || t.ctx.Err() != nil {
 		return err
@@ -62,7 +65,7 @@ func (t *transfer) directory(err error) error {
 // wait waits for all copies, clears the progress bar and returns the first error, marked as
 // printed. It also waits after an interrupt, so that the copies can clean up.
 func (t *transfer) wait() error {
-	err := t.group.Wait(context.WithoutCancel(t.ctx)) // The copies observe t.ctx themselves.
+	err := t.group.Wait(context.WithoutCancel(t.ctx)) // After an interrupt, each copy stops by itself.
 	t.progress.end()
 	if err != nil {
 		return err

@@ -48,7 +48,7 @@ func TestPermissions(t *testing.T) {
 		{"fs chmod 600 AT/f", [3]int{yes, no, no}, true}, {"fs chown daemon AT/f", [3]int{yes, no, no}, true},
 		{"fs chown sys AT/f", [3]int{no, no, no}, true},
 		{"fs chgrp sys AT/f", [3]int{no, no, no}, true}, {"fs setfattr -n user.a -v b AT/f", [3]int{yes, no, no}, true},
-		// Its parent belongs to root.
+		// Even the owner cannot remove AT, because AT's parent directory belongs to root.
 		{"fs set-ttl 1h AT/f", [3]int{yes, no, no}, true}, {"fs rm -r AT", [3]int{no, no, no}, true},
 		{"fs mount AT/m file:///tmp", [3]int{no, no, no}, true},
 	} {

@@ -33,12 +33,13 @@ type workerInfo struct {
 	Decommission  *decommissionInfo `json:"decommission,omitempty"`
 }
 
-// decommissionInfo is the progress of a decommissioning, as of the leader's last scan. After a
-// failover, CanStop is false and the counts are zero until the new leader has scanned.
+// decommissionInfo is the progress of a worker's decommissioning, as of the last time that the
+// leader checked the worker's files. After a master failover, CanStop is false and the counts are
+// zero until the new leader has checked them.
 type decommissionInfo struct {
 	Since   time.Time `json:"since"`
 	CanStop bool      `json:"canStop"`
-	Files   int64     `json:"files"`   // files with too few replicas elsewhere
+	Files   int64     `json:"files"`   // files that do not yet have enough replicas on other workers
 	Writing int64     `json:"writing"` // incomplete files with blocks on the worker
 	Job     uint64    `json:"job,omitempty"`
 	Problem string    `json:"problem,omitempty"`
@@ -71,7 +72,7 @@ func describeWorker(w *admin.Worker, decommission *pb.DecommissioningWorker) wor
 }
 
 // waitsFor returns the most important reason why the worker cannot be stopped yet, or "" if none is
-// known. Problems come first because they need an operator.
+// known. l.Problem takes precedence, because it needs an operator's attention.
 func (l *decommissionInfo) waitsFor() string {
 	switch {
 	case l == nil || l.CanStop:
@@ -86,7 +87,8 @@ func (l *decommissionInfo) waitsFor() string {
 	return ""
 }
 
-// workerColumns fits a UUID and an IPv4 address with a port. Longer values are not truncated.
+// workerColumns is the format of a row in the worker list. The first two columns fit a UUID and an
+// IPv4 address with a port. Longer values are not truncated.
 const workerColumns = "%-36v  %-21v  %-15v  %-7v  %-9v  %-9v  %-14v  %v\n"
 
 func workerListCommand(a *app) *cobra.Command {
@@ -135,21 +137,23 @@ func findDecommission(all []*pb.DecommissioningWorker, name string) *pb.Decommis
 	return nil
 }
 
-// decommissionCommand applies to all named workers or to none. The decision is journaled, so it
-// survives failovers and worker restarts.
+// decommissionCommand returns the worker decommission command. If any named worker is unknown, no
+// worker is decommissioned. The master records the decision in its journal, so it survives
+// failovers and worker restarts.
 func decommissionCommand(a *app) *cobra.Command {
 	watch, cancel := false, false
 	cmd := &cobra.Command{
 		Use: "decommission ID|ADDRESS...", Short: "Drain workers so that they can be removed safely",
 		Args: cobra.MinimumNArgs(1),
-		Long: `Drain workers so that they can be removed safely.
+		Long: `Prepare workers for removal from the cluster, so that no data is lost when you stop them.
 
-The workers stop accepting new data, and readers try them last. Their unpersisted blocks are
-replicated to other workers; nothing is deleted. 'forebay worker ls' shows when a worker is
-decommissioned and can be stopped. The state survives a restart, until you use --cancel.
+The workers stop accepting new data, and clients prefer other workers for reads. Data that is not
+yet in the under store is copied to other workers; nothing is deleted. 'forebay worker ls' shows
+when a worker is decommissioned and can be stopped. A worker stays decommissioned, even across
+restarts, until you use --cancel.
 
-Cached copies of persisted files are not moved. Other workers fetch them on the next read, or
-earlier with 'forebay job submit load'.`,
+Cached copies of files that are in the under store are not moved. Other workers fetch those files
+on the next read, or earlier with 'forebay job submit load'.`,
 		Example: "  forebay worker decommission 10.0.0.7:29999 --watch && ssh 10.0.0.7 systemctl disable --now " +
 			"forebay-worker\n" +
 			"  forebay worker decommission --cancel 10.0.0.7:29999",
@@ -177,7 +181,7 @@ earlier with 'forebay job submit load'.`,
 		for _, name := range args {
 			w := findDecommission(all, name)
 			if w == nil {
-				continue // It was canceled concurrently.
+				continue // Another user has canceled this worker's decommissioning.
 			}
 			info := describeWorker(&admin.Worker{Live: true}, w)
 			if err := out.add(map[string]any{

@@ -62,8 +62,8 @@ func TestDecommissionCommand(t *testing.T) {
 	}
 }
 
-// TestDecommissionAtOneAddress checks that an address refers to its latest worker, even if an
-// earlier, stopped worker is still listed.
+// TestDecommissionAtOneAddress checks that if two workers have used the same address, the address
+// refers to the newer one, even while the older one is still listed.
 func TestDecommissionAtOneAddress(t *testing.T) {
 	f := &fakeJobs{}
 	environ := f.serve(t)
@@ -82,7 +82,8 @@ func TestDecommissionAtOneAddress(t *testing.T) {
 	}
 }
 
-// TestWorkerStates checks the state and the reason for waiting in each case.
+// TestWorkerStates checks the state that 'worker ls' shows for a worker, and the reason that it
+// gives why a decommissioning worker cannot be stopped yet.
 func TestWorkerStates(t *testing.T) {
 	for _, test := range []struct {
 		worker       admin.Worker
