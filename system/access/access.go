@@ -24,18 +24,21 @@ import (
 const (
 	Interval    = 6 * time.Hour  // how often a tracker reports the same file
 	RecordAfter = 12 * time.Hour // age beyond which a recorded time is updated
-	// Slack is the maximum total error from Interval, RecordAfter, rounding to hours and reporting
-	// delays. Add it to an age threshold to be sure that a file was not read.
+	// Slack is the most by which a recorded access time can lag the true one, due to Interval,
+	// RecordAfter, rounding to hours and reporting delays. Add it to an age threshold to be sure
+	// that a file was not read.
 	Slack = 24 * time.Hour
 )
 
 // Limits of a Tracker.
 const (
-	maxQueued           = 1 << 17 // queued accesses; about 20 MB
-	maxSlots            = 1 << 22 // slots in the table of reported files, 8 bytes each
-	minSlots            = 1 << 8
-	ways                = 4       // associativity of that table
-	maxOverflowedMounts = 1 << 10 // beyond this many overflowed mounts, all count as overflowed
+	maxQueued = 1 << 17 // queued accesses; about 20 MB
+	maxSlots  = 1 << 22 // the largest size of the table of recently reported files, in 8-byte entries
+	minSlots  = 1 << 8
+	ways      = 4 // the associativity of the table of recently reported files
+	// maxOverflowedMounts limits the under-store mounts that are listed as having dropped accesses.
+	// Beyond it, all mounts are reported as accessed.
+	maxOverflowedMounts = 1 << 10
 	// maxMessage limits the total bytes of the paths in one message.
 	maxMessage = 1 << 20
 )
@@ -43,21 +46,27 @@ const (
 // Tracker queues file accesses for reporting. The zero value is ready to use. Add is safe for
 // concurrent use; Next and Ack must be called by a single reporter.
 type Tracker struct {
-	mu         sync.Mutex
-	reported   []uint64 // set-associative table of inode ID and round; 0 is free; evicted files are reported again
-	used       int
-	queue      []*proto.FileAccess
-	overflowed map[uint64]bool // mounts with accesses that were dropped
+	mu sync.Mutex
+	// reported is a set-associative hash table of recently reported files. An entry combines the
+	// inode ID with the period of the report (see roundBits), and 0 marks a free entry. A file that
+	// is evicted from the table is merely reported again.
+	reported []uint64
+	used     int
+	queue    []*proto.FileAccess
+	// under-store mounts with accesses that were dropped because the queue was full.
+	overflowed map[uint64]bool
 }
 
-// A slot holds an inode ID, for which 53 bits suffice until 2038, and the round in which the file
-// was reported. Rounds last Interval and wrap after a year and a half. Each file has its own phase,
-// so that files are not all reported again at once.
+// An entry of Tracker.reported holds an inode ID in its upper 53 bits, which suffice until 2038.
+// The lower roundBits hold the number of the period, of length Interval, in which the file was
+// reported. That number wraps after a year and a half. Each file's periods start at a different
+// offset, so that files are not all reported again at once.
 const roundBits = 11
 
-// slot returns the table value for a file at time now, and the index of the first slot of its set.
+// slot returns the entry that n.reported has for a file that was reported at time now, and the
+// index at which the file's hash bucket starts.
 func (n *Tracker) slot(inode uint64, now time.Time) (value uint64, at int) {
-	// IDs are consecutive, so one multiplication would cluster them.
+	// Inode IDs are consecutive, so mix twice to spread them evenly over the table.
 	mixed := (inode ^ inode>>32) * 0x9e3779b97f4a7c15
 	mixed = (mixed ^ mixed>>29) * 0xbf58476d1ce4e5b9
 	round := (uint64(now.Unix()) + mixed>>40%uint64(Interval/time.Second)) / uint64(Interval/time.Second)
@@ -96,8 +105,9 @@ func (n *Tracker) markOverflow(mount uint64) {
 	n.overflowed[mount] = true
 }
 
-// insert stores value in the set at index at. It uses the file's slot from an earlier round, or
-// else a free slot, or else evicts another file. The caller must hold mu.
+// insert stores value in the hash bucket of n.reported that starts at index at. It overwrites the
+// same file's earlier entry, or else uses a free entry, or else evicts another file. The caller
+// must hold mu.
 func (n *Tracker) insert(value uint64, at int) {
 	own := slices.IndexFunc(n.reported[at:at+ways], func(v uint64) bool { return v>>roundBits == value>>roundBits })
 	if own < 0 {
@@ -131,8 +141,8 @@ func (n *Tracker) grow() {
 	}
 }
 
-// Next returns up to limit of the oldest queued accesses, and the mounts that overflowed. They stay
-// queued until Ack.
+// Next returns up to limit of the oldest queued accesses, and the under-store mounts for which
+// accesses were dropped. Both stay queued until Ack.
 func (n *Tracker) Next(limit int) (files []*proto.FileAccess, lost []uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -146,8 +156,8 @@ func (n *Tracker) Next(limit int) (files []*proto.FileAccess, lost []uint64) {
 	return slices.Clone(n.queue[:min(len(n.queue), limit)]), slices.Sorted(maps.Keys(n.overflowed))
 }
 
-// Ack removes the first files accesses and the given mounts, as returned by Next, and reports
-// whether anything is left.
+// Ack removes what was reported after a call of Next: the given number of accesses from the front
+// of the queue, and the mounts in lost. It reports whether anything is left to report.
 func (n *Tracker) Ack(files int, lost []uint64) (more bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

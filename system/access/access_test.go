@@ -35,7 +35,7 @@ func TestTracker(t *testing.T) {
 	for _, files := range []uint64{1, 100, 50_000} {
 		var n Tracker
 		total := 0
-		for step := range 12 { // two reads per round
+		for step := range 12 { // two reads per Interval
 			for id := range files {
 				n.Add(began.Add(time.Duration(step)*Interval/2), file(id+1))
 			}
@@ -67,12 +67,12 @@ func TestUnacknowledgedAreKept(t *testing.T) {
 	}
 }
 
-// TestOverflow checks that a dropped access marks its mount as overflowed, and that the file is
-// reported when it is read again.
+// TestOverflow checks that an access that is dropped from a full queue marks its under-store mount
+// as accessed, and that the file is reported when it is read again.
 func TestOverflow(t *testing.T) {
 	var n Tracker
 	for id := range uint64(maxQueued) {
-		n.Add(began, file(2*id+2)) // in mount 1
+		n.Add(began, file(2*id+2)) // Even IDs belong to mount 1.
 	}
 	if _, lost := n.Next(1); len(lost) != 0 {
 		t.Errorf("mounts %v overflowed before the queue was full", lost)

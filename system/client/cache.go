@@ -24,8 +24,8 @@ func (c *Client) Free(ctx context.Context, name string, recursive, force bool) (
 }
 
 // Persist queues the named file or tree to be written to the under store, and returns the number of
-// files queued. It does not wait; FileStatus.Persist shows the progress. Files that are being
-// written are skipped in a tree, and are Incomplete if named directly.
+// files queued. It does not wait; FileStatus.Persist shows the progress. If name is a file that is
+// still being written, Persist returns Incomplete. Within a tree, such files are skipped.
 func (c *Client) Persist(ctx context.Context, name string, recursive bool) (int64, error) {
 	return c.counted(ctx, "persist", name, &pb.Operation{Kind: &pb.Operation_Persist{
 		Persist: &pb.Persist{Path: name, Recursive: recursive},
@@ -40,8 +40,9 @@ func (c *Client) LoadMetadata(ctx context.Context, name string, recursive bool) 
 	}})
 }
 
-// counted executes a slow mutation that returns a count. If a response is lost, the retry continues
-// the work and the count covers only the retry.
+// counted executes a long-running mutation that returns the number of entries that it affected. If
+// a response is lost, the retry continues the work, and the count omits the entries of the first
+// attempt.
 func (c *Client) counted(ctx context.Context, op string, name string, operation *pb.Operation) (int64, error) {
 	result, err := c.p.View.Mutate(ctx, op, name, operation, session.Unary)
 	if err != nil {

@@ -119,7 +119,7 @@ func TestCacheRefuses(t *testing.T) {
 	for _, test := range []struct {
 		path   dfs.Path
 		copies int
-		want   dfs.Kind // Unknown means success
+		want   dfs.Kind // dfs.Unknown means that no error is expected
 	}{{"/d", 1, dfs.IsDirectory}, {"/writing", 1, dfs.Incomplete}, {"/only", 1, dfs.Unknown},
 		{"/only", 2, dfs.Incomplete}} {
 		s, err := c.client.Stat(c.ctx, string(test.path))
@@ -185,7 +185,7 @@ func TestCacheBatchesSmallFiles(t *testing.T) {
 			for i, err := range failed {
 				switch bad := i%10 == 3; {
 				case tt.fails > 0 && err != nil && dfs.IsKind(err, dfs.Unknown):
-					// A bad file's call can be lost as well.
+					// The injected loss can also hit a file that would have failed with Stale.
 					lost++
 				case bad && !dfs.IsKind(err, dfs.Stale), !bad && err != nil:
 					t.Errorf("%s: %v", all[i].Path, err)
@@ -203,8 +203,8 @@ func TestCacheBatchesSmallFiles(t *testing.T) {
 	}
 }
 
-// TestCachePaced checks that each piece passes the throttle, that only successful pieces are
-// refunded, and that a throttle error ends the call.
+// TestCachePaced checks that CachePaced calls the throttle before each request, reports the fetched
+// bytes to it only after a successful request, and stops if the throttle returns an error.
 func TestCachePaced(t *testing.T) {
 	c := newCluster(t, 2)
 	const blocks = 3
@@ -216,8 +216,8 @@ func TestCachePaced(t *testing.T) {
 		copies  int
 		faults  []dfs.Kind
 		refuses int // the throttle call that fails; 0 for none
-		turns   int // -1 to skip the check
-		got     int // calls of spent
+		turns   int // expected throttle calls; -1 to skip the check
+		got     int // expected calls of the function that the throttle returns
 		fetched int64
 		fails   dfs.Kind
 	}{

@@ -24,8 +24,8 @@ type call struct {
 	name string
 	do   func(ctx context.Context, c *client.Client) error
 	want *pb.Operation
-	says []string // substrings of the error when it is rejected
-	read bool     // read-only, and so without a sequence number
+	says []string // expected substrings of the error if the master rejects the call
+	read bool     // the call is read-only, so it has no sequence number
 }
 
 func setAttribute(s *pb.SetAttribute) *pb.Operation {
@@ -293,7 +293,7 @@ func TestRemainingLinks(t *testing.T) {
 		) {
 			ctx := context.Background()
 			check := func(what string, s *dfs.FileStatus, err error, want dfs.Path) {
-				if what == "link" && want == "" { // Link always needs a status.
+				if what == "link" && want == "" { // Link fails if the response has no status.
 					clienttest.WantKind(t, err, dfs.Unknown)
 				} else if err != nil || (s != nil) != (want != "") ||
 					s != nil && (s.Path != want || s.ID != 7 || s.Links != 2) {

@@ -55,8 +55,8 @@ type Config struct {
 	// worker on this machine directly.
 	DisableShortCircuit bool
 	// MetadataCache caches the results of Stat under leases from the leader, without weakening
-	// consistency. Other clients' changes to cached files then wait for this client's
-	// acknowledgment.
+	// consistency. When another client changes a cached file, the change waits until this client
+	// has acknowledged the invalidation.
 	MetadataCache bool
 
 	// SharedTransport, if set, is a client whose connections this one shares, for processes with
@@ -68,8 +68,9 @@ type Config struct {
 	// WorkerListAge is how long the list of workers is used without revalidation. The default is 2
 	// s.
 	WorkerListAge time.Duration
-	// Pin records the first cluster that responds. The client then refuses any other cluster, in
-	// which its cached IDs would name different data. If it is nil, the client creates one.
+	// Pin records the ID of the first cluster that responds. The client then refuses any other
+	// cluster, where the inode IDs that it has cached would name different files. If Pin is nil,
+	// the client creates its own.
 	Pin *rpc.ClusterPin
 	// Coalescer tunes the batching of metadata operations.
 	Coalescer rpc.CoalescerConfig
@@ -180,14 +181,15 @@ type Consistency int
 const (
 	// Linearizable reads see every change that was acknowledged before they began.
 	Linearizable = Consistency(pb.Consistency_LINEARIZABLE)
-	// Lease reads reuse a leadership check of the last 100 ms. They can miss changes that a new
-	// leader made within that time.
+	// Lease reads skip the leader's check that it still has a quorum, if such a check succeeded
+	// within the last 100 ms. They can miss changes that a new leader made within that time.
 	Lease = Consistency(pb.Consistency_LEASE)
-	// Stale reads skip the leadership check. A partitioned leader serves them for about 200 ms.
+	// Stale reads never wait for the leader to check that it still has a quorum. A leader that is
+	// cut off from the other masters keeps serving them for about 200 ms.
 	Stale = Consistency(pb.Consistency_STALE)
 	// Followers reads are linearizable, but Stat and List are served by a follower when possible.
 	// They take an extra round trip, and up to 40 ms right after a change in an idle cluster. Files
-	// opened this way do not use hot replicas.
+	// opened this way do not use the extra replicas that are made of frequently read files.
 	Followers Consistency = session.Followers
 )
 
@@ -209,13 +211,13 @@ type Stats struct {
 	MetadataCacheHits   int64
 	MetadataCacheMisses int64
 	LockRequests        int64 // lock updates sent to a master
-	LocksLost           int64 // times that all locks were lost
+	LocksLost           int64 // times that the client lost all its file locks
 	AccessesNoted       int64 // reads reported to the master because they bypassed the workers
 
-	ReadBufferBytes     int64 // currently reserved for readahead
+	ReadBufferBytes     int64 // memory currently reserved for readahead
 	PeakReadBufferBytes int64
-	ReadaheadsRefused   int64 // because Config.ReadBufferBytes was reached
-	WriteBufferBytes    int64 // currently buffered by writers for failover
+	ReadaheadsRefused   int64 // readaheads skipped because Config.ReadBufferBytes was reached
+	WriteBufferBytes    int64 // written data kept for resending if a worker fails
 }
 
 // Stats returns the counters of c and the clients derived from it. They are not read atomically.

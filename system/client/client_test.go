@@ -140,7 +140,7 @@ func TestDamagedChunk(t *testing.T) {
 	c := newCluster(t, 3)
 	want := content(4, blockBytes)
 	c.ok(c.client.WriteFile(c.ctx, "/through", want, client.WithWriteType(dfs.WriteThrough)))
-	for _, w := range c.workers[:2] { // The third worker may rank first.
+	for _, w := range c.workers[:2] { // Two of the three workers send a corrupt chunk.
 		w.with(func() { w.damage = 1 })
 	}
 	if got, err := c.client.ReadFile(c.ctx, "/through"); err != nil || !bytes.Equal(got, want) {
@@ -297,7 +297,7 @@ func TestExactlyOnce(t *testing.T) {
 			steps := []error{
 				c.client.Mkdir(c.ctx, string(dir)), // A duplicate would fail with AlreadyExists.
 				c.client.WriteFile(c.ctx, string(dir.Join("f")), []byte("x")),
-				// NotFound.
+				// A duplicate would fail with NotFound.
 				c.client.Rename(c.ctx, string(dir.Join("f")), string(dir.Join("g")), client.WithNoReplace()),
 				c.client.SetXattr(c.ctx, string(dir.Join("g")), "user.k", []byte("v"), client.XattrCreate),
 				// A duplicate would fail with NotFound.
@@ -330,7 +330,8 @@ func TestSessionExpires(t *testing.T) {
 	}
 	expired := dfs.Errorf(dfs.SessionExpired, "check session", "", "it is not known")
 	answers = []error{expired}
-	err := c.client.Mkdir(c.ctx, "/b", client.WithParents()) // The first attempt does take effect here.
+	// The master applies the first attempt, so the retry needs WithParents to succeed.
+	err := c.client.Mkdir(c.ctx, "/b", client.WithParents())
 	c.ok(err)
 	answers = []error{dfs.Errorf(dfs.Unavailable, "answer", "", "lost"), expired}
 	err = c.client.Mkdir(c.ctx, "/c")
@@ -340,7 +341,7 @@ func TestSessionExpires(t *testing.T) {
 	}
 }
 
-// TestNamespace exercises the remaining namespace calls.
+// TestNamespace exercises copying, TTLs, pinning, extended attributes, walking and removal.
 func TestNamespace(t *testing.T) {
 	c := newCluster(t, 1)
 	fsys := c.client
@@ -439,8 +440,9 @@ func TestFS(t *testing.T) {
 	}
 }
 
-// TestOverwriteLargeFile overwrites a file so large that its completion uses the session for slow
-// operations, which is not the session that created the version.
+// TestOverwriteLargeFile checks that a large file can be overwritten. The client completes a large
+// file in its separate session for slow operations, so the master must accept the completion from a
+// session other than the one that began the write.
 func TestOverwriteLargeFile(t *testing.T) {
 	c := withRealWorkers(t, 1)
 	through := client.WithWriteType(dfs.WriteCacheThrough)

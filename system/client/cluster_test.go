@@ -33,7 +33,7 @@ type cluster struct {
 	store   *mem.Store // the under store at /
 	master  *master.Master
 	proxy   *faultyProxy
-	address string // of the proxy
+	address string // the address of the proxy
 	blocks  pb.BlocksClient
 	workers []*memWorker
 	client  *client.Client
@@ -78,8 +78,8 @@ func newCluster(t testing.TB, workers int) *cluster {
 	return newClusterLostAfter(t, workers, time.Second)
 }
 
-// newClusterLostAfter is like newCluster, with the time after which the master drops silent workers
-// and unconfirmed block locations.
+// newClusterLostAfter is like newCluster. lostAfter is the time after which the master drops
+// workers that send no heartbeats, and block locations that no worker has confirmed.
 func newClusterLostAfter(t testing.TB, workers int, lostAfter time.Duration) *cluster {
 	t.Helper()
 	c := &cluster{t: t, h: host.NewReal()}
@@ -147,7 +147,7 @@ func (c *cluster) startMaster(space *mem.Space, lostAfter time.Duration) (addres
 	return server.Addr()
 }
 
-// only registers just one of the master's services.
+// only is a ServiceRegistrar that ignores all services except the named one.
 type only struct {
 	grpc.ServiceRegistrar
 	name string
@@ -185,7 +185,7 @@ func (c *cluster) ok(err error) {
 	}
 }
 
-// WantKind fails the test unless err has the given kind.
+// wants fails the test unless err has the given kind.
 func (c *cluster) wants(kind dfs.Kind, err error) {
 	c.t.Helper()
 	if !dfs.IsKind(err, kind) {

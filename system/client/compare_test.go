@@ -43,8 +43,8 @@ func (w *memWorker) ListUnderStore(
 	return answer, nil
 }
 
-// Check reports a difference if the worker's fault returns Corrupted, and then drops the blocks if
-// asked to.
+// Check simulates comparing cached data with the under store. It reports a difference if the fault
+// hook returns Corrupted, and then drops the file's blocks if q.Drop is set.
 func (w *memWorker) Check(_ context.Context, q *pb.CheckRequest) (*pb.CheckResponse, error) {
 	answer := &pb.CheckResponse{}
 	err := w.fails("check")
@@ -72,11 +72,11 @@ func (w *memWorker) fails(event string) (err error) {
 	return err
 }
 
-// fail makes the next requests to any worker fail with the given kinds in order. Unknown means
-// success.
+// fail makes the next requests to any worker fail with the given error kinds, in order. The kind
+// dfs.Unknown lets a request succeed. It returns a counter of the requests.
 func (c *cluster) fail(kinds ...dfs.Kind) (asked *int) {
 	asked = new(int)
-	turn := make(chan struct{}, 1) // The workers have separate locks.
+	turn := make(chan struct{}, 1) // a mutex for asked, which all workers share
 	for _, w := range c.workers {
 		w.with(func() {
 			w.fault = func(*memWorker, string) error {
@@ -152,8 +152,8 @@ func TestStoreEntries(t *testing.T) {
 	c.wants(dfs.Unavailable, err)
 }
 
-// TestCompareCached checks that each holder compares its data, and that results so far are returned
-// with an error.
+// TestCompareCached checks that each worker that caches the file compares its data with the under
+// store, and that partial results are returned along with an error.
 func TestCompareCached(t *testing.T) {
 	c := newCluster(t, 3)
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(1, 100), client.WithWriteType(dfs.WriteAsyncThrough),
@@ -170,7 +170,7 @@ func TestCompareCached(t *testing.T) {
 		compared int64
 		wrong    int
 		fails    dfs.Kind
-		left     int // replicas
+		left     int // replicas that remain afterwards
 	}{
 		{"alike", nil, true, 200, 0, dfs.Unknown, 2},
 		{"one differs", []dfs.Kind{dfs.Corrupted}, false, 200, 1, dfs.Unknown, 2},
@@ -196,8 +196,8 @@ func TestCompareCached(t *testing.T) {
 	c.wants(dfs.PermissionDenied, err)
 }
 
-// TestCacheListedFile checks that a status that shows nothing cached saves the LocateBlocks call,
-// and is harmless when out of date.
+// TestCacheListedFile checks that Cache skips the LocateBlocks call if the given status shows that
+// nothing is cached, and still works if that status is out of date.
 func TestCacheListedFile(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(3, 2*blockBytes+10)

@@ -11,8 +11,8 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// TestWithConsistency checks that a view's reads carry its consistency level on both routes, and
-// that other views are unaffected.
+// TestWithConsistency checks that the reads of a client from WithConsistency carry its level, in
+// both batched and unary calls, and that the original client is unaffected.
 func TestWithConsistency(t *testing.T) {
 	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return clienttest.Respond(&pb.Result{}, nil)

@@ -32,7 +32,7 @@ func TestDamagedChunkMidStream(t *testing.T) {
 		w.with(func() {
 			w.fault = func(w *memWorker, event string) error {
 				if n := chunks.Add(1); event == "read" && (n == 2 || n == 5) {
-					// The first chunk is left intact.
+					// Corrupt only chunks that follow a good one.
 					w.damage = 1
 				}
 				return nil
@@ -332,7 +332,7 @@ func TestNoMasterEndsInTime(t *testing.T) {
 	fs := c.withTimeout(timeout, "127.0.0.1:1")
 	began := time.Now()
 	var wg sync.WaitGroup
-	for i := range 24 { // They queue behind the opening of the session.
+	for i := range 24 { // All callers wait for the same session to be opened.
 		wg.Go(func() {
 			var err error
 			switch i % 4 {
@@ -356,7 +356,8 @@ func TestNoMasterEndsInTime(t *testing.T) {
 	}
 }
 
-// TestHungMaster checks that operations on both routes time out at a master that never responds.
+// TestHungMaster checks that both batched and unary operations time out if the master never
+// responds.
 func TestHungMaster(t *testing.T) {
 	c := newCluster(t, 0)
 	hung := make(chan struct{})
@@ -426,7 +427,7 @@ func TestReadersGoOnWithoutMaster(t *testing.T) {
 	_, err = f.ReadAt(p, 0) // This loads the worker list.
 	c.ok(err)
 	c.proxy.down.Store(true)
-	time.Sleep(50 * time.Millisecond) // Let the list expire.
+	time.Sleep(50 * time.Millisecond) // Let the cached worker list expire.
 	began := time.Now()
 	if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("%d bytes, %v", len(got), err)

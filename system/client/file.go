@@ -127,9 +127,10 @@ func (w *Writer) Write(p []byte) (int, error) { return w.w.Write(p) }
 // usable.
 func (w *Writer) ReadFrom(r io.Reader) (int64, error) { return w.w.ReadFrom(r) }
 
-// SetBuffered describes content that was buffered before this write began. Close gives the file the
-// modification time modTime, unless another client changed it from baseModTime after written, the
-// time of the last buffered change.
+// SetBuffered is for callers that buffer writes and upload them later. modTime is the modification
+// time that the file should get, baseModTime is the one that it had before, and written is the time
+// of the last buffered write. Close applies modTime, unless another client has set a time other
+// than baseModTime since written.
 func (w *Writer) SetBuffered(modTime, baseModTime, written time.Time) {
 	w.w.SetBuffered(modTime, baseModTime, written)
 }

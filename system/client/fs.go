@@ -74,7 +74,8 @@ func (t *treeFS) Open(name string) (fs.File, error) {
 	return &fsFile{File: f}, nil
 }
 
-// stat follows symbolic links, and gives the result the link's name.
+// stat returns the status of path, following symbolic links. The result keeps the name of the link,
+// as with os.Stat.
 func (t *treeFS) stat(path dfs.Path) (*dfs.FileStatus, error) {
 	s, err := t.c.p.View.Follow(t.ctx, path, nil)
 	if err != nil || s.Path == path {
@@ -136,7 +137,7 @@ type fsDirectory struct {
 	status *dfs.FileStatus
 	page   []*dfs.FileStatus // entries not yet returned
 	token  string
-	listed bool // page is the last one
+	listed bool // whether the last page has been fetched
 }
 
 // Stat implements fs.File.

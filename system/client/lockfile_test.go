@@ -54,7 +54,7 @@ func TestLockFile(t *testing.T) {
 }
 
 // TestLockHolder checks that Holder finds conflicting locks of the same client and of another one,
-// with and without a delegation.
+// both when the master tracks the locks and when it has delegated them to a client.
 func TestLockHolder(t *testing.T) {
 	c := newCluster(t, 0)
 	other := c.newClient(c.address)
@@ -82,8 +82,9 @@ func TestLockHolder(t *testing.T) {
 	}
 	holder(c.client, ask(2, 5, 5), 1)
 	holder(c.client, ask(1, 5, 5), 0)
-	holder(other, ask(1, 5, 5), 1)   // Owner numbers are per client.
-	holder(other, ask(3, 10, 20), 1) // Exclusive locks of different clients always conflict.
+	holder(other, ask(1, 5, 5), 1) // Owner 1 of another client is a different owner.
+	// Exclusive locks of different clients conflict even if their ranges do not overlap.
+	holder(other, ask(3, 10, 20), 1)
 	shared := ask(3, 10, 20)
 	shared.Exclusive = false
 	holder(other, shared, 0)

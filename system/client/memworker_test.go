@@ -30,23 +30,25 @@ type memWorker struct {
 	server host.Server
 	stop   context.CancelFunc
 
-	mu         sync.Mutex
-	blocks     map[dfs.BlockID][]byte
-	reads      int
-	asked      int                                    // Read calls
-	sent       int                                    // bytes
-	writes     int                                    // chunks received
-	fault      func(w *memWorker, event string) error // called with mu held: "read", "write" or "commit"
-	prefetches int                                    // Prefetch calls
-	miscount   int64                                  // added to the length in write responses
-	damage     int                                    // number of read chunks to corrupt
-	stall      func()                                 // called before each read chunk; may block
-	hold       func(event string)                     // called without mu before each "write" and "commit"; may block
+	mu     sync.Mutex
+	blocks map[dfs.BlockID][]byte
+	reads  int
+	asked  int // number of Read calls
+	sent   int // bytes sent to readers
+	writes int // chunks received
+	// fault is called with mu held before each "read", "write" and "commit" event. An error from it
+	// fails the request.
+	fault      func(w *memWorker, event string) error
+	prefetches int                // number of Prefetch calls
+	miscount   int64              // added to the length in write responses
+	damage     int                // number of read chunks to corrupt
+	stall      func()             // called before each read chunk; may block
+	hold       func(event string) // called without mu before each "write" and "commit"; may block
 	// here, if set, returns the extents for OpenLocal. It is called without mu.
 	here func(*pb.LocalRead) *pb.LocalExtent
 	// backing, if set, handles UpdateBackingFile.
 	backing          func(*pb.UpdateBackingFileRequest) *pb.UpdateBackingFileResponse
-	speculativeCalls atomic.Int64 // to OpenLocal
+	speculativeCalls atomic.Int64 // number of speculative OpenLocal calls
 }
 
 func (w *memWorker) OpenLocal(_ context.Context, q *pb.OpenLocalRequest) (*pb.OpenLocalResponse, error) {
@@ -204,7 +206,7 @@ func (w *memWorker) write(stream grpc.ClientStreamingServer[pb.WriteRequest, pb.
 	}
 }
 
-// await calls hold, if it is set.
+// await calls the w.hold hook, if it is set, which may block.
 func (w *memWorker) await(event string) {
 	w.mu.Lock()
 	hold := w.hold
@@ -288,7 +290,7 @@ func (w *memWorker) Read(r *pb.ReadRequest, stream grpc.ServerStreamingServer[pb
 func (w *memWorker) readRange(
 	r *pb.ReadRequest, one *pb.Range, stream grpc.ServerStreamingServer[pb.ReadResponse],
 ) error {
-	const chunkBytes = 700_000 // Chunks need not be pages.
+	const chunkBytes = 700_000 // Deliberately not the page size, which clients must not assume.
 	for offset, end := one.Offset, one.Offset+one.Length; offset < end; {
 		block, cached, err := w.block(stream.Context(), r.File, offset)
 		if err != nil {

@@ -78,7 +78,7 @@ func (c *Client) walk(ctx context.Context, at *dfs.FileStatus, visit WalkFunc, o
 	return nil
 }
 
-// ignoreSkipDir confines fs.SkipDir to the directory in which it was returned.
+// ignoreSkipDir turns fs.SkipDir into nil, so that the walk continues in the parent directory.
 func ignoreSkipDir(err error) error {
 	if errors.Is(err, fs.SkipDir) {
 		return nil
@@ -122,7 +122,8 @@ func (c *Client) List(ctx context.Context, dir string, opts ...Option) iter.Seq2
 	}
 }
 
-// listPage fetches the page of entries after the name token, and returns the next token.
+// listPage fetches one page of the entries of dir, starting after the name in token. It also
+// returns the token for the next page, which is empty after the last page.
 func (c *Client) listPage(
 	ctx context.Context, dir dfs.Path, token string, o *options,
 ) ([]*dfs.FileStatus, string, error) {
@@ -187,9 +188,9 @@ func (c *Client) Mkdir(ctx context.Context, name string, opts ...Option) error {
 	return err
 }
 
-// Link creates target as a hard link to source, and returns the file's status at its primary link,
-// the only one that exists in the under store. It returns CrossMount if the two are in different
-// under-store mounts, and PermissionDenied for a directory.
+// Link creates target as a hard link to source. It returns the file's status under its primary
+// link, which is the only one of its names that exists in the under store. It returns CrossMount if
+// source and target are in different under-store mounts, and PermissionDenied for a directory.
 func (c *Client) Link(ctx context.Context, source, target string) (*dfs.FileStatus, error) {
 	result, err := c.p.View.Mutate(ctx, "link", source, &pb.Operation{Kind: &pb.Operation_LinkFile{
 		LinkFile: &pb.LinkFile{Source: source, Target: target},
@@ -276,8 +277,8 @@ func (c *Client) Unpin(ctx context.Context, name string) error {
 	return c.SetAttr(ctx, name, Attributes{Recursive: true, Pinned: new(false)})
 }
 
-// SetTTL sets the time to live of the named file and the action taken when it expires. Zero removes
-// it.
+// SetTTL sets the time to live of the named file and the action taken when that time expires. A ttl
+// of zero removes the time to live.
 func (c *Client) SetTTL(ctx context.Context, name string, ttl time.Duration, action dfs.TTLAction) error {
 	return c.SetAttr(ctx, name, Attributes{TTL: &ttl, TTLAction: &action})
 }

@@ -43,8 +43,8 @@ func (c *cluster) knowsAbsent(cl *client.Client, dir dfs.Path) bool {
 	return false
 }
 
-// TestNegativeCache checks that a name is visible immediately however it is created, and that a
-// client's own creates keep its filter.
+// TestNegativeCache checks that a name is visible immediately, however it is created. It also
+// checks that a client keeps its filter of the names in a directory when it adds a name itself.
 func TestNegativeCache(t *testing.T) {
 	c := newCluster(t, 0)
 	cl := c.asMount("root")
@@ -94,7 +94,8 @@ func TestNegativeCache(t *testing.T) {
 				_, _ = cl.Stat(c.ctx, string(p))
 				return cl.Stats().MetadataCacheMisses == before
 			}
-			// A stalled machine loses the lease, and with it all cached entries.
+			// If the test machine stalls, the cache lease expires and the filter is lost too. So a
+			// missing filter is an error only if the new name is still cached.
 			if kept := free(dir + "/other"); kept != (own && tt.hinted) && (kept || free(dir+"/new")) {
 				t.Errorf("%s, own %t: the filter is kept: %t", name, own, kept)
 			}
@@ -102,8 +103,9 @@ func TestNegativeCache(t *testing.T) {
 	}
 }
 
-// TestNoFilterIsGiven checks that there is no filter for an unreadable or unlisted directory, and
-// that losing search permission yields PermissionDenied.
+// TestNoFilterIsGiven checks that a client gets no negative-cache filter for a directory that it
+// may not read, or that was never listed from the under store. It also checks that a lookup returns
+// PermissionDenied after search permission is revoked.
 func TestNoFilterIsGiven(t *testing.T) {
 	c := newCluster(t, 0)
 	cl := c.asMount("ann")
@@ -142,7 +144,8 @@ func TestConcurrentCreatesAreVisible(t *testing.T) {
 		all.Go(func() {
 			cl := clients[i%2]
 			for n := int64(1); n <= each; n++ {
-				for look := range int64(4) { // enough misses to request a filter
+				// Miss often enough that the client requests the directory's name filter.
+				for look := range int64(4) {
 					if _, err := cl.Stat(c.ctx, string(file(i, n+look))); !dfs.IsKind(err, dfs.NotFound) {
 						t.Errorf("before it is made: %v", err)
 					}

@@ -18,9 +18,10 @@ func WithoutSync() Option { return WithSyncInterval(-1) }
 // ignores others. Later options override earlier ones.
 type Option func(*options)
 
-// WithUnmappable makes List and WalkDir call f for each directory whose under store has entries
-// that no path can name, before the directory's first entry. Listings omit such entries, so a
-// caller that must account for everything in the store needs this option.
+// WithUnmappable makes List and WalkDir call f for each directory that has under-store entries
+// whose names are not valid in a Forebay path. f is called before the directory's first entry is
+// returned. Listings omit such entries, so a caller that must account for everything in the under
+// store needs this option.
 func WithUnmappable(f func(dfs.Unmappable)) Option { return func(o *options) { o.Unmappable = f } }
 
 // WithReadType sets how reads affect the cache.
@@ -64,8 +65,8 @@ func WithIfVersion(v dfs.FileVersion) Option {
 	return func(o *options) { o.Overwrite, o.IfVersion = true, v }
 }
 
-// WithoutTakeover makes Create return Incomplete while another write of the file is open. By
-// default an overwrite takes that write over, and its Close fails.
+// WithoutTakeover makes Create return Incomplete while another Writer has the file open. By
+// default, an overwrite supersedes the other Writer, whose Close then fails.
 func WithoutTakeover() Option { return func(o *options) { o.NoTakeover = true } }
 
 // WithParents creates missing parent directories, and lets Mkdir succeed if the directory exists.
@@ -107,7 +108,8 @@ func (c *Client) options(opts []Option) options {
 	return o
 }
 
-// statOptions returns nil if there are no options, which permits use of the metadata cache.
+// statOptions converts opts to options for Stat. It returns nil if opts is empty, because only a
+// Stat with nil options may use the metadata cache.
 func (c *Client) statOptions(opts []Option) *session.StatOptions {
 	if len(opts) == 0 {
 		return nil

@@ -49,7 +49,7 @@ func TestVerifiedSet(t *testing.T) {
 	read(0, size)
 	whole(false, "read within a tick of its last change")
 	clock.behind.Store(0)
-	time.Sleep(30 * time.Millisecond) // longer than the stamp granularity
+	time.Sleep(30 * time.Millisecond) // Wait out the granularity of file timestamps.
 	reopen := func() {
 		_ = f.Close()
 		if f, err = cl.Open(t.Context(), "/f", fuseclient.WithVerifiedSet(verified)); err != nil {
@@ -61,7 +61,7 @@ func TestVerifiedSet(t *testing.T) {
 	read(3<<20, 5)
 	whole(false, "a part was not read")
 	read(2<<20, 64<<10)
-	read(2<<20+70_000, 1<<20-70_000) // This also verifies the start of its first chunk.
+	read(2<<20+70_000, 1<<20-70_000) // This read starts inside a chunk, and verifies that whole chunk.
 	whole(true, "all was read")
 
 	data[100]++ // Corrupt the cache file.
@@ -71,7 +71,7 @@ func TestVerifiedSet(t *testing.T) {
 	data[100]--
 	time.Sleep(30 * time.Millisecond)
 	reopen()
-	read(0, size) // The corrupt chunk is streamed.
+	read(0, size) // The corrupt chunk is read from the worker over gRPC instead.
 	whole(false, "it was changed since, and has a bad chunk")
 
 	status := f.Status()
@@ -99,8 +99,8 @@ func TestVerifiedSet(t *testing.T) {
 	}
 }
 
-// TestBackingFileRequests checks the requests that adopt and close a backing file, and that they
-// fail without a responding holder.
+// TestBackingFileRequests checks the requests that AdoptBackingFile and CloseBackingFile send, and
+// that adopting or acquiring fails if the worker that owns the file is unknown or down.
 func TestBackingFileRequests(t *testing.T) {
 	c, cl, f, _ := localFile(t, host.NewReal(), t.Context(), 1<<20, 1<<20)
 	status, verified := f.Status(), &fuseclient.VerifiedSet{}
@@ -108,7 +108,8 @@ func TestBackingFileRequests(t *testing.T) {
 		fuseclient.For(cl).AcquireBackingFile(t.Context(), status, verified) {
 		t.Error("a file without a known holder was adopted or acquired")
 	}
-	for deadline := time.Now().Add(10 * time.Second); ; { // Retry until the file's stamp is old enough.
+	// Verification counts only once the cache file's last change is old enough, so retry.
+	for deadline := time.Now().Add(10 * time.Second); ; {
 		f, err := cl.Open(t.Context(), "/f", fuseclient.WithVerifiedSet(verified))
 		if err != nil {
 			t.Fatal(err)

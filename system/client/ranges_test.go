@@ -58,7 +58,8 @@ func (c *cluster) opens(cl *client.Client, opts ...client.Option) *client.File {
 	return f
 }
 
-// replicated returns a cluster with a file of several stripes on both of its workers.
+// replicated returns a cluster with a file that is cached on both of its workers, and is large
+// enough that a read is striped across them.
 func replicated(t *testing.T) (*cluster, []byte) {
 	c, data := newClusterLostAfter(t, 2, time.Hour), content(3, 21<<20+77)
 	c.ok(c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(19<<20),
@@ -110,8 +111,9 @@ func TestReadRangesRefused(t *testing.T) {
 	}
 }
 
-// TestReadRangesOfOneVersion checks that if part of a version is gone, an unused File reads all
-// ranges from the new version and a used one returns Stale.
+// TestReadRangesOfOneVersion checks ReadRanges after the file was replaced and a block of the old
+// version was evicted. A File that has not yet returned data must read all ranges from the new
+// version, and one that has must return Stale.
 func TestReadRangesOfOneVersion(t *testing.T) {
 	c, through := newCluster(t, 1), client.WithWriteType(dfs.WriteCacheThrough)
 	first, second := content(1, 2*blockBytes), content(2, 2*blockBytes-9)
@@ -137,7 +139,8 @@ var longReads = map[string]func(f *client.File, p []byte) error{
 	},
 }
 
-// readsLong reads the file with a new client, which suspects no worker.
+// readsLong reads the whole file with the given method. It uses a new client, so that earlier
+// failures do not affect the choice of workers.
 func (c *cluster) readsLong(method string, data []byte) client.Stats {
 	c.t.Helper()
 	cl, got := c.newClient(c.address), make([]byte, len(data))
@@ -165,7 +168,7 @@ func TestReplicasInParallel(t *testing.T) {
 	}
 }
 
-// TestReplicaFails checks that either replica's stripes fail over to the other.
+// TestReplicaFails checks that a striped read continues on the other replica if either one fails.
 func TestReplicaFails(t *testing.T) {
 	c, data := replicated(t)
 	for method := range longReads {
@@ -186,8 +189,8 @@ func TestReplicaFails(t *testing.T) {
 	}
 }
 
-// TestReplicasOfPersisted checks that striping does not make more workers fetch a block than should
-// cache it.
+// TestReplicasOfPersisted checks that a striped read of an uncached file uses no more workers than
+// the file's minimum replication, since each of them fetches the block from the under store.
 func TestReplicasOfPersisted(t *testing.T) {
 	data := content(4, 16<<20)
 	for least, want := range []int{1, 1, 2} {

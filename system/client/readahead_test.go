@@ -16,7 +16,8 @@ func (c *cluster) withBuffers(bytes int64) *client.Client {
 	})
 }
 
-// TestBuffersAreShared checks that the readahead of many open files stays within the budget.
+// TestBuffersAreShared checks that the total readahead of many open files stays within
+// Config.ReadBufferBytes.
 func TestBuffersAreShared(t *testing.T) {
 	const limit, files = 2 << 20, 20
 	c, _, _ := remoteFile(t, 1, 4<<20)
@@ -33,7 +34,8 @@ func TestBuffersAreShared(t *testing.T) {
 	}
 }
 
-// TestBuffersOfPatterns checks that strided prefetching counts toward the budget.
+// TestBuffersOfPatterns checks that prefetching for strided reads counts toward
+// Config.ReadBufferBytes.
 func TestBuffersOfPatterns(t *testing.T) {
 	c, _, _ := remoteFile(t, 1, 1<<20)
 	for limit, want := range map[int64]int64{399: 0, 400: 400} {
@@ -52,8 +54,8 @@ func TestBuffersOfPatterns(t *testing.T) {
 	}
 }
 
-// TestBuffersModel checks that files competing for the budget return correct data and release
-// everything.
+// TestBuffersModel checks that files that compete for readahead memory return correct data, and
+// release all of that memory on Close.
 func TestBuffersModel(t *testing.T) {
 	c, data := replicated(t)
 	r, buf := rand.New(rand.NewPCG(3, 4)), make([]byte, 16<<20)
@@ -82,7 +84,8 @@ func TestBuffersModel(t *testing.T) {
 	}
 }
 
-// TestBuffersAfterFailure checks that a failed read releases its stripes and can be retried.
+// TestBuffersAfterFailure checks that a failed read releases its readahead buffers and can be
+// retried.
 func TestBuffersAfterFailure(t *testing.T) {
 	c, data := replicated(t)
 	damage := func(chunks int) {
@@ -103,7 +106,7 @@ func TestBuffersAfterFailure(t *testing.T) {
 	}
 }
 
-// TestBuffersOfWriters checks that Stats shows the replay buffer.
+// TestBuffersOfWriters checks that Stats counts the data that a Writer keeps for resending.
 func TestBuffersOfWriters(t *testing.T) {
 	c := newCluster(t, 1)
 	w, err := c.client.Create(c.ctx, "/f")

@@ -14,8 +14,9 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// TestRenamesShareBatches checks that with Linger a rename is batched, that a slow one is retried
-// alone with the same sequence number, and that batching then pauses.
+// TestRenamesShareBatches checks that renames are batched if Coalescer.Linger is set. A rename that
+// times out in a batch must be retried as a unary call with the same sequence number, and renames
+// must then stay unbatched for BatchedRenamePause.
 func TestRenamesShareBatches(t *testing.T) {
 	var h host.Host
 	var ways []string
@@ -24,7 +25,8 @@ func TestRenamesShareBatches(t *testing.T) {
 		ways = append(ways, fmt.Sprint(op.Sequence, " ", b.BatchId != 0))
 		if op.GetRename().Source == "/slow" {
 			if _ = h.Sleep(ctx, time.Second); b.TimeoutNs < int64(time.Second) {
-				// The timeout is reported late, and the client must wait for it.
+				// The master reports the timeout late. The client must not retry before it has this
+				// response.
 				ways = append(ways, "late")
 				return clienttest.Respond(nil, dfs.Errorf(dfs.DeadlineExceeded, "rename", "", "scripted"))
 			}

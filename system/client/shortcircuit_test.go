@@ -18,7 +18,8 @@ import (
 
 const localChunk = 64 << 10
 
-// localFile returns an open file whose worker offers local extents of partBytes.
+// localFile returns an open file that can be read by short-circuit reads. Its worker describes the
+// cache file in extents of partBytes bytes.
 func localFile(
 	t *testing.T, h host.Host, ctx context.Context, size, partBytes int,
 ) (*cluster, *client.Client, *client.File, []byte) {
@@ -184,14 +185,16 @@ func TestShortCircuitInvalidExtents(t *testing.T) {
 				t.Errorf("%s: %d bytes, %v", name, n, err)
 			}
 		}
-		// Repeat until lookups are no longer skipped.
+		// After a failed short-circuit read, the client skips OpenLocal for a while. Read until it
+		// uses short-circuit reads again.
 		for before := cl.Stats().BytesLocal; before == cl.Stats().BytesLocal; {
 			read(func(*pb.LocalExtent) {})
 		}
 		asked.Store(false)
 		before := cl.Stats().BytesLocal
 		if read(change); !asked.Load() || (cl.Stats().BytesLocal != before) != (name == "more than there is") {
-			// An overlong extent still has valid first chunks.
+			// Only an overlong extent may still be read locally, because its first chunks are
+			// valid.
 			t.Errorf("%s: asked %v, %d bytes from the disk", name, asked.Load(), cl.Stats().BytesLocal-before)
 		}
 	}

@@ -20,7 +20,7 @@ type smallFiles struct {
 	reader  *client.Client
 	dir     string
 	files   []*dfs.FileStatus
-	corrupt map[uint64]func(*pb.LocalExtent) // by inode
+	corrupt map[uint64]func(*pb.LocalExtent) // hooks that alter a file's extent, by inode
 }
 
 const smallFileBytes = 1000
@@ -83,8 +83,8 @@ func (s *smallFiles) readUntilBatched() int {
 	return -1
 }
 
-// TestReadSmallFile checks that batching starts only for a known local worker and a high read rate,
-// and that changed files are never returned.
+// TestReadSmallFile checks that ReadSmallFile succeeds only after the client has found a worker on
+// its machine and reads small files at a high rate. It must never return damaged or outdated data.
 func TestReadSmallFile(t *testing.T) {
 	s := newSmallFiles(t)
 	if s.readUntilBatched() >= 0 || s.workers[0].speculativeCalls.Load() > 0 {
@@ -112,8 +112,9 @@ func TestReadSmallFile(t *testing.T) {
 	}
 }
 
-// TestReadSmallFileBatch checks that one call looks up the files that the caller names, and that
-// ineligible files and inconsistent extents are never read.
+// TestReadSmallFileBatch checks that a single OpenLocal call looks up all upcoming files that the
+// caller lists. Empty, large and unpersisted files, and those with invalid extents, must not be
+// read.
 func TestReadSmallFileBatch(t *testing.T) {
 	s := newSmallFiles(t)
 	s.corrupt = make(map[uint64]func(*pb.LocalExtent))
@@ -128,7 +129,8 @@ func TestReadSmallFileBatch(t *testing.T) {
 	}
 	_, err := s.reader.ReadFile(s.ctx, string(s.files[0].Path))
 	s.ok(err)
-	last, p := s.files[7], make([]byte, 2<<20) // nothing follows it in the metadata cache
+	// No file follows last in the metadata cache, so only the callback can name upcoming files.
+	last, p := s.files[7], make([]byte, 2<<20)
 	for i := 0; !fuseclient.For(s.reader).ReadSmallFile(s.ctx, last, p, func() []*dfs.FileStatus {
 		return s.files
 	}); i++ {

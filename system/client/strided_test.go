@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// remoteFile returns an open file of one block that must be streamed.
+// remoteFile returns an open file of one block, for which short-circuit reads are not available.
 func remoteFile(t *testing.T, workers, size int) (*cluster, *client.File, []byte) {
 	t.Helper()
 	c := newCluster(t, workers)
@@ -38,7 +38,7 @@ func TestPatterns(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	for name, tt := range map[string]struct {
 		at   func(i int) int
-		most int // requests for 400 reads
+		most int // the maximum number of requests for 400 reads
 	}{
 		"in order":            {func(i int) int { return i * length }, 15},
 		"every fifth":         {func(i int) int { return 100 + i*5000 }, 15},
@@ -47,7 +47,7 @@ func TestPatterns(t *testing.T) {
 		"in order, with gaps": {func(i int) int { return i*length + i/100*50_000 }, 40},
 		"the same again":      {func(int) int { return 77 }, 400},
 		"at random":           {func(int) int { return random.IntN(size - length) }, 400},
-		// Always mispredicted.
+		// Each run of reads ends just when the prefetcher has detected its stride.
 		"threes": {func(i int) int { return i/4*40_000%(size-length*4) + i%4*length }, 410},
 	} {
 		c, f, data := remoteFile(t, 1, size)
@@ -132,7 +132,7 @@ func TestPatternUnderFaults(t *testing.T) {
 			t.Fatalf("read %d: %d bytes, %v", i, n, err)
 		}
 		if i%20 == 19 {
-			w.with(func() { w.damage, w.fault = 0, nil }) // in case the fault was not triggered
+			w.with(func() { w.damage, w.fault = 0, nil }) // Clear the faults in case no read triggered them.
 		}
 	}
 }

@@ -26,7 +26,7 @@ func newHolder(c *cluster) *holder {
 	return h
 }
 
-// at makes the workers hang at the next left occurrences of event.
+// at makes the workers hang whenever event occurs, until the counter left has run down to zero.
 func (h *holder) at(event string, left *atomic.Int32, workers ...*memWorker) {
 	for _, w := range workers {
 		w.with(func() {
@@ -39,7 +39,7 @@ func (h *holder) at(event string, left *atomic.Int32, workers ...*memWorker) {
 	}
 }
 
-// released checks that the client has no replay buffers.
+// released checks that the client has freed all data that it kept for resending.
 func (c *cluster) released(fs *client.Client) {
 	c.t.Helper()
 	if held := fs.Stats().WriteBufferBytes; held != 0 {
@@ -76,7 +76,8 @@ func TestStalledUploadGoesElsewhere(t *testing.T) {
 	}
 }
 
-// TestAllWorkersStall checks that a write fails with a helpful Unavailable if all workers hang.
+// TestAllWorkersStall checks that a write fails with Unavailable if all workers hang, and that the
+// message says what to do.
 func TestAllWorkersStall(t *testing.T) {
 	for _, event := range []string{"write", "commit"} {
 		t.Run(event, func(t *testing.T) {
@@ -108,7 +109,8 @@ func TestStallsAreFew(t *testing.T) {
 	newHolder(c).at("commit", &left, c.workers...)
 	fs := c.withTimeout(200*time.Millisecond, c.address)
 	c.wants(dfs.Unavailable, fs.WriteFile(context.Background(), "/f", content(1, 1000)))
-	// The search starts after the first stall and lasts for at most two more.
+	// The time limit for finding another worker starts after the first stall, and allows about two
+	// more stalls.
 	if n := 1<<30 - left.Load(); n < 2 || n > 5 {
 		t.Errorf("%d of 9 workers were waited for", n)
 	}
@@ -122,7 +124,7 @@ func TestFlowControlStall(t *testing.T) {
 	left.Store(1)
 	newHolder(c).at("write", &left, c.workers...)
 	fs := c.withTimeout(1500*time.Millisecond, c.address)
-	want := content(2, 24<<20) // more than the stream and connection windows
+	want := content(2, 24<<20) // more than gRPC's flow control windows hold
 	c.ok(fs.WriteFile(context.Background(), "/f", want, client.WithWriteType(dfs.WriteThrough)))
 	if got, err := c.client.ReadFile(c.ctx, "/f"); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("%d bytes, %v", len(got), err)
@@ -130,8 +132,8 @@ func TestFlowControlStall(t *testing.T) {
 	c.released(fs)
 }
 
-// TestSlowCommitInUnderStore checks that a commit in the under store may exceed the stall limit for
-// chunks.
+// TestSlowCommitInUnderStore checks that a slow commit in the under store causes no failover, even
+// if it takes longer than a worker may take to accept a chunk.
 func TestSlowCommitInUnderStore(t *testing.T) {
 	c := newCluster(t, 1)
 	c.workers[0].with(func() {
@@ -205,8 +207,8 @@ func TestPermanentWriteErrors(t *testing.T) {
 	}
 }
 
-// TestFailureBeyondReplayBuffer checks that a worker's failure after the replay limit fails the
-// write and leaks nothing.
+// TestFailureBeyondReplayBuffer checks that a write fails, and leaks no memory, if its worker dies
+// after more data was sent than the client keeps for resending.
 func TestFailureBeyondReplayBuffer(t *testing.T) {
 	c := newCluster(t, 2)
 	const size = blockio.MaxReplayBytesPerUpload + 4<<20
@@ -270,8 +272,9 @@ func TestCopiesNeedWorkers(t *testing.T) {
 	}
 }
 
-// TestSideCopiesAreOptional checks that a CACHE_THROUGH write succeeds when side uploads fail or
-// hang, and does not report their locations.
+// TestSideCopiesAreOptional checks that a CACHE_THROUGH write succeeds if the workers that only
+// cache its blocks fail or hang, as long as the worker that writes to the under store succeeds. The
+// failed workers must not be reported as locations.
 func TestSideCopiesAreOptional(t *testing.T) {
 	for name, hang := range map[string]bool{"fails": false, "hangs": true} {
 		t.Run(name, func(t *testing.T) {

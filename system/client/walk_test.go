@@ -38,7 +38,7 @@ func randomTree(r *rand.Rand) map[string]*pb.FileStatus {
 	return files
 }
 
-// errStop is a visitor's own error.
+// errStop is an error with which a WalkFunc ends the walk.
 var errStop = errors.New("seen enough")
 
 // TestWalkAgainstTheStandard compares WalkDir with fs.WalkDir for random trees and visitor results.
@@ -80,8 +80,8 @@ func TestWalkAgainstTheStandard(t *testing.T) {
 	}
 }
 
-// TestWalkFromNothing checks that the visitor gets the error for a missing root, and decides the
-// result.
+// TestWalkFromNothing checks that the WalkFunc receives the error for a missing root, and that its
+// return value determines the result of WalkDir.
 func TestWalkFromNothing(t *testing.T) {
 	inVirtualTime(t, Config{}, clienttest.Scripts{tree(map[string]*pb.FileStatus{"/f": {Path: "/f"}})}, func(
 		_ host.Host, c *Client, _ []*clienttest.FakeMaster,
@@ -111,7 +111,8 @@ func TestWalkFromNothing(t *testing.T) {
 	})
 }
 
-// TestWalkEndsWithItsContext checks that cancellation stops further pages and reaches the visitor.
+// TestWalkEndsWithItsContext checks that WalkDir fetches no more pages after cancellation, and
+// passes the error to the WalkFunc.
 func TestWalkEndsWithItsContext(t *testing.T) {
 	files := map[string]*pb.FileStatus{"/": directory("/")}
 	for _, name := range strings.Split("abcdefgh", "") {
@@ -119,7 +120,7 @@ func TestWalkEndsWithItsContext(t *testing.T) {
 	}
 	all := tree(files)
 	script := func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
-		if err := ctx.Err(); err != nil { // like a real connection
+		if err := ctx.Err(); err != nil { // Fail as a real connection would.
 			return nil, err
 		}
 		return all(ctx, b)

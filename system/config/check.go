@@ -50,7 +50,7 @@ func (l *Loaded) check() error {
 		problemIf("worker.watermark.low",
 			!(c.Worker.Watermark.Low > 0 && c.Worker.Watermark.Low < c.Worker.Watermark.High),
 			"want a fraction above 0 and below worker.watermark.high"),
-		// eviction.Names, which this layer cannot import.
+		// These names repeat eviction.Names, which this package may not import.
 		oneOf("worker.eviction", c.Worker.Eviction, "s3-fifo", "lru", "sieve", "w-tinylfu", "epoch"),
 		tiers(c.Worker.Tiers),
 		within("client.replication.durable", c.Client.Replication.Durable, 1, maxDurable),
@@ -92,7 +92,7 @@ func oneOf(key, value string, allowed ...string) problem {
 // address checks that value is host:port. An empty host and port 0 are allowed.
 func address(key, value string) problem {
 	_, port, err := net.SplitHostPort(value)
-	if err == nil { // Otherwise an invalid port would look like an unreachable server.
+	if err == nil { // Check the port too, or an invalid one would later look like an unreachable server.
 		_, err = strconv.ParseUint(port, 10, 16)
 	}
 	return problemIf(key, err != nil,

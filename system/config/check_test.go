@@ -134,8 +134,9 @@ func TestCheckReportsOrigin(t *testing.T) {
 		if strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %q shows a secret", key, err)
 		}
-		l.Config.Client.Timeout = 0 // checked late
-		l.Config.Log.Level = "none" // checked first
+		l.Config.Client.Timeout = 0
+		// With two invalid values, the one that is checked first must be reported.
+		l.Config.Log.Level = "none"
 		if err := l.check(); !strings.Contains(err.Error(), "log.level") {
 			t.Errorf("%s: with several problems, got %v", key, err)
 		}

@@ -93,8 +93,8 @@ type Executor struct {
 	Files int `yaml:"files" doc:"number of files that a task processes concurrently; eight times as many when loading small files"`
 }
 
-// Journal configures the replicated log. Every mutation waits for a sync of this disk on a majority
-// of the masters.
+// Journal configures the replicated log. Every mutation waits until a majority of the masters have
+// synced it to their journal directories.
 type Journal struct {
 	Address   string `yaml:"address" doc:"listen address for other masters"`
 	Advertise string `yaml:"advertise" doc:"host or host:port that other masters dial; defaults to master.journal.address"`
@@ -138,7 +138,7 @@ type MasterWorker struct {
 }
 
 // Lost configures worker failure detection. The timeout must be well above worker.heartbeat. A
-// shorter one detects failures sooner, but mistakes more pauses for failures.
+// shorter timeout detects failures sooner, but mistakes more pauses for failures.
 type Lost struct {
 	Timeout time.Duration `yaml:"timeout" doc:"time without a heartbeat after which a worker is considered lost"`
 }

@@ -176,7 +176,8 @@ func TestFileErrors(t *testing.T) {
 	}
 }
 
-// TestNearest checks the suggested keys, and that distance is a metric.
+// TestNearest checks the keys that are suggested for misspelled ones, and that the edit distance is
+// symmetric and satisfies the triangle inequality.
 func TestNearest(t *testing.T) {
 	keys := []string{"client.timeout", "client.masters", "worker.masters", "master.id"}
 	for text, want := range map[string]string{

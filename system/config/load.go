@@ -16,7 +16,9 @@ const DefaultFile = "/etc/forebay/forebay.yaml"
 
 // Sources lists the inputs of Load. Load reads no other process state.
 type Sources struct {
-	File    string          // if empty, FOREBAY_CONFIG from Environ, or else DefaultFile
+	// File is the path of the YAML file. If it is empty, FOREBAY_CONFIG from Environ is used, or
+	// else DefaultFile.
+	File    string
 	Environ []string        // "NAME=value" pairs, as from os.Environ
 	Flags   map[string]Flag // by key
 }
@@ -45,8 +47,9 @@ var aliases = map[string][]string{
 	"FOREBAY_USER":    {"client.user"},
 }
 
-// mistypedDistance is the edit distance within which an unknown FOREBAY_ variable counts as a typo.
-// Other variables outside the sections are ignored, since tests and scripts use the prefix too.
+// mistypedDistance is the edit distance from a known variable within which an unknown FOREBAY_
+// variable is rejected as a typo. Other unknown variables are ignored unless they have a section's
+// prefix, since tests and scripts use FOREBAY_ too.
 const mistypedDistance = 2
 
 // Load resolves the configuration from the defaults, the file, the environment and the flags, each
@@ -90,7 +93,7 @@ func (l *Loaded) origin(key string) string {
 // Keys returns every key with its documentation and default value.
 func Keys() []Setting { return (&Loaded{Config: Default()}).Settings() }
 
-// loader holds the state of one Load. Its fields alias loaded.Config.
+// loader holds the state of one Load. The entries of byKey point into loaded.Config.
 type loader struct {
 	loaded *Loaded
 	byKey  map[string]field
@@ -151,8 +154,8 @@ func (l *loader) file(named, fromEnvironment string) error {
 }
 
 // environment applies the variables that name keys, in name order. An unknown variable is an error
-// if it has a section's prefix or is close to a known one. A variable that is set to "" counts as
-// set.
+// if it has a section's prefix, such as FOREBAY_MASTER_, or is spelled almost like a known
+// variable. A variable that is set to "" counts as set.
 func (l *loader) environment(environ map[string]string) error {
 	names := make(map[string]string, len(l.keys))
 	for _, key := range l.keys {

@@ -246,8 +246,8 @@ func TestFilePrecedence(t *testing.T) {
 	}
 }
 
-// TestAliasAndItsKey checks that an alias sets all its keys, that a key's own variable overrides
-// it, and that the last duplicate wins.
+// TestAliasAndItsKey checks that a shorthand variable such as FOREBAY_MASTERS sets all its keys,
+// that a key's own variable overrides the shorthand, and that the last of duplicate variables wins.
 func TestAliasAndItsKey(t *testing.T) {
 	l, err := Load(Sources{File: write(t, ""), Environ: []string{
 		"FOREBAY_WORKER_MASTERS=w:1", "FOREBAY_MASTERS=old:1", "FOREBAY_MASTERS=a:1,b:2", "FOREBAY_USER=ann",

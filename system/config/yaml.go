@@ -27,7 +27,7 @@ func (l *loader) yaml(path string, text []byte) error {
 			"it is malformed or has more than one YAML document: remove any extra --- separator")
 	}
 	if len(document.Content) == 0 {
-		return nil // empty
+		return nil // The file is empty.
 	}
 	return l.node(path, "", document.Content[0])
 }

@@ -127,8 +127,8 @@ func (a ACL) WithMode(mode uint32) ACL {
 // Limit returns the mode of a file created with mode in a directory whose default ACL is a.
 func (a ACL) Limit(mode uint32) uint32 { return mode & (a.Mode() | ^uint32(0o777)) }
 
-// Plain returns a mode that is safe to use in a store without ACLs, because it grants no user more
-// than the list does.
+// Plain returns the mode to use in a store without ACLs, for a file with this ACL and the given
+// mode. The result grants no user more than the ACL does.
 func (a ACL) Plain(mode uint32) uint32 {
 	if a == nil {
 		return mode

@@ -75,7 +75,8 @@ func TestPlainGivesNoMore(t *testing.T) {
 	}
 }
 
-// FuzzParseACL checks that an accepted ACL survives formatting and accepts any mode.
+// FuzzParseACL checks that a parsed ACL is unchanged by formatting and reparsing, and that WithMode
+// sets any mode on it.
 func FuzzParseACL(f *testing.F) {
 	f.Add(plainList, uint32(0o751))
 	f.Add(plainList+",mask::r--,group:a b:rwx", uint32(0o4070))

@@ -12,31 +12,33 @@ type Kind uint32
 
 // The kinds.
 const (
-	Unknown            Kind = iota // an unexpected error, usually in the server
-	NotFound                       // the path, inode, block or mount does not exist
-	AlreadyExists                  // the target exists
-	NotDirectory                   // a path component is not a directory
-	IsDirectory                    // the operation needs a file, but found a directory
-	NotEmpty                       // the directory has entries and the operation is not recursive
-	InvalidArgument                // the request is invalid and must not be retried
-	NameTooLong                    // a name or a path exceeds its limit
-	PermissionDenied               // the identity lacks a permission
-	Incomplete                     // the file is still being written
-	NotLeader                      // the master is not the leader; Error.Leader may name the leader
-	Unavailable                    // the server or under store is temporarily unavailable: retry with backoff
-	DeadlineExceeded               // the deadline expired; the outcome of a mutation is unknown
-	Canceled                       // the operation was canceled; the outcome of a mutation is unknown
-	ResourceExhausted              // a queue, space or quota limit was reached: retry later
-	SessionExpired                 // the master no longer has the session; unknown outcomes stay unknown
-	Corrupted                      // checksums do not match and no good copy was found
-	DataLost                       // the only copies of this data are gone
-	ReadOnly                       // the under-store mount or disk is read-only
-	CrossMount                     // source and target are in different under-store mounts
-	UnsupportedFeature             // the under store or this release does not support the operation
-	Conflict                       // the object changed concurrently: read it again and retry
-	NoSpace                        // the disk or store is full
-	UnderStore                     // the under store returned an error, which Detail quotes
-	Stale                          // an open version was replaced or removed
+	Unknown           Kind = iota // an unexpected error, usually in the server
+	NotFound                      // the path, inode, block or mount does not exist
+	AlreadyExists                 // the target exists
+	NotDirectory                  // a path component is not a directory
+	IsDirectory                   // the operation needs a file, but found a directory
+	NotEmpty                      // the directory has entries and the operation is not recursive
+	InvalidArgument               // the request is invalid and must not be retried
+	NameTooLong                   // a name or a path exceeds its limit
+	PermissionDenied              // the identity lacks a permission
+	Incomplete                    // the file is still being written
+	NotLeader                     // the master is not the leader; Error.Leader may name the leader
+	Unavailable                   // the server or under store is temporarily unavailable: retry with backoff
+	DeadlineExceeded              // the deadline expired; the outcome of a mutation is unknown
+	Canceled                      // the operation was canceled; the outcome of a mutation is unknown
+	ResourceExhausted             // a queue, space or quota limit was reached: retry later
+	// The master no longer has the session, so it cannot tell whether a retried mutation was
+	// applied.
+	SessionExpired
+	Corrupted          // checksums do not match and no good copy was found
+	DataLost           // the only copies of this data are gone
+	ReadOnly           // the under-store mount or disk is read-only
+	CrossMount         // source and target are in different under-store mounts
+	UnsupportedFeature // the under store or this release does not support the operation
+	Conflict           // the object changed concurrently: read it again and retry
+	NoSpace            // the disk or store is full
+	UnderStore         // the under store returned an error, which Detail quotes
+	Stale              // an open version was replaced or removed
 )
 
 var kindNames = [...]string{"unknown", "not found", "already exists", "not a directory", "is a directory", "not empty",
@@ -107,9 +109,9 @@ func Errorf(kind Kind, op, path, format string, args ...any) *Error {
 	return &Error{Kind: kind, Op: op, Path: path, Detail: fmt.Sprintf(format, args...)}
 }
 
-// Wrap returns an Error with the given operation and path that wraps err and has its kind. A
-// different operation or path in err moves into Detail. Wrap returns err itself if it is nil or
-// already has this operation and path.
+// Wrap returns an Error with the given operation and path that wraps err and has its kind. If err
+// has a different operation or path, these are kept in Detail. Wrap returns err itself if it is nil
+// or already has this operation and path.
 func Wrap(err error, op, path string) error {
 	if err == nil {
 		return nil

@@ -9,8 +9,8 @@ type Lock struct {
 	Flock      bool   // a whole-file flock lock rather than an fcntl range lock
 	Exclusive  bool   // otherwise shared
 	Owner      uint64 // unique within a session; locks of one owner never conflict
-	PID        uint32 // informational
-	Start, End uint64 // inclusive
+	PID        uint32 // the holder's process ID, for display only
+	Start, End uint64 // the byte range, with both ends inclusive
 }
 
 // Excludes reports whether l conflicts with o, which has a different owner.
@@ -19,8 +19,8 @@ func (l Lock) Excludes(o Lock) bool {
 }
 
 // ExcludesRemote is like Excludes for a lock of another client. Exclusive locks of different
-// clients conflict even if their ranges are disjoint, because clients upload whole versions and one
-// would overwrite the other's changes.
+// clients conflict even if their ranges are disjoint, because each client uploads the whole file
+// and would overwrite the other's changes.
 func (l Lock) ExcludesRemote(o Lock) bool {
 	return l.Excludes(o) || l.Flock == o.Flock && l.Exclusive && o.Exclusive
 }
@@ -28,7 +28,9 @@ func (l Lock) ExcludesRemote(o Lock) bool {
 // HeldLock is a lock and its holder.
 type HeldLock struct {
 	Lock
-	Session   SessionID
-	Client    string // the name of the holder's client
-	Delegated bool   // the client has a delegation and manages the file's locks locally; Lock is unset
+	Session SessionID
+	Client  string // the name of the holder's client
+	// Delegated means that the master lets this client grant the file's locks locally. Lock is then
+	// unset.
+	Delegated bool
 }

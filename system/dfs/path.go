@@ -5,8 +5,8 @@ import (
 	"unicode/utf8"
 )
 
-// Limits in bytes, chosen so that every POSIX name is valid. A relative POSIX path may have 4096
-// bytes, so an absolute one can be longer.
+// Limits in bytes, chosen so that every POSIX name is valid. MaxPathBytes exceeds POSIX's 4096
+// bytes, because that limit applies to relative paths too, whose absolute form is longer.
 const (
 	MaxNameBytes = 255
 	MaxLinkBytes = 4096 // a symbolic link's target must be shorter than this

@@ -13,7 +13,8 @@ var (
 
 // ClampTime returns t, or the nearer of MinTime and MaxTime if t lies outside that range.
 func ClampTime(t time.Time) time.Time {
-	// Before and After overflow for the largest values that time.Unix accepts; seconds do not.
+	// Compare seconds first, because Before and After overflow for the largest values that
+	// time.Unix accepts.
 	switch seconds := t.Unix(); {
 	case seconds < MinTime.Unix() || seconds == MinTime.Unix() && t.Before(MinTime):
 		return MinTime

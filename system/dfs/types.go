@@ -33,7 +33,7 @@ type WriteType uint8
 // The write types, with Alluxio's meanings.
 const (
 	WriteCacheThrough WriteType = iota // on a worker and in the under store
-	WriteMustCache                     // on workers only; the data is lost if they are
+	WriteMustCache                     // on workers only; the data is lost if those workers fail
 	WriteThrough                       // in the under store only
 	WriteAsyncThrough                  // on ReplicationDurable workers; persisted in the background
 )
@@ -130,8 +130,8 @@ type FileStatus struct {
 	Owner     string
 	Group     string
 	ModTime   time.Time
-	// ChangeTime is when the attributes, or a directory's entries, last changed by the leader's
-	// clock. It is zero if they never have. Writing a file's content does not move it.
+	// ChangeTime is when the attributes, or a directory's entries, last changed, by the leader's
+	// clock. It is zero if they never have. Writing a file's content does not update it.
 	ChangeTime time.Time
 	// AccessTime is the time of the last read, accurate to about a day. It is zero unless
 	// requested.
@@ -152,10 +152,12 @@ type FileStatus struct {
 	Fingerprint        string // identifies this version's content in the under store
 	CachedBytes        int64  // bytes cached on workers; valid only if Located is set
 	Located            bool   // block locations were requested
-	HotReplicas        int32  // workers that serve the file while it is hot; 0 if it is not
-	Links              int    // number of hard links; 0 if the status did not come from a master
-	Unpublished        bool   // no version has reached the under store yet
-	Unreadable         bool   // the caller may not read the content or extended attributes
+	// HotReplicas is the number of workers across which reads are spread while the file is read
+	// very frequently, and 0 otherwise.
+	HotReplicas int32
+	Links       int  // number of hard links; 0 if the status did not come from a master
+	Unpublished bool // no version has reached the under store yet
+	Unreadable  bool // the caller may not read the content or extended attributes
 }
 
 // File returns the cache key of this version.
@@ -174,11 +176,12 @@ func (s *FileStatus) Moved() bool {
 	return moved && s.Symlink() != ""
 }
 
-// ArchivedXattr holds an ArchiveMark on the target of a stub.
+// ArchivedXattr is set on a file that a tiering policy has moved, at its new path. The value is an
+// ArchiveMark.
 const ArchivedXattr = "forebay.archived"
 
-// ArchiveMark encodes the IDs of the original file and of the stub that replaced it. link is 0
-// until the stub exists.
+// ArchiveMark returns the value of ArchivedXattr. It encodes the inode IDs of the original file and
+// of the symbolic link that replaced it. link is 0 until that link exists.
 func ArchiveMark(file, link InodeID) []byte { return fmt.Appendf(nil, "%d %d", file, link) }
 
 // ArchivedFor decodes s's ArchiveMark. It returns zeros if there is none.
@@ -192,9 +195,10 @@ func (s *FileStatus) ArchivedFor() (file, link InodeID) {
 // CopiedXattr holds a CopyMark on the files that a copy job has written.
 const CopiedXattr = "forebay.copied"
 
-// CopyMark identifies the content of source together with the version of its copy, so that the mark
-// stops matching when either changes. It uses the under-store fingerprint, which is the same in
-// every cluster, or else the inode and version.
+// CopyMark returns the value of CopiedXattr for a copy of source that has the given version. The
+// value stops matching when the source or the copy changes. It identifies the source's content by
+// its under-store fingerprint, which is the same in every cluster, or by inode and version if there
+// is no fingerprint.
 func CopyMark(source *FileStatus, version uint32) string {
 	content := source.Fingerprint
 	if source.Persist != Persisted || content == "" {
@@ -256,15 +260,15 @@ func ParseSyncInterval(text string) (time.Duration, error) {
 	return d, nil
 }
 
-// Unmappable describes what an under-store directory holds that no path of the namespace can name,
-// such as a key with an empty component or a named pipe.
+// Unmappable describes the entries of an under-store directory that cannot appear in the namespace,
+// such as an object key with an empty path component, or a named pipe.
 type Unmappable struct {
 	Dir     Path
 	Count   int64
-	Entries []UnmappableEntry // the first ones
+	Entries []UnmappableEntry // the first few of the Count entries
 }
 
-// UnmappableEntry is one such entry.
+// UnmappableEntry is an under-store entry that cannot appear in the namespace.
 type UnmappableEntry struct {
 	Name   string // the raw name or key relative to the directory; it may contain any bytes
 	Reason string

@@ -99,8 +99,8 @@ func TestSemaphoreMisuse(t *testing.T) {
 	}()
 }
 
-// TestGroupFreesSlots checks that a failed goroutine frees its slot, and that the first error is
-// kept.
+// TestGroupFreesSlots checks that a goroutine that has failed no longer counts toward the group's
+// limit, and that the first error is kept.
 func TestGroupFreesSlots(t *testing.T) {
 	bothHosts(t, func(t *testing.T, h host.Host) {
 		ctx := context.Background()

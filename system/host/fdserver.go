@@ -21,9 +21,9 @@ import (
 // those of other users or in containers.
 //
 // A token has four parts of equal length: the name of an abstract Unix socket, a nonce, and the two
-// halves of an HMAC of the nonce and the path. The client sends the first half and the server
-// replies with the second, so a process that has bound the same socket name cannot substitute its
-// own file.
+// halves of an HMAC of the nonce and the path. The client proves that it has a token by sending the
+// first half of the HMAC. The server replies with the second half, so that another process that has
+// bound the same socket name cannot substitute its own file.
 
 // FDServer passes read-only file descriptors to the holders of its tokens. It is safe for
 // concurrent use.
@@ -105,7 +105,7 @@ func (s *fdServer) serve() {
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
-		case err != nil: // probably out of descriptors
+		case err != nil: // The process is probably out of file descriptors.
 			time.Sleep(fdTimeout / 10)
 		default:
 			s.handle(conn, request)

@@ -118,7 +118,8 @@ func TestImpostor(t *testing.T) {
 	}
 }
 
-// TestIdleClients checks that idle connections do not block others while a handler is free.
+// TestIdleClients checks that connections that send nothing do not block other clients, as long as
+// one of the server's handler goroutines is free.
 func TestIdleClients(t *testing.T) {
 	server, path := startFDServer(t)
 	for range fdHandlers - 1 {

@@ -2,8 +2,8 @@ package host
 
 import "testing"
 
-// TestFramePool checks that buffers have the requested length and never overlap, and that the pool
-// accepts a foreign buffer.
+// TestFramePool checks that buffers have the requested length and never overlap, and that Put
+// accepts a buffer that did not come from the pool.
 func TestFramePool(t *testing.T) {
 	for range 3 {
 		for _, length := range []int{

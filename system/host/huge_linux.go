@@ -7,13 +7,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HugeHeap asks the kernel to back the next bytes of the Go heap with transparent huge pages, which
-// many distributions provide only after madvise. They speed up random access to a large heap,
-// especially in a virtual machine.
+// HugeHeap asks the kernel to back the given number of bytes of future Go heap with transparent
+// huge pages, which many distributions provide only after madvise. Huge pages speed up random
+// access to a large heap, especially in a virtual machine.
 //
 // Call it once at startup. It reserves address space but almost no memory, and does nothing if the
 // kernel refuses. The process then grows in steps of 2 MiB. Masters do not call it, because it did
-// not make creates faster.
+// not make file creation faster.
 func HugeHeap(bytes int) {
 	// A failed allocation is fatal in Go, so check first that the kernel grants this much.
 	probe, err := unix.Mmap(-1, 0, bytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
@@ -21,9 +21,9 @@ func HugeHeap(bytes int) {
 		return
 	}
 	_ = unix.Munmap(probe)
-	// The advice applies to the address range and outlives the slices, and Go reuses its lowest
-	// free addresses first. A single large slice could be zeroed as a whole, which would use
-	// memory.
+	// Allocate slices, mark their address ranges with madvise, and free them. The marking stays,
+	// and Go reuses these addresses first. Use many slices, because Go might zero a single large
+	// one, which would make it resident.
 	const pieceBytes = 64 << 20
 	room := make([][]byte, bytes/pieceBytes)
 	for i := range room {

@@ -67,7 +67,7 @@ func (s *Semaphore) Acquire(ctx context.Context, weight int64) error {
 		}
 	}
 	s.mu.Unlock()
-	if granted { // The grant raced with the cancellation.
+	if granted { // The weight was granted just as ctx ended, so give it back.
 		s.Release(weight)
 	} else {
 		s.grant()
@@ -107,8 +107,8 @@ func (s *Semaphore) Held() int64 {
 	return s.held
 }
 
-// grant admits waiters in order until one does not fit. It sets their events without the lock,
-// because Set may run the waiter.
+// grant admits waiters in order until one does not fit. It sets their events after unlocking s.mu,
+// because Event.Set may run a waiter immediately.
 func (s *Semaphore) grant() {
 	s.mu.Lock()
 	var ready []Event

@@ -47,7 +47,8 @@ func (p Buggify) Taken(h Host) bool {
 	return ok && r.Take(p.name)
 }
 
-// Bound returns small if the point is taken, and usual otherwise.
+// Bound returns the limit that the caller should use: small if the simulator takes this buggify
+// point, and usual otherwise.
 func (p Buggify) Bound(h Host, usual, small int) int {
 	if p.Taken(h) {
 		return small

@@ -132,7 +132,8 @@ func (q *Queue[T]) takeLocked() (v T, ok bool, sender Event) {
 	return v, true, q.senders.pop()
 }
 
-// park blocks on e. If a wake-up races with cancellation, it passes the wake-up to the next waiter.
+// park blocks until e is set or ctx ends. If both happen at once, it wakes the next waiter in list
+// instead, so that the wake-up is not lost.
 func (q *Queue[T]) park(ctx context.Context, e Event, list *waiters) error {
 	err := e.Wait(ctx)
 	if err == nil {

@@ -200,7 +200,7 @@ func (s *realServer) Addr() string { return s.listener.Addr().String() }
 // Serve implements Server.
 func (s *realServer) Serve() {
 	s.serving.Store(true)
-	go func() { _ = s.Server.Serve(s.listener) }() // It returns only after Stop.
+	go func() { _ = s.Server.Serve(s.listener) }() // Serve returns only after Stop.
 }
 
 // Stop implements Server.

@@ -24,7 +24,8 @@ func (w *waiters) pop() Event {
 	return e
 }
 
-// remove removes e and reports whether it was still queued. If not, it has been woken.
+// remove removes the waiter e and reports whether it was still queued. If not, the waiter has
+// already been woken.
 func (w *waiters) remove(e Event) bool {
 	for i, x := range w.events {
 		if x == e {

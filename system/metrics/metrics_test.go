@@ -26,8 +26,8 @@ func get(t *testing.T, url string) (int, string) {
 	return response.StatusCode, string(body)
 }
 
-// TestHandler checks that metrics are exported under their full names, and that the probes reflect
-// their checks.
+// TestHandler checks that metrics are exported under their full names, and that /healthz and
+// /readyz reflect their checks.
 func TestHandler(t *testing.T) {
 	r := New()
 	part := r.Part("worker")

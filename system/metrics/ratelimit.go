@@ -10,7 +10,7 @@ import (
 // Limits of RateLimited.
 const (
 	logWindow      = 10 * time.Second
-	logsPerWindow  = 20   // per message
+	logsPerWindow  = 20   // records per window with the same message
 	maxLogMessages = 1024 // distinct messages that are counted separately in a window
 )
 

@@ -58,7 +58,8 @@ func TestHandlerRejectsOtherRequests(t *testing.T) {
 	}
 }
 
-// TestProbesAreIndependent checks that each request runs only its own check, even concurrently.
+// TestProbesAreIndependent checks that /healthz and /readyz each run only their own check, even
+// under concurrent requests.
 func TestProbesAreIndependent(t *testing.T) {
 	var mu sync.Mutex
 	calls := map[string]int{}

@@ -21,8 +21,9 @@ const maxRings = 64
 var rings = ringCache{byVersion: make(map[uint64]weak.Pointer[sharedRing])}
 
 type ringCache struct {
-	mu        sync.Mutex
-	byVersion map[uint64]weak.Pointer[sharedRing] // keyed by version, which is unique only within a cluster
+	mu sync.Mutex
+	// Versions are unique only within a cluster, so get also compares the encodings.
+	byVersion map[uint64]weak.Pointer[sharedRing]
 }
 
 // sharedRing is a ring together with its encoding.
@@ -67,8 +68,8 @@ func (c *ringCache) get(version uint64, encoded []byte) (*Ring, error) {
 	return &made.Ring, nil
 }
 
-// FirstFor returns the n workers of an encoded placement that readers try first for block b, unless
-// the file is hot.
+// FirstFor returns the n workers that readers try first for block b, given an encoded pb.Placement
+// and its version. It ignores the extra replicas of frequently read files.
 func FirstFor(version uint64, placement []byte, b dfs.BlockID, n int) ([]dfs.WorkerID, error) {
 	r, err := rings.get(version, placement)
 	if err != nil {

@@ -84,9 +84,9 @@ const (
 
 // NewRing returns a ring of the given workers, and retains the slice.
 //
-// Weights are capacities rather than free space, because placement must not change with every block
-// that is written. A worker whose tiers have all failed ranks last for nearly every block. A
-// decommissioning worker ranks last for all of them.
+// Workers are weighted by capacity rather than by free space, because placement must not change
+// with every block that is written. A worker whose tiers have all failed ranks last for nearly
+// every block. A decommissioning worker ranks last for every block.
 func NewRing(workers []Worker) *Ring {
 	r := &Ring{workers: workers, equalWeights: true, byID: make(map[dfs.WorkerID]int, len(workers))}
 	for i := range workers {
@@ -107,16 +107,16 @@ func NewRing(workers []Worker) *Ring {
 	return r
 }
 
-// decommissioningWeight is small enough that no hash value can make up for it: the best and worst
-// scores of a worker differ by a factor of less than 10^18.
+// decommissioningWeight makes a decommissioning worker rank last for every block. The hash changes
+// a worker's score by a factor of less than 10^18, and all other weights are at least 1.
 const decommissioningWeight = 1e-30
 
 // Union returns a ring with the workers of r and those that only other has. It returns r itself if
 // there is nothing to add. other may be nil.
 //
-// Clients use it while workers are still registering with a new leader. A worker of other whose
-// address now belongs to a different worker is left out, because two replicas of a block could
-// otherwise go to one machine.
+// Clients use it while workers are still registering with a new leader. If a worker in other has
+// the same address as a different worker in r, it is left out, because two replicas of a block
+// could otherwise go to one machine.
 func (r *Ring) Union(other *Ring) *Ring {
 	var more []Worker
 	if other != nil && other != r {
@@ -223,7 +223,9 @@ func (r *Ring) computeRank(block uint64, n int) []*Worker {
 		best = slices.Insert(best, at, one)
 		best = best[:min(len(best), n)]
 		if r.equalWeights && len(best) == n {
-			threshold = uint64(max(best[n-1].score*(1<<32)-1, 0)) << 32 // rounded down to include ties
+			// Convert the n-th best score back to a hash, rounding down so that ties are not
+			// skipped.
+			threshold = uint64(max(best[n-1].score*(1<<32)-1, 0)) << 32
 		}
 	}
 	return r.workersOf(best)

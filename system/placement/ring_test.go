@@ -178,7 +178,8 @@ func TestRingEdges(t *testing.T) {
 	}
 }
 
-// TestBlocksSpread checks that consecutive indexes, versions and inodes are each spread evenly.
+// TestBlocksSpread checks that blocks that differ only in their index, version or inode are spread
+// evenly over the workers.
 func TestBlocksSpread(t *testing.T) {
 	r := NewRing(testWorkers(1, 1, 1, 1))
 	for name, block := range map[string]func(i int) dfs.BlockID{
@@ -208,7 +209,7 @@ func TestBlocksSpread(t *testing.T) {
 	}
 }
 
-// TestReplacedWorker checks that Union drops a worker whose address now belongs to another.
+// TestReplacedWorker checks that Union drops an old worker if a new worker has the same address.
 func TestReplacedWorker(t *testing.T) {
 	at := func(id, address string) Worker { return Worker{ID: dfs.WorkerID(id), Address: address, Live: true} }
 	old := NewRing([]Worker{at("A", "a:1"), at("B", "b:1")})

@@ -32,8 +32,9 @@ func ClusterFromProto(m *pb.Cluster) dfs.Cluster {
 	return dfs.Cluster{ID: dfs.ClusterID(m.GetId()), Generation: m.GetGeneration()}
 }
 
-// CheckMaster returns an error if a master of cluster master must not serve a client of cluster
-// client. The error is Unavailable, because another master may belong to the client's cluster.
+// CheckMaster compares the cluster that a client has been using with the cluster of a master, and
+// returns an error if that master must not serve the client. The error is Unavailable, because
+// another master may belong to the client's cluster.
 func CheckMaster(client, master dfs.Cluster) error {
 	const op = "check cluster ID"
 	switch {
@@ -52,7 +53,8 @@ func CheckMaster(client, master dfs.Cluster) error {
 
 // ClusterPin binds a process to the first cluster that responds to it. Connections of a pool made
 // with NewPinnedPool name that cluster in every request, so that cached IDs are never interpreted
-// by another cluster. The pin follows its cluster to later generations.
+// by another cluster. If the same cluster reports a later generation, as it does after a restore,
+// the pin is updated.
 //
 // The zero value is an unset pin. It is safe for concurrent use.
 type ClusterPin struct {
@@ -60,8 +62,9 @@ type ClusterPin struct {
 	notify  atomic.Pointer[func(dfs.Cluster)]
 }
 
-// Notify makes the pin call f with its cluster as soon as that is known, possibly more than once.
-// It is for a process whose cached IDs outlive it, and replaces an earlier f.
+// Notify makes the pin call f as soon as the cluster is known, and again when its generation
+// changes. It replaces any earlier f. A process that hands cached IDs to a successor uses it to
+// record their cluster.
 func (p *ClusterPin) Notify(f func(dfs.Cluster)) {
 	p.notify.Store(&f)
 	if c := p.Cluster(); c.Known() {
@@ -83,7 +86,8 @@ func (p *ClusterPin) Cluster() dfs.Cluster {
 	return dfs.Cluster{}
 }
 
-// Observe pins c, unless CheckMaster refuses it for the cluster that is pinned already.
+// Observe pins the cluster c that a master has reported. If another cluster or a later generation
+// is already pinned, it returns the error of CheckMaster.
 func (p *ClusterPin) Observe(c dfs.Cluster) error {
 	for c.Known() {
 		old := p.current.Load()

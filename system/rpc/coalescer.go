@@ -11,8 +11,9 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// Defaults for CoalescerConfig. Four batches in flight hide the round trip; more would only make
-// them smaller. The queue is much larger, to hold callers during a failover.
+// Defaults for CoalescerConfig. Four batches in flight are enough to hide the round-trip time, and
+// more would only make each batch smaller. The queue is much larger, to hold callers during a
+// failover.
 const (
 	DefaultBatchOperations = 512
 	DefaultBatchesInFlight = 4
@@ -114,30 +115,31 @@ type Coalescer struct {
 	stream   *callStream            // nil when there is none
 	sending  bool                   // a sender goroutine is running; there is at most one
 	lastID   uint64
-	// returning counts callers that have their response but have not been scheduled yet. Most will
-	// send another operation at once, so the sender waits for them rather than sending a small
-	// batch.
+	// returning counts callers whose response has arrived but whose goroutines have not run yet.
+	// Most of them will send another operation at once, so the sender waits for them rather than
+	// sending a small batch.
 	returning  int
-	responses  uint64     // number received so far
-	probeScale float64    // multiplies ProbeInterval; between 1 and maxProbeScale
-	batchSent  host.Event // set when a batch is sent; nil unless the watchdog is waiting
-	closed     bool
-	lingering  lingerState
+	responses  uint64  // number received so far
+	probeScale float64 // multiplies ProbeInterval; between 1 and maxProbeScale
+	// Set when a batch is sent; nil unless the goroutine that probes a silent server waits for it.
+	batchSent host.Event
+	closed    bool
+	lingering lingerState
 
 	idleSince   time.Time          // end of the last unary call or stream use; zero if never idle
 	cancelUnary context.CancelFunc // cancels the unary call in progress, if any
 }
 
-// callBatch is a batch of operations and its response. Coalescer.mu guards the fields above done.
-// The others are written before done is set.
+// callBatch is a batch of operations and its response. Coalescer.mu guards the fields that precede
+// the field done. The remaining fields are written before done is set.
 type callBatch struct {
 	caller     *Caller
 	operations []*pb.Operation
 	deadline   time.Time // the latest of the callers' deadlines
 	unbounded  bool      // a caller has no deadline
 	callers    int       // callers that have not returned yet
-	held       bool      // lingering, and not yet in the queue
-	sentAt     time.Time // recorded only for batches that may linger
+	held       bool      // waiting for more mutations to join, and not yet in the queue
+	sentAt     time.Time // recorded only for batches that are subject to CoalescerConfig.Linger
 	finished   bool
 	done       host.Event
 
@@ -171,7 +173,7 @@ func NewCoalescer(h host.Host, master pb.MetadataClient, cfg CoalescerConfig) *C
 // Coalescer was closed, and InvalidArgument if the operation cannot be encoded. Except in the last
 // case, the operation may still take effect.
 func (c *Coalescer) Do(ctx context.Context, caller *Caller, operation *pb.Operation) (*pb.Result, error) {
-	if err := ctx.Err(); err != nil { // Acquire would succeed if a slot is free.
+	if err := ctx.Err(); err != nil { // Check first, because Acquire ignores ctx if the queue has space.
 		return nil, FromStatus(err)
 	}
 	if err := c.slots.Acquire(ctx, 1); err != nil {
@@ -197,8 +199,9 @@ func (c *Coalescer) Do(ctx context.Context, caller *Caller, operation *pb.Operat
 	return result, ErrorFromProto(result.Error)
 }
 
-// join adds operation to the caller's forming batch and starts a sender if necessary. An operation
-// stays in its batch even if its caller gives up, because results are matched by position.
+// join adds operation to the unsent batch of caller, and starts a sender goroutine if necessary. It
+// returns the batch and the operation's index in it. An operation stays in its batch even if its
+// context ends, because results are matched by index.
 func (c *Coalescer) join(ctx context.Context, caller *Caller, operation *pb.Operation) (*callBatch, int, error) {
 	deadline, bounded := ctx.Deadline()
 	c.mu.Lock()
@@ -246,8 +249,9 @@ func (c *Coalescer) leave(b *callBatch) {
 	}
 }
 
-// startSenderLocked starts a sender if a batch can be sent and no caller is about to join it. It
-// must be called whenever one of these conditions changes.
+// startSenderLocked starts a sender goroutine if none is running, a batch is queued, fewer than
+// BatchesInFlight are outstanding, and no caller is about to add another operation. It must be
+// called whenever one of these conditions changes.
 func (c *Coalescer) startSenderLocked() {
 	if c.sending || len(c.queue) == 0 || len(c.inFlight) >= c.cfg.BatchesInFlight || c.returning > 0 {
 		return
@@ -281,8 +285,9 @@ func (c *Coalescer) sendNext() bool {
 	return true
 }
 
-// take moves the oldest batch into flight on stream. If it returns no batch, more reports whether
-// the stream has broken and the sender should continue with a new one.
+// take removes the oldest batch from the queue and records it as in flight on stream. If it returns
+// no batch, more reports whether stream has broken, in which case the sender should continue with a
+// new stream.
 func (c *Coalescer) take(stream *callStream) (id uint64, b *callBatch, more bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -311,8 +316,8 @@ func (c *Coalescer) take(stream *callStream) (id uint64, b *callBatch, more bool
 	return c.lastID, b, true
 }
 
-// message returns the request for b, which must be complete. Its timeout is that of the caller with
-// the latest deadline.
+// message returns the request for b, to which no more operations may be added. The request's
+// timeout is that of the caller with the latest deadline.
 func (c *Coalescer) message(id uint64, b *callBatch) *pb.OperationBatch {
 	m := &pb.OperationBatch{
 		BatchId: id, Session: b.caller.Session, Identity: b.caller.Identity,

@@ -45,7 +45,7 @@ func (m *flakyMaster) roll(n int) int {
 }
 
 func (m *flakyMaster) Execute(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
-	return &pb.ResultBatch{}, nil // probes
+	return &pb.ResultBatch{}, nil // Only liveness probes use this RPC.
 }
 
 func (m *flakyMaster) Stream(stream rpc.OperationStream) error {
@@ -125,7 +125,7 @@ func startFlaky(t *testing.T, seed uint64) (*flakyMaster, pb.MetadataClient) {
 }
 
 // TestCoalescerProperty checks that with random delays, broken streams and cancellations, every
-// call returns its own result or an expected error, and that no queue slot leaks.
+// call returns its own result or an expected error, and that no queue capacity is leaked.
 func TestCoalescerProperty(t *testing.T) {
 	for seed := range uint64(3) {
 		m, stub := startFlaky(t, seed)
@@ -177,7 +177,7 @@ func TestCoalescerProperty(t *testing.T) {
 		m.mu.Lock()
 		m.calm = true
 		m.mu.Unlock()
-		for i := range 100 { // More than QueueOperations, to reveal leaked slots.
+		for i := range 100 { // Send more than QueueOperations, which would block if capacity had leaked.
 			ctx := testContext(t)
 			if _, err := c.Do(ctx, callers[0], statOf(fmt.Sprint("/after/", i))); err != nil &&
 				!dfs.IsKind(err, dfs.Unavailable) {

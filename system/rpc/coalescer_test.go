@@ -228,8 +228,8 @@ func TestCoalescerBrokenStream(t *testing.T) {
 	}
 }
 
-// TestCoalescerCallerGivesUp checks that callers time out individually and that their slots are
-// released.
+// TestCoalescerCallerGivesUp checks that callers time out individually, and that their operations
+// stop counting toward QueueOperations once the master responds.
 func TestCoalescerCallerGivesUp(t *testing.T) {
 	h := host.NewReal()
 	release := make(chan struct{})

@@ -16,14 +16,15 @@ import (
 const CodecName = "forebay-page"
 
 const (
-	dataField = 15 // field number in ReadResponse and WriteRequest
+	dataField = 15 // the field number of data in ReadResponse and WriteRequest
 
 	// copyBelowBytes is the size below which copying the data is cheaper than sending it
 	// separately.
 	copyBelowBytes = 4 << 10
 
-	// headRoomBytes limits the search for the data field. The fields before it normally take under
-	// 40 bytes. Messages with a longer head use the plain codec.
+	// headRoomBytes is how far into a message the decoder searches for the data field. The
+	// preceding fields normally take under 40 bytes. If they take more than this, the plain codec
+	// is used.
 	headRoomBytes = 256
 )
 
@@ -72,8 +73,9 @@ func writeHead(m *pb.WriteRequest) vtMessage {
 	return &pb.WriteRequest{Header: m.Header, Offset: m.Offset, Cache: m.Cache, Crc32C: m.Crc32C, Last: m.Last}
 }
 
-// marshalPage encodes head followed by the data field. data must not change until gRPC has sent it.
-// Small messages and those with unknown fields use the plain codec.
+// marshalPage encodes head, which is the message without its data, followed by the data field. data
+// must not change until gRPC has sent it. Small messages and those with unknown fields use the
+// plain codec.
 func marshalPage(whole proto.Message, head vtMessage, data []byte, owner *PageBuffer) (mem.BufferSlice, error) {
 	if len(data) < copyBelowBytes || len(whole.ProtoReflect().GetUnknown()) > 0 {
 		return plain.Marshal(whole)
@@ -112,8 +114,8 @@ func (pageCodec) Unmarshal(in mem.BufferSlice, v any) error {
 	return fmt.Errorf("rpc: cannot unmarshal into %T: it is not a protobuf message", v)
 }
 
-// unmarshalPage decodes the head and copies the data, into pooled memory if buffer is not nil. The
-// allocation is bounded by the message size, which gRPC limits.
+// unmarshalPage decodes the fields that precede the data, and copies the data, into pooled memory
+// if buffer is not nil. The allocation is bounded by the message size, which gRPC limits.
 func unmarshalPage(in mem.BufferSlice, m proto.Message, data *[]byte, buffer **PageBuffer) error {
 	var room [headRoomBytes]byte
 	total := in.Len()
@@ -135,7 +137,8 @@ func unmarshalPage(in mem.BufferSlice, m proto.Message, data *[]byte, buffer **P
 	return nil
 }
 
-// unmarshalFrames decodes the head and keeps references to the frames that hold the data.
+// unmarshalFrames decodes the fields that precede the data. Instead of copying the data, it keeps
+// references to the gRPC buffers that hold it.
 func unmarshalFrames(in mem.BufferSlice, m *ReadPage) error {
 	var room [headRoomBytes]byte
 	total := in.Len()
@@ -152,8 +155,9 @@ func unmarshalFrames(in mem.BufferSlice, m *ReadPage) error {
 	return nil
 }
 
-// findData returns where the head ends and the data begins in a message of total bytes. It returns
-// false unless data is the last field and occurs once; the caller then uses the plain codec.
+// findData locates the data field in an encoded message of total bytes, given a prefix of the
+// message. It returns the length of the preceding fields and the offset of the data. ok is false
+// unless data is the last field and occurs once; the caller then uses the plain codec.
 func findData(prefix []byte, total int) (headLength, dataStart int, ok bool) {
 	at := 0
 	for at < len(prefix) {

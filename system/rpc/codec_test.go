@@ -168,7 +168,7 @@ func TestPagesInFrames(t *testing.T) {
 				if err := (pageCodec{}).Unmarshal(in, page); err != nil {
 					t.Fatal(err)
 				}
-				in.Free() // as gRPC does
+				in.Free() // gRPC frees its buffers after Unmarshal.
 				got := bytes.Join(page.Pieces(nil), nil)
 				if !bytes.Equal(got, want.Data) || page.Offset != want.Offset ||
 					page.Crc32C != want.Crc32C || !page.Cached {

@@ -42,8 +42,8 @@ var codeOfKind = map[dfs.Kind]codes.Code{
 	dfs.Stale:              codes.Aborted,
 }
 
-// ToStatus converts err to a gRPC status error that carries the dfs.Error, without its cause, as a
-// detail. It returns nil and status errors unchanged.
+// ToStatus converts err to a gRPC status error. The dfs.Error, without its cause, is attached as a
+// status detail. If err is nil or already a status error, it is returned unchanged.
 func ToStatus(err error) error {
 	if err == nil {
 		return nil
@@ -88,9 +88,9 @@ var transportFaults = map[codes.Code]transportFault{
 	codes.NotFound:         {dfs.NotFound, "the server does not have the object"},
 }
 
-// FromStatus converts an error from a gRPC stub to a dfs.Error that wraps it. It returns nil and
-// errors that already contain a dfs.Error unchanged. Unexpected gRPC codes become Unknown, which is
-// not retried.
+// FromStatus converts an error from a gRPC stub to a dfs.Error that wraps it. If err is nil or
+// already contains a dfs.Error, it is returned unchanged. Unexpected gRPC codes become Unknown,
+// which is not retried.
 func FromStatus(err error) error {
 	if err == nil {
 		return nil

@@ -79,7 +79,7 @@ func TestStatusRoundTrip(t *testing.T) {
 			fill(t, f, v.Type().Field(i).Name)
 		}
 	}
-	want.Located = false // It is set by the client.
+	want.Located = false // Located is set by the client, and is not part of the message.
 	if got := rpc.StatusFromProto(rpc.StatusToProto(want)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}

@@ -8,19 +8,20 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// maxHintedMasters limits how many addresses a LeaderFinder learns from hints.
+// maxHintedMasters limits how many new addresses a LeaderFinder learns from NotLeader errors.
 const maxHintedMasters = 16
 
-// LeaderFinder tracks which master is probably the leader. Callers send to Leader and report
-// failures with Failed, so one caller's discovery after a failover serves all. It is safe for
-// concurrent use.
+// LeaderFinder tracks which master is probably the leader. Callers send their requests to the
+// address that Leader returns, and report failures with Failed. After a failover, all callers then
+// benefit as soon as one has found the new leader. It is safe for concurrent use.
 type LeaderFinder struct {
 	mu        sync.Mutex
 	addresses []string // only ever appended to
-	limit     int      // of len(addresses)
+	limit     int      // the maximum length of addresses
 	leader    int      // index of the presumed leader
-	// cursor is the position of the round-robin search. Hints do not move it, so that a master that
-	// keeps naming a dead leader cannot hide the other masters.
+	// cursor is the position of the round-robin search through addresses. Following a leader hint
+	// does not move it, so the search still reaches every master even if one keeps naming a dead
+	// leader.
 	cursor int
 }
 

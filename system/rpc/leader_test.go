@@ -13,7 +13,7 @@ func TestLeaderFinder(t *testing.T) {
 		{"a", "", "b"},
 		{"a", "", "b"}, // A second caller saw the same failure.
 		{"b", "a", "a"},
-		{"a", "a", "c"}, // A hint to itself is ignored, and b has had its turn.
+		{"a", "a", "c"}, // A master that names itself is ignored, and the search continues after b.
 		{"c", "new", "new"},
 		{"new", "", "a"},
 		{"a", "b", "b"},

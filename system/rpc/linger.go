@@ -5,27 +5,28 @@ import (
 	"time"
 )
 
-// This file implements CoalescerConfig.Linger, a client-side group commit. A commit costs the
-// masters about the same for one mutation as for sixteen, but threads that create or remove files
-// in a loop stay out of step and would each get their own.
+// This file implements CoalescerConfig.Linger, a client-side group commit. A journal commit costs
+// the masters about the same for one mutation as for sixteen. But threads that create or remove
+// files in a loop rarely send at the same moment, so each mutation would get its own commit.
 //
-// Mutations are therefore held until as many are waiting as were recently in progress together, the
-// target. The wait also ends after one round trip without any activity, and always after Linger. A
-// single caller never waits.
+// Mutations are therefore held back until their number reaches a target, which is how many were
+// recently in progress at the same time. The wait also ends after one round-trip time without any
+// activity, and always after Linger. A single caller never waits.
 
 const (
-	// DefaultLinger is the time of a few commits.
+	// DefaultLinger is about as long as a few journal commits take.
 	DefaultLinger = 3 * time.Millisecond
 
-	maxLingerTarget = 16 // larger groups gain little and wait long
+	maxLingerTarget = 16 // the most mutations to wait for; more would save little and add latency
 
-	// A wait that reaches its target earns one credit. While credit is negative nothing is held,
-	// and each batch earns one.
+	// A credit score turns lingering off while it does not help. Each wait that collects the target
+	// number of mutations earns one credit, up to maxCredit. While the score is negative, nothing
+	// is held back, and each batch earns one credit.
 	maxCredit   = 128
-	missPenalty = 32 // the cost of a wait that misses its target
+	missPenalty = 32 // the credit lost by a wait that ends with too few mutations
 )
 
-// lingerState is guarded by Coalescer.mu.
+// lingerState tracks the mutations that are held back to share a batch. Coalescer.mu guards it.
 type lingerState struct {
 	held    []*callBatch
 	waiting int // mutations in held
@@ -33,19 +34,22 @@ type lingerState struct {
 	target  int
 	credit  int
 
-	roundTrip   time.Duration // smoothed round-trip time of a batch
-	began, last time.Time     // start of the wait; last arrival or response
+	roundTrip time.Duration // smoothed round-trip time of a batch
+	// Began is when the current wait started, and last is when a mutation or a response last
+	// arrived.
+	began, last time.Time
 	end         context.CancelFunc
 }
 
-// lingers reports whether the caller's batches may be held.
+// lingers reports whether the batches of caller may be held back to collect more mutations.
 func (c *Coalescer) lingers(caller *Caller) bool { return c.cfg.Linger > 0 && caller.Session != 0 }
 
-// arrivedLocked records that a mutation has joined b, and releases the held batches if the target
-// is reached.
+// arrivedLocked records that a mutation has joined b. It releases the held batches for sending once
+// enough mutations are waiting.
 func (c *Coalescer) arrivedLocked(b *callBatch) {
 	g, now := &c.lingering, c.h.Now()
-	late := g.waiting > 0 && c.remainingLocked(now) <= 0 // Timers can fire late in an idle process.
+	// The wait may be over although its timer has not fired yet.
+	late := g.waiting > 0 && c.remainingLocked(now) <= 0
 	g.active++
 	g.target, g.last = min(max(g.target, g.active), maxLingerTarget), now
 	if !b.held {
@@ -74,12 +78,13 @@ func (c *Coalescer) remainingLocked(now time.Time) time.Duration {
 	}
 	rest := c.cfg.Linger - now.Sub(g.began)
 	if g.active > g.waiting {
-		return min(rest, max(g.roundTrip, c.cfg.Linger/8)) // Others are still in flight.
+		// Other mutations are in flight, and their callers may soon send more.
+		return min(rest, max(g.roundTrip, c.cfg.Linger/8))
 	}
 	return min(rest, g.roundTrip-now.Sub(g.last))
 }
 
-// linger ends a wait that does not reach its target.
+// linger releases the held batches when the wait times out before enough mutations have arrived.
 func (c *Coalescer) linger(ctx context.Context, rest time.Duration) {
 	for c.h.Sleep(ctx, rest) == nil {
 		c.mu.Lock()

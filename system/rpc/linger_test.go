@@ -13,7 +13,8 @@ import (
 
 const commit = 500 * time.Microsecond
 
-// committing returns a master that handles batches sequentially, taking one commit time for each.
+// committing returns a fake master that handles one batch at a time, and delays each by the
+// duration of a journal commit.
 func committing() *fakeMetadata {
 	m := &fakeMetadata{}
 	m.answer = func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -74,8 +75,9 @@ func TestThreadsShareCommits(t *testing.T) {
 	}
 }
 
-// TestLingeringCostsLittle checks that a single caller never waits, and that unsuccessful waits are
-// rare and bounded by Linger.
+// TestLingeringCostsLittle checks that Linger never delays a single caller. If other callers are
+// too infrequent to share batches, it must add little total time, and at most Linger to any
+// mutation.
 func TestLingeringCostsLittle(t *testing.T) {
 	never := func() time.Duration { return 0 }
 	for name, tt := range map[string]struct {
@@ -100,8 +102,8 @@ func TestLingeringCostsLittle(t *testing.T) {
 	}
 }
 
-// TestHeldBatchesFinish checks that a held batch is sent even if no others arrive or its caller
-// gives up, and that Close fails it.
+// TestHeldBatchesFinish checks that a batch that waits for more mutations is sent even if none
+// arrive or its caller gives up, and that Close fails such a batch.
 func TestHeldBatchesFinish(t *testing.T) {
 	for name, tt := range map[string]struct {
 		deadline time.Duration

@@ -86,15 +86,15 @@ func (b *PageBuffer) Free() {
 type ReadPage struct {
 	*pb.ReadResponse
 	Buffer *PageBuffer
-	// InFrames leaves received data in gRPC's frames, which saves a copy. Use Pieces instead of
-	// Data to access it.
+	// InFrames leaves received data in gRPC's own buffers, which saves a copy. Use Pieces instead
+	// of Data to access the data.
 	InFrames bool
 	frames   mem.BufferSlice // referenced until Free
 	start    int             // offset of the data in frames
 }
 
-// Pieces appends the pieces of the data to to, in order. They are valid until Free or the next
-// receive.
+// Pieces appends the slices that hold the page's data to the argument to, in order, and returns the
+// result. The slices are valid until Free or the next receive.
 func (p *ReadPage) Pieces(to [][]byte) [][]byte {
 	if len(p.Data) > 0 {
 		return append(to, p.Data)
@@ -143,8 +143,9 @@ type sentView struct {
 	data  []byte
 }
 
-// shareWithGRPC wraps data in a mem.Buffer that holds a reference to owner, if there is one. gRPC
-// does not count references to very small buffers, but the codec copies those (see copyBelowBytes).
+// shareWithGRPC wraps data in a mem.Buffer that holds a reference to owner, if there is one, until
+// gRPC has sent the data. gRPC does not track very small buffers, but they never get here, because
+// the codec copies data below copyBelowBytes.
 func shareWithGRPC(data []byte, owner *PageBuffer) mem.Buffer {
 	if owner == nil || mem.IsBelowBufferPoolingThreshold(cap(data)) {
 		return mem.SliceBuffer(data)

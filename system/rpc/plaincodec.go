@@ -20,8 +20,8 @@ type vtMessage interface {
 	proto.Message
 	Reset()
 	SizeVT() int
-	MarshalToSizedBufferVT(to []byte) (int, error) // fills to from its end
-	UnmarshalVT(from []byte) error                 // merges into the message; does not retain from
+	MarshalToSizedBufferVT(to []byte) (int, error) // writes the encoding backwards from the end of the buffer
+	UnmarshalVT(from []byte) error                 // merges into the message; does not retain the buffer
 }
 
 // Marshal implements encoding.CodecV2. It does not validate UTF-8; the receiver does.

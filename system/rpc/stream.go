@@ -128,7 +128,7 @@ func (c *Coalescer) watchdog(ctx context.Context, stream *callStream) {
 	}
 }
 
-// retire closes an idle stream. It returns false if the stream is in use again.
+// retire closes an idle stream. It returns false, and does nothing, if the stream is in use again.
 func (c *Coalescer) retire(stream *callStream) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,14 +143,16 @@ func (c *Coalescer) retire(stream *callStream) bool {
 // maxProbeScale limits how far the probe interval grows for a slow server.
 const maxProbeScale = 8
 
-// intervalDivisors splits a probe interval into the waits after which Replaced is called.
+// intervalDivisors splits a probe interval into waits of a quarter, a quarter and a half.
+// CoalescerConfig.Replaced is called after each wait.
 var intervalDivisors = []time.Duration{4, 4, 2}
 
-// unresponsive waits for up to one probe interval while the server is silent. It reports whether
-// the server has been replaced or failed a probe, or ctx has ended.
+// unresponsive waits for one probe interval and then probes the server, unless silent reports that
+// a response has arrived. It returns true if the probe times out, another master has become the
+// leader, or ctx has ended.
 //
-// Probes add load to a server that is already slow. Each probe therefore doubles *scale, which
-// multiplies the interval, and timely responses shrink it again. c.mu guards *scale.
+// The interval is ProbeInterval times *scale. Probes add load to a server that is already slow, so
+// each probe doubles *scale, and timely responses shrink it again. c.mu guards *scale.
 func (c *Coalescer) unresponsive(ctx context.Context, scale *float64, silent func() bool) bool {
 	c.mu.Lock()
 	interval := time.Duration(*scale * float64(c.cfg.ProbeInterval))
@@ -168,13 +170,13 @@ func (c *Coalescer) unresponsive(ctx context.Context, scale *float64, silent fun
 		}
 	}
 	alive := c.alive(ctx, 2*interval)
-	// Do this even after a failed probe, so that a server starved of CPU does not lose its next
-	// stream too.
+	// Lengthen the interval even after a failed probe, so that the next stream to an overloaded
+	// server is not abandoned as quickly.
 	c.adapt(scale, 2)
 	return !alive
 }
 
-// adapt multiplies *scale by times, within its bounds.
+// adapt multiplies *scale by times, keeping it between 1 and maxProbeScale.
 func (c *Coalescer) adapt(scale *float64, times float64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -198,7 +200,8 @@ func (c *Coalescer) Probe(ctx context.Context, timeout time.Duration) error {
 	return ErrorFromProto(response.Error)
 }
 
-// failStream fails all in-flight batches. No new stream is opened before it has run.
+// failStream fails all batches that were in flight on a broken stream. No new stream is opened
+// until it has been called.
 func (c *Coalescer) failStream(stream *callStream, cause error) {
 	err := c.streamError(cause)
 	c.mu.Lock()
@@ -302,7 +305,8 @@ func (c *Coalescer) failQueue(err error) {
 	}
 }
 
-// finish delivers the outcome of a batch to its callers and releases its queue slots.
+// finish delivers the outcome of a batch to its callers. The batch's operations then no longer
+// count toward QueueOperations.
 func (c *Coalescer) finish(b *callBatch, results []*pb.Result, err error) {
 	b.results, b.err = results, err
 	c.mu.Lock()

@@ -23,11 +23,12 @@ import (
 
 // fakeMetadata is an in-memory Metadata stub whose behavior is set by the test.
 type fakeMetadata struct {
-	h       host.Host
-	open    func() error                                                       // called when a stream is opened
-	send    func(*pb.OperationBatch) error                                     // called when a batch is sent
-	answer  func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) // nil, nil means no response
-	execute func(context.Context) error                                        // called for probes and unary calls
+	h    host.Host
+	open func() error                   // called when a stream is opened
+	send func(*pb.OperationBatch) error // called when a batch is sent
+	// answer returns the response to a batch. If both results are nil, there is no response.
+	answer  func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error)
+	execute func(context.Context) error // called for probes and unary calls
 
 	opened int
 	sizes  []int // sizes of the batches sent
@@ -460,7 +461,8 @@ func TestProbeIntervalAdapts(t *testing.T) {
 			return probes - before
 		}
 		first, later := during(1), during(10)
-		if first != 3 || later > 12 { // after 1, 3 and 7 s, then about once per operation
+		if first != 3 || later > 12 {
+			// The first operation is probed after 1, 3 and 7 s, and later ones about once each.
 			t.Errorf("%d probes in the first operation, %d in ten more", first, later)
 		}
 		takes = 100 * time.Millisecond
@@ -479,7 +481,7 @@ func TestSlowCallKeepsProbeInterval(t *testing.T) {
 		if probes++; gone {
 			return m.h.NewEvent().Wait(ctx)
 		}
-		if probes == 1 { // the call itself
+		if probes == 1 { // The first Execute is the slow call, not a probe.
 			return m.h.Sleep(ctx, time.Minute)
 		}
 		return nil

@@ -6,13 +6,13 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// This file serves mostly idle clients. Opening a stream for each of their operations, and keeping
-// it for IdleStream, would use most of a master's memory with tens of thousands of clients. An
-// operation that follows a pause is therefore sent as a unary call. Only one that follows soon
-// after it, or overlaps it, opens a stream.
+// This file serves mostly idle clients. If each of their operations opened a stream and kept it for
+// IdleStream, tens of thousands of clients would use most of a master's memory. An operation that
+// follows a pause is therefore sent as a unary call. A stream is opened only when another operation
+// overlaps that call or follows soon after it.
 
 // beginUnary returns the context for a unary call, or nil if the operation should use the stream.
-// If it is not nil, the caller must call doUnary.
+// If the result is not nil, the caller must call doUnary.
 func (c *Coalescer) beginUnary(ctx context.Context) context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()

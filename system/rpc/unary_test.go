@@ -98,8 +98,8 @@ func TestUnaryCancellation(t *testing.T) {
 	}
 }
 
-// TestUnaryThenStream checks that a busy client returns to the stream, and that a slow unary call
-// does not block others.
+// TestUnaryThenStream checks that a client that was idle goes back to using the stream when it
+// becomes busy, and that a slow unary call does not block other operations.
 func TestUnaryThenStream(t *testing.T) {
 	ctx := context.Background()
 	afterPause(t, func(_ host.Host, m *fakeMetadata, c *Coalescer) {

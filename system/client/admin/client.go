@@ -60,7 +60,7 @@ func (c *Client) decommission(
 type Mount struct {
 	ID       dfs.MountID
 	Path     dfs.Path
-	URI      string // of the under store
+	URI      string // the location of the under store
 	ReadOnly bool
 	Shared   bool              // accessible to every user
 	Options  map[string]string // secrets are masked in listings
@@ -100,8 +100,8 @@ func (c *Client) unmount(ctx context.Context, path dfs.Path, force bool) error {
 }
 
 // ChangeMount makes the under-store mount at path read-only or writable. If swap is not empty, it
-// also atomically exchanges the two mounts; open files keep reading from their original store. It
-// returns Conflict if files below either are waiting to be persisted.
+// also atomically exchanges the mounts at path and swap; open files keep reading from their
+// original store. It returns Conflict if files below either path are waiting to be persisted.
 func (c *Client) ChangeMount(ctx context.Context, path dfs.Path, readOnly bool, swap dfs.Path) error {
 	_, err := c.view.Mutate(ctx, "change mount", string(path), &pb.Operation{Kind: &pb.Operation_ChangeMount{
 		ChangeMount: &pb.ChangeMount{Path: string(path), ReadOnly: readOnly, Swap: string(swap)},
@@ -113,10 +113,11 @@ func (c *Client) ChangeMount(ctx context.Context, path dfs.Path, readOnly bool, 
 type MountUpdate struct {
 	SetOptions   map[string]string
 	UnsetOptions []string
-	SyncInterval *time.Duration // as in Mount
+	SyncInterval *time.Duration // see Mount.SyncInterval
 	ReadOnly     *bool
 	Shared       *bool
-	// AcceptStore records the directory that the mount's URI denotes now as the mount's store.
+	// AcceptStore accepts the directory that the URI now leads to as the mount's under store, even
+	// if it is not the directory that was originally mounted.
 	AcceptStore bool
 }
 

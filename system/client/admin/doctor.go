@@ -46,8 +46,8 @@ func (m *Masters) Doctor(ctx context.Context) (*Diagnosis, error) {
 	return &Diagnosis{Masters: len(reports), Problems: append([]string{}, problems...)}, nil
 }
 
-// probeMasters collects reports for which each master has also probed its peers. If the configured
-// masters name a leader that is not among them, its report is appended.
+// probeMasters collects a report from each master, which also checks that it can reach its peers.
+// If the reports name a leader that is not in m.addresses, the leader's report is appended.
 func (m *Masters) probeMasters(ctx context.Context) []masterReport {
 	request := &pb.ReportRequest{Probe: true}
 	reports := m.reports(ctx, request)
@@ -121,7 +121,8 @@ func (m *Masters) checkStores(ctx context.Context, reports []masterReport) (heal
 	return healthy, checked.Problems
 }
 
-// probeWorkers probes every live worker in the report. The leader itself reports the lost ones.
+// probeWorkers probes every live worker in the report. It skips lost workers, because the leader's
+// report already lists them as problems.
 func (m *Masters) probeWorkers(ctx context.Context, report *pb.ReportResponse, mounts []*pb.Mount) []string {
 	cluster := rpc.ClusterFromProto(report.Cluster)
 	found := make([][]string, len(report.Workers))
@@ -145,7 +146,7 @@ func (m *Masters) probeWorkers(ctx context.Context, report *pb.ReportResponse, m
 func (m *Masters) probeWorker(
 	ctx context.Context, w *pb.WorkerInfo, cluster dfs.Cluster, mounts []*pb.Mount,
 ) (problems []string) {
-	conn, err := m.h.Dial(w.Address) // The pool would keep a connection to every worker open.
+	conn, err := m.h.Dial(w.Address) // Bypass m.pool, which would keep a connection to every worker open.
 	name := fmt.Sprintf("worker %s at %s", w.Id, w.Address)
 	if err != nil {
 		return []string{fmt.Sprintf("%s was not probed: %v", name, err)}

@@ -22,7 +22,8 @@ func (c *Client) SubmitJob(ctx context.Context, spec *pb.JobSpec) (*pb.Job, erro
 	})
 }
 
-// Job returns the state of a job, or NotFound if it never existed or has left the history.
+// Job returns the state of a job. It returns NotFound if the job never existed, or ended so long
+// ago that the master has discarded its record.
 func (c *Client) Job(ctx context.Context, id uint64) (*pb.Job, error) {
 	return session.CallJobs(ctx, c.view.Conn, "find job", session.JobCallTimeout, func(
 		ctx context.Context, jobs pb.JobsClient,
@@ -71,8 +72,8 @@ func (c *Client) Policies(ctx context.Context) (*pb.PolicySet, error) {
 	return c.policies(ctx, "list policies", &pb.PoliciesRequest{})
 }
 
-// PutPolicy adds a policy at the end, or before the policy named before. It replaces a policy of
-// the same name.
+// PutPolicy adds p to the ordered list of policies, replacing any policy of the same name. p is
+// inserted ahead of the policy whose name is before, or at the end if before is empty.
 func (c *Client) PutPolicy(ctx context.Context, p *pb.Policy, before string) (*pb.PolicySet, error) {
 	return c.policies(ctx, "add policy", &pb.PoliciesRequest{Put: p, Before: before})
 }

@@ -67,7 +67,8 @@ func callLeader[T any](
 	return nil, withLeaderHint(failure)
 }
 
-// moreInformative chooses between two masters' errors. NotLeader is the least informative.
+// moreInformative returns the more useful of two masters' errors: the earlier one, unless it is nil
+// or NotLeader.
 func moreInformative(earlier, later error) error {
 	if earlier == nil || dfs.IsKind(earlier, dfs.NotLeader) {
 		return later
@@ -166,8 +167,9 @@ func (m *Masters) Checkpoint(ctx context.Context, address string) (uint64, error
 }
 
 // Upgrade raises the cluster version to the latest that the masters support, and returns the old
-// and the new version. The leader refuses unless every member has reported that version. A
-// configured master that does not respond is not an error here, since it may have been removed.
+// and the new version. The leader refuses unless every Raft member has reported that it supports
+// the new version. Upgrade ignores an address that does not respond, since that master may no
+// longer be a member.
 func (m *Masters) Upgrade(ctx context.Context) (from, to uint32, err error) {
 	request := &pb.UpgradeRequest{LatestVersions: map[string]uint32{}}
 	for _, r := range m.reports(ctx, &pb.ReportRequest{}) {

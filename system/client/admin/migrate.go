@@ -12,7 +12,7 @@ import (
 )
 
 // MigrationSuffix is appended to the path of an under-store mount to name the temporary mount of a
-// migration. It holds the new store during the copy, and the old store afterwards.
+// migration. The temporary mount holds the new store during the copy, and the old store afterwards.
 const MigrationSuffix = ".migration"
 
 const (
@@ -70,7 +70,8 @@ func (m *Migration) Run(ctx context.Context, h host.Host, c *client.Client) erro
 		err = changeMountWhenDrained(ctx, h, c, staging, readOnly, m.Path)
 	}
 	if err != nil {
-		// Writers must get the mount back even if ctx was canceled.
+		// Restore the original read-only setting even if ctx was canceled, so that writes can
+		// resume.
 		if undo := For(c).ChangeMount(context.WithoutCancel(ctx), m.Path, readOnly, ""); undo != nil {
 			m.Warnf("%s stays read-only: %v", m.Path, undo)
 		}
@@ -78,7 +79,8 @@ func (m *Migration) Run(ctx context.Context, h host.Host, c *client.Client) erro
 	return err
 }
 
-// prepare performs steps 1 and 2, and reports whether the mount is to be read-only afterwards.
+// prepare mounts the new store at staging and checks that it is empty. It reports whether the mount
+// is to be read-only after the migration.
 func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.Path) (readOnly bool, err error) {
 	const op = "migrate"
 	mounts, err := For(c).Mounts(ctx)
@@ -148,8 +150,8 @@ func (m *Migration) requireEmpty(ctx context.Context, c *client.Client, staging 
 	return dfs.Errorf(dfs.NotEmpty, "migrate", m.URI, "it contains %q: choose an empty directory or prefix", found[0])
 }
 
-// copy runs a job that makes the new store match the old one. The job continues if ctx is canceled,
-// and a later job skips the files that it has copied.
+// copy runs a job that makes the new store match the old one. The job keeps running if ctx is
+// canceled, and a later job skips the files that were already copied.
 func (m *Migration) copy(ctx context.Context, c *client.Client, staging dfs.Path, verify bool) error {
 	j, err := For(c).SubmitJob(ctx, &pb.JobSpec{
 		Kind: job.Copy, Paths: []string{string(m.Path)}, Target: string(staging),

@@ -73,7 +73,7 @@ const (
 	// WorkerLost has sent no heartbeat within master.worker.lost.timeout.
 	WorkerLost            WorkerState = "lost"
 	WorkerDecommissioning WorkerState = "decommissioning"
-	// WorkerDecommissioned holds no data that exists nowhere else, so it is safe to stop.
+	// WorkerDecommissioned has no data left that exists only on this worker, so it is safe to stop.
 	WorkerDecommissioned WorkerState = "decommissioned"
 	// WorkerStopped stopped sending heartbeats after its decommissioning began. That does not imply
 	// that the decommissioning had finished.

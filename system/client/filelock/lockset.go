@@ -18,7 +18,7 @@ import (
 // pendingLock is a lock that is being requested from the master. manager.mu guards it.
 type pendingLock struct {
 	heldLock
-	sent      bool // it was sent to the master
+	sent      bool // the request was sent to the master
 	abandoned bool // the caller has given up
 	granted   bool
 }
@@ -26,7 +26,8 @@ type pendingLock struct {
 // lost reports whether the requesting Handle has lost its locks.
 func (w *pendingLock) lost() bool { return w.by != nil && w.by.lost.Load() }
 
-// request requests a lock from the master, or returns errDecidedLocally.
+// request obtains the lock r from the master. It returns errDecidedLocally, without an RPC, if the
+// client can now grant or refuse the lock itself.
 func (m *manager) request(ctx context.Context, c *Client, f *lockedFile, r *Request) error {
 	if !r.Wait {
 		var cancel context.CancelFunc
@@ -79,9 +80,9 @@ func (m *manager) serialized(ctx context.Context, f *lockedFile, update func() e
 	return true, failed
 }
 
-// sendLockSet sends the master the locks held on f, plus w if it is not nil, and optionally
-// requests a delegation. It retries until it gets a current response or the client closes.
-// f.updateMu must be held.
+// sendLockSet sends the master all locks held on f, plus the requested lock w if it is not nil. If
+// delegated is set, it also asks for the right to grant locks on f locally. If the client loses its
+// locks while the request is in flight, sendLockSet sends it again. f.updateMu must be held.
 func (m *manager) sendLockSet(c *Client, f *lockedFile, w *pendingLock, delegated bool) error {
 	m.cache.EnsureStream()
 	for {
@@ -108,7 +109,8 @@ func (m *manager) sendLockSet(c *Client, f *lockedFile, w *pendingLock, delegate
 	}
 }
 
-// currentSession returns the session for lock sets, after clearing any lost locks at the master.
+// currentSession returns the session in which this client holds its locks. If the master may still
+// record locks that the client has lost, it first releases them there.
 func (m *manager) currentSession(c *Client) (s *session.Session, generation int, err error) {
 	for {
 		if s, err = m.c.Sessions[session.Batched].Get(m.c.Context); err != nil {
@@ -157,14 +159,15 @@ func (m *manager) clear(c *Client, s *session.Session) error {
 	return err
 }
 
-// lockSetOf builds the update for f. It always contains the complete set, so it is idempotent. If
-// syncData is not nil, the update weakens a lock and the caller must call syncData first.
+// lockSetOf builds the request that updates the master's record of the locks on f. The request
+// lists all locks, so it is idempotent. If syncData is not nil, the request releases or downgrades
+// a lock, and the caller must call syncData before sending it.
 func (m *manager) lockSetOf(
 	f *lockedFile, w *pendingLock, delegated bool,
 ) (op *pb.LockFile, syncData func(), err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if f.unlinked { // The master dropped its locks with the file.
+	if f.unlinked { // The master dropped the file's locks when the file was removed.
 		return nil, nil, errDecidedLocally
 	}
 	table := f.table
@@ -174,7 +177,8 @@ func (m *manager) lockSetOf(
 		if !w.sent {
 			return nil, nil, errLostLock
 		}
-		w.abandoned = true // The master may have received it after clearing the lost locks.
+		// The master may have granted w after the lost locks were cleared, so send a set without w.
+		w.abandoned = true
 	}
 	if w != nil {
 		w.sent = !w.abandoned
@@ -213,9 +217,10 @@ func (m *manager) send(c *Client, s *session.Session, op *pb.LockFile) (*pb.Resu
 	}
 }
 
-// applyResponse applies the response to an update that was sent at sentAt in the given generation.
-// done is false if the update must be sent again. The lease is counted from sentAt, so that it ends
-// before the master's.
+// applyResponse applies the master's response to a lock update. sentAt and generation are the time
+// and the value of m.generation when the update was sent. done is false if the update must be sent
+// again. The lease is counted from sentAt, so that it expires at the client before it does at the
+// master.
 func (m *manager) applyResponse(
 	f *lockedFile, w *pendingLock, generation int, sentAt time.Time, result *pb.Result, err error,
 ) (done bool, _ error) {
@@ -224,13 +229,14 @@ func (m *manager) applyResponse(
 	f.responses++
 	switch {
 	case err != nil:
-		f.excess = true // Assume the worst, since a needless update is harmless.
+		// The master may hold locks that the client does not. If not, the extra update is harmless.
+		f.excess = true
 		return true, err
 	case m.generation != generation:
 		return false, nil
 	}
 	m.renewed, m.lease = sentAt, time.Duration(result.LeaseNs)
-	if m.expireLocked() { // The response may be a replay of an old one.
+	if m.expireLocked() { // The response arrived so late that its lease has already expired.
 		return false, nil
 	}
 	f.delegated = result.Count == 1
@@ -249,7 +255,8 @@ func (m *manager) applyResponse(
 		return f.delegated || !w.sent, errLostLock
 	}
 	if w.abandoned {
-		return f.delegated || !w.sent, context.Canceled // If not done, the next update undoes it.
+		// If done is false, the caller sends another update, which releases the abandoned lock.
+		return f.delegated || !w.sent, context.Canceled
 	}
 	w.granted = true
 	weaker := f.table.weakenedBy(w.Lock)
@@ -259,8 +266,8 @@ func (m *manager) applyResponse(
 	return true, nil
 }
 
-// onCallback handles the master's notice that other clients want or have changed the locks of these
-// files.
+// onCallback handles a callback from the master, which lists files on which other clients have
+// requested or changed locks. It wakes local waiters and returns the delegations of those files.
 func (m *manager) onCallback(ids []uint64) {
 	for _, id := range ids {
 		m.mu.Lock()
@@ -272,13 +279,15 @@ func (m *manager) onCallback(ids []uint64) {
 		if f != nil {
 			m.returnDelegation(f, true)
 		} else if f, err := m.acquire(dfs.InodeID(id)); err == nil {
-			// Otherwise the master will repeat the notice.
+			// The client has no state for this file, so clear the master's. If acquire fails, the
+			// master repeats the callback later.
 			m.c.Host.Go("return-unknown-locks", func() { m.disown(f) })
 		}
 	}
 }
 
-// disown clears the master's lock set for a file that this client has no record of, and releases f.
+// disown tells the master that this client holds no locks on f, after a callback for a file that
+// the client had no record of. It releases the caller's reference to f.
 func (m *manager) disown(f *lockedFile) {
 	defer m.release(f)
 	if f.updateMu.Lock(m.c.Context) != nil {
@@ -288,13 +297,14 @@ func (m *manager) disown(f *lockedFile) {
 	m.mu.Lock()
 	known := f.delegated || len(f.table) > 0
 	m.mu.Unlock()
-	if !known { // Otherwise a concurrent request has sent the current set.
+	if !known { // If f has locks by now, a concurrent request has already updated the master.
 		_ = m.sendLockSet(m.view, f, nil, false)
 	}
 }
 
-// returnDelegation returns the delegation of f and sends the held locks to the master. It returns
-// an event that is set on completion, or nil if there is nothing to do.
+// returnDelegation gives the right to grant locks on f back to the master, and sends it the locks
+// that are held. wanted means that another client has asked for the file. The result is an event
+// that is set on completion, or nil if there is nothing to do.
 func (m *manager) returnDelegation(f *lockedFile, wanted bool) (ended host.Event) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -318,7 +328,7 @@ func (m *manager) returnDelegation(f *lockedFile, wanted bool) (ended host.Event
 			f.contendedUntil = m.c.Host.Now().Add(contendedFor)
 		}
 		m.mu.Unlock()
-		if !delegated { // It was lost meanwhile.
+		if !delegated { // The delegation was lost while waiting for updateMu.
 			return
 		}
 		_ = m.sendLockSet(m.view, f, nil, false) // This retries until it succeeds or all locks are lost.
@@ -326,7 +336,8 @@ func (m *manager) returnDelegation(f *lockedFile, wanted bool) (ended host.Event
 	return ended
 }
 
-// keepAlive renews the lease and returns idle delegations for as long as there are any files.
+// keepAlive renews the lock lease and gives idle delegations back to the master. It runs for as
+// long as any file is locked or delegated.
 func (m *manager) keepAlive() {
 	for {
 		m.mu.Lock()
@@ -374,8 +385,8 @@ func (m *manager) watchLease() {
 	}
 }
 
-// returnIdle returns the delegations that have been unused for idle, and returns their completion
-// events.
+// returnIdle gives back to the master all delegations that have been unused for at least idle. The
+// result has one event per delegation, which is set on completion.
 func (m *manager) returnIdle(idle time.Duration) (ended []host.Event) {
 	var files []*lockedFile
 	m.mu.Lock()
@@ -393,8 +404,9 @@ func (m *manager) returnIdle(idle time.Duration) (ended []host.Event) {
 	return ended
 }
 
-// ReturnDelegations returns the delegations of all files that are not locked. Call it before
-// closing the client, so that other clients need not wait for its lease to expire.
+// ReturnDelegations gives back to the master the delegations of all files that are not locked. Call
+// it before closing the client, so that other clients need not wait for this client's lease to
+// expire.
 func (c *Client) ReturnDelegations(ctx context.Context) {
 	for _, e := range c.m.returnIdle(0) {
 		if e.Wait(ctx) != nil {
@@ -403,8 +415,9 @@ func (c *Client) ReturnDelegations(ctx context.Context) {
 	}
 }
 
-// Holder returns a lock that conflicts with r, or nil, like F_GETLK. If another client has a
-// delegation and does not return it in time, Holder reports an exclusive lock on the whole file.
+// Holder returns a lock that conflicts with r, or nil, like F_GETLK. If the master has delegated
+// the file's locks to another client, and that client does not report them in time, Holder reports
+// an exclusive lock on the whole file.
 func (c *Client) Holder(ctx context.Context, r Request) (*dfs.HeldLock, error) {
 	const op = "get locks of"
 	m := c.m
@@ -444,7 +457,8 @@ func (c *Client) Holder(ctx context.Context, r Request) (*dfs.HeldLock, error) {
 		if c.m.c.Host.Now().Sub(began) > delegationReturnTimeout {
 			return &dfs.HeldLock{Lock: dfs.Lock{Flock: r.Flock, Exclusive: true, End: dfs.LockEnd}}, nil
 		}
-		// Requesting a delegation makes the current holder return its own.
+		// Request the delegation, so that the master revokes it from the other client, which then
+		// reports its locks.
 		_, err = m.serialized(ctx, f, func() error { return m.sendLockSet(c, f, nil, true) })
 		if err != nil && !dfs.IsKind(err, dfs.Incomplete) && !errors.Is(err, errDecidedLocally) {
 			return nil, dfs.Wrap(err, op, string(r.Path))
@@ -462,8 +476,9 @@ func (m *manager) ownsSession(id dfs.SessionID) bool {
 	return m.session != nil && m.session.ID == uint64(id)
 }
 
-// Locks returns the locks that the master knows for the named file. A delegation appears as a
-// single entry.
+// Locks returns the locks that the master has recorded for the named file. If the master has
+// delegated the file's locking to a client, that client appears as a single entry with Delegated
+// set.
 func (c *Client) Locks(ctx context.Context, path dfs.Path) ([]dfs.HeldLock, error) {
 	result, err := c.view.Read(ctx,
 		&pb.Operation{Kind: &pb.Operation_ListLocks{ListLocks: &pb.ListLocks{Path: string(path)}}}, session.Batched)

@@ -42,14 +42,17 @@ func For(c *client.Client) *Client {
 // Limits and timing.
 const (
 	maxFilesLocked = 8192 // files that are locked or delegated
-	maxLocksInFile = 1024 // the same limit as the master's
+	maxLocksInFile = 1024 // locks per file; the master has the same limit
 	lockFloor      = 5 * time.Millisecond
 	lockCeiling    = 500 * time.Millisecond // maximum polling interval for a contended lock
-	// How long a non-blocking request waits for another client's delegation.
+	// delegationReturnTimeout is how long a non-blocking request waits for another client to give
+	// up its delegation of the file.
 	delegationReturnTimeout = 10 * time.Second
-	contendedFor            = 5 * time.Second // how long after contention no delegation is requested
-	delegationIdleTime      = time.Minute     // how long an unused delegation is kept
-	renewalsPerLease        = 6
+	// contendedFor is how long the client stops requesting a file's delegation after another client
+	// has asked for the file.
+	contendedFor       = 5 * time.Second
+	delegationIdleTime = time.Minute // how long an unused delegation is kept
+	renewalsPerLease   = 6
 )
 
 // Handle identifies the open file through which locks are taken. The zero value is ready to use.
@@ -65,8 +68,9 @@ type Request struct {
 	// Sync, if set, flushes data written under the file's locks. It is called before another client
 	// can acquire them.
 	Sync func()
-	// Refresh, if set, discards cached data so that other clients' writes become visible. After the
-	// master was involved, no lock on the file is granted until it has returned.
+	// Refresh, if set, discards cached data so that other clients' writes become visible. It is
+	// called after each lock request that went to the master, and no lock on the file is granted
+	// until it returns.
 	Refresh func()
 	// Lost, if set, is called in a new goroutine when held locks on the file are lost.
 	Lost func()
@@ -93,16 +97,16 @@ var errLostLock = dfs.Errorf(dfs.SessionExpired, "lock", "",
 type manager struct {
 	cache *metacache.Cache // provides the callback stream
 	c     *session.Conn
-	view  *Client // for background requests
+	view  *Client // the identity used for background requests
 
 	mu         sync.Mutex
 	files      map[dfs.InodeID]*lockedFile
-	session    *session.Session // the session that holds the lock sets
+	session    *session.Session // the session in which the master records the locks
 	renewed    time.Time
 	lease      time.Duration
 	generation int         // incremented whenever all locks are lost
-	orphaned   bool        // the master may still have lock sets that were lost here
-	clearing   *host.Mutex // held while those are cleared
+	orphaned   bool        // the master may still record locks that this client has lost
+	clearing   *host.Mutex // held while lost locks are released at the master
 	renewing   bool
 	watching   bool // watchLease is running
 	waiting    map[uint64][]*lockWait
@@ -117,15 +121,15 @@ type lockedFile struct {
 	table          lockTable
 	delegated      bool // the client may grant locks without the master
 	unlinked       bool // the file has no path, so no other client can lock it
-	excess         bool // the master has locks that are no longer held
+	excess         bool // the master still records locks that were released here
 	returning      bool
 	used           time.Time
 	contendedUntil time.Time  // request no delegation until then
 	changed        host.Event // set and replaced when a lock may have become free
 	syncData       func()
 	lost           func()
-	// responses counts the master's responses, and refreshed is its value at the start of the last
-	// completed refresh.
+	// responses counts the master's responses for this file. refreshed is the value that responses
+	// had when the last completed Request.Refresh began. If they differ, cached data may be stale.
 	responses, refreshed uint64
 	refreshing           *host.Mutex
 }
@@ -143,8 +147,8 @@ func newLockManager(c *session.Conn, cache *metacache.Cache) *manager {
 // pollBackoff paces the requests for a lock that another client holds.
 var pollBackoff = flow.Backoff{Base: 3 * lockFloor, Max: lockCeiling * 3 / 2, Jitter: 2. / 3}
 
-// acquire returns the state of a file, which the caller must release. At the limit it returns
-// NoSpace, because callers would retry ResourceExhausted.
+// acquire returns the state of a file, which the caller must release. If maxFilesLocked files are
+// in use, it returns NoSpace rather than ResourceExhausted, which callers would retry.
 func (m *manager) acquire(id dfs.InodeID) (*lockedFile, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -216,8 +220,8 @@ func (m *manager) loseLocked() {
 	}
 }
 
-// expireLocked drops all locks if the lease has expired, and reports whether it has. It then clears
-// them at the master in the background, since the session may still be alive there.
+// expireLocked reports whether the lock lease has expired, and if so drops all locks. It then
+// releases them at the master in the background, since the session may still be alive there.
 func (m *manager) expireLocked() bool {
 	if m.lease <= 0 ||
 		(metacache.Span{
@@ -230,7 +234,8 @@ func (m *manager) expireLocked() bool {
 	return true
 }
 
-// Lost reports whether by has lost a lock, after which it should not be used for I/O.
+// Lost reports whether the open file by has lost a lock. If so, it should no longer be used for
+// I/O.
 func (c *Client) Lost(by *Handle) bool {
 	m := c.m
 	m.mu.Lock()
@@ -288,7 +293,9 @@ func (c *Client) Lock(ctx context.Context, r Request) (viaMaster bool, err error
 			return viaMaster, dfs.Wrap(err, op, string(r.Path))
 		case r.Wait || returning && c.m.c.Host.Now().Sub(began) < delegationReturnTimeout:
 		case r.Flock && !tried:
-			tried = true // Retry once: close(2) returns before the kernel sends RELEASE.
+			// Retry once. The holder may have closed the file already, because close(2) returns
+			// before the kernel sends the FUSE RELEASE that frees its flock.
+			tried = true
 		case returning:
 			return viaMaster, dfs.Errorf(dfs.Conflict, op, string(r.Path),
 				"the client that holds the file's delegation does not respond")
@@ -304,8 +311,8 @@ func (c *Client) Lock(ctx context.Context, r Request) (viaMaster bool, err error
 	}
 }
 
-// refresh calls r.Refresh unless that was done since the master's last response. Concurrent callers
-// wait for it.
+// refresh calls r.Refresh, unless it has already been called since the master's last response for
+// f. Concurrent callers wait until that call has returned.
 func (m *manager) refresh(f *lockedFile, r *Request) {
 	stale := func() (answers uint64, _ bool) {
 		m.mu.Lock()
@@ -431,8 +438,9 @@ func (m *manager) cycleLocked(w *lockWait, owner uint64, seen map[uint64]bool) b
 	return false
 }
 
-// Unlock releases the range of l for its kind and owner. The range is free for this client at once.
-// Unlock returns when it is free for other clients too, or on a timeout.
+// Unlock releases the byte range of l from the locks that have l's owner and kind (flock or fcntl).
+// The range is free within this client at once. Unlock returns when it is free for other clients
+// too, or on a timeout.
 func (c *Client) Unlock(ctx context.Context, file dfs.InodeID, l dfs.Lock) {
 	c.unlock(ctx, file, func(t lockTable) lockTable { return t.without(l) })
 }
@@ -442,7 +450,8 @@ func (c *Client) UnlockOwner(ctx context.Context, file dfs.InodeID, flock bool, 
 	c.Unlock(ctx, file, dfs.Lock{Flock: flock, Owner: owner, End: dfs.LockEnd})
 }
 
-// UnlockAll releases all locks on file of every owner that has locked it through by.
+// UnlockAll finds the owners that have locked file through the handle by, and releases all of their
+// locks on file.
 func (c *Client) UnlockAll(ctx context.Context, file dfs.InodeID, by *Handle) {
 	c.unlock(ctx, file, func(t lockTable) lockTable {
 		return slices.DeleteFunc(slices.Clone(t), func(h heldLock) bool {
@@ -488,7 +497,8 @@ func (c *Client) unlock(ctx context.Context, id dfs.InodeID, change func(lockTab
 	_ = sent.Wait(ctx)
 }
 
-// releaseExcess updates the master's lock set after an unlock, and releases f.
+// releaseExcess sends the master the locks that remain on f after an unlock. It releases the
+// caller's reference to f.
 func (m *manager) releaseExcess(f *lockedFile) {
 	defer m.release(f)
 	if f.updateMu.Lock(m.c.Context) != nil {
@@ -498,7 +508,7 @@ func (m *manager) releaseExcess(f *lockedFile) {
 	m.mu.Lock()
 	excess := f.excess && !f.delegated
 	m.mu.Unlock()
-	if !excess { // A concurrent request has already done so.
+	if !excess { // A concurrent request has already updated the master.
 		return
 	}
 	_ = m.sendLockSet(m.view, f, nil, false) // This retries until it succeeds or all locks are lost.

@@ -15,8 +15,8 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// withLockMaster runs body with a master that handles lock updates with decide, and has no callback
-// stream.
+// withLockMaster runs body with a fake master that passes each lock update to decide. The master
+// offers no callback stream.
 func withLockMaster(
 	t *testing.T, decide func(h host.Host, l *pb.LockFile) (*pb.Result, error), body func(h host.Host, c *Client),
 ) {
@@ -125,8 +125,9 @@ func (l *delegatingMaster) want(t *testing.T, what string, got ...string) {
 	l.updates = nil
 }
 
-// TestDelegation checks that delegated locks need no requests, that a callback returns the
-// delegation, and that it is later reacquired and returned when idle.
+// TestDelegation checks that a client that holds a file's delegation grants locks without RPCs. The
+// client must give the delegation up on a callback from the master, request it again later, and
+// give it up when it is idle.
 func TestDelegation(t *testing.T) {
 	withLeader(t, func(h host.Host, c *Client, l *delegatingMaster) {
 		ctx := context.Background()
@@ -169,7 +170,8 @@ func TestDelegation(t *testing.T) {
 	})
 }
 
-// TestReturnDelegations checks that only files without locks are returned.
+// TestReturnDelegations checks that ReturnDelegations gives up only the delegations of files that
+// are not locked.
 func TestReturnDelegations(t *testing.T) {
 	withLeader(t, func(_ host.Host, c *Client, l *delegatingMaster) {
 		ctx := context.Background()
@@ -359,7 +361,9 @@ func TestRequestDuringLockLoss(t *testing.T) {
 		if len(l.Locks) == 2 {
 			_ = h.Sleep(context.Background(), time.Second)
 		}
-		if l.Inode != 0 { // The clearing request is ordered before the second lock.
+		if l.Inode != 0 {
+			// Ignore the request that clears all locks, as if it had reached the master before the
+			// second lock.
 			held = len(l.Locks)
 		}
 		return &pb.Result{LeaseNs: int64(30 * time.Second)}, nil

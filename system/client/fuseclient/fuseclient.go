@@ -28,15 +28,17 @@ func For(c *client.Client) *Client {
 	return &Client{c, p.View, p.Data, p.Cache}
 }
 
-// LeaseRemaining returns for how long OnInvalidate will report any change to status, which Stat
-// returned for path. The kernel may cache it for that long. Zero means that it must not be cached.
+// LeaseRemaining returns the remaining time of the cache lease on status, which Stat returned for
+// path. Until then, OnInvalidate reports any change to the file, so the kernel may cache status.
+// Zero means that status must not be cached.
 func (c *Client) LeaseRemaining(path dfs.Path, status *dfs.FileStatus) time.Duration {
 	return c.cache.LeaseRemaining(c.view, path, status)
 }
 
-// OnInvalidate calls listener for each invalidated path until stop is called. below is set if the
-// whole tree is invalidated, as the root is when the leader is lost. listener must not block or
-// call the client, because a mutation is waiting for it.
+// OnInvalidate calls listener for each invalidated path until stop is called. below is set if
+// everything under path is invalid too. When the client loses contact with the leader, it
+// invalidates the whole root. listener must not block or call the client, because another client's
+// mutation is waiting for the invalidation.
 func (c *Client) OnInvalidate(listener func(path dfs.Path, below bool)) (stop func()) {
 	return c.cache.OnInvalidate(listener)
 }
@@ -50,11 +52,12 @@ const MaxLocalFiles = blockio.MaxLocalFiles
 
 // ReadSmallFile reads a whole small file into p by a short-circuit read, and reports whether it
 // did. It returns false if the file does not fit, is not cached on this machine or fails
-// verification, or if the client reads too few files for batching to pay. The caller then uses
-// Open.
+// verification, or if the client reads too few files for batched lookups to be worthwhile. The
+// caller then uses Open.
 //
-// upcoming returns files that are likely to be read next, and is called only if a lookup is needed.
-// If it is nil or returns none, the following entries of the metadata cache are used.
+// When ReadSmallFile has to request the location of file from the worker, it includes the files
+// that are likely to be read next, which it gets by calling upcoming. If upcoming is nil or returns
+// none, it includes the files that follow file in the metadata cache.
 func (c *Client) ReadSmallFile(
 	ctx context.Context, file *dfs.FileStatus, p []byte, upcoming func() []*dfs.FileStatus,
 ) bool {
@@ -69,13 +72,13 @@ func WithVerifiedSet(set *VerifiedSet) client.Option {
 	return func(o *blockio.Options) { o.Verified = set }
 }
 
-// HeldBy returns a set that names a worker but has no verified chunks. A restarted mount uses it
-// for the backing files of its predecessor.
+// HeldBy returns a VerifiedSet that records only the address of the worker that owns a cache file.
+// A restarted FUSE mount uses it for the passthrough backing files of the previous mount process.
 func HeldBy(address string) *VerifiedSet { return blockio.HeldBy(address) }
 
-// AcquireBackingFile reports whether the fully verified cache file in set may be used for
-// passthrough. The caller must hold an exclusive flock on it for as long as the kernel reads it,
-// which keeps the worker from changing or evicting it.
+// AcquireBackingFile reports whether the fully verified cache file in set may be used for FUSE
+// passthrough. The caller must hold an exclusive flock on the cache file for as long as the kernel
+// reads from it. The lock keeps the worker from changing or evicting the file.
 func (c *Client) AcquireBackingFile(ctx context.Context, status *dfs.FileStatus, set *VerifiedSet) bool {
 	return c.data.AcquireBackingFile(ctx, status, set)
 }
@@ -86,7 +89,8 @@ func (c *Client) AdoptBackingFile(ctx context.Context, status *dfs.FileStatus, s
 	return c.data.AdoptBackingFile(ctx, status, set)
 }
 
-// CloseBackingFile makes the worker close its descriptor of a backing file until it needs it again.
+// CloseBackingFile makes the worker close its descriptor of a passthrough backing file. The worker
+// reopens the file on demand.
 func (c *Client) CloseBackingFile(ctx context.Context, status *dfs.FileStatus, set *VerifiedSet) {
 	c.data.CloseBackingFile(ctx, status, set)
 }

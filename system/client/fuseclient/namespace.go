@@ -11,8 +11,8 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// AsGateway returns a client for a FUSE mount that is run by c's user; see dfs.Identity.Gateway. It
-// has the same consistency level.
+// AsGateway returns a client whose identity is marked as a FUSE mount run by c's user; see
+// dfs.Identity.Gateway. The new client has the same consistency level as c.
 func (c *Client) AsGateway() *client.Client {
 	who := c.view.Identity()
 	who.Gateway = who.User
@@ -22,8 +22,8 @@ func (c *Client) AsGateway() *client.Client {
 // ClusterPin returns the pin that binds the client to its cluster.
 func (c *Client) ClusterPin() *rpc.ClusterPin { return c.view.Conn.Config.Pin }
 
-// Move is like Rename. If it replaces a hard link of a file that has others, it returns that file's
-// status at its primary link.
+// Move is like Rename. If target was a hard link to a file that has other links, Move returns the
+// status of that file under its primary link (the name that exists in the under store).
 func (c *Client) Move(ctx context.Context, source, target dfs.Path, noReplace bool) (left *dfs.FileStatus, err error) {
 	result, err := c.view.Rename(ctx, &pb.Rename{Source: string(source), Target: string(target), NoReplace: noReplace})
 	if err != nil || len(result.Entries) == 0 {
@@ -32,8 +32,8 @@ func (c *Client) Move(ctx context.Context, source, target dfs.Path, noReplace bo
 	return rpc.StatusFromProto(result.Entries[0]), nil
 }
 
-// Unlink is like Remove. If the file has other hard links, it returns its status at its primary
-// link.
+// Unlink is like Remove. If the file has other hard links, Unlink returns the status of the file
+// under its primary link (the name that exists in the under store).
 func (c *Client) Unlink(ctx context.Context, path dfs.Path, o client.RemoveOptions) (left *dfs.FileStatus, err error) {
 	result, err := c.view.Remove(ctx, string(path), session.RemoveOptions(o))
 	if err != nil || result.Status == nil || result.Status.Path == string(path) {
@@ -47,7 +47,7 @@ func (c *Client) Unlink(ctx context.Context, path dfs.Path, o client.RemoveOptio
 // inode is gone.
 func (c *Client) StatInode(ctx context.Context, id dfs.InodeID) (*dfs.FileStatus, error) {
 	get := &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: &pb.GetStatus{Inode: uint64(id)}}}
-	// Only the leader knows recent renames.
+	// Bypass follower reads, because only the leader records recent renames.
 	result, _, err := c.view.Conn.Execute(ctx, c.view.ReadCaller, get, session.Batched)
 	if err != nil {
 		return nil, dfs.Wrap(err, "stat inode", "")
@@ -55,8 +55,8 @@ func (c *Client) StatInode(ctx context.Context, id dfs.InodeID) (*dfs.FileStatus
 	return session.StatusOf(result, "stat inode", "")
 }
 
-// Special creates a FIFO, socket or device. what has the format of dfs.FileStatus.Special. It
-// accepts client.WithMode.
+// Special creates a FIFO, socket or device. The argument what describes it in the format of
+// dfs.FileStatus.Special. The only option is client.WithMode.
 func (c *Client) Special(ctx context.Context, path dfs.Path, what string, opts ...client.Option) error {
 	if what == "" {
 		return dfs.Errorf(dfs.InvalidArgument, "make a special file", string(path),

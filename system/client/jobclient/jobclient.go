@@ -41,10 +41,10 @@ func (c *Client) CachePaced(ctx context.Context, s *dfs.FileStatus, replicas int
 	return c.data.Cache(ctx, s, replicas, throttle)
 }
 
-// Balance makes one step toward having a persisted file's cached blocks only on their
-// highest-ranked workers. Zero replicas means the file's minimum, or one. Call it again after a
-// heartbeat until it reports settled. It requires read and write permission, and throttle may be
-// nil.
+// Balance moves a persisted file's cached blocks toward the workers that rank highest for them, and
+// drops the replicas elsewhere. One call makes one step: call it again after the workers' next
+// heartbeat until it reports settled. If replicas is zero, it uses the file's minimum replication,
+// or one. It requires read and write permission. throttle may be nil.
 func (c *Client) Balance(
 	ctx context.Context, s *dfs.FileStatus, replicas int32, throttle Throttle,
 ) (fetched int64, settled bool, err error) {
@@ -52,8 +52,10 @@ func (c *Client) Balance(
 }
 
 // Replicate copies the blocks of an unpersisted file, through this client, until each is on the
-// given number of in-service workers. It returns InvalidArgument if there are too few such workers,
-// after giving each a replica; NoSpace if they are full; and Stale if the file has changed.
+// given number of workers that are not decommissioning.
+//
+// If there are too few such workers, it copies to all of them and returns InvalidArgument. It
+// returns NoSpace if they are full, and Stale if the file has changed.
 func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, replicas int) (copied int64, err error) {
 	return c.data.Replicate(ctx, s, replicas)
 }

@@ -8,11 +8,12 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Content returns the status of the file that holds the data of s: s itself, or the target if s is
-// a stub (see dfs.MovedXattr). It returns NotFound if the target is gone.
+// Content returns the status of the file that holds the data of s. That is s itself, unless s is a
+// stub: a symbolic link that a policy left behind when it moved the file (see dfs.MovedXattr).
+// Content returns NotFound if the stub's target is gone.
 //
-// It follows no other symbolic links, because an owner could use one to make the superuser copy a
-// file that the owner may not read.
+// It follows no other symbolic links, because a user could create one to make a job that runs as
+// the superuser copy a file that the user may not read.
 func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.Option) (*dfs.FileStatus, error) {
 	const op = "find the moved content of"
 	link := s.Path
@@ -35,17 +36,20 @@ func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.
 		session.MaxLinks)
 }
 
-// Archived returns the chain of files that exist only for the stub s: further stubs, and finally
-// the data. Each refers back to its predecessor with dfs.ArchivedXattr, which only the superuser
-// can set, so the caller may act on them with the superuser's permissions. The chain is empty if s
-// is not a stub or its target's under store was unmounted.
+// Archived returns the files to which a policy moved the data of s, where s is the symbolic link
+// (stub) that the policy left behind. If the data was moved several times, the chain has further
+// stubs and ends with the data.
+//
+// Each file in the chain names its predecessor in dfs.ArchivedXattr, which only the superuser can
+// set, so the caller may safely act on these files as the superuser. The chain is empty if s is not
+// a stub, or if its target's under store was unmounted.
 func (c *Client) Archived(
 	ctx context.Context, s *dfs.FileStatus, opts ...client.Option,
 ) (chain []*dfs.FileStatus, err error) {
 	for s.Moved() && len(chain) < session.MaxLinks {
 		to, err := dfs.ParsePath(s.Symlink())
 		if err != nil {
-			break // It was not created by a policy.
+			break // A policy would have written an absolute target, so this link is not a stub.
 		}
 		next, err := c.client.Stat(ctx, string(to), opts...)
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {

@@ -34,7 +34,7 @@ type WriteBacker interface {
 }
 
 // Guarder is implemented by files that a FUSE mount on the same machine may use as passthrough
-// backing files. The mount holds an exclusive flock on the file while it does.
+// backing files. The mount holds an exclusive flock on the file while it uses it.
 type Guarder interface {
 	// Guard prevents passthrough use of the file until Unguard. It returns false if the file is
 	// already in such use, in which case the caller must not modify it.

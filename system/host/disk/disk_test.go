@@ -60,7 +60,8 @@ func TestWriteAtInPieces(t *testing.T) {
 	}
 }
 
-// TestGuard checks that guards are counted per descriptor and exclude other descriptors.
+// TestGuard checks that Guard calls nest on one descriptor, and that Guard fails on another
+// descriptor until all of them are undone.
 func TestGuard(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f")
 	open := func() Guarder {

@@ -18,13 +18,13 @@ const (
 	privateFileMode = 0o600
 )
 
-// MakePrivateDir creates dir and its parents. On a real disk it also removes the permissions of
-// group and others from an existing directory that is empty. One that has entries may be shared
-// with other programs, for example after a mistake in the configuration.
+// MakePrivateDir creates dir and its parents. On a real disk, if dir already exists and is empty,
+// it also removes the permissions of group and others. A directory that has entries keeps its mode,
+// because other programs may be using it, for example after a mistake in the configuration.
 //
-// It leaves the mode of a sticky directory such as /tmp or /dev/shm alone, and that of a directory
-// that the process may not change, such as a volume that belongs to root. Files and directories
-// created inside are private in any case.
+// A sticky directory such as /tmp or /dev/shm also keeps its mode, as does one that the process may
+// not change, such as a volume that belongs to root. Files and directories created inside are
+// private in any case.
 func MakePrivateDir(files vfs.FS, dir string) error {
 	if err := files.MkdirAll(dir, privateDirMode); err != nil {
 		return err
@@ -64,14 +64,15 @@ func (d diskFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, e
 func (d diskFS) Lock(name string) (io.Closer, error) {
 	lock, err := d.FS.Lock(name)
 	if err == nil {
-		_ = os.Chmod(name, privateFileMode) // See makePrivate.
+		_ = os.Chmod(name, privateFileMode) // Errors are ignored, as in makePrivate.
 	}
 	return lock, err
 }
 
-// makePrivate sets the mode of a file that vfs has created with mode 0666. A file that is private
-// already is not touched, because chmod changes its FileStamp. Errors are ignored: some file
-// systems have no modes, and the directory is private too.
+// makePrivate restricts a file, which vfs creates with mode 0666, to its owner. It skips a file
+// that is already private, because chmod would change the ctime, which clients use to detect
+// modified cache files. Errors are ignored: some file systems have no modes, and the directory is
+// private too.
 func makePrivate(f vfs.File) {
 	var s syscall.Stat_t
 	if fd := int(f.Fd()); syscall.Fstat(fd, &s) == nil && s.Mode&0o077 != 0 {

@@ -12,8 +12,8 @@ import (
 const MaxDelay = 24 * time.Hour
 
 // Limiter is a token bucket whose balance may become negative. That lets a request of any size
-// proceed, while later requests wait for the debt to be paid. Setting the clock back neither adds
-// nor removes tokens. A Limiter never blocks, and is safe for concurrent use.
+// proceed, while later requests wait until the balance is back at zero. Setting the clock back
+// neither adds nor removes tokens. A Limiter never blocks, and is safe for concurrent use.
 type Limiter struct {
 	h host.Host
 
@@ -64,15 +64,16 @@ func (l *Limiter) Allow(n float64) bool {
 	return true
 }
 
-// Delay returns the time until the current debt is paid, or 0 if there is none.
+// Delay returns the time until a negative balance is back at zero, or 0 if it is not negative.
 func (l *Limiter) Delay() time.Duration {
 	l.lock()
 	defer l.mu.Unlock()
 	return l.delay()
 }
 
-// Reserve takes n tokens and returns how long the caller must wait for earlier debt before it
-// proceeds. If that exceeds maxWait, it takes nothing and returns false.
+// Reserve takes n tokens. It returns how long the caller must wait before it proceeds, which is the
+// time until the previous balance would be back at zero. If that exceeds maxWait, it takes nothing
+// and returns false.
 func (l *Limiter) Reserve(n float64, maxWait time.Duration) (wait time.Duration, ok bool) {
 	l.lock()
 	defer l.mu.Unlock()

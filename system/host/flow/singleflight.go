@@ -28,8 +28,8 @@ func NewSingleflight[K comparable, V any](h host.Host) *Singleflight[K, V] {
 }
 
 // Do runs fn in the calling goroutine and returns its result. If a call for key is already in
-// progress, Do instead waits for that call's result and reports it as shared. If ctx ends during
-// that wait, Do returns ctx.Err(), which is not shared.
+// progress, Do instead waits for that call and returns its result with shared set. If ctx ends
+// during that wait, Do returns ctx.Err() with shared false.
 func (s *Singleflight[K, V]) Do(ctx context.Context, key K, fn func() (V, error)) (value V, shared bool, err error) {
 	s.mu.Lock()
 	c, running := s.calls[key]

@@ -31,7 +31,7 @@ type Virtual struct {
 	mu    sync.Mutex
 	now   time.Time
 	order uint64
-	// ready holds the batons of runnable goroutines in FIFO order.
+	// ready holds the wake-up channels of the runnable goroutines in FIFO order.
 	ready  []chan struct{}
 	timers timerHeap
 	idle   chan struct{} // closed when no goroutine can run again
@@ -39,8 +39,8 @@ type Virtual struct {
 	live int
 }
 
-// timer is a scheduled function. order breaks ties. A stopped timer stays in the heap with an empty
-// fire.
+// timer is a function that is scheduled for a virtual time. Timers for the same time fire by
+// ascending order. A stopped timer stays in the heap, with a fire function that does nothing.
 type timer struct {
 	at    time.Time
 	order uint64
@@ -90,8 +90,8 @@ func (v *Virtual) Run(main func()) error {
 	return nil
 }
 
-// pass resumes the next runnable goroutine, advancing the clock if there is none. A goroutine that
-// polls without sleeping therefore never sees a deadline expire.
+// pass resumes the next runnable goroutine. The clock advances to the next timer only if no
+// goroutine is runnable, so a goroutine that polls without sleeping never sees a deadline expire.
 func (v *Virtual) pass() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -232,8 +232,9 @@ func (e *event) Wait(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// cancellation is the scheduler's view of a context. It never forgets waiters or children, which is
-// acceptable in a test.
+// cancellation tracks the goroutines that are blocked under a context and its child contexts, so
+// that the scheduler can wake them when the context ends. Its lists only grow, which is acceptable
+// in a test.
 type cancellation struct {
 	v        *Virtual
 	cancel   context.CancelCauseFunc
@@ -250,11 +251,11 @@ type waiter struct {
 
 type canceledKey struct{}
 
-// virtualContext returns the cause from Err, so that a virtual deadline reads as
-// context.DeadlineExceeded.
+// virtualContext is a context with a deadline in virtual time. Its Err returns the cancellation's
+// cause, so that an expired virtual deadline is reported as context.DeadlineExceeded.
 type virtualContext struct {
 	context.Context
-	deadline time.Time // zero means the parent's
+	deadline time.Time // zero means that the parent's deadline applies
 }
 
 // Deadline returns the earlier of this context's deadline and its parent's.
@@ -290,8 +291,8 @@ func (c *cancellation) endLocked(cause error) {
 	}
 }
 
-// withLocked returns a child of ctx that the scheduler can end. It is found through Value, so
-// ordinary contexts may be derived from it.
+// withLocked returns a child of ctx that the scheduler can end. The cancellation state is stored as
+// a context value, so it is also found through ordinary contexts derived from the result.
 func (v *Virtual) withLocked(ctx context.Context) (virtualContext, *cancellation) {
 	inner, cancel := context.WithCancelCause(ctx)
 	c := &cancellation{v: v, cancel: cancel}

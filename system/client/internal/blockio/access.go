@@ -10,13 +10,14 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// Reporting of reads that bypass the workers.
+// Limits on reporting to the master the reads that bypass the workers.
 const (
-	accessPause       = 10 * time.Second // between reports
+	accessPause       = 10 * time.Second // the interval between reports
 	accessesPerReport = 1000             // files per report
 )
 
-// accessReporter collects the files to report. A goroutine runs while there are any.
+// accessReporter collects the files that were read without a worker, for reporting to the master. A
+// goroutine sends the reports, and runs only while files are waiting.
 type accessReporter struct {
 	notes   access.Tracker
 	running atomic.Bool
@@ -35,8 +36,8 @@ func (c *Client) NoteAccess(s *dfs.FileStatus) {
 	}
 }
 
-// reportAccesses sends all recorded accesses. One that arrives as it exits goes with the next
-// report.
+// reportAccesses sends the recorded accesses to the master until none are left. An access that is
+// recorded just as it exits is sent when a later access starts the goroutine again.
 func (c *Client) reportAccesses() {
 	a := &c.core.accessed
 	defer a.running.Store(false)

@@ -17,17 +17,19 @@ import (
 
 // Limits for caching a file.
 const (
-	cachedAtOnce        = 8               // concurrent blocks per file
-	cacheBase           = 2 * time.Minute // base timeout for one block
-	cacheBytesPerSecond = 1 << 20         // the assumed rate, which extends the timeout
+	cachedAtOnce = 8               // concurrent blocks per file
+	cacheBase    = 2 * time.Minute // base timeout for one block
+	// The slowest expected fetch rate, from which the rest of the timeout is computed.
+	cacheBytesPerSecond = 1 << 20
 )
 
-// PacedBytes is the most that a throttled Cache fetches at once. It matches a worker's requests to
-// an under store.
+// PacedBytes is the most that Cache fetches per call of its Throttle. It equals the size of the
+// requests that a worker sends to an under store.
 const PacedBytes = 8 << 20
 
-// Throttle blocks until the given number of bytes may be fetched. After a successful fetch, spent
-// receives the number that were not already cached. An error ends the operation.
+// Throttle blocks until the given number of bytes may be fetched. After a successful fetch, the
+// caller passes spent the number of bytes that actually came from the under store. An error ends
+// the operation.
 type Throttle func(ctx context.Context, bytes int64) (spent func(fetched int64), err error)
 
 // Cache implements client.Client.Cache. If throttle is not nil, it is called, possibly
@@ -55,12 +57,12 @@ func (c *Client) Cache(
 	return fetched, dfs.Wrap(err, op, string(s.Path))
 }
 
-// cacheBlocks caches count blocks concurrently. It locates them only to avoid needless requests, so
-// stale locations are harmless.
+// cacheBlocks caches count blocks concurrently, starting at block first. It requests their current
+// locations only to skip blocks that are already cached, so stale locations are harmless.
 func (t *content) cacheBlocks(ctx context.Context, first, count uint32, replicas int) (int64, error) {
 	holders := map[uint32][]dfs.WorkerID{}
 	if s := t.status; !s.Located || s.CachedBytes > 0 || s.Persist != dfs.Persisted {
-		// Otherwise the status shows that nothing is cached.
+		// This lookup is skipped if the status already shows that nothing is cached.
 		known, err := t.c.Locate(ctx, &pb.LocateBlocks{Path: string(s.Path), First: first, Count: count})
 		if err != nil {
 			return 0, err
@@ -72,7 +74,7 @@ func (t *content) cacheBlocks(ctx context.Context, first, count uint32, replicas
 	if !t.fileRef().Persisted {
 		return 0, t.checkReplicas(holders, first, count, replicas)
 	}
-	if count == 1 { // the common case
+	if count == 1 { // Most files have one block and need no goroutines.
 		return t.cacheBlock(ctx, first, replicas, holders[first])
 	}
 	g := host.NewGroup(t.c.core.Host, cachedAtOnce)
@@ -97,7 +99,8 @@ func (t *content) cacheBlocks(ctx context.Context, first, count uint32, replicas
 }
 
 // checkReplicas returns an error unless every block of an unpersisted file is on enough workers.
-// Adding such replicas is the job of Replicate.
+// Cache cannot add replicas of such a file, because the under store does not have it; only
+// Replicate can.
 func (t *content) checkReplicas(holders map[uint32][]dfs.WorkerID, first, count uint32, replicas int) error {
 	for i := range count {
 		if n := len(holders[first+i]); n < replicas {
@@ -109,9 +112,9 @@ func (t *content) checkReplicas(holders map[uint32][]dfs.WorkerID, first, count 
 	return nil
 }
 
-// cacheBlock makes the highest-ranked workers fetch a block, unless they hold it. It avoids
-// suspected and decommissioning workers. Replicas on other workers do not count, because readers
-// would not find them.
+// cacheBlock makes the workers that rank highest for a block fetch it, unless they are among its
+// holders. It avoids workers that have failed recently or are decommissioning. Replicas on
+// lower-ranked workers do not count, because readers would not look for them there.
 func (t *content) cacheBlock(
 	ctx context.Context, index uint32, replicas int, holders []dfs.WorkerID,
 ) (fetched int64, err error) {
@@ -160,8 +163,8 @@ func (t *content) prefetchBlock(ctx context.Context, w *Worker, index uint32) (f
 	return fetched, err
 }
 
-// prefetchRange makes one worker cache part of a block. Small ranges are batched. An unreachable
-// worker becomes suspected, so that a retry uses another.
+// prefetchRange makes one worker cache part of a block. Small ranges are batched. If the worker is
+// unreachable, it is marked as recently failed, so that a retry uses another worker.
 func (t *content) prefetchRange(ctx context.Context, w *Worker, offset, length int64) (int64, error) {
 	core := t.c.core
 	stub, err := core.DataClient(w.Address)

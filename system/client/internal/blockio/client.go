@@ -1,14 +1,16 @@
 // Package blockio moves file data between a client and the workers.
 //
-// A File reads through content, which knows where the blocks of one version are. It prefers a
-// short-circuit read from a worker on this machine. Otherwise a rangeReader streams a range from
-// the block's candidates in rank order, verifying each chunk and failing over where it stopped.
-// Sequential reads add readahead, strided reads a prefetcher, and long reads are striped across
-// replicas.
+// A File reads one version of a file, and the type content tracks where that version's blocks are.
+// A File prefers a short-circuit read from a worker on this machine. Otherwise a rangeReader
+// streams the data from the workers that may have the block, trying them in the order in which
+// package placement ranks them. It verifies each chunk, and after a failure continues at the same
+// offset on the next worker. Sequential reads use readahead, strided reads use a prefetcher, and
+// long reads are striped across replicas.
 //
-// A Writer cuts data into pages and passes them to the sink for its write type. A sink sends them
-// with uploads, which buffer what they have sent so that they can fail over. Close commits the sink
-// and then completes the file at the master.
+// A Writer cuts data into pages and passes them to a sink, which implements the write type. The
+// sink uses one upload per destination worker. An upload buffers the data that it has sent, so that
+// it can resend the data to another worker after a failure. Close commits the sink and then
+// completes the file at the master.
 //
 // Locks that are held while blocking are taken in this order: File.readMu, File.reopenMu,
 // workerList.loading.
@@ -29,21 +31,22 @@ type Client struct {
 	core *engine
 }
 
-// engine holds what all identities of a client share.
+// engine holds the state that is shared by all Clients of one connection, whatever their identity.
 type engine struct {
 	*session.Conn
 	workers        *workerList
 	shortCircuit   *shortCircuit
 	prefetches     *prefetchBatcher
 	following      func(path dfs.Path, limit int) []*dfs.FileStatus
-	replay         *host.Semaphore // bytes in replay buffers
+	replay         *host.Semaphore // limits the bytes that uploads keep for resending
 	readahead      readaheadBudget
 	accessed       accessReporter
 	abandonRetries *host.Semaphore
 }
 
-// New returns the first Client of view's connection. following predicts the files that are read
-// after a path. If transport is not nil, the Client shares its list of workers.
+// New returns the first Client of view's connection; use As for further ones. The function
+// following returns the files that are likely to be read after a path. If transport is not nil, the
+// new Client shares transport's list of workers.
 func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, transport *Client) *Client {
 	conn := view.Conn
 	e := &engine{

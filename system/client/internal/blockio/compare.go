@@ -47,8 +47,8 @@ func (c *Client) StoreEntry(ctx context.Context, s *dfs.FileStatus) (*pb.UnderSt
 	return response.Entries[0], nil
 }
 
-// listUnderStore sends q to the workers in rank order until one responds. Ranking by inode spreads
-// directories over the workers.
+// listUnderStore sends q to one worker after another until one responds. The order of the workers
+// depends on the inode of s, so that different directories are listed by different workers.
 func (c *Client) listUnderStore(
 	ctx context.Context, s *dfs.FileStatus, q *pb.ListUnderStoreRequest,
 ) (response *pb.ListUnderStoreResponse, err error) {

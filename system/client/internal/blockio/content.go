@@ -17,7 +17,7 @@ var probeDataLost = host.NewProbe("a read fails with DataLost")
 
 // Limits for finding a block.
 const (
-	maxCandidates  = 4   // workers tried per round for a persisted block
+	maxCandidates  = 4   // workers tried for a persisted block before backing off
 	locateAtOnce   = 256 // blocks per LocateBlocks request
 	maxKnownBlocks = 4096
 )
@@ -33,11 +33,13 @@ type content struct {
 	throttle Throttle     // may be nil
 	verified *VerifiedSet // may be nil
 
-	mu      sync.Mutex
-	ref     *pb.FileRef               // immutable; replaced when the file becomes persisted
-	holders map[uint32][]dfs.WorkerID // for unpersisted files; limited to maxKnownBlocks
-	part    *localExtent              // the last extent opened for short-circuit reads, or nil
-	closed  bool                      // close was called
+	mu  sync.Mutex
+	ref *pb.FileRef // never modified, but replaced when the file becomes persisted
+	// holders caches the workers that have each block of an unpersisted file. It has about
+	// maxKnownBlocks entries at most.
+	holders map[uint32][]dfs.WorkerID
+	part    *localExtent // the last extent opened for short-circuit reads, or nil
+	closed  bool         // close was called
 }
 
 func newContent(c *Client, status *dfs.FileStatus) *content {
@@ -57,8 +59,8 @@ func refOf(s *dfs.FileStatus) *pb.FileRef {
 	}
 }
 
-// fileRef returns the current reference. Call it for each request, because an open file may become
-// persisted.
+// fileRef returns the description of the file that requests to workers carry. Call it for each
+// request, because the description changes if the file becomes persisted while it is open.
 func (t *content) fileRef() *pb.FileRef {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -80,9 +82,12 @@ func (t *content) blockAt(offset int64) (index uint32, end int64) {
 	return index, min(int64(index+1)*size, t.status.Length)
 }
 
-// candidates returns the workers to try for a block, best first: the highest-ranked ones for a
-// persisted file, and all live holders otherwise. Instead of an empty list it returns Unavailable
-// (retry), Stale (reopen the file) or DataLost.
+// candidates returns the workers to try for a block, best first. For a persisted file, these are
+// the workers that rank highest for the block, since any worker can fetch it. For other files, they
+// are the live workers that hold the block.
+//
+// The list is never empty. If there is no worker, the error is Unavailable (retry), Stale (reopen
+// the file) or DataLost.
 func (t *content) candidates(ctx context.Context, index uint32) ([]*Worker, error) {
 	live, err := t.c.core.workers.get(ctx)
 	if err != nil {
@@ -105,8 +110,9 @@ func (t *content) candidates(ctx context.Context, index uint32) ([]*Worker, erro
 	return t.withoutHolder(ctx, index, live)
 }
 
-// holderUnavailable handles a block whose holders are all missing from the worker list. The list
-// may be older than the block map, so both are refreshed and the error is retryable.
+// holderUnavailable returns the error for a block whose holders are all missing from the cached
+// worker list. Either the list or the block's locations may be out of date, so it invalidates both
+// and returns a retryable error.
 func (t *content) holderUnavailable(index uint32, holders []dfs.WorkerID) error {
 	t.forget(index)
 	t.c.core.workers.invalidate()
@@ -114,8 +120,8 @@ func (t *content) holderUnavailable(index uint32, holders []dfs.WorkerID) error 
 		"block %d is held by %v, which is not live: try again in a moment", index, holders)
 }
 
-// fetchers returns the workers that should fetch a block from the under store, with suspected ones
-// last.
+// fetchers returns the workers that should fetch a block from the under store, best first. Workers
+// that have failed recently come last.
 func (t *content) fetchers(live *placement.Ring, index uint32) ([]*Worker, error) {
 	workers := t.c.core.workers
 	hot := int(t.status.HotReplicas)
@@ -126,7 +132,8 @@ func (t *content) fetchers(live *placement.Ring, index uint32) ([]*Worker, error
 	}
 	if hot = min(hot, len(ranked)); hot > 1 {
 		first := int(t.hotOffset % uint32(hot))
-		// Copy, because rankings are shared.
+		// Rotate the hot replicas to spread readers over them. Work on a copy, because the ranking
+		// is shared.
 		ranked = slices.Concat(ranked[first:hot], ranked[:first], ranked[hot:])
 	}
 	return ranked[:min(len(ranked), maxCandidates)], nil
@@ -185,7 +192,8 @@ func (t *content) holdersOf(ctx context.Context, index uint32) ([]dfs.WorkerID, 
 		return holders, nil
 	}
 	count := min(max(t.status.Blocks(), index+1)-index, locateAtOnce)
-	// Locate by ID, so that the master waits for workers that are still registering.
+	// Locate by inode rather than by path, because the master then waits for workers that are still
+	// registering their blocks.
 	blocks, err := t.c.Locate(ctx, &pb.LocateBlocks{
 		Inode: uint64(t.status.ID), Version: t.status.Version, First: index, Count: count,
 	})

@@ -18,7 +18,7 @@ func cachedFile() *dfs.FileStatus {
 	return &dfs.FileStatus{ID: 7, Version: 2, Path: "/f", Name: "f", Length: 2500, BlockSize: 1000, Completed: true}
 }
 
-// blockWorld scripts the master's responses to content.
+// blockWorld is a fake master that describes the workers and the block locations of one file.
 type blockWorld struct {
 	workers  string              // in the format of workersResponse
 	holders  map[uint32][]string // by block
@@ -63,7 +63,7 @@ func TestCandidates(t *testing.T) {
 	}
 	for name, tt := range map[string]struct {
 		world blockWorld
-		want  string // sorted IDs
+		want  string // the expected worker IDs, sorted
 		kind  dfs.Kind
 		words string
 	}{

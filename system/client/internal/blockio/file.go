@@ -22,15 +22,16 @@ type File struct {
 	stop context.CancelFunc // cancels ctx
 	o    Options
 
-	// mu guards the next four fields. content is replaced only while delivered is false, or by a
-	// copy of the same data. A read from replaced content is repeated (see deliver).
+	// mu guards the next four fields. content is replaced by a newer version only while delivered
+	// is false, or if the newer version is a copy of the same data. A read whose content was
+	// replaced meanwhile is repeated (see deliver).
 	mu        sync.Mutex
 	content   *content
 	delivered bool // bytes of content have been returned
-	reopened  bool // the one permitted reopen has been used up
+	reopened  bool // the File may no longer switch to a version with other data
 	closed    bool
 
-	prefetcher *prefetcher // for ReadAt and ReadRange
+	prefetcher *prefetcher // prefetches for strided ReadAt and ReadRange calls
 
 	reopenMu *host.Mutex // held while looking for a newer version
 
@@ -38,7 +39,8 @@ type File struct {
 	pos    int64
 	window int64
 	ahead  *rangeReader // the reader at pos, or nil
-	// stripes continue where ahead ends, and are dropped with it.
+	// stripes are readers for the ranges that follow the range of ahead, each from one replica.
+	// They are closed when ahead is dropped.
 	stripes []*rangeReader
 }
 
@@ -148,8 +150,8 @@ func (f *File) readFrom(ctx context.Context, t *content, p []byte, offset int64)
 	return n, nil
 }
 
-// deliver records that bytes of t are about to be returned. It returns false if t has been
-// replaced, in which case they must be discarded.
+// deliver records that bytes of the version t are about to be returned to the caller. It returns
+// false if the File has switched to another version, in which case the bytes must be discarded.
 func (f *File) deliver(t *content) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -160,12 +162,12 @@ func (f *File) deliver(t *content) bool {
 	return true
 }
 
-// reopen switches to the current version if cause is Stale, and reports whether the caller should
-// read again.
+// reopen switches to the file's current version if cause is Stale, and reports whether the caller
+// should read again.
 //
-// To avoid mixing versions, it does so only once and only if no bytes have been returned, unless
-// the new file is a marked copy of the same data. It ignores the sync interval, because the change
-// may have happened in the under store.
+// To avoid mixing versions, it switches only once, and only if no bytes have been returned yet. The
+// exception is a new version that is marked as a copy of the same data. The lookup always syncs
+// with the under store, because the file may have been changed there.
 func (f *File) reopen(ctx context.Context, stale *content, cause error) bool {
 	if !dfs.IsKind(cause, dfs.Stale) || f.reopenMu.Lock(ctx) != nil {
 		return false
@@ -175,7 +177,7 @@ func (f *File) reopen(ctx context.Context, stale *content, cause error) bool {
 	replaced, refused := f.content != stale, f.reopened
 	f.reopened = true
 	f.mu.Unlock()
-	if replaced { // by another reader
+	if replaced { // Another reader has already switched versions.
 		return true
 	}
 	now, err := f.c.Follow(ctx, stale.status.Path, &session.StatOptions{SyncInterval: new(time.Duration)})

@@ -25,17 +25,19 @@ type VerifiedSet struct {
 
 // cacheFile identifies a worker's cache file in a particular state. The zero value means none.
 type cacheFile struct {
-	address string // of the worker
+	address string // the address of the worker
 	path    string
 	stamp   host.FileStamp
 	length  int64
 }
 
-// stampGranularity is how old a file's last change must be for its stamp to be reliable. Some file
-// systems give the same ctime to changes within one clock tick.
+// stampGranularity is how old a file's last change must be before its ctime can be trusted to
+// reveal further changes. Some file systems give the same ctime to all changes within one clock
+// tick.
 const stampGranularity = 20 * time.Millisecond
 
-// identify returns the identity of file. Call it before reading from the file.
+// identify records the current state of an open cache file, so that later changes can be detected.
+// It returns the zero value if that is not possible. Call it before reading from the file.
 func (c *VerifiedSet) identify(h host.Host, address, path string, file host.ReadOnlyFile) cacheFile {
 	if c == nil {
 		return cacheFile{}
@@ -77,8 +79,9 @@ func (c *VerifiedSet) add(part *localExtent, offset, n int64) {
 	}
 }
 
-// Whole returns the path and stamp of the cache file if all of it has been verified. The
-// verification holds as long as the file has that stamp.
+// Whole returns the path and stamp of the cache file if all of its chunks have been verified. The
+// result is valid only while the file still has that stamp, which changes when the file is
+// modified.
 func (c *VerifiedSet) Whole() (path string, stamp host.FileStamp, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,7 +98,8 @@ func (c *VerifiedSet) Holder() string {
 	return c.file.address
 }
 
-// HeldBy returns a set that names a worker but has no verified chunks.
+// HeldBy returns a VerifiedSet that records only the address of the worker that owns the cache
+// file.
 func HeldBy(address string) *VerifiedSet { return &VerifiedSet{file: cacheFile{address: address}} }
 
 // AcquireBackingFile implements fuseclient.Client.AcquireBackingFile.

@@ -7,17 +7,17 @@ import (
 	"github.com/forebay/forebay/system/placement"
 )
 
-// replicaPicker assigns distinct workers to the replicas of one block, in rank order. It skips
-// decommissioning workers, and workers that have failed since the last refresh. It is not safe for
-// concurrent use.
+// replicaPicker chooses a different worker for each replica of one block, in the order of the
+// block's placement ranking. It skips decommissioning workers, and workers that have failed since
+// the last call of refresh. It is not safe for concurrent use.
 type replicaPicker struct {
 	c     *engine
 	block dfs.BlockID
 
 	live   *placement.Ring
-	ranked []*Worker // a prefix of the ranking, extended on demand
+	ranked []*Worker // the best-ranked workers; take extends the list if necessary
 	inUse  map[dfs.WorkerID]bool
-	failed map[dfs.WorkerID]bool // since the last refresh
+	failed map[dfs.WorkerID]bool // workers that have failed since the last refresh
 }
 
 // newReplicaPicker ranks the live workers for a block.
@@ -41,7 +41,8 @@ func (p *replicaPicker) refresh(ctx context.Context) error {
 // initialRanked is the number of workers ranked at first, which is enough for nearly all writes.
 const initialRanked = 8
 
-// rank ranks the first n workers, with suspected ones last.
+// rank sets p.ranked to the n best workers for the block, with those that have failed recently
+// last.
 func (p *replicaPicker) rank(n int) { p.ranked = p.c.workers.preferred(p.live.Rank(p.block, n)) }
 
 // take returns the best eligible worker, or nil.

@@ -12,10 +12,14 @@ import (
 // This file reads many ranges, or one long one, from several workers in parallel.
 
 const (
-	stripeBytes     = 4 << 20 // the unit of striping across replicas; fits a stream's window
-	workersAtOnce   = 4       // parallel requests per read
-	rangesInRequest = 4096    // workers accept 10,000
-	parallelRounds  = 2       // the second round avoids workers that failed in the first
+	// stripeBytes is the amount of a long read that goes to one replica before the next replica is
+	// used. It fits into a gRPC stream's flow control window.
+	stripeBytes     = 4 << 20
+	workersAtOnce   = 4    // parallel requests per read
+	rangesInRequest = 4096 // ranges per Read request; workers accept up to 10,000
+	// parallelRounds is the number of parallel attempts before ranges are read one by one. The
+	// second attempt avoids the workers that failed in the first.
+	parallelRounds = 2
 )
 
 // Range is a byte range and its buffer.
@@ -54,8 +58,9 @@ func (t *content) within(r Range) []byte {
 	return r.Data[:min(int64(len(r.Data)), max(t.status.Length-r.Offset, 0))]
 }
 
-// piece is the unread part of a range within one stripe. It shrinks only by verified bytes, so a
-// retry continues where the failure occurred.
+// piece is the unread part of a requested range. It never crosses a multiple of stripeBytes or a
+// block boundary. It advances only over verified bytes, so a retry continues where the failure
+// occurred.
 type piece struct {
 	offset int64
 	buf    []byte
@@ -82,8 +87,8 @@ func (t *content) split(ranges []Range) (pieces []*piece) {
 	return pieces
 }
 
-// readPieces reads all pieces. Those that the parallel rounds leave are read one by one, with full
-// retries and error handling.
+// readPieces reads all pieces, first in parallel from several workers. Pieces that are still unread
+// after that are read one by one, with retries and error reporting.
 func (t *content) readPieces(ctx context.Context, readType dfs.ReadType, pieces []*piece) error {
 	for range parallelRounds {
 		pieces = t.readParallel(ctx, readType, pieces)
@@ -112,19 +117,20 @@ func (t *content) readStriped(ctx context.Context, readType dfs.ReadType, p []by
 	return len(p)
 }
 
-// rangeBatch is the pieces of one request.
+// rangeBatch holds the pieces that are read from one worker in one request.
 type rangeBatch struct {
 	worker *Worker
 	pieces []*piece
 }
 
-// readParallel requests each piece once, and returns the unfinished ones in order. It drops errors;
-// a persistent one recurs in the fallback.
+// readParallel requests each piece once, and returns the unfinished pieces in order. It ignores
+// errors, because the caller retries those pieces one by one and sees any persistent error then.
 func (t *content) readParallel(ctx context.Context, readType dfs.ReadType, pieces []*piece) []*piece {
 	core := t.c.core
 	group := host.NewGroup(core.Host, workersAtOnce)
 	for _, e := range t.batches(ctx, readType, pieces) {
-		_ = group.Go(ctx, "read-ranges", func() error { // Pieces that are not started are returned.
+		// If Go fails, the batch's pieces stay unfinished and are returned.
+		_ = group.Go(ctx, "read-ranges", func() error {
 			if err := t.fetch(ctx, readType, e); err != nil && ctx.Err() == nil {
 				core.Counters.Failovers.Add(1)
 				if dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded) {
@@ -134,7 +140,8 @@ func (t *content) readParallel(ctx context.Context, readType dfs.ReadType, piece
 			return nil
 		})
 	}
-	_ = group.Wait(context.WithoutCancel(ctx)) // The goroutines write to the caller's buffers until they end.
+	// Wait even if ctx has ended, because the goroutines write to the caller's buffers.
+	_ = group.Wait(context.WithoutCancel(ctx))
 	return slices.DeleteFunc(pieces, (*piece).done)
 }
 
@@ -188,9 +195,10 @@ func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *rangeBatc
 	return nil
 }
 
-// stripeWorkers returns the workers across which the block at offset may be striped, or nil. For a
-// persisted file, the number comes from the status, so that no extra worker fetches the block and
-// reads work without a leader.
+// stripeWorkers returns the workers across which reads of the block at offset may be striped, or
+// nil on error. For a persisted file, it returns only as many workers as the file's status calls
+// for replicas. That needs no request to the master, and makes no additional worker fetch the block
+// from the under store.
 func (t *content) stripeWorkers(ctx context.Context, offset int64) []*Worker {
 	index, _ := t.blockAt(offset)
 	all, err := t.candidates(ctx, index)
@@ -201,14 +209,15 @@ func (t *content) stripeWorkers(ctx context.Context, offset int64) []*Worker {
 	if t.fileRef().Persisted {
 		n = min(n, max(int(t.status.ReplicationMin), int(t.status.HotReplicas), 1))
 	}
-	for n > 1 && t.c.core.workers.suspected(all[n-1].Address) { // Suspected workers are last.
+	// Leave out workers that have failed recently, which are at the end.
+	for n > 1 && t.c.core.workers.suspected(all[n-1].Address) {
 		n--
 	}
 	return all[:n]
 }
 
-// replicaAt returns the replica for the stripe at offset. All clients choose alike, which keeps
-// each replica's stripes warm.
+// replicaAt returns the replica that serves the stripe at offset. All clients make the same choice,
+// so each worker is repeatedly asked for the same stripes and keeps them warm.
 func replicaAt(replicas []*Worker, offset int64) *Worker {
 	return replicas[offset/stripeBytes%int64(len(replicas))]
 }

@@ -25,10 +25,10 @@ type rangeStream struct {
 	stream pb.Data_ReadClient
 	cancel context.CancelFunc
 	page   *rpc.ReadPage
-	pieces [][]byte        // of page
+	pieces [][]byte        // the data of page, as the slices in which it arrived
 	rest   [][]byte        // the unconsumed pieces; none is empty
 	joined *rpc.PageBuffer // the buffer returned by whole
-	next   int64           // file offset after rest
+	next   int64           // the file offset of the first byte not yet received
 	end    int64
 	served bool // a chunk has been received
 	stall  *stallDetector
@@ -116,7 +116,8 @@ func (s *rangeStream) whole() []byte {
 // Unavailable if the worker stalled or ended early, Unknown for unrequested bytes, and Corrupted
 // for a checksum mismatch. After an error the stream can only be closed.
 func (s *rangeStream) receive() error {
-	err := s.stall.during(func() error { return s.stream.RecvMsg(s.page) }) // This frees the previous page.
+	// RecvMsg frees the data that s.page held before.
+	err := s.stall.during(func() error { return s.stream.RecvMsg(s.page) })
 	switch {
 	case err != nil && s.stall.stalled.Load():
 		return stalledError("read from worker", s.worker.Address, "sent nothing", s.stall)
@@ -163,30 +164,31 @@ func (s *rangeStream) close() {
 	s.joined, s.rest, s.pieces = nil, nil, nil
 }
 
-// rangeReader reads a range within one block, failing over between workers. Each stream starts at
-// the first undelivered byte. A round tries every candidate once, with backoff between rounds.
-// Without progress it gives up when the context or Config.Timeout ends, or on a permanent error.
+// rangeReader reads a range within one block, failing over between workers. After a failure, it
+// continues on the next worker at the first undelivered byte. Once it has tried all workers that
+// may have the block, it backs off and starts another round.
 //
-// It is not safe for concurrent use.
+// It gives up on a permanent error, when the context ends, or after Config.Timeout without
+// progress. It is not safe for concurrent use.
 type rangeReader struct {
 	ctx      context.Context
 	content  *content
 	readType dfs.ReadType
 	prefetch int64
-	index    uint32 // of the block
+	index    uint32 // the index of the block
 	next     int64  // file offset of the next byte to deliver
 	end      int64
-	reserved int64 // share of the readahead budget
+	reserved int64 // bytes reserved in the client's readahead budget
 
 	stream     *rangeStream
-	candidates []*Worker // not yet tried in this round
+	candidates []*Worker // workers not yet tried in this round
 	retry      session.Retrier
 	last       error // why the last worker failed
 	progress   bool  // bytes were delivered since the last failure
 }
 
 // newRangeReader returns a reader for [offset, end), truncated at the end of the block. prefetch is
-// a readahead hint for the worker. The caller must close it.
+// a readahead hint for the worker. The caller must close the reader.
 func (t *content) newRangeReader(
 	ctx context.Context, offset, end int64, readType dfs.ReadType, prefetch int64,
 ) *rangeReader {
@@ -263,8 +265,8 @@ func (r *rangeReader) close() {
 	}
 }
 
-// open opens a stream to the next candidate, starting a new round if necessary. Its errors are
-// final.
+// open opens a stream to the next candidate worker, and looks the candidates up again if all have
+// been tried. It retries internally, so the caller must not retry an error.
 func (r *rangeReader) open() error {
 	for r.stream == nil {
 		if len(r.candidates) == 0 {
@@ -293,8 +295,8 @@ func (r *rangeReader) request() *pb.ReadRequest {
 	}
 }
 
-// nextRound looks up the candidates again, after a backoff unless this is the first round. It fails
-// if the last error is permanent.
+// nextRound looks up the workers that may have the block. Unless this is the first lookup, it backs
+// off first. It fails if the last worker's error was permanent.
 func (r *rangeReader) nextRound() error {
 	if r.last != nil {
 		if !session.Retryable(r.last) {
@@ -316,10 +318,11 @@ func (r *rangeReader) nextRound() error {
 	return nil
 }
 
-// failed handles a worker's error. It returns nil if another worker should be tried.
+// failed handles an error from the worker w. It returns nil if another worker should be tried.
 //
-// Stale, PermissionDenied and InvalidArgument are final. NotFound means Stale for a persisted file,
-// and otherwise that only this worker has lost the block. Unreachable workers become suspected.
+// Stale, PermissionDenied and InvalidArgument end the read. For a persisted file, NotFound means
+// that the under store no longer has the file, and becomes Stale. For other files, it means that
+// only this worker has lost the block. An unreachable worker is marked as recently failed.
 func (r *rangeReader) failed(w *Worker, err error) error {
 	r.close()
 	if ended := r.ctx.Err(); ended != nil {
@@ -348,7 +351,8 @@ func (r *rangeReader) failed(w *Worker, err error) error {
 		r.last = err
 		return nil
 	}
-	// After progress, any failure starts a new search without backoff.
+	// Data was delivered since the last failure, so start over with all candidates and a new
+	// timeout, without backing off.
 	r.progress, r.candidates, r.last, r.retry = false, nil, nil, core.NewRetrier(r.ctx)
 	return nil
 }

@@ -37,7 +37,7 @@ func good(offset int64, text string) *pb.ReadResponse {
 }
 
 // TestChunksAreValidated checks that misplaced, duplicate, excess and corrupt chunks never reach
-// the reader, and their error kinds.
+// the reader, and that each causes the right kind of error.
 func TestChunksAreValidated(t *testing.T) {
 	damaged := good(10, "01234")
 	damaged.Data = []byte("01x34")
@@ -47,7 +47,7 @@ func TestChunksAreValidated(t *testing.T) {
 		end     error
 		text    string // the bytes delivered
 		kind    dfs.Kind
-		cleared bool // the worker is no longer suspected
+		cleared bool // the worker no longer counts as recently failed
 	}{
 		{"whole", []*pb.ReadResponse{good(10, "01234"), good(15, "56789")}, nil, "0123456789", 0, true},
 		{"with an empty chunk", []*pb.ReadResponse{good(10, ""), good(10, "0123456789")}, nil, "0123456789", 0, true},
@@ -97,15 +97,15 @@ func TestChunksAreValidated(t *testing.T) {
 	}
 }
 
-// TestReadFailureKinds checks, for each error kind, whether the read ends, the worker is suspected
-// and the holders are forgotten.
+// TestReadFailureKinds checks how a read reacts to each kind of error from a worker: whether it
+// ends or fails over, marks the worker as failed, and drops the block's cached locations.
 func TestReadFailureKinds(t *testing.T) {
 	for _, tt := range []struct {
 		kind      dfs.Kind
 		persisted bool
-		ends      dfs.Kind // 0 means failover
+		ends      dfs.Kind // the error that ends the read, or 0 if it fails over
 		suspected bool
-		forgotten bool // the block's holders
+		forgotten bool // the block's cached locations are dropped
 	}{
 		{dfs.Stale, true, dfs.Stale, false, false}, {dfs.PermissionDenied, true, dfs.PermissionDenied, false, false},
 		{dfs.InvalidArgument, false, dfs.InvalidArgument, false, false},

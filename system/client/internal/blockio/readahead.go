@@ -16,10 +16,11 @@ const (
 )
 
 // readaheadBudget limits the readahead of all Files of a client to Config.ReadBufferBytes. It
-// counts requested bytes, because received ones are hidden in gRPC's buffers.
+// counts requested bytes, because the received bytes sit in gRPC's buffers, where they cannot be
+// counted.
 //
-// Readers never wait for the budget, since idle open files may hold it indefinitely. A reader that
-// is refused requests at most a page.
+// Readers never wait for the budget, since idle open files may hold it indefinitely. A reader whose
+// reservation is refused requests at most one page at a time.
 type readaheadBudget struct {
 	limit int64
 
@@ -60,8 +61,8 @@ func (a *readaheadBudget) counts() (held, peak, refused int64) {
 	return a.held, a.peak, a.refused
 }
 
-// readAhead returns the reader for the next window, striping a long window across the block's
-// replicas. Stripes that are already open are used first. f.readMu must be held.
+// readAhead returns a reader for the next readahead window. A long window is striped across the
+// block's replicas, and the result is then the reader for the first stripe. f.readMu must be held.
 func (f *File) readAhead(t *content, wanted int64) *rangeReader {
 	window := max(f.window, wanted)
 	r := t.newRangeReader(f.ctx, f.pos, f.pos+window, f.o.ReadType, window)
@@ -91,12 +92,13 @@ func (f *File) openStripes(t *content, end int64) {
 			return
 		}
 		r.stream, _ = f.c.core.openRange(f.ctx, replicaAt(replicas, at), r.request())
-		r.progress = true // A failure of this worker then starts a new search.
+		// Setting progress makes the reader try all workers, without backoff, if this one fails.
+		r.progress = true
 		f.stripes, at = append(f.stripes, r), r.end
 	}
 }
 
-// release closes the reader and returns its share of the readahead budget, which close does not.
+// release closes the reader and, unlike close, also frees its reservation in the readahead budget.
 func (r *rangeReader) release() {
 	r.close()
 	r.content.c.core.readahead.release(&r.reserved)
@@ -204,8 +206,8 @@ func (f *File) peek(wanted int64) ([]byte, error) {
 	}
 }
 
-// ensureReadahead makes f.ahead cover the current position. The window doubles only after it was
-// read to its end without a seek. f.readMu must be held.
+// ensureReadahead makes f.ahead cover the current position. The readahead window doubles each time
+// the previous window was read to its end without a seek. f.readMu must be held.
 func (f *File) ensureReadahead(t *content, wanted int64) {
 	if f.ahead != nil && f.ahead.content == t && f.ahead.next < f.ahead.end {
 		return

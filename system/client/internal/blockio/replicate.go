@@ -56,14 +56,17 @@ func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, replicas int)
 	t := newContent(c, s)
 	for first := uint32(0); first < s.Blocks(); first += locateAtOnce {
 		count := min(locateAtOnce, s.Blocks()-first)
-		// Locate by version, so that the master waits for workers that are still registering.
+		// Locate by inode rather than by path, because the master then waits for workers that are
+		// still registering their blocks.
 		known, err := c.Locate(ctx,
 			&pb.LocateBlocks{Inode: uint64(s.ID), Version: s.Version, First: first, Count: count})
 		if err != nil {
 			return copied, dfs.Wrap(err, op, string(s.Path))
 		}
 		for _, b := range known {
-			if t.fileRef().Persisted { // A read has discovered this.
+			if t.fileRef().Persisted {
+				// Reading an earlier block revealed that the file has been persisted, so it needs
+				// no more replicas.
 				return copied, nil
 			}
 			n, err := t.replicateBlock(ctx, b.Index, b.Workers, replicas)

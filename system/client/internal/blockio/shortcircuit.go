@@ -25,20 +25,22 @@ import (
 // Limits for short-circuit reads.
 const (
 	maxLocalExtents = 1024            // open cache files per client
-	maxSkipExponent = 10              // a worker without local data is still asked 1 in 1,024 times
-	localTimeout    = 2 * time.Second // for OpenLocal and UpdateBackingFile
-	localBufferSize = 1 << 20         // for WriteTo
+	maxSkipExponent = 10              // at most 2^10-1 lookups in a row are skipped at a worker
+	localTimeout    = 2 * time.Second // the timeout of OpenLocal and UpdateBackingFile calls
+	localBufferSize = 1 << 20         // the size of WriteTo's buffer
 	maxLocalChunk   = 1 << 20         // the largest accepted checksum chunk
 )
 
 // shortCircuit is a client's state for short-circuit reads.
 type shortCircuit struct {
-	disk    host.SharedDisk           // nil if they are disabled
-	open    atomic.Int64              // at most maxLocalExtents
+	disk    host.SharedDisk           // nil if short-circuit reads are disabled
+	open    atomic.Int64              // the number of open cache files, at most maxLocalExtents
 	stalled atomic.Pointer[time.Time] // when descriptor passing last timed out
 
-	mu    sync.Mutex
-	skips map[string]*skipState // by address, for workers whose last response was useless
+	mu sync.Mutex
+	// skips holds, by address, the workers whose last OpenLocal response gave no readable local
+	// file.
+	skips map[string]*skipState
 
 	local sync.Map // addresses of workers known to be on this machine
 
@@ -50,7 +52,8 @@ func (n *shortCircuit) isLocal(address string) bool {
 	return ok
 }
 
-// skipState skips exponentially more lookups at a worker while they keep failing.
+// skipState is the backoff for OpenLocal calls to one worker. Each call that yields no local file
+// doubles the number of calls that are skipped afterwards.
 type skipState struct {
 	refusals int
 	skip     int // lookups to skip before the next one
@@ -65,7 +68,8 @@ func newShortCircuit(h host.Host, disabled bool) *shortCircuit {
 	return &shortCircuit{disk: disk, skips: make(map[string]*skipState)}
 }
 
-// worthAsking reports whether to send a lookup to the worker now.
+// worthAsking reports whether to call OpenLocal at the worker now, or to skip the call because
+// recent ones yielded no local file.
 func (n *shortCircuit) worthAsking(address string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -77,7 +81,8 @@ func (n *shortCircuit) worthAsking(address string) bool {
 	return false
 }
 
-// record records whether a lookup was useful.
+// record updates the backoff for a worker. useful reports whether its OpenLocal response led to a
+// readable local file.
 func (n *shortCircuit) record(address string, useful bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -99,9 +104,11 @@ type localExtent struct {
 	users   int  // reads in progress; guarded by content.mu
 	retired bool // the last user must close the file; guarded by content.mu
 
-	file       host.ReadOnlyFile
-	until      time.Time // when to look it up again, so that the worker sees the file as in use
-	address    string    // of the worker
+	file host.ReadOnlyFile
+	// until is when to repeat the OpenLocal call. The worker does not see short-circuit reads, and
+	// would otherwise consider the file unused.
+	until      time.Time
+	address    string // the address of the worker
 	from, to   int64
 	chunkBytes int64
 	checksums  []uint32 // one per chunk
@@ -149,7 +156,8 @@ func (t *content) acquireExtent(offset int64) *localExtent {
 	return nil
 }
 
-// releaseExtent ends a use of part, and discards it if it was useless.
+// releaseExtent ends a use of part. If useless is set, because a read from part has failed, the
+// extent is also discarded.
 func (t *content) releaseExtent(part *localExtent, useless bool) {
 	t.mu.Lock()
 	part.users--
@@ -163,7 +171,8 @@ func (t *content) releaseExtent(part *localExtent, useless bool) {
 	}
 }
 
-// setExtent makes part the current extent, already acquired by the caller.
+// setExtent replaces the current extent with part. The caller holds a reference to part afterwards,
+// and must call releaseExtent.
 func (t *content) setExtent(part *localExtent) {
 	t.mu.Lock()
 	part.users = 1
@@ -203,8 +212,9 @@ func (t *content) closeExtent(part *localExtent) {
 	t.c.core.shortCircuit.open.Add(-1)
 }
 
-// lookUpLocal asks the block's first candidate for the extent at offset. It returns nil on any
-// failure, which the streaming path will then report.
+// lookUpLocal asks the preferred worker for the block at offset where its cache file is, and opens
+// that file. It returns nil on any failure. The caller then streams the data, which reports any
+// real error.
 func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset int64) *localExtent {
 	sc := t.c.core.shortCircuit
 	index, _ := t.blockAt(offset)
@@ -259,8 +269,9 @@ func (t *content) openLocal(ctx context.Context, address string, readType dfs.Re
 	return part
 }
 
-// openWithToken obtains a descriptor from a worker. Any local process can block the worker's
-// socket, so after a timeout it fails immediately for a minute.
+// openWithToken obtains a descriptor for a cache file over the worker's Unix socket. Any local
+// process can block that socket, so after one timeout, all calls in the next minute fail
+// immediately.
 func (c *engine) openWithToken(path string, token []byte) (host.ReadOnlyFile, error) {
 	if at := c.shortCircuit.stalled.Load(); at != nil && c.Host.Now().Sub(*at) < time.Minute {
 		return nil, os.ErrDeadlineExceeded

@@ -123,8 +123,8 @@ func TestStalledFDServer(t *testing.T) {
 	}
 }
 
-// TestLookupBackoff checks that useless lookups become exponentially rarer without stopping, and
-// that one useful lookup resets that.
+// TestLookupBackoff checks that OpenLocal calls that yield no local file become exponentially rarer
+// but never stop, and that one successful call resets the backoff.
 func TestLookupBackoff(t *testing.T) {
 	if newShortCircuit(host.NewReal(), true).disk != nil {
 		t.Error("short-circuit reads are enabled despite the setting")

@@ -5,8 +5,8 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// sink receives a Writer's chunks, which are in order and never cross a block. After an error, only
-// abort may be called.
+// sink stores the data of a Writer as one write type requires. It receives chunks in order, and no
+// chunk crosses a block boundary. After an error, only abort may be called.
 type sink interface {
 	// write sends a chunk of block index. The caller keeps its reference to the page.
 	write(index uint32, piece chunk) error
@@ -22,14 +22,16 @@ func (w *Writer) newSink() sink {
 	case dfs.WriteThrough, dfs.WriteCacheThrough:
 		return &throughSink{w: w}
 	case dfs.WriteAsyncThrough:
-		// An overwrite honors both the file's setting and the caller's.
+		// An overwritten file has its own durable replica count. Use the higher of that and the
+		// caller's.
 		return &blockSink{w: w, replicas: max(int(w.status.ReplicationDurable), int(w.o.DurableReplicas), 1)}
 	default:
 		return &blockSink{w: w, replicas: 1}
 	}
 }
 
-// newUpload returns an upload to the workers of p. It connects with its first chunk.
+// newUpload returns an upload to a worker chosen by p. The upload connects when its first chunk is
+// sent.
 func (w *Writer) newUpload(p *replicaPicker, toUfs bool) *upload {
 	return &upload{
 		c: w.c.core, ctx: w.ctx, path: w.status.Path, picker: p, replayable: true,
@@ -47,7 +49,7 @@ type blockSink struct {
 	w        *Writer
 	replicas int
 	index    uint32
-	uploads  []*upload // for the current block
+	uploads  []*upload // one per replica of the current block
 }
 
 // write implements sink.
@@ -110,11 +112,11 @@ func (s *blockSink) abort() {
 	s.uploads = nil
 }
 
-// throughSink implements THROUGH and CACHE_THROUGH. One worker streams the whole file to the under
-// store. With CACHE_THROUGH, each block is also cached on its first-ranked worker, on a best-effort
-// basis.
+// throughSink implements THROUGH and CACHE_THROUGH. The main upload sends the whole file to one
+// worker, which writes it to the under store. With CACHE_THROUGH, side uploads also send each block
+// to the worker that should cache it, on a best-effort basis.
 //
-// The main stream can fail over only within the first maxReplayBytesPerUpload of the file.
+// The main upload can fail over only within the first MaxReplayBytesPerUpload bytes of the file.
 type throughSink struct {
 	w     *Writer
 	main  *upload
@@ -122,7 +124,8 @@ type throughSink struct {
 	side  *upload // caches the current block on another worker; may be nil
 }
 
-// write implements sink. Only a failure of the main stream is an error.
+// write implements sink. It fails only if the upload to the under store fails, and ignores failures
+// to cache the chunk.
 func (s *throughSink) write(index uint32, piece chunk) error {
 	if err := s.start(); err != nil {
 		return err
@@ -136,7 +139,8 @@ func (s *throughSink) write(index uint32, piece chunk) error {
 	return nil
 }
 
-// start creates the main upload, to the first block's worker.
+// start creates the upload that writes to the under store, unless it exists. It goes to the worker
+// that ranks first for block 0.
 func (s *throughSink) start() error {
 	if s.main != nil {
 		return nil
@@ -147,12 +151,14 @@ func (s *throughSink) start() error {
 	}
 	s.main = s.w.newUpload(p, true)
 	s.main.cache = s.cachedByMain
-	s.main.staged = s.w.status.Version > 1 // The leader publishes an overwrite only if it is still current.
+	// An overwrite is written to a temporary object. The leader moves that into place only if no
+	// later write has superseded this one.
+	s.main.staged = s.w.status.Version > 1
 	return nil
 }
 
-// cachedByMain reports whether the main worker should also cache piece. The result can change after
-// a failover.
+// cachedByMain reports whether the worker that writes to the under store should also cache piece.
+// The result can change after a failover to another worker.
 func (s *throughSink) cachedByMain(piece chunk) bool {
 	if s.w.o.WriteType != dfs.WriteCacheThrough {
 		return false
@@ -170,8 +176,8 @@ func (s *throughSink) owner(index uint32) *Worker {
 	return live.First(s.w.block(index))
 }
 
-// cacheElsewhere sends a chunk to its block's owner. A failed side upload is not restarted within
-// the block.
+// cacheElsewhere sends a chunk to the worker that should cache its block, unless that worker
+// already receives the whole file. After a failure, the rest of the block is not cached.
 func (s *throughSink) cacheElsewhere(index uint32, piece chunk) {
 	if s.side != nil && index != s.index {
 		s.endSide()
@@ -189,8 +195,8 @@ func (s *throughSink) cacheElsewhere(index uint32, piece chunk) {
 	}
 }
 
-// beginSide starts a side upload to the block's owner, unless that is the main worker or is
-// suspected.
+// beginSide starts an upload that caches a block on its first-ranked worker. It does nothing if
+// that worker already receives the whole file, or has failed recently.
 func (s *throughSink) beginSide(index uint32) {
 	owner := s.owner(index)
 	if owner == nil || owner.ID == s.main.worker.ID || s.w.c.core.workers.suspected(owner.Address) {
@@ -203,7 +209,8 @@ func (s *throughSink) beginSide(index uint32) {
 	s.side.replayable = false
 }
 
-// endSide commits the side upload and records its location. Failures are ignored.
+// endSide commits the upload that caches the current block, if any, and records the block's
+// location. Failures are ignored.
 func (s *throughSink) endSide() {
 	if s.side == nil {
 		return
@@ -217,7 +224,8 @@ func (s *throughSink) endSide() {
 	s.side = nil
 }
 
-// commit implements sink. It waits for the under store before the last side upload.
+// commit implements sink. It first waits for the under store to commit the file, and then finishes
+// caching the last block.
 func (s *throughSink) commit() error {
 	if err := s.start(); err != nil { // An empty file is also created in the under store.
 		return err

@@ -13,16 +13,18 @@ import (
 )
 
 // This file batches the lookups for short-circuit reads of small files. One OpenLocal call costs
-// more than reading such a file, so a client that reads many also looks up those likely to follow.
+// more than reading such a file, so a client that reads many small files also looks up, in the same
+// call, the files that it is likely to read next.
 const (
 	// MaxLocalFiles is the number of files in one batch.
 	MaxLocalFiles = 64
 	// maxSmallFileBytes keeps the number of checksums in a batch small.
 	maxSmallFileBytes = 1 << 20
-	// minReadsPerSecond is the rate below which nothing is batched. Looking up a file delays its
-	// eviction, so needless lookups are not free.
+	// minReadsPerSecond is the rate of small-file reads below which nothing is batched. A lookup
+	// delays the file's eviction at the worker, so files should not be looked up needlessly.
 	minReadsPerSecond = 100
-	// missRetryDelay is how long a file that was not found is not looked up again.
+	// missRetryDelay is how long to wait before looking up a file again that was not cached
+	// locally.
 	missRetryDelay = 10 * time.Second
 	// maxLocations bounds the location cache, which is cleared when it is full.
 	maxLocations = 1 << 18
@@ -34,9 +36,9 @@ type locationCache struct {
 	mu      sync.Mutex
 	entries map[dfs.FileVersion]*location
 
-	reads       int // since windowStart
+	reads       int // reads since windowStart
 	windowStart time.Time
-	batching    bool // the previous window reached minReadsPerSecond
+	batching    bool // the last minReadsPerSecond reads took less than a second
 }
 
 // location is a pending or completed lookup of one file version.
@@ -75,7 +77,8 @@ func (c *Client) ReadSmallFile(
 	if l.done.Wait(ctx) != nil || l.extent == nil {
 		return false
 	}
-	// Use each location once. The next lookup shows the worker that the file is still in use.
+	// Use each location only once. The worker does not see short-circuit reads, so only a new
+	// lookup shows it that the file is still in use.
 	cache.remove(file.File())
 	if c.core.readExtent(l.extent, p[:file.Length]) != nil {
 		return false
@@ -112,8 +115,9 @@ type pendingLocation struct {
 	file *dfs.FileStatus
 }
 
-// begin adds entries for up to MaxLocalFiles files that have none. It returns the entry of the
-// first file, which may belong to another batch, and the new entries.
+// begin adds pending cache entries for up to MaxLocalFiles of the files that have no entry. It
+// returns the entry of files[0], which another goroutine may already be looking up, and the new
+// entries, which the caller must look up.
 func (c *locationCache) begin(
 	files []*dfs.FileStatus, now time.Time, done host.Event,
 ) (first *location, batch []pendingLocation) {
@@ -143,8 +147,9 @@ func (c *locationCache) remove(version dfs.FileVersion) {
 	delete(c.entries, version)
 }
 
-// lookUpLocations sends one OpenLocal call to each worker that is known to be on this machine and
-// is the first choice for files of the batch. Errors leave the locations empty.
+// lookUpLocations groups the files of batch by their preferred worker, and sends one OpenLocal call
+// to each of those workers that is known to be on this machine. After an error, the files count as
+// not cached locally.
 func (c *Client) lookUpLocations(ctx context.Context, batch []pendingLocation) {
 	byWorker := make(map[string][]pendingLocation)
 	var addresses []string

@@ -11,13 +11,13 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// TestStallDetector checks that a step is canceled within one interval after its limit, and that
-// short steps and idle time are not stalls.
+// TestStallDetector checks that a blocked stream operation is canceled within one polling interval
+// after its time limit, and that short operations and idle time do not count as stalls.
 func TestStallDetector(t *testing.T) {
 	const interval = time.Second
 	for name, tt := range map[string]struct {
 		limit  int64
-		idle   time.Duration // before the step
+		idle   time.Duration // idle time before the first operation
 		steps  []time.Duration
 		stalls bool
 	}{
@@ -94,8 +94,9 @@ func newSearcher(c *Client, ctx context.Context) *upload {
 	return &upload{c: c.core, ctx: ctx, path: "/f"}
 }
 
-// TestSearches checks that quick failures and stalls share one search period, that a long-lived
-// stream starts a new one, and that their number is bounded.
+// TestSearches checks when an upload restarts its time limit for finding another worker. Quick
+// failures and stalls must not restart it, the failure of a long-lived stream must, and it restarts
+// at most maxSearches times.
 func TestSearches(t *testing.T) {
 	const timeout = 10 * time.Second
 	failure := dfs.Errorf(dfs.Unavailable, "write", "w:1", "x")
@@ -120,8 +121,8 @@ func TestSearches(t *testing.T) {
 			{time.Hour, false, 1, false},
 			{3 * time.Second, false, 1, false},
 			{6 * time.Second, false, 1, false},
-			{2 * time.Second, false, 1, true}, // 11 seconds in total
-			{11 * time.Second, true, 1, true}, // A stall never starts a new search.
+			{2 * time.Second, false, 1, true}, // 11 seconds have passed, which exceeds the timeout.
+			{11 * time.Second, true, 1, true}, // A stall does not restart the time limit.
 			{11 * time.Second, false, 2, false},
 		} {
 			if err := fails(step.after, step.stalled); err != nil || u.searches != step.searches ||

@@ -13,9 +13,11 @@ import (
 const (
 	patternRepeats    = 2 // equal strides before prefetching starts
 	patternMaxRepeats = 64
-	patternFirst      = 4  // reads prefetched at first; doubles each time all were used
-	patternMaxRanges  = 64 // non-contiguous ranges per request
-	patternMaxBytes   = 8 << 20
+	// patternFirst is the number of reads that are prefetched at first. The number doubles each
+	// time all prefetched reads were used.
+	patternFirst     = 4
+	patternMaxRanges = 64 // non-contiguous ranges per request
+	patternMaxBytes  = 8 << 20
 )
 
 // prefetcher detects ReadAt calls of equal length and constant stride, forwards or backwards. It
@@ -29,14 +31,14 @@ type prefetcher struct {
 
 	content  *content
 	stream   *rangeStream
-	more     []*pb.Range // ranges not yet started
+	more     []*pb.Range // requested ranges that follow the one being received
 	reserved int64       // the stream's share of the readahead budget
 
 	mu         sync.Mutex
 	last       int64 // offset of the last read
 	length     int64
 	step       int64
-	repeats    int // of the current stride
+	repeats    int // how often in a row the current stride was seen
 	needed     int // repeats required to open a stream
 	count      int // ranges in the next request
 	nextOffset int64
@@ -47,8 +49,9 @@ func newPrefetcher(h host.Host, ctx context.Context) *prefetcher {
 	return &prefetcher{readMu: host.NewMutex(h), ctx: ctx, needed: patternRepeats, count: patternFirst}
 }
 
-// learn records a read. predicted reports that the stream has it, and begin that a stream should be
-// opened for it.
+// learn records a read and updates the detected stride. predicted reports that the open stream has
+// already requested this read. begin reports that the stride has repeated often enough to open a
+// stream.
 func (p *prefetcher) learn(offset, length int64) (predicted, begin bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -79,7 +82,8 @@ func (p *prefetcher) mispredicted() {
 	p.left, p.repeats, p.count, p.needed = 0, 0, patternFirst, min(2*p.needed, patternMaxRepeats)
 }
 
-// read fills all of buffer from the stream and returns its length, or returns 0.
+// read serves a read from prefetched data. It either fills all of buffer and returns len(buffer),
+// or returns 0 if the caller must read the data itself.
 func (p *prefetcher) read(ctx context.Context, t *content, readType dfs.ReadType, buffer []byte, offset int64) int {
 	predicted, begin := p.learn(offset, int64(len(buffer)))
 	if !predicted && !begin || p.readMu.Lock(ctx) != nil {
@@ -104,7 +108,7 @@ func (p *prefetcher) read(ctx context.Context, t *content, readType dfs.ReadType
 		return 0
 	}
 	if len(p.more) == 0 && p.stream.next-p.stream.ready() == p.stream.end {
-		// Do not hold the last page for as long as the File is open.
+		// All prefetched data was read. Close the stream now to free its buffer.
 		p.drop()
 	}
 	return len(buffer)
@@ -131,8 +135,9 @@ func (p *prefetcher) fill(ctx context.Context, buffer []byte) bool {
 	return true
 }
 
-// open requests the read at offset and the predicted ones within the same block, and reports
-// whether it did. It tries only the first candidate, once. p.readMu must be held.
+// open starts a stream for the read at offset and for the predicted reads that follow it within the
+// same block, and reports whether it did. It tries only the preferred worker, and does not retry.
+// p.readMu must be held.
 func (p *prefetcher) open(ctx context.Context, t *content, readType dfs.ReadType, offset, length int64) bool {
 	p.drop()
 	index, blockEnd := t.blockAt(offset)

@@ -20,13 +20,14 @@ const (
 	maxReplayBytes          = 512 << 20
 )
 
-// Limits on failover. A search for a new worker may last Config.Timeout, and one upload makes at
-// most maxSearches.
+// Limits on failover. After a failure, an upload searches for another worker for up to
+// Config.Timeout. It makes at most maxSearches such searches.
 const (
 	maxSearches = 8
 
-	// commitStallLimit is the stall limit for a commit in the under store, which can be slow for
-	// large objects. It is two minutes with the default timeout.
+	// commitStallLimit is the number of stallDetector intervals that a commit in the under store
+	// may take, since it can be slow for large objects. That is two minutes with the default
+	// timeout.
 	commitStallLimit = 8
 )
 
@@ -42,9 +43,9 @@ func newChunk(offset int64, page *rpc.PageBuffer) chunk {
 	return chunk{offset: offset, page: page, crc32c: crc32.Checksum(page.Bytes(), castagnoli)}
 }
 
-// upload sends a sequence of chunks to one worker. If that fails while all chunks are still
-// buffered, it replays them to another. Call send for each chunk, then finish and result. close
-// must always be called. It is not safe for concurrent use.
+// upload sends a sequence of chunks to one worker. If the worker fails while all chunks are still
+// buffered, the upload resends them to another worker. Call send for each chunk, then finish and
+// result. close must always be called. An upload is not safe for concurrent use.
 type upload struct {
 	c      *engine
 	ctx    context.Context
@@ -52,13 +53,13 @@ type upload struct {
 	header *pb.WriteHeader
 	picker *replicaPicker
 	cache  func(chunk) bool // whether the worker should cache a chunk; nil means always
-	staged bool             // the worker writes a staged object, not the file's path
-	nonce  uint64           // of the current attempt's staged object
+	staged bool             // the worker writes to a temporary object instead of the file's path
+	nonce  uint64           // the random part of the temporary object's name in this attempt
 
 	worker        *Worker
 	stream        pb.Data_WriteClient
 	cancel        context.CancelFunc
-	stall         *stallDetector // for stream
+	stall         *stallDetector // watches stream
 	buffered      []chunk
 	bufferedBytes int64
 	replayable    bool
@@ -66,9 +67,9 @@ type upload struct {
 	sentLast      bool // some worker may have received the last message and committed
 	length        int64
 
-	search   *session.Retrier // nil before the first failure
-	searches int              // number started
-	steady   time.Time        // when the current stream finished its replay
+	search   *session.Retrier // times the search for another worker; nil before the first failure
+	searches int              // the number of searches started
+	steady   time.Time        // when the buffered chunks had been resent on the current stream
 }
 
 // send sends a chunk without waiting for an acknowledgment. After an error, only close may be
@@ -207,9 +208,9 @@ func (u *upload) restart(failure error) error {
 	}
 }
 
-// beginSearch starts a new search period if the failed stream had worked for longer than
-// Config.Timeout and did not stall. Otherwise the current period continues, so that workers that
-// keep failing cannot extend it forever.
+// beginSearch restarts the time limit for finding another worker, if the failed stream had worked
+// for longer than Config.Timeout and did not stall. Otherwise the running time limit stays in
+// force, so that workers that keep failing cannot prolong the write forever.
 func (u *upload) beginSearch(failure error) error {
 	stalled := u.stall != nil && u.stall.stalled.Load()
 	served := !u.steady.IsZero() && u.c.Host.Now().Sub(u.steady) > u.c.Config.Timeout
@@ -224,7 +225,7 @@ func (u *upload) beginSearch(failure error) error {
 	return nil
 }
 
-// searchFailed disconnects and returns the final error of a search.
+// searchFailed disconnects, and returns the error for a write that no worker has accepted in time.
 func (u *upload) searchFailed(failure error) error {
 	u.disconnect()
 	return &dfs.Error{Kind: dfs.KindOf(failure), Op: "write", Path: string(u.path), Err: failure,
@@ -291,7 +292,9 @@ func (u *upload) replay(w *Worker) error {
 	}
 	u.stream, u.cancel, u.stall = stream, cancel, u.c.newStallDetector(inner, cancel)
 	header := u.header
-	if u.staged { // Use a new object, because an earlier worker may still be writing or removing its own.
+	if u.staged {
+		// Use a new temporary object, because an earlier worker may still be writing or removing
+		// the previous one.
 		u.nonce = u.c.Host.Rand().Uint64() | 1
 		header = protobuf.CloneOf(header)
 		header.Staged = u.nonce
@@ -327,7 +330,8 @@ func (u *upload) transmitLast() error {
 	return u.message(&pb.WriteRequest{Last: true})
 }
 
-// message sends one message. If that fails, it gets the reason from the receiving side.
+// message sends one message. If the send fails, it receives the worker's response, because gRPC
+// reports the cause only there.
 func (u *upload) message(m any) error {
 	if u.stall.during(func() error { return u.stream.SendMsg(m) }) == nil {
 		return nil

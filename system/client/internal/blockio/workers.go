@@ -15,15 +15,16 @@ import (
 // Worker describes a worker of the cluster.
 type Worker = placement.Worker
 
-// suspicionPeriod is how long a failed worker is tried last. It matches the time that the master
-// takes to declare a worker lost.
+// suspicionPeriod is how long a worker that has failed is tried only after all others. It matches
+// the time that the master takes to declare a worker lost.
 const suspicionPeriod = 10 * time.Second
 
-// minListAge limits how often failures cause a refresh.
+// minListAge is the shortest interval between refreshes of the worker list, however many requests
+// fail.
 const minListAge = 200 * time.Millisecond
 
-// refreshTimeout limits a refresh while an old list exists, and is also the pause after a failed
-// one.
+// refreshTimeout limits a refresh of the worker list if an old list can be used instead. It is also
+// the pause after a failed refresh.
 const refreshTimeout = time.Second
 
 // workerList caches the live workers and tracks which have failed recently. The last list stays in
@@ -35,18 +36,21 @@ type workerList struct {
 
 	mu         sync.Mutex
 	live       *placement.Ring // nil until the first load
-	version    uint64          // of live; 0 if it is partial or missing
+	version    uint64          // the version of live, or 0 if live is partial or missing
 	loaded     time.Time
-	retryAfter time.Time            // no refresh before this time
-	stale      bool                 // a failure or a different version was seen
-	suspects   map[string]time.Time // when the suspicion ends, by address
+	retryAfter time.Time // no refresh before this time
+	stale      bool      // a worker has failed, or the leader has reported another version
+	// suspects maps the addresses of recently failed workers to the time until which they are tried
+	// last.
+	suspects map[string]time.Time
 }
 
 func newWorkerList(c *session.Conn) *workerList {
 	return &workerList{c: c, loading: host.NewMutex(c.Host)}
 }
 
-// observe records the list version from a leader's response. Zero means that there was none.
+// observe records the version of the worker list that a response from the leader carried. Zero
+// means that the response had no version.
 func (w *workerList) observe(version uint64) {
 	if version == 0 {
 		return
@@ -125,8 +129,8 @@ func (w *workerList) refresh(ctx context.Context, old *placement.Ring) (*placeme
 	return old, nil
 }
 
-// load fetches the list with the client's own identity. The first, large response is not batched.
-// w.loading must be held.
+// load fetches the worker list with the client's own identity. The first request is sent unbatched,
+// because its response is large. w.loading must be held.
 func (w *workerList) load(ctx context.Context) (*placement.Ring, error) {
 	w.mu.Lock()
 	live, known := w.live, w.version
@@ -149,7 +153,9 @@ func (w *workerList) load(ctx context.Context) (*placement.Ring, error) {
 			return nil, err
 		}
 		if result.WorkersPartial {
-			live, version = live.Union(old), 0 // The next request must fetch the whole list.
+			// A new leader does not know all workers yet. Keep the old ones too, and fetch the
+			// whole list again next time.
+			live, version = live.Union(old), 0
 		}
 	}
 	w.mu.Lock()
@@ -212,14 +218,15 @@ func (w *workerList) suspected(address string) bool {
 	return w.c.Host.Now().Before(w.suspects[address])
 }
 
-// suspectedCount returns an upper bound on the number of suspected workers.
+// suspectedCount returns an upper bound on the number of workers that have failed recently.
 func (w *workerList) suspectedCount() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.suspects)
 }
 
-// preferred returns ranked with the suspected workers moved to the end, otherwise in order.
+// preferred returns ranked with the recently failed workers moved to the end. The order is
+// otherwise unchanged.
 func (w *workerList) preferred(ranked []*Worker) []*Worker {
 	w.mu.Lock()
 	defer w.mu.Unlock()

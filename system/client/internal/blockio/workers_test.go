@@ -15,7 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// workersResponse returns a worker list with one worker per letter. Capital letters are live.
+// workersResponse returns a worker list with one worker per letter of names. A capital letter
+// stands for a live worker, and a small letter for a lost one.
 func workersResponse(names string) (*pb.ResultBatch, error) {
 	r, p := &pb.Result{WorkersVersion: 1}, &pb.Placement{}
 	for _, n := range names {
@@ -44,8 +45,8 @@ func names(workers []Worker) (all string) {
 
 func isListWorkers(op *pb.Operation) bool { return op.GetListWorkers() != nil }
 
-// TestWorkerListAge checks when the list is refreshed: when it is old, and sooner after a failure,
-// when it is empty or when the clock was set back.
+// TestWorkerListAge checks that the worker list is refreshed after WorkerListAge. It must be
+// refreshed sooner if a worker has failed, if the list is empty, or if the clock was set back.
 func TestWorkerListAge(t *testing.T) {
 	list := "ABc"
 	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) { return workersResponse(list) }
@@ -63,13 +64,15 @@ func TestWorkerListAge(t *testing.T) {
 			{time.Second, nil, false},
 			{999 * time.Millisecond, nil, false},
 			{time.Millisecond, nil, true},
-			{100 * time.Millisecond, func() { w.suspect("A:1") }, false}, // within minListAge
+			// The list is younger than minListAge.
+			{100 * time.Millisecond, func() { w.suspect("A:1") }, false},
 			{100 * time.Millisecond, nil, true},
-			{250 * time.Millisecond, nil, false}, // The refresh has cleared the failure.
+			{250 * time.Millisecond, nil, false}, // After the refresh, the list is no longer stale.
 			{0, w.invalidate, true},
 			{199 * time.Millisecond, w.invalidate, false},
 			{time.Millisecond, func() { list = "c" }, true},
-			{200 * time.Millisecond, func() { list = "ABc" }, true}, // The list was empty.
+			// An empty list is refreshed after minListAge.
+			{200 * time.Millisecond, func() { list = "ABc" }, true},
 			{200 * time.Millisecond, nil, false},
 			// The clock was set back by an hour.
 			{0, func() { w.with(func() { w.loaded = h.Now().Add(time.Hour) }) }, true},
@@ -109,8 +112,8 @@ func (w *workerList) with(f func()) {
 	f()
 }
 
-// TestWorkerListWithoutMaster checks that an old list stays in use while the master hangs, with
-// only one caller waiting, and that callers fail if there is none.
+// TestWorkerListWithoutMaster checks that an old worker list stays in use while the master hangs,
+// and that only one caller waits for the refresh. Without an old list, callers must fail.
 func TestWorkerListWithoutMaster(t *testing.T) {
 	var h host.Host
 	hung := false
@@ -171,7 +174,7 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 					ctx, limit = bounded, d
 				}
 				done := host.NewGroup(v, 0)
-				for range 3 { // They queue at the lock, and must share one timeout.
+				for range 3 { // The callers wait for the same lock, and their timeouts must not add up.
 					_ = done.Go(context.Background(), "first", func() error {
 						if spent := clienttest.Took(v, func() { _, err = w.get(ctx) }); spent > limit+time.Second {
 							t.Errorf("waited %v, has %v", spent, limit)
@@ -188,8 +191,8 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 		})
 }
 
-// TestSuspects checks that a failed worker is tried last until it serves or the suspicion ends, and
-// that the set of suspects stays bounded.
+// TestSuspects checks that a failed worker is tried last until it serves data again or
+// suspicionPeriod has passed, and that old failures are forgotten.
 func TestSuspects(t *testing.T) {
 	inVirtualTime(t, session.Config{}, clienttest.Scripts{nil}, func(
 		h host.Host, c *Client, _ []*clienttest.FakeMaster,
@@ -214,7 +217,7 @@ func TestSuspects(t *testing.T) {
 			{func() { _ = h.Sleep(context.Background(), suspicionPeriod/2); w.suspect("a:1") }, "cdeab"},
 			{func() { w.clearSuspicion("a:1") }, "acdeb"},
 			{func() { w.clearSuspicion("unknown:1") }, "acdeb"},
-			// b's time is over.
+			// By now, suspicionPeriod has passed since b failed.
 			{func() { w.suspect("a:1"); _ = h.Sleep(context.Background(), suspicionPeriod/2) }, "bcdea"},
 			{func() {
 				for _, r := range ranked {
@@ -290,8 +293,8 @@ func TestPickerAgainstModel(t *testing.T) {
 	})
 }
 
-// TestWorkerListVersion checks that the list is refetched only when responses carry a different
-// version, or none.
+// TestWorkerListVersion checks that the worker list is not refetched while the leader's responses
+// carry its current version, and is refetched if they carry another version or none.
 func TestWorkerListVersion(t *testing.T) {
 	list, got := "AB", uint64(0)
 	script := func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {

@@ -30,12 +30,12 @@ type Writer struct {
 
 	page                     *rpc.PageBuffer // the page being filled, or nil
 	filled                   int             // bytes in page
-	length                   int64           // including page
+	length                   int64           // bytes written, including those in page
 	blocks                   map[uint32][]string
 	fingerprint              string
-	staged                   uint64 // nonce of the staged object in the under store, or 0
+	staged                   uint64 // identifies the temporary object of an overwrite in the under store, or 0
 	baseModTime, writtenTime int64  // see SetBuffered
-	err                      error  // sticky
+	err                      error  // the first error, which all later calls return
 	done                     bool
 }
 
@@ -204,7 +204,7 @@ func (w *Writer) Abort() {
 	w.end(true)
 }
 
-// commit commits the sink and then sends CompleteFile, which makes the file visible.
+// commit waits until the data is stored, and then sends CompleteFile, which makes the file visible.
 func (w *Writer) commit() error {
 	err := w.flush()
 	if err == nil {
@@ -226,7 +226,8 @@ func (w *Writer) commit() error {
 	}
 	ctx, route := w.ctx, session.Batched
 	if copying := ufs.RenameTime(w.length); w.staged != 0 && copying > 0 {
-		// An object store copies the staged object.
+		// The leader renames the temporary object into place, and an object store does that by
+		// copying it. So send the request unbatched, and allow more time.
 		route = session.Unary
 		if created := w.c.core.Sessions[session.Batched].Current(); created != nil {
 			complete.CreateSession = created.ID
@@ -242,8 +243,8 @@ func (w *Writer) commit() error {
 	return err
 }
 
-// end releases all resources and then, if abandon is set, sends AbandonFile. That uses its own
-// timeout, because the Writer's context may have ended.
+// end releases all resources and then, if abandon is set, sends AbandonFile. The request has its
+// own timeout, because the Writer's context may have ended.
 func (w *Writer) end(abandon bool) {
 	w.done = true
 	w.sink.abort()
@@ -259,13 +260,14 @@ func (w *Writer) end(abandon bool) {
 	if !abandoned.send(ctx) {
 		abandoned.retryInBackground()
 	} else if dfs.IsKind(w.err, dfs.AlreadyExists) {
-		// Load the entry that was in the way.
+		// The under store has an entry at this path that the master did not know. Sync it into the
+		// namespace.
 		_, _ = w.c.Stat(ctx, w.status.Path, &session.StatOptions{SyncInterval: new(time.Duration)})
 	}
 }
 
-// maxAbandonRetries limits the AbandonFile requests retried in the background. Further files stay
-// incomplete until they are removed or the session ends.
+// maxAbandonRetries limits the AbandonFile requests that are retried in the background at a time.
+// Beyond the limit, a file stays incomplete until it is removed or the session ends.
 const maxAbandonRetries = 1024
 
 // abandonRequest abandons an incomplete version. The master rejects it if the version was
@@ -276,7 +278,7 @@ type abandonRequest struct {
 	file dfs.FileVersion
 }
 
-// send reports whether a leader has responded.
+// send sends AbandonFile, and reports whether a leader has responded, even with an error.
 func (f abandonRequest) send(ctx context.Context) bool {
 	_, err := f.c.Mutate(ctx, "abandon", string(f.path), &pb.Operation{Kind: &pb.Operation_AbandonFile{
 		AbandonFile: &pb.AbandonFile{Inode: uint64(f.file.Inode), Version: f.file.Version},
@@ -284,8 +286,9 @@ func (f abandonRequest) send(ctx context.Context) bool {
 	return !dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.KindOf(err).Retryable()
 }
 
-// retryInBackground retries until it succeeds or the client closes. The master would clean up only
-// when the session ends, which a FUSE mount's never does.
+// retryInBackground resends the request until a leader responds or the client closes. Without it,
+// the master would discard the incomplete file only when the session ends, and the session of a
+// FUSE mount may last indefinitely.
 func (f abandonRequest) retryInBackground() {
 	core := f.c.core
 	if !core.abandonRetries.TryAcquire(1) {

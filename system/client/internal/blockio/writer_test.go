@@ -127,8 +127,8 @@ func TestWriterErrorsStick(t *testing.T) {
 	})
 }
 
-// TestReplayBuffersAreBounded checks both limits on replay buffers, and that an upload that hits
-// one frees its whole buffer.
+// TestReplayBuffersAreBounded checks the per-upload and per-client limits on data that is kept for
+// resending, and that an upload that reaches either limit frees its whole buffer.
 func TestReplayBuffersAreBounded(t *testing.T) {
 	const size = 1 << 10
 	inVirtualTime(t, session.Config{}, clienttest.Scripts{nil}, func(

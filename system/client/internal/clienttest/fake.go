@@ -114,13 +114,16 @@ type FakeMaster struct {
 	Address   string
 	script    func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error)
 
-	Leader string // its hint in responses to probes; "" means that it is the leader
+	// Leader is the address that the master names as the leader when it is probed. If it is empty,
+	// the master claims to be the leader itself.
+	Leader string
 
 	mu       sync.Mutex
 	Requests []*pb.OperationBatch
 }
 
-// Execute runs the script. Probes get a response but are not recorded.
+// Execute records the batch and responds with the script. An empty batch is a probe, which is
+// answered according to m.Leader and not recorded.
 func (m *FakeMaster) Execute(ctx context.Context, b *pb.OperationBatch, _ ...grpc.CallOption) (*pb.ResultBatch, error) {
 	if len(b.Operations) == 0 {
 		if m.Leader != "" {

@@ -31,9 +31,11 @@ const (
 // Cache is the metadata cache of one client. It keeps a separate status for each identity, and
 // maintains these invariants:
 //
-//   - Entries are used only under a lease, which expires here before it does at the leader.
-//   - A response is cached only if no invalidation has arrived since its request was sent, because
-//     the two use different streams.
+//   - Entries are used only under a lease, which expires at the client before it does at the
+//     leader.
+//   - A response is cached only if no invalidation has arrived since its request was sent.
+//     Responses and invalidations use different streams, so an invalidation can overtake the
+//     response.
 //   - An invalidation is acknowledged only after the affected entries are gone.
 //
 // mu is never held during an RPC or a wait.
@@ -43,11 +45,11 @@ type Cache struct {
 
 	mu           sync.Mutex
 	started      bool
-	streamID     uint64 // of the callback stream; 0 if there is none
+	streamID     uint64 // the ID of the callback stream, or 0 if there is none
 	pingInterval time.Duration
 	lease        lease
 	round        int
-	until        int        // the last round in which to ping
+	until        int        // pings pause once round, which counts ping intervals, exceeds this
 	lastLookup   time.Time  // time of the last lookup
 	silences     int        // consecutive streams closed because the leader was silent
 	wanted       host.Event // set by the next lookup; non-nil only while pings are paused
@@ -79,16 +81,18 @@ type request struct {
 	path        dfs.Path
 	streamID    uint64
 	sent        time.Time
-	leased      bool // the client had a lease when it was sent
+	leased      bool // the client had a valid lease when the request was sent
 	invalidated bool // invalidated while in flight
-	wasCached   bool // the path was cached but unusable, so statahead would not help
+	// The path had an expired or otherwise unusable entry, so this miss does not trigger statahead.
+	wasCached bool
 
-	negativeDir *negativeDir // set if a filter was requested
+	negativeDir *negativeDir // set if the request also asks for the directory's name filter
 	filter      *filter
 }
 
-// New returns an empty cache and installs it in c. It is used only with Config.MetadataCache, but
-// its callback stream also serves locks.
+// New returns an empty cache and installs it in c. Statuses are cached only with
+// Config.MetadataCache, but every client needs a Cache, because lock callbacks arrive on its
+// callback stream.
 func New(c *session.Conn) *Cache {
 	s := &Cache{c: c, pingInterval: firstRound, entries: map[dfs.Path]*entry{}}
 	c.Cache = s
@@ -121,17 +125,19 @@ func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path) (*dfs.
 	return status, dfs.Wrap(err, "stat", string(path))
 }
 
-// find returns a copy of the cached status, or else a request that the caller must send and
-// complete. Both are nil if path is known not to exist.
+// find returns a copy of the cached status, or else a request that the caller must send and then
+// pass to complete. Both results are nil if path is known not to exist.
 func (s *Cache) find(who *rpc.Caller, path dfs.Path) (*dfs.FileStatus, *request) {
 	now := s.c.Host.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// A ping costs the leader about as much as a lookup, so renew the lease only for clients that
-	// look up more than once per lease.
+	// Renewing the lease with a ping costs the leader about as much as serving a lookup. So renew
+	// it only if the client makes more than one lookup per lease period.
 	rounds := 0
 	if len(s.listeners) > 0 {
-		rounds = idleRounds // A FUSE mount's lookups are rare because the kernel caches under the lease.
+		// Always renew for a FUSE mount. Its lookups are rare only because the kernel caches
+		// entries under this lease.
+		rounds = idleRounds
 	} else if now.Sub(s.lastLookup) < roundsInLease*s.pingInterval {
 		rounds = roundsInLease
 	}
@@ -166,7 +172,8 @@ func (a *request) message() *pb.GetStatus {
 	return get
 }
 
-// leasedLocked reports whether the lease is valid, during which no other leader serves requests.
+// leasedLocked reports whether the client's lease is valid. While it is, no new leader serves
+// requests.
 func (s *Cache) leasedLocked(now time.Time) bool {
 	return s.round-s.lease.round < roundsInLease && s.lease.Holds(now)
 }
@@ -183,8 +190,9 @@ func (s *Cache) lookupLocked(who *rpc.Caller, path dfs.Path, now time.Time) *cac
 	return nil
 }
 
-// LeaseRemaining implements fuseclient.Client.LeaseRemaining. The result is limited to the time for
-// which pings continue, since only they detect a lost leader.
+// LeaseRemaining implements fuseclient.Client.LeaseRemaining. The result never exceeds the time for
+// which the client will keep pinging the leader, because without pings it could not detect the loss
+// of the leader and notify the kernel.
 func (s *Cache) LeaseRemaining(c *session.View, path dfs.Path, status *dfs.FileStatus) time.Duration {
 	now := s.c.Host.Now()
 	s.mu.Lock()
@@ -229,8 +237,8 @@ func cloneStatus(s *dfs.FileStatus) *dfs.FileStatus {
 	return &own
 }
 
-// useLocked keeps the lease renewed for the given number of further rounds, and starts the callback
-// stream on first use.
+// useLocked keeps the lease renewed for the given number of further ping intervals, and starts the
+// callback stream on first use.
 func (s *Cache) useLocked(rounds int) {
 	s.until = min(max(s.until, s.round)+rounds, s.round+idleRounds)
 	if s.wanted != nil && rounds > 0 {
@@ -250,8 +258,9 @@ func (s *Cache) EnsureStream() {
 	s.useLocked(idleRounds)
 }
 
-// complete ends a request, and caches its status if it was leased and has not been invalidated. The
-// lease is counted from when the request was sent.
+// complete ends a request. It caches status if the leader granted a lease on it and the path was
+// not invalidated while the request was in flight. The lease is counted from when the request was
+// sent.
 func (s *Cache) complete(a *request, status *dfs.FileStatus, leased time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -321,8 +330,8 @@ func (s *Cache) dropLocked(k *entry) {
 	delete(s.entries, k.path)
 }
 
-// apply applies a message from the leader. Invalidations come first, so that a pong never extends
-// the lease of a stale entry.
+// apply applies a message from the callback stream. It handles invalidations before the response to
+// a ping, so that the renewed lease never covers a stale entry.
 func (s *Cache) apply(w *callbackStream, r *pb.CallbackResponse) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -351,7 +360,8 @@ func (s *Cache) apply(w *callbackStream, r *pb.CallbackResponse) {
 	}
 }
 
-// forgetLocked invalidates a tree. It scans all entries, because such invalidations are rare.
+// forgetLocked invalidates all entries at or below tree. It scans the whole cache, which is
+// acceptable because such invalidations are rare.
 func (s *Cache) forgetLocked(tree dfs.Path) {
 	s.notifyLocked(tree, true)
 	s.dropFiltersLocked(func(a *negativeDir) bool { return tree.Contains(a.dir) })
@@ -381,8 +391,8 @@ func (s *Cache) roundLength() time.Duration {
 	return s.pingInterval
 }
 
-// Following returns the statuses of up to limit-1 entries of the same directory that were cached
-// just after path.
+// Following returns the statuses of up to limit-1 files in the same directory as path that were
+// added to the cache right after path. These are likely to be read next.
 func (s *Cache) Following(path dfs.Path, limit int) (files []*dfs.FileStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

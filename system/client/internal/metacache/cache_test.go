@@ -18,7 +18,8 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// fakeLeader is a scripted leader that grants cache leases. A file's length stands for its version.
+// fakeLeader is a scripted leader that grants cache leases. Tests change length, the size that it
+// reports for all files, to simulate a modification.
 type fakeLeader struct {
 	pb.CallbacksClient
 	h             host.Host
@@ -32,7 +33,7 @@ type fakeLeader struct {
 	streams       uint64
 	refused       error
 	tries         int               // attempts to open a callback stream
-	xattr         map[string][]byte // of all files
+	xattr         map[string][]byte // the extended attributes of every file
 	fails         dfs.Kind          // the error for GetStatus; Unknown means success
 	c             *testClient
 	stopListening func() // removes the invalidation listener
@@ -248,12 +249,12 @@ func TestIdleClient(t *testing.T) {
 	})
 }
 
-// TestLeaseRenewalIsProportional checks that rare lookups cause no pings, and that frequent ones
-// cause few requests.
+// TestLeaseRenewalIsProportional checks that a client with rare lookups sends no pings to renew its
+// lease, and that one with frequent lookups serves most of them from the cache.
 func TestLeaseRenewalIsProportional(t *testing.T) {
 	for _, tt := range []struct {
 		pause        time.Duration
-		asked, pings int // at most
+		asked, pings int // upper bounds on GetStatus requests and pings
 	}{{10 * time.Second, 100, 0}, {time.Second, 100, 0}, {500 * time.Millisecond, 5, 170},
 		{10 * time.Millisecond, 2, 5}} {
 		withCache(t, nil, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
@@ -271,8 +272,8 @@ func TestLeaseRenewalIsProportional(t *testing.T) {
 	}
 }
 
-// TestSlowLeader checks that reconnects to a silent leader back off, unless the client has
-// listeners.
+// TestSlowLeader checks that a client reconnects less and less often to an unresponsive leader,
+// unless it has invalidation listeners, as a FUSE mount does.
 func TestSlowLeader(t *testing.T) {
 	for _, mount := range []bool{false, true} {
 		withCache(t, nil, func(h host.Host, p *fakeLeader, _ func(dfs.Path) int64) {
@@ -326,8 +327,8 @@ func TestStatusesAreCopied(t *testing.T) {
 	})
 }
 
-// TestStatusPerIdentity checks that identities do not share statuses, that their number is bounded,
-// and that errors are not cached.
+// TestStatusPerIdentity checks that identities do not share cached statuses, that at most
+// maxIdentities are cached per path, and that errors are not cached.
 func TestStatusPerIdentity(t *testing.T) {
 	withCache(t, nil, func(_ host.Host, p *fakeLeader, _ func(dfs.Path) int64) {
 		var users []*testClient
@@ -361,7 +362,7 @@ func TestStatusPerIdentity(t *testing.T) {
 func TestRefusedStreams(t *testing.T) {
 	for _, test := range []struct {
 		refused     dfs.Kind
-		least, most int           // attempts in ten minutes
+		least, most int           // bounds on the connection attempts in ten minutes
 		after       time.Duration // time to reconnect
 	}{
 		{dfs.Unavailable, 1000, 10_000, time.Second},
@@ -394,8 +395,8 @@ func TestRefusedStreams(t *testing.T) {
 	}
 }
 
-// TestLeaseRemaining checks that the result applies only to the cached status, and ends before a
-// silent leader could go unnoticed.
+// TestLeaseRemaining checks that LeaseRemaining is zero for any status but the cached one, and that
+// listeners are notified if the leader stops responding within the returned time.
 func TestLeaseRemaining(t *testing.T) {
 	for _, leased := range []time.Duration{5 * time.Second, time.Hour} {
 		withCache(t, nil, func(h host.Host, p *fakeLeader, _ func(dfs.Path) int64) {

@@ -12,15 +12,18 @@ import (
 
 // This file implements the negative cache. After several lookups of missing names in a directory,
 // the next request asks for a Bloom filter of the directory's names. The leader covers the filter
-// with a cache lease, like a status.
+// with a cache lease, as it does a status.
 //
-// A client adds its own new names to the filter before it tells the leader that it has done so.
+// Before a client creates a name, it adds the name to its own copy of the filter and says so in the
+// request. The leader then need not invalidate that client's filter.
 
 const (
-	maxNegativeDirs  = 64   // directories tracked; the leader grants no more
-	minMissThreshold = 2    // misses before the first filter is requested
-	maxMissThreshold = 4096 // cap on the threshold, which doubles after a useless filter
-	usefulHits       = 4    // hits that make a filter worth its cost
+	maxNegativeDirs  = 64 // directories tracked; the leader grants at most this many filters
+	minMissThreshold = 2  // misses before the first filter is requested
+	// maxMissThreshold caps the number of misses before a filter is requested. That number doubles
+	// after each filter that had too few hits.
+	maxMissThreshold = 4096
+	usefulHits       = 4 // hits that make a filter worth its cost
 )
 
 var probeNegativeHit = host.NewProbe("a negative cache hit")
@@ -32,7 +35,8 @@ type negativeDir struct {
 	filter            *filter
 }
 
-// filter is created before it is requested, so that concurrent creates and invalidations find it.
+// filter is a Bloom filter of the names in a directory. It is allocated before the request for it
+// is sent, so that creates and invalidations that happen meanwhile apply to it.
 type filter struct {
 	id    uint64
 	names dfs.NameFilter
@@ -71,7 +75,8 @@ func (s *Cache) absentLocked(who *rpc.Caller, path dfs.Path, now time.Time) bool
 	return true
 }
 
-// wantFilterLocked makes q request a filter if the directory has had enough misses.
+// wantFilterLocked makes q also request the Bloom filter of its directory's names, if enough
+// lookups in that directory have returned NotFound.
 func (s *Cache) wantFilterLocked(q *request) {
 	a := s.negativeDirLocked(q.who, q.path)
 	if a == nil || s.streamID == 0 || a.misses < a.threshold ||
@@ -82,8 +87,8 @@ func (s *Cache) wantFilterLocked(q *request) {
 	q.negativeDir, q.filter = a, a.filter
 }
 
-// updateNegative updates the negative cache with the response to q. found is false if it was
-// NotFound. result may be nil.
+// updateNegative updates the negative cache with the response to q. found is false if the response
+// was NotFound. result may be nil.
 func (s *Cache) updateNegative(q *request, found bool, result *pb.Result) {
 	if found && q.filter == nil {
 		return
@@ -94,7 +99,7 @@ func (s *Cache) updateNegative(q *request, found bool, result *pb.Result) {
 	switch {
 	case q.filter == nil:
 		s.missedLocked(q)
-	case q.negativeDir.filter != q.filter: // already invalidated
+	case q.negativeDir.filter != q.filter: // The filter was invalidated while the request was in flight.
 	case found:
 		q.negativeDir.filter, q.negativeDir.misses = nil, q.negativeDir.threshold
 	case len(names) != dfs.NameFilterBytes || result.LeaseNs <= 0 || q.streamID != s.streamID:
@@ -120,7 +125,8 @@ func (s *Cache) missedLocked(q *request) {
 	a.misses = min(a.misses+1, maxMissThreshold)
 }
 
-// drop discards the filter, and raises the threshold for the next one unless it was useful.
+// drop discards the directory's Bloom filter. If the filter had fewer than usefulHits hits, twice
+// as many misses are required before the next one is requested.
 func (a *negativeDir) drop() {
 	if a.filter == nil {
 		return
@@ -140,8 +146,9 @@ func (s *Cache) dropFiltersLocked(invalidated func(*negativeDir) bool) {
 	}
 }
 
-// NameHint adds the name that mutation creates to its directory's filter, and returns a hint that
-// stops the leader from invalidating that filter. It returns nil if there is no filter.
+// NameHint adds the name that mutation creates to the cached Bloom filter of its directory. It
+// returns a hint to send with the mutation, so that the leader does not invalidate that filter. It
+// returns nil if the directory has no filter.
 func (s *Cache) NameHint(who *rpc.Caller, mutation *pb.Operation) *pb.NameHint {
 	var path dfs.Path
 	switch k := mutation.Kind.(type) {

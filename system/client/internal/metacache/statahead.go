@@ -13,16 +13,19 @@ import (
 // This file implements statahead, as in Lustre: when a program stats many files of one directory,
 // the statuses of the following names are fetched in batches.
 //
-// Each leased miss earns credit for stataheadCredit more statuses, which bounds the wasted work. A
-// round starts at the last requested name and wraps around the directory once, so it also serves
-// random orders. It never accesses the under store.
+// To bound the wasted work, each cache miss earns the directory a credit of stataheadCredit
+// prefetched statuses. A pass over the directory starts at the last requested name and wraps around
+// at the end, so it also helps programs that stat in random order. Statahead never accesses the
+// under store.
 const (
 	stataheadCredit  = 16
 	stataheadBatch   = 256                 // statuses per call
 	stataheadIdle    = time.Second         // idle time after which credit expires
-	stataheadPenalty = 16 * stataheadBatch // credit lost by a useless call
+	stataheadPenalty = 16 * stataheadBatch // the debt, in statuses, after a call that cached nothing
 	maxStataheads    = 64                  // directories tracked
-	firstName        = "\x01"              // unlike "", listing from here does not sync with the under store
+	// firstName sorts before every name. A listing that starts after it, unlike one that starts
+	// after "", does not sync with the under store.
+	firstName = "\x01"
 )
 
 // dirKey identifies a directory as seen by one identity.
@@ -34,17 +37,18 @@ type dirKey struct {
 // statahead is the state of one directory. Cache.mu guards it.
 type statahead struct {
 	dirKey
-	credit  int // in statuses
+	credit  int // the number of statuses that may still be prefetched
 	wanted  time.Time
-	last    dfs.Path // repeating this path earns no credit
+	last    dfs.Path // the last path that missed; another miss on it earns no credit
 	running bool
-	// The fields below belong to the running goroutine. began is "" between rounds.
+	// The fields below belong to the running goroutine. began is the name at which the current pass
+	// over the directory started, or "" if there is no pass. after is the last name fetched.
 	began, after string
 	wrapped      bool
 }
 
-// missed records a cache miss that was granted a lease, and starts statahead if there is enough
-// credit.
+// missed records a cache miss for which the leader granted a lease. It starts statahead once the
+// directory has had enough misses to justify a batch.
 func (s *Cache) missed(c *session.View, path dfs.Path, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,8 +70,9 @@ func (s *Cache) missed(c *session.View, path dfs.Path, now time.Time) {
 	})
 }
 
-// stataheadLocked returns the state of a directory, replacing the least recently used idle one if
-// necessary. It returns nil if all are running.
+// stataheadLocked returns the statahead state of a directory. If too many directories are tracked,
+// it replaces the least recently used one that is not being prefetched, or returns nil if there is
+// none.
 func (s *Cache) stataheadLocked(of dirKey, now time.Time) *statahead {
 	var oldest *statahead
 	for _, a := range s.stataheads {
@@ -91,7 +96,8 @@ func (s *Cache) stataheadLocked(of dirKey, now time.Time) *statahead {
 	return oldest
 }
 
-// pay accounts for the last call, and reports whether there is credit for another.
+// pay updates a directory's prefetch credit with the results of the last fetchAhead call. It
+// reports whether enough credit remains for another batch, and if so deducts it.
 func (s *Cache) pay(a *statahead, gained, more bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,8 +113,9 @@ func (s *Cache) pay(a *statahead, gained, more bool) bool {
 	return a.running
 }
 
-// fetchAhead fetches the next page of statuses. It reports whether any was leased and whether the
-// round continues. Errors are ignored.
+// fetchAhead fetches the statuses of the directory's next page of entries. gained reports whether
+// the leader granted a lease on any of them, and more whether entries remain to be fetched. Errors
+// are ignored.
 func (s *Cache) fetchAhead(c *session.View, a *statahead) (gained, more bool) {
 	ctx, cancel := s.c.WithDefaultTimeout(s.c.Context)
 	defer cancel()
@@ -121,7 +128,8 @@ func (s *Cache) fetchAhead(c *session.View, a *statahead) (gained, more bool) {
 	gained = s.sendBatch(ctx, c, s.requestUncached(c.ReadCaller, a.dir, page.Entries))
 	if a.after = page.NextToken; a.after == "" && !a.wrapped {
 		a.after, a.wrapped = firstName, true
-		gained = gained || len(page.Entries) == 0 // The round began at the last name.
+		// An empty page means only that prefetching began at the last name, so do not penalize it.
+		gained = gained || len(page.Entries) == 0
 	}
 	return gained, a.after != "" && (!a.wrapped || a.after < a.began)
 }
@@ -139,8 +147,8 @@ func (s *Cache) requestUncached(who *rpc.Caller, dir dfs.Path, entries []*pb.Fil
 	return questions
 }
 
-// sendBatch sends requests in one call and completes all of them. It reports whether any was
-// leased.
+// sendBatch sends the GetStatus requests in one call and completes all of them. It reports whether
+// the leader granted a lease on any status.
 func (s *Cache) sendBatch(ctx context.Context, c *session.View, questions []*request) (leased bool) {
 	batch := &pb.OperationBatch{Identity: c.ReadCaller.Identity, TimeoutNs: int64(s.c.Config.Timeout)}
 	for _, q := range questions {

@@ -96,8 +96,8 @@ func ascending(n int) (order []int) {
 	return order
 }
 
-// TestStatahead checks that scanning a directory in any order needs few single requests, and that
-// other workloads waste little.
+// TestStatahead checks that scanning a directory in any order needs few individual GetStatus
+// requests, and that other workloads cause little prefetching.
 func TestStatahead(t *testing.T) {
 	shuffled := rand.New(rand.NewPCG(1, 2)).Perm(dirFiles)
 	for _, c := range []struct {
@@ -105,7 +105,7 @@ func TestStatahead(t *testing.T) {
 		order         []int
 		pause, leased time.Duration
 		closed        bool
-		single, ahead int // at most
+		single, ahead int // upper bounds on individual requests and on prefetched statuses
 	}{
 		{"in order", ascending(dirFiles), time.Millisecond, time.Hour, false, dirFiles / 12, dirFiles},
 		{"shuffled", shuffled, time.Millisecond, time.Hour, false, dirFiles / 12, dirFiles},

@@ -12,13 +12,15 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Timing of the callback stream.
+// Timing of the callback stream. A round is one ping interval.
 const (
-	roundsInLease    = 3                      // one ping per round, so two may be late
-	LeaseFraction    = 0.9                    // of the leader's lease that a client uses, to tolerate clock drift
-	firstRound       = 300 * time.Millisecond // until the leader has sent its lease duration
-	silentRounds     = 4                      // rounds without a pong after which the stream is closed
-	idleRounds       = 100                    // rounds for which pings continue without a lookup
+	roundsInLease = 3 // pings per lease period, so that the lease survives two late responses
+	// LeaseFraction is the share of the leader's lease duration that a client uses, to tolerate
+	// clock drift.
+	LeaseFraction    = 0.9
+	firstRound       = 300 * time.Millisecond // the ping interval until the leader has sent its lease duration
+	silentRounds     = 4                      // ping intervals without a response after which the stream is closed
+	idleRounds       = 100                    // ping intervals for which pings continue without a lookup
 	maxSilences      = 4                      // times that silentRounds may double for a slow leader
 	reconnectFloor   = 5 * time.Millisecond   // backoff between streams
 	reconnectCeiling = 200 * time.Millisecond
@@ -38,8 +40,8 @@ type callbackStream struct {
 	answered bool // no ping is outstanding
 }
 
-// run keeps a callback stream open until the client closes. It empties the cache between streams,
-// as the leader assumes.
+// run keeps a callback stream open until the client closes. It empties the cache whenever a stream
+// ends, because the leader then stops sending invalidations for the cached entries.
 func (s *Cache) run() {
 	backoff := flow.Backoff{Base: reconnectFloor * 3 / 2, Max: reconnectCeiling * 3 / 2, Jitter: 2. / 3}
 	for attempt := 1; s.c.Context.Err() == nil; attempt++ {
@@ -62,8 +64,9 @@ func (s *Cache) run() {
 	}
 }
 
-// runStream serves one stream until it fails, and returns its session, its master and the error.
-// The session tells the next leader which clients to wait for.
+// runStream serves one callback stream until it fails. It returns the stream's session, the
+// master's address and the error. The stream is tied to a session so that, after a failover, the
+// new leader can determine which clients may still hold leases.
 func (s *Cache) runStream() (current *session.Session, address string, err error) {
 	ctx, cancel := s.c.Host.WithCancel(s.c.Context)
 	defer cancel()
@@ -90,7 +93,8 @@ func (s *Cache) runStream() (current *session.Session, address string, err error
 		if err != nil {
 			return current, m.Address, rpc.FromStatus(err)
 		}
-		// Invalidate before acknowledging, because the leader then makes the change visible.
+		// Invalidate before acknowledging, because the leader makes the change visible as soon as
+		// it has the acknowledgment.
 		s.apply(w, r)
 		if f := s.onLocks.Load(); f != nil {
 			(*f)(r.Locks)
@@ -119,8 +123,9 @@ func (w *callbackStream) send(ctx context.Context, r *pb.CallbackRequest) error 
 	return w.stream.Send(r)
 }
 
-// renew sends a ping every round while the cache is in use. It closes the stream if the leader is
-// silent, because the next leader waits for this client.
+// renew pings the leader periodically while the cache is in use. It closes the stream if the leader
+// stops responding, so that the client reconnects: a new leader delays its work until this client
+// has reconnected or its lease has expired.
 func (w *callbackStream) renew(ctx context.Context, cancel context.CancelFunc) {
 	for {
 		ping, wanted, silent := w.next()
@@ -142,16 +147,19 @@ func (w *callbackStream) renew(ctx context.Context, cancel context.CancelFunc) {
 	}
 }
 
-// next starts a round. It returns the ping to send, or 0 if one is outstanding; an event to wait
-// for if the cache is idle; or silent if the stream should be closed.
+// next advances to the next ping interval and returns what renew should do. ping is the number of
+// the ping to send, or 0 if the last one is unanswered. wanted is not nil if the cache is idle, and
+// is set by the next lookup. silent means that the leader has been unresponsive for too long, and
+// the stream should be closed.
 func (w *callbackStream) next() (ping uint64, wanted host.Event, silent bool) {
 	s := w.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.round++
 	if !w.answered || s.streamID == 0 {
-		// Reconnecting adds load to a slow leader, so back off, unless listeners must learn of its
-		// loss in time.
+		// Reconnecting adds load to a slow leader, so double the timeout after each reconnect. A
+		// client with invalidation listeners keeps the short timeout, because the kernel's caches
+		// must be dropped promptly if the leader is lost.
 		limit := silentRounds
 		if s.streamID == 0 || len(s.listeners) == 0 {
 			limit <<= s.silences
@@ -173,8 +181,9 @@ func (w *callbackStream) next() (ping uint64, wanted host.Event, silent bool) {
 	return w.ping, nil, false
 }
 
-// lease is measured both by the clock, which advances while the process is stopped, and in rounds,
-// which are immune to clock changes.
+// lease is the client's cache lease. It expires by the clock or after roundsInLease ping intervals,
+// whichever comes first. The clock covers a process that was stopped, and the count of intervals
+// covers a clock that was set back.
 type lease struct {
 	Span
 	round int
@@ -186,8 +195,9 @@ type Span struct {
 	Length time.Duration
 }
 
-// Holds reports whether now is within s by both the monotonic and the wall clock. The first may
-// stop while the machine is suspended, and the second can be set.
+// Holds reports whether now is within s by both the monotonic and the wall clock. Neither is enough
+// alone: the monotonic clock may stop while the machine is suspended, and the wall clock can be set
+// back.
 func (s Span) Holds(now time.Time) bool {
 	// Round(0) strips the monotonic reading.
 	steady, date := now.Sub(s.From), now.Round(0).Sub(s.From.Round(0))

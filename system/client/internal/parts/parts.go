@@ -1,5 +1,5 @@
-// Package parts gives the packages beside package client access to the components of a Client,
-// without adding them to its public API.
+// Package parts gives the packages admin, filelock, fuseclient and jobclient access to the
+// components of a client.Client, without adding those components to its public API.
 package parts
 
 import (
@@ -15,7 +15,7 @@ type Parts struct {
 	View  *session.View
 	Data  *blockio.Client
 	Cache *metacache.Cache
-	// Locks holds the state of package filelock, which all views of a client share.
+	// Locks holds the state of package filelock. All Clients derived from one Dial or New share it.
 	Locks *Lazy
 }
 

@@ -3,9 +3,12 @@
 //
 // A Conn holds the connections and sessions of one client, and a View adds an identity. View.Read
 // and View.Mutate hand an operation to Conn.Execute, which makes attempts until one gets a final
-// response. Fast operations take the Batched route and slow ones the Unary route. Each route has
-// its own session, so that a slow mutation does not stop the master from discarding later
-// responses.
+// response. Fast operations are sent in batches (the Batched route), and slow ones in their own
+// RPCs (the Unary route).
+//
+// Each route has its own session. The master keeps a mutation's response until all earlier
+// mutations of the session have ended, so in a shared session one slow mutation would make it keep
+// the responses of many fast ones.
 package session
 
 import (
@@ -94,7 +97,8 @@ type Conn struct {
 	// Context ends at Close.
 	Context  context.Context
 	Sessions [numRoutes]*Manager
-	// OwnCaller makes requests that belong to no View.
+	// OwnCaller has the identity in Config. It is used for the client's internal requests, such as
+	// listing workers.
 	OwnCaller *rpc.Caller
 	Counters  Counters
 

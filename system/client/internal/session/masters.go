@@ -20,9 +20,9 @@ const (
 	followerRest    = 2 * time.Second
 )
 
-// follower returns the master for follower reads, or nil to use the leader. A client keeps one
-// randomly chosen follower, so that its reads share batches. The choice is relative to the presumed
-// leader.
+// follower returns the master for follower reads, or nil to use the leader. A client keeps using
+// one randomly chosen follower, so that its reads share batches. The choice is stored as an offset
+// from the presumed leader in the list of masters, so it never selects that leader.
 func (m *masters) follower() *Master {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -34,7 +34,7 @@ func (m *masters) follower() *Master {
 	if m.followerOffset == 0 {
 		m.followerOffset = 1 + m.h.Rand().IntN(n-1)
 	}
-	// The leader path will report the error.
+	// On error, return nil. The read then goes to the leader, which reports the error.
 	found, _ := m.getLocked(addresses[(leader+1+m.followerOffset%(n-1))%n])
 	return found
 }
@@ -44,15 +44,16 @@ func (m *masters) follower() *Master {
 func (m *masters) followerFailure(begun time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// A failure in the future was recorded before the clock was set back.
+	// followerFailed can lie in the future if the clock was set back. Overwrite it then too.
 	if now := m.h.Now(); m.followerFailed.Before(begun) || m.followerFailed.After(now) {
 		m.followerFailed = now
 		m.followerOffset++
 	}
 }
 
-// readAtFollower tries a read once at a follower. Only success and errors about the path count as
-// served; anything else may be specific to that master.
+// readAtFollower tries a read once at a follower. answered is true only on success or for an error
+// about the path, such as NotFound. Any other error may be specific to that follower, so the caller
+// then retries at the leader.
 func (c *View) readAtFollower(
 	ctx context.Context, operation *pb.Operation, route Route,
 ) (result *pb.Result, answered bool, err error) {
@@ -66,7 +67,8 @@ func (c *View) readAtFollower(
 	switch kind := dfs.KindOf(err); {
 	case err == nil, kind == dfs.NotFound, kind == dfs.NotDirectory, kind == dfs.PermissionDenied:
 		return result, true, err
-	case result == nil && ctx.Err() == nil: // An error in a result concerns only this read.
+	case result == nil && ctx.Err() == nil:
+		// Switch followers only if the whole call failed, not just this operation.
 		c.Conn.masters.followerFailure(begun)
 	}
 	return nil, false, nil
@@ -82,7 +84,7 @@ type masters struct {
 	mu     sync.Mutex
 	cached map[string]*Master
 	closed bool
-	probes int // rotates the master that replaced probes
+	probes int // counts calls of another, so that it rotates through the masters
 
 	followerOffset int // offset of the chosen follower from the leader; 0 if not chosen yet
 	followerFailed time.Time
@@ -95,7 +97,7 @@ type Master struct {
 	callbacks pb.CallbacksClient
 
 	mu  sync.Mutex
-	mux *mux // the most recent one, or nil
+	mux *mux // the latest stream that multiplexes the clients' callback streams, or nil
 }
 
 func newMasters(h host.Host, conns *rpc.Pool, cfg Config) *masters {
@@ -142,9 +144,9 @@ func (m *masters) coalescerConfig(address string) rpc.CoalescerConfig {
 // replacedTimeout limits a probe of another master, which may also be down.
 const replacedTimeout = 200 * time.Millisecond
 
-// replaced asks another master whether the silent master at address is still the leader, and
-// switches to the new leader if not. That is faster than waiting for probes of a dead machine to
-// time out.
+// replaced asks another master whether the unresponsive master at address is still the leader. If
+// not, it switches to the new leader and returns true. That detects a failover sooner than waiting
+// for requests to a dead machine to time out.
 func (m *masters) replaced(ctx context.Context, address string) bool {
 	other, err := m.another(address)
 	if err != nil || other.Address == address { // There is no other master.
@@ -161,7 +163,8 @@ func (m *masters) replaced(ctx context.Context, address string) bool {
 	return true
 }
 
-// another returns the other masters in rotation, or the same one if it is the only one.
+// another returns a master other than the one at address, choosing a different one on each call. If
+// there is only one master, it returns that.
 func (m *masters) another(address string) (*Master, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -100,7 +100,7 @@ func TestSilentLeader(t *testing.T) {
 		return clienttest.Respond(&pb.Result{}, nil)
 	}
 	for name, tt := range map[string]struct {
-		named  string // the hint of the other two masters
+		named  string // the leader that the other two masters name
 		atMost time.Duration
 		fails  bool
 	}{

@@ -25,11 +25,11 @@ const (
 	channelResponses = 16
 )
 
-// mux carries the callback streams of all clients that share a transport over one gRPC stream, each
-// as a channel. It closes with its last channel.
+// mux multiplexes the callback streams of all clients that share a transport over one gRPC stream.
+// Each client's stream is a channel. The mux closes with its last channel.
 //
-// A channel receives its responses in order and without gaps, because a pong may extend a lease
-// only after all earlier invalidations.
+// A channel receives its responses in order and without gaps, because the response to a ping may
+// renew the cache lease only after all earlier invalidations were applied.
 type mux struct {
 	h      host.Host
 	cancel context.CancelFunc
@@ -95,7 +95,8 @@ func (t *mux) run(ctx context.Context, master pb.CallbacksClient) error {
 				return
 			}
 			if err := stream.Send(r); err != nil && !errors.Is(err, io.EOF) {
-				// After io.EOF, Recv returns the reason.
+				// Cancel on any error but io.EOF. After io.EOF, stream.Recv below returns the real
+				// error.
 				t.cancel()
 			}
 		}
@@ -127,7 +128,8 @@ func (t *mux) close(why error) {
 	t.channels = nil
 }
 
-// Send implements CallbackStream. If the mux has closed, it leaves the error to Recv.
+// Send implements CallbackStream. If the mux has closed, Send returns nil and the next Recv returns
+// the error.
 func (ch *channel) Send(r *pb.CallbackRequest) error {
 	r.Channel = ch.number
 	if err := ch.t.out.Send(ch.ctx, r); !errors.Is(err, host.ErrQueueClosed) {

@@ -21,7 +21,7 @@ type fakeMuxServer struct {
 	opened    int
 	ctx       context.Context
 	received  []*pb.CallbackRequest
-	responses *host.Queue[*pb.CallbackResponse] // nil ends the stream
+	responses *host.Queue[*pb.CallbackResponse] // a nil response ends the stream
 }
 
 func (e *fakeMuxServer) OpenMany(
@@ -56,8 +56,9 @@ func withMux(t *testing.T, body func(e *fakeMuxServer, a, b *channel, another fu
 	})
 }
 
-// TestMuxLosesNothing checks that a slow channel gets all responses in order, that a closed channel
-// blocks no other, and that the last one closes the stream.
+// TestMuxLosesNothing checks that a slow client on a multiplexed callback stream gets all its
+// responses in order, that a client that has left blocks no other, and that the stream closes when
+// the last client leaves.
 func TestMuxLosesNothing(t *testing.T) {
 	withMux(t, func(e *fakeMuxServer, a, b *channel, _ func() *channel, settle func()) {
 		const many = 2 * channelResponses

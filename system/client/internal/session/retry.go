@@ -14,8 +14,8 @@ import (
 
 var buggifyLostResponse = host.NewBuggify("a master response is lost")
 
-// Bounds of the delay between attempts. The ceiling is well below the second that a failover may
-// take.
+// Bounds of the delay between attempts. A failover may take a second, and the ceiling is well below
+// that so that it adds little to the outage.
 const (
 	backoffFloor   = 5 * time.Millisecond
 	backoffCeiling = 250 * time.Millisecond
@@ -121,7 +121,8 @@ func (c *Conn) Execute(
 			if dfs.KindOf(err) != dfs.KindOf(ended) {
 				before = err
 			}
-			if before != nil { // It is more informative than the cancellation.
+			if before != nil {
+				// Report the previous attempt's error, which says more than the cancellation does.
 				err = GaveUp(ended, before)
 			}
 			return nil, indeterminate, err
@@ -143,8 +144,9 @@ func (c *Conn) Err(ctx context.Context) error {
 	return nil
 }
 
-// Attempt sends operation once to the presumed leader. Only NotLeader and Unavailable make it look
-// for another leader, because a slow under store can also cause a timeout.
+// Attempt sends operation once to the presumed leader. It switches to another master only after
+// NotLeader or Unavailable. A timeout does not cause a switch, because it may be due to a slow
+// under store.
 func (c *Conn) Attempt(
 	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, route Route,
 ) (*pb.Result, error) {
@@ -168,12 +170,15 @@ func (c *Conn) Attempt(
 	return result, err
 }
 
-// Renames use the Unary route, because an object store may copy the data. Most are fast, however,
-// so a client with Linger tries them in a batch first.
+// Renames are normally sent in their own RPC, because an object store may have to copy the data.
+// Most renames are fast, however, so a client with Coalescer.Linger set tries them in a batch
+// first.
 const (
-	// How long a rename may delay its batch; it then continues at the leader.
+	// batchedRenameTimeout is how long a rename may delay its batch. After that, the leader returns
+	// DeadlineExceeded but continues the rename, and the client retries it unbatched.
 	batchedRenameTimeout = 50 * time.Millisecond
-	BatchedRenamePause   = 10 * time.Second // how long renames are not batched after that
+	// How long renames stay unbatched after one has timed out in a batch.
+	BatchedRenamePause = 10 * time.Second
 )
 
 // mayBatch reports whether a Unary operation should be tried in a batch first.
@@ -185,8 +190,9 @@ func (c *Conn) mayBatch(operation *pb.Operation) bool {
 	return since < 0 || since > BatchedRenamePause
 }
 
-// attemptBatched makes that attempt. The leader enforces the timeout, because an attempt abandoned
-// by the client could arrive after its retry.
+// attemptBatched tries a rename in a batch, and pauses the batching of renames if it times out. The
+// timeout is enforced by the leader rather than the client, because a request that the client
+// abandoned could arrive after its retry.
 func (c *Conn) attemptBatched(ctx context.Context, caller *rpc.Caller, operation *pb.Operation) (*pb.Result, error) {
 	result, err := c.Attempt(ctx, caller, operation, Batched)
 	if dfs.IsKind(err, dfs.DeadlineExceeded) {
@@ -206,8 +212,9 @@ func AtAddress(err error, address string) error {
 	return err
 }
 
-// GaveUp returns the error for an operation that ended during retries. It has the kind of ended,
-// and the more useful message of the last failure.
+// GaveUp returns the error for an operation whose retries were cut short by ended, which is a
+// timeout or cancellation. The result has the kind of ended, and quotes last, the error of the last
+// attempt.
 func GaveUp(ended, last error) error {
 	return &dfs.Error{Kind: dfs.KindOf(ended), Op: "call master", Err: last,
 		Detail: "gave up retrying; the last error was: " + last.Error()}

@@ -19,7 +19,7 @@ func TestExecuteEndsInTime(t *testing.T) {
 	const timeout = 3 * time.Second
 	for name, tt := range map[string]struct {
 		script   func(h host.Host, ctx context.Context) (*pb.ResultBatch, error)
-		deadline time.Duration // 0 for none
+		deadline time.Duration // the context's timeout, or 0 for none
 		words    string
 	}{
 		"refuses, no deadline": {func(host.Host, context.Context) (*pb.ResultBatch, error) {
@@ -34,7 +34,7 @@ func TestExecuteEndsInTime(t *testing.T) {
 		"hangs, no deadline": {clienttest.Hang, 0, ""},
 		"hangs, deadline":    {clienttest.Hang, time.Second, ""},
 		"refuses after a while, deadline within it": {func(h host.Host, _ context.Context) (*pb.ResultBatch, error) {
-			// It ignores the context, and responds after the deadline.
+			// This master ignores the context, and responds after the deadline.
 			_ = h.Sleep(context.Background(), 1500*time.Millisecond)
 			return clienttest.Refuse(dfs.Unavailable, "")
 		}, time.Second, "scripted"},
@@ -75,7 +75,7 @@ func TestExecuteIndeterminate(t *testing.T) {
 	for name, tt := range map[string]struct {
 		answers       []func() (*pb.ResultBatch, error)
 		indeterminate bool
-		kind          dfs.Kind // Unknown means success
+		kind          dfs.Kind // the expected error; dfs.Unknown means success
 	}{
 		"at once":            {[]func() (*pb.ResultBatch, error){done}, false, dfs.Unknown},
 		"refused":            {[]func() (*pb.ResultBatch, error){missing}, false, dfs.NotFound},
@@ -104,8 +104,8 @@ func TestExecuteIndeterminate(t *testing.T) {
 	}
 }
 
-// TestCanceledMutationIsIndeterminate checks that a mutation that is canceled as its response is
-// lost reports an unknown outcome.
+// TestCanceledMutationIsIndeterminate checks that a mutation reports an unknown outcome if its
+// response is lost and it is canceled before the retry.
 func TestCanceledMutationIsIndeterminate(t *testing.T) {
 	for name, end := range map[string]func(cancel func(), c *View){
 		"the caller gave up": func(cancel func(), _ *View) { cancel() },
@@ -132,7 +132,7 @@ func TestCanceledMutationIsIndeterminate(t *testing.T) {
 // goes straight to the leader.
 func TestFailoverFollowsHints(t *testing.T) {
 	for name, tt := range map[string]struct {
-		hints []string // each master's hint, or "leads"
+		hints []string // the leader that each master names, or "leads" if it is the leader
 		asked []int    // expected requests per master for two operations
 	}{
 		"the first leads":    {[]string{"leads", "", ""}, []int{2, 0, 0}},
@@ -231,7 +231,8 @@ func TestEmptyBudgetDelays(t *testing.T) {
 	inVirtualTime(t, Config{Timeout: time.Minute}, clienttest.Scripts{script}, func(
 		h host.Host, c *View, _ []*clienttest.FakeMaster,
 	) {
-		c.Conn.budget.Charge(budgetBurst + 2*budgetPerSecond) // two seconds of debt
+		// Overdraw the budget by two seconds' worth of retries.
+		c.Conn.budget.Charge(budgetBurst + 2*budgetPerSecond)
 		began := h.Now()
 		defer func() {
 			if waited := h.Now().Sub(began); waited < 2*time.Second {
@@ -293,7 +294,7 @@ func TestErrorsNameTheMaster(t *testing.T) {
 // Config.Timeout and on Close.
 func TestWaitEnds(t *testing.T) {
 	for name, tt := range map[string]struct {
-		timeout time.Duration // of the context; 0 for none
+		timeout time.Duration // the context's timeout, or 0 for none
 		closes  time.Duration // when to close the client; 0 for never
 		want    dfs.Kind
 		after   time.Duration

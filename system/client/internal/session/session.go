@@ -40,7 +40,7 @@ type Session struct {
 
 	mu   sync.Mutex
 	next uint64          // the next sequence number
-	low  uint64          // all mutations below it have ended
+	low  uint64          // all mutations with a lower sequence number have ended
 	open map[uint64]bool // mutations in progress
 }
 
@@ -59,8 +59,8 @@ func (s *Session) Begin() uint64 {
 	return sequence
 }
 
-// End records that a mutation will not be sent again. The master can forget its response once all
-// earlier ones have ended too, which is why slow mutations use a separate session.
+// End records that a mutation will not be sent again. The master can forget the mutation's response
+// once all earlier mutations of the session have ended too.
 func (s *Session) End(sequence uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -164,7 +164,8 @@ func (s *Manager) keepAlive() {
 	}
 }
 
-// Renew sends a KeepAlive, retrying for one interval or at least a second.
+// Renew sends a KeepAlive for the session. It retries for Config.KeepAlive, or for one second if
+// that is longer.
 func (s *Manager) Renew(current *Session) error {
 	ctx, cancel := s.c.Host.WithTimeout(s.c.Context, max(s.c.Config.KeepAlive, time.Second))
 	defer cancel()

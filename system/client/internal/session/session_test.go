@@ -71,7 +71,7 @@ func TestMutationErrors(t *testing.T) {
 func asError(err error, to **dfs.Error) bool { return errors.As(err, to) }
 
 // TestRetriesKeepTheSequence checks that all attempts of a mutation carry the same unique sequence
-// number, which is never acknowledged early.
+// number, and that AckedBelow does not pass that number while the mutation is in progress.
 func TestRetriesKeepTheSequence(t *testing.T) {
 	attempts := map[uint64]int{}
 	script := clienttest.SessionsThen(func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -296,7 +296,8 @@ func TestKeepAliveAtADeadMaster(t *testing.T) {
 	})
 }
 
-// TestViewsShareASession checks that views share a session, and that each has one stable Caller.
+// TestViewsShareASession checks that Views with different identities share one session, and that
+// each View reuses its own rpc.Caller.
 func TestViewsShareASession(t *testing.T) {
 	users := map[string]uint64{}
 	script := clienttest.SessionsThen(func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {

@@ -13,7 +13,7 @@ import (
 
 // StatOptions are the options of Stat and of listings.
 type StatOptions struct {
-	// SyncInterval overrides that of the under-store mount, unless it is nil.
+	// SyncInterval, if not nil, overrides the sync interval of the under-store mount.
 	SyncInterval *time.Duration
 	Locations    bool
 	Access       bool
@@ -69,8 +69,9 @@ func (c *View) Follow(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.
 		MaxLinks)
 }
 
-// Locate locates blocks by path, or by inode and version. While workers are still registering with
-// a new leader, the second form waits and the first returns what is known.
+// Locate returns the locations of a file's blocks. The file is given by path, or by inode and
+// version. While workers are still registering with a new leader, a request by inode waits for
+// them, whereas a request by path returns the locations known so far.
 func (c *View) Locate(ctx context.Context, l *pb.LocateBlocks) ([]dfs.BlockLocation, error) {
 	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_LocateBlocks{LocateBlocks: l}}, Batched)
 	if err != nil {

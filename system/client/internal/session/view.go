@@ -19,7 +19,7 @@ type View struct {
 	anyMaster *rpc.Caller // for follower reads; nil if they are off
 
 	mu        sync.Mutex
-	mutations [numRoutes]*rpc.Caller // for the most recently used session of each route
+	mutations [numRoutes]*rpc.Caller // the Caller for each route's most recently used session
 }
 
 // As returns a new View with linearizable reads.
