@@ -106,8 +106,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestSyntheticInventory checks that tasks are bounded in files and bytes, are contiguous, and never span two
-// roots.
+// TestSyntheticInventory checks that tasks are bounded in files and bytes, are contiguous, and
+// never span two roots.
 func TestListing(t *testing.T) {
 	l := NewListing(&proto.JobRange{After: "/before"})
 	add := func(path dfs.Path, typ dfs.FileType, length int64) bool {

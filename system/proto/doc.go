@@ -1,4 +1,3 @@
-// Package proto holds the wire protocol: the .proto files and the code generated from them (make proto), which is
-// committed and checked fresh in CI. Nothing is written by hand here; conversions to and from the nouns of package dfs
-// are in package rpc.
+// Package proto contains the wire protocol: the .proto files and the Go code that "make proto"
+// generates from them. Package rpc converts between these messages and the types of package dfs.
 package proto

@@ -35,7 +35,8 @@ func Throttle(h host.Host, s Store, o ThrottleOptions) Store {
 		o.MaxWait = 30 * time.Second
 	}
 	return &throttle{
-		Store: s, requests: newRateLimit(h, o.RequestsPerSecond, o.MaxWait), bytes: newRateLimit(h, o.BytesPerSecond, o.MaxWait),
+		Store: s, requests: newRateLimit(h, o.RequestsPerSecond, o.MaxWait),
+		bytes: newRateLimit(h, o.BytesPerSecond, o.MaxWait),
 	}
 }
 
