@@ -472,8 +472,11 @@ func TestPassthroughAllSizes(t *testing.T) {
 			return l.usesPassthrough(name)
 		}
 		if size < 1000 {
-			if time.Sleep(50 * time.Millisecond); read() || read() {
-				t.Error("a file below the threshold uses passthrough")
+			time.Sleep(50 * time.Millisecond)
+			for range 2 { // The first read verifies the file, which would let the second use passthrough.
+				if read() {
+					t.Error("a file below the threshold uses passthrough")
+				}
 			}
 			continue
 		}

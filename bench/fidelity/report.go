@@ -103,8 +103,8 @@ func (r *Report) aggregate() {
 
 // why lists the underlying quantities that differ by more than 15%, as hints at the cause of an
 // error. It skips quantities whose real value is close to zero.
-func (x Row) why() string {
-	real, sim := x.Measured, x.Simulated
+func (r Row) why() string {
+	real, sim := r.Measured, r.Simulated
 	var all []string
 	differ := func(what string, sim, real, minimum float64) {
 		if real > minimum && math.Abs(relativeError(sim, real)) > 0.15 {

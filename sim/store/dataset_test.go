@@ -104,10 +104,14 @@ func TestInvalidDatasets(t *testing.T) {
 	}{
 		{"no files", func(d *Dataset) { d.Files = 0 }, []string{"0 files"}},
 		{"negative size", func(d *Dataset) { d.Size = -1 }, []string{"-1 bytes"}},
-		{"two mistakes", func(d *Dataset) { d.Files, d.File = -3, "same" }, []string{"-3 files", "not a valid pattern"}},
+		{"two mistakes", func(d *Dataset) {
+			d.Files, d.File = -3, "same"
+		}, []string{"-3 files", "not a valid pattern"}},
 		{"file names too short", func(d *Dataset) { d.File = "%03d" }, []string{"file:", "2499"}},
 		{"directory names too short", func(d *Dataset) { d.Dir, d.PerDir = "%01d", 100 }, []string{"dir:", "24"}},
-		{"a number above the last directory", func(d *Dataset) { d.Dir = "%03d/x" }, []string{"dir:", "not a valid pattern"}},
+		{"a number above the last directory", func(d *Dataset) {
+			d.Dir = "%03d/x"
+		}, []string{"dir:", "not a valid pattern"}},
 		{"a path that leaves the store", func(d *Dataset) { d.Dir = "../%03d" }, []string{".."}},
 		{"a slash in the file's name", func(d *Dataset) { d.Dir, d.File = "d", "a//%04d" }, []string{"a//"}},
 	} {

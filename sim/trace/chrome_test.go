@@ -13,7 +13,7 @@ import (
 type viewed struct {
 	Name  string
 	Ph    string
-	Ts    float64
+	TS    float64
 	Dur   *float64
 	Pid   int
 	Tid   int
@@ -49,26 +49,26 @@ func validate(t *testing.T, text []byte) map[string]int {
 			}
 			continue
 		}
-		if e.Ts < last {
-			t.Errorf("%s at %v comes after %v", e.Name, e.Ts, last)
+		if e.TS < last {
+			t.Errorf("%s at %v comes after %v", e.Name, e.TS, last)
 		}
-		last = e.Ts
+		last = e.TS
 		if named[at] == "" || named[place{e.Pid, 0}] == "" || e.Name == "" {
 			t.Errorf("%+v is on a thread or a process without a name", e)
 		}
 		switch e.Ph {
 		case "X":
-			if e.Dur == nil || *e.Dur < 0 || e.Ts < until[at]-1e-6 {
+			if e.Dur == nil || *e.Dur < 0 || e.TS < until[at]-1e-6 {
 				t.Errorf("%+v overlaps what is before it on its thread, which ends at %v", e, until[at])
 				continue
 			}
-			until[at] = e.Ts + *e.Dur
+			until[at] = e.TS + *e.Dur
 		case "i":
 			if e.S != "p" && e.S != "g" {
 				t.Errorf("instant %q has scope %q", e.Name, e.S)
 			}
 		case "s", "f":
-			if e.ID == 0 || e.Ts > until[at] || e.Ph == "f" && (e.Bp != "e" || arrows[e.ID] != "s") ||
+			if e.ID == 0 || e.TS > until[at] || e.Ph == "f" && (e.Bp != "e" || arrows[e.ID] != "s") ||
 				e.Ph == "s" && arrows[e.ID] != "" {
 				t.Errorf("arrow %+v: other end %q", e, arrows[e.ID])
 			}

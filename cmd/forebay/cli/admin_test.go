@@ -165,7 +165,7 @@ func TestReportForms(t *testing.T) {
 	code, out, _ = forebay(t, environ, "--json", "admin", "report")
 	var got struct {
 		Node    string
-		Workers []struct{ Id string }
+		Workers []struct{ ID string }
 	}
 	if err := json.Unmarshal([]byte(out), &got); code != exitOK || err != nil || got.Node != "m1" ||
 		len(got.Workers) != 3 {

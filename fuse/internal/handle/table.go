@@ -27,6 +27,9 @@ type Header struct {
 	slot    recovery.Slot
 }
 
+// Handles in other packages get this method by embedding a Header.
+var _ interface{ header() *Header } = (*Header)(nil)
+
 func (h *Header) header() *Header { return h }
 
 func (h *Header) code(c *recovery.Codec) {

@@ -80,7 +80,6 @@ func (k *fakeKernel) step() {
 	what := ""
 	switch k.rnd.IntN(6) {
 	case 0:
-		what = "opens"
 		k.open[n] = inode
 		return
 	case 1:

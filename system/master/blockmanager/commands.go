@@ -25,7 +25,8 @@ func (m *Manager) OnComplete(op *proto.CompleteFile) func(before, after *inodest
 					m.awaitedFrom.Store(int64(m.Host.Now().Sub(m.Began)))
 					continue
 				}
-				m.Map.AddProvisional(dfs.WorkerID(w), dfs.BlockID{File: FileVersion(after, after.Version), Index: b.Index})
+				m.Map.AddProvisional(dfs.WorkerID(w),
+					dfs.BlockID{File: FileVersion(after, after.Version), Index: b.Index})
 			}
 		}
 		if before.Version != 0 && before.Persist != dfs.Persisted {

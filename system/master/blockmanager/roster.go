@@ -59,7 +59,8 @@ func (m *Manager) rosterUpdates(now time.Time) (updates []namespace.RosterEntry,
 		listed[e.ID] = e
 		switch {
 		case live[e.ID]:
-		case taken[e.Address] || m.Workers.IsDecommissioning(e.ID) || !e.LostAt.IsZero() && now.Sub(e.LostAt) > rosterLifetime:
+		case taken[e.Address] || m.Workers.IsDecommissioning(e.ID) ||
+			!e.LostAt.IsZero() && now.Sub(e.LostAt) > rosterLifetime:
 			updates = append(updates, namespace.RosterEntry{ID: e.ID})
 		case e.LostAt.IsZero() && m.workersOverdue(now):
 			updates = append(updates, namespace.RosterEntry{ID: e.ID, Address: e.Address, LostAt: now})

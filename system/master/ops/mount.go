@@ -127,7 +127,8 @@ func updateMount(
 	c.Stores.Syncer.Reset()
 	for _, w := range c.Blocks.Workers.List() {
 		if w.Live {
-			c.Blocks.Workers.Enqueue(dfs.WorkerID(w.Id), &proto.WorkerCommand{Action: proto.WorkerCommand_REFRESH_MOUNTS})
+			c.Blocks.Workers.Enqueue(dfs.WorkerID(w.Id),
+				&proto.WorkerCommand{Action: proto.WorkerCommand_REFRESH_MOUNTS})
 		}
 	}
 	return countReply(out.Proposal), nil

@@ -49,7 +49,7 @@ func inService(ranked []*Worker) []*Worker {
 
 // Replicate implements jobclient.Client.Replicate.
 func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, replicas int) (copied int64, err error) {
-	const op = "spread"
+	const op = "replicate"
 	if s.IsDir() || !s.Completed {
 		return 0, dfs.Errorf(dfs.InvalidArgument, op, string(s.Path), "it is not a complete file")
 	}

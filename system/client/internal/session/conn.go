@@ -125,7 +125,7 @@ func NewConn(cfg Config, transport *Conn) (*Conn, error) {
 	}
 	if len(cfg.Masters) == 0 {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "make client", "",
-			"no master is named: give at least one host:port, with -master or FOREBAY_MASTERS")
+			"no master address was given: set at least one host:port, with --master or FOREBAY_MASTERS")
 	}
 	cfg.setDefaults()
 	c := &Conn{
