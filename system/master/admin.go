@@ -19,8 +19,8 @@ import (
 const maxProblems = 100
 
 // Report implements proto.AdminServer. A follower reports on its own disks and journal, and omits
-// what only the leader knows. The report is not linearizable. File is capped at
-// persister.MaxInFlight.
+// what only the leader knows. The report is not linearizable. The count of files waiting to be
+// persisted (ToPersist) is capped at persister.MaxInFlight.
 func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.ReportResponse, error) {
 	j, store := m.journal.Status(), m.state.Store()
 	stats := store.Stats()
@@ -186,16 +186,18 @@ func (m *Master) unmappableProblems() (problems []string) {
 	return problems
 }
 
-// unmappableEntries returns the number of unmappable entries in all listed directories.
+// unmappableEntries returns the number of under-store entries that are hidden from the namespace
+// because their names are not valid in a path. Only directories that have been listed are counted.
 func (m *Master) unmappableEntries() (count int64) {
-	// Doctor reports the error.
+	// The error is ignored here because 'forebay admin doctor' reports it.
 	_ = m.state.EachUnmappable(func(_ dfs.Path, u *proto.Unmappable) { count += u.Count })
 	return count
 }
 
-// Upgrade implements proto.AdminServer. It is idempotent. Every member, including non-voters, must
-// support exactly the leader's latest version. The caller collects the members' versions, because
-// the leader does not know the client address of a member that has never led.
+// Upgrade implements proto.AdminServer. It raises the cluster version to the latest one that the
+// leader supports, and is idempotent. Every master, including non-voters, must report that same
+// latest version. The client collects those versions and passes them in req, because the leader
+// does not know the RPC address of a master that has never led.
 func (m *Master) Upgrade(ctx context.Context, req *proto.UpgradeRequest) (*proto.UpgradeResponse, error) {
 	const op = "upgrade the cluster"
 	l := m.leader.Load()

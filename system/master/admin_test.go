@@ -26,7 +26,7 @@ type scriptedJournal struct {
 	fault     error
 	barrier   error
 	refuse    error  // the error for the next proposal
-	refusing  func() // called before that error is returned; may be nil
+	refusing  func() // called before Propose returns refuse; may be nil
 	transfers []string
 	onMove    func(target string) error
 }
@@ -328,8 +328,8 @@ func TestNotLeaderExplainsCause(t *testing.T) {
 	}, useJournal(j))
 }
 
-// TestRejectedEntryEndsTheEpoch checks that a rejected entry fails with Unavailable and has no
-// effect, and that a new epoch starts in the same term.
+// TestRejectedEntryEndsTheEpoch checks that a mutation whose entry the journal rejects fails with
+// Unavailable and has no effect, and that the leader restarts its components in the same Raft term.
 func TestRejectedEntryEndsTheEpoch(t *testing.T) {
 	j := &scriptedJournal{}
 	onVirtualTime(t, func(r *rig) {
@@ -460,7 +460,7 @@ func TestLocate(t *testing.T) {
 		}
 		r.registerWorker("w1", cachedFile(s.Id, 1, false, 0, 3))
 		r.registerWorker("w2", cachedFile(s.Id, 1, false, 3))
-		r.sleep(time.Minute) // The safe start is over, and both workers are lost.
+		r.sleep(time.Minute) // By now the new leader's start-up wait is over, and both workers are lost.
 		first, second := r.registerWorker("w1", cachedFile(s.Id, 1, false, 0, 3)),
 			r.registerWorker("w2", cachedFile(s.Id, 1, false, 3))
 		_, _ = first, second
@@ -484,7 +484,7 @@ func TestLocate(t *testing.T) {
 			t.Errorf("missing path: %v", err)
 		}
 		if got := r.must(opStat("/f")).Status.CachedBytes; got != 1<<20+5 {
-			// The first block and the short last one.
+			// The cached bytes are the first block and the 5-byte last block.
 			t.Errorf("%d bytes are cached", got)
 		}
 		mode := uint32(0o600)

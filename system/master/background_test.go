@@ -89,7 +89,8 @@ func (r *rig) commands(id string, lease uint64, action proto.WorkerCommand_Actio
 	return out
 }
 
-// writeAsync writes an ASYNC_THROUGH file whose block is on holder, or nowhere if that is empty.
+// writeAsync writes an ASYNC_THROUGH file whose block is on the worker named holder. If holder is
+// empty, no worker has the block.
 func (r *rig) writeAsync(p, holder string, length int64) *proto.FileStatus {
 	r.t.Helper()
 	s := r.must(opCreate(p, dfs.WriteAsyncThrough)).Status
@@ -222,8 +223,8 @@ func TestSessionsExpireBySilence(t *testing.T) {
 	})
 }
 
-// TestRootMountIsRetried checks that a new cluster retries mounting its root store until that
-// is reachable.
+// TestRootMountIsRetried checks that a new cluster retries mounting the under store at / until the
+// store is reachable.
 func TestRootMountIsRetried(t *testing.T) {
 	attempts := 0
 	onVirtualTime(t, func(r *rig) {

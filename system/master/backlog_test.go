@@ -73,8 +73,8 @@ func TestTreesWaitForWorkers(t *testing.T) {
 	}
 }
 
-// TestFreeAndSilentWorker checks that a silent worker with a full queue delays a free only until
-// the worker is declared lost or the caller's deadline passes.
+// TestFreeAndSilentWorker checks that an unresponsive worker with a full command queue delays a
+// Free operation only until the worker is declared lost or the caller's deadline passes.
 func TestFreeAndSilentWorker(t *testing.T) {
 	free := &proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m/d", Recursive: true}}}
 	for lostAfter, want := range map[time.Duration]dfs.Kind{

@@ -36,8 +36,8 @@ func TestJobRequestsCheckPaths(t *testing.T) {
 	}
 }
 
-// TestDropMisplacedWaitsForBlockMap checks that a new leader does not call a persisted file
-// balanced before the workers have registered.
+// TestDropMisplacedWaitsForBlockMap checks that a new leader does not report the replicas of a
+// persisted file as correctly placed before the workers have registered.
 func TestDropMisplacedWaitsForBlockMap(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.SafeStart = time.Hour })
 	r.must(opMount("/m", "mem://a", false))

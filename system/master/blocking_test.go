@@ -212,8 +212,8 @@ func TestTTLSparesOnlyCopies(t *testing.T) {
 	}
 }
 
-// TestStuckFilesDoNotBlockOthers checks that a file is persisted even behind more unpersistable
-// files than the command limit.
+// TestStuckFilesDoNotBlockOthers checks that a file is persisted even if it is queued behind more
+// than MaxInFlight files that cannot be persisted.
 func TestStuckFilesDoNotBlockOthers(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
@@ -374,8 +374,9 @@ func TestRapidLeadershipChanges(t *testing.T) {
 	r.must(opStat("/after"))
 }
 
-// TestReadsWaitForLeadershipCheck checks that a read waits for a check that started after it, fails
-// if the check fails, and honors its deadline if the check hangs.
+// TestReadsWaitForLeadershipCheck checks that a read waits for a leadership check that started
+// after the read arrived. The read must fail if the check fails, and honor its deadline if the
+// check hangs.
 func TestReadsWaitForLeadershipCheck(t *testing.T) {
 	r, j := newFlakyRig(t)
 	began, pass := make(chan struct{}, 100), make(chan struct{})

@@ -24,8 +24,8 @@ func (m *Master) Register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 }
 
 // register receives a worker's block list and acknowledges each batch. It returns Conflict if the
-// worker was declared lost or started another registration meanwhile. A stream that ends before the
-// last batch invalidates the lease.
+// worker was declared lost or started another registration meanwhile. If the stream ends before the
+// last batch, the worker must register again from the start.
 func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest, proto.RegisterResponse]) error {
 	l := m.leader.Load()
 	if l == nil {
@@ -49,8 +49,9 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 	if m.workers.Supersede(id, first.Worker.Address, m.h.Now()) {
 		l.expireWorkers()
 	}
-	// Start the new lease before clearing the worker's blocks, so that an older stream cannot add
-	// them back. Start it before waiting for a slot, so that a waiting worker counts as live.
+	// Give the worker its new registration lease before clearing its blocks, so that an older
+	// Register stream cannot add them back. Do so before waiting on the semaphore that limits
+	// concurrent registrations, so that a waiting worker counts as live.
 	lease := m.workers.Begin(first.Worker, m.h.Now())
 	defer func() { m.workers.Abort(id, lease, m.h.Now()) }()
 	if err := m.registering.Acquire(stream.Context(), 1); err != nil {
@@ -90,7 +91,7 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 	if l == nil {
 		return nil, rpc.ToStatus(m.notLeader("heartbeat"))
 	}
-	if m.checkWorkerCall(ctx) != nil { // Identify reports the reason.
+	if m.checkWorkerCall(ctx) != nil { // The worker will call Identify, which returns the reason.
 		return &proto.HeartbeatResponse{Register: true}, nil
 	}
 	response, ok := m.workers.Heartbeat(req, m.h.Now())

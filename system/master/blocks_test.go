@@ -139,8 +139,8 @@ func TestRegistrationAndReports(t *testing.T) {
 	}
 }
 
-// TestRegistrationsQueue checks that a worker waiting for a registration slot stays live, and is
-// admitted when a slot is freed.
+// TestRegistrationsQueue checks that a worker stays live while the limit on concurrent
+// registrations blocks it, and is admitted when another registration ends.
 func TestRegistrationsQueue(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.WorkerLostAfter = 50 * time.Millisecond })
 	c := proto.NewBlocksClient(r.serve(t))
@@ -152,7 +152,7 @@ func TestRegistrationsQueue(t *testing.T) {
 		}
 		return stream
 	}
-	for r.m.registering.TryAcquire(1) { // Take all slots.
+	for r.m.registering.TryAcquire(1) { // Exhaust the limit on concurrent registrations.
 	}
 	waiting := hello("w1")
 	r.until("the worker is live", func() bool { return r.m.workers.Live("w1") })

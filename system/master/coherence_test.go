@@ -29,7 +29,7 @@ type cachingClient struct {
 	out     *host.Queue[*proto.CallbackResponse]
 	session uint64
 	id      uint64
-	err     error // the RPC's result; valid once over is set
+	err     error // the RPC's result; valid once ended is set
 	ended   host.Event
 }
 
@@ -55,7 +55,7 @@ func (r *rig) openStream(session uint64) *cachingClient {
 	w.ctx, w.cancel = r.h.WithCancel(context.Background())
 	r.h.Go("callbacks", func() {
 		w.err = rpc.FromStatus((&callbacksServer{m: r.m}).Open(w))
-		w.cancel() // as gRPC does
+		w.cancel() // gRPC also cancels the context when the handler returns.
 		w.ended.Set()
 	})
 	w.send(&proto.CallbackRequest{Session: session})
@@ -106,7 +106,8 @@ func (w *cachingClient) leaseOn(p string) time.Duration {
 	return time.Duration(w.r.must(op).LeaseNs)
 }
 
-// opFilter returns a lookup of p that requests a name filter if p is missing.
+// opFilter returns a lookup of p that, if p is missing, requests a Bloom filter of the names in its
+// directory.
 func (w *cachingClient) opFilter(p string, id uint64) *proto.Operation {
 	return &proto.Operation{
 		Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, StreamId: w.id, Filter: id}},
@@ -198,8 +199,9 @@ func TestChangesWaitForInvalidation(t *testing.T) {
 	}
 }
 
-// TestPendingInvalidationBlocksDependents checks that a name filter does not reveal a removal, and
-// nothing is created below a new directory, while another client's invalidation for it is pending.
+// TestPendingInvalidationBlocksDependents checks two things that must wait while another client has
+// not acknowledged an invalidation: returning a directory's name filter that would reveal a
+// removal, and creating an entry below a new or renamed directory.
 func TestPendingInvalidationBlocksDependents(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.createFiles([]string{"/d", "/e", "/e/below", "/other"}, "/d/f")
@@ -240,8 +242,9 @@ func TestPendingInvalidationBlocksDependents(t *testing.T) {
 	})
 }
 
-// TestLeasesWithHardLinks checks that a lease on a linked file is invalidated by changes through
-// any link and by changes to its link count, and that secondary links get no leases.
+// TestLeasesWithHardLinks checks that a cache lease on a hard-linked file is invalidated by changes
+// through any link and by changes to the link count. Only the primary link, which holds the inode,
+// can be leased.
 func TestLeasesWithHardLinks(t *testing.T) {
 	for _, c := range []struct {
 		what   string
@@ -286,8 +289,8 @@ func TestLeasesWithHardLinks(t *testing.T) {
 	}
 }
 
-// TestSilentCachingClient checks that an unresponsive client delays one change by one lease, and
-// then loses its stream and its cache leases.
+// TestSilentCachingClient checks that an unresponsive client delays only one change, for the
+// duration of its lease, and then loses its stream and its cache leases.
 func TestSilentCachingClient(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.createFiles(nil, "/f", "/g")
@@ -313,8 +316,8 @@ func TestSilentCachingClient(t *testing.T) {
 	})
 }
 
-// TestPingsWithoutAcknowledgement checks that a client cannot block a change by renewing its lease
-// without acknowledging.
+// TestPingsWithoutAcknowledgement checks that a client cannot block a change forever by renewing
+// its lease without acknowledging the invalidation.
 func TestPingsWithoutAcknowledgement(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.createFiles(nil, "/f")
@@ -362,7 +365,8 @@ func TestClientWithoutLease(t *testing.T) {
 	})
 }
 
-// TestRetriedChange checks that a replayed result also waits for the invalidations.
+// TestRetriedChange checks that the reply to a retried mutation waits for cache invalidations, like
+// the reply to the first attempt.
 func TestRetriedChange(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.createFiles(nil, "/f")
@@ -398,7 +402,8 @@ func (r *rig) newEpoch() {
 }
 
 // TestGracePeriod checks that a new leader replies only after all caching clients have reconnected
-// or one lease has passed, and that it unmarks the clients that did not return.
+// or their leases have expired. It also checks that clients that did not reconnect are no longer
+// recorded as caching.
 func TestGracePeriod(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.createFiles(nil, "/f")
@@ -409,7 +414,7 @@ func TestGracePeriod(t *testing.T) {
 		one, two := r.openStream(0), r.openStream(0)
 		gone := r.openStream(0)
 		gone.cancel()
-		r.sleep(2 * coherence.StreamLease) // Wait until its mark is removed.
+		r.sleep(2 * coherence.StreamLease) // Wait until the closed session is no longer recorded as caching.
 		one.renew(1)
 		one.mustLease("/f")
 		r.newEpoch()
@@ -441,7 +446,8 @@ func TestGracePeriod(t *testing.T) {
 	})
 }
 
-// TestLeaseDuration checks that a cache lease ends when the next sync is due.
+// TestLeaseDuration checks that a cache lease ends when the path's next metadata sync with the
+// under store is due.
 func TestLeaseDuration(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		for i, interval := range []time.Duration{-1, 0, time.Minute} {

@@ -18,26 +18,31 @@ type Config struct {
 	Host    host.Host
 	ID      string // the journal member ID
 	Address string // the address that clients and workers dial
-	// Store holds the state machine, on which OpenJournal opens the journal. Stop closes both.
+	// Store is the inode store that holds the state machine's data. OpenJournal opens a journal
+	// that applies its entries to that state machine. Master.Stop closes the store and the journal.
 	Store       inodestore.Store
 	OpenJournal func(journal.StateMachine) (journal.Journal, error)
 	OpenStore   understore.OpenFunc
 	Superuser   string // bypasses permission checks and owns the root directory
-	Group       string // of the root directory
+	Group       string // the group that owns the root directory
 	Version     string
 	Log         *slog.Logger
 	// RootURI, if not empty, is mounted at / in a new cluster.
 	RootURI string
-	// RootSyncInterval is the sync interval of that mount; nil means dfs.DefaultSyncInterval.
+	// RootSyncInterval is how often the metadata of the under store at RootURI is checked for
+	// outside changes. Nil means dfs.DefaultSyncInterval.
 	RootSyncInterval *time.Duration
 	BlockSizeBytes   int64 // the default for new files; 0 means dfs.DefaultBlockSizeBytes
 
 	WorkerLostAfter time.Duration // 0 means DefaultWorkerLostAfter
 	SessionTimeout  time.Duration // 0 means DefaultSessionTimeout
-	SafeStart       time.Duration // 0 means DefaultSafeStart, and no block counts as lost within WorkerLostAfter
-	JobHistory      job.History
+	// SafeStart is how long a new leader waits for block reports before it repairs or balances
+	// replicas. Zero means DefaultSafeStart; the leader then also waits WorkerLostAfter before it
+	// declares any block lost.
+	SafeStart  time.Duration
+	JobHistory job.History
 
-	awaitWorkers time.Duration // see blockmanager.Config
+	awaitWorkers time.Duration // see blockmanager.Config.AwaitWorkers
 }
 
 // Defaults for Config.

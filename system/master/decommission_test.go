@@ -96,7 +96,7 @@ func TestReadyToStop(t *testing.T) {
 			t.Errorf("workers_decommissioned is %v, want 1", n)
 		}
 		a.closed = false
-		a.lease = r.registerWorker("a", held(create)) // It restarts, and briefly accepts writes.
+		a.lease = r.registerWorker("a", held(create)) // Worker a restarts, and briefly accepts writes.
 		if all, _ := r.decommission(false); all[0].Ready {
 			t.Error("ready, though it has just started")
 		}
@@ -113,8 +113,8 @@ func TestReadyToStop(t *testing.T) {
 	})
 }
 
-// TestDecommissionTogether checks that replicas on other decommissioning workers do not count, and
-// that removed and persisted files do not delay a worker.
+// TestDecommissionTogether checks that replicas on other decommissioning workers do not make a
+// worker safe to stop, and that blocks of removed or persisted files do not delay decommissioning.
 func TestDecommissionTogether(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.session = r.must(&proto.Operation{
@@ -169,7 +169,7 @@ func TestDecommissionTogether(t *testing.T) {
 				}
 			}
 		}
-		// The workers still hold its blocks.
+		// The workers keep the blocks of /m/removed after the file is removed.
 		check("only decommissioning workers have replicas", false, 2, func() { r.must(opRemove("/m/removed", false)) })
 		check("one file was removed", false, 1, func() { holds(both, all[2]) })
 		check("a remaining worker has a replica", true, 0, func() {})

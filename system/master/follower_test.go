@@ -27,8 +27,8 @@ func (l *oneShotLeader) ReadIndex(context.Context, *proto.ReadIndexRequest) (*pr
 	return nil, rpc.ToStatus(dfs.Errorf(dfs.NotLeader, "give the read index", "", "no longer"))
 }
 
-// TestFollowerReadIndex checks that a follower serves a read only from a state that the leader's
-// read index covers exactly, and redirects everything but plain reads.
+// TestFollowerReadIndex checks that a follower serves a read only when its applied index equals the
+// leader's read index, and that it redirects mutations and reads of block locations to the leader.
 func TestFollowerReadIndex(t *testing.T) {
 	server, err := host.NewReal().Listen("127.0.0.1:0")
 	if err != nil {
@@ -102,7 +102,8 @@ func TestTransferToTheLeader(t *testing.T) {
 	})
 }
 
-// TestReadIndexOfANewLeader checks that a new leader returns no read index during its grace period.
+// TestReadIndexOfANewLeader checks that a new leader returns no read index while clients may still
+// hold cache leases from the previous leader.
 func TestReadIndexOfANewLeader(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		w := r.openStream(0)

@@ -8,8 +8,9 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestHardLinkSparesForeignObject removes the primary link of a file after another program has
-// created an object at its other link. The file's object must not replace that one.
+// TestHardLinkSparesForeignObject checks that removing a file's primary link, which moves the
+// file's under-store object to another link's path, does not replace an object that another program
+// has created at that path.
 func TestHardLinkSparesForeignObject(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session
@@ -20,16 +21,16 @@ func TestHardLinkSparesForeignObject(t *testing.T) {
 	if _, err := r.do(opRemove("/m/first", false)); !dfs.IsKind(err, dfs.AlreadyExists) {
 		t.Errorf("remove the primary link: %v", err)
 	}
-	r.must(opRemove("/m/second", false)) // as the error advises
+	r.must(opRemove("/m/second", false)) // The error message advises removing this link first.
 	r.must(opRemove("/m/first", false))
 	if got, _ := r.stored("second"); got != "theirs" {
 		t.Errorf("the other program's object holds %q", got)
 	}
 }
 
-// TestRenamedOverwriteSparesForeignObject renames an unpersisted overwrite of a persisted file
-// without replacement. An object that another program then creates at the new path is not this
-// file's.
+// TestRenamedOverwriteSparesForeignObject overwrites a persisted file in the cache only, and
+// renames the file with NoReplace. Another program then creates an object at the new path. The test
+// checks that removing the file does not delete that object.
 func TestRenamedOverwriteSparesForeignObject(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session
@@ -46,8 +47,9 @@ func TestRenamedOverwriteSparesForeignObject(t *testing.T) {
 	}
 }
 
-// TestConditionalRemovalSeesForeignChange removes a version, as move and expiry jobs do, after
-// another program has replaced the object.
+// TestConditionalRemovalSeesForeignChange checks that a removal that is conditional on the file's
+// version, as used by move and expiry jobs, fails if another program has replaced the under-store
+// object.
 func TestConditionalRemovalSeesForeignChange(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session
@@ -65,8 +67,9 @@ func TestConditionalRemovalSeesForeignChange(t *testing.T) {
 	}
 }
 
-// TestPersistLosesRaceForPath lets another program create the object between the leader's check and
-// its rename. Later attempts must not replace that object either.
+// TestPersistLosesRaceForPath lets another program create an object at a file's under-store path
+// just before the leader renames the persisted copy into place. It checks that neither that attempt
+// nor a later one replaces the object.
 func TestPersistLosesRaceForPath(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
@@ -85,8 +88,8 @@ func TestPersistLosesRaceForPath(t *testing.T) {
 	})
 }
 
-// TestTreeRemovalSparesForeignObject removes a directory in which another program has created an
-// object with the name of an unpublished file.
+// TestTreeRemovalSparesForeignObject checks that a recursive removal does not delete another
+// program's under-store object that has the same name as a file that is not persisted yet.
 func TestTreeRemovalSparesForeignObject(t *testing.T) {
 	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
@@ -101,8 +104,9 @@ func TestTreeRemovalSparesForeignObject(t *testing.T) {
 	}
 }
 
-// TestSyncSkipsAbandonedVersion checks that content from the store never gets the number of an
-// abandoned overwrite, whose blocks a worker may still hold.
+// TestSyncSkipsAbandonedVersion checks that content discovered by a metadata sync never reuses the
+// version number of an abandoned overwrite, because a worker may still hold blocks with that
+// number.
 func TestSyncSkipsAbandonedVersion(t *testing.T) {
 	r := newMountedRig(t)
 	r.mustPut("/m/f", "THROUGH")

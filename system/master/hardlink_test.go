@@ -19,8 +19,8 @@ func opLink(source, target string) *proto.Operation {
 	return &proto.Operation{Kind: &proto.Operation_LinkFile{LinkFile: &proto.LinkFile{Source: source, Target: target}}}
 }
 
-// newLinkedRig returns a rig with one persisted file that has all the given names. The first is its
-// primary link.
+// newLinkedRig returns a rig with one persisted file that is hard-linked at all the given paths.
+// The first path is the primary link, where the under store has the file.
 func newLinkedRig(t *testing.T, names ...string) *rig {
 	r := newMountedRig(t)
 	r.mustPut(names[0], "THROUGH")
@@ -41,8 +41,9 @@ func (r *rig) wantLinks(names ...string) {
 	}
 }
 
-// TestSwapOfAnEarlierLeader checks that a new leader finishes a primary link swap without losing a
-// link, whether or not the under store had renamed the file.
+// TestSwapOfAnEarlierLeader checks that a new leader finishes an interrupted swap, which makes
+// another hard link the file's primary link. No link may be lost, whether or not the under store
+// had already renamed the file.
 func TestSwapOfAnEarlierLeader(t *testing.T) {
 	for name, moved := range map[string]bool{
 		"before the under-store rename": false, "after the under-store rename": true,
@@ -197,8 +198,8 @@ func (b sizeLimitedJournal) Propose(ctx context.Context, data []byte) journal.Pe
 	return b.Journal.Propose(ctx, data)
 }
 
-// TestPurgeOfManyLinks checks that purging directories that share their files, as backups do, never
-// exceeds the journal's entry size.
+// TestPurgeOfManyLinks checks that purging directories whose files are hard-linked into many other
+// directories, as in incremental backups, never exceeds the journal's limit on entry size.
 func TestPurgeOfManyLinks(t *testing.T) {
 	const files, snapshots = 300, 100
 	refused := &atomic.Int64{}

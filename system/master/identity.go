@@ -10,11 +10,12 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Cluster returns the identity of the cluster, or the zero value until this master has applied it.
+// Cluster returns the cluster's ID and generation. It returns the zero value until this master has
+// applied the journal entry that sets them.
 func (m *Master) Cluster() dfs.Cluster { return m.state.Cluster() }
 
-// establishIdentity copies the journal's cluster identity into the state before an epoch serves
-// requests.
+// establishIdentity copies the cluster ID and generation from the journal into the state machine,
+// or chooses them for a new cluster. A new leader calls it before serving requests.
 func (m *Master) establishIdentity(ctx context.Context, e *namespace.Evaluator) error {
 	have, want := m.state.Cluster(), m.journal.Status().Cluster
 	switch {
@@ -33,8 +34,8 @@ func (m *Master) establishIdentity(ctx context.Context, e *namespace.Evaluator) 
 	return e.Identify(ctx, want)
 }
 
-// checkCluster refuses callers that belong to another cluster, or to a later generation of this
-// one.
+// checkCluster rejects callers that belong to another cluster, or to a later generation of this
+// cluster. The generation increases when the masters are restored or recovered.
 func (m *Master) checkCluster(caller dfs.Cluster) error {
 	return rpc.CheckMaster(caller, m.state.Cluster())
 }
@@ -64,8 +65,9 @@ func foreignWorker(worker, masters dfs.Cluster) error {
 			"it, empty worker.dir and its tier directories, and start it again", worker.ID, masters.ID)
 }
 
-// Identify implements proto.BlocksServer. Refusals are listed among the leader's problems for as
-// long as the worker keeps trying.
+// Identify implements proto.BlocksServer. A worker calls it before registering, to check that it
+// belongs to this cluster. If the worker is refused, the reason appears in the leader's report for
+// as long as the worker keeps trying.
 func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*proto.IdentifyResponse, error) {
 	l := m.leader.Load()
 	if l == nil {
@@ -102,13 +104,15 @@ func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*pro
 	}, nil
 }
 
-// diverged reports whether the cluster's history lacks a position that a worker has seen.
+// diverged reports whether a worker has seen a point in the journal's history that the masters do
+// not have. That happens if the masters' directories were replaced by an older copy.
 func (l *leader) diverged(ctx context.Context, seen *proto.HistoryPosition) (bool, error) {
 	p := namespace.HistoryPosition{Number: seen.Number, Epoch: seen.Epoch, Sequence: seen.Sequence}
 	if ok, err := l.State.Contains(p); ok || err != nil {
 		return false, err
 	}
-	// A deposed leader lacks its successor's entries too, so confirm leadership and check again.
+	// The position could also be missing because this master was deposed and the worker saw its
+	// successor's entries. Confirm leadership and check again.
 	if err := l.ReadIndex.Wait(ctx); err != nil {
 		return false, err
 	}

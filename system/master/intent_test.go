@@ -11,7 +11,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// intents returns the number of logged intents.
+// intents returns the number of intents in the state machine. An intent is logged before a mutation
+// changes the under store.
 func (r *rig) intents() int {
 	r.t.Helper()
 	n := 0
@@ -24,8 +25,9 @@ func (r *rig) intents() int {
 	return n
 }
 
-// simulateLeaderCrash simulates a leader that failed after logging the intent of the session's next
-// mutation and changing the under store.
+// simulateLeaderCrash simulates a leader that failed in the middle of the session's next mutation:
+// it logs the mutation's intent record and changes the under store, but does not update the
+// namespace.
 func (r *rig) simulateLeaderCrash(change func(ctx context.Context) error) {
 	r.t.Helper()
 	ctx := context.Background()
@@ -118,8 +120,8 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 }
 
 // TestRenameTargetOverwritten checks a retried rename whose target was overwritten after the first
-// attempt: the retry succeeds and the newer content stays. Without an intent, a source that is
-// missing from the store is an error.
+// attempt. If that attempt logged an intent record, the retry succeeds and the newer content stays.
+// Otherwise the rename fails, because its source is missing from the under store.
 func TestRenameTargetOverwritten(t *testing.T) {
 	for _, intended := range []bool{true, false} {
 		r := newMountedRig(t)

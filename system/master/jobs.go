@@ -13,9 +13,10 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// DropMisplaced implements proto.JobsServer. It trusts the block map, not the caller: a replica is
-// dropped only after the block's preferred workers have reported it. A hot file keeps its extra
-// replicas. It returns Unavailable while workers are registering.
+// DropMisplaced implements proto.JobsServer. It drops the replicas of a file's blocks that are not
+// on the workers that the placement prefers. A replica is dropped only after the preferred workers
+// have reported the block to the leader. A frequently read file keeps its extra replicas.
+// DropMisplaced returns Unavailable while workers are registering.
 func (s *jobsServer) DropMisplaced(
 	ctx context.Context, r *proto.DropMisplacedRequest,
 ) (*proto.DropMisplacedResponse, error) {
@@ -66,10 +67,10 @@ func (s *jobsServer) leader(op string) (*leader, error) {
 	return nil, rpc.ToStatus(s.m.notLeader(op))
 }
 
-// Submit implements proto.JobsServer. It validates the job before creating it. A retry is not
-// validated again, because the job may already have moved its source. Validation can contact under
-// stores and so runs outside the scheduler's lock; the scheduler deduplicates concurrent retries by
-// nonce.
+// Submit implements proto.JobsServer. It validates the job before creating it. A retried request is
+// not validated again, because the job may already have moved its source files. Validation can
+// contact under stores, so it runs outside the scheduler's lock. The scheduler recognizes
+// concurrent retries by the request's nonce.
 func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*proto.Job, error) {
 	l, err := s.leader("submit job")
 	if err != nil {
@@ -88,7 +89,9 @@ func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*pr
 		return nil, rpc.ToStatus(err)
 	}
 	err = l.jobs.With(ctx, func(now time.Time, all *job.Scheduler) (err error) {
-		if r.Spec.After != 0 { // Waiting for a job reveals its outcome.
+		if r.Spec.After != 0 {
+			// A dependent job reveals the outcome of the job that it waits for, so the caller must
+			// be allowed to see that job.
 			if _, err := s.m.visible(all, "submit a job after another", r.Spec.After, r.Identity); err != nil {
 				return err
 			}
@@ -103,8 +106,8 @@ func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*pr
 	return submitted, rpc.ToStatus(err)
 }
 
-// maySee reports whether who may view and control j. Only the owner and the superuser may, because
-// a job's errors contain paths.
+// maySee reports whether the given user may view and control job j. Only the job's owner and the
+// superuser may, because a job's errors contain paths.
 func (m *Master) maySee(who *proto.Identity, j *proto.Job) bool {
 	return rpc.IdentityFromProto(who).Superuser(m.cfg.Superuser) || who.GetUser() == j.Owner.GetUser()
 }
@@ -150,7 +153,8 @@ func (s *jobsServer) Get(ctx context.Context, r *proto.GetJobRequest) (*proto.Jo
 	return found, rpc.ToStatus(err)
 }
 
-// visible returns a job if who may see it.
+// visible returns the job with the given ID, or an error if it does not exist or the user may not
+// see it.
 func (m *Master) visible(all *job.Scheduler, op string, id uint64, who *proto.Identity) (*proto.Job, error) {
 	found := all.Get(id)
 	switch {
@@ -252,8 +256,9 @@ func (s *jobsServer) Policies(ctx context.Context, r *proto.PoliciesRequest) (*p
 	return res, nil
 }
 
-// Decommission implements proto.JobsServer. Only the superuser may change the list. A request
-// without workers only returns it.
+// Decommission implements proto.JobsServer. It adds workers to the list of decommissioning workers,
+// or removes them, and returns the list. Only the superuser may change the list. A request that
+// names no workers changes nothing.
 func (s *jobsServer) Decommission(
 	ctx context.Context, r *proto.DecommissionRequest,
 ) (*proto.DecommissionResponse, error) {
@@ -281,7 +286,8 @@ func (s *jobsServer) Decommission(
 			} else if err := scheduler.Decommission(now, named); err != nil {
 				return err
 			}
-			// Update the registry under the scheduler's lock, so that the last change wins in both.
+			// Update the worker registry under the scheduler's lock, so that concurrent requests
+			// leave the registry and the scheduler with the same list.
 			l.blocks.SetDecommissioning(scheduler.Decommissioning())
 		}
 		all = scheduler.Decommissioning()
@@ -301,8 +307,9 @@ func idsOf(workers []*proto.DecommissioningWorker) (ids []string) {
 	return ids
 }
 
-// PersistStatus implements proto.JobsServer. Each call examines one page of the queue, so a
-// response can be empty without being the last. Failure reasons are not logged and are lost in a
+// PersistStatus implements proto.JobsServer. It lists the files below a path that are waiting to be
+// persisted. Each call examines one page of the persist queue, so a response can be empty without
+// being the last. The reasons for failed attempts are held only in memory and are lost in a
 // failover.
 func (s *jobsServer) PersistStatus(
 	ctx context.Context, r *proto.PersistStatusRequest,
@@ -313,7 +320,9 @@ func (s *jobsServer) PersistStatus(
 		return nil, err
 	}
 	below, err := dfs.ParsePath(r.Path)
-	if err == nil { // This confirms leadership. It does not sync, because the store may be down.
+	if err == nil {
+		// Stat confirms leadership and checks permissions. It skips the metadata sync, because the
+		// under store may be down.
 		_, err = l.executor.Stat(ctx, r.Path, r.Identity, metasync.Never)
 	}
 	if err != nil {

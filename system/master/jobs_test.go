@@ -86,7 +86,7 @@ func TestSubmitRefuses(t *testing.T) {
 	r.wantJobs(0)
 	r.user = "root"
 	r.wantJobs(5)
-	// These could be the same server.
+	// The two endpoints could be the same server, so the buckets could be the same bucket.
 	for at, endpoint := range map[string]string{"/s1": "one:9000", "/s2": "two:9000"} {
 		op := opMount(at, "s3://data", false)
 		op.GetMount().Options = map[string]string{"endpoint": endpoint}
@@ -140,8 +140,8 @@ func (r *rig) wantLeaseResult(q *host.Queue[string], want string) {
 	}
 }
 
-// TestExecutorsWait checks that each new task wakes one waiting executor, even after others have
-// left, and that a wait without a task ends on time.
+// TestExecutorsWait checks that each new task wakes one waiting executor, even after other
+// executors have canceled their requests, and that a wait ends at its timeout if there is no task.
 func TestExecutorsWait(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		load := &proto.JobSpec{Kind: job.Load, Paths: []string{"/"}}
@@ -237,7 +237,8 @@ func TestSubmittedOnce(t *testing.T) {
 	}
 }
 
-// TestAfterOwnJobs checks that a user cannot make a job wait for one that the user may not see.
+// TestAfterOwnJobs checks that a user cannot make a job depend on another job that the user may not
+// see.
 func TestAfterOwnJobs(t *testing.T) {
 	r := newRig(t)
 	first, err := r.submit(&proto.JobSpec{Kind: job.Load, Paths: []string{"/"}})
@@ -257,8 +258,9 @@ func TestAfterOwnJobs(t *testing.T) {
 	}
 }
 
-// TestNoTasksOfLostJobs checks that no task is leased before its job is committed. A lost job's ID
-// is reused, so the task's report would complete another job (seed 1639).
+// TestNoTasksOfLostJobs checks that no task is leased before its job is committed to the journal.
+// The ID of a job that fails to commit is reused, so the task's report would complete a different
+// job. Simulator seed 1639 found this bug.
 func TestNoTasksOfLostJobs(t *testing.T) {
 	j := &scriptedJournal{}
 	onVirtualTime(t, func(r *rig) {

@@ -20,7 +20,7 @@ import (
 	"github.com/forebay/forebay/system/master/understore"
 )
 
-// Timing of starting an epoch.
+// Timeout and retry interval for a master that is starting to serve as the leader.
 const (
 	barrierTimeout = 10 * time.Second
 	retryLeading   = 100 * time.Millisecond
@@ -31,10 +31,11 @@ const (
 	purgeInterval   = 200 * time.Millisecond
 	persistInterval = 200 * time.Millisecond
 	scanInterval    = time.Second
-	checksPerExpiry = 10 // sessions and locks are checked this often per timeout
+	checksPerExpiry = 10 // expiry of sessions and locks is checked this many times per timeout period
 )
 
-// leader holds the components of one epoch. Each depends only on those above it.
+// leader holds the components that exist during one epoch, a period in which this master serves as
+// the leader. Each component depends only on those declared before it.
 type leader struct {
 	*leadership.Epoch
 	term   uint64
@@ -109,7 +110,8 @@ func (m *Master) assemble(l *leader) error {
 		Map: m.blockMap, Workers: m.workers,
 		WorkerLostAfter: m.cfg.WorkerLostAfter, SafeStart: m.cfg.SafeStart, AwaitWorkers: m.cfg.awaitWorkers,
 	})
-	l.blocks.SetDecommissioning(decommissioning) // before any worker registers and accepts writes
+	// This must precede any registration, or a decommissioning worker could accept writes.
+	l.blocks.SetDecommissioning(decommissioning)
 	l.Evaluator.OnUnfinished(l.blocks.FreeUnfinished)
 	l.stores = understore.New(l.Epoch, m.handles, l.blocks.FreeFile)
 	l.sessions = sessions.New(l.Epoch, m.cfg.SessionTimeout, l.leases)
@@ -184,8 +186,8 @@ func (l *leader) end() {
 }
 
 // followLeadership starts and ends epochs as the journal's leadership changes, until the master
-// stops. restartOnFailure does so too; m.leading serializes the two, and m.term lets
-// restartOnFailure notice that its term has ended.
+// stops. restartOnFailure also starts and ends epochs. The mutex m.leading serializes the two
+// functions, and m.term lets restartOnFailure notice that its Raft term has ended.
 func (m *Master) followLeadership() {
 	for {
 		term, err := m.journal.Leadership(m.ctx)
@@ -231,14 +233,16 @@ func (m *Master) lead(term uint64) {
 	}
 }
 
-// leaderError records why an epoch failed, other than by an election.
+// leaderError records why this master stopped serving as the leader or failed to start, if the
+// cause was not a lost election.
 type leaderError struct {
 	err error
 	at  time.Time
 }
 
-// leaderErrorLifetime is how long a leaderError is reported. A new epoch does not clear it, because
-// a nearly full disk can accept small entries and reject large ones.
+// leaderErrorLifetime is how long a leaderError is included in NotLeader errors. A successful
+// restart as the leader does not clear the error, because the cause may remain: a nearly full disk
+// can accept small journal entries and reject large ones.
 const leaderErrorLifetime = 30 * time.Second
 
 // setLastError records err for inclusion in NotLeader errors. It ignores lost elections.
@@ -256,7 +260,7 @@ func (m *Master) restartOnFailure(l *leader, failed host.Event) {
 	}
 	defer m.leading.Unlock()
 	if !m.leader.CompareAndSwap(l, nil) {
-		return // followLeadership has already ended it.
+		return // followLeadership has already ended this epoch.
 	}
 	l.end()
 	if m.h.Sleep(m.ctx, retryLeading) == nil && m.journal.Leader() == m.cfg.ID {

@@ -24,8 +24,8 @@ func (d deposedJournal) VerifyLeader(ctx context.Context) error {
 	return d.Journal.VerifyLeader(ctx)
 }
 
-// TestLeasedReads checks that a batch skips the leadership check only if all of its reads were sent
-// under a valid stream lease.
+// TestLeasedReads checks that a batch skips the leadership check only if the client sent every read
+// in it while holding a valid lease on its callback stream.
 func TestLeasedReads(t *testing.T) {
 	type ops = []*proto.Operation
 	ask := func(path string, streamID uint64, leased bool) *proto.Operation {

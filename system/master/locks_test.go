@@ -24,8 +24,9 @@ func (r *rig) useSession(w *cachingClient) *rig {
 	return r
 }
 
-// TestDelegationIsReturned checks that a conflicting request notifies the holder of a delegation,
-// and that a waiter is notified when the locks change.
+// TestDelegationIsReturned checks that a conflicting lock request notifies the client that holds a
+// delegation (the right to lock the file locally), and that a waiting client is notified when the
+// locks change.
 func TestDelegationIsReturned(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		a, b := r.openStream(0), r.openStream(0)
@@ -66,8 +67,8 @@ func TestDelegationIsReturned(t *testing.T) {
 	})
 }
 
-// TestSilentClientsLoseTheirLocks checks that a silent client keeps its locks for exactly one
-// lease, and keeps its session after that.
+// TestSilentClientsLoseTheirLocks checks that a client that stops sending requests keeps its file
+// locks until the lock lease expires, and keeps its session after that.
 func TestSilentClientsLoseTheirLocks(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		a, b := r.must(opSession(1)).Session, r.must(opSession(2)).Session // Neither has a callback stream.

@@ -39,10 +39,11 @@ func (m *Master) RootMounted() bool {
 	return m.cfg.RootURI == "" || len(m.state.Mounts().All()) > 0
 }
 
-// Master is a master process. The fields up to started are immutable.
+// Master is a master process. The fields from cfg through started are immutable.
 //
-// Each request loads leader once, without a lock; it is nil on a follower. The epoch can end while
-// a request still uses it, and all of its operations then fail.
+// The field leader is nil on a follower. Each request loads it once, without a lock. The epoch that
+// it points to can end while a request still uses it; every operation on the ended epoch then
+// fails.
 type Master struct {
 	proto.UnimplementedMetadataServer
 	proto.UnimplementedBlocksServer
@@ -61,7 +62,7 @@ type Master struct {
 	started  time.Time
 	// leaseCounters accumulates over all epochs of this process.
 	leaseCounters cachelease.Counters
-	// jobTotals does too.
+	// jobTotals accumulates over all epochs of this process.
 	jobTotals job.Totals
 
 	registering *host.Semaphore

@@ -36,7 +36,7 @@ type rig struct {
 	session      uint64
 	seq          uint64
 	user         string
-	lastSequence map[uint64]uint64 // the last heartbeat sequence, by worker lease
+	lastSequence map[uint64]uint64 // the sequence number of the last heartbeat response, by worker lease
 }
 
 func newRig(t testing.TB, change ...func(*Config)) *rig {
@@ -371,7 +371,8 @@ func (r *rig) mutate(verb string, a []string) (string, error) {
 	return "", err
 }
 
-// put writes a file with the given write type, THROUGH by default. Its content is its path.
+// put writes a file with the given write type, THROUGH by default. The file's content is the string
+// p.
 func (r *rig) put(p, kind string) (string, error) {
 	w := dfs.WriteThrough
 	if kind != "" {

@@ -12,9 +12,11 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// ReadIndex implements proto.FollowersServer. The leader does not know which paths the follower
-// will read, so it waits for all pending invalidations. A caching client that dies can therefore
-// delay follower reads by one lease; clients fall back to the leader sooner than that.
+// ReadIndex implements proto.FollowersServer. It returns the journal index that a follower must
+// apply before it serves a read. The leader does not know which paths the follower will read, so it
+// first waits for all pending invalidations of client caches. A caching client that dies can
+// therefore delay follower reads until its lease expires; readers fall back to the leader sooner
+// than that.
 func (m *Master) ReadIndex(ctx context.Context, _ *proto.ReadIndexRequest) (*proto.ReadIndexResponse, error) {
 	l := m.leader.Load()
 	if l == nil {
@@ -24,7 +26,8 @@ func (m *Master) ReadIndex(ctx context.Context, _ *proto.ReadIndexRequest) (*pro
 		return nil, rpc.ToStatus(err)
 	}
 	res := &proto.ReadIndexResponse{}
-	// The lock ensures that this index's invalidations have started.
+	// View holds the state machine's lock, which ensures that the cache invalidations for all
+	// entries up to this index have started.
 	_ = m.state.View(func(inodestore.Reader) error {
 		res.Index = m.state.AppliedIndex()
 		return nil
@@ -56,9 +59,10 @@ func (m *Master) Stream(stream rpc.OperationStream) error {
 	return rpc.ServeStream(m.h, &leaderOnlyStream{OperationStream: stream, m: m}, maxBatchesInFlight, m.execute)
 }
 
-// leaderOnlyStream ends a stream after the first batch that this master must redirect to another
-// leader. Tens of thousands of abandoned streams would otherwise occupy about a gigabyte. While
-// there is no leader the stream stays open, so that clients learn the reason.
+// leaderOnlyStream ends a client's stream after the first batch that this master must redirect to
+// the leader. Otherwise a follower would hold a stream for every client that it redirected, and
+// tens of thousands of them occupy about a gigabyte. While there is no leader the stream stays
+// open, so that clients receive errors that explain why.
 type leaderOnlyStream struct {
 	rpc.OperationStream
 	m    *Master
@@ -91,7 +95,7 @@ func (m *Master) execute(ctx context.Context, b *proto.OperationBatch) *proto.Re
 	return res
 }
 
-// executeChecked is execute for a batch whose cluster has been checked.
+// executeChecked is like execute, but assumes that the batch's cluster ID has been checked.
 func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *proto.ResultBatch {
 	const op = "execute batch"
 	l := m.leader.Load()

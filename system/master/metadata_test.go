@@ -206,7 +206,7 @@ func TestRecursiveRemovalIsPurged(t *testing.T) {
 	if _, err := r.do(opStat("/t0/1")); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a removed file: %v", err)
 	}
-	// The root, t1 and t2.
+	// Three inodes remain: /, /t1 and /t2.
 	r.until("the directory is purged", func() bool { return r.m.state.Store().Stats().Inodes == 3 })
 }
 

@@ -25,8 +25,8 @@ func (m *Master) leaderMetric(name, help string, read func(*leader) int) Metric 
 	})
 }
 
-// Metrics returns the master's metrics. A follower reports the workers and blocks from its last
-// time as the leader, so dashboards should filter those by the metric serving.
+// Metrics returns the master's metrics. A follower reports stale worker and block counts from its
+// last time as the leader, so dashboards should show those only where the "serving" metric is 1.
 func (m *Master) Metrics() []Metric {
 	store := m.state.Store()
 	return []Metric{

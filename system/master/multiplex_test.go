@@ -52,8 +52,8 @@ func (w *cachingClient) renewIn(channel, ping uint64) {
 	}
 }
 
-// wantStreams waits until all leases have expired, and then checks the number of streams and marked
-// sessions.
+// wantStreams waits until all leases have expired, and then checks the number of callback streams
+// and of sessions recorded as caching.
 func (r *rig) wantStreams(want int) {
 	r.sleep(2 * coherence.StreamLease)
 	marked, err := r.m.state.CachingSessions()
@@ -82,8 +82,9 @@ func TestChannelsAcknowledgeSeparately(t *testing.T) {
 	})
 }
 
-// TestChannelsEndSeparately checks that, however a channel ends, its client is notified, its state
-// is released, and other channels continue.
+// TestChannelsEndSeparately checks each way in which one channel of a multiplexed callback stream
+// can end. The client must be notified, the channel's state released, and the other channels
+// unaffected.
 func TestChannelsEndSeparately(t *testing.T) {
 	for _, c := range []struct {
 		what    string

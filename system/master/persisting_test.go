@@ -52,8 +52,8 @@ func TestPersistBackoff(t *testing.T) {
 	})
 }
 
-// TestPersistLease checks that a command without a result is repeated only after its lease, or as
-// soon as its worker is lost.
+// TestPersistLease checks that a PERSIST command without a result is repeated only after
+// persister.Lease has passed, or as soon as its worker is lost.
 func TestPersistLease(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
@@ -185,8 +185,9 @@ func TestPersistInRootMount(t *testing.T) {
 	}, func(c *Config) { c.RootURI = "mem://a" })
 }
 
-// TestLatePersist checks that the staged object of a moved, removed or overwritten file is
-// discarded, and never replaces what is at its path.
+// TestLatePersist checks what happens if a file is moved, removed or overwritten while a worker
+// writes it to a temporary (staged) object. The staged object must be discarded, and must not
+// replace whatever is now at the file's old path.
 func TestLatePersist(t *testing.T) {
 	through := func(r *rig) {
 		over := opCreate("/m/f", dfs.WriteThrough)
@@ -231,8 +232,8 @@ func TestLatePersist(t *testing.T) {
 	}
 }
 
-// TestPublishOnce checks that a duplicate result has no effect, and that a result without a staged
-// object causes a rewrite.
+// TestPublishOnce checks that a duplicate persist result has no effect, and that the file is
+// written again if the temporary object that a result names does not exist.
 func TestPublishOnce(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
@@ -262,8 +263,8 @@ func TestPublishOnce(t *testing.T) {
 	})
 }
 
-// TestPersistResultIsChecked checks that a worker's result cannot make the leader move an object
-// that is not staged.
+// TestPersistResultIsChecked checks that a worker's persist result cannot make the leader rename an
+// arbitrary under-store object in place of the temporary one.
 func TestPersistResultIsChecked(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))

@@ -37,8 +37,8 @@ func (w failingWriter) Commit(context.Context) (ufs.Entry, error) {
 	return ufs.Entry{}, dfs.Errorf(w.kind, "commit", "", "the store's own words")
 }
 
-// TestFullTarget checks that a job is rejected if its target store is full or read-only, and that
-// the probe leaves nothing behind.
+// TestFullTarget checks that a job is rejected if its target under store is full or read-only, and
+// that the trial write that detects this leaves no object behind.
 func TestFullTarget(t *testing.T) {
 	for name, test := range map[string]struct {
 		store   dfs.Kind

@@ -66,7 +66,7 @@ func TestLostWhileRegistering(t *testing.T) {
 }
 
 // TestRegistrationErrors checks that invalid and interrupted registrations leave the worker
-// unregistered and release their slot.
+// unregistered, and stop counting toward the limit on concurrent registrations.
 func TestRegistrationErrors(t *testing.T) {
 	broken := errors.New("the connection broke")
 	for name, c := range map[string]struct {
@@ -110,8 +110,8 @@ func TestRegistrationErrors(t *testing.T) {
 	}
 }
 
-// TestSecondProcessWithOneID checks that the later of two registrations wins, and the earlier one
-// fails with Conflict.
+// TestSecondProcessWithOneID checks that the later of two concurrent registrations with the same
+// worker ID succeeds, and the earlier one fails with Conflict.
 func TestSecondProcessWithOneID(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		s := &registration{ctx: context.Background(), requests: []*proto.RegisterRequest{

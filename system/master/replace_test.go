@@ -21,8 +21,9 @@ func (s lossyRemover) Remove(ctx context.Context, path string) error {
 	return dfs.Errorf(dfs.Unavailable, "remove", path, "the reply was lost")
 }
 
-// TestFailedRenameKeepsItsTarget (seed 661) renames an unpersisted file over a persisted one while
-// the store loses the reply to a removal. The target must exist afterwards, whatever the outcome.
+// TestFailedRenameKeepsItsTarget renames an unpersisted file over a persisted one while the under
+// store's reply to a removal is lost. It checks that the target exists afterwards, whether or not
+// the rename succeeded. Simulator seed 661 found this bug.
 func TestFailedRenameKeepsItsTarget(t *testing.T) {
 	for _, lost := range []string{"source", "target"} {
 		t.Run(lost, func(t *testing.T) {
@@ -58,9 +59,10 @@ func (s lossyRenamer) Rename(ctx context.Context, from, to string, o ufs.RenameO
 	return dfs.Errorf(dfs.UnderStore, "rename", from, "the reply was lost")
 }
 
-// TestAppliedDirectoryRenameSucceeds (seed 3279) loses the reply to a directory rename. If the
-// master reported a failure, unpersisted files would stay behind while their older versions had
-// moved.
+// TestAppliedDirectoryRenameSucceeds checks that a directory rename succeeds if the under store
+// applied it but the reply was lost. If the master reported a failure, unpersisted files would stay
+// at the old path while their older versions in the store had moved. Simulator seed 3279 found this
+// bug.
 func TestAppliedDirectoryRenameSucceeds(t *testing.T) {
 	r := newRig(t, func(c *Config) {
 		open := c.OpenStore

@@ -13,7 +13,8 @@ import (
 )
 
 // TestNextLeaderFinishes checks that a new leader finishes an interrupted under-store change before
-// it serves other requests, and that the client's retry does not affect later writes (seed 1120).
+// it serves other requests, and that the client's retry does not affect later writes. Simulator
+// seed 1120 found this bug.
 func TestNextLeaderFinishes(t *testing.T) {
 	for name, op := range map[string]*proto.Operation{
 		"remove": opRemove("/m/d", true), "rename": opRename("/m/d", "/m/e"),
@@ -82,7 +83,8 @@ type restoredJournal struct {
 
 func (o restoredJournal) Status() journal.Status { return journal.Status{Restored: o.restored} }
 
-// TestFromBackup checks which records count as restored, for a master that started a minute ago.
+// TestFromBackup checks which journal records count as coming from a restored backup, for a master
+// that started a minute ago.
 func TestFromBackup(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	for _, c := range []struct {
@@ -96,8 +98,9 @@ func TestFromBackup(t *testing.T) {
 	}
 }
 
-// TestUnregisteredWorkerIsAwaited checks that an unreported block is not declared lost sooner than
-// a silent worker would be (seeds 1582 and 347).
+// TestUnregisteredWorkerIsAwaited checks that the leader gives an unregistered worker
+// WorkerLostAfter to report its blocks before it declares them lost. Simulator seeds 1582 and 347
+// found this bug.
 func TestUnregisteredWorkerIsAwaited(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
 		r.createFiles(nil)

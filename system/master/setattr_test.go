@@ -154,8 +154,8 @@ func TestRejectedAttributesSkipStore(t *testing.T) {
 	}
 }
 
-// TestRecursiveChangeResumes checks that a store failure stops a recursive change before its root,
-// and that the retry completes it.
+// TestRecursiveChangeResumes checks that an under-store failure stops a recursive chmod before the
+// top directory is changed, and that a retry completes the chmod.
 func TestRecursiveChangeResumes(t *testing.T) {
 	order := []string{"d/a", "d/e/x", "d/e", "d/z", "d"}
 	for i, at := range []string{"d/a", "d/e", "d/e/x", "d/z", "d"} {
@@ -213,9 +213,9 @@ func TestRecursiveChangeSkipsRemoved(t *testing.T) {
 		return nil
 	}
 	op := opMode("/m/d", 0o700, true)
-	op.Sequence = 1 << 20 // The concurrent removals get lower numbers.
+	op.Sequence = 1 << 20 // The concurrent removals get lower sequence numbers.
 	res := r.must(op)
-	if res.Count != 4 { // the directory, 0, 1 and 3
+	if res.Count != 4 { // The count covers /m/d and its files 0, 1 and 3.
 		t.Errorf("%d were changed, want 4", res.Count)
 	}
 	if want := []string{"d/0", "d/1", "d/3", "d"}; !slices.Equal(a.paths, want) {

@@ -41,7 +41,8 @@ type pausedHost struct {
 
 func (h pausedHost) Now() time.Time { return h.Host.Now().Add(*h.lost) }
 
-// TestPausedLeader checks that a pause of the leader does not count as silence of its workers.
+// TestPausedLeader checks that workers are not declared lost for heartbeats that the leader missed
+// while its own process was paused.
 func TestPausedLeader(t *testing.T) {
 	var lost time.Duration
 	onVirtualTime(t, func(r *rig) {

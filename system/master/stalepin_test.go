@@ -7,8 +7,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestStalePinsAreReleased registers a worker that holds three pinned files and has missed later
-// commands. Only the pin that still exists may stay.
+// TestStalePinsAreReleased checks that a registering worker receives UNPIN commands for the files
+// that were unpinned or removed while it was away, and not for a file that is still pinned.
 func TestStalePinsAreReleased(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session

@@ -7,8 +7,9 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestListWorkersPlacement checks that the placement is omitted if the caller has its version, and
-// that batch replies carry the version after the safe start.
+// TestListWorkersPlacement checks that ListWorkers omits the placement (the worker list that
+// clients use to choose workers) if the caller already has the current version. It also checks that
+// batch replies carry that version once SafeStart has passed.
 func TestListWorkersPlacement(t *testing.T) {
 	r := newRig(t)
 	ask := func(op *proto.ListWorkers) *proto.Result {
@@ -24,7 +25,8 @@ func TestListWorkersPlacement(t *testing.T) {
 		same.WorkersVersion != first.WorkersVersion {
 		t.Errorf("unchanged: %v", same)
 	}
-	// During the safe start the placement is marked partial, and batch replies omit its version.
+	// Until SafeStart has passed, the worker list is marked partial, and batch replies omit its
+	// version.
 	l := r.m.leader.Load()
 	for age, young := range map[time.Duration]bool{0: true, r.m.cfg.SafeStart + time.Second: false} {
 		l.Began = r.h.Now().Add(-age)

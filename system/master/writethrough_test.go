@@ -29,7 +29,7 @@ func (r *rig) remove(path string) {
 	}
 }
 
-// mustStore is store, but fails the test on an error.
+// mustStore writes a file directly to the under store, and fails the test on an error.
 func (r *rig) mustStore(path, content string) (fingerprint string) {
 	r.t.Helper()
 	fingerprint, err := r.store(path, content)
@@ -39,7 +39,7 @@ func (r *rig) mustStore(path, content string) (fingerprint string) {
 	return fingerprint
 }
 
-// mustPut is put, but fails the test on an error.
+// mustPut writes a file through the master, and fails the test on an error.
 func (r *rig) mustPut(p, kind string) {
 	r.t.Helper()
 	if _, err := r.put(p, kind); err != nil {
@@ -468,7 +468,7 @@ func TestBulkOperations(t *testing.T) {
 		}
 	}
 	if res := r.must(persist("/m", true)); res.Count != 1 {
-		// This comes last because it changes the other counts.
+		// This case comes last because it would change the counts of the cases above.
 		t.Errorf("recursive persist queued %d files, want 1", res.Count)
 	}
 }

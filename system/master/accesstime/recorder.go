@@ -11,12 +11,13 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Limits on access reports. Each worker reports a file only a few times a day, so they matter
-// mainly when a large data set is first read.
+// Limits on access reports. Each worker reports a given file only a few times a day, so the limits
+// matter mainly when a large data set is first read.
 const (
 	accessesPerSecond = 8192
 	maxAccesses       = 4 * accessesPerSecond // pending reports; workers resend those that do not fit
-	// Files looked up per evaluation, which blocks mutations for a few milliseconds.
+	// accessStep is the number of files that one call to the evaluator looks up. Each call blocks
+	// mutations for a few milliseconds.
 	accessStep = 64
 )
 
@@ -24,7 +25,8 @@ const (
 type Recorder struct {
 	*leadership.Epoch
 	mu sync.Mutex
-	// files has at most maxAccesses entries, and lost at most one per under-store mount.
+	// files holds the pending reports, at most maxAccesses. lost holds the IDs of the under-store
+	// mounts for which a sender has dropped reports, without duplicates.
 	files []*proto.FileAccess
 	lost  []uint64
 }

@@ -11,9 +11,10 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// OnComplete returns the callback for an applied CompleteFile. The callback adds the writer's block
-// locations to the block map as provisional, and makes the previous version evictable. It runs
-// before the client gets its reply, so any reader that sees the version can find its blocks.
+// OnComplete returns the function to call when a CompleteFile has been applied. That function adds
+// the block locations reported by the writing client to the block map, without waiting for the
+// workers to confirm them, and makes the file's previous version evictable. It runs before the
+// client gets its reply, so any reader that sees the new version can find its blocks.
 func (m *Manager) OnComplete(op *proto.CompleteFile) func(before, after *inodestore.Inode) {
 	return func(before, after *inodestore.Inode) {
 		for _, b := range op.Blocks {
@@ -30,7 +31,8 @@ func (m *Manager) OnComplete(op *proto.CompleteFile) func(before, after *inodest
 			}
 		}
 		if before.Version != 0 && before.Persist != dfs.Persisted {
-			// Open readers can use the old version until it is evicted.
+			// Make the old version evictable instead of freeing it, so that readers that have it
+			// open can continue.
 			m.Send(before, before.Version, &proto.WorkerCommand{
 				Action: proto.WorkerCommand_SET_PERSISTED, Inode: uint64(before.ID), Version: before.Version,
 			})
@@ -84,12 +86,13 @@ func (m *Manager) FreeVersion(n *inodestore.Inode) {
 		&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(n.ID), Version: n.Version})
 }
 
-// maxUnreportedBlocks is the longest run of unreported blocks that FreeUnfinished searches past.
+// maxUnreportedBlocks is the number of consecutive blocks without a location after which
+// FreeUnfinished assumes that it has passed the end of the file.
 const maxUnreportedBlocks = 64
 
-// FreeUnfinished frees the blocks of a version whose write will never complete. They are not
-// evictable, and would otherwise stay until the worker registers again. The version's length is
-// unknown, so it searches the block map from the first block on.
+// FreeUnfinished frees the blocks of a file version whose write will never complete. Workers cannot
+// evict such blocks, and would otherwise keep them until they register again. The version's length
+// is unknown, so FreeUnfinished probes the block map for consecutive block indexes from 0.
 func (m *Manager) FreeUnfinished(f dfs.FileVersion) {
 	var told []dfs.WorkerID
 	for index, missing := uint32(0), 0; missing < maxUnreportedBlocks && index < namespace.MaxFileBlocks; index++ {

@@ -35,7 +35,9 @@ type Config struct {
 type Manager struct {
 	*leadership.Epoch
 	Config
-	awaitedFrom atomic.Int64 // when a writer last named an unregistered worker, relative to Began
+	// awaitedFrom is the last time that a client completed a file with a block on an unregistered
+	// worker, as a duration since the epoch began.
+	awaitedFrom atomic.Int64
 }
 
 // New returns a Manager for an epoch.
@@ -71,9 +73,9 @@ func (m *Manager) Starting() bool {
 	return m.inSafeStart() || !m.Workers.AllReported()
 }
 
-// Awaiting reports whether it is too early to declare a block lost. An unknown worker gets
-// AwaitWorkers to register, measured from the start of the epoch or from the last write that named
-// such a worker.
+// Awaiting reports whether it is too early to declare a block lost, because its worker may not have
+// registered yet. Workers get AwaitWorkers to register. That period starts with the epoch, and
+// restarts whenever a client completes a file with a block on an unregistered worker.
 func (m *Manager) Awaiting() bool {
 	return m.Starting() || m.Host.Now().Sub(m.Began) < time.Duration(m.awaitedFrom.Load())+m.AwaitWorkers
 }

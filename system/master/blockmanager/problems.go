@@ -48,9 +48,10 @@ func (m *Manager) Problems() []string {
 }
 
 const (
-	// lostFilesPage is how many location records the search for lost files reads under one lock.
+	// lostFilesPage is the number of files that LostFiles examines each time it takes the state
+	// machine's lock.
 	lostFilesPage = 1000
-	// lostFilesTime bounds that search.
+	// lostFilesTime limits how long LostFiles searches.
 	lostFilesTime = 5 * time.Second
 )
 

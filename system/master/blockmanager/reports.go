@@ -16,9 +16,10 @@ func (m *Manager) AddRegistered(id dfs.WorkerID, lease uint64, msg *proto.Regist
 	return m.AddReported(id, msg.Files)
 }
 
-// AddReported adds a worker's blocks to the block map. For files that the worker protects from
-// eviction, it resends any command that the worker missed. Stale evictable copies need no command,
-// because no reader requests their version.
+// AddReported adds a worker's blocks to the block map. If the worker still holds a file as pinned
+// or unpersisted although that is no longer true, AddReported sends the command that makes the file
+// evictable. Outdated copies that are already evictable need no command, because no reader requests
+// their version.
 func (m *Manager) AddReported(id dfs.WorkerID, files []*proto.CachedFile) error {
 	if !m.Map.AddList(id, blockIDs(files)) {
 		return dfs.Errorf(dfs.ResourceExhausted, "register worker", string(id),
@@ -40,11 +41,13 @@ func (m *Manager) AddReported(id dfs.WorkerID, files []*proto.CachedFile) error 
 }
 
 // pinEnded reports whether a version that a worker keeps pinned has been unpinned, replaced or
-// removed. The worker misses the command if it is away, or has not reported the file yet.
+// removed. A worker misses the UNPIN command if it is disconnected at the time, or has not reported
+// the file yet.
 func (m *Manager) pinEnded(f dfs.FileVersion) bool {
 	_, n, err := m.State.PathOf(f.Inode)
 	if err != nil {
-		return dfs.IsKind(err, dfs.NotFound) // A pinned file would have a location record.
+		// PathOf finds every pinned file, so this file is no longer pinned.
+		return dfs.IsKind(err, dfs.NotFound)
 	}
 	return !n.Pinned || f.Version != n.Version && !(n.Writing && f.Version == n.LastVersion)
 }
@@ -74,10 +77,11 @@ func (m *Manager) reconcile(f dfs.FileVersion) proto.WorkerCommand_Action {
 	_, n, err := m.State.PathOf(f.Inode)
 	switch {
 	case dfs.IsKind(err, dfs.NotFound):
-		return proto.WorkerCommand_SET_PERSISTED // It was removed or persisted.
+		return proto.WorkerCommand_SET_PERSISTED // The file was removed or persisted.
 	case err != nil || n.Writing && f.Version == n.LastVersion:
-		return proto.WorkerCommand_NONE // Keep it.
-	case f.Version != n.Version || n.Persist == dfs.Persisted: // It was replaced, abandoned or persisted.
+		return proto.WorkerCommand_NONE // The worker keeps the data.
+	case f.Version != n.Version || n.Persist == dfs.Persisted:
+		// The version was replaced, abandoned or persisted.
 		return proto.WorkerCommand_SET_PERSISTED
 	}
 	return proto.WorkerCommand_NONE

@@ -12,7 +12,8 @@ import (
 )
 
 // BenchmarkTakeBatch measures the master's CPU time per registered block, including decoding, for
-// files of 1 and 16 blocks. The simulator's registerPerKiloByte comes from the first case.
+// files of 1 and 16 blocks. The simulator's cost parameter registerPerKiloByte comes from the
+// 1-block case.
 func BenchmarkTakeBatch(b *testing.B) {
 	for _, perFile := range []int{1, 16} {
 		b.Run(fmt.Sprintf("blocks=%d", perFile), func(b *testing.B) {

@@ -9,8 +9,9 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// The worker registry starts empty in each epoch. The roster is a durable list of workers, from
-// which a new leader learns of those that died before it took over.
+// The in-memory worker registry starts empty on each new leader. The roster is a list of workers
+// that is stored in the journal, so that a new leader can report workers that died before it took
+// over.
 const (
 	// rosterLifetime is how long a lost worker stays in the roster.
 	rosterLifetime = 24 * time.Hour
@@ -71,7 +72,8 @@ func (m *Manager) rosterUpdates(now time.Time) (updates []namespace.RosterEntry,
 		switch old, known := listed[e.ID]; {
 		case live[e.ID] && old != e:
 			updates = append(updates, e)
-		case !known && !w.Live && !w.Decommissioning && !taken[w.Address]: // It was lost before it was listed.
+		case !known && !w.Live && !w.Decommissioning && !taken[w.Address]:
+			// The worker was lost before it was added to the roster.
 			e.LostAt = now
 			updates = append(updates, e)
 		}

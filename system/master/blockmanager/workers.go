@@ -39,8 +39,9 @@ func (m *Manager) SetDecommissioning(all []*proto.DecommissioningWorker) {
 }
 
 // FindWorkers looks up workers by ID or address, preferring a live worker if several have the
-// address. It also searches the roster and leaving, which may include workers that the registry has
-// forgotten. It fails if any name is unknown.
+// address. Besides the registry, it searches the journaled list of workers and the decommissioning
+// workers passed in leaving, because the registry may have forgotten a dead worker. It fails if any
+// name is unknown.
 func (m *Manager) FindWorkers(
 	op string, names []string, leaving []*proto.DecommissioningWorker,
 ) (found []*proto.DecommissioningWorker, err error) {
@@ -78,8 +79,9 @@ func btoi(b bool) int {
 	return 0
 }
 
-// ListWorkers returns either the details of all workers or the placement. It omits the placement if
-// the caller has the current version.
+// ListWorkers returns either the details of all workers or the placement, the compact worker list
+// from which clients choose workers for a block. It omits the placement if the caller has the
+// current version.
 func (m *Manager) ListWorkers(op *proto.ListWorkers) *proto.Result {
 	if !op.Placement {
 		return &proto.Result{Workers: m.WorkerInfos(), WorkersVersion: m.Workers.Version()}
@@ -94,8 +96,9 @@ func (m *Manager) ListWorkers(op *proto.ListWorkers) *proto.Result {
 // inSafeStart reports whether live workers may not have found this leader yet.
 func (m *Manager) inSafeStart() bool { return m.Host.Now().Sub(m.Began) < m.SafeStart }
 
-// PlacementVersion returns the version of the placement, or 0 during the safe start, when clients
-// know more workers than the leader does.
+// PlacementVersion returns the version of the worker list that clients use to choose workers. It
+// returns 0 until SafeStart has passed, because a new leader's list is incomplete and clients
+// should keep theirs.
 func (m *Manager) PlacementVersion() uint64 {
 	if m.inSafeStart() {
 		return 0

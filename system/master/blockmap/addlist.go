@@ -40,7 +40,8 @@ func (m *Map) AddList(w dfs.WorkerID, blocks []dfs.BlockID) bool {
 	return true
 }
 
-// minSortedList is the list length from which grouping by shard pays off.
+// minSortedList is the shortest block list for which AddList gains from grouping the blocks by
+// shard.
 const minSortedList = 256
 
 // byShard counting-sorts blocks by shard. ends[i] is the end of shard i's blocks in sorted.
@@ -52,7 +53,8 @@ func byShard(blocks []dfs.BlockID) (sorted []dfs.BlockID, ends [mapShards]int32)
 		ends[i] += ends[i-1]
 	}
 	sorted = make([]dfs.BlockID, len(blocks))
-	for i := len(blocks) - 1; i >= 0; i-- { // Fill backwards, which turns each end into a start.
+	// Fill backwards. Afterwards ends[i] is the start of shard i's blocks.
+	for i := len(blocks) - 1; i >= 0; i-- {
 		at := &ends[hashOf(blocks[i])>>(64-shardBits)]
 		*at--
 		sorted[*at] = blocks[i]

@@ -106,7 +106,7 @@ func (m *Map) Add(w dfs.WorkerID, f dfs.FileVersion, blocks []uint32) bool {
 
 // AddProvisional records a provisional location, which is reported by the client that wrote the
 // block rather than by the worker. The worker may already have dropped the block or lost it in a
-// restart, so the location expires (see ExpireProvisional) unless the worker confirms it.
+// restart, so the location expires (see ExpireProvisional) unless the worker reports the block too.
 func (m *Map) AddProvisional(w dfs.WorkerID, b dfs.BlockID) {
 	n, ok := m.intern(w)
 	if !ok {
@@ -128,9 +128,9 @@ func (m *Map) AddProvisional(w dfs.WorkerID, b dfs.BlockID) {
 	}
 }
 
-// ExpireProvisional removes the provisional locations that existed at its previous call and are
-// still unconfirmed. Otherwise re-replication would count them as replicas forever. A later block
-// report restores them.
+// ExpireProvisional removes the locations that were added by AddProvisional before the previous
+// call, and that their workers have still not confirmed. Otherwise re-replication would count them
+// as replicas forever. A later block report from the worker restores such a location.
 func (m *Map) ExpireProvisional() {
 	for i := range m.shards {
 		var from []uint16
@@ -178,8 +178,8 @@ func (m *Map) Remove(w dfs.WorkerID, f dfs.FileVersion, blocks []uint32) {
 }
 
 // RemoveWorker removes all locations of the given workers. It scans every shard in which they have
-// a block, one at a time, so pass all lost workers in one call. The caller must have ended their
-// leases, because a concurrent Add may leave blocks behind.
+// a block, which is slow, so pass all lost workers in one call. The caller must first stop
+// accepting their block reports, because a concurrent Add may leave blocks behind.
 func (m *Map) RemoveWorker(ids ...dfs.WorkerID) {
 	gone := m.setOf(ids)
 	if gone == nil {
@@ -239,7 +239,8 @@ func (m *Map) Locate(b dfs.BlockID) []dfs.WorkerID {
 	return out
 }
 
-// Holders returns the workers that hold any of the first blocks blocks of f, without duplicates.
+// Holders returns the workers that hold any block of f with an index below the given count, without
+// duplicates.
 func (m *Map) Holders(f dfs.FileVersion, blocks uint32) []dfs.WorkerID {
 	var out []dfs.WorkerID
 	for i := range blocks {

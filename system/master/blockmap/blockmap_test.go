@@ -16,7 +16,7 @@ func file(i int) dfs.FileVersion { return dfs.FileVersion{Inode: dfs.InodeID(i),
 func TestAgainstModel(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	m, model := New(), map[dfs.BlockID]map[dfs.WorkerID]bool{}
-	workers := make([]dfs.WorkerID, 12) // more than inlineHolders
+	workers := make([]dfs.WorkerID, 12) // Use more workers than fit in a table entry.
 	for i := range workers {
 		workers[i] = dfs.WorkerID(fmt.Sprint("w", i))
 	}
@@ -272,8 +272,8 @@ func TestRemovalBesideReports(t *testing.T) {
 	}
 }
 
-// TestRemovalOfMany checks removing many workers at once, from inline slots and from extra,
-// repeatedly.
+// TestRemovalOfMany checks that RemoveWorker removes many workers at once, both from table entries
+// and from the overflow map, and that it can be repeated.
 func TestRemovalOfMany(t *testing.T) {
 	m := New()
 	var lost, stay []dfs.WorkerID

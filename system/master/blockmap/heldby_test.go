@@ -13,7 +13,7 @@ func TestHeldBy(t *testing.T) {
 	m, want := New(), map[dfs.BlockID]int{}
 	for i := range 3000 {
 		b := dfs.BlockID{File: file(i / 3), Index: uint32(i % 3)}
-		for w := range 1 + i%7 { // w6 is always beyond the inline slots.
+		for w := range 1 + i%7 { // w6 is always the seventh holder, so it is stored in the overflow map.
 			m.Add(dfs.WorkerID(fmt.Sprint("w", w)), b.File, []uint32{b.Index})
 		}
 		if i%7 == 6 || i%2 == 0 && i%7 >= 2 {

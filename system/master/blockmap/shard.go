@@ -13,8 +13,8 @@ const (
 	inlineHolders = 4
 )
 
-// holders lists a block's first worker numbers. Unused slots are 0 and come last. Further holders
-// are in the shard's extra map.
+// holders lists the numbers of the first workers that hold a block. Unused slots are 0 and come
+// last. Any further workers are in the shard's extra map.
 type holders [inlineHolders]uint16
 
 // shard is one independently locked part of the map. extra is allocated on demand, because few
@@ -94,8 +94,8 @@ func (s *shard) remove(b dfs.BlockID, n uint16) bool {
 	return at >= 0 && s.removeAt(at, b, n)
 }
 
-// removeAt is like remove for the entry at index at. Removing the last holder deletes the entry,
-// which invalidates at.
+// removeAt is like remove for the table entry with the given index. Removing the last holder
+// deletes the entry, after which the index is no longer valid.
 func (s *shard) removeAt(at int, b dfs.BlockID, n uint16) bool {
 	h := &s.held.entries[at].holders
 	extra := s.extra[b]
@@ -121,8 +121,9 @@ func (s *shard) removeAt(at int, b dfs.BlockID, n uint16) bool {
 
 // removeAll removes the given workers from all blocks. The caller must hold s.mu.
 //
-// A deletion may shift another entry into the current slot, so that slot is examined again. An
-// entry is shifted to an earlier slot only from one that was already examined.
+// Deleting an entry may shift a later entry into the current slot, so that slot is examined again.
+// The scan misses nothing, because an entry that has not been examined never moves before the
+// current slot.
 func (s *shard) removeAll(gone workerSet) {
 	if !s.known.subtract(gone) {
 		return
@@ -137,7 +138,7 @@ func (s *shard) removeAll(gone workerSet) {
 	}
 }
 
-// holder returns a worker in of that holds e's block, or 0.
+// holder returns a worker from the given set that holds e's block, or 0 if there is none.
 func (s *shard) holder(e *entry, of workerSet) uint16 {
 	for _, n := range e.holders {
 		if n == 0 || of.has(n) {

@@ -105,7 +105,8 @@ func (t *table) delete(hole int) {
 	n := len(t.entries)
 	for i := t.after(hole); t.entries[i].holders[0] != 0; i = t.after(i) {
 		home := t.home(hashOf(t.entries[i].block()))
-		if (i-home+n)%n >= (i-hole+n)%n { // The entry's home is at or before the hole.
+		if (i-home+n)%n >= (i-hole+n)%n {
+			// The entry's first probe slot is at or before the hole, so the entry can move there.
 			t.entries[hole] = t.entries[i]
 			hole = i
 		}

@@ -93,7 +93,7 @@ func TestAddListIsAdd(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	one, list := New(), New()
 	for round := range 60 {
-		w := dfs.WorkerID(fmt.Sprint("w", round%7)) // more than inlineHolders
+		w := dfs.WorkerID(fmt.Sprint("w", round%7)) // Use more workers than fit in a table entry.
 		blocks := make([]dfs.BlockID, rng.IntN(3*minSortedList))
 		for i := range blocks {
 			blocks[i] = dfs.BlockID{File: file(rng.IntN(1000)), Index: uint32(rng.IntN(3))}

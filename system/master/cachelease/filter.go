@@ -9,10 +9,11 @@ import (
 // A name filter is a Bloom filter of a directory's names. It lets a client conclude locally that a
 // name does not exist, which compilers and interpreters test constantly.
 //
-// The table keeps a copy of each filter. A change to a name in that copy needs no invalidation,
-// because the client asks the leader about such names anyway. A change to any other name
-// invalidates the filter. Before a client creates a name, it adds the name to its own copy and
-// sends a hint for the table's. Every name in the table's copy is therefore in the client's.
+// The lease table keeps a copy of each client's filter. Creating or changing a name that matches
+// that copy needs no invalidation, because the client looks up matching names at the leader anyway.
+// A change to any other name invalidates the filter. To avoid invalidating its own filter, a client
+// that creates a name first adds the name to its own copy, and then has the leader add it to the
+// table's copy (see AddName). Every name in the table's copy is therefore also in the client's.
 
 // Limits on name filters.
 const (
@@ -32,8 +33,8 @@ type filter struct {
 // tracked.
 func filterDentry(dir dfs.InodeID) Dentry { return Dentry{Parent: dir} }
 
-// GrantNames grants a lease on the name filter of dir, and reports whether it did. Call it like
-// Grant, after granting a lease on dir itself.
+// GrantNames grants a lease on the name filter of dir, and reports whether it did. The caller must
+// hold the state machine's lock, and must have granted a lease on dir itself.
 func (t *Table) GrantNames(watch, id uint64, dir dfs.InodeID, names *dfs.NameFilter) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -53,7 +54,8 @@ func (t *Table) GrantNames(watch, id uint64, dir dfs.InodeID, names *dfs.NameFil
 	return true
 }
 
-// AddName adds a client's hint to the table's copy of a filter. Call it before evaluating the
+// AddName adds a name that a client is about to create to the table's copy of that client's name
+// filter, so that the creation does not invalidate the filter. Call it before evaluating the
 // mutation that creates the name.
 func (t *Table) AddName(id uint64, name dfs.NameHash) {
 	t.mu.Lock()
@@ -77,8 +79,8 @@ func (t *Table) invalidateFiltersLocked(at Dentry) {
 	}
 }
 
-// invalidateFilterLocked invalidates a filter. Changes in its directory wait until the client
-// acknowledges that.
+// invalidateFilterLocked invalidates a name filter. Replies to changes in the filter's directory
+// wait until the client acknowledges the invalidation.
 func (t *Table) invalidateFilterLocked(f *filter) {
 	t.dropFilterLocked(f)
 	t.count.Invalidations.Add(1)

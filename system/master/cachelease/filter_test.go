@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 )
 
-// TestFiltersNeverHideNames checks that once no invalidation is pending for an existing name, no
-// client with a valid lease has a name filter that lacks it.
+// TestFiltersNeverHideNames checks that once the invalidations for a newly created name are
+// complete, that name matches the name filter of every client with a valid lease.
 func TestFiltersNeverHideNames(t *testing.T) {
 	waited, used := 0, 0
 	for seed := range uint64(300) {

@@ -11,33 +11,35 @@ import (
 
 // Stream is the leader's side of one client's callback stream. The table's lock guards it.
 //
-// Leases are timed with sleeps, because the clock can jump. They can overlap, and the stream has a
-// lease while leases is not 0. A closed stream stays in the table until its last lease expires,
-// because the client may still be using its cache.
+// The client may use its cache only while the stream has a lease, which each answered ping renews.
+// The field leases counts the renewals that have not expired. Each is timed with a sleep, because
+// the clock can jump. A closed stream stays in the table until its last lease expires, because the
+// client may still be using its cache.
 type Stream struct {
-	ID      uint64 // the client passes it in GetStatus
+	ID      uint64 // the client passes this ID in GetStatus to request a cache lease
 	Session dfs.SessionID
 	t       *Table
-	opened  int64 // the number of streams opened before it
+	opened  int64 // the number of streams opened before this one
 	removed host.Event
 
 	held        map[Dentry]*grant
 	filters     []*filter // oldest first
 	leases      int
-	pendingPing uint64 // the ping to respond to once nothing is pending, or 0
-	closed      bool   // it gets no more grants or leases
-	refused     int    // grants refused for lack of space since the last flush
+	pendingPing uint64 // the ping to respond to once all invalidations are acknowledged, or 0
+	closed      bool   // a closed stream gets no more grants or lease renewals
+	refused     int    // grants refused for lack of space since the client's whole cache was last invalidated
 	flush       uint64 // the number of a pending response that invalidates everything, or 0
-	number      uint64 // of the last response with invalidations
+	number      uint64 // the number of the last response that carried invalidations
 	out         *proto.CallbackResponse
-	open        *invalidation   // the invalidation of out, or nil
-	pending     []*invalidation // unacknowledged, in order
+	open        *invalidation   // tracks the invalidations in out, the next response; may be nil
+	pending     []*invalidation // responses that the client has not acknowledged, oldest first
 	wake        host.Event      // set when out is ready to send
 	onReady     func()          // see OnReady; may be nil
 }
 
-// Open opens a stream for session and closes its previous one. The caller must close the stream.
-// Its ID is random and not 0, so a request with an ID from another epoch gets no lease.
+// Open opens a callback stream for session and closes the session's previous stream. The caller
+// must close the new stream. The stream's ID is random and not 0, so a request that carries an ID
+// from an earlier leader gets no lease.
 func (t *Table) Open(session dfs.SessionID) *Stream {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -99,8 +101,8 @@ func (w *Stream) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 	}
 }
 
-// OnReady registers a function that is called once each time Next stops blocking. It is called with
-// the table's lock held.
+// OnReady registers a function that is called each time a response or an error becomes available
+// from Next. The function runs with the table's lock held.
 func (w *Stream) OnReady(news func()) {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
@@ -168,8 +170,8 @@ func (w *Stream) numberLocked() {
 	w.wakeLocked()
 }
 
-// flushLocked invalidates the client's whole cache. The grants stay in the table until the client
-// acknowledges that.
+// flushLocked queues an invalidation of the client's whole cache. The client's grants stay in the
+// table until it acknowledges the invalidation.
 func (w *Stream) flushLocked() {
 	w.numberLocked()
 	w.out.Paths, w.out.Filters, w.out.Trees = nil, nil, []string{string(dfs.Root)}
@@ -203,8 +205,8 @@ func (w *Stream) Acknowledge(number uint64) {
 }
 
 // Renew responds to a ping with a new lease. The caller must have confirmed leadership after
-// receiving the ping. The lease is withheld while invalidations are unacknowledged, or a client
-// could block a change forever.
+// receiving the ping. The lease is withheld while invalidations are unacknowledged; otherwise a
+// client that pings without acknowledging could block a change forever.
 func (w *Stream) Renew(ping uint64) {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
@@ -226,8 +228,8 @@ func (w *Stream) grantLeaseLocked() {
 	})
 }
 
-// expireLease ends one lease. If it was the last and invalidations are unacknowledged, the client
-// is presumed dead and the stream is closed.
+// expireLease ends one renewal of the stream's lease. If no later renewal remains and invalidations
+// are unacknowledged, the client is presumed dead and the stream is closed.
 func (w *Stream) expireLease() {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()

@@ -33,10 +33,11 @@ import (
 
 // Limits on the table. A grant takes about 200 bytes.
 const (
-	maxPerStream = 250_000          // per stream; fewer than a client's cache holds
-	maxRefused   = 4 * maxPerStream // after this many refusals, the stream's grants are all invalidated
-	maxGrants    = 1_000_000        // in total
-	maxBacklog   = 1024             // unsent invalidations; beyond this, the client's whole cache is invalidated
+	maxPerStream = 250_000 // per stream; fewer than a client's cache holds
+	// After this many refused grants, the client's whole cache is invalidated to make space.
+	maxRefused = 4 * maxPerStream
+	maxGrants  = 1_000_000 // for all streams together
+	maxBacklog = 1024      // unsent invalidations; beyond this, the client's whole cache is invalidated
 )
 
 // Dentry identifies a directory entry. The zero value is the root.
@@ -51,19 +52,20 @@ type Change struct {
 	// Count means that only a directory's link count has changed, which does not affect its
 	// descendants.
 	Count bool
-	// Times, with Count, means that only the directory's times have changed. That invalidates a
-	// status only after GrantTimes, and reads below the directory do not wait for it.
+	// Times, together with Count, means that only the directory's timestamps have changed. Such a
+	// change invalidates only the leases that GrantTimes has extended to cover timestamps, and
+	// reads below the directory do not wait for the invalidation.
 	Times bool
 	// Dir means that the dentry is now a directory, so changes below it must wait for this
 	// invalidation too.
 	Dir bool
-	// Ancestor marks an unchanged ancestor of a changed dentry. It is needed only while
-	// InvalidatingTrees.
+	// Ancestor marks an unchanged ancestor of a changed dentry. Callers need to pass ancestors only
+	// while Table.InvalidatingTrees returns true.
 	Ancestor bool
 }
 
-// Table holds the cache leases of one epoch. Its lock is acquired under the state machine's, and
-// nothing blocks while holding it.
+// Table holds the cache leases of one epoch. Its lock may be acquired while the state machine's
+// lock is held, and nothing blocks while holding the table's lock.
 type Table struct {
 	h     host.Host
 	lease time.Duration
@@ -76,7 +78,8 @@ type Table struct {
 	ended   bool
 	opened  int64 // the number of streams opened so far
 	streams map[uint64]*Stream
-	// The current stream is last; older ones stay until their leases expire.
+	// sessions lists each session's streams. The current stream is last; older ones stay until
+	// their leases expire.
 	sessions map[dfs.SessionID][]*Stream
 	held     map[Dentry]*grant // the head of each dentry's list of grants
 	grants   int
@@ -95,21 +98,21 @@ type grant struct {
 	stream     *Stream
 	dentry     Dentry
 	path       string // the path in the client's last request
-	tree       bool   // it is a directory, so invalidating it invalidates its descendants
-	shown      bool   // its own status is cached, not only those of descendants
+	tree       bool   // the dentry is a directory, so invalidating the grant also invalidates its descendants
+	shown      bool   // the client caches the status of this dentry itself, not only those of its descendants
 	timed      bool   // the lease covers the directory's times
 	next, prev *grant
 }
 
-// invalidation is a CallbackResponse that is pending until it is acknowledged or the stream's lease
-// expires.
+// invalidation tracks a CallbackResponse that invalidates cached entries. It is pending until the
+// client acknowledges the response or the stream's lease expires.
 type invalidation struct {
 	number   uint64
 	dentries []Dentry
 	trees    map[Dentry]bool // the dentries that are directories
-	all      bool            // it covers everything
+	all      bool            // the response invalidates the client's whole cache
 	settled  host.Event
-	lost     bool // the epoch ended first; written before settled is set
+	lost     bool // the epoch ended before the acknowledgment; written before settled is set
 }
 
 // New returns an empty table. lease is the duration of a stream's lease.
@@ -140,9 +143,9 @@ func (t *Table) Len() (grants, watches int) {
 	return t.grants, len(t.streams)
 }
 
-// Grant grants a stream leases on way, the dentries from the root to p, and reports whether it did.
-// dir says whether p is a directory. The caller must hold the state machine's lock under which it
-// read the status.
+// Grant grants a stream cache leases on all dentries from the root to p, which the caller passes in
+// way, and reports whether it did. dir is true if p is a directory. The caller must have held the
+// state machine's lock since it read the status of p.
 func (t *Table) Grant(watch uint64, p dfs.Path, way []Dentry, dir bool) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -150,8 +153,8 @@ func (t *Table) Grant(watch uint64, p dfs.Path, way []Dentry, dir bool) bool {
 	if w == nil || w.closed || w.flush != 0 {
 		return false
 	}
-	// Refuse at first instead of invalidating everything, or a working set just above the limit
-	// would never be cached.
+	// When the table is full, refuse new grants for a while before invalidating the client's whole
+	// cache. Otherwise a working set just above the limit would be flushed constantly.
 	full := len(w.held)+len(way) > maxPerStream || t.grants+len(way) > maxGrants
 	if full && slices.ContainsFunc(way, func(at Dentry) bool { return w.held[at] == nil }) {
 		if w.refused++; w.refused >= maxRefused {
@@ -159,7 +162,7 @@ func (t *Table) Grant(watch uint64, p dfs.Path, way []Dentry, dir bool) bool {
 		}
 		return false
 	}
-	end := 1 // the length of the dentry's path in p
+	end := 1 // p[:end] is the path of the current dentry
 	for i, place := range way {
 		if i > 0 {
 			if i > 1 {
@@ -218,12 +221,13 @@ func (t *Table) dropLocked(p *grant) {
 	t.busy.Add(-1)
 }
 
-// Invalidate starts the invalidations for the changes of one operation. Call it while applying
-// them, before they can be read.
+// Invalidate starts the invalidations for the changes of one operation. Call it while applying the
+// changes, before they can be read.
 //
-// Seeing any of the changed dentries reveals the whole operation, so each of them waits for all of
-// its invalidations. They also inherit the pending invalidations of earlier changes, as when a file
-// is written and then renamed.
+// Reading any one of the changed dentries reveals that the whole operation happened, so a read of
+// any of them waits for all of the operation's invalidations. Such a read also waits for the
+// pending invalidations of earlier changes to those dentries, as when a file is written and then
+// renamed.
 func (t *Table) Invalidate(changes []Change) {
 	if len(changes) == 0 {
 		return
@@ -266,8 +270,9 @@ func (t *Table) Invalidate(changes []Change) {
 	}
 }
 
-// revokeLocked invalidates a grant or, if count is set, only the directory's own status. It returns
-// the invalidation to wait for, or nil.
+// revokeLocked invalidates a grant. If count is true, only a directory's link count or times have
+// changed, so the client keeps the entries below the directory. It returns the invalidation to wait
+// for, or nil.
 func (t *Table) revokeLocked(p *grant, count bool) *invalidation {
 	switch {
 	case !count:
@@ -280,7 +285,7 @@ func (t *Table) revokeLocked(p *grant, count bool) *invalidation {
 	return p.stream.invalidateLocked(p.path, p.tree && !count)
 }
 
-// blockLocked makes the changed dentries wait for r.
+// blockLocked makes replies that reveal any of the changed dentries wait for the invalidation r.
 func (t *Table) blockLocked(r *invalidation, changes []Change) {
 	for _, c := range changes {
 		if !c.Ancestor && !c.Times && !t.blocksLocked(r, c.Dentry) {
@@ -297,8 +302,8 @@ func (t *Table) blockLocked(r *invalidation, changes []Change) {
 	}
 }
 
-// blocksLocked reports whether a dentry waits for r. It searches the shorter of the two lists that
-// link them.
+// blocksLocked reports whether replies that reveal a dentry must wait for the invalidation r. Both
+// r.dentries and t.blocked record this, so it searches the shorter list.
 func (t *Table) blocksLocked(r *invalidation, at Dentry) bool {
 	if len(r.dentries) < len(t.blocked[at]) {
 		return slices.Contains(r.dentries, at)
@@ -369,8 +374,8 @@ func (r Invalidations) Wait(ctx context.Context) error {
 
 var errEnded = dfs.Errorf(dfs.NotLeader, "watch", "", "this master is no longer the leader: retry at the leader")
 
-// At returns the pending invalidations of dentries and, unless below is 0, of all entries of that
-// directory.
+// At returns the pending invalidations of the given dentries. If the directory ID below is not 0,
+// it also returns those of all entries in that directory.
 func (t *Table) At(places []Dentry, below dfs.InodeID) Invalidations {
 	return t.find(func(r *invalidation) bool {
 		return r.all || slices.ContainsFunc(places, func(at Dentry) bool { return t.blocksLocked(r, at) }) ||
@@ -406,7 +411,7 @@ func (t *Table) End() {
 		return
 	}
 	t.ended = true
-	t.waits.Add(1) // Permanently, so that later replies check the table and fail too.
+	t.waits.Add(1) // This is never decremented, so that later replies check the table and fail too.
 	for _, r := range t.pending {
 		r.lost = true
 		r.settled.Set()

@@ -20,8 +20,9 @@ type gracePeriod struct {
 	missing map[dfs.SessionID]bool
 }
 
-// startGracePeriod starts the grace period for the sessions marked in the journal. Afterwards it
-// unmarks those that did not reconnect, so that they do not delay later failovers.
+// startGracePeriod starts a new leader's wait for the sessions that the journal records as caching
+// metadata. When the wait ends, it clears that record for the sessions that did not reconnect, so
+// that they do not delay later failovers.
 func startGracePeriod(epoch *leadership.Epoch, table *cachelease.Table) (*gracePeriod, error) {
 	ids, err := epoch.State.CachingSessions()
 	if err != nil {

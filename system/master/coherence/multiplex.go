@@ -31,13 +31,13 @@ type multiplexer struct {
 	open map[uint64]*channel // nil once the gRPC stream has ended
 }
 
-// channel is one client's callback stream. multiplexer.mu guards it until it is first added to
-// ready.
+// channel is one client's callback stream within a multiplexed gRPC stream. multiplexer.mu guards
+// its fields until the channel is first added to the queue multiplexer.ready.
 type channel struct {
 	number  uint64
-	stream  *cachelease.Stream // nil while it is being opened, or if that failed
+	stream  *cachelease.Stream // nil while the callback stream is being opened, or if opening failed
 	refusal error
-	cancel  context.CancelFunc // cancels the opening
+	cancel  context.CancelFunc // cancels the opening of the callback stream
 }
 
 type ping struct {
@@ -64,8 +64,8 @@ func (s *Service) ServeMany(stream CallbackStream) error {
 	return err
 }
 
-// receive processes requests. It never waits for the journal, because mutations may be waiting for
-// the acknowledgments that follow.
+// receive processes requests from clients. It never waits for the journal, because that would delay
+// the acknowledgments later in the stream, which mutations may be waiting for.
 func (c *multiplexer) receive(ctx context.Context, stream CallbackStream) error {
 	for {
 		r, err := stream.Recv()
@@ -102,14 +102,15 @@ func (c *multiplexer) handle(ctx context.Context, r *proto.CallbackRequest) erro
 	default:
 		ch.stream.Acknowledge(r.Acknowledged)
 		if r.Ping != 0 {
-			// A client has one ping outstanding, so the queue has space.
+			// Each client has at most one ping outstanding, so the queue has space.
 			c.pings.TrySend(ping{ch.stream, r.Ping})
 		}
 	}
 	return nil
 }
 
-// begin opens a channel's callback stream, which waits for a journal entry.
+// begin opens a channel's callback stream. It blocks until the journal has recorded that the
+// session is caching.
 func (c *multiplexer) begin(ctx context.Context, ch *channel, session dfs.SessionID) {
 	defer ch.cancel()
 	w, err := c.service.openStream(ctx, session)

@@ -40,11 +40,12 @@ func New(
 }
 
 // StreamLease is how long a client may use its cache after a ping. When a caching client dies, the
-// next change to something that it cached is delayed by up to this long, and so is a simultaneous
-// failover.
+// next change to something that it cached is delayed by up to this long. If the leader fails at the
+// same time, the new leader also waits this long before it replies to requests.
 const StreamLease = time.Second
 
-// MaxLease limits a cache lease in an under-store mount without a sync interval.
+// MaxLease is the longest duration of a cache lease. It applies when no earlier metadata sync is
+// due.
 const MaxLease = time.Hour
 
 // CallbackStream is the server side of an RPC of the Callbacks service.
@@ -77,8 +78,9 @@ func (s *Service) Serve(stream CallbackStream) error {
 	}
 }
 
-// openStream opens a session's callback stream, which the caller must pass to closeStream. The
-// session is marked in the journal before it gets any lease, so that the next leader waits for it.
+// openStream opens a session's callback stream, which the caller must pass to closeStream. Before
+// the session gets any lease, the journal records that it is caching, so that the next leader waits
+// for its leases to expire.
 func (s *Service) openStream(ctx context.Context, id dfs.SessionID) (*cachelease.Stream, error) {
 	if err := s.sessions.KeepAlive(ctx, id); err != nil {
 		return nil, err
@@ -87,7 +89,8 @@ func (s *Service) openStream(ctx context.Context, id dfs.SessionID) (*cachelease
 		return nil, err // The client may have opened a newer stream, which Open would close.
 	}
 	w := s.Table.Open(id)
-	// A client empties its cache before it opens a stream.
+	// A client empties its cache before it opens a stream, so the grace period need not wait for
+	// this session any longer.
 	s.grace.returned(id)
 	if err := s.Evaluator.MarkCaching(ctx, id, func() bool { return true }); err != nil {
 		s.closeStream(w)
@@ -96,21 +99,22 @@ func (s *Service) openStream(ctx context.Context, id dfs.SessionID) (*cachelease
 	return w, nil
 }
 
-// closeStream closes a stream, and unmarks its session in the background once its lease has
-// expired.
+// closeStream closes a callback stream. Once the stream's lease has expired, a background goroutine
+// clears the journal's record that the session is caching.
 func (s *Service) closeStream(w *cachelease.Stream) {
 	s.Go("end-watch", func() {
 		w.Close()
 		if w.WaitRemoved(s.Ctx) == nil {
-			// A leftover mark only delays the next failover by one lease.
+			// If this fails, the stale record only delays the next failover by StreamLease.
 			_ = s.Evaluator.MarkCaching(s.Ctx, w.Session, func() bool { return s.Table.HasStream(w.Session) })
 		}
 	})
 }
 
 // receive processes a client's acknowledgments and pings until the stream or the epoch ends. It
-// confirms leadership after receiving each ping, so the lease starts before any later leader's
-// grace period does.
+// confirms leadership after receiving each ping. That proves that the client sent the ping before
+// any later leader was elected, so the renewed lease expires before that leader's grace period
+// ends.
 func (s *Service) receive(ctx context.Context, stream CallbackStream, w *cachelease.Stream) {
 	for {
 		r, err := stream.Recv()
@@ -156,10 +160,10 @@ func (s *Service) Grant(r inodestore.Reader, op *proto.GetStatus, p dfs.Path, n 
 	return rest
 }
 
-// A directory whose entries changed within busyDirectory is likely to change again. The lease does
-// not cover its times, or every create in it would wait for an invalidation at every client that
-// uses it. Clients cache its status for busyDirectoryTTL instead, which bounds how stale those
-// times can be.
+// A directory whose entries changed within busyDirectory is likely to change again. A cache lease
+// on such a directory does not cover its timestamps; otherwise every create in the directory would
+// wait for an invalidation at every client that uses it. Instead, clients cache the directory's
+// status for only busyDirectoryTTL, which bounds how stale the timestamps can be.
 const (
 	busyDirectory    = time.Second
 	busyDirectoryTTL = 250 * time.Millisecond
@@ -201,15 +205,16 @@ func (s *Service) GrantNames(
 	}
 }
 
-// Read describes what the reply to a read reveals.
+// Read describes which parts of the namespace the reply to a read reveals.
 type Read struct {
-	Path     string // empty if it reveals no status
-	Children bool   // the entries of the directory at Path
-	Siblings bool   // the names in the parent directory, through a name filter
+	Path     string // the path whose status the reply reveals, or empty
+	Children bool   // the reply lists the directory at Path
+	Siblings bool   // the reply has a Bloom filter of the names in the parent of Path
 }
 
-// Pending returns the invalidations that must be acknowledged before the reply to read is sent. If
-// it cannot determine them, it returns all. Call it inside the View that produced the reply.
+// Pending returns the cache invalidations that must be acknowledged before the reply to the given
+// read is sent. If it cannot determine them, it returns all pending invalidations. Call it inside
+// the StateMachine.View call that produced the reply.
 func (s *Service) Pending(r inodestore.Reader, read Read) cachelease.Invalidations {
 	if !s.Table.Invalidating() || read.Path == "" {
 		return cachelease.Invalidations{}

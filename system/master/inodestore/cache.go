@@ -25,7 +25,8 @@ type cache struct {
 	shards []cacheShard // the length is a power of two
 }
 
-// cacheShardCount is large enough that a shard's version rarely changes during a miss.
+// cacheShardCount is large enough that a write to the same shard rarely happens while a reader
+// fetches a missed entry, which would prevent the reader from caching it.
 const cacheShardCount = 256
 
 type cacheKey struct {
@@ -80,8 +81,9 @@ func (c *cache) get(parent dfs.InodeID, name string) (n *Inode, version uint64, 
 	return n, 0, true
 }
 
-// fill caches the result of a store lookup, which is nil for a missing entry, unless the shard has
-// changed since version. The cache retains name, so it must not be a slice of a large buffer.
+// fill caches the result of a store lookup, which is nil for a missing entry. It does nothing if
+// the shard has been written since get returned the given version. The cache retains name, so name
+// must not be a substring of a large buffer.
 func (c *cache) fill(version uint64, parent dfs.InodeID, name string, n *Inode) {
 	if c == nil {
 		return
@@ -111,7 +113,8 @@ func (c *cache) apply(parent dfs.InodeID, name string, n *Inode) {
 	}
 }
 
-// invalidate is like apply when the new inode has not been decoded: it drops the entry.
+// invalidate drops an entry after a write. It is used in place of apply when the new inode has not
+// been decoded.
 func (c *cache) invalidate(parent dfs.InodeID, name string) {
 	if c == nil {
 		return
@@ -155,7 +158,8 @@ func (c *cache) stats(st *Stats) {
 	}
 }
 
-// cacheEntry is one slot of a shard. Only used is written under the read lock.
+// cacheEntry is one slot of a shard. The field used is the only one that is written under the read
+// lock.
 type cacheEntry struct {
 	hash  uint64
 	key   cacheKey
@@ -327,7 +331,8 @@ func (x *slotIndex) remove(i int, slots []cacheEntry) {
 	x.used--
 	for j := (i + 1) & mask; x.buckets[j].slot != 0; j = (j + 1) & mask {
 		home := int(slots[x.buckets[j].slot-1].hash) & mask
-		if (j-home)&mask >= (j-i)&mask { // The entry's home is at or before i.
+		if (j-home)&mask >= (j-i)&mask {
+			// The entry's first probe bucket is at or before i, so the entry can move there.
 			x.buckets[i] = x.buckets[j]
 			i = j
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestCacheRefusesStaleFill checks that a fill is rejected if an Apply or a clear followed its
-// miss.
+// TestCacheRefusesStaleFill checks that a reader cannot cache the result of a store lookup if the
+// entry was written, or the cache cleared, after the reader's cache miss.
 func TestCacheRefusesStaleFill(t *testing.T) {
 	c := newCache(1 << 20)
 	old, current := &Inode{Name: "a", Length: 1}, &Inode{Name: "a", Length: 2}
@@ -44,7 +44,7 @@ func TestCacheBound(t *testing.T) {
 			n = &Inode{Name: name, Fingerprint: string(make([]byte, rng.IntN(300)))}
 		}
 		c.insert(dfs.InodeID(i%7), name, n)
-		c.invalidate(dfs.InodeID(i%5), name) // mostly not cached
+		c.invalidate(dfs.InodeID(i%5), name) // This key is usually not in the cache.
 		if i%1000 == 0 {
 			var st Stats
 			if c.stats(&st); st.CacheBytes > limit {
@@ -220,8 +220,9 @@ func TestCacheNegativeEntries(t *testing.T) {
 	}
 }
 
-// TestCacheModel interleaves readers' misses and fills with the two steps of Apply. It checks that
-// hits match the store once Apply has returned, and that the cache stays within its limit.
+// TestCacheModel interleaves readers, which miss and then fill the cache, with a writer, which
+// updates the store and then the cache. It checks that cache hits match the store once both updates
+// are done, and that the cache stays within its limit.
 func TestCacheModel(t *testing.T) {
 	type reader struct {
 		name    string
@@ -248,7 +249,9 @@ func TestCacheModel(t *testing.T) {
 				c.apply(1, name, store[name])
 				delete(halfway, name)
 			}
-		case k < 7 && len(readers) < 30: // With more readers, nearly every fill would be rejected.
+		case k < 7 && len(readers) < 30:
+			// With more pending readers, nearly every attempt to cache a result would be rejected
+			// as stale.
 			n, version, hit := c.get(1, name)
 			if !hit {
 				readers = append(readers, reader{name: name, version: version})
@@ -264,7 +267,7 @@ func TestCacheModel(t *testing.T) {
 			c.fill(readers[i].version, 1, readers[i].name, readers[i].found)
 			readers = append(readers[:i], readers[i+1:]...)
 		}
-		if step%1000 == 999 { // as in Replace
+		if step%1000 == 999 { // Store.Replace clears the cache like this.
 			c.clear()
 		}
 		if step%100 == 0 {
@@ -320,8 +323,9 @@ func (x *slotIndex) check(slots []cacheEntry) error {
 	return nil
 }
 
-// TestIndexAgainstMap checks that keys stay findable through random insertions and removals, with
-// hashes that collide in their home bucket or tag, or wrap around.
+// TestIndexAgainstMap checks that keys stay findable through random insertions and removals. It
+// uses hashes that collide in their low bits (the bucket) or their high bits (the tag), and hashes
+// whose probes wrap around the table.
 func TestIndexAgainstMap(t *testing.T) {
 	hashes := map[string]func(r *rand.Rand) uint64{
 		"spread":         func(r *rand.Rand) uint64 { return r.Uint64() },

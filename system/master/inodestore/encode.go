@@ -22,7 +22,7 @@ const (
 	hasModNanos                     // uvarint, nanoseconds within the second
 	hasMode                         // uvarint
 	hasOwner                        // string
-	hasGroup                        // string; the last bit that fits a one-byte mask
+	hasGroup                        // string; this is the last bit that fits in a one-byte mask
 	hasVersion                      // uvarint
 	hasLastVersion                  // uvarint
 	hasPersist                      // uvarint
@@ -56,7 +56,8 @@ const (
 	defaultGroup         = "root"
 	defaultFileMode      = 0o644
 	defaultDirectoryMode = 0o755
-	// epochSeconds is 2020-01-01, which keeps current times short.
+	// epochSeconds is 2020-01-01 in Unix time. Timestamps are stored relative to it, which shortens
+	// their varints.
 	epochSeconds = 1577836800
 )
 

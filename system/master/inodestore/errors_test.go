@@ -15,8 +15,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestErrorRemedies checks the kind and the remedy for corruption, a full disk and missing
-// permissions. Only corruption may advise moving the directory away.
+// TestErrorRemedies checks the error kind and the advice in the message for corruption, a full disk
+// and missing permissions. Only a corruption error may advise moving the directory away.
 func TestErrorRemedies(t *testing.T) {
 	const away = "move the directory away"
 	damaged := pebble.ErrCorruption

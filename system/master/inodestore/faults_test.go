@@ -131,7 +131,7 @@ func TestHeapFlushFailsAtEveryStep(t *testing.T) {
 		if !dfs.IsKind(err, dfs.NoSpace) || s.FlushedIndex() != 1 {
 			t.Errorf("step %d: %v, flushed %d", i, err, s.FlushedIndex())
 		}
-		again, err := openHeap(disk) // as after a crash
+		again, err := openHeap(disk) // Open the directory again without closing the store, as after a crash.
 		if err != nil {
 			t.Fatalf("step %d: the store cannot be opened: %v", i, err)
 		}
@@ -180,7 +180,7 @@ func TestCheckpointFails(t *testing.T) {
 // hits counts how often each fault was triggered, across drivers.
 type hits map[string]int
 
-// all checks that want faults were tried, and that each was triggered.
+// all checks that the given number of distinct faults was injected, and that each was triggered.
 func (h hits) all(t *testing.T, want int) {
 	t.Helper()
 	for name, n := range h {

@@ -26,15 +26,16 @@ const (
 	firstGeneration = 1
 )
 
-// generation is a reference-counted open database. The store holds one reference while the
-// generation is current. Once the count reaches 0 it never rises again, and the database is closed.
+// generation is a reference-counted open Pebble database. The store holds one reference until the
+// database is replaced by a checkpoint. Once the count reaches 0 it never rises again, and the
+// database is closed.
 type generation struct {
 	store    *pebbleStore
 	number   uint64
 	dir      string
 	db       *pebble.DB
 	buffer   writeBuffer
-	draining atomic.Bool // a background drain is scheduled or running
+	draining atomic.Bool // a goroutine that writes buffer to db is scheduled or running
 	refs     atomic.Int64
 	retired  atomic.Bool // remove the directory after closing
 	closed   chan error  // receives the result of closing
@@ -64,9 +65,10 @@ func (g *generation) tryRef() bool {
 	return false
 }
 
-// drainInBackground starts a goroutine that drains the write buffer once, unless one is already
-// pending. The goroutine takes its reference only when it runs, because Close waits for references,
-// and a simulated host starts no goroutine during that wait.
+// drainInBackground starts a goroutine that writes the contents of the write buffer to the
+// database, unless such a goroutine is already pending. The goroutine takes its reference to the
+// database only when it runs. Taking the reference here could deadlock: Close waits for all
+// references, and a simulated host starts no goroutine during that wait.
 func (g *generation) drainInBackground() {
 	if !g.draining.CompareAndSwap(false, true) {
 		return
@@ -99,8 +101,8 @@ func (s *pebbleStore) generationDir(number uint64) string {
 	return s.fs.PathJoin(s.dir, fmt.Sprintf("%06d", number))
 }
 
-// openCurrent opens the current generation. It removes the others first, to free the space left by
-// a failed Replace.
+// openCurrent opens the database that the CURRENT file names. It removes all other database
+// directories first, to free the space left by a failed Replace.
 func (s *pebbleStore) openCurrent() error {
 	number, err := s.readCurrent()
 	if err != nil {
@@ -136,7 +138,8 @@ func (s *pebbleStore) readCurrent() (uint64, error) {
 	return number, nil
 }
 
-// removeOthers removes all generations except keep. It ignores non-numeric names.
+// removeOthers removes all numbered database directories except the one numbered keep. It ignores
+// non-numeric names.
 func (s *pebbleStore) removeOthers(keep uint64) error {
 	names, err := s.fs.List(s.dir)
 	if err != nil {
@@ -173,9 +176,9 @@ func (s *pebbleStore) openGeneration(number uint64, dir string) (g *generation, 
 	return g, index, nil
 }
 
-// Replace implements Store. It moves the checkpoint into a new generation and opens it before
-// switching. Readers of the old generation continue undisturbed. After an error the old generation
-// stays current, and the next Replace or open removes the leftovers.
+// Replace implements Store. It moves the checkpoint into a new numbered directory, opens the
+// database there, and then switches to it. Readers of the old database continue undisturbed. After
+// an error the old database stays current, and the next Replace or open removes the leftovers.
 func (s *pebbleStore) Replace(dir string) error {
 	old := s.current.Load()
 	if err := s.repairCurrent(old.number); err != nil {
@@ -202,8 +205,8 @@ func (s *pebbleStore) Replace(dir string) error {
 		return errors.Join(diskError(err, "replace inode store", s.dir), g.db.Close())
 	}
 	s.current.Store(g)
-	// Readers note the cache version before acquiring a generation, so this also rejects fills from
-	// the old one.
+	// A reader notes the cache's version before it acquires a database. Clearing the cache advances
+	// the version, so a reader of the old database cannot add its result to the cache afterwards.
 	s.cache.clear()
 	s.applied.Store(index)
 	old.retired.Store(true)
@@ -211,9 +214,9 @@ func (s *pebbleStore) Replace(dir string) error {
 	return nil
 }
 
-// repairCurrent makes CURRENT name the present generation again after makeCurrent failed in
-// Replace. Until it succeeds, a restart may open the next generation, so that directory must be
-// left alone and FlushedIndex must return 0.
+// repairCurrent rewrites the CURRENT file to name the open database, if a failed Replace may have
+// left it naming the new one. Until that succeeds, a restart might open the new database, so its
+// directory must be left alone and FlushedIndex must return 0.
 func (s *pebbleStore) repairCurrent(present uint64) error {
 	s.currentMu.Lock()
 	defer s.currentMu.Unlock()

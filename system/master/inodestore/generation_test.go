@@ -78,7 +78,7 @@ func TestReplacedGenerationIsRemoved(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// The next open removes a generation left by a crash during Replace.
+	// The next open removes a database directory left by a crash during Replace.
 	if err := fs.MkdirAll("/s/000004", 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -107,8 +107,8 @@ func TestUnreadableCurrent(t *testing.T) {
 	}
 }
 
-// TestReadCurrent checks that a malformed CURRENT file is Corrupted, and that a missing one means
-// the first generation.
+// TestReadCurrent checks that a malformed CURRENT file yields a Corrupted error, and that a missing
+// file selects database number 1.
 func TestReadCurrent(t *testing.T) {
 	for content, want := range map[string]uint64{
 		"1\n": 1, "7": 7, " 12 \n": 12, "000003\n": 3, "18446744073709551615": 1<<64 - 1,

@@ -43,7 +43,7 @@ type heapRecord struct {
 	value []byte
 }
 
-// newHeapState returns empty trees without internal locking.
+// newHeapState returns empty B-trees that do no locking of their own.
 func newHeapState() heapState {
 	options := btree.Options{NoLocks: true}
 	return heapState{
@@ -265,8 +265,8 @@ type Heaps struct {
 	recent map[dfs.InodeID]*Inode
 }
 
-// maxRecent is the size at which Heaps.recent is cleared. A member that lags further keeps its own
-// copies.
+// maxRecent is the size at which Heaps.recent is cleared. A store that lags behind the others by
+// more inodes than this keeps its own copies.
 const maxRecent = 1 << 17
 
 // Open is like OpenHeap, but the store shares inodes with the others opened from g.

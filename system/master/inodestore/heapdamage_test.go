@@ -92,7 +92,7 @@ func TestHeapFileIsCanonical(t *testing.T) {
 	for i := range 300 {
 		n := defaults(dfs.FileType(i % 2))
 		fill(rng, &n)
-		// Including IDs with the top bit set.
+		// Some parent IDs have the top bit set.
 		n.Parent, n.Name = dfs.InodeID(rng.Uint64()>>rng.IntN(64)), fmt.Sprint(i)
 		effects = append(effects, heapEffect{inode: &n},
 			heapEffect{

@@ -14,7 +14,8 @@ import (
 // matter.
 type markerFS struct{ fileSystem }
 
-// Create implements vfs.FS. It makes a marker's target durable before creating the marker.
+// Create implements vfs.FS. Before it creates a Pebble marker file, it syncs the directory, so that
+// the manifest that the marker names is durable.
 func (f markerFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if err := f.syncBeforeMarker(name); err != nil {
 		return nil, err
@@ -22,7 +23,8 @@ func (f markerFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File,
 	return f.FS.Create(name, category)
 }
 
-// Remove implements vfs.FS. It makes the new marker durable before removing the old one.
+// Remove implements vfs.FS. Before it removes an old Pebble marker file, it syncs the directory, so
+// that the new marker is durable.
 func (f markerFS) Remove(name string) error {
 	if err := f.syncBeforeMarker(name); err != nil {
 		return err
@@ -30,7 +32,8 @@ func (f markerFS) Remove(name string) error {
 	return f.FS.Remove(name)
 }
 
-// Unwrap implements vfs.FS. The promoted method would skip the directly wrapped file system.
+// Unwrap implements vfs.FS. Without this method, the embedded file system's own Unwrap would be
+// used, which would skip one layer of wrapping.
 func (f markerFS) Unwrap() vfs.FS { return f.FS }
 
 func (f markerFS) syncBeforeMarker(name string) error {

@@ -13,8 +13,9 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
 )
 
-// TestCrashWhileMarkerMoves crashes at each write of a restart, which switches to a new manifest.
-// Of the unsynced changes, it keeps only marker creations or only marker removals.
+// TestCrashWhileMarkerMoves checks that the store survives a crash at each write of a restart,
+// during which Pebble replaces the marker file that names its manifest. Of the unsynced changes,
+// the simulated crash keeps either only the creations of marker files or only their removals.
 // TestCrashAtAnyWrite covers the first case only by chance, and never the second.
 func TestCrashWhileMarkerMoves(t *testing.T) {
 	for name, keep := range map[string]func(disk vfs.FS, synced, live []string) error{
@@ -59,7 +60,7 @@ func TestCrashWhileMarkerMoves(t *testing.T) {
 	}
 }
 
-// markers returns the paths of the marker files in the first generation of openPebble's store.
+// markers returns the paths of Pebble's marker files in the database that openPebble creates.
 func markers(t *testing.T, fs vfs.FS) (paths []string) {
 	names, err := fs.List("/s/000001")
 	if err != nil {

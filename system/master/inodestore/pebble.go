@@ -20,7 +20,8 @@ const (
 	prefixPrivate = 0   // internal to the driver
 )
 
-var keyApplied = []byte{prefixPrivate, 'a'} // -> applied index, 8 bytes, big endian
+// The key of the applied index, whose value is 8 bytes, big endian.
+var keyApplied = []byte{prefixPrivate, 'a'}
 
 // pebbleStore keeps the state in a Pebble database without a write-ahead log. Each batch includes
 // its applied index. Batches are never split across memtables, and memtables are flushed in order.
@@ -206,8 +207,8 @@ func (s *pebbleStore) Records(t Table, prefix, from []byte, yield func(key, valu
 		func(key, value []byte) (bool, error) { return yield(key[1:], value), nil })
 }
 
-// scan calls each for the keys within the bounds of opts, until it returns false or an error. The
-// iterator pins sstables, so each should not block for long.
+// scan calls the function each for every key within the bounds of opts, until the function returns
+// false or an error. The iterator pins sstables, so the function should not block for long.
 func (s *pebbleStore) scan(opts *pebble.IterOptions, op string, each func(key, value []byte) (bool, error)) error {
 	g := s.acquire()
 	defer g.release()
@@ -280,8 +281,8 @@ func (b *pebbleBatch) DeleteRecord(t Table, key []byte) {
 }
 
 // Apply implements Store. It blocks if the write buffer is full and Pebble is stalled, which on a
-// full disk lasts until space is freed. It updates the cache after the write buffer, as the cache's
-// version check requires.
+// full disk lasts until space is freed. It updates the inode cache only after the write buffer, so
+// that a concurrent reader cannot leave an old inode in the cache.
 //
 // After an error the applied index is unchanged but the effects may be visible, so the caller must
 // not apply further entries.
@@ -334,13 +335,13 @@ func (s *pebbleStore) AppliedIndex() uint64 { return s.applied.Load() }
 // FlushedIndex implements Store. It reads the index from the synced sstables, so it is never too
 // high.
 func (s *pebbleStore) FlushedIndex() uint64 {
-	if s.currentDirty.Load() { // A restart might open a different generation.
+	if s.currentDirty.Load() { // After a failed Replace, a restart might open a different database.
 		return 0
 	}
 	g := s.acquire()
 	defer g.release()
 	index, err := readApplied(g.db, &pebble.IterOptions{OnlyReadGuaranteedDurable: true})
-	if err != nil { // Nothing is known to be durable, so prevent trimming.
+	if err != nil { // Nothing is known to be durable. Returning 0 keeps the journal from being trimmed.
 		return 0
 	}
 	return index
@@ -384,8 +385,8 @@ func (s *pebbleStore) Checkpoint(dir string) (uint64, error) {
 }
 
 // Stats implements Store. It estimates the number of inodes from the memtable size and the sstable
-// properties, where each deletion counts as an entry and cancels another. Overwritten entries count
-// twice until they are compacted.
+// properties. Deletions are subtracted twice, because a tombstone is itself counted as an entry and
+// also cancels another entry. Overwritten entries count twice until they are compacted.
 func (s *pebbleStore) Stats() Stats {
 	g := s.acquire()
 	defer g.release()

@@ -99,7 +99,8 @@ func (d *diskHealth) flushOrFail(db *pebble.DB) error {
 	return err
 }
 
-// pausingFS applies retryPause.
+// pausingFS is a file system that sleeps for retryPause before creating an sstable while the disk
+// is failing.
 type pausingFS struct {
 	vfs.FS
 	health *diskHealth

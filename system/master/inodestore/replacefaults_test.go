@@ -74,15 +74,15 @@ func (r *replaceFixture) checkAfterCrash(flushed uint64) {
 	}
 }
 
-// replaceStep reports whether op is a write by the driver itself, rather than by Pebble inside a
-// generation.
+// replaceStep reports whether op is a write by this package, rather than by Pebble inside a
+// database directory.
 func replaceStep(op errorfs.Op) bool {
 	return op.Kind.ReadOrWrite() == errorfs.OpIsWrite && !strings.Contains(op.Path, "/00000")
 }
 
-// TestReplaceFailsAtEveryStep fails each step of Replace, once or persistently. It checks that the
-// state survives that, a second failed Replace and crashes in between, and that a later Replace
-// succeeds.
+// TestReplaceFailsAtEveryStep injects an error at each step of Replace, either once or for all
+// later steps too. It checks that the store keeps its state, even after a crash or a second failed
+// Replace, and that a later Replace succeeds.
 func TestReplaceFailsAtEveryStep(t *testing.T) {
 	for name, open := range faultDrivers {
 		probe := newReplaceFixture(t, open)

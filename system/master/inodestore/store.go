@@ -52,7 +52,7 @@ type Inode struct {
 	Name   string
 
 	Type      dfs.FileType
-	Target    string // of a symbolic link, or the description of a special file
+	Target    string // the target of a symbolic link, or the description of a special file
 	Mode      uint32
 	Owner     string
 	Group     string
@@ -63,12 +63,12 @@ type Inode struct {
 	// were.
 	ChangeTime time.Time
 
-	Version     uint32 // of the readable content; 0 if never completed
-	LastVersion uint32 // the highest ever assigned; versions are not reused
+	Version     uint32 // the version of the readable content; 0 if no write has completed yet
+	LastVersion uint32 // the highest version ever assigned; versions are not reused
 	Writing     bool   // LastVersion is being written
 	Persist     dfs.PersistState
 	Fingerprint string
-	MountID     dfs.MountID // of the under-store mount rooted at this directory, or 0
+	MountID     dfs.MountID // the under-store mount rooted at this directory, or 0
 	Pinned      bool
 	Loaded      bool // the directory's children were loaded from the under store
 	// Unpublished is set while no version of the file can have reached the under store. Whatever
@@ -103,8 +103,9 @@ type Table byte
 const (
 	// TableMeta holds the journal position, the ID counters and the cluster ID.
 	TableMeta Table = 'm'
-	// TableLocation maps inode ID -> parent ID, name. It has every directory, and every file that
-	// is unpersisted or pinned, or has a TTL or a minimum replication.
+	// TableLocation maps inode ID -> parent ID, name, so that an inode can be found by its ID. It
+	// covers every directory, and every file that is unpersisted or pinned, or has a TTL or a
+	// minimum replication.
 	TableLocation Table = 'l'
 	// TableSession maps session ID [‖ first sequence] -> session, cached responses.
 	TableSession Table = 's'
@@ -116,8 +117,8 @@ const (
 	TablePersist Table = 'p'
 	// TableOpenWrite maps inode ID -> version, session, write type, parent ID, name.
 	TableOpenWrite Table = 'w'
-	// TableIntent maps session ID ‖ sequence -> optional plan, for each mutation that may have
-	// changed an under store.
+	// TableIntent maps session ID ‖ sequence -> optional redo record. It lists the unfinished
+	// mutations that may already have changed an under store.
 	TableIntent Table = 'I'
 	// TablePurgeQueue is the purge queue. It maps a removed directory's ID -> its remaining
 	// contents.
@@ -130,18 +131,19 @@ const (
 	TableDirs Table = 'd'
 	// TableDirTimes maps directory ID -> when its entries last changed.
 	TableDirTimes Table = 'T'
-	// TableHardLink is the set of file ID ‖ inode ID of each hard link other than the primary link.
+	// TableHardLink is the set of file ID ‖ inode ID of each additional hard link. The link that
+	// holds the file's own inode, called the primary link, is not listed.
 	TableHardLink Table = 'h'
-	// TablePrimarySwap maps the ID of a file that is moving to another of its hard links in the
-	// under store -> that link's inode ID.
+	// TablePrimarySwap maps file ID -> inode ID of one of the file's hard links, while the file's
+	// under-store object is being renamed to that link's path.
 	TablePrimarySwap Table = 'x'
 	// TableLock maps inode ID -> the file's locks and their owners.
 	TableLock Table = 'k'
 	// TableAccess maps an inode ID, a mount ID or 0 -> the latest time, in hours since 1970, at
 	// which that file, any file of that mount, or any file may have been read.
 	TableAccess Table = 'a'
-	// TableUnmappable maps directory ID -> proto.Unmappable, the under store entries that no path
-	// can name.
+	// TableUnmappable maps directory ID -> proto.Unmappable, which lists the directory's
+	// under-store entries whose names are not valid in a path.
 	TableUnmappable Table = 'u'
 	// TableRename maps directory ID -> its unfinished rename in an object store.
 	TableRename Table = 'R'

@@ -12,32 +12,34 @@ import (
 
 // Thresholds of a writeBuffer, in bytes of keys and values. 256 KiB is about 3,000 creates.
 const (
-	bufferDrainBytes = 256 << 10 // start a background drain
-	bufferLimitBytes = 1 << 20   // drain synchronously in Apply, as backpressure
+	bufferDrainBytes = 256 << 10 // at this size, a background goroutine writes the buffer to Pebble
+	bufferLimitBytes = 1 << 20   // at this size, Apply itself writes the buffer to Pebble, as backpressure
 )
 
 // writeBuffer holds applied writes that are not yet in the database. Inserting into Pebble's
-// memtable dominates the cost of Apply, so the buffer defers it to a background goroutine, which
-// inserts thousands of sorted, deduplicated keys at once. Durability is unaffected, because the
-// memtable is volatile too.
+// memtable dominates the cost of Apply, so the buffer defers that to a background goroutine, which
+// inserts thousands of sorted, deduplicated keys at once. This is called a drain. Durability is
+// unaffected, because the memtable is volatile too.
 //
-// A lookup checks filling, then draining, then the database; draining is cleared only after the
-// database has its writes. The two sets are swapped between calls to Apply, and each is written as
-// one batch, so the database is always at a whole applied index.
+// The buffer has two sets of writes: filling accepts new writes, and draining is being written to
+// the database. A lookup checks filling, then draining, then the database; draining is cleared only
+// after the database has its writes. The two sets are swapped between calls to Apply, and each is
+// written as one batch, so the database never holds part of a journal entry.
 //
 // The lock order is drainMu, then mu.
 type writeBuffer struct {
 	mu       sync.RWMutex
 	filling  writeSet
-	draining writeSet // modified only under both locks
-	err      error    // the database's error; sticky
+	draining writeSet // the writes being moved to the database; modified only under both locks
+	err      error    // the first error from writing to the database; never cleared
 
-	drainMu sync.Mutex // serializes drains
+	drainMu sync.Mutex // held while writes are moved to the database
 	order   []write
 }
 
-// add atomically adds the writes of one Apply, and returns the size of the filling set. It fails if
-// a drain has failed.
+// add atomically adds the writes of one Apply. It returns the size in bytes of the buffered writes
+// that are not yet being moved to the database. It fails if an earlier write to the database has
+// failed.
 func (b *writeBuffer) add(l *writeList) (bytes int, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -50,7 +52,8 @@ func (b *writeBuffer) add(l *writeList) (bytes int, err error) {
 	return len(b.filling.data), nil
 }
 
-// get is like writeSet.get. If key was not written, the caller must then read the database.
+// get returns the buffered value of key, which is nil for a deletion, and reports whether the
+// buffer has a write of key. If it has none, the caller must read the database.
 func (b *writeBuffer) get(key []byte) (value []byte, written bool) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -61,7 +64,7 @@ func (b *writeBuffer) get(key []byte) (value []byte, written bool) {
 }
 
 // drainFor prepares db for a scan of the directory or table that contains key. The buffer is
-// unordered, so it is drained if it has any key in that range.
+// unordered and cannot be scanned, so drainFor writes it to db if it has any key in that range.
 func (b *writeBuffer) drainFor(db *pebble.DB, key []byte) error {
 	b.mu.RLock()
 	touched := b.filling.touched[rangeOf(key)] || b.draining.touched[rangeOf(key)]
@@ -72,8 +75,8 @@ func (b *writeBuffer) drainFor(db *pebble.DB, key []byte) error {
 	return b.drain(db)
 }
 
-// drain blocks until db has every write added before the call. It holds mu only briefly, so Apply
-// and lookups continue meanwhile.
+// drain writes the buffered writes to db, and returns once db has every write added before the
+// call. It holds mu only briefly, so Apply and lookups continue meanwhile.
 func (b *writeBuffer) drain(db *pebble.DB) error {
 	b.drainMu.Lock()
 	defer b.drainMu.Unlock()
@@ -142,8 +145,8 @@ func (l *writeList) reset() {
 // overwritten values remain until reset.
 type writeSet struct {
 	writeList
-	buckets []uint32     // open-addressed, at most half full; an index into writes + 1, or 0
-	touched [ranges]bool // indexed by rangeOf
+	buckets []uint32     // a hash table, at most half full; each value is 1 + an index into writes, or 0
+	touched [ranges]bool // which key ranges have writes, indexed by rangeOf
 }
 
 // ranges is the number of key ranges that a writeSet tracks.
@@ -156,7 +159,7 @@ func rangeOf(key []byte) int {
 		return int(key[0])
 	}
 	const tables = 256
-	// An odd modulus spreads IDs that have an even stride.
+	// An odd modulus distributes directory IDs evenly even if they are spaced by a power of two.
 	return tables + int(binary.BigEndian.Uint64(key[1:])%(ranges-tables-1))
 }
 

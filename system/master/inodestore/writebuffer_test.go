@@ -61,8 +61,8 @@ func stamp(t *testing.T, s Store, index uint64) {
 	}
 }
 
-// TestReadersDuringDrains checks that during drains a lookup never returns a stale value and a scan
-// never sees part of an entry.
+// TestReadersDuringDrains checks that while the write buffer is being moved to Pebble, a lookup
+// never returns a stale value and a scan never sees part of a journal entry.
 func TestReadersDuringDrains(t *testing.T) {
 	const last = 2000
 	s := openMem(t, vfs.NewMem())
@@ -103,8 +103,9 @@ type deferringHost struct {
 
 func (h *deferringHost) Go(_ string, task func()) { h.goroutines = append(h.goroutines, task) }
 
-// TestLateDrain checks that if the background drain never runs, the buffer stays bounded and Close
-// loses nothing, and that the drain is harmless after Close.
+// TestLateDrain delays the goroutine that moves the write buffer to Pebble. It checks that the
+// buffer stays bounded, that Close loses nothing, and that the goroutine is harmless if it runs
+// after Close.
 func TestLateDrain(t *testing.T) {
 	const last = 350
 	h := &deferringHost{memHost: memHost{host.NewReal(), vfs.NewMem()}}
@@ -129,8 +130,8 @@ func TestLateDrain(t *testing.T) {
 	}
 }
 
-// TestFailedDrain checks that after a failed drain the buffered writes stay readable and new writes
-// are rejected.
+// TestFailedDrain checks that after the write buffer fails to write to Pebble, the buffered writes
+// stay readable and new writes are rejected.
 func TestFailedDrain(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openMem(t, fs)
@@ -160,8 +161,8 @@ func TestFailedDrain(t *testing.T) {
 	}
 }
 
-// TestScansDrainOnlyTheirRange checks that a scan drains the buffer only if it has keys of that
-// directory or table.
+// TestScansDrainOnlyTheirRange checks that a scan moves the write buffer to Pebble only if the
+// buffer has keys of the scanned directory or table.
 func TestScansDrainOnlyTheirRange(t *testing.T) {
 	s := openMem(t, vfs.NewMem())
 	defer s.Close()
@@ -179,8 +180,9 @@ func TestScansDrainOnlyTheirRange(t *testing.T) {
 	}
 }
 
-// TestCrashesDuringDrains checks that a crash during drains and flushes leaves a whole entry at or
-// after FlushedIndex, and that a checkpoint includes buffered writes.
+// TestCrashesDuringDrains crashes while writes move from the write buffer to Pebble and to disk. It
+// checks that the store recovers to the end of a journal entry at or after FlushedIndex, and that a
+// checkpoint includes buffered writes.
 func TestCrashesDuringDrains(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s, err := OpenPebble(memHost{host.NewReal(), fs}, "/s", Options{MemTableBytes: 64 << 10})
@@ -213,7 +215,7 @@ func TestCrashesDuringDrains(t *testing.T) {
 	if _, err := s.Checkpoint("/checkpoint"); err != nil {
 		t.Fatal(err)
 	}
-	stamp(t, s, last+1) // stays in the replaced generation's buffer
+	stamp(t, s, last+1) // This entry is still in the write buffer, and Replace must discard it.
 	if err := s.Replace("/checkpoint"); err != nil {
 		t.Fatal(err)
 	}

@@ -43,11 +43,12 @@ func New(epoch *leadership.Epoch, history job.History, totals *job.Totals) *Serv
 	return &Service{Epoch: epoch, history: history, totals: totals, lock: host.NewMutex(epoch.Host)}
 }
 
-// With calls f with the scheduler, logs the resulting changes, and waits until they are applied.
-// The changes take effect even if ctx ends.
+// With calls f with the scheduler, logs the resulting changes in the journal, and waits until they
+// are applied. The changes take effect even if ctx ends.
 //
-// It also waits for earlier changes, which f may have seen. A new leader reuses uncommitted job and
-// task IDs, so an executor that held one could report another job's task as done.
+// It also waits for the changes of earlier calls, because f may have seen them. A new leader reuses
+// job and task IDs that were never committed, so an executor that received such an ID could report
+// another job's task as done.
 func (j *Service) With(ctx context.Context, f func(now time.Time, s *job.Scheduler) error) error {
 	if err := j.lock.Lock(ctx); err != nil {
 		return err
@@ -58,7 +59,9 @@ func (j *Service) With(ctx context.Context, f func(now time.Time, s *job.Schedul
 		j.scheduler.ExpireHistory(now)
 		err = f(now, j.scheduler)
 		for _, changes := range j.scheduler.Changes() {
-			proposal, failed := j.Evaluator.PutJobs(j.Ctx, changes) // Not ctx: the scheduler has already changed.
+			// Use the epoch's context, because the change must be logged even if the caller gives
+			// up.
+			proposal, failed := j.Evaluator.PutJobs(j.Ctx, changes)
 			if failed != nil {
 				j.lock.Unlock()
 				return failed
@@ -75,7 +78,7 @@ func (j *Service) With(ctx context.Context, f func(now time.Time, s *job.Schedul
 	if wait == nil {
 		return err
 	}
-	for _, e := range ended { // Log before waiting, because the caller may give up.
+	for _, e := range ended { // Write the log messages before waiting, because the caller may give up.
 		j.Log.Info("job ended", "job", e.Id, "kind", e.Spec.GetKind(), "state", e.State.String(), "reason", e.Reason,
 			"done", e.Counts.Done, "failed", e.Counts.Failed, "bytes", e.Counts.Bytes)
 	}
@@ -154,8 +157,8 @@ func (j *Service) Lease(
 	}
 }
 
-// leave dequeues an executor that has stopped waiting. If it had been woken, the next one is woken
-// instead.
+// leave removes an executor from the queue of those waiting for a task. If that executor had
+// already been woken, the next executor is woken in its place.
 func (j *Service) leave(e host.Event) {
 	_ = j.lock.Lock(context.Background()) // The lock is never held for long.
 	found := false

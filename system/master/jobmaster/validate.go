@@ -17,8 +17,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// StatFunc returns the status of a path as who, after a sync if the last one is older than
-// interval.
+// StatFunc returns the status of a path, checking the permissions of the given user. It first syncs
+// the path with the under store if the last sync is older than interval.
 type StatFunc func(
 	ctx context.Context, path string, who *proto.Identity, interval time.Duration,
 ) (*dfs.FileStatus, error)
@@ -35,9 +35,9 @@ func NewValidator(epoch *leadership.Epoch, stores *understore.Manager, stat Stat
 	return &Validator{Epoch: epoch, stores: stores, status: stat}
 }
 
-// CheckJob validates a job as its owner and returns the roots of its walk. A path is treated as a
-// pattern only if it does not exist literally. Paths are synced first, so a job can name what was
-// just added to the under store.
+// CheckJob validates a job with its owner's permissions, and returns the paths at which the job
+// starts walking the tree. A path is treated as a glob pattern only if no file has that literal
+// name. Paths are synced first, so a job can name what was just added to the under store.
 func (v *Validator) CheckJob(
 	ctx context.Context, spec *proto.JobSpec, owner *proto.Identity,
 ) ([]*proto.JobRoot, error) {
@@ -57,7 +57,7 @@ func (v *Validator) CheckJob(
 		return roots, nil
 	}
 	if err := v.checkTarget(ctx, op, spec, owner); err != nil || spec.DryRun || spec.After != 0 {
-		// The preceding job may free space.
+		// Skip the trial write for a job that waits for another job, which may free space first.
 		return roots, err
 	}
 	if !v.mayWrite(owner, dfs.MustPath(spec.Target)) { // The tasks will report the permission errors.
@@ -65,15 +65,15 @@ func (v *Validator) CheckJob(
 	}
 	if err := v.probe(ctx, dfs.MustPath(spec.Target)); dfs.IsKind(err, dfs.ReadOnly) ||
 		dfs.IsKind(err, dfs.NoSpace) && !spec.Delete {
-		// Deleting may free space.
+		// A job that deletes files may free space, so a full store does not reject it.
 		return nil, dfs.Errorf(dfs.KindOf(err), op, spec.Target,
 			"its under store rejects writes, so the job was not started: %s", dfs.DetailOf(err))
 	}
 	return roots, nil // Other errors may be temporary, and tasks are retried.
 }
 
-// rootOf returns the root of the walk for one of a job's paths. The path need not exist yet if the
-// job waits for another job.
+// rootOf returns the path at which a job starts walking the tree, for one of the job's paths or
+// patterns. The path need not exist yet if the job waits for another job.
 func (v *Validator) rootOf(
 	ctx context.Context, spec *proto.JobSpec, text string, owner *proto.Identity,
 ) (*proto.JobRoot, error) {
@@ -104,7 +104,8 @@ func (v *Validator) mayWrite(who *proto.Identity, p dfs.Path) bool {
 	return err == nil && namespace.CheckAccess(&r, cmp.Or(n, above), namespace.PermWrite, "probe", p) == nil
 }
 
-// A write probe is larger than the data that file systems can store inside an inode.
+// The size and timeout of the trial write that tests an under store. The size exceeds what file
+// systems can store inside an inode, so the write needs free blocks.
 const (
 	probeBytes   = 64 << 10
 	probeTimeout = 2 * time.Second
@@ -168,7 +169,7 @@ func (v *Validator) checkTarget(ctx context.Context, op string, spec *proto.JobS
 			"the buckets of %s and %s have the same name; if the two endpoints lead to one bucket, "+
 				"a move would lose its files: copy them, verify the copies, and then remove the source", from, to)
 	}
-	if spec.After != 0 { // The preceding job may change the paths.
+	if spec.After != 0 { // The job that this one waits for may create or change the paths.
 		return nil
 	}
 	return v.checkTargetType(ctx, op, source, target, owner, spec.Kind == job.Enforce)

@@ -28,7 +28,8 @@ type Epoch struct {
 	Began     time.Time
 	// Ctx is canceled when the epoch ends.
 	Ctx context.Context
-	// Goroutines must have no limit. The master waits for it before it closes the inode store.
+	// Goroutines runs the epoch's background goroutines, and must not limit their number. The
+	// master waits for them before it closes the inode store.
 	Goroutines *host.Group
 	// NotLeader returns the error for an operation that arrives after the epoch has ended.
 	NotLeader func(op string) *dfs.Error
@@ -51,13 +52,13 @@ func (e *Epoch) Barrier(ctx context.Context) error {
 	return e.ReadIndex.Wait(ctx)
 }
 
-// RequestFor returns a request without a session, for checking who's permissions.
+// RequestFor returns a request without a session, for checking the given user's permissions.
 func (e *Epoch) RequestFor(who *proto.Identity) *namespace.Request {
 	return &namespace.Request{Identity: rpc.IdentityFromProto(who), Superuser: e.Superuser}
 }
 
-// Authorize returns the inode at p and the path of its primary link, provided that who has the
-// permissions perm on it.
+// Authorize returns the inode at p if the requester has the given permissions on it. It also
+// returns the inode's own path, which differs from p if p is an additional hard link.
 func (e *Epoch) Authorize(
 	who *namespace.Request, rights uint32, op string, p dfs.Path,
 ) (n *inodestore.Inode, at dfs.Path, err error) {

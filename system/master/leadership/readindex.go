@@ -32,8 +32,8 @@ func NewReadIndex(h host.Host, j journal.Journal, state *namespace.StateMachine)
 	return &ReadIndex{h: h, j: j, state: state}
 }
 
-// leaseAge is the maximum age of the leadership check behind a LEASE read. A leader without a
-// quorum steps down after twice that.
+// leaseAge is how long after a successful leadership check the leader serves reads of consistency
+// LEASE without checking again. A leader that has lost its quorum steps down after twice this time.
 const leaseAge = 100 * time.Millisecond
 
 // Await blocks until the applied state may be read with the given consistency. It treats an unknown
@@ -53,7 +53,8 @@ func (r *ReadIndex) Await(ctx context.Context, consistency proto.Consistency) er
 	return r.Wait(ctx)
 }
 
-// round is one shared call. index and err are valid once done is set.
+// round is one call of a function whose result several callers share. index and err are valid once
+// done is set.
 type round struct {
 	done  host.Event
 	index uint64
@@ -77,7 +78,7 @@ type Rounds struct {
 }
 
 // Join returns the result of a call of f that starts after Join was called. All callers must pass
-// the same f. It runs in its own goroutine and must enforce its own timeout.
+// the same f. The function f runs in its own goroutine and must enforce its own timeout.
 func (r *Rounds) Join(ctx context.Context, h host.Host, f func() (uint64, error)) (uint64, error) {
 	r.mu.Lock()
 	if r.next == nil {
@@ -95,8 +96,8 @@ func (r *Rounds) Join(ctx context.Context, h host.Host, f func() (uint64, error)
 	return next.index, next.err
 }
 
-// run executes rounds until no caller is waiting. Only one goroutine runs it at a time, so Rounds
-// get larger under load instead of piling up.
+// run calls f repeatedly until no caller is waiting. Only one goroutine executes run at a time, so
+// under load each call of f serves more callers, and calls do not pile up.
 func (r *Rounds) run(f func() (uint64, error)) {
 	for {
 		r.mu.Lock()
@@ -112,7 +113,8 @@ func (r *Rounds) run(f func() (uint64, error)) {
 	}
 }
 
-// check performs one round. It uses its own context, because it serves many callers.
+// check confirms leadership and waits until the commit index is applied. It uses its own context,
+// because it serves many callers.
 func (r *ReadIndex) check() error {
 	ctx, cancel := r.h.WithTimeout(context.Background(), CheckTimeout)
 	defer cancel()

@@ -27,8 +27,8 @@ func (e *Epoch) Walk(ctx context.Context, p dfs.Path, visit func(dfs.Path, *inod
 	return e.walkFrom(ctx, p, n, visit)
 }
 
-// walkFrom walks the tree of n, which was at p when its page was read. A directory that has been
-// renamed or removed since is still walked under its old path.
+// walkFrom walks the tree of n, whose path was p when its parent was listed. A directory that has
+// been renamed or removed since is still walked under its old path.
 func (e *Epoch) walkFrom(
 	ctx context.Context, p dfs.Path, n *inodestore.Inode, visit func(dfs.Path, *inodestore.Inode) error,
 ) error {
@@ -61,8 +61,9 @@ func (e *Epoch) walkFrom(
 }
 
 // WalkAs is Walk with permission checks: r must be able to list every directory, and must have the
-// permissions want on every file. The first denial ends the walk, so that a partial result is not
-// reported as success. A file is visited once per hard link, always at its primary path.
+// given permissions on every file. The first denial ends the walk, so that a partial result is not
+// reported as success. A hard-linked file is visited once per link, each time with the path of the
+// link that holds its inode.
 func (e *Epoch) WalkAs(
 	ctx context.Context, r *namespace.Request, p dfs.Path, want uint32, op string,
 	visit func(dfs.Path, *inodestore.Inode) error,

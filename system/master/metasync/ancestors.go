@@ -24,7 +24,7 @@ func (s *Syncer) Ancestors(ctx context.Context, p dfs.Path, self bool, interval 
 	for dir := mount.Path; dir != p || self; dir = dir.Join(names[dir.Depth()]) {
 		n, _, _, err := s.m.Peek(dir)
 		if err != nil || n == nil || !n.IsDir() {
-			return nil // Syncing p loads the rest.
+			return nil // The sync of p itself loads the missing ancestors.
 		}
 		if n.Persist == dfs.Persisted && s.Due(dir, false, interval) {
 			store, err := s.open(ctx, mount)
@@ -69,7 +69,8 @@ func (s *Syncer) syncMountPoint(ctx context.Context, store ufs.Store, p dfs.Path
 		return err
 	}
 	defer lock.Unlock()
-	if entry, err = store.Stat(ctx, ""); err != nil { // A chmod may have held the lock.
+	if entry, err = store.Stat(ctx, ""); err != nil {
+		// Stat again, because a chmod may have finished while this call waited for the lock.
 		return dfs.Wrap(err, op, string(p))
 	}
 	return s.e.SyncAttributes(ctx, lock, p, entry)

@@ -118,7 +118,8 @@ func TestFailedSyncIsNotRecorded(t *testing.T) {
 	}
 }
 
-// TestStoreCannotBeOpened checks that an open error is returned and leaks neither locks nor slots.
+// TestStoreCannotBeOpened checks that an error from opening the under store is returned, and that
+// the failed sync releases its path lock and its share of the concurrency limit.
 func TestStoreCannotBeOpened(t *testing.T) {
 	r, _ := faultyFixture(t)
 	refused := errors.New("connection refused")

@@ -101,8 +101,9 @@ func (m *merge) markMissingBefore(name string, bounded bool) error {
 	}
 }
 
-// refill loads the next page of children when the current one is used up. The path lock prevents
-// concurrent creates and renames, and the merge itself changes only earlier names.
+// refill loads the next page of the directory's children from the namespace when the current page
+// is used up. Later pages cannot have changed: the path lock prevents concurrent creates and
+// renames, and the merge itself changes only earlier names.
 func (m *merge) refill() error {
 	if len(m.children) > 0 || m.drained {
 		return nil
@@ -142,7 +143,8 @@ func (m *merge) finish() error {
 	if err := m.markMissingBefore("", false); err != nil {
 		return err
 	}
-	// The list must be logged before the directory counts as loaded, or a listing could omit both.
+	// Log the entries with invalid names before marking the directory as loaded. Otherwise a
+	// client's listing could omit those entries without reporting them.
 	if err := m.s.e.SetUnmappable(m.ctx, m.lock, m.dir, &m.unmappable); err != nil {
 		return err
 	}

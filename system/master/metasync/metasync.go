@@ -31,7 +31,7 @@ import (
 const (
 	batchEntries  = 1000    // children per journal entry
 	maxConcurrent = 16      // concurrent syncs per mount
-	maxSyncTimes  = 500_000 // targets whose last sync time is recorded
+	maxSyncTimes  = 500_000 // paths and directory listings whose last sync time is recorded
 )
 
 // Never is the sync interval that loads metadata once and never compares it again.
@@ -102,14 +102,15 @@ func (s *Syncer) MarkSynced(p dfs.Path, children bool, at time.Time) {
 	s.recordLocked(target{p, children}, at)
 }
 
-// Reset makes every path due.
+// Reset forgets all sync times, so that every path is due for a sync.
 func (s *Syncer) Reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clear(s.synced)
 }
 
-// TimeUntilDue returns how long p, or its children, need no sync. It returns 0 if a sync is due.
+// TimeUntilDue returns the time until p, or its children, must be synced again. It returns 0 if a
+// sync is due.
 func (s *Syncer) TimeUntilDue(p dfs.Path, children bool, interval time.Duration) time.Duration {
 	if interval < 0 {
 		return math.MaxInt64
@@ -247,7 +248,9 @@ func (s *Syncer) syncChildren(ctx context.Context, dir dfs.Path) error {
 			return err
 		}
 	}
-	if s.isFile(dir) { // A listing cannot reveal what became of a file, so sync that first.
+	if s.isFile(dir) {
+		// The namespace has a file at this path, which may have become a directory in the under
+		// store. Sync the path before listing it.
 		if err := s.syncPath(ctx, dir); err != nil || s.isFile(dir) {
 			return err
 		}

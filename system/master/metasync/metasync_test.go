@@ -349,7 +349,7 @@ func TestSyncNowIsFresh(t *testing.T) {
 	r.put("a", "created during the listing")
 	late := make(chan error, 1)
 	go func() { late <- r.s.SyncNow(ctx, "/m", true) }()
-	time.Sleep(5 * time.Millisecond) // Let it join the sync in progress.
+	time.Sleep(5 * time.Millisecond) // Let SyncNow join the sync in progress.
 	close(g.pass)
 	r.must(<-early)
 	r.must(<-late)
@@ -476,7 +476,8 @@ func TestDue(t *testing.T) {
 			t.Error("setting the clock back delayed the next sync")
 		}
 	})
-	if err != nil && !strings.Contains(err.Error(), "1 goroutines are blocked") { // the journal's goroutine
+	if err != nil && !strings.Contains(err.Error(), "1 goroutines are blocked") {
+		// The journal's goroutine is expected to remain blocked.
 		t.Error(err)
 	}
 }

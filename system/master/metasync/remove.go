@@ -10,12 +10,12 @@ import (
 )
 
 // removeDescendants removes the persisted descendants of directory n at p, depth first and in
-// batches, if the under store no longer has a directory there. now is the under store's current
-// entry at p, or the zero value. Unpersisted files and other mounts are kept, and keep their
-// ancestors alive.
+// batches, if the under store no longer has a directory there. The argument now is the under
+// store's current entry at p, or the zero value. Unpersisted files, other mounts and the ancestors
+// of both are kept.
 //
-// lock must cover p. Memory use is one page per level. After a failure, a new call continues where
-// this one stopped.
+// lock must cover p. Memory use is one page of entries per level of the tree. After a failure, a
+// new call continues where this one stopped.
 func (s *Syncer) removeDescendants(
 	ctx context.Context, lock *namespace.PathLock, p dfs.Path, n *inodestore.Inode, now ufs.Entry,
 ) error {

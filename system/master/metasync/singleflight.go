@@ -16,9 +16,10 @@ type target struct {
 	children bool
 }
 
-// syncShared runs work once for concurrent callers with the same target, which share the result. If
-// the caller that runs it is canceled, the others retry. If fresh is true, the caller does not
-// accept a sync that was already in progress, because that may have missed an earlier change.
+// syncShared runs work once for all concurrent callers that sync the same path or listing, and
+// gives them the same result. If the caller that runs work is canceled, the others retry. If fresh
+// is true, the caller does not accept a sync that was already in progress, because that sync may
+// have missed an earlier change.
 func (s *Syncer) syncShared(
 	ctx context.Context, t target, fresh bool, work func(context.Context, dfs.Path) error,
 ) error {

@@ -77,8 +77,8 @@ func changedFixture(t *testing.T) (*fixture, *nthCallStore) {
 }
 
 // TestFailsAtEachCall fails each under-store call of a sync in turn. It checks that the error is
-// returned, no lock or slot leaks, every entry is either old or new, and the next sync fixes
-// everything.
+// returned, that the sync releases its lock and semaphore, and that every entry has either its old
+// or its new state. The next sync must then make the namespace match the store.
 func TestFailsAtEachCall(t *testing.T) {
 	for _, kind := range []dfs.Kind{dfs.Unavailable, dfs.PermissionDenied} {
 		for n, failed := 0, true; failed; n++ {
@@ -242,7 +242,7 @@ func TestConcurrencyLimit(t *testing.T) {
 		r.put(fmt.Sprint(i), "x")
 		go syncOne(i)
 	}
-	for c.now.Load() < maxConcurrent { // until all slots are taken
+	for c.now.Load() < maxConcurrent { // Wait until the concurrency limit is reached.
 		r.must(r.h.Sleep(ctx, 100_000))
 	}
 	gone, cancel := context.WithCancel(ctx)

@@ -12,12 +12,13 @@ import (
 )
 
 // Access times are kept in TableAccess rather than in inodes, so that reading a file invalidates no
-// cached status. They have a resolution of one hour, and one is logged only if the known time is
-// older than access.Logged.
+// cached status. They have a resolution of one hour. A read is logged only if the file's known
+// access time is older than access.RecordAfter.
 //
-// The table also has a record per under-store mount, and one for all files. These are lower bounds
-// for the files that they cover. They are raised whenever individual reads are unknown: when the
-// cluster is created or restored, when a store is mounted, and when reports were dropped.
+// The table also has a record per under-store mount, and one for all files. A file's access time is
+// never earlier than these records. They are set to the current time whenever individual reads are
+// unknown: when the cluster is created or restored, when a store is mounted, and when reports were
+// dropped.
 
 // allFiles is the key in TableAccess of the record that covers all files.
 const allFiles = 0
@@ -37,8 +38,8 @@ func accessRecord(record recordReader, id uint64) (time.Time, error) {
 	return time.Unix(int64(hours)*3600, 0), nil
 }
 
-// lastAccess returns the access time of a file in mount, which is 0 outside all mounts. No read was
-// more than access.Slack later.
+// lastAccess returns a file's access time. mount is the file's under-store mount, or 0 if it has
+// none. The file's last read happened at most access.Slack after the returned time.
 func lastAccess(record recordReader, n *inodestore.Inode, mount dfs.MountID) (time.Time, error) {
 	last := n.ModTime
 	for _, id := range []uint64{uint64(n.ID), uint64(mount), allFiles} {
@@ -58,9 +59,10 @@ func LastAccess(r inodestore.Reader, n *inodestore.Inode, mount dfs.MountID) (ti
 	return lastAccess(r.Record, n, mount)
 }
 
-// NoteAccess logs the current time as the access time of files, and of all files in the mounts
-// listed in lost. It skips files that are gone or whose time is recent enough. It looks up every
-// file under the evaluator's lock, so callers should pass few at a time.
+// NoteAccess logs the current time as the access time of the given files. lost lists the
+// under-store mounts whose access reports were dropped; all of their files get the current time
+// too. NoteAccess skips files that are gone or whose time is recent enough. It looks up every file
+// under the evaluator's lock, so callers should pass few at a time.
 func (e *Evaluator) NoteAccess(ctx context.Context, files []*proto.FileAccess, lost []uint64) (*Proposal, error) {
 	return e.do(ctx, Request{}, nil, func(t *txn) error {
 		now := e.now()
@@ -122,8 +124,9 @@ func (t *txn) recentlyRead(dir dfs.Path) (bool, error) {
 	return false, nil
 }
 
-// keepAccessTime raises n's access time to at if its modification time is much older, as it is
-// after unpacking an archive. The file would otherwise look unused.
+// keepAccessTime raises n's access time to the given time if n's modification time is much older,
+// as it is after unpacking an archive. The access time defaults to the modification time, so the
+// file would otherwise look unused.
 func (t *txn) keepAccessTime(n *inodestore.Inode, at time.Time) error {
 	if n.IsDir() || at.Sub(n.ModTime) <= access.RecordAfter {
 		return nil

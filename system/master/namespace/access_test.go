@@ -89,7 +89,7 @@ func (b *accessFixture) read(lost []uint64, files ...*inodestore.Inode) bool {
 	return b.tee.AppliedIndex() > before
 }
 
-// wantIdle checks that the file at p was last accessed want ago, to within an hour.
+// wantIdle checks the time since the last access of the file at p, to within an hour.
 func (b *accessFixture) wantIdle(what string, p dfs.Path, want time.Duration) {
 	b.t.Helper()
 	err := b.tee.View(func(r inodestore.Reader) error {
@@ -203,8 +203,9 @@ func TestNothingIsColdAtFirst(t *testing.T) {
 	b.wantIdle("after a restore", "/m/a", 0)
 }
 
-// TestSyncedFilesCountAsAccessed checks that a file discovered by a sync counts as accessed at that
-// time, not at its modification time. Files of a new mount need no record for that.
+// TestSyncedFilesCountAsAccessed checks that a file discovered by a sync counts as accessed at the
+// time of the sync, not at its modification time. In a new mount this needs no per-file access
+// record.
 func TestSyncedFilesCountAsAccessed(t *testing.T) {
 	b := newAccessFixture(t)
 	old := b.h.Now().Add(-1000 * day)

@@ -250,8 +250,9 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 	}, nil)
 }
 
-// mayMark reports whether r may change the attributes that mark archived files and their stubs.
-// Only the superuser may, except that an owner can remove the mark from an archived file.
+// mayMark reports whether r may change the extended attributes with which tiering policies mark
+// archived files and the stubs left in their place. Only the superuser may, except that an owner
+// can remove the mark from an archived file.
 func mayMark(r *Request, n *inodestore.Inode, op *proto.SetXattr) bool {
 	if op.Name != dfs.MovedXattr && op.Name != dfs.ArchivedXattr || r.super() {
 		return true

@@ -30,7 +30,7 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 		}
 		t.putRecord(inodestore.TableMeta, []byte(metaAddress+member), []byte(address))
 		since, err := e.view.record(inodestore.TableAccess, idKey(allFiles))
-		if err == nil && since == nil { // No accesses have been recorded yet, so any file may have been read.
+		if err == nil && since == nil { // No accesses have been recorded yet, so treat all files as read now.
 			t.putRecord(inodestore.TableAccess, idKey(allFiles), accessValue(e.now()))
 		}
 		return err
@@ -41,23 +41,26 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 	return t.Wait(ctx)
 }
 
-// IDs and versions after a restore are derived from the clock, so that restoring one backup twice
-// does not repeat them. That assumes that they normally grow no faster than these rates.
+// After a restore from a backup, the next inode ID and file version are derived from the clock, so
+// that restoring one backup twice does not repeat them. This assumes that IDs and versions normally
+// grow no faster than the following rates.
 const (
 	idsPerSecond      = 1 << 22 // keeps IDs below 2^53, the limit of many JSON parsers, until 2038
 	versionsPerMinute = 64
-	// versionsPerRestore is the least step of the version base. It keeps the base above the
-	// versions in a backup that was taken shortly after an earlier restore, when the clock has
-	// hardly moved.
+	// versionsPerRestore is the minimum amount by which a restore raises the lowest version number
+	// for new content. It matters if the backup was taken shortly after an earlier restore, when
+	// the clock alone would not give a higher number than the versions in the backup.
 	versionsPerRestore = 1 << 16
 )
 
-// versionsSince is the origin of the clock for versions.
+// versionsSince is the time that corresponds to version 0 when a restore derives file versions from
+// the clock.
 var versionsSince = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// Renumber raises future IDs and versions above all that the cluster may have assigned after its
-// backup was taken, and waits until that is applied. Workers still cache data under those numbers,
-// so reusing one would serve the wrong content.
+// Renumber is called after a restore from a backup. It raises future inode IDs and file versions
+// above all that the cluster may have assigned after the backup was taken, and waits until that is
+// applied. Workers still cache data under those numbers, so reusing one would serve the wrong
+// content.
 func (e *Evaluator) Renumber(ctx context.Context) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		now := e.now()
@@ -86,16 +89,17 @@ func (e *Evaluator) nextVersion(last uint32) uint32 { return max(last, e.version
 var (
 	metaIdentity = []byte("identity") // ClusterIdentity
 	metaEpochs   = []byte("epochs")   // the number of epochs that have begun
-	metaEnded    = "ended/"           // ‖ number -> the epoch and its last sequence
+	metaEnded    = "ended/"           // followed by an epoch's number; the value is its ID and last sequence number
 )
 
-// endedEpochsKept bounds the records of epochs that have ended.
+// endedEpochsKept is the number of past epochs whose last journal position is kept.
 const endedEpochsKept = 4096
 
 // ClusterIdentity identifies the cluster that a state belongs to.
 type ClusterIdentity struct {
 	dfs.Cluster
-	// This generation allocates inode IDs from FirstInode on, and versions above BaseVersion.
+	// Since the last restore or recovery, inode IDs start at FirstInode and new file versions are
+	// above BaseVersion.
 	FirstInode  dfs.InodeID
 	BaseVersion uint32
 }
@@ -167,11 +171,12 @@ func (e *Evaluator) Identify(ctx context.Context, c dfs.Cluster) error {
 	return t.Wait(ctx)
 }
 
-// HistoryPosition identifies an applied entry. Workers remember the latest one that they received,
-// which reveals masters whose directories were replaced by an older copy: such masters have the
-// same cluster identity, but allocate inode IDs and versions a second time.
+// HistoryPosition identifies an applied journal entry. Workers remember the latest position that
+// they received. That lets them detect masters whose directories were replaced by an older copy:
+// such masters have the same cluster identity, but would allocate inode IDs and versions a second
+// time.
 type HistoryPosition struct {
-	Number          uint64 // of the epoch, counted from 1
+	Number          uint64 // the epoch's ordinal number, counted from 1
 	Epoch, Sequence uint64
 }
 
@@ -199,13 +204,15 @@ func (m *StateMachine) Contains(p HistoryPosition) (bool, error) {
 
 func endedKey(number uint64) []byte { return binary.BigEndian.AppendUint64([]byte(metaEnded), number) }
 
-// beginEpoch notes that the current epoch has ended. m.mu is held for writing.
+// beginEpoch records in memory the last position of the previous epoch, and counts the new one. The
+// caller holds m.mu for writing.
 func (m *StateMachine) beginEpoch() {
 	m.ended = append(m.ended, HistoryPosition{m.epochs, m.epoch, m.sequence})
 	m.epochs++
 }
 
-// putEndedEpochs stores what beginEpoch has noted. m.mu is held for writing.
+// putEndedEpochs writes the last positions of the epochs that have just ended to b, and deletes the
+// oldest such records. The caller holds m.mu for writing.
 func (m *StateMachine) putEndedEpochs(b inodestore.Batch) {
 	for _, p := range m.ended {
 		b.PutRecord(inodestore.TableMeta, metaEpochs, idKey(p.Number+1))
@@ -229,7 +236,7 @@ type Version uint32
 // The cluster versions. The values are persistent, so only append to the list.
 const (
 	Version1      Version = 1        // also the version of an empty state
-	LatestVersion         = Version1 // of this build
+	LatestVersion         = Version1 // the highest version that this build supports
 )
 
 // versionOf decodes the record metaClusterVersion.
@@ -248,9 +255,10 @@ func CheckVersion(v Version) error {
 // Version returns the applied cluster version.
 func (m *StateMachine) Version() Version { return Version(m.version.Load()) }
 
-// observeVersion updates the cached version if e changes it. It panics on an unsupported version
-// before the entry reaches the store, so that a newer build can continue from there. Skipping the
-// entry instead would let this replica diverge.
+// observeVersion updates the cached cluster version if the effect e changes it. It panics on an
+// unsupported version before the entry reaches the store, so that the master can be restarted with
+// a newer build and apply the entry then. Skipping the entry instead would let this replica
+// diverge.
 func (m *StateMachine) observeVersion(e *effect) {
 	if e.table != inodestore.TableMeta || !bytes.Equal(e.key, metaClusterVersion) {
 		return

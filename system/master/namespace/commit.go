@@ -35,8 +35,9 @@ type Proposal struct {
 	Replayed bool
 	batch    *batch
 	result   result
-	// first and end delimit the mutation's effects in the batch. They select the invalidations that
-	// Wait waits for; it waits for none if e is nil.
+	// first and end delimit the mutation's effects in the batch. Wait uses those effects to find
+	// the client cache invalidations that it must wait for. If e is nil, Wait waits for no
+	// invalidations.
 	e          *Evaluator
 	first, end int
 	touched    []*proto.DirectoryTime
@@ -52,11 +53,13 @@ func (t *Proposal) Wait(ctx context.Context) error {
 	return t.awaitInvalidations(ctx)
 }
 
-// offsetBits is the number of low bits of a position that hold the offset within an entry.
+// offsetBits is the number of low bits in the result of Position that hold the mutation's offset
+// within its journal entry.
 const offsetBits = 16
 
 // Position returns a number that orders mutations as the journal does. It is valid after Wait
-// returns nil, and is 0 for a replayed mutation or one that needed no entry.
+// returns nil. It is 0 for a retry that got its recorded result, and for a mutation that needed no
+// journal entry.
 func (t *Proposal) Position() uint64 {
 	if t.batch == nil || t.Replayed {
 		return 0
@@ -64,8 +67,8 @@ func (t *Proposal) Position() uint64 {
 	return t.batch.index<<offsetBits | uint64(min(t.first, 1<<offsetBits-1))
 }
 
-// Propose proposes the mutation's batch without waiting. It is needed only for requests with More
-// set.
+// Propose submits the mutation's batch to the journal without waiting for it. Calling it is
+// necessary only if Request.More was set, which holds the batch back.
 func (t *Proposal) Propose() {
 	if t.batch != nil {
 		t.batch.due.Set()
@@ -80,7 +83,8 @@ func (t *Proposal) applied(ctx context.Context) error {
 	return t.batch.wait(ctx)
 }
 
-// wait makes the batch due and blocks until it is applied or the epoch ends.
+// wait submits the batch to the commit loop, and blocks until the batch is applied or the epoch
+// ends.
 func (b *batch) wait(ctx context.Context) error {
 	b.due.Set()
 	if err := b.done.Wait(ctx); err != nil {
@@ -124,14 +128,15 @@ func (e *Evaluator) noopEffect() effect {
 	return effect{kind: effectPutRecord, table: inodestore.TableMeta, key: metaNextID, value: idKey(e.reserved)}
 }
 
-// lateEntry is a delay that outlasts the pause before a client's first retry.
+// lateEntry is how long the simulator's fault injection delays a journal entry. It is longer than
+// the pause before a client's first retry.
 const lateEntry = 100 * time.Millisecond
 
 var buggifyLateEntry = host.NewBuggify("a journal entry is proposed late")
 
-// commitLoop proposes batches in sequence order until the epoch ends. It waits for a free slot
-// before it closes a batch, so the open batch keeps growing while maxInFlight entries are pending.
-// That is what makes batches large under load.
+// commitLoop proposes batches in sequence order until the epoch ends. While maxInFlight entries are
+// pending in the journal, it leaves the current batch open, so that mutations keep joining it. That
+// is what makes batches large under load.
 func (e *Evaluator) commitLoop() {
 	defer e.stopped.Set()
 	buf := make([]byte, 0, initialEntryBuffer)
@@ -174,8 +179,9 @@ func (e *Evaluator) closeBatch() (*batch, entryHeader, bool) {
 	return b, entryHeader{epoch: e.epoch, sequence: b.sequence, timeNs: e.lastTime}, true
 }
 
-// await waits for a batch to be applied, runs its callbacks, and then wakes its callers. Batches
-// may complete here out of order, which the overlay tolerates.
+// await waits for a batch to be applied, runs its callbacks, and then wakes its callers. Each batch
+// has its own goroutine, so batches may finish here out of order; the overlay of pending changes
+// allows that.
 func (e *Evaluator) await(b *batch, pending journal.Pending) {
 	index, err := pending.Wait(e.ctx)
 	e.slots.Release(1)
@@ -185,7 +191,8 @@ func (e *Evaluator) await(b *batch, pending journal.Pending) {
 		return
 	}
 	e.mu.Lock()
-	if e.inFlight[b.sequence] == nil { // fail has already completed it.
+	if e.inFlight[b.sequence] == nil {
+		// The epoch has ended, and Evaluator.fail has already woken this batch's callers.
 		e.mu.Unlock()
 		return
 	}
@@ -215,9 +222,9 @@ func (e *Evaluator) retireLocked(b *batch) {
 	}
 }
 
-// fail ends the epoch, because the journal rejects every entry after a lost one. It wakes
-// everything that waits for a batch or a path lock. Only the first error is kept. It is safe to
-// call repeatedly and concurrently.
+// fail ends the epoch after a journal entry was not committed; all later entries of the epoch would
+// be rejected anyway. It wakes everything that waits for a batch or a path lock. Only the first
+// error is kept. It is safe to call repeatedly and concurrently.
 func (e *Evaluator) fail(err error) {
 	e.mu.Lock()
 	first := e.failed == nil
@@ -230,7 +237,7 @@ func (e *Evaluator) fail(err error) {
 	}
 	doomed = append(doomed, e.open)
 	for _, b := range doomed {
-		if b.err == nil { // Otherwise callers may already be reading it without a lock.
+		if b.err == nil { // Never overwrite err, because callers may already be reading it without a lock.
 			b.err = e.failed
 		}
 	}
@@ -249,8 +256,8 @@ func (e *Evaluator) fail(err error) {
 	}
 }
 
-// failure converts the error that ended an epoch for its callers. Anything but NotLeader becomes
-// Unavailable, because this master may start a new epoch shortly.
+// failure converts the error that ended an epoch into the error returned to waiting mutations.
+// Anything but NotLeader becomes Unavailable, because this master may start a new epoch shortly.
 func failure(err error) error {
 	if dfs.IsKind(err, dfs.NotLeader) {
 		return err

@@ -117,8 +117,8 @@ func TestAwaitAppliedWaitsForInFlightEntries(t *testing.T) {
 	done(t, out, nil)
 }
 
-// TestPathLockOutlivesUnlock checks that a path lock is held until everything proposed under it is
-// applied, even after Unlock. The next holder reads the applied state.
+// TestPathLockOutlivesUnlock checks that a path lock stays held after Unlock until everything
+// proposed under it is applied, so that the next holder sees those changes in the applied state.
 func TestPathLockOutlivesUnlock(t *testing.T) {
 	e, j := newBlockedEvaluator(t)
 	defer e.Close()
@@ -150,8 +150,8 @@ func TestPathLockOutlivesUnlock(t *testing.T) {
 	}
 }
 
-// TestBatchedRequests checks that a request with More set is held back for the following requests,
-// and is proposed as soon as any caller would wait for it.
+// TestBatchedRequests checks that a request with More set is not proposed until the following
+// requests have joined its batch, or until some caller needs to wait for the batch.
 func TestBatchedRequests(t *testing.T) {
 	canceled, cancel := context.WithCancel(background)
 	cancel()
@@ -262,8 +262,8 @@ func TestPathLockWaiterDoesNotBlockOthers(t *testing.T) {
 	}
 }
 
-// TestPositionsFollowTheJournal checks that positions increase in evaluation order, within and
-// across entries.
+// TestPositionsFollowTheJournal checks that Proposal.Position increases in evaluation order, within
+// and across journal entries.
 func TestPositionsFollowTheJournal(t *testing.T) {
 	l := newLeader(t)
 	r, last := asRoot, uint64(0)
@@ -289,8 +289,8 @@ func TestPositionsFollowTheJournal(t *testing.T) {
 	}
 }
 
-// TestReplayHasNoPosition checks that a retry has no position, whether or not the original entry is
-// applied yet.
+// TestReplayHasNoPosition checks that Proposal.Position is 0 for a retry, whether or not the
+// original journal entry is applied yet.
 func TestReplayHasNoPosition(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot

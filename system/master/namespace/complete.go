@@ -34,7 +34,9 @@ func (e *Evaluator) Complete(
 		}
 		if op.WrittenTime != 0 && dfs.UnixNanos(before.ModTime) != op.BaseModTime &&
 			before.ChangeTime.After(time.Unix(0, op.WrittenTime)) {
-			n.ModTime = before.ModTime // Another client set it after the last buffered write.
+			// Another client set the modification time after this client's last buffered write, so
+			// keep it.
+			n.ModTime = before.ModTime
 		}
 		n.Fingerprint, n.Writing = op.Fingerprint, false
 		n.Persist = persistAfter(open.writeType)
@@ -142,9 +144,9 @@ func (e *Evaluator) writing(
 	return n, open, err
 }
 
-// CheckOldPath checks that r may move the object at p, the path at which it wrote a file that has
-// since been renamed. p comes from the client. It returns Conflict if another file has that path,
-// and PermissionDenied if r could not have written there.
+// CheckOldPath checks that the writer r may move the under-store object at p. The writer claims to
+// have written its file at p, before the file was renamed. CheckOldPath returns Conflict if another
+// file now has that path, and PermissionDenied if r could not have written there.
 func (e *Evaluator) CheckOldPath(r Request, p dfs.Path, op string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -156,7 +158,7 @@ func (e *Evaluator) CheckOldPath(r Request, p dfs.Path, op string) error {
 		return dfs.Errorf(dfs.Conflict, op, string(p),
 			"another file now has the path at which this one was written: write again")
 	case f.missing > 1 && f.deepest.Loaded:
-		return nil // Its directory is gone, so only this writer can have put anything there.
+		return nil // The directory of p is gone, so only this writer can have put anything at p.
 	}
 	return checkAccess(&r, f.deepest, permWrite|permExecute, op, p)
 }
@@ -179,7 +181,8 @@ func (o *overlay) openVersion(id dfs.InodeID, version uint32, op, path string) (
 	return n, open, err
 }
 
-// publish replaces before with n and updates the records.
+// publish replaces the inode before with the completed inode n, ends the open write, and updates
+// the file's index records.
 func (t *txn) publish(before, n *inodestore.Inode) {
 	t.putInode(n)
 	t.deleteRecord(inodestore.TableOpenWrite, idKey(uint64(n.ID)))
@@ -207,7 +210,8 @@ func (t *txn) abandon(n *inodestore.Inode) {
 	t.deleteRecord(inodestore.TableOpenWrite, idKey(uint64(n.ID)))
 	if n.Version == 0 {
 		t.drop(n)
-		// A removed directory has no location, and must not get a record again.
+		// Update the parent's modification time only if the parent still exists. A removed
+		// directory must not get a new record.
 		if dir, err := inodeByID(t.e.view, t.e.view.record, n.Parent); err == nil && dir != nil ||
 			n.Parent == dfs.RootID {
 			t.touch(n.Parent)

@@ -24,9 +24,10 @@ func as(user string) Request {
 	return Request{Identity: dfs.Identity{User: user, Groups: []string{user}}, Superuser: "root"}
 }
 
-// TestChecksAgree checks that each Check method returns the same error kind as its mutation. The
-// master changes the under store between the two, so a lenient check would leave the store changed
-// by a failed operation, and a strict one would reject a valid operation.
+// TestChecksAgree checks that each Check method, such as CheckRename, returns the same error kind
+// as the mutation itself. The master changes the under store between the check and the mutation. A
+// check that is too lenient would let a failed operation change the store, and one that is too
+// strict would reject a valid operation.
 func TestChecksAgree(t *testing.T) {
 	for seed := range uint64(10) {
 		rng := rand.New(rand.NewPCG(seed, 3))
@@ -136,7 +137,7 @@ func TestXattrBounds(t *testing.T) {
 	if err := set("d", rest); err != nil {
 		t.Errorf("total at the limit: %v", err)
 	}
-	if err := set("d", 1); err != nil { // The replaced value does not count.
+	if err := set("d", 1); err != nil { // The old value of "d" does not count toward the total.
 		t.Errorf("replacing with a smaller value: %v", err)
 	}
 	out, err := l.e.SetXattr(background, asRoot, "/f", &proto.SetXattr{Name: "a", Remove: true})
@@ -324,14 +325,15 @@ func TestRestore(t *testing.T) {
 }
 
 // TestSessionEdgeCases checks that one nonce always yields one session, even while the first
-// OpenSession is pending, that CloseSession is idempotent, and how sequence numbers are validated.
+// OpenSession is pending. It also checks that CloseSession is idempotent, and that a sequence
+// number needs a session.
 func TestSessionEdgeCases(t *testing.T) {
 	l := newLeader(t)
 	first, a, err := l.e.OpenSession(background, 77, "client")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, b, err := l.e.OpenSession(background, 77, "client") // possibly before the first is applied
+	_, b, err := l.e.OpenSession(background, 77, "client") // The first OpenSession may not be applied yet.
 	if err != nil || a != b || first.Wait(background) != nil {
 		t.Errorf("one nonce yielded sessions %d and %d, %v", a, b, err)
 	}

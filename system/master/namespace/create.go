@@ -15,14 +15,15 @@ import (
 // Outcome is the result of evaluating a mutation.
 type Outcome struct {
 	Proposal *Proposal
-	Inode    *inodestore.Inode // the inode as proposed; nil for a replayed mutation
-	Path     dfs.Path          // the primary link's path, if it differs from the request's
-	// Left is a file that lost one of its hard links to a rename, and LeftPath is its primary path.
+	Inode    *inodestore.Inode // the inode as proposed; nil for a retry that got its recorded result
+	Path     dfs.Path          // the path that holds the file's inode, if the request named another hard link
+	// Left is set if a rename replaced one hard link of a file that has others. It is that file's
+	// inode, and LeftPath is the path that holds the inode.
 	Left     *inodestore.Inode
 	LeftPath dfs.Path
 }
 
-// Result returns the compact result that the session records.
+// Result returns the mutation's result in the compact form that is recorded for retries.
 func (t *Proposal) Result() (id dfs.InodeID, version uint32, count int64) {
 	return t.result.inode, t.result.version, t.result.count
 }
@@ -119,7 +120,7 @@ func checkWritable(mounts *mounttable.Table, op string, p dfs.Path, w dfs.WriteT
 	return checkName(op, p, rel)
 }
 
-// checkName rejects names that are reserved for staged objects.
+// checkName rejects names that are reserved for temporary objects in under stores.
 func checkName(op string, p dfs.Path, rel string) error {
 	if ufs.IsStaged(rel) {
 		return dfs.Errorf(dfs.InvalidArgument, op, string(p), "names that begin with %q are reserved: choose another",
@@ -128,8 +129,8 @@ func checkName(op string, p dfs.Path, rel string) error {
 	return nil
 }
 
-// now returns the current time, but never an earlier one than before in this epoch. The caller
-// holds e.mu.
+// now returns the current time, but never a time earlier than one that it has already returned in
+// this epoch. The caller holds e.mu.
 func (e *Evaluator) now() time.Time {
 	e.lastTime = max(e.lastTime, e.h.Now().UnixNano())
 	return time.Unix(0, e.lastTime)
@@ -174,12 +175,14 @@ func (t *txn) newFile(r *Request, parent *inodestore.Inode, name string, op *pro
 	return n
 }
 
-// isContentless reports whether n is a symbolic link, a special file or a secondary link.
+// isContentless reports whether n is a symbolic link, a special file, or an additional hard link
+// that only refers to another inode.
 func isContentless(n *inodestore.Inode) bool {
 	return n.Type == dfs.TypeSymlink || n.Type == dfs.TypeSpecial || linkedFile(n) != 0
 }
 
-// putOpenWrite records the writer of a file, which revokes any other open write of it.
+// putOpenWrite records which session is writing a file. Any earlier writer of the file loses the
+// right to complete its write.
 func (t *txn) putOpenWrite(id dfs.InodeID, w openWrite) {
 	t.putRecord(inodestore.TableOpenWrite, idKey(uint64(id)), w.encode())
 }
@@ -210,7 +213,8 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 		return nil, dfs.Errorf(dfs.AlreadyExists, what, string(p),
 			"a symbolic link has this name: write to its target %q, or remove it first", f.inode.Target)
 	}
-	// A FUSE mount writes for descriptors that were opened earlier, which a chmod does not revoke.
+	// A FUSE mount flushes writes made through descriptors that were opened earlier. As in POSIX, a
+	// chmod after the open must not make those writes fail.
 	flush := op.IfInode != 0 && r.opened(f.inode)
 	if err := checkAccess(r, f.inode, permWrite, what, p); err != nil && !flush {
 		return nil, err
@@ -226,11 +230,12 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 		t.unfinished(f.inode)
 	}
 	n := *f.inode
-	// The writer of a first version commits directly to the path.
+	// If the file has no completed version, its earlier writer may already have created an object
+	// at the file's path in the under store.
 	n.Unpublished = n.Unpublished && n.Version > 0
 	n.LastVersion, n.Writing = t.e.nextVersion(n.LastVersion), true
-	if !r.super() && !flush { // A FUSE mount cleared the bits at the time of the write.
-		n.Mode = withoutSetID(r, &n) // as in write(2)
+	if !r.super() && !flush { // A FUSE mount has already cleared the set-ID bits at the time of the write.
+		n.Mode = withoutSetID(r, &n) // Writing clears the set-ID bits, as in write(2).
 	}
 	if op.BlockSize != 0 && n.Version == 0 {
 		n.BlockSize = op.BlockSize

@@ -17,7 +17,8 @@ import (
 // on every create. While the record exists, it is the directory's modification time; setting that
 // time explicitly deletes the record.
 
-// dirTime reads a directory's record. It returns the zero time if there is none.
+// dirTime returns when a directory's entries last changed, according to TableDirTimes. It returns
+// the zero time if there is no record.
 func dirTime(record recordReader, dir dfs.InodeID) (time.Time, error) {
 	value, err := record(inodestore.TableDirTimes, idKey(uint64(dir)))
 	if err != nil || len(value) != 8 {
@@ -58,9 +59,9 @@ func (t *txn) touch(dir dfs.InodeID) {
 	t.touched = append(t.touched, &proto.DirectoryTime{Inode: uint64(dir), Time: at.UnixNano()})
 }
 
-// touchIfSynced touches dir if this metadata sync has added or removed one of its entries. firstNew
-// is the evaluator's nextID before the sync. Loading a directory for the first time changes
-// nothing.
+// touchIfSynced updates the modification time of dir if this metadata sync has added or removed one
+// of its entries. Inodes with an ID of at least firstNew were added by the sync. Loading a
+// directory for the first time does not update its modification time.
 func (t *txn) touchIfSynced(dir *inodestore.Inode, firstNew uint64) {
 	if dir.Loaded && slices.ContainsFunc(t.effects, func(e effect) bool {
 		return e.kind == effectDeleteInode && e.parent == dir.ID ||
@@ -82,8 +83,8 @@ func (t *txn) attributesChanged(n *inodestore.Inode, setsModTime bool) {
 	}
 }
 
-// DirectoryTimes returns the new times of the directories whose entries the mutation changed. It
-// returns nil for a replayed mutation.
+// DirectoryTimes returns the new modification times of the directories whose entries the mutation
+// changed. It returns nil for a retry that got its recorded result.
 func (t *Proposal) DirectoryTimes() []*proto.DirectoryTime { return t.touched }
 
 // A directory's POSIX link count is 2 plus the number of its subdirectories, and tools such as find
@@ -98,12 +99,13 @@ func (t *txn) subdirs(parent dfs.InodeID, change int) {
 	t.dirs[parent] += change
 }
 
-// newSubdirs writes the count of a new directory.
+// newSubdirs records that a new directory has no subdirectories.
 func (t *txn) newSubdirs(dir dfs.InodeID) {
 	t.putRecord(inodestore.TableDirs, idKey(uint64(dir)), []byte{0})
 }
 
-// countSubdirs logs the changes that subdirs has collected.
+// countSubdirs writes the new subdirectory counts of all directories that the transaction has
+// changed.
 func (t *txn) countSubdirs() error {
 	for _, dir := range slices.Sorted(maps.Keys(t.dirs)) {
 		key := idKey(uint64(dir))

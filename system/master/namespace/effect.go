@@ -22,15 +22,17 @@ const (
 // effect is one unconditional put or delete. kind determines which fields are used. An effect is
 // immutable once it is in a batch.
 type effect struct {
-	kind   effectKind
-	last   bool              // marks the last effect of an operation; not logged
-	inode  *inodestore.Inode // for a put on the proposing leader; other replicas have its record in value
-	parent dfs.InodeID       // with name, the key of an inode if inode is nil
+	kind effectKind
+	last bool // marks the last effect of an operation; not logged
+	// The inode to put, on the leader that proposed it; other replicas have the encoded inode in
+	// value.
+	inode  *inodestore.Inode
+	parent dfs.InodeID // with name, the key of an inode if inode is nil
 	name   string
 	table  inodestore.Table
 	key    []byte
 	value  []byte
-	// for effectResults
+	// results is set only for effectResults.
 	results *sessionResults
 }
 
@@ -51,8 +53,8 @@ func (e *effect) dentry() cachelease.Dentry {
 	return cachelease.Dentry{Parent: e.parent, Name: e.name}
 }
 
-// sessionResults holds the results of one session's mutations in one entry. The client needs no
-// results below ackedBelow.
+// sessionResults holds the results of one session's mutations in one journal entry. The client has
+// received the results with sequence numbers below ackedBelow, so those can be discarded.
 type sessionResults struct {
 	session    dfs.SessionID
 	ackedBelow uint64

@@ -18,7 +18,8 @@ import (
 // Limits of the group commit.
 const (
 	maxBatchEffects = 16384 // a batch is full at this many effects
-	// Or at this size; the last operation may add 1 MiB, and the journal's limit is 4 MiB.
+	// maxBatchBytes is the size at which a batch is full. It leaves space for the last operation to
+	// add 1 MiB, within the journal's limit of 4 MiB per entry.
 	maxBatchBytes      = 5 << 19
 	maxInFlight        = 3 // entries proposed but not yet applied
 	idReservation      = 100_000
@@ -122,7 +123,7 @@ func (e *Evaluator) Close() {
 // newBatch returns the next batch of this epoch. The caller holds e.mu.
 func (e *Evaluator) newBatch() *batch {
 	e.sequence++
-	capacity := 0 // Preallocate the size of the last batch.
+	capacity := 0 // Preallocate as many effects as the previous batch had.
 	if e.open != nil {
 		capacity = len(e.open.effects)
 	}
@@ -142,14 +143,15 @@ type Request struct {
 	Sequence     uint64 // 0 for the master's own requests, which are not retried
 	AckedBelow   uint64
 	Lock         *PathLock   // the caller's path lock, which does not block this request
-	HasIntent    bool        // an intent is logged, and this mutation's entry deletes it
+	HasIntent    bool        // an intent record exists for this mutation, and the mutation's journal entry deletes it
 	MetadataOnly bool        // fail with ErrNeedsStore if an under store may have the files
-	File         dfs.InodeID // if not 0, fail with ErrPrimaryMoved unless the path is this file
-	Removing     dfs.Path    // a directory that is being removed; hard links in it do not count
+	File         dfs.InodeID // if not 0, fail with ErrPrimaryMoved unless the path resolves to this inode
+	Removing     dfs.Path    // a directory that is being removed; hard links below it do not keep a file alive
 	// Stored is the under store's entry for the inode after this mutation, if the caller has seen
 	// it.
 	Stored *ufs.Entry
-	// Operation is the client's operation, for the redo record of an intent.
+	// Operation is the client's original request. It is logged before the under store is changed,
+	// so that a new leader can finish the mutation.
 	Operation *proto.Operation
 	// More is the number of requests that the caller will evaluate right after this one. If it is
 	// not 0, the batch is not proposed until Proposal.Propose or Wait, so that all of them share
@@ -171,11 +173,12 @@ func (r *Request) onlyIf(n *inodestore.Inode, op string, p dfs.Path) error {
 // super reports whether r bypasses permission checks.
 func (r *Request) super() bool { return r.Identity.Superuser(r.Superuser) }
 
-// do evaluates one operation by calling f, after waiting for space in the batch and for path locks
-// that conflict with paths. A retry gets its recorded proposal without calling f.
+// do evaluates one operation by calling f. It first waits until the open batch has space and no
+// other operation holds a path lock that conflicts with paths. For a retried request, do returns
+// the recorded result without calling f.
 //
-// If f fails, its effects are discarded. The error may depend on pending proposals, so call
-// AwaitApplied before returning it to a client.
+// If f fails, its effects are discarded. The error may depend on changes that are not committed
+// yet, so call AwaitApplied before returning it to a client.
 func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(t *txn) error) (*Proposal, error) {
 	for {
 		e.mu.Lock()
@@ -187,7 +190,7 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 			e.open.due.Set() // Do not hold back the batch while waiting.
 		}
 		e.mu.Unlock()
-		if r.MetadataOnly { // A path lock can be held for minutes.
+		if r.MetadataOnly { // Such a request must not block, and a path lock can be held for minutes.
 			return nil, ErrNeedsStore
 		}
 		if err := wait.Wait(ctx); err != nil {
@@ -218,8 +221,8 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 	}
 	if err != nil {
 		if e.reserved != reserved {
-			// The new reservation was discarded with the effects. IDs beyond the logged one must
-			// not be assigned, or a new leader would assign them again.
+			// f reserved a new range of IDs, but the record of that was discarded with its effects.
+			// Undo the reservation in memory too, or a new leader would assign the same IDs again.
 			e.nextID, e.reserved = nextID, reserved
 		}
 		return nil, err
@@ -262,7 +265,7 @@ func (t *txn) putInode(n *inodestore.Inode) {
 	t.effects = append(t.effects, effect{kind: effectPutInode, inode: n})
 }
 
-// deleteInode deletes n but not its records; drop deletes both.
+// deleteInode deletes the inode n but not its records in other tables. Use txn.drop to delete both.
 func (t *txn) deleteInode(n *inodestore.Inode) {
 	t.effects = append(t.effects, effect{kind: effectDeleteInode, parent: n.Parent, name: n.Name})
 }
@@ -278,8 +281,8 @@ func (t *txn) deleteRecord(table inodestore.Table, key []byte) {
 	t.effects = append(t.effects, effect{kind: effectDeleteRecord, table: table, key: key})
 }
 
-// then runs f on the leader after the effects are applied and before the callers are woken, without
-// holding any lock. f does not run if the epoch ends first, and must not use t.
+// then schedules f to run on the leader after the effects are applied and before the callers are
+// woken, without holding any lock. f does not run if the epoch ends first, and must not use t.
 func (t *txn) then(f func()) { t.after = append(t.after, f) }
 
 // newID returns the next inode, session or mount ID, logging a new reservation if necessary. IDs
@@ -328,8 +331,9 @@ func (t *txn) commit(r Request) *Proposal {
 			s = &sessionResults{session: r.Session, results: make([]result, 0, 1+r.More)}
 			b.results[r.Session] = s
 		}
-		// A client cannot acknowledge the request that it is sending. Accepting that would drop
-		// this result from memory but not from the store.
+		// A client cannot have received the result of the request that it is sending, so cap the
+		// acknowledgment. Otherwise this result would be dropped from memory but stay in the inode
+		// store.
 		s.ackedBelow = max(s.ackedBelow, min(r.AckedBelow, r.Sequence))
 		s.results = append(s.results, t.result)
 		e.pending[pendingKey{r.Session, r.Sequence}] = pendingResult{t.result, b}

@@ -28,18 +28,21 @@ const (
 	linkCountXattr = "forebay.aliases" // on a file: the number of its secondary links
 )
 
-// maxSecondaryLinks limits the links that a swap has to search.
+// maxSecondaryLinks limits the additional hard links of a file, because choosing a new primary link
+// searches all of them.
 const maxSecondaryLinks = 8000
 
 // ErrPrimaryMoved means that the file's primary link is no longer at the request's path. Nothing
 // was evaluated; the caller must resolve the path again.
 var ErrPrimaryMoved = errors.New("the file's primary link has moved")
 
-// ErrPrimaryLink means that the request would remove or rename the primary link of a file that has
-// other links. The caller must perform a Swap first.
+// ErrPrimaryLink means that the request would remove or rename the link that holds a file's inode
+// (its primary link) while the file has other hard links. The caller must first move the inode to
+// another link; see Swap.
 var ErrPrimaryLink = errors.New("the path is the primary link of a file with other hard links")
 
-// linkedFile returns the ID of the file that n is a secondary link to, or 0 if n is not one.
+// linkedFile returns the ID of the file that n refers to, if n is a secondary link (an additional
+// hard link). Otherwise it returns 0.
 func linkedFile(n *inodestore.Inode) dfs.InodeID { return dfs.InodeID(keyID(n.Xattr[linkXattr])) }
 
 // fileID returns the ID that all links of a file have in common.
@@ -58,8 +61,8 @@ func secondaryLinks(n *inodestore.Inode) int {
 // SecondaryLinks returns the number of links that n has in addition to its primary link.
 func SecondaryLinks(n *inodestore.Inode) int { return secondaryLinks(n) }
 
-// everLinked reports whether n has, or once had, secondary links. Such a file keeps its location
-// record, so that a retried unlink can return its status.
+// everLinked reports whether n has, or once had, additional hard links. Such a file can always be
+// looked up by ID, so that the reply to a retried unlink can include its status.
 func everLinked(n *inodestore.Inode) bool { return n.Xattr[linkCountXattr] != nil }
 
 // withSecondaryLinks returns a copy of n with the given count of secondary links.
@@ -84,7 +87,8 @@ func withoutLinkCount(all map[string][]byte) map[string][]byte {
 	return rest
 }
 
-// linkKey returns the key of a secondary link in TableHardLink. The links of a file sort by age.
+// linkKey returns the key of a secondary link in TableHardLink. The links of a file sort oldest
+// first.
 func linkKey(file, link dfs.InodeID) []byte {
 	return binary.BigEndian.AppendUint64(idKey(uint64(file)), uint64(link))
 }
@@ -262,8 +266,9 @@ func (t *txn) purgeLink(file, id dfs.InodeID) error {
 	return nil
 }
 
-// linksOf returns the applied and proposed secondary links of a file, oldest first. Every leader
-// therefore picks the same next primary link. The caller holds e.mu.
+// linksOf returns the secondary links of a file, including those that are proposed but not yet
+// applied. They are sorted oldest first, so that every leader picks the same link as the next
+// primary link. The caller holds e.mu.
 func (e *Evaluator) linksOf(file dfs.InodeID) ([]dfs.InodeID, error) {
 	prefix := idKey(uint64(file))
 	found := map[dfs.InodeID]bool{}
@@ -280,9 +285,9 @@ func (e *Evaluator) linksOf(file dfs.InodeID) ([]dfs.InodeID, error) {
 	return slices.Sorted(maps.Keys(found)), err
 }
 
-// nextPrimary returns the secondary link that should become the file's primary link, and its path.
-// It ignores links below the directory removing, unless that is empty. It returns nil if there is
-// no candidate. The caller holds e.mu.
+// nextPrimary returns the secondary link that should become the file's primary link, and that
+// link's path. If the argument removing is not empty, links below that directory are ignored. It
+// returns nil if there is no candidate. The caller holds e.mu.
 func (e *Evaluator) nextPrimary(file *inodestore.Inode, removing dfs.Path) (*inodestore.Inode, dfs.Path, error) {
 	if secondaryLinks(file) == 0 {
 		return nil, "", nil
@@ -300,14 +305,16 @@ func (e *Evaluator) nextPrimary(file *inodestore.Inode, removing dfs.Path) (*ino
 		switch {
 		case err == nil && (removing == "" || !removing.Contains(p)):
 			return link, p, nil
-		case err != nil && !dfs.IsKind(err, dfs.NotFound): // NotFound means that its directory was removed.
+		case err != nil && !dfs.IsKind(err, dfs.NotFound):
+			// NotFound means that the link's directory was removed.
 			return nil, "", err
 		}
 	}
 	return nil, "", err
 }
 
-// checkLastLink returns ErrPrimaryLink if n has a link outside removing. The caller holds e.mu.
+// checkLastLink returns ErrPrimaryLink if the file n has another hard link, not counting links
+// below the directory that is being removed. The caller holds e.mu.
 func (e *Evaluator) checkLastLink(n *inodestore.Inode, removing dfs.Path) error {
 	heir, _, err := e.nextPrimary(n, removing)
 	if err == nil && heir != nil {
@@ -316,7 +323,8 @@ func (e *Evaluator) checkLastLink(n *inodestore.Inode, removing dfs.Path) error 
 	return err
 }
 
-// Swap exchanges the positions of a file's primary link and one of its secondary links.
+// Swap moves a file's inode from its primary link to one of its other hard links, and turns the old
+// primary link into a secondary link. The old link can then be removed or renamed.
 type Swap struct {
 	File, Link dfs.InodeID
 	From, To   dfs.Path // the primary link's path before and after
@@ -325,9 +333,9 @@ type Swap struct {
 // A swap has three steps: BeginSwap, the rename in the under store, and EndSwap. All links stay
 // valid throughout. A read from the under store at that moment may need a retry.
 
-// PlanSwap returns the swap that would make p a secondary link. It returns false if p is not a
-// primary link, or has no other link outside removing. The plan stays valid while the caller holds
-// a lock on both paths.
+// PlanSwap returns the Swap that would move the inode at p to another of its hard links. It returns
+// false if p does not hold a file's inode, or if the file has no other link outside the directory
+// that is being removed. The plan stays valid while the caller holds a lock on both paths.
 func (e *Evaluator) PlanSwap(p, removing dfs.Path) (Swap, bool, error) {
 	if !e.m.HasHardLinks() {
 		return Swap{}, false, nil
@@ -353,13 +361,15 @@ func (e *Evaluator) BeginSwap(ctx context.Context, lock *PathLock, s Swap) error
 	})
 }
 
-// CancelSwap removes the record of a swap that the under store rejected.
+// CancelSwap removes the record written by BeginSwap, after the under store has rejected the
+// rename.
 func (e *Evaluator) CancelSwap(ctx context.Context, lock *PathLock, s Swap) error {
 	return e.swapStep(ctx, lock, s, func(*txn) error { return nil })
 }
 
-// EndSwap exchanges the two inodes and updates their records, including that of an open write. It
-// does nothing if either link is gone.
+// EndSwap exchanges the paths of the file's inode and its link's inode, and updates the records
+// that refer to them, including that of a write in progress. It does nothing if either link is
+// gone.
 func (e *Evaluator) EndSwap(ctx context.Context, lock *PathLock, s Swap) error {
 	return e.swapStep(ctx, lock, s, func(t *txn) error {
 		file, err := inodeByID(e.view, e.view.record, s.File)
@@ -384,8 +394,8 @@ func (e *Evaluator) EndSwap(ctx context.Context, lock *PathLock, s Swap) error {
 	})
 }
 
-// swapStep clears the record of s, evaluates step under lock, and waits until the result is
-// applied.
+// swapStep deletes the journal's record of the unfinished swap s, calls step in the same
+// transaction, and waits until the result is applied.
 func (e *Evaluator) swapStep(ctx context.Context, lock *PathLock, s Swap, step func(*txn) error) error {
 	t, err := e.do(ctx, Request{Lock: lock, Identity: dfs.Identity{User: "root"}}, []dfs.Path{s.From, s.To}, func(
 		t *txn,
@@ -399,7 +409,8 @@ func (e *Evaluator) swapStep(ctx context.Context, lock *PathLock, s Swap, step f
 	return t.Wait(ctx)
 }
 
-// Swaps returns the unfinished swaps.
+// Swaps returns the hard-link swaps for which BeginSwap was logged but neither EndSwap nor
+// CancelSwap.
 func (m *StateMachine) Swaps() (begun []Swap, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		var fault error
@@ -443,7 +454,7 @@ func resolveLink(
 		return nil, "", err
 	}
 	at, err = pathOf(r, r.Record, file)
-	if dfs.IsKind(err, dfs.NotFound) { // Its directory was removed.
+	if dfs.IsKind(err, dfs.NotFound) { // The file's directory was removed.
 		return nil, "", nil
 	}
 	return file, at, err
@@ -470,7 +481,8 @@ func (m *StateMachine) PrimaryPath(req *Request, p dfs.Path) (at dfs.Path, id df
 	return at, id
 }
 
-// pathByID returns the path of an inode with a location record, or "" if it is unreachable.
+// pathByID returns the path of an inode that is indexed by ID in TableLocation. It returns "" if
+// the inode is not indexed or is in a removed directory.
 func pathByID(r inodestore.Reader, id dfs.InodeID) (dfs.Path, error) {
 	n, err := inodeByID(r, r.Record, id)
 	if err != nil || n == nil {
@@ -483,7 +495,8 @@ func pathByID(r inodestore.Reader, id dfs.InodeID) (dfs.Path, error) {
 	return p, err
 }
 
-// AppendPrimaryDentries appends the dentries of the primary link if way ends at a secondary link.
+// AppendPrimaryDentries takes the dentries of a path. If the path is a secondary hard link, it
+// appends the dentries of the file's primary link, because changes to the file are recorded there.
 // Call it inside View.
 func (m *StateMachine) AppendPrimaryDentries(
 	r inodestore.Reader, way []cachelease.Dentry,

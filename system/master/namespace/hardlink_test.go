@@ -75,7 +75,8 @@ func TestLinkPermissions(t *testing.T) {
 		{"ann", "/open/my-symlink", "/open/4", 0},
 		{"root", "/open/setuid", "/shut/5", 0},
 		{"root", "/open/symlink", "/open/6", 0},
-		{"ann", "/open/way", "/open/7", 0}, // ann can reach this secondary link, but not the primary link
+		// Ann can reach the hard link /open/way, but not the file's original path /shut/f.
+		{"ann", "/open/way", "/open/7", 0},
 		{"ann", "/shut/f", "/open/x", denied},
 		{"ann", "/open/mine", "/shut/x", denied},
 		{"ann", "/open/mine", "/listed/x", denied},
@@ -118,9 +119,9 @@ func TestLinkPermissions(t *testing.T) {
 	}
 }
 
-// TestLinkLimit checks the limit on a file's links, through any of its names. It also checks that
-// the links of an abandoned file are purged in bounded steps, and that a follower reaches the same
-// state.
+// TestLinkLimit checks the limit on a file's hard links, whichever link is the source of the new
+// one. It also checks that the links of an abandoned file are purged in bounded steps, and that a
+// follower reaches the same state.
 func TestLinkLimit(t *testing.T) {
 	l := newLeader(t)
 	l.mkdir(t, "/d/e")
@@ -375,8 +376,8 @@ func (l *leader) files(t *testing.T, dir dfs.Path) string {
 	return strings.Join(all, " ")
 }
 
-// TestHardLinksFollowMount checks that changes to an under-store mount, and syncs of a primary
-// link, affect all links of a file.
+// TestHardLinksFollowMount checks that all hard links of a file are affected when its under-store
+// mount is swapped or removed, and when a sync finds that its object has changed.
 func TestHardLinksFollowMount(t *testing.T) {
 	const m, n = "d/h:v1*3 f:v1*3 g:v1*3", "x:v1*2 y:v1*2"
 	sync := func(entries ...SyncEntry) func(*leader) error {
@@ -422,7 +423,8 @@ func TestHardLinksFollowMount(t *testing.T) {
 		"object replaced by a directory":       {sync(SyncEntry{Entry: ufs.Entry{Name: "f", Dir: true}}), "", n},
 		"secondary link absent from the store": {sync(gone("g")), m, n},
 		"another object at a secondary link":   {sync(file("g", 7)), m, n},
-		// The second sync finds it at the path of a former link.
+		// The first sync finds the object missing, and the second finds it at the path of a former
+		// hard link.
 		"object renamed in the store": {func(l *leader) error {
 			return errors.Join(sync(gone("f"))(l), sync(file("g", 7))(l))
 		}, "g:v1*1", n},
@@ -515,8 +517,8 @@ func TestHardLinkRetries(t *testing.T) {
 	}
 }
 
-// TestHardLinksOnBrokenDisk checks that operations on a secondary link fail without effect if the
-// primary link cannot be read, instead of treating the file as deleted.
+// TestHardLinksOnBrokenDisk checks that operations on a hard link fail without effect if the file's
+// inode cannot be read, instead of treating the file as deleted.
 func TestHardLinksOnBrokenDisk(t *testing.T) {
 	l, s := newFailing(t)
 	f := l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))

@@ -22,12 +22,14 @@ type linkFixture struct {
 	t *testing.T
 }
 
-// fileState is a state that a file enters before or after it gets its links.
+// fileState describes a state of the test file, such as pinned or being overwritten. The test puts
+// the file into that state either before or after creating its hard links.
 type fileState struct {
 	name   string
 	create *proto.CreateFile
-	begun  bool                                        // the file was never completed
-	after  func(b *linkFixture, p dfs.Path, id uint64) // p is the primary link
+	begun  bool // the file was never completed
+	// Puts the file into the state; p is the path that holds its inode.
+	after func(b *linkFixture, p dfs.Path, id uint64)
 }
 
 func newLinkFixture(t *testing.T, mode uint32, s fileState, late bool) *linkFixture {
@@ -155,8 +157,8 @@ func (b *linkFixture) describe() string {
 type nameOp struct {
 	name string
 	do   func(b *linkFixture, r Request, p dfs.Path) (Outcome, error)
-	// want holds the error kinds on a complete file for ann and bob, and then for both again in
-	// sticky directories. 0 means success.
+	// want holds the expected error kinds for a complete file: for ann, for bob, for ann in sticky
+	// directories, and for bob in sticky directories. 0 means success.
 	want [4]dfs.Kind
 }
 
@@ -173,7 +175,8 @@ var (
 
 func always(k dfs.Kind) [4]dfs.Kind { return [4]dfs.Kind{k, k, k, k} }
 
-// onFile adapts op to run at the primary link, whichever link it is given.
+// onFile wraps op so that it runs on the path that holds the file's inode, whichever hard link the
+// caller names.
 func onFile(
 	op func(b *linkFixture, r Request, p dfs.Path) (Outcome, error),
 ) func(*linkFixture, Request, dfs.Path) (Outcome, error) {
@@ -308,9 +311,9 @@ func (op *nameOp) run(t *testing.T, s fileState, user string, mode uint32, by df
 	return kind, b.describe()
 }
 
-// TestAllLinksAreEquivalent checks that an operation has the same result and effect through a
-// primary and a secondary link, in every file state, whether that state was entered before or after
-// linking.
+// TestAllLinksAreEquivalent checks that an operation has the same result and effect whether it
+// names a file's original path or an additional hard link. It tries every state in fileStates,
+// entered both before and after the links were created.
 func TestAllLinksAreEquivalent(t *testing.T) {
 	for _, op := range nameOps {
 		t.Run(op.name, func(t *testing.T) {

@@ -29,8 +29,10 @@ func intentKey(session dfs.SessionID, sequence uint64) []byte {
 	return binary.BigEndian.AppendUint64(idKey(uint64(session)), sequence)
 }
 
-// LogIntent logs an intent for r, waits until it is applied, and sets r.HasIntent. plan is the redo
-// record, and may be empty. Requests without a sequence number are never retried and get no intent.
+// LogIntent logs that the mutation r is about to change an under store, waits until that is
+// applied, and sets r.HasIntent. plan is the redo record from which a new leader can finish the
+// mutation, and may be empty. Requests without a sequence number are never retried and get no
+// intent.
 func (e *Evaluator) LogIntent(ctx context.Context, r *Request, plan []byte) error {
 	if r.Session == 0 || r.Sequence == 0 || r.HasIntent && len(plan) == 0 {
 		return nil
@@ -49,9 +51,9 @@ func (e *Evaluator) LogIntent(ctx context.Context, r *Request, plan []byte) erro
 	return err
 }
 
-// SuspendIntent clears the redo record of r's intent, so that only the client's retry continues it.
-// It must be called before the path lock is released. It need not wait, because later entries apply
-// after it.
+// SuspendIntent clears the redo record of r's intent, so that a new leader does not resume the
+// mutation; only the client's retry does. Call it before releasing the path lock. It does not wait
+// for its journal entry, because any later change to those paths is applied after that entry.
 func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 	key := intentKey(r.Session, r.Sequence)
 	// An error means that the epoch has ended.
@@ -107,7 +109,7 @@ func (e *Evaluator) DropIntent(ctx context.Context, r Request) {
 	if !r.HasIntent {
 		return
 	}
-	// After an error, the session's end deletes it.
+	// If this fails, the intent is deleted when the session ends.
 	_, _ = e.do(ctx, Request{Lock: r.Lock}, nil, func(t *txn) error {
 		t.deleteRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence))
 		return nil
@@ -146,14 +148,15 @@ func (e *Evaluator) Acknowledge(ctx context.Context, r Request, p dfs.Path) (Out
 			t.result.inode, t.result.version = f.inode.ID, f.inode.Version
 			out.Inode = f.inode
 		}
-		return nil // A removal leaves nothing to find.
+		return nil // A missing path is not an error, because the mutation may have been a removal.
 	})
 	return out, err
 }
 
-// AdoptDirectory completes a retried mkdir whose directory a sync has already loaded from the under
-// store. It gives the directory the requested mode and owner. Another program may have created it
-// at the same moment, but the two cases cannot be distinguished.
+// AdoptDirectory completes a retried mkdir whose directory a metadata sync has already loaded from
+// the under store. It gives the directory the requested mode and owner. The directory could instead
+// have been created by another program at the same moment, but the leader cannot distinguish the
+// two cases.
 func (e *Evaluator) AdoptDirectory(
 	ctx context.Context, r Request, p dfs.Path, op *proto.MakeDirectory,
 ) (Outcome, error) {

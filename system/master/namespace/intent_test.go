@@ -19,8 +19,8 @@ func (l *leader) hasIntent(t *testing.T, r Request) bool {
 	return r.HasIntent
 }
 
-// TestIntents checks that only retries of the same mutation find an intent. It exists from
-// LogIntent until the mutation's entry, DropIntent, or the end of the session.
+// TestIntents checks that only retries of the same mutation find its intent record. The record must
+// exist from LogIntent until the mutation is logged, DropIntent is called, or the session ends.
 func TestIntents(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
@@ -81,8 +81,8 @@ func TestNoIntentWithoutSession(t *testing.T) {
 	}
 }
 
-// TestIntentSurvivesFailover checks that the next leader finds an intent, and that the retry adopts
-// the existing directory with the requested attributes.
+// TestIntentSurvivesFailover checks that the next leader finds the intent record of an interrupted
+// mkdir, and that the retry gives the existing directory the requested attributes.
 func TestIntentSurvivesFailover(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
@@ -101,7 +101,7 @@ func TestIntentSurvivesFailover(t *testing.T) {
 	if err := l.e.FindIntent(&r); err != nil || !r.HasIntent {
 		t.Fatalf("found %t: %v", r.HasIntent, err)
 	}
-	made := l.mkdir(t, "/d") // as if a sync had found it in the meantime
+	made := l.mkdir(t, "/d") // Create the directory as if a sync had found it in the meantime.
 	r.Identity = dfs.Identity{User: "ann", Groups: []string{"staff"}}
 	out, err := l.e.AdoptDirectory(background, r, "/d", &proto.MakeDirectory{Mode: 0o2750})
 	if n := done(t, out, err); n.ID != made.ID || n.Mode != 0o2750 || n.Owner != "ann" {

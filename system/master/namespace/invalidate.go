@@ -65,8 +65,8 @@ func (m *StateMachine) appendAncestors(changes []cachelease.Change) []cachelease
 }
 
 // awaitInvalidations blocks until no client can still use a cached status that the applied mutation
-// changed. A replayed mutation, or one without effects, waits for all pending invalidations,
-// because it is unknown which ones it depends on.
+// changed. For a retry that got its recorded result, or a mutation without effects, the affected
+// paths are unknown, so it waits for all pending invalidations.
 func (t *Proposal) awaitInvalidations(ctx context.Context) error {
 	if t.e == nil || t.e.leases == nil || !t.e.leases.Invalidating() {
 		return nil
@@ -81,7 +81,9 @@ func (t *Proposal) awaitInvalidations(ctx context.Context) error {
 			dentries = append(dentries, e.dentry())
 		case effectPutRecord:
 			if e.table == inodestore.TableDirTimes {
-				continue // The changed entry already covers its directory.
+				// The invalidation for the changed directory entry already covers the directory's
+				// times.
+				continue
 			}
 			if at, ok := t.e.m.changedDirectory(&e); ok {
 				dentries = append(dentries, at)
@@ -114,15 +116,16 @@ func Dentries(r inodestore.Reader, p dfs.Path) ([]cachelease.Dentry, error) {
 	return slices.Clip(way), nil
 }
 
-// metaCaching, followed by a session ID, marks a session that may hold cache leases, so that the
-// next leader waits for it.
+// metaCaching, followed by a session ID, is the key of a record that marks the session as possibly
+// holding cache leases. The next leader waits for such sessions to reconnect or for their leases to
+// expire.
 const metaCaching = "watched/"
 
 func cachingKey(id dfs.SessionID) []byte { return append([]byte(metaCaching), idKey(uint64(id))...) }
 
-// MarkCaching sets a session's mark if caching returns true, clears it otherwise, and waits until
-// that is applied. It calls caching during the evaluation, because the client may open a new
-// callback stream at any time.
+// MarkCaching records in the journal whether a session may hold cache leases, and waits until that
+// is applied. It gets the value by calling the function caching during the evaluation, because the
+// client may open a new callback stream at any time.
 func (e *Evaluator) MarkCaching(ctx context.Context, id dfs.SessionID, caching func() bool) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		key := cachingKey(id)
@@ -144,7 +147,8 @@ func (e *Evaluator) MarkCaching(ctx context.Context, id dfs.SessionID, caching f
 	return t.applied(ctx)
 }
 
-// CachingSessions returns the marked sessions in ascending order.
+// CachingSessions returns the sessions that may hold cache leases according to the journal, in
+// ascending order.
 func (m *StateMachine) CachingSessions() (ids []dfs.SessionID, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		return r.Records(inodestore.TableMeta, []byte(metaCaching), nil, func(key, _ []byte) bool {

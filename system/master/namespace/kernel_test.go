@@ -50,7 +50,7 @@ func newKernel(t *testing.T) *kernel {
 	}
 	ready := make(chan error, 1)
 	go func() {
-		// Never unlocked, so that no other goroutine inherits the thread's credentials.
+		// The thread is never unlocked, so that no other goroutine inherits its credentials.
 		runtime.LockOSThread()
 		ready <- unix.Unshare(unix.CLONE_FS)
 		syscall.Umask(0) // for this thread only
@@ -118,7 +118,8 @@ var modes = []uint32{
 	0o2755, 0o6777, 0o6766, 0o2640,
 }
 
-// operation runs one random operation on both sides, and returns its description and both errors.
+// operation runs one random operation on both Forebay and the local file system, and returns its
+// description and both errors.
 func (c *permissionComparison) operation(user string) (what string, forebayErr, kernelErr error) {
 	p, to := c.path(), c.path()
 	mode := modes[c.rng.IntN(len(modes))]
@@ -214,9 +215,9 @@ func (c *permissionComparison) read(r Request, p dfs.Path) error {
 	})
 }
 
-// compare checks that both sides have the same mode after a change, which may clear set-ID bits.
-// For a new inode it copies the owner and mode to the kernel instead, because Forebay's inheritance
-// rules differ.
+// compare checks that Forebay and the local file system have the same mode after a change, which
+// may clear set-ID bits. For a new inode it instead copies Forebay's owner and mode to the local
+// file, because Forebay's inheritance rules differ.
 func (c *permissionComparison) compare(what string, p dfs.Path, n *inodestore.Inode) {
 	at := c.k.at(p)
 	switch what {

@@ -25,9 +25,11 @@ var (
 	probeLockRefused = host.NewProbe("a lock is refused")
 )
 
-// lockSet is one session's locks on a file. The client distributes them among its processes.
+// lockSet is one session's locks on a file. The client tracks which of its processes holds each
+// lock.
 //
-// A session with a delegation has the file's only lockSet. The locks of different sessions never
+// A session can instead have a delegation, which lets the client grant locks on the file locally;
+// no other session then has a lockSet for that file. The locks of different sessions never
 // conflict, as defined by dfs.Lock.
 type lockSet struct {
 	session   dfs.SessionID
@@ -102,7 +104,8 @@ func encodeLockSets(sets []lockSet) []byte {
 		dst = binary.AppendUvarint(dst, uint64(len(s.locks)))
 		for _, l := range s.locks {
 			dst = append(dst, flags(l.Flock, l.Exclusive))
-			dst = binary.BigEndian.AppendUint64(dst, l.Owner) // random, so a varint would be longer
+			// Owners are random 64-bit numbers, so a varint would be longer.
+			dst = binary.BigEndian.AppendUint64(dst, l.Owner)
 			dst = binary.AppendUvarint(dst, uint64(l.PID))
 			dst = binary.AppendUvarint(dst, l.Start)
 			dst = binary.AppendUvarint(dst, l.End)
@@ -146,8 +149,8 @@ func decodeLockSets(b []byte) (sets []lockSet, err error) {
 // LockOutcome is the result of LockFile.
 type LockOutcome struct {
 	Proposal *Proposal
-	// Delegate, if not 0 after an error, is the session that must be asked to return its
-	// delegation.
+	// Delegate is set when the request fails because another session holds a lock delegation on the
+	// file. The caller must ask that session to return it.
 	Delegate dfs.SessionID
 }
 
@@ -198,7 +201,7 @@ func (e *Evaluator) LockFile(ctx context.Context, r Request, op *proto.LockFile)
 		}
 		wanted.delegated = wanted.delegated && len(others) == 0
 		if wanted.delegated {
-			wanted.locks = nil // The client tracks them.
+			wanted.locks = nil // With a delegation, the client tracks its locks itself.
 			t.result.count = 1
 		}
 		if len(wanted.locks) > 0 || wanted.delegated {
@@ -282,9 +285,9 @@ func (t *txn) unlockAll(session dfs.SessionID) {
 	}
 }
 
-// ExpireLocks releases all locks of a session if silent returns true, and waits until that is
-// applied. It calls silent during the evaluation, because the client may have sent a request since
-// the caller checked.
+// ExpireLocks releases all locks of a session if the function silent returns true, and waits until
+// that is applied. It calls the function during the evaluation, because the client may have sent a
+// request since the caller checked.
 func (e *Evaluator) ExpireLocks(ctx context.Context, session dfs.SessionID, silent func() bool) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		if silent() {

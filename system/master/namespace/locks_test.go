@@ -43,9 +43,9 @@ func fileLock(exclusive bool, start, end uint64) *proto.FileLock {
 	return rpc.LockToProto(dfs.Lock{Exclusive: exclusive, Owner: 1, PID: 7, Start: start, End: end})
 }
 
-// TestLockDelegation checks that the first session holds a delegation until another requests a
-// lock, that both can then hold compatible locks, and that the last remaining session gets a
-// delegation again.
+// TestLockDelegation checks that the first session to lock a file gets a delegation (the right to
+// grant locks locally) until another session requests a lock. Both sessions can then hold
+// compatible locks, and the last one remaining gets a delegation again.
 func TestLockDelegation(t *testing.T) {
 	l := newLeader(t)
 	f := l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
@@ -61,20 +61,23 @@ func TestLockDelegation(t *testing.T) {
 	}{
 		{a, op(true, fileLock(true, 0, 9)), true, dfs.Unknown},
 		{b, op(true, fileLock(true, 20, 29)), false, dfs.Incomplete},
-		{a, op(false, fileLock(true, 0, 9)), false, dfs.Unknown}, // returns the delegation
+		{a, op(false, fileLock(true, 0, 9)), false, dfs.Unknown}, // Session a gives up its delegation.
 		{b, op(true, fileLock(true, 9, 9)), false, dfs.Conflict},
-		// Different ranges, but both sessions would write.
+		// The ranges differ, but exclusive locks of different sessions always conflict.
 		{b, op(true, fileLock(true, 20, 29)), false, dfs.Conflict},
 		{b, op(true, fileLock(false, 20, 29)), false, dfs.Unknown},
-		{a, op(true, fileLock(true, 0, 20)), false, dfs.Conflict}, // a keeps its earlier locks
+		// The request fails, and session a keeps its earlier locks.
+		{a, op(true, fileLock(true, 0, 20)), false, dfs.Conflict},
 		{b, op(true, fileLock(false, 20, 29), fileLock(true, 0, 0)), false, dfs.Conflict},
 		{a, op(true), false, dfs.Unknown},
 		{b, op(false, fileLock(true, 20, 29)), false, dfs.Unknown},
 		{a, op(true, fileLock(false, 0, 20)), false, dfs.Conflict},
-		{b, op(true, fileLock(false, 20, 29)), true, dfs.Unknown}, // no other session has locks
+		// Session b gets a delegation, because no other session has locks.
+		{b, op(true, fileLock(false, 20, 29)), true, dfs.Unknown},
 		{b, op(false), false, dfs.Unknown},
 		{a, op(false, fileLock(false, 0, 20)), false, dfs.Unknown},
-		{a, &proto.LockFile{}, false, dfs.Unknown}, // releases its locks on all files
+		// An empty request releases the session's locks on all files.
+		{a, &proto.LockFile{}, false, dfs.Unknown},
 		{b, op(true, fileLock(true, 0, 9)), true, dfs.Unknown},
 		{a, &proto.LockFile{Path: "/", Inode: uint64(f.ID), Delegate: true}, false, dfs.Stale},
 		{a, &proto.LockFile{Path: "/none", Inode: uint64(f.ID), Delegate: true}, false, dfs.NotFound},

@@ -10,7 +10,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// tree is the applied state or the overlay.
+// tree looks up directory entries, either in the applied state or in the overlay that adds pending
+// changes to it.
 type tree interface {
 	Child(parent dfs.InodeID, name string) (*inodestore.Inode, error)
 }
@@ -57,7 +58,8 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 				f.inode.Name)
 		}
 		if r.File == 0 && !allowed(r, f.inode, permExecute) {
-			// With r.File, the caller has checked the path of a secondary link instead.
+			// The check is skipped if r.File is set. The client then named another hard link to the
+			// file, and the caller has checked that link's path.
 			return f, dfs.Errorf(dfs.PermissionDenied, "look up", string(p),
 				"user %q may not search directory %q (mode %04o, owner %s:%s)",
 				r.Identity.User, nameOf(f.inode), f.inode.Mode, f.inode.Owner, f.inode.Group)
@@ -120,8 +122,9 @@ func listBytes(n *inodestore.Inode) int {
 	return size
 }
 
-// Status returns the inode at p and the path of its primary link. req needs search permission on
-// the ancestors, and none on the entry itself. Call it inside View.
+// Status returns the inode at p and the path that holds the inode, which differs from p if p is an
+// additional hard link. req needs search permission on the ancestors, and none on the entry itself.
+// Call it inside View.
 func (m *StateMachine) Status(r inodestore.Reader, req *Request, p dfs.Path) (*inodestore.Inode, dfs.Path, error) {
 	f, err := lookup(r, req, p)
 	if err == nil {
@@ -149,8 +152,9 @@ func (m *StateMachine) Peek(p dfs.Path) (n, known *inodestore.Inode, missing int
 	return m.PeekLocked(p)
 }
 
-// PathOf returns the path and inode of an ID that has a location record or an open write. It
-// returns NotFound otherwise, and for inodes in removed directories.
+// PathOf returns the path and inode for an inode ID. Only directories, files being written and
+// files that are indexed in TableLocation can be found. It returns NotFound for other inodes, and
+// for inodes in removed directories.
 func (m *StateMachine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		if n, err = inodeByID(r, r.Record, id); err != nil {
@@ -165,9 +169,9 @@ func (m *StateMachine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, 
 	return p, n, err
 }
 
-// List returns one page of the directory at p, starting after the name after, which need not exist.
-// next is the start of the following page, or "" at the end. A file lists as itself. Call it inside
-// View.
+// List returns one page of the directory at p, with the names greater than the argument after. next
+// is the value of after for the following page, or "" at the end. If p is a file, the page holds
+// only that file. Call it inside View.
 func (m *StateMachine) List(
 	r inodestore.Reader, req *Request, p dfs.Path, after string, limit int,
 ) (entries []*inodestore.Inode, next string, err error) {
@@ -226,7 +230,7 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 	return s
 }
 
-// unixNanos converts a time for a message. An unknown (zero) time becomes the epoch.
+// unixNanos converts a time for a protobuf message. An unknown (zero) time becomes 0.
 func unixNanos(t time.Time) int64 {
 	if t.IsZero() {
 		return 0

@@ -19,7 +19,8 @@ import (
 // have. Nothing was evaluated; the caller must change the store first.
 var ErrNeedsStore = errors.New("the under store has to be changed first")
 
-// maxPublishing limits the files for which Publishing was called without a following SetPersisted.
+// maxPublishing limits the number of tracked files that are being renamed into place in an under
+// store and are not marked as persisted yet.
 const maxPublishing = 10_000
 
 // Publishing records that a file is about to be renamed into place in its under store, so that
@@ -39,7 +40,8 @@ type newFileSet struct {
 
 // beginPublish records that the under store may have a file from now on.
 func (s *newFileSet) beginPublish(id dfs.InodeID) {
-	if len(s.publishing) >= maxPublishing { // Disable the optimization for the rest of the epoch.
+	if len(s.publishing) >= maxPublishing {
+		// Stop tracking. For the rest of the epoch, assume that the under store may have any file.
 		s.publishing, s.firstID = nil, math.MaxUint64
 	}
 	if uint64(id) >= s.firstID {
@@ -50,9 +52,9 @@ func (s *newFileSet) beginPublish(id dfs.InodeID) {
 // endPublish forgets a file that is now Persisted.
 func (s *newFileSet) endPublish(id dfs.InodeID) { delete(s.publishing, id) }
 
-// neverStored reports whether the under store definitely has nothing of n.
+// neverStored reports whether it is certain that no version of n has reached the under store.
 func (s *newFileSet) neverStored(n *inodestore.Inode) bool {
-	if linkedFile(n) != 0 { // The store has a file only at its primary link.
+	if linkedFile(n) != 0 { // An additional hard link has no object of its own in the under store.
 		return true
 	}
 	return uint64(n.ID) >= s.firstID && !n.IsDir() && n.LastVersion == 1 && !n.Writing &&
@@ -70,8 +72,9 @@ func (s *newFileSet) checkMetadataOnly(r *Request, files ...*inodestore.Inode) e
 	return nil
 }
 
-// triedInStore reports whether r is MetadataOnly but an earlier attempt logged an intent. The retry
-// must then go through the under store too. The caller holds e.mu.
+// triedInStore reports whether r is marked MetadataOnly although an earlier attempt may have
+// changed the under store, as shown by its intent record. The retry must then go through the under
+// store too. The caller holds e.mu.
 func (e *Evaluator) triedInStore(r *Request) bool {
 	if !r.MetadataOnly || r.Session == 0 || r.Sequence == 0 {
 		return false

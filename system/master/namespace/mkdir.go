@@ -39,7 +39,8 @@ func (e *Evaluator) MakeDirectory(
 			return err
 		}
 		out.Inode = t.newDirectory(&r, parent, p.Name(), op.Mode, state, true)
-		recordStored(out.Inode, r.Stored) // The new inode is not shared before the commit.
+		// Modifying the new inode is safe, because it is not shared before the commit.
+		recordStored(out.Inode, r.Stored)
 		if persisted {
 			// Start at an existing directory, because lookups do not see this transaction.
 			err = t.persistUp(f.deepest)
@@ -125,7 +126,7 @@ func (t *txn) newDirectory(
 		Mode:  mode&0o7777 | parent.Mode&modeSetGID,
 		Owner: r.Identity.User, Group: groupOf(r, parent), ModTime: t.e.now(), Persist: persist, Loaded: empty,
 	}
-	if empty { // Otherwise it comes from an under store, and has no ACL.
+	if empty { // A directory that is loaded from an under store inherits no ACL.
 		inherit(n, parent)
 	}
 	t.putInode(n)

@@ -23,8 +23,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// lossyJournal simulates a leader failure after spare more entries. The next entry may still be
-// applied although it reports an error, and all later ones are lost.
+// lossyJournal simulates a leader failure after it has accepted the number of entries in its field
+// spare. The next entry reports an error but may still be applied, and all later entries are lost.
 type lossyJournal struct {
 	journal.Journal
 
@@ -64,9 +64,10 @@ func (j *lossyJournal) dieAfter(entries int, replyLost bool) {
 	j.spare, j.lastTaken = entries, !replyLost
 }
 
-// trial runs random, pipelined mutations against the namespace and the model, with failovers and
-// retries. The model sees each mutation once. It stays a valid reference because retries keep their
-// original order, and because a lost entry also discards all later entries of its epoch.
+// trial runs random, pipelined mutations against both the namespace and the model, with failovers
+// and retries. The model executes each mutation only once, in the original order. The namespace
+// must end up with the same order, because retries are sent in that order and a lost journal entry
+// discards all later entries of its epoch.
 type trial struct {
 	t         *testing.T
 	rng       *rand.Rand
@@ -78,7 +79,7 @@ type trial struct {
 	model     *model
 	mounted   bool // whether an under store is mounted at the root
 	sessions  [3]clientSession
-	inodes    map[int]dfs.InodeID // by model ID; a create that is lost and retried gets a new inode
+	inodes    map[int]dfs.InodeID // inode IDs by model ID; a create that is lost and retried gets a new inode
 	begun     []begunVersion
 	pending   []*inFlight
 	trace     []string
@@ -203,7 +204,8 @@ func (tr *trial) drain() {
 	}
 }
 
-// retry drains the mutations in flight and runs what, failing over until it succeeds.
+// retry waits for the mutations in flight and then calls the given function, failing over until the
+// function succeeds.
 func (tr *trial) retry(what func() error) {
 	for {
 		tr.drain()
@@ -361,8 +363,8 @@ func (tr *trial) step() {
 	}
 }
 
-// swapPrimariesOut moves primary links out of dir, as the leader does before it removes a
-// directory.
+// swapPrimariesOut moves the inodes of hard-linked files from paths inside dir to their links
+// outside it, as the leader does before it removes a directory.
 func (tr *trial) swapPrimariesOut(dir dfs.Path) {
 	tr.retry(func() error {
 		var files []dfs.Path
@@ -391,8 +393,8 @@ func (tr *trial) swapPrimariesOut(dir dfs.Path) {
 	})
 }
 
-// withPrimarySwap runs op. If op fails with ErrPrimaryLink, it moves the primary links away from
-// names and retries, as the leader does.
+// withPrimarySwap runs op. If op fails with ErrPrimaryLink, withPrimarySwap moves the inodes at the
+// given paths to other hard links and retries, as the leader does.
 func withPrimarySwap(e *Evaluator, op func() (Outcome, error), names ...dfs.Path) (Outcome, error) {
 	for {
 		out, err := op()
@@ -423,9 +425,9 @@ func atPrimary(
 	}
 }
 
-// settleLinks waits for the mutations in flight if p may be a hard link. A leader resolves such a
-// name in the applied state, so it may order the operation before them, which the model does not
-// allow for.
+// settleLinks waits for the mutations in flight if p may be a hard link. The leader resolves hard
+// links in the applied state, so it could order an operation on p before those mutations, while the
+// model assumes the order in which they were sent.
 func (tr *trial) settleLinks(p dfs.Path) {
 	at, _ := tr.m.PrimaryPath(&Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}, p)
 	if at != p || slices.ContainsFunc(tr.pending, func(f *inFlight) bool {

@@ -49,7 +49,7 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 		}
 		t.putInode(&point)
 		t.putRecord(inodestore.TableMount, idKey(uint64(m.ID)), m.Encode())
-		// Earlier reads of its files are unknown.
+		// Earlier reads of the mount's files are unknown, so treat all of them as read now.
 		t.putRecord(inodestore.TableAccess, idKey(uint64(m.ID)), accessValue(e.now()))
 		t.result.inode, t.result.count = point.ID, int64(m.ID)
 		out.Inode = &point
@@ -209,8 +209,8 @@ func (t *txn) swapMountPoints(r *Request, a, b dfs.Path, what string) error {
 	return nil
 }
 
-// unmountPoint removes a mount point and its descendants. The root cannot be removed, and must be
-// empty instead.
+// unmountPoint removes a mount point and its descendants from the namespace. The root directory
+// cannot be removed, so unmounting / requires it to be empty and only detaches it from its store.
 func (t *txn) unmountPoint(n *inodestore.Inode) error {
 	if n.ID != dfs.RootID {
 		t.drop(n)

@@ -7,12 +7,13 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// maxRecentMoves bounds each of the two generations of recentMoves.
+// maxRecentMoves limits the size of each of the two maps in recentMoves.
 const maxRecentMoves = 1 << 15
 
-// recentMoves records where this master, as the leader, recently renamed files to. Most files have
-// no location record, so this is how a client that has one open finds it again. The entries are
-// hints: they are checked against the tree before use, and another leader does not have them.
+// recentMoves records the new parent and name of files that this master recently renamed as the
+// leader. Most files are not indexed by inode ID, so this is how a client that has a renamed file
+// open finds its new path. The entries are hints: they are checked against the tree before use, and
+// another leader does not have them.
 type recentMoves struct {
 	mu           sync.Mutex
 	newer, older map[dfs.InodeID]location
@@ -37,9 +38,9 @@ func (r *recentMoves) get(id dfs.InodeID) (location, bool) {
 	return l, found
 }
 
-// Find returns the path of a directory, or of a file that has a location record or was renamed
-// lately. It returns NotFound for other inodes, and for paths that req may not search. Call it
-// inside View.
+// Find returns the path for an inode ID. It finds directories, files that are indexed in
+// TableLocation, and files that were renamed recently. It returns NotFound for other inodes, and
+// for paths that req may not search. Call it inside View.
 func (m *StateMachine) Find(r inodestore.Reader, req *Request, id dfs.InodeID) (dfs.Path, error) {
 	n, err := inodeByID(r, r.Record, id)
 	if l, moved := m.moves.get(id); n == nil && err == nil && moved {
@@ -53,7 +54,8 @@ func (m *StateMachine) Find(r inodestore.Reader, req *Request, id dfs.InodeID) (
 		if err == nil {
 			_, err = lookup(r, req, p)
 		}
-		if !dfs.IsKind(err, dfs.PermissionDenied) { // That error would reveal the path.
+		if !dfs.IsKind(err, dfs.PermissionDenied) {
+			// A PermissionDenied error would reveal the path, so return NotFound instead.
 			return p, err
 		}
 	}

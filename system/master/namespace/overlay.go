@@ -20,17 +20,19 @@ type overlay struct {
 	spare   []map[string]pendingInode // empty maps for reuse
 }
 
-// spareDirs limits the maps kept for reuse, which save a busy directory from growing a new one for
-// each entry.
+// spareDirs limits the number of empty per-directory maps kept for reuse. Reuse saves a busy
+// directory from growing a new map for each journal entry.
 const spareDirs = 16
 
-// pendingInode is a proposed inode, or nil for a deletion, and the last entry that wrote it.
+// pendingInode is a proposed inode, or nil for a deletion, with the sequence number of the last
+// journal entry that wrote it.
 type pendingInode struct {
 	inode    *inodestore.Inode
 	sequence uint64
 }
 
-// pendingRecord is the same for a record.
+// pendingRecord is a proposed record value with the sequence number of the last journal entry that
+// wrote it.
 type pendingRecord struct {
 	value    []byte // nil for a deletion
 	sequence uint64
@@ -47,8 +49,9 @@ func newOverlay(base inodestore.Reader) *overlay {
 		absent: newNameCache()}
 }
 
-// Child returns a directory entry, or nil. It reads the base without a lock, which is safe because
-// Apply changes only keys that the overlay still shadows.
+// Child returns a directory entry, or nil. It reads the applied state without a lock. That is safe
+// because a concurrent Apply changes only keys that are still in the overlay, and those are never
+// read from the applied state.
 func (o *overlay) Child(parent dfs.InodeID, name string) (*inodestore.Inode, error) {
 	names := o.dirs[parent]
 	if p, ok := names[name]; ok {
@@ -146,7 +149,8 @@ func (o *overlay) forget(e *effect, sequence uint64) {
 	}
 }
 
-// drop is forget for a directory entry.
+// drop removes an applied directory entry from the overlay, unless a later journal entry has
+// written the same name.
 func (o *overlay) drop(parent dfs.InodeID, name string, sequence uint64) {
 	names := o.dirs[parent]
 	if names[name].sequence != sequence {
@@ -166,14 +170,15 @@ const (
 	maxNames          = 4 << 20 // hashes in total; the cache is cleared when it exceeds this
 	learnAfterMisses  = 128     // failed lookups before a directory's names are loaded
 	maxLearnedEntries = 20_000  // larger directories rely on the inode store's Bloom filters
-	dirWeight         = 8       // the cost of an empty set, in hashes
+	dirWeight         = 8       // the memory of one directory's empty set, counted as this many hashes
 )
 
 // nameCache is a negative lookup cache. It holds the hashes of all names in directories that were
-// created in this epoch or had many failed lookups. Without it, the inode store lookup would cost
-// more than the rest of a create.
+// created in this epoch or had many failed lookups. Without it, checking in the inode store that a
+// name is unused would cost more than the rest of a create.
 //
-// It has no false negatives, because only the leader changes the tree. Evaluator.mu guards it.
+// The cache never reports an existing name as absent, because every new name passes through this
+// leader's evaluator. Evaluator.mu guards it.
 type nameCache struct {
 	dirs  map[dfs.InodeID]*nameSet
 	total int // hashes, plus dirWeight per directory

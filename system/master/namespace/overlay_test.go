@@ -17,8 +17,8 @@ type proposed struct {
 }
 
 // TestOverlayModel checks that the overlay always shows the state after the last proposal,
-// regardless of which entries are applied and in which order they are retired. It must end up
-// empty.
+// regardless of which entries are applied and in which order they are removed from the overlay. The
+// overlay must end up empty.
 func TestOverlayModel(t *testing.T) {
 	for seed := range uint64(5) {
 		rng, store := rand.New(rand.NewPCG(seed, 2)), newStore(t)
@@ -122,9 +122,9 @@ func TestPendingWritesOfASession(t *testing.T) {
 		note(1, inodestore.TableOpenWrite, inode, write(4))
 	}
 	note(2, inodestore.TableOpenWrite, 8, write(5))
-	note(2, inodestore.TableLocation, 9, write(4)) // the same bytes in another table
+	note(2, inodestore.TableLocation, 9, write(4)) // The same bytes in another table are not an open write.
 	o.note(&effect{kind: effectDeleteRecord, table: inodestore.TableOpenWrite, key: idKey(20)}, 3)
-	note(4, inodestore.TableOpenWrite, 300, write(5)) // superseded by another session
+	note(4, inodestore.TableOpenWrite, 300, write(5)) // Session 5 takes over the write of inode 300.
 	if got := o.openWrites(4); !slices.Equal(got, []dfs.InodeID{7, 1 << 40}) {
 		t.Errorf("session 4 writes %v", got)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Permission bits of one class, and special mode bits.
+// The rwx permission bits of one class (owner, group or others), and the special mode bits.
 const (
 	permRead    = 4
 	permWrite   = 2
@@ -18,8 +18,8 @@ const (
 	modeSetUID  = 0o4000
 )
 
-// allowed reports whether r has all permissions in want on n. As in POSIX, only the first matching
-// class counts.
+// allowed reports whether r has all of the given permissions on n. As in POSIX, only the first
+// class that matches the user (owner, group or others) counts.
 func allowed(r *Request, n *inodestore.Inode, want uint32) bool {
 	if r.super() {
 		return true
@@ -43,9 +43,10 @@ func allowed(r *Request, n *inodestore.Inode, want uint32) bool {
 	return n.Mode>>shift&want == want
 }
 
-// opened reports whether the master may rely on the permission checks that a FUSE mount's kernel
-// made on n. That grants the mount's user no new right: a superuser has every right, and an owner
-// could chmod n.
+// opened reports whether the master may rely on the permission checks that the kernel made when a
+// process opened n through a FUSE mount. It may if the mount runs as the superuser, or if the
+// requesting user owns n. Neither gains anything by skipping the master's checks: the superuser has
+// all permissions, and an owner could chmod n.
 func (r *Request) opened(n *inodestore.Inode) bool {
 	gateway := dfs.Identity{User: r.Identity.Gateway}
 	return gateway.User != "" && (gateway.Superuser(r.Superuser) || r.Identity.User == n.Owner)
@@ -76,8 +77,8 @@ func CheckAccess(r *Request, n *inodestore.Inode, perm uint32, op string, p dfs.
 	return checkAccess(r, n, perm, op, p)
 }
 
-// MayRead reports whether r may read the content of n. The status carries the result, because
-// workers do not check permissions.
+// MayRead reports whether r may read the content of n. The result is sent to the client in the
+// file's status, because workers do not check permissions.
 func MayRead(r *Request, n *inodestore.Inode) bool { return allowed(r, n, permRead) }
 
 // checkOwner returns PermissionDenied unless r is n's owner or the superuser.

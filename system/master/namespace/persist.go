@@ -20,8 +20,8 @@ type File struct {
 }
 
 // PersistQueue returns up to limit files that wait to be persisted, starting at inode ID from. A
-// shorter page is the last. It omits files in removed directories. An unreadable inode is an error,
-// because an unmount must not mistake it for the end of the queue.
+// page with fewer than limit files is the last. It omits files in removed directories. It fails if
+// an inode cannot be read, because an unmount would otherwise miss an unpersisted file.
 func (m *StateMachine) PersistQueue(from dfs.InodeID, limit int) ([]File, error) {
 	return m.filesOf(inodestore.TablePersist, from, limit)
 }
@@ -129,8 +129,9 @@ func (e *Evaluator) SetPersisted(
 	return t.Wait(ctx)
 }
 
-// Unpersisted examines up to limit location records, starting at inode ID from, and returns the
-// files among them whose content only workers have. next is where to continue, or 0 at the end.
+// Unpersisted returns files whose content is only on workers. Each call examines up to limit
+// records of TableLocation, starting at inode ID from. next is the ID at which to continue, or 0 at
+// the end.
 func (m *StateMachine) Unpersisted(from dfs.InodeID, limit int) (files []File, next dfs.InodeID, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		var fault error
@@ -196,8 +197,9 @@ func recordStored(n *inodestore.Inode, e *ufs.Entry) {
 	}
 }
 
-// recordOverwritten is recordStored for a completed write. A store keeps the mode of the file that
-// a write replaces, so another program's chmod during the write shows in e and is adopted.
+// recordOverwritten records the under-store attributes e of a file after a completed write. An
+// under store preserves a file's mode when the file is overwritten. If the mode in e has changed,
+// another program ran chmod during the write, and n adopts the new mode.
 func recordOverwritten(before, n *inodestore.Inode, e *ufs.Entry) {
 	if e != nil && e.Owner != "" && before.Persist == dfs.Persisted &&
 		(e.Mode^StoredAttributes(before).Mode)&0o1777 != 0 {
@@ -206,8 +208,9 @@ func recordOverwritten(before, n *inodestore.Inode, e *ufs.Entry) {
 	recordStored(n, e)
 }
 
-// keepStored preserves the store's attributes across a change from before to after at p that was
-// not applied to the store.
+// keepStored is called when the inode at p changes from before to after in the namespace only. It
+// records the unchanged under-store attributes in after, so that a later sync does not undo the
+// change.
 func keepStored(mounts *mounttable.Table, p dfs.Path, before, after *inodestore.Inode) {
 	if attributesOf(before) == attributesOf(after) || before.Persist != dfs.Persisted {
 		return
@@ -217,12 +220,14 @@ func keepStored(mounts *mounttable.Table, p dfs.Path, before, after *inodestore.
 	}
 }
 
-// AttributesChanged reports whether e's mode or ownership has changed in the store since n saw it.
+// AttributesChanged reports whether the mode or ownership of the under-store entry e differs from
+// what was last recorded for the inode n.
 func AttributesChanged(n *inodestore.Inode, e ufs.Entry) bool {
 	return e.Owner != "" && attributesIn(e) != StoredAttributes(n)
 }
 
-// adoptAttributes applies to n what has changed in the store, and reports whether anything has.
+// adoptAttributes updates n with the mode, owner and group that have changed in its under-store
+// entry e, and reports whether any has.
 func adoptAttributes(n *inodestore.Inode, e ufs.Entry) bool {
 	if !AttributesChanged(n, e) {
 		return false
@@ -234,7 +239,9 @@ func adoptAttributes(n *inodestore.Inode, e ufs.Entry) bool {
 	if e.Group != was.Group {
 		n.Group = e.Group
 	}
-	chmod(n, e.Mode) // After a chown too, which must not leave a set-ID bit that the store lacks.
+	// Adopt the mode even if only the owner changed, so that n keeps no set-ID bit that the store
+	// has cleared.
+	chmod(n, e.Mode)
 	setStored(n, attributesIn(e))
 	return true
 }
@@ -282,14 +289,16 @@ func (e *Evaluator) SetDirectoryPersisted(ctx context.Context, lock *PathLock, p
 	})
 }
 
-// SyncAttributes adopts what has changed in the mode and ownership of the mount point p.
+// SyncAttributes updates the mount point p with any change to the mode or ownership of its under
+// store's root directory.
 func (e *Evaluator) SyncAttributes(ctx context.Context, lock *PathLock, p dfs.Path, stored ufs.Entry) error {
 	return e.update(ctx, lock, p, func(n *inodestore.Inode) bool { return adoptAttributes(n, stored) })
 }
 
-// replacement returns the Replaces field for the object at path. It includes the path because a
-// rename can change the fingerprint. It is empty in a mount that never syncs, where the fingerprint
-// may have been out of date when the overwrite began.
+// replacement returns the value for Inode.Replaces, which identifies the under-store object that an
+// unpersisted overwrite will replace. The value includes the path, because a rename can change the
+// fingerprint. It is empty in a mount that never syncs, where the fingerprint may have been out of
+// date when the overwrite began.
 func replacement(mounts *mounttable.Table, path, fingerprint string) string {
 	p, err := dfs.ParsePath(path)
 	if err != nil {
@@ -301,23 +310,25 @@ func replacement(mounts *mounttable.Table, path, fingerprint string) string {
 	return string(p) + "\x00" + fingerprint
 }
 
-// Superseded reports whether another program has written e, the store's entry at p, since the
-// unpersisted file n overwrote the object that was there.
+// Superseded reports whether another program has changed the under-store object at p since the
+// unpersisted file n overwrote that file in the namespace. e is the store's current entry at p.
 func Superseded(n *inodestore.Inode, p dfs.Path, e ufs.Entry) bool {
 	fingerprint, ok := strings.CutPrefix(n.Replaces, string(p)+"\x00")
 	return ok && e.Size >= 0 && e.Fingerprint != fingerprint
 }
 
-// replacedInStore reports whether e is another file than n, as opposed to a new version of it: it
-// has other content, and another owner or group or fewer permissions. Rights that were granted on
-// n, such as those of open descriptors, must not carry over to it.
+// replacedInStore reports whether the under-store entry e is a different file from n, rather than a
+// new version of n. That is assumed if e has different content, and also a different owner or group
+// or fewer permissions. Access that was granted to n, such as through open descriptors, must not
+// carry over to a different file.
 func replacedInStore(n *inodestore.Inode, e ufs.Entry) bool {
 	was := StoredAttributes(n)
 	return !n.IsDir() && e.Owner != "" && e.Fingerprint != n.Fingerprint &&
 		(e.Owner != was.Owner || e.Group != was.Group || was.Mode&^e.Mode&0o666 != 0)
 }
 
-// SetUnpublished sets the Unpublished flag of the file id at p and clears its Replaces field.
+// SetUnpublished sets the Unpublished flag of the file at p, if the file has the given ID, and
+// clears its Replaces field.
 func (e *Evaluator) SetUnpublished(
 	ctx context.Context, lock *PathLock, p dfs.Path, id dfs.InodeID, unpublished bool,
 ) error {
@@ -327,8 +338,9 @@ func (e *Evaluator) SetUnpublished(
 	})
 }
 
-// update logs the leader's own edit of the inode at p, if there is one and edit returns true, and
-// waits until it is applied. edit must not change a field that other records depend on.
+// update calls edit on a copy of the inode at p, if the inode exists. If edit returns true, update
+// logs the copy and waits until it is applied. edit must not change a field that records in other
+// tables depend on.
 func (e *Evaluator) update(ctx context.Context, lock *PathLock, p dfs.Path, edit func(*inodestore.Inode) bool) error {
 	r := Request{Identity: dfs.Identity{User: "root"}, Lock: lock}
 	t, err := e.do(ctx, r, lock.paths, func(t *txn) error {

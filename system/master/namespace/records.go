@@ -110,9 +110,10 @@ func decodeOpenWrite(b []byte) (openWrite, error) {
 	return w, nil
 }
 
-// needsLocation reports whether n has a location record. All directories do, and so do files with
-// content that something refers to by ID. A file without content is found through its open write,
-// which saves a record per create.
+// needsLocation reports whether n needs a record in TableLocation, which lets it be found by ID.
+// All directories do, and so do completed files that background work or a hard link refers to by
+// ID. A file whose first write has not completed is found through its record in TableOpenWrite,
+// which saves one record per create.
 func needsLocation(n *inodestore.Inode) bool {
 	return n.IsDir() ||
 		n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || n.TTL > 0 || replicated(n) || everLinked(n))
@@ -129,8 +130,8 @@ func (t *txn) putLocation(n *inodestore.Inode) {
 	t.putRecord(inodestore.TableLocation, idKey(uint64(n.ID)), location{n.Parent, n.Name}.encode())
 }
 
-// reindex updates the location, persist, replication and TTL records of a file that changes from
-// before to n without moving. Renames use relocate instead.
+// reindex updates a file's records in TableLocation, TablePersist, TableReplicas and TableTTL when
+// its inode changes from before to n. It does not handle renames, which use relocate.
 func (t *txn) reindex(before, n *inodestore.Inode) {
 	switch {
 	case n.Persist == dfs.ToBePersisted:
@@ -162,8 +163,8 @@ func (t *txn) reindex(before, n *inodestore.Inode) {
 	}
 }
 
-// persistParents marks the ancestors of n as persisted, because the driver has created them. It
-// stops at a mount point or at an ancestor that is already marked.
+// persistParents marks the ancestors of n as persisted, because writing n to the under store has
+// created them there. It stops at a mount point or at an ancestor that is already marked.
 func (t *txn) persistParents(n *inodestore.Inode) error {
 	for up := n; up.Parent != 0; {
 		parent, err := inodeByID(t.e.view, t.e.view.record, up.Parent)
@@ -195,8 +196,8 @@ func (t *txn) persistUp(dir *inodestore.Inode) error {
 // recordReader reads a record from the applied state or the overlay.
 type recordReader func(inodestore.Table, []byte) ([]byte, error)
 
-// inodeByID finds an inode through its location record or its open write. It returns nil if it has
-// neither.
+// inodeByID finds an inode by ID, through its record in TableLocation or TableOpenWrite. It returns
+// nil if the inode has neither record.
 func inodeByID(t tree, record recordReader, id dfs.InodeID) (*inodestore.Inode, error) {
 	value, err := record(inodestore.TableLocation, idKey(uint64(id)))
 	if err != nil {

@@ -136,8 +136,8 @@ func TestAcknowledgingTooMuch(t *testing.T) {
 	}
 }
 
-// TestIDsStayReserved checks that a new range of IDs is logged even if the operation that first
-// used it failed.
+// TestIDsStayReserved checks that the reservation of a new range of inode IDs is logged even if the
+// operation that first needed the range failed.
 func TestIDsStayReserved(t *testing.T) {
 	l := newLeader(t)
 	l.e.mu.Lock()
@@ -237,7 +237,7 @@ func TestCloseSessionAbandonsPendingWrites(t *testing.T) {
 		}
 		closed := make(chan error, 1)
 		go func() { closed <- l.e.CloseSession(background, r.Session) }()
-		for { // until the session is closed
+		for { // Keep creating files until the session is closed.
 			r.Sequence++
 			_, err := l.e.Create(background, r, dfs.Path(fmt.Sprintf("/late%d-%d", round, r.Sequence)),
 				&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)})

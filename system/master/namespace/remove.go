@@ -70,8 +70,8 @@ func (t *txn) removeLink(n *inodestore.Inode, out *Outcome) (err error) {
 	return err
 }
 
-// unload marks p's parent as not loaded, because the under store keeps the entry that is being
-// removed.
+// unload marks p's parent as not loaded from the under store. A cache-only removal leaves p in the
+// store, so the next listing must load it again.
 func (t *txn) unload(r *Request, p dfs.Path) error {
 	f, err := lookup(t.e.view, r, p)
 	if err != nil || f.parent == nil || !f.parent.Loaded {
@@ -218,8 +218,9 @@ func (e *Evaluator) Purge(ctx context.Context, limit int, onRemoved Removed) (in
 			if full() {
 				return false
 			}
-			// Use the proposed inode. A writer can still change a file in a removed directory, and
-			// add records that must be deleted with it.
+			// Use the inode from the overlay of pending changes, not the applied one. A writer can
+			// still complete a file in a removed directory, which adds records that must be deleted
+			// with the file.
 			var n *inodestore.Inode
 			if n, fault = e.view.Child(dir, applied.Name); n == nil {
 				return fault == nil

@@ -54,7 +54,8 @@ func (e *Evaluator) Rename(
 		}
 		t.touch(plan.source.Parent)
 		t.touch(moved.Parent)
-		// Otherwise the caller asked to replace the target.
+		// Without NoReplace, the file is allowed to overwrite an under-store object at the target
+		// when it is persisted, so Unpublished is cleared.
 		moved.Unpublished = op.NoReplace && unpublishedAfterMove(&moved)
 		t.deleteInode(plan.source)
 		t.putInode(&moved)
@@ -191,8 +192,8 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 	return plan, e.checkLastLink(src.inode, "")
 }
 
-// checkUnlinkName is checkUnlink for an entry that may be a secondary link, in which case the
-// file's owner counts.
+// checkUnlinkName checks that r may remove or rename the entry n. If n is an additional hard link,
+// the sticky-bit check uses the owner of the file that n refers to.
 func (o *overlay) checkUnlinkName(r *Request, parent, n *inodestore.Inode, what string, p dfs.Path) error {
 	file, err := o.resolveLinkOrSelf(n)
 	if err != nil {
@@ -255,16 +256,17 @@ func (e *Evaluator) checkReplace(source, target *inodestore.Inode, to dfs.Path) 
 	return err
 }
 
-// unpublishedAfterMove returns the Unpublished flag of an inode that moves to a path without
-// replacing anything. Earlier versions of an unpersisted file do not move with it, so the store has
-// nothing of it at the new path. An open write may still bring its object along.
+// unpublishedAfterMove returns the Unpublished flag for an inode that is renamed to an unused path.
+// The flag means that the under store has no version of the file at its path. That is true after
+// the rename of an unpersisted file, because its older versions are not moved in the store. It is
+// not true during a write, whose object may still be moved to the new path.
 func unpublishedAfterMove(n *inodestore.Inode) bool {
 	return n.Unpublished || !n.IsDir() && !n.Writing && n.Persist != dfs.Persisted
 }
 
-// Rename is a directory rename that has begun in an object store and is not yet in the namespace.
-// Unlike an intent, it outlives its client's session, and every new leader continues it. The entry
-// that renames the directory removes it.
+// Rename describes a directory rename that has begun in an object store and is not yet in the
+// namespace. The record outlives the client's session, and every new leader continues the rename.
+// The journal entry that finally renames the directory deletes the record.
 type Rename struct {
 	Directory dfs.InodeID
 	From, To  dfs.Path
@@ -301,8 +303,8 @@ func (e *Evaluator) logOwn(ctx context.Context, lock *PathLock, effects func(*tx
 	return t.Wait(ctx)
 }
 
-// Renames returns the unfinished directory renames. Each holds a slow-operation slot or was
-// inherited from a leader where it did, which bounds their number.
+// Renames returns the unfinished directory renames. Their number is bounded, because each counted
+// toward its leader's limit on concurrent under-store operations when it began.
 func (m *StateMachine) Renames() (all []Rename, err error) {
 	var decodeErr error
 	err = m.View(func(r inodestore.Reader) error {

@@ -352,7 +352,7 @@ func TestNameCacheNeverHidesAName(t *testing.T) {
 			&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteMustCache)}))
 	}
 	l.e.mu.Lock()
-	*l.e.view.absent = *newNameCache() // empty, as after a failover
+	*l.e.view.absent = *newNameCache() // Empty the negative lookup cache, as a failover would.
 	l.e.mu.Unlock()
 	for i := range 300 {
 		name := dfs.Path(fmt.Sprintf("/d/%d", i%100))

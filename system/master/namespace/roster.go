@@ -16,7 +16,7 @@ const metaWorker = "worker/"
 // absence.
 type RosterEntry struct {
 	ID      dfs.WorkerID
-	Address string    // empty in an update: remove the entry
+	Address string    // in an update, an empty address removes the entry
 	LostAt  time.Time // zero while the worker is live
 }
 

@@ -17,14 +17,15 @@ const (
 )
 
 // session is the replicated state of one client, which makes its mutations take effect exactly
-// once. results holds the results from ackedBelow on.
+// once. results holds the result of each mutation with a sequence number of at least ackedBelow,
+// for replying to retries.
 type session struct {
 	id         dfs.SessionID
 	nonce      uint64
 	client     string
 	ackedBelow uint64
 	results    map[uint64]result
-	records    []resultRecord // the stored records, oldest first
+	records    []resultRecord // the inode store records that hold the results, oldest first
 }
 
 // resultRecord identifies a stored record of results by its lowest and highest sequence numbers.
@@ -40,13 +41,14 @@ func newSessionTable() *sessionTable {
 	return &sessionTable{byID: map[dfs.SessionID]*session{}, byNonce: map[uint64]dfs.SessionID{}}
 }
 
-// sessionHead encodes a session's head record: the nonce, followed by the client's description.
+// sessionHead encodes a session's main record: the nonce, followed by the client's description.
 func sessionHead(nonce uint64, client string) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, nonce), client...)
 }
 
-// observe applies a record of TableSession; a nil value is a deletion. An 8-byte key is a session's
-// head, and a 16-byte key holds the results of one entry.
+// observe updates the table from a record of TableSession; a nil value is a deletion. An 8-byte key
+// identifies a session's main record, and a 16-byte key the session's results from one journal
+// entry.
 func (t *sessionTable) observe(key, value []byte) error {
 	id := dfs.SessionID(keyID(key))
 	if len(key) == 8 {
@@ -75,8 +77,8 @@ func (t *sessionTable) observe(key, value []byte) error {
 	return nil
 }
 
-// remember adds one record of results to its session, and returns the session, or nil if it has
-// ended.
+// remember adds the results from one journal entry to their session. It returns the session, or nil
+// if the session has ended.
 func (t *sessionTable) remember(a *sessionResults) *session {
 	s := t.byID[a.session]
 	if s == nil || len(a.results) == 0 {
@@ -93,9 +95,10 @@ func (t *sessionTable) remember(a *sessionResults) *session {
 	return s
 }
 
-// A stored record holds all results of a session from one entry, and is deleted when the last of
-// them is acknowledged. In memory each result is dropped as soon as it is acknowledged. load trims
-// to the same state, so a restart does not change a replica's behavior.
+// A stored record holds all results of a session from one journal entry, and is deleted when the
+// client has acknowledged the last of them. In memory, each result is dropped as soon as it is
+// acknowledged. sessionTable.load also drops the acknowledged results, so a restart does not change
+// a replica's behavior.
 
 // applyResults stores one entry's results for a session, and deletes those that the client has
 // acknowledged. The caller holds StateMachine.mu for writing.
@@ -130,7 +133,8 @@ func (s *session) trim() {
 	}
 }
 
-// resultsKey returns the key of a record of results. It sorts after the session's head.
+// resultsKey returns the key of a record of results. The key sorts after that of the session's main
+// record.
 func resultsKey(id dfs.SessionID, first uint64) []byte {
 	return binary.BigEndian.AppendUint64(idKey(uint64(id)), first)
 }
@@ -211,8 +215,9 @@ func (m *StateMachine) HasSession(id dfs.SessionID) bool {
 }
 
 // CloseSession deletes a session with its results, intents and locks, abandons its open writes, and
-// waits until that is applied. The session's mutations are rejected from the evaluation on. Closing
-// an unknown session succeeds. It scans the open writes of all sessions.
+// waits until that is applied. The session's mutations are rejected as soon as the close is
+// proposed. Closing an unknown session succeeds. CloseSession scans the open writes of all
+// sessions.
 func (e *Evaluator) CloseSession(ctx context.Context, id dfs.SessionID) error {
 	probeSessionEnds.Reached(e.h)
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
@@ -311,7 +316,8 @@ func (o *overlay) sessionClosing(id dfs.SessionID) bool {
 }
 
 // checkCapacity returns ResourceExhausted if the session has too many unacknowledged results. It
-// takes the request's own ackedBelow into account, or a full session could never recover.
+// does not count the results that the current request acknowledges with ackedBelow; otherwise a
+// full session could never make progress.
 func (s *session) checkCapacity(ackedBelow uint64) error {
 	if len(s.results) < maxResultsPerSession {
 		return nil

@@ -92,8 +92,9 @@ func TestSessionResultsModel(t *testing.T) {
 	}
 }
 
-// TestSessionRecords checks that session heads and results are distinguished by key, that deleting
-// a session deletes its nonce, and that records without a session are ignored.
+// TestSessionRecords checks that a session's main record and its result records are distinguished
+// by key, that deleting a session deletes its nonce, and that results without a session are
+// ignored.
 func TestSessionRecords(t *testing.T) {
 	table := newSessionTable()
 	observe := func(key, value []byte) {
@@ -103,16 +104,16 @@ func TestSessionRecords(t *testing.T) {
 		}
 	}
 	one := appendResults(nil, &sessionResults{results: []result{{sequence: 3}}})
-	observe(resultsKey(5, 3), one) // the session has ended
+	observe(resultsKey(5, 3), one) // Session 5 does not exist, so its results are ignored.
 	observe(idKey(5), nil)
-	observe([]byte("odd"), one) // an unknown key format
+	observe([]byte("odd"), one) // A key of an unknown format is ignored.
 	observe(nil, nil)
 	if len(table.byID)+len(table.byNonce) != 0 {
 		t.Errorf("%d sessions and %d nonces, want none", len(table.byID), len(table.byNonce))
 	}
 	observe(idKey(5), sessionHead(50, "ann"))
 	observe(idKey(6), sessionHead(60, ""))
-	observe(idKey(7), []byte("cut")) // A truncated head must not stop the master.
+	observe(idKey(7), []byte("cut")) // A truncated session record must not stop the master.
 	observe(resultsKey(5, 3), one)
 	observe(resultsKey(5, 3), nil) // Results are dropped by acknowledgement, not by record deletion.
 	if s := table.byID[5]; s.client != "ann" || len(s.results) != 1 || table.byNonce[50] != 5 ||

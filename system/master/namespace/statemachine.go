@@ -30,8 +30,8 @@ type StateMachine struct {
 	sequence uint64
 	decoded  []effect // a reusable buffer for Apply
 
-	epochs   uint64            // the number of epochs so far
-	ended    []HistoryPosition // epochs that the running Apply has ended
+	epochs   uint64            // the number of leader epochs that have begun so far
+	ended    []HistoryPosition // the last positions of the epochs that ended during the current call of Apply
 	identity atomic.Pointer[ClusterIdentity]
 
 	waitMu  sync.Mutex
@@ -56,8 +56,8 @@ func NewStateMachine(h host.Host, store inodestore.Store) (*StateMachine, error)
 }
 
 // reload rebuilds the in-memory state from the store. It checks the cluster version first, because
-// the records of a newer version could look corrupted. A version that is too new is still stored,
-// so that follower reads reject it. The caller holds m.mu for writing.
+// the records of a newer version could look corrupted. A version that is too new is still saved in
+// m.version, so that a follower refuses to serve reads. The caller holds m.mu for writing.
 func (m *StateMachine) reload() error {
 	version, err := m.store.Record(inodestore.TableMeta, metaClusterVersion)
 	if err != nil {
@@ -240,9 +240,10 @@ func (m *StateMachine) releaseDecoded() {
 	}
 }
 
-// admit checks that entry follows its predecessor without a gap, and returns its effects. The
-// effects of this process's own proposals come from memory instead of being decoded. A new epoch
-// starts at sequence 1 and ends the previous epoch for good. The caller holds m.mu for writing.
+// admit checks that entry is the next in its epoch, and returns its effects. An entry of another
+// epoch is accepted only if it has sequence number 1, and it ends the previous epoch. The effects
+// of this process's own proposals come from memory instead of being decoded. The caller holds m.mu
+// for writing.
 func (m *StateMachine) admit(entry journal.Entry) ([]effect, error) {
 	h, err := decodeHeader(entry.Data)
 	if err != nil {
@@ -305,8 +306,8 @@ func (m *StateMachine) applyEffects(b inodestore.Batch, effects []effect) (mount
 	return mountsChanged
 }
 
-// observeSession updates the session table for a change to a session's head record. Deleting the
-// head also deletes the session's results.
+// observeSession updates the session table when a session is opened or closed. For a closed
+// session, it also deletes the stored results.
 func (m *StateMachine) observeSession(b inodestore.Batch, e *effect) {
 	id := dfs.SessionID(keyID(e.key))
 	if s := m.sessions.byID[id]; s != nil && e.value == nil {
@@ -357,8 +358,8 @@ func (m *StateMachine) forgetWaiter(e host.Event) {
 	}
 }
 
-// wakeApplied wakes the waiters for all indexes up to index. The list is short, because reads share
-// their waits.
+// wakeApplied wakes the callers of WaitApplied that wait for index or a lower one. The list of
+// waiters is short, because concurrent reads share one call.
 func (m *StateMachine) wakeApplied(index uint64) {
 	m.waitMu.Lock()
 	defer m.waitMu.Unlock()

@@ -28,8 +28,8 @@ func (e *Evaluator) SyncChildren(
 ) (int, error) {
 	r := Request{Identity: dfs.Identity{User: "root"}, Lock: lock}
 	changed := 0
-	// Check only the caller's own locked paths. Waiting for dir could deadlock with the holders of
-	// locks on its other entries.
+	// Wait for conflicts only on the paths that the caller has locked. Waiting for all of dir could
+	// deadlock with operations that hold locks on other entries of dir.
 	paths := []dfs.Path{dir}
 	if lock != nil {
 		paths = lock.paths
@@ -93,7 +93,8 @@ func (t *txn) syncChild(parent *inodestore.Inode, entry SyncEntry, dir dfs.Path,
 		return false, err
 	}
 	if n != nil && linkedFile(n) != 0 && t.fileRemoved(linkedFile(n)) {
-		// The file may have been moved here in the store.
+		// n is a dangling hard link. Drop it, because the linked file may have been moved to this
+		// path in the store.
 		t.drop(n)
 		n = nil
 	}
@@ -181,7 +182,8 @@ func (t *txn) addFromStore(parent *inodestore.Inode, entry ufs.Entry) error {
 	if n.Owner == "" {
 		n.Owner, n.Group = parent.Owner, parent.Group
 	}
-	if n.ModTime.IsZero() { // A prefix in an object store has no time.
+	if n.ModTime.IsZero() {
+		// A directory in an object store is only a key prefix, and has no modification time.
 		n.ModTime = t.e.now()
 	}
 	if entry.Dir {
@@ -210,8 +212,8 @@ func (t *txn) addFromStore(parent *inodestore.Inode, entry ufs.Entry) error {
 	return t.discovered(n)
 }
 
-// discovered treats a file that a sync has found as accessed now. It may have been moved or copied
-// with an old modification time while in use.
+// discovered sets the access time of a file that a sync has found to now. The file may be in use
+// even if its modification time is old, because moving or copying can preserve that time.
 func (t *txn) discovered(n *inodestore.Inode) error {
 	if t.allRecentlyRead {
 		return nil
@@ -219,21 +221,23 @@ func (t *txn) discovered(n *inodestore.Inode) error {
 	return t.keepAccessTime(n, t.e.now())
 }
 
-// Bounds on the unmappable entries that one directory's record names. All of them are counted.
+// Limits on how many names of unmappable entries (under-store entries whose names are not valid in
+// a path) are recorded per directory. Entries beyond the limits are only counted.
 const (
 	maxUnmappableNames = 1000
 	maxUnmappableBytes = 128 << 10
 )
 
-// UnmappableList collects the unmappable entries of one listing. The zero value is empty.
+// UnmappableList collects the entries of one under-store listing whose names are not valid in a
+// path. The zero value is empty.
 type UnmappableList struct {
 	list  proto.Unmappable
 	bytes int
 	last  string
 }
 
-// Add counts e and, within the bounds, keeps its name. It ignores an immediate repetition, which a
-// retried listing can produce.
+// Add counts e, and records its name unless the list is full. It ignores an entry with the same
+// name as the previous one, which a retried listing can produce.
 func (u *UnmappableList) Add(e ufs.Entry) {
 	if u.list.Count > 0 && e.Name == u.last {
 		return
@@ -246,8 +250,8 @@ func (u *UnmappableList) Add(e ufs.Entry) {
 	}
 }
 
-// SetUnmappable records what a complete listing of dir could not map, replacing the previous
-// record. The caller holds a lock on dir.
+// SetUnmappable records the entries of a complete under-store listing of dir whose names are not
+// valid in a path, replacing the previous record. The caller holds a lock on dir.
 func (e *Evaluator) SetUnmappable(ctx context.Context, lock *PathLock, dir dfs.Path, u *UnmappableList) error {
 	value, err := u.list.MarshalVT()
 	if err != nil {
@@ -287,7 +291,8 @@ func (e *Evaluator) SetUnmappable(ctx context.Context, lock *PathLock, dir dfs.P
 	return t.Wait(ctx)
 }
 
-// UnmappableIn returns what the last listing of the directory could not map, or nil.
+// UnmappableIn returns the entries of the directory's last under-store listing whose names are not
+// valid in a path, or nil if there were none.
 func UnmappableIn(r inodestore.Reader, dir dfs.InodeID) (*proto.Unmappable, error) {
 	value, err := r.Record(inodestore.TableUnmappable, idKey(uint64(dir)))
 	if err != nil || value == nil {
@@ -300,7 +305,8 @@ func UnmappableIn(r inodestore.Reader, dir dfs.InodeID) (*proto.Unmappable, erro
 	return u, nil
 }
 
-// EachUnmappable calls visit for every directory that has unmappable entries.
+// EachUnmappable calls visit for every directory that has under-store entries whose names are not
+// valid in a path.
 func (m *StateMachine) EachUnmappable(visit func(dfs.Path, *proto.Unmappable)) error {
 	const page = 256
 	for from := dfs.InodeID(0); ; {

@@ -18,8 +18,8 @@ const readsInView = 64
 
 var probeLeasedRead = host.NewProbe("a read relies on its client's lease")
 
-// batch is the execution of one batch of operations. They come from independent callers and may
-// take effect in any order. Each element of results is written by one goroutine at a time.
+// batch is the execution of one batch of operations. The operations come from independent callers
+// and may take effect in any order. Each element of results is written by one goroutine at a time.
 type batch struct {
 	*Executor
 	ctx         context.Context
@@ -28,12 +28,12 @@ type batch struct {
 	ops         []*proto.Operation
 	results     []*proto.Result
 
-	call      call              // reused by all inline calls
-	pending   []pendingMutation // evaluated inline, and not yet applied
+	call      call              // reused by all handlers that run in the batch's own goroutine
+	pending   []pendingMutation // mutations evaluated in the batch's own goroutine and not yet applied
 	reads     []int
-	tentative []int       // errors that may depend on uncommitted proposals
+	tentative []int       // indexes of operations whose errors may depend on uncommitted changes
 	blocking  *host.Group // nil until an operation needs its own goroutine
-	notLeader error       // cached by fail
+	notLeader error       // the NotLeader error that all failed operations share; set by fail
 }
 
 // pendingMutation is a mutation that is waiting for its journal entry.
@@ -42,7 +42,7 @@ type pendingMutation struct {
 	proposal *namespace.Proposal
 	build    replyBuilder
 	early    bool
-	result   *proto.Result // set early, or once the entry is applied
+	result   *proto.Result // built before the entry is applied if early is set, and otherwise afterwards
 }
 
 // Execute runs a batch and returns one result per operation. If ctx ends, the unfinished operations
@@ -70,7 +70,8 @@ func (x *Executor) Execute(
 	return b.results
 }
 
-// dispatch queues a read, evaluates a mutation inline, or starts one that blocks.
+// dispatch starts operation i. A read is queued for serveReads. A mutation is evaluated in the
+// current goroutine if possible, and otherwise gets its own goroutine.
 func (b *batch) dispatch(i int) {
 	op := b.ops[i]
 	s := specOf(op)
@@ -94,7 +95,8 @@ func (b *batch) dispatch(i int) {
 	b.spawn(i, "metadata-operation", func() *proto.Result { return b.runBlocking(b.ctx, req, s, op) })
 }
 
-// runInline calls a mutation's handler inline, and reports whether that was enough.
+// runInline calls a mutation's handler in the batch's goroutine. It returns false if the handler
+// needs to block and must be called again in its own goroutine.
 func (b *batch) runInline(i int, s *spec) bool {
 	op, file := b.resolvePrimary(&b.req, s, b.ops[i])
 	req := b.req
@@ -115,7 +117,8 @@ func (b *batch) runInline(i int, s *spec) bool {
 	return true
 }
 
-// spawn computes an operation's result in a new goroutine, or directly if it is the only one.
+// spawn computes an operation's result in a new goroutine, or in the current one if the batch has
+// only that operation.
 func (b *batch) spawn(i int, name string, f func() *proto.Result) {
 	if len(b.ops) == 1 {
 		b.results[i] = f()
@@ -164,8 +167,9 @@ func (b *batch) awaitMutations() {
 	}
 }
 
-// confirmErrors waits until the state behind the evaluator's errors is committed. If that fails,
-// the errors are replaced, so that the client retries at the next leader.
+// confirmErrors waits until the pending changes that may have caused the evaluator's errors are
+// committed. If the wait fails, its error replaces those errors, so that the client retries at the
+// next leader.
 func (b *batch) confirmErrors() {
 	if len(b.tentative) == 0 {
 		return
@@ -178,7 +182,7 @@ func (b *batch) confirmErrors() {
 }
 
 // serveReads confirms leadership and then serves the batch's reads. Two reads may see different
-// states, each at least as new as the check.
+// states, but each state includes everything committed before the leadership check.
 func (b *batch) serveReads() {
 	if len(b.reads) == 0 {
 		return
@@ -228,9 +232,10 @@ func (b *batch) serveReads() {
 	}
 }
 
-// leased reports whether all reads were sent under a valid stream lease from this epoch. They need
-// no leadership check then, because a later leader would still have been in its grace period. Only
-// the client can vouch for the lease: the leader's timer does not run while its process is paused.
+// leased reports whether the client sent all reads of the batch while holding a valid callback
+// stream lease from this leader. Such reads need no leadership check, because any newer leader
+// waits for those leases to expire before it replies to anything. The client must state in each
+// request that its lease was valid; the leader's own timer is unreliable if its process was paused.
 func (b *batch) leased() bool {
 	checked := uint64(0)
 	for _, i := range b.reads {

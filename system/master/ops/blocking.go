@@ -15,7 +15,8 @@ type runKey struct {
 	sequence uint64
 }
 
-// run is a running attempt. res is valid once done is set.
+// run is an attempt of a blocking mutation that is in progress. Retries of the mutation wait for
+// its result. res is valid once done is set.
 type run struct {
 	done host.Event
 	res  *proto.Result
@@ -34,8 +35,8 @@ func (x *Executor) isRunning(r namespace.Request) bool {
 	return x.running[runKey{r.Session, r.Sequence}] != nil
 }
 
-// enter returns the running attempt of r, or registers a new one that the caller must finish with
-// leave.
+// enter returns the attempt of mutation r that is already running, if there is one. Otherwise it
+// registers a new attempt and returns mine = true; the caller must then run it and call leave.
 func (x *Executor) enter(r namespace.Request) (_ *run, mine bool) {
 	run := &run{done: x.Host.NewEvent()}
 	if r.Session == 0 || r.Sequence == 0 {
@@ -85,7 +86,8 @@ func (x *Executor) runBlocking(ctx context.Context, r namespace.Request, s *spec
 	}
 }
 
-// start waits for a slot and then runs an attempt. A detached operation runs in its own goroutine.
+// start waits until fewer than maxBlocking operations are running, and then runs one attempt of a
+// mutation. A mutation that must continue after its caller gives up runs in its own goroutine.
 func (x *Executor) start(ctx context.Context, r namespace.Request, s *spec, op *proto.Operation, run *run) {
 	if err := x.slots.Acquire(ctx, 1); err != nil {
 		x.leave(r, run, errorResult(dfs.Wrap(err, "wait for other under-store operations", s.path(op))))
@@ -117,7 +119,9 @@ func (x *Executor) attempt(ctx context.Context, r namespace.Request, s *spec, op
 		return errorResult(x.NotLeader("execute operation"))
 	}
 	if k := dfs.KindOf(err); k == dfs.Canceled || k == dfs.DeadlineExceeded {
-		return errorResult(err) // The error reports the progress, which a failed Barrier would hide.
+		// Skip Barrier. It would fail too, and its error would hide this one, which describes the
+		// progress made.
+		return errorResult(err)
 	}
 	return errorResult(cmp.Or(x.Barrier(ctx), err))
 }

@@ -46,8 +46,8 @@ func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 
 // requestPersist queues cache-only files for persistence and returns how many it queued. Each file
 // is a separate mutation without the client's sequence number, so a retry continues where the first
-// attempt stopped. A file without content is skipped, unless it is p itself, which fails with
-// Incomplete.
+// attempt stopped. Files whose first write has not completed are skipped; if p itself is such a
+// file, the request fails with Incomplete.
 func requestPersist(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Persist,
 ) (*proto.Result, error) {

@@ -130,8 +130,9 @@ func confirmWritten(
 	return entry, nil
 }
 
-// followRename moves the writer's object from the file's old path to its new one. If the old path
-// is empty, an earlier attempt or a directory rename has already moved it.
+// followRename moves the writer's object in the under store from the file's old path to its new
+// one. If the store has nothing at the old path, an earlier attempt or a directory rename has
+// already moved the object.
 //
 // The old path comes from the client. Checking the fingerprint and calling CheckOldPath prevent a
 // client from having an arbitrary object moved.

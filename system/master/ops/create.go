@@ -14,7 +14,8 @@ func createFile(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
 ) (*proto.Result, error) {
 	if op.BlockSize == 0 {
-		op.BlockSize = c.BlockSizeBytes // Replicas may be configured differently, so log the value.
+		// Masters may have different defaults, so put the actual size in the journal entry.
+		op.BlockSize = c.BlockSizeBytes
 	}
 	if r.Lock == nil && c.Stores.Known(p) && planCreate(c, p, op) == (createPlan{}) {
 		return c.reply(ctx, op.Path)(c.Evaluator.Create(ctx, r, p, op))
@@ -28,13 +29,13 @@ func createFile(
 // createPlan lists what a create needs from the under store before it is evaluated.
 type createPlan struct {
 	discover bool // look for an entry that another program has created at the path
-	refresh  bool // compare the file that is about to be overwritten
+	refresh  bool // sync the existing file that is about to be overwritten
 	parents  bool // create the ancestors in the store, with their owners and modes
 	symlink  bool // create a symbolic link in the store
 }
 
-// planCreate decides from the applied state what op needs. It turns a symbolic link that no under
-// store can hold into a MUST_CACHE one.
+// planCreate decides from the applied state which under-store steps the create needs. If op is a
+// symbolic link that the under store cannot hold, planCreate changes its write type to MUST_CACHE.
 func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 	cacheOnly := dfs.WriteType(op.WriteType) == dfs.WriteMustCache
 	if cacheOnly && !op.Overwrite {
@@ -54,13 +55,13 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 	}
 	syncs := mount.SyncInterval >= 0
 	through := !cacheOnly && !op.Empty && dfs.WriteType(op.WriteType) != dfs.WriteAsyncThrough
-	// A delayed overwrite must know which object it is to replace.
+	// An overwrite that is persisted later must know which under-store object it will replace.
 	plan.refresh = n != nil && syncs && (mount.POSIX || !through) && op.Overwrite && n.Persist == dfs.Persisted
 	if cacheOnly {
 		return plan
 	}
-	// A write through to an object store checks the path itself, so a second request would be
-	// wasted.
+	// A write-through to an object store fails by itself if the path exists, so looking the path up
+	// first would waste a request.
 	plan.discover = n == nil && syncs && (!through || mount.POSIX || missing > 1)
 	plan.parents = mount.POSIX && (through || op.Symlink != "") && (missing > 1 || deepest.Persist != dfs.Persisted)
 	plan.symlink = op.Symlink != ""
@@ -68,8 +69,8 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 }
 
 // createThrough creates a file after consulting the under store. A worker writes the content later.
-// That write is exclusive if the file is unpublished, so it cannot replace an entry that another
-// program creates after this point.
+// For a new file, the worker's write fails if the path exists, so it cannot replace an entry that
+// another program creates after this point.
 func createThrough(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
 ) (*proto.Result, error) {
@@ -126,7 +127,7 @@ func symlinkLocked(
 	}
 	resumed := r.HasIntent
 	if n, _, _, _ := c.State.Peek(p); resumed && n != nil && n.Type == dfs.TypeSymlink && n.Target == op.Symlink {
-		// A sync has loaded the first attempt's link.
+		// An earlier attempt created the link in the store, and a sync has already loaded it.
 		return c.reply(ctx, op.Path)(c.Evaluator.Acknowledge(ctx, r, p))
 	}
 	if err := c.Evaluator.CheckCreate(r, p, op); err != nil {

@@ -97,7 +97,8 @@ func (x *Executor) Recover(ctx context.Context) error {
 	return x.resumeIntents(ctx)
 }
 
-// Stat returns the status of a path as who, after a sync if the last one is older than interval.
+// Stat returns the status of a path, checking the permissions of the given user. It first syncs the
+// path with the under store if the last sync is older than interval.
 func (x *Executor) Stat(
 	ctx context.Context, path string, who *proto.Identity, interval time.Duration,
 ) (*dfs.FileStatus, error) {
@@ -110,24 +111,27 @@ func (x *Executor) Stat(
 	return rpc.StatusFromProto(res.Status), nil
 }
 
-// call is the context of a mutation's handler.
+// call is the context in which a mutation's handler runs.
 type call struct {
 	*Executor
-	// inline is set while the handler runs in its batch's goroutine. await then stores its
-	// arguments in proposal and build instead of waiting.
+	// inline is set while the handler runs in its batch's goroutine and must not block. The method
+	// await then saves its arguments in the fields proposal and build, and the batch waits for the
+	// proposal later.
 	inline   bool
 	proposal *namespace.Proposal
 	build    replyBuilder
 }
 
-// background returns a call that may block.
+// background returns a handler context in which blocking is allowed.
 func (x *Executor) background() *call { return &call{Executor: x} }
 
-// errMustBlock ends an inline call of a handler that needs to block.
+// errMustBlock is returned by a handler that needs to block while running in its batch's goroutine.
+// The batch then calls the handler again in a separate goroutine.
 var errMustBlock = errors.New("the operation cannot run inline")
 
-// mayBlock returns an error in an inline call. The handler must return that error without having
-// changed anything, and is then called again.
+// mayBlock returns errMustBlock if the handler is running in its batch's goroutine. The handler
+// must return that error without having changed anything, and is then called again in a goroutine
+// where it may block.
 func (c *call) mayBlock() error {
 	if c.inline {
 		return errMustBlock
@@ -135,7 +139,7 @@ func (c *call) mayBlock() error {
 	return nil
 }
 
-// load makes sure that the namespace knows whether p exists.
+// load loads p from the under store, unless the namespace already shows whether p exists.
 func (c *call) load(ctx context.Context, p dfs.Path) error {
 	if c.Stores.Known(p) {
 		return nil

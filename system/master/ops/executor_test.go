@@ -76,8 +76,8 @@ func TestTableIsComplete(t *testing.T) {
 	}
 }
 
-// TestKeepAliveDoesNotQueue checks that KeepAlive succeeds while all slots for blocking operations
-// are taken, and that a mutation which times out waiting for one can be retried.
+// TestKeepAliveDoesNotQueue checks that KeepAlive succeeds while the limit on concurrent blocking
+// operations is reached, and that a mutation that times out waiting at that limit can be retried.
 func TestKeepAliveDoesNotQueue(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		_ = f.slots.Acquire(f.Ctx, maxBlocking)
@@ -99,8 +99,8 @@ func TestKeepAliveDoesNotQueue(t *testing.T) {
 	})
 }
 
-// TestRetryWaitsForRunningAttempt checks that a retry does not fail on its own while the first
-// attempt is still running, because that attempt may yet find the source in the under store.
+// TestRetryWaitsForRunningAttempt checks that a retried rename waits for the first attempt instead
+// of failing with NotFound, because that attempt may yet find the source in the under store.
 func TestRetryWaitsForRunningAttempt(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		first := namespace.Request{Session: f.req.Session, Sequence: 50}

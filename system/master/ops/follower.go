@@ -65,13 +65,17 @@ func (f *Follower) Execute(
 			for _, op := range some {
 				results = append(results, f.read(v, op))
 			}
-			return namespace.CheckVersion(f.state.Version()) // A snapshot may have a newer version.
+			// A snapshot from the leader may have brought a cluster version that this build does
+			// not support.
+			return namespace.CheckVersion(f.state.Version())
 		})
 		if err != nil {
 			return unavailable(err)
 		}
 	}
-	if seen > index { // Applied entries are committed, so the next index covers them.
+	if seen > index {
+		// The reads saw entries beyond the read index. Get another read index, which covers those
+		// entries because they are committed.
 		if _, err := f.rounds.Join(ctx, f.host, f.fetchReadIndex); err != nil {
 			return unavailable(err)
 		}
@@ -85,7 +89,8 @@ func unavailable(cause error) *proto.ResultBatch {
 	return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}
 }
 
-// read serves op unless it needs the leader, which a sync does.
+// read serves op on the follower. It fails with NotLeader if op needs the leader, for example to
+// sync a path with the under store.
 func (f *Follower) read(v *view, op *proto.Operation) *proto.Result {
 	if rpc.ForAnyMaster(op) {
 		if res := v.read(op); v.sync == nil {

@@ -13,7 +13,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// linkFile creates a hard link. The under store is only read, because it holds one path per file.
+// linkFile creates a hard link. The link exists only in the namespace; the under store keeps the
+// file at a single path and is not changed.
 func linkFile(ctx context.Context, c *call, r namespace.Request, op *proto.LinkFile) (*proto.Result, error) {
 	from, to, err := parsePaths(op.Source, op.Target)
 	if err != nil {
@@ -30,8 +31,9 @@ func linkFile(ctx context.Context, c *call, r namespace.Request, op *proto.LinkF
 	return c.reply(ctx, op.Target)(c.Evaluator.Link(ctx, r, from, to))
 }
 
-// resolvePrimary returns a copy of op that names its file by the primary link, and the file's ID.
-// It returns op and 0 if op does not name a secondary link or concerns the link itself.
+// resolvePrimary handles an operation whose path is an additional hard link. It returns a copy of
+// op with the path that holds the file's inode (its primary link), and the file's ID. It returns op
+// and 0 if the path is not such a link, or if op acts on the link itself, as a removal does.
 func (x *Executor) resolvePrimary(r *namespace.Request, s *spec, op *proto.Operation) (*proto.Operation, dfs.InodeID) {
 	if !x.State.HasHardLinks() || s.followsLinks == nil || !s.followsLinks(op) {
 		return op, 0
@@ -47,8 +49,8 @@ func (x *Executor) resolvePrimary(r *namespace.Request, s *spec, op *proto.Opera
 	return s.withPath(op, primary), id
 }
 
-// relinkPause is the delay before a retry after ErrPrimaryMoved. The link may belong to a removed
-// file and be about to be purged.
+// relinkPause is the delay before an operation is retried after ErrPrimaryMoved. The hard link may
+// refer to a removed file, and the delay gives the background purge time to delete the link.
 const relinkPause = 5 * time.Millisecond
 
 // retryOnRelink calls f until it returns something other than ErrPrimaryMoved.
@@ -67,9 +69,10 @@ func (c *call) retryOnRelink(ctx context.Context, f func() (*proto.Result, error
 	}
 }
 
-// withoutPrimaryLinks calls f, which removes or replaces names. While f returns ErrPrimaryLink, it
-// moves the primary links away from names and tries again. Links below the directory removing are
-// not candidates.
+// withoutPrimaryLinks calls f, which removes or replaces the given paths. f returns ErrPrimaryLink
+// if one of the paths holds the inode of a file that has other hard links. withoutPrimaryLinks then
+// moves the inode to another link and calls f again. If the argument removing is not empty, links
+// below that directory are not chosen.
 func withoutPrimaryLinks(
 	ctx context.Context, c *call, removing dfs.Path, f func() (*proto.Result, error), names ...dfs.Path,
 ) (*proto.Result, error) {
@@ -86,8 +89,9 @@ func withoutPrimaryLinks(
 	}
 }
 
-// demotePrimary makes another link the primary link of the file at p, so that p can be removed. It
-// does nothing if the file has no other link. If ctx ends, the swap continues in the background.
+// demotePrimary moves the inode of the file at p, and its under-store object, to another of the
+// file's hard links, so that p can be removed. It does nothing if the file has no other link. If
+// ctx ends, the move continues in the background.
 func demotePrimary(ctx context.Context, c *call, p, removing dfs.Path) error {
 	for {
 		swap, needed, err := c.Evaluator.PlanSwap(p, removing)
@@ -99,7 +103,7 @@ func demotePrimary(ctx context.Context, c *call, p, removing dfs.Path) error {
 			return err
 		}
 		if now, _, err := c.Evaluator.PlanSwap(p, removing); err != nil || now != swap {
-			// The plan was made without the lock.
+			// The links changed between planning and locking, so plan again.
 			lock.Unlock()
 			if err != nil {
 				return err
@@ -130,9 +134,10 @@ func demotePrimary(ctx context.Context, c *call, p, removing dfs.Path) error {
 // swapPause is the delay before retrying an under-store rename whose outcome is unknown.
 const swapPause = time.Second
 
-// finishSwap completes a logged swap in the under store and then in the namespace. It retries,
-// holding the lock, for as long as the store's outcome is unknown. Giving up could leave the file
-// at different paths in the two places, and the next sync would then treat it as deleted.
+// finishSwap completes the logged move of a file to another of its hard links, first in the under
+// store and then in the namespace. It retries, holding the lock, for as long as the store's outcome
+// is unknown. Giving up could leave the file at different paths in the store and the namespace, and
+// the next sync would then treat the file as deleted.
 func finishSwap(c *call, lock *namespace.PathLock, s namespace.Swap) error {
 	for {
 		err := swapInStore(c, s)
@@ -172,8 +177,8 @@ func swapInStore(c *call, s namespace.Swap) error {
 	return err
 }
 
-// resumeSwaps locks the paths of the swaps that an earlier leader left unfinished, and continues
-// each in a goroutine.
+// resumeSwaps continues the moves of files to other hard links that an earlier leader left
+// unfinished. It locks the paths of each move and finishes it in a goroutine.
 func (x *Executor) resumeSwaps(ctx context.Context) error {
 	begun, err := x.State.Swaps()
 	for _, s := range begun {
@@ -197,8 +202,8 @@ func (x *Executor) resumeSwaps(ctx context.Context) error {
 	return err
 }
 
-// linkedOutside returns up to limit files whose primary link is below dir and that have another
-// link outside it.
+// linkedOutside returns up to limit files whose inode is below dir and that have a hard link
+// outside dir.
 func linkedOutside(ctx context.Context, c *call, dir dfs.Path, limit int) (files []dfs.Path, err error) {
 	if !c.State.HasHardLinks() {
 		return nil, nil
@@ -228,10 +233,11 @@ func linkedOutside(ctx context.Context, c *call, dir dfs.Path, limit int) (files
 // errEnough stops a walk early.
 var errEnough = errors.New("enough")
 
-// swapsPerWalk limits the files that one walk of a directory collects.
+// swapsPerWalk limits the number of hard-linked files that one call of moveLinksOut moves.
 const swapsPerWalk = 10_000
 
-// moveLinksOut moves primary links out of the tree at p, which is about to be removed.
+// moveLinksOut prepares the removal of the tree at p. It moves each file that has a hard link
+// outside the tree to that link.
 func moveLinksOut(ctx context.Context, c *call, p dfs.Path) error {
 	files, err := linkedOutside(ctx, c, p, swapsPerWalk)
 	for i := 0; i < len(files) && err == nil; i++ {

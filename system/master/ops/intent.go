@@ -16,9 +16,10 @@ var probeResumed = host.NewProbe("a new leader resumes an under-store change")
 
 // A leader that fails between changing the under store and logging the change leaves the store
 // ahead of the namespace. Waiting for the client's retry is not enough, because other clients could
-// meanwhile rename a half-removed directory or overwrite the target of a rename. So an intent
-// carries a redo record for as long as its path lock is held. The next leader reacquires the lock
-// before it serves requests, and finishes the mutation.
+// meanwhile rename a half-removed directory or overwrite the target of a rename. So the intent,
+// which is logged before the store is changed, includes a redo record for as long as the mutation
+// holds its path lock. The next leader reacquires the lock before it serves requests, and finishes
+// the mutation.
 
 // redoRecord is what a new leader needs to finish a mutation. It is stored as JSON.
 type redoRecord struct {
@@ -42,8 +43,8 @@ func (c *call) redoRecordOf(r *namespace.Request) ([]byte, error) {
 	})
 }
 
-// resumeIntents resumes each intent with a current redo record, and leaves the others to their
-// clients' retries.
+// resumeIntents finishes the mutations that an earlier leader left incomplete. A mutation whose
+// redo record is too old or unusable is left to its client's retry.
 func (x *Executor) resumeIntents(ctx context.Context) error {
 	planned, err := x.State.ResumableIntents()
 	for _, intent := range planned {
@@ -55,15 +56,16 @@ func (x *Executor) resumeIntents(ctx context.Context) error {
 	return err
 }
 
-// current reports whether p may still be executed. After a long outage, other programs may have
-// changed the store. A record from a backup was executed long ago, and repeating a removal could
-// delete newer data.
+// current reports whether the redo record p is recent enough to execute. After a long outage, other
+// programs may have changed the under store. A record from a restored backup was already executed
+// long ago, and repeating a removal could delete newer data.
 func (x *Executor) current(p redoRecord) bool {
 	return x.Began.Sub(p.Began) < understore.OperationTimeout && !x.FromBackup(p.Began)
 }
 
-// resume restarts a mutation in a goroutine and reports whether it did. It does not wait for the
-// path lock: all redo records held theirs at the same time, so they cannot conflict.
+// resume restarts the mutation in a redo record in a goroutine, and reports whether it did. It does
+// not wait for the path lock. No wait is needed, because the old leader held the locks of all redo
+// records at the same time, so they cannot conflict.
 func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 	p, op := redoRecord{}, &proto.Operation{}
 	if json.Unmarshal(logged, &p) != nil || op.UnmarshalVT(p.Operation) != nil || !x.current(p) {
@@ -92,8 +94,9 @@ func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 	return true
 }
 
-// unlock releases r's path lock. It first clears the redo record of a failed mutation, unless the
-// epoch has ended and the next leader needs it.
+// unlock releases r's path lock. If the mutation failed, unlock first clears its redo record, so
+// that a later leader does not resume it. The record is kept if the epoch has ended, because the
+// next leader must then finish the mutation.
 func (c *call) unlock(r namespace.Request) {
 	if c.Ctx.Err() == nil {
 		c.Evaluator.SuspendIntent(c.Ctx, r)

@@ -12,8 +12,8 @@ import (
 // locateBlocks returns the workers that hold a range of a file's blocks.
 //
 // A request by path needs read permission and is clipped to the file's length; a count of 0 means
-// the rest of the file. A request by inode and version is not checked. It returns Unavailable for a
-// block without replicas while workers may still report one.
+// the rest of the file. A request by inode and version has no permission check. It fails with
+// Unavailable if a block has no known replica while workers may still report one.
 func locateBlocks(v *view, op *proto.LocateBlocks) (*proto.Result, error) {
 	file := dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version}
 	count := op.Count

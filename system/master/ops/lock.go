@@ -9,8 +9,9 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// lockFile replaces a session's locks on a file. A session that holds a delegation is asked to
-// return it on every conflicting request, so a lost notification costs only one retry.
+// lockFile replaces a session's locks on a file. If another session holds a delegation (the right
+// to grant locks on the file locally), that session is asked to return it. This happens on every
+// conflicting request, so a lost notification costs only one retry.
 func lockFile(ctx context.Context, c *call, r namespace.Request, op *proto.LockFile) (*proto.Result, error) {
 	id := dfs.InodeID(op.Inode)
 	out, err := c.Evaluator.LockFile(ctx, r, op)

@@ -55,7 +55,9 @@ func makeDirectoryThrough(
 	if err != nil {
 		return nil, err
 	}
-	if r.Lock == nil && !op.MustCache { // A resumed intent, which has a lock, has already done this.
+	if r.Lock == nil && !op.MustCache {
+		// A mutation that a new leader resumes already has its lock, and its first attempt did
+		// these steps.
 		c.Stores.RefreshAncestors(ctx, &r, p)
 		if err := c.Stores.Discover(ctx, p); err != nil {
 			return nil, err
@@ -72,7 +74,8 @@ func makeDirectoryThrough(
 		}
 		exists, err := c.Evaluator.CheckMakeDirectory(r, p, op)
 		if r.HasIntent && (exists || dfs.IsKind(err, dfs.AlreadyExists)) {
-			// A sync has loaded the first attempt's directory.
+			// An earlier attempt created the directory in the store, and a sync has already loaded
+			// it.
 			return c.reply(ctx, string(p))(c.Evaluator.AdoptDirectory(ctx, r, p, op))
 		}
 		if err != nil {

@@ -20,7 +20,8 @@ func mountStore(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.MountUfs,
 ) (*proto.Result, error) {
 	if !r.Identity.Superuser(c.Superuser) {
-		// Check first, because the store's errors may be confidential.
+		// Check the permission before opening the store, because the store's errors may be
+		// confidential.
 		return nil, dfs.Errorf(dfs.PermissionDenied, "mount", string(p), "only the superuser may mount")
 	}
 	m := mounttable.Mount{
@@ -151,7 +152,8 @@ func unmountLocked(ctx context.Context, c *call, r namespace.Request, p dfs.Path
 		return nil, err
 	}
 	mounts := c.State.Mounts()
-	// The evaluation reports a request that is invalid for other reasons.
+	// Look for cache-only files only if the request is otherwise valid. Evaluator.Unmount reports
+	// the other errors.
 	if !force && r.Identity.Superuser(c.Superuser) && mounts.At(p) != nil && len(mounts.Below(p)) == 0 {
 		if err := checkPersisted(ctx, c, "unmount", p); err != nil {
 			return nil, err
@@ -167,9 +169,9 @@ func unmountLocked(ctx context.Context, c *call, r namespace.Request, p dfs.Path
 	return countReply(out.Proposal), nil
 }
 
-// changeMount updates an under-store mount, makes it read-only or writable, or swaps it with
-// another. A swap fails while files in either mount wait to be persisted, because workers already
-// have their destinations.
+// changeMount updates an under-store mount, makes it read-only or writable, or exchanges its path
+// with another mount's. An exchange fails while files in either mount wait to be persisted, because
+// workers may already have been given the under-store paths to write to.
 func changeMount(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.ChangeMount,
 ) (*proto.Result, error) {

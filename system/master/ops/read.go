@@ -10,8 +10,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// view is the context of read handlers. It is valid inside one StateMachine.View, so handlers must
-// not block.
+// view is the context in which read handlers run. It is valid only inside one call of
+// StateMachine.View, which holds a lock, so handlers must not block.
 type view struct {
 	state  *namespace.StateMachine
 	reader inodestore.Reader
@@ -68,13 +68,17 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 		return nil, err
 	}
 	res := &proto.Result{}
-	if wantsLease && primary == p { // A lease covers dentries, so a secondary link cannot have one.
+	if wantsLease && primary == p {
+		// A cache lease covers only the directory entries of p, so it cannot be granted through an
+		// additional hard link, whose inode is elsewhere.
 		res.LeaseNs = int64(v.leader.Coherence.Grant(v.reader, op, p, n))
 	}
 	s := statusFor(v.reader, v.req, n, primary, v.state.Mounts())
 	s.Path = string(p)
 	if v.leader != nil {
-		s.HotReplicas = v.leader.HotFiles.Replicas(n.ID) // Read it after the grant, which a change invalidates.
+		// Read the replica count after granting the lease, so that any later change to it
+		// invalidates the lease.
+		s.HotReplicas = v.leader.HotFiles.Replicas(n.ID)
 	}
 	if op.Locations && !n.IsDir() {
 		s.CachedBytes = v.leader.Blocks.CachedBytes(n)

@@ -57,8 +57,8 @@ func removeThrough(
 	}
 }
 
-// errLinkedOutside postpones a recursive removal until primary links have been moved out of the
-// tree.
+// errLinkedOutside postpones a recursive removal until the files that have hard links outside the
+// tree have been moved to those links.
 var errLinkedOutside = errors.New("files in the tree have hard links outside it")
 
 // onlyVersion makes r conditional on an inode and version, unless inode is 0.
@@ -80,7 +80,9 @@ func removeLocked(
 		return nil, err
 	}
 	n, err := c.Evaluator.CheckRemove(r, p, op)
-	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) { // A sync has seen the first attempt's deletion.
+	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) {
+		// An earlier attempt deleted the entry from the store, and a sync has already removed it
+		// from the namespace.
 		return c.reply(ctx, string(p))(c.Evaluator.Acknowledge(ctx, r, p))
 	}
 	if err != nil {
@@ -141,7 +143,8 @@ func removeInStore(
 	if n.IsDir() {
 		entry, err := at.Store.Stat(ctx, at.Rel)
 		if understore.IsAbsent(err) || err == nil && !entry.Dir {
-			// A file or link there belongs to another program.
+			// The directory is gone from the store. If a file or link has taken its path, that
+			// belongs to another program.
 			return nil
 		} else if err != nil {
 			return dfs.Wrap(err, "remove from the under store", string(p))

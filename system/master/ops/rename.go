@@ -19,7 +19,8 @@ func rename(ctx context.Context, c *call, r namespace.Request, op *proto.Rename)
 	if err != nil {
 		return nil, err
 	}
-	if overlapInStore(c, from, to) { // CrossMount would make mv copy the file onto itself and then remove it.
+	if overlapInStore(c, from, to) {
+		// Do not return CrossMount here: mv would then copy the file onto itself and remove it.
 		return nil, dfs.Errorf(dfs.InvalidArgument, "rename", string(from),
 			"%q overlaps the source in the under store, through another mount: choose another target", to)
 	}
@@ -58,7 +59,9 @@ func renameThrough(
 			return nil, err
 		}
 	}
-	if !r.HasIntent { // Otherwise the entry at the target may be this rename's own.
+	if !r.HasIntent {
+		// Skip this on a retry, because the store's entry at the target may come from the first
+		// attempt.
 		if err := c.Stores.Discover(ctx, to); err != nil {
 			return nil, err
 		}
@@ -96,11 +99,13 @@ func renameLocked(
 	}
 	source, err := c.Evaluator.CheckRename(r, from, to, op.NoReplace)
 	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) && c.exists(to) {
-		// A sync has seen the first attempt's rename.
+		// An earlier attempt renamed the entry in the store, and a sync has already applied that to
+		// the namespace.
 		return c.reply(ctx, string(to))(c.Evaluator.Acknowledge(ctx, r, to))
 	}
 	if r.HasIntent && dfs.IsKind(err, dfs.AlreadyExists) && goneFromStore(ctx, c, from) {
-		// A sync has seen only the target.
+		// An earlier attempt renamed the entry in the store, and a sync has loaded the target. Only
+		// the source remains to be removed from the namespace.
 		return c.reply(ctx, string(to))(c.Evaluator.Remove(ctx, r, from, &proto.Remove{}, c.Blocks.FreeFile))
 	}
 	if mount, _ := c.State.Mounts().Resolve(from); err == nil && source != nil && source.IsDir() &&
@@ -131,12 +136,13 @@ func goneFromStore(ctx context.Context, c *call, p dfs.Path) bool {
 	return understore.IsAbsent(err)
 }
 
-// targetOverwritten reports whether the under store has no source any more and has other content at
-// the target. That happens if an attempt with an unknown outcome was applied, and the target was
-// then overwritten before the retry. Only the source's name remains to be removed: moving its inode
-// would give the new content the old length.
+// targetOverwritten reports whether the source of a rename is gone from the under store and the
+// target has different content. That happens if an attempt with an unknown outcome was applied, and
+// the target was then overwritten before the retry. The caller must then only remove the source
+// from the namespace; moving the source's inode would give the new content the old length.
 //
-// It returns false on errors, and for a file with hard links, which would be removed too.
+// It returns false on errors. It also returns false for a file with hard links, because removing
+// the source would remove those links too.
 func targetOverwritten(ctx context.Context, c *call, source *inodestore.Inode, from, to dfs.Path) bool {
 	src, err := c.Stores.Locate(ctx, from)
 	if err != nil || src.Store == nil || source.IsDir() || source.Persist != dfs.Persisted ||
@@ -191,10 +197,11 @@ func moveInStore(ctx context.Context, c *call, source *inodestore.Inode, from, t
 	return dfs.Wrap(err, "rename in the under store", string(from))
 }
 
-// renamedDespite reports whether a rename that returned err was applied, by this attempt or an
-// earlier one: the source is gone and the target has its content. A directory, or a copy in an
-// object store, has no fingerprint in common with the source. A changed target of the right type
-// and size counts for those, but only if some attempt had an unknown outcome.
+// renamedDespite reports whether an under-store rename that returned err was nevertheless applied,
+// by this attempt or an earlier one. That is the case if the source is gone and the target has the
+// source's fingerprint. Fingerprints cannot be compared for directories, or in object stores that
+// rename by copying. There, a changed target of the right type and size is accepted instead, but
+// only if some attempt had an unknown outcome.
 func renamedDespite(
 	ctx context.Context, err error, src understore.Location, target string, source *inodestore.Inode,
 	o ufs.RenameOptions,
@@ -239,7 +246,8 @@ func renameUnpersisted(
 	}
 	if !o.NoReplace {
 		err := removeReplaced(ctx, c, src.Store, rel)
-		// The earlier attempt filled it.
+		// The target directory may be non-empty because an earlier attempt already moved entries
+		// into it.
 		filled := o.Resume && source.IsDir() && dfs.IsKind(err, dfs.NotEmpty)
 		if err != nil && !filled {
 			return dfs.Wrap(err, "rename: remove the replaced target from the under store", string(to))
@@ -248,7 +256,8 @@ func renameUnpersisted(
 	if !source.IsDir() {
 		return nil
 	}
-	err := src.Store.Rename(ctx, src.Rel, rel, o) // It may contain persisted files.
+	// An unpersisted directory may still exist in the store and contain persisted files.
+	err := src.Store.Rename(ctx, src.Rel, rel, o)
 	if understore.IsAbsent(err) ||
 		err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o) {
 		return nil

@@ -26,7 +26,8 @@ const (
 	renameBackoffMax = 10 * time.Second
 )
 
-// renameErrors holds the last error of each interrupted rename, for doctor.
+// renameErrors holds the last error of each interrupted directory rename, so that 'forebay admin
+// doctor' can report it.
 type renameErrors struct {
 	mu     sync.Mutex
 	errors map[dfs.InodeID]error
@@ -48,7 +49,8 @@ func (r *renameErrors) setError(id dfs.InodeID, err error) {
 func renameDirectory(
 	ctx context.Context, c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename,
 ) (*proto.Result, error) {
-	// During an outage, fail now instead of holding the locks until it ends.
+	// Check that the store is reachable before logging the rename. Once it is logged, the path
+	// locks stay held until the store recovers.
 	at, err := c.Stores.Locate(ctx, rename.From)
 	if err != nil {
 		return nil, err
@@ -97,7 +99,9 @@ func finishRename(
 
 	op := &proto.Rename{Source: string(rename.From), Target: string(rename.To), NoReplace: rename.NoReplace}
 	out, err := c.Evaluator.Rename(c.Ctx, r, rename.From, rename.To, op, c.Blocks.FreeFile)
-	if err != nil && r.Session != 0 { // The client has given up or is gone, but the store has changed.
+	if err != nil && r.Session != 0 {
+		// The client's session has ended or has moved past this request, but the store has changed.
+		// Log the rename as the leader's own mutation.
 		own := c.SystemRequest()
 		own.Lock = r.Lock
 		out, err = c.Evaluator.Rename(c.Ctx, own, rename.From, rename.To, op, c.Blocks.FreeFile)

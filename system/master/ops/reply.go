@@ -22,9 +22,9 @@ func countReply(t *namespace.Proposal) *proto.Result {
 }
 
 // statusReply returns a reply builder for a mutation that returns the status of its inode, as the
-// mutation proposed it. For a replayed mutation it looks the inode up by ID; if that fails, the
-// status has only the ID and version. Extended attributes are omitted, because a writer may lack
-// read permission.
+// mutation proposed it. For a retry that got its recorded result, the builder looks the inode up by
+// ID; if that fails, the status has only the ID and version. Extended attributes other than ACLs
+// are omitted, because a writer may lack read permission.
 func (c *call) statusReply(out namespace.Outcome, text string) replyBuilder {
 	return func(t *namespace.Proposal) *proto.Result {
 		id, version, count := t.Result()
@@ -54,9 +54,10 @@ func (c *call) statusReply(out namespace.Outcome, text string) replyBuilder {
 // replyBuilder builds the result of a mutation from its proposal.
 type replyBuilder func(*namespace.Proposal) *proto.Result
 
-// await completes a mutation with the result of build, once the proposal is applied. A handler must
-// return await's results unchanged: in an inline call they are nil, and the batch supplies the
-// result later. If ctx ends, the mutation may still take effect.
+// await waits until the proposal is applied, and returns the result that build creates. If the
+// handler is running in its batch's goroutine, await instead returns nil, nil at once, and the
+// batch waits and builds the result later. A handler must therefore return the values from await
+// unchanged. If ctx ends, the mutation may still take effect.
 func (c *call) await(ctx context.Context, p *namespace.Proposal, build replyBuilder) (*proto.Result, error) {
 	if c.inline {
 		c.proposal, c.build = p, build
@@ -73,8 +74,9 @@ func (c *call) await(ctx context.Context, p *namespace.Proposal, build replyBuil
 	return res, nil
 }
 
-// reply is await for a mutation that returns the status of path. It is curried so that it can take
-// the results of an evaluator method directly.
+// reply returns a function that waits for a mutation and replies with the status of path. The
+// function takes the two results of an Evaluator method, as in c.reply(ctx,
+// path)(c.Evaluator.Link(...)).
 func (c *call) reply(ctx context.Context, path string) func(namespace.Outcome, error) (*proto.Result, error) {
 	return func(out namespace.Outcome, err error) (*proto.Result, error) {
 		if err != nil {

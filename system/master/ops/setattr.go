@@ -74,7 +74,7 @@ func setOne(
 	ctx context.Context, c *call, r namespace.Request, name dfs.Path, op *proto.SetAttribute,
 ) (*proto.Result, error) {
 	find := c.retryOnRelink
-	if r.File != 0 { // The caller has resolved the primary link and retries itself.
+	if r.File != 0 { // The caller has already resolved hard links, and it retries if the file moves.
 		find = func(_ context.Context, f func() (*proto.Result, error)) (*proto.Result, error) { return f() }
 	}
 	return find(ctx, func() (*proto.Result, error) {
@@ -89,9 +89,9 @@ func setOne(
 	})
 }
 
-// syncBeforeSetAttribute syncs a persisted entry before its attributes change in the under store.
-// Setting a time would hide another program's change of the content, and the permission check must
-// apply to the entry that the store has now.
+// syncBeforeSetAttribute syncs a persisted entry before its attributes are changed in the under
+// store. Without the sync, setting the modification time could hide that another program has
+// changed the content, and the permission check could use an outdated owner or mode.
 func syncBeforeSetAttribute(ctx context.Context, c *call, p dfs.Path, op *proto.SetAttribute) error {
 	n, _, _, err := c.State.Peek(p)
 	mount, _ := c.State.Mounts().Resolve(p)
@@ -105,8 +105,9 @@ func syncBeforeSetAttribute(ctx context.Context, c *call, p dfs.Path, op *proto.
 	return nil
 }
 
-// setPrimary changes the attributes at the primary link p, first in the under store if that keeps
-// them. Pins, TTLs and replication bounds exist only in the namespace.
+// setPrimary changes the attributes of the inode at p, which must not be an additional hard link.
+// The mode, owner, group and time are changed in the under store first, if the store supports them.
+// Pins, TTLs and replication bounds exist only in the namespace.
 func setPrimary(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.SetAttribute,
 ) (*proto.Result, error) {
@@ -132,9 +133,10 @@ func setPrimary(
 	}, p)
 }
 
-// setInStore applies the mode, owner, group and time of op to n's entry in the under store. after
-// is the mode that n will have. It returns the entry afterwards, or nil if that is unknown or the
-// store was not changed because it is read-only, keeps no attributes or has lost the entry.
+// setInStore applies the mode, owner, group and time of op to n's entry in the under store. The
+// argument after is the mode that n will have. It returns the store's updated entry. It returns nil
+// if that entry cannot be read, or if nothing was changed because the store is read-only, keeps no
+// attributes or has lost the entry.
 func setInStore(
 	ctx context.Context, c *call, p dfs.Path, n *inodestore.Inode, op *proto.SetAttribute, after uint32,
 ) (*ufs.Entry, error) {

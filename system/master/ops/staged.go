@@ -14,11 +14,13 @@ import (
 
 // A write-through overwrite never writes to the file's own path in the under store. By the time its
 // last byte arrives, the file may have been overwritten, replaced or removed, and committing the
-// object would undo that acknowledged change. The worker writes a staged object instead, and the
-// leader renames it under a path lock after checking that the write is still current.
+// object would undo that acknowledged change. The worker instead writes a staged object, which has
+// a temporary name. The leader renames it into place under a path lock, after checking that the
+// write is still current.
 
-// completeStaged publishes a staged overwrite. It returns Stale if the write is no longer current,
-// or if it is conditional and another program has changed the object in the store.
+// completeStaged completes an overwrite whose content a worker has written to a temporary (staged)
+// object, by renaming that object into place. It returns Stale if the write is no longer current,
+// or if the write is conditional and another program has changed the file in the store.
 func completeStaged(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) (*proto.Result, error) {
 	written, err := dfs.ParsePath(op.Path)
 	if err != nil {
@@ -29,9 +31,10 @@ func completeStaged(ctx context.Context, c *call, r namespace.Request, op *proto
 	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Conflict) ||
 		dfs.IsKind(err, dfs.ReadOnly) ||
 		dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.PermissionDenied) {
-		// A deposed leader could refuse a write that its successor is about to publish.
+		// The write was refused, so delete its staged object. Confirm leadership first: a deposed
+		// leader could refuse a write that its successor is about to complete.
 		if at, failed := c.Stores.Locate(ctx, written); failed == nil && at.Store != nil && c.Barrier(ctx) == nil {
-			// A leftover object is hidden from listings.
+			// If the removal fails, the leftover object is hidden from listings.
 			_ = understore.RemoveIfExists(ctx, ufs.Writable(at.Store), at.FindStaged(ctx, staged, at.Rel))
 		}
 	}
@@ -95,7 +98,8 @@ func moveStaged(ctx context.Context, c *call, r *namespace.Request, at understor
 	entry, err := at.Store.Stat(ctx, staged)
 	switch {
 	case dfs.IsKind(err, dfs.NotFound) && r.HasIntent:
-		// The intent was logged after the object had been seen.
+		// An earlier attempt saw the staged object and logged its intent, so it probably renamed
+		// the object.
 		return confirmReplaced(ctx, at, n.Fingerprint, op.Fingerprint)
 	case dfs.IsKind(err, dfs.NotFound), err == nil && (entry.Size != op.Length || entry.Fingerprint != op.Fingerprint):
 		return dfs.Errorf(dfs.Conflict, "find the staged object", staged,
@@ -108,7 +112,8 @@ func moveStaged(ctx context.Context, c *call, r *namespace.Request, at understor
 		return err
 	}
 	exists := err == nil
-	mayBeOurs := r.HasIntent && exists && before.Size == op.Length // An earlier attempt may have copied it.
+	// The object at the target may be a copy made by an earlier attempt.
+	mayBeOurs := r.HasIntent && exists && before.Size == op.Length
 	if op.Conditional && !mayBeOurs && n.Persist == dfs.Persisted &&
 		(!exists || before.Size >= 0 && (before.Fingerprint != n.Fingerprint || before.Size != n.Length)) {
 		return dfs.Errorf(dfs.Stale, "compare with the under store", at.Rel,
@@ -138,8 +143,9 @@ func moveStaged(ctx context.Context, c *call, r *namespace.Request, at understor
 	})
 }
 
-// confirmReplaced checks, for a staged object that has disappeared, that it went to its target: the
-// target must have the object's fingerprint, or at least no longer have the old one.
+// confirmReplaced is called when a staged object has disappeared from its temporary path. It checks
+// that the object was renamed to its target: the target must have the staged object's fingerprint,
+// or at least no longer have its old fingerprint.
 func confirmReplaced(ctx context.Context, at understore.Location, old, staged string) error {
 	now, err := at.Store.Stat(ctx, at.Rel)
 	if understore.IsAbsent(err) || err == nil && now.Fingerprint == old && old != staged {
@@ -148,7 +154,7 @@ func confirmReplaced(ctx context.Context, at understore.Location, old, staged st
 	return err
 }
 
-// withFingerprint returns a copy of op, which belongs to the caller, with the store's fingerprint.
+// withFingerprint returns a copy of op with the given fingerprint. It leaves op unchanged.
 func withFingerprint(op *proto.CompleteFile, fingerprint string) *proto.CompleteFile {
 	return &proto.CompleteFile{
 		Inode: op.Inode, Version: op.Version, Length: op.Length, WriteType: op.WriteType, Path: op.Path,
@@ -158,8 +164,9 @@ func withFingerprint(op *proto.CompleteFile, fingerprint string) *proto.Complete
 	}
 }
 
-// timeoutOf returns the timeout of a detached operation, including the time that an object store
-// may need to copy a staged object.
+// timeoutOf returns the timeout for an operation that continues after its caller gives up. For a
+// CompleteFile, it includes the time that an object store may need to copy the temporary object
+// into place.
 func timeoutOf(op *proto.Operation) time.Duration {
 	if complete := op.GetCompleteFile(); complete.GetStaged() != 0 {
 		return understore.OperationTimeout + ufs.RenameTime(complete.Length)

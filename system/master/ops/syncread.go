@@ -13,18 +13,19 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// syncRequest asks for a sync before a read is repeated.
+// syncRequest describes the metadata sync with the under store that a read needs. The read is
+// repeated after the sync.
 type syncRequest struct {
 	path     dfs.Path
 	children bool
-	interval *time.Duration // nil selects the mount's
+	interval *time.Duration // nil means the mount's sync interval
 }
 
-// readSynced syncs a read's path and then repeats the read.
+// readSynced syncs a read's path with the under store and then repeats the read.
 //
-// If the under store fails or hangs, it returns known, the first result, so that a mount stays
-// readable during an outage. A request with interval 0 gets the store's error instead, because its
-// caller is about to act on what the store has now.
+// If the under store fails or hangs, it returns the result from before the sync (the argument
+// known), so that a mount stays readable during an outage. A request with a sync interval of 0 gets
+// the store's error instead, because its caller is about to act on what the store has now.
 func (x *Executor) readSynced(
 	ctx context.Context, req namespace.Request, op *proto.Operation, want *syncRequest, known *proto.Result,
 ) *proto.Result {
@@ -44,7 +45,8 @@ func (x *Executor) readSynced(
 			limit = 0
 		}
 		if err := x.Stores.Try(ctx, mount, limit, sync); err != nil && ctx.Err() == nil {
-			// The sync also fails if this master is no longer the leader, which is not an outage.
+			// The sync also fails if this master is no longer the leader. Check that before
+			// treating the failure as an under-store outage.
 			if err := x.ReadIndex.Wait(ctx); err != nil {
 				return errorResult(err)
 			}
@@ -62,7 +64,8 @@ func (x *Executor) readSynced(
 			return errorResult(err)
 		}
 	}
-	// The first leadership check predates what the sync has logged.
+	// Confirm leadership again, because the batch's check came before the changes that the sync has
+	// logged.
 	if err := x.ReadIndex.Wait(ctx); err != nil {
 		return errorResult(err)
 	}
@@ -80,8 +83,8 @@ func (x *Executor) readSynced(
 	return res
 }
 
-// mayServeStale reports whether known, the namespace's result for a read of p, may be returned
-// without the under store's confirmation.
+// mayServeStale reports whether the namespace's result for a read of p, passed in known, may be
+// returned if the under store cannot confirm it.
 func (x *Executor) mayServeStale(p dfs.Path, known *proto.Result, every time.Duration) bool {
 	switch dfs.Kind(known.GetError().GetKind()) {
 	case dfs.PermissionDenied:
@@ -93,7 +96,8 @@ func (x *Executor) mayServeStale(p dfs.Path, known *proto.Result, every time.Dur
 	return known.Error == nil && known.Status != nil
 }
 
-// interval returns a request's sync interval, or nil if the mount's applies.
+// interval returns the sync interval that a request specifies, or nil if the mount's interval
+// applies.
 func interval(override bool, ns int64) *time.Duration {
 	if !override {
 		return nil
@@ -129,14 +133,16 @@ func (v *view) mustSync(p dfs.Path, n *inodestore.Inode, err error, override *ti
 		return true
 	}
 	if n.Persist != dfs.Persisted && !(children && n.IsDir()) {
-		// Another program may have created the same directory.
+		// The entry is not in the under store, so there is nothing to compare. The exception is the
+		// listing of a directory, because another program may have created the same directory in
+		// the store.
 		return false
 	}
 	return (rel != "" || children || mount.POSIX) && v.due(p, children, every)
 }
 
 // due reports whether p's sync interval has passed. A follower does not know when the leader last
-// synced, and assumes that it has.
+// synced p, so it treats p as due unless syncing is disabled.
 func (v *view) due(p dfs.Path, children bool, every time.Duration) bool {
 	if v.leader == nil {
 		return every >= 0

@@ -58,15 +58,18 @@ func createsSymlink(op *proto.Operation) bool { return op.GetCreateFile().Symlin
 type spec struct {
 	handler
 
-	// followsLinks reports whether the operation concerns a file rather than one of its names. If
-	// so, its path field is redirected to the file's primary link. nil means false.
+	// followsLinks reports whether the operation acts on a file rather than on one of its names. If
+	// so, a path that is an additional hard link is replaced by the path that holds the file's
+	// inode. nil means false.
 	followsLinks func(*proto.Operation) bool
 	// detached reports whether the operation changes an under store before the namespace, and so
 	// must continue after its caller gives up. nil means false.
 	detached func(*proto.Operation) bool
-	// blocks skips the inline call, for an operation that always blocks.
+	// blocks marks an operation that always blocks. Its handler starts in its own goroutine,
+	// without first being tried in the batch's goroutine.
 	blocks bool
-	// unqueued exempts the operation from the limit on blocking operations and from deduplication.
+	// unqueued exempts the operation from the limit on concurrent blocking operations, and its
+	// retries do not wait for a running attempt.
 	unqueued bool
 	// earlyReply means that the reply depends only on the proposal, so it can be built while the
 	// journal is syncing.
@@ -76,8 +79,9 @@ type spec struct {
 // handler is the untyped form of an operation's implementation. Exactly one of read and mutate is
 // set.
 type handler struct {
-	field   protoreflect.FieldDescriptor            // the member of Operation.kind
-	message func(*proto.Operation) protobuf.Message // returns that member, or nil if it is missing
+	field protoreflect.FieldDescriptor // the operation's field in the oneof Operation.kind
+	// Returns the value of that field, or nil if it is not set.
+	message func(*proto.Operation) protobuf.Message
 	read    func(*view, *proto.Operation) (*proto.Result, error)
 	mutate  func(context.Context, *call, namespace.Request, *proto.Operation) (*proto.Result, error)
 }
@@ -124,7 +128,7 @@ func mutation[M message](
 	return h
 }
 
-// pathMutation is mutation for a message with a path field, which it parses.
+// pathMutation is like mutation, but parses the message's path field and passes the result to f.
 func pathMutation[M interface {
 	message
 	GetPath() string

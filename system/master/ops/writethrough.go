@@ -9,7 +9,8 @@ import (
 )
 
 // withLock calls f while holding a lock on paths, which excludes mutations and syncs at, above and
-// below them. f must evaluate with the request that it is given, or it deadlocks on its own lock.
+// below them. f must pass the request that it receives to the evaluator, because that request
+// carries the lock. Any other request would wait for the lock forever.
 func (c *call) withLock(
 	ctx context.Context, r namespace.Request, f func(namespace.Request) (*proto.Result, error), paths ...dfs.Path,
 ) (*proto.Result, error) {
@@ -22,12 +23,12 @@ func (c *call) withLock(
 	return f(r)
 }
 
-// loadAndLock is withLock for paths that may be unknown. It loads them first, because loading takes
-// path locks of its own.
+// loadAndLock is like withLock, but first loads the paths from the under store if the namespace
+// does not have them. Loading must come before locking, because it takes path locks of its own.
 func (c *call) loadAndLock(
 	ctx context.Context, r namespace.Request, f func(namespace.Request) (*proto.Result, error), paths ...dfs.Path,
 ) (*proto.Result, error) {
-	if r.Lock != nil { // A resumed intent already has its lock.
+	if r.Lock != nil { // A mutation that a new leader resumes already has its lock.
 		return f(r)
 	}
 	for _, p := range paths {
@@ -38,8 +39,9 @@ func (c *call) loadAndLock(
 	return c.withLock(ctx, r, f, paths...)
 }
 
-// changeStore logs an intent and then calls change. If the store definitely rejects the change, the
-// intent is dropped. If the outcome is unknown, it stays for the retry.
+// changeStore logs an intent, the journal record that a mutation is about to change the under
+// store, and then calls change. If the store definitely rejects the change, the intent is dropped.
+// If the outcome is unknown, the intent stays so that a retry can find it.
 func (c *call) changeStore(ctx context.Context, r *namespace.Request, change func() error) error {
 	plan, err := c.redoRecordOf(r)
 	if err != nil {

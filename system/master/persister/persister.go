@@ -21,7 +21,7 @@ var buggifySmallPage = host.NewBuggify("the persist queue is read one file at a 
 
 // Limits and timing of asynchronous persistence.
 const (
-	MaxInFlight       = 1000 // PERSIST commands without a result
+	MaxInFlight       = 1000 // the maximum number of PERSIST commands that await a result
 	PageSize          = 512
 	Lease             = 5 * time.Minute // a command without a result is reissued after this
 	persistBackoffMin = time.Second
@@ -44,23 +44,24 @@ type Persister struct {
 	blocks  *blockmanager.Manager
 	stores  *understore.Manager
 	results *host.Semaphore
-	nonce   uint64 // makes staged names unique among leaders and clusters
+	nonce   uint64 // makes the names of temporary objects unique among leaders and clusters
 
 	mu       sync.Mutex
-	commands uint64 // counts commands, so that each gets its own staged name
+	commands uint64 // counts commands, so that each gets its own temporary object name
 	cursor   dfs.InodeID
 	round    uint64
-	attempts map[dfs.InodeID]*attempt // queued files; startPage drops the others
+	// The files in the persist queue; startPage removes those that have left it.
+	attempts map[dfs.InodeID]*attempt
 }
 
 // attempt is the state of persisting one file version.
 type attempt struct {
 	version   uint32
-	worker    dfs.WorkerID // "" between attempts
-	until     time.Time    // the end of the lease or of the backoff
+	worker    dfs.WorkerID // the worker that is writing the file, or "" between attempts
+	until     time.Time    // when the outstanding command times out, or the backoff ends
 	failures  int
 	firstSeen time.Time // when the version was first seen in the queue
-	round     uint64    // the last pass over the queue that saw it
+	round     uint64    // the last pass over the queue in which the file was seen
 	problem   string    // why it is not persisted yet
 }
 
@@ -107,9 +108,9 @@ func (p *Persister) Schedule() {
 	p.mu.Unlock()
 }
 
-// startPage returns the queue position and the number of outstanding commands. Files in backoff do
-// not count, so they cannot starve the rest. It forgets files that the last pass over the queue did
-// not see.
+// startPage returns the inode ID at which to continue reading the persist queue, and the number of
+// outstanding commands. Files in backoff are not counted, so they cannot starve the rest. It also
+// forgets the files that the last pass over the queue did not see.
 func (p *Persister) startPage() (from dfs.InodeID, busy int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -129,8 +130,8 @@ func (p *Persister) startPage() (from dfs.InodeID, busy int) {
 }
 
 // assign sends a PERSIST command for file if one is due, and reports whether it did. A new version
-// resets the backoff. The destination is resolved without a path lock; publish detects a concurrent
-// rename.
+// of the file resets the backoff. The destination is resolved without a path lock; if the file is
+// renamed meanwhile, the publish method discards the result.
 func (p *Persister) assign(file namespace.File) bool {
 	now := p.Host.Now()
 	p.mu.Lock()
@@ -202,8 +203,8 @@ func (p *Persister) choose(file namespace.File) dfs.WorkerID {
 	return ""
 }
 
-// Requeue makes the files assigned to a worker due again, after it was lost or has registered
-// again. It does not count as a failure.
+// Requeue makes the files assigned to a worker eligible for a new PERSIST command at once. It is
+// called when the worker is lost or registers again, and does not count as a failed attempt.
 func (p *Persister) Requeue(id dfs.WorkerID, problem string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -17,9 +17,9 @@ import (
 
 var probeLatePersist = host.NewProbe("a stale persist result is discarded")
 
-// Report processes a worker's results in the background. It blocks while maxPersistResults are
-// being processed, and fails only if ctx ends. The files of unprocessed results are reassigned when
-// their leases expire.
+// Report processes a worker's persist results in the background. It blocks while maxPersistResults
+// are being processed, and fails only if ctx ends. If a result is not processed, its file is
+// reassigned when the command times out after Lease.
 func (p *Persister) Report(ctx context.Context, results []*proto.PersistResult) error {
 	for _, res := range results {
 		if err := p.results.Acquire(ctx, 1); err != nil {
@@ -33,8 +33,9 @@ func (p *Persister) Report(ctx context.Context, results []*proto.PersistResult) 
 	return nil
 }
 
-// finish publishes a successful result, or records a failure and schedules a retry with exponential
-// backoff. Retries never stop, because a full store may get space again.
+// finish handles one persist result. On success it moves the written object into place. On failure
+// it schedules a retry with exponential backoff. Retries never stop, because a full store may get
+// space again.
 func (p *Persister) finish(res *proto.PersistResult) {
 	id := dfs.InodeID(res.Inode)
 	err := rpc.ErrorFromProto(res.Error)
@@ -59,11 +60,12 @@ func (p *Persister) finish(res *proto.PersistResult) {
 		state.failures, "error", err)
 }
 
-// publish renames a staged object to its file's path and marks the file persisted. If the file has
-// changed since the command, it removes the object instead.
+// publish renames the temporary (staged) object that a worker has written to its file's path, and
+// marks the file persisted. If the file has changed since the PERSIST command, it removes the
+// object instead.
 //
 // It confirms leadership under the path lock, because a deposed leader could be unaware of a newer
-// version. A crash between the rename and the journal entry leaves the file queued, so it is
+// version. A crash between the rename and the journal entry leaves the file queued, so the file is
 // written again.
 func (p *Persister) publish(res *proto.PersistResult) error {
 	mount := p.State.Mounts().ByID(dfs.MountID(res.MountId))
@@ -115,9 +117,9 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 	return nil
 }
 
-// install renames a staged object to the path of n and returns its entry there. It returns
-// AlreadyExists instead of replacing what another program has written there since n was created or
-// overwritten.
+// install renames a temporary object to the under-store path of the file n, and returns the store's
+// entry at that path. If another program has written to the path since n was created or
+// overwritten, install returns AlreadyExists and replaces nothing.
 func (p *Persister) install(
 	lock *namespace.PathLock, at understore.Location, staged string, n *inodestore.Inode,
 ) (ufs.Entry, error) {
@@ -146,9 +148,9 @@ func (p *Persister) install(
 	return at.ApplyAttributes(ctx, n, e)
 }
 
-// conflict handles an unpublished file whose path another program has taken in the under store. An
-// empty file is replaced by the store's entry, which loses no data. Any other file stays in the
-// queue, and the returned error reaches the operator.
+// conflict handles an unpersisted file whose under-store path another program has written to. An
+// empty file is replaced in the namespace by the store's entry, which loses no data. Any other file
+// stays in the persist queue, and the returned error is shown to the operator.
 func (p *Persister) conflict(lock *namespace.PathLock, at understore.Location, n *inodestore.Inode) error {
 	path := at.Path()
 	if n.Length > 0 || n.Writing {

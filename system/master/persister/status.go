@@ -8,9 +8,9 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Status lists the files in one page of the queue that who could find by listing below recursively.
-// It fails if who may not read below, because an empty list would suggest that everything is
-// persisted.
+// Status examines one page of the persist queue, and returns the files under the given path that
+// the requester could find with a recursive listing. It fails if the requester may not read that
+// path, because an empty list would suggest that everything is persisted.
 func (p *Persister) Status(
 	who *namespace.Request, below dfs.Path, from dfs.InodeID,
 ) (*proto.PersistStatusResponse, error) {
@@ -40,7 +40,7 @@ func (p *Persister) Status(
 	return page, nil
 }
 
-// checkListable checks that who may list every directory from top down to dir's parent.
+// checkListable checks that the requester may list every directory from top down to dir's parent.
 func (p *Persister) checkListable(who *namespace.Request, top, dir dfs.Path) (err error) {
 	for dir != top && err == nil {
 		dir = dir.Parent()
@@ -49,8 +49,8 @@ func (p *Persister) checkListable(who *namespace.Request, top, dir dfs.Path) (er
 	return err
 }
 
-// pending describes a queued file. LOST is not final: the file stays queued, and is persisted if
-// its worker returns.
+// pending describes a file in the persist queue. The state LOST is not final: the file stays
+// queued, and is persisted if the workers that hold it return.
 func (p *Persister) pending(file namespace.File, starting bool) *proto.PendingFile {
 	n := file.Inode
 	out := &proto.PendingFile{Path: string(file.Path), Length: n.Length}

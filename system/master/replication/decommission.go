@@ -18,7 +18,7 @@ import (
 // Pacing of the decommissioning scan.
 const (
 	scanBudget = 100 * time.Millisecond // the scan's time budget per second
-	idlePause  = 10 * time.Second       // the minimum pause after a round that found nothing to do
+	idlePause  = 10 * time.Second       // the minimum pause after a full scan that found nothing to copy
 )
 
 // Decommissioner drains workers. It scans the block map in rounds, and re-replicates unpersisted
@@ -29,13 +29,14 @@ const (
 // decommissioning worker keeps its blocks and serves reads until it is stopped.
 type Decommissioner struct {
 	systemJob
-	round          *drainRound // used only by Scan
-	seenGeneration uint64      // the registry's generation at the last Scan
+	round *drainRound // used only by Scan
+	// The worker registry's generation, which counts membership changes, at the last Scan.
+	seenGeneration uint64
 
 	mu         sync.Mutex
-	generation uint64                        // the registry's generation to which found applies
-	found      map[dfs.WorkerID]*drainStatus // the results of the last complete round
-	working    uint64                        // the running job, or 0
+	generation uint64                        // the worker registry's generation when the results in found were computed
+	found      map[dfs.WorkerID]*drainStatus // the results of the last complete scan of the block map
+	working    uint64                        // the ID of the running evacuation job, or 0
 	problem    string                        // why the last job failed
 }
 
@@ -44,15 +45,16 @@ func NewDecommissioner(epoch *leadership.Epoch, blocks *blockmanager.Manager, jo
 	return &Decommissioner{systemJob: systemJob{Epoch: epoch, blocks: blocks, jobs: jobs, kind: job.Evacuate}}
 }
 
-// drainStatus is the result of a round for one worker. A file is counted for the holders of the
-// first of its blocks that the round found.
+// drainStatus is the result of one scan of the block map for one decommissioning worker. Each file
+// is counted only once per scan, for the workers that hold the first block of it that the scan
+// finds.
 type drainStatus struct {
 	ready          bool
 	files, writing int64
 }
 
-// drainRound is a round in progress. It is discarded when the set of workers changes, because its
-// results may no longer hold.
+// drainRound is a scan of the block map that is in progress. It is discarded when the set of
+// workers changes, because its results may no longer hold.
 type drainRound struct {
 	began           time.Time
 	generation      uint64
@@ -64,8 +66,9 @@ type drainRound struct {
 	seen            map[dfs.InodeID]bool // files already counted
 }
 
-// Scan continues the current round for at most scanBudget, and starts a job for the files that it
-// found. It does nothing while that job runs. The leader calls it once a second.
+// Scan continues scanning the block map for at most scanBudget, and starts a job that copies the
+// files that it found off the decommissioning workers. It does nothing while that job runs. The
+// leader calls it once a second.
 func (d *Decommissioner) Scan() {
 	workers, generation := d.blocks.Workers.Decommissioning()
 	if d.round != nil && d.round.generation != generation {
@@ -110,7 +113,8 @@ func (d *Decommissioner) Scan() {
 	}
 }
 
-// newDrainRound starts a round. A worker that still accepts writes cannot become ready in it.
+// newDrainRound starts a scan of the block map. The scan cannot declare a worker ready to stop if
+// the worker still accepts writes when the scan begins.
 func newDrainRound(now time.Time, workers []workerregistry.DecommissionStatus, generation uint64) *drainRound {
 	r := &drainRound{
 		began: now, generation: generation, found: map[dfs.WorkerID]*drainStatus{}, seen: map[dfs.InodeID]bool{},
@@ -122,9 +126,10 @@ func newDrainRound(now time.Time, workers []workerregistry.DecommissionStatus, g
 	return r
 }
 
-// checkBlock records whether b keeps its decommissioning holders from being ready. Blocks of
-// persisted, replaced and removed files do not. Blocks of open writes do, but cannot be copied
-// until the write completes.
+// checkBlock records whether block b prevents the decommissioning workers that hold it from
+// stopping. An unpersisted block does so until enough other workers have it. A block of a write in
+// progress always does, and cannot be copied until the write completes. Blocks of persisted,
+// replaced and removed files never do.
 func (d *Decommissioner) checkBlock(r *drainRound, b dfs.BlockID) error {
 	p, n, err := d.State.PathOf(b.File.Inode)
 	if dfs.IsKind(err, dfs.NotFound) { // The file is persisted or removed.
@@ -165,8 +170,9 @@ func (d *Decommissioner) checkBlock(r *drainRound, b dfs.BlockID) error {
 	return nil
 }
 
-// finishRound publishes the results of r and schedules the next round. Rounds continue even after
-// all workers are ready, because a disk of an in-service worker may still fail.
+// finishRound publishes the results of the complete scan r and schedules the next scan. Scans
+// continue even after all workers are ready to stop, because a disk that holds the new replicas may
+// still fail.
 func (d *Decommissioner) finishRound(r *drainRound) {
 	now := d.Host.Now()
 	took, idle := now.Sub(r.began), true
@@ -196,8 +202,9 @@ func (d *Decommissioner) Workers() (all []*proto.DecommissioningWorker) {
 	return all
 }
 
-// Status returns a copy of all with each worker's progress. If the set of workers has changed since
-// the last round, no worker is ready.
+// Status returns a copy of the given workers with each one's decommissioning progress. If the set
+// of workers has changed since the last complete scan of the block map, no worker is reported as
+// ready to stop.
 func (d *Decommissioner) Status(all []*proto.DecommissioningWorker) []*proto.DecommissioningWorker {
 	_, generation := d.blocks.Workers.Decommissioning()
 	d.mu.Lock()

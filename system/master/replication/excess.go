@@ -11,9 +11,11 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// DropMisplaced drops the extra replicas of each block of n that all of its preferred workers hold,
-// and lists the misplaced blocks that those workers still lack. It ignores blocks that are uncached
-// or merely under-replicated. The response is Settled only if there was nothing to do.
+// DropMisplaced drops the replicas of n's blocks that are not on the blocks' preferred workers.
+// copies is the number of preferred workers per block. A block's other replicas are dropped only if
+// all of its preferred workers hold it; otherwise the block is listed as missing. Blocks that have
+// no replica outside their preferred workers are ignored. The response is Settled only if there was
+// nothing to do.
 func DropMisplaced(
 	blocks *blockmanager.Manager, n *inodestore.Inode, copies int32,
 ) (*proto.DropMisplacedResponse, error) {
@@ -44,7 +46,7 @@ func DropMisplaced(
 	return answer, nil
 }
 
-// maxDropBlocks limits the blocks in one DROP command. The next scan finds the notBefore.
+// maxDropBlocks limits the blocks in one DROP command. The next scan finds the rest.
 const maxDropBlocks = 256
 
 // drops maps workers to the blocks of one file that they should drop. Only persisted blocks are

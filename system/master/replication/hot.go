@@ -35,7 +35,8 @@ type HotFiles struct {
 	held   map[dfs.InodeID]int // the replica count that each file had before it became hot
 }
 
-// NewHotFiles returns a HotFiles that invalidates leases when a replica count changes.
+// NewHotFiles returns a HotFiles. It uses leases to invalidate the status that clients have cached
+// when a file's replica count changes.
 func NewHotFiles(
 	epoch *leadership.Epoch, blocks *blockmanager.Manager, jobs *jobmaster.Service, leases *cachelease.Table,
 ) *HotFiles {
@@ -97,20 +98,23 @@ func (h *HotFiles) Update() {
 		return
 	}
 	served := h.files.Replicas()
-	h.served.Store(&served) // Store first, so that new readers do not refetch dropped replicas.
+	// Publish the new counts before dropping replicas, so that new readers do not make workers
+	// fetch them again.
+	h.served.Store(&served)
 	for _, w := range changed {
 		h.change(w)
 	}
 }
 
-// change applies a new replica count. A cooling file keeps the replicas that it had before it
-// became hot, and at least its ReplicationMin. The caller holds mu.
+// change applies a hot file's new replica count. When the count falls, the file keeps as many
+// replicas as it had before it became hot, and at least its ReplicationMin. The caller holds mu.
 func (h *HotFiles) change(w job.HotFile) {
 	n, p := h.find(w.FileReads)
 	h.Log.Info("changed the replica count of a hot file", "path", p, "reads_per_second", int(w.PerSecond),
 		"workers", w.Replicas)
 	if n != nil {
-		// The count is part of the status but not of the inode, so no journal entry invalidates it.
+		// The replica count is part of the status that clients cache, but not of the inode. No
+		// journal entry will invalidate the status, so do it here.
 		h.leases.Invalidate([]cachelease.Change{{Dentry: cachelease.Dentry{Parent: n.Parent, Name: n.Name}}})
 	}
 	id := dfs.InodeID(w.Inode)
@@ -148,8 +152,9 @@ func (h *HotFiles) find(f *proto.FileReads) (*inodestore.Inode, dfs.Path) {
 	return n, p
 }
 
-// trim frees the file on every worker that is not among the first copies preferred workers of any
-// of its blocks. Other extra blocks are left to eviction.
+// trim reduces a file to the given number of replicas. It frees the file on every worker that is
+// not a preferred worker for any of its blocks. A worker that is preferred for some block keeps its
+// other blocks of the file until it evicts them.
 func (h *HotFiles) trim(n *inodestore.Inode, copies int) {
 	version, encoded := h.blocks.Workers.Placement()
 	wanted := map[dfs.WorkerID]bool{}

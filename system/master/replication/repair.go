@@ -80,8 +80,9 @@ func (r *Repairer) Scan() {
 	}
 }
 
-// underReplicated reports whether a block of n has fewer replicas than required and possible. It
-// ignores unpersisted files, which other workers cannot fetch.
+// underReplicated reports whether a block of n has fewer replicas than ReplicationMin, or than the
+// number of live workers if that is lower. It ignores unpersisted files, which other workers cannot
+// fetch from the under store.
 func (r *Repairer) underReplicated(n *inodestore.Inode, live int) bool {
 	if n.Persist != dfs.Persisted {
 		return false

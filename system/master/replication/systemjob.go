@@ -13,9 +13,9 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// Size limits and backoff of system jobs.
+// Size limits and backoff of the jobs that the leader submits itself.
 const (
-	reportDelay     = 2 * time.Second  // until workers have reported the blocks of a finished job
+	reportDelay     = 2 * time.Second  // the time that workers get to report their new blocks after a job finishes
 	maxTaskFiles    = 200              // files per task
 	maxJobFiles     = 5000             // files per job
 	maxJobPathBytes = 512 << 10        // bytes of paths per job, which are logged in one entry
@@ -37,8 +37,8 @@ type systemJob struct {
 	lastErr   string // why the last job failed, or ""
 }
 
-// busy reports whether no new job should start: the last one is running, has only just finished, or
-// failed recently.
+// busy reports whether a new job must wait, because the last job is still running, has only just
+// finished, or failed recently.
 func (c *systemJob) busy(now time.Time) bool {
 	if c.job == 0 {
 		return now.Before(c.notBefore)
@@ -61,7 +61,8 @@ func (c *systemJob) busy(now time.Time) bool {
 	c.failed++
 	if c.lastErr = last.Reason; last.Counts.Failed > 0 && len(last.Problems) > 0 &&
 		!strings.Contains(last.Problems[0], last.Reason) {
-		c.lastErr = last.Problems[0] // Reason has only the number of failures.
+		// Use the first failure's message, because Reason gives only the number of failures.
+		c.lastErr = last.Problems[0]
 	}
 	return true
 }

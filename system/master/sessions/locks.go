@@ -96,7 +96,8 @@ func (t *Tracker) AddWaiter(id dfs.InodeID, session dfs.SessionID) { t.waiters.a
 // Waiting returns the number of files whose locks a session is waiting for.
 func (t *Tracker) Waiting() int { return len(t.waiters.contended()) }
 
-// WakeWaiters notifies all sessions that wait for a file's locks, other than except.
+// WakeWaiters notifies all sessions that wait for a file's locks, apart from the session passed as
+// except.
 func (t *Tracker) WakeWaiters(id dfs.InodeID, except dfs.SessionID) {
 	for _, session := range t.waiters.take(id) {
 		if session != except {

@@ -15,7 +15,8 @@ import (
 	"github.com/forebay/forebay/system/master/leadership"
 )
 
-// maxSeen limits lastSeen between two expiry scans, because clients can send unknown session IDs.
+// maxSeen limits the size of Tracker.lastSeen. Clients can send unknown session IDs, which stay in
+// the map until the next expiry scan.
 const maxSeen = 400_000
 
 // Tracker tracks client liveness during one epoch. It is safe for concurrent use.

@@ -34,7 +34,7 @@ type Manager struct {
 	slots   *host.Semaphore // limits the goroutines of Try, which can outlive their callers
 
 	mu      sync.Mutex
-	probes  map[dfs.MountID]*probe // the running probes
+	probes  map[dfs.MountID]*probe // the running checks for hung stores, by mount
 	lastLog time.Time
 }
 

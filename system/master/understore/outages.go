@@ -11,8 +11,9 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Check makes one request to every under store, concurrently. A request that is stuck in the kernel
-// on a hung share cannot be canceled, so the probes are not waited for beyond rootProbeTimeout.
+// Check sends one request to every under store, concurrently, and reports which stores are healthy.
+// A request that is stuck in the kernel on a hung network file system cannot be canceled, so Check
+// stops waiting for it after rootProbeTimeout.
 func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
 	ctx, cancel := m.Host.WithTimeout(ctx, rootProbeTimeout)
 	defer cancel()
@@ -54,15 +55,18 @@ func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
 }
 
 const (
-	// hangThreshold is how long a request waits before the leader probes the store, and how long a
-	// probe may take before the store counts as hung.
+	// hangThreshold is how long a request may be pending before the leader probes the store with a
+	// Stat of its root. If the probe also takes this long, the store counts as hung.
 	hangThreshold = time.Second
-	// rootProbeTimeout is when a probe is abandoned for a new one.
+	// rootProbeTimeout is how long the leader waits for a Stat of a store's root before it sends
+	// another.
 	rootProbeTimeout = 5 * time.Second
-	// StaleReadLimit is how long a read waits for a sync with a working store, such as the listing
-	// of a huge directory, before it is served from the namespace. The sync continues.
+	// StaleReadLimit is how long a read waits for a slow metadata sync, such as the listing of a
+	// huge directory, before it is served from the namespace as it is. The sync continues in the
+	// background.
 	StaleReadLimit = 3 * time.Second
-	// staleLogInterval limits the warnings about such reads.
+	// staleLogInterval is the minimum time between warnings about reads that were served without a
+	// sync.
 	staleLogInterval = 10 * time.Second
 )
 
@@ -76,9 +80,10 @@ func errHung(mount *mounttable.Mount) error {
 		"it does not respond: see 'forebay admin doctor'")
 }
 
-// Try runs f for a caller that can do without the under store. It returns an error early if mount's
-// store hangs, in which case it cancels f, or if limit is positive and has passed, in which case f
-// continues. A store counts as hung while a probe of its root has been pending for hangThreshold.
+// Try runs f, which accesses mount's under store, for a caller that can continue without the
+// result. If the store hangs, Try cancels f and returns an error. If limit is positive and passes
+// first, Try returns an error and lets f continue. A store counts as hung while a Stat of its root
+// has been pending for hangThreshold.
 func (m *Manager) Try(
 	ctx context.Context, mount *mounttable.Mount, limit time.Duration, f func(context.Context) error,
 ) error {
@@ -129,8 +134,8 @@ func (m *Manager) hung(id dfs.MountID) bool {
 	return p != nil && m.Host.Now().Sub(p.began) >= hangThreshold
 }
 
-// probe returns the running probe of mount's store, starting one if necessary. A probe ends when
-// the store responds, even with an error.
+// probe returns the running check of whether mount's store responds, starting one if necessary. The
+// check repeats a Stat of the store's root until the store responds, even with an error.
 func (m *Manager) probe(mount *mounttable.Mount) *probe {
 	m.mu.Lock()
 	p, running := m.probes[mount.ID]

@@ -11,7 +11,8 @@ import (
 
 // Overlap returns a path in the tree at a and one in the tree at b that share files in an under
 // store, or two empty paths. Trees can overlap because a store, or a directory in it, can be
-// mounted more than once. where is Address or AddressWithoutEndpoint.
+// mounted more than once. The last argument maps a mount to its store's location, and is Address or
+// AddressWithoutEndpoint.
 func Overlap(mounts *mounttable.Table, a, b dfs.Path, where func(*mounttable.Mount) string) (inA, inB dfs.Path) {
 	for at, from := range treeAddresses(mounts, a, where) {
 		for other, to := range treeAddresses(mounts, b, where) {
@@ -26,7 +27,8 @@ func Overlap(mounts *mounttable.Table, a, b dfs.Path, where func(*mounttable.Mou
 // Address returns the canonical location of a mount's under store.
 func Address(m *mounttable.Mount) string { return drivers.Location(m.URI, m.Options) }
 
-// AddressWithoutEndpoint is Address without the endpoint, because one server can have several.
+// AddressWithoutEndpoint is like Address, but omits the endpoint. Different endpoints can lead to
+// the same server, so mounts that are equal by this function may be the same store.
 func AddressWithoutEndpoint(m *mounttable.Mount) string { return drivers.Location(m.URI, nil) }
 
 // treeAddresses yields the under-store address of p and of each mount point below it.

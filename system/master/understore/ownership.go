@@ -31,8 +31,9 @@ func (at Location) StoredEntry(ctx context.Context) *ufs.Entry {
 }
 
 // PersistAncestors creates, in a POSIX store, the directories above p that exist only in the
-// namespace. Otherwise the driver would create them as the server's user with mode 0755. at is any
-// location in p's mount, and lock covers p.
+// namespace, with their owners and modes. Otherwise the driver would create them as the server's
+// user with mode 0755. The Location argument can be any location in p's mount, and lock must cover
+// p.
 func (m *Manager) PersistAncestors(ctx context.Context, lock *namespace.PathLock, at Location, p dfs.Path) error {
 	if at.Store == nil || !at.Mount.POSIX || p == at.Mount.Path {
 		return nil
@@ -52,9 +53,9 @@ func (m *Manager) PersistAncestors(ctx context.Context, lock *namespace.PathLock
 	return m.Evaluator.SetDirectoryPersisted(ctx, lock, dir, at.StoredEntry(ctx))
 }
 
-// ApplyAttributes gives the file that Forebay has just written at this location the mode of n and,
-// if the server may chown, its ownership. entry is the file's current entry; the result is its new
-// one.
+// ApplyAttributes sets the mode of the under-store file that Forebay has just written at this
+// location to that of the inode n. It also sets the owner and group, if the server process may
+// chown. It takes the file's current entry in the store and returns the updated entry.
 func (at Location) ApplyAttributes(ctx context.Context, n *inodestore.Inode, entry ufs.Entry) (ufs.Entry, error) {
 	const op = "set attributes in the under store"
 	want := namespace.PlainAttributes(n)
@@ -84,7 +85,7 @@ func (at Location) ApplyAttributes(ctx context.Context, n *inodestore.Inode, ent
 	if err := setter.SetAttr(ctx, at.Rel, &want.Mode, owner, group, nil); err != nil {
 		return entry, dfs.Wrap(err, op, at.Rel)
 	}
-	now, err := at.Store.Stat(ctx, at.Rel) // Some file systems ignore chmod.
+	now, err := at.Store.Stat(ctx, at.Rel) // Read the mode back, because some file systems ignore chmod.
 	entry.Mode = now.Mode
 	return entry, dfs.Wrap(err, op, at.Rel)
 }

@@ -30,8 +30,8 @@ type TreeRemoval struct {
 }
 
 // Check lists the whole tree and returns an error if the removal must be refused, so that a refused
-// removal deletes nothing. dir is the directory's path in the store, stored its entry there, and n
-// its inode or nil.
+// removal deletes nothing. dir is the directory's path in the store, and stored is its entry in the
+// store. n is its inode, or nil if the namespace does not have it.
 func (t *TreeRemoval) Check(ctx context.Context, dir string, n *inodestore.Inode, stored ufs.Entry) error {
 	parent := namespace.AsStored(n, stored)
 	return t.each(ctx, dir, n, func(path string, entry ufs.Entry, child *inodestore.Inode) error {
@@ -68,9 +68,10 @@ func (t *TreeRemoval) Remove(ctx context.Context, dir string, n *inodestore.Inod
 	}
 }
 
-// each calls visit for the store's entries in dir, with the inode of each or nil. It ignores
-// entries that disappear meanwhile. It returns NotEmpty at an unmappable entry and, unless the
-// removal is forced, at one that the namespace does not know although it has listed the directory.
+// each calls visit for every under-store entry in dir, passing the entry's inode or nil. It ignores
+// entries that disappear meanwhile. It returns NotEmpty if an entry's name is not valid in a path.
+// Unless the removal is forced, it also returns NotEmpty if an entry was added to the store after
+// the namespace listed the directory.
 func (t *TreeRemoval) each(
 	ctx context.Context, dir string, n *inodestore.Inode, visit func(string, ufs.Entry, *inodestore.Inode) error,
 ) error {

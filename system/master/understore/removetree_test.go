@@ -161,7 +161,7 @@ func TestRemoveTreeFailsAtEachCall(t *testing.T) {
 			}
 		}
 		if !failed {
-			if n < 13 { // five listings and eight removals
+			if n < 13 { // A complete run makes five listings and eight removals.
 				t.Errorf("only %d calls", n)
 			}
 			return

@@ -10,8 +10,9 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// FindStaged returns the path at which a worker created the staged object name for one of targets.
-// It returns name if the object is not found, which the caller's next request then reports.
+// FindStaged returns the under-store path of a temporary (staged) object with the given name, which
+// a worker wrote for one of the target paths. If the object is not found, it returns name, and the
+// caller's next request to the store reports the error.
 func (at Location) FindStaged(ctx context.Context, name string, targets ...string) string {
 	if at.Mount == nil || !at.Mount.POSIX {
 		return name
@@ -26,9 +27,9 @@ func (at Location) FindStaged(ctx context.Context, name string, targets ...strin
 	return name
 }
 
-// RenameStaged moves a staged object to the path of n, where the store had an object with the
-// fingerprint replaces, or nothing. If n is unpublished, it returns AlreadyExists instead of
-// replacing anything.
+// RenameStaged moves a temporary (staged) object to the under-store path of the file n. replaces is
+// the fingerprint of the object that is expected at that path, or empty. If n has never been
+// written to that path, RenameStaged returns AlreadyExists instead of replacing an object.
 func (m *Manager) RenameStaged(
 	ctx context.Context, lock *namespace.PathLock, at Location, staged string, n *inodestore.Inode, replaces string,
 ) error {

@@ -37,8 +37,8 @@ func (m *Manager) MayHideEntry(p dfs.Path) bool {
 	return err == nil && n == nil
 }
 
-// Discover is LoadIfUnknown for a path that is about to be created. It does not trust even a recent
-// listing of the parent.
+// Discover loads p from the under store before p is created, in case another program has created it
+// there. Unlike LoadIfUnknown, it does not trust even a recent listing of the parent.
 func (m *Manager) Discover(ctx context.Context, p dfs.Path) error {
 	if !m.Known(p) {
 		return m.Syncer.Path(ctx, p)
@@ -54,10 +54,10 @@ func (m *Manager) Discover(ctx context.Context, p dfs.Path) error {
 	return nil
 }
 
-// SyncIfReachable syncs p if the under store's entry at probe, which is p or an ancestor, differs
-// from the namespace's. It gives up silently if the store fails or hangs, because asynchronous
-// writes must continue during an outage. The conditional write that follows still protects other
-// programs' entries.
+// SyncIfReachable syncs p if the under store and the namespace differ at the path probe, which is p
+// or an ancestor of p. It gives up silently if the store fails or hangs, because asynchronous
+// writes must continue during an outage. Skipping the sync is safe, because the later write to the
+// store is conditional and does not replace another program's entry.
 func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) {
 	mount, _ := m.State.Mounts().Resolve(probe)
 	if mount == nil {
@@ -81,11 +81,13 @@ func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) {
 	})
 }
 
-// SyncNow compares p, or its children, with the under store. With interval 0 it does not share a
-// comparison that is already running, which may have missed a change that the reader knows about.
+// SyncNow compares p, or its children, with the under store. If the sync interval is 0, it does not
+// share a sync that is already running, because that sync may have missed a change that the reader
+// knows about.
 func (m *Manager) SyncNow(ctx context.Context, p dfs.Path, children bool, every time.Duration) error {
-	// Ancestors follow the mount's interval, or a job's walk would compare them once per entry. If
-	// that fails, the known owners and modes apply, as in an outage.
+	// Sync the ancestors at the mount's interval, not the request's. Otherwise a job that walks a
+	// tree would sync them once per entry. If this fails, the known owners and modes apply, as in
+	// an outage.
 	if mount, _ := m.State.Mounts().Resolve(p); mount != nil {
 		_ = m.Syncer.Ancestors(ctx, p, children, mount.SyncInterval)
 	}
@@ -129,8 +131,8 @@ func (m *Manager) LoadIfUnknown(ctx context.Context, p dfs.Path) error {
 
 // RefreshBeforeUnlink compares the entry at p with the under store before r removes, moves or
 // replaces it, so that conditions and permission checks apply to what the store has now. In an
-// object store, where this costs a request, it does so only for conditional requests and
-// unpersisted overwrites.
+// object store the comparison costs an extra request, so there it is made only for conditional
+// requests and for overwrites that are not persisted yet.
 func (m *Manager) RefreshBeforeUnlink(ctx context.Context, r *namespace.Request, p dfs.Path) error {
 	n, _, _, _ := m.State.Peek(p)
 	mount, _ := m.State.Mounts().Resolve(p)
@@ -149,8 +151,9 @@ func (m *Manager) RefreshBeforeUnlink(ctx context.Context, r *namespace.Request,
 	return nil
 }
 
-// RefreshAncestors updates the owners and modes of the directories above p from a POSIX store,
-// unless r's user is exempt from them. During an outage it gives up, and the known ones apply.
+// RefreshAncestors updates the owners and modes of the directories above p from a POSIX store, for
+// the permission checks of r. It does nothing for the superuser. During an outage it gives up, and
+// the owners and modes in the namespace apply.
 func (m *Manager) RefreshAncestors(ctx context.Context, r *namespace.Request, p dfs.Path) {
 	mount, _ := m.State.Mounts().Resolve(p)
 	if mount != nil && mount.POSIX && mount.SyncInterval >= 0 && !r.Identity.Superuser(m.Superuser) {
@@ -160,8 +163,9 @@ func (m *Manager) RefreshAncestors(ctx context.Context, r *namespace.Request, p 
 	}
 }
 
-// disownSuperseded marks the unpersisted overwrite at p as unpublished if another program has
-// written the object since. Removing or renaming the file then leaves that object alone.
+// disownSuperseded handles a file at p that was overwritten in the cache and is not persisted yet.
+// If another program has since written the under-store object at p, it records that the object no
+// longer belongs to the file. Removing or renaming the file then leaves that object alone.
 func (m *Manager) disownSuperseded(ctx context.Context, p dfs.Path) error {
 	lock, err := m.Evaluator.LockPaths(ctx, p)
 	if err != nil {

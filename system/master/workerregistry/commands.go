@@ -18,8 +18,8 @@ const commandsPerHeartbeat = 2_000
 // tens of microseconds.
 const maxHeartbeats = 1_000
 
-// HeartbeatInterval returns the interval that keeps all workers together within maxHeartbeats,
-// capped at a sixth of the loss timeout.
+// HeartbeatInterval returns the interval that keeps all workers together within maxHeartbeats per
+// second. It is at most a sixth of the time after which a silent worker is declared lost.
 func (r *Registry) HeartbeatInterval() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -34,7 +34,8 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 	defer r.mu.Unlock()
 	w := r.leased(dfs.WorkerID(req.Worker), req.Lease)
 	if w == nil || w.overflow || req.Started != w.info.Started {
-		// Compare start times too, because each master numbers its leases from 1.
+		// The process start time is compared too, because each master numbers its leases from 1, so
+		// a lease from another master could match.
 		return nil, false
 	}
 	w.markAlive(now)
@@ -73,8 +74,9 @@ func (r *Registry) Enqueue(id dfs.WorkerID, c *proto.WorkerCommand) {
 	w.commands = append(w.commands, c)
 }
 
-// Backlogged reports whether a worker's queue is at least half full. Bulk operations should then
-// wait, because after an overflow, registration does not restore commands to free or pin replicas.
+// Backlogged reports whether a worker's command queue is at least half full. Bulk operations should
+// then wait. If the queue overflowed, its FREE and PIN commands would be lost, and registering
+// again does not restore those.
 func (r *Registry) Backlogged(id dfs.WorkerID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -14,9 +14,10 @@ type DecommissionStatus struct {
 	WritesStopped bool
 }
 
-// SetDecommissioning replaces the set of decommissioning workers. Workers learn their state from
-// every heartbeat response, so it survives their restarts, and clients learn it from the placement.
-// A worker that is removed from the set and added again must report WritesStopped again.
+// SetDecommissioning replaces the set of decommissioning workers. Every heartbeat response carries
+// a worker's state, so a restarted worker learns it again. Clients learn it from the worker list
+// that they poll. A worker that is removed from the set and added again must report WritesStopped
+// again.
 func (r *Registry) SetDecommissioning(ids []dfs.WorkerID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

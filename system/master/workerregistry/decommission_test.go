@@ -10,9 +10,9 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestDecommissioning checks that a decommissioning worker is notified and marked in the placement,
-// that WritesStopped counts only if reported afterwards, and that membership changes advance the
-// generation.
+// TestDecommissioning checks that a decommissioning worker is notified and marked in the worker
+// list for clients. It also checks that WritesStopped counts only if the worker reports it after
+// decommissioning began, and that membership changes advance the generation number.
 func TestDecommissioning(t *testing.T) {
 	r, now := New(10*time.Second), time.Unix(1000, 0)
 	join := func(id string) uint64 {

@@ -26,7 +26,8 @@ type placement struct {
 	encoded []byte
 }
 
-// updatePlacement updates the placement hash after a worker has changed. The caller must hold r.mu.
+// updatePlacement updates the hash of the list of live workers, which serves as the list's version,
+// after w has changed. The caller must hold r.mu.
 func (r *Registry) updatePlacement(w *worker) {
 	now := uint64(0)
 	if w.live {
@@ -72,7 +73,8 @@ func capacity(info *proto.WorkerInfo) (total int64) {
 	return total
 }
 
-// Version returns the current version of the placement, which is never 0.
+// Version returns the current version of the placement, the list of live workers that clients poll.
+// It is never 0.
 func (r *Registry) Version() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -81,7 +83,8 @@ func (r *Registry) Version() uint64 {
 
 func (r *Registry) versionLocked() uint64 { return max(r.placementHash, 1) }
 
-// Placement returns the encoded placement and its version. The caller must not modify the bytes.
+// Placement returns the encoded list of live workers from which clients choose workers for blocks,
+// and the list's version. The caller must not modify the bytes.
 func (r *Registry) Placement() (version uint64, encoded []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

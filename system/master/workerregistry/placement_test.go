@@ -82,8 +82,8 @@ func TestPlacement(t *testing.T) {
 	for _, w := range []*proto.WorkerInfo{info("old", 5), info("z", 1)} {
 		b.Touch(dfs.WorkerID(w.Id), b.Begin(w, now.Add(-time.Hour)), now.Add(-time.Hour))
 	}
-	b.Expire(now)                                     // both are lost
-	for _, id := range []string{"z", "x", "x", "y"} { // one registers twice
+	b.Expire(now)                                     // This declares both workers lost.
+	for _, id := range []string{"z", "x", "x", "y"} { // Worker x registers twice.
 		b.Begin(info(id, 100), now)
 	}
 	version, encoded := a.Placement()

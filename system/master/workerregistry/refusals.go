@@ -13,8 +13,8 @@ import (
 const (
 	// maxRefusals limits the number of recorded refusals.
 	maxRefusals = 256
-	// refusalLifetime is how long a refusal is reported. A refused worker retries about once a
-	// second.
+	// refusalLifetime is how long the leader's report mentions a worker that was refused admission.
+	// A refused worker retries about once a second, which renews the entry.
 	refusalLifetime = 10 * time.Second
 )
 
@@ -25,7 +25,8 @@ type refusal struct {
 
 // CheckDuplicate returns an error if another process that is still sending heartbeats is registered
 // under info's ID. The registered process keeps the ID until it has been silent for a third of the
-// loss timeout. A later process at the same address is a restart, and is admitted at once.
+// time after which a worker is declared lost. A later process at the same address is a restart, and
+// is admitted at once.
 func (r *Registry) CheckDuplicate(info *proto.WorkerInfo, now time.Time) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -18,16 +18,17 @@ const forgetAfter = 24 * time.Hour
 
 // worker is the state of one worker ID.
 //
-// Only the last lease returned by Begin is valid, and 0 is never valid. A worker that is unknown,
-// lost or has overflowed its queue must register again, which reconciles its state, so commands can
-// be dropped safely. complete is true only from the last batch of a registration until the lease
-// ends.
+// A lease is a number that identifies one registration. Only the last lease returned by Begin is
+// valid, and 0 is never valid. A worker that is unknown, lost or has overflowed its command queue
+// must register again. Registering reconciles its state, so its commands can be dropped safely.
+// complete is true only from the last batch of a registration until the lease ends.
 type worker struct {
-	info          *proto.WorkerInfo
-	lease         uint64
-	lastSeen      time.Time
-	live          bool
-	waiting       bool // the registration is queued; its open stream shows that the worker is alive
+	info     *proto.WorkerInfo
+	lease    uint64
+	lastSeen time.Time
+	live     bool
+	// The registration waits for others to finish; its open stream shows that the worker is alive.
+	waiting       bool
 	complete      bool // the full block report has arrived
 	commands      []*proto.WorkerCommand
 	sent          int    // commands included in the last response
@@ -78,9 +79,9 @@ func (r *Registry) Begin(info *proto.WorkerInfo, now time.Time) uint64 {
 	return w.lease
 }
 
-// Supersede makes the next Expire remove every other live worker at address, and reports whether
-// there was one. Such a worker must have stopped. Until it is removed, one machine could count as
-// two replicas.
+// Supersede is called when worker id registers at address. It makes the next Expire declare every
+// other live worker at that address lost, and reports whether there was one. Such a worker must
+// have stopped, and until it is removed, one machine could count as two replicas.
 func (r *Registry) Supersede(id dfs.WorkerID, address string, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

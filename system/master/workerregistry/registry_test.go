@@ -228,7 +228,7 @@ func TestRegistryAgainstModel(t *testing.T) {
 		for step := range 2000 {
 			id := []string{"a", "b", "c"}[rng.IntN(3)]
 			w, state := dfs.WorkerID(id), model[id]
-			lease := uint64(rng.IntN(3)) // usually invalid
+			lease := uint64(rng.IntN(3)) // This random lease is usually invalid.
 			if state != nil && rng.IntN(4) > 0 {
 				lease = state.lease
 			}

@@ -26,7 +26,7 @@ func testReopen(t *testing.T, d Driver) {
 	wantIndexes(t, s, 10, 10)
 	put(t, s, 11, b)
 	wantIndexes(t, s, 11, 10)
-	must(t, s.Close()) // flushes
+	must(t, s.Close()) // Close flushes the store.
 	s = open(t, d, h)
 	defer func() { must(t, s.Close()) }()
 	wantIndexes(t, s, 11, 11)
@@ -133,8 +133,9 @@ func testCheckpoint(t *testing.T, d Driver) {
 	must(t, s.Close())
 }
 
-// testCrashAfterReplace checks that Replace is durable when it returns. If a newer old state came
-// back, the journal would skip entries as already applied.
+// testCrashAfterReplace checks that Replace is durable when it returns. If a crash brought back the
+// replaced state, and that state had a higher applied index, the journal would wrongly skip entries
+// as already applied.
 func testCrashAfterReplace(t *testing.T, d Driver) {
 	h, fs := newDisk(t)
 	s := open(t, d, h)
@@ -179,7 +180,8 @@ func testReplaceRefuses(t *testing.T, d Driver) {
 func testConcurrent(t *testing.T, d Driver) {
 	s := fresh(t, d)
 	const keys, rounds, readers = 8, 3000, 4
-	var done [keys]atomic.Int64 // the minimum length of each key's inode
+	// The last applied length of each key's inode, which readers must see or exceed.
+	var done [keys]atomic.Int64
 	name := func(i int) string { return fmt.Sprintf("k%d", i) }
 	var stop atomic.Bool
 	var wg sync.WaitGroup

@@ -65,7 +65,7 @@ func testList(t *testing.T, d Driver) {
 	s := fresh(t, d)
 	var want []string
 	apply(t, s, 1, func(b inodestore.Batch) {
-		for i := range 1000 { // several chunks for any driver
+		for i := range 1000 { // Use enough entries that a driver must scan in several chunks.
 			name := fmt.Sprintf("f%04d", i)
 			want = append(want, name)
 			b.PutInode(File(5, dfs.InodeID(100+i), name))
