@@ -141,7 +141,7 @@ func (n *Net) reset(dead *Node) {
 			from, to = to, from
 		}
 		x.c2s.closed, x.s2c.closed = true, true
-		tell := func() {
+		notify := func() {
 			if x.closed {
 				return
 			}
@@ -153,9 +153,9 @@ func (n *Net) reset(dead *Node) {
 			}
 		}
 		if n.isCut(from, to) {
-			n.w.Sched.After(keepaliveTimeout, tell)
+			n.w.Sched.After(keepaliveTimeout, notify)
 			continue
 		}
-		n.w.Sched.After(time.Duration(n.latency(from, to)), tell)
+		n.w.Sched.After(time.Duration(n.latency(from, to)), notify)
 	}
 }

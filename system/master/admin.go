@@ -210,8 +210,8 @@ func (m *Master) Upgrade(ctx context.Context, req *proto.UpgradeRequest) (*proto
 	}
 	answer := &proto.UpgradeResponse{From: uint32(m.state.Version()), To: uint32(namespace.LatestVersion)}
 	for _, member := range members {
-		switch latest, heard := req.LatestVersions[member.ID]; {
-		case !heard:
+		switch latest, reported := req.LatestVersions[member.ID]; {
+		case !reported:
 			return nil, rpc.ToStatus(dfs.Errorf(dfs.Unavailable, op, "",
 				"master %s did not respond: list all masters with -m, and start this one or remove it from "+
 					"the cluster", member.ID))

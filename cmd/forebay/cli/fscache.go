@@ -134,15 +134,15 @@ store. Files that are created later do not inherit the setting.`,
 			"/models/current   # no limit",
 	}
 	f := cmd.Flags()
-	least := f.Int32("min", 0, "minimum `number` of replicas; 0 allows the file to be uncached")
-	most := f.Int32("max", 0, "maximum `number` of replicas; 0 means no limit")
+	minReplicas := f.Int32("min", 0, "minimum `number` of replicas; 0 allows the file to be uncached")
+	maxReplicas := f.Int32("max", 0, "maximum `number` of replicas; 0 means no limit")
 	f.BoolVarP(&set.Recursive, "recursive", "R", false, "apply to everything below directories")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if f.Changed("min") {
-			set.ReplicationMin = least
+			set.ReplicationMin = minReplicas
 		}
 		if f.Changed("max") {
-			set.ReplicationMax = most
+			set.ReplicationMax = maxReplicas
 		}
 		if set.ReplicationMin == nil && set.ReplicationMax == nil {
 			return dfs.Errorf(dfs.InvalidArgument, "set replication", "", "give --min, --max or both")

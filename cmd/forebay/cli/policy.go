@@ -271,11 +271,11 @@ names one policy, and says whether it matches the file and why.`,
 				return dfs.Errorf(dfs.IsDirectory, "explain policies of", string(path),
 					"policies apply to files: name a file in the directory")
 			}
-			way, err := jobclient.For(c).Archived(ctx, s, client.WithAccess())
+			chain, err := jobclient.For(c).Archived(ctx, s, client.WithAccess())
 			if err != nil {
 				return err
 			}
-			s = job.PolicyStatus(s, way)
+			s = job.PolicyStatus(s, chain)
 			set, err := admin.For(c).Policies(ctx)
 			if err != nil {
 				return err

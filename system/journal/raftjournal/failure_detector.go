@@ -183,11 +183,11 @@ func (v *failureDetector) suspectsLeader() (leader raft.ServerID, term uint64, s
 		return leader, term, false
 	}
 	v.mu.Lock()
-	departed, awake := v.exit, v.resumedAt
+	exit, resumed := v.exit, v.resumedAt
 	v.mu.Unlock()
 	contact := v.lastContact()
-	silent := min(time.Since(contact), time.Since(awake)) > v.silenceTimeout()
-	return leader, term, silent || departed.leader == leader && departed.term == term && !contact.After(departed.at)
+	silent := min(time.Since(contact), time.Since(resumed)) > v.silenceTimeout()
+	return leader, term, silent || exit.leader == leader && exit.term == term && !contact.After(exit.at)
 }
 
 // maybeCampaign waits for this member's turn and starts an election if a majority agrees that

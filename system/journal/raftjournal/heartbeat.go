@@ -48,13 +48,13 @@ func (v *failureDetector) follows(request *raft.AppendEntriesRequest) bool {
 // lastContact returns when the last message from the leader arrived, including heartbeats that Raft
 // did not see.
 func (v *failureDetector) lastContact() time.Time {
-	heard := v.raft.LastContact()
+	contact := v.raft.LastContact()
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.lastHeartbeat.After(heard) {
+	if v.lastHeartbeat.After(contact) {
 		return v.lastHeartbeat
 	}
-	return heard
+	return contact
 }
 
 // A candidate and a voter each sync three times per vote, and respond to nothing meanwhile. With a

@@ -52,15 +52,15 @@ func (s *logStore) markLearner(initialMembers int, begin uint64) error {
 // transportFor returns the transport for Raft, wrapped in a learner if necessary, and the channel
 // of incoming RPCs that the failure detector must forward to Raft.
 func (j *Journal) transportFor(stable *stableStore) (t raft.Transport, received <-chan raft.RPC, err error) {
-	proving := memberTransport{
+	transport := memberTransport{
 		resumingTransport{j.transport, j.fs, new(sync.Map)}, j.checks, j.detector,
 		&catchUpLimiter{host: j.host, ctx: j.ctx, appended: &j.log.appended},
 	}
 	mark, err := stable.GetUint64(learnerKey)
 	if err != nil || mark == 0 {
-		return proving, j.transport.Consumer(), err
+		return transport, j.transport.Consumer(), err
 	}
-	n := &learner{memberTransport: proving, journal: j, stable: stable, begin: mark - 1, rpcs: make(chan raft.RPC)}
+	n := &learner{memberTransport: transport, journal: j, stable: stable, begin: mark - 1, rpcs: make(chan raft.RPC)}
 	j.host.Go("journal learner", n.listen)
 	return n, n.rpcs, nil
 }

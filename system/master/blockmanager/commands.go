@@ -94,15 +94,15 @@ const maxUnreportedBlocks = 64
 // evict such blocks, and would otherwise keep them until they register again. The version's length
 // is unknown, so FreeUnfinished probes the block map for consecutive block indexes from 0.
 func (m *Manager) FreeUnfinished(f dfs.FileVersion) {
-	var told []dfs.WorkerID
+	var notified []dfs.WorkerID
 	for index, missing := uint32(0), 0; missing < maxUnreportedBlocks && index < namespace.MaxFileBlocks; index++ {
 		holders := m.Map.Locate(dfs.BlockID{File: f, Index: index})
 		if missing++; len(holders) > 0 {
 			missing = 0
 		}
 		for _, w := range holders {
-			if !slices.Contains(told, w) {
-				told = append(told, w)
+			if !slices.Contains(notified, w) {
+				notified = append(notified, w)
 				m.Workers.Enqueue(w,
 					&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(f.Inode), Version: f.Version})
 			}

@@ -43,7 +43,7 @@ func (m *Manager) SetDecommissioning(all []*proto.DecommissioningWorker) {
 // workers passed in leaving, because the registry may have forgotten a dead worker. It fails if any
 // name is unknown.
 func (m *Manager) FindWorkers(
-	op string, names []string, leaving []*proto.DecommissioningWorker,
+	op string, names []string, decommissioning []*proto.DecommissioningWorker,
 ) (found []*proto.DecommissioningWorker, err error) {
 	known := m.Workers.List()
 	absent, err := m.absentWorkers(known)
@@ -60,10 +60,10 @@ func (m *Manager) FindWorkers(
 			return w.Id == name || w.Address == name
 		}); i >= 0 {
 			one = &proto.DecommissioningWorker{Id: known[i].Id, Address: known[i].Address}
-		} else if i := slices.IndexFunc(leaving, func(w *proto.DecommissioningWorker) bool {
+		} else if i := slices.IndexFunc(decommissioning, func(w *proto.DecommissioningWorker) bool {
 			return w.Id == name || w.Address == name
 		}); i >= 0 {
-			one = leaving[i]
+			one = decommissioning[i]
 		} else {
 			return nil, dfs.Errorf(dfs.NotFound, op, name, "no worker has this ID or address: see 'forebay worker ls'")
 		}

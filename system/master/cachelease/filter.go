@@ -35,10 +35,10 @@ func filterDentry(dir dfs.InodeID) Dentry { return Dentry{Parent: dir} }
 
 // GrantNames grants a lease on the name filter of dir, and reports whether it did. The caller must
 // hold the state machine's lock, and must have granted a lease on dir itself.
-func (t *Table) GrantNames(watch, id uint64, dir dfs.InodeID, names *dfs.NameFilter) bool {
+func (t *Table) GrantNames(streamID, id uint64, dir dfs.InodeID, names *dfs.NameFilter) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	w := t.streams[watch]
+	w := t.streams[streamID]
 	if w == nil || w.closed || w.flush != 0 || t.filters[id] != nil { // A known ID means a duplicate request.
 		return false
 	}

@@ -67,10 +67,10 @@ func (t *Table) HasStream(session dfs.SessionID) bool {
 }
 
 // Leased reports whether a stream is open in this epoch and has a lease.
-func (t *Table) Leased(watch uint64) bool {
+func (t *Table) Leased(streamID uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	w := t.streams[watch]
+	w := t.streams[streamID]
 	return w != nil && !w.closed && w.leases > 0
 }
 
@@ -86,7 +86,8 @@ func (w *Stream) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 			if w.t.ended {
 				return nil, errEnded
 			}
-			return nil, dfs.Errorf(dfs.DeadlineExceeded, "watch", "", "the callback stream has ended: open a new one")
+			return nil, dfs.Errorf(dfs.DeadlineExceeded, "callback", "",
+				"the callback stream has ended: open a new one")
 		}
 		if wake.IsSet() {
 			out := w.out

@@ -137,7 +137,7 @@ func (t *Table) InvalidatingTrees() bool { return t.trees.Load() != 0 }
 func (t *Table) Crowded() bool { return t.busy.Load() > maxGrants/2 }
 
 // Len returns the number of grants and streams.
-func (t *Table) Len() (grants, watches int) {
+func (t *Table) Len() (grants, streamCount int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.grants, len(t.streams)
@@ -146,24 +146,24 @@ func (t *Table) Len() (grants, watches int) {
 // Grant grants a stream cache leases on all dentries from the root to p, which the caller passes in
 // way, and reports whether it did. dir is true if p is a directory. The caller must have held the
 // state machine's lock since it read the status of p.
-func (t *Table) Grant(watch uint64, p dfs.Path, way []Dentry, dir bool) bool {
+func (t *Table) Grant(streamID uint64, p dfs.Path, dentries []Dentry, dir bool) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	w := t.streams[watch]
+	w := t.streams[streamID]
 	if w == nil || w.closed || w.flush != 0 {
 		return false
 	}
 	// When the table is full, refuse new grants for a while before invalidating the client's whole
 	// cache. Otherwise a working set just above the limit would be flushed constantly.
-	full := len(w.held)+len(way) > maxPerStream || t.grants+len(way) > maxGrants
-	if full && slices.ContainsFunc(way, func(at Dentry) bool { return w.held[at] == nil }) {
+	full := len(w.held)+len(dentries) > maxPerStream || t.grants+len(dentries) > maxGrants
+	if full && slices.ContainsFunc(dentries, func(at Dentry) bool { return w.held[at] == nil }) {
 		if w.refused++; w.refused >= maxRefused {
 			w.flushLocked()
 		}
 		return false
 	}
 	end := 1 // p[:end] is the path of the current dentry
-	for i, place := range way {
+	for i, place := range dentries {
 		if i > 0 {
 			if i > 1 {
 				end++
@@ -177,17 +177,17 @@ func (t *Table) Grant(watch uint64, p dfs.Path, way []Dentry, dir bool) bool {
 			known = &grant{stream: w, dentry: place}
 			t.addLocked(known)
 		}
-		known.path, known.tree = string(p[:end]), dir || i < len(way)-1
-		known.shown = known.shown || i == len(way)-1
+		known.path, known.tree = string(p[:end]), dir || i < len(dentries)-1
+		known.shown = known.shown || i == len(dentries)-1
 	}
 	return true
 }
 
 // GrantTimes extends a lease that was just granted on a directory to cover its times.
-func (t *Table) GrantTimes(watch uint64, at Dentry) {
+func (t *Table) GrantTimes(streamID uint64, at Dentry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if w := t.streams[watch]; w != nil && w.held[at] != nil {
+	if w := t.streams[streamID]; w != nil && w.held[at] != nil {
 		w.held[at].timed = true
 	}
 }
@@ -372,13 +372,13 @@ func (r Invalidations) Wait(ctx context.Context) error {
 	return nil
 }
 
-var errEnded = dfs.Errorf(dfs.NotLeader, "watch", "", "this master is no longer the leader: retry at the leader")
+var errEnded = dfs.Errorf(dfs.NotLeader, "callback", "", "this master is no longer the leader: retry at the leader")
 
 // At returns the pending invalidations of the given dentries. If the directory ID below is not 0,
 // it also returns those of all entries in that directory.
-func (t *Table) At(places []Dentry, below dfs.InodeID) Invalidations {
+func (t *Table) At(dentries []Dentry, below dfs.InodeID) Invalidations {
 	return t.find(func(r *invalidation) bool {
-		return r.all || slices.ContainsFunc(places, func(at Dentry) bool { return t.blocksLocked(r, at) }) ||
+		return r.all || slices.ContainsFunc(dentries, func(at Dentry) bool { return t.blocksLocked(r, at) }) ||
 			below != 0 && slices.ContainsFunc(r.dentries, func(at Dentry) bool { return at.Parent == below })
 	})
 }

@@ -57,8 +57,8 @@ func (s *Service) ServeMany(stream CallbackStream) error {
 	}
 	defer c.close()
 	ends := host.NewQueue[error](h, 1) // holds the first error
-	h.Go("watch-requests", func() { ends.TrySend(c.receive(ctx, stream)); cancel() })
-	h.Go("watch-pings", func() { ends.TrySend(c.renew(ctx)); cancel() })
+	h.Go("callback-requests", func() { ends.TrySend(c.receive(ctx, stream)); cancel() })
+	h.Go("callback-pings", func() { ends.TrySend(c.renew(ctx)); cancel() })
 	ends.TrySend(c.send(ctx, stream))
 	err, _ := ends.TryRecv()
 	return err
@@ -86,7 +86,7 @@ func (c *multiplexer) handle(ctx context.Context, r *proto.CallbackRequest) erro
 	switch {
 	case c.open == nil, ch == nil && r.Session == 0: // The channel has ended.
 	case ch == nil && len(c.open) >= maxChannels:
-		return dfs.Errorf(dfs.ResourceExhausted, "watch", "",
+		return dfs.Errorf(dfs.ResourceExhausted, "callback", "",
 			"the connection already has %d callback streams: share it among fewer clients", maxChannels)
 	case ch == nil:
 		ctx, cancel := c.service.Host.WithCancel(ctx)

@@ -63,7 +63,7 @@ func (s *Service) Serve(stream CallbackStream) error {
 		return err
 	}
 	defer s.closeStream(w)
-	s.Host.Go("watch-requests", func() {
+	s.Host.Go("callback-requests", func() {
 		s.receive(ctx, stream, w)
 		w.Close()
 	})
@@ -102,7 +102,7 @@ func (s *Service) openStream(ctx context.Context, id dfs.SessionID) (*cachelease
 // closeStream closes a callback stream. Once the stream's lease has expired, a background goroutine
 // clears the journal's record that the session is caching.
 func (s *Service) closeStream(w *cachelease.Stream) {
-	s.Go("end-watch", func() {
+	s.Go("end-callback-stream", func() {
 		w.Close()
 		if w.WaitRemoved(s.Ctx) == nil {
 			// If this fails, the stale record only delays the next failover by StreamLease.
@@ -147,15 +147,15 @@ func (s *Service) Grant(r inodestore.Reader, op *proto.GetStatus, p dfs.Path, n 
 	if rest <= 0 {
 		return 0
 	}
-	way, err := namespace.Dentries(r, p)
-	if err != nil || !s.Table.Grant(op.StreamId, p, way, n.IsDir()) {
+	dentries, err := namespace.Dentries(r, p)
+	if err != nil || !s.Table.Grant(op.StreamId, p, dentries, n.IsDir()) {
 		return 0
 	}
 	if n.IsDir() {
 		if s.Host.Now().Sub(namespace.EntriesChanged(r, n)).Abs() < busyDirectory {
 			return min(rest, busyDirectoryTTL)
 		}
-		s.Table.GrantTimes(op.StreamId, way[len(way)-1])
+		s.Table.GrantTimes(op.StreamId, dentries[len(dentries)-1])
 	}
 	return rest
 }
@@ -198,8 +198,8 @@ func (s *Service) GrantNames(
 	if err != nil || count > maxFilteredNames {
 		return
 	}
-	way, err := namespace.Dentries(r, parent)
-	if err == nil && s.Table.Grant(op.StreamId, parent, way, true) &&
+	dentries, err := namespace.Dentries(r, parent)
+	if err == nil && s.Table.Grant(op.StreamId, parent, dentries, true) &&
 		s.Table.GrantNames(op.StreamId, op.Filter, dir.ID, names) {
 		res.Names, res.LeaseNs = names[:], int64(rest)
 	}
@@ -226,22 +226,22 @@ func (s *Service) Pending(r inodestore.Reader, read Read) cachelease.Invalidatio
 	if read.Children && s.State.HasHardLinks() { // The entries can be links to files anywhere.
 		return s.Table.All()
 	}
-	way, err := namespace.Dentries(r, p)
+	dentries, err := namespace.Dentries(r, p)
 	below := dfs.InodeID(0)
 	if err == nil && read.Siblings {
-		below = way[len(way)-1].Parent
+		below = dentries[len(dentries)-1].Parent
 	}
 	if err == nil && s.State.HasHardLinks() {
-		way, err = s.State.AppendPrimaryDentries(r, way)
+		dentries, err = s.State.AppendPrimaryDentries(r, dentries)
 	}
 	if err != nil {
 		return s.Table.All()
 	}
 	if read.Children {
-		last := way[len(way)-1]
+		last := dentries[len(dentries)-1]
 		if n, err := r.Child(last.Parent, last.Name); err == nil && n != nil {
 			below = n.ID
 		}
 	}
-	return s.Table.At(way, below)
+	return s.Table.At(dentries, below)
 }

@@ -60,13 +60,13 @@ func (e *Epoch) RequestFor(who *proto.Identity) *namespace.Request {
 // Authorize returns the inode at p if the requester has the given permissions on it. It also
 // returns the inode's own path, which differs from p if p is an additional hard link.
 func (e *Epoch) Authorize(
-	who *namespace.Request, rights uint32, op string, p dfs.Path,
+	who *namespace.Request, want uint32, op string, p dfs.Path,
 ) (n *inodestore.Inode, at dfs.Path, err error) {
 	err = e.State.View(func(r inodestore.Reader) error {
 		if n, at, err = e.State.Status(r, who, p); err != nil {
 			return err
 		}
-		return namespace.CheckAccess(who, n, rights, op, p)
+		return namespace.CheckAccess(who, n, want, op, p)
 	})
 	return n, at, err
 }

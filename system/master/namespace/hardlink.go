@@ -24,8 +24,8 @@ import (
 
 // Internal attributes of hard links. Clients can neither see nor set them.
 const (
-	linkXattr      = "forebay.alias"   // on a secondary link: the file's ID
-	linkCountXattr = "forebay.aliases" // on a file: the number of its secondary links
+	linkXattr      = "forebay.inode"   // on a secondary link: the file's ID
+	linkCountXattr = "forebay.linkcnt" // on a file: the number of its secondary links
 )
 
 // maxSecondaryLinks limits the additional hard links of a file, because choosing a new primary link
@@ -499,17 +499,17 @@ func pathByID(r inodestore.Reader, id dfs.InodeID) (dfs.Path, error) {
 // appends the dentries of the file's primary link, because changes to the file are recorded there.
 // Call it inside View.
 func (m *StateMachine) AppendPrimaryDentries(
-	r inodestore.Reader, way []cachelease.Dentry,
+	r inodestore.Reader, dentries []cachelease.Dentry,
 ) ([]cachelease.Dentry, error) {
-	last := way[len(way)-1]
+	last := dentries[len(dentries)-1]
 	n, err := r.Child(last.Parent, last.Name)
 	if err != nil || n == nil || linkedFile(n) == 0 {
-		return way, err
+		return dentries, err
 	}
 	file, at := m.Resolve(r, n, "")
 	if file == nil {
-		return way, nil
+		return dentries, nil
 	}
 	rest, err := Dentries(r, at)
-	return append(way, rest...), err
+	return append(dentries, rest...), err
 }

@@ -96,30 +96,30 @@ func (t *Proposal) awaitInvalidations(ctx context.Context) error {
 // Dentries returns the directory entries that p resolves through, from the root down to p or to the
 // first missing name.
 func Dentries(r inodestore.Reader, p dfs.Path) ([]cachelease.Dentry, error) {
-	way := make([]cachelease.Dentry, 1, 8)
+	dentries := make([]cachelease.Dentry, 1, 8)
 	names := strings.Split(strings.Trim(string(p), "/"), "/")
 	if names[0] == "" {
-		return way, nil
+		return dentries, nil
 	}
 	parent := dfs.RootID
 	for i, name := range names {
-		way = append(way, cachelease.Dentry{Parent: parent, Name: name})
+		dentries = append(dentries, cachelease.Dentry{Parent: parent, Name: name})
 		if i == len(names)-1 {
 			break
 		}
 		n, err := r.Child(parent, name)
 		if err != nil || n == nil {
-			return way, err
+			return dentries, err
 		}
 		parent = n.ID
 	}
-	return slices.Clip(way), nil
+	return slices.Clip(dentries), nil
 }
 
 // metaCaching, followed by a session ID, is the key of a record that marks the session as possibly
 // holding cache leases. The next leader waits for such sessions to reconnect or for their leases to
 // expire.
-const metaCaching = "watched/"
+const metaCaching = "caching/"
 
 func cachingKey(id dfs.SessionID) []byte { return append([]byte(metaCaching), idKey(uint64(id))...) }
 

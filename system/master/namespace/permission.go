@@ -57,12 +57,12 @@ func checkAccess(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.
 	if allowed(r, n, want) {
 		return nil
 	}
-	words := map[uint32]string{
+	descriptions := map[uint32]string{
 		permRead: "read", permWrite: "write to", permWrite | permExecute: "change entries of", permExecute: "search",
 		permRead | permExecute: "list",
 	}
 	return dfs.Errorf(dfs.PermissionDenied, op, string(p), "user %q may not %s %q (mode %04o, owner %s:%s)",
-		r.Identity.User, words[want], nameOf(n), n.Mode, n.Owner, n.Group)
+		r.Identity.User, descriptions[want], nameOf(n), n.Mode, n.Owner, n.Group)
 }
 
 // Permissions for CheckAccess. They can be combined.

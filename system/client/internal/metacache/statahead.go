@@ -135,34 +135,34 @@ func (s *Cache) fetchAhead(c *session.View, a *statahead) (gained, more bool) {
 }
 
 // requestUncached starts a request for each entry that is not cached.
-func (s *Cache) requestUncached(who *rpc.Caller, dir dfs.Path, entries []*pb.FileStatus) (questions []*request) {
+func (s *Cache) requestUncached(who *rpc.Caller, dir dfs.Path, entries []*pb.FileStatus) (requests []*request) {
 	now := s.c.Host.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range entries {
 		if path := session.ListedPath(dir, e); s.streamID != 0 && s.lookupLocked(who, path, now) == nil {
-			questions = append(questions, s.beginLocked(who, path, now))
+			requests = append(requests, s.beginLocked(who, path, now))
 		}
 	}
-	return questions
+	return requests
 }
 
 // sendBatch sends the GetStatus requests in one call and completes all of them. It reports whether
 // the leader granted a lease on any status.
-func (s *Cache) sendBatch(ctx context.Context, c *session.View, questions []*request) (leased bool) {
+func (s *Cache) sendBatch(ctx context.Context, c *session.View, requests []*request) (leased bool) {
 	batch := &pb.OperationBatch{Identity: c.ReadCaller.Identity, TimeoutNs: int64(s.c.Config.Timeout)}
-	for _, q := range questions {
+	for _, q := range requests {
 		get := q.message()
 		get.Statahead = true
 		batch.Operations = append(batch.Operations, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: get}})
 	}
 	var answer *pb.ResultBatch
 	m, err := s.c.Leader()
-	if err == nil && len(questions) > 0 {
+	if err == nil && len(requests) > 0 {
 		answer, _ = m.Stream.Call(ctx, batch)
 	}
-	for i, q := range questions {
-		if results := answer.GetResults(); len(results) == len(questions) && results[i].Error == nil &&
+	for i, q := range requests {
+		if results := answer.GetResults(); len(results) == len(requests) && results[i].Error == nil &&
 			results[i].Status != nil {
 			s.complete(q, rpc.StatusFromProto(results[i].Status), time.Duration(results[i].LeaseNs))
 			leased = leased || results[i].LeaseNs > 0
