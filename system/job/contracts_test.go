@@ -243,7 +243,8 @@ func TestOrderOfPolicies(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		given := b.policies.Policies // An executor may still hold this slice.
+		// Keep the old slice, as an executor might, to check that it is not modified.
+		given := b.policies.Policies
 		err := b.PutPolicy(b.now, &proto.Policy{Name: test.name, Pattern: "/y", Pin: no}, test.before, root)
 		if (err != nil || test.err != 0) && !dfs.IsKind(err, test.err) {
 			t.Errorf("%s before %q: %v", test.name, test.before, err)
@@ -344,8 +345,8 @@ func TestRangesLeaveNoGap(t *testing.T) {
 	}
 }
 
-// TestReclaims checks that after a failover a task goes to the first executor that reclaims it in
-// time.
+// TestReclaims checks that after a failover a task stays with the first executor that reports on it
+// within ReclaimTime, and is otherwise leased to another executor.
 func TestReclaims(t *testing.T) {
 	type said struct {
 		after    time.Duration // since the failover
@@ -423,7 +424,7 @@ func TestFullService(t *testing.T) {
 func TestTextsAreBounded(t *testing.T) {
 	b := newHarness(t)
 	id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair}, nil, []*proto.JobTask{{Files: 1}, {Files: 1}})
-	long := "x" + strings.Repeat("é", maxProblemBytes) // The cut falls inside a rune.
+	long := "x" + strings.Repeat("é", maxProblemBytes) // Truncation falls in the middle of a rune.
 	for range 2 {
 		r := b.done("x", b.lease("x"))
 		for i := range maxProblems {

@@ -49,9 +49,10 @@ func ErrUnknown(op string, id uint64) error {
 
 // end finishes a job and drops its open tasks. Executors learn of this at their next report.
 //
-// The failures of dependent jobs are journaled first. Otherwise a new leader could see only this
-// job's end, and start them. The caller's pending changes are journaled in the same entry as the
-// job's record, which keeps the counts consistent.
+// If the job did not succeed, the jobs that wait for it fail too, and their failures are journaled
+// first. Otherwise a new leader could see that this job has ended and start the waiting jobs. The
+// caller's pending changes are journaled in the same entry as this job's record, which keeps the
+// job's counts consistent with its tasks.
 func (s *Scheduler) end(now time.Time, e *entry, state proto.JobState, reason string) {
 	e.job.State, e.job.Reason, e.job.Finished = state, reason, now.UnixNano()
 	own := s.changes

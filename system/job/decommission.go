@@ -18,7 +18,8 @@ const maxDecommissioning = 10_000
 // only while the list is not empty.
 var DecommissionKey = jobKey(math.MaxUint64 - 1)
 
-// DecodeDecommissioning decodes that record. A nil value is an empty list.
+// DecodeDecommissioning decodes the list of decommissioning workers that is stored under
+// DecommissionKey. A nil value is an empty list.
 func DecodeDecommissioning(value []byte) ([]*proto.DecommissioningWorker, error) {
 	all := &proto.DecommissioningWorkers{}
 	if err := gproto.Unmarshal(value, all); err != nil {
@@ -32,9 +33,9 @@ func DecodeDecommissioning(value []byte) ([]*proto.DecommissioningWorker, error)
 // Decommissioning returns the decommissioning workers, oldest first. The slice is never modified.
 func (s *Scheduler) Decommissioning() []*proto.DecommissioningWorker { return s.decommissioning }
 
-// Decommission adds workers to the list. A worker that is already listed keeps its start time and
-// gets its new address. Stopped workers stay listed, because they could return; a full list causes
-// ResourceExhausted.
+// Decommission adds workers to the list of decommissioning workers. A worker that is already listed
+// keeps its start time and gets its new address. Stopped workers stay listed, because they could
+// return. Decommission returns ResourceExhausted if the list is full.
 func (s *Scheduler) Decommission(now time.Time, workers []*proto.DecommissioningWorker) error {
 	all := slices.Clone(s.decommissioning)
 	for _, w := range workers {
@@ -56,14 +57,14 @@ func (s *Scheduler) Decommission(now time.Time, workers []*proto.Decommissioning
 	return nil
 }
 
-// Recommission removes workers from the list, ignoring unknown IDs.
+// Recommission removes workers from the list of decommissioning workers, ignoring unknown IDs.
 func (s *Scheduler) Recommission(ids []string) {
 	s.setDecommissioning(slices.DeleteFunc(slices.Clone(s.decommissioning), func(w *proto.DecommissioningWorker) bool {
 		return slices.Contains(ids, w.Id)
 	}))
 }
 
-// setDecommissioning replaces and journals the list.
+// setDecommissioning replaces the list of decommissioning workers and journals it.
 func (s *Scheduler) setDecommissioning(all []*proto.DecommissioningWorker) {
 	s.decommissioning = all
 	if len(all) == 0 {

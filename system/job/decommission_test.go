@@ -9,8 +9,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestDecommissioningIsJournaled checks that the list keeps its order across failovers, and that an
-// empty list has no record.
+// TestDecommissioningIsJournaled checks that the list of decommissioning workers keeps its order
+// across failovers, and that an empty list leaves no journal record.
 func TestDecommissioningIsJournaled(t *testing.T) {
 	b := newHarness(t)
 	leave := func(ids ...string) {

@@ -27,8 +27,8 @@ func (s *Scheduler) checkDependency(id uint64) error {
 	return nil
 }
 
-// addDependency blocks e until the job that it depends on has ended. Restore loads records in ID
-// order, so that job is already known.
+// addDependency blocks job e until the job that it depends on has ended. This also works during
+// Restore, which loads jobs in ID order, because a dependency always has the lower ID.
 func (s *Scheduler) addDependency(e *entry) {
 	after := e.job.Spec.GetAfter()
 	if before, ok := s.jobs.Get(after); ok && !hasEnded(before.job.State) {

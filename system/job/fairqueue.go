@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// fairQueue is a round-robin queue of users, each with a round-robin queue of jobs per priority.
-// Priorities therefore order only one user's jobs. A job is queued at most once, and is dropped
-// lazily when it has no work.
+// fairQueue decides which job runs next. It serves users round-robin, and each user's jobs by
+// priority and then round-robin. Priorities therefore order only the jobs of one user. A job is
+// queued at most once, and is removed lazily when it has no work.
 type fairQueue struct {
 	users  []*userQueue
 	byUser map[string]*userQueue
 }
 
-// systemUser is the fair-share key of system jobs. Without their own key, the superuser's
-// high-priority jobs could starve re-replication.
+// systemUser is the pseudo-user under which system jobs are queued. If they were queued under the
+// superuser, the superuser's high-priority jobs could starve re-replication.
 const systemUser = "\x00"
 
 // userQueue holds one user's jobs.
@@ -57,12 +57,12 @@ func (s *Scheduler) offer(e *entry) {
 	*at = append(*at, e)
 }
 
-// withoutEnded removes finished jobs from a full queue. Otherwise they would accumulate behind jobs
-// of higher priority.
+// withoutEnded removes finished jobs from a queue whose slice is at capacity. Otherwise they would
+// accumulate in a queue that is never served because jobs of higher priority exist.
 func withoutEnded(jobs []*entry) []*entry {
 	full := len(jobs)
 	jobs = slices.DeleteFunc(jobs, func(e *entry) bool { return hasEnded(e.job.State) })
-	if len(jobs) > full/2 { // Grow, to amortize the next scan.
+	if len(jobs) > full/2 { // Few jobs were removed, so grow the slice to avoid rescanning it soon.
 		jobs = slices.Grow(jobs, len(jobs))
 	}
 	return jobs
@@ -96,19 +96,20 @@ func (s *Scheduler) HasWork() bool {
 		if s.hasWork((*s.queue.users[0].first())[0]) {
 			return true
 		}
-		s.queue.next() // It is offered again when it has work.
+		s.queue.next() // Remove the idle job; offer queues it again when it has work.
 	}
 	return false
 }
 
-// listingDue reports whether e needs more tasks and may list them.
+// listingDue reports whether job e is running low on tasks and may run its listing task, which
+// scans for more files.
 func (s *Scheduler) listingDue(e *entry) bool {
 	return e.listing != nil && e.listing.state == ready && e.ready < readyTasks && len(e.tasks) < openTasks &&
 		(s.open < allTasks || len(e.tasks) == 0)
 }
 
-// timers is a min-heap of lease and backoff deadlines. Entries are never removed early; one is
-// valid only if its time equals task.timer.
+// timers is a min-heap of the times at which task leases and retry backoffs end. Entries are never
+// removed early. Instead, an entry is ignored if its time differs from its task's timer field.
 type timers []timer
 
 // timer is an entry in timers.
@@ -147,8 +148,8 @@ func (t *timers) Pop() any {
 	return x
 }
 
-// setTimer makes expire visit t no later than t.until. It keeps an earlier entry, so renewing a
-// lease does not touch the heap.
+// setTimer schedules expire to examine t no later than t.until. If t already has an earlier timer,
+// that timer is kept, so renewing a lease does not touch the heap.
 func (s *Scheduler) setTimer(t *task) {
 	if t.timer.IsZero() || t.until.Before(t.timer) {
 		t.timer = t.until

@@ -119,7 +119,8 @@ func TestStartedOnce(t *testing.T) {
 	}
 }
 
-// TestNoRunWithoutPolicies checks that the policy set names no job once no policy needs a run.
+// TestNoRunWithoutPolicies checks that RunPolicies clears the ID of the last enforcement job when
+// none of the remaining policies needs such a job.
 func TestNoRunWithoutPolicies(t *testing.T) {
 	b := newHarness(t)
 	for _, p := range []*proto.Policy{
@@ -149,8 +150,9 @@ func TestNoRunWithoutPolicies(t *testing.T) {
 	}
 }
 
-// TestBatches checks that large updates are split into bounded batches, and that after a failover
-// between any two, no job outlives its canceled dependency.
+// TestBatches cancels a job on which many others depend, and checks that the resulting changes are
+// split into journal batches of bounded size. After a failover between any two batches, no job may
+// still be active if the job that it waits for has ended.
 func TestBatches(t *testing.T) {
 	const jobs = 60
 	long := strings.Repeat("x", MaxPathBytes/2)
@@ -191,7 +193,8 @@ func TestBatches(t *testing.T) {
 	}
 }
 
-// TestManyExecutorsLost checks that many simultaneous lease expiries are split into batches.
+// TestManyExecutorsLost checks that the changes caused by many simultaneous lease expiries are
+// split into several journal batches.
 func TestManyExecutorsLost(t *testing.T) {
 	b := newHarness(t)
 	long := strings.Repeat("x", 50_000)

@@ -16,8 +16,8 @@ type History struct {
 	Retention time.Duration // maximum age; 0 means no limit
 }
 
-// SetHistory sets the history bounds. onEnd is called with the final state of each job, before that
-// is journaled.
+// SetHistory sets how many finished jobs are kept, and for how long. onEnd is called with the final
+// state of each job, before that state is journaled.
 func (s *Scheduler) SetHistory(h History, onEnd func(*proto.Job)) {
 	h.Jobs = cmp.Or(h.Jobs, DefaultHistory)
 	s.history, s.onEnd = h, onEnd
@@ -34,7 +34,8 @@ func (s *Scheduler) ExpireHistory(now time.Time) {
 	}
 }
 
-// forget deletes a finished job. A later submission with its nonce creates a new job.
+// forget deletes a finished job from the history. A later submission with the same nonce
+// (idempotency key) creates a new job.
 func (s *Scheduler) forget(id uint64) {
 	e, ok := s.jobs.Get(id)
 	if !ok {
@@ -43,5 +44,6 @@ func (s *Scheduler) forget(id uint64) {
 	s.jobs.Delete(id)
 	delete(s.nonces, e.job.Nonce)
 	s.changes = append(s.changes, Change{Key: jobKey(id)})
-	s.markBoundary() // Thousands may be deleted at once.
+	// Allow the journal batch to be split here, because thousands of jobs may be deleted at once.
+	s.markBoundary()
 }

@@ -65,7 +65,7 @@ func TestLastRetry(t *testing.T) {
 	}
 }
 
-// TestDistinct checks that duplicate and nested roots are removed.
+// TestDistinct checks that Distinct removes duplicate and nested paths from a job.
 func TestDistinct(t *testing.T) {
 	for given, want := range map[string]string{
 		"/a /b":            "/a /b",

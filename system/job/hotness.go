@@ -12,14 +12,14 @@ import (
 )
 
 // DefaultHotReads is the number of reads per second that one replica serves before a hot file gets
-// another.
+// another replica.
 const DefaultHotReads = 100
 
 // Parameters of hot-file tracking.
 const (
 	decayTime      = 10 * time.Second // time constant of the decaying read count
 	cooldown       = 30 * time.Second // how long demand must stay low before replicas are removed
-	maxTracked     = 1024             // the coolest files beyond this number are forgotten
+	maxTracked     = 1024             // maximum number of tracked files; the least read are forgotten first
 	minTrackedRate = 0.1              // reads per second below which a file with one replica is forgotten
 )
 
@@ -27,8 +27,9 @@ const (
 // It is soft state, which a new leader rebuilds from worker reports. It is not safe for concurrent
 // use.
 //
-// A file gains replicas as soon as its read rate requires them. It loses them only after the rate
-// has stayed below half the capacity of one fewer replica for cooldown, which avoids flapping.
+// A file gains replicas as soon as its read rate requires them. To avoid flapping, a file with n
+// replicas loses some only after its rate has stayed, for the cooldown period, below half of what
+// n-1 replicas can serve.
 type Hotness struct {
 	files map[dfs.InodeID]*trackedFile
 }
@@ -57,8 +58,8 @@ func (w *trackedFile) decay(now time.Time) {
 	w.at = now
 }
 
-// Add records one worker's read counts. It ignores a new file if the table is full of replicated
-// files.
+// Add records one worker's read counts. It ignores an untracked file if maxTracked files are
+// already tracked and all of them have extra replicas.
 func (h *Hotness) Add(now time.Time, files []*proto.FileReads) {
 	for _, f := range files {
 		id := dfs.InodeID(f.Inode)
@@ -79,8 +80,9 @@ func (h *Hotness) Add(now time.Time, files []*proto.FileReads) {
 	}
 }
 
-// forgetCoolest evicts up to half of the table at once, to amortize the sort, and reports whether
-// there is space. It keeps files with extra replicas, because those must be removed later.
+// forgetCoolest stops tracking the least-read files, and reports whether another file can now be
+// tracked. It removes up to maxTracked/2 files at once, to amortize the sort. Files with extra
+// replicas stay tracked, so that their replicas can be removed later.
 func (h *Hotness) forgetCoolest(now time.Time) bool {
 	var cool []dfs.InodeID
 	for id, w := range h.files {
@@ -112,8 +114,9 @@ func (h *Hotness) Replicas() map[dfs.InodeID]int32 {
 }
 
 // Update recomputes the replica counts, and returns the files whose count changed, in inode order.
-// rule returns a file's maximum replicas and the reads per second per replica. It is called only
-// for files that have extra replicas or at least minRate reads per second.
+// The rule function returns a file's maximum number of replicas and the reads per second that one
+// replica should serve. It is called only for files that have extra replicas or at least minRate
+// reads per second.
 func (h *Hotness) Update(
 	now time.Time, minRate float64, rule func(HotFile) (limit int32, each float64),
 ) (changed []HotFile) {
@@ -155,8 +158,8 @@ func (w *trackedFile) want(now time.Time, perSecond float64, limit int32, each f
 	return needed
 }
 
-// HotRule returns the maximum replicas that the policies allow for a hot file, and the reads per
-// second per replica.
+// HotRule returns the maximum number of replicas that the policies allow for a hot file, and the
+// reads per second that one replica should serve.
 func HotRule(all []*proto.Policy, s *dfs.FileStatus, now time.Time) (limit int32, each float64) {
 	want := Decide(all, s, now)
 	return CapReplicas(max(want.GetHotReplicas(), 1), s.ReplicationMax), float64(cmp.Or(want.HotReads, DefaultHotReads))

@@ -22,7 +22,7 @@ func (w *hotnessDriver) run(seconds int, reads int64) (changes []string) {
 	for s := range seconds {
 		w.now = w.now.Add(time.Second)
 		if reads > 0 {
-			// From two workers.
+			// Split the reads between two workers' reports.
 			w.Add(w.now, []*proto.FileReads{{Inode: 5, Reads: reads / 2}, {Inode: 5, Reads: reads - reads/2}})
 		}
 		for _, c := range w.Update(w.now, 100, func(HotFile) (int32, float64) { return w.limit, 100 }) {
@@ -62,8 +62,8 @@ func TestHotness(t *testing.T) {
 	}
 }
 
-// TestHotnessForgets checks that the table is bounded, keeps replicated files, and eventually
-// empties.
+// TestHotnessForgets checks that the number of tracked files is bounded, that files with extra
+// replicas stay tracked, and that all files are forgotten once reads stop.
 func TestHotnessForgets(t *testing.T) {
 	w := hotnessDriver{now: time.Unix(1000, 0), limit: 3}
 	w.run(10, 1000)
@@ -83,8 +83,8 @@ func TestHotnessForgets(t *testing.T) {
 	}
 }
 
-// TestHotPolicies checks that the first policy with hot replicas wins, and that such a policy needs
-// no policy run.
+// TestHotPolicies checks that the first policy that sets HotReplicas wins, and that such a policy
+// does not start an enforcement job.
 func TestHotPolicies(t *testing.T) {
 	hot := func(pattern string, n *int32, reads int32) *proto.Policy {
 		return &proto.Policy{Name: "p" + pattern[1:], Pattern: pattern, HotReplicas: n, HotReads: reads}

@@ -177,7 +177,9 @@ func finalStep(spec *proto.JobSpec) proto.JobAction {
 func TargetOf(spec *proto.JobSpec, p dfs.Path) dfs.Path {
 	source, target := dfs.MustPath(spec.Paths[0]), dfs.MustPath(spec.Target)
 	if rel := source.Relative(p); rel != "" {
-		return target + "/" + dfs.Path(rel) // checkTarget ensures that neither is the root.
+		// checkTarget ensures that neither source nor target is "/", so plain concatenation is
+		// safe.
+		return target + "/" + dfs.Path(rel)
 	}
 	return target
 }

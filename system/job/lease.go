@@ -48,8 +48,9 @@ func (s *Scheduler) Lease(now time.Time, executor string) *proto.LeaseTaskRespon
 	return nil
 }
 
-// nextTask returns a ready task of e, or nil. It prefers the listing, so that executors do not run
-// out of work. The queue can hold stale entries, which it skips.
+// nextTask returns a ready task of job e, or nil. It prefers the listing task, which finds more
+// files, so that executors do not run out of work. It skips entries of e.queue that are no longer
+// ready.
 func (s *Scheduler) nextTask(e *entry) *task {
 	if !e.runnable() {
 		return nil
@@ -105,11 +106,12 @@ func (s *Scheduler) makeReady(t *task) {
 	s.offer(t.owner)
 }
 
-// Report records the progress or result of a task. revoked tells the executor to abandon the task,
-// because it is finished, reassigned or its job was stopped.
+// Report records the progress or result of a task. If revoked is true, the executor must abandon
+// the task, because the task is finished or reassigned or its job was stopped.
 //
 // A success is accepted from any executor. A failure is accepted only from the lease holder, or
-// while waiting for a reclaim, so a repeated report does not count twice.
+// after a failover while the task is still reserved for its previous executor. A repeated failure
+// report is therefore not counted twice.
 func (s *Scheduler) Report(now time.Time, r *proto.ReportTaskRequest) (revoked bool) {
 	t := s.find(r.Job, r.Task)
 	switch {
@@ -138,8 +140,9 @@ func (s *Scheduler) Report(now time.Time, r *proto.ReportTaskRequest) (revoked b
 		t.progress = r.Counts
 		return false
 	}
-	// An executor whose lease expired may have listed the same range as its replacement. Accepting
-	// both would count the files twice.
+	// Accept a listing only if it began where the job's next listing should begin. An executor
+	// whose lease expired may have listed the same range as its replacement, and accepting both
+	// results would count the files twice.
 	if t.Action == proto.JobAction_JOB_LIST &&
 		(r.Began.GetRoot() != e.job.Next.GetRoot() || r.Began.GetAfter() != e.job.Next.GetAfter()) {
 		return true
@@ -156,8 +159,8 @@ func succeeded(r *proto.ReportTaskRequest) bool {
 // finish records the end of an attempt. Files are counted once, by the attempt that ends the task,
 // while bytes and retries add up over all attempts.
 //
-// If a task fails permanently, its files count as failed and the job continues. Only a failed
-// listing or a full target ends the job early.
+// If a task fails permanently, its files count as failed and the job continues. The job ends early
+// only if its files cannot be listed or its destination runs out of space.
 func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 	e, counts := t.owner, r.Counts
 	if counts == nil {
@@ -183,20 +186,22 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 			s.end(now, e, proto.JobState_JOB_FAILED, "its files could not be listed: "+reason)
 			return
 		}
-		total.Failed += counts.Failed // directories that it could not read
+		total.Failed += counts.Failed // For a listing, Failed counts the directories that could not be read.
 		s.addListed(t, r)
 	} else {
 		t.countChanged(counts)
-		// This attempt did not see files that earlier ones moved away.
+		// Files that earlier attempts already moved away are missing from this attempt's count, so
+		// count all of the task's files that did not fail.
 		done := max(t.Files-counts.Failed, counts.Done)
 		if r.Error != nil {
 			done = counts.Done
 		}
 		total.Done += done
-		// Files that an earlier attempt changed look unchanged to this one.
+		// Files that an earlier attempt changed look unchanged to this attempt, so use t.Changed,
+		// which covers all attempts.
 		total.Unchanged += max(done-t.Changed, 0)
 		total.Failed += counts.Failed
-		if r.Error != nil { // The remaining files may not have been done.
+		if r.Error != nil { // The attempt stopped early, so count the files that it did not reach as failed.
 			total.Failed += max(t.Files-counts.Done-counts.Failed, 1)
 			if t.Action == proto.JobAction_JOB_WORK {
 				reason = fmt.Sprintf("from %q to %q: %s", t.Range.GetAfter(), t.Range.GetLast(), reason)
@@ -223,8 +228,9 @@ func fullReason(kind string, err error) string {
 	return "the target is full: free some space and submit the job again; copied files will be skipped"
 }
 
-// addListed opens the tasks that a listing found. The tasks, the counts and the position of the
-// next listing are journaled together, so a range is never listed twice.
+// addListed creates the tasks that a listing task has found. The new tasks, the job's counts and
+// the path at which the next listing starts are journaled together, so a range is never listed
+// twice.
 func (s *Scheduler) addListed(t *task, r *proto.ReportTaskRequest) {
 	e := t.owner
 	for _, found := range r.Found {
@@ -270,8 +276,10 @@ func (s *Scheduler) retry(now time.Time, t *task, reason string, counts *proto.J
 	t.owner.job.LastRetry = t.Reason
 	t.countChanged(counts)
 	t.owner.job.Counts.Bytes += counts.GetBytes()
-	t.owner.job.Counts.Repaired += counts.GetRepaired() // The next attempt will not find these again.
-	if !t.owner.job.Spec.DryRun {                       // A dry run counts them again in its next attempt.
+	// The next attempt will not find the repaired paths again, so count them now.
+	t.owner.job.Counts.Repaired += counts.GetRepaired()
+	if !t.owner.job.Spec.DryRun {
+		// In a dry run nothing was removed, so the next attempt counts the same entries again.
 		t.owner.job.Counts.Removed += counts.GetRemoved()
 	}
 	t.owner.job.Counts.Retries++
@@ -285,17 +293,18 @@ func (s *Scheduler) retry(now time.Time, t *task, reason string, counts *proto.J
 	s.put(t.owner)
 }
 
-// countChanged records how many files an attempt changed, since the next attempt will see them as
-// unchanged.
+// countChanged records how many files an attempt changed, since the next attempt will see those
+// files as unchanged.
 func (t *task) countChanged(counts *proto.JobCounts) {
 	t.Changed += max(counts.GetDone()-counts.GetUnchanged(), 0)
 }
 
-// advance journals a job after its tasks have changed. Once all tasks are done, it starts the final
-// step if no file failed, and then ends the job.
+// advance journals a job after its tasks have changed. Once all tasks are done and no file has
+// failed, it starts the job's final step, if there is one (see finalStep). After that it ends the
+// job.
 //
-// A job that has only patterns and matches no file fails, so that a mistyped pattern is noticed. A
-// plain path may be an empty directory.
+// A job whose paths are all glob patterns fails if no file matches, so that a mistyped pattern is
+// noticed. A job with a literal path does not, because that path may be an empty directory.
 func (s *Scheduler) advance(now time.Time, e *entry) {
 	if !e.job.Listed || len(e.tasks) > 0 {
 		s.put(e)
@@ -303,7 +312,8 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 		return
 	}
 	counts := e.job.Counts
-	k, _ := KindOf(e.job.Spec.Kind) // A job of an unknown kind has found no files.
+	// The error can be ignored, because a job of an unknown kind cannot have listed any files.
+	k, _ := KindOf(e.job.Spec.Kind)
 	if counts.Found == 0 && !k.System && !slices.ContainsFunc(e.job.Roots, func(r *proto.JobRoot) bool {
 		return r.Pattern == ""
 	}) {
@@ -332,7 +342,7 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 	s.end(now, e, proto.JobState_JOB_DONE, "")
 }
 
-// addProblem records a problem, up to maxProblems.
+// addProblem adds an error or warning message to the job, unless it already has maxProblems.
 func (e *entry) addProblem(text string) {
 	if len(e.job.Problems) < maxProblems {
 		e.job.Problems = append(e.job.Problems, truncate(text))

@@ -5,8 +5,9 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Limits of a task and of a listing. A task is large enough to amortize its lease, and small enough
-// to repeat cheaply if its executor dies.
+// Size limits of one task, and of the set of tasks that one directory scan (a Listing) produces. A
+// task is large enough to amortize the cost of leasing it, and small enough to repeat cheaply if
+// its executor dies.
 const (
 	TaskFiles    = 1000
 	TaskBytes    = 256 << 20 // A larger file gets a task of its own.
@@ -14,13 +15,14 @@ const (
 	listingBytes = 256 << 10 // total length of the paths in a listing's tasks
 )
 
-// Listing splits the entries of a walk into tasks. Each range starts right after the previous one,
-// so a file that is created between two listed files is still processed.
+// Listing groups the entries of a directory walk into tasks, each of which covers a range of paths.
+// Each range starts right after the previous range, so a file that is later created between two
+// listed files is still processed.
 type Listing struct {
 	next  *proto.JobRange // the end of the last complete task
 	tasks []*proto.JobTask
 	open  *proto.JobTask // the task being filled, or nil
-	items int            // entries in open, including directories
+	items int            // number of entries in the open task, including directories
 	bytes int            // total length of the paths in tasks
 }
 
@@ -58,7 +60,8 @@ func (l *Listing) Cut() {
 	}
 }
 
-// NextRoot moves on to the job's next root. A task never spans two roots.
+// NextRoot moves on to the next of the job's starting paths (its roots). A task never spans two
+// roots.
 func (l *Listing) NextRoot() {
 	l.Cut()
 	l.next = &proto.JobRange{Root: l.next.Root + 1}

@@ -8,8 +8,9 @@ import (
 // trees are the source and the target of a copy or a move.
 type trees [2]dfs.Path
 
-// treesOf returns the source and target of a job. Dry runs have none. Neither do policy runs, which
-// move each file conditionally and so cannot conflict.
+// treesOf returns the source and target directory trees of a copy or move job. ok is false for jobs
+// that cannot conflict with others: jobs without a target, dry runs, and policy runs, which move a
+// file only if it is unchanged.
 func treesOf(spec *proto.JobSpec) (t trees, ok bool) {
 	if spec.GetTarget() == "" || spec.DryRun || len(spec.Paths) != 1 {
 		return t, false
@@ -31,9 +32,9 @@ func (t trees) overlap(other trees) dfs.Path {
 	return ""
 }
 
-// checkOverlap returns Conflict if spec shares a tree with an unfinished job and either of them is
-// a move. It ignores the jobs that spec waits for. The error names the newest conflicting job but
-// not its paths, which may be private.
+// checkOverlap returns Conflict if the source or target of spec overlaps that of an unfinished job,
+// and either job is a move. It ignores the jobs that spec waits for. The error names the newest
+// conflicting job but not that job's paths, which may be private.
 func (s *Scheduler) checkOverlap(spec *proto.JobSpec) (err error) {
 	mine, ok := treesOf(spec)
 	if !ok {
@@ -41,7 +42,9 @@ func (s *Scheduler) checkOverlap(spec *proto.JobSpec) (err error) {
 	}
 	awaited := spec.After
 	s.moving.Reverse(func(id uint64, e *entry) bool {
-		for awaited > id { // Dependencies have lower IDs, so the chain is walked in step with the scan.
+		// The scan goes from high to low IDs, and so does the chain of jobs that spec waits for.
+		// Advance along the chain to keep up with the scan.
+		for awaited > id {
 			awaited = s.dependencyOf(awaited)
 		}
 		if id == awaited || spec.Kind != Move && e.job.Spec.Kind != Move {

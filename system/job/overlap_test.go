@@ -19,8 +19,8 @@ func (b *harness) offered(spec *proto.JobSpec) error {
 	return err
 }
 
-// TestOverlappingMoves checks that a move cannot share a tree with an unfinished copy or move, also
-// after a failover.
+// TestOverlappingMoves checks that a move is rejected if its source or target overlaps that of an
+// unfinished copy or move, even after a failover.
 func TestOverlappingMoves(t *testing.T) {
 	for name, test := range map[string]struct {
 		spec *proto.JobSpec

@@ -73,11 +73,13 @@ func CheckPolicy(p *proto.Policy) error {
 // ArchivePath returns where a policy with the given target stores the file at p. It appends the
 // whole path, so files from different patterns do not collide.
 func ArchivePath(target string, p dfs.Path) dfs.Path {
-	return dfs.MustPath(target) + p // CheckPolicy ensures that neither is the root.
+	// CheckPolicy ensures that neither target nor p is "/", so plain concatenation is safe.
+	return dfs.MustPath(target) + p
 }
 
-// PolicyStatus returns the status that policies are evaluated against. For an archived file, whose
-// chain is the result of Client.Archived, that is the status of its content with the stub's path.
+// PolicyStatus returns the status that policies are evaluated against. If s is the symbolic link
+// (stub) left in place of an archived file, chain is the result of Client.Archived, and the status
+// is that of the archived content with the path of s. Otherwise the status is s.
 func PolicyStatus(s *dfs.FileStatus, chain []*dfs.FileStatus) *dfs.FileStatus {
 	if len(chain) == 0 {
 		return s
@@ -87,8 +89,8 @@ func PolicyStatus(s *dfs.FileStatus, chain []*dfs.FileStatus) *dfs.FileStatus {
 	return &content
 }
 
-// checkCycles rejects a set of policies that could move files in a loop. It compares patterns only
-// by their roots, so it may also reject a harmless set.
+// checkCycles rejects a set of policies that could move files in a loop. It compares only the
+// literal directory prefixes of the patterns, so it may also reject a harmless set.
 func checkCycles(all []*proto.Policy) error {
 	var moves []*proto.Policy
 	for _, p := range all {
@@ -98,7 +100,7 @@ func checkCycles(all []*proto.Policy) error {
 	}
 	// feeds reports whether q may match files that p has moved.
 	feeds := func(p, q *proto.Policy) bool {
-		from, _ := RootOf(p.Pattern) // CheckPolicy has validated both.
+		from, _ := RootOf(p.Pattern) // CheckPolicy has validated both patterns.
 		next, _ := RootOf(q.Pattern)
 		there, root := ArchivePath(p.MoveTo, dfs.Path(from.Path)), dfs.Path(next.Path)
 		return there.Contains(root) || root.Contains(there)
@@ -124,12 +126,12 @@ func checkCycles(all []*proto.Policy) error {
 	return nil
 }
 
-// Matches reports whether a file satisfies a policy's pattern and conditions. why names the first
-// condition that fails, or all that hold.
+// Matches reports whether a file satisfies a policy's pattern and conditions. The result why names
+// the first condition that fails or, on a match, all conditions.
 //
 // Comparisons are strict, and ages count from the modification time. Conditions on reads are false
-// for a status without an access time, and assume the latest time at which the file may have been
-// read.
+// for a status without an access time. Access times may lag by access.Slack, so those conditions
+// assume the latest time at which the file may have been read.
 func Matches(p *proto.Policy, s *dfs.FileStatus, now time.Time) (fits bool, why string) {
 	if root, err := RootOf(p.Pattern); err != nil || !Includes(root, s.Path) {
 		return false, "it does not match " + p.Pattern
@@ -194,8 +196,8 @@ func DescribeActions(p *proto.Policy) string {
 }
 
 // Decide returns the combined actions of all policies for a file. For each action, the first
-// matching policy that sets it wins. Freeing conflicts with pinning and replicas, so whichever is
-// set first excludes the other.
+// matching policy that sets the action wins. Freeing a file conflicts with pinning it or requiring
+// replicas, so whichever an earlier policy asks for overrides the other.
 func Decide(all []*proto.Policy, s *dfs.FileStatus, now time.Time) *proto.Policy {
 	want := &proto.Policy{}
 	for _, p := range all {
@@ -216,7 +218,7 @@ func Decide(all []*proto.Policy, s *dfs.FileStatus, now time.Time) *proto.Policy
 		if want.Replicas == nil && !(p.GetReplicas() > 0 && want.GetFree()) {
 			want.Replicas = p.Replicas
 		}
-		// The rate is meaningful only with the same policy's replica count.
+		// HotReads and HotReplicas belong together, so take both from the same policy.
 		if want.HotReplicas == nil {
 			want.HotReplicas, want.HotReads = p.HotReplicas, p.HotReads
 		}

@@ -138,8 +138,8 @@ func TestCycles(t *testing.T) {
 	}
 }
 
-// TestPolicyRuns checks that adding a policy starts a run, that changes during a run queue another,
-// and that the pause survives a failover.
+// TestPolicyRuns checks that adding a policy starts an enforcement job (a run), that policy changes
+// during a run cause another run, and that the pause between runs survives a failover.
 func TestPolicyRuns(t *testing.T) {
 	b := newHarness(t)
 	if b.lease("x") != nil || !b.Next().IsZero() {

@@ -21,7 +21,7 @@ const (
 // policyKey is the key of the record that holds all policies.
 var policyKey = jobKey(math.MaxUint64)
 
-// Policies returns a copy of the policy set.
+// Policies returns a copy of all policies and the state of their enforcement.
 func (s *Scheduler) Policies() *proto.PolicySet { return gproto.Clone(s.policies).(*proto.PolicySet) }
 
 // PutPolicy adds a policy at the end or before the policy named before, or replaces the policy with
@@ -84,13 +84,15 @@ func noPolicy(op, name string) error {
 	return dfs.Errorf(dfs.NotFound, op, name, "there is no such policy: see `forebay policy ls`")
 }
 
-// RunPolicies starts a policy run now, or after the current one. The request is journaled, so it
-// survives a failover.
+// RunPolicies starts a job that enforces the policies (a policy run), either now or after the
+// current run ends. The request is journaled, so it survives a failover.
 func (s *Scheduler) RunPolicies(now time.Time) {
 	s.policies.Again = true
 	if e, ok := s.jobs.Get(s.policies.Job); !slices.ContainsFunc(s.policies.Policies, needsRun) &&
 		(!ok || hasEnded(e.job.State)) {
-		s.policies.Job = 0 // No run will start, so do not point callers at an old one.
+		// No run will start, so clear the job ID, or callers would mistake the last run for a new
+		// one.
+		s.policies.Job = 0
 	}
 	s.log(policyKey, s.policies)
 	s.startPolicyRun(now)
@@ -105,14 +107,14 @@ func (s *Scheduler) policiesDue() time.Time {
 		return time.Time{}
 	}
 	if s.policies.Again {
-		// Use a past time, because zero means never.
+		// The run is due now. Return a time in the past, because the zero time means never.
 		return time.Unix(0, 0)
 	}
 	return time.Unix(0, s.policies.Next)
 }
 
-// needsRun reports whether a policy is enforced by policy runs. Hot replication is applied
-// continuously instead.
+// needsRun reports whether a policy is enforced by the periodic job that scans files (a policy
+// run). Replication of hot files is applied continuously instead.
 func needsRun(p *proto.Policy) bool {
 	return p.Pin != nil || p.Replicas != nil || p.Free != nil || p.Persist != nil || p.Expire != nil || p.MoveTo != ""
 }
@@ -145,7 +147,8 @@ func (s *Scheduler) startPolicyRun(now time.Time) {
 	s.offer(e)
 }
 
-// policyRunEnded extends the pause if round was a long policy run.
+// policyRunEnded postpones the next policy run if the job that just ended was a long policy run.
+// The pause is at least policyPauseFactor times that run's duration.
 func (s *Scheduler) policyRunEnded(now time.Time, round *proto.Job) {
 	if round.Id != s.policies.Job || round.Started == 0 {
 		return

@@ -28,7 +28,8 @@ func (b *harness) copying(spec *proto.JobSpec) (id uint64, task *proto.JobTask) 
 	return j.Id, b.lease("x")
 }
 
-// TestPruneRunsLast checks that extra files are deleted only after every file was copied.
+// TestPruneRunsLast checks that a copy job deletes extra files from its target only after every
+// file was copied.
 func TestPruneRunsLast(t *testing.T) {
 	for _, test := range []struct {
 		failed   int64

@@ -9,14 +9,15 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// heldQuota is the quota that an executor last received.
+// heldQuota is the share of a job's rate limit that an executor last received.
 type heldQuota struct {
 	task *proto.JobTask
 	part uint32
 }
 
-// TestQuotasNeverExceedLimit checks that the quotas in use never exceed the job's limit under
-// random leases, reports, crashes and failovers, and that they converge to an equal split.
+// TestQuotasNeverExceedLimit checks that the executors' shares of a job's rate limit never add up
+// to more than the limit, under random leases, reports, crashes and failovers. It also checks that
+// the shares converge to an equal split.
 func TestQuotasNeverExceedLimit(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))

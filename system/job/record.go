@@ -19,7 +19,8 @@ import (
 // the two highest keys hold the policies and the decommissioning workers.
 type Change struct {
 	Key, Value []byte
-	// boundary is set if the changes up to this one leave a consistent state.
+	// boundary is set if a journal batch may end after this change, because the state is then
+	// consistent.
 	boundary bool
 }
 
@@ -28,8 +29,8 @@ func jobKey(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
 
 func taskKey(t *task) []byte { return binary.BigEndian.AppendUint64(jobKey(t.Job), t.Id) }
 
-// batchBytes is the size at which Changes starts a new batch. One job's atomic update is less than
-// four times this size.
+// batchBytes is the size at which Changes starts a new batch. A batch can be larger, because the
+// changes of one job update are never split; those take less than four times this size.
 const batchBytes = 256 << 10
 
 // Changes returns the changes since the last call, in batches. The caller must journal each batch
@@ -77,20 +78,22 @@ func (s *Scheduler) putCounter() {
 	s.changes = append(s.changes, Change{Key: jobKey(0), Value: jobKey(s.last)})
 }
 
-// log encodes m immediately, because it may be modified before Changes is called.
+// log queues m to be journaled under key. It encodes m immediately, because m may be modified
+// before Changes is called.
 func (s *Scheduler) log(key []byte, m gproto.Message) {
 	value, err := gproto.Marshal(m)
 	if err != nil {
-		panic(err) // The RPC layer has rejected invalid UTF-8.
+		panic(err) // Marshal fails only on invalid UTF-8, which the RPC layer has already rejected.
 	}
 	s.changes = append(s.changes, Change{Key: key, Value: value})
 }
 
 func clone(j *proto.Job) *proto.Job { return gproto.Clone(j).(*proto.Job) }
 
-// Restore rebuilds a scheduler from all of its records, in key order. The state may be that after
-// any batch from Changes. Tasks are held for ReclaimTime for the executors that had them. An
-// invalid record causes Corrupted.
+// Restore rebuilds a scheduler from all of its journaled records, in key order. The records may
+// reflect the state after any batch from Changes. For ReclaimTime, tasks are not leased again, so
+// that the executors that were running them can report to the new leader. An invalid record causes
+// Corrupted.
 func Restore(now time.Time, records []Change) (*Scheduler, error) {
 	s := New()
 	for _, r := range records {

@@ -15,12 +15,15 @@ const (
 
 	MaxPriority = 1 // priorities range from -MaxPriority to MaxPriority
 
-	readyTasks = 32      // a job lists more once it has fewer ready tasks
-	openTasks  = 4096    // a job lists no more while it has this many open tasks
-	allTasks   = 200_000 // beyond this total, only jobs without tasks list more
+	readyTasks = 32   // A job scans for more files once it has fewer than readyTasks ready tasks.
+	openTasks  = 4096 // A job stops scanning for files while it has openTasks unfinished tasks.
+	// Once all jobs together have allTasks unfinished tasks, only jobs without any tasks scan for
+	// files.
+	allTasks = 200_000
 
-	// A lease survives two lost reports. ReclaimTime exceeds RenewTime, so every executor that
-	// finds the new leader reports in time.
+	// LeaseTime is long enough for a lease to survive two lost renewals. ReclaimTime exceeds
+	// RenewTime, so that after a failover an executor can report to the new leader before its task
+	// is reassigned.
 	LeaseTime   = 15 * time.Second
 	RenewTime   = 4 * time.Second // interval between an executor's reports
 	ReclaimTime = 6 * time.Second // time for executors to find a new leader
@@ -29,7 +32,7 @@ const (
 	backoffMin = time.Second
 	backoffMax = time.Minute
 
-	// These messages are in the job's record, which is journaled with every update.
+	// Limits on the messages stored in a job's record, which is journaled with every update.
 	MaxPlanned = 50 // actions listed by a dry run
 
 	maxProblems     = 100
@@ -59,8 +62,8 @@ type Scheduler struct {
 	onEnd           func(*proto.Job)
 }
 
-// entry is the in-memory state of one job. ready and running cache the number of tasks in those
-// states; only running includes the listing.
+// entry is the in-memory state of one job. The fields ready and running count its ready and leased
+// tasks. The listing task, which scans for files, is counted in running but never in ready.
 type entry struct {
 	job           *proto.Job
 	tasks         map[uint64]*task // open tasks, except the listing
@@ -68,12 +71,12 @@ type entry struct {
 	ready         int
 	running       int
 	assignedQuota int    // sum of the quotas of leased tasks
-	listing       *task  // nil once all files are listed
+	listing       *task  // task that scans for more files; nil once all files are listed
 	user          string // fair-share key: the owner, or systemUser
-	queued        bool   // it is in the fair-share queue
-	blocked       bool   // its dependency has not ended
-	trees         trees  // set for copies and moves
-	counted       tally  // the part of its counts that Totals includes
+	queued        bool   // the job is in the fair-share queue
+	blocked       bool   // the job is waiting for another job to end
+	trees         trees  // source and target; set for copies and moves
+	counted       tally  // the job's counts that have already been added to Totals
 }
 
 // state is the state of a task.
@@ -81,8 +84,8 @@ type state int
 
 const (
 	ready   state = iota
-	leased        // to task.executor, until task.until
-	waiting       // in backoff, or reserved after a failover
+	leased        // task.executor holds a lease until task.until
+	waiting       // waiting to be retried, or reserved for its executor after a failover
 )
 
 // task is a journaled JobTask plus the leader's soft state for it.
@@ -92,7 +95,7 @@ type task struct {
 	state    state
 	executor string
 	until    time.Time
-	timer    time.Time        // time of its valid entry in timers, or zero
+	timer    time.Time        // when its pending timer in Scheduler.timers fires, or zero
 	progress *proto.JobCounts // progress of the running attempt
 	reserved bool             // reserved for its executor after a failover
 	quota    int              // fraction of the job's rate limits, while leased
@@ -125,8 +128,9 @@ func (s *Scheduler) Submitted(owner *proto.Identity, nonce uint64) *proto.Job {
 	return e.view()
 }
 
-// Submit creates a job. roots are its paths as validated by the master. A known nonce returns the
-// existing job, even if the scheduler is full, so retries are idempotent.
+// Submit creates a job. roots are the job's paths as validated by the master. nonce is the client's
+// idempotency key: if a job was already submitted with it, Submit returns that job, even if the
+// scheduler is full.
 //
 // It returns ResourceExhausted beyond MaxJobs, NotFound or Conflict for a missing or failed
 // dependency, and Conflict for an overlapping job.
@@ -157,8 +161,8 @@ func (s *Scheduler) Submit(
 	return e.view(), nil
 }
 
-// StartSystemJob creates a job with the given tasks and no listing. It ignores MaxJobs, so that
-// users' jobs cannot block re-replication.
+// StartSystemJob creates a job that consists of the given tasks and does not scan for files. It
+// ignores MaxJobs, so that users' jobs cannot block re-replication.
 func (s *Scheduler) StartSystemJob(
 	now time.Time, spec *proto.JobSpec, owner *proto.Identity, tasks []*proto.JobTask,
 ) uint64 {
@@ -215,7 +219,8 @@ func (s *Scheduler) addTask(e *entry, t *proto.JobTask) *task {
 	return made
 }
 
-// find returns an open task, or nil. The listing has task ID 0.
+// find returns an unfinished task, or nil. Task ID 0 is the job's listing task, which scans for
+// files.
 func (s *Scheduler) find(job, id uint64) *task {
 	e, ok := s.jobs.Get(job)
 	switch {
@@ -251,9 +256,9 @@ func (s *Scheduler) Get(id uint64) *proto.Job {
 	return nil
 }
 
-// List returns up to limit finished or unfinished jobs that want accepts, newest first. If before
-// is not 0, it returns only lower IDs. more reports whether the limit was exceeded. want must not
-// keep or modify its argument.
+// List returns up to limit jobs for which want returns true, newest first. It lists finished jobs
+// if ended is true, and unfinished jobs otherwise. If before is not 0, it returns only lower IDs.
+// more reports whether further jobs match. want must not keep or modify its argument.
 func (s *Scheduler) List(
 	ended bool, before uint64, limit int, want func(*proto.Job) bool,
 ) (jobs []*proto.Job, more bool) {

@@ -76,7 +76,8 @@ func (b *harness) lease(executor string) *proto.JobTask {
 	return r.GetTask()
 }
 
-// done returns a success report for task. A listing finds up to ten one-file tasks.
+// done returns a success report for task. For a listing task, the report contains up to ten new
+// tasks of one file each.
 func (b *harness) done(executor string, task *proto.JobTask) *proto.ReportTaskRequest {
 	r := &proto.ReportTaskRequest{
 		Executor: executor, Job: task.Job, Task: task.Id, Done: true,
@@ -131,7 +132,7 @@ func TestEveryTaskOnce(t *testing.T) {
 					}
 				}
 				b.report(r)
-				if rng.IntN(5) > 0 { // Otherwise it is reported twice.
+				if rng.IntN(5) > 0 { // One time in five, keep the report so that it is sent again.
 					held = slices.Delete(held, i, i+1)
 				}
 			}

@@ -7,12 +7,13 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// TestTotals checks that a new leader does not count restored progress again.
+// TestTotals checks the metrics counters, and that a new leader does not count work done before the
+// failover again.
 func TestTotals(t *testing.T) {
 	b, totals := newHarness(t), &Totals{}
 	b.SetTotals(totals)
 	b.submit("ann", 3)
-	for range 2 { // the listing and one file
+	for range 2 { // Finish the listing task and one file.
 		b.Report(b.now, b.done("x", b.lease("x")))
 	}
 	bad := b.done("x", b.lease("x"))
@@ -26,7 +27,7 @@ func TestTotals(t *testing.T) {
 		b.Report(b.now, b.done("x", b.lease("x")))
 	}
 	id := b.submit("ann", 1)
-	for range 2 { // These fail with their dependency.
+	for range 2 { // These two jobs fail when the job that they wait for is canceled.
 		if err := b.offered(between(Load, "/a", "", id)); err != nil {
 			t.Fatal(err)
 		}

@@ -52,8 +52,8 @@ func RootOf(pattern string) (*proto.JobRoot, error) {
 	return &proto.JobRoot{Path: string(from), Pattern: string(clean)}, nil
 }
 
-// Distinct removes duplicate roots and roots inside a plain path, whose files would be counted
-// twice.
+// Distinct removes duplicates from a job's starting paths, and also any path or pattern that lies
+// inside one of the literal paths. Their files would otherwise be counted twice.
 func Distinct(roots []*proto.JobRoot) (out []*proto.JobRoot) {
 	plain, seen := map[dfs.Path]bool{}, map[string]bool{}
 	for _, r := range roots {

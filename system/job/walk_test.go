@@ -106,8 +106,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestSyntheticInventory checks that tasks are bounded in files and bytes, are contiguous, and
-// never span two roots.
+// TestListing checks that the tasks made from a directory walk are bounded in files and bytes,
+// cover contiguous ranges, and never span two of the job's starting paths.
 func TestListing(t *testing.T) {
 	l := NewListing(&proto.JobRange{After: "/before"})
 	add := func(path dfs.Path, typ dfs.FileType, length int64) bool {

@@ -12,8 +12,8 @@ import (
 // object at path. Write or Commit fails with AlreadyExists if the contents differ; otherwise Commit
 // returns the object's entry.
 //
-// A caller that repeats an exclusive write with an unknown outcome uses it to tell its own object
-// from another program's.
+// It is used when an exclusive create is retried and finds an existing object: equal content shows
+// that the earlier attempt created the object.
 func Compare(ctx context.Context, s Store, path string) (Writer, error) {
 	e, err := s.Stat(ctx, path)
 	if err != nil {

@@ -42,8 +42,8 @@ type faults struct {
 
 func (f *faults) Unwrap() Store { return f.Store }
 
-// chance returns true with probability rate. It draws even if rate is 0, so that disabling one
-// fault does not shift the others.
+// chance returns true with probability rate. It consumes a random number even if rate is 0, so that
+// disabling one kind of fault does not change when the other kinds occur.
 func (f *faults) chance(rate float64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -69,7 +69,7 @@ func (f *faults) around(ctx context.Context, op, path string, do func() error) e
 		}
 	}
 	if err := ctx.Err(); err != nil {
-		return dfs.Wrap(err, op, path) // A canceled call draws no fault.
+		return dfs.Wrap(err, op, path) // Inject no fault into a canceled call.
 	}
 	if f.chance(f.o.ErrorRate) {
 		return injected(op, path, "before the call")
@@ -105,7 +105,7 @@ func (f *faults) List(ctx context.Context, dir, after string) iter.Seq2[Entry, e
 	}
 }
 
-// Open closes the underlying reader if the reply is lost.
+// Open closes the underlying reader if it injects a failure after the reader was opened.
 func (f *faults) Open(ctx context.Context, path string, offset, length int64) (r io.ReadCloser, err error) {
 	err = f.around(ctx, "open", path, func() error { r, err = f.Store.Open(ctx, path, offset, length); return err })
 	if err != nil {
@@ -137,7 +137,7 @@ func (r *faultyReader) Read(p []byte) (int, error) {
 // Fingerprint implements Fingerprinted.
 func (r *faultyReader) Fingerprint() string { return FingerprintOf(r.ReadCloser) }
 
-// Create aborts the underlying writer if the reply is lost.
+// Create aborts the underlying writer if it injects a failure after the writer was created.
 func (f *faults) Create(ctx context.Context, path string, o CreateOptions) (w Writer, err error) {
 	err = f.around(ctx, "create", path, func() error { w, err = f.Store.Create(ctx, path, o); return err })
 	if err != nil {

@@ -10,10 +10,11 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Final wraps s to convert retryable errors to UnderStore. It belongs outside Retry.
+// Final wraps s to convert retryable errors to the non-retryable kind UnderStore. It should wrap
+// the result of Retry.
 //
 // Clients take Unavailable to mean that another Forebay server may succeed. When the under store
-// itself is down none can, and the client would retry until its deadline.
+// itself is down, no server can, and the client would retry until its deadline.
 func Final(s Store) Store { return final{s} }
 
 // final implements Final.

@@ -88,8 +88,8 @@ func names(t *testing.T, s ufs.Store, dir string) (all string) {
 	return all
 }
 
-// TestReadOnlyTable checks that ReadOnly rejects every modification, with a remedy, before it
-// reaches the store, and allows every read.
+// TestReadOnlyTable checks that ReadOnly allows every read and rejects every modification before it
+// reaches the store, with an error that says how to make the mount writable.
 func TestReadOnlyTable(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
 		inner := newPopulatedStore(v, t)
@@ -214,8 +214,9 @@ func (o tracingStore) Stat(ctx context.Context, path string) (ufs.Entry, error) 
 	return o.Store.Stat(ctx, path)
 }
 
-// TestUsualOrder checks the recommended wrapper order: every attempt is counted and rate-limited,
-// the error kind changes only after the last one, and As sees through all layers.
+// TestUsualOrder checks the recommended order of the wrappers. Every retry must be counted and
+// rate-limited, Unavailable must become UnderStore only after the last attempt, and As must search
+// all layers.
 func TestUsualOrder(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
 		var c ufs.Counters
@@ -236,7 +237,6 @@ func TestUsualOrder(t *testing.T) {
 			t.Errorf("%d attempts counted, the driver saw %v", n.Calls, seen)
 		}
 		if took := v.Now().Sub(began); took < 2*time.Second || took > 4*time.Second {
-			// The burst covers one or two attempts.
 			t.Errorf("four attempts at one a second took %v", took)
 		}
 		if _, ok := ufs.As[ufs.AttrSetter](s); !ok {

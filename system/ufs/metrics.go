@@ -93,8 +93,8 @@ func (c *Counters) count(op Op, took time.Duration, err error) {
 	}
 }
 
-// Metrics wraps s to record its calls in c. Inside Retry it counts attempts, and outside Retry it
-// counts calls.
+// Metrics wraps s to record its calls in c. If Retry wraps the result, every attempt is counted; if
+// s is itself a Retry wrapper, a retried call is counted once.
 func Metrics(h host.Host, s Store, c *Counters) Store { return &metered{Store: s, h: h, c: c} }
 
 // metered implements Metrics.
@@ -224,7 +224,7 @@ func (w *meteredWriter) Abort() {
 	w.end(w.err)
 }
 
-// end counts the stream on its first call.
+// end records the write in the counters. Only the first call has an effect.
 func (w *meteredWriter) end(err error) {
 	if !w.ended {
 		w.ended = true

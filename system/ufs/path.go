@@ -30,8 +30,9 @@ func IsStaged(path string) bool {
 		(path == name || dir != "" && !strings.Contains(dir, stagedPrefix) && CheckPath("", dir) == nil)
 }
 
-// StagingPaths returns the paths at which the staged object name, destined for target, may be: in
-// the root, or else in the closest directory above target that the server may write to.
+// StagingPaths returns the possible paths of a staged object that will be renamed to target, in
+// order of preference: the store's root first, and then target's ancestor directories from the
+// closest upward. The alternatives are for stores whose root the server may not write to.
 func StagingPaths(name, target string) []string {
 	paths := []string{name}
 	for dir, _ := Split(target); dir != ""; dir, _ = Split(dir) {
@@ -169,7 +170,8 @@ func CheckReplace(fromDir, toDir, toHasChildren bool, to string) error {
 }
 
 // StagedWrite returns the path of the staged object that holds a new version of a file until the
-// leader publishes it. The nonce separates the attempts of one write, and clusters sharing a store.
+// leader renames it to its final path. The nonce keeps the path unique across attempts of one
+// write, and across clusters that share an under store.
 func StagedWrite(inode uint64, version uint32, nonce uint64) string {
 	return Staged(fmt.Sprintf("write-%d-%d-%016x", inode, version, nonce))
 }

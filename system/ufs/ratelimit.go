@@ -36,7 +36,8 @@ func (l *rateLimit) take(ctx context.Context, op, path string, n float64) error 
 	return l.wait(ctx, op, path, n)
 }
 
-// waitForDebt blocks until all earlier units are paid for.
+// waitForDebt blocks until the rate limit has caught up with all units used so far. It consumes no
+// units itself.
 func (l *rateLimit) waitForDebt(ctx context.Context, op, path string) error {
 	return l.wait(ctx, op, path, 0)
 }
@@ -56,8 +57,8 @@ func (l *rateLimit) wait(ctx context.Context, op, path string, n float64) error 
 	return dfs.Wrap(l.h.Sleep(ctx, wait), op, path)
 }
 
-// charge accounts for n units that were already used, without blocking. Later callers wait for
-// them.
+// charge counts n units that were already used against the limit, without blocking. Later callers
+// are delayed accordingly.
 func (l *rateLimit) charge(n float64) {
 	if l.bucket != nil && n > 0 {
 		l.bucket.Charge(n)

@@ -19,8 +19,8 @@ func inVirtualTime(t *testing.T, main func(v *hosttest.Virtual)) {
 	}
 }
 
-// TestRateLimitBounds checks that the limiter never grants more than the rate allows plus a burst
-// and one call, and that its debt stays bounded.
+// TestRateLimitBounds checks that the limiter never grants more than the rate allows, plus a burst
+// and one call, and that the delay imposed on later callers stays bounded.
 func TestRateLimitBounds(t *testing.T) {
 	const rate, maxWait, largest = 100, 2 * time.Second, 50
 	for seed := range uint64(20) {
@@ -56,7 +56,7 @@ func TestRateLimitBounds(t *testing.T) {
 }
 
 // TestRateLimitCharge checks that charged units delay the next caller, and that neither waitForDebt
-// nor a rejected call adds debt.
+// nor a rejected call adds to the delay.
 func TestRateLimitCharge(t *testing.T) {
 	inVirtualTime(t, func(v *hosttest.Virtual) {
 		ctx, p := context.Background(), newRateLimit(v, 10, 3*time.Second)

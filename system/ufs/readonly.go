@@ -9,8 +9,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// ReadOnly wraps s to reject all modifications. It belongs outermost, so that a rejected call costs
-// no request. The local driver still removes abandoned temporary files during listings.
+// ReadOnly wraps s to reject all modifications. It should be the outermost wrapper, so that a
+// rejected call sends no request. The local driver still removes abandoned temporary files during
+// listings.
 func ReadOnly(s Store) Store { return readOnly{s} }
 
 // Writable removes a ReadOnly wrapper from s, if it has one. It is used to finish writes that were

@@ -148,9 +148,10 @@ func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (w Wri
 	return &retryWriter{Writer: w, r: r, ctx: ctx}, nil
 }
 
-// Remove treats a path that is gone at a later attempt as removed. A failed attempt may have been
-// applied, and another program may have created the path since, so Remove returns Conflict instead
-// of retrying on a file that is newer than the call. That check depends on the store's clock.
+// Remove treats NotFound on a retry as success, because the failed attempt may have been applied.
+// Another program may also have recreated the path since then. If the file is newer than the start
+// of the call, Remove therefore returns Conflict instead of retrying. That check depends on the
+// store's clock.
 func (r *retry) Remove(ctx context.Context, path string) error {
 	began, first := r.h.Now(), true
 	attempts, err := r.do(ctx, func() error {
@@ -187,7 +188,9 @@ func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) er
 		if statErr == nil && (o.Replaces == "" || e.Fingerprint != o.Replaces) {
 			return nil
 		}
-		if dfs.KindOf(statErr).Retryable() { // NotFound would imply that no attempt was applied.
+		if dfs.KindOf(statErr).Retryable() {
+			// The outcome is unknown. Returning NotFound would wrongly imply that no attempt took
+			// effect.
 			return statErr
 		}
 	}
@@ -280,7 +283,8 @@ func (rr *retryReader) Read(p []byte) (int, error) {
 			rr.attempt = 0
 		}
 		if err == nil || err == io.EOF || n > 0 && dfs.IsKind(err, dfs.Unavailable) {
-			if err != io.EOF && err != nil { // A persistent failure recurs on the next call.
+			if err != io.EOF && err != nil {
+				// Drop the error. If the failure persists, the next Read reports it.
 				rr.closeBody()
 				err = nil
 			}

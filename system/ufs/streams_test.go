@@ -142,8 +142,8 @@ func TestRetryReaderEnds(t *testing.T) {
 	}
 }
 
-// TestFaultsBeforeAndAfter checks that an injected error prevents a call, that a lost reply does
-// not, and that both return Unavailable.
+// TestFaultsBeforeAndAfter checks that a call has no effect if Faults fails it beforehand, takes
+// effect if Faults only drops the reply, and returns Unavailable in both cases.
 func TestFaultsBeforeAndAfter(t *testing.T) {
 	for _, op := range operations {
 		if op.name == "set attributes" {
@@ -351,8 +351,8 @@ func (w abortedWriter) Abort() {
 	w.Writer.Abort()
 }
 
-// TestLostStreamsAreClosed checks that Faults closes a reader or aborts a writer whose reply it
-// drops.
+// TestLostStreamsAreClosed checks that when Faults fails an Open or Create that had succeeded, it
+// closes the reader or aborts the writer.
 func TestLostStreamsAreClosed(t *testing.T) {
 	virtual(t, func(v *hosttest.Virtual) {
 		a := &aborts{Store: newPopulatedStore(v, t)}

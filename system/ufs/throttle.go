@@ -79,8 +79,9 @@ func (t *throttle) List(ctx context.Context, dir, after string) iter.Seq2[Entry,
 	}
 }
 
-// Open waits until earlier bytes are paid for. Otherwise every new stream would get its first read
-// for free.
+// Open waits until the bandwidth limit has caught up with earlier transfers. Reads are charged only
+// after they happen, so without this wait the first read of every new stream would bypass the
+// limit.
 func (t *throttle) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
 	if err := t.requests.take(ctx, "open", path, 1); err != nil {
 		return nil, err
@@ -101,11 +102,11 @@ type throttledReader struct {
 	t      *throttle
 	ctx    context.Context
 	path   string
-	unpaid int // bytes read and not yet paid for
+	unpaid int // bytes of the last read, not yet charged to the limit
 }
 
-// Read waits for the bytes of the previous read, because the size of a read is not known in
-// advance.
+// Read first charges the previous read's bytes to the bandwidth limit, waiting if necessary.
+// Charging lags by one read because the size of a read is not known in advance.
 func (r *throttledReader) Read(p []byte) (int, error) {
 	if err := r.t.bytes.take(r.ctx, "read", r.path, float64(r.unpaid)); err != nil {
 		return 0, err
@@ -115,7 +116,7 @@ func (r *throttledReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close charges the last read without waiting.
+// Close charges the last read's bytes to the bandwidth limit, without waiting.
 func (r *throttledReader) Close() error {
 	r.t.bytes.charge(float64(r.unpaid))
 	r.unpaid = 0
@@ -145,7 +146,8 @@ type throttledWriter struct {
 	path string
 }
 
-// Write waits for all of p before writing any of it, so a rejected Write can be repeated unchanged.
+// Write waits until the bandwidth limit allows all of p before it writes anything, so a rejected
+// Write can be repeated unchanged.
 func (w *throttledWriter) Write(p []byte) (int, error) {
 	if err := w.t.bytes.take(w.ctx, "write", w.path, float64(len(p))); err != nil {
 		return 0, err

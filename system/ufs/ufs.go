@@ -61,9 +61,9 @@ type Entry struct {
 	// Symlink is the target of a symbolic link, and empty for every other entry. A link has no size
 	// and no fingerprint.
 	Symlink string
-	// Unmappable is set, by List only, for something that the store holds but that no path of the
-	// namespace can name. It gives the reason. Name is then the raw name or key relative to the
-	// listed directory, and the other fields are unset.
+	// Unmappable is set, by List only, for an entry that cannot appear in the Forebay namespace,
+	// such as a key with a ".." component. It gives the reason. Name is then the raw name or key
+	// relative to the listed directory, and the other fields are unset.
 	Unmappable string
 }
 
@@ -94,8 +94,9 @@ type RenameOptions struct {
 	// Resume reports that an earlier call with the same paths had an unknown outcome, so the target
 	// may already hold this rename's own copy.
 	Resume bool
-	// Replaces is the fingerprint that the target had before the rename, if the caller knows one.
-	// A target that still has it is no evidence that an earlier attempt succeeded.
+	// Replaces is the fingerprint that the target had before the rename, if the caller knows it. On
+	// a retry, a target that still has this fingerprint is the old object, not the result of an
+	// earlier attempt.
 	Replaces string
 }
 
@@ -174,8 +175,8 @@ type Symlinker interface {
 	Symlink(ctx context.Context, path, target string, a Attributes) error
 }
 
-// Identifier is implemented by stores whose URI can come to denote different storage, such as a
-// directory on which a share may or may not be mounted. Find it with As.
+// Identifier is implemented by stores whose URI may refer to different storage over time, such as a
+// directory on which an NFS share may or may not be mounted. Find it with As.
 type Identifier interface {
 	// ID identifies the storage that the URI denotes now. A store opened with that value as
 	// OptionStoreID fails with Unavailable whenever the URI denotes anything else.

@@ -27,7 +27,7 @@ func virtual(t *testing.T, main func(v *hosttest.Virtual)) {
 	}
 }
 
-// failingStore fails its next left calls with the given kind.
+// failingStore fails a number of calls, given by the field left, with errors of the given kind.
 type failingStore struct {
 	ufs.Store
 	kind  dfs.Kind
@@ -149,7 +149,8 @@ func TestRetryBudgetRecovers(t *testing.T) {
 			t.Errorf("%d calls for 50 while the store was down", d.calls)
 		}
 		d.left = 0
-		for range 120 { // Each success refunds 0.1, so this passes half of the budget.
+		// Each success refunds 0.1, so 120 successes restore more than half of the retry budget.
+		for range 120 {
 			_, _ = s.Stat(ctx, "")
 		}
 		d.left, d.calls = 1, 0

@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// Names of the records in a worker's directory.
+// Names of the checksummed state files ("records") in a worker's directory.
 const (
 	clusterFile  = "cluster.id"   // holds a dfs.Cluster
 	positionFile = "cluster.seen" // holds a historyPosition
@@ -43,8 +43,8 @@ func (w *Worker) Rejection() error {
 	return nil
 }
 
-// openStore opens the block store and records the same cluster in the worker's directory and in all
-// tiers.
+// openStore opens the block store, and makes sure that the worker's directory and all tier
+// directories store the same cluster ID and generation.
 func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err error) {
 	if err := w.loadCluster(); err != nil {
 		return err
@@ -66,7 +66,8 @@ func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err e
 	return nil
 }
 
-// loadCluster reads the records of the worker's directory.
+// loadCluster reads the cluster identity and the last known journal position from the worker's
+// directory.
 func (w *Worker) loadCluster() error {
 	var cluster dfs.Cluster
 	err := readRecord(disk.Of(w.h), w.c.Dir, clusterFile, &cluster)
@@ -75,14 +76,17 @@ func (w *Worker) loadCluster() error {
 	}
 	w.cluster.Store(&cluster)
 	if readRecord(disk.Of(w.h), w.c.Dir, positionFile, &w.lastPosition) != nil {
-		w.lastPosition = historyPosition{} // The position is only an additional check.
+		// The position only helps the leader detect a diverged journal, so the worker can start
+		// without it.
+		w.lastPosition = historyPosition{}
 	}
 	return nil
 }
 
-// checkCaller rejects data requests from another cluster or generation, where the same inode ID and
-// version may identify different content. It accepts requests without a cluster, which come from
-// tools that call the worker directly.
+// checkCaller rejects data requests from a client of another cluster, or of another generation of
+// this cluster (restoring a backup starts a new generation). There, the same inode ID and version
+// may identify different content. Requests that name no cluster are accepted; they come from tools
+// that call the worker directly.
 func (w *Worker) checkCaller(caller dfs.Cluster) error {
 	const op = "check cluster ID"
 	ours := w.Cluster()
@@ -130,8 +134,8 @@ func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
 	return nil
 }
 
-// join durably binds the worker to the leader's cluster, before it serves a request of that
-// cluster.
+// join records on disk that the worker belongs to the leader's cluster. It must finish before the
+// worker serves any request from that cluster.
 func (w *Worker) join(leader *proto.IdentifyResponse) error {
 	old, cluster := w.Cluster(), rpc.ClusterFromProto(leader.Cluster)
 	if cluster == old {
@@ -141,9 +145,9 @@ func (w *Worker) join(leader *proto.IdentifyResponse) error {
 		return err
 	}
 	if old.Known() {
-		// After a restore, the new generation derives inode IDs from the clock, above all IDs in
-		// the backup. If two restores happen in quick succession, the discarded generation may have
-		// used the same IDs, so free those files.
+		// The masters were restored from a backup. They may assign again the inode IDs from
+		// FirstInode up and the versions above BaseVersion. Cached files with such numbers were
+		// written before the restore and could be mistaken for new files, so free them.
 		w.store.FreeIf(func(f dfs.FileVersion) bool {
 			return uint64(f.Inode) >= leader.FirstInode || f.Version > leader.BaseVersion
 		})

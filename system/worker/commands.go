@@ -9,8 +9,8 @@ import (
 const maxCommands = 4096
 
 // commandLoop executes the master's commands in order until the worker stops. PERSIST commands are
-// slow and run in separate goroutines. A failed command is logged and not retried: the master sees
-// the result in the next block report and resends the command if it is still needed.
+// slow and run in separate goroutines. A failed command is logged and not retried: the next block
+// report shows the master that the command had no effect, and the master resends it if needed.
 func (w *Worker) commandLoop() {
 	for {
 		c, err := w.commands.Recv(w.ctx)

@@ -215,7 +215,6 @@ func TestMountCache(t *testing.T) {
 		_ = group.Go(ctx, "other", func() error { _, err := c.get(ctx, 2); return err })
 		shortCtx, cancel := v.WithTimeout(ctx, time.Millisecond)
 		if _, err := c.get(shortCtx, 65); !dfs.IsKind(err, dfs.DeadlineExceeded) {
-			// Mount 65 shares a lock with mount 1.
 			t.Errorf("get with an expired deadline: %v", err)
 		}
 		cancel()
@@ -330,7 +329,8 @@ func TestPersisterBounds(t *testing.T) {
 	p, staged := newPersister(w), ufs.Staged("1")
 	for i := range maxPersistQueue + 5 {
 		p.start(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged})
-		// A duplicate is ignored, or rejected again.
+		// A duplicate command is ignored if the first was queued, and rejected if the first was
+		// rejected.
 		p.start(&proto.WorkerCommand{Inode: uint64(i + 1), Version: 1, Staged: staged})
 	}
 	refused := p.takeResults(100)

@@ -13,13 +13,13 @@ import (
 // callTimeout is the timeout of one RPC to one master.
 const callTimeout = 5 * time.Second
 
-// masterClient sends RPCs to the current leader. The report loop and the mount cache share one. It
-// keeps a connection open to every master that it has contacted.
+// masterClient sends RPCs to the current leader, and keeps a connection open to every master that
+// it has contacted. The report loop and the mount cache share the same masterClient.
 type masterClient struct {
 	h        host.Host
 	finder   *rpc.LeaderFinder
 	pool     *rpc.Pool
-	attempts int // per call
+	attempts int // maximum number of attempts per call
 }
 
 func newMasterClient(h host.Host, addresses []string, pin *rpc.ClusterPin) *masterClient {

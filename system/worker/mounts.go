@@ -19,8 +19,8 @@ const closeGrace = time.Minute
 
 // mountCache opens under stores on first use and keeps them open, at most one per mount.
 //
-// An open lock is acquired before mu. The only under-store call made with mu held is Close of a
-// store that finished opening after the cache was closed.
+// The locks in openLocks are acquired before mu. No under-store method is called with mu held,
+// except Close on a store that finished opening after the cache was closed.
 type mountCache struct {
 	h     host.Host
 	open  func(context.Context, *proto.Mount) (ufs.Store, error)
@@ -87,7 +87,7 @@ func (c *mountCache) get(ctx context.Context, id dfs.MountID) (ufs.Store, error)
 }
 
 // add opens an under store and caches it, unless the cache was closed in the meantime. The caller
-// must hold the mount's open lock.
+// must hold the mount's lock in openLocks.
 func (c *mountCache) add(ctx context.Context, m *proto.Mount) (ufs.Store, error) {
 	store, err := c.open(ctx, m)
 	if err != nil {
@@ -155,8 +155,8 @@ func (w *Worker) mountLoop() {
 	}
 }
 
-// refreshMounts closes the open under stores whose mounts were removed or changed. It sends no RPC
-// if none is open.
+// refreshMounts fetches the mount table and closes the under stores whose mounts were removed or
+// changed. It does nothing if no under store is open.
 func (w *Worker) refreshMounts() {
 	w.mounts.mu.Lock()
 	idle := len(w.mounts.stores) == 0
@@ -169,7 +169,8 @@ func (w *Worker) refreshMounts() {
 		return // The report loop logs unreachable masters.
 	}
 	if dropped := w.mounts.refresh(mounts); len(dropped) > 0 {
-		// Go cannot fail on an unlimited group. Stop waits for this goroutine.
+		// w.group has no concurrency limit, so its Go method cannot fail. Stop waits for this
+		// goroutine.
 		_ = w.group.Go(w.ctx, "close-stores", func() error {
 			_ = w.h.Sleep(w.ctx, closeGrace) // returns early if the worker stops
 			for _, s := range dropped {

@@ -19,8 +19,9 @@ var buggifyRejectPersist = host.NewBuggify("a worker refuses to persist a file")
 // Limits on persisting files.
 const (
 	maxPersistQueue = 1000
-	// Small files are bound by latency rather than bandwidth, so persistBatch of them share the
-	// slot of one large file. Together they use no more memory than one part of a multipart upload.
+	// Uploads of small files are limited by latency rather than bandwidth, so persistBatch small
+	// files count as one large file toward the limit on concurrent uploads. Together they use no
+	// more memory than one part of a multipart upload.
 	persistBatch      = 16
 	smallPersistBytes = 512 << 10
 	// The timeout for a file is persistBase plus one second per persistBytesPerSecond. After a
@@ -31,9 +32,9 @@ const (
 
 // persister uploads unpersisted files to their under stores.
 //
-// A file version is in running from start until its result is queued, and further commands for it
-// are ignored during that time, so a worker never uploads one version twice concurrently. mu is
-// never held during I/O or logging.
+// The running map holds each file version from the call of start until the upload's result is
+// queued. Further commands for that version are ignored meanwhile, so a worker never uploads one
+// version twice concurrently. mu is never held during I/O or logging.
 type persister struct {
 	w     *Worker
 	slots *host.Semaphore
@@ -77,8 +78,9 @@ func (p *persister) start(c *proto.WorkerCommand) {
 	}
 }
 
-// run waits for a slot, uploads the file and queues the result. If the worker is stopping, it
-// reports nothing; the master resends the command after the restart.
+// run waits until the concurrency limit allows another upload, uploads the file and queues the
+// result. If the worker is stopping, run reports nothing; the master resends the command after the
+// restart.
 func (p *persister) run(c *proto.WorkerCommand) {
 	slots := int64(persistBatch)
 	if c.Length <= smallPersistBytes {
@@ -96,8 +98,9 @@ func (p *persister) run(c *proto.WorkerCommand) {
 	}
 }
 
-// report queues a result for the next heartbeat. Beyond maxPendingResults it drops the oldest
-// result. That file is still reported as unpersisted, so the master resends its command.
+// report queues an upload's result for the next heartbeat. If maxPendingResults are already queued,
+// the oldest result is dropped. Its file then remains unpersisted in block reports, so the master
+// resends the PERSIST command.
 func (p *persister) report(c *proto.WorkerCommand, err error) {
 	if err != nil {
 		p.w.log.Warn("cannot persist a file; the master will retry", "path", c.UfsPath, "inode", c.Inode, "error", err)
@@ -124,8 +127,9 @@ func (p *persister) takeResults(limit int) []*proto.PersistResult {
 }
 
 // persistFile uploads a whole file to the staging path given in the command, reading each block
-// locally or from another worker. The leader renames the object afterwards, because the final path
-// may belong to other content by then, and a partitioned worker would not know.
+// locally or from another worker. The leader then renames the object to its final path. The worker
+// must not write to the final path itself: the file may have been replaced in the meantime, and a
+// partitioned worker would overwrite the newer content.
 //
 // The staged object appears atomically at Commit; an earlier error leaves the under store
 // unchanged.

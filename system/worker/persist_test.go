@@ -137,7 +137,8 @@ func TestPersistFailures(t *testing.T) {
 	}
 }
 
-// TestPersistContinuesBlockRemotely persists a block of which the worker has only the first page.
+// TestPersistContinuesBlockRemotely checks that a worker that has only the first page of a block
+// reads the rest from another worker when it persists the file.
 func TestPersistContinuesBlockRemotely(t *testing.T) {
 	f, r := setup(t, 1), ref(1, 3*mib)
 	r.BlockSize = 4 * mib
@@ -167,8 +168,8 @@ type failingReader struct{}
 
 func (failingReader) Read([]byte) (int, error) { return 0, errors.New("cut") }
 
-// TestCommands checks each command on a cached and on an unknown file, and that no command blocks
-// the following ones.
+// TestCommands sends each kind of master command for a cached file and for an unknown file. It
+// checks that the commands take effect and that none blocks the commands after it.
 func TestCommands(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
@@ -269,7 +270,8 @@ func TestBatches(t *testing.T) {
 	t.Logf("freed in %v", time.Since(start))
 }
 
-// TestPersistInBatches checks that one upload slot serves one large file or sixteen small ones.
+// TestPersistInBatches checks that with PersistConcurrency set to 1, a worker uploads either one
+// large file or sixteen small files at a time.
 func TestPersistInBatches(t *testing.T) {
 	for name, test := range map[string]struct {
 		size       int64

@@ -31,8 +31,8 @@ func (l *lateInventory) TakeChanges() (added, removed []blockstore.CachedFile, o
 	return added, removed, overflow
 }
 
-// TestChangeWhileRegistering checks that a block added after the listing of a registration is
-// reported in the first heartbeat.
+// TestChangeWhileRegistering checks that a block added just after a registration has listed the
+// worker's blocks is reported in the first heartbeat.
 func TestChangeWhileRegistering(t *testing.T) {
 	f := setup(t, 1)
 	f.stop()

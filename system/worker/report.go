@@ -35,17 +35,19 @@ type Inventory interface {
 	ListBlocks(from blockstore.Cursor, limit int) (batch []blockstore.CachedFile, next blockstore.Cursor, more bool)
 }
 
-// pendingReport holds changes and results that the master has not acknowledged yet. They are resent
-// unchanged, which is safe because applying a change is idempotent, and are removed only after a
-// heartbeat that carried them succeeds.
+// pendingReport holds the block changes and persist results that the master has not acknowledged
+// yet. They are removed only after a heartbeat that carried them succeeds. Resending them is safe
+// because the master applies them idempotently.
 type pendingReport struct {
 	added, removed []*proto.CachedFile
 	results        []*proto.PersistResult
 	interval       time.Duration // heartbeat interval requested by the master
-	ackedSequence  uint64        // last response of this lease whose commands were queued
-	writesStopped  bool          // writes had stopped before the changes were taken
-	moreAccesses   bool          // more file accesses are waiting to be reported
-	moreCommands   bool          // the master probably has more commands
+	ackedSequence  uint64        // sequence number of the last heartbeat response whose commands were queued
+	// writesStopped is true if a decommissioning worker had finished all writes before added and
+	// removed were collected.
+	writesStopped bool
+	moreAccesses  bool // more file accesses are waiting to be reported
+	moreCommands  bool // the master probably has more commands
 }
 
 // maxHeartbeatInterval caps the interval that a master can request.
@@ -70,7 +72,7 @@ func (w *Worker) reportLoop() {
 		switch {
 		case err != nil:
 			_ = w.h.Sleep(w.ctx, retryDelay/2+time.Duration(w.h.Rand().Int64N(int64(retryDelay))))
-		case lease != 0: // Without a lease, register immediately.
+		case lease != 0: // If there is no lease, skip the sleep and register immediately.
 			_ = w.h.Sleep(w.ctx, w.nextHeartbeatDelay(&unsent))
 		}
 	}
@@ -78,7 +80,8 @@ func (w *Worker) reportLoop() {
 
 // nextHeartbeatDelay returns how long to wait before the next heartbeat.
 func (w *Worker) nextHeartbeatDelay(unsent *pendingReport) time.Duration {
-	if unsent.moreCommands { // The command queue provides back pressure.
+	if unsent.moreCommands {
+		// Fetch the remaining commands at once; enqueueCommands blocks if they arrive too fast.
 		return 0
 	}
 	if len(unsent.added) > 0 || len(unsent.removed) > 0 || unsent.moreAccesses {
@@ -119,9 +122,9 @@ func (w *Worker) register() (lease uint64, err error) {
 }
 
 // registerAt registers with one master. It sends the worker's information and then the blocks in
-// batches, waiting for the response to each message so that neither side buffers more than one. The
-// master delays its first response until it has capacity for the report, which limits its memory
-// use when thousands of workers register after a failover.
+// batches, waiting for the response to each message so that neither side buffers more than one
+// message. The master delays its first response until it has capacity for the report. This limits
+// the master's memory use when thousands of workers register after a failover.
 func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease uint64, err error) {
 	ctx, cancel := w.h.WithCancel(ctx)
 	defer cancel() // closes the stream
@@ -132,7 +135,9 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 	if _, err := w.exchange(ctx, stream, &proto.RegisterRequest{Worker: w.info()}); err != nil {
 		return 0, err
 	}
-	w.inventory.TakeChanges() // Discard old changes; later ones go in the first heartbeat.
+	// Discard the pending changes, which the full listing below covers. Later changes go in the
+	// first heartbeat.
+	w.inventory.TakeChanges()
 	var cursor blockstore.Cursor
 	for {
 		batch, next, more := w.inventory.ListBlocks(cursor, buggifySmallReport.Bound(w.h, batchBlocks, 1))
@@ -168,7 +173,8 @@ func (w *Worker) exchange(
 // may or may not have applied the changes, so unsent and the lease are kept for a retry.
 func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) {
 	if len(unsent.added) == 0 && len(unsent.removed) == 0 {
-		// Read this first, so that the changes include every finished write.
+		// Read WritesStopped before taking the changes. If it is true, the changes then include
+		// every write.
 		unsent.writesStopped = w.data.WritesStopped()
 		added, removed, overflow := w.inventory.TakeChanges()
 		if overflow {
@@ -183,7 +189,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 		Worker: string(w.id), Lease: lease, Tiers: w.store.Tiers(), Persisted: unsent.results,
 		AckedSequence: unsent.ackedSequence,
 		HotFiles:      w.data.TakeHotFiles(),
-	} // only a hint, so not resent after a failure
+	} // HotFiles is only a hint, so it is not resent after a failure.
 	request.Started = w.started.UnixNano()
 	request.Accessed, request.AccessesLost = w.data.Accesses().Next(maxAccessed)
 	var restAdded, restRemoved []*proto.CachedFile
@@ -210,7 +216,8 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 		added: restAdded, removed: restRemoved, interval: time.Duration(response.NextNs),
 		ackedSequence: response.Sequence, writesStopped: unsent.writesStopped,
 	}
-	// If the leader accepted no accesses it is overloaded, so do not send the rest early.
+	// If the leader accepted none of the reported file accesses, it is overloaded, so do not send
+	// the next heartbeat early.
 	unsent.moreAccesses = w.data.Accesses().Ack(int(response.AccessesTaken), request.AccessesLost) &&
 		response.AccessesTaken > 0
 	unsent.moreCommands = len(response.Commands) >= fullCommandBatch

@@ -80,7 +80,9 @@ func (w *Worker) attachTier(t *tier.Tier) error {
 	case slices.ContainsFunc(w.tiers, func(other *ownedTier) bool { return other.token == owner.Token }):
 		return dfs.Errorf(dfs.Conflict, op, dir, "the directory is another tier of this worker, or a copy of one: "+
 			"correct worker.tiers, or empty the copy")
-	case owner.Cluster.Generation > ours.Generation: // The worker's own record is missing, or an older copy.
+	case owner.Cluster.Generation > ours.Generation:
+		// The tier has a newer generation, so the cluster file in the worker's directory is missing
+		// or outdated.
 		w.cluster.Store(&owner.Cluster)
 	}
 	owned.token = owner.Token
@@ -100,8 +102,8 @@ func checkNoBlocks(t *tier.Tier) error {
 	return err
 }
 
-// recordClusterInTiers writes the worker's cluster to the tiers that do not have it yet. A failure
-// is only logged, because the tier still identifies this worker, whose directory identifies the
+// recordClusterInTiers writes the worker's cluster identity to the tier.id files that lack it. A
+// failure is only logged: tier.id still names this worker, and the worker's own directory names the
 // cluster.
 func (w *Worker) recordClusterInTiers() {
 	for _, t := range w.tiers {

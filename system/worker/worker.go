@@ -59,10 +59,10 @@ type Config struct {
 	// ReadRemote reads a range from other workers. It is used to persist files whose blocks are not
 	// all on this worker; if it is nil, persisting such files fails.
 	ReadRemote func(ctx context.Context, ref *proto.FileRef, offset, length int64) (io.ReadCloser, error)
-	// Pin is the cluster pin of the client behind ReadRemote, which must use the same cluster as
-	// the worker.
+	// Pin records which cluster this process belongs to. The client that implements ReadRemote must
+	// share it, so that the client and the worker use the same cluster.
 	Pin *rpc.ClusterPin
-	// Inventory, if not nil, wraps the store for the purpose of block reports.
+	// Inventory, if not nil, wraps the block store. Block reports are then built from the wrapper.
 	Inventory          func(*blockstore.Store) Inventory
 	HeartbeatInterval  time.Duration // default 1 s
 	MountRefresh       time.Duration // interval for polling the mount table; default 10 s

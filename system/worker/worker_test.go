@@ -38,16 +38,16 @@ type master struct {
 	worker          *proto.WorkerInfo
 	held            map[dfs.BlockID]bool // true if the block is unpersisted
 	batches         int
-	early           int // files in the first message of a registration
+	early           int // number of files received in the first message of a registration
 	commands        []*proto.WorkerCommand
 	sent            int    // commands sent in the last response
 	sequence        uint64 // responses sent under this lease
 	results         []*proto.PersistResult
 	mounts          []*proto.Mount
 	beats           int
-	refused         int // blocks in rejected heartbeats
+	refused         int // number of added files in rejected heartbeats
 	decommissioning bool
-	writesStopped   bool // from the last heartbeat
+	writesStopped   bool // value of WritesStopped in the last heartbeat
 	accessCapacity  int  // how many more file accesses are accepted
 	accessed        []*proto.FileAccess
 }
@@ -416,8 +416,8 @@ func TestOverflow(t *testing.T) {
 	f.wait("the registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > 0 })
 	m.with(func() { m.leader = "127.0.0.1:1" }) // Make all heartbeats fail.
 	f.write(ref(1000, 1000), 0, 1000)
-	// After a heartbeat with changes has failed, no more changes are taken from the store, so all
-	// of the following writes count against its limit.
+	// Once a heartbeat has failed, the worker stops taking changes from the store, so the following
+	// writes accumulate there and exceed MaxChanges.
 	f.wait("a refused heartbeat", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.refused > 0 })
 	for inode := uint64(1); inode <= 60; inode++ {
 		f.write(ref(inode, 1000), 0, 1000)

@@ -29,7 +29,8 @@ var actions = map[string]action{
 	job.Evacuate: evacuate, job.Consistency: check,
 }
 
-// onContent wraps an action so that it applies to an archived file's content rather than its stub.
+// onContent wraps an action so that, for an archived file, it applies to the archived content
+// rather than to the symbolic link left at the file's path.
 func onContent(do action) action {
 	return func(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 		s, err := jobclient.For(t.c).Content(ctx, s)
@@ -43,7 +44,8 @@ func onContent(do action) action {
 // hasNoData reports whether a file is empty or incomplete.
 func hasNoData(s *dfs.FileStatus) bool { return s.Length == 0 || !s.Completed }
 
-// load caches the larger of the job's replica count and the file's minimum.
+// load caches a file. The number of replicas is the job's replica count or the file's minimum
+// replication, whichever is larger, and at least one.
 func load(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	if hasNoData(s) {
 		return outcome{unchanged: true}, nil
@@ -156,9 +158,9 @@ func (t *attempt) awaitPersisted(ctx context.Context) error {
 	}
 }
 
-// stillWaiting checks each file once, counts the finished ones and returns the rest. If late is
-// set, it fails the rest instead. A Stat error counts as unfinished, since it may be due to a
-// failover.
+// stillWaiting checks whether each file has been persisted, counts those that have, and returns the
+// rest. If late is set, it records the rest as failed instead. A file whose Stat fails is treated
+// as not persisted yet, since the error may be due to a failover.
 func (t *attempt) stillWaiting(ctx context.Context, files []*dfs.FileStatus, late bool) (waiting []*dfs.FileStatus) {
 	now := make([]*dfs.FileStatus, len(files))
 	errs := make([]error, len(files))

@@ -32,29 +32,34 @@ func archive(t *attempt, ctx context.Context, s *dfs.FileStatus, target dfs.Path
 		return done, nil
 	}
 	if now, gone := t.c.Stat(ctx, string(s.Path)); gone == nil && now.Moved() && now.Symlink() == string(target) {
-		// A concurrent attempt won, and this one has overwritten its mark. Restore the mark.
+		// A concurrent attempt has already archived the file, and this attempt has overwritten the
+		// xattr that ties the archived content to its symbolic link. Restore the xattr.
 		return done, t.c.SetXattr(ctx, string(target), dfs.ArchivedXattr,
 			dfs.ArchiveMark(s.ID, now.ID), client.XattrAny)
 	}
 	return done, unlessStale(err)
 }
 
-// leaveStub replaces s with a stub that points to target.
+// leaveStub replaces the file s with a symbolic link (the stub) to its archived content at target.
 func (t *attempt) leaveStub(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
-	// The name includes the version, so a leftover from an older version is never reused.
+	// The temporary name includes the file's version, so a link left over from an older version is
+	// never reused.
 	link := s.Path.Parent().Join(fmt.Sprintf(".forebay-link-%d-%d", s.ID, s.Version))
 	err := t.prepareStub(ctx, s, link, target)
 	if err == nil {
 		err = t.c.Rename(ctx, string(link), string(s.Path), client.WithIfVersion(s.File()))
 	}
 	if err != nil {
-		_ = t.c.Remove(ctx, string(link), client.RemoveOptions{FileOnly: true}) // The next run creates it again.
+		// The next policy run creates the link again.
+		_ = t.c.Remove(ctx, string(link), client.RemoveOptions{FileOnly: true})
 	}
 	return err
 }
 
-// copyAside copies s to target. If another file is there, such as the content of a rotated log, it
-// uses a unique name next to target. The copy is marked with its source before any data is written.
+// copyAside copies s to target and returns the path of the copy. If an unrelated file is already at
+// target, such as an earlier log that was archived under the same name, the copy gets a unique name
+// next to target. Before any data is written, the copy gets an xattr with the source's inode, by
+// which later attempts recognize it.
 func (t *attempt) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.Path) (dfs.Path, outcome, error) {
 	have, err := t.earlierCopy(ctx, s, target)
 	if dfs.IsKind(err, dfs.Conflict) {
@@ -85,10 +90,11 @@ func (t *attempt) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.P
 }
 
 // earlierCopy returns the copy of s that an earlier attempt made at p, or nil if p does not exist.
-// It returns Conflict if p is another file.
+// It returns Conflict if p is an unrelated file.
 //
-// After a lost response, the store can hold a copy whose marks the namespace has dropped. Such a
-// copy is recognized by its content and modification time.
+// A copy is normally recognized by an xattr. After a lost response, the under store can hold a copy
+// whose xattrs the namespace has dropped. Such a copy is recognized by its content and modification
+// time.
 func (t *attempt) earlierCopy(ctx context.Context, s *dfs.FileStatus, p dfs.Path) (*dfs.FileStatus, error) {
 	have, err := t.c.Stat(ctx, string(p), fresh)
 	if dfs.IsKind(err, dfs.NotFound) {
@@ -115,7 +121,8 @@ func uniqueName(target dfs.Path, id dfs.InodeID) dfs.Path {
 	return target.Parent().Join(strings.ToValidUTF8(name[:min(len(name), dfs.MaxNameBytes-len(suffix))], "") + suffix)
 }
 
-// prepareStub creates the stub at link, and marks the content with the stub's inode.
+// prepareStub creates a symbolic link (the stub) at the path link that points to the archived
+// content at target. It records the link's inode in an xattr of the content.
 func (t *attempt) prepareStub(ctx context.Context, s *dfs.FileStatus, link, target dfs.Path) error {
 	if err := t.c.Symlink(ctx, string(target), string(link), client.WithWriteType(dfs.WriteMustCache)); err != nil &&
 		!dfs.IsKind(err, dfs.AlreadyExists) {
@@ -123,7 +130,7 @@ func (t *attempt) prepareStub(ctx context.Context, s *dfs.FileStatus, link, targ
 	}
 	made, err := t.c.Stat(ctx, string(link))
 	if err == nil && made.Symlink() != string(target) {
-		// It is left over from before the policy's target changed.
+		// The link is left over from an earlier run, when the policy had a different target.
 		err = dfs.Errorf(dfs.Conflict, "archive", string(s.Path), "%s points elsewhere and will be recreated", link)
 	}
 	if err == nil {
@@ -133,7 +140,8 @@ func (t *attempt) prepareStub(ctx context.Context, s *dfs.FileStatus, link, targ
 		err = t.c.SetXattr(ctx, string(link), dfs.MovedXattr, nil, client.XattrAny)
 	}
 	if mark := s.Xattr[dfs.ArchivedXattr]; mark != nil && err == nil {
-		// S is itself the content of another stub, so the new stub inherits the mark.
+		// The file s is itself archived content that another symbolic link points to. The new link
+		// takes its place, so it inherits the xattr that records this.
 		err = t.c.SetXattr(ctx, string(link), dfs.ArchivedXattr, mark, client.XattrAny)
 	}
 	if err != nil {
@@ -142,8 +150,9 @@ func (t *attempt) prepareStub(ctx context.Context, s *dfs.FileStatus, link, targ
 	return t.c.SetXattr(ctx, string(target), dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, made.ID), client.XattrAny)
 }
 
-// dropArchived removes the unchanged content of a stub that has been removed. No later attempt can
-// find that content, so a failure is reported as a warning.
+// dropArchived removes the archived content of a symbolic link that has just been removed, unless
+// the content has changed. A failure is only reported as a warning, because with the link gone a
+// retry could not find the content.
 func (t *attempt) dropArchived(ctx context.Context, link *dfs.FileStatus, chain []*dfs.FileStatus) {
 	for _, s := range chain {
 		err := t.withRetries(ctx, func() error {
@@ -156,19 +165,20 @@ func (t *attempt) dropArchived(ctx context.Context, link *dfs.FileStatus, chain 
 	}
 }
 
-// remove removes an entry and, if it was the last link to a stub, the archived content.
+// remove removes an entry. If the entry was the last name of an archived file's symbolic link,
+// remove also removes the archived content.
 func (t *attempt) remove(
 	ctx context.Context, s *dfs.FileStatus, chain []*dfs.FileStatus, how client.RemoveOptions,
 ) error {
 	left, err := fuseclient.For(t.c).Unlink(ctx, s.Path, how)
-	if err == nil && left == nil { // Otherwise it has other hard links.
+	if err == nil && left == nil { // If left is not nil, other hard links remain.
 		t.dropArchived(ctx, s, chain)
 	}
 	return err
 }
 
-// checkNotInSource returns an error if a stub in the job's target points into the job's source,
-// which must not be removed.
+// checkNotInSource returns an error if link, an archived file in the job's target, has its content
+// inside the job's source. Replacing or removing link would remove that content from the source.
 func (t *attempt) checkNotInSource(link *dfs.FileStatus, chain []*dfs.FileStatus) error {
 	for _, kept := range chain {
 		if dfs.MustPath(t.job.Spec.Paths[0]).Contains(kept.Path) {
@@ -189,8 +199,8 @@ func checkNotArchived(op string, s *dfs.FileStatus) error {
 		"it holds the content of an archived file: remove it with `forebay fs rm` if it is no longer needed")
 }
 
-// unlessStale ignores the error for a file that changed concurrently. The next policy run evaluates
-// it again.
+// unlessStale returns nil if err means that the file changed concurrently, and err otherwise. The
+// next policy run evaluates such a file again.
 func unlessStale(err error) error {
 	if dfs.IsKind(err, dfs.Stale) {
 		return nil
@@ -199,7 +209,8 @@ func unlessStale(err error) error {
 }
 
 // copyParents creates the missing directories of target with the permissions of the corresponding
-// source directories, so that archiving exposes no content. Existing directories are unchanged.
+// source directories, so that archiving does not make a file accessible to more users. Existing
+// directories are unchanged.
 func (t *attempt) copyParents(ctx context.Context, source, target dfs.Path) error {
 	if _, err := t.c.Stat(ctx, string(target)); !dfs.IsKind(err, dfs.NotFound) {
 		return err

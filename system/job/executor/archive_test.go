@@ -53,7 +53,7 @@ func TestArchive(t *testing.T) {
 		}
 	}
 	before := stat(t, c, "/hot/f")
-	// An interrupted run has left a dangling stub.
+	// Simulate an interrupted run, which leaves a dangling symbolic link under a hidden name.
 	if err := c.Symlink(ctx, "/cold/hot/f",
 		fmt.Sprintf("/hot/.forebay-link-%d-%d", before.ID, before.Version)); err != nil {
 		t.Fatal(err)
@@ -128,8 +128,8 @@ func TestArchiveAndWriters(t *testing.T) {
 	}
 }
 
-// TestArchiveToAnotherPlace checks that a leftover stub with an old target is recreated rather than
-// used.
+// TestArchiveToAnotherPlace checks that a symbolic link left by an interrupted archive run is
+// recreated, not reused, if it points to an old destination.
 func TestArchiveToAnotherPlace(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()

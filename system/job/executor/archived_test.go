@@ -46,7 +46,7 @@ func (s *stores) put(p dfs.Path, text string) {
 	s.must(s.c.WriteFile(s.Context(), string(p), []byte(text), client.WithParents()))
 }
 
-// rotate renames the stub to log.1 and writes a new log.
+// rotate renames the archived file /hot/d/log to log.1 and writes a new log.
 func (s *stores) rotate() {
 	s.must(s.c.Rename(s.Context(), "/hot/d/log", "/hot/d/log.1"))
 	s.put("/hot/d/log", "TUESDAY")
@@ -119,8 +119,9 @@ func (s *stores) rot(mount, name string) {
 	s.must(os.Chtimes(p, info.ModTime(), info.ModTime()))
 }
 
-// TestArchivedFiles checks that jobs and policies treat an archived file as its content, never lose
-// that content, and remove it with its stub.
+// TestArchivedFiles checks how jobs and policies treat an archived file, which is a symbolic link
+// to content in another under store. They must operate on the content, never lose it, and remove it
+// together with the link.
 func TestArchivedFiles(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -128,8 +129,10 @@ func TestArchivedFiles(t *testing.T) {
 	type files = map[string]string
 	const log, kept = "/hot/d/log", "/cold/hot/d/log"
 	for name, c := range map[string]struct {
-		do            func(s *stores)
-		reads, stored files // "" in reads means NotFound
+		do func(s *stores)
+		// Expected file contents by path, as read through Forebay (where "" means NotFound) and as
+		// found in the under stores.
+		reads, stored files
 	}{
 		"rotated": {func(s *stores) { s.rotate(); s.hold(&proto.Policy{MoveTo: "/cold"}) },
 			files{log + ".1": "MONDAY", log: "TUESDAY"}, files{kept: "MONDAY", kept + ".~": "TUESDAY"}},
@@ -154,7 +157,8 @@ func TestArchivedFiles(t *testing.T) {
 		}, files{"/hot/e/log": "MONDAY"}, files{kept: "MONDAY"}},
 		"moved onto its content": {func(s *stores) {
 			s.job(job.Move, "/hot/d", "/cold/hot/d", 0, verifying)
-			s.put("/other/log", "NEW") // It is an ordinary file again.
+			// The formerly archived content is an ordinary file again, so a job may overwrite it.
+			s.put("/other/log", "NEW")
 			s.job(job.Copy, "/other/log", kept, 0)
 		}, files{log: ""}, files{kept: "NEW", "/other/log": "NEW"}},
 		"synced onto its content": {func(s *stores) {
@@ -277,8 +281,8 @@ func TestArchivedFiles(t *testing.T) {
 	}
 }
 
-// TestMarksNeedSuperuser checks that ordinary users cannot forge or strip the attributes that
-// identify stubs and archived content.
+// TestMarksNeedSuperuser checks that ordinary users cannot forge or remove the xattrs that tie an
+// archived file's symbolic link to its content.
 func TestMarksNeedSuperuser(t *testing.T) {
 	s := newStores(t)
 	const link, content = "/hot/d/log", "/cold/hot/d/log"
@@ -298,8 +302,8 @@ func TestMarksNeedSuperuser(t *testing.T) {
 	s.must(owner.RemoveXattr(ctx, content, dfs.ArchivedXattr))
 }
 
-// TestTargetStoreDecides checks that a copy counts only if the target's store has it, regardless of
-// cached state.
+// TestTargetStoreDecides checks that a job copies a file again if the copy is missing or corrupt in
+// the target's under store, even though the namespace or the cache still has it.
 func TestTargetStoreDecides(t *testing.T) {
 	s := newStores(t)
 	s.put("/other/d/f", "right")

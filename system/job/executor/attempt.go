@@ -17,8 +17,10 @@ import (
 
 // Limits of one attempt.
 const (
-	fileTries  = 3 // tries per file before it is reported as failed
-	checkTries = 8 // tries in a check, whose next attempt would start over
+	fileTries = 3 // tries per file before it is reported as failed
+	// checkTries is the number of tries in a check job. It is higher because a new attempt would
+	// have to repeat all comparisons.
+	checkTries = 8
 	filePause  = 100 * time.Millisecond
 	// maxAttemptProblems bounds the problems that one attempt reports, because each goes into the
 	// job's record.
@@ -43,7 +45,7 @@ type attempt struct {
 	retry     bool
 	problems  []string
 	planned   []string // actions of a dry run
-	full      error    // set once the target has run out of space
+	full      error    // the NoSpace error, once the job's destination has run out of space
 	wrong     int64    // files that a check counted as done, but found to differ
 	inService int32    // cached result of inServiceWorkers
 	counted   time.Time
@@ -55,7 +57,8 @@ func (t *attempt) report() *proto.ReportTaskRequest {
 	return &proto.ReportTaskRequest{Executor: t.executor, Job: t.task.Job, Task: t.task.Id}
 }
 
-// progress returns a report that renews the lease. It omits failures, which a retry may fix.
+// progress returns a progress report, which also renews the task's lease. The report omits failed
+// files, because a retry may still succeed.
 func (t *attempt) progress() *proto.ReportTaskRequest {
 	r := t.report()
 	t.mu.Lock()
@@ -95,7 +98,8 @@ func (t *attempt) run(ctx context.Context) *proto.ReportTaskRequest {
 }
 
 // work applies the job's action to every file of the task. It returns only errors that concern the
-// whole task. A failed file is counted and does not stop the others, unless the target is full.
+// whole task. A failed file is counted and does not stop the others, unless the job's destination
+// is out of space.
 func (t *attempt) work(ctx context.Context) error {
 	do, ok := actions[t.job.Spec.Kind]
 	if !ok {
@@ -134,16 +138,16 @@ func (t *attempt) work(ctx context.Context) error {
 		}
 		err = await(ctx)
 	}
-	if dfs.IsKind(err, dfs.NotFound) { // The root was removed after the listing.
+	if dfs.IsKind(err, dfs.NotFound) { // The job's root directory was removed after the task was created.
 		return nil
 	}
 	return err
 }
 
-// A load of small files keeps smallFactor times as many in flight. The client batches them, and
-// workers bound their own requests to the store.
+// A load job processes smallFactor times as many files concurrently if they are small. That is safe
+// because the client batches the requests, and workers limit their own requests to the under store.
 const (
-	smallBytes  = 256 << 10 // average file size
+	smallBytes  = 256 << 10 // files count as small if their average size is below this
 	smallFactor = 8
 )
 
@@ -158,7 +162,9 @@ func (t *attempt) concurrency() int {
 // statOptions returns the options for reading the status of the task's files.
 func (t *attempt) statOptions() []client.Option {
 	if t.job.Spec.Kind == job.Consistency {
-		return noSync // A sync would hide the differences.
+		// Syncing metadata from the under store would hide the differences that the check looks
+		// for.
+		return noSync
 	}
 	if slices.ContainsFunc(t.policies, job.NeedsAccessTime) {
 		return []client.Option{client.WithAccess()}
@@ -166,7 +172,8 @@ func (t *attempt) statOptions() []client.Option {
 	return nil
 }
 
-// each visits the task's named files, or the current contents of its range.
+// each calls visit for the files that the task names or, if it names none, for the entries that are
+// currently in its range of paths.
 func (t *attempt) each(ctx context.Context, visit func(*dfs.FileStatus) error) error {
 	if len(t.task.Paths) == 0 {
 		w := &walk{
@@ -174,7 +181,8 @@ func (t *attempt) each(ctx context.Context, visit func(*dfs.FileStatus) error) e
 			opts: t.statOptions(),
 		}
 		if k := t.job.Spec.Kind; k == job.Load || k == job.Replicate {
-			// Locations avoid querying workers for files that are not cached.
+			// Fetch block locations with the listing, so that workers need not be queried about
+			// files that are not cached.
 			w.opts = []client.Option{client.WithLocations()}
 		}
 		return w.run(dfs.Path(t.task.Range.After))

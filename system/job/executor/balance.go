@@ -14,8 +14,9 @@ const (
 	balancePolls = 15
 )
 
-// balance makes the preferred workers fetch a persisted file's blocks. The master drops the old
-// replicas once it learns of the new ones, which awaitBalanced waits for.
+// balance makes the workers that readers try first for a persisted file's blocks fetch those
+// blocks. The master drops the old replicas once it learns of the new ones; awaitBalanced waits for
+// that.
 func balance(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	if hasNoData(s) || s.Persist != dfs.Persisted {
 		return outcome{unchanged: true}, nil

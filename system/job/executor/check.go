@@ -15,22 +15,26 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// A check compares whole directories, because an under store lists a thousand entries in one
-// request. Both sides can change meanwhile, so each apparent difference is checked again after a
-// pause.
+// A check job compares the namespace with the under store one whole directory at a time, because an
+// under store lists a thousand entries in one request. Both sides can change during the comparison,
+// so each apparent difference (a suspect) is checked again after a pause.
 
-// noSync reads the namespace without syncing it. A check must use it for every read, except when
-// repairing, or the sync would hide the difference.
+// noSync makes a client call read the namespace without syncing metadata from the under store. A
+// check job must use it for every read, except when repairing, or the sync would hide the
+// difference.
 var noSync = []client.Option{client.WithoutSync()}
 
 const (
-	suspectsAtOnce = 1000            // suspects that are collected before they are rechecked
-	suspectPause   = 2 * time.Second // longer than the delay between a store change and its journal entry
+	// suspectsAtOnce is how many apparent differences are collected before they are rechecked.
+	suspectsAtOnce = 1000
+	// suspectPause is the wait before rechecking. It exceeds the usual delay between a change in
+	// the under store and its journal entry.
+	suspectPause = 2 * time.Second
 )
 
-// check compares a directory's entries with the under store or, with Data set, a file's cached
-// bytes. A file that was named directly or by a pattern is also compared by itself, because its
-// directory is not visited.
+// check compares a directory's entries with the under store. For a file, it compares the cached
+// bytes if the job has Data set. A file's metadata is normally compared as part of its directory,
+// but is compared here if the job names the file directly or by a pattern.
 func check(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	f := &findings{}
 	if s.IsDir() {
@@ -66,7 +70,7 @@ func check(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) 
 // because a failed comparison is repeated.
 type findings struct {
 	differ int64    // paths that differ
-	files  int64    // of those, files that the namespace has
+	files  int64    // how many of those paths are files in the namespace
 	texts  []string // the first few messages
 }
 
@@ -81,8 +85,8 @@ func (t *attempt) addFindings(f *findings) {
 	t.wrong += f.files
 }
 
-// mustMatchStore reports whether s is complete and persisted, so that the under store must agree
-// with it.
+// mustMatchStore reports whether s is complete and persisted, in which case the under store must
+// have a matching entry.
 func mustMatchStore(s *dfs.FileStatus) bool {
 	return !s.MountPoint && s.MountID != 0 && s.Persist == dfs.Persisted && (s.IsDir() || s.Completed)
 }
@@ -124,7 +128,9 @@ func differs(known *dfs.FileStatus, there *proto.UnderStoreEntry) string {
 	return ""
 }
 
-// compareDirectory merges the two sorted listings, using constant memory apart from the suspects.
+// compareDirectory compares a directory's entries in the namespace and in the under store by
+// merging the two sorted listings. It keeps only a bounded number of apparent differences in
+// memory.
 func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *findings) error {
 	if dir.MountID == 0 { // No under store is mounted here.
 		return nil
@@ -180,7 +186,9 @@ func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *
 				return err
 			}
 		}
-		if failed != nil { // The remaining entries would appear to be missing.
+		if failed != nil {
+			// The under store's listing failed, so the remaining entries would wrongly appear to be
+			// missing.
 			return failed
 		}
 		var same *proto.UnderStoreEntry
@@ -210,8 +218,8 @@ func (t *attempt) storeEntry(ctx context.Context, s *dfs.FileStatus) (*proto.Und
 	return jobclient.For(t.c).StoreEntry(ctx, s)
 }
 
-// confirm rechecks suspects after a pause, and reports or repairs those that still differ. After an
-// error, the caller compares the whole directory again.
+// confirm rechecks apparent differences after a pause, and reports or repairs those that remain.
+// After an error, the caller compares the whole directory again.
 func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) error {
 	if len(suspects) == 0 {
 		return nil
@@ -230,7 +238,9 @@ func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) 
 			continue // It was created or removed concurrently.
 		}
 		at := known
-		if at == nil { // Derive its store path from its parent's.
+		if at == nil {
+			// The path is not in the namespace, so derive its under-store path from its parent
+			// directory.
 			dir, err := t.c.Stat(ctx, string(s.path.Parent()), noSync...)
 			if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 				continue // Its parent was removed.
@@ -254,8 +264,9 @@ func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) 
 	return nil
 }
 
-// handleDifference reports a difference, or repairs it if that loses no data. A repair syncs the
-// namespace and never changes the store.
+// handleDifference reports a difference between the namespace and the under store. If the job has
+// Repair set and no data would be lost, it repairs the difference instead, by syncing the
+// namespace. It never changes the under store.
 func (t *attempt) handleDifference(
 	ctx context.Context, p dfs.Path, known *dfs.FileStatus, there *proto.UnderStoreEntry, how string, f *findings,
 ) error {
@@ -278,7 +289,7 @@ func (t *attempt) handleDifference(
 			repaired = true
 		}
 	}
-	if repaired { // Count it now, because a repeated comparison would not find it.
+	if repaired { // Count the repair now, because a repeated comparison would no longer find the difference.
 		t.warn(fmt.Sprintf("repaired: %s: %s", p, how))
 		t.mu.Lock()
 		t.counts.Repaired++
@@ -295,9 +306,9 @@ func (t *attempt) handleDifference(
 	return nil
 }
 
-// dataAtRisk describes what a sync of the path could lose, or returns "". If the store has lost a
-// file, cached replicas may be the last copy. A lost worker may hold one too, unless it was
-// decommissioned.
+// dataAtRisk describes the data that syncing the path from the under store could lose, or returns
+// "" if there is none. If the under store has lost a file, cached replicas may be the last copy. An
+// unreachable worker may also hold such a replica, unless it was decommissioned.
 func (t *attempt) dataAtRisk(ctx context.Context, known *dfs.FileStatus, there *proto.UnderStoreEntry) (string, error) {
 	if known == nil || there != nil && !there.Directory && !known.IsDir() {
 		return "", nil
@@ -344,7 +355,7 @@ func (t *attempt) compareBytes(ctx context.Context, s *dfs.FileStatus) (outcome,
 		spent(compared)
 	}
 	if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) {
-		// The directory comparison reports a changed file.
+		// The file has changed in the under store, which the comparison of its directory reports.
 		err = nil
 	}
 	if err != nil || len(wrong) == 0 {

@@ -50,8 +50,11 @@ func (t *attempt) copyVerified(ctx context.Context, name dfs.Path, s *dfs.FileSt
 // never replaces a directory with a file or the reverse.
 func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileStatus, force bool) (outcome, error) {
 	target := job.TargetOf(t.job.Spec, name)
-	var look []client.Option         // The listing has already synced the target's directory.
-	if t.job.Spec.Kind == job.Move { // The source will be removed, so the store must have the copy now.
+	// No sync is needed, because the job's listing task has already synced the destination
+	// directory.
+	var look []client.Option
+	if t.job.Spec.Kind == job.Move {
+		// A move removes the source, so sync to be sure that the under store has the copy now.
 		look = append(look, fresh)
 	}
 	have, err := t.c.Stat(ctx, string(target), look...)
@@ -92,9 +95,10 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 	return t.copyContent(ctx, s, target)
 }
 
-// isCopy reports whether have is an up-to-date copy of the file at name, whose content is s. An
-// archived copy has lost its mark, so it is recognized by length and time, as in rsync, and for a
-// move also by its bytes. A stub is not a copy of its own content.
+// isCopy reports whether have is an up-to-date copy of the file at name, whose content is s. A copy
+// is normally recognized by an xattr. If the copy has since been archived, that xattr is gone, so
+// isCopy compares length and modification time as rsync does, and for a move also the bytes. The
+// symbolic link of an archived file does not count as a copy of its own content.
 func (t *attempt) isCopy(
 	ctx context.Context, name dfs.Path, s, have *dfs.FileStatus, look []client.Option,
 ) (bool, error) {
@@ -117,11 +121,12 @@ func (t *attempt) isCopy(
 	return true, nil
 }
 
-// copyOverLink writes the copy under a temporary name and atomically replaces link with it. If link
-// is a stub, its archived content is removed, except for the source itself, which is unmarked.
+// copyOverLink copies s over a symbolic link, by writing the copy under a temporary name and
+// renaming it. If the link stands for an archived file, the archived content is then removed. If
+// that content is the source of the copy, it is kept instead and becomes an ordinary file.
 func (t *attempt) copyOverLink(ctx context.Context, name dfs.Path, s, link *dfs.FileStatus) (outcome, error) {
 	chain, err := jobclient.For(t.c).Archived(ctx, link)
-	if link.Links > 1 { // Its other hard links still need the content.
+	if link.Links > 1 { // The link has other hard links, which still need the archived content.
 		chain = nil
 	}
 	source := slices.IndexFunc(chain, func(kept *dfs.FileStatus) bool { return kept.Path == name || kept.ID == s.ID })
@@ -147,7 +152,7 @@ func (t *attempt) copyOverLink(ctx context.Context, name dfs.Path, s, link *dfs.
 	return done, nil
 }
 
-// unmark removes the mark that identifies p as archived content.
+// unmark removes the xattr that identifies p as archived content.
 func (t *attempt) unmark(ctx context.Context, p dfs.Path) error {
 	return t.withRetries(ctx, func() error { return t.c.RemoveXattr(ctx, string(p), dfs.ArchivedXattr) })
 }
@@ -162,7 +167,7 @@ func (t *attempt) copyDirectory(ctx context.Context, s *dfs.FileStatus, target d
 		return nil
 	}
 	if t.job.Owner.GetUser() != "root" && s.Mode&ownerWrites != ownerWrites {
-		// Otherwise nothing could be copied into it.
+		// Add the owner's write and search bits, or nothing could be copied into the directory.
 		open := *s
 		open.Mode |= ownerWrites
 		s = &open
@@ -302,8 +307,9 @@ func (t *attempt) copyLink(ctx context.Context, s *dfs.FileStatus, target dfs.Pa
 	return err
 }
 
-// copyContent copies a file to the target's under store, bypassing the cache. It marks the copy
-// last, so an interrupted copy is repeated. After an error, the old target is unchanged.
+// copyContent copies a file to the target's under store, bypassing the cache. The xattr that marks
+// the copy as complete is set last, so an interrupted copy is repeated. After an error, the old
+// target is unchanged.
 func (t *attempt) copyContent(ctx context.Context, s *dfs.FileStatus, target dfs.Path) (outcome, error) {
 	w, err := t.createCopy(ctx, s, target, client.WithOverwrite())
 	if err != nil {
@@ -316,7 +322,8 @@ func (t *attempt) copyContent(ctx context.Context, s *dfs.FileStatus, target dfs
 func (t *attempt) createCopy(
 	ctx context.Context, s *dfs.FileStatus, target dfs.Path, how ...client.Option,
 ) (*client.Writer, error) {
-	if err := t.limiter.take(ctx, 0, 2*requestsFor(s.Length)+1); err != nil { // read, write and rename
+	if err := t.limiter.take(ctx, 0, 2*requestsFor(s.Length)+1); err != nil {
+		// Charge for reading the source, writing the copy and one rename.
 		return nil, err
 	}
 	return t.c.Create(ctx, string(target),

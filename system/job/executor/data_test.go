@@ -41,7 +41,8 @@ func work(t *testing.T, c *client.Client, spec *proto.JobSpec) *proto.ReportTask
 	return executor.Try(t.Context(), c, spec, proto.JobAction_JOB_WORK)
 }
 
-// TestExtraNeedsASource checks that nothing is pruned once the source's root has disappeared.
+// TestExtraNeedsASource checks that a copy job removes nothing from its target once its source
+// directory has disappeared.
 func TestExtraNeedsASource(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/a/both", "/a/file", "/b/both", "/b/only", "/b/file/below")
@@ -303,7 +304,6 @@ func TestMovesBetweenStores(t *testing.T) {
 		t.Error("the copy of a pinned file is pinned")
 	}
 	if err := os.Remove(filepath.Join(other, "a", "gone")); err != nil {
-		// Remove it without the cluster's knowledge.
 		t.Fatal(err)
 	}
 	spec.Kind = job.Move
@@ -337,7 +337,8 @@ func TestMovesBetweenStores(t *testing.T) {
 	}
 }
 
-// TestMoveSparesLateOverwrite overwrites the source of a move after the job's last check.
+// TestMoveSparesLateOverwrite checks that a move does not remove a source file that was overwritten
+// after the job last checked it.
 func TestMoveSparesLateOverwrite(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/source", "/copy")

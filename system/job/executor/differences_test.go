@@ -33,8 +33,9 @@ func changeStore(t *testing.T, dir string, remove []string, files ...string) {
 	}
 }
 
-// TestCheckOfOtherTypes checks that a repair resolves a file-directory mismatch only if no
-// namespace entry would be lost, and that only unrepaired differences are reported again.
+// TestCheckOfOtherTypes runs a check job on paths that are a file in the under store and a
+// directory in the namespace, or the reverse. A repair must resolve such a mismatch only if no
+// namespace entry would be lost, and a later check must report only the unrepaired paths.
 func TestCheckOfOtherTypes(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
@@ -114,8 +115,8 @@ func TestCheckRetries(t *testing.T) {
 	}
 }
 
-// TestCheckCannotConfirm checks that a suspect that cannot be rechecked is not reported as
-// agreeing.
+// TestCheckCannotConfirm checks that a check job does not report success if it finds an apparent
+// difference and then loses permission to recheck it.
 func TestCheckCannotConfirm(t *testing.T) {
 	root := connect(t)
 	ctx := t.Context()

@@ -9,9 +9,10 @@ import (
 	"github.com/forebay/forebay/system/job"
 )
 
-// enforce applies the policies to one file. It only sets the minimum replication; the master
-// creates the replicas. A file that it unpins or persists is freed by the next run. For an archived
-// file, all actions except expiry apply to the content.
+// enforce applies the policies to one file. For replicas it only sets the file's minimum
+// replication; the master then creates them. If a file must be unpinned or persisted before it can
+// be freed, the next policy run frees it. For an archived file, all actions except expiry apply to
+// the archived content.
 func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	name := s
 	chain, err := jobclient.For(t.c).Archived(ctx, s, t.statOptions()...)
@@ -60,8 +61,10 @@ func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	return done, nil
 }
 
-// movable reports whether s can be archived. Files with a deleting TTL would leave a dangling stub,
-// and files with several hard links would stay in their store.
+// movable reports whether s can be archived, that is, moved to another under store and replaced by
+// a symbolic link. A file with a deleting TTL cannot, because the link would be left dangling.
+// Neither can a file with several hard links, because its other names would keep the data in the
+// old under store.
 func movable(s *dfs.FileStatus) bool {
 	return s.Completed && s.Symlink() == "" && s.Special() == "" && s.Links <= 1 &&
 		(s.TTL == 0 || s.TTLAction == dfs.TTLFree)

@@ -9,15 +9,16 @@
 //   - Each failure is reported with its reason and whether a retry can help.
 //   - A move removes a source only once its copy is in the target's store, and only if the source
 //     is unchanged.
-//   - Pruning removes only paths that the source's store has just reported as missing.
-//   - Jobs never replace or remove the content of an archived file while its stub exists.
+//   - A copy job deletes from its target only paths that the source's under store has just reported
+//     as missing.
+//   - Jobs never replace or remove the content of an archived file while its symbolic link exists.
 //
 // # Attempts
 //
-// An executor leases a task when it has a free slot, and makes one attempt at it. It renews the
-// lease every job.RenewTime, and finally reports the result; the scheduler decides whether to
-// retry. An executor has no persistent state. If it dies, its leases expire and other executors
-// take over.
+// An executor leases a task when it runs fewer than Config.Tasks, and makes one attempt at it. It
+// renews the lease every job.RenewTime, and finally reports the result; the scheduler decides
+// whether to retry. An executor has no persistent state. If it dies, its leases expire and other
+// executors take over.
 //
 // At most Config.Tasks tasks run at a time, each with Config.Files files in flight. An attempt
 // keeps one page of entries per directory level in memory.
@@ -53,7 +54,7 @@ type Config struct {
 // Executor leases and runs tasks until it is stopped.
 type Executor struct {
 	c      Config
-	name   string // unique per start, so leases are not inherited
+	name   string // name is unique per start, so that a restarted executor does not inherit its old leases.
 	ctx    context.Context
 	cancel context.CancelFunc
 	slots  *host.Semaphore
@@ -85,7 +86,7 @@ func Start(c Config) *Executor {
 		tasks: host.NewGroup(c.Host, 0),
 	}
 	x.ctx, x.cancel = c.Host.WithCancel(context.Background())
-	// An unlimited group never fails.
+	// Go cannot fail, because the group has no concurrency limit.
 	_ = x.tasks.Go(x.ctx, "lease-tasks", func() error { x.run(); return nil })
 	return x
 }
@@ -97,7 +98,7 @@ func (x *Executor) Stop(ctx context.Context) error {
 	return dfs.Wrap(x.tasks.Wait(ctx), "stop executor", x.name)
 }
 
-// run leases a task whenever a slot is free.
+// run leases and starts a task whenever fewer than Config.Tasks are running.
 func (x *Executor) run() {
 	for x.slots.Acquire(x.ctx, 1) == nil && x.ctx.Err() == nil {
 		given, err := jobclient.For(x.c.Client).LeaseTask(x.ctx, x.name, x.c.Wait)
@@ -126,11 +127,12 @@ func (x *Executor) work(given *proto.LeaseTaskResponse) {
 	renewing := host.NewGroup(x.c.Host, 0)
 	_ = renewing.Go(ctx, "renew-lease", func() error { x.renew(ctx, cancel, t); return nil })
 	report := t.run(ctx)
-	// ctx ends if the lease is lost or the executor stops. Report only in the second case, which
-	// saves waiting for the lease to expire.
+	// ctx ends if the lease is lost or the executor stops. If the lease was lost, there is nothing
+	// to report. If the executor is stopping, a report lets the leader reassign the task without
+	// waiting for the lease to expire.
 	revoked := ctx.Err() != nil && x.ctx.Err() == nil
 	cancel()
-	_ = renewing.Wait(context.Background()) // It ends with ctx.
+	_ = renewing.Wait(context.Background()) // The renewal goroutine returns now that ctx is canceled.
 	if revoked {
 		return
 	}
@@ -146,8 +148,9 @@ func (x *Executor) work(given *proto.LeaseTaskResponse) {
 	}
 }
 
-// renew renews the lease until ctx ends, and calls giveUp if it is revoked or expires. The local
-// deadline is slightly later than the master's, which is safe because tasks are idempotent.
+// renew renews the task's lease until ctx ends, and calls giveUp if the lease is revoked or
+// expires. The executor sees the expiry slightly later than the master, so two executors may
+// briefly run the same task. That is safe because tasks are idempotent.
 func (x *Executor) renew(ctx context.Context, giveUp context.CancelFunc, t *attempt) {
 	h := x.c.Host
 	for until := h.Now().Add(time.Duration(t.leaseNs)); h.Sleep(ctx, job.RenewTime) == nil; {

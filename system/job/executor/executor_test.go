@@ -51,8 +51,9 @@ func connect(t *testing.T) *client.Client {
 	return cl
 }
 
-// TestWalksVisitEverythingOnce checks that walks over adjacent ranges, even with missing
-// boundaries, add up to one whole walk in order.
+// TestWalksVisitEverythingOnce checks that walks over adjacent ranges of paths together visit the
+// same entries, in the same order, as one whole walk. This must hold even if a range's boundary
+// path does not exist.
 func TestWalksVisitEverythingOnce(t *testing.T) {
 	c := connect(t)
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -123,7 +124,7 @@ func TestCopiesAreMadeOnce(t *testing.T) {
 	}{
 		{func() {}, 0, "two"},
 		{func() {}, 3, "two"},
-		{func() { write("/a/two", "new") }, 2, "new"}, // same length
+		{func() { write("/a/two", "new") }, 2, "new"}, // The source changes but keeps its length.
 		{func() { write("/b/two", "own") }, 2, "new"}, // The copy is overwritten.
 		{func() { write("/b/more", "is left alone") }, 3, "new"},
 		{func() { _ = c.Remove(ctx, "/b/link", client.RemoveOptions{}) }, 2, "new"},
@@ -252,7 +253,8 @@ func TestPrune(t *testing.T) {
 	}
 }
 
-// TestVerify checks that Verify replaces a copy with different content but a valid mark.
+// TestVerify checks that a copy job with Verify set replaces a copy whose content differs, even
+// though the copy's xattr marks it as up to date.
 func TestVerify(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()

@@ -13,8 +13,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// limiter enforces one attempt's quota of the job's byte and request rates. A nil limiter imposes
-// no limit.
+// limiter enforces one attempt's share (its quota) of the job's limits on bytes and requests per
+// second. A nil limiter imposes no limit.
 //
 // It is a token bucket that allows debt: a request of any size proceeds if the balance is not
 // negative, and later requests wait until the debt is paid. The burst is one second's worth plus
@@ -31,11 +31,13 @@ type limiter struct {
 	byteTokens, requestTokens *flow.Limiter
 }
 
-// maxLimiterWait bounds each sleep, because the quota may grow meanwhile.
+// maxLimiterWait bounds each sleep of a waiting caller, because the task's share of the rate limit
+// may grow meanwhile.
 const maxLimiterWait = time.Second
 
-// newLimiter returns a limiter for a quota in units of job.FullQuota. It starts empty, or many
-// short attempts could exceed the limit.
+// newLimiter returns a limiter for the fraction quota/job.FullQuota of the job's rate limits, or
+// nil if the job has none. The token bucket starts empty; if each attempt began with a full bucket,
+// many short attempts could exceed the limit.
 func newLimiter(h host.Host, spec *proto.JobSpec, quota uint32) *limiter {
 	if spec.MaxRate <= 0 && spec.MaxRequests <= 0 {
 		return nil
@@ -48,7 +50,7 @@ func newLimiter(h host.Host, spec *proto.JobSpec, quota uint32) *limiter {
 	return b
 }
 
-// setQuota changes the quota from now on.
+// setQuota changes the limiter's share of the job's rate limits, in units of 1/job.FullQuota.
 func (b *limiter) setQuota(quota uint32) {
 	if b == nil {
 		return
@@ -61,7 +63,7 @@ func (b *limiter) setQuota(quota uint32) {
 	b.requestTokens.SetRate(b.requests*part, b.requests*part)
 }
 
-// currentQuota returns the quota.
+// currentQuota returns the limiter's share of the job's rate limits, in units of 1/job.FullQuota.
 func (b *limiter) currentQuota() uint32 {
 	if b == nil {
 		return 0
@@ -92,8 +94,8 @@ func (b *limiter) take(ctx context.Context, bytes, requests int64) error {
 	}
 }
 
-// tryTake consumes the tokens and returns 0, or returns how long to wait. A debt in bytes does not
-// delay a request without bytes.
+// tryTake consumes the tokens and returns 0, or returns how long to wait. A call for zero bytes is
+// not delayed by the byte limit, nor a call for zero requests by the request limit.
 func (b *limiter) tryTake(bytes, requests int64) (wait time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -123,7 +125,8 @@ func requestsFor(bytes int64) int64 {
 }
 
 // fetches returns the hook that the client calls before a worker fetches data, or nil if there is
-// no limit. The hook charges in advance and refunds what was already cached.
+// no limit. The hook charges the whole range to the rate limit in advance, and refunds the bytes
+// that turn out to be cached already.
 func (b *limiter) fetches() jobclient.Throttle {
 	if b == nil {
 		return nil

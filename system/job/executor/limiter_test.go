@@ -58,13 +58,14 @@ func TestLimiter(t *testing.T) {
 	}
 }
 
-// TestQuotaGrows checks that waiters benefit from a larger quota, and that cached data is refunded.
+// TestQuotaGrows checks that a waiting caller proceeds sooner when the task's share of the rate
+// limit grows, and that bytes that were already cached do not count against the limit.
 func TestQuotaGrows(t *testing.T) {
 	v := hosttest.NewVirtual(1)
 	if err := v.Run(func() {
 		ctx, began := context.Background(), v.Now()
 		b := newLimiter(v, &proto.JobSpec{MaxRate: 1000, MaxRequests: 10}, 1)
-		_ = b.take(ctx, 1_000_000, 1) // a debt of more than an hour
+		_ = b.take(ctx, 1_000_000, 1) // At this quota, repaying these bytes would take more than an hour.
 		v.Go("report", func() {
 			_ = v.Sleep(ctx, 4*time.Second)
 			b.setQuota(job.FullQuota)
@@ -95,7 +96,8 @@ func TestQuotaGrows(t *testing.T) {
 	}
 }
 
-// TestRefundIsNoBurst checks that refunds cannot accumulate beyond one second's worth.
+// TestRefundIsNoBurst checks that tokens refunded to the rate limiter cannot accumulate beyond one
+// second's worth.
 func TestRefundIsNoBurst(t *testing.T) {
 	const rate, piece, turns = 1000, 5000, 20
 	for _, test := range []struct {

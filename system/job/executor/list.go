@@ -14,13 +14,17 @@ import (
 )
 
 const (
-	listingTime      = 2 * time.Second        // a listing reports after this time, so that work can start
-	firstListingTime = 250 * time.Millisecond // the same for a job's first listing, while executors are idle
+	// listingTime is how long a listing task scans before it reports the files found, so that work
+	// on them can start.
+	listingTime = 2 * time.Second
+	// firstListingTime replaces listingTime for a job's first listing task, because executors are
+	// idle until it reports.
+	firstListingTime = 250 * time.Millisecond
 )
 
-// list finds the job's next tasks. It syncs directories with the under store, so the tasks can rely
-// on the namespace. It checks its deadline only after finding an entry, so every listing makes
-// progress.
+// list runs a listing task: it scans the job's directories and groups the files into new tasks. It
+// syncs each directory with the under store, so that those tasks can rely on the namespace. It
+// checks its deadline only after finding an entry, so every listing makes progress.
 func (t *attempt) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 	kind, err := job.KindOf(t.job.Spec.Kind)
 	if err != nil {
@@ -33,7 +37,9 @@ func (t *attempt) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 		until = t.h.Now().Add(firstListingTime)
 	}
 	var next *prefetcher
-	if kind.Name != job.Consistency && t.limiter == nil { // Rate limits are enforced by listing sequentially.
+	if kind.Name != job.Consistency && t.limiter == nil {
+		// A rate-limited job does not prefetch directories, because prefetching bypasses the
+		// limiter.
 		next = newPrefetcher(t.h, until)
 	}
 	defer next.wait()
@@ -60,12 +66,14 @@ func (t *attempt) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 	return nil
 }
 
-// listRoot passes the entries that follow after to add, and returns errEnough when add is full. It
-// warns about roots that match nothing.
+// listRoot walks one of the job's roots, starting after the path after, and passes each entry to
+// add. It returns errEnough as soon as add returns true. It warns if the root matches nothing.
 func (t *attempt) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs.FileStatus) (enough bool)) error {
 	ctx, root, met := w.ctx, w.root, after != ""
 	if w.opts = []client.Option{fresh}; kind.Name == job.Consistency {
-		w.opts = noSync // A sync would hide the differences.
+		// Syncing metadata from the under store would hide the differences that the check looks
+		// for.
+		w.opts = noSync
 	}
 	w.beforePage = func() error { return t.limiter.take(ctx, 0, 1) }
 	w.denied = func(dir dfs.Path, err error) { t.record(&dfs.FileStatus{Path: dir}, outcome{}, err) }
@@ -96,14 +104,15 @@ func (t *attempt) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs
 		return nil
 	}
 	if err == nil && !met && !kind.System && len(t.job.Roots) > 1 {
-		// A job whose only root matches nothing fails instead.
+		// A job with a single root needs no warning, because the whole job fails if nothing
+		// matches.
 		t.warn("nothing matches " + root.Pattern)
 	}
 	return err
 }
 
-// noteUnmappable reports entries that the job cannot reach. They count as failed unless the job's
-// owner has chosen to skip them.
+// noteUnmappable reports under-store entries whose names are not valid in the namespace, so that
+// the job cannot process them. They count as failed unless the job has SkipUnmappable set.
 func (t *attempt) noteUnmappable(u dfs.Unmappable) {
 	for _, err := range u.Errors() {
 		t.warn(err.Error())
@@ -115,8 +124,9 @@ func (t *attempt) noteUnmappable(u dfs.Unmappable) {
 	}
 }
 
-// syncTarget syncs the target of s, so that a copy that the store has lost is made again. Permanent
-// errors are left for the per-file work to report.
+// syncTarget syncs the metadata of the path to which s will be copied, so that a copy that the
+// under store has lost is made again. Permanent errors are ignored here; the task that copies the
+// file reports them.
 func (t *attempt) syncTarget(ctx context.Context, s *dfs.FileStatus) error {
 	if err := t.limiter.take(ctx, 0, 1); err != nil {
 		return err
@@ -129,8 +139,8 @@ func (t *attempt) syncTarget(ctx context.Context, s *dfs.FileStatus) error {
 	return nil
 }
 
-// warnIfTooLarge warns once if a load exceeds the total cache capacity, since its last files would
-// evict its first.
+// warnIfTooLarge warns once if the files of a load job exceed the total cache capacity, since the
+// files loaded last would evict those loaded first.
 func (t *attempt) warnIfTooLarge(ctx context.Context, found []*proto.JobTask) {
 	spec := t.job.Spec
 	if spec.Kind != job.Load && spec.Kind != job.Replicate || spec.MetadataOnly {

@@ -12,8 +12,8 @@ import (
 
 // moveOne moves a file. Within an under-store mount it renames the file. Otherwise it copies the
 // file, and removes the source once the copy is persisted and if the source is unchanged. An
-// attempt can be interrupted at any point: the next one repeats an unmarked copy and trusts a
-// marked one.
+// attempt can be interrupted at any point: a finished copy is marked with an xattr, and the next
+// attempt repeats any copy that lacks the mark.
 func moveOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	if s.IsDir() || t.job.Spec.DryRun { // Source directories are removed by the final step, removeEmpty.
 		return copyOne(t, ctx, s)
@@ -47,7 +47,8 @@ func moveOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	return done, err
 }
 
-// checkMovable returns an error if s is archived content, unless target is its own stub.
+// checkMovable returns an error if s is the content of an archived file. The exception is a move
+// back onto that file's own symbolic link, which restores the file.
 func (t *attempt) checkMovable(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
 	kept := checkNotArchived("move", s)
 	if kept == nil {
@@ -81,14 +82,16 @@ func (t *attempt) rename(ctx context.Context, s *dfs.FileStatus, target dfs.Path
 		return err
 	}
 	if err == nil && (s.Symlink() != "" || have.Moved() || checkNotArchived("move to", have) != nil) {
-		// The copy path handles these cases.
+		// Return CrossMount so that the caller copies the file instead; the copy code handles links
+		// and archived files.
 		return dfs.Errorf(dfs.CrossMount, "move to", string(target), "it involves a link or archived content")
 	}
 	return t.c.Rename(ctx, string(source), string(target))
 }
 
-// persistedCopy returns the status of the copy of s, or an error if it is not persisted. For a copy
-// that already existed, it also copies the attributes that only moves preserve.
+// persistedCopy returns the status of the copy of s, or an error if the copy is not persisted. If
+// former is true, the copy existed before this attempt, and persistedCopy also gives it the
+// attributes that only moves preserve: pinning, TTL and replication.
 func (t *attempt) persistedCopy(
 	ctx context.Context, s *dfs.FileStatus, target dfs.Path, former bool,
 ) (*dfs.FileStatus, error) {
@@ -100,13 +103,15 @@ func (t *attempt) persistedCopy(
 	case err != nil || s.Symlink() != "":
 	case have.Persist != dfs.Persisted:
 		err = dfs.Errorf(dfs.Unavailable, "move", string(s.Path), "its copy %s is not in the under store yet", target)
-	case former && have.Path == target: // Do not change the content behind a stub.
+	case former && have.Path == target:
+		// If the copy has been archived, its path differs from target; leave it unchanged.
 		err = t.copyAttributes(ctx, s, have)
 	}
 	return have, err
 }
 
-// removeMoved removes a source that was copied, and its archived content unless that is the target.
+// removeMoved removes the source s of a move after it has been copied. If s is an archived file,
+// its content is removed too, unless that content is itself the move's target.
 func (t *attempt) removeMoved(ctx context.Context, s, content, copied *dfs.FileStatus, target dfs.Path) error {
 	chain, err := jobclient.For(t.c).Archived(ctx, s)
 	if err != nil {

@@ -26,7 +26,8 @@ type prefetcher struct {
 	begun map[dfs.Path]*prefetch
 }
 
-// prefetch is the sync of one directory. ok is valid once done is set.
+// prefetch is the metadata sync of one directory, running in the background. ok reports whether it
+// succeeded, and is valid once done is set.
 type prefetch struct {
 	done host.Event
 	ok   bool
@@ -38,8 +39,8 @@ func newPrefetcher(h host.Host, until time.Time) *prefetcher {
 	}
 }
 
-// through yields the entries of a listing, after starting to prefetch the directories that follow
-// each.
+// through yields the entries of a directory listing unchanged. It reads ahead in the listing, and
+// starts to sync upcoming subdirectories before the walk reaches them.
 func (a *prefetcher) through(w *walk, entries iter.Seq2[*dfs.FileStatus, error]) iter.Seq2[*dfs.FileStatus, error] {
 	if a == nil {
 		return entries
@@ -79,7 +80,8 @@ func (a *prefetcher) through(w *walk, entries iter.Seq2[*dfs.FileStatus, error])
 	}
 }
 
-// begin starts to sync a directory. Errors are left for the walk to encounter.
+// begin starts to sync a directory in the background. If that fails, the walk syncs the directory
+// itself and reports the error.
 func (a *prefetcher) begin(w *walk, dir dfs.Path) {
 	if !job.MayContain(w.root, dir) || a.h.Now().After(a.until) {
 		return
@@ -114,6 +116,6 @@ func (a *prefetcher) busy() bool { return a != nil && len(a.begun) > 0 }
 // wait waits for all prefetches, which end with the walk's context.
 func (a *prefetcher) wait() {
 	if a != nil {
-		_ = a.tasks.Wait(context.Background()) // They return no errors.
+		_ = a.tasks.Wait(context.Background()) // The prefetch goroutines never return errors.
 	}
 }

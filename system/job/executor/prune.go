@@ -12,7 +12,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// fresh syncs with the under store before answering. Use it before irreversible actions.
+// fresh makes a client call sync metadata from the under store first. Use it before irreversible
+// actions.
 var fresh = client.WithSyncInterval(0)
 
 // sameBytes compares the checksums of a file and its copy, without filling the cache. It reads the
@@ -55,15 +56,17 @@ func (t *attempt) checksum(
 	return sum.Sum(nil), err
 }
 
-// prune removes the entries of a finished copy's target that its source lacks. It stops at the
-// first unexpected error, and does not enter other mounts.
+// prune removes the entries in a finished copy job's target that do not exist in the job's source.
+// It stops at the first unexpected error, and does not enter other under-store mounts.
 func (t *attempt) prune(ctx context.Context) error {
 	source, target := dfs.MustPath(t.job.Spec.Paths[0]), dfs.MustPath(t.job.Spec.Target)
 	s, err := t.c.Stat(ctx, string(source), fresh)
 	if err != nil || !s.IsDir() { // A single file has nothing to prune.
 		return err
 	}
-	if t.job.Counts.GetFound() == 0 { // An unmounted disk looks like this.
+	if t.job.Counts.GetFound() == 0 {
+		// An empty source may just be an unmounted disk, and pruning would then delete the whole
+		// target.
 		return dfs.Errorf(dfs.InvalidArgument, "prune", string(target),
 			"the source %s has no files: if that is correct, remove the target with `forebay fs rm -r`", source)
 	}
@@ -72,17 +75,18 @@ func (t *attempt) prune(ctx context.Context) error {
 	p := &pruning{t: t, ctx: ctx, cancel: cancel, files: host.NewGroup(t.h, t.files)}
 	err = p.directory(target)
 	if failed := p.files.Wait(context.WithoutCancel(ctx)); failed != nil {
-		// The first failure has canceled the walk.
+		// Return this failure rather than err, which is only the cancellation that the failure
+		// caused.
 		return failed
 	}
 	return err
 }
 
-// pruning is one walk over a target. Files are checked concurrently, and the first failure stops
-// the walk.
+// pruning is one walk over a copy job's target that removes the entries missing from the source.
+// Files are checked concurrently, and the first failure stops the walk.
 //
-// An entry is removed only if the source's store has returned NotFound for it or an ancestor, and
-// has then confirmed that the source's root still exists.
+// An entry is removed only if the source's under store has returned NotFound for the entry or an
+// ancestor, and has then confirmed that the source's root still exists.
 type pruning struct {
 	t      *attempt
 	ctx    context.Context
@@ -121,14 +125,17 @@ func (p *pruning) list(dir dfs.Path) iter.Seq2[*dfs.FileStatus, error] {
 	}
 }
 
-// directory prunes a directory that exists on both sides. Removing entries during the listing is
-// safe, because pages are addressed by name.
+// directory prunes a directory that exists in both the source and the target. Removing entries
+// during the listing is safe, because each page of the listing starts after a name rather than at
+// an index.
 func (p *pruning) directory(dir dfs.Path) error {
 	if err := p.t.limiter.take(p.ctx, 0, 1); err != nil {
 		return err
 	}
 	for e, err := range p.list(dir) {
-		if dfs.IsKind(err, dfs.NotFound) { // This is a dry run, or it was removed concurrently.
+		if dfs.IsKind(err, dfs.NotFound) {
+			// The directory was removed concurrently, or was never created because this is a dry
+			// run.
 			return nil
 		}
 		if err != nil {
@@ -175,14 +182,16 @@ func (p *pruning) isExtra(path dfs.Path) (extra bool, err error) {
 	return extra, err
 }
 
-// checkSource is one try of isExtra. Its lookups are retried together, so that no pause separates
-// them.
+// checkSource makes one attempt to determine whether path is missing from the source. It looks up
+// the corresponding source path and then the source's root. The caller retries the two lookups
+// together, so that the root is always verified right after the path.
 func (p *pruning) checkSource(path dfs.Path) (bool, error) {
 	spec := p.t.job.Spec
 	from := dfs.MustPath(spec.Paths[0]) + "/" + dfs.Path(dfs.MustPath(spec.Target).Relative(path))
 	_, err := p.t.c.Stat(p.ctx, string(from))
 	if dfs.IsKind(err, dfs.NotFound) {
-		if err := p.t.limiter.take(p.ctx, 0, 2); err != nil { // this lookup and the removal
+		if err := p.t.limiter.take(p.ctx, 0, 2); err != nil {
+			// Charge for the lookup below and for the removal that may follow.
 			return false, err
 		}
 		_, err = p.t.c.Stat(p.ctx, string(from), fresh)
@@ -190,7 +199,8 @@ func (p *pruning) checkSource(path dfs.Path) (bool, error) {
 	if !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory) {
 		return false, err
 	}
-	// If the source's root was just unmounted or moved, everything would look extra.
+	// Verify that the source's root still exists. If it was just unmounted or moved, every path
+	// would appear to be missing from the source.
 	_, err = p.t.c.Stat(p.ctx, spec.Paths[0], fresh)
 	return err == nil, err
 }

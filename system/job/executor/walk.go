@@ -55,7 +55,8 @@ func (w *walk) run(after dfs.Path) error {
 	return w.below(root, after)
 }
 
-// meet visits s if it matches the root's pattern.
+// meet calls w.visit for s if s matches the root's pattern. It returns errEnough if s is past
+// w.last.
 func (w *walk) meet(s *dfs.FileStatus) error {
 	if w.last != "" && job.Compare(s.Path, w.last) > 0 {
 		return errEnough
@@ -66,7 +67,8 @@ func (w *walk) meet(s *dfs.FileStatus) error {
 	return w.visit(s)
 }
 
-// below visits the entries below dir that follow after, which is either below dir or "".
+// below visits the entries below dir that come later in walk order than the path after. That path
+// is either inside dir, or "" to visit all entries.
 func (w *walk) below(dir, after dfs.Path) error {
 	start := ""
 	if after != "" && after != dir {
@@ -120,8 +122,8 @@ func (w *walk) below(dir, after dfs.Path) error {
 	return nil
 }
 
-// resume continues the walk inside entry, which is after or one of its ancestors. entry may have
-// been removed or replaced by a file.
+// resume continues the walk inside the directory entry, which is the last visited path (after) or
+// one of its ancestors. The directory may since have been removed or replaced by a file.
 func (w *walk) resume(entry, after dfs.Path) error {
 	s, err := w.c.Stat(w.ctx, string(entry), w.opts...)
 	switch {

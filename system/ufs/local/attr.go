@@ -63,8 +63,9 @@ func (s *Store) SetAttr(
 	return convert(err, op, path)
 }
 
-// safeMode returns mode without the setuid bit unless st belongs to uid, and without the setgid bit
-// unless it belongs to gid. Directories keep both bits, which grant no privileges there.
+// safeMode returns mode without the setuid bit unless the file described by st is owned by uid, and
+// without the setgid bit unless its group is gid. Directories keep both bits, which grant no
+// privileges there.
 func safeMode(mode uint32, st *unix.Stat_t, uid, gid int) uint32 {
 	if !isDir(st) && int(st.Uid) != uid {
 		mode &^= modeSetUID
@@ -75,7 +76,8 @@ func safeMode(mode uint32, st *unix.Stat_t, uid, gid int) uint32 {
 	return mode & 0o7777
 }
 
-// fchmodSafely applies safeMode to the open file fd.
+// fchmodSafely sets the mode of the open file fd, without the setuid and setgid bits that safeMode
+// rejects.
 func fchmodSafely(fd int, mode uint32, uid, gid int) error {
 	st, err := fstat(fd)
 	if err != nil {
@@ -84,9 +86,10 @@ func fchmodSafely(fd int, mode uint32, uid, gid int) error {
 	return unix.Fchmod(fd, safeMode(mode, st, uid, gid))
 }
 
-// keepAttributes copies the owner, extended attributes and mode of the file name in dir, whose
-// status is old, to the open file fd that will replace it. A set-ID bit is kept only if the
-// writer's mode has it too, and the file belongs to the writer's uid or gid.
+// keepAttributes copies the owner, extended attributes and mode of an existing file to the open
+// file fd that will replace it. The existing file is name in dir, and old is its stat result. The
+// arguments mode, uid and gid are those that the writer requested: setuid or setgid is kept only if
+// mode has that bit too and the file belongs to uid or gid, respectively.
 func keepAttributes(fd int, dir directory, name string, old *unix.Stat_t, mode uint32, uid, gid int) error {
 	chown := func(uid, gid int) error { return unix.Fchown(fd, uid, gid) }
 	if err := chownIfPermitted(chown, int(old.Uid), int(old.Gid)); err != nil {
@@ -98,7 +101,8 @@ func keepAttributes(fd int, dir directory, name string, old *unix.Stat_t, mode u
 	return fchmodSafely(fd, permissions(old)&(0o1777|mode), uid, gid)
 }
 
-// knownIDs is lookupIDs for new entries. It returns -1 for a name that this host does not know.
+// knownIDs resolves the owner and group of a new file to numeric IDs. Unlike lookupIDs, it returns
+// -1 instead of an error for a name that this host does not know.
 func knownIDs(owner, group string) (uid, gid int) {
 	uid, gid = -1, -1
 	if id, _, err := lookupIDs("", "", &owner, nil); err == nil {
@@ -110,7 +114,8 @@ func knownIDs(owner, group string) (uid, gid int) {
 	return uid, gid
 }
 
-// chownIfPermitted assigns uid and gid with chown, or as much of them as the process may.
+// chownIfPermitted calls chown with uid and gid. If that is not permitted, it tries to change only
+// the group. A lack of permission is not an error.
 func chownIfPermitted(chown func(uid, gid int) error, uid, gid int) error {
 	if uid < 0 && gid < 0 {
 		return nil
@@ -154,7 +159,8 @@ func copyXattrs(dir directory, name string, fd int) error {
 	if err != nil {
 		return err
 	}
-	// Reverse order sets "user." attributes before an ACL can revoke write permission.
+	// Reverse alphabetical order sets the "user." attributes before the "system." ones, whose ACL
+	// could revoke the write permission needed to set them.
 	for _, attr := range slices.Backward(slices.Sorted(strings.SplitSeq(string(buf[:size]), "\x00"))) {
 		if attr == "" || attr == "security.capability" || attr == "security.ima" || attr == "security.evm" {
 			continue

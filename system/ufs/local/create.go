@@ -18,7 +18,8 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 	const op = "create"
 	why := forCreating
 	if ufs.IsStaged(path) {
-		why = forWriting // the master creates the target's parents, with their owners and modes
+		// Do not create parents here; the master creates them with the right owners and modes.
+		why = forWriting
 	}
 	dir, name, err := s.openParent(ctx, op, path, why)
 	if err != nil {
@@ -31,7 +32,7 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 		return nil, err
 	}
 	w.temp = fmt.Sprintf("%s%d-%d-%08x", ufs.TempPrefix, os.Getpid(), s.temps.Add(1), s.h.Rand().Uint32())
-	if ufs.IsStaged(path) && old == nil { // already a hidden name, so no rename is needed
+	if ufs.IsStaged(path) && old == nil { // A staged object already has a hidden name, so write it in place.
 		w.temp = name
 	}
 	if w.fd, err = dir.open(w.temp, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600); err != nil {
@@ -46,19 +47,20 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 	return w, nil
 }
 
-// writer fills a temporary file and renames it over the target, which it never opens for writing.
+// writer writes to a temporary file and then renames that file over the target. The target itself
+// is never opened for writing.
 type writer struct {
 	s    *Store
 	ctx  context.Context
 	path string
 	o    ufs.CreateOptions
 
-	dir  directory // holds temp; open until Commit or Abort
+	dir  directory // directory of the temporary file; open until Commit or Abort
 	temp string
 	f    *os.File
-	fd   int // of f
-	// syncErr is the first fsync failure. The kernel may drop the unwritten pages and let the next
-	// fsync succeed, so it is permanent.
+	fd   int // descriptor of f
+	// syncErr is the first fsync failure. It fails all later commits too, because the kernel may
+	// drop the unwritten pages and let the next fsync succeed.
 	syncErr error
 	done    bool
 }
@@ -130,7 +132,9 @@ func (w *writer) publish(dir directory, name string) error {
 		return err
 	}
 	if there, err := dir.lstat(name); err == nil && idOf(there) == idOf(own) {
-		_ = unix.Unlinkat(dir.fd, w.temp, 0) // present if the earlier attempt used link(2)
+		// An earlier attempt already published the file. If it used link(2), the temporary name
+		// still exists.
+		_ = unix.Unlinkat(dir.fd, w.temp, 0)
 		return dir.sync()
 	}
 	old, err := w.replaced("commit", dir, name)
@@ -151,8 +155,8 @@ func (w *writer) publish(dir directory, name string) error {
 	return dir.sync()
 }
 
-// finishFile gives the file its attributes and syncs it. If old is not nil, the attributes are
-// those of that file, which is name in dir.
+// finishFile sets the new file's owner and mode and syncs it. If it replaces an existing file, old
+// is the stat result of that file, name in dir, and the attributes are copied from there.
 func (w *writer) finishFile(dir directory, name string, old *unix.Stat_t) error {
 	uid, gid := knownIDs(w.o.Owner, w.o.Group)
 	var err error
@@ -181,7 +185,7 @@ func (w *writer) release() {
 // Abort implements ufs.Writer.
 func (w *writer) Abort() {
 	if !w.done {
-		_ = unix.Unlinkat(w.dir.fd, w.temp, 0) // on failure a later listing removes it
+		_ = unix.Unlinkat(w.dir.fd, w.temp, 0) // If this fails, a later listing removes the temporary file.
 		w.release()
 	}
 }

@@ -186,7 +186,7 @@ func (d directory) mkdir(name string, a ufs.Attributes) error {
 		return err
 	}
 	if a.Mode != 0 || a.Owner != "" {
-		// The kernel sets setgid on a directory whose parent has it.
+		// Keep the setgid bit that the directory inherited from its parent.
 		if err := unix.Fchmod(made.fd, a.Mode&0o7777|permissions(st)&modeSetGID); err != nil {
 			return err
 		}
@@ -206,7 +206,8 @@ func (d directory) renameNoReplace(from string, target directory, to string) err
 	} else if !refused(err) {
 		return err
 	}
-	// Directories, and file systems without hard links, leave only a check before the rename.
+	// Hard links are not possible for directories or on some file systems. Check the target and
+	// then rename, which is not atomic.
 	if _, err := target.lstat(to); err == nil {
 		return unix.EEXIST
 	} else if !notExist(err) {

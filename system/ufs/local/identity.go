@@ -47,8 +47,9 @@ func parseIdentity(text string) (id identity, err error) {
 	return id, nil
 }
 
-// matches compares creation times only if both sides have one, because an NFS client may not report
-// what the server's own file system does.
+// matches reports whether two identities denote the same directory. It compares creation times only
+// if both have one, because an NFS client may not report the creation time that the server's file
+// system does.
 func (id identity) matches(other identity) bool {
 	return id == other || id.inode == other.inode && (id.birthSeconds == 0 || other.birthSeconds == 0)
 }

@@ -135,8 +135,8 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	return e, nil
 }
 
-// errSpecialFile returns the error for a pipe, device or socket. Opening one could block or have
-// effects.
+// errSpecialFile returns the error for a pipe, device or socket. Opening such a file could block or
+// have side effects.
 func errSpecialFile(op, path string) error {
 	return dfs.Errorf(dfs.UnsupportedFeature, op, path,
 		"it is a pipe, device or socket: only files and directories are served")
@@ -225,7 +225,7 @@ func removeTemporaries(parent directory, name string) bool {
 		}
 	}
 	for _, name := range names {
-		_ = unix.Unlinkat(dir.fd, name, 0) // a failure shows when the directory is removed
+		_ = unix.Unlinkat(dir.fd, name, 0) // If this fails, the caller's rmdir reports an error.
 	}
 	return true
 }

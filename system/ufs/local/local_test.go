@@ -161,8 +161,9 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// TestRemoveDirectoryWithWriters checks that a directory with only temporary files can be removed,
-// which fails their commits, and that one with a real entry cannot.
+// TestRemoveDirectoryWithWriters checks that a directory that holds only the temporary files of
+// uncommitted writes can be removed, and that those writes then fail to commit. A directory with a
+// regular entry cannot be removed.
 func TestRemoveDirectoryWithWriters(t *testing.T) {
 	dir := t.TempDir()
 	s, err := local.Open(host.NewReal(), dir, local.Options{})

@@ -193,7 +193,8 @@ func TestAttributes(t *testing.T) {
 			!got.ModTime.Equal(want.ModTime) {
 			t.Errorf("%s: %+v, want %+v", test.name, got, want)
 		}
-		if test.mode != nil && got.Mode&0o1777 != mode&0o1777 { // TestSetIDNeedsTheRealOwner covers the rest
+		if test.mode != nil && got.Mode&0o1777 != mode&0o1777 {
+			// TestSetIDNeedsTheRealOwner covers the setuid and setgid bits.
 			t.Errorf("mode %o, want %o", got.Mode, mode)
 		}
 	}

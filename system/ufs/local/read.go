@@ -55,7 +55,7 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 type reader struct {
 	ctx    context.Context
 	f      *os.File
-	fd     int // of f
+	fd     int // descriptor of f
 	r      *io.SectionReader
 	path   string
 	opened *unix.Stat_t

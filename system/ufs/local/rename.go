@@ -38,9 +38,10 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 		return convert(err, op, to)
 	case err == nil && (!o.NoReplace || o.Resume) && idOf(source) == idOf(target) && isRegular(source) &&
 		source.Nlink > 1 &&
-		!strings.EqualFold(from, to): // one entry, on a case-insensitive file system
-		// rename(2) leaves two hard links to one file as they are. An earlier attempt that stopped
-		// between link(2) and unlink(2) leaves them too; see renameNoReplace.
+		!strings.EqualFold(from, to): // On a case-insensitive file system, such names are the same entry.
+		// Source and target are hard links to the same file, in which case rename(2) does nothing,
+		// so unlink the source. This also completes an earlier renameNoReplace that stopped between
+		// link(2) and unlink(2).
 		err = unix.Unlinkat(fromDir.fd, fromName, 0)
 	case o.NoReplace:
 		if err = fromDir.renameNoReplace(fromName, toDir, toName); errors.Is(err, unix.EEXIST) {
@@ -53,7 +54,7 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 			}
 		}
 		if err = unix.Renameat(fromDir.fd, fromName, toDir.fd, toName); errors.Is(err, unix.EEXIST) {
-			err = unix.ENOTEMPTY // POSIX allows either for a non-empty target directory
+			err = unix.ENOTEMPTY // POSIX allows EEXIST or ENOTEMPTY for a non-empty target directory.
 		}
 	}
 	if errors.Is(err, unix.EXDEV) && ufs.IsStaged(from) {
@@ -89,11 +90,12 @@ func (s *Store) copyStaged(ctx context.Context, source ufs.Entry, from, to strin
 	if _, err := w.Commit(ctx); err != nil {
 		return err
 	}
-	_ = s.Remove(ctx, from) // on failure a later listing removes it
+	_ = s.Remove(ctx, from) // If this fails, a later listing removes the staged object.
 	return nil
 }
 
-// prepareReplace checks that source may replace the existing target and prepares both for it.
+// prepareReplace checks that source may replace the existing target. It removes leftover temporary
+// files from a target directory, and copies a target file's attributes to a staged source.
 func prepareReplace(
 	fromDir directory, from string, source *unix.Stat_t, toDir directory, to string, target *unix.Stat_t,
 ) error {
@@ -112,7 +114,9 @@ func prepareReplace(
 	case ufs.IsStaged(from):
 		_, fromName := ufs.Split(from)
 		fd, err := fromDir.open(fromName, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
-		if refused(err) { // its mode does not let the server read it
+		if refused(err) {
+			// The staged file's mode does not let this process open it, so it keeps its own
+			// attributes.
 			return nil
 		} else if err != nil {
 			return convert(err, op, from)

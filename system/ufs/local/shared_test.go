@@ -88,8 +88,8 @@ func TestOwnership(t *testing.T) {
 	}
 }
 
-// TestIdentity checks that a missing or replaced root is an outage that ends when the original
-// returns.
+// TestIdentity checks that operations fail with Unavailable while the root directory is missing or
+// replaced by another, and succeed again when the original directory is back.
 func TestIdentity(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "share")
 	must(t, os.Mkdir(root, 0o755))

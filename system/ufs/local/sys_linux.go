@@ -22,8 +22,9 @@ func identify(fd int) (identity, error) {
 	return identity{stx.Ino, stx.Btime.Sec, stx.Btime.Nsec}, nil
 }
 
-// chmod applies safeMode to name. It checks and changes one inode, even if another program replaces
-// the name concurrently, and needs no permission to read it.
+// chmod sets the mode of name, without the setuid and setgid bits that safeMode rejects. It works
+// through one descriptor, so the ownership check and the change apply to the same inode even if
+// another program replaces the file concurrently. It needs no permission to read the file.
 func (d directory) chmod(name string, mode uint32, uid, gid int) error {
 	fd, err := d.open(name, unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {

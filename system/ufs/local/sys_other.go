@@ -12,8 +12,9 @@ func identify(fd int) (identity, error) {
 	return identity{inode: st.Ino}, err
 }
 
-// chmod applies safeMode to name. It checks and changes one inode, even if another program replaces
-// the name concurrently.
+// chmod sets the mode of name, without the setuid and setgid bits that safeMode rejects. It works
+// through one descriptor, so the ownership check and the change apply to the same inode even if
+// another program replaces the file concurrently.
 func (d directory) chmod(name string, mode uint32, uid, gid int) error {
 	fd, err := d.open(name, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW, 0)
 	if err != nil {

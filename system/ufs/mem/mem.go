@@ -48,8 +48,8 @@ func (s *Space) Open(h host.Host, name string) *Store {
 type Store struct {
 	h  host.Host
 	mu sync.Mutex
-	// nodes holds every path except the root, under the keys that key returns. The parent of every
-	// node is a directory node or the root.
+	// nodes holds every file and directory except the root, indexed by key(path). The parent of
+	// every node is a directory node or the root.
 	nodes btree.Map[string, *node]
 	// version is a counter that makes fingerprints unique.
 	version uint64
@@ -149,8 +149,8 @@ func (s *Store) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry
 	}
 }
 
-// children returns the next page of entries. List yields them without the lock, so its caller may
-// use the store.
+// children returns the next page of dir's entries. It copies them so that List can yield them
+// without holding s.mu, which lets the caller of List use the store meanwhile.
 func (s *Store) children(dir, after string) ([]ufs.Entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -34,7 +34,8 @@ func TestAbortedUploadIsNoSuccess(t *testing.T) {
 	}
 }
 
-// TestExclusiveWriteWithLostReply checks that an exclusive write recognizes its own object.
+// TestExclusiveWriteWithLostReply checks that an exclusive write succeeds if its first request
+// created the object but the reply was lost.
 func TestExclusiveWriteWithLostReply(t *testing.T) {
 	for _, size := range []int{10, 6 << 20} {
 		server := s3fake.Start(t)
@@ -128,7 +129,8 @@ func TestRenameSparesConcurrentWrites(t *testing.T) {
 		if isCopy(r) {
 			bothCopying.Done()
 			bothCopying.Wait()
-		} else if r.Method == http.MethodPut && r.URL.Path == "/bucket/to/" { // between the two phases
+		} else if r.Method == http.MethodPut && r.URL.Path == "/bucket/to/" {
+			// This request comes after all copies and before the deletes.
 			server.Put("from/a", "new")
 			server.Put("from/late", "late")
 		}

@@ -106,8 +106,9 @@ func names(t *testing.T, s ufs.Store, dir string) string {
 	return strings.Join(all, " ")
 }
 
-// TestForeignKeys checks that every key is either reachable or reported as unmappable, at every
-// page size, and that a directory wins over an object of the same name.
+// TestForeignKeys lists a bucket with unusual keys, using several page sizes. It checks that every
+// key is either listed as a file or reported as unmappable, and that a directory takes precedence
+// over an object of the same name.
 func TestForeignKeys(t *testing.T) {
 	long := strings.Repeat("n", 300)
 	unmappable := []string{

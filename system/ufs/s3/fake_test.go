@@ -171,7 +171,8 @@ func TestLostReplies(t *testing.T) {
 					ufs.RetryOptions{Base: time.Microsecond, Max: time.Microsecond})
 				var requests atomic.Int64 // a directory rename sends requests concurrently
 				server.Fail(func(r *http.Request) *s3fake.Failure {
-					if n := int(requests.Add(1)); n == at || n == at+1 { // minio-go retries once
+					if n := int(requests.Add(1)); n == at || n == at+1 {
+						// Drop two replies in a row, because minio-go itself retries once.
 						return &s3fake.Failure{After: true, Status: 503, Code: "ServiceUnavailable"}
 					}
 					return nil
@@ -225,7 +226,7 @@ func TestForgottenUpload(t *testing.T) {
 		t.Fatal(err)
 	}
 	server.Fail(func(r *http.Request) *s3fake.Failure {
-		if r.Method == http.MethodPost { // the completion
+		if r.Method == http.MethodPost { // This POST is CompleteMultipartUpload.
 			server.ForgetUploads()
 		}
 		return nil
@@ -344,7 +345,7 @@ func TestBrokenBody(t *testing.T) {
 
 // TestRenameInterruptedAnywhere interrupts a directory rename at each request. It checks that every
 // object exists under its old or new name, and that a second call completes the rename, even if the
-// source has a stale mark.
+// source directory contains the progress object of an earlier rename.
 func TestRenameInterruptedAnywhere(t *testing.T) {
 	for name, earlier := range map[string]bool{"first rename": false, "after an interrupted rename": true} {
 		t.Run(name, func(t *testing.T) { interruptAnywhere(t, earlier) })

@@ -95,9 +95,9 @@ func (s *Store) firstKeys(ctx context.Context, prefix string, limit int) (keys [
 // prefixParallelism is the number of prefixes that livePrefixes checks at a time.
 const prefixParallelism = 16
 
-// livePrefixes removes the prefixes that hold only delete markers. MinIO, among others, keeps
-// listing them in a versioned bucket, where a removed directory would otherwise come back at every
-// sync.
+// livePrefixes filters out the common prefixes that hold only delete markers. MinIO and some other
+// servers keep listing such prefixes in a versioned bucket, so a removed directory would otherwise
+// reappear at every metadata sync.
 func (s *Store) livePrefixes(ctx context.Context, prefixes []minio.CommonPrefix) ([]minio.CommonPrefix, error) {
 	if len(prefixes) == 0 || !s.isVersioned(ctx) {
 		return prefixes, nil

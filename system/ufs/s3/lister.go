@@ -11,14 +11,14 @@ import (
 
 // lister converts S3's key order to name order.
 //
-// S3 sorts by key, and a directory's key ends with "/". So "a.txt" precedes "a/", although the name
-// "a" must precede "a.txt". Before yielding a name, the lister therefore checks each of its proper
-// prefixes that is followed by a byte below "/". If a directory with that name exists, S3 would
-// list it later, and it must be yielded now. This preserves the order, because every name yielded
-// before the first key with such a prefix is less than the prefix.
+// S3 sorts by key, and a directory's key ends with "/". So S3 lists "a.txt" before "a/", although
+// the name "a" must precede "a.txt". Before yielding a name such as "a.txt", the lister therefore
+// looks at each prefix of the name that is followed by a byte less than '/', here "a". If a
+// directory with that name exists, the lister yields it first, and skips it when S3 lists it later.
 //
-// The lister looks for the directory in up to two buffered pages, and otherwise sends one extra
-// request. known holds only prefixes of the current key, so it is bounded by the length of a name.
+// The lister looks for such a directory in up to two buffered pages, and otherwise sends one extra
+// request. The field known records these lookups. It holds only prefixes of the current key, so its
+// size is bounded by the length of a name.
 type lister struct {
 	s           *Store
 	ctx         context.Context
@@ -39,7 +39,8 @@ type item struct {
 	entry ufs.Entry
 }
 
-// candidate records that a name was checked for a directory, and whether it was yielded.
+// candidate records that the lister has checked whether a directory with this name exists, and
+// whether it has yielded the name.
 type candidate struct {
 	name    string
 	yielded bool
@@ -109,11 +110,11 @@ func (l *lister) fetch() error {
 	return nil
 }
 
-// step yields any directories that must precede an item, and then the item. It returns false if the
-// caller has stopped. If an object and a directory share a name, the directory gets the name and
-// the object is unmappable.
+// step yields any directories that sort before an item by name but after it by key, and then the
+// item. It returns false if the caller has stopped. If an object and a directory share a name, the
+// directory gets the name and the object is reported as unmappable.
 func (l *lister) step(it item) (bool, error) {
-	if it.key == "" { // the directory's own marker
+	if it.key == "" { // This is the marker object of the listed directory itself.
 		if it.entry.Size == 0 || l.after != "" {
 			return true, nil
 		}
@@ -156,8 +157,9 @@ func (l *lister) step(it item) (bool, error) {
 	return l.emit(ufs.Entry{Name: name, Dir: true})
 }
 
-// emit yields e, unless it sorts before the start of the listing or is temporary. For a directory
-// with an unmappable name it yields every key below it. It returns false if the caller has stopped.
+// emit yields e, unless it sorts before the start of the listing or is a temporary object. If e is
+// a directory whose name is not valid in the namespace, emit instead reports every key below it as
+// unmappable. It returns false if the caller has stopped.
 func (l *lister) emit(e ufs.Entry) (bool, error) {
 	if l.after != "" && e.Name <= l.after || !e.Dir && ufs.IsTemporary(e.Name) {
 		return true, nil
@@ -189,7 +191,7 @@ func (l *lister) wasYielded(name string) bool { return slices.Contains(l.known, 
 // l.ahead must not be empty.
 func (l *lister) directoryAhead(name string) (bool, error) {
 	if name <= l.after {
-		return false, nil // it would not be yielded anyway
+		return false, nil // Names up to l.after are not listed anyway.
 	}
 	key := name + "/"
 	for {

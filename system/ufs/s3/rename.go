@@ -19,8 +19,9 @@ import (
 
 const (
 	opRename = "rename"
-	// renameMark names an object in the target directory that exists while a directory rename runs.
-	// It holds the source path, prefixed with deletingPrefix once the copy phase is complete.
+	// renameMark is the name of an object in the target directory that records the progress of a
+	// directory rename, so that the rename can be resumed. The object holds the source path,
+	// prefixed with deletingPrefix once all objects have been copied.
 	renameMark     = ufs.TempPrefix + "rename"
 	deletingPrefix = "\x00"
 	// renameParallelism is the number of objects that one rename copies or deletes at a time.
@@ -121,7 +122,9 @@ func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to str
 	err := s.checkTarget(ctx, false, to, o)
 	if err == nil {
 		err = s.copy(ctx, s.key(from), s.key(to), source.Fingerprint, o.NoReplace)
-		o.Resume = true // minio-go may have repeated a request that succeeded
+		// minio-go may have retried a copy that had succeeded, so an existing target may be that
+		// copy.
+		o.Resume = true
 	}
 	if dfs.IsKind(err, dfs.AlreadyExists) && o.Resume {
 		err = s.verifyCopy(ctx, source, from, to)
@@ -141,7 +144,8 @@ func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to str
 	return s.delete(ctx, opRename, from, s.key(from))
 }
 
-// verifyCopy returns nil if to has the content of from, and AlreadyExists if it has another.
+// verifyCopy returns nil if the objects at from and to have the same content, and AlreadyExists if
+// they differ.
 func (s *Store) verifyCopy(ctx context.Context, source ufs.Entry, from, to string) error {
 	target, err := s.Stat(ctx, to)
 	switch {
@@ -152,7 +156,7 @@ func (s *Store) verifyCopy(ctx context.Context, source ufs.Entry, from, to strin
 	case target.Fingerprint == source.Fingerprint:
 		return nil
 	}
-	// A copy of an encrypted or multipart object has its own ETag.
+	// A copy of an encrypted or multipart object gets a different ETag, so compare the contents.
 	w, err := ufs.Compare(ctx, s, to)
 	if err != nil {
 		return err
@@ -178,7 +182,7 @@ type directoryRename struct {
 	mu           sync.Mutex
 	copied       map[uint64]struct{} // the versionOf hash of each source object that has been copied
 	remaining    int                 // source objects that could not be moved in the deleting phase
-	remainingErr error               // the reason for the first of them
+	remainingErr error               // the error for the first such object
 }
 
 func versionOf(o minio.ObjectInfo) uint64 { return xxhash.Sum64String(o.Key + "\x00" + o.ETag) }
@@ -193,7 +197,8 @@ func transient(err error) bool {
 
 func (r *directoryRename) markKey() string { return r.s.dirKey(r.to) + renameMark }
 
-// readMark sets r.phase. A mark that names another source belongs to another rename.
+// readMark sets r.phase from the progress object (renameMark) that an earlier attempt left in the
+// target directory. It ignores an object that names a different source directory.
 func (r *directoryRename) readMark(ctx context.Context) error {
 	if len(r.markKey()) > maxKeyBytes {
 		return nil
@@ -252,7 +257,8 @@ func (r *directoryRename) run(ctx context.Context) error {
 		return dfs.Errorf(dfs.KindOf(err), opRename, r.from, "nothing was renamed: %v", err)
 	}
 	if err == nil {
-		err = r.s.putMarker(ctx, opRename, r.to) // an empty directory must survive the rename
+		// Write the target's directory marker, so that an empty directory survives the rename.
+		err = r.s.putMarker(ctx, opRename, r.to)
 	}
 	if err == nil && r.phase == copying {
 		err = r.writeMark(ctx, deleting)
@@ -265,7 +271,7 @@ func (r *directoryRename) run(ctx context.Context) error {
 	}
 	if err == nil {
 		if err = r.s.delete(ctx, opRename, r.to, r.markKey()); !transient(err) && r.remaining > 0 {
-			err = nil // the store allows no deletes; listings hide the mark
+			err = nil // The store refuses deletes. The progress object can stay, because listings hide it.
 		}
 	}
 	if err != nil {
@@ -313,7 +319,7 @@ func (r *directoryRename) each(
 			break
 		}
 	}
-	_ = group.Wait(context.WithoutCancel(ctx)) // note has the errors
+	_ = group.Wait(context.WithoutCancel(ctx)) // The note function has already recorded any errors.
 	return dfs.Wrap(first, opRename, r.from)
 }
 
@@ -337,7 +343,8 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 		rest := strings.TrimPrefix(o.Key, source)
 		path := strings.TrimPrefix(o.Key, r.s.prefix)
 		switch {
-		case rest == "" && o.Size == 0 || rest == renameMark: // the directory's marker, or a stale mark
+		case rest == "" && o.Size == 0 || rest == renameMark:
+			// Do not copy the directory's own marker, or the progress object of an earlier rename.
 		case len(target+rest) > maxKeyBytes:
 			err = dfs.Errorf(dfs.NameTooLong, "copy", path, "its new key would have more than %d bytes", maxKeyBytes)
 		case slices.ContainsFunc(strings.Split(rest, "/"), func(name string) bool {
@@ -364,8 +371,9 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 	})
 }
 
-// notYetCopied filters sources by merging them with the target's listing. It calls remember for
-// each object that the target already has, and yields the others.
+// notYetCopied yields the source objects that have no up-to-date copy at the target, which it finds
+// by merging the two sorted listings. For each object that is already copied, it calls remember
+// instead.
 func (r *directoryRename) notYetCopied(
 	ctx context.Context, sources iter.Seq2[minio.ObjectInfo, error], remember func(minio.ObjectInfo) error,
 ) iter.Seq2[minio.ObjectInfo, error] {
@@ -393,9 +401,10 @@ func (r *directoryRename) notYetCopied(
 	}
 }
 
-// isCopyOf reports whether target, which this rename wrote, has the current content of source.
-// Encrypted copies have their own ETags, so their time counts instead. That does not work for a
-// multipart source, whose time is when its upload began.
+// isCopyOf reports whether target, which this rename wrote, has the current content of source. An
+// encrypted copy gets a different ETag, so a target of equal size that is newer than the source
+// also counts as a copy. That rule is not applied to a multipart source, whose modification time is
+// when its upload began.
 func isCopyOf(target, source minio.ObjectInfo) bool {
 	return target.Size == source.Size &&
 		(target.ETag == source.ETag ||
@@ -415,7 +424,8 @@ func (r *directoryRename) deleteAll(ctx context.Context, dir string, match func(
 		}
 		return nil
 	}
-	// Servers that store keys as files remove a marker only once its directory is empty.
+	// Delete directory markers last: servers that store keys as files can remove a marker only once
+	// its directory is empty.
 	var markers []minio.ObjectInfo
 	objects := func(yield func(minio.ObjectInfo, error) bool) {
 		for o, err := range r.s.keys(ctx, r.s.dirKey(dir), pageKeys) {
@@ -439,15 +449,16 @@ func (r *directoryRename) deleteAll(ctx context.Context, dir string, match func(
 	return nil
 }
 
-// rollBack deletes the objects at the target whose originals the source still has, and then the
-// mark.
+// rollBack undoes a failed directory rename. It deletes the copies at the target whose originals
+// still exist at the source, and then the progress object (renameMark).
 func (r *directoryRename) rollBack(ctx context.Context) error {
 	originals := map[uint64]struct{}{}
 	for o, err := range r.s.keys(ctx, r.s.dirKey(r.from), pageKeys) {
 		if err != nil {
 			return err
 		}
-		if len(originals) > 2*maxRenameObjects { // copying stopped before this point
+		if len(originals) > 2*maxRenameObjects {
+			// Copying stops at maxRenameObjects, so later keys have no copies.
 			break
 		}
 		if rest := strings.TrimPrefix(o.Key, r.s.dirKey(r.from)); rest != "" && rest != renameMark {

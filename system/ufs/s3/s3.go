@@ -55,8 +55,8 @@ const (
 	maxKeyBytes      = 1024    // S3's limit
 	maxCopyBytes     = 5 << 30 // S3's limit for a single copy request
 
-	// attempts is how often minio-go sends a request. The second attempt covers an idle connection
-	// that the server has closed; ufs.Retry handles everything else.
+	// attempts is the maximum number of times that minio-go sends a request. The second attempt
+	// covers an idle connection that the server has closed; ufs.Retry handles everything else.
 	attempts = 2
 )
 
@@ -151,7 +151,8 @@ func (s *Store) begin(ctx context.Context, op, path string) error {
 // key returns the object key for path.
 func (s *Store) key(path string) string { return s.prefix + path }
 
-// dirKey returns the key of a directory's marker, which is also the prefix of its contents.
+// dirKey returns the key prefix of a directory's contents. It is also the key of the directory's
+// marker, the empty object that represents the directory.
 func (s *Store) dirKey(path string) string {
 	if path == "" {
 		return s.prefix
@@ -199,8 +200,8 @@ func entryOf(name string, info minio.ObjectInfo) ufs.Entry {
 // fingerprint returns etag without quotes, which only some responses include.
 func fingerprint(etag string) string { return strings.Trim(etag, `"`) }
 
-// Mkdir implements ufs.Store. It writes a marker for path only, since parents are implied, and
-// ignores the attributes.
+// Mkdir implements ufs.Store. It writes an empty marker object with the key "path/", and ignores
+// the attributes. Parent directories need no markers, because the key implies them.
 func (s *Store) Mkdir(ctx context.Context, path string, _ ufs.Attributes) error {
 	if err := s.begin(ctx, "mkdir", path); err != nil || path == "" {
 		return err
@@ -224,11 +225,11 @@ func (s *Store) Mkdir(ctx context.Context, path string, _ ufs.Attributes) error 
 // emptySHA256 is the SHA-256 of an empty payload.
 const emptySHA256 = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 
-// putMarker writes a directory's marker. It is idempotent.
+// putMarker writes the empty object that represents a directory. It is idempotent.
 //
 // The request is signed with emptySHA256, because over plain HTTP minio-go otherwise sends even an
-// empty body in signed chunks. Some servers respond to a marker and close the connection without
-// reading the body, which failed about one request in 750 with a broken pipe.
+// empty body in signed chunks. Some servers respond and close the connection without reading that
+// body, which made about one request in 750 fail with a broken pipe.
 func (s *Store) putMarker(ctx context.Context, op, path string) error {
 	_, err := s.core.PutObject(ctx, s.bucket, s.dirKey(path), bytes.NewReader(nil), 0, "", emptySHA256,
 		minio.PutObjectOptions{DisableContentSha256: true})

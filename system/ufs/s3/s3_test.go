@@ -146,8 +146,8 @@ func TestRenameResumes(t *testing.T) {
 	}
 }
 
-// TestListBeyondLookAhead checks a listing in which a directory's key sorts several pages after its
-// name.
+// TestListBeyondLookAhead checks that the directory "a" is listed first even though S3 returns its
+// key, "a/", several pages after the names "a.NNNN".
 func TestListBeyondLookAhead(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 3,100 objects")

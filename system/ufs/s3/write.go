@@ -55,7 +55,7 @@ type writer struct {
 	done   bool
 
 	exclusive bool
-	puts      atomic.Int32 // single-request uploads sent so far
+	puts      atomic.Int32 // number of PutObject requests sent, including retries
 }
 
 // partBytes returns the size of the part that is being filled.
@@ -196,7 +196,8 @@ func (s *Store) completeUpload(
 	return etag, err
 }
 
-// confirmOwn returns etag if the object at key has it, and otherwise refusal.
+// confirmOwn checks whether a rejected upload had in fact succeeded in an earlier attempt. It
+// returns etag if the object at key has that ETag, and otherwise the original error, refusal.
 func (s *Store) confirmOwn(ctx context.Context, key, etag string, refusal error) (string, error) {
 	info, err := s.core.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
 	if err == nil && fingerprint(info.ETag) == etag {
@@ -213,7 +214,8 @@ func (s *Store) confirmOwn(ctx context.Context, key, etag string, refusal error)
 func multipartETag(parts []minio.CompletePart) string {
 	sum := md5.New()
 	for _, part := range parts {
-		digest, _ := hex.DecodeString(fingerprint(part.ETag)) // another format yields an ETag that matches nothing
+		// If a part's ETag is not hexadecimal, the result simply matches no object.
+		digest, _ := hex.DecodeString(fingerprint(part.ETag))
 		sum.Write(digest)
 	}
 	return fmt.Sprintf("%x-%d", sum.Sum(nil), len(parts))
@@ -226,8 +228,9 @@ func putOptions(exclusive bool) (o minio.PutObjectOptions) {
 	return o
 }
 
-// conditionally calls send, and calls it again without the condition if the server does not
-// implement conditional writes. Callers have already checked that the target does not exist.
+// conditionally calls send(exclusive). If the server does not implement conditional writes
+// (If-None-Match), it falls back to send(false). Callers have already checked that the target does
+// not exist.
 func conditionally(exclusive bool, send func(exclusive bool) error) error {
 	err := send(exclusive)
 	if exclusive && minio.ToErrorResponse(err).Code == "NotImplemented" {
@@ -256,6 +259,7 @@ func (s *Store) abortUpload(ctx context.Context, key, upload string) {
 	s.h.Go("s3-abort-upload", func() {
 		ctx, cancel := s.h.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
 		defer cancel()
-		_ = s.core.AbortMultipartUpload(ctx, s.bucket, key, upload) // a lifecycle rule removes what remains
+		// If this fails, the bucket's lifecycle rule removes the parts.
+		_ = s.core.AbortMultipartUpload(ctx, s.bucket, key, upload)
 	})
 }

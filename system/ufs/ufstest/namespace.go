@@ -11,8 +11,8 @@ import (
 )
 
 // testList checks that List yields only direct children, in order, and can be stopped early. A
-// missing directory must yield NotFound even when resuming, because metadata sync would treat an
-// empty result as deletions.
+// missing directory must yield NotFound even when the listing starts after a given name. If it
+// yielded nothing, metadata sync would conclude that the remaining entries were deleted.
 func testList(t *testing.T, f *fixture) {
 	f.wantList("", "")
 	f.put("b", "12345")
@@ -61,8 +61,9 @@ var orderNames = []string{
 	"b", "b.", "b.c/", "b/x"[:1] + "0", "c c/", "c c c", "c c.d", "z", "é", "日本/", "日本.x", "Z", "_", "~",
 }
 
-// populate creates names under dir and returns them in listing order. It alternates between
-// explicit directories and ones implied by an object, which must list alike.
+// populate creates names under dir and returns them in listing order. It creates some directories
+// with Mkdir and others by writing an object inside them, because both kinds must be listed in the
+// same way.
 func (f *fixture) populate(dir string, names []string) []string {
 	f.Helper()
 	var want []string
@@ -84,8 +85,9 @@ func (f *fixture) populate(dir string, names []string) []string {
 	return want
 }
 
-// testListOrder checks that listings are sorted by name rather than by key. The master merges them
-// with its own sorted children, so an entry out of order looks like a deletion and a creation.
+// testListOrder checks that listings are sorted by name rather than by key. The master merges a
+// listing with its own sorted list of the directory's children, so an entry out of order looks like
+// a deletion and a creation.
 func testListOrder(t *testing.T, f *fixture) {
 	f.wantList("", "")
 	want := f.populate("dir", orderNames)
@@ -265,8 +267,8 @@ func testStaged(t *testing.T, f *fixture) {
 	}
 }
 
-// testNames checks names that need escaping in URLs, XML or headers. Each is also renamed, because
-// a copy source is escaped separately from the key.
+// testNames checks names that need escaping in URLs, XML or headers. Each object is also renamed,
+// because S3's copy-source header is escaped separately from the key.
 func testNames(t *testing.T, f *fixture) {
 	names := []string{"with space", "a+b", "a%20b", "a&b=c?d", "#hash", "quote\"'", "new\nline", "back\\slash", "日本語",
 		"<xml>&amp;", "..dots", "trailing.", "~tilde", "*star", strings.Repeat("n", 200)}

@@ -288,8 +288,9 @@ func testBig(t *testing.T, f *fixture) {
 	}
 }
 
-// testStat checks that the root always exists, that directories have no size or fingerprint, that
-// Stat and Commit agree, and that a mere prefix match is NotFound.
+// testStat checks that the root always exists, that directories have no size or fingerprint, and
+// that Stat returns the fingerprint that Commit did. A path that only shares a prefix with an
+// existing one must be NotFound.
 func testStat(t *testing.T, f *fixture) {
 	root, err := f.s.Stat(f.ctx, "")
 	f.ok("stat root", err)
@@ -338,8 +339,9 @@ func testFingerprint(t *testing.T, f *fixture) {
 	}
 }
 
-// testCanceled checks that a canceled listing returns Canceled rather than ending early, which
-// metadata sync would treat as deletions. Stat may still succeed.
+// testCanceled checks that a canceled listing returns Canceled. If it just ended early, metadata
+// sync would conclude that the remaining entries were deleted. Stat may still succeed with a
+// canceled context.
 func testCanceled(t *testing.T, f *fixture) {
 	f.put("o", "x")
 	ctx, cancel := context.WithCancel(f.ctx)

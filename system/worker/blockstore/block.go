@@ -8,9 +8,9 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// file is the state of one file version. It is guarded by the index's mu. It is in the index
-// exactly as long as it has references, blocks, busy markers or referenced pairs, so there is only
-// one file, and one lock, per ID.
+// file is the in-memory state of one file version, guarded by the index's mu. A file stays in the
+// index as long as anything refers to it: an operation, a block, a busy marker or a backing file in
+// use. This ensures that each ID has only one file struct, and therefore only one lock.
 type file struct {
 	id        dfs.FileVersion
 	geometry  geometry
@@ -19,11 +19,12 @@ type file struct {
 	refs      int32 // operations in progress
 	blocks    blockSet
 	busy      map[uint32]*busyMarker // by block index
-	pairs     []*filePair            // by tier
+	pairs     []*filePair            // backing files, indexed by tier
 	lock      *fileLock              // nil while not held or awaited
 }
 
-// busyMarker marks a block on which exclusive work is in progress.
+// busyMarker marks a block that one goroutine is writing, moving or reclaiming, and has exclusive
+// access to.
 type busyMarker struct {
 	done    host.Event
 	writing bool // a client is writing the block; readers do not wait
@@ -31,33 +32,36 @@ type busyMarker struct {
 
 // block tracks the cached pages of one block. It is guarded by the index's mu.
 type block struct {
-	index      uint32
-	dead       bool   // removed from the index but possibly not yet reclaimed
-	minute     uint8  // when hotness was last updated
-	hotness    uint16 // recent reads, counted only on slower tiers
-	tier       int
-	valid      []uint64 // bitmap of cached pages
-	checksums  []uint32 // chunksPerPage per page; fewer for a short last page
-	pages      int      // number of cached pages
-	end        int64    // file offset of the end of the last cached page, the only one that may be short
-	writtenEnd int64    // highest file offset ever written, up to which erasure must reach
-	used       int64    // bytes reserved on the tier
+	index     uint32
+	dead      bool   // removed from the index but possibly not yet reclaimed
+	minute    uint8  // when hotness was last updated
+	hotness   uint16 // measure of recent reads; not tracked on the fastest tier
+	tier      int
+	valid     []uint64 // bitmap of cached pages
+	checksums []uint32 // checksums has chunksPerPage entries for each page, and fewer for a short last page.
+	pages     int      // number of cached pages
+	end       int64    // end is the file offset at which the last cached page ends. Only that page may be short.
+	// writtenEnd is the highest file offset ever written. eraseBlock erases up to this offset.
+	writtenEnd int64
+	used       int64 // bytes reserved on the tier
 	refs       int
 }
 
 // filePair is the data file and meta file of a file version on one tier. Its fields are guarded by
 // the index's mu, and its creation and removal by file.lock.
 type filePair struct {
-	file              *file
-	tier              int
-	data, meta        diskFile // nil when not open
-	users             int32    // operations using the open files
-	refs              int32    // blocks stored or being written here, plus retainPair calls
-	sequence          uint64   // sequence number of the newest header
-	recent            bool     // reference bit for trimOpenPairs
-	dropped           bool     // the files have been unlinked
-	exposed           bool     // clients may have the data file open
-	passthroughGrants int      // grants since the pair was last found not to be in passthrough
+	file       *file
+	tier       int
+	data, meta diskFile // nil when not open
+	users      int32    // operations using the open files
+	refs       int32    // number of blocks stored or being written in these files, plus retainPair calls
+	sequence   uint64   // sequence number of the newest header
+	recent     bool     // used recently; the CLOCK reference bit for trimOpenPairs
+	dropped    bool     // the files have been unlinked
+	exposed    bool     // clients may have the data file open
+	// passthroughGrants counts the successful AcquirePassthrough calls. It is reset to 0 once no
+	// FUSE mount uses the data file for passthrough.
+	passthroughGrants int
 }
 
 // markBusy starts exclusive work on a block that is not busy. The caller must hold mu, and must
@@ -115,7 +119,8 @@ func (b *block) clear(g geometry, page int) {
 	}
 }
 
-// span returns the range of a page as it was stored, regardless of g.length.
+// span returns the byte range of a page in the file. It uses the length that the page was stored
+// with, and ignores g.length.
 func (b *block) span(g geometry, page int) (start, end int64) {
 	g.length = b.end
 	return g.span(b.index, page)

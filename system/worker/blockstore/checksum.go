@@ -39,8 +39,8 @@ func gf2Multiply(matrix *[32]uint32, v uint32) (out uint32) {
 	return out
 }
 
-// combineChecksums returns the CRC32C of data with checksum before followed by a full chunk with
-// checksum chunk.
+// combineChecksums returns the CRC32C of the concatenation A+B, where before is the CRC32C of A and
+// chunk is the CRC32C of B. B must be exactly chunkBytes long.
 func combineChecksums(before, chunk uint32) uint32 {
 	return chunkShift[0][before&0xff] ^ chunkShift[1][before>>8&0xff] ^ chunkShift[2][before>>16&0xff] ^
 		chunkShift[3][before>>24] ^ chunk

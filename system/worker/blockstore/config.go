@@ -11,14 +11,17 @@ import (
 
 // Config configures a Store. Zero fields take their defaults.
 type Config struct {
-	Tiers        []tier.Config // fastest first
-	Policy       string        // see eviction.New
-	MaxOpenFiles int           // limit on open pairs, which use two descriptors each; default 1024
+	Tiers  []tier.Config // fastest first
+	Policy string        // see eviction.New
+	// MaxOpenFiles limits how many cached files are open at once. Each uses two descriptors, for
+	// its data file and its meta file. The default is 1024.
+	MaxOpenFiles int
 	// WriteWait and FillWait are how long a write and a cache fill wait for the evictor to free
 	// space. After that, a write fails and a fill is skipped. The defaults are 5 s and 100 ms.
 	WriteWait, FillWait time.Duration
-	// DemoteBytesPerSecond limits moves to a slower tier; victims beyond the limit are dropped. The
-	// default is 256 MiB. A negative value disables demotion.
+	// DemoteBytesPerSecond limits the rate at which evicted blocks are moved to a slower tier.
+	// Blocks that would exceed the limit are dropped instead. The default is 256 MiB. A negative
+	// value disables demotion.
 	DemoteBytesPerSecond int64
 	// PromoteBytesPerSecond limits moves to the fastest tier; blocks beyond the limit are promoted
 	// by a later read. The default is 64 MiB. A negative value disables promotion.

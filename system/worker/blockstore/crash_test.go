@@ -18,8 +18,8 @@ const (
 	smallBlock  = 64 << 10
 )
 
-// runWorkload exercises every kind of disk operation of the store. It keeps acknowledged up to date
-// with the unpersisted files that must survive a crash.
+// runWorkload exercises every kind of disk operation of the store. At every moment, the
+// acknowledged map holds the committed, unpersisted files, which must survive a crash.
 func runWorkload(t *testing.T, s *blockstore.Store, acknowledged map[dfs.InodeID]bool) {
 	for inode := dfs.InodeID(1); inode <= 3; inode++ {
 		fill(t, s, ref(inode, smallLength, smallBlock), 0, smallLength)

@@ -71,7 +71,7 @@ func failing(err error, part string, kinds ...errorfs.OpKind) func(errorfs.Op) e
 	}
 }
 
-// pairName returns a substring of the paths of a file's pair.
+// pairName returns a substring of the paths of an inode's data and meta files.
 func pairName(inode dfs.InodeID) string { return fmt.Sprintf("%016x-", uint64(inode)) }
 
 // TestFailedDisk checks that a tier whose disk fails every operation is taken out of service within
@@ -157,7 +157,8 @@ func TestOneBadFile(t *testing.T) {
 	if n := fill(t, s, cached, 0, cached.Length); n != 2 || readable(t, s, cached) != 2 {
 		t.Errorf("%d pages filled again", n)
 	}
-	if _, removed, _ := s.TakeChanges(); len(removed) != 0 { // The refill superseded the removal.
+	if _, removed, _ := s.TakeChanges(); len(removed) != 0 {
+		// The block was cached again, which cancels the report of its removal.
 		t.Errorf("removed %+v", removed)
 	}
 }
@@ -209,7 +210,7 @@ func TestCannotErase(t *testing.T) {
 		free func(s *blockstore.Store)
 	}{
 		{"records", errorfs.OpFileWriteAt, func(s *blockstore.Store) {
-			// Rewriting one of two blocks erases its records but keeps the pair.
+			// Rewriting one of two blocks erases that block's records but keeps the meta file.
 			w, err := s.NewWriter(*ref(1, 0, mib))
 			must(t, err)
 			defer w.Abort()
@@ -273,8 +274,8 @@ func TestReadOnlyDisk(t *testing.T) {
 	}
 }
 
-// TestRecoverBesideBadFile checks that recovery skips an unreadable pair without removing it, and
-// recovers it at a later start.
+// TestRecoverBesideBadFile checks that recovery skips an unreadable meta file without removing it,
+// and recovers its pages at a later start.
 func TestRecoverBesideBadFile(t *testing.T) {
 	memory := vfs.NewMem()
 	s := open(t, newNode(memory), tiers(40))
@@ -446,7 +447,8 @@ func TestMisread(t *testing.T) {
 			disk.set(func(op errorfs.Op) error {
 				if op.Kind == errorfs.OpFileReadAt && strings.HasSuffix(op.Path, ".data") {
 					if reads++; reads == 1 && wrong > 0 || reads == wrong+1 && wrong > 0 {
-						damage(t, fs, at, false) // The second call flips the bit back.
+						// This runs twice: once to flip a bit, and once to flip it back.
+						damage(t, fs, at, false)
 					}
 				}
 				return nil

@@ -33,7 +33,7 @@ type diskIO struct {
 
 	// The following fields are guarded by index.mu.
 	open   []*filePair // pairs with open files
-	hand   int         // CLOCK position in open
+	hand   int         // position of the CLOCK hand in the open slice
 	dirs   []dirSet    // by tier
 	closed bool
 }
@@ -45,7 +45,7 @@ func (d *diskIO) reclaimBlock(f *file, b *block) {
 	d.index.clearBusy(f, b.index)
 }
 
-// diskFile is the data file or the meta file of a pair.
+// diskFile is an open data file or meta file on a tier.
 type diskFile = vfs.File
 
 // dirSet is a bitmap of a tier's 256 subdirectories. A bit is set once the subdirectory exists
@@ -65,8 +65,8 @@ func (d *diskIO) subdirPath(tierIndex int, sub byte) string {
 	return t.FS().PathJoin(t.Dir(), fmt.Sprintf("%02x", sub))
 }
 
-// pairPath returns the path of a pair without its suffix. Relative to the tier's directory it is
-// "%02x/%016x-%08x" of subdirectory, inode and version.
+// pairPath returns the path of a file version's data and meta files, without the suffix. Relative
+// to the tier's directory, the path is SUBDIRECTORY/INODE-VERSION in hexadecimal.
 func (d *diskIO) pairPath(tierIndex int, id dfs.FileVersion) string {
 	var number [8]byte
 	name := append(hex.AppendEncode(make([]byte, 0, 32), []byte{subdir(id)}), '/')
@@ -81,9 +81,9 @@ const (
 	metaSuffix = ".meta"
 )
 
-// acquirePair opens or creates the pair of f on a tier and keeps it open until releasePair. The
-// caller must hold a reference to the pair or to one of its blocks, so that it is not removed. ctx
-// bounds the wait for the file's lock.
+// acquirePair opens or creates f's data and meta files on a tier, and keeps them open until
+// releasePair. The caller must hold a reference to the pair or to one of its blocks, so that the
+// files are not removed. ctx bounds the wait for f's lock.
 func (d *diskIO) acquirePair(ctx context.Context, f *file, tierIndex int) (*filePair, error) {
 	if b := d.acquireOpenPair(f, tierIndex); b != nil {
 		return b, nil
@@ -137,9 +137,9 @@ func (d *diskIO) releasePair(b *filePair) {
 	closeAll(idle)
 }
 
-// trimOpenPairs uses the CLOCK algorithm to reduce the number of open pairs to the limit. Pairs in
-// use stay open even beyond the limit. The caller must hold mu, and must close the returned files
-// after releasing it.
+// trimOpenPairs picks idle data and meta files to close, using the CLOCK algorithm, until at most
+// MaxOpenFiles pairs are open. Pairs in use stay open even beyond the limit. The caller must hold
+// mu, and must close the returned files after releasing mu.
 func (d *diskIO) trimOpenPairs() (idle []diskFile) {
 	for steps := 2 * len(d.open); len(d.open) > d.config.MaxOpenFiles && steps > 0; steps-- {
 		if d.hand >= len(d.open) {
@@ -206,11 +206,12 @@ func (d *diskIO) openPair(f *file, tierIndex int) (data, meta diskFile, sequence
 	return data, meta, sequence, nil
 }
 
-// slotBuffers holds buffers for reading the header slots.
+// slotBuffers holds buffers for reading the two header slots at the start of a meta file.
 var slotBuffers = sync.Pool{New: func() any { return new([recordsStart]byte) }}
 
 // initHeader returns the sequence number of the meta file's header, first writing a header if there
-// is none. It does not sync; recovery discards a pair without a header.
+// is none. It does not sync: if a crash loses the header, recovery discards the data and meta
+// files.
 func (d *diskIO) initHeader(f *file, meta diskFile) (uint64, error) {
 	slots := slotBuffers.Get().(*[recordsStart]byte)
 	defer slotBuffers.Put(slots)
@@ -226,12 +227,13 @@ func (d *diskIO) initHeader(f *file, meta diskFile) (uint64, error) {
 	return 1, err
 }
 
-// slotOffset returns the offset of the header with the given sequence number. The slots alternate,
-// so the newest header is never overwritten.
+// slotOffset returns the offset in the meta file of the header with the given sequence number.
+// Successive headers alternate between two slots, so the newest header is never overwritten.
 func slotOffset(sequence uint64) int64 { return int64(sequence%2) * slotBytes }
 
-// writeHeader updates the header of an open pair. If persisted is true, the header is marked
-// persisted even though the file is not yet; Commit sets the in-memory flag only after it succeeds.
+// writeHeader updates the header in an open meta file. If persisted is true, the header is marked
+// persisted even if the in-memory flag is not set yet, because Commit sets that flag only after all
+// writes have succeeded.
 func (d *diskIO) writeHeader(ctx context.Context, b *filePair, persisted bool) error {
 	if err := d.index.lockFile(ctx, b.file); err != nil {
 		return dfs.Wrap(err, "write header", b.file.id.String()) // not a disk error
@@ -299,7 +301,7 @@ func (d *diskIO) failTier(tierIndex int, cause error) {
 			b := f.blocks.get(index)
 			switch {
 			case b.tier != tierIndex:
-			case f.busy[index] != nil: // The marker's owner reclaims the block.
+			case f.busy[index] != nil: // The goroutine that marked the block busy will reclaim it.
 				d.index.unlinkBlock(f, b)
 			case d.index.dropBlock(f, b):
 				idle = append(idle, blockHandle{f, b})
@@ -347,12 +349,13 @@ func syncDir(fs vfs.FS, dir string) error {
 	return err
 }
 
-// freeBlockSpace erases a block's records and data from a tier, removes the pair if this was its
-// last block, and releases the reservation. On a tier that is not writable it only releases the
-// reservation. The caller must own the block's busy marker.
+// freeBlockSpace erases a block's page records and data from a tier, removes the data and meta
+// files if this was their last block, and releases the reserved space. On a tier that is not
+// writable it only releases the reserved space. The caller must own the block's busy marker.
 //
 // Short-circuit readers may keep a data file open indefinitely, which would keep its space
-// allocated after an unlink. An exposed pair is therefore erased before it is removed.
+// allocated after an unlink. If clients may have the file open, the block is therefore erased even
+// when the file is about to be removed.
 func (d *diskIO) freeBlockSpace(f *file, b *block, tierIndex int) {
 	erased := d.tiers[tierIndex].Writable() != nil
 	erase := func() {
@@ -371,9 +374,10 @@ func (d *diskIO) freeBlockSpace(f *file, b *block, tierIndex int) {
 	d.tiers[tierIndex].Release(b.used)
 }
 
-// unrefPair drops a reference to a pair. It removes the pair if this was the last reference, and
-// otherwise calls erase first. Two concurrent callers may each see the other's reference, so it
-// checks again after erase; the count never reaches 0 while the files exist.
+// unrefPair drops a reference to f's data and meta files on a tier. If this is the last reference,
+// it removes the files. Otherwise it calls erase before dropping the reference. Other references
+// may be dropped while erase runs, so unrefPair then checks again whether its reference has become
+// the last.
 func (d *diskIO) unrefPair(f *file, tierIndex int, erase func()) {
 	for !d.removeIfLast(f, tierIndex) {
 		erase()
@@ -384,15 +388,17 @@ func (d *diskIO) unrefPair(f *file, tierIndex int, erase func()) {
 			b.refs--
 		}
 		d.index.mu.Unlock()
-		if others || d.ctx.Err() != nil { // If the store is closing, the next start recovers the pair.
+		if others || d.ctx.Err() != nil {
+			// If the store is closing, leave the files for recovery at the next start.
 			return
 		}
 	}
 }
 
-// removeIfLast removes a pair that has exactly one reference and reports whether it did. It holds
-// the file's lock so that the pair cannot be recreated during the removal. Descriptors still in use
-// are closed by their last user. It returns false if the store is closing.
+// removeIfLast removes f's data and meta files on a tier if they have exactly one reference, and
+// reports whether it did. It holds f's lock so that the files cannot be recreated during the
+// removal. Descriptors still in use are closed by their last user. removeIfLast returns false if
+// the store is closing.
 func (d *diskIO) removeIfLast(f *file, tierIndex int) bool {
 	if d.index.lockFile(d.ctx, f) != nil {
 		return false
@@ -414,8 +420,8 @@ func (d *diskIO) removeIfLast(f *file, tierIndex int) bool {
 	return true
 }
 
-// removePair unlinks a pair, the meta file first. Recovery removes a data file that has no meta
-// file.
+// removePair unlinks a file version's meta file and then its data file. After a crash in between,
+// recovery removes the orphaned data file.
 func (d *diskIO) removePair(tierIndex int, id dfs.FileVersion) {
 	if d.tiers[tierIndex].Writable() != nil {
 		return
@@ -428,9 +434,10 @@ func (d *diskIO) removePair(tierIndex int, id dfs.FileVersion) {
 	}
 }
 
-// eraseBlock zeroes a block's records and then punches a hole for all data ever written to it,
-// including that of aborted writes. It does not sync: a record restored by a crash either has its
-// data or fails verification. If the records cannot be erased, the tier is failed.
+// eraseBlock zeroes a block's page records and then punches a hole for all data ever written to the
+// block, including data of aborted writes. It does not sync: if a record reappears after a crash,
+// its page is either intact or fails checksum verification. If the records cannot be erased, the
+// tier is marked as failed.
 func (d *diskIO) eraseBlock(f *file, erased *block, tierIndex int) {
 	b, err := d.acquirePair(d.ctx, f, tierIndex)
 	if err != nil {
@@ -467,9 +474,10 @@ func (d *diskIO) punchHole(b *filePair, start, end int64) {
 	}
 }
 
-// syncErasure syncs the meta file if pair is true, and the subdirectory if dir is true. The
-// subdirectory matters even without a pair, because a crash could restore a recently removed one.
-// If pair is true, the caller must have called retainPair, which syncErasure undoes.
+// syncErasure makes earlier erasures of f's blocks on a tier durable. It syncs the meta file if
+// pair is true, and the subdirectory if dir is true. The subdirectory must be synced even if f has
+// no files there, because a crash could undo their recent removal. If pair is true, the caller must
+// have called retainPair, which syncErasure undoes.
 func (d *diskIO) syncErasure(ctx context.Context, f *file, tierIndex int, pair, dir bool) error {
 	if pair {
 		defer d.unretainPair(f, tierIndex)
@@ -490,8 +498,8 @@ func (d *diskIO) syncErasure(ctx context.Context, f *file, tierIndex int, pair, 
 	return d.diskErrorOrNil(tierIndex, syncDir(d.tiers[tierIndex].FS(), path), "sync directory", path)
 }
 
-// syncPair makes a pair's data, records and directory entries durable, in that order. The caller
-// must have acquired the pair.
+// syncPair syncs the data file, the meta file and their directory, in that order. The caller must
+// have called acquirePair.
 func (d *diskIO) syncPair(b *filePair) error {
 	name := d.pairPath(b.tier, b.file.id)
 	if err := b.data.Sync(); err != nil {
@@ -512,10 +520,10 @@ func (d *diskIO) diskErrorOrNil(tierIndex int, err error, op, path string) error
 	return d.diskError(tierIndex, err, op, path)
 }
 
-// copyBlock verifies each page of a block and copies it to another tier. It also copies the page
-// records if records is true; uncommitted writes must not have any. It stops at the first bad page
-// and does not sync. The caller must own the block's busy marker, and must free the target's space
-// on failure.
+// copyBlock verifies each page of a block and copies it to the target tier. If records is true, it
+// also writes the pages' checksum records; records must be false for an uncommitted write.
+// copyBlock stops at the first bad page and does not sync. The caller must own the block's busy
+// marker, and must free the space on the target tier on failure.
 func (d *diskIO) copyBlock(ctx context.Context, x blockHandle, target int, records bool) error {
 	f, b := x.file, x.block
 	d.index.mu.Lock()
@@ -549,8 +557,8 @@ func (d *diskIO) copyBlock(ctx context.Context, x blockHandle, target int, recor
 	return nil
 }
 
-// rewriteHeader updates a pair's header, unless its tier is not writable, and undoes the caller's
-// retainPair.
+// rewriteHeader writes the file's current flags to the header of its meta file, unless the tier is
+// not writable. It also undoes the caller's retainPair.
 func (d *diskIO) rewriteHeader(ctx context.Context, pair *filePair) error {
 	f := pair.file
 	defer d.unretainPair(f, pair.tier)
@@ -565,7 +573,7 @@ func (d *diskIO) rewriteHeader(ctx context.Context, pair *filePair) error {
 	return d.diskErrorOrNil(b.tier, d.writeHeader(ctx, b, false), "write header", d.pairPath(b.tier, f.id))
 }
 
-// unretainPair undoes retainPair, and removes the pair if it has no blocks left.
+// unretainPair undoes retainPair, and removes the data and meta files if they have no blocks left.
 func (d *diskIO) unretainPair(f *file, tierIndex int) {
 	d.unrefPair(f, tierIndex, func() {})
 	d.index.mu.Lock()
@@ -591,8 +599,8 @@ func (d *diskIO) writePage(
 	return d.writeRecord(b, g.recordOffset(x.block.index, page), start, int64(len(data)), checksums)
 }
 
-// writeData writes a page's data to an open pair. It fails if the data file is in passthrough,
-// because a FUSE mount may have adopted the file.
+// writeData writes a page to an open data file. It fails if a FUSE mount is using the file for
+// passthrough, because the mount may have adopted the file and be writing to it.
 func (d *diskIO) writeData(b *filePair, start int64, data []byte) error {
 	free, end := b.lockForWrite()
 	if !free {
@@ -615,8 +623,8 @@ func (d *diskIO) writeRecord(b *filePair, at, start, length int64, checksums *pa
 	return nil
 }
 
-// lockForWrite takes the data file's flock, which excludes passthrough, until unlock is called. ok
-// is false if a FUSE mount holds the lock.
+// lockForWrite takes the data file's flock until unlock is called, which keeps FUSE mounts from
+// starting passthrough on the file. ok is false if a FUSE mount already holds the lock.
 func (b *filePair) lockForWrite() (ok bool, unlock func()) {
 	data, ok := b.data.(disk.Guarder)
 	if !ok {
@@ -625,9 +633,10 @@ func (b *filePair) lockForWrite() (ok bool, unlock func()) {
 	return data.Guard(), data.Unguard
 }
 
-// refreshPassthrough detects which pairs of a tier are no longer in passthrough by probing their
-// locks, because FUSE mounts do not report it. A pair that is granted again during the probe stays
-// in passthrough.
+// refreshPassthrough finds the data files of a tier that FUSE mounts no longer use for passthrough,
+// and makes them evictable again. Mounts do not report the end of passthrough, so it tests whether
+// each file's flock is free. A file for which AcquirePassthrough succeeds during the test stays in
+// passthrough.
 func (d *diskIO) refreshPassthrough(tierIndex int) {
 	type grant struct {
 		pair  *filePair

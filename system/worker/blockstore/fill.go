@@ -44,12 +44,12 @@ func (s *Store) Fill(ctx context.Context, ref *Ref, offset int64, data []byte) (
 	return err == nil
 }
 
-// prepareFill reserves space for a page and references its block, creating the block if needed. It
-// returns a nil block and true if the page is already cached. It waits at most FillWait for space,
-// and fails immediately if the block is busy.
+// prepareFill reserves space for a page and takes a reference to the page's block, creating the
+// block if needed. It returns a nil block and true if the page is already cached. It waits at most
+// FillWait for space, and fails immediately if the block is busy.
 //
-// The caller must release the block, and must undo the reservation and the increase of block.used
-// unless it installs the page.
+// The caller must release the block. If the caller does not install the page, it must also release
+// the reserved space and subtract it from block.used.
 func (s *Store) prepareFill(
 	ctx context.Context, ref *Ref, index uint32, page int, bytes int64,
 ) (x blockHandle, ok bool) {
@@ -92,9 +92,10 @@ func (s *Store) prepareFill(
 	return x, false
 }
 
-// WriteBack flushes a range within one block to disk and drops it from the page cache (see
-// disk.WriteBacker). It is advisory and does not count as an access. It skips unpersisted files,
-// because the kernel reports a write error only once and Commit's sync must receive it.
+// WriteBack flushes a range within one block to disk and drops the range from the kernel's page
+// cache (see disk.WriteBacker). It is advisory and does not count as an access. It skips
+// unpersisted files: the kernel reports a write error only once, and that error must reach the sync
+// in Commit rather than be consumed here.
 func (s *Store) WriteBack(ctx context.Context, ref *Ref, offset, length int64) {
 	index, _ := ref.geometry().locate(offset)
 	s.index.mu.Lock()
@@ -113,6 +114,8 @@ func (s *Store) WriteBack(ctx context.Context, ref *Ref, offset, length int64) {
 	}
 	defer s.disk.releasePair(b)
 	if data, ok := b.data.(disk.WriteBacker); ok {
-		_ = data.WriteBack(offset, length) // Lost data fails verification and is fetched again.
+		// The error can be ignored: data that was not written fails checksum verification and is
+		// fetched again.
+		_ = data.WriteBack(offset, length)
 	}
 }

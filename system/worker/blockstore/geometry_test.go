@@ -189,9 +189,9 @@ func (f syncedFile) Sync() error {
 	return f.File.Sync()
 }
 
-// TestErasureIsSynced checks that committing unpersisted data syncs the file's meta file on other
-// tiers, so that a crash cannot restore an older attempt, and that the commit fails if that sync
-// does.
+// TestErasureIsSynced checks that committing unpersisted data on one tier also syncs the file's
+// meta file on the other tiers, so that a crash cannot bring back erased blocks of an earlier write
+// attempt. It also checks that the commit fails if that sync fails.
 func TestErasureIsSynced(t *testing.T) {
 	for _, broken := range []bool{false, true} {
 		fs := &syncCountingFS{FS: vfs.NewMem(), below: "/SSD"}

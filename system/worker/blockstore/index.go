@@ -21,12 +21,15 @@ type memIndex struct {
 
 	// mu guards the fields below, everything reachable from them, and the mutable fields of diskIO
 	// and spaceManager.
-	mu          sync.Mutex
-	files       fileTree
-	policies    []eviction.Policy[dfs.BlockID] // by tier
-	changes     changeSet                      // since the last call of TakeChanges
-	passthrough map[*filePair]int64            // sizes of the pairs that may be in passthrough
-	spaceFreed  host.Event                     // set and replaced whenever a busy marker is cleared
+	mu       sync.Mutex
+	files    fileTree
+	policies []eviction.Policy[dfs.BlockID] // by tier
+	changes  changeSet                      // since the last call of TakeChanges
+	// passthrough has the size of each data file that a FUSE mount may be using for passthrough.
+	passthrough map[*filePair]int64
+	// spaceFreed wakes writers that wait for space. It is set and replaced whenever a busy marker
+	// is cleared.
+	spaceFreed host.Event
 }
 
 // fileTree orders files by inode and then by version, so all versions of an inode are adjacent. It
@@ -100,10 +103,12 @@ func (s *blockSet) remove(index uint32) {
 
 func (s *blockSet) empty() bool { return s.first == nil && len(s.rest) == 0 }
 
-// acquireFile returns the file of ref with a new reference, adding it to the index if create is
-// true. It returns nil if the file is absent, if the block size differs from the cached one, or if
-// create is true and the length conflicts with cached data. Without create the length is never
-// changed, because a reader's reference may be stale or forged. The caller must hold mu.
+// acquireFile looks up the file that ref identifies and increments its reference count. If create
+// is true, it adds a missing file to the index and updates the file's length from ref. Readers pass
+// false, because their ref may be stale or forged and must not change the length.
+//
+// It returns nil if the file is absent, if ref's block size differs from the cached one, or if
+// create is true and ref's length conflicts with cached data. The caller must hold mu.
 func (ix *memIndex) acquireFile(ref *Ref, create bool) *file {
 	f, ok := ix.files.get(ref.File)
 	if !ok {
@@ -125,7 +130,9 @@ func (ix *memIndex) acquireFile(ref *Ref, create bool) *file {
 	}
 	if ref.Pinned && !f.pinned {
 		f.pinned = true
-		ix.recordAllBlocks(f) // If the reference is stale, the master will send UNPIN.
+		// If ref.Pinned is out of date, the master sees the pin in the block report and sends
+		// UNPIN.
+		ix.recordAllBlocks(f)
 	}
 	if ref.Persisted && !f.persisted {
 		f.persisted = true
@@ -135,10 +142,11 @@ func (ix *memIndex) acquireFile(ref *Ref, create bool) *file {
 	return f
 }
 
-// updateLength sets f's length and reports whether it is consistent with the cached data. The known
-// length may be a lower bound, because a writer may send only some blocks, so it can grow until a
-// short page marks the end. If growth makes the last block incomplete, the block is reported as
-// removed. The caller must hold mu.
+// updateLength sets f's length and reports whether the new length is consistent with the cached
+// data. A writer may send only some of a file's blocks to this worker, so the stored length can be
+// too small. It may therefore grow, unless a cached short page already marks the end of the file.
+// If growth makes the last block incomplete, the block is reported as removed. The caller must hold
+// mu.
 func (ix *memIndex) updateLength(f *file, length int64) bool {
 	old := f.geometry.length
 	if length == old || length == 0 {
@@ -174,10 +182,10 @@ func (ix *memIndex) releaseFile(f *file) {
 }
 
 // removeIfUnused removes a file from the index if it has no references, blocks, busy markers or
-// referenced pairs. The caller must hold mu.
+// backing files in use. The caller must hold mu.
 //
-// It panics if the index has another file with the same ID. The two would have separate locks, and
-// one could unlink the pair that the other has just created.
+// It panics if the index has another file struct with the same ID. The two structs would have
+// separate locks, so one could unlink the backing files that the other has just created.
 func (ix *memIndex) removeIfUnused(f *file) {
 	if f.refs > 0 || !f.blocks.empty() || len(f.busy) > 0 {
 		return
@@ -247,9 +255,10 @@ func (ix *memIndex) unlinkBlock(f *file, b *block) {
 	b.dead = true
 }
 
-// dropBlock unlinks a block and marks it busy until reclaimBlock. It reports whether the block is
-// unreferenced. If so, the caller must call reclaimBlock after releasing mu; otherwise the last
-// releaseBlock does. The caller must hold mu, and the block must not be busy.
+// dropBlock removes a block from the index and marks it busy until reclaimBlock frees its space. It
+// reports whether the block is unreferenced. If so, the caller must call reclaimBlock after
+// releasing mu; otherwise the last call of releaseBlock does that. The caller must hold mu, and the
+// block must not be busy.
 func (ix *memIndex) dropBlock(f *file, b *block) (idle bool) {
 	ix.unlinkBlock(f, b)
 	f.markBusy(b.index, &busyMarker{done: ix.h.NewEvent()})
@@ -280,14 +289,15 @@ func (ix *memIndex) clearBusyLocked(f *file, index uint32) (wake func()) {
 	}
 }
 
-// newBlock returns an empty block on a tier and adds its reference to the pair. The caller must
-// hold mu.
+// newBlock returns an empty block on a tier, and increments the reference count of f's backing
+// files on that tier. The caller must hold mu.
 func (ix *memIndex) newBlock(f *file, index uint32, tierIndex int) *block {
 	ix.pairFor(f, tierIndex).refs++
 	return &block{index: index, tier: tierIndex}
 }
 
-// pairFor returns the in-memory state of a pair, creating it if needed. The caller must hold mu.
+// pairFor returns the in-memory state of f's data and meta files on a tier, creating the state if
+// needed. The caller must hold mu.
 func (ix *memIndex) pairFor(f *file, tierIndex int) *filePair {
 	if f.pairs[tierIndex] == nil {
 		f.pairs[tierIndex] = &filePair{file: f, tier: tierIndex}
@@ -349,16 +359,17 @@ func (ix *memIndex) versions(inode dfs.InodeID, version uint32) (files []*file) 
 	return files
 }
 
-// retainPair prevents a pair from being removed until unretainPair, even if all its blocks are
-// dropped. It also references the file, so that no second file with the same ID and a separate lock
-// can recreate the pair while unretainPair removes it. The caller must hold mu.
+// retainPair prevents f's data and meta files from being removed until unretainPair, even if all
+// their blocks are dropped. It also keeps f in the index. Otherwise a new file struct with the same
+// ID, and its own lock, could recreate the files while unretainPair removes them. The caller must
+// hold mu.
 func (ix *memIndex) retainPair(f *file, b *filePair) {
 	f.refs++
 	b.refs++
 }
 
-// installPage makes a page visible and charges it to the eviction policy. The caller must hold mu
-// and have reserved the page's space.
+// installPage makes a page visible to readers and adds its size to the block's size in the eviction
+// policy. The caller must hold mu and have reserved the page's space.
 func (ix *memIndex) installPage(f *file, b *block, page int, checksums *pageChecksums, pageBytes int64) {
 	b.set(f.geometry, page, checksums, pageBytes)
 	ix.policies[b.tier].Add(b.id(f), diskUsage(pageBytes))
@@ -391,7 +402,8 @@ func (ix *memIndex) passthroughTier(ref *Ref) (tierIndex int, ok bool) {
 	return f.blocks.get(0).tier, true
 }
 
-// passthroughUsage returns the bytes of a tier that may be in passthrough. The caller must hold mu.
+// passthroughUsage returns the total size of a tier's data files that FUSE mounts may be using for
+// passthrough. The caller must hold mu.
 func (ix *memIndex) passthroughUsage(tierIndex int) (bytes int64) {
 	for b, n := range ix.passthrough {
 		if b.tier == tierIndex {

@@ -13,7 +13,8 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// These tests check that invalid or malicious references, which come from the network, do no harm.
+// These tests check that invalid or malicious file references (Ref), which come from the network,
+// do no harm.
 
 // TestRefLimits checks that references whose offsets could overflow are rejected.
 func TestRefLimits(t *testing.T) {
@@ -75,7 +76,8 @@ func FuzzAppend(f *testing.F) {
 			at int64
 			n  uint16
 		}{{at1, n1}, {at2, n2}} {
-			if c.at >= 0 && c.at < math.MaxInt64-1<<20 { // content must not overflow.
+			if c.at >= 0 && c.at < math.MaxInt64-1<<20 {
+				// Larger offsets would overflow in the content function.
 				if w.Append(t.Context(), c.at, content(1, c.at, int64(c.n))) == nil {
 					taken = w.Length()
 				}
@@ -187,8 +189,8 @@ func TestSpill(t *testing.T) {
 	}
 }
 
-// TestSpillIsNotRecorded checks that a crash after a spill and before Commit leaves nothing of the
-// write.
+// TestSpillIsNotRecorded checks that a crash before Commit leaves nothing of a write, even if its
+// block was already moved to a slower tier.
 func TestSpillIsNotRecorded(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, newNode(fs), tiers(2, 40))

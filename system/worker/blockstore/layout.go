@@ -33,8 +33,8 @@ type geometry struct {
 	length    int64 // length of the file version
 }
 
-// Limits on the geometry of a reference or header. They ensure that offsets fit in an int64 and
-// block indexes in a uint32.
+// Limits on the block size and file length in a Ref or a meta file header. They ensure that offsets
+// fit in an int64 and block indexes in a uint32.
 const (
 	maxBlockBytes = 1 << 40
 	maxFileBytes  = 1 << 60
@@ -90,8 +90,8 @@ func (g geometry) recordOffset(block uint32, page int) int64 {
 	return recordsStart + (int64(block)*int64(g.pagesPerBlock())+int64(page))*recordBytes
 }
 
-// diskUsage returns the disk space that n bytes occupy. It is charged per page, so that freeing
-// pages one by one releases exactly what was reserved.
+// diskUsage returns the disk space that n bytes occupy. Callers apply it to each page rather than
+// to a whole block, so that freeing pages one by one releases exactly what was reserved.
 func diskUsage(n int64) int64 { return (n + diskBlockBytes - 1) / diskBlockBytes * diskBlockBytes }
 
 // pageChecksums holds the CRC32C of each chunk of a page. Entries beyond the page's end are 0.
@@ -190,7 +190,8 @@ func (h header) encode() []byte {
 	return b
 }
 
-// decodeHeader decodes a slot. ok is false if the slot is empty, torn or has an invalid geometry.
+// decodeHeader decodes one of the two header slots of a meta file. ok is false if the slot is empty
+// or torn, or has an invalid block size or length.
 func decodeHeader(b []byte) (h header, ok bool) {
 	if len(b) < headerDataBytes+4 || binary.LittleEndian.Uint64(b) != headerMagic ||
 		binary.LittleEndian.Uint32(b[headerDataBytes:]) != crc32.Checksum(b[:headerDataBytes], castagnoli) {
@@ -206,8 +207,8 @@ func decodeHeader(b []byte) (h header, ok bool) {
 	return h, h.geometry.valid()
 }
 
-// newestHeader returns the valid header with the higher sequence number from the start of a meta
-// file.
+// newestHeader decodes both header slots in b, the start of a meta file, and returns the valid
+// header with the higher sequence number.
 func newestHeader(b []byte) (h header, ok bool) {
 	for slot := range 2 {
 		if len(b) < slot*slotBytes+headerDataBytes+4 {

@@ -31,8 +31,8 @@ func FuzzHeader(f *testing.F) {
 	})
 }
 
-// TestTornHeader checks that the previous header is used if the write of a slot is torn at any
-// byte.
+// TestTornHeader checks that the previous header is used if the write of a new header is torn at
+// any byte.
 func TestTornHeader(t *testing.T) {
 	old := header{sequence: 8, id: dfs.FileVersion{Inode: 5, Version: 2}, geometry: geometry{1 << 20, 100}}
 	newer := old

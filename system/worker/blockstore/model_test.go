@@ -34,7 +34,7 @@ const modelBlock = 64 << 10 // block and page size; 48 blocks fill both tiers
 // modelFile is the expected state of one file. Its content is a function of its inode.
 type modelFile struct {
 	ref   *blockstore.Ref
-	owned bool // unpersisted, so every page must be cached
+	owned bool // the file is unpersisted, so the store must not lose any page
 	pins  map[int64]bool
 }
 
@@ -81,8 +81,9 @@ func (m *model) pick() *modelFile {
 	inode := dfs.InodeID(1 + m.r.IntN(20))
 	if m.files[inode] == nil {
 		r := ref(inode, 1+m.r.Int64N(4*modelBlock), modelBlock)
-		// A version's length never changes. If a freed version were reused, a crash could restore
-		// its old header, whose length would invalidate the record of the new last page.
+		// Use a new version, because a version's length must never change. If a freed version were
+		// reused with another length, a crash could restore the old header, and the new last page
+		// would then fail its checksum.
 		m.versions[inode]++
 		r.File.Version = m.versions[inode]
 		r.Persisted = m.r.IntN(3) > 0
@@ -236,7 +237,8 @@ func (m *model) checkAll() {
 }
 
 // crashed returns what a crash leaves of fs: everything synced, and a random part of the rest.
-// CrashClone can do this alone, but it draws in map order, so a seed would not determine the run.
+// CrashClone could do the same, but it uses its random numbers in map iteration order, so runs
+// would not be reproducible.
 func (m *model) crashed(fs *vfs.MemFS) *vfs.MemFS {
 	const blockBytes = 4096
 	after := fs.CrashClone(vfs.CrashCloneCfg{})
@@ -427,7 +429,7 @@ func TestConcurrentOperations(t *testing.T) {
 		s.Free(inode, 0)
 	}
 	for _, ti := range s.Tiers() {
-		for range 1000 { // A block that is being moved is freed when the move ends.
+		for range 1000 { // Poll, because a block that is being moved is freed only when the move ends.
 			if ti.UsedBytes == 0 {
 				break
 			}

@@ -6,8 +6,9 @@ import (
 
 // With FUSE passthrough, the kernel reads a data file directly, without verifying checksums. The
 // FUSE mount holds an flock on the file for that time, and the store takes the same lock for every
-// write and hole punch. A file in passthrough therefore never changes: freeing it only unlinks it.
-// The mount may also adopt the file and write to it; see ReleaseForAdoption.
+// write and hole punch. The store therefore never modifies a file in passthrough; to free such a
+// file, the store only unlinks it. The mount may also adopt the file and write to it; see
+// ReleaseForAdoption.
 
 // AcquirePassthrough returns the path of the data file that holds an entire persisted file version,
 // and protects its blocks from eviction so that the kernel can read the file directly. The FUSE
@@ -46,8 +47,9 @@ func (s *Store) AcquirePassthrough(ref *Ref) (path string, ok bool) {
 	return s.disk.pairPath(tierIndex, f.id) + dataSuffix, true
 }
 
-// ReleaseForAdoption frees a file version whose data file a FUSE mount is about to adopt as its
-// staging file. It returns false and frees nothing if the version is unpersisted.
+// ReleaseForAdoption frees a file version so that a FUSE mount can adopt its data file, that is,
+// reuse the file to stage new writes. It returns false and frees nothing if the version is
+// unpersisted.
 func (s *Store) ReleaseForAdoption(id dfs.FileVersion) (released bool) {
 	s.index.mu.Lock()
 	f, ok := s.index.files.get(id)

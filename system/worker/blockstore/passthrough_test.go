@@ -48,8 +48,8 @@ func checkUnchanged(t *testing.T, f *os.File, r *blockstore.Ref) {
 	}
 }
 
-// TestPassthrough checks that a file in passthrough is neither evicted nor modified, and that both
-// are possible again after it is unlocked.
+// TestPassthrough checks that a data file in passthrough is neither evicted nor modified, and that
+// the store can modify and evict the file again once it is unlocked.
 func TestPassthrough(t *testing.T) {
 	s := realDiskStore(t, 32)
 	r := ref(1, 9*mib+5, 4*mib)
@@ -160,7 +160,7 @@ func TestPassthroughDenied(t *testing.T) {
 	}
 }
 
-// passthroughFile is a data file that a FUSE mount has opened and locked.
+// grant is a data file that a FUSE mount has opened and locked for passthrough.
 type grant struct {
 	ref   *blockstore.Ref
 	file  *os.File

@@ -7,8 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestMoveLimiter checks the rate over 100 seconds, including for blocks larger than one second's
-// allowance.
+// TestMoveLimiter checks how many bytes moveLimiter admits in 100 seconds, including for blocks
+// larger than one second's allowance.
 func TestMoveLimiter(t *testing.T) {
 	for _, tt := range []struct{ rate, block, want int64 }{
 		{10, 1, 1000}, {10, 10, 1000}, {10, 50, 1000}, {10, 4, 800}, {-1, 1, 0},
@@ -32,7 +32,7 @@ func TestHotness(t *testing.T) {
 	for name, tt := range map[string]struct {
 		size, read int64
 		pause      time.Duration
-		want       int // 0 for never
+		want       int // number of reads until the block is hot, or 0 for never
 	}{
 		"a small file":       {100, 100, 0, 3},
 		"page by page":       {64 << 20, 1 << 20, 0, 3 * 64},
@@ -82,7 +82,7 @@ func TestPromotionDeferred(t *testing.T) {
 		set(0)
 		hot := s.RecordRead(ref, 0, ref.Length)
 		if hot = hot || s.RecordRead(ref, 0, ref.Length); !hot || !s.Promote(ref, 0) {
-			// A minute boundary may have halved the hotness.
+			// The second read above is needed if the hotness was just halved at a minute boundary.
 			t.Errorf("%s: the block was not promoted afterwards", name)
 		}
 		if s.RecordRead(ref, 0, ref.Length) || f.blocks.get(0).hotness != 0 {

@@ -132,7 +132,7 @@ func TestSpaceFreedBeforeWait(t *testing.T) {
 	if _, ok := s.space.reserve(nil, 1<<20); ok {
 		t.Fatal("reserved space on a full tier")
 	}
-	s.tiers[0].Release(2 << 20) // as another goroutine would
+	s.tiers[0].Release(2 << 20) // Free space, as a concurrent eviction would.
 	done := make(chan bool, 1)
 	go func() { done <- s.space.waitForSpace(t.Context(), 0, 1<<20, time.Minute) }()
 	select {
@@ -146,8 +146,8 @@ func TestSpaceFreedBeforeWait(t *testing.T) {
 	s.tiers[0].Release(2 << 20)
 }
 
-// TestConcurrentUnrefPair checks that a pair is removed when Free and header rewrites drop its last
-// references concurrently.
+// TestConcurrentUnrefPair checks that a file's data and meta files are removed when Free and
+// SetPinned drop the last references to them concurrently.
 func TestConcurrentUnrefPair(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openStore(t, fs, 64<<20)
@@ -206,8 +206,8 @@ func (f fullDiskFile) WriteAt(p []byte, at int64) (int, error) {
 	return f.File.WriteAt(p, at)
 }
 
-// TestPinnedDuringDemotion checks that a victim that is pinned during a failing demotion is not
-// dropped.
+// TestPinnedDuringDemotion checks that a block selected for eviction is not dropped if it is pinned
+// while its move to a slower tier is failing.
 func TestPinnedDuringDemotion(t *testing.T) {
 	fs := &fullDiskFS{FS: vfs.NewMem(), entered: make(chan struct{}), proceed: make(chan struct{})}
 	s := openStore(t, fs, 16<<20, 64<<20)
@@ -231,8 +231,8 @@ func TestPinnedDuringDemotion(t *testing.T) {
 	}
 }
 
-// TestMoveToFullDisk checks that a victim is dropped if its demotion fails, and that no space leaks
-// on the target tier.
+// TestMoveToFullDisk checks that an evicted block is dropped if its move to a slower tier fails,
+// and that no space leaks on the slower tier.
 func TestMoveToFullDisk(t *testing.T) {
 	fs := &fullDiskFS{FS: vfs.NewMem(), prefix: "/SSD", entered: make(chan struct{}), proceed: make(chan struct{})}
 	s := openStore(t, fs, 16<<20, 64<<20)
@@ -248,8 +248,8 @@ func TestMoveToFullDisk(t *testing.T) {
 	}
 }
 
-// TestAbortPunches checks that Abort erases the data it wrote to a shared pair even though the
-// file's length is still unknown.
+// TestAbortPunches checks that Abort punches a hole for its data when another writer keeps the data
+// file in use, even though the file's length is still unknown.
 func TestAbortPunches(t *testing.T) {
 	punched := &punchFS{FS: vfs.NewMem()}
 	s := openStore(t, punched, 64<<20)
@@ -302,7 +302,7 @@ func (f punchFile) PunchHole(offset, length int64) error {
 }
 
 // TestRecoverDuplicates checks that if a crash during a move leaves a block on two tiers, recovery
-// erases the slower copy and keeps the pair's other blocks.
+// erases the copy on the slower tier and keeps the file's other blocks there.
 func TestRecoverDuplicates(t *testing.T) {
 	fs := &punchFS{FS: vfs.NewMem()}
 	ref := smallRef(1, 8*dfs.PageSizeBytes)

@@ -36,9 +36,10 @@ func (s *Store) TierOf(ref *Ref, offset int64) int {
 	return -1
 }
 
-// RecordRead records a read of bytes from the block at offset, and reports whether the caller
-// should call Promote. A hot block that cannot be moved now stays hot, so a later read triggers the
-// promotion. Hotness is not persisted.
+// RecordRead adds a read of the given number of bytes to the hotness of the block at offset. It
+// reports whether the caller should call Promote to move the block to the fastest tier. A hot block
+// that cannot be moved now stays hot, so a later read triggers the promotion. Hotness is kept only
+// in memory.
 func (s *Store) RecordRead(ref *Ref, offset, bytes int64) (hot bool) {
 	if len(s.tiers) == 1 {
 		return false
@@ -128,7 +129,7 @@ func (s *Store) acquirePage(
 		b.refs++
 		stored = b.pageInfo(f.geometry, page)
 		s.index.policies[b.tier].Touch(b.id(f))
-		s.index.releaseFile(f) // The block keeps the file in the index.
+		s.index.releaseFile(f) // f stays in the index because it still has the referenced block.
 		s.index.mu.Unlock()
 		return blockHandle{f, b}, page, stored, nil
 	}

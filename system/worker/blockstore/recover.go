@@ -15,18 +15,18 @@ import (
 // recoveryReadBytes is the size of the reads of a meta file during recovery.
 const recoveryReadBytes = 3640 * recordBytes // whole records, about 256 KiB
 
-// recoverTier adds the pages that have valid records on a tier to the index, and removes pairs
-// without a header or records. It does not verify data; reads and the scrubber do. It runs once per
-// tier, before the store serves requests. A tier whose directories cannot be listed is marked as
-// failed.
+// recoverTier adds the pages that have valid records on a tier to the index, and removes backing
+// files that have no valid header or records. It does not verify data; reads and the scrubber do.
+// It runs once per tier, before the store serves requests. A tier whose directories cannot be
+// listed is marked as failed.
 func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 	t := s.tiers[tierIndex]
 	subs, err := t.FS().List(t.Dir())
 	if err != nil {
 		return s.disk.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
-	// The subdirectories are recorded as durable below, but a killed process may not have synced
-	// them.
+	// The loop below marks the existing subdirectories as durable. Sync them first, because the
+	// previous process may have been killed before it did.
 	if err := syncDir(t.FS(), t.Dir()); err != nil {
 		return s.disk.fatalDiskError(tierIndex, err, "recover", t.Dir())
 	}
@@ -49,8 +49,8 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 				return err
 			}
 			if err := s.recoverEntry(tierIndex, dir, name, names); err != nil {
-				// Skip an unreadable pair but leave it on disk. It may be the only copy of a file,
-				// and a later start may be able to read it.
+				// Skip an unreadable file but leave it on disk. It may be the only copy of the
+				// data, and a later start may be able to read it.
 				err = s.disk.diskError(tierIndex, err, "recover", t.FS().PathJoin(dir, name))
 				if !dfs.IsKind(err, dfs.Unavailable) || t.Failed() != nil {
 					return err
@@ -61,9 +61,9 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 	return nil
 }
 
-// recoverEntry recovers the pair that a directory entry belongs to, or removes it if it has no
-// valid records. names is the sorted content of the directory. Disk errors are returned
-// unconverted.
+// recoverEntry recovers the data and meta files that the directory entry name belongs to, or
+// removes them if they have no valid records. names is the sorted listing of the directory. Disk
+// errors are returned as they are, not as a dfs.Error.
 func (s *Store) recoverEntry(tierIndex int, dir, name string, names []string) error {
 	fs := s.tiers[tierIndex].FS()
 	base, isMeta := strings.CutSuffix(name, metaSuffix)
@@ -87,8 +87,8 @@ func (s *Store) recoverEntry(tierIndex int, dir, name string, names []string) er
 	return nil
 }
 
-// recoverPair reads a pair's header and records, and reports whether it added any pages to the
-// index. It ignores a pair whose header does not match its name.
+// recoverPair reads the header and page records of a meta file, and reports whether it added any
+// pages to the index. It ignores a meta file whose header does not match the file's name.
 func (s *Store) recoverPair(tierIndex int, path string) (kept bool, err error) {
 	meta, err := s.tiers[tierIndex].FS().Open(path + metaSuffix)
 	if err != nil {
@@ -131,8 +131,8 @@ type recoveredPage struct {
 	checksums pageChecksums
 }
 
-// readRecords returns the valid records of a pair. It ignores records beyond the file's length,
-// which belong to an earlier, longer write attempt.
+// readRecords returns the valid page records of a meta file. It ignores records beyond the length
+// in the header, which belong to an earlier, longer write attempt.
 func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err error) {
 	buffer := make([]byte, recoveryReadBytes)
 	perBlock := h.geometry.pagesPerBlock()
@@ -163,12 +163,12 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err
 	return pages, nil
 }
 
-// addRecovered adds recovered pages to the index. Blocks that a faster tier already has were being
-// moved during a crash, and are returned as duplicates to erase. Only persisted blocks are moved,
-// so pages missing from the faster copy can be fetched again.
+// addRecovered adds recovered pages to the index. If a faster tier already has one of the blocks, a
+// crash interrupted a move between tiers, and the block is returned as a duplicate to erase. That
+// is safe even if the faster copy is incomplete, because only persisted blocks are moved.
 //
-// Space is reserved even beyond the tier's capacity; the evictor corrects that later. A file is
-// unpersisted if any of its headers says so.
+// Space is reserved even beyond the tier's capacity; the evictor corrects that later. A file counts
+// as persisted only if its headers on all tiers have the persisted flag.
 func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (kept bool, duplicates []*block) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()

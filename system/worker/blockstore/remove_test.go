@@ -43,8 +43,8 @@ func (r *pausingFS) left() (n int) {
 	return n
 }
 
-// TestFreedAtTheEndOfAMove checks that a block freed while its move is erasing the source is
-// reclaimed on the target tier too.
+// TestFreedAtTheEndOfAMove frees a block just as its move to another tier is erasing the source
+// copy. It checks that the new copy is reclaimed too.
 func TestFreedAtTheEndOfAMove(t *testing.T) {
 	fs := newPausingFS("/MEM")
 	s := openStore(t, fs, 16<<20, 64<<20)
@@ -63,8 +63,8 @@ func TestFreedAtTheEndOfAMove(t *testing.T) {
 	}
 }
 
-// TestRecreateDuringRemoval checks that a pair recreated while unretainPair removes the old one
-// keeps its files.
+// TestRecreateDuringRemoval writes a file version while unretainPair is still removing its old data
+// and meta files. It checks that the newly created files survive.
 func TestRecreateDuringRemoval(t *testing.T) {
 	fs := newPausingFS("/MEM")
 	s := openStore(t, fs, 16<<20)
@@ -116,8 +116,8 @@ func (e onSet) Set() {
 	e.Event.Set()
 }
 
-// TestFreedAtTheEndOfACommit checks that no space leaks if a file is freed just as Commit wakes the
-// first waiter. All busy markers must have been cleared by then.
+// TestFreedAtTheEndOfACommit checks that no space leaks if a file is freed just as Commit starts to
+// wake waiting goroutines. By then, Commit must have cleared the busy markers of all its blocks.
 func TestFreedAtTheEndOfACommit(t *testing.T) {
 	fs := newPausingFS("nowhere")
 	s := openStore(t, fs, 16<<20)

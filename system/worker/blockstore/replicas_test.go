@@ -18,7 +18,7 @@ func TestDropReplicas(t *testing.T) {
 	}
 	checkUnchanged(t, f, r)
 	must(t, f.Close())
-	s.DropReplicas(r.File, []uint32{1}) // detects that passthrough has ended
+	s.DropReplicas(r.File, []uint32{1}) // This call drops nothing, but detects that passthrough has ended.
 	other := r.File
 	other.Version++
 	s.DropReplicas(other, []uint32{0})

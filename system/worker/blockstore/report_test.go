@@ -56,7 +56,7 @@ func TestBatchesAreOneList(t *testing.T) {
 		ref := smallBlocks(inode, int64(inode))
 		for b := range int64(inode) {
 			if b == 3 {
-				continue // a hole
+				continue // Leave block 3 uncached.
 			}
 			if !s.Fill(t.Context(), ref, 100*b, make([]byte, 100)) {
 				t.Fatal("not filled")
@@ -75,7 +75,7 @@ func TestBatchesAreOneList(t *testing.T) {
 	if n := s.NumBlocks(); n != len(want)+1 {
 		t.Errorf("%d blocks are counted, want %d and the incomplete one", n, len(want))
 	}
-	_, next, more := s.ListBlocks(Cursor{}, 4) // up to file 3
+	_, next, more := s.ListBlocks(Cursor{}, 4) // The cursor stops within file 3.
 	s.Free(next.File.Inode, 0)
 	rest, _, _ := s.ListBlocks(next, 1000)
 	if got := flatten(rest); !more || len(got) == 0 || got[len(got)-1] != want[len(want)-1] {

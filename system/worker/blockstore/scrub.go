@@ -30,8 +30,9 @@ func (s *Store) Check(ctx context.Context, id dfs.FileVersion) (r CheckResult, e
 	return r, nil
 }
 
-// checkBlock verifies the pages of one block, waiting for ticker after each if it is not nil. It
-// references the block for only one page at a time, so it does not delay eviction.
+// checkBlock verifies the pages of one block. If ticker is not nil, checkBlock waits for a tick
+// after each page. The block is referenced only while a page is being verified, so the check does
+// not delay eviction.
 func (s *Store) checkBlock(ctx context.Context, f *file, index uint32, ticker *host.Ticker, r *CheckResult) error {
 	s.index.mu.Lock()
 	var pages []int

@@ -23,7 +23,9 @@ const ChunkBytes = chunkBytes
 // from eviction; the reader detects eviction as a checksum mismatch.
 func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
 	if ref.BlockSize%dfs.PageSizeBytes != 0 || offset < 0 || offset >= ref.Length {
-		return extent, false // With such a block size, chunks are not aligned in the file.
+		// If the block size is not a multiple of the page size, checksum chunks are not aligned in
+		// the file.
+		return extent, false
 	}
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()

@@ -98,7 +98,8 @@ func TestFreeWithOpenReader(t *testing.T) {
 		before := taken()
 		s.Free(r.File.Inode, 0)
 		if _, err := os.Stat(part.Path); before < r.Length || taken() > 4096 || !os.IsNotExist(err) {
-			// The partial last disk block is zeroed, not freed.
+			// The check allows 4096 bytes because hole punching only zeroes a partial last disk
+			// block.
 			t.Errorf("%s: %d bytes on the disk, %d after Free; its name: %v", name, before, taken(), err)
 		}
 	}

@@ -27,8 +27,9 @@ type spaceManager struct {
 }
 
 // reserve reserves bytes on b's tier or, if b is nil, on the fastest tier with space. If that
-// fails, it returns the tier to wait for, which is the fastest writable candidate. It wakes the
-// evictor when a reservation exceeds the high watermark. The caller must hold mu.
+// fails, it returns the tier on which the caller should wait for space: b's tier, or the fastest
+// writable tier if b is nil. It wakes the evictor when a reservation exceeds the high watermark.
+// The caller must hold mu.
 func (m *spaceManager) reserve(b *block, bytes int64) (tierIndex int, ok bool) {
 	first, last := 0, len(m.tiers)-1
 	if b != nil {
@@ -88,7 +89,8 @@ const (
 )
 
 // evictLoop keeps every tier below its high watermark and frees space for waiting writers, until
-// the store is closed. Only one goroutine runs it, so demand is never served twice.
+// the store is closed. Only one goroutine runs evictLoop, so space is never freed twice for the
+// same waiting writer.
 func (m *spaceManager) evictLoop() {
 	pause := evictInterval
 	for m.ctx.Err() == nil {
@@ -130,8 +132,9 @@ func (m *spaceManager) evictTier(tierIndex int) {
 	}
 }
 
-// evictOne demotes or drops the policy's next victim. It demotes if a slower tier has space and the
-// rate limit allows it. It returns false if no block is evictable.
+// evictOne evicts the block that the tier's eviction policy selects. The block is moved to a slower
+// tier if that tier has space and the rate limit allows it, and is dropped otherwise. evictOne
+// returns false if no block is evictable.
 func (m *spaceManager) evictOne(tierIndex int) bool {
 	m.index.mu.Lock()
 	key, ok := m.index.policies[tierIndex].Evict(m.index.evictable)
@@ -218,9 +221,10 @@ func (m *spaceManager) move(x blockHandle, target int) bool {
 	return moved && !dead
 }
 
-// finishMove clears the busy marker of a move. If the block died after move last checked (reclaimed
-// is false), finishMove reclaims it, because Free and failTier leave busy blocks to the marker's
-// owner.
+// finishMove clears the busy marker at the end of a move. reclaimed reports whether move has
+// already freed the block's space. If not, and the block has since been removed from the index,
+// finishMove frees the space: Free and failTier leave that to the goroutine that marked the block
+// busy.
 func (m *spaceManager) finishMove(x blockHandle, reclaimed bool) {
 	m.index.mu.Lock()
 	late := x.block.dead && !reclaimed
@@ -234,9 +238,10 @@ func (m *spaceManager) finishMove(x blockHandle, reclaimed bool) {
 	m.disk.reclaimBlock(x.file, x.block)
 }
 
-// Hotness is measured in fractions of the block read, so that small and large blocks alike are
-// promoted once reads have cost the slow tier more than the move would. A single scan, or one pass
-// per minute, never reaches the threshold.
+// A block's hotness counts how many times the whole block has been read recently, so the threshold
+// is the same for small and large blocks. A block is promoted after three full reads, by which time
+// the reads have cost the slow tier more than a move would. Hotness halves every minute, so a
+// single scan, or one pass per minute, never reaches the threshold.
 const (
 	fullReadHotness = 1024 // hotness added by reading the whole block once
 	hotThreshold    = 3 * fullReadHotness
@@ -270,7 +275,8 @@ func (m *spaceManager) promote(ref *Ref, offset int64) bool {
 	m.index.mu.Lock()
 	x := m.index.slowTierBlock(ref, offset)
 	if m.mayPromote(x) && !m.tiers[0].BelowHigh(x.block.used) {
-		// Wait before marking the block busy, so that its readers are not blocked.
+		// Wait for space on the fastest tier before marking the block busy, so that readers of the
+		// block are not blocked during the wait.
 		bytes := x.block.used
 		m.index.mu.Unlock()
 		m.waitForSpace(m.ctx, 0, bytes, m.config.FillWait)
@@ -294,16 +300,17 @@ func (m *spaceManager) promote(ref *Ref, offset int64) bool {
 	return true
 }
 
-// moveLimiter limits the bytes moved per second, with a burst of one second. Demotion and promotion
-// have separate limiters, so that promotions cannot starve the demotion of their victims. It is
-// guarded by the index's mu.
+// moveLimiter limits the bytes moved between tiers per second, with a burst of one second. Demotion
+// and promotion have separate limiters, so that promotions cannot use up the allowance needed to
+// demote the blocks that they displace. A moveLimiter is guarded by the index's mu.
 type moveLimiter struct {
 	at    time.Time
 	spent int64
 }
 
-// allows reports whether bytes may be added to spent. A block larger than one second's allowance is
-// admitted when nothing has been spent, and the following seconds repay it.
+// allows reports whether moving bytes now stays within the rate limit; if so, the caller adds bytes
+// to m.spent. A block larger than one second's allowance is admitted when m.spent is 0, and the
+// excess is charged to the following seconds.
 func (m *moveLimiter) allows(now time.Time, bytesPerSecond, bytes int64) bool {
 	if bytesPerSecond <= 0 {
 		return false

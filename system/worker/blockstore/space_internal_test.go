@@ -55,8 +55,9 @@ func TestReserveTakesTheFastest(t *testing.T) {
 	}
 }
 
-// TestDemotionRateLimit checks that demotion is limited per second for any block size, continues
-// after the clock is set back, and is not charged if the slower tier is full.
+// TestDemotionRateLimit checks the limit on bytes demoted per second. The limit must hold for any
+// block size and keep working after the clock is set back. Nothing is charged to it if the slower
+// tier is full.
 func TestDemotionRateLimit(t *testing.T) {
 	const mib = 1 << 20
 	s := openStore(t, vfs.NewMem(), 4*mib, 64*mib)

@@ -106,8 +106,8 @@ type Store struct {
 	group  *host.Group // the evictor and the scrubber
 }
 
-// newStore returns a store whose tiers and eviction policies are still nil. The components share
-// the slice of tiers.
+// newStore returns a store whose tiers and eviction policies are still nil. The index, the disk
+// layer and the space manager share one slice of tiers, which Open fills in.
 func newStore(h host.Host, c Config) *Store {
 	n := len(c.Tiers)
 	s := &Store{h: h, config: c, log: c.Logger, tiers: make([]*tier.Tier, n), group: host.NewGroup(h, 0)}
@@ -172,7 +172,8 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 		s.cancel()
 		return nil, failure
 	}
-	s.index.changes.reset() // The first report lists all blocks.
+	// Discard the changes recorded during recovery; the first block report lists all blocks anyway.
+	s.index.changes.reset()
 	_ = s.group.Go(s.ctx, "evictor", func() error { s.space.evictLoop(); return nil })
 	if c.ScrubBytesPerSecond > 0 {
 		_ = s.group.Go(s.ctx, "scrub", func() error { s.scrubLoop(); return nil })
@@ -340,7 +341,9 @@ func (s *Store) DropReplicas(id dfs.FileVersion, blocks []uint32) {
 	}
 	for tierIndex := range inPassthrough {
 		if inPassthrough[tierIndex] {
-			s.disk.refreshPassthrough(tierIndex) // If passthrough has ended, the next command succeeds.
+			// If passthrough has ended, the blocks can be dropped when the master resends the
+			// command.
+			s.disk.refreshPassthrough(tierIndex)
 		}
 	}
 }

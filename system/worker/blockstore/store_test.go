@@ -51,8 +51,8 @@ func open(t *testing.T, n host.Host, c blockstore.Config) *blockstore.Store {
 	return s
 }
 
-// kilobytes holds the 256 patterns that content copies, which is much faster under the race
-// detector than computing each byte.
+// kilobytes holds 256 patterns of 1 KiB. The content function copies them, which is much faster
+// under the race detector than computing each byte.
 var kilobytes = func() (k [256][1024]byte) {
 	for n := range k {
 		for i := range k[n] {
@@ -380,7 +380,7 @@ func TestRestart(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, newNode(fs), tiers(100))
 	cached, unpersisted := ref(1, 5*mib, 2*mib), ref(2, 300_000, 64*mib)
-	fill(t, s, cached, mib, 5*mib) // not the first page
+	fill(t, s, cached, mib, 5*mib) // Leave the first page uncached.
 	if _, err := write(t, s, unpersisted, false); err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // TestWaitForSpace checks that waitForSpace fails immediately if space cannot become available,
-// respects its timeout, and always withdraws its demand from the evictor.
+// respects its timeout, and always subtracts its request from bytesWanted before it returns.
 func TestWaitForSpace(t *testing.T) {
 	const mib = 1 << 20
 	ended, cancel := context.WithCancel(t.Context())
@@ -70,7 +70,7 @@ func TestWaitForSpace(t *testing.T) {
 	}
 }
 
-// TestAppendDuplicate checks that duplicate pages are grouped by block.
+// TestAppendDuplicate checks that appendDuplicate groups recovered pages by block.
 func TestAppendDuplicate(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 6))
 	g := geometry{4 * dfs.PageSizeBytes, 100 * dfs.PageSizeBytes}

@@ -19,7 +19,7 @@ type Writer struct {
 	next   int64   // end of the data received so far
 	buffer *[]byte // holds the partial current page
 	filled int
-	blocks []*block // staged blocks in order, each busy until Commit or Abort
+	blocks []*block // uncommitted blocks in file order, each marked busy until Commit or Abort
 	ended  bool
 }
 
@@ -90,8 +90,8 @@ func (w *Writer) Append(ctx context.Context, offset int64, data []byte) error {
 	return nil
 }
 
-// flush writes one page's data to its final location without a record; Commit writes the record. On
-// failure the space stays reserved until Abort.
+// flush writes one page to its final location in the data file. The page stays invisible until
+// Commit writes its checksum record. On failure the space stays reserved until Abort.
 func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte) error {
 	s, bytes := w.s, diskUsage(int64(len(data)))
 	b, err := w.stagePage(ctx, index, bytes)
@@ -116,7 +116,7 @@ func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte)
 func (w *Writer) Length() int64 { return w.next }
 
 // Abort discards uncommitted data and releases the writer. It takes no context, because it usually
-// runs after the client's has been canceled.
+// runs after the client's context has been canceled.
 func (w *Writer) Abort() {
 	if w.ended {
 		return
@@ -136,9 +136,10 @@ func (w *Writer) Abort() {
 	w.s.index.mu.Unlock()
 }
 
-// stagePage reserves bytes for a page of the given block, starting the block if needed. If a
-// started block finds no space, it spills to a slower tier. The first wait is short so that this
-// happens early. After WriteWait in total, stagePage returns ResourceExhausted.
+// stagePage reserves bytes for a page of the given block, starting the block if needed. If the tier
+// of a partly written block is full, the block is moved to a slower tier. The first wait for space
+// is short, so that this move happens early. After waiting WriteWait in total, stagePage returns
+// ResourceExhausted.
 func (w *Writer) stagePage(ctx context.Context, index uint32, bytes int64) (*block, error) {
 	var b *block
 	if n := len(w.blocks); n > 0 && w.blocks[n-1].index == index {
@@ -196,7 +197,9 @@ func (w *Writer) spill(ctx context.Context, b *block, bytes int64) bool {
 		s.index.mu.Lock()
 		s.index.pairFor(w.file, to).refs++
 		s.index.mu.Unlock()
-		left := &block{index: b.index, used: b.used, writtenEnd: b.writtenEnd} // describes the copy to free
+		// left describes the copy that is freed below: the old one on success, the new one on
+		// failure.
+		left := &block{index: b.index, used: b.used, writtenEnd: b.writtenEnd}
 		if s.disk.copyBlock(ctx, blockHandle{w.file, b}, to, false) != nil {
 			left.used += bytes
 			s.disk.freeBlockSpace(w.file, left, to)
@@ -263,13 +266,14 @@ func (w *Writer) markWriting(ctx context.Context, index uint32) error {
 }
 
 // Commit makes the write visible and returns the indexes of its complete blocks. persisted
-// indicates that the under store has the data; otherwise Commit syncs the data, then the records
-// and header, and then the directory, before it updates the index. ctx bounds waits for locks but
-// does not interrupt a sync. The caller must call Abort afterwards in any case.
+// indicates that the under store has the data. If it is false, Commit syncs the data, then the
+// records and header, and then the directory, before it updates the index. ctx bounds waits for
+// locks but does not interrupt a sync. The caller must call Abort afterwards in any case.
 //
 // The file is marked unpersisted before any data becomes visible, and persisted only after every
-// step has succeeded, so a failed commit never makes existing data evictable. A crash between the
-// headers of two tiers leaves the blocks of one tier, which were never acknowledged.
+// step has succeeded, so a failed commit never makes existing data evictable. If a write spans two
+// tiers, a crash during Commit may leave only one tier's blocks. That is harmless, because the
+// write was not acknowledged.
 func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
 	s := w.s
 	s.index.mu.Lock()
@@ -308,9 +312,9 @@ func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
 	return w.publish(persisted)
 }
 
-// truncate makes w.next the length of the file. Only the last page of a file may be short, so
-// blocks beyond it belong to an earlier write attempt, possibly restored by a crash, and are
-// dropped.
+// truncate sets the file's length to w.next, after a write that ended with a short page. Only the
+// last page of a file may be short, so any blocks beyond that page are left over from an earlier
+// write attempt, and truncate drops them.
 func (w *Writer) truncate() error {
 	s, f := w.s, w.file
 	last, _ := w.unboundedGeometry().locate(w.next - 1)
@@ -360,8 +364,8 @@ func (w *Writer) syncOtherTiers(ctx context.Context, written []int) error {
 	return nil
 }
 
-// writeRecords writes the page records of the blocks on one tier and then the header. For
-// unpersisted data it syncs the data first and the whole pair afterwards.
+// writeRecords writes the page records of the writer's blocks on one tier, and then the header. For
+// unpersisted data it syncs the data file first, and the meta file and the directory afterwards.
 func (w *Writer) writeRecords(ctx context.Context, tierIndex int, g geometry, persisted bool) error {
 	s := w.s
 	bk, err := s.disk.acquirePair(ctx, w.file, tierIndex)
@@ -407,11 +411,11 @@ func encodeBlockRecords(id dfs.FileVersion, g geometry, b *block) []byte {
 	return all
 }
 
-// publish adds the staged blocks to the index, which makes them readable and, if persisted,
-// evictable. It fails without adding any if one of their tiers is no longer writable.
+// publish adds the written blocks to the index, which makes them readable and, if persisted,
+// evictable. If the tier of any block is no longer writable, publish fails and adds no blocks.
 //
-// The busy markers must be cleared in the same critical section, because Free leaves a busy block
-// for the marker's owner to reclaim, and the writer does not check again.
+// The busy markers must be cleared in the same critical section. Otherwise Free could find a
+// published block still busy and leave it for this writer to reclaim, which the writer never does.
 func (w *Writer) publish(persisted bool) (complete []uint32, err error) {
 	s := w.s
 	s.index.mu.Lock()

@@ -76,8 +76,8 @@ func New(h host.Host, c Config) *Server {
 	return &Server{h: h, c: c, reads: host.NewSemaphore(h, c.MaxReads), writes: host.NewSemaphore(h, c.MaxWrites)}
 }
 
-// maxRanges limits the ranges in one request, so that a request cannot occupy its slot
-// indefinitely.
+// maxRanges limits the ranges in one Read request, so that one request cannot count against
+// Config.MaxReads indefinitely.
 const maxRanges = 10_000
 
 // Read implements proto.DataServer.
@@ -85,9 +85,10 @@ func (s *Server) Read(q *proto.ReadRequest, stream grpc.ServerStreamingServer[pr
 	return rpc.ToStatus(s.read(q, stream))
 }
 
-// read sends the requested ranges in order, with readahead after the last one only. Data is sent
-// from the page buffer without copying. A client that stops receiving keeps its slot and one page;
-// the fetcher reclaims its other buffers when they are needed.
+// read sends the requested ranges in order, and starts readahead only after the last range. Data is
+// sent from the page buffer without copying. A client that stops receiving still counts against
+// MaxReads and holds one page; the fetcher reclaims the stream's other buffers if other readers
+// need the memory.
 func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 	ctx := stream.Context()
 	switch {
@@ -102,7 +103,9 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 	}
 	defer s.reads.Release(1)
 	s.accesses.Add(s.h.Now(), q.File)
-	if q.File.Persisted { // Other workers cannot fetch an unpersisted file, so its hotness is not tracked.
+	if q.File.Persisted {
+		// Read counts are used to add replicas of hot files. Only a persisted file can be fetched
+		// by other workers, so unpersisted files are not counted.
 		s.hotFiles.Add(q.File)
 	}
 	response := &proto.ReadResponse{}
@@ -136,7 +139,7 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 	return nil
 }
 
-// Check implements proto.DataServer. It does not take a read slot.
+// Check implements proto.DataServer. It does not count against Config.MaxReads.
 func (s *Server) Check(ctx context.Context, q *proto.CheckRequest) (*proto.CheckResponse, error) {
 	if q.File == nil {
 		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "check", "", "the request names no file"))
@@ -155,7 +158,8 @@ func (s *Server) Check(ctx context.Context, q *proto.CheckRequest) (*proto.Check
 	}
 	response.ComparedBytes, response.DifferentPages = c.Bytes, c.Different
 	if q.Drop && c.Different > 0 {
-		// Compare has just read this version from the under store, so dropping it is safe.
+		// Compare has just read this version from the under store, so the cached copy is not the
+		// only one and can be dropped.
 		s.c.Store.Free(dfs.InodeID(q.File.Inode), q.File.Version)
 	}
 	return response, nil

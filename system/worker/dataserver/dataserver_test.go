@@ -37,8 +37,8 @@ type cluster struct {
 	mounted atomic.Int64 // calls of Config.Mount
 }
 
-// serve returns a server without a listener. It has one write slot, so that a leaked slot blocks
-// the next write.
+// serve returns a server without a listener. MaxWrites is 1, so a write that fails to release its
+// semaphore blocks the next write.
 func serve(t *testing.T, capacity int64) *cluster {
 	h := workertest.NewNode()
 	c := &cluster{T: t, ufs: mem.New(h)}
@@ -80,8 +80,8 @@ func random(n int64) []byte { return workertest.Content(uint64(n), n) }
 // file returns a reference to version 1 of an unpersisted file at dir/INODE.
 func file(inode uint64, length int64) *proto.FileRef { return workertest.Ref(inode, length) }
 
-// TestWriteRead writes with each write type and reads it back, from the cache and from the under
-// store.
+// TestWriteRead writes a file with each write type and checks that the file reads back correctly,
+// from the cache or from the under store.
 func TestWriteRead(t *testing.T) {
 	c := start(t, 100*mib)
 	content := random(5*mib + 321)
@@ -112,8 +112,8 @@ func TestWriteRead(t *testing.T) {
 				}
 				ref.Persisted, ref.Fingerprint = true, response.Fingerprint
 			}
-			// Read with the page codec first. That read fills the cache, so only it shows whether
-			// the write was cached.
+			// Only the first read shows whether the write was cached, because that read fills the
+			// cache itself.
 			for _, codec := range []bool{true, false} {
 				got, cached, err := c.client.Download(&proto.ReadRequest{File: ref, Length: ref.Length}, codec)
 				if err != nil || !bytes.Equal(got, content) || (codec && cached != test.cache) {
@@ -170,7 +170,8 @@ func TestBrokenWrites(t *testing.T) {
 func TestFullCache(t *testing.T) {
 	c := start(t, 2*mib)
 	over := file(1, 0)
-	over.Persisted = true // This describes the previous version and must not make the new data evictable.
+	// The flag describes the overwritten version, and must not make the new data evictable.
+	over.Persisted = true
 	if _, err := c.upload(&proto.WriteHeader{File: over, WriteType: proto.WriteType(dfs.WriteMustCache)},
 		random(2*mib), mib, true, nil); err != nil {
 		t.Fatal(err)

@@ -5,8 +5,8 @@ package dataserver
 func (s *Server) SetDecommissioning(decommissioning bool) { s.decommissioning.Store(decommissioning) }
 
 // WritesStopped reports whether the worker is decommissioning and no write is in progress. If so,
-// the store's changes include every block that was written.
+// the block store's pending changes include every block that was written.
 //
-// A write acquires its slot before it checks the flag, so a write that missed the flag is counted
-// here.
+// A write acquires the s.writes semaphore before it checks s.decommissioning. A write that was
+// admitted just before decommissioning began is therefore seen here as in progress.
 func (s *Server) WritesStopped() bool { return s.decommissioning.Load() && s.writes.Held() == 0 }

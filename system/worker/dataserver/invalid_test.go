@@ -100,8 +100,8 @@ func TestHostileReads(t *testing.T) {
 		q := &proto.ReadRequest{File: good()}
 		test.change(q)
 		n, err := c.hostileRequest(q)
-		// If an earlier fetch of the page is still in flight, its bytes may arrive before the
-		// error.
+		// If an earlier fetch of the last page is still in flight, the page's data may arrive
+		// before the error.
 		partly := test.name == "a longer file" && n == len(content)%mib
 		if (test.kind == 0 && err != nil) || (test.kind != 0 && !dfs.IsKind(err, test.kind)) ||
 			n != test.bytes && !partly {
@@ -163,7 +163,8 @@ func FuzzRead(f *testing.F) {
 }
 
 // TestCutAtEveryMessage ends write streams after each message, by closing or canceling them. It
-// checks that no data is kept and that space and the write slot are released.
+// checks that no data is kept, that the reserved space is released, and that a later write
+// succeeds.
 func TestCutAtEveryMessage(t *testing.T) {
 	c := start(t, 20*mib)
 	content := random(2*mib + 100)

@@ -36,7 +36,8 @@ func (s *Server) ListUnderStore(
 		if err != nil {
 			return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Path))
 		}
-		if e.Unmappable != "" { // The master reports these entries.
+		if e.Unmappable != "" {
+			// Skip entries whose names are not valid in the namespace; the master reports those.
 			continue
 		}
 		if response.Truncated = len(response.Entries) == maxListEntries; response.Truncated {

@@ -70,8 +70,9 @@ func TestListUnderStore(t *testing.T) {
 	}
 }
 
-// TestCompare checks that Check compares only cached pages, finds those that differ and drops them
-// only on request. It must never drop a file that is unpersisted or whose fingerprint is stale.
+// TestCompare checks the Check RPC's comparison of the cache with the under store. It must compare
+// only cached pages, count those that differ, and drop the file only on request. It must never drop
+// a file that is unpersisted or whose fingerprint is stale.
 func TestCompare(t *testing.T) {
 	c := start(t, 100*mib)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -13,8 +13,9 @@ import (
 // because each range is fetched by its own goroutine.
 const maxPrefetchRanges = 256
 
-// Prefetch implements proto.DataServer. The whole request takes one read slot; the fetcher bounds
-// the concurrent requests to the under store. Each range succeeds or fails independently.
+// Prefetch implements proto.DataServer. The whole request counts as one read toward
+// Config.MaxReads; the fetcher bounds the concurrent requests to the under store. Each range
+// succeeds or fails independently.
 func (s *Server) Prefetch(ctx context.Context, q *proto.PrefetchRequest) (*proto.PrefetchResponse, error) {
 	const op = "prefetch"
 	if err := checkBatchSize(op, len(q.Ranges), maxPrefetchRanges); err != nil {
@@ -36,7 +37,8 @@ func (s *Server) Prefetch(ctx context.Context, q *proto.PrefetchRequest) (*proto
 		_ = g.Go(ctx, "keep-range", func() error { prefetch(i); return nil })
 	}
 	prefetch(0)
-	_ = g.Wait(context.WithoutCancel(ctx)) // each goroutine ends with ctx
+	// This wait is bounded, because each goroutine returns when ctx is canceled.
+	_ = g.Wait(context.WithoutCancel(ctx))
 	return &proto.PrefetchResponse{Results: results}, nil
 }
 

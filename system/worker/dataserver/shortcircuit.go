@@ -13,12 +13,14 @@ import (
 
 // Bounds of one OpenLocal call.
 const (
-	maxLocalReads     = 256     // looking up this many files takes less than a millisecond
-	maxLocalChecksums = 1 << 16 // in the response; the first extent is always returned
+	maxLocalReads = 256 // looking up this many files takes less than a millisecond
+	// maxLocalChecksums limits the checksums in the response. The first extent is returned even if
+	// it has more.
+	maxLocalChecksums = 1 << 16
 )
 
-// OpenLocal implements proto.DataServer. An invalid read gets an empty extent, like one that is not
-// cached. The client then falls back to Read, which reports the error.
+// OpenLocal implements proto.DataServer. For a read that is invalid or not cached, it returns an
+// empty extent. The client then falls back to the Read RPC, which reports any error.
 func (s *Server) OpenLocal(_ context.Context, q *proto.OpenLocalRequest) (*proto.OpenLocalResponse, error) {
 	if err := checkBatchSize("open local", len(q.Reads), maxLocalReads); err != nil {
 		return nil, rpc.ToStatus(err)
@@ -34,9 +36,10 @@ func (s *Server) OpenLocal(_ context.Context, q *proto.OpenLocalRequest) (*proto
 	return response, nil
 }
 
-// localExtent returns the cached extent that contains the read's offset, or an empty one. It omits
-// relative paths, which other processes would resolve differently, and data that the read type asks
-// to promote, because only Read promotes.
+// localExtent returns the cached extent that contains the read's offset, for a short-circuit read.
+// It returns an empty extent if the data is not cached or if its path is relative, since another
+// process would resolve that path differently. It also does so for a CACHE_PROMOTE read of data on
+// a slower tier, which the client must send through the Read RPC.
 func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, speculative bool) *proto.LocalExtent {
 	ref, err := fetch.Ref(read.File)
 	if err != nil || readType == dfs.ReadCachePromote && s.c.Store.TierOf(ref, read.Offset) > 0 {
@@ -46,11 +49,13 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 	if !ok || !filepath.IsAbs(cached.Path) {
 		return &proto.LocalExtent{}
 	}
-	// The worker cannot know how much will be read, so it counts one page. That covers a small
-	// file, and leaves a large one on a single tier, as passthrough requires.
+	// The worker cannot know how much the client will read, so it adds one page to the block's
+	// hotness. That is enough to promote a small file. The blocks of a large file stay together on
+	// one tier, which passthrough requires.
 	s.c.Fetcher.RecordHit(ref, readType, read.Offset, min(cached.Length, dfs.PageSizeBytes))
 	if !speculative {
-		// The worker does not see short-circuit reads, so clients repeat this call periodically.
+		// The worker does not see the short-circuit reads themselves, so clients repeat OpenLocal
+		// periodically to keep the file's access time current.
 		s.accesses.Add(s.h.Now(), read.File)
 	}
 	extent := &proto.LocalExtent{

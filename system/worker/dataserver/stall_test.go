@@ -78,7 +78,7 @@ func TestClientsThatReadNothing(t *testing.T) {
 	for version := range uint32(stalled) {
 		rest = append(rest, stream(version+1))
 	}
-	for range 3 { // A different stream may hold the memory each time.
+	for range 3 { // Repeat, because a different stalled stream may hold the fetcher's memory each time.
 		got, _, err := other.Download(&proto.ReadRequest{File: ref(9), Length: 4 * mib}, true)
 		if err != nil || !bytes.Equal(got, content[:4*mib]) {
 			t.Fatalf("read alongside stalled clients: %d bytes, %v", len(got), err)
@@ -93,7 +93,7 @@ func TestClientsThatReadNothing(t *testing.T) {
 }
 
 // TestMaxReads checks that a stream beyond MaxReads waits until its deadline, and that finished
-// streams release their slots.
+// streams no longer count against the limit.
 func TestMaxReads(t *testing.T) {
 	h := workertest.NewNode()
 	under := mem.New(h)

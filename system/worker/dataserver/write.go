@@ -24,8 +24,9 @@ func (s *Server) Write(stream grpc.ClientStreamingServer[proto.WriteRequest, pro
 	return stream.SendAndClose(response)
 }
 
-// write receives one write stream. It holds a slot throughout, so MaxWrites bounds the memory of
-// all writes. If the stream ends before its last message, the write is aborted.
+// write receives one write stream. The stream counts against MaxWrites for its whole duration,
+// which bounds the memory of all writes. If the stream ends before its last message, the write is
+// aborted.
 func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 	ctx := stream.Context()
 	if err := s.writes.Acquire(ctx, 1); err != nil {
@@ -41,7 +42,7 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "write", page.Header.GetFile().GetUfsPath(),
 			"the first message has data besides the header: send it in the next")
 	}
-	if s.decommissioning.Load() { // This must be checked while holding the slot; see WritesStopped.
+	if s.decommissioning.Load() { // This check must come after acquiring s.writes; see WritesStopped.
 		return nil, dfs.Errorf(dfs.ResourceExhausted, "write", page.Header.GetFile().GetUfsPath(),
 			"this worker is being decommissioned and accepts no writes: use another worker")
 	}
@@ -134,7 +135,8 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (ufs.Wri
 	}
 	w, err := store.Create(ctx, path, o)
 	if header.Resent && dfs.IsKind(err, dfs.AlreadyExists) {
-		// An earlier attempt of this write may have created the object.
+		// An earlier attempt of this write may have created the object, so succeed if it has the
+		// same content.
 		w, err = ufs.Compare(ctx, store, path)
 	}
 	return w, dfs.Wrap(err, "write", header.File.UfsPath)
@@ -189,9 +191,10 @@ func (u *upload) dropCache(err error) {
 	u.cache = nil
 }
 
-// persisted reports whether the under store receives this data regardless of this worker, either
-// from this stream or, for extra replicas of a write-through, from another one. It ignores
-// FileRef.Persisted, which describes the previous version when a file is overwritten.
+// persisted reports whether the cached data can be marked as persisted. That is the case if this
+// stream writes to the under store, or if it is an extra replica of a write-through, whose data
+// another stream sends to the under store. FileRef.Persisted is ignored, because it describes the
+// previous version when a file is overwritten.
 func (u *upload) persisted() bool {
 	t := dfs.WriteType(u.header.WriteType)
 	return u.ufs != nil || t == dfs.WriteCacheThrough || t == dfs.WriteThrough

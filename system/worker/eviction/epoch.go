@@ -28,12 +28,13 @@ type Epoch[K comparable] struct {
 }
 
 const (
-	// maxCorrelationWindow is the maximum distance between two accesses to a key that count as one.
-	// Concurrent readers interleave their reads of the parts of a block.
+	// maxCorrelationWindow is the largest number of other accesses that may lie between two
+	// accesses to a key for the two to count as one. Without it, concurrent readers that interleave
+	// their reads of one block would appear to start a new epoch.
 	maxCorrelationWindow = 64
 	// While the current epoch is longer than the previous one, every renewEvery-th eviction takes
-	// the oldest key regardless of its class. Otherwise a cache filled with one data set would
-	// never admit the next one or detect its epochs.
+	// the least recently used key. Otherwise a cache filled with one data set would never admit the
+	// next data set or detect its epochs.
 	renewEvery = 16
 )
 
@@ -44,15 +45,16 @@ func NewEpoch[K comparable]() *Epoch[K] {
 	return e
 }
 
-// tick counts an access and returns its stamp. Epoch ages saturate at half the counter's range.
+// tick counts an access and returns the new clock value. The counters e.current and e.last saturate
+// at 2^31.
 func (e *Epoch[K]) tick() uint32 {
 	e.clock++
 	e.current, e.last = min(e.current+1, 1<<31), min(e.last+1, 1<<31)
 	return e.clock
 }
 
-// correlationWindow returns the distance within which accesses to a key count as one. It is smaller
-// for a small cache, whose data set may also be small.
+// correlationWindow returns how many other accesses may lie between two accesses to a key for the
+// two to count as one. It is smaller for a small cache, whose data set may also be small.
 func (e *Epoch[K]) correlationWindow() uint32 { return uint32(min(maxCorrelationWindow, e.q.length/8)) }
 
 // age returns the number of accesses since an entry was last accessed.
@@ -69,8 +71,8 @@ func (e *Epoch[K]) Add(key K, bytes int64) {
 	e.q.push(i)
 }
 
-// Touch implements Policy. A key's second access in an epoch starts the next epoch, unless the
-// accesses are correlated.
+// Touch implements Policy. A key's second access in an epoch starts the next epoch, unless it
+// follows the first access closely (see correlationWindow).
 func (e *Epoch[K]) Touch(key K) {
 	i, ok := e.a.index[key]
 	if !ok || i == e.q.head {
@@ -118,8 +120,9 @@ func (e *Epoch[K]) Evict(evictable func(K) bool) (K, bool) {
 	return zero, false
 }
 
-// evictNewest evicts the newest key accessed in the current epoch, preferring keys outside the
-// correlation window, which are unlikely to be in use. It returns false if there is none.
+// evictNewest evicts the newest key accessed in the current epoch, or returns false if there is
+// none. It first passes over the very latest keys (see correlationWindow), which may still be in
+// use.
 func (e *Epoch[K]) evictNewest(evictable func(K) bool) (K, bool) {
 	for _, minimum := range []uint32{e.correlationWindow(), 0} {
 		for i := e.q.head; i != none && e.age(i) < e.current; i = e.a.entries[i].next {

@@ -29,16 +29,17 @@ func TestOrder(t *testing.T) {
 		{"sieve", []int{1, 3}, nil, []int{2, 4, 1, 3}},
 		{"sieve", []int{3, 1, 1}, map[int]bool{2: true}, []int{4, 1, 3}},
 		{"sieve", []int{1}, map[int]bool{1: true, 2: true, 3: true, 4: true}, nil},
-		{"epoch", nil, nil, []int{4, 3, 2, 1}}, // one epoch, so newest first
-		// Second epoch, in which 3 and 4 are still needed.
+		// All keys are in the first epoch, so the newest is evicted first.
+		{"epoch", nil, nil, []int{4, 3, 2, 1}},
+		// A second epoch has begun, in which keys 3 and 4 have yet to be read.
 		{"epoch", []int{1, 2}, nil, []int{2, 1, 3, 4}},
 		{"epoch", []int{1, 2, 3, 4, 1}, nil, []int{1, 2, 3, 4}},             // third epoch
 		{"epoch", []int{1, 2, 1, 2, 1, 2}, nil, []int{3, 4, 2, 1}},          // two epochs without 3 and 4
 		{"epoch", []int{1, 2}, map[int]bool{2: true, 4: true}, []int{1, 3}}, // with pinned keys
-		// 4 is in the window and no more frequent than 1.
+		// Key 4 is the newest key and no more frequent than key 1, so it is evicted first.
 		{"w-tinylfu", nil, nil, []int{4, 1, 2, 3}},
 		{"w-tinylfu", []int{4}, nil, []int{1, 2, 3, 4}},       // 4 is more frequent than 1
-		{"w-tinylfu", []int{4, 1, 1}, nil, []int{2, 3, 4, 1}}, // 1 is protected
+		{"w-tinylfu", []int{4, 1, 1}, nil, []int{2, 3, 4, 1}}, // key 1 is in the protected queue
 		{"w-tinylfu", nil, map[int]bool{4: true, 1: true}, []int{2, 3}},
 	}
 	for _, test := range tests {

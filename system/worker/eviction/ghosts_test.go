@@ -32,7 +32,7 @@ func (s *S3FIFO[K]) check(t *testing.T) {
 	}
 }
 
-// checkGhosts verifies the limits on ghosts.
+// checkGhosts verifies the limits on the number of evicted keys that the policy remembers.
 func (s *S3FIFO[K]) checkGhosts(t *testing.T) {
 	t.Helper()
 	if maximum := max(s.Len(), minGhosts); len(s.ghosts) > maximum || len(s.ghostOrder) > 2*maximum {

@@ -89,8 +89,8 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestGhostsReturnToMain checks that a recently evicted key re-enters in the main queue, a removed
-// key does not, and neither remains a ghost.
+// TestGhostsReturnToMain checks that in S3-FIFO a recently evicted key re-enters in the main queue
+// and a removed key in the small queue. Afterwards neither key may be listed as recently evicted.
 func TestGhostsReturnToMain(t *testing.T) {
 	s := NewS3FIFO[string]()
 	s.Add("dropped", 10)

@@ -2,9 +2,9 @@ package eviction
 
 // S3FIFO implements the algorithm of Yang et al., "FIFO queues are all you need for cache eviction"
 // (SOSP 2023). New keys enter a small queue. At its tail, keys accessed more than once move to the
-// main queue, and the others are evicted and remembered as ghosts. A ghost that is added again goes
-// directly to the main queue. At the tail of the main queue, a key with recorded accesses loses one
-// and is reinserted. Scans therefore do not displace the main queue.
+// main queue. The other keys are evicted, but remembered as ghosts. A ghost that is added again
+// goes directly to the main queue. At the tail of the main queue, a key with a nonzero access count
+// has the count decremented and is reinserted. Scans therefore do not displace the main queue.
 //
 // A key is in at most one of small, main and ghosts. After an eviction that creates a ghost, there
 // are at most max(Len, minGhosts) ghosts and twice as many entries in ghostOrder.
@@ -12,8 +12,10 @@ type S3FIFO[K comparable] struct {
 	a           arena[K]
 	small, main queue[K]
 
-	ghosts     map[K]uint64 // maps each ghost to its sequence number in ghostOrder
-	ghostOrder []ghost[K]   // FIFO; entries whose number differs from the map's are stale
+	ghosts map[K]uint64 // ghosts holds recently evicted keys, each with its sequence number in ghostOrder.
+	// ghostOrder lists the ghosts, oldest first. An entry is stale if its sequence number differs
+	// from the one in ghosts.
+	ghostOrder []ghost[K]
 	sequence   uint64
 }
 
@@ -45,7 +47,7 @@ func (s *S3FIFO[K]) queueOf(i int32) *queue[K] {
 	return &s.small
 }
 
-// Add implements Policy. A key that is a ghost goes directly to the main queue.
+// Add implements Policy. A key that was recently evicted (a ghost) goes directly to the main queue.
 func (s *S3FIFO[K]) Add(key K, bytes int64) {
 	if i, ok := s.a.index[key]; ok {
 		s.queueOf(i).grow(i, bytes)
@@ -66,7 +68,7 @@ func (s *S3FIFO[K]) Touch(key K) {
 	}
 }
 
-// Remove implements Policy. It creates no ghost.
+// Remove implements Policy. Unlike Evict, it does not remember the key as recently evicted.
 func (s *S3FIFO[K]) Remove(key K) {
 	if i, ok := s.a.index[key]; ok {
 		s.queueOf(i).remove(i)
@@ -77,9 +79,9 @@ func (s *S3FIFO[K]) Remove(key K) {
 // Len implements Policy.
 func (s *S3FIFO[K]) Len() int { return s.small.length + s.main.length }
 
-// Evict implements Policy. A key that is not evictable moves to the head of its queue. Every step
-// without a victim promotes a key, decrements its count or skips it, so maxUses+2 steps per key
-// suffice to consider them all.
+// Evict implements Policy. A key that is not evictable moves to the head of its queue. Each
+// iteration that evicts nothing moves a key to the main queue, decrements its access count or skips
+// it, so maxUses+2 iterations per key are enough to consider every key.
 func (s *S3FIFO[K]) Evict(evictable func(K) bool) (K, bool) {
 	refused := 0
 	for range (maxUses + 2) * (s.Len() + 1) {
@@ -124,7 +126,7 @@ func (s *S3FIFO[K]) oldest() (int32, bool) {
 	return s.main.tail, s.main.length > 0
 }
 
-// addGhost records key as a ghost and discards the oldest ghosts beyond the limit.
+// addGhost remembers key as recently evicted, and forgets the oldest such keys beyond the limit.
 func (s *S3FIFO[K]) addGhost(key K) {
 	s.sequence++
 	s.ghosts[key] = s.sequence

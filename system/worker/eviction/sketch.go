@@ -18,7 +18,8 @@ type sketch struct {
 const (
 	sketchMinWidth = 64 // counters per row
 	sketchMaxCount = 15
-	// sketchSample is the number of accesses per counter between halvings, W/C in the paper.
+	// The counters are halved after sketchSample times as many accesses as a row has counters. This
+	// is W/C in the TinyLFU paper.
 	sketchSample = 10
 )
 
@@ -62,8 +63,8 @@ func (s *sketch) estimate(hash uint64) uint8 {
 	return minimum
 }
 
-// grow widens the rows to at least keys counters. A slot is the low bits of a hash, so duplicating
-// each row preserves all estimates.
+// grow doubles the rows until each has at least keys counters. A key's index in a row is the low
+// bits of a hash, so appending a copy of each row preserves all estimates.
 func (s *sketch) grow(keys int) {
 	for len(s.rows[0]) < keys {
 		for i, row := range s.rows {

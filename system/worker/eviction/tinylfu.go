@@ -45,7 +45,8 @@ func (t *TinyLFU[K]) moveTo(i int32, queue uint8) {
 	t.queueOf(i).push(i)
 }
 
-// windowFull reports whether the window has reached its share of the bytes.
+// windowFull reports whether the window, the LRU queue for new keys, has reached its share of the
+// cached bytes.
 func (t *TinyLFU[K]) windowFull() bool {
 	return t.window.length > 0 && t.window.bytes*windowShare >= t.bytes()
 }
@@ -93,9 +94,9 @@ func (t *TinyLFU[K]) Remove(key K) {
 // Len implements Policy.
 func (t *TinyLFU[K]) Len() int { return t.window.length + t.probation.length + t.protected.length }
 
-// Evict implements Policy. It calls evictable at most once per key. If the window's candidate and
-// the main cache's victim have equal frequencies, it evicts the candidate, so that a scan does not
-// change the main cache.
+// Evict implements Policy. It compares the oldest key of the window with the oldest key of the main
+// cache, and evicts the less frequently used one. On a tie it evicts the window's key, so that a
+// scan does not change the main cache. It calls evictable at most once per key.
 func (t *TinyLFU[K]) Evict(evictable func(K) bool) (K, bool) {
 	candidate, victim := none, t.oldest(evictable, &t.probation, &t.protected)
 	if t.windowFull() || victim == none {

@@ -7,8 +7,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestSketch checks that estimates are never too low, rarely too high, unchanged by grow and halved
-// after many accesses.
+// TestSketch checks that the count-min sketch never underestimates and rarely overestimates. It
+// also checks that growing the sketch preserves the estimates, and that they are halved after many
+// accesses.
 func TestSketch(t *testing.T) {
 	s, r := newSketch(), rand.New(rand.NewPCG(5, 5))
 	s.grow(1000)
@@ -113,7 +114,8 @@ func TestTinyLFUInvariants(t *testing.T) {
 	}
 }
 
-// TestSieveHand checks that the hand stays valid when the key that it points to is removed.
+// TestSieveHand checks that SIEVE's eviction pointer (the hand) stays valid when the key that it
+// points to is removed.
 func TestSieveHand(t *testing.T) {
 	for _, removed := range [][]int{{2}, {3}, {2, 3}, {3, 2}, {0, 1, 2, 3}} {
 		s := NewSieve[int]()

@@ -58,8 +58,8 @@ func (s *Sketch) Add(file *proto.FileRef) {
 	*c = counter{file: file, count: c.count + 1, inherited: c.count}
 }
 
-// Take returns the most frequently read files in descending order, with a lower bound of each one's
-// reads, and resets the sketch.
+// Take returns the most frequently read files in descending order, and resets the sketch. The count
+// for each file is a lower bound on its number of reads.
 func (s *Sketch) Take() []*proto.FileReads {
 	s.mu.Lock()
 	counts := s.counts

@@ -47,9 +47,9 @@ type Tier struct {
 	bad      map[string]time.Time // time of each file's last error; at most MaxBadFiles entries
 }
 
-// Errors in one file indicate a bad sector, and errors in many a bad disk. Failing a tier for one
-// sector would lose its unpersisted data, while keeping a dead disk would make every request hit an
-// error first.
+// Errors in one file indicate a bad sector, and errors in many files a bad disk. Taking a tier out
+// of service for one bad sector would lose all its unpersisted data. Keeping a dead disk in service
+// would make every request fail on it before going elsewhere.
 const (
 	// MaxBadFiles is the number of files with errors within BadWindow at which a tier is failed.
 	MaxBadFiles = 5
@@ -244,7 +244,9 @@ func Convert(err error, op, path string) error {
 		return &dfs.Error{Kind: dfs.NoSpace, Op: op, Path: path, Err: err,
 			Detail: "the disk filled up before the tier reached its capacity: lower the capacity or free space " +
 				"on the disk"}
-	case errors.Is(err, syscall.EFBIG): // An offset chosen by a client must not fail the tier.
+	case errors.Is(err, syscall.EFBIG):
+		// A client can cause EFBIG by writing at a huge offset, so it must not count as a disk
+		// fault.
 		return &dfs.Error{
 			Kind: dfs.NoSpace, Op: op, Path: path, Err: err,
 			Detail: "the disk's file system cannot hold a file of this length",

@@ -3,7 +3,7 @@
 // share one fetch. Eviction is the job of package blockstore, and RPCs that of package dataserver.
 //
 // A miss fetches a run of contiguous missing pages with one ranged read. Sequential reads, and
-// reads with a hint, also trigger readahead.
+// reads with a readahead hint, also trigger readahead.
 //
 // # Invariants
 //
@@ -40,10 +40,12 @@ type Config struct {
 	MaxReadaheads int           // how many of those may be readahead; default 8
 	MaxRunBytes   int64         // size of one ranged read; default 8 MiB
 	MaxBytes      int64         // memory buffered for all readers; default 256 MiB
-	MaxWindow     int64         // readahead window of one file; default 16 MiB
+	MaxWindow     int64         // maximum readahead window of one file; default 16 MiB
 	Timeout       time.Duration // timeout of one ranged read; default 60 s
-	StallTimeout  time.Duration // when a stalled reader's buffers may be reclaimed; default 5 s
-	Logger        *slog.Logger
+	// StallTimeout is how long a reader's client may block before the reader's buffers can be
+	// reclaimed. The default is 5 s.
+	StallTimeout time.Duration
+	Logger       *slog.Logger
 }
 
 // Counters holds a fetcher's statistics.
@@ -68,8 +70,10 @@ type Fetcher struct {
 	group          *host.Group
 	fetchSlots     *host.Semaphore // limits ranged reads
 	readaheadSlots *host.Semaphore // limits readahead runs
-	prefetchSlots  *host.Semaphore // limits Prefetch calls to three quarters of fetchSlots
-	writeBackBytes *host.Semaphore // limits prefetched bytes awaiting write-back
+	// prefetchSlots limits Prefetch calls to three quarters of MaxFetches, leaving the rest for
+	// readers.
+	prefetchSlots  *host.Semaphore
+	writeBackBytes *host.Semaphore // limits prefetched bytes not yet flushed to disk
 	writeBackMu    *host.Mutex     // serializes write-back
 	memory         *host.Semaphore // limits bytes buffered for readers
 	promotionSlots *host.Semaphore // limits concurrent promotions
@@ -91,8 +95,8 @@ type Fetcher struct {
 // readaheadPause is how long readahead is suspended after the store failed to cache a page.
 const readaheadPause = time.Second
 
-// minFetchBytes is the minimum size charged for a page in a run. It bounds the number of pages per
-// run for files with tiny blocks.
+// minFetchBytes is the minimum size that a page counts for toward the size limit of a ranged read.
+// It bounds the number of pages per ranged read for files with tiny blocks.
 const minFetchBytes = 64 << 10
 
 // maxReadaheadStates limits the files with readahead state. At the limit, all state is cleared.
@@ -132,7 +136,7 @@ func setDefault[T comparable](field *T, value T) {
 // fail with Unavailable.
 func (f *Fetcher) Close() {
 	f.cancel()
-	_ = f.group.Wait(context.WithoutCancel(f.ctx)) // The goroutines end with f.ctx.
+	_ = f.group.Wait(context.WithoutCancel(f.ctx)) // This wait is bounded, because f.ctx was just canceled.
 }
 
 // Ref validates a FileRef and converts it to a block store reference.
@@ -186,7 +190,8 @@ func (f *Fetcher) Read(ctx context.Context, q Request, consume func(Piece) error
 	r := &reader{f: f, ctx: ctx, q: &q, ref: ref, next: q.Offset, end: end, consume: consume}
 	defer r.close()
 	window := f.readaheadWindow(&q, ref, end)
-	if window > 0 && q.Length <= f.c.MaxRunBytes { // For a long read, readahead starts afterwards instead.
+	if window > 0 && q.Length <= f.c.MaxRunBytes {
+		// For a longer request, readahead starts only after the request has been served.
 		f.readahead(q.File, ref, end, min(end+window, ref.Length))
 	}
 	if err := r.run(); err != nil {

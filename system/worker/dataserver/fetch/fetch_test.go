@@ -279,7 +279,8 @@ func (p noFingerprintStore) Open(ctx context.Context, path string, offset, lengt
 	return struct{ io.ReadCloser }{r}, err
 }
 
-// TestFingerprintByStat checks the comparison for stores whose readers have no fingerprint.
+// TestFingerprintByStat checks that a changed file is detected through Stat if the under store's
+// readers provide no fingerprint.
 func TestFingerprintByStat(t *testing.T) {
 	f := setup(t, mib, nil)
 	f.ufs.Store = noFingerprintStore{f.ufs.Store}

@@ -12,8 +12,9 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
-// onTwoTiers runs test in virtual time. File 1 is pinned and fills the fast tier. pass reads the
-// four blocks of file 2, which start on the slow tier.
+// onTwoTiers runs test in virtual time, on a store with two tiers and the given promotion rate.
+// File 1 is pinned and fills the fast tier. File 2 has four blocks on the slow tier, and each call
+// of pass reads all of them.
 func onTwoTiers(t *testing.T, rate int64, test func(s *blockstore.Store, pass func(dfs.ReadType))) {
 	const page = dfs.PageSizeBytes
 	v, ctx := hosttest.NewVirtual(1), t.Context()

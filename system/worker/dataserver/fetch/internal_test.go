@@ -14,8 +14,9 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// TestReadaheadWindow checks that sequential reads double the window up to MaxWindow, a seek resets
-// it, a hint applies immediately, and uncacheable reads have none.
+// TestReadaheadWindow checks that sequential reads double the readahead window up to MaxWindow, and
+// that a seek resets it. A client's hint applies immediately, and reads that do not fill the cache
+// get no readahead.
 func TestReadaheadWindow(t *testing.T) {
 	const page = dfs.PageSizeBytes
 	f := New(hosttest.NewVirtual(1), Config{MaxWindow: 4 * page})

@@ -5,17 +5,19 @@ import (
 	"time"
 )
 
-// Reader memory is a semaphore of bytes. On a miss a reader acquires enough for one run, and
-// releases it after its consumer has received the last page. A client that keeps its stream open
-// without reading would hold that memory indefinitely, and MaxBytes/MaxRunBytes such clients (32 by
-// default) would block all cold reads.
+// The Fetcher.memory semaphore limits the bytes buffered for readers. On a cache miss, a reader
+// acquires enough bytes for one ranged read of the under store, and releases them after the client
+// has received the last page. A client that keeps its stream open without reading would hold that
+// memory indefinitely, and MaxBytes/MaxRunBytes such clients (32 by default) would block all cold
+// reads.
 //
-// So while any reader waits for memory, a goroutine reclaims the buffers of stalled readers. When
-// such a client resumes, its reader finds the pages in the store or fetches them again. Closing the
-// stream instead would require an interruptible send and would penalize clients that are merely
+// So while any reader waits for memory, a goroutine reclaims the buffers of stalled readers. When a
+// stalled client resumes, its reader finds the pages in the store or fetches them again. Closing
+// the stream instead would require an interruptible send and would penalize clients that are merely
 // slow.
 
-// acquire blocks until want bytes, capped at MaxBytes, are available for r, or r.ctx ends.
+// acquire reserves want bytes of buffer memory for r, but no more than MaxBytes. It blocks until
+// the memory is available or r.ctx ends.
 func (f *Fetcher) acquire(r *reader, want int64) error {
 	if !f.memory.TryAcquire(want) {
 		f.mu.Lock()
@@ -59,7 +61,8 @@ func (f *Fetcher) removeHolder(r *reader) (held int64) {
 	return held
 }
 
-// beginConsume and endConsume delimit the period in which reclaim may take r's memory.
+// beginConsume and endConsume bracket a call of r.consume, which sends data to the client. Only
+// between them may reclaim take r's memory.
 func (f *Fetcher) beginConsume(r *reader) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -72,8 +75,9 @@ func (f *Fetcher) endConsume(r *reader) {
 	r.consumingSince = time.Time{}
 }
 
-// startReclaimer runs reclaim periodically until no reader is waiting. A separate goroutine does
-// this so that the waiters keep their positions in the semaphore's queue.
+// startReclaimer runs reclaim periodically until no reader is waiting for memory. It uses a
+// separate goroutine, because a waiting reader would lose its place in the semaphore's queue if it
+// stopped waiting to call reclaim.
 func (f *Fetcher) startReclaimer() {
 	err := f.group.Go(f.ctx, "reclaim memory", func() error {
 		for f.h.Sleep(f.ctx, f.c.StallTimeout/2) == nil {

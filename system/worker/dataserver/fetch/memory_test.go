@@ -21,7 +21,7 @@ import (
 // unit is the block and page size. It is small because vfs.Mem is slow under the race detector.
 const unit = 64 << 10
 
-// stallFixture is a fetcher in virtual time with memory for two readers' runs.
+// stallFixture is a fetcher in virtual time that has enough buffer memory for only two readers.
 type stallFixture struct {
 	t       *testing.T
 	v       *hosttest.Virtual
@@ -116,9 +116,9 @@ func (s *stallFixture) read(ctx context.Context, inode uint64, pause func(piece 
 	return done, result
 }
 
-// TestStalledReadersLoseMemory checks that when stalled readers hold all memory, another reader
-// gets it soon after StallTimeout, and the stalled readers resume with correct data. It runs with a
-// large and a small store.
+// TestStalledReadersLoseMemory checks that when stalled readers hold all buffer memory, another
+// reader gets memory soon after StallTimeout, and the stalled readers later resume with correct
+// data. It runs with a large and a small store.
 func TestStalledReadersLoseMemory(t *testing.T) {
 	for _, capacity := range []int64{64 * unit, 16 * unit} {
 		inVirtualTime(t, capacity, func(s *stallFixture) {
@@ -156,7 +156,7 @@ func TestStalledReadersLoseMemory(t *testing.T) {
 }
 
 // TestSlowReadersKeepMemory checks that memory is not reclaimed from readers that make slow
-// progress, nor from a stalled reader while no other is waiting.
+// progress, nor from a stalled reader while no other reader is waiting for memory.
 func TestSlowReadersKeepMemory(t *testing.T) {
 	inVirtualTime(t, 64*unit, func(s *stallFixture) {
 		slow := func(int) { _ = s.v.Sleep(context.Background(), 3*time.Second) }

@@ -17,12 +17,11 @@ type pageKey struct {
 }
 
 // pageFetch is an in-flight read of one page from the under store. It is guarded by the fetcher's
-// mu.
+// mu, and stays in Fetcher.inFlight until the page has been cached or caching has failed.
 //
-// It stays in Fetcher.inFlight until the page has been cached, or caching has failed. Once it is
-// done, its buffer has one reference for the map entry and one per waiter. complete takes the
-// references of existing waiters and addWaiter those of later ones, both under mu, so each waiter
-// gets exactly one.
+// Once the page has arrived, its buffer has one reference for the inFlight entry and one for each
+// waiting reader. The complete method adds the references for readers that are already waiting, and
+// addWaiter adds those for later readers. Both hold mu, so each reader gets exactly one reference.
 type pageFetch struct {
 	key          pageKey
 	end          int64
@@ -116,9 +115,9 @@ func (f *Fetcher) unregister(pf *pageFetch) {
 	}
 }
 
-// start fetches a run of contiguous pages in a new goroutine, so that a canceled reader does not
-// affect others, and then calls after. Every fetch of the run is completed, with a page or an
-// error.
+// start fetches a run of contiguous pages in a new goroutine, and then calls after. The goroutine
+// does not use the reader's context, so canceling one reader does not affect others that wait for
+// the same pages. Every fetch of the run is completed, with a page or an error.
 func (f *Fetcher) start(name string, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, after func()) {
 	own := *ref
 	err := f.group.Go(f.ctx, name, func() error {
@@ -145,8 +144,9 @@ func stoppingError() error {
 	return dfs.Errorf(dfs.Unavailable, "fetch", "", "the worker is stopping: use another worker")
 }
 
-// failRun completes a run with an error. A timeout of the fetch is reported as UnderStore, because
-// it is unrelated to the readers' deadlines and another worker would not do better.
+// failRun completes every page fetch in run with an error. A timeout is reported as an UnderStore
+// error, because it is unrelated to the readers' deadlines and retrying on another worker would not
+// help.
 func (f *Fetcher) failRun(run []*pageFetch, err error) {
 	switch k := dfs.KindOf(err); {
 	case f.ctx.Err() != nil: // The fetcher was closed.

@@ -25,8 +25,9 @@ func (f *Fetcher) Prefetch(ctx context.Context, file *proto.FileRef, offset, len
 		return 0, nil
 	}
 	end := offset + min(length, ref.Length-offset) // cannot overflow
-	// Load jobs request hundreds of blocks at once, so they get only a share of the fetch slots.
-	// Wait before registering any fetches, or readers of those pages would wait too.
+	// Load jobs request hundreds of blocks at once, so prefetching may use only part of MaxFetches.
+	// Wait for that limit before registering any page fetches; otherwise readers of those pages
+	// would wait too.
 	weight := int64(1)
 	if end-offset >= prefetchRunBytes {
 		weight = longPrefetchWeight
@@ -59,20 +60,21 @@ func (f *Fetcher) Prefetch(ctx context.Context, file *proto.FileRef, offset, len
 	return fetched, noSpaceError(file)
 }
 
-// longPrefetchWeight is the number of slots that a long range takes. Long ranges are bound by
-// bandwidth, so fewer of them saturate the network and disk.
+// longPrefetchWeight is how many ordinary Prefetch calls a long range counts for in the concurrency
+// limit. Long ranges are limited by bandwidth, so fewer of them are needed to saturate the network
+// and disk.
 const longPrefetchWeight = 3
 
-// prefetchAttempts is how often Prefetch looks for missing pages. A fetch started by another reader
-// may have failed.
+// prefetchAttempts is how many times Prefetch fetches the missing pages of its range. One pass may
+// not be enough: it skips pages that another reader is fetching, and that fetch may fail.
 const prefetchAttempts = 3
 
 // prefetchRunBytes is the size of Prefetch's ranged reads. It is larger than for readers because
 // latency does not matter; with 8 MiB, large files loaded about a sixth slower.
 const prefetchRunBytes = 32 << 20
 
-// maxWriteBackBytes is how far prefetching may run ahead of write-back. It absorbs variations in
-// network and disk speed.
+// maxWriteBackBytes limits the prefetched bytes that have not been flushed to disk yet. The
+// allowance absorbs variations in network and disk speed.
 const maxWriteBackBytes = 1 << 30
 
 // writeBehind flushes a range to disk and drops it from the page cache in the background, so that a
@@ -99,9 +101,9 @@ func noSpaceError(file *proto.FileRef) error {
 		"this worker has no space for the file: free some files, or configure a larger tier")
 }
 
-// prefetchMissing fetches the pages of a range that are neither cached nor in flight, run by run,
-// and waits until they are cached. It does not reference the page buffers, so they are reused while
-// still in the CPU cache.
+// prefetchMissing fetches the pages of a range that are neither cached nor in flight, one ranged
+// read at a time, and waits until they are cached. It takes no references to the page buffers, so
+// the buffers can be reused while they are still in the CPU cache.
 func (f *Fetcher) prefetchMissing(
 	ctx context.Context, file *proto.FileRef, ref *blockstore.Ref, from, end int64,
 ) (fetched int64, err error) {

@@ -31,7 +31,7 @@ func (f *fixture) cachedBytes() (n int64) {
 	return n
 }
 
-// TestReadahead checks that the range is cached when Prefetch returns, and that only missing pages
+// TestPrefetch checks that the range is cached when Prefetch returns, and that only missing pages
 // are fetched.
 func TestPrefetch(t *testing.T) {
 	const size = 20*mib + 777
@@ -130,8 +130,8 @@ func (s firstPageStore) Open(ctx context.Context, path string, offset, length in
 	return hangingStore{}.Open(ctx, path, offset, length)
 }
 
-// TestPrefetchLeavesSlotsForReaders checks that of four fetch slots, Prefetch uses at most three
-// for short ranges or one for a long range.
+// TestPrefetchLeavesSlotsForReaders checks that with MaxFetches set to 4, Prefetch runs at most
+// three short ranges or one long range at a time, so that an ordinary read can still proceed.
 func TestPrefetchLeavesSlotsForReaders(t *testing.T) {
 	for _, test := range []struct{ ranges, pages int64 }{{3, 1}, {1, 32}} {
 		f := setup(t, 37*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxFetches = 4 })
@@ -151,7 +151,8 @@ func TestPrefetchLeavesSlotsForReaders(t *testing.T) {
 	}
 }
 
-// TestPrefetchLong checks that data remains cached after its write-back.
+// TestPrefetchLong checks that a long prefetched range, which is flushed to disk in the background,
+// can be read without going to the under store again.
 func TestPrefetchLong(t *testing.T) {
 	const size = 33*mib + 5
 	f := setup(t, size, nil)

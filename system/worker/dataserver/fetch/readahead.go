@@ -31,11 +31,11 @@ func (f *Fetcher) readaheadWindow(q *Request, ref *blockstore.Ref, end int64) in
 }
 
 // readahead starts fetching the missing pages of [from, to) without blocking. It stops when
-// MaxReadaheads runs are in progress, and does nothing if the store was recently full, since the
-// pages would be fetched twice.
+// MaxReadaheads ranged reads are in progress. It does nothing if the store was recently full,
+// because the pages would be discarded and fetched again.
 //
-// Readahead does not use reader memory: each run buffers only one page at a time. A reader that
-// needs one of the pages waits for its fetch like for any other.
+// Readahead does not count against Config.MaxBytes, since each ranged read buffers only one page at
+// a time. A reader that needs one of the pages joins the fetch in flight.
 func (f *Fetcher) readahead(m *proto.FileRef, ref *blockstore.Ref, from, to int64) {
 	if f.h.Now().UnixNano()-f.lastFillFailure.Load() < int64(readaheadPause) {
 		return

@@ -15,8 +15,8 @@ var probeShared = host.NewProbe("two readers share one fetch")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// reader serves one range in one goroutine. It waits for memory only while it holds none, so
-// readers cannot deadlock.
+// reader serves one read request in one goroutine. It never waits for buffer memory while it
+// already holds some, so readers cannot deadlock.
 type reader struct {
 	f         *Fetcher
 	ctx       context.Context
@@ -25,14 +25,16 @@ type reader struct {
 	next, end int64
 	consume   func(Piece) error
 
-	fetches []*pageFetch // fetches awaited, for contiguous pages from next on
-	joined  int64        // end offset of the last of them
-	held    int64        // bytes of memory
-	bypass  bool         // the next page is cached but unreadable
+	// fetches are the page fetches that the reader is waiting for. They cover contiguous pages,
+	// starting at offset next.
+	fetches []*pageFetch
+	joined  int64 // end offset of the last page in fetches
+	held    int64 // bytes acquired from Fetcher.memory
+	bypass  bool  // the next page is cached but unreadable
 
-	// consumingSince is when the current call of consume began, if the reader holds memory, and
-	// otherwise zero. It is guarded by the fetcher's mu. While it is set, mu also guards fetches
-	// and held, which reclaim may clear.
+	// consumingSince is when the current call of consume began. It is zero outside such a call, or
+	// if the reader holds no memory. It is guarded by the fetcher's mu. While it is set, mu also
+	// guards fetches and held, which reclaim may clear.
 	consumingSince time.Time
 }
 
@@ -85,8 +87,8 @@ func (r *reader) fromStore() (hit bool, err error) {
 	return true, r.deliver(Piece{Offset: r.next, Data: buffer.Bytes(), Buffer: buffer, CRC32C: crc, Cached: true})
 }
 
-// deliver passes a piece to the consumer, which may block indefinitely. reclaim may have cleared
-// fetches and held by the time deliver returns.
+// deliver passes a piece to r.consume, which may block indefinitely. If it blocks for long,
+// Fetcher.reclaim may clear r.fetches and r.held before deliver returns.
 func (r *reader) deliver(p Piece) error {
 	r.next = p.Offset + int64(len(p.Data))
 	if r.held == 0 {
@@ -98,8 +100,8 @@ func (r *reader) deliver(p Piece) error {
 	return err
 }
 
-// miss starts fetching the next pages. It returns NotFound, which makes the client try another
-// worker, if they may not or cannot be fetched.
+// miss starts fetching the next pages from the under store. If the request is CachedOnly or the
+// file is unpersisted, it returns NotFound instead, which makes the client try another worker.
 func (r *reader) miss() error {
 	switch {
 	case r.q.CachedOnly:
@@ -123,9 +125,10 @@ func (r *reader) miss() error {
 	return nil
 }
 
-// join becomes a waiter for the pages from at on, registering new fetches where needed, for up to
-// limit bytes or up to the first cached page. The lookups and registrations happen in one critical
-// section. The fetches are started afterwards, because that may block.
+// join makes the reader wait for the pages starting at offset at, sharing fetches in flight and
+// registering new ones where needed. It stops after limit bytes or at the first cached page. The
+// lookups and registrations happen in one critical section. New fetches are started afterwards,
+// because starting them may block.
 func (r *reader) join(at, limit int64) {
 	var runs [][]*pageFetch // new fetches, in contiguous runs
 	extendRun := false      // whether the last run can be extended
@@ -161,8 +164,9 @@ func (r *reader) join(at, limit int64) {
 	}
 }
 
-// fromFetch serves the next piece from the first awaited fetch. It releases the reader's memory as
-// soon as no fetches remain, and joins more once half of a run has been consumed.
+// fromFetch serves the next piece from the first fetch in r.fetches. It releases the reader's
+// memory as soon as no fetches remain. Otherwise it requests more pages once half of MaxRunBytes or
+// less is outstanding.
 func (r *reader) fromFetch() error {
 	pf := r.fetches[0]
 	buffer, err := r.f.wait(r.ctx, pf)
@@ -183,8 +187,8 @@ func (r *reader) fromFetch() error {
 	return err
 }
 
-// joinMore keeps the fetches of a long read ahead of its consumer, within the memory that the
-// reader already holds.
+// joinMore requests further pages of a long read, so that fetching stays ahead of the client. It
+// uses only the memory that the reader already holds.
 func (r *reader) joinMore() {
 	limit := r.held - int64(len(r.fetches))*dfs.PageSizeBytes
 	if limit >= dfs.PageSizeBytes && r.joined < r.end && !r.f.c.Store.Has(r.ref, r.joined) {

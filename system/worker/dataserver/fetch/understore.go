@@ -18,9 +18,10 @@ var (
 	buggifyFetchFails = host.NewBuggify("a fetch fails")
 )
 
-// fetch reads a run with one ranged read. It delivers each page to its waiters before caching it,
-// so they do not wait for the disk. An error fails only the remaining pages; earlier ones are valid
-// because the fingerprint was checked when the read was opened.
+// fetch reads a run of contiguous pages from the under store with one ranged read. It delivers each
+// page to the waiting readers before caching it, so that readers do not wait for the disk. An error
+// fails only the remaining pages; earlier pages are valid because the fingerprint was checked when
+// the read was opened.
 func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch) {
 	start, end := run[0].key.start, run[len(run)-1].end
 	body, err := f.open(ctx, m, start, end-start)
@@ -85,9 +86,9 @@ func (f *Fetcher) open(ctx context.Context, m *proto.FileRef, offset, length int
 	return body, nil
 }
 
-// checkFingerprint compares got with the reference's fingerprint. If the under store's reader
-// provides none, it calls Stat. That must happen after every open, because the object may change
-// between reads.
+// checkFingerprint returns Stale if got, the fingerprint of the opened object, differs from the one
+// in m. If got is empty, it obtains the fingerprint with Stat. The result of Stat is not cached,
+// because the object may change between reads.
 func (f *Fetcher) checkFingerprint(ctx context.Context, store ufs.Store, got string, m *proto.FileRef) error {
 	if m.Fingerprint == "" {
 		return nil
