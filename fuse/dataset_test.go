@@ -115,7 +115,7 @@ func TestDatasetStale(t *testing.T) {
 			if status == fuse.OK && got != content[1:5] || status != fuse.OK && status != fuse.Status(syscall.ESTALE) {
 				t.Errorf("%d bytes, begun %v: read %q, %v of a version that is gone", len(content), begun, got, status)
 			}
-			if status == fuse.OK { // a worker still had it
+			if status == fuse.OK { // a worker still had the old version
 				continue
 			}
 			if f.Inodes.HasName(f.Inodes.Get(node)) {
@@ -199,7 +199,8 @@ func TestDatasetEpochs(t *testing.T) {
 		}
 		for epoch := range 2 {
 			for k, i := range command {
-				if epoch == 1 && k == files/2 { // invalidates locations that were looked up ahead
+				if epoch == 1 && k == files/2 {
+					// Evict the files, so that prefetched block locations become stale.
 					_, err := c.Free(t.Context(), "/set", true, false)
 					ok(t, err)
 				}
@@ -244,7 +245,7 @@ func TestDatasetWithWriters(t *testing.T) {
 					path := fmt.Sprintf("%s/%04d", m.point, i)
 					got, err := os.ReadFile(path)
 					if err != nil {
-						continue // the version is gone, and the next open finds the new one
+						continue // The opened version was replaced before it could be read.
 					}
 					var file, version int
 					if n, _ := fmt.Sscanf(string(got[:min(len(got), 16)]), "%d/%d;", &file, &version); n != 2 ||
@@ -278,7 +279,8 @@ func TestDatasetWithWriters(t *testing.T) {
 	}
 }
 
-// TestDatasetByIndex checks that files that were never listed are read with batched lookups too.
+// TestDatasetByIndex checks that the daemon batches the block lookups of files that are opened by
+// name, without listing their directory.
 func TestDatasetByIndex(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	point, files := mount(t, c[0], Options{Profile: Dataset}), 0
@@ -287,12 +289,15 @@ func TestDatasetByIndex(t *testing.T) {
 		name, want := fmt.Sprint(files), patterned(files, 0, 30_000)
 		ok(t,
 			c[1].WriteFile(t.Context(), string(dfs.Root.Join(name)), want, client.WithWriteType(dfs.WriteCacheThrough)))
-		for range 200 { // reach the read rate that enables batching, however slow the machine is
+		// The client batches lookups only above a certain read rate, so issue dummy reads to reach
+		// it.
+		for range 200 {
 			fuseclient.For(c[0]).ReadSmallFile(t.Context(), &dfs.FileStatus{Length: 1, Persist: dfs.Persisted},
 				make([]byte, 1), nil)
 		}
 		checkContent(t, filepath.Join(point, name), string(want))
-		return c[0].Stats().AccessesNoted > 0 // no other path reports a file's first read
+		// Only the batched read path reports an access on a file's first read.
+		return c[0].Stats().AccessesNoted > 0
 	})
 }
 

@@ -22,14 +22,15 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// writerPair is one file as two mounts and a plain client see it.
+// writerPair is the fixture for tests in which two clients write one file. a and b are the file's
+// paths in two FUSE mounts, and path is its path for the plain client c.
 type writerPair struct {
 	*testing.T
 	a, b    string
 	path    dfs.Path
 	c       *client.Client
 	stored  string // the file in the under store
-	staging string // of the first mount
+	staging string // the first mount's staging directory
 }
 
 func (w writerPair) open(path string, flags int) *os.File {
@@ -283,8 +284,9 @@ func TestTwoWriters(t *testing.T) {
 	}
 }
 
-// TestMappedPagesMerge checks that the unchanged bytes of a mapped page do not undo another
-// client's write, even if the page is older than a merge.
+// TestMappedPagesMerge checks the writeback of mmapped pages. The kernel writes back whole pages,
+// and the bytes that the application did not change must not overwrite another client's write, even
+// if the page was cached before that write was merged in.
 func TestMappedPagesMerge(t *testing.T) {
 	f := isolated(t, cluster(t))
 	file, path := f.create(t, "f", syscall.O_RDWR), f.Root.Join("f")
@@ -298,10 +300,10 @@ func TestMappedPagesMerge(t *testing.T) {
 	ok(t, f.c.WriteFile(t.Context(), string(path), []byte("..B.")))
 	mapped("A...")
 	f.checkCluster(t, "f", "A.B.")
-	mapped("AA..") // the kernel has not dropped its page yet
+	mapped("AA..") // The kernel's page is stale: it lacks the B.
 	f.checkCluster(t, "f", "AAB.")
 	f.fsync(file.Fh)
-	mapped("AA..") // now it has, so the application made this change
+	mapped("AA..") // The stale page was dropped, so this time the application erased the B.
 	f.checkCluster(t, "f", "AA..")
 }
 
@@ -346,7 +348,8 @@ func TestConditionalOverwrite(t *testing.T) {
 	}
 }
 
-// TestStatInode checks that an inode number reveals no path that the caller cannot search.
+// TestStatInode checks that looking up a file by inode number does not reveal its path to a user
+// who lacks search permission on its directory.
 func TestStatInode(t *testing.T) {
 	c, ctx := cluster(t), t.Context()
 	ok(t, c.Mkdir(ctx, "/private", client.WithMode(0o700)), c.WriteFile(ctx, "/f", []byte("x")),
@@ -362,8 +365,9 @@ func TestStatInode(t *testing.T) {
 	}
 }
 
-// TestBusyDirectoryCostsNoInvalidations checks that creates in one directory do not each wait for
-// the other clients that have its status cached.
+// TestBusyDirectoryCostsNoInvalidations checks that a burst of creates in one directory causes only
+// a few invalidations, not one per create, at another client that keeps calling Stat on the
+// directory.
 func TestBusyDirectoryCostsNoInvalidations(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	ctx, invalidations := t.Context(), make(chan struct{}, 1000)
@@ -380,13 +384,14 @@ func TestBusyDirectoryCostsNoInvalidations(t *testing.T) {
 		_, err = c[0].CreateEmpty(ctx, fmt.Sprint("/d/", i))
 		ok(t, err)
 	}
-	if len(invalidations) > creates/10 { // expect one, plus one after each pause of a second
+	if len(invalidations) > creates/10 {
 		t.Errorf("%d creates caused %d invalidations", creates, len(invalidations))
 	}
 }
 
-// TestReplacementIsNotReached checks that requests on an open inode do not reach the file that has
-// taken its path. The kernel checked the permissions of the original.
+// TestReplacementIsNotReached checks that requests on an open file or directory return ESTALE after
+// another client has put a different one at the same path. They must not act on the replacement,
+// because the kernel checked only the permissions of the original.
 func TestReplacementIsNotReached(t *testing.T) {
 	f, ctx := isolated(t, cluster(t)), t.Context()
 	file, dir, open := f.create(t, "f", syscall.O_RDWR), &fuse.EntryOut{}, &fuse.OpenOut{}

@@ -183,7 +183,8 @@ func testReplacedBeforeOpen(t *testing.T, f *testFS) {
 	}
 }
 
-// testSwitchVersion checks that a handle moves to a newer version only before its first read.
+// testSwitchVersion checks that an open handle can switch to a newer version of its file before its
+// first read, but not afterwards.
 func testSwitchVersion(t *testing.T, f *testFS) {
 	write := func(text string) {
 		t.Helper()
@@ -217,8 +218,9 @@ func testSwitchVersion(t *testing.T, f *testFS) {
 	}
 }
 
-// testFailedCreate checks that a CREATE that fails after its lookup was counted leaves no node.
-// Another client has created the file, and truncating it needs a staging file.
+// testFailedCreate checks that a CREATE that fails late does not leak a node in the inode table.
+// The test causes the failure by opening an existing file with O_TRUNC while the staging directory
+// is missing.
 func testFailedCreate(t *testing.T, f *testFS) {
 	ok(t, f.c.WriteFile(t.Context(), "/failed", []byte("theirs")))
 	dir := f.Files.Staging.Path
@@ -316,8 +318,8 @@ func testRefused(t *testing.T, f *testFS) {
 	}
 }
 
-// testFullStaging checks that writes beyond the staging limit fail whole, and that earlier writes
-// are still flushed.
+// testFullStaging checks that a write that would exceed the staging directory's size limit fails
+// without writing anything, and that earlier writes are still flushed.
 func testFullStaging(t *testing.T, f *testFS) {
 	f.Files.Staging.Limit = 10
 	file := f.create(t, "full", 0)
@@ -379,7 +381,8 @@ func testRemovedWhileWritten(t *testing.T, f *testFS) {
 	}
 }
 
-// testUnsent checks that close reports a failed flush, and that the data is preserved each time.
+// testUnsent checks that close reports a failed flush, and that each failure leaves a separate copy
+// of the unflushed data in the staging directory.
 func testUnsent(t *testing.T, f *testFS) {
 	const times = 2
 	for i := range times {
@@ -410,8 +413,8 @@ func testUnsent(t *testing.T, f *testFS) {
 	}
 }
 
-// testLockHandoff checks that changes which missed a lock handoff are flushed later only if no
-// other client has written the file.
+// testLockHandoff makes the flush fail that precedes passing a file lock to another client. It
+// checks that close flushes those changes later only if no other client has written the file since.
 func testLockHandoff(t *testing.T, f *testFS) {
 	for name, next := range map[string]string{"taken": "next", "free": ""} {
 		made := f.create(t, name, 0)
@@ -454,7 +457,8 @@ func testLockHandoff(t *testing.T, f *testFS) {
 	}
 }
 
-// testFenced checks that a new open reads the cluster's version instead of a fenced copy.
+// testFenced checks that after a writer has lost its file lock, a new open reads the cluster's
+// version of the file and not the writer's unflushed changes.
 func testFenced(t *testing.T, f *testFS) {
 	if err := f.c.WriteFile(t.Context(), "/fenced", []byte("old")); err != nil {
 		t.Fatal(err)
@@ -534,7 +538,7 @@ func testRenamedMeanwhile(t *testing.T, f *testFS) {
 		}
 		sent := make(chan fuse.Status, 1)
 		go func() { sent <- f.Flush(nil, &fuse.FlushIn{Fh: out.Fh}) }()
-		for f.Inodes.Renames.TryRLock() { // until the flush waits for the rename
+		for f.Inodes.Renames.TryRLock() { // Spin until the flush is blocked on the rename lock.
 			f.Inodes.Renames.RUnlock()
 			runtime.Gosched()
 		}
@@ -724,7 +728,7 @@ func testWarm(t *testing.T, f *testFS) {
 	f.write(made.Fh, 0, "old")
 	f.fsync(made.Fh)
 	f.Release(nil, &fuse.ReleaseIn{Fh: made.Fh})
-	// Persisting is its last change.
+	// Wait until the file is persisted, after which its status no longer changes and stays cached.
 	for s := (&dfs.FileStatus{}); s.Persist != dfs.Persisted || f.c.Stats().MetadataCacheHits == 0; {
 		var err error
 		if s, err = f.c.Stat(t.Context(), "/warm"); err != nil {

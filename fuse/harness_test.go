@@ -109,7 +109,8 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if os.Getenv("FOREBAY_TEST_LEASES") == "all" { // off by default, because there is no supervisor
+	if os.Getenv("FOREBAY_TEST_LEASES") == "all" {
+		// Cache leases normally require a supervisor, so they are opt-in here.
 		m.fs.StartLeases(m.done, false)
 	}
 	t.Cleanup(func() {
@@ -162,8 +163,8 @@ func isolated(t *testing.T, c *client.Client) *testFS {
 	return testFSOf(assemble(t, c, Options{Root: dfs.Path("/" + t.Name())}))
 }
 
-// restarted returns the daemon that resumes from a snapshot of the recovery state, with the staging
-// directory and the cluster as they are now.
+// restarted simulates a daemon restart. It returns a new file system, restored from the given
+// snapshot of the recovery state, that uses the same staging directory and cluster as f.
 func (f *testFS) restarted(t *testing.T, snapshot []byte) *testFS {
 	t.Helper()
 	o := f.m.options
@@ -369,7 +370,7 @@ func (f *testFS) openNode(id uint64) (*fuse.OpenOut, fuse.Status) {
 	return out, status
 }
 
-// patterned returns size bytes in which every 16 identify the file and the version.
+// patterned returns size bytes that repeat a 16-byte tag made of the file and version numbers.
 func patterned(file, version, size int) []byte {
 	return bytes.Repeat(fmt.Appendf(nil, "%07d/%07d;", file, version), size/16+1)[:size]
 }

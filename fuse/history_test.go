@@ -97,7 +97,7 @@ func checkHistory(t *testing.T, c []*client.Client, steps int) {
 	histories := make([][]porcupine.Operation, files)
 	var refused int
 	begin := time.Now()
-	// do records one operation.
+	// do runs f and adds the operation to the history of file i.
 	do := func(i, program int, input any, f func() (any, error)) {
 		call := time.Since(begin).Nanoseconds()
 		output, err := f()
@@ -145,7 +145,7 @@ func checkHistory(t *testing.T, c []*client.Client, steps int) {
 						return
 					}
 					do(i, program, text, func() (any, error) { return nil, f.Close() })
-				case i%2 == side: // another goroutine on this mount writes it
+				case i%2 == side: // Skip: another goroutine writes this file in place through the same mount.
 				case rng.IntN(4) == 0:
 					fresh := fmt.Sprint(path, ".", program)
 					writeFile(t, fresh, text)
@@ -172,7 +172,8 @@ func checkHistory(t *testing.T, c []*client.Client, steps int) {
 	t.Logf("%d writes were refused", refused)
 }
 
-// isWhole reports whether a read returned the content of some write.
+// isWhole reports whether a read returned exactly the content of one write in h, or the initial
+// empty content.
 func isWhole(read porcupine.Operation, h []porcupine.Operation) bool {
 	return read.Output == "" || slices.ContainsFunc(h, func(op porcupine.Operation) bool {
 		return op.Input == read.Output

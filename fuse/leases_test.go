@@ -17,8 +17,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// waitCached waits until the kernel answers stat(2) without a request. With ShortTTL, that requires
-// a cache lease.
+// waitCached waits until the kernel answers stat(2) of name from its cache. With ShortTTL, the
+// kernel does that only once the daemon holds a cache lease on the file.
 func (m *supervisedMount) waitCached(name string) {
 	m.Helper()
 	before := -1
@@ -40,8 +40,9 @@ func (m *supervisedMount) waitUntil(name string, is func(os.FileInfo) bool) {
 	})
 }
 
-// waitGone waits until a name disappears. It requests no attributes, which would reveal the change
-// by themselves.
+// waitGone waits until the kernel's cached entry for name is invalidated. It uses
+// AT_STATX_DONT_SYNC, because fetching attributes from the daemon would reveal the removal even
+// without an invalidation.
 func (m *supervisedMount) waitGone(name string) {
 	m.Helper()
 	waitFor(m.T, name+" is gone", func() bool {
@@ -85,8 +86,9 @@ func TestInvalidations(t *testing.T) {
 		"directory stays": func(m *supervisedMount, dir, _ dfs.Path) {
 			d := m.reader("d")
 			ok(m.T, c.SetAttr(m.Context(), string(dir), client.Attributes{Mode: new(uint32(0o700))}))
-			// Avoid the path, whose lookup would restore the dentry. A later invalidation shows
-			// that this one was delivered.
+			// Use fstat, because a lookup by path would recreate a dentry that was wrongly dropped.
+			// The rename of "later" is a barrier: when its invalidation has arrived, so has the
+			// directory's.
 			waitFor(m.T, "fstat shows the change", func() bool {
 				info, err := d.Stat()
 				return err == nil && info.Mode().Perm() == 0o700
@@ -143,8 +145,8 @@ func (w *proxy) to(t *testing.T, address string) string {
 	return l.Addr().String()
 }
 
-// TestPartitioned checks that a partitioned mount opens no old version, soon stops reporting old
-// attributes, and recovers afterwards.
+// TestPartitioned checks that a mount that is cut off from the master fails open and stat instead
+// of serving stale data, and that it works again after the partition heals.
 func TestPartitioned(t *testing.T) {
 	c, masters := clusterOf(t, 1, 1)
 	var w proxy
@@ -166,8 +168,9 @@ func TestPartitioned(t *testing.T) {
 	checkContent(t, m.at("f"), "longer")
 }
 
-// TestNoLongTimeout checks that the kernel gets the default timeout unless a lease covers exactly
-// what it is given.
+// TestNoLongTimeout checks that the kernel gets only the default, short cache timeout for files
+// whose attributes no cache lease protects: dirty files, hard-linked files, and all files of a
+// client without a metadata cache.
 func TestNoLongTimeout(t *testing.T) {
 	all, masters := clusterOf(t, 1, 1)
 	f, root := unmounted(t, all[0]), fuse.InHeader{NodeId: rootNode}

@@ -42,7 +42,7 @@ func TestHardLinksOfTwoMounts(t *testing.T) {
 	open, err := os.OpenFile(a("x"), os.O_RDWR|os.O_APPEND, 0)
 	ok(t, err)
 	defer open.Close()
-	ok(t, os.Remove(a("x"))) // the primary link; the handle stays valid
+	ok(t, os.Remove(a("x"))) // Remove the name that the file was created with. The handle must stay valid.
 	if _, err := open.WriteString(" and third"); err != nil {
 		t.Error(err)
 	}
@@ -80,7 +80,7 @@ func TestWritersOfLinks(t *testing.T) {
 			first, other := name+" first", name+" other"
 			writeFile(t, filepath.Join(two, other), "old")
 			ok(t, os.Link(filepath.Join(two, other), filepath.Join(two, first)))
-			// The first mount has seen no other link.
+			// Open the file before the first mount has looked up its other link.
 			f, err := os.OpenFile(filepath.Join(one, first), os.O_WRONLY, 0)
 			ok(t, err)
 			if name == "removed elsewhere" {

@@ -148,7 +148,7 @@ func TestByteRangeLocks(t *testing.T) {
 }
 
 // TestUncontendedLocksAreLocal checks that only a mount's first lock of a file needs an RPC, and
-// that another mount can still acquire it.
+// that another mount can still lock the file afterwards.
 func TestUncontendedLocksAreLocal(t *testing.T) {
 	c, a, b := twoMounts(t)
 	one, two := openFile(t, a), openFile(t, a)
@@ -173,7 +173,8 @@ func TestUncontendedLocksAreLocal(t *testing.T) {
 	other := openFile(t, b)
 	_, err := one.WriteAt([]byte("1"), 0) // not flushed
 	ok(t, err)
-	ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB)) // the first mount returns its delegation
+	// This makes the first mount give up its right to grant the file's locks locally.
+	ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB))
 	text := make([]byte, 5)
 	if n, _ := other.ReadAt(text, 0); string(text[:n]) != "1" {
 		t.Errorf("the new lock holder reads %q", text[:n])
@@ -193,7 +194,8 @@ func TestLocksOfUnlinkedFiles(t *testing.T) {
 	ok(t, unix.Flock(int(two.Fd()), unix.LOCK_EX|unix.LOCK_NB))
 }
 
-// lockHelper makes the test binary wait for a lock on the named file and print its progress.
+// lockHelper is the environment variable that turns the test binary into a helper process. The
+// helper waits for a lock on the file that the variable names, and prints its progress.
 const lockHelper = "FOREBAY_TEST_LOCKS"
 
 func init() {
@@ -236,7 +238,7 @@ func TestKilledWhileWaiting(t *testing.T) {
 		if got := readLine(); got != "waits" {
 			t.Fatalf("it holds %q", got)
 		}
-		time.Sleep(100 * time.Millisecond) // there is no way to observe that it is waiting
+		time.Sleep(100 * time.Millisecond) // Give the helper time to block in fcntl.
 		ok(t, waits.Process.Kill())
 		ended := make(chan error, 1)
 		go func() { ended <- waits.Wait() }()
@@ -257,8 +259,8 @@ func TestKilledWhileWaiting(t *testing.T) {
 	ok(t, setLock(f, unix.F_SETLKW, unix.F_WRLCK, 0, 0))
 }
 
-// TestDeadlock checks that the request that completes a cycle gets EDEADLK, and that the other one
-// then succeeds.
+// TestDeadlock checks that when two lock owners wait for each other, the later request gets EDEADLK
+// and the earlier one then succeeds.
 func TestDeadlock(t *testing.T) {
 	_, a, _ := twoMounts(t)
 	one, two := openFile(t, a), openFile(t, a)
@@ -345,13 +347,14 @@ func TestLostLocks(t *testing.T) {
 	h.ahead.Store(int64(time.Minute))
 	_, err = locked.WriteAt([]byte("new"), 0)
 	wantErr(t, "write under a lost lock", err, unix.EIO)
-	h.ahead.Store(0) // context deadlines use the real clock
+	h.ahead.Store(0) // Reset the clock, because context deadlines are compared with real time.
 	wantErr(t, "fsync", locked.Sync(), unix.EIO)
 	wantErr(t, "lock", unix.Flock(int(locked.Fd()), unix.LOCK_EX), unix.EIO)
 	_, err = other.WriteAt([]byte("new"), 0)
 	wantErr(t, "write without a lock", err, nil)
 	wantErr(t, "close", locked.Close(), unix.EIO)
-	for end := time.Now().Add(10 * time.Second); ; { // RELEASE is asynchronous
+	// Retry, because the kernel sends RELEASE after close has returned.
+	for end := time.Now().Add(10 * time.Second); ; {
 		again := openFile(t, path)
 		text := make([]byte, 5)
 		n, _ := again.ReadAt(text, 0)
@@ -393,15 +396,16 @@ func TestReadsUnderLostLocks(t *testing.T) {
 	wantErr(t, "read under a lost lock", err, unix.EIO)
 }
 
-// TestWhenLocksEnd checks that fcntl locks end when the process closes any descriptor of the file,
-// and that flock and OFD locks end with the last descriptor of their description.
+// TestWhenLocksEnd checks that fcntl locks are released when the process closes any descriptor of
+// the file, and that flock and OFD locks are released only when the last duplicate of the locking
+// descriptor is closed.
 func TestWhenLocksEnd(t *testing.T) {
 	_, a, b := twoMounts(t)
 	other := openFile(t, b)
 	free := func(what string, want bool) {
 		t.Helper()
 		end := time.Now().Add(5 * time.Second)
-		for { // RELEASE is asynchronous
+		for { // Retry, because the kernel sends RELEASE after close has returned.
 			err := errors.Join(unix.Flock(int(other.Fd()), unix.LOCK_EX|unix.LOCK_NB),
 				setLock(other, unix.F_SETLK, unix.F_WRLCK, 0, 0))
 			ok(t, unix.Flock(int(other.Fd()), unix.LOCK_UN), setLock(other, unix.F_SETLK, unix.F_UNLCK, 0, 0))
@@ -454,7 +458,8 @@ func TestWhenLocksEnd(t *testing.T) {
 	free("fcntl of a reader, closed", true)
 }
 
-// TestLocalLocks checks that LocalLocks excludes processes of the same mount without any RPC.
+// TestLocalLocks checks that with LocalLocks, a lock excludes other users of the same mount but not
+// of other mounts, and needs no RPC.
 func TestLocalLocks(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	a, b := filepath.Join(mount(t, c[0], Options{LocalLocks: true}), "f"), filepath.Join(mount(t, c[1], Options{}), "f")
@@ -505,7 +510,8 @@ func TestUnflushedUnderLostLocks(t *testing.T) {
 				_, err = other.WriteAt([]byte("two"), 0)
 				ok(t, err, other.Close())
 				if err := reader.Sync(); err != nil || test.unlocks {
-					// Otherwise the copy may already be quarantined.
+					// If the writer still held its lock, the mount may have set the changes aside
+					// already. Then fsync has nothing to flush and succeeds.
 					wantErr(t, "fsync through another descriptor", err, unix.EIO)
 				}
 				wantErr(t, "the writer's next lock", unix.Flock(int(writer.Fd()), unix.LOCK_EX), unix.EIO)

@@ -25,13 +25,14 @@ type twin struct {
 	open  [][2]*os.File
 }
 
-// name returns one of a few names, so that operations collide.
+// name returns a random path from a small set, so that operations often hit the same file.
 func (w *twin) name() string {
 	dir := []string{"", "a", "b", "a/c"}[w.rnd.IntN(4)]
 	return filepath.Join(dir, string(rune('m'+w.rnd.IntN(6))))
 }
 
-// both runs do on both sides, requires the same errno, and reports whether it succeeded.
+// both runs do in the local directory and on the mount. It fails the test if the errnos differ, and
+// reports whether do succeeded.
 func (w *twin) both(what string, do func(root string, side int) error) bool {
 	w.t.Helper()
 	var no [2]syscall.Errno
@@ -250,7 +251,7 @@ func (w *twin) attribute(i int) {
 	}
 }
 
-// same checks that both sides return the same result.
+// same checks that ask returns the same result in the local directory and on the mount.
 func (w *twin) same(what, name string, ask func(path string) (string, error)) {
 	w.t.Helper()
 	var results [2]string

@@ -29,9 +29,11 @@ import (
 // fileSystem is implemented by each profile.
 type fileSystem interface {
 	fuse.RawFileSystem
-	// Restore rebuilds a crashed daemon's state. finish must run once requests are being served.
+	// Restore rebuilds the state of a crashed daemon from its recovery records. The caller must
+	// call finish after it has started to serve requests.
 	Restore(records *recovery.Records, backingFiles map[int32]*os.File) (finish func(), err error)
-	// Start runs background work until done is closed. It returns why passthrough is unavailable.
+	// Start starts background work, which runs until done is closed. It returns nil if passthrough
+	// is available, or else the reason why it is not.
 	Start(done <-chan struct{}) error
 	// StartLeases lets the kernel cache metadata under cache leases. It requires a supervisor.
 	StartLeases(done <-chan struct{}, resumed bool)
@@ -58,7 +60,8 @@ type Mounted struct {
 // with its working directory there. Such a thread blocks where the Go runtime cannot preempt it,
 // and the next garbage collection deadlocks the mount.
 func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
-	// Validate everything first. A mount without a daemon blocks every process that touches it.
+	// Validate everything before mounting. If this function failed afterwards, every process that
+	// accessed the unserved mount would block.
 	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err
@@ -73,7 +76,9 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 	if !o.Supervisor.Resuming() {
 		err = m.mount()
 	} else if err = m.resume(); err != nil {
-		o.Supervisor.DropDevice() // the next daemon would fail in the same way
+		// Make the supervisor give up the connection, or the next daemon would fail to resume it
+		// too.
+		o.Supervisor.DropDevice()
 		err = dfs.Errorf(dfs.Unavailable, "resume", m.point, "%v: the FUSE mount must be recreated", err)
 	}
 	if err != nil {
@@ -106,8 +111,9 @@ func newMounted(c *client.Client, o Options) *Mounted {
 	return m
 }
 
-// newRecoveryState opens the recovery state, if there is one, and binds it to c's cluster. Nodes
-// and staging files must never be used with a cluster that has replaced theirs.
+// newRecoveryState opens the recovery state, if there is one. It records the ID of c's cluster
+// there, or checks c against the ID that an earlier daemon recorded. The saved nodes and staging
+// files are valid only for that cluster, not for a reformatted one at the same address.
 func newRecoveryState(c *client.Client, o Options) *recovery.State {
 	memory := o.recoveryMemory
 	if o.Supervisor != nil {
@@ -155,8 +161,9 @@ func (m *Mounted) mount() (err error) {
 	if o.Supervisor == nil {
 		return nil
 	}
-	// This must follow this process's last access to its own mount. While the supervisor holds the
-	// connection, a thread that waits for a reply cannot even be killed.
+	// Give the connection to the supervisor only after this process's last access to its own mount.
+	// If the daemon crashed during such an access, the supervisor would keep the connection open,
+	// and the thread that waits for the reply could never exit.
 	if err := m.handOverDevice(); err != nil {
 		o.Log.Warn("if the FUSE daemon dies, applications must reopen their files", "reason", err)
 		return nil
@@ -166,15 +173,16 @@ func (m *Mounted) mount() (err error) {
 }
 
 func (m *Mounted) handOverDevice() error {
-	if !m.conn.Supports(fuse.CAP_HAS_RESEND) { // requests in flight would block forever
+	if !m.conn.Supports(fuse.CAP_HAS_RESEND) {
+		// Without resending, the requests in flight during a crash would block forever.
 		return errors.New("resuming a mount requires Linux 6.9")
 	}
 	m.conn.SaveInit(m.state)
 	return m.options.Supervisor.HoldDevice(m.conn.Device())
 }
 
-// resume continues the mount that the supervisor holds. It must not access the mount point, where
-// it would wait for itself.
+// resume takes over the FUSE connection that the supervisor kept open after the previous daemon
+// died. It must not access the mount point, because no process is serving requests yet.
 func (m *Mounted) resume() error {
 	link := m.options.Supervisor
 	records, err := m.state.Recover()
@@ -209,7 +217,8 @@ func (m *Mounted) serve() error {
 // Passthrough returns nil if passthrough is enabled, or else the reason why it is not.
 func (m *Mounted) Passthrough() error { return m.passthroughErr }
 
-// lockReleaseTimeout bounds the release of locks after an unmount. They would also expire.
+// lockReleaseTimeout limits how long Wait tries to release file locks after an unmount. Locks that
+// are not released expire on their own.
 const lockReleaseTimeout = 5 * time.Second
 
 // Wait blocks until the file system is unmounted, by Unmount or externally, and releases its locks.
@@ -229,7 +238,8 @@ var unmountBackoff = flow.Backoff{Base: 5 * time.Millisecond}
 // discards unflushed data, and can then be called again.
 func (m *Mounted) Unmount() error {
 	select {
-	case <-m.conn.Disconnected(): // anything mounted there now belongs to another process
+	case <-m.conn.Disconnected():
+		// Already unmounted. Anything now mounted at that path belongs to another process.
 		<-m.done
 		return nil
 	default:

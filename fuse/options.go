@@ -35,8 +35,9 @@ const (
 	DefaultPassthroughMinBytes = 4 << 20
 )
 
-// maxMetadataTTL ensures that accesses are reported often enough for policies. Lookups are the only
-// sign that a dataset mount's cached files are in use.
+// maxMetadataTTL is the upper limit of Options.MetadataTTL. A dataset mount learns that a file in
+// the page cache is still in use only when the kernel repeats its lookup. With a longer TTL,
+// caching policies would consider such a file unused.
 const maxMetadataTTL = access.Interval
 
 // Options configure a mount. The zero value selects the defaults.
@@ -72,7 +73,7 @@ type Options struct {
 	ttl               time.Duration
 	maxListedNodes    uint64
 	beforePassthrough func(*client.Client, *dfs.FileStatus, *fuseclient.VerifiedSet)
-	recoveryMemory    []byte // used without a supervisor
+	recoveryMemory    []byte // holds the recovery state in tests that have no supervisor
 }
 
 // withDefaults validates o and fills in the defaults.
@@ -81,7 +82,8 @@ func (o Options) withDefaults() (Options, error) {
 	case General:
 		o.ttl, o.maxListedNodes = cmp.Or(o.ttl, time.Second), cmp.Or(o.maxListedNodes, 1<<15)
 	case Dataset:
-		// Listings create more nodes, because only files with nodes take part in batched lookups.
+		// The node limit is higher than in the general profile, because the daemon can batch the
+		// block lookups only of files that have a node.
 		o.ttl, o.maxListedNodes = cmp.Or(o.ttl, o.MetadataTTL, time.Minute), cmp.Or(o.maxListedNodes, 1<<18)
 		o.ReadOnly, o.LocalLocks = true, true
 	default:
@@ -108,8 +110,10 @@ func (o Options) kernelOptions() fuse.MountOptions {
 		FsName: "forebay:" + string(o.Root), Name: "forebay", AllowOther: o.AllowOther, DirectMount: os.Geteuid() == 0,
 		Options:  []string{"default_permissions"}, // the kernel checks permissions without a request
 		MaxWrite: server.MaxTransferBytes, MaxReadAhead: server.MaxTransferBytes,
-		MaxBackground: 64,   // concurrent asynchronous requests, mostly readahead
-		DisableSplice: true, // replies are already in memory, and the largest do not fit into a pipe
+		MaxBackground: 64, // concurrent asynchronous requests, mostly readahead
+		// Splicing does not help: replies are already in memory, and the largest do not fit into a
+		// pipe.
+		DisableSplice: true,
 		EnableLocks:   !o.LocalLocks,
 		EnableAcl:     o.ACL,
 		// DIRECT_IO_ALLOW_MMAP lets writers of passthrough files map them. HANDLE_KILLPRIV_V2 saves

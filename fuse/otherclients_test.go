@@ -101,8 +101,9 @@ func TestRemovedByOthers(t *testing.T) {
 	}
 }
 
-// TestMovedFiles checks that a file that a policy has archived stays readable at its path, after a
-// rename, and through a handle that was already open.
+// TestMovedFiles checks that a file stays readable after a tiering policy has moved it to another
+// under store and left a symlink behind. It reads through a handle that was already open, at the
+// original path, and after a rename.
 func TestMovedFiles(t *testing.T) {
 	c := cluster(t)
 	point := mount(t, c, Options{})

@@ -33,7 +33,8 @@ func alwaysPassthrough(o Options) Options {
 	return o
 }
 
-// verifyWhole reads a file until all of it is verified, or gives up.
+// verifyWhole reads a file so that the client verifies all of its checksums, which passthrough
+// requires. It gives up after ten attempts.
 func verifyWhole(c *client.Client, s *dfs.FileStatus, checks *fuseclient.VerifiedSet) {
 	for i := 0; i < 10 && checks != nil; i++ {
 		if _, _, whole := checks.Whole(); whole {
@@ -71,7 +72,8 @@ func (l *passthroughTest) write(name, pattern string) (data []byte, reader *os.F
 	l.Helper()
 	data = bytes.Repeat([]byte(pattern), 3<<20/len(pattern))
 	ok(l.T, os.WriteFile(filepath.Join(l.here, name), data, 0o644))
-	waitFor(l.T, name+" uses passthrough", func() bool { // the worker may be busy with the file
+	// Retry, because passthrough is refused while the worker is still using the file.
+	waitFor(l.T, name+" uses passthrough", func() bool {
 		reader = l.open(name, os.O_RDONLY)
 		if l.usesPassthrough(name) {
 			return true
@@ -252,8 +254,8 @@ func writtenByMap(l *passthroughTest) {
 	})
 }
 
-// mappedAndClosed checks that a mapping without descriptors keeps the backing file intact and up to
-// date.
+// mappedAndClosed checks that a backing file is not released, and still shows new writes, while it
+// is mmapped after all its descriptors were closed.
 func mappedAndClosed(l *passthroughTest) {
 	want, reader := l.write("library", "0123456789abcdef")
 	mapped, err := unix.Mmap(int(reader.Fd()), 0, len(want), unix.PROT_READ, unix.MAP_SHARED)
@@ -394,7 +396,8 @@ func noLeakedDescriptors(l *passthroughTest) {
 		}
 		return n
 	}
-	_, reader := l.write("once", "0123456789abcdef") // the worker keeps its own files open
+	// Warm up first, so that descriptors that the worker keeps open are not counted as leaks.
+	_, reader := l.write("once", "0123456789abcdef")
 	ok(l.T, reader.Close())
 	l.waitReleased("once")
 	before := open()
@@ -412,8 +415,8 @@ func noLeakedDescriptors(l *passthroughTest) {
 	}
 }
 
-// reopenedThroughProc checks that /proc/self/fd opens the old version, not the file now at the
-// path.
+// reopenedThroughProc checks that reopening a descriptor through /proc/self/fd reads the version
+// that the descriptor has open, even after another mount has overwritten the file.
 func reopenedThroughProc(l *passthroughTest) {
 	want, reader := l.write("number", "0123456789abcdef")
 	ok(l.T, os.WriteFile(l.there+"/number", []byte("another"), 0))
@@ -556,7 +559,8 @@ func (l *passthroughTest) mapped(f *os.File, length int) []byte {
 	return m
 }
 
-// lockOnce locks and unlocks a file, after which its node is never superseded.
+// lockOnce locks and unlocks a file. Once a file has been locked, the mount writes newer versions
+// into its existing backing file instead of creating a new node for them.
 func lockOnce(l *passthroughTest, reader *os.File) {
 	ok(l.T, unix.Flock(int(reader.Fd()), unix.LOCK_SH), unix.Flock(int(reader.Fd()), unix.LOCK_UN))
 }
@@ -607,8 +611,9 @@ func TestPassthroughAppendsMerge(t *testing.T) {
 	}
 }
 
-// supersededWithoutLookup checks a node that fstat marks as superseded, and whose backing file is
-// released before the next lookup.
+// supersededWithoutLookup checks that a file stays usable after this sequence: another mount
+// overwrites it, fstat notices the new version, and the old version's backing file is released
+// before the kernel looks the name up again.
 func supersededWithoutLookup(l *passthroughTest) {
 	_, reader := l.write("former", "0123456789abcdef")
 	n := l.node("former")
@@ -666,7 +671,8 @@ func readWithoutSpace(l *passthroughTest) {
 	l.checkFile(l.here+"/read", newer)
 }
 
-// forgottenDuringFlush checks that FORGET of locked files does not block other requests.
+// forgottenDuringFlush checks that the mount keeps serving requests while the kernel sends FORGET
+// for files whose mutex is held, as it is during a flush.
 func forgottenDuringFlush(l *passthroughTest) {
 	ok(l.T, os.WriteFile(l.here+"/other", []byte("x"), 0o644))
 	var busy []*inode.Node
@@ -686,7 +692,8 @@ func forgottenDuringFlush(l *passthroughTest) {
 		if no := l.f.Kernel.DropEntry(rootNode, fmt.Sprint("busy", i)); !no.Ok() {
 			l.Error(no)
 		}
-		// Otherwise the kernel batches the FORGETs, which blocks only one reader.
+		// Pause so that the kernel sends each FORGET separately. A single batch could block only
+		// one of the goroutines that read requests.
 		time.Sleep(20 * time.Millisecond)
 	}
 	done := make(chan error, 1)

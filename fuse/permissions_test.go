@@ -18,8 +18,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestPermissionsFollowPOSIX checks that permissions apply at open, and along the path that the
-// caller walked.
+// TestPermissionsFollowPOSIX checks that a file's permissions are enforced at open and not on later
+// I/O, and that search permission is needed only on the directories that the caller's path
+// traverses.
 func TestPermissionsFollowPOSIX(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("switching users requires root")
@@ -65,8 +66,8 @@ func TestPermissionsFollowPOSIX(t *testing.T) {
 	}
 }
 
-// TestMountOfAnOrdinaryUser checks that the owner's descriptors survive a chmod, and that an
-// unprivileged mount gains no other access.
+// TestMountOfAnOrdinaryUser checks a mount by a user other than root. The user can still write
+// through an open descriptor after chmod 0, but cannot access other users' private files.
 func TestMountOfAnOrdinaryUser(t *testing.T) {
 	root := cluster(t)
 	ann := root.As(dfs.Identity{User: "ann", Groups: []string{"ann"}})
@@ -102,8 +103,8 @@ func TestMountOfAnOrdinaryUser(t *testing.T) {
 	}
 }
 
-// TestDirectoryTimes checks that every change of a directory's entries advances its times, at once
-// on the same mount and to the same values on another.
+// TestDirectoryTimes checks that adding, removing or renaming an entry updates the directory's
+// mtime and ctime. The same mount must see the new times at once, and another mount eventually.
 func TestDirectoryTimes(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	a, b := mount(t, c[0], Options{})+"/d", mount(t, c[1], Options{ttl: 10 * time.Millisecond})+"/d"
@@ -166,7 +167,7 @@ func TestTimesAreClamped(t *testing.T) {
 	}
 }
 
-// runUnprivileged runs a shell command as the overflow user.
+// runUnprivileged runs a shell command as the unprivileged user with ID overflowID.
 func runUnprivileged(t *testing.T, dir, line string) (string, error) {
 	t.Helper()
 	cmd := shellIn(t.Context(), dir, line)

@@ -95,8 +95,8 @@ func TestCallingProgram(t *testing.T) {
 	}
 }
 
-// testUsers are the credentials of the helper processes. Root has two, to test interactions between
-// processes.
+// testUsers are the credentials of the helper processes. Both "root" and "second" run as root, so
+// that tests can check interactions between two processes.
 var testUsers = map[string]*syscall.Credential{
 	"root": {}, "second": {}, "ann": {Uid: 65533, Gid: 65533}, "bob": {Uid: 65532, Gid: 65532, Groups: []uint32{65533}},
 }
@@ -152,7 +152,7 @@ func (s *side) call(who, line string) string {
 	return result
 }
 
-// step is one line of a table.
+// step is one system call of a test script in testdata/posix, with its expected result.
 type step struct {
 	at        string // file name and line number
 	who, call string
@@ -166,7 +166,7 @@ type group struct {
 	steps []step
 }
 
-// parse reads a table:
+// parse reads a test script, whose lines have these forms:
 //
 //	case NAME                    begins a case
 //	skip REASON                  skips the case on the mount
@@ -220,7 +220,7 @@ func parse(t *testing.T, file string) (groups []group) {
 
 var long = regexp.MustCompile(`\{(name|path|deep|byte):(\d+)\}`)
 
-// expand expands one placeholder.
+// expand expands a placeholder such as {name:255}. See parse.
 func expand(what string) string {
 	parts := long.FindStringSubmatch(what)
 	n, _ := strconv.Atoi(parts[2])
@@ -269,7 +269,7 @@ func (g *group) both(t *testing.T, dir string, native, mounted *side) {
 	}
 }
 
-// newSide makes dir accessible to all users and returns a side for it.
+// newSide makes dir accessible to all users and returns it as a file system under test.
 func newSide(t *testing.T, name, dir string) *side {
 	ok(t, os.Chmod(filepath.Dir(dir), 0o755))
 	if err := os.Chmod(dir, 0o755); !errors.Is(err, syscall.EROFS) {

@@ -19,12 +19,12 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// caller makes the system calls that the tables name, and formats their results. See parse for the
-// syntax.
+// caller makes the system calls of the test scripts in testdata/posix, and formats their results.
+// See parse for the syntax.
 type caller struct {
-	files    map[string]int                // descriptors, by their name in the table
-	noted    map[string]unix.Statx_t       // saved by `note`
-	programs []*exec.Cmd                   // started by `run`
+	files    map[string]int                // open descriptors, by the name that the script gave them
+	noted    map[string]unix.Statx_t       // statuses saved by the script's `note` call
+	programs []*exec.Cmd                   // processes started by the script's `run` call
 	calls    map[string]func(callArgs) any // each returns an error or a result
 	kept     keptMap
 }
@@ -168,7 +168,8 @@ func (c *caller) fd(w callArgs, i int) int {
 	return 9999
 }
 
-// opened saves a descriptor under the given name, or closes it if there is none.
+// opened handles the result of open(2). It saves fd under the name letter, or closes fd if letter
+// is empty.
 func (c *caller) opened(fd int, err error, letter string) any {
 	switch {
 	case err != nil:
@@ -182,7 +183,8 @@ func (c *caller) opened(fd int, err error, letter string) any {
 
 func (c *caller) namespaceCalls() map[string]func(callArgs) any {
 	return map[string]func(callArgs) any{
-		"open": func(w callArgs) any { // PATH FLAGS [MODE [LETTER]]
+		// Arguments: PATH FLAGS [MODE [NAME]]. Later calls refer to the descriptor by NAME.
+		"open": func(w callArgs) any {
 			fd, err := unix.Open(w.path(0), w.number(1), w.mode(2))
 			return c.opened(fd, err, w.at(3))
 		},
@@ -198,10 +200,10 @@ func (c *caller) namespaceCalls() map[string]func(callArgs) any {
 		"symlink": func(w callArgs) any { return either(nil, unix.Symlink(w.path(0), w.path(1))) },
 		"unlink":  func(w callArgs) any { return either(nil, unix.Unlink(w.path(0))) },
 		"rmdir":   func(w callArgs) any { return either(nil, unix.Rmdir(w.path(0))) },
-		"rename": func(w callArgs) any { // FROM TO [FLAGS]
+		"rename": func(w callArgs) any { // Arguments: FROM TO [FLAGS].
 			return either(nil, unix.Renameat2(unix.AT_FDCWD, w.path(0), unix.AT_FDCWD, w.path(1), uint(w.number(2))))
 		},
-		"publish": func(w callArgs) any { // LETTER PATH: links an unlinked file
+		"publish": func(w callArgs) any { // Arguments: FD PATH. Links an open file that has no name at PATH.
 			var s unix.Stat_t
 			if unix.Fstat(c.fd(w, 0), &s) == nil && s.Nlink > 0 {
 				return "it has a name"
@@ -214,7 +216,7 @@ func (c *caller) namespaceCalls() map[string]func(callArgs) any {
 			n, err := unix.Readlink(w.path(0), target)
 			return either(string(target[:max(n, 0)]), err)
 		},
-		"ls": func(w callArgs) any { // PATH: the sorted names
+		"ls": func(w callArgs) any { // Arguments: PATH. Returns the sorted names.
 			entries, err := os.ReadDir(w.path(0))
 			if err != nil {
 				return errnoOf(err)
@@ -228,7 +230,9 @@ func (c *caller) namespaceCalls() map[string]func(callArgs) any {
 		"chdir":  func(w callArgs) any { return either(nil, unix.Chdir(w.path(0))) },
 		"access": func(w callArgs) any { return either(nil, unix.Access(w.path(0), w.mode(1))) },
 		"umask":  func(w callArgs) any { unix.Umask(w.number(0)); return nil },
-		"statfs": func(w callArgs) any { // PATH: the maximum name length, and whether the counts are plausible
+		// Arguments: PATH. Returns the maximum name length, and whether the block and inode counts
+		// are plausible.
+		"statfs": func(w callArgs) any {
 			var s unix.Statfs_t
 			err := unix.Statfs(w.path(0), &s)
 			return either(
@@ -240,32 +244,32 @@ func (c *caller) namespaceCalls() map[string]func(callArgs) any {
 func (c *caller) contentCalls() map[string]func(callArgs) any {
 	return map[string]func(callArgs) any{
 		"write": func(w callArgs) any { return either(unix.Write(c.fd(w, 0), []byte(w.at(1)))) },
-		"pwrite": func(w callArgs) any { // LETTER TEXT OFFSET
+		"pwrite": func(w callArgs) any { // Arguments: FD TEXT OFFSET.
 			return either(unix.Pwrite(c.fd(w, 0), []byte(w.at(1)), int64(w.number(2))))
 		},
-		"pread": func(w callArgs) any { // LETTER LENGTH OFFSET: zeros are shown as dots
+		"pread": func(w callArgs) any { // Arguments: FD LENGTH OFFSET. Zero bytes are shown as dots.
 			text := make([]byte, w.number(1))
 			n, err := unix.Pread(c.fd(w, 0), text, int64(w.number(2)))
 			return either("'"+strings.ReplaceAll(string(text[:max(n, 0)]), "\x00", ".")+"'", err)
 		},
-		"read": func(w callArgs) any { // PATH: the whole content, zeros as dots
+		"read": func(w callArgs) any { // Arguments: PATH. Returns the whole content, with zero bytes as dots.
 			text, err := os.ReadFile(w.path(0))
 			if err != nil {
 				return errnoOf(err)
 			}
 			return "'" + strings.ReplaceAll(string(text), "\x00", ".") + "'"
 		},
-		"poke": func(w callArgs) any { // LETTER TEXT OFFSET: writes through a shared mapping
+		"poke": func(w callArgs) any { // Arguments: FD TEXT OFFSET. Writes through a shared mapping.
 			text, offset := w.at(1), w.number(2)
 			return c.mapped(w, offset+len(text), unix.PROT_READ|unix.PROT_WRITE, func(m []byte) any {
 				return copy(m[offset:], text)
 			})
 		},
-		"peek": func(w callArgs) any { // LETTER LENGTH OFFSET: reads through a shared mapping
+		"peek": func(w callArgs) any { // Arguments: FD LENGTH OFFSET. Reads through a shared mapping.
 			n, offset := w.number(1), w.number(2)
 			return c.mapped(w, offset+n, unix.PROT_READ, func(m []byte) any { return digest(m[offset:]) })
 		},
-		"digest": func(w callArgs) any { // PATH
+		"digest": func(w callArgs) any { // Arguments: PATH. Returns the file's length and checksum.
 			text, err := os.ReadFile(w.path(0))
 			if err != nil {
 				return errnoOf(err)
@@ -275,30 +279,31 @@ func (c *caller) contentCalls() map[string]func(callArgs) any {
 		"truncate":  func(w callArgs) any { return either(nil, unix.Truncate(w.path(0), int64(w.number(1)))) },
 		"ftruncate": func(w callArgs) any { return either(nil, unix.Ftruncate(c.fd(w, 0), int64(w.number(1)))) },
 		"fsync":     func(w callArgs) any { return either(nil, unix.Fsync(c.fd(w, 0))) },
-		"fallocate": func(w callArgs) any { // LETTER MODE OFFSET LENGTH
+		"fallocate": func(w callArgs) any { // Arguments: FD MODE OFFSET LENGTH.
 			return either(nil, unix.Fallocate(c.fd(w, 0), w.mode(1), int64(w.number(2)), int64(w.number(3))))
 		},
 		"lseek": func(w callArgs) any { return either(unix.Seek(c.fd(w, 0), int64(w.number(1)), w.number(2))) },
-		"copy": func(w callArgs) any { // FROM OFFSET TO OFFSET LENGTH
+		"copy": func(w callArgs) any { // Arguments: FROM_FD OFFSET TO_FD OFFSET LENGTH.
 			from, to := int64(w.number(1)), int64(w.number(3))
 			return either(unix.CopyFileRange(c.fd(w, 0), &from, c.fd(w, 2), &to, w.number(4), 0))
 		},
 		"keep": func(w callArgs) any { return c.kept.make(c.fd(w, 0)) },
-		"seen": func(w callArgs) any { // LENGTH OFFSET
+		// Arguments: LENGTH OFFSET. Reads from the mapping that "keep" created.
+		"seen": func(w callArgs) any {
 			m, err := c.kept.at(w.number(1), w.number(0), false)
 			return either(digest(m), err)
 		},
-		"put": func(w callArgs) any { // TEXT OFFSET
+		"put": func(w callArgs) any { // Arguments: TEXT OFFSET. Writes to the mapping that "keep" created.
 			m, err := c.kept.at(w.number(1), len(w.at(0)), true)
 			copy(m, w.at(0))
 			return either(nil, err)
 		},
 		"flock": func(w callArgs) any { return either(nil, unix.Flock(c.fd(w, 0), w.number(1))) },
-		"lock": func(w callArgs) any { // LETTER TYPE START LENGTH
+		"lock": func(w callArgs) any { // Arguments: FD TYPE START LENGTH.
 			l := unix.Flock_t{Type: int16(w.number(1)), Start: int64(w.number(2)), Len: int64(w.number(3))}
 			return either(nil, unix.FcntlFlock(uintptr(c.fd(w, 0)), unix.F_SETLK, &l))
 		},
-		"getlock": func(w callArgs) any { // LETTER TYPE START LENGTH: the conflicting lock
+		"getlock": func(w callArgs) any { // Arguments: FD TYPE START LENGTH. Returns the conflicting lock.
 			l := unix.Flock_t{Type: int16(w.number(1)), Start: int64(w.number(2)), Len: int64(w.number(3))}
 			err := unix.FcntlFlock(uintptr(c.fd(w, 0)), unix.F_GETLK, &l)
 			return either(
@@ -337,7 +342,8 @@ func (c *caller) attributeCalls() map[string]func(callArgs) any {
 		"chown":  func(w callArgs) any { return either(nil, unix.Chown(w.path(0), w.number(1), w.number(2))) },
 		"lchown": func(w callArgs) any { return either(nil, unix.Lchown(w.path(0), w.number(1), w.number(2))) },
 		"fchown": func(w callArgs) any { return either(nil, unix.Fchown(c.fd(w, 0), w.number(1), w.number(2))) },
-		"utimens": func(w callArgs) any { // PATH ATIME MTIME [nofollow]: seconds[.nanoseconds], now or omit
+		// Arguments: PATH ATIME MTIME [nofollow]. A time is seconds[.nanoseconds], "now" or "omit".
+		"utimens": func(w callArgs) any {
 			flags := 0
 			if w.at(3) != "" {
 				flags = unix.AT_SYMLINK_NOFOLLOW
@@ -345,10 +351,10 @@ func (c *caller) attributeCalls() map[string]func(callArgs) any {
 			return either(nil,
 				unix.UtimesNanoAt(unix.AT_FDCWD, w.path(0), []unix.Timespec{moment(w.at(1)), moment(w.at(2))}, flags))
 		},
-		"setxattr": func(w callArgs) any { // PATH NAME VALUE [FLAGS]
+		"setxattr": func(w callArgs) any { // Arguments: PATH NAME VALUE [FLAGS].
 			return either(nil, unix.Setxattr(w.path(0), w.at(1), []byte(w.path(2)), w.number(3)))
 		},
-		"getxattr": func(w callArgs) any { // PATH NAME [SIZE]
+		"getxattr": func(w callArgs) any { // Arguments: PATH NAME [BUFFER_SIZE].
 			value := make([]byte, max(w.number(2), 70_000*(1-min(len(w), 3)/3)))
 			n, err := unix.Getxattr(w.path(0), w.at(1), value)
 			return either("'"+string(value[:max(n, 0)])+"'", err)
@@ -360,14 +366,14 @@ func (c *caller) attributeCalls() map[string]func(callArgs) any {
 			slices.Sort(all)
 			return either("["+strings.Join(all, ",")+"]", err)
 		},
-		"setacl": func(w callArgs) any { // PATH access|default LIST
+		"setacl": func(w callArgs) any { // Arguments: PATH access|default ACL.
 			a, err := dfs.ParseACL(w.at(2))
 			if err == nil {
 				err = unix.Setxattr(w.path(0), "system.posix_acl_"+w.at(1), identity.NewNames().EncodeACL(a), 0)
 			}
 			return either(nil, err)
 		},
-		"getacl": func(w callArgs) any { // PATH access|default
+		"getacl": func(w callArgs) any { // Arguments: PATH access|default.
 			value := make([]byte, 1000)
 			n, err := unix.Getxattr(w.path(0), "system.posix_acl_"+w.at(1), value)
 			if err != nil {
@@ -395,12 +401,13 @@ func moment(word string) unix.Timespec {
 // helperCalls returns the calls that are not single system calls.
 func (c *caller) helperCalls() map[string]func(callArgs) any {
 	return map[string]func(callArgs) any{
-		"stat": func(w callArgs) any { return c.statFields(unix.AT_FDCWD, w.path(0), w[1:], 0) }, // PATH [FIELD...]
+		// Arguments: PATH [FIELD...].
+		"stat": func(w callArgs) any { return c.statFields(unix.AT_FDCWD, w.path(0), w[1:], 0) },
 		"lstat": func(w callArgs) any {
 			return c.statFields(unix.AT_FDCWD, w.path(0), w[1:], unix.AT_SYMLINK_NOFOLLOW)
 		},
 		"fstat": func(w callArgs) any { return c.statFields(c.fd(w, 0), "", w[1:], unix.AT_EMPTY_PATH) },
-		"note": func(w callArgs) any { // PATH...: for `moved`
+		"note": func(w callArgs) any { // Arguments: PATH... Saves the files' times for a later "moved" call.
 			for _, path := range w {
 				var s unix.Statx_t
 				if err := unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW,
@@ -411,7 +418,8 @@ func (c *caller) helperCalls() map[string]func(callArgs) any {
 			}
 			return tick()
 		},
-		"moved": func(w callArgs) any { // PATH: which times have advanced since `note`
+		// Arguments: PATH. Returns which of mtime and ctime have advanced since the "note" call.
+		"moved": func(w callArgs) any {
 			var s unix.Statx_t
 			err := unix.Statx(unix.AT_FDCWD, w.path(0), unix.AT_SYMLINK_NOFOLLOW, unix.STATX_BASIC_STATS, &s)
 			old, moved := c.noted[w.at(0)], ""
@@ -424,7 +432,7 @@ func (c *caller) helperCalls() map[string]func(callArgs) any {
 			}
 			return either("times:"+moved, err)
 		},
-		"run": func(w callArgs) any { // PATH: runs a program until the case ends
+		"run": func(w callArgs) any { // Arguments: PATH. Runs that program until the test case ends.
 			program := exec.Command("./"+w.path(0), "60")
 			if err := program.Start(); err != nil {
 				return errnoOf(err)
@@ -432,7 +440,7 @@ func (c *caller) helperCalls() map[string]func(callArgs) any {
 			c.programs = append(c.programs, program)
 			return nil
 		},
-		"install": func(w callArgs) any { // PATH: copies /bin/sleep
+		"install": func(w callArgs) any { // Arguments: PATH. Copies /bin/sleep there.
 			text, err := os.ReadFile("/bin/sleep")
 			return either(nil, errors.Join(err, os.WriteFile(w.path(0), text, 0o755)))
 		},
@@ -451,7 +459,8 @@ func (c *caller) helperCalls() map[string]func(callArgs) any {
 			c.programs = nil
 			return nil
 		},
-		"bad": func(w callArgs) any { // CALL: passes an invalid address
+		// Arguments: SYSCALL. Makes that system call with an invalid path pointer.
+		"bad": func(w callArgs) any {
 			number := map[string]uintptr{
 				"stat": unix.SYS_STAT, "mkdir": unix.SYS_MKDIR, "unlink": unix.SYS_UNLINK,
 				"readlink": unix.SYS_READLINK,
@@ -503,7 +512,8 @@ func (c *caller) statFields(dir int, path string, fields []string, flags int) an
 			"length": func() string { return unlessDir(&s, s.Size) }, "links": func() string {
 				return unlessDir(&s, uint64(s.Nlink))
 			},
-			"dated": func() string { return fmt.Sprint(s.Mtime.Sec < 1000) }, // set by utimens
+			// True if utimens set the mtime, since the tests pass it only small values.
+			"dated": func() string { return fmt.Sprint(s.Mtime.Sec < 1000) },
 			"rdev":  func() string { return fmt.Sprint(s.Rdev_major, ":", s.Rdev_minor) },
 		}[field]())
 	}

@@ -77,7 +77,9 @@ func TestPosixRandom(t *testing.T) { randomCalls(t, Options{AllowOther: true}, r
 // TestPosixRandomPassthrough is like TestPosixRandom, with passthrough for every eligible file.
 func TestPosixRandomPassthrough(t *testing.T) {
 	calls := slices.DeleteFunc(slices.Clone(randomCallTemplates), func(call string) bool {
-		// The first three leave little to read. Flushing mapped writes changes the mtime.
+		// Leave out the calls that create empty files, which never use passthrough. Also leave out
+		// the mtime check, because the mount updates the mtime when it flushes writes made through
+		// mmap.
 		return strings.Contains(call, "TRUNC") || strings.Contains(call, "TMPFILE") || call == "truncate NAME 0" ||
 			strings.Contains(call, "dated")
 	})

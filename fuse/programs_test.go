@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestPrograms checks common access patterns of applications. elsewhere is the same directory on
-// another mount.
+// TestPrograms checks common access patterns of applications. Each case works in dir and verifies
+// the result in elsewhere, which is the same directory seen through a second mount.
 func TestPrograms(t *testing.T) {
 	c := cluster(t)
 	here, there := mount(t, c, Options{}), mount(t, c, Options{})

@@ -17,8 +17,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// TestRestored checks crashes at moments that a signal rarely hits. Each case begins with an open
-// file f that holds "unsent".
+// TestRestored simulates daemon crashes at exact points that killing a process would rarely hit.
+// Each case begins with an open file f that holds the unflushed text "unsent".
 func TestRestored(t *testing.T) {
 	c := cluster(t)
 	for name, test := range map[string]func(*testing.T, *testFS, *fuse.CreateOut){
@@ -69,7 +69,8 @@ func copyIsGone(t *testing.T, f *testFS, file *fuse.CreateOut) {
 	f.checkIdle(t)
 }
 
-// copyIsAnothers checks that a stale record cannot claim a staging file that has been reused.
+// copyIsAnothers checks that an outdated recovery record of a closed file cannot take back a
+// staging file that has since been reused for another file.
 func copyIsAnothers(t *testing.T, f *testFS, file *fuse.CreateOut) {
 	f.Files.OnSave = func(info content.Info, save func()) {
 		if info.Node.ID != file.NodeId {
@@ -110,7 +111,7 @@ func diedAfterFlush(t *testing.T, f *testFS, file *fuse.CreateOut) {
 	}
 }
 
-// nothingStays checks that no records remain after the kernel has forgotten all nodes.
+// nothingStays checks that no recovery records remain after the kernel has forgotten all nodes.
 func nothingStays(t *testing.T, f *testFS, file *fuse.CreateOut) {
 	root, dir := fuse.InHeader{NodeId: rootNode}, &fuse.EntryOut{}
 	wantStatus(t, fuse.OK, f.Mkdir(nil, &fuse.MkdirIn{InHeader: root, Mode: 0o755}, "d", dir), f.Rmdir(nil, &root, "d"))
@@ -125,8 +126,8 @@ func nothingStays(t *testing.T, f *testFS, file *fuse.CreateOut) {
 	}
 }
 
-// directoryIsForgotten checks that a file falls back to another link if the directory of its
-// preferred one was forgotten.
+// directoryIsForgotten checks that a hard-linked file can be flushed after a crash, even if the
+// kernel has forgotten the directory of its most recently used link.
 func directoryIsForgotten(t *testing.T, f *testFS, file *fuse.CreateOut) {
 	dir := &fuse.EntryOut{}
 	wantStatus(t, fuse.OK,
@@ -140,8 +141,8 @@ func directoryIsForgotten(t *testing.T, f *testFS, file *fuse.CreateOut) {
 	f.checkCluster(t, "f", "unsent")
 }
 
-// TestRestartKeepsCluster checks that a restarted daemon is bound to its predecessor's cluster, and
-// does not resume with a client of another one.
+// TestRestartKeepsCluster checks that a restarted daemon accepts only the cluster ID that the
+// previous daemon recorded, and refuses to resume the mount against a different cluster.
 func TestRestartKeepsCluster(t *testing.T) {
 	c := cluster(t)
 	f := isolated(t, c)

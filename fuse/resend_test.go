@@ -11,8 +11,8 @@ import (
 	"github.com/forebay/forebay/system/client"
 )
 
-// resendFixture is a directory that holds f, open for appending with "ab" unflushed, a closed file
-// g, a directory d and an O_TMPFILE file.
+// resendFixture is a mount with four files: f, which is open for appending and has "ab" unflushed;
+// g, which is closed; the directory d; and an unnamed O_TMPFILE file.
 type resendFixture struct {
 	*testFS
 	in            fuse.InHeader
@@ -36,7 +36,8 @@ func (s *resendFixture) ofFile() fuse.InHeader {
 	return fuse.InHeader{NodeId: s.file.NodeId, Unique: s.in.Unique}
 }
 
-// finish releases the kernel's handles and describes the directory in the cluster.
+// finish closes all handles and returns the directory's entries in the cluster, as "name" or
+// "name=content".
 func (s *resendFixture) finish(t *testing.T) string {
 	checkRecords(t, s.m)
 	for _, fh := range []uint64{s.file.Fh, s.tmpfile.Fh, s.out.Fh} {
@@ -111,8 +112,9 @@ var resendable = map[string]struct {
 	"removexattr": {"d f=ab g", func(s *resendFixture) fuse.Status { return s.RemoveXAttr(nil, &s.in, "user.old") }},
 }
 
-// TestResent checks that a resent request takes effect once, whether the crash came before it ran,
-// before its records were saved, or before the reply.
+// TestResent checks that a request that the kernel resends after a daemon crash takes effect
+// exactly once. The crash comes before the request is executed, before its recovery records are
+// saved, or before the reply is sent.
 func TestResent(t *testing.T) {
 	c := cluster(t)
 	for name, request := range resendable {
@@ -137,8 +139,9 @@ func TestResent(t *testing.T) {
 	}
 }
 
-// TestResentWithOtherClients checks that a resent request neither adopts nor removes files that
-// another client has created since the crash.
+// TestResentWithOtherClients checks requests that are resent after a crash, when another client has
+// created a file of the same name meanwhile. A resent unlink must not remove that file, and a
+// resent create must return EEXIST.
 func TestResentWithOtherClients(t *testing.T) {
 	s := newResendFixture(t, cluster(t))
 	memory := s.Recovery.Snapshot()

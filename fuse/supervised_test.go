@@ -29,9 +29,10 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// supervisorHelper makes the test binary act as a supervisor or its daemon. The test process cannot
-// be the supervisor: a new daemon closes its copies of the test's files, and would wait for the
-// mount that it has yet to serve.
+// supervisorHelper is the environment variable that makes the test binary act as a supervisor or
+// its daemon. The test process itself cannot be the supervisor. A daemon forked from it would close
+// inherited descriptors of files on the mount, and block on FLUSH requests that only that daemon
+// could serve.
 const supervisorHelper = "FOREBAY_TEST_SUPERVISOR"
 
 // daemonConfig configures the helper processes.
@@ -80,8 +81,8 @@ func supervise() (err error) {
 	return err
 }
 
-// serve mounts, prints its PID, or 0 if the kernel is too old, and then executes commands from
-// stdin.
+// serve runs the daemon. It mounts the file system, prints its PID (or 0 if the kernel is too old),
+// and then executes commands from stdin.
 func (p daemonConfig) serve(link *supervisor.Link) error {
 	c, err := client.New(client.Config{
 		Host: host.NewReal(), Masters: p.Masters, Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
@@ -154,7 +155,8 @@ type supervisedMount struct {
 	commands, replies *os.File
 }
 
-// mountSupervised mounts a directory of the test's own.
+// mountSupervised starts a supervisor and a daemon that mount a new directory, named after the
+// test.
 func mountSupervised(t *testing.T, c *client.Client, plan daemonConfig) *supervisedMount {
 	if testing.Short() {
 		t.Skip("slow: mounts through the kernel")
@@ -301,8 +303,8 @@ func directoriesSurvive(m *supervisedMount) {
 	ok(m.T, os.Remove(m.at("b/d")))
 }
 
-// locksEnd checks that a lock holder gets EIO and its writes are preserved, while a handle that had
-// unlocked is unaffected.
+// locksEnd checks that after a daemon crash, a handle that held a file lock gets EIO and its writes
+// are kept in the staging directory. A handle that had already unlocked is unaffected.
 func locksEnd(m *supervisedMount) {
 	t := m.T
 	writeFile(t, m.at("held"), "old")
@@ -324,8 +326,8 @@ func locksEnd(m *supervisedMount) {
 	m.checkCluster("free", "new")
 }
 
-// killedInNotify kills the daemon while one of its threads is blocked in an invalidation, so that
-// it cannot exit.
+// killedInNotify checks that the mount recovers if the killed daemon cannot exit, because one of
+// its threads is blocked in the kernel while invalidating a dentry.
 func killedInNotify(m *supervisedMount) {
 	writeFile(m.T, m.at("f"), "")
 	m.command("hang")
@@ -378,8 +380,9 @@ func versionsStay(m *supervisedMount) {
 	}
 }
 
-// passthroughSurvives kills the daemon between the steps of a backing file's life: open, adoption,
-// append, mapped write and overwrite.
+// passthroughSurvives checks that a passthrough file keeps its content when the daemon is killed
+// after an open, after an append, after a write through mmap, and while a newer version is being
+// copied into the backing file.
 func passthroughSurvives(m *supervisedMount) {
 	t, want := m.T, strings.Repeat("data", 1<<10)
 	writeFile(t, m.at("f"), want)
@@ -450,7 +453,8 @@ func killedAtWork(m *supervisedMount) {
 	m.checkRead(log, lines.String())
 }
 
-// killedInCopy kills a new daemon while the kernel copies large writes into its buffers.
+// killedInCopy checks that large writes succeed when the daemon is repeatedly killed just after it
+// starts, while the kernel is copying those writes into its buffers.
 func killedInCopy(m *supervisedMount) {
 	const deaths = 50
 	var programs sync.WaitGroup

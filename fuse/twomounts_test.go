@@ -204,7 +204,7 @@ func TestTreesOfTwoMounts(t *testing.T) {
 	c := cluster(t)
 	roots := []string{mount(t, c, Options{}), mount(t, c, Options{})}
 	rnd := rand.New(rand.NewPCG(1, 6))
-	tree := map[string]bool{} // true for directories
+	tree := map[string]bool{} // maps each existing path to whether it is a directory
 	name := func() string {
 		p := string(rune('a' + rnd.IntN(3)))
 		for range rnd.IntN(3) {
@@ -294,8 +294,8 @@ func walked(t *testing.T, root string) string {
 	return listed(tree)
 }
 
-// TestLongListing checks that a listing creates no nodes beyond its limit, and that all files
-// remain readable.
+// TestLongListing checks that listing a large directory adds at most maxListedNodes nodes to the
+// inode table, and that all files remain readable.
 func TestLongListing(t *testing.T) {
 	const files, limit = 40, 10
 	c := cluster(t)

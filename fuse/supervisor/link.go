@@ -20,8 +20,8 @@ type Link struct {
 	Device *os.File
 	// BackingFiles are the previous daemon's passthrough backing files, by ID.
 	BackingFiles map[int32]*os.File
-	// OnFailure, if set, is called when a message cannot be sent. The supervisor's files then no
-	// longer match the recovery state.
+	// OnFailure, if set, is called when a message to the supervisor cannot be sent. The descriptors
+	// that the supervisor holds then no longer match the recovery state.
 	OnFailure func()
 
 	socket *os.File
@@ -66,7 +66,8 @@ func inherit(keys []string) (l *Link, err error) {
 	return l, err
 }
 
-// Resuming reports whether there is a mount to resume. Applications are then waiting for it.
+// Resuming reports whether this daemon is taking over the mount of a crashed one. If so,
+// applications are blocked until it starts serving.
 func (l *Link) Resuming() bool { return l != nil && l.Device != nil }
 
 // HoldDevice passes the kernel connection to the supervisor.

@@ -20,10 +20,11 @@ import (
 )
 
 const (
-	// maxResumes bounds consecutive resumes. A request that crashes the daemon would be resent
-	// forever, so after this many the mount is recreated.
+	// maxResumes limits how often a mount is resumed after crashes in quick succession. A request
+	// that crashes the daemon would be resent forever, so after this many crashes the mount is
+	// recreated.
 	maxResumes = 5
-	// healthyUptime is how long a daemon must run for its death to count as a new failure.
+	// healthyUptime is how long a daemon must run before the count of consecutive crashes is reset.
 	healthyUptime = 10 * time.Second
 	// maxLogBytes is the size above which a background mount's log is truncated at startup.
 	maxLogBytes = 1 << 20
@@ -48,8 +49,9 @@ func (e ExitError) Error() string { return fmt.Sprintf("exit code %d", int(e)) }
 // daemon gets one SIGTERM and decides when to exit.
 //
 // If the first daemon fails before mounting, Run returns its error. Later failures are retried,
-// because the cluster may be down. A mount that cannot be resumed stays stale until it is replaced,
-// so that applications never write into the underlying directory.
+// because the cluster may be down. A mount that cannot be resumed is left in place, returning
+// errors, until a new mount replaces it. That keeps applications from writing into the underlying
+// directory.
 func Run(ctx context.Context, h host.Host, d Daemon) error {
 	runtime.LockOSThread() // Pdeathsig fires when the thread that started the child exits
 	defer runtime.UnlockOSThread()
@@ -69,7 +71,8 @@ func Run(ctx context.Context, h host.Host, d Daemon) error {
 			s.Reset()
 		}
 		if stuck && !s.CanResume() {
-			// This aborts the connection that the dead process still holds, even if it is in use.
+			// A forced unmount aborts the FUSE connection even if the mount is busy, which lets the
+			// stuck process exit.
 			_ = syscall.Unmount(d.MountPoint, syscall.MNT_FORCE)
 		}
 		if ctx.Err() == nil {
@@ -86,8 +89,8 @@ func Run(ctx context.Context, h host.Host, d Daemon) error {
 	}
 }
 
-// runOnce runs one daemon. It gets its own process group, so that terminal signals reach it only
-// through the supervisor.
+// runOnce runs one daemon until it exits. The daemon gets its own process group, so that it
+// receives terminal signals only through the supervisor.
 func (s *Supervisor) runOnce(ctx context.Context, d Daemon) error {
 	cmd := exec.CommandContext(ctx, d.Path, d.Args...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = d.Env, d.Stdout, d.Stderr

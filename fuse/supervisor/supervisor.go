@@ -23,15 +23,19 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// The daemon inherits, starting at firstFD, a socket to the supervisor, the shared memory and the
-// held files. keysVariable lists the keys of the held files. Each message on the socket is a key,
-// with a descriptor to hold or without one to drop the key.
+// These constants define the protocol between supervisor and daemon. The daemon inherits
+// descriptors starting at firstFD: a socket to the supervisor, the shared memory, and then the
+// files that the supervisor keeps open for it. Each such file has an integer key, and the
+// environment variable keysVariable lists the keys in order.
+//
+// Each message from the daemon is one key. If a descriptor is attached, the supervisor keeps it
+// under that key. Otherwise the supervisor closes the key's file.
 const (
 	keysVariable = "_FOREBAY_SUPERVISOR_KEYS"
 	firstFD      = 3
-	deviceKey    = 0 // the other keys are backing IDs
+	deviceKey    = 0 // the key of /dev/fuse; all other keys are the IDs of passthrough backing files
 	keyBytes     = 4
-	memoryBytes  = 1 << 30 // of address space; pages are allocated on use
+	memoryBytes  = 1 << 30 // the size of the shared memory, whose pages are allocated only when used
 )
 
 // Supervisor holds the files that must outlive a daemon. The zero value is ready to use. It is not
@@ -39,7 +43,7 @@ const (
 type Supervisor struct {
 	memory     *os.File
 	held       map[int32]*os.File
-	incomplete bool // a descriptor was lost in transit
+	incomplete bool // a descriptor that the daemon sent was not received, so the mount cannot be resumed
 }
 
 // CanResume reports whether the next daemon will resume an existing mount.
@@ -145,15 +149,18 @@ func waitForDeath(cmd *exec.Cmd) error {
 		case <-ticker.C:
 		}
 		stuck := isStuck(pid)
-		if stuck && wasStuck { // one check could catch a process that is about to exit
+		if stuck && wasStuck {
+			// Require two checks in a row, because a single one could catch a process that is about
+			// to exit.
 			return ErrStuck
 		}
 		wasStuck = stuck
 	}
 }
 
-// isStuck reports whether all remaining threads of a process have been killed and are in writev(2).
-// A thread that is still writing to a staging file uses another call, and must be waited for.
+// isStuck reports whether all remaining threads of a process have been killed and are blocked in
+// writev(2), which the daemon uses only for /dev/fuse. A thread in any other system call may still
+// be modifying a staging file, so the supervisor must wait for it.
 func isStuck(pid int) bool {
 	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", pid))
 	blocked := false

@@ -12,8 +12,10 @@ import (
 // advertisedAddress returns the address that other processes should dial. It never resolves host
 // names, which may resolve differently elsewhere.
 //
-// It uses advertise if set, adding the port of bound if necessary. Otherwise it uses the host of
-// listen. If that is a wildcard, it uses fromPeers or else the machine's name.
+// advertise and listen are the configured addresses, bound is the listener's actual address, and
+// fromPeers is this process's entry in master.peers. The result is advertise if that is set, and
+// otherwise the host of listen. If that host is a wildcard, the result is fromPeers, or else the
+// machine's name. A missing port is taken from bound.
 func advertisedAddress(advertise, listen, bound, fromPeers string) (string, error) {
 	_, port, _ := net.SplitHostPort(bound)
 	if _, _, err := net.SplitHostPort(advertise); err == nil {

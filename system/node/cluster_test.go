@@ -291,7 +291,9 @@ func TestThreeMasters(t *testing.T) {
 		defer cancel()
 		stopped <- c.masters[before].Stop(stop)
 	}()
-	longest := time.Duration(0) // The leader transfers leadership before it drains its streams.
+	// The leader hands over leadership before it waits for open streams, so no write should stall
+	// for long.
+	longest := time.Duration(0)
 	for i := 0; len(stopped) == 0; i++ {
 		begin := time.Now()
 		if err := cl.WriteFile(ctx, fmt.Sprintf("/meanwhile%d", i), []byte("y")); err != nil {

@@ -20,8 +20,9 @@ func (sandboxedHost) ReadFileAt(string, []byte, int64) (int, error) {
 	return 0, fs.ErrPermission
 }
 
-// TestPassedDescriptors checks that such a client does short-circuit reads of large and small files
-// through passed descriptors, and verifies their checksums.
+// TestPassedDescriptors checks that a client that cannot open the worker's cache files still does
+// short-circuit reads, using descriptors that the worker passes to it. It covers large and small
+// files, and checks that corruption is detected.
 func TestPassedDescriptors(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	c, owner := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
@@ -49,7 +50,8 @@ func TestPassedDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := make([]byte, len(small))
-	readSmall := func() bool { // batching starts only after many reads
+	// Retry, because the client uses the batched small-file path only after many reads.
+	readSmall := func() bool {
 		for range 500 {
 			if fuseclient.For(cl).ReadSmallFile(ctx, s, got, nil) {
 				return true

@@ -8,9 +8,9 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// minFreeBytes is the free space below which a master's disk counts as full. The journal
-// preallocates its segments and the inode store writes in the background, so writes can succeed
-// long after the disk is full.
+// minFreeBytes is the free space below which a master's disk counts as full. Free space is checked
+// directly because write errors come too late: the journal preallocates its segments, and the inode
+// store writes in the background.
 const minFreeBytes = 1 << 20
 
 // diskHealth returns a function that reports a full or failing disk of a master.

@@ -54,7 +54,8 @@ func (s site) must(err error) {
 }
 
 func (s site) stop(process stoppable) {
-	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond) // Open streams need no grace.
+	// Use a short timeout, to avoid waiting for clients' open streams.
+	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
 	_ = process.Stop(ctx)
 }
@@ -164,8 +165,9 @@ func (s site) brief() context.Context {
 	return ctx
 }
 
-// TestWipedMaster checks that a worker and a client that outlive their cluster exchange nothing
-// with its replacement, which uses the same inode IDs for other files.
+// TestWipedMaster erases the master's state and starts a new cluster at the same address. It checks
+// that a worker and a client of the old cluster exchange no data with the new one, which reuses the
+// same inode IDs for other files.
 func TestWipedMaster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -226,8 +228,9 @@ func TestWipedMaster(t *testing.T) {
 	}
 }
 
-// TestMasterRolledBack checks that a worker is refused by a master whose directories were replaced
-// by an older copy, and is admitted again when the right ones are back.
+// TestMasterRolledBack checks that a master whose directories were replaced by an older copy
+// refuses a worker that has seen newer state, and admits the worker once the newer directories are
+// restored.
 func TestMasterRolledBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -254,7 +257,7 @@ func TestMasterRolledBack(t *testing.T) {
 	s.wantContent(s.client(), "/a", "newer")
 }
 
-// TestWorkerDirectories checks that a worker ID and a tier directory each serve one live process.
+// TestWorkerDirectories checks that two workers cannot share a worker ID or a tier directory.
 func TestWorkerDirectories(t *testing.T) {
 	s := newSite(t, 1)
 	m, w, c := s.master(0), s.worker(0), s.client()
@@ -300,7 +303,9 @@ func TestStateIsPrivate(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			shared := path == s.path("w1") // it was not empty, so it keeps its mode
+			// Only w1 keeps its world-readable mode, because it was not empty when the worker
+			// started.
+			shared := path == s.path("w1")
 			if info, err := d.Info(); err == nil && (info.Mode().Perm()&0o077 != 0) != shared {
 				t.Errorf("%s has mode %v", path, info.Mode())
 			}
@@ -327,8 +332,9 @@ func TestInodeStoreOfAnotherCluster(t *testing.T) {
 	s.wantError(err, ids...)
 }
 
-// TestRestoreTwice checks that a worker keeps the files of a backup, and drops the versions that a
-// discarded generation wrote. Two restores within a minute allocate the same version numbers.
+// TestRestoreTwice restores the same backup twice. It checks that the worker keeps the blocks of
+// files in the backup, and drops those written after the first restore. That matters because two
+// restores within a minute reuse the same file version numbers.
 func TestRestoreTwice(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -377,8 +383,8 @@ func TestRestoreTwice(t *testing.T) {
 		discarded = append(discarded, status)
 	}
 
-	// An older copy of the worker's own record must not make it drop the current generation's
-	// blocks.
+	// Replacing the worker's cluster.id file with an older copy must not make the worker drop
+	// blocks written since the last restore.
 	s.stop(w)
 	s.must(os.WriteFile(s.path("w1/cluster.id"), firstRecord, 0o600))
 	w = s.worker(0)
@@ -388,7 +394,8 @@ func TestRestoreTwice(t *testing.T) {
 	s.wantContent(c, "/f", "more")
 }
 
-// baseVersion returns the number above which m's generation allocates versions.
+// baseVersion returns the lower bound of the file version numbers that m has allocated since its
+// last restore.
 func (m *Master) baseVersion(s site) uint32 {
 	answer, err := m.master.Identify(s.Context(), &proto.IdentifyRequest{})
 	s.must(err)
@@ -453,7 +460,8 @@ func TestAdvertise(t *testing.T) {
 
 	machine, err := os.Hostname()
 	s.must(err)
-	for _, row := range [][5]string{ // advertise, listen, bound, from peers, result
+	// The columns are the four arguments of advertisedAddress and the expected result.
+	for _, row := range [][5]string{
 		{"", "name:1", "10.0.0.1:1", "", "name:1"},
 		{"", "name:0", "10.0.0.1:7", "peer:2", "name:7"},
 		{"", "0.0.0.0:1", "[::]:1", "", machine + ":1"},
@@ -505,8 +513,8 @@ func TestFullDiskFailsReadiness(t *testing.T) {
 	}
 }
 
-// TestDeadWorkerOutlivesLeader checks that a new leader reports a worker that died under its
-// predecessor.
+// TestDeadWorkerOutlivesLeader checks that a restarted master still reports a worker as missing
+// that died before the restart.
 func TestDeadWorkerOutlivesLeader(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")

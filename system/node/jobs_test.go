@@ -162,7 +162,8 @@ func TestSyncJob(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(c.Dir, "under", "data")); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(filepath.Join(c.Dir, "under", "data"), 0o755); err != nil { // like an unmounted disk
+	if err := os.Mkdir(filepath.Join(c.Dir, "under", "data"), 0o755); err != nil {
+		// An empty source is what an unmounted disk looks like.
 		t.Fatal(err)
 	}
 	j := await(t, cl, submit(t, cl, spec).Id)
@@ -172,8 +173,8 @@ func TestSyncJob(t *testing.T) {
 	}
 }
 
-// TestFullTargetJob checks that a copy to a full under store fails early with a remedy, and
-// completes once there is space.
+// TestFullTargetJob checks that a copy job to a full under store fails with a message that says to
+// free space, and that resubmitting it succeeds once there is space.
 func TestFullTargetJob(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	small := filepath.Join(c.Dir, "small")
@@ -201,7 +202,8 @@ func TestFullTargetJob(t *testing.T) {
 	j = await(t, cl, submit(t, cl, spec).Id)
 	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != 50 || j.Counts.Unchanged < before-16 ||
 		j.Counts.Unchanged == 50 {
-		// Some copies were not marked as complete yet.
+		// The tolerance of 16 allows for files that the first job copied but had not yet marked as
+		// complete.
 		t.Errorf("with space the job ended as %v, after one that copied %d", j, before)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// TestLimitsOfMounts checks that max_requests and max_rate throttle an under store, with a burst of
-// one second.
+// TestLimitsOfMounts checks that the max_requests and max_rate mount options throttle an under
+// store, after an initial burst of one second's allowance.
 func TestLimitsOfMounts(t *testing.T) {
 	for _, c := range []struct {
 		options map[string]string

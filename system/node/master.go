@@ -70,8 +70,9 @@ func StartMaster(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 	return m, nil
 }
 
-// open opens the state before the HTTP server, so that probes never succeed for a master with
-// damaged state. After an error, the caller must call Stop.
+// open opens the master's journal and inode store, and only then starts the HTTP server, so that
+// health probes never succeed for a master with damaged state. After an error, the caller must call
+// Stop.
 func (m *Master) open(c *config.Master, peers []journal.Member, d drivers.Drivers, log *slog.Logger) error {
 	reg := metrics.New()
 	var err error
@@ -135,7 +136,9 @@ func (m *Master) Serving() bool { return m.master.Serving() }
 func (m *Master) Stop(ctx context.Context) error {
 	return m.stop.do(ctx, m.h, func() error {
 		m.http.close()
-		if m.master != nil { // Resign first, while clients can still be redirected.
+		if m.master != nil {
+			// Give up leadership before stopping the server, so that clients can be redirected to
+			// the new leader.
 			m.master.Resign(ctx)
 		}
 		stopServer(ctx, m.h, m.server)
@@ -156,7 +159,7 @@ func openMaster(
 		return nil, err
 	}
 	if strings.HasSuffix(advertised, ":0") {
-		advertised = "" // The journal advertises the port that it gets.
+		advertised = "" // The port is chosen at bind time, so let the journal advertise its actual address.
 	}
 	store, err := openInodeStore(h, c, log)
 	if err != nil {
@@ -195,9 +198,10 @@ func openInodeStore(h host.Host, c *config.Master, log *slog.Logger) (inodestore
 	})
 }
 
-// parsePeers returns the members with which to bootstrap, from entries of the form
-// "id=journal-address/client-address". Without peers, the master is the only member. A joining
-// master has none. The list is used only at the first start.
+// parsePeers returns the Raft members with which to bootstrap a new cluster. It parses
+// master.peers, whose entries have the form "id=journal-address/client-address". If there are no
+// entries, this master is the only member. For a master that joins an existing cluster, the result
+// is nil. The result is used only at the first start.
 func parsePeers(c *config.Master) ([]journal.Member, error) {
 	if c.Join {
 		return nil, nil
@@ -253,10 +257,10 @@ func exportMaster(reg *metrics.Registry, m *master.Master) {
 	}
 }
 
-// rootSyncInterval returns the configured interval, or nil for the default if there is none.
+// rootSyncInterval returns the configured metadata sync interval of the root under-store mount, or
+// nil to select the default.
 func rootSyncInterval(c *config.Master) *time.Duration {
 	if d, err := dfs.ParseSyncInterval(c.Root.Sync); err == nil {
-		// Package config has rejected invalid values.
 		return &d
 	}
 	return nil

@@ -9,9 +9,10 @@ import (
 	"github.com/forebay/forebay/system/config"
 )
 
-// With the default GOGC, a master with a small heap spends a tenth of its CPU on collections. It
-// therefore allows garbageBytes of garbage, and more only when the live heap exceeds twice that. A
-// soft memory limit of twice the inode cache plus masterRestBytes caps the growth.
+// These constants tune a master's garbage collector. With the default GOGC, a master with a small
+// heap spends a tenth of its CPU on collections. So GOGC is adjusted to let garbageBytes of garbage
+// accumulate between collections, or more once the live heap exceeds twice that amount. The soft
+// memory limit is twice the inode cache, plus the block cache, plus masterRestBytes.
 const (
 	masterGCPercent  = 3000 // the maximum GOGC, used for tiny heaps
 	garbageBytes     = 128 << 20
@@ -33,8 +34,9 @@ func tuneMemory(c *config.Master) {
 	}
 }
 
-// gcPercent returns the GOGC value for the given live heap. The runtime applies it to stacks as
-// well, which are large with many concurrent RPCs.
+// gcPercent returns the GOGC value for the given live heap. It takes goroutine stacks into account,
+// because the runtime includes them in the size that GOGC multiplies, and they are large when there
+// are many concurrent RPCs.
 func gcPercent(liveBytes, stackBytes uint64) int {
 	scanned := max(liveBytes+stackBytes, 1)
 	return int(
@@ -42,7 +44,8 @@ func gcPercent(liveBytes, stackBytes uint64) int {
 }
 
 // gcSentinel is an unreachable object whose finalizer runs after each collection. The pointer field
-// keeps it out of the tiny allocator, which could delay that.
+// keeps the object out of the runtime's tiny allocator, where it could share memory with live
+// objects and never be finalized.
 type gcSentinel struct {
 	percent int
 	_       *byte

@@ -11,8 +11,8 @@ import (
 	"github.com/forebay/forebay/system/config"
 )
 
-// TestGCPercent checks that the GC target allows garbageBytes of garbage, or nearly the live size
-// for a large heap.
+// TestGCPercent checks that the computed GOGC allows garbageBytes of garbage for a small heap, and
+// approaches 100 for a large one.
 func TestGCPercent(t *testing.T) {
 	for live, want := range map[uint64]int{
 		0: 3000, 1 << 20: 3000, 8 << 20: 1600, 32 << 20: 400, 64 << 20: 200, 100 << 20: 128, 128 << 20: 100,
@@ -56,7 +56,8 @@ func TestSentinelIsCollected(t *testing.T) {
 func TestTuneMemory(t *testing.T) {
 	if role := os.Getenv("FOREBAY_TEST_TUNE"); role != "" {
 		tuneMemory(&config.Default().Master)
-		held := make([]byte, 256<<20) // The rest of the live heap does not change the result.
+		// Large enough that the test's other allocations do not affect the result.
+		held := make([]byte, 256<<20)
 		want := 50
 		if role == "set" {
 			want = 70

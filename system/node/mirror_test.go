@@ -18,9 +18,9 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// mirror is a model of a cluster and the directory mounted at its root. Files below /own are
-// changed only through Forebay. Files below /shared are also changed directly in the under store,
-// which reads with a sync interval of 0 must see.
+// mirror is a model of a cluster and of the local directory that is its root under store. Files
+// below /own are changed only through Forebay. Files below /shared are also changed directly in the
+// under store, and reads with a sync interval of 0 must see those changes.
 type mirror struct {
 	t     *testing.T
 	rng   *rand.Rand
@@ -86,8 +86,8 @@ func (m *mirror) write(top, p dfs.Path) {
 	m.tree[p] = e
 }
 
-// change makes a random change through Forebay. It syncs the paths first, because mutations act on
-// the namespace's cached view.
+// change makes a random change through Forebay. It first stats the paths to sync them with the
+// under store, because a mutation uses the master's cached metadata.
 func (m *mirror) change(top dfs.Path) {
 	ctx, p, to := m.t.Context(), m.path(top), m.path(top)
 	m.checkPath(p)
@@ -190,7 +190,8 @@ func (m *mirror) diffUnderStore() (difference string) {
 	}
 	err := filepath.WalkDir(m.under, func(path string, d fs.DirEntry, err error) error {
 		rel, _ := filepath.Rel(m.under, path)
-		if ufs.IsStaged(filepath.ToSlash(rel)) { // A restart may leave a staged object behind.
+		if ufs.IsStaged(filepath.ToSlash(rel)) {
+			// Ignore the temporary file of an upload that the restart interrupted.
 			return err
 		}
 		if _, known := m.tree[dfs.Path("/"+filepath.ToSlash(rel))]; err == nil && !d.IsDir() && !known {

@@ -32,7 +32,9 @@ func TestConcurrentOverwrites(t *testing.T) {
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	wrote, read := 0, 0
-	const enough = 5 // of each; few writes succeed, because writers preempt each other
+	// The test ends after this many successful reads and writes. The number is small because
+	// concurrent writers abort each other's writes.
+	const enough = 5
 	count := func(n *int) {
 		mu.Lock()
 		defer mu.Unlock()

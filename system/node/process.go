@@ -51,8 +51,8 @@ type httpServer struct {
 	listener net.Listener
 }
 
-// startHTTP starts serving on c's address, unless that is empty. The checks must be ready to be
-// called.
+// startHTTP serves metrics and health probes on c's address, unless that is empty. healthy and
+// ready may be called before startHTTP returns.
 func startHTTP(c config.HTTP, reg *metrics.Registry, healthy, ready metrics.Check) (*httpServer, error) {
 	if c.Address == "" {
 		return &httpServer{}, nil
@@ -118,15 +118,16 @@ func run(ctx context.Context, h host.Host, log *slog.Logger, what string, start 
 	case err := <-stopped:
 		return err
 	case <-time.After(stopTimeout + 2*time.Second):
-		// Closing a store waits for its disk. Exiting now is no worse than a crash, which loses
-		// nothing.
+		// Stop is probably blocked on a slow or failed disk. Give up: exiting now is equivalent to
+		// a crash, which loses no acknowledged data.
 		return dfs.Errorf(dfs.DeadlineExceeded, "stop", what, "its files could not be closed in time: check its disks")
 	}
 }
 
 // stopServer stops a gRPC server, canceling the calls that outlast a short grace period.
 func stopServer(ctx context.Context, h host.Host, s host.Server) {
-	const grace = 2 * time.Second // Clients' streams never end by themselves.
+	// Keep this short, because clients' long-lived streams never end by themselves.
+	const grace = 2 * time.Second
 	inner, cancel := h.WithTimeout(ctx, grace)
 	defer cancel()
 	s.Stop(inner)

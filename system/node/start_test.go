@@ -418,13 +418,13 @@ func TestLayout(t *testing.T) {
 	for i, step := range []struct {
 		ask  UpConfig
 		want layout
-		kind dfs.Kind // of the expected error
+		kind dfs.Kind // the expected error kind, or 0 for success
 	}{
 		{UpConfig{Masters: 4}, layout{}, dfs.InvalidArgument},
 		{UpConfig{}, standard, 0},
 		{UpConfig{Workers: 3}, layout{1, 3, DefaultPort, "4GiB"}, 0},
 		{UpConfig{Masters: 1, Port: 7000}, layout{1, 3, 7000, "4GiB"}, 0},
-		{UpConfig{Masters: 3}, layout{}, dfs.InvalidArgument}, // differs from the saved layout
+		{UpConfig{Masters: 3}, layout{}, dfs.InvalidArgument}, // the number of masters cannot change
 		{UpConfig{Workers: maxUpWorkers + 1}, layout{}, dfs.InvalidArgument},
 		{UpConfig{Workers: -1}, layout{}, dfs.InvalidArgument},
 		{UpConfig{Port: -1}, layout{}, dfs.InvalidArgument},

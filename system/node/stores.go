@@ -28,8 +28,9 @@ func newStoreOpener(h host.Host, d drivers.Drivers, reg *metrics.Registry) *stor
 	return o
 }
 
-// open opens an under store and wraps it. Errors, including those of opening, are marked as final
-// so that callers do not retry them again. The caller must close the store.
+// open opens an under store and adds metrics, throttling and retries. All errors, including those
+// from opening, are marked with ufs.FinalError so that callers do not add retries of their own. The
+// caller must close the store.
 func (o *storeOpener) open(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
 	limits, options, err := splitLimits(options)
 	if err != nil {
@@ -62,7 +63,8 @@ func splitLimits(options map[string]string) (limits ufs.ThrottleOptions, others 
 	}
 	if text, set := options[ufs.OptionMaxRate]; set {
 		size, err := config.ParseSize(text)
-		if err != nil || size < dfs.PageSizeBytes { // A page must arrive before the reader times out.
+		if err != nil || size < dfs.PageSizeBytes {
+			// At a lower rate, reading a single page could exceed the reader's timeout.
 			return limits, nil, dfs.Errorf(dfs.InvalidArgument, op, "", "%s=%s: want bytes per second, at least 1MiB",
 				ufs.OptionMaxRate, text)
 		}
@@ -74,14 +76,14 @@ func splitLimits(options map[string]string) (limits ufs.ThrottleOptions, others 
 	return limits, others, nil
 }
 
-// WrapStore adds the production wrappers to a driver. The simulator uses it for its own under
-// stores.
+// WrapStore adds the metrics and retry wrappers that production uses to an under-store driver. The
+// simulator calls it for its simulated under stores.
 func WrapStore(h host.Host, s ufs.Store, c *ufs.Counters) ufs.Store {
 	return wrapStore(h, s, c, ufs.ThrottleOptions{})
 }
 
-// wrapStore places the throttle inside the retries, so that retries count against the rate limit
-// too.
+// wrapStore adds metrics, throttling and retries to s. The throttle is inside the retry wrapper, so
+// that retries count against the rate limit too.
 func wrapStore(h host.Host, s ufs.Store, c *ufs.Counters, limits ufs.ThrottleOptions) ufs.Store {
 	s = ufs.Metrics(h, s, c)
 	if limits != (ufs.ThrottleOptions{}) {

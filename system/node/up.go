@@ -35,7 +35,7 @@ type UpConfig struct {
 // port.
 const (
 	DefaultPort     = 19998
-	portsPerMaster  = 2 // RPC and journal
+	portsPerMaster  = 2 // one port for RPCs and one for the journal
 	workerPort      = 20
 	httpMasterPort  = 40
 	httpWorkerPort  = 60
@@ -114,7 +114,8 @@ func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 
 // resolveLayout merges cfg, the saved layout and the defaults, in that order of precedence, and
 // saves the result. The number of masters cannot change, because the membership is recorded in the
-// journal. If there are fewer workers, the data of the others is unavailable until they run again.
+// journal. The number of workers can be reduced, but data held only by the omitted workers is
+// unavailable until they run again.
 func resolveLayout(dir string, cfg UpConfig) (layout, error) {
 	if err := os.MkdirAll(filepath.Join(dir, "under"), 0o755); err != nil {
 		return layout{}, dfs.Errorf(dfs.Unavailable, "start cluster", dir, "%v: pass a writable directory to --dir",

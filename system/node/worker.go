@@ -111,8 +111,8 @@ func storeConfig(c *config.Worker) blockstore.Config {
 		PromoteBytesPerSecond: storeRate(c.Promote.Rate), DemoteBytesPerSecond: storeRate(c.Demote.Rate)}
 }
 
-// storeRate converts a configured rate, where 0 means disabled, to a block store rate, where 0
-// means the default.
+// storeRate converts a configured rate to the block store's convention. In the configuration, 0
+// disables the activity. In the block store, 0 selects the default and -1 disables it.
 func storeRate(rate config.Size) int64 {
 	if rate == 0 {
 		return -1
@@ -145,7 +145,9 @@ func (w *Worker) Stop(ctx context.Context) error {
 	return w.stop.do(ctx, w.h, func() error {
 		w.http.close()
 		var err error
-		if w.jobs != nil { // Stop the executor first, while it can still return its tasks.
+		if w.jobs != nil {
+			// Stop the job executor first, while it can still hand its unfinished tasks back to the
+			// master.
 			err = w.jobs.Stop(ctx)
 		}
 		stopServer(ctx, w.h, w.server)
@@ -153,7 +155,7 @@ func (w *Worker) Stop(ctx context.Context) error {
 			err = errors.Join(err, w.worker.Stop(ctx))
 		}
 		if w.client != nil {
-			_ = w.client.Close() // The client has no session to close.
+			_ = w.client.Close() // This client never writes files, so closing it cannot lose data.
 		}
 		return err
 	})
@@ -172,7 +174,8 @@ func ReadRemote(
 			Persist: dfs.NotPersisted, MountID: dfs.MountID(ref.MountId), UfsPath: ref.UfsPath,
 			Path: dfs.Path("/" + ref.UfsPath),
 		}
-		f, err := c.OpenStatus(ctx, status, client.WithThisVersion()) // Never resolve the constructed path.
+		// WithThisVersion keeps the client from looking up the made-up path.
+		f, err := c.OpenStatus(ctx, status, client.WithThisVersion())
 		if err != nil {
 			return nil, err
 		}

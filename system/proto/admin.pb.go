@@ -66,31 +66,33 @@ func (x *ReportRequest) GetProbe() bool {
 }
 
 type ReportResponse struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Node           string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Leader         string                 `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`    // address for clients; empty when unknown
-	Serving        bool                   `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"` // this master is the leader and accepts requests
-	AppliedIndex   uint64                 `protobuf:"varint,4,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	FlushedIndex   uint64                 `protobuf:"varint,5,opt,name=flushed_index,json=flushedIndex,proto3" json:"flushed_index,omitempty"`
-	CommitIndex    uint64                 `protobuf:"varint,6,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
-	FirstLogIndex  uint64                 `protobuf:"varint,7,opt,name=first_log_index,json=firstLogIndex,proto3" json:"first_log_index,omitempty"`
-	Inodes         int64                  `protobuf:"varint,8,opt,name=inodes,proto3" json:"inodes,omitempty"`
-	Sessions       int64                  `protobuf:"varint,9,opt,name=sessions,proto3" json:"sessions,omitempty"`
-	Blocks         int64                  `protobuf:"varint,10,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	StoreBytes     int64                  `protobuf:"varint,11,opt,name=store_bytes,json=storeBytes,proto3" json:"store_bytes,omitempty"`
-	JournalBytes   int64                  `protobuf:"varint,12,opt,name=journal_bytes,json=journalBytes,proto3" json:"journal_bytes,omitempty"`
-	CacheBytes     int64                  `protobuf:"varint,13,opt,name=cache_bytes,json=cacheBytes,proto3" json:"cache_bytes,omitempty"`
-	CacheHits      int64                  `protobuf:"varint,14,opt,name=cache_hits,json=cacheHits,proto3" json:"cache_hits,omitempty"`
-	CacheMisses    int64                  `protobuf:"varint,15,opt,name=cache_misses,json=cacheMisses,proto3" json:"cache_misses,omitempty"`
-	Workers        []*WorkerInfo          `protobuf:"bytes,16,rep,name=workers,proto3" json:"workers,omitempty"`
-	Mounts         []*Mount               `protobuf:"bytes,17,rep,name=mounts,proto3" json:"mounts,omitempty"`
-	Started        int64                  `protobuf:"varint,18,opt,name=started,proto3" json:"started,omitempty"`
-	Version        string                 `protobuf:"bytes,19,opt,name=version,proto3" json:"version,omitempty"`
-	ToPersist      int64                  `protobuf:"varint,20,opt,name=to_persist,json=toPersist,proto3" json:"to_persist,omitempty"`
-	Problems       []string               `protobuf:"bytes,21,rep,name=problems,proto3" json:"problems,omitempty"`                                    // for doctor; each includes its remedy
-	ClusterVersion uint32                 `protobuf:"varint,22,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"` // selects the features that the journal may contain
-	LatestVersion  uint32                 `protobuf:"varint,23,opt,name=latest_version,json=latestVersion,proto3" json:"latest_version,omitempty"`    // the highest cluster version that this build supports
-	Cluster        *Cluster               `protobuf:"bytes,40,opt,name=cluster,proto3" json:"cluster,omitempty"`                                      // absent until this master has applied the cluster's first entries
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Leader        string                 `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`    // address for clients; empty when unknown
+	Serving       bool                   `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"` // this master is the leader and accepts requests
+	AppliedIndex  uint64                 `protobuf:"varint,4,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
+	FlushedIndex  uint64                 `protobuf:"varint,5,opt,name=flushed_index,json=flushedIndex,proto3" json:"flushed_index,omitempty"`
+	CommitIndex   uint64                 `protobuf:"varint,6,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
+	FirstLogIndex uint64                 `protobuf:"varint,7,opt,name=first_log_index,json=firstLogIndex,proto3" json:"first_log_index,omitempty"`
+	Inodes        int64                  `protobuf:"varint,8,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	Sessions      int64                  `protobuf:"varint,9,opt,name=sessions,proto3" json:"sessions,omitempty"`
+	Blocks        int64                  `protobuf:"varint,10,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	StoreBytes    int64                  `protobuf:"varint,11,opt,name=store_bytes,json=storeBytes,proto3" json:"store_bytes,omitempty"`
+	JournalBytes  int64                  `protobuf:"varint,12,opt,name=journal_bytes,json=journalBytes,proto3" json:"journal_bytes,omitempty"`
+	CacheBytes    int64                  `protobuf:"varint,13,opt,name=cache_bytes,json=cacheBytes,proto3" json:"cache_bytes,omitempty"`
+	CacheHits     int64                  `protobuf:"varint,14,opt,name=cache_hits,json=cacheHits,proto3" json:"cache_hits,omitempty"`
+	CacheMisses   int64                  `protobuf:"varint,15,opt,name=cache_misses,json=cacheMisses,proto3" json:"cache_misses,omitempty"`
+	Workers       []*WorkerInfo          `protobuf:"bytes,16,rep,name=workers,proto3" json:"workers,omitempty"`
+	Mounts        []*Mount               `protobuf:"bytes,17,rep,name=mounts,proto3" json:"mounts,omitempty"`
+	Started       int64                  `protobuf:"varint,18,opt,name=started,proto3" json:"started,omitempty"`
+	Version       string                 `protobuf:"bytes,19,opt,name=version,proto3" json:"version,omitempty"`
+	ToPersist     int64                  `protobuf:"varint,20,opt,name=to_persist,json=toPersist,proto3" json:"to_persist,omitempty"`
+	// Problems for `forebay admin doctor` to print. Each includes a suggested fix.
+	Problems []string `protobuf:"bytes,21,rep,name=problems,proto3" json:"problems,omitempty"`
+	// The cluster's feature version, which determines what the journal may contain.
+	ClusterVersion uint32   `protobuf:"varint,22,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
+	LatestVersion  uint32   `protobuf:"varint,23,opt,name=latest_version,json=latestVersion,proto3" json:"latest_version,omitempty"` // the highest cluster version that this build supports
+	Cluster        *Cluster `protobuf:"bytes,40,opt,name=cluster,proto3" json:"cluster,omitempty"`                                   // absent until this master has applied the cluster's first entries
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -382,8 +384,9 @@ func (x *CheckStoresResponse) GetHealthyMounts() []uint64 {
 }
 
 type UpgradeRequest struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	LatestVersions map[string]uint32      `protobuf:"bytes,1,rep,name=latest_versions,json=latestVersions,proto3" json:"latest_versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // ReportResponse.latest_version by member ID
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For each member ID, the latest_version that the member reported in its ReportResponse.
+	LatestVersions map[string]uint32 `protobuf:"bytes,1,rep,name=latest_versions,json=latestVersions,proto3" json:"latest_versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -516,7 +519,7 @@ func (*MembershipRequest) Descriptor() ([]byte, []int) {
 type Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // the journal's address
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // the address on which the member serves Raft
 	Voter         bool                   `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`
 	Leader        bool                   `protobuf:"varint,4,opt,name=leader,proto3" json:"leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -820,8 +823,9 @@ func (x *CheckpointResponse) GetIndex() uint64 {
 }
 
 type BackupRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Any           bool                   `protobuf:"varint,1,opt,name=any,proto3" json:"any,omitempty"` // accept a follower, whose state may be behind
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Allow a follower to serve the backup, although its state may be behind the leader's.
+	Any           bool `protobuf:"varint,1,opt,name=any,proto3" json:"any,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

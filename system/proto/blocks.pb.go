@@ -85,7 +85,8 @@ func (WorkerCommand_Action) EnumDescriptor() ([]byte, []int) {
 	return file_blocks_proto_rawDescGZIP(), []int{9, 0}
 }
 
-// HistoryPosition is a namespace.HistoryPosition.
+// HistoryPosition is a point in the history of the masters' state. Workers remember the latest one,
+// to detect masters that were rolled back. See namespace.HistoryPosition.
 type HistoryPosition struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
@@ -147,10 +148,13 @@ func (x *HistoryPosition) GetSequence() uint64 {
 }
 
 type IdentifyRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Worker        *WorkerInfo            `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
-	Cluster       *Cluster               `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"` // from the worker's directory; absent before its first registration
-	Seen          *HistoryPosition       `protobuf:"bytes,3,opt,name=seen,proto3" json:"seen,omitempty"`       // the latest position that a leader has reported to the worker
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Worker *WorkerInfo            `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
+	// The cluster recorded in the worker's state directory. It is absent before the first
+	// registration.
+	Cluster *Cluster `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// The latest point in the masters' history that a leader has reported to this worker.
+	Seen          *HistoryPosition `protobuf:"bytes,3,opt,name=seen,proto3" json:"seen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -207,11 +211,14 @@ func (x *IdentifyRequest) GetSeen() *HistoryPosition {
 }
 
 type IdentifyResponse struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Refusal  *Error                 `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`    // why the worker may not register; the fields from 3 on are unset then
-	Diverged bool                   `protobuf:"varint,2,opt,name=diverged,proto3" json:"diverged,omitempty"` // with a refusal: the masters' history lacks the position that the worker saw
-	Cluster  *Cluster               `protobuf:"bytes,3,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	// This generation allocates inode IDs from first_inode on, and versions above base_version.
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If set, the reason why the worker may not register. Only diverged is also set in that case.
+	Refusal *Error `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	// The worker was refused because the masters' history does not include IdentifyRequest.seen.
+	Diverged bool     `protobuf:"varint,2,opt,name=diverged,proto3" json:"diverged,omitempty"`
+	Cluster  *Cluster `protobuf:"bytes,3,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// Since it was created or last restored, the cluster has allocated inode IDs from first_inode on,
+	// and file versions above base_version.
 	FirstInode    uint64           `protobuf:"varint,4,opt,name=first_inode,json=firstInode,proto3" json:"first_inode,omitempty"`
 	BaseVersion   uint32           `protobuf:"varint,5,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
 	Position      *HistoryPosition `protobuf:"bytes,6,opt,name=position,proto3" json:"position,omitempty"`
@@ -298,7 +305,7 @@ type CachedFile struct {
 	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Blocks        []uint32               `protobuf:"varint,3,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`    // indexes of complete blocks
 	Unpersisted   bool                   `protobuf:"varint,4,opt,name=unpersisted,proto3" json:"unpersisted,omitempty"` // not evictable because the under store does not have it
-	Pinned        bool                   `protobuf:"varint,5,opt,name=pinned,proto3" json:"pinned,omitempty"`           // not evictable because of a pin
+	Pinned        bool                   `protobuf:"varint,5,opt,name=pinned,proto3" json:"pinned,omitempty"`           // not evictable because the file is pinned
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -432,7 +439,7 @@ type RegisterResponse struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Lease           uint64                 `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"` // identifies this registration in heartbeats
 	Commands        []*WorkerCommand       `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
-	Decommissioning bool                   `protobuf:"varint,3,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"` // as in HeartbeatResponse
+	Decommissioning bool                   `protobuf:"varint,3,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"` // the worker is being decommissioned and must reject writes
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -489,20 +496,24 @@ func (x *RegisterResponse) GetDecommissioning() bool {
 }
 
 type HeartbeatRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
-	Lease         uint64                 `protobuf:"varint,2,opt,name=lease,proto3" json:"lease,omitempty"`
-	Tiers         []*TierInfo            `protobuf:"bytes,3,rep,name=tiers,proto3" json:"tiers,omitempty"`
-	Added         []*CachedFile          `protobuf:"bytes,4,rep,name=added,proto3" json:"added,omitempty"`
-	Removed       []*CachedFile          `protobuf:"bytes,5,rep,name=removed,proto3" json:"removed,omitempty"`
-	Persisted     []*PersistResult       `protobuf:"bytes,6,rep,name=persisted,proto3" json:"persisted,omitempty"`
-	AckedSequence uint64                 `protobuf:"varint,7,opt,name=acked_sequence,json=ackedSequence,proto3" json:"acked_sequence,omitempty"` // of the last response whose commands the worker accepted
-	HotFiles      []*FileReads           `protobuf:"bytes,8,rep,name=hot_files,json=hotFiles,proto3" json:"hot_files,omitempty"`                 // the files read most often since the last heartbeat
-	WritesStopped bool                   `protobuf:"varint,9,opt,name=writes_stopped,json=writesStopped,proto3" json:"writes_stopped,omitempty"` // the worker accepts no writes and has reported all its blocks
-	Accessed      []*FileAccess          `protobuf:"bytes,10,rep,name=accessed,proto3" json:"accessed,omitempty"`                                // oldest first; the worker resends those not accepted
-	// Under-store mounts for which the worker had to drop access reports; 0 means all files.
-	AccessesLost  []uint64 `protobuf:"varint,11,rep,packed,name=accesses_lost,json=accessesLost,proto3" json:"accesses_lost,omitempty"`
-	Started       int64    `protobuf:"varint,12,opt,name=started,proto3" json:"started,omitempty"` // as in WorkerInfo; distinguishes two processes with the same worker ID
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Worker    string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
+	Lease     uint64                 `protobuf:"varint,2,opt,name=lease,proto3" json:"lease,omitempty"`
+	Tiers     []*TierInfo            `protobuf:"bytes,3,rep,name=tiers,proto3" json:"tiers,omitempty"`
+	Added     []*CachedFile          `protobuf:"bytes,4,rep,name=added,proto3" json:"added,omitempty"`
+	Removed   []*CachedFile          `protobuf:"bytes,5,rep,name=removed,proto3" json:"removed,omitempty"`
+	Persisted []*PersistResult       `protobuf:"bytes,6,rep,name=persisted,proto3" json:"persisted,omitempty"`
+	// The sequence of the last HeartbeatResponse whose commands the worker accepted.
+	AckedSequence uint64       `protobuf:"varint,7,opt,name=acked_sequence,json=ackedSequence,proto3" json:"acked_sequence,omitempty"`
+	HotFiles      []*FileReads `protobuf:"bytes,8,rep,name=hot_files,json=hotFiles,proto3" json:"hot_files,omitempty"`                 // the files read most often since the last heartbeat
+	WritesStopped bool         `protobuf:"varint,9,opt,name=writes_stopped,json=writesStopped,proto3" json:"writes_stopped,omitempty"` // the worker accepts no writes and has reported all its blocks
+	// Files that were read, oldest first. The worker resends those that the leader does not accept.
+	Accessed []*FileAccess `protobuf:"bytes,10,rep,name=accessed,proto3" json:"accessed,omitempty"`
+	// The IDs of under-store mounts for which the worker had to drop entries of accessed. The ID 0
+	// stands for all files.
+	AccessesLost []uint64 `protobuf:"varint,11,rep,packed,name=accesses_lost,json=accessesLost,proto3" json:"accesses_lost,omitempty"`
+	// The worker's start time, which distinguishes two processes with the same worker ID.
+	Started       int64 `protobuf:"varint,12,opt,name=started,proto3" json:"started,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -627,7 +638,7 @@ type FileReads struct {
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	MountId       uint64                 `protobuf:"varint,2,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
 	UfsPath       string                 `protobuf:"bytes,3,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
-	Reads         int64                  `protobuf:"varint,4,opt,name=reads,proto3" json:"reads,omitempty"` // a lower bound
+	Reads         int64                  `protobuf:"varint,4,opt,name=reads,proto3" json:"reads,omitempty"` // the file was read at least this many times
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -691,17 +702,22 @@ func (x *FileReads) GetReads() int64 {
 }
 
 type HeartbeatResponse struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Register bool                   `protobuf:"varint,1,opt,name=register,proto3" json:"register,omitempty"` // the lease is unknown, so the worker must register again
-	Commands []*WorkerCommand       `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The leader does not recognize the request's lease, so the worker must register again.
+	Register bool             `protobuf:"varint,1,opt,name=register,proto3" json:"register,omitempty"`
+	Commands []*WorkerCommand `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
 	// The minimum heartbeat interval for a worker with nothing to report. It grows with the cluster.
-	NextNs          int64            `protobuf:"varint,3,opt,name=next_ns,json=nextNs,proto3" json:"next_ns,omitempty"`
-	Sequence        uint64           `protobuf:"varint,4,opt,name=sequence,proto3" json:"sequence,omitempty"`                                // numbers a lease's responses; unacknowledged commands are resent
-	Decommissioning bool             `protobuf:"varint,5,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"`                  // reject writes until a response clears this
-	AccessesTaken   int32            `protobuf:"varint,6,opt,name=accesses_taken,json=accessesTaken,proto3" json:"accesses_taken,omitempty"` // the length of the accepted prefix of HeartbeatRequest.accessed
-	Position        *HistoryPosition `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	NextNs int64 `protobuf:"varint,3,opt,name=next_ns,json=nextNs,proto3" json:"next_ns,omitempty"`
+	// Numbers the responses within one registration. The leader resends commands until the worker
+	// acknowledges their response in acked_sequence.
+	Sequence uint64 `protobuf:"varint,4,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// The worker must reject writes until a later response clears this flag.
+	Decommissioning bool `protobuf:"varint,5,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"`
+	// The number of entries, from the start of HeartbeatRequest.accessed, that the leader accepted.
+	AccessesTaken int32            `protobuf:"varint,6,opt,name=accesses_taken,json=accessesTaken,proto3" json:"accesses_taken,omitempty"`
+	Position      *HistoryPosition `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatResponse) Reset() {
@@ -796,7 +812,9 @@ type WorkerCommand struct {
 	Mode      uint32 `protobuf:"varint,8,opt,name=mode,proto3" json:"mode,omitempty"`
 	Owner     string `protobuf:"bytes,9,opt,name=owner,proto3" json:"owner,omitempty"`
 	Group     string `protobuf:"bytes,10,opt,name=group,proto3" json:"group,omitempty"`
-	Staged    string `protobuf:"bytes,11,opt,name=staged,proto3" json:"staged,omitempty"` // the path to write; the leader renames it to ufs_path or removes it
+	// The temporary path to which the worker writes the file. The leader then renames it to ufs_path
+	// or removes it.
+	Staged string `protobuf:"bytes,11,opt,name=staged,proto3" json:"staged,omitempty"`
 	// For DROP.
 	Blocks        []uint32 `protobuf:"varint,12,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -924,7 +942,7 @@ type PersistResult struct {
 	MountId       uint64                 `protobuf:"varint,3,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
 	UfsPath       string                 `protobuf:"bytes,4,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
 	Error         *Error                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	Staged        string                 `protobuf:"bytes,6,opt,name=staged,proto3" json:"staged,omitempty"` // as in the command
+	Staged        string                 `protobuf:"bytes,6,opt,name=staged,proto3" json:"staged,omitempty"` // the temporary path from WorkerCommand.staged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1003,7 +1021,7 @@ func (x *PersistResult) GetStaged() string {
 
 type MountsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // 0 selects all
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // the ID of one under-store mount, or 0 for all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

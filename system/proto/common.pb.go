@@ -555,10 +555,12 @@ type FileStatus struct {
 	AccessTime         int64                  `protobuf:"varint,27,opt,name=access_time,json=accessTime,proto3" json:"access_time,omitempty"`    // 0 unless requested
 	Links              uint32                 `protobuf:"varint,28,opt,name=links,proto3" json:"links,omitempty"`                                // the link count; 0 for a file that never had a hard link
 	ChangeTime         int64                  `protobuf:"varint,29,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`    // 0 if the attributes never changed
-	Unpublished        bool                   `protobuf:"varint,30,opt,name=unpublished,proto3" json:"unpublished,omitempty"`                    // no version has reached the under store, so a write must be exclusive
-	Target             []byte                 `protobuf:"bytes,31,opt,name=target,proto3" json:"target,omitempty"`                               // the target of a symbolic link, or the description of a special file
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// No version of the file has reached the under store yet, so a write must not overwrite an object
+	// that exists at its path.
+	Unpublished   bool   `protobuf:"varint,30,opt,name=unpublished,proto3" json:"unpublished,omitempty"`
+	Target        []byte `protobuf:"bytes,31,opt,name=target,proto3" json:"target,omitempty"` // the target of a symbolic link, or the description of a special file
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FileStatus) Reset() {
@@ -812,7 +814,7 @@ func (x *FileStatus) GetTarget() []byte {
 type Unmappable struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Count         int64                  `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	Entries       []*UnmappableEntry     `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"` // a prefix of the entries
+	Entries       []*UnmappableEntry     `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"` // only the first few, if there are many
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -977,14 +979,17 @@ func (x *FileAccess) GetUfsPath() string {
 
 // Mount is an under-store mount.
 type Mount struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
-	Uri           string                 `protobuf:"bytes,3,opt,name=uri,proto3" json:"uri,omitempty"`
-	ReadOnly      bool                   `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
-	Shared        bool                   `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`
-	Options       map[string]string      `protobuf:"bytes,6,rep,name=options,proto3" json:"options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // secrets are replaced by "***", except for workers
-	SyncInterval  int64                  `protobuf:"varint,7,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"`                                            // negative: only the first access syncs; 0: every access does
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Id       uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Path     string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Uri      string                 `protobuf:"bytes,3,opt,name=uri,proto3" json:"uri,omitempty"`
+	ReadOnly bool                   `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	Shared   bool                   `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`
+	// Secret values are replaced by "***", except in responses to workers.
+	Options map[string]string `protobuf:"bytes,6,rep,name=options,proto3" json:"options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// How long cached metadata is used before it is synced with the under store again. If 0, every
+	// access syncs. If negative, only the first access does.
+	SyncInterval  int64 `protobuf:"varint,7,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1075,7 +1080,7 @@ type WorkerInfo struct {
 	Address         string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	Tiers           []*TierInfo            `protobuf:"bytes,3,rep,name=tiers,proto3" json:"tiers,omitempty"`
 	Live            bool                   `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`
-	Registered      bool                   `protobuf:"varint,5,opt,name=registered,proto3" json:"registered,omitempty"` // the complete block list has arrived
+	Registered      bool                   `protobuf:"varint,5,opt,name=registered,proto3" json:"registered,omitempty"` // the leader has received the worker's complete block list
 	LastHeartbeat   int64                  `protobuf:"varint,6,opt,name=last_heartbeat,json=lastHeartbeat,proto3" json:"last_heartbeat,omitempty"`
 	Blocks          int64                  `protobuf:"varint,7,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	Started         int64                  `protobuf:"varint,8,opt,name=started,proto3" json:"started,omitempty"`

@@ -596,9 +596,13 @@ type WriteHeader struct {
 	Owner     string                 `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
 	Group     string                 `protobuf:"bytes,6,opt,name=group,proto3" json:"group,omitempty"`
 	// The remaining fields apply only with to_ufs.
-	Staged        uint64 `protobuf:"fixed64,7,opt,name=staged,proto3" json:"staged,omitempty"`      // if nonzero, write to ufs.StagedWrite with this nonce, not to the file's path
-	Exclusive     bool   `protobuf:"varint,8,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // fail if the path exists in the under store
-	Resent        bool   `protobuf:"varint,9,opt,name=resent,proto3" json:"resent,omitempty"`       // with exclusive: an earlier stream may have committed the same content
+	// If nonzero, write to the temporary path that ufs.StagedWrite derives from this nonce, instead
+	// of the file's own path.
+	Staged    uint64 `protobuf:"fixed64,7,opt,name=staged,proto3" json:"staged,omitempty"`
+	Exclusive bool   `protobuf:"varint,8,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // fail if the path exists in the under store
+	// With exclusive, marks a retry. An existing object may then be the result of an earlier attempt
+	// with the same content.
+	Resent        bool `protobuf:"varint,9,opt,name=resent,proto3" json:"resent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -904,8 +908,9 @@ type OpenLocalRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Reads    []*LocalRead           `protobuf:"bytes,1,rep,name=reads,proto3" json:"reads,omitempty"` // at most 256
 	ReadType ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
-	// The client may never read these files, so the worker does not update their access times. A
-	// client that does read one reports the access to the master.
+	// The request is a prefetch, and the client might not read these files. The worker therefore does
+	// not update their access times. If the client does read one, it reports that access to the
+	// master.
 	Speculative   bool `protobuf:"varint,3,opt,name=speculative,proto3" json:"speculative,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1063,12 +1068,14 @@ func (x *OpenLocalResponse) GetExtents() []*LocalExtent {
 // LocalExtent is a contiguous cached part of a file version. The worker may move or evict it at any
 // time, so the client must verify every chunk, and fall back to Read on a mismatch.
 type LocalExtent struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Path       string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`      // cache file that holds the bytes at their file offsets; empty if not cached
-	Offset     int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // a multiple of the page size
-	Length     int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	ChunkBytes int64                  `protobuf:"varint,4,opt,name=chunk_bytes,json=chunkBytes,proto3" json:"chunk_bytes,omitempty"` // size of every chunk but the last
-	Checksums  []uint32               `protobuf:"fixed32,5,rep,packed,name=checksums,proto3" json:"checksums,omitempty"`             // CRC32C of each chunk
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cache file, in which each byte is at the same offset as in the original file. It is empty
+	// if the data is not cached.
+	Path       string   `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Offset     int64    `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // a multiple of the page size
+	Length     int64    `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	ChunkBytes int64    `protobuf:"varint,4,opt,name=chunk_bytes,json=chunkBytes,proto3" json:"chunk_bytes,omitempty"` // size of every chunk but the last
+	Checksums  []uint32 `protobuf:"fixed32,5,rep,packed,name=checksums,proto3" json:"checksums,omitempty"`             // CRC32C of each chunk
 	// A client that cannot open path can exchange this token for a file descriptor. It is empty if
 	// the worker does not pass descriptors.
 	DescriptorToken []byte `protobuf:"bytes,6,opt,name=descriptor_token,json=descriptorToken,proto3" json:"descriptor_token,omitempty"`

@@ -83,7 +83,7 @@ type JobAction int32
 
 const (
 	JobAction_JOB_WORK   JobAction = 0 // process every file in the range
-	JobAction_JOB_LIST   JobAction = 1 // find the next ranges
+	JobAction_JOB_LIST   JobAction = 1 // continue the directory walk and divide it into tasks
 	JobAction_JOB_FINISH JobAction = 2 // the final step of a move: remove the source's directories
 	JobAction_JOB_PRUNE  JobAction = 3 // the final step of a copy: remove extra entries from the target
 )
@@ -236,7 +236,7 @@ type PersistStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Identity      *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
 	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`  // a file or a directory tree
-	From          uint64                 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"` // next from the previous response
+	From          uint64                 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"` // the value of next in the previous response, or 0 for the first page
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -351,7 +351,7 @@ type PendingFile struct {
 	Length        int64                  `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`
 	State         PendingFile_State      `protobuf:"varint,3,opt,name=state,proto3,enum=forebay.v1.PendingFile_State" json:"state,omitempty"`
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	Failures      int32                  `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"` // since this leader was elected
+	Failures      int32                  `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"` // failed attempts since this leader was elected
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -422,10 +422,11 @@ func (x *PendingFile) GetFailures() int32 {
 }
 
 type DropMisplacedRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Identity      *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
-	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
-	Replicas      int32                  `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"` // per block, within the file's own minimum and maximum
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Identity *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
+	Path     string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	// The desired number of replicas per block. It is clamped to the file's own minimum and maximum.
+	Replicas      int32 `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -482,10 +483,11 @@ func (x *DropMisplacedRequest) GetReplicas() int32 {
 }
 
 type DropMisplacedResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Settled       bool                   `protobuf:"varint,1,opt,name=settled,proto3" json:"settled,omitempty"`        // no misplaced replica remains
-	Missing       []uint32               `protobuf:"varint,2,rep,packed,name=missing,proto3" json:"missing,omitempty"` // the first blocks that their preferred workers lack
-	Replicas      int32                  `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`      // the replica count that was applied
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Settled bool                   `protobuf:"varint,1,opt,name=settled,proto3" json:"settled,omitempty"` // no misplaced replica remains
+	// The indexes of the first few blocks that are missing from one of their preferred workers.
+	Missing       []uint32 `protobuf:"varint,2,rep,packed,name=missing,proto3" json:"missing,omitempty"`
+	Replicas      int32    `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"` // the replica count that was applied
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -548,11 +550,11 @@ type DecommissioningWorker struct {
 	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // its address when decommissioning began
 	Since   int64                  `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`    // Unix nanoseconds
 	// The remaining fields are set only in responses.
-	Ready         bool   `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`     // it can be stopped without losing data
+	Ready         bool   `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`     // the worker can be stopped without losing data
 	Files         int64  `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`     // files with too few replicas elsewhere, as of the last scan
 	Writing       int64  `protobuf:"varint,6,opt,name=writing,proto3" json:"writing,omitempty"` // incomplete files with blocks on the worker
-	Problem       string `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`  // why its files cannot be copied
-	Job           uint64 `protobuf:"varint,8,opt,name=job,proto3" json:"job,omitempty"`         // the job that copies them
+	Problem       string `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`  // why the worker's files cannot be copied to other workers
+	Job           uint64 `protobuf:"varint,8,opt,name=job,proto3" json:"job,omitempty"`         // the ID of the job that copies the worker's files
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -643,7 +645,7 @@ func (x *DecommissioningWorker) GetJob() uint64 {
 	return 0
 }
 
-// DecommissioningWorkers is the journaled list.
+// DecommissioningWorkers is the list of workers being drained, as stored in the journal.
 type DecommissioningWorkers struct {
 	state         protoimpl.MessageState   `protogen:"open.v1"`
 	Workers       []*DecommissioningWorker `protobuf:"bytes,1,rep,name=workers,proto3" json:"workers,omitempty"`
@@ -805,14 +807,16 @@ type Policy struct {
 	UnreadNs     int64                  `protobuf:"varint,7,opt,name=unread_ns,json=unreadNs,proto3" json:"unread_ns,omitempty"` // not read for this long
 	ReadNs       int64                  `protobuf:"varint,8,opt,name=read_ns,json=readNs,proto3" json:"read_ns,omitempty"`       // read within this time
 	// The actions. An unset action is left to later policies.
-	Pin           *bool  `protobuf:"varint,10,opt,name=pin,proto3,oneof" json:"pin,omitempty"`
-	Replicas      *int32 `protobuf:"varint,11,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"`                          // minimum number of replicas
-	Free          *bool  `protobuf:"varint,12,opt,name=free,proto3,oneof" json:"free,omitempty"`                                  // drop cached copies
-	Persist       *bool  `protobuf:"varint,13,opt,name=persist,proto3,oneof" json:"persist,omitempty"`                            // write it to the under store
-	Expire        *bool  `protobuf:"varint,14,opt,name=expire,proto3,oneof" json:"expire,omitempty"`                              // remove it, from the under store too
-	HotReplicas   *int32 `protobuf:"varint,15,opt,name=hot_replicas,json=hotReplicas,proto3,oneof" json:"hot_replicas,omitempty"` // maximum replicas while it is hot
-	HotReads      int32  `protobuf:"varint,16,opt,name=hot_reads,json=hotReads,proto3" json:"hot_reads,omitempty"`                // reads per second per hot replica; 0 means the default
-	MoveTo        string `protobuf:"bytes,17,opt,name=move_to,json=moveTo,proto3" json:"move_to,omitempty"`                       // archive the content under this directory, leaving a stub
+	Pin         *bool  `protobuf:"varint,10,opt,name=pin,proto3,oneof" json:"pin,omitempty"`
+	Replicas    *int32 `protobuf:"varint,11,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"`                          // minimum number of replicas
+	Free        *bool  `protobuf:"varint,12,opt,name=free,proto3,oneof" json:"free,omitempty"`                                  // drop cached copies
+	Persist     *bool  `protobuf:"varint,13,opt,name=persist,proto3,oneof" json:"persist,omitempty"`                            // write it to the under store
+	Expire      *bool  `protobuf:"varint,14,opt,name=expire,proto3,oneof" json:"expire,omitempty"`                              // remove it, from the under store too
+	HotReplicas *int32 `protobuf:"varint,15,opt,name=hot_replicas,json=hotReplicas,proto3,oneof" json:"hot_replicas,omitempty"` // maximum replicas while the file is read frequently
+	// The reads per second that justify each replica of a hot file. 0 selects the default.
+	HotReads int32 `protobuf:"varint,16,opt,name=hot_reads,json=hotReads,proto3" json:"hot_reads,omitempty"`
+	// Move the file's content below this directory, and leave a symbolic link in its place.
+	MoveTo        string `protobuf:"bytes,17,opt,name=move_to,json=moveTo,proto3" json:"move_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -961,12 +965,13 @@ func (x *Policy) GetMoveTo() string {
 
 // PolicySet is the journaled list of policies.
 type PolicySet struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Policies      []*Policy              `protobuf:"bytes,1,rep,name=policies,proto3" json:"policies,omitempty"` // in order of precedence
-	Job           uint64                 `protobuf:"varint,2,opt,name=job,proto3" json:"job,omitempty"`          // the latest policy run
-	Next          int64                  `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`        // earliest start of the next run, in Unix nanoseconds
-	Again         bool                   `protobuf:"varint,4,opt,name=again,proto3" json:"again,omitempty"`      // start the next run as soon as possible
-	Owner         *Identity              `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`       // the user who last changed them, as whom they are enforced
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Policies []*Policy              `protobuf:"bytes,1,rep,name=policies,proto3" json:"policies,omitempty"` // in order of precedence
+	Job      uint64                 `protobuf:"varint,2,opt,name=job,proto3" json:"job,omitempty"`          // the ID of the latest job that enforced the policies
+	Next     int64                  `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`        // earliest start of the next run, in Unix nanoseconds
+	Again    bool                   `protobuf:"varint,4,opt,name=again,proto3" json:"again,omitempty"`      // start the next run as soon as possible
+	// The user who last changed the policies. They are enforced with this user's permissions.
+	Owner         *Identity `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1037,12 +1042,13 @@ func (x *PolicySet) GetOwner() *Identity {
 }
 
 type PoliciesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Identity      *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
-	Put           *Policy                `protobuf:"bytes,2,opt,name=put,proto3" json:"put,omitempty"`       // append it, or replace the policy with its name
-	Before        string                 `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"` // with put: insert it before this policy
-	Remove        string                 `protobuf:"bytes,4,opt,name=remove,proto3" json:"remove,omitempty"` // the name of a policy to remove
-	Run           bool                   `protobuf:"varint,5,opt,name=run,proto3" json:"run,omitempty"`      // start a policy run
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Identity *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
+	// A policy to add. It replaces any policy with the same name, and is otherwise appended.
+	Put           *Policy `protobuf:"bytes,2,opt,name=put,proto3" json:"put,omitempty"`
+	Before        string  `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"` // with put, the name of the policy before which to insert the new one
+	Remove        string  `protobuf:"bytes,4,opt,name=remove,proto3" json:"remove,omitempty"` // the name of a policy to remove
+	Run           bool    `protobuf:"varint,5,opt,name=run,proto3" json:"run,omitempty"`      // start a job that enforces the policies now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1156,25 +1162,27 @@ func (x *PoliciesResponse) GetSet() *PolicySet {
 	return nil
 }
 
-// JobSpec describes the job that a user submits.
+// JobSpec describes the job that a user submits. If a field's comment begins with job kinds, the
+// field applies only to those kinds.
 type JobSpec struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Kind           string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`                                             // load, free, persist, replicate, balance, copy, move, check
-	Paths          []string               `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`                                           // files, directory trees or globs
-	Target         string                 `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`                                         // copy, move: the new path of the source
-	Replicas       int32                  `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`                                    // load, replicate, balance: replicas per block; 0 means the file's minimum
-	MetadataOnly   bool                   `protobuf:"varint,5,opt,name=metadata_only,json=metadataOnly,proto3" json:"metadata_only,omitempty"`        // load
-	DryRun         bool                   `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`                          // copy, move: compare and count, change nothing
-	Force          bool                   `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`                                          // free: pinned files too
-	Delete         bool                   `protobuf:"varint,8,opt,name=delete,proto3" json:"delete,omitempty"`                                        // copy: finally remove what exists only in the target
-	Priority       int32                  `protobuf:"varint,10,opt,name=priority,proto3" json:"priority,omitempty"`                                   // -1, 0 or 1, relative to the owner's other jobs
-	After          uint64                 `protobuf:"varint,11,opt,name=after,proto3" json:"after,omitempty"`                                         // a job that must succeed first, or 0
-	MaxRate        int64                  `protobuf:"varint,12,opt,name=max_rate,json=maxRate,proto3" json:"max_rate,omitempty"`                      // bytes per second for the whole job; 0 means no limit
-	MaxRequests    int32                  `protobuf:"varint,13,opt,name=max_requests,json=maxRequests,proto3" json:"max_requests,omitempty"`          // under-store requests per second; 0 means no limit
-	Repair         bool                   `protobuf:"varint,14,opt,name=repair,proto3" json:"repair,omitempty"`                                       // check: repair differences where no data is lost
-	Data           bool                   `protobuf:"varint,15,opt,name=data,proto3" json:"data,omitempty"`                                           // check: also compare cached data
-	Verify         bool                   `protobuf:"varint,9,opt,name=verify,proto3" json:"verify,omitempty"`                                        // copy, move: compare checksums, including those of existing copies
-	SkipUnmappable bool                   `protobuf:"varint,16,opt,name=skip_unmappable,json=skipUnmappable,proto3" json:"skip_unmappable,omitempty"` // only warn about store entries that have no valid path
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Kind         string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`                                      // load, free, persist, replicate, balance, copy, move, check
+	Paths        []string               `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`                                    // files, directory trees or globs
+	Target       string                 `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`                                  // copy, move: the new path of the source
+	Replicas     int32                  `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`                             // load, replicate, balance: replicas per block; 0 means the file's minimum
+	MetadataOnly bool                   `protobuf:"varint,5,opt,name=metadata_only,json=metadataOnly,proto3" json:"metadata_only,omitempty"` // load: load only metadata, not data
+	DryRun       bool                   `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`                   // copy, move: compare and count, change nothing
+	Force        bool                   `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`                                   // free: also drop pinned files from the cache
+	Delete       bool                   `protobuf:"varint,8,opt,name=delete,proto3" json:"delete,omitempty"`                                 // copy: afterwards, remove files that exist only in the target
+	Priority     int32                  `protobuf:"varint,10,opt,name=priority,proto3" json:"priority,omitempty"`                            // -1, 0 or 1, relative to the owner's other jobs
+	After        uint64                 `protobuf:"varint,11,opt,name=after,proto3" json:"after,omitempty"`                                  // a job that must succeed first, or 0
+	MaxRate      int64                  `protobuf:"varint,12,opt,name=max_rate,json=maxRate,proto3" json:"max_rate,omitempty"`               // bytes per second for the whole job; 0 means no limit
+	MaxRequests  int32                  `protobuf:"varint,13,opt,name=max_requests,json=maxRequests,proto3" json:"max_requests,omitempty"`   // under-store requests per second; 0 means no limit
+	Repair       bool                   `protobuf:"varint,14,opt,name=repair,proto3" json:"repair,omitempty"`                                // check: repair differences where no data is lost
+	Data         bool                   `protobuf:"varint,15,opt,name=data,proto3" json:"data,omitempty"`                                    // check: also compare cached data
+	Verify       bool                   `protobuf:"varint,9,opt,name=verify,proto3" json:"verify,omitempty"`                                 // copy, move: compare checksums, including those of existing copies
+	// Warn instead of failing for under-store entries whose names are not valid in a path.
+	SkipUnmappable bool `protobuf:"varint,16,opt,name=skip_unmappable,json=skipUnmappable,proto3" json:"skip_unmappable,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1377,13 +1385,13 @@ func (x *JobRoot) GetPattern() string {
 // JobCounts counts files, unless noted. Each file counts once, even if its task was retried.
 type JobCounts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Found         int64                  `protobuf:"varint,1,opt,name=found,proto3" json:"found,omitempty"` // by the listing so far
+	Found         int64                  `protobuf:"varint,1,opt,name=found,proto3" json:"found,omitempty"` // files that the job's directory listing has found so far
 	FoundBytes    int64                  `protobuf:"varint,2,opt,name=found_bytes,json=foundBytes,proto3" json:"found_bytes,omitempty"`
-	Done          int64                  `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`           // includes unchanged
-	Unchanged     int64                  `protobuf:"varint,4,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // needed no work
+	Done          int64                  `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`           // files processed successfully, including unchanged ones
+	Unchanged     int64                  `protobuf:"varint,4,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // files that needed no work
 	Failed        int64                  `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
 	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`       // bytes transferred, including by failed attempts
-	Retries       int64                  `protobuf:"varint,7,opt,name=retries,proto3" json:"retries,omitempty"`   // of tasks
+	Retries       int64                  `protobuf:"varint,7,opt,name=retries,proto3" json:"retries,omitempty"`   // the number of task retries
 	Repaired      int64                  `protobuf:"varint,9,opt,name=repaired,proto3" json:"repaired,omitempty"` // differences that a check repaired
 	Removed       int64                  `protobuf:"varint,8,opt,name=removed,proto3" json:"removed,omitempty"`   // entries pruned from the target
 	unknownFields protoimpl.UnknownFields
@@ -1483,7 +1491,8 @@ func (x *JobCounts) GetRemoved() int64 {
 	return 0
 }
 
-// JobRange is the range (after, last] of the walk below one root.
+// JobRange is a contiguous part of a job's directory walk: the paths below one of the job's roots
+// that come after `after`, up to and including `last`.
 type JobRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Root          uint32                 `protobuf:"varint,1,opt,name=root,proto3" json:"root,omitempty"`
@@ -1546,27 +1555,28 @@ func (x *JobRange) GetLast() string {
 
 // Job is the state of a job, both in responses and in the journal.
 type Job struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Spec          *JobSpec               `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
-	Roots         []*JobRoot             `protobuf:"bytes,3,rep,name=roots,proto3" json:"roots,omitempty"`
-	Owner         *Identity              `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
-	State         JobState               `protobuf:"varint,5,opt,name=state,proto3,enum=forebay.v1.JobState" json:"state,omitempty"`
-	Reason        string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`    // why it failed
-	Created       int64                  `protobuf:"varint,7,opt,name=created,proto3" json:"created,omitempty"` // Unix nanoseconds, like the others
-	Started       int64                  `protobuf:"varint,8,opt,name=started,proto3" json:"started,omitempty"`
-	Finished      int64                  `protobuf:"varint,9,opt,name=finished,proto3" json:"finished,omitempty"`
-	Counts        *JobCounts             `protobuf:"bytes,10,opt,name=counts,proto3" json:"counts,omitempty"`
-	Listed        bool                   `protobuf:"varint,11,opt,name=listed,proto3" json:"listed,omitempty"`    // all of its tasks are known
-	Next          *JobRange              `protobuf:"bytes,12,opt,name=next,proto3" json:"next,omitempty"`         // where the next listing starts
-	Problems      []string               `protobuf:"bytes,13,rep,name=problems,proto3" json:"problems,omitempty"` // the first files that failed, with the reason
-	Nonce         uint64                 `protobuf:"fixed64,14,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	LastTask      uint64                 `protobuf:"varint,15,opt,name=last_task,json=lastTask,proto3" json:"last_task,omitempty"`
-	Finishing     bool                   `protobuf:"varint,16,opt,name=finishing,proto3" json:"finishing,omitempty"` // the task for its final step has been created
-	Tasks         int32                  `protobuf:"varint,17,opt,name=tasks,proto3" json:"tasks,omitempty"`         // open tasks; like running, set only in responses
-	Running       int32                  `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"`
-	Planned       []string               `protobuf:"bytes,19,rep,name=planned,proto3" json:"planned,omitempty"`                      // the first actions of a dry run
-	LastRetry     string                 `protobuf:"bytes,20,opt,name=last_retry,json=lastRetry,proto3" json:"last_retry,omitempty"` // the error behind the latest retry
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Id        uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Spec      *JobSpec               `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
+	Roots     []*JobRoot             `protobuf:"bytes,3,rep,name=roots,proto3" json:"roots,omitempty"`
+	Owner     *Identity              `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
+	State     JobState               `protobuf:"varint,5,opt,name=state,proto3,enum=forebay.v1.JobState" json:"state,omitempty"`
+	Reason    string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`    // why it failed
+	Created   int64                  `protobuf:"varint,7,opt,name=created,proto3" json:"created,omitempty"` // in Unix nanoseconds, as are started and finished
+	Started   int64                  `protobuf:"varint,8,opt,name=started,proto3" json:"started,omitempty"`
+	Finished  int64                  `protobuf:"varint,9,opt,name=finished,proto3" json:"finished,omitempty"`
+	Counts    *JobCounts             `protobuf:"bytes,10,opt,name=counts,proto3" json:"counts,omitempty"`
+	Listed    bool                   `protobuf:"varint,11,opt,name=listed,proto3" json:"listed,omitempty"`    // the directory walk is complete, so all tasks are known
+	Next      *JobRange              `protobuf:"bytes,12,opt,name=next,proto3" json:"next,omitempty"`         // where the next listing starts
+	Problems  []string               `protobuf:"bytes,13,rep,name=problems,proto3" json:"problems,omitempty"` // the first files that failed, with the reason
+	Nonce     uint64                 `protobuf:"fixed64,14,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	LastTask  uint64                 `protobuf:"varint,15,opt,name=last_task,json=lastTask,proto3" json:"last_task,omitempty"`
+	Finishing bool                   `protobuf:"varint,16,opt,name=finishing,proto3" json:"finishing,omitempty"` // the JOB_FINISH or JOB_PRUNE task has been created
+	// The number of unfinished tasks. This field and running are set only in responses.
+	Tasks         int32    `protobuf:"varint,17,opt,name=tasks,proto3" json:"tasks,omitempty"`
+	Running       int32    `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"`
+	Planned       []string `protobuf:"bytes,19,rep,name=planned,proto3" json:"planned,omitempty"`                      // the first actions of a dry run
+	LastRetry     string   `protobuf:"bytes,20,opt,name=last_retry,json=lastRetry,proto3" json:"last_retry,omitempty"` // the error behind the latest retry
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1751,7 +1761,7 @@ type JobTask struct {
 	Files         int64                  `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`
 	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Attempts      uint32                 `protobuf:"varint,7,opt,name=attempts,proto3" json:"attempts,omitempty"` // failed attempts so far
-	Reason        string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`      // of the last failure
+	Reason        string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`      // the error of the last failed attempt
 	Changed       int64                  `protobuf:"varint,9,opt,name=changed,proto3" json:"changed,omitempty"`   // files that earlier attempts changed
 	Paths         []string               `protobuf:"bytes,10,rep,name=paths,proto3" json:"paths,omitempty"`       // explicit files, instead of a range
 	unknownFields protoimpl.UnknownFields
@@ -1922,7 +1932,7 @@ type ListJobsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Identity      *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
 	History       bool                   `protobuf:"varint,2,opt,name=history,proto3" json:"history,omitempty"` // list finished jobs instead of unfinished ones
-	Before        uint64                 `protobuf:"varint,3,opt,name=before,proto3" json:"before,omitempty"`   // only jobs with smaller ids: for the next page
+	Before        uint64                 `protobuf:"varint,3,opt,name=before,proto3" json:"before,omitempty"`   // for paging: list only jobs with IDs below this one
 	Limit         int32                  `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2207,7 +2217,7 @@ type LeaseTaskResponse struct {
 	Task          *JobTask               `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"` // unset if there is no work
 	Job           *Job                   `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
 	LeaseNs       int64                  `protobuf:"varint,3,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"` // the lease expires unless renewed within this time
-	Policies      []*Policy              `protobuf:"bytes,4,rep,name=policies,proto3" json:"policies,omitempty"`               // set for a policy run
+	Policies      []*Policy              `protobuf:"bytes,4,rep,name=policies,proto3" json:"policies,omitempty"`               // set if the job enforces policies
 	Quota         uint32                 `protobuf:"varint,5,opt,name=quota,proto3" json:"quota,omitempty"`                    // this task's fraction of the job's rate limits, in millionths
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2283,18 +2293,21 @@ type ReportTaskRequest struct {
 	Executor string                 `protobuf:"bytes,1,opt,name=executor,proto3" json:"executor,omitempty"`
 	Job      uint64                 `protobuf:"varint,2,opt,name=job,proto3" json:"job,omitempty"`
 	Task     uint64                 `protobuf:"varint,3,opt,name=task,proto3" json:"task,omitempty"`
-	Done     bool                   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`    // false for a lease renewal, with the progress so far
-	Counts   *JobCounts             `protobuf:"bytes,5,opt,name=counts,proto3" json:"counts,omitempty"` // of this attempt
-	Error    *Error                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`   // the task as a whole failed
-	Retry    bool                   `protobuf:"varint,7,opt,name=retry,proto3" json:"retry,omitempty"`  // what failed may succeed later
-	Problems []string               `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`
-	// For a listing: the tasks found, and where it began and ended.
-	Found         []*JobTask `protobuf:"bytes,9,rep,name=found,proto3" json:"found,omitempty"`
-	Began         *JobRange  `protobuf:"bytes,10,opt,name=began,proto3" json:"began,omitempty"`
-	Next          *JobRange  `protobuf:"bytes,11,opt,name=next,proto3" json:"next,omitempty"`
-	End           bool       `protobuf:"varint,12,opt,name=end,proto3" json:"end,omitempty"`        // the walk is complete
-	Planned       []string   `protobuf:"bytes,13,rep,name=planned,proto3" json:"planned,omitempty"` // see Job
-	Quota         uint32     `protobuf:"varint,14,opt,name=quota,proto3" json:"quota,omitempty"`    // the quota that the executor is using
+	// The task has ended. If false, the request renews the lease and reports progress.
+	Done     bool       `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
+	Counts   *JobCounts `protobuf:"bytes,5,opt,name=counts,proto3" json:"counts,omitempty"` // the counts for this attempt only
+	Error    *Error     `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`   // the task as a whole failed
+	Retry    bool       `protobuf:"varint,7,opt,name=retry,proto3" json:"retry,omitempty"`  // the failure may be temporary, so the task should be retried
+	Problems []string   `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`
+	// For a JOB_LIST task: the new tasks, and the positions at which its part of the directory walk
+	// began and ended.
+	Found   []*JobTask `protobuf:"bytes,9,rep,name=found,proto3" json:"found,omitempty"`
+	Began   *JobRange  `protobuf:"bytes,10,opt,name=began,proto3" json:"began,omitempty"`
+	Next    *JobRange  `protobuf:"bytes,11,opt,name=next,proto3" json:"next,omitempty"`
+	End     bool       `protobuf:"varint,12,opt,name=end,proto3" json:"end,omitempty"`        // the walk is complete
+	Planned []string   `protobuf:"bytes,13,rep,name=planned,proto3" json:"planned,omitempty"` // the first actions of a dry run
+	// The fraction of the job's rate limits that the executor is applying, in millionths.
+	Quota         uint32 `protobuf:"varint,14,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2430,7 +2443,7 @@ func (x *ReportTaskRequest) GetQuota() uint32 {
 type ReportTaskResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revoked       bool                   `protobuf:"varint,1,opt,name=revoked,proto3" json:"revoked,omitempty"` // the executor must abandon the task
-	Quota         uint32                 `protobuf:"varint,2,opt,name=quota,proto3" json:"quota,omitempty"`     // the task's new quota
+	Quota         uint32                 `protobuf:"varint,2,opt,name=quota,proto3" json:"quota,omitempty"`     // the task's new fraction of the job's rate limits, in millionths
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

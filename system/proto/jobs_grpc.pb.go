@@ -52,8 +52,8 @@ type JobsClient interface {
 	Decommission(ctx context.Context, in *DecommissionRequest, opts ...grpc.CallOption) (*DecommissionResponse, error)
 	// PersistStatus returns one page of the files that are waiting to be persisted.
 	PersistStatus(ctx context.Context, in *PersistStatusRequest, opts ...grpc.CallOption) (*PersistStatusResponse, error)
-	// DropMisplaced drops the replicas of a file that are not on their preferred workers, provided
-	// that the preferred workers have the blocks.
+	// DropMisplaced drops a file's replicas from workers other than those to which its blocks hash
+	// (the preferred workers), provided that the preferred workers have the blocks.
 	DropMisplaced(ctx context.Context, in *DropMisplacedRequest, opts ...grpc.CallOption) (*DropMisplacedResponse, error)
 }
 
@@ -186,8 +186,8 @@ type JobsServer interface {
 	Decommission(context.Context, *DecommissionRequest) (*DecommissionResponse, error)
 	// PersistStatus returns one page of the files that are waiting to be persisted.
 	PersistStatus(context.Context, *PersistStatusRequest) (*PersistStatusResponse, error)
-	// DropMisplaced drops the replicas of a file that are not on their preferred workers, provided
-	// that the preferred workers have the blocks.
+	// DropMisplaced drops a file's replicas from workers other than those to which its blocks hash
+	// (the preferred workers), provided that the preferred workers have the blocks.
 	DropMisplaced(context.Context, *DropMisplacedRequest) (*DropMisplacedResponse, error)
 	mustEmbedUnimplementedJobsServer()
 }

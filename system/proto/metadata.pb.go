@@ -25,9 +25,10 @@ const (
 type Consistency int32
 
 const (
-	Consistency_LINEARIZABLE Consistency = 0 // with a quorum, after the read arrived
-	Consistency_LEASE        Consistency = 1 // with a quorum, at most 100 ms earlier; may miss a new leader's changes
-	Consistency_STALE        Consistency = 2 // not at all
+	Consistency_LINEARIZABLE Consistency = 0 // confirm with a quorum after the read has arrived
+	// Accept a confirmation that is up to 100 ms old. The read may miss a new leader's changes.
+	Consistency_LEASE Consistency = 1
+	Consistency_STALE Consistency = 2 // do not confirm leadership
 )
 
 // Enum value maps for Consistency.
@@ -152,12 +153,14 @@ func (x *ReadIndexResponse) GetIndex() uint64 {
 }
 
 type CallbackRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`           // only in the first request
-	Ping          uint64                 `protobuf:"varint,2,opt,name=ping,proto3" json:"ping,omitempty"`                 // if not 0, echoed in pong after the master has confirmed its leadership
-	Acknowledged  uint64                 `protobuf:"varint,3,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"` // the client has applied the invalidations up to this response number
-	Channel       uint64                 `protobuf:"varint,4,opt,name=channel,proto3" json:"channel,omitempty"`           // for OpenMany; chosen by the client and never reused
-	Close         bool                   `protobuf:"varint,5,opt,name=close,proto3" json:"close,omitempty"`               // for OpenMany; the channel's last request
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Session      uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`           // only in the first request
+	Ping         uint64                 `protobuf:"varint,2,opt,name=ping,proto3" json:"ping,omitempty"`                 // if not 0, echoed in pong after the master has confirmed its leadership
+	Acknowledged uint64                 `protobuf:"varint,3,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"` // the client has applied the invalidations up to this response number
+	// For OpenMany, identifies one client's stream. The client chooses the number and never reuses
+	// it.
+	Channel       uint64 `protobuf:"varint,4,opt,name=channel,proto3" json:"channel,omitempty"`
+	Close         bool   `protobuf:"varint,5,opt,name=close,proto3" json:"close,omitempty"` // for OpenMany; the channel's last request
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -227,19 +230,26 @@ func (x *CallbackRequest) GetClose() bool {
 	return false
 }
 
-// The client must apply the invalidations in a CallbackResponse before its pong.
+// CallbackResponse carries invalidations and replies to pings. The client must apply a response's
+// invalidations before it renews the stream's lease with that response's pong.
 type CallbackResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	StreamId      uint64                 `protobuf:"varint,1,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"` // for GetStatus.stream_id
-	LeaseNs       int64                  `protobuf:"varint,2,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`    // how long a pong validates the cache, measured from its ping
-	Number        uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`                     // to be acknowledged; 0 if nothing is invalidated
-	Paths         []string               `protobuf:"bytes,4,rep,name=paths,proto3" json:"paths,omitempty"`                        // invalidated statuses
-	Trees         []string               `protobuf:"bytes,5,rep,name=trees,proto3" json:"trees,omitempty"`                        // invalidated statuses, including all descendants
-	Pong          uint64                 `protobuf:"varint,6,opt,name=pong,proto3" json:"pong,omitempty"`
-	Locks         []uint64               `protobuf:"varint,7,rep,packed,name=locks,proto3" json:"locks,omitempty"`       // inodes whose delegation to return, or whose lock to retry
-	Channel       uint64                 `protobuf:"varint,8,opt,name=channel,proto3" json:"channel,omitempty"`          // for OpenMany
-	End           *Error                 `protobuf:"bytes,9,opt,name=end,proto3" json:"end,omitempty"`                   // for OpenMany; the reason why the channel has ended
-	Filters       []uint64               `protobuf:"fixed64,10,rep,packed,name=filters,proto3" json:"filters,omitempty"` // invalidated name filters
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	StreamId uint64                 `protobuf:"varint,1,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"` // the ID to pass in GetStatus.stream_id
+	// After a pong, the client may use its cache for this long, measured from when it sent the ping.
+	LeaseNs int64 `protobuf:"varint,2,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`
+	// The number to return in CallbackRequest.acknowledged, or 0 if nothing is invalidated.
+	Number uint64   `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	Paths  []string `protobuf:"bytes,4,rep,name=paths,proto3" json:"paths,omitempty"` // paths whose cached statuses are invalid
+	Trees  []string `protobuf:"bytes,5,rep,name=trees,proto3" json:"trees,omitempty"` // like paths, but including all descendants
+	Pong   uint64   `protobuf:"varint,6,opt,name=pong,proto3" json:"pong,omitempty"`
+	// Inodes whose lock state has changed. The client must give up its right to grant locks on them
+	// locally, if it has one, and may retry locks that it is waiting for.
+	Locks   []uint64 `protobuf:"varint,7,rep,packed,name=locks,proto3" json:"locks,omitempty"`
+	Channel uint64   `protobuf:"varint,8,opt,name=channel,proto3" json:"channel,omitempty"` // for OpenMany, the client stream that this response belongs to
+	End     *Error   `protobuf:"bytes,9,opt,name=end,proto3" json:"end,omitempty"`          // for OpenMany; the reason why the channel has ended
+	// The IDs of invalidated name filters. A name filter summarizes a directory's names, so that the
+	// client can answer lookups of missing names locally.
+	Filters       []uint64 `protobuf:"fixed64,10,rep,packed,name=filters,proto3" json:"filters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -352,7 +362,7 @@ type OperationBatch struct {
 	Identity    *Identity              `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`
 	TimeoutNs   int64                  `protobuf:"varint,5,opt,name=timeout_ns,json=timeoutNs,proto3" json:"timeout_ns,omitempty"` // the time left until the caller's deadline; must be positive
 	Operations  []*Operation           `protobuf:"bytes,6,rep,name=operations,proto3" json:"operations,omitempty"`
-	Consistency Consistency            `protobuf:"varint,7,opt,name=consistency,proto3,enum=forebay.v1.Consistency" json:"consistency,omitempty"` // of the reads
+	Consistency Consistency            `protobuf:"varint,7,opt,name=consistency,proto3,enum=forebay.v1.Consistency" json:"consistency,omitempty"` // applies to the batch's reads
 	// A follower may serve the batch's GetStatus and ListStatus operations, linearizably. Operations
 	// that need the leader fail individually with NOT_LEADER.
 	AnyMaster     bool     `protobuf:"varint,8,opt,name=any_master,json=anyMaster,proto3" json:"any_master,omitempty"`
@@ -459,7 +469,8 @@ type ResultBatch struct {
 	BatchId uint64                 `protobuf:"varint,1,opt,name=batch_id,json=batchId,proto3" json:"batch_id,omitempty"`
 	Results []*Result              `protobuf:"bytes,2,rep,name=results,proto3" json:"results,omitempty"`
 	Error   *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"` // the whole batch was rejected
-	// The version of the current Placement, or 0 if the leader is too new to know all workers.
+	// The version of the current list of live workers (see Placement), or 0 if the leader is too new
+	// to know all workers.
 	WorkersVersion uint64   `protobuf:"varint,4,opt,name=workers_version,json=workersVersion,proto3" json:"workers_version,omitempty"`
 	Cluster        *Cluster `protobuf:"bytes,5,opt,name=cluster,proto3" json:"cluster,omitempty"` // absent if the batch was rejected
 	unknownFields  protoimpl.UnknownFields
@@ -1023,12 +1034,16 @@ type Result struct {
 	Locks   []*HeldLock `protobuf:"bytes,14,rep,name=locks,proto3" json:"locks,omitempty"`
 	// A mutation's position in the journal: the entry's index << 16, plus its offset in the entry. It
 	// is 0 if unknown.
-	Position       uint64           `protobuf:"varint,15,opt,name=position,proto3" json:"position,omitempty"`
-	Names          []byte           `protobuf:"bytes,16,opt,name=names,proto3" json:"names,omitempty"`                                         // with NOT_FOUND, the directory's dfs.NameFilter, valid for lease_ns
-	DirectoryTimes []*DirectoryTime `protobuf:"bytes,17,rep,name=directory_times,json=directoryTimes,proto3" json:"directory_times,omitempty"` // of the directories that a mutation changed
-	Unmappable     *Unmappable      `protobuf:"bytes,18,opt,name=unmappable,proto3" json:"unmappable,omitempty"`                               // with the first page of a listing
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	Position uint64 `protobuf:"varint,15,opt,name=position,proto3" json:"position,omitempty"`
+	// With NOT_FOUND, a dfs.NameFilter of the names in the parent directory. For lease_ns, the client
+	// may use it to answer lookups of missing names locally.
+	Names []byte `protobuf:"bytes,16,opt,name=names,proto3" json:"names,omitempty"`
+	// The new times of the directories that a mutation changed.
+	DirectoryTimes []*DirectoryTime `protobuf:"bytes,17,rep,name=directory_times,json=directoryTimes,proto3" json:"directory_times,omitempty"`
+	// Under-store entries whose names are not valid in a path. It is set on a listing's first page.
+	Unmappable    *Unmappable `protobuf:"bytes,18,opt,name=unmappable,proto3" json:"unmappable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Result) Reset() {
@@ -1251,11 +1266,13 @@ type GetStatus struct {
 	// The request is a prefetch. The result is empty if it would need an under-store request, or if
 	// the leader's lease table is filling up.
 	Statahead bool `protobuf:"varint,7,opt,name=statahead,proto3" json:"statahead,omitempty"`
-	// The stream's lease was valid when the client sent the request, so the master can skip the
-	// leadership check.
-	Leased        bool   `protobuf:"varint,8,opt,name=leased,proto3" json:"leased,omitempty"`
-	Filter        uint64 `protobuf:"fixed64,9,opt,name=filter,proto3" json:"filter,omitempty"` // if not 0 and the path is missing, request a name filter with this ID
-	Inode         uint64 `protobuf:"varint,10,opt,name=inode,proto3" json:"inode,omitempty"`   // if not 0, look up this inode instead of path
+	// The lease of the client's callback stream was valid when the client sent the request, so the
+	// master can skip confirming its leadership.
+	Leased bool `protobuf:"varint,8,opt,name=leased,proto3" json:"leased,omitempty"`
+	// If not 0 and the path does not exist, also return a filter of the parent directory's names in
+	// Result.names. Later invalidations refer to the filter by this ID.
+	Filter        uint64 `protobuf:"fixed64,9,opt,name=filter,proto3" json:"filter,omitempty"`
+	Inode         uint64 `protobuf:"varint,10,opt,name=inode,proto3" json:"inode,omitempty"` // if not 0, look up this inode instead of path
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1360,8 +1377,9 @@ func (x *GetStatus) GetInode() uint64 {
 	return 0
 }
 
-// NameHint announces that the client has added the name which it is about to create to its copy of
-// a name filter. The leader adds it to its own copy, and so need not invalidate the filter.
+// NameHint accompanies a create in a directory for which the client caches a filter of existing
+// names (see Result.names). The client has already added the new name to its copy of the filter.
+// The leader does the same, and so does not need to invalidate the filter.
 type NameHint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Filter        uint64                 `protobuf:"fixed64,1,opt,name=filter,proto3" json:"filter,omitempty"`
@@ -1507,11 +1525,14 @@ func (x *ListStatus) GetAccess() bool {
 }
 
 // NoteAccess reports reads that no worker saw, such as FUSE passthrough reads. Result.count is the
-// length of the prefix of files that the leader accepted. The client may resend the rest.
+// number of entries, from the start of files, that the leader accepted. The client may resend the
+// rest.
 type NoteAccess struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Files         []*FileAccess          `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
-	Lost          []uint64               `protobuf:"varint,2,rep,packed,name=lost,proto3" json:"lost,omitempty"` // as HeartbeatRequest.accesses_lost
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Files []*FileAccess          `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
+	// The IDs of under-store mounts for which the client had to drop reports. The ID 0 stands for all
+	// files.
+	Lost          []uint64 `protobuf:"varint,2,rep,packed,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1778,7 +1799,8 @@ func (x *ListWorkers) GetPlacement() bool {
 	return false
 }
 
-// Placement lists the live workers, ordered by ID. Clients hash blocks onto it.
+// Placement lists the live workers, ordered by ID. Clients choose the workers for a block by
+// hashing over this list.
 type Placement struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Workers       []*PlacedWorker        `protobuf:"bytes,1,rep,name=workers,proto3" json:"workers,omitempty"`
@@ -1827,7 +1849,7 @@ type PlacedWorker struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Id              string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Address         string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	CapacityBytes   int64                  `protobuf:"varint,3,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"` // of the healthy tiers; 0 while decommissioning
+	CapacityBytes   int64                  `protobuf:"varint,3,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"` // the total of the healthy tiers; 0 while decommissioning
 	Decommissioning bool                   `protobuf:"varint,4,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"`                  // the worker accepts no writes, and readers try it last
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -2000,7 +2022,7 @@ type CreateFile struct {
 	// Create a complete, empty file. It is persisted asynchronously unless write_type is MUST_CACHE.
 	Empty         bool   `protobuf:"varint,14,opt,name=empty,proto3" json:"empty,omitempty"`
 	IfInode       uint64 `protobuf:"varint,15,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"`          // if not 0, fail with STALE unless path is this file
-	IfVersion     uint32 `protobuf:"varint,16,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`    // if not 0, fail with STALE unless this is if_inode's readable version
+	IfVersion     uint32 `protobuf:"varint,16,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`    // if not 0, fail with STALE unless this is the file's current version
 	NoTakeover    bool   `protobuf:"varint,17,opt,name=no_takeover,json=noTakeover,proto3" json:"no_takeover,omitempty"` // fail with INCOMPLETE if another write is open, instead of revoking it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2166,14 +2188,18 @@ type CompleteFile struct {
 	WriteType   WriteType              `protobuf:"varint,6,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
 	Path        string                 `protobuf:"bytes,7,opt,name=path,proto3" json:"path,omitempty"`                             // where the writer created the file
 	ModTime     *int64                 `protobuf:"varint,8,opt,name=mod_time,json=modTime,proto3,oneof" json:"mod_time,omitempty"` // if absent, the leader's current time
-	Staged      uint64                 `protobuf:"fixed64,9,opt,name=staged,proto3" json:"staged,omitempty"`                       // if not 0, the nonce of the ufs.StagedWrite object for the leader to rename
-	Conditional bool                   `protobuf:"varint,10,opt,name=conditional,proto3" json:"conditional,omitempty"`             // with staged, fail with STALE if another program has changed the object
-	// For a writer that buffered its changes. The file keeps its modification time if that is no
-	// longer base_mod_time and was set after written_time, the time of the last buffered write.
+	// If not 0, the writer uploaded to the temporary path that ufs.StagedWrite derives from this
+	// nonce. The leader renames that object to the file's path.
+	Staged      uint64 `protobuf:"fixed64,9,opt,name=staged,proto3" json:"staged,omitempty"`
+	Conditional bool   `protobuf:"varint,10,opt,name=conditional,proto3" json:"conditional,omitempty"` // with staged, fail with STALE if another program has changed the object
+	// These two fields are for a writer that buffered its changes, such as a FUSE mount.
+	// base_mod_time is the file's modification time when buffering began, and written_time is the
+	// time of the last buffered write. If another client has set a different modification time after
+	// written_time, the file keeps that time.
 	BaseModTime int64 `protobuf:"varint,11,opt,name=base_mod_time,json=baseModTime,proto3" json:"base_mod_time,omitempty"`
 	WrittenTime int64 `protobuf:"varint,12,opt,name=written_time,json=writtenTime,proto3" json:"written_time,omitempty"` // 0 if the writer did not buffer
-	// The session that sent CreateFile, if this request uses another. A completion that must copy a
-	// large object uses the client's session for slow operations.
+	// The session that sent CreateFile, if it differs from this batch's. Clients use a separate
+	// session for slow operations, such as a completion that must copy a large object.
 	CreateSession uint64 `protobuf:"varint,13,opt,name=create_session,json=createSession,proto3" json:"create_session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2791,7 +2817,7 @@ type SetXattr struct {
 	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
 	Remove        bool                   `protobuf:"varint,4,opt,name=remove,proto3" json:"remove,omitempty"`
 	Create        bool                   `protobuf:"varint,5,opt,name=create,proto3" json:"create,omitempty"`   // fail if the attribute exists
-	Replace       bool                   `protobuf:"varint,6,opt,name=replace,proto3" json:"replace,omitempty"` // fail if it does not
+	Replace       bool                   `protobuf:"varint,6,opt,name=replace,proto3" json:"replace,omitempty"` // fail if the attribute does not exist
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3076,13 +3102,15 @@ func (x *ChangeMount) GetUpdate() *MountUpdate {
 
 // MountUpdate changes the settings that are present and keeps the others.
 type MountUpdate struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	SetOptions    map[string]string      `protobuf:"bytes,1,rep,name=set_options,json=setOptions,proto3" json:"set_options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	UnsetOptions  []string               `protobuf:"bytes,2,rep,name=unset_options,json=unsetOptions,proto3" json:"unset_options,omitempty"`
-	SyncInterval  *int64                 `protobuf:"varint,3,opt,name=sync_interval,json=syncInterval,proto3,oneof" json:"sync_interval,omitempty"`
-	ReadOnly      *bool                  `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3,oneof" json:"read_only,omitempty"`
-	Shared        *bool                  `protobuf:"varint,5,opt,name=shared,proto3,oneof" json:"shared,omitempty"`
-	AcceptStore   bool                   `protobuf:"varint,6,opt,name=accept_store,json=acceptStore,proto3" json:"accept_store,omitempty"` // record the identity of whatever storage the URI denotes now
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	SetOptions   map[string]string      `protobuf:"bytes,1,rep,name=set_options,json=setOptions,proto3" json:"set_options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	UnsetOptions []string               `protobuf:"bytes,2,rep,name=unset_options,json=unsetOptions,proto3" json:"unset_options,omitempty"`
+	SyncInterval *int64                 `protobuf:"varint,3,opt,name=sync_interval,json=syncInterval,proto3,oneof" json:"sync_interval,omitempty"`
+	ReadOnly     *bool                  `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3,oneof" json:"read_only,omitempty"`
+	Shared       *bool                  `protobuf:"varint,5,opt,name=shared,proto3,oneof" json:"shared,omitempty"`
+	// Accept the storage now at the mount's URI, even if it is not the one that was originally
+	// mounted.
+	AcceptStore   bool `protobuf:"varint,6,opt,name=accept_store,json=acceptStore,proto3" json:"accept_store,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3328,7 +3356,8 @@ func (x *Load) GetRecursive() bool {
 
 // LockFile atomically replaces the session's set of locks on a file. It fails with CONFLICT if
 // another session holds a conflicting lock. It fails with INCOMPLETE if another session holds a
-// delegation, which the leader then asks that session to return.
+// delegation (the right to grant the file's locks locally), which the leader then asks that session
+// to return.
 type LockFile struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`    // checked only if the session has no locks on the file yet
@@ -3537,10 +3566,12 @@ func (x *ListLocks) GetPath() string {
 }
 
 type HeldLock struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lock          *FileLock              `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"` // absent for a delegation, whose locks only the client knows
-	Session       uint64                 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
-	Client        string                 `protobuf:"bytes,3,opt,name=client,proto3" json:"client,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Absent if the session holds a delegation, because the client then grants locks locally and the
+	// leader does not see them.
+	Lock          *FileLock `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"`
+	Session       uint64    `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
+	Client        string    `protobuf:"bytes,3,opt,name=client,proto3" json:"client,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

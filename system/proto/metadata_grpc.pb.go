@@ -283,8 +283,8 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Callbacks sends invalidations to clients that cache metadata. A client requests a cache lease on
-// a status by setting GetStatus.stream_id. It may use the cached status only while the lease of its
-// callback stream is valid, which it renews with pings.
+// a file's status by setting GetStatus.stream_id. The callback stream has a lease of its own, which
+// the client renews with pings. Cached statuses may be used only while the stream's lease is valid.
 type CallbacksClient interface {
 	// Open opens one client's callback stream. The first request carries the session, and the first
 	// response the stream ID. All of the client's cache leases end with the stream.
@@ -332,8 +332,8 @@ type Callbacks_OpenManyClient = grpc.BidiStreamingClient[CallbackRequest, Callba
 // for forward compatibility.
 //
 // Callbacks sends invalidations to clients that cache metadata. A client requests a cache lease on
-// a status by setting GetStatus.stream_id. It may use the cached status only while the lease of its
-// callback stream is valid, which it renews with pings.
+// a file's status by setting GetStatus.stream_id. The callback stream has a lease of its own, which
+// the client renews with pings. Cached statuses may be used only while the stream's lease is valid.
 type CallbacksServer interface {
 	// Open opens one client's callback stream. The first request carries the session, and the first
 	// response the stream ID. All of the client's cache leases end with the stream.

@@ -18,20 +18,22 @@ import (
 	"github.com/forebay/forebay/system/host/flow"
 )
 
-const fuseMountHelp = `Mount a directory of the namespace at POINT, an empty local directory. Mounting requires
-root or fusermount3 (package fuse3). The command runs until SIGINT, SIGTERM or
-"fusermount3 -u POINT", and keeps serving until applications have closed their files.
+const fuseMountHelp = `Make Forebay's files available to ordinary programs, by mounting a directory of the
+namespace at POINT, an empty local directory. Mounting requires root or fusermount3
+(package fuse3). The command runs until SIGINT, SIGTERM or "fusermount3 -u POINT". After a
+signal, it keeps serving until applications have closed their files.
 
-Writes go to a local staging directory and reach the cluster when close() or fsync()
-returns. Other mounts see them when they next open the file.
+Writes go to a local staging directory and are in the cluster by the time close() or
+fsync() returns. Other mounts see them when they next open the file.
 
 File locks (flock, fcntl) apply across all mounts and cost about 20 µs each. If only this
 mount uses a database, --local-locks leaves locking to the kernel, which is faster.
 
-A supervisor restarts the FUSE daemon if it dies. Open files stay valid, but locks are
-lost. Before Linux 6.9, applications must reopen their files and lose unflushed writes.
+If the process that serves the mount (the FUSE daemon) dies, a parent process restarts it.
+Open files stay valid, but locks are lost. Before Linux 6.9, applications must reopen their
+files and lose unflushed writes.
 
-Profiles:
+--profile selects how the mount behaves:
   general   read and write, as on a local disk
   dataset   read-only, for files that rarely change. The kernel reopens and rereads files
             without contacting the cluster. Changes become visible within --metadata-ttl,
@@ -45,9 +47,10 @@ const fuseMountExample = `  forebay mount /mnt/forebay
   ln -s $(command -v forebay) /sbin/mount.fuse.forebay
   m1:19998,m2:19998/datasets /mnt/data fuse.forebay _netdev,allow_other,profile=dataset 0 0`
 
-// fuseMountCommand returns the mount command. It can run as up to three processes, each of which
-// starts the next with one more flag: the one that detaches for --background, the supervisor for
-// --restart, and the daemon.
+// fuseMountCommand returns the mount command. The command can run as a chain of up to three
+// processes. With --background, the first re-executes itself detached, adding --background=false.
+// With --restart, that process becomes the supervisor and re-executes itself, adding
+// --restart=false. The last process is the FUSE daemon.
 func fuseMountCommand(a *app) *cobra.Command {
 	var o fuse.Options
 	var stagingSize, passthroughMinSize string
@@ -90,7 +93,8 @@ func fuseMountCommand(a *app) *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&root, "root", root, "`directory` of the namespace to mount")
-	f.StringVar(&profile, "profile", profile, "mount semantics: general or dataset")
+	f.StringVar(&profile, "profile", profile,
+		"mount behavior: general (read-write) or dataset (read-only, cached for longer)")
 	f.DurationVar(&o.MetadataTTL, "metadata-ttl", 0,
 		"`time` for which the dataset profile caches names and attributes, 1s to 6h (default 1m)")
 	f.BoolVar(&o.ReadOnly, "read-only", false, "reject all changes")
@@ -103,7 +107,7 @@ func fuseMountCommand(a *app) *cobra.Command {
 	f.StringVar(&passthrough, "passthrough", passthrough,
 		"let the kernel read a local worker's cache files directly: auto or off")
 	f.StringVar(&passthroughMinSize, "passthrough-min-size", "",
-		"minimum file `size` for passthrough, at least 1 (default 4MiB)")
+		"minimum `size` of files that the kernel reads directly, at least 1 (default 4MiB)")
 	f.BoolVar(&background, "background", false, "return once mounted, and log to mount.log in the staging directory")
 	f.BoolVar(&restart, "restart", restart, "restart the FUSE daemon if it dies")
 	for flag, values := range map[string][]string{
@@ -133,8 +137,9 @@ func withFlag(args []string, flag string) []string {
 	return slices.Insert(slices.Clone(args), end, flag)
 }
 
-// blockedThreads is added to GOMAXPROCS. The Go runtime counts threads that wait for FUSE requests
-// as running, and would stall other goroutines until it notices.
+// blockedThreads is added to GOMAXPROCS. A thread that is blocked reading /dev/fuse keeps its
+// scheduler slot until the Go runtime notices the block. Without extra slots, other goroutines
+// would stall meanwhile.
 const blockedThreads = 6
 
 // unmountBackoff spaces the attempts to unmount a busy mount, which can stay busy for days.
@@ -154,7 +159,9 @@ func serveFUSE(ctx context.Context, a *app, point string, o fuse.Options) error 
 	if o.Supervisor, err = supervisor.Inherit(a.environ); err != nil {
 		return err
 	}
-	if !o.Supervisor.Resuming() { // waiting applications may not need the cluster
+	if !o.Supervisor.Resuming() {
+		// Skip this check when resuming after a crash. Applications are blocked until the daemon
+		// serves again, and their requests may not need the cluster.
 		if s, err := c.Stat(ctx, string(o.Root)); err != nil {
 			return err
 		} else if !s.IsDir() {
@@ -194,8 +201,8 @@ func serveFUSE(ctx context.Context, a *app, point string, o fuse.Options) error 
 }
 
 // MountHelper translates the arguments that mount(8) passes to mount.fuse.forebay into a command
-// line for `forebay mount`, which validates them. They are SOURCE POINT [-o OPTIONS], where SOURCE
-// is a directory of the namespace, optionally preceded by the masters' addresses.
+// line for `forebay mount`, which does all validation. The arguments are SOURCE POINT [-o OPTIONS],
+// where SOURCE is a directory of the namespace, optionally preceded by the masters' addresses.
 func MountHelper(args []string) []string {
 	out := []string{"mount", "--background"}
 	var operands []string
@@ -206,7 +213,7 @@ func MountHelper(args []string) []string {
 			for option := range strings.SplitSeq(args[i], ",") {
 				out = append(out, flagOf(option)...)
 			}
-		case strings.HasPrefix(args[i], "-"): // -n, -s, -v and -f concern mount(8) itself
+		case strings.HasPrefix(args[i], "-"): // Ignore -n, -s, -v and -f, which concern mount(8) itself.
 		default:
 			operands = append(operands, args[i])
 		}

@@ -15,7 +15,8 @@ import (
 	"github.com/forebay/forebay/system/host/flow"
 )
 
-// This file handles files that use passthrough.
+// This file handles files that use FUSE passthrough, where the kernel reads a local "backing file"
+// directly. The backing file starts out as the cache file of a worker on this machine.
 //
 // The kernel requires all concurrent opens of a node to use the same backing file, and does not
 // report the end of a mapping. So a node keeps its backing file until no process has that open or
@@ -25,11 +26,13 @@ import (
 // handles keep the old version. Only if the file is open for writing or has been locked is the new
 // version written into the backing file.
 //
-// The first local writer adopts the backing file as its copy, so that readers see the writes. An
-// adopted file has no name on disk: its unflushed data is lost if the supervisor dies too.
+// The first local writer adopts the backing file: the worker drops it from its cache, and writes go
+// into it, so that readers see them. An adopted file has no name on disk, so its unflushed data
+// survives a crash of the daemon only as long as the supervisor keeps it open.
 
-// Delays before trying to release a backing file without handles. Until then the worker cannot
-// evict it, and writes through a mapping are not flushed.
+// These are the delays between closing a file's last handle and trying to release its backing file.
+// Until the release, the worker cannot evict the file. The shorter delay applies to files that may
+// have been written through mmap, because the release also flushes such writes.
 const (
 	idleReleaseDelay   = 10 * time.Second
 	mappedReleaseDelay = time.Second
@@ -37,7 +40,7 @@ const (
 
 var releaseBackoff = flow.Backoff{Base: time.Second, Max: time.Minute}
 
-// markIdle schedules the release after the last handle was closed.
+// markIdle schedules the release of the backing file. It is called when the last handle is closed.
 func (b *backing) markIdle() {
 	b.attempts, b.releaseAt = 0, time.Now().Add(idleReleaseDelay)
 	if b.Mappable {
@@ -61,7 +64,8 @@ func openPassthrough(f *File, s *dfs.FileStatus, flags uint32, out *fuse.OpenOut
 		return false, nil
 	}
 	f.pages.version = dfs.FileVersion{}
-	f.served.Store(true) // the daemon will not see the reads
+	// Passthrough reads bypass the daemon, so assume that the application reads this version.
+	f.served.Store(true)
 	if f.backingState == Revoked {
 		return false, dfs.Errorf(dfs.Stale, "open", f.env.nameOf(f.node), "its changes could not be flushed")
 	}
@@ -71,20 +75,24 @@ func openPassthrough(f *File, s *dfs.FileStatus, flags uint32, out *fuse.OpenOut
 	if _, err := f.updateBacking(s); err != nil {
 		return false, err
 	}
-	// Only O_RDWR allows a writable mapping, which needs the file to be adopted now. O_WRONLY can
-	// wait, because a truncation often comes first.
+	// Only O_RDWR allows a writable mapping. The daemon does not see writes through a mapping, so
+	// it must take the backing file over from the worker now. For O_WRONLY that can wait until the
+	// first write, which is cheaper if the file is truncated first.
 	if flags&syscall.O_ACCMODE == syscall.O_RDWR {
 		err := f.stage(f.status.Length)
 		if b := f.backing; err == nil && !b.Mappable {
 			b.Mappable = true
-			b.Baseline, err = b.Fingerprint(f.status.Length) // the daemon has seen all earlier writes
+			// Later changes of the fingerprint reveal writes through a mapping.
+			b.Baseline, err = b.Fingerprint(f.status.Length)
 		}
 		if err != nil {
 			return false, err
 		}
 	}
 	if writes {
-		out.OpenFlags |= fuse.FOPEN_DIRECT_IO // reads and writes come to the daemon, but mappings do not
+		// With this flag, read(2) and write(2) go to the daemon, and only mmap uses the backing
+		// file.
+		out.OpenFlags |= fuse.FOPEN_DIRECT_IO
 	}
 	f.handles++
 	out.OpenFlags |= fuse.FOPEN_PASSTHROUGH
@@ -92,7 +100,8 @@ func openPassthrough(f *File, s *dfs.FileStatus, flags uint32, out *fuse.OpenOut
 	return true, nil
 }
 
-// adoptBacking sets f.copy to the backing file, truncated to keep bytes. mu is held.
+// adoptBacking takes the backing file over from the worker and makes it the writable local copy,
+// truncated to keep bytes. mu is held.
 func adoptBacking(f *File, keep int64) error {
 	f.env.Passthrough.Adopt(f.backing.File, f.status)
 	file := f.backing.File.File
@@ -106,8 +115,9 @@ func adoptBacking(f *File, keep int64) error {
 	return nil
 }
 
-// IsSuperseded reports whether the node must stay with its backing file's version, so that s needs
-// a new node. If so, it marks the node.
+// IsSuperseded reports whether this node cannot serve version s, because its backing file holds
+// other content that open handles must keep seeing. If so, it marks the node as superseded, and the
+// caller must create a new node for s.
 func (f *File) IsSuperseded(s *dfs.FileStatus) bool {
 	f.mu.RLock()
 	superseded, outdated := f.backingState == Revoked, f.backingState.usable() && f.isOutdated(s)
@@ -121,10 +131,12 @@ func (f *File) IsSuperseded(s *dfs.FileStatus) bool {
 	return superseded
 }
 
-// CheckSuperseded returns Stale for a superseded node, so that the kernel repeats the lookup before
-// it opens or truncates an old version. A thread that returns with the same node came through
-// /proc/self/fd and is let through. Threads outside the mount's PID namespace all have PID 0, and
-// are always sent back.
+// CheckSuperseded returns Stale if a newer version of the file has its own node. The kernel then
+// repeats the lookup instead of opening or truncating the old version.
+//
+// If the same thread retries with this same node, it is reopening the file through /proc/self/fd,
+// and CheckSuperseded returns nil. Threads outside the mount's PID namespace all have PID 0 and
+// cannot be distinguished, so they always get Stale.
 func (f *File) CheckSuperseded(pid uint32) error {
 	if !f.node.Superseded.Load() || pid != 0 && f.retryPID.CompareAndSwap(pid, 0) {
 		return nil
@@ -153,7 +165,7 @@ func overwriteBacking(f *File, s *dfs.FileStatus) error {
 	if err := f.stage(f.status.Length); err != nil {
 		return err
 	}
-	if err := dir.Resize(0, s.Length); err != nil { // for the fetched copy
+	if err := dir.Resize(0, s.Length); err != nil { // Reserve staging space for the download.
 		return err
 	}
 	defer dir.Adjust(-s.Length)
@@ -183,10 +195,13 @@ func overwriteBacking(f *File, s *dfs.FileStatus) error {
 	return err
 }
 
-// mergeIntoBacking is the last step of a merge for an adopted file. mu is held.
+// mergeIntoBacking completes a merge with version s for a file whose local copy is its backing
+// file. It copies the merged content into the backing file. mu is held.
 func mergeIntoBacking(f *File, s *dfs.FileStatus, merged merge.Image, remaining merge.Changes) error {
 	from := int64(0)
-	if remaining.Untracked { // the merge found these bytes equal, and a mapping may be writing to them
+	if remaining.Untracked {
+		// Skip the prefix that the merge found identical in both versions. An application may be
+		// writing to it through a mapping.
 		from = f.changes.FixedLength(f.status.Length)
 	}
 	if err := copyIntoBacking(f, merged, from); err != nil {
@@ -200,8 +215,9 @@ func mergeIntoBacking(f *File, s *dfs.FileStatus, merged merge.Image, remaining 
 	return f.detectMappedWrites()
 }
 
-// copyIntoBacking overwrites the adopted file with src, starting at an offset. The recovery record
-// says Overwriting until its next update, so a restarted daemon does not flush a mix. mu is held.
+// copyIntoBacking overwrites the backing file with src, starting at offset from. It first saves the
+// state Overwriting in the recovery record, so that after a crash the next daemon does not flush a
+// mix of two versions. mu is held.
 func copyIntoBacking(f *File, src merge.Image, from int64) error {
 	f.backingState.set(Overwriting)
 	f.save()
@@ -212,22 +228,26 @@ func copyIntoBacking(f *File, src merge.Image, from int64) error {
 	return f.copy.Truncate(src.Length)
 }
 
-// revokeBacking gives up an adopted file that matches no version. mu is held.
+// revokeBacking stops using the backing file as the local copy, after a failed overwrite has left
+// it with parts of two versions. mu is held.
 func revokeBacking(f *File) {
 	f.env.Staging.Adjust(-f.status.Length)
 	f.clearCopy()
 	f.backingState.set(Revoked)
 }
 
-// detectMappedWrites marks an adopted file dirty if it was written through a mapping. It takes the
-// new baseline before the flush reads the file, so later writes are found next time. mu is held.
+// detectMappedWrites marks the file dirty if its backing file was written through mmap, which it
+// detects by comparing the file's fingerprint with the previous one. It runs before a flush reads
+// the file, so a write during the flush is detected by the next call. mu is held.
 func (f *File) detectMappedWrites() error {
 	if !f.backingState.isCopy() || !f.backing.Mappable {
 		return nil
 	}
 	now, err := f.backing.Fingerprint(f.status.Length)
 	if err == nil {
-		err = stagingError(f.copy.Sync()) // after writeback, the next write updates the mtime
+		// Sync makes the pages clean, so that the next write through a mapping updates the mtime
+		// again.
+		err = stagingError(f.copy.Sync())
 	}
 	if err != nil {
 		return err
@@ -242,8 +262,8 @@ func (f *File) detectMappedWrites() error {
 	return nil
 }
 
-// BackedFiles is the set of files that have a backing file. It releases those that are no longer
-// used. Its mutex comes after a File's.
+// BackedFiles is the set of files that have a passthrough backing file. It releases backing files
+// that are no longer used. Lock order: File.mu before BackedFiles.mu.
 type BackedFiles struct {
 	mu    sync.Mutex
 	files map[*File]bool
@@ -272,7 +292,8 @@ func (b *BackedFiles) add(f *File) {
 	b.files[f] = true
 }
 
-// acquire gives a file without handles a backing file, if version s qualifies. f.mu is held.
+// acquire tries to get a backing file for version s of f, which has no open handles. It does
+// nothing if that version is not eligible for passthrough. f.mu is held.
 func (b *BackedFiles) acquire(f *File, s *dfs.FileStatus) {
 	if f.status != nil && s.Version < f.status.Version {
 		s = f.status
@@ -308,7 +329,8 @@ func (b *BackedFiles) releaseIfUnused(f *File) bool {
 		return false
 	}
 	inUse := f.backing.InUse()
-	if inUse && !f.backingState.isCopy() { // the other user may be the worker
+	if inUse && !f.backingState.isCopy() {
+		// The process that has the file open may be the worker, so ask the worker to close it.
 		f.env.Passthrough.CloseOnWorker(f.backing.File, f.status)
 		inUse = f.backing.InUse()
 	}
@@ -319,8 +341,9 @@ func (b *BackedFiles) releaseIfUnused(f *File) bool {
 	return true
 }
 
-// ReleaseIfIdle flushes and releases a backing file whose idle delay has passed at now. While the
-// file stays mapped, it is retried at growing intervals.
+// ReleaseIfIdle flushes f and releases its backing file, if f has no handles and its release is due
+// at now. If the backing file is still mapped, ReleaseIfIdle schedules another attempt with
+// backoff.
 func (b *BackedFiles) ReleaseIfIdle(f *File, now time.Time) {
 	idle := func() bool { return f.backingState != NoBacking && f.handles == 0 }
 	f.mu.RLock()

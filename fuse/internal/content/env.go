@@ -19,7 +19,8 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// StatTimeout bounds lookups that an open file can do without while the masters are unreachable.
+// StatTimeout limits optional status lookups for an open file, so that the file stays usable while
+// the masters are unreachable.
 const StatTimeout = 2 * time.Second
 
 // Kernel invalidates the kernel's caches.
@@ -57,8 +58,8 @@ func (e *Env) NewFile(n *inode.Node) any { return &File{env: e, node: n} }
 // Of returns a node's File.
 func Of(n *inode.Node) *File { return n.Private.(*File) }
 
-// ReportAccesses reports an access for every open file. An application can read from the kernel's
-// page cache for weeks without any request.
+// ReportAccesses reports every open file to the master as recently accessed. Otherwise a file that
+// an application reads only from the kernel's page cache would appear unused.
 func (e *Env) ReportAccesses() {
 	for _, h := range handle.Select(e.Handles, func(*Handle) bool { return true }) {
 		if s := h.file.LastStatus(); s != nil {
@@ -71,7 +72,7 @@ func (e *Env) handlesOf(f *File) []*Handle {
 	return handle.Select(e.Handles, func(h *Handle) bool { return h.file == f })
 }
 
-// nameOf returns a node's last name, for messages.
+// nameOf returns the most recent file name of a node, for use in log and error messages.
 func (e *Env) nameOf(n *inode.Node) string {
 	_, name := e.Inodes.LastName(n)
 	return name

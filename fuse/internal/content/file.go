@@ -24,28 +24,31 @@ type File struct {
 	env  *Env
 	node *inode.Node
 
-	// mu guards the fields below, except atomic ones. Writers release it with unlock, which saves
-	// the recovery record.
-	mu      sync.RWMutex
-	state   State
-	status  *dfs.FileStatus // of the open version, with the copy's length and mtime; nil if never opened
-	checked time.Time       // when status last got the cluster's attributes
-	handles int             // includes references held by this package
+	// mu guards the fields below, except atomic ones. After changing a field, release mu with
+	// File.unlock, which also saves the recovery record.
+	mu    sync.RWMutex
+	state State
+	// status describes the open version, except that its length and mtime are those of the local
+	// copy. It is nil if the file was never opened.
+	status  *dfs.FileStatus
+	checked time.Time // when the attributes in status were last refreshed from the cluster
+	handles int       // open handles, plus temporary references held by this package
 	writers int
 
-	reader *client.File // opened by the first read in state Remote
+	reader *client.File // reads from the workers when there is no local copy; opened on first use
 	served atomic.Bool  // the kernel has received bytes of the open version
 
-	copy       *os.File        // nil exactly in state Remote
-	changes    merge.Changes   // valid while the state is unflushed
-	epoch      atomic.Uint64   // counts the copies that were flushed or quarantined
-	lastAppend appendResult    // detects a resent append
+	copy    *os.File      // the local copy; nil if and only if state is Remote
+	changes merge.Changes // the unflushed changes; valid only in states Dirty, Suspect and Fenced
+	// epoch is incremented whenever the unflushed changes are flushed or set aside by quarantine.
+	epoch      atomic.Uint64
+	lastAppend appendResult    // lets a restarted daemon recognize an append that the kernel resends
 	emptied    dfs.FileVersion // the empty version created by an open with O_CREAT and O_TRUNC
 	movedTo    dfs.Path        // where the last flush found the file after another client's rename
 
 	backingState BackingState
-	backing      *backing      // nil exactly in state NoBacking
-	retryPID     atomic.Uint32 // the last thread that CheckSuperseded sent back
+	backing      *backing      // nil if and only if backingState is NoBacking
+	retryPID     atomic.Uint32 // the last thread to which CheckSuperseded returned Stale
 
 	pages pageCache
 
@@ -53,7 +56,7 @@ type File struct {
 	lockLosses int // the client's count of lost locks when the copy became dirty
 
 	slot    recovery.Slot
-	evicted bool // no further records are saved
+	evicted bool // the kernel has forgotten the node, so no more recovery records are saved
 }
 
 // backing is a backing file and its schedule for release.
@@ -63,15 +66,16 @@ type backing struct {
 	attempts  int
 }
 
-// appendResult is the last append. The kernel sends appends to a file one at a time.
+// appendResult records the request ID and size of a file's most recent append. One is enough,
+// because the kernel sends appends to a file one at a time.
 type appendResult struct {
 	request uint64
 	bytes   int
 }
 
 // unlock saves the recovery record and releases mu. A restarted daemon therefore sees the file as
-// it was between two critical sections. The copy can be one request ahead, which the kernel
-// resends.
+// it was between two critical sections. The local copy may also contain the effect of one
+// unfinished request, but the kernel resends that request.
 func (f *File) unlock() {
 	f.save()
 	f.mu.Unlock()
@@ -96,7 +100,8 @@ func (f *File) Open(s *dfs.FileStatus, flags uint32, out *fuse.OpenOut) (*Handle
 	if !direct {
 		f.acquire(s)
 		f.mergeEarly(s)
-		// A copy changes without a change of version, so its pages are dropped on every open.
+		// Keep the kernel's page cache only if it holds this version. A local copy can change
+		// without getting a new version number, so a file that has one never keeps its pages.
 		if version := f.status.File(); f.state == Remote && f.pages.version == version {
 			out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
 		} else {
@@ -104,7 +109,9 @@ func (f *File) Open(s *dfs.FileStatus, flags uint32, out *fuse.OpenOut) (*Handle
 		}
 	}
 	if direct || out.OpenFlags&fuse.FOPEN_KEEP_CACHE != 0 {
-		fuseclient.For(f.env.Client).NoteAccess(s) // no worker will see the reads
+		// Report the access here, because the kernel will serve the reads without contacting a
+		// worker.
+		fuseclient.For(f.env.Client).NoteAccess(s)
 	}
 	if h.writable {
 		f.writers++
@@ -122,7 +129,8 @@ func (f *File) acquire(s *dfs.FileStatus) {
 	if f.state.hasCopy() && f.status.ID == s.ID {
 		f.status = withAttributes(f.status, s)
 	}
-	if f.backingState != NoBacking { // a backing file stays with its version
+	if f.backingState != NoBacking {
+		// A file with a backing file cannot switch versions here. See updateBacking.
 		if f.state == Remote && f.status.File() == s.File() {
 			f.status = s
 		}
@@ -148,11 +156,12 @@ func (f *File) acquire(s *dfs.FileStatus) {
 	}
 }
 
-// release drops a reference. The last one discards the copy, or preserves it in the staging
-// directory if it cannot be flushed.
+// release drops a reference to the file. Dropping the last reference discards the local copy, or
+// leaves it in the staging directory if it cannot be flushed.
 //
-// It flushes only if there are no writers. RELEASE arrives long after close(2) has returned, when
-// another process may have opened and truncated the file. Errors can only be logged.
+// release flushes only if no writers remain. The kernel sends RELEASE after close(2) has returned,
+// so another process may have opened and truncated the file by then, and flushing would publish
+// that unfinished state. Errors can only be logged.
 func (f *File) release(writer bool) {
 	f.mu.Lock()
 	defer f.unlock()
@@ -182,7 +191,8 @@ func (f *File) release(writer bool) {
 	}
 }
 
-// clearCopy enters state Remote. The caller disposes of the copy. mu is held.
+// clearCopy forgets the local copy and enters state Remote. The caller closes or discards the
+// copy's file. mu is held.
 func (f *File) clearCopy() {
 	f.copy = nil
 	f.state.set(Remote)
@@ -200,7 +210,8 @@ func (f *File) isOutdated(s *dfs.FileStatus) bool {
 	return !f.state.unflushed() && s.ID == f.status.ID && s.Version > f.status.Version
 }
 
-// withAttributes returns a copy of own with the attributes of s that do not describe the content.
+// withAttributes returns a copy of own with the mode, ownership, extended attributes, link count
+// and ctime of s.
 func withAttributes(own, s *dfs.FileStatus) *dfs.FileStatus {
 	both := *own
 	both.Mode, both.Owner, both.Group = s.Mode, s.Owner, s.Group
@@ -208,8 +219,9 @@ func withAttributes(own, s *dfs.FileStatus) *dfs.FileStatus {
 	return &both
 }
 
-// DirtyStatus returns the status of a copy that is waiting to be flushed, and the age of its
-// attributes. It returns nil if there is no such copy.
+// DirtyStatus returns the file's local status if it has changes that are waiting to be flushed, and
+// nil otherwise. It also returns the time since the attributes were last refreshed from the
+// cluster.
 func (f *File) DirtyStatus() (*dfs.FileStatus, time.Duration) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -235,8 +247,8 @@ func (f *File) Overlay(s *dfs.FileStatus) *dfs.FileStatus {
 	return new(*f.status)
 }
 
-// LastStatus returns the last known status, or nil if the file was never opened. It outlives the
-// handles, because the kernel can request the attributes of a removed file.
+// LastStatus returns the last known status, or nil if the file was never opened. The status is kept
+// after the last close, because the kernel can request the attributes of a removed file.
 func (f *File) LastStatus() *dfs.FileStatus {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -295,7 +307,10 @@ func (f *File) SetAttributes(a client.Attributes) {
 	assign(&f.status.Owner, a.Owner)
 	assign(&f.status.Group, a.Group)
 	if f.state.unflushed() {
-		f.changes.Written = time.Now() // or the new ctime would look like another client's utimes
+		// The flush keeps the cluster's mtime if the ctime there is later than Written, assuming
+		// that another client called utimes. Advance Written so that this mount's own change is not
+		// mistaken for that.
+		f.changes.Written = time.Now()
 	} else {
 		assign(&f.status.ModTime, a.ModTime)
 	}
@@ -327,7 +342,8 @@ func (f *File) RememberDirectory(s *dfs.FileStatus) {
 }
 
 // Evict releases the file's resources after the kernel has forgotten its node. It never waits for a
-// file's mutex, because FORGET does not start another request reader.
+// regular file's mutex, because FORGET is handled by a goroutine that reads requests from the
+// kernel, and blocking those would stall the mount.
 func (f *File) Evict() {
 	if f.node.IsDir() && f.env.Recovery != nil {
 		dropRecord(f)

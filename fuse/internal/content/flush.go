@@ -16,11 +16,13 @@ import (
 )
 
 const (
-	// maxFlushRounds bounds how often one flush starts over because its write was taken over.
+	// maxFlushRounds limits how often one flush restarts because another client has preempted its
+	// upload.
 	maxFlushRounds = 32
-	// takeoverDelay is how long a flush waits for another client's open write before taking it
-	// over. That client may be dead, and its session lasts for minutes. A takeover loses nothing:
-	// the other write fails, and a mount then starts over.
+	// takeoverDelay is how long a flush waits for another client's unfinished write of the same
+	// file before preempting it. That client may be dead, and its session takes minutes to expire.
+	// Preempting loses no acknowledged data: the other write fails, and if it came from a FUSE
+	// mount, that mount retries it.
 	takeoverDelay = 5 * time.Second
 	// maxSearchedEntries bounds the search of one directory for a file that another client renamed.
 	maxSearchedEntries = 1 << 16
@@ -32,14 +34,15 @@ var conflictBackoff = flow.Backoff{Base: 2 * time.Millisecond, Max: 75 * time.Mi
 // Flush uploads unflushed changes as the file's next version, which appears atomically. Writers of
 // the file block meanwhile, so a version never holds half of a write.
 //
-// A flush is a conditional overwrite of the copy's base version. If another client has written the
-// file since, the flush opens a write of the current version, which keeps other mounts waiting, and
-// merges its changes into that version. It never creates a file, and writes only to the inode that
-// was opened.
+// A flush is an overwrite that is conditional on the version that the local copy was made from. If
+// another client has written the file since, the flush starts an overwrite of the current version,
+// which keeps other mounts waiting, and merges the local changes into that version. A flush never
+// creates a file, and writes only to the inode that was opened.
 //
 // If this mount has removed the file, Flush does nothing. If another client has removed or replaced
 // it, Flush returns Stale. After an error the changes remain unflushed, so the next call retries.
-// The exceptions are a merge conflict and a lost lock, which quarantine the copy.
+// The exceptions are a merge conflict and a lost lock, after which the local copy is set aside in
+// the staging directory.
 func (f *File) Flush() error {
 	f.mu.Lock()
 	defer f.unlock()
@@ -59,19 +62,25 @@ func (f *File) flushLocked() error {
 	return (&flush{file: f, env: f.env, takeoverDelay: takeoverDelay}).run(context.Background())
 }
 
-// flush is the state of one flush across its rounds. The file's mutex is held.
+// flush holds the state that one call of Flush keeps across its retries. The file's mutex is held.
 type flush struct {
 	file          *File
 	env           *Env
 	takeoverDelay time.Duration
 	responded     bool // the master has responded at least once
-	concurrent    bool // the base was still current then, so any newer version overlaps this flush
-	behind        bool // the base may not be current
+	// concurrent means that the local copy was based on the current version when the master first
+	// responded. Any newer version was therefore written concurrently with this flush.
+	concurrent bool
+	// behind means that the cluster may have a newer version than the one the local copy is based
+	// on.
+	behind bool
 }
 
 func (fl *flush) run(ctx context.Context) error {
 	f := fl.file
-	if f.changes.Attempt.Version != 0 { // the open write is probably this mount's own
+	if f.changes.Attempt.Version != 0 {
+		// An earlier upload ended with an unknown outcome. Any unfinished write of the file is
+		// probably that upload, so preempt it without waiting.
 		fl.takeoverDelay = 0
 	}
 	for round := 1; ; round++ {
@@ -92,9 +101,11 @@ func (fl *flush) run(ctx context.Context) error {
 		if !dfs.IsKind(err, dfs.Stale) || round == maxFlushRounds {
 			return err
 		}
-		// Wait longer than an upload takes, or two mounts could take over from each other forever.
+		// Another client preempted the upload. Before preempting in turn, wait longer than an
+		// upload takes, or two mounts could preempt each other forever.
 		fl.takeoverDelay = takeoverDelay + 2*time.Since(start)
-		_, _ = fl.env.Client.Stat(ctx, string(path), client.WithSyncInterval(0)) // the change may be in the under store
+		// Resync with the under store, in case the conflicting change was made there.
+		_, _ = fl.env.Client.Stat(ctx, string(path), client.WithSyncInterval(0))
 	}
 }
 
@@ -127,7 +138,9 @@ func (fl *flush) begin(ctx context.Context) (*client.Writer, dfs.Path, error) {
 		case !fl.behind:
 			fl.responded, fl.behind = true, true
 		case inodes.SettledPath(f.node) != known || known != "" && f.movedTo == "" && inodes.TryNextLink(f.node):
-			f.movedTo = "" // this mount was renaming or removing it, or it has another link
+			// Retry with the path from the inode table. Either this mount was renaming or removing
+			// the file, or the file has another hard link to try.
+			f.movedTo = ""
 		default:
 			searches++
 			if f.movedTo, err = fl.search(ctx); err != nil {
@@ -141,7 +154,8 @@ func (fl *flush) begin(ctx context.Context) (*client.Writer, dfs.Path, error) {
 	}
 }
 
-// create makes one attempt to open the write. With wait set, it does not take over another write.
+// create makes one attempt to start overwriting the file. If another client is writing the file,
+// create preempts that write, or returns Incomplete if wait is set.
 func (fl *flush) create(ctx context.Context, path dfs.Path, wait bool) (*client.Writer, error) {
 	base := fl.file.status.File()
 	if fl.behind {
@@ -194,8 +208,8 @@ func (fl *flush) finish(ctx context.Context, w *client.Writer, path dfs.Path) er
 	return nil
 }
 
-// mergeCurrent merges the copy into the file's current version. On a conflict it quarantines the
-// copy, so that later opens do not inherit it.
+// mergeCurrent merges the local changes into the file's current version. On a conflict it sets the
+// local copy aside in the staging directory, so that later opens see the cluster's version.
 func (fl *flush) mergeCurrent(ctx context.Context, path dfs.Path) error {
 	f := fl.file
 	s, err := fl.env.Client.Stat(ctx, string(path))
@@ -206,8 +220,9 @@ func (fl *flush) mergeCurrent(ctx context.Context, path dfs.Path) error {
 		return err
 	}
 	if err = f.merge(s, fl.concurrent); errors.Is(err, merge.ErrConflict) {
-		// Any writer may be the one that truncated. A shell ignores the error of this close, and
-		// would go on to write into a file that was not truncated.
+		// If the rejected changes include a truncation, fail all writable handles, because any of
+		// them may have requested it. For "> file", a shell ignores the error from close, and would
+		// otherwise go on writing into a file that was not truncated.
 		for _, h := range fl.env.handlesOf(f) {
 			if h.writable && f.changes.Truncates() {
 				h.markWritten()
@@ -220,9 +235,10 @@ func (fl *flush) mergeCurrent(ctx context.Context, path dfs.Path) error {
 	return err
 }
 
-// search returns the path of a file that another client has renamed, or "" if it finds none. The
-// leader can locate directories and recently renamed files. After a failover, a file is still found
-// if it has stayed in its directory, as a rotated log does.
+// search returns the new path of a file that another client has renamed, or "" if it finds none. It
+// first asks the leader, which can resolve the inode IDs of directories and of recently renamed
+// files. If that fails, as after a failover, it scans the file's former directory, which finds
+// rotated logs.
 func (fl *flush) search(ctx context.Context) (dfs.Path, error) {
 	c, inodes, id := fl.env.Client, fl.env.Inodes, fl.file.status.ID
 	s, err := fuseclient.For(c).StatInode(ctx, id)
@@ -263,19 +279,23 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// merge makes s, a newer version, the base of the unflushed copy. Unless the local disk fails, an
-// error leaves the copy as it was. mu is held.
+// merge replays the unflushed changes on s, a newer version of the file, and makes the result the
+// local copy. Unless the local disk fails, an error leaves the copy as it was. mu is held.
 func (f *File) merge(s *dfs.FileStatus, concurrent bool) error {
 	ch, dir := &f.changes, f.env.Staging
 	switch {
-	case s.Version == ch.Attempt.Version: // this mount's own, so the copy has all of it
+	case s.Version == ch.Attempt.Version:
+		// S is this mount's own earlier upload, so the local copy already contains it.
 		ch.AttemptSucceeded()
 		f.rebase(s, f.status.Length)
 		return nil
-	case concurrent && ch.DiscardsBase(): // nothing of s would remain
+	case concurrent && ch.DiscardsBase():
+		// The local changes replace the whole content, so there is no need to fetch s.
 		f.rebase(s, f.status.Length)
 		return nil
-	case s.Version < ch.Attempt.Version: // versions are not completed out of order
+	case s.Version < ch.Attempt.Version:
+		// This mount's earlier upload has a higher version number than s but is not current, so it
+		// never completed.
 		ch.Attempt = merge.Attempt{}
 	}
 	if err := dir.Resize(0, s.Length); err != nil {
@@ -296,7 +316,9 @@ func (f *File) merge(s *dfs.FileStatus, concurrent bool) error {
 	if err != nil {
 		return err
 	}
-	dir.Adjust(length - scratch.Length) // grows by at most the old copy, which is about to be freed
+	// Skip the limit check: the growth is at most the size of the old copy, which is about to be
+	// freed.
+	dir.Adjust(length - scratch.Length)
 	scratch.Length = length
 	if f.backingState.isCopy() {
 		return mergeIntoBacking(f, s, scratch, remaining)
@@ -317,15 +339,18 @@ func (f *File) merge(s *dfs.FileStatus, concurrent bool) error {
 func (f *File) rebase(s *dfs.FileStatus, length int64) {
 	f.status = withAttributes(f.status, s)
 	f.status.Version, f.status.Length = s.Version, length
-	if !f.changes.ModTimeSet { // it must differ from the mtime of s, or applications would miss the change
+	if !f.changes.ModTimeSet {
+		// The merged content differs from s, so it needs a new mtime, or applications would miss
+		// the change.
 		f.status.ModTime = time.Now()
 	}
 	f.changes.BaseLength, f.changes.BaseModTime = s.Length, s.ModTime
 }
 
-// mergeEarly merges a dirty copy into s if s is newer, so that an application that opens or locks
-// the file sees other clients' writes. It reports whether it did; conflicts and errors are left for
-// the flush. mu is held.
+// mergeEarly merges the unflushed changes with version s, if s is newer, without waiting for the
+// next flush. An application that opens or locks the file then sees other clients' writes.
+// mergeEarly reports whether it merged; conflicts and errors are left for the flush to report. mu
+// is held.
 func (f *File) mergeEarly(s *dfs.FileStatus) bool {
 	return f.state == Dirty && f.backingState == NoBacking && f.lockLosses == filelock.For(f.env.Client).Losses() &&
 		s.ID == f.status.ID && s.Version > f.status.Version && f.merge(s, false) == nil
@@ -364,7 +389,8 @@ func (f *File) Publish(c *client.Client, path dfs.Path, o ...client.Option) erro
 	if a.Owner == nil && a.Group == nil {
 		return nil
 	}
-	if err := f.env.Client.SetAttr(ctx, string(path), a); err != nil { // the data is safe, so the link succeeds
+	if err := f.env.Client.SetAttr(ctx, string(path), a); err != nil {
+		// The file is already linked, so only log the error.
 		f.env.Log.Warn("linked a temporary file, but cannot set its owner and mode", "file", path, "error", err)
 	}
 	return nil

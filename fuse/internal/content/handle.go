@@ -27,7 +27,8 @@ type Handle struct {
 	file     *File
 	writable bool
 
-	// droppedPagesFor is the version that was opened without FOPEN_KEEP_CACHE, or zero.
+	// droppedPagesFor is the version that this handle opened, if the open told the kernel to drop
+	// the file's cached pages. Otherwise it is zero.
 	droppedPagesFor dfs.FileVersion
 	firstUse        sync.Once
 
@@ -43,8 +44,9 @@ type Handle struct {
 // Node returns the handle's node.
 func (h *Handle) Node() *inode.Node { return h.file.node }
 
-// use returns the file. The kernel drops a file's pages after the reply to OPEN and does not report
-// when it is done, but it cannot send a request for the handle before that.
+// use returns the handle's file. On the first call it also records that the kernel has dropped the
+// file's old pages, if the open asked for that. The kernel does not report when it has dropped
+// them, but it always does so before sending the handle's first request.
 func (h *Handle) use() *File {
 	if h.droppedPagesFor != (dfs.FileVersion{}) {
 		h.firstUse.Do(func() { h.file.pagesDropped(h.droppedPagesFor) })
@@ -76,7 +78,8 @@ func (h *Handle) Read(p []byte, offset int64) (int, error) {
 func readOpenVersion(f *File, p []byte, offset int64) (n int, _ dfs.FileVersion, err error) {
 	ctx := context.Background()
 	f.mu.RLock()
-	// A file that qualifies for passthrough goes through the reader, which records verification.
+	// Try the fast path for small files. Files that are eligible for passthrough skip it, because
+	// only f.reader records the checksum verification that passthrough requires.
 	if f.state == Remote && f.reader == nil && f.handles > 0 && offset == 0 &&
 		f.env.Passthrough.Verification(f.status) == nil &&
 		fuseclient.For(f.env.Client).ReadSmallFile(ctx, f.status, p, nil) {
@@ -84,7 +87,8 @@ func readOpenVersion(f *File, p []byte, offset int64) (n int, _ dfs.FileVersion,
 		f.served.Store(true)
 		return int(f.status.Length), f.status.File(), nil
 	}
-	for f.state == Remote && f.reader == nil { // repeats if a newer version is opened in between
+	// Loop, because opening a newer version can close the reader while mu is released.
+	for f.state == Remote && f.reader == nil {
 		f.mu.RUnlock()
 		if err := openReader(f); err != nil {
 			return 0, dfs.FileVersion{}, err
@@ -120,15 +124,16 @@ func openReader(f *File) (err error) {
 	return err
 }
 
-// SwitchVersion replaces a version that has become unreadable by the file now at its path, and
-// reports whether the read should be retried. It refuses if bytes of the old version were served,
-// or if the path holds another file with different permissions.
+// SwitchVersion handles a read that failed because the version stale no longer exists. It switches
+// the open file to whatever is now at its path, and reports whether the read should be retried. It
+// refuses if the kernel has already received bytes of the old version, or if the path now holds
+// another file with different permissions.
 func (h *Handle) SwitchVersion(stale dfs.FileVersion) bool {
 	f, env := h.file, h.file.env
 	f.mu.Lock()
 	defer f.unlock()
 	if f.handles == 0 || f.state.hasCopy() || f.status.File() != stale {
-		return f.handles > 0 // another request has switched
+		return f.handles > 0 // Another request has already switched versions, or the file is closed.
 	}
 	path, err := env.Inodes.Path(f.node)
 	if err != nil || f.served.Load() {
@@ -159,7 +164,8 @@ func (h *Handle) SeekExtent(offset int64, whence int) (int64, error) {
 	case offset < 0 || offset >= f.status.Length:
 		return 0, syscall.ENXIO
 	case f.state.hasCopy():
-		return unix.Seek(int(f.copy.Fd()), offset, whence) // nothing else uses the copy's position
+		// Seeking is safe, because all other I/O on the copy uses explicit offsets.
+		return unix.Seek(int(f.copy.Fd()), offset, whence)
 	case whence == unix.SEEK_HOLE:
 		return f.status.Length, nil
 	}
@@ -171,14 +177,15 @@ func (h *Handle) Flush() error {
 	if err := h.checkLocks(); err != nil {
 		return err
 	}
-	defer h.file.dropStalePages() // the caller must see the bytes that a merge added
+	// If the flush merges in another client's writes, later reads must see them.
+	defer h.file.dropStalePages()
 	return h.use().Flush()
 }
 
 // Release closes the handle and releases its locks. The caller has removed it from the handle
 // table.
 func (h *Handle) Release() {
-	_ = h.checkLocks() // fences its writes if it has lost a lock
+	_ = h.checkLocks() // If the handle has lost a lock, this prevents its writes from being flushed below.
 	h.file.release(h.writable)
 	if locker := h.locker.Load(); locker != nil {
 		for _, id := range h.file.locked.get() {

@@ -49,8 +49,8 @@ type lockOwner struct {
 // Otherwise the kernel can skip FLUSH, and the handle's locks end with RELEASE.
 func (h *Handle) NeedsFlush() bool { return h.writable || h.file.locked.any() }
 
-// lockRequest identifies the file to the client. A file that this mount has removed has no path, so
-// only this mount can lock it.
+// lockRequest builds the request to lock this handle's file. If this mount has removed the file,
+// the request has no path, and the lock applies only within this mount.
 func (h *Handle) lockRequest(l dfs.Lock) (filelock.Request, error) {
 	f := h.file
 	path, err := f.env.Inodes.Path(f.node)
@@ -127,7 +127,8 @@ func (h *Handle) recordLockOwner(owner lockOwner, holds bool) {
 }
 
 // FlushForHandoff flushes the file before a lock passes to another client. The lock passes even if
-// the flush fails, and the changes then become suspect.
+// the flush fails. The file then enters state Suspect, in which its changes are flushed only if no
+// other client has written or locked it.
 func (h *Handle) FlushForHandoff() {
 	f := h.file
 	f.mu.Lock()
@@ -156,13 +157,15 @@ func (h *Handle) checkLocks() error {
 	}
 	if h.Fence(filelock.For(env.Client).Losses()) {
 		env.Log.Error("not flushing changes that were made under a lost lock", "file", env.nameOf(f.node))
-		go f.quarantineIfUnsafe() // other handles must see the cluster's data; this may wait for a master
+		// Set the local copy aside, so that other handles see the cluster's data. This runs in the
+		// background because it may wait for a master.
+		go f.quarantineIfUnsafe()
 	}
 	return syscall.EIO
 }
 
-// Fence fences changes that were made before the client's count of lost locks reached losses. It
-// reports whether the state changed.
+// Fence forbids flushing the file's changes if the client has lost a lock since they were made.
+// losses is the client's current count of lost locks. Fence reports whether the state changed.
 func (h *Handle) Fence(losses int) bool {
 	f := h.file
 	f.mu.Lock()
@@ -198,8 +201,8 @@ func refreshAfterLock(f *File) {
 	}
 }
 
-// moveToVersion moves an open file to s and reports whether it did. It returns false if s is not
-// newer, or if unflushed changes cannot be merged into it.
+// moveToVersion switches an open file to version s and reports whether it did. It returns false if
+// s is not newer, or if unflushed changes cannot be merged into s.
 func moveToVersion(f *File, s *dfs.FileStatus) bool {
 	f.mu.Lock()
 	defer f.unlock()
@@ -224,9 +227,10 @@ func moveToVersion(f *File, s *dfs.FileStatus) bool {
 	return updated && err == nil
 }
 
-// checkFlushable decides whether unflushed changes may still be flushed after another client may
-// have held a lock. They may if no other client has written the file since, or holds a lock on it.
-// Otherwise it quarantines or fences them, and returns SessionExpired. mu is held.
+// checkFlushable returns nil if it is safe to flush the file's changes. If another client may have
+// held a lock since the changes were made, flushing is safe only if no other client has written the
+// file or holds a lock on it now. Otherwise checkFlushable ensures that the changes are never
+// flushed, and returns SessionExpired. mu is held.
 func (f *File) checkFlushable() error {
 	if !f.state.unflushed() || !f.locked.any() {
 		return nil
@@ -252,7 +256,9 @@ func (f *File) checkFlushable() error {
 	case f.state == Fenced && (err != nil || s.ID != f.status.ID):
 		return errLockLost
 	case dfs.IsKind(err, dfs.NotFound), err == nil && s.ID != f.status.ID:
-		return nil // the file has moved out of reach of locks, and the flush searches for it
+		// Another client has renamed or removed the file, so its locks cannot be checked by path.
+		// Let the flush search for the file.
+		return nil
 	case err != nil:
 		return err
 	}
@@ -273,7 +279,8 @@ func (f *File) checkFlushable() error {
 	}
 	f.quarantine()
 	f.status = s
-	go env.Kernel.InvalidatePages(f.node.ID) // must not run under mu
+	// Use a goroutine, because invalidation waits for requests that need mu.
+	go env.Kernel.InvalidatePages(f.node.ID)
 	return errLockLost
 }
 
@@ -284,8 +291,9 @@ func (f *File) quarantineIfUnsafe() bool {
 	return f.checkFlushable() != nil && f.state == Remote
 }
 
-// quarantine preserves a copy that must not be flushed, and fails the handles that have written to
-// it since the last flush. The caller sets the new status. mu is held.
+// quarantine sets aside a local copy that must not be flushed, leaving it in the staging directory
+// for an operator. Handles that have written since the last flush return EIO from then on. The
+// caller sets the new status. mu is held.
 func (f *File) quarantine() {
 	for _, h := range f.env.handlesOf(f) {
 		if h.wroteEpoch.Load() == f.epoch.Load()+1 {
@@ -313,5 +321,6 @@ func (f *File) preserveUnflushed(name string) {
 		"file", name, "at", path, "error", err)
 	f.env.Staging.Adjust(-f.status.Length)
 	f.clearCopy()
-	f.pages.version = dfs.FileVersion{} // the kernel's pages and length are the copy's
+	// The kernel's cached pages came from the abandoned copy, so they match no version.
+	f.pages.version = dfs.FileVersion{}
 }

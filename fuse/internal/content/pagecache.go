@@ -10,10 +10,12 @@ import (
 
 // pageCache tracks what the kernel's page cache holds of a file.
 type pageCache struct {
-	version    dfs.FileVersion // all cached pages belong to this version; zero if unknown
-	stale      atomic.Uint64   // calls of markPagesStale since the pages were last dropped
-	superseded merge.Image     // the copy before a merge, while the kernel may still cache it
-	dropping   sync.Mutex      // held by dropStalePages; comes before File.mu
+	version dfs.FileVersion // all cached pages belong to this version; zero if unknown
+	stale   atomic.Uint64   // calls of markPagesStale since the pages were last dropped
+	// superseded is the local copy as it was before a merge. It is kept until the kernel has
+	// dropped the pages that it cached from that copy.
+	superseded merge.Image
+	dropping   sync.Mutex // serializes dropStalePages; acquired before File.mu
 }
 
 // pagesDropped records that the kernel has no pages older than version.
@@ -51,8 +53,9 @@ func (f *File) dropStalePages() {
 	}
 }
 
-// collectMappedPages makes the kernel write back dirty mapped pages before the file advances to s.
-// Afterwards they could not be distinguished from the other client's changes.
+// collectMappedPages makes the kernel write back dirty mmapped pages before the file switches to
+// the newer version s. The kernel writes back whole pages, so after the switch their old,
+// unmodified bytes would look like local changes and overwrite the other client's data.
 func (f *File) collectMappedPages(s *dfs.FileStatus) {
 	f.mu.RLock()
 	needed := f.writers > 0 && f.backingState == NoBacking && f.isOutdated(s)

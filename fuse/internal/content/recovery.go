@@ -12,7 +12,7 @@ import (
 // record is the recovery record of a File. It is preceded by the node ID.
 type record struct {
 	file   *File
-	copyID uint64 // see staging.Dir.ID
+	copyID uint64 // identifies the staging file that holds the local copy; see staging.Dir.ID
 	locked bool
 }
 
@@ -45,8 +45,8 @@ func (h *Handle) Code(c *recovery.Codec) {
 	c.AtomicFlag(&h.failed)
 }
 
-// save updates the recovery record. Besides unlock, callers use it before a step that cannot safely
-// be repeated. mu is held.
+// save updates the file's recovery record. It is called by unlock, and also before any step that a
+// restarted daemon must not repeat. mu is held.
 func (f *File) save() {
 	switch {
 	case f.env.Recovery == nil || f.evicted:
@@ -71,7 +71,7 @@ func saveRecord(f *File) {
 	})
 }
 
-// dropRecord deletes the record for good.
+// dropRecord deletes the file's recovery record and prevents it from being saved again.
 func dropRecord(f *File) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -81,11 +81,12 @@ func dropRecord(f *File) {
 
 // restorer rebuilds files and their handles after a crash.
 type restorer struct {
-	env          *Env
-	backingFiles map[int32]*os.File // held by the supervisor and not claimed yet
-	files        []*File            // each has one extra reference until finish
+	env *Env
+	// Backing files that the supervisor kept open and that no restored file uses yet.
+	backingFiles map[int32]*os.File
+	files        []*File // each has one extra reference until finish
 	dataLost     map[*File]bool
-	failed       map[*File]bool // has handles that must not read from the page cache
+	failed       map[*File]bool // files with a handle that must return EIO, even for cached pages
 }
 
 // Restore rebuilds the files and file handles of a crashed daemon, after the inode table. No
@@ -104,7 +105,7 @@ func (e *Env) Restore(records *recovery.Records, backingFiles map[int32]*os.File
 		e.Passthrough.ReleaseUnclaimed(id, file)
 	}
 	for _, h := range handle.Select(e.Handles, func(h *Handle) bool { return h.failed.Load() }) {
-		e.Handles.Update(h, nil) // the failure must survive another crash
+		e.Handles.Update(h, nil) // Save the handle's failed flag, so that it survives another crash.
 	}
 	for _, f := range r.files {
 		r.repair(f)
@@ -112,12 +113,15 @@ func (e *Env) Restore(records *recovery.Records, backingFiles map[int32]*os.File
 	return r.finish, nil
 }
 
-// restoreFile sets the states directly, because a crash can fall between any two transitions.
+// restoreFile restores one File from its recovery record. It assigns the states directly, bypassing
+// the transition checks, because a crash can interrupt a sequence of transitions.
 func (r *restorer) restoreFile(slot recovery.Slot, c *recovery.Codec) {
 	env, id := r.env, uint64(0)
 	recovery.Int(c, &id)
 	n := env.Inodes.Get(id)
-	if n == nil { // the node was being forgotten; finish preserves any unflushed data
+	if n == nil {
+		// The crash interrupted a FORGET of this node. Restore the file anyway, so that finish can
+		// save any unflushed data.
 		n = env.Inodes.Orphan(id)
 	}
 	f := Of(n)
@@ -127,7 +131,7 @@ func (r *restorer) restoreFile(slot recovery.Slot, c *recovery.Codec) {
 		return
 	}
 	f.handles, f.lockLosses = 1, filelock.For(env.Client).Losses()
-	f.served.Store(true) // unknown, so assume that it was
+	f.served.Store(true) // The record does not show whether the file was read, so assume that it was.
 	r.files = append(r.files, f)
 	r.restoreBacking(f)
 	unflushed := f.state.unflushed()
@@ -140,9 +144,12 @@ func (r *restorer) restoreFile(slot recovery.Slot, c *recovery.Codec) {
 		}
 	}
 	switch {
-	case f.copy == nil: // it may also have been quarantined, or flushed by the last release
+	case f.copy == nil:
+		// There is no local copy. If the record has unflushed changes, the copy is missing, or was
+		// set aside or flushed just before the crash.
 		f.state, r.dataLost[f] = Remote, r.dataLost[f] || unflushed
-	case unflushed && f.backingState == Overwriting: // an interrupted merge
+	case unflushed && f.backingState == Overwriting:
+		// The crash interrupted a merge into the backing file, so the local changes are lost.
 		f.state, r.dataLost[f] = Clean, true
 	}
 	if rec.locked {
@@ -158,7 +165,7 @@ func (r *restorer) restoreBacking(f *File) {
 	}
 	id := f.backing.ID
 	file := r.backingFiles[id]
-	if file == nil { // it was being released, which Restore completes
+	if file == nil { // The crash interrupted the release of this backing file. Restore completes the release.
 		r.backingFiles[id], f.backing, f.backingState = nil, nil, NoBacking
 		return
 	}
@@ -170,8 +177,9 @@ func (r *restorer) restoreBacking(f *File) {
 	}
 }
 
-// restoreCopy reopens the local copy, if there is one. A length that differs from the record is the
-// work of a request that will be resent. Growth is undone, because the request may be an append.
+// restoreCopy reopens the local copy, if there is one. If the copy's length differs from the
+// recorded one, the crash interrupted a request, which the kernel will resend. A longer copy is
+// truncated to the recorded length, so that a resent append is not applied twice.
 func (r *restorer) restoreCopy(f *File, id uint64) error {
 	file, err := r.env.Staging.Claim(id)
 	if file != nil {
@@ -209,7 +217,7 @@ func (r *restorer) restoreHandle(nodeID uint64, c *recovery.Codec) handle.Handle
 	f.handles++
 	if h.writable {
 		if f.writers++; f.state.unflushed() {
-			h.markWritten() // it may have
+			h.markWritten() // The record does not show which handles wrote, so assume that this one did.
 		}
 	}
 	if h.holdsLocks {
@@ -226,8 +234,8 @@ func (r *restorer) restoreHandle(nodeID uint64, c *recovery.Codec) handle.Handle
 	return h
 }
 
-// repair repeats an interrupted overwrite of a backing file. It cannot wait for a request, because
-// the kernel reads that file directly.
+// repair redoes an overwrite of a backing file that the crash interrupted. The repair cannot be
+// deferred until the next read, because passthrough reads bypass the daemon.
 func (r *restorer) repair(f *File) {
 	f.mu.Lock()
 	defer f.unlock()
@@ -243,8 +251,9 @@ func (r *restorer) repair(f *File) {
 	}
 }
 
-// finish drops the extra references, which closes files whose last handle was being released. It
-// invalidates pages, and so needs requests to be served.
+// finish drops the extra reference that restoreFile took on each file. That closes any file whose
+// last handle was being released during the crash. finish invalidates kernel pages, which blocks
+// unless the daemon is already serving requests.
 func (r *restorer) finish() {
 	for _, f := range r.files {
 		if r.failed[f] {
@@ -252,7 +261,8 @@ func (r *restorer) finish() {
 		}
 		f.release(false)
 		if r.env.Inodes.Get(f.node.ID) != f.node && f.status.IsDir() {
-			dropRecord(f) // an orphan gets no FORGET
+			// The kernel has already forgotten this directory, so no FORGET will delete its record.
+			dropRecord(f)
 		}
 	}
 }

@@ -46,7 +46,7 @@ import (
 	"slices"
 )
 
-// State says where a file's bytes are and whether they need to be flushed.
+// State describes where a file's bytes are and whether they need to be flushed.
 type State int
 
 const (
@@ -80,21 +80,22 @@ func (s State) unflushed() bool { return s >= Dirty }
 
 func (s *State) set(next State) { transition(s, next, stateTransitions[*s]) }
 
-// BackingState says how a file uses passthrough.
+// BackingState describes how a file uses passthrough.
 type BackingState int
 
 const (
-	// NoBacking means that the kernel sends READ requests.
+	// NoBacking means that the file does not use passthrough, so the kernel sends READ requests.
 	NoBacking BackingState = iota
 	// Shared means that the kernel reads a worker's cache file, which must not be modified.
 	Shared
-	// Adopted means that the worker has dropped the backing file, which is now the local copy.
+	// Adopted means that the mount has taken the backing file over from the worker, and writes to
+	// it as the file's local copy.
 	Adopted
 	// Overwriting is like Adopted, but the file holds parts of two versions. This state is visible
 	// only after a crash.
 	Overwriting
-	// Revoked means that the backing file matches no version. Existing handles keep it, but new
-	// opens must use a new node.
+	// Revoked means that the backing file's content matches no version in the cluster. Existing
+	// handles keep using it, but new opens must use a new node.
 	Revoked
 )
 

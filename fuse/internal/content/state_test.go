@@ -6,8 +6,8 @@ import (
 	"github.com/forebay/forebay/fuse/internal/recovery"
 )
 
-// TestFencedChangesStayFenced checks that no transition makes fenced changes flushable again, and
-// that a revoked backing file cannot be reused.
+// TestFencedChangesStayFenced checks that invalid state transitions panic. In particular, changes
+// made under a lost lock can never become flushable again.
 func TestFencedChangesStayFenced(t *testing.T) {
 	for name, change := range map[string]func(){
 		"fenced to dirty":    func() { new(Fenced).set(Dirty) },
@@ -26,7 +26,7 @@ func TestFencedChangesStayFenced(t *testing.T) {
 	}
 }
 
-// FuzzRecord checks that no input makes decoding a record panic.
+// FuzzRecord checks that decoding a recovery record never panics.
 func FuzzRecord(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte("\x02\x05\x01\x00\x00\x00\x00\x00\x01\x01\x01f\x00"))

@@ -19,13 +19,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// wholeFile is the number of bytes to stage when none are truncated away.
+// wholeFile, as the keep argument of stage, copies the entire file.
 const wholeFile = math.MaxInt64
 
 // Write handles a WRITE request. It can return both a count and an error for a short write.
 //
-// There is no writeback cache, so each write(2) arrives at once. Only pages modified through a
-// mapping arrive later, and through any handle.
+// The mount does not enable the kernel's writeback cache, so each write(2) arrives at once. Only
+// pages modified through mmap arrive later, and the kernel may send those through any open handle
+// of the file.
 func (h *Handle) Write(in *fuse.WriteIn, p []byte) (n int, err error) {
 	if err := h.checkLocks(); err != nil {
 		return 0, err
@@ -37,7 +38,8 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) (n int, err error) {
 	switch {
 	case in.WriteFlags&fuse.WRITE_CACHE != 0:
 		return writeMappedPages(f, p, offset)
-	case in.Flags&syscall.O_APPEND != 0: // the request has the current flags, which F_SETFL can change
+	case in.Flags&syscall.O_APPEND != 0:
+		// Use the request's flags and not those from open, because F_SETFL can change O_APPEND.
 		return appendOnce(f, &in.InHeader, p, offset)
 	}
 	if err := f.stageLatest(wholeFile); err != nil {
@@ -49,15 +51,17 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) (n int, err error) {
 	return n, err
 }
 
-// markWritten records that the handle has contributed to the unflushed copy.
+// markWritten records that this handle has made some of the file's unflushed changes, so that it
+// returns EIO if those are later discarded.
 func (h *Handle) markWritten() {
 	if epoch := h.file.epoch.Load() + 1; h.wroteEpoch.Load() != epoch {
 		h.wroteEpoch.Store(epoch)
 	}
 }
 
-// appendOnce writes at the actual end of the file, which may differ from the kernel's. The request
-// ID is saved together with the new length, so a resent request is not applied twice. mu is held.
+// appendOnce writes p at the end of the local copy. That can differ from kernelEnd, the length that
+// the kernel has cached. The request ID is saved together with the new length, so a request that is
+// resent after a crash is not applied twice. mu is held.
 func appendOnce(f *File, request *fuse.InHeader, p []byte, kernelEnd int64) (int, error) {
 	if server.IsResent(request) && f.lastAppend.request == server.RequestID(request) {
 		return f.lastAppend.bytes, nil
@@ -78,11 +82,13 @@ func appendOnce(f *File, request *fuse.InHeader, p []byte, kernelEnd int64) (int
 }
 
 // writeMappedPages writes pages that an application has modified through a shared mapping. The
-// kernel sends whole pages, so only bytes that differ from what it had cached count as written. mu
-// is held.
+// kernel sends whole pages, so only the bytes that differ from the pages' earlier content are
+// recorded as changes. mu is held.
 func writeMappedPages(f *File, p []byte, offset int64) (int, error) {
 	f.trackChanges()
-	if err := f.stage(f.status.Length); err != nil { // only the mapped version shows which bytes changed
+	if err := f.stage(f.status.Length); err != nil {
+		// Do not use stageLatest. The changed bytes can be found only by comparing with the version
+		// that was mapped.
 		return 0, err
 	}
 	current := make([]byte, len(p))
@@ -149,9 +155,10 @@ func (h *Handle) Allocate(mode uint32, offset, n int64) error {
 	return nil
 }
 
-// Truncate implements ftruncate(2), and the second half of an open(2) with O_TRUNC. The new length
-// is flushed with the writes that follow, so other clients never see the empty file in between. A
-// read-only handle gets no FLUSH, so it flushes at once.
+// Truncate implements ftruncate(2), and the truncation that the kernel requests after an open(2)
+// with O_TRUNC. The new length is flushed with the writes that follow, so other clients never see
+// the empty file in between. The kernel sends no FLUSH for a read-only handle, so in that case
+// Truncate flushes at once.
 func (h *Handle) Truncate(length int64) error {
 	f := h.file
 	err := f.Truncate(length, f.env.statQuickly(f.node))
@@ -182,8 +189,8 @@ func (f *File) TruncatePath(length int64, current *dfs.FileStatus) error {
 // Truncate sets the length of an open file. A hole counts against the staging limit, because its
 // zeros will be uploaded.
 //
-// current is the file's status in the cluster, or nil. Versions up to that one are ordered before
-// the truncation, and so do not conflict with it.
+// current is the file's status in the cluster, or nil. The truncation is considered to happen after
+// that version was written, so the two do not conflict.
 func (f *File) Truncate(length int64, current *dfs.FileStatus) error {
 	f.mu.Lock()
 	defer f.unlock()
@@ -216,7 +223,8 @@ func (f *File) Truncate(length int64, current *dfs.FileStatus) error {
 func (f *File) Detach() error {
 	f.mu.Lock()
 	defer f.unlock()
-	if f.handles == 0 || f.backingState.usable() { // a backing file outlives its name
+	if f.handles == 0 || f.backingState.usable() {
+		// An open backing file stays readable after the file is removed.
 		return nil
 	}
 	if err := f.stage(f.status.Length); !dfs.IsKind(err, dfs.Stale) {
@@ -225,8 +233,8 @@ func (f *File) Detach() error {
 	return nil // another client has already removed the version
 }
 
-// writeCopy writes to the copy. It reserves space first and returns what was not used. The caller
-// holds mu and records the change.
+// writeCopy writes p to the local copy. It reserves staging space first, and releases any part that
+// a short write did not use. The caller holds mu and records the write in f.changes.
 func (f *File) writeCopy(p []byte, offset int64) (int, error) {
 	reserved := max(f.status.Length, offset+int64(len(p)))
 	if err := f.env.Staging.Resize(f.status.Length, reserved); err != nil {
@@ -242,8 +250,8 @@ func (f *File) writeCopy(p []byte, offset int64) (int, error) {
 	return n, stagingError(err)
 }
 
-// markModified records a change that leaves the copy with the given length, for which space has
-// been reserved. mu is held.
+// markModified marks the file dirty, and sets its length and mtime after a change to the local
+// copy. The caller has already reserved staging space for that length. mu is held.
 func (f *File) markModified(length int64) {
 	if !f.state.unflushed() {
 		f.lockLosses = filelock.For(f.env.Client).Losses()
@@ -253,8 +261,8 @@ func (f *File) markModified(length int64) {
 	f.changes.Written, f.changes.ModTimeSet = f.status.ModTime, false
 }
 
-// trackChanges starts recording changes unless some are unflushed. It must be called before the
-// copy is modified. mu is held.
+// trackChanges resets f.changes, unless it already describes unflushed changes. It must be called
+// before the local copy is modified. mu is held.
 func (f *File) trackChanges() {
 	if !f.state.unflushed() {
 		f.changes = merge.New(f.status)
@@ -262,8 +270,9 @@ func (f *File) trackChanges() {
 	}
 }
 
-// stageLatest calls trackChanges and stage. If the open version is gone because another client has
-// overwritten it, it stages the current one instead. mu is held.
+// stageLatest prepares the file for a write by calling trackChanges and stage. If another client
+// has overwritten the open version, so that it can no longer be fetched, stageLatest copies the
+// current version instead. mu is held.
 func (f *File) stageLatest(keep int64) error {
 	for round := 1; ; round++ {
 		f.trackChanges()
@@ -275,7 +284,9 @@ func (f *File) stageLatest(keep int64) error {
 		if s == nil || s.ID != f.status.ID {
 			return err
 		}
-		if !f.isOutdated(s) { // the under store has the next version a moment before the master does
+		if !f.isOutdated(s) {
+			// The under store already has the new version, but the master has not recorded it yet.
+			// Wait and retry.
 			_ = conflictBackoff.Wait(context.Background(), f.env.Host, round)
 		} else if err := f.advance(s); err != nil {
 			return err
@@ -283,7 +294,8 @@ func (f *File) stageLatest(keep int64) error {
 	}
 }
 
-// advance makes s, a newer version, the open one. There are no unflushed changes, and mu is held.
+// advance switches the open file to s, a newer version. The file must have no unflushed changes. mu
+// is held.
 func (f *File) advance(s *dfs.FileStatus) (err error) {
 	if f.backingState != NoBacking {
 		_, err = f.updateBacking(s)
@@ -315,9 +327,10 @@ func (f *File) stage(keep int64) error {
 		return err
 	}
 	f.state.set(Clean)
-	f.status = new(*f.status) // the old value may be shared, and markModified changes it in place
+	// Copy the status, because it may be shared and markModified changes it in place.
+	f.status = new(*f.status)
 	f.status.Length = keep
-	f.served.Store(true) // the writer depends on this version
+	f.served.Store(true) // Writes will build on this version, so SwitchVersion must not replace it.
 	return nil
 }
 
@@ -343,7 +356,9 @@ func fetchCopy(f *File, keep int64) error {
 func fetch(c *client.Client, status *dfs.FileStatus, w io.Writer, n int64) error {
 	ctx, s := context.Background(), *status
 	if s.Unreadable {
-		// The writer may not read the file, which the kernel enforces. The mount's user might.
+		// The status was fetched as a user who can write the file but not read it. Check whether
+		// the mount's own user can read it. That is safe, because the kernel still refuses the
+		// writer's reads.
 		own, err := c.Stat(ctx, string(s.Path))
 		s.Unreadable = err != nil || own.ID != s.ID || own.Unreadable
 	}

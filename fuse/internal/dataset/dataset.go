@@ -38,8 +38,8 @@ func New(cfg metadata.Config) *FS {
 // version is the file version that a node represents.
 type version struct {
 	status atomic.Pointer[dfs.FileStatus] // nil for a directory
-	served atomic.Bool                    // the kernel has read from it
-	listed atomic.Bool                    // the kernel learned of it from a listing
+	served atomic.Bool                    // the kernel has read data of this version
+	listed atomic.Bool                    // the kernel learned of this file from a directory listing
 
 	mu     sync.Mutex   // held to change status
 	reader *client.File // shared by the reads of a large file
@@ -51,11 +51,13 @@ func versionOf(n *inode.Node) *version { return n.Private.(*version) }
 // NewPrivate implements metadata.Profile.
 func (fs *FS) NewPrivate(*inode.Node) any { return new(version) }
 
-// Visible hides files whose first version is still being written. There is no OPEN at which to
-// reject them.
+// Visible reports whether lookups and listings show a file. It hides files whose first version is
+// still being written, because this profile receives no OPEN request that it could reject.
 func (fs *FS) Visible(s *dfs.FileStatus) bool { return s.IsDir() || s.Completed || s.Version != 0 }
 
-// Bind ties a file's node to its version. If the node has an older one, it gives up its name.
+// Bind implements metadata.Profile. It ties a file's node to version s. If the node already
+// represents an older version, Bind detaches the node from its name and returns nil, so that the
+// repeated lookup creates a new node.
 func (fs *FS) Bind(n *inode.Node, s *dfs.FileStatus, listed bool) (*inode.Node, *dfs.FileStatus) {
 	if s.IsDir() {
 		return n, s
@@ -73,7 +75,8 @@ func (fs *FS) Bind(n *inode.Node, s *dfs.FileStatus, listed bool) (*inode.Node, 
 	return n, s
 }
 
-// bindVersion returns the node's status, or nil if s is a newer version.
+// bindVersion stores s as the node's status if it can, and returns the status to report. It returns
+// nil if the node already represents an older version than s.
 func (fs *FS) bindVersion(n *inode.Node, s *dfs.FileStatus) *dfs.FileStatus {
 	v := versionOf(n)
 	v.mu.Lock()
@@ -82,7 +85,9 @@ func (fs *FS) bindVersion(n *inode.Node, s *dfs.FileStatus) *dfs.FileStatus {
 	case old == nil:
 	case old.Version < s.Version:
 		return nil
-	case old.Version > s.Version || s.Unreadable: // a late response, or one for a user without access
+	case old.Version > s.Version || s.Unreadable:
+		// Keep the stored status if s is an out-of-date response, or was fetched for a user who
+		// cannot read the file.
 		return old
 	}
 	v.status.Store(s)
@@ -166,7 +171,9 @@ func (fs *FS) read(n *inode.Node, p []byte, offset int64) (int, error) {
 			return 0, err
 		}
 		if s.Length <= server.MaxTransferBytes {
-			defer reader.Close() // one request reads a small file, and a dataset has millions
+			// Do not keep a reader per small file. One request reads such a file, and a dataset can
+			// have millions of them.
+			defer reader.Close()
 		} else {
 			reader = v.share(reader)
 		}
@@ -178,7 +185,8 @@ func (fs *FS) read(n *inode.Node, p []byte, offset int64) (int, error) {
 	return count, err
 }
 
-// share installs reader as the shared one, unless a concurrent read has installed another.
+// share stores reader for use by later reads, and returns it. If a concurrent read has already
+// stored a reader, share closes the argument and returns the stored one.
 func (v *version) share(reader *client.File) *client.File {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -190,8 +198,10 @@ func (v *version) share(reader *client.File) *client.File {
 	return v.reader
 }
 
-// upcoming returns the files that were listed after n, for a batched short-circuit lookup. During
-// the first epoch it skips those that have been read.
+// upcoming returns the files that followed n in its directory listing. They are likely to be read
+// next, so the client locates them on the local worker in the same RPC as n. If n is being read for
+// the first time, upcoming returns only unread files, and otherwise only files that were read
+// before.
 func (fs *FS) upcoming(n *inode.Node) (files []*dfs.FileStatus) {
 	own := versionOf(n)
 	if !own.listed.Load() {
@@ -206,8 +216,8 @@ func (fs *FS) upcoming(n *inode.Node) (files []*dfs.FileStatus) {
 	return files
 }
 
-// Restore rebuilds the state of a crashed daemon. Every node keeps its version, because any of them
-// may be open.
+// Restore rebuilds the state of a crashed daemon. It restores the version of every node, because
+// this profile does not see opens and so cannot determine which files are in use.
 func (fs *FS) Restore(records *recovery.Records, _ map[int32]*os.File) (finish func(), err error) {
 	fs.RestoreNamespace(records)
 	records.Each(recovery.KindContent, func(slot recovery.Slot, c *recovery.Codec) {

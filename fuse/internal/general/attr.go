@@ -69,7 +69,8 @@ func (fs *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.Attr
 func (p *nodes) truncate(caller fuse.Caller, n *inode.Node, size int64) error {
 	f := content.Of(n)
 	s, unlinked, err := p.clusterStatus(caller, n)
-	// With a writer, this may be the second half of an open with O_TRUNC that was let through.
+	// Skip the check if the file has a writer. This request may then belong to an open with
+	// O_TRUNC, which has already passed the check.
 	if err == nil && !unlinked && !f.HasWriters() {
 		err = f.CheckSuperseded(caller.Pid)
 	}
@@ -93,7 +94,8 @@ func (fs *FS) setAttributes(caller fuse.Caller, n *inode.Node, a client.Attribut
 		if err != nil {
 			return err
 		}
-		if mode := withoutSetID(s.Mode); !s.IsDir() && mode != s.Mode { // as chown(2) does
+		if mode := withoutSetID(s.Mode); !s.IsDir() && mode != s.Mode {
+			// Like chown(2), clear the setuid and setgid bits.
 			a.Mode = &mode
 		}
 	}
@@ -147,7 +149,8 @@ func (fs *FS) killPriv(caller fuse.Caller, n *inode.Node) error {
 	if s == nil || withoutSetID(s.Mode) == s.Mode {
 		return nil
 	}
-	if fresh, _, err := fs.nodes.freshStatus(caller, n); err == nil { // another client may have changed the mode
+	if fresh, _, err := fs.nodes.freshStatus(caller, n); err == nil {
+		// Prefer the current mode, which another client may have changed.
 		s = fresh
 	}
 	defer fs.Kernel.InvalidateAttributes(n.ID)
@@ -172,8 +175,8 @@ func (fs *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, valu
 	ctx, c := context.Background(), fs.Callers.Client(in.Caller)
 	path, err := fs.VerifiedPath(&in.InHeader)
 	if err == nil {
-		// The request buffer is reused after this returns, but an RPC that timed out may still read
-		// it.
+		// Clone value, because its buffer is reused after this handler returns, and an RPC that
+		// timed out may still be reading it.
 		err = c.SetXattr(ctx, string(path), inode.Escape(name), slices.Clone(value), mode)
 	}
 	if server.IsResent(&in.InHeader) && dfs.IsKind(err, dfs.AlreadyExists) {
@@ -200,8 +203,8 @@ func (fs *FS) RemoveXAttr(_ <-chan struct{}, header *fuse.InHeader, name string)
 	return fs.XattrErrno(err)
 }
 
-// setACL handles SETXATTR for an access control list. cp -p also sets a file's mode this way, so
-// setACL follows it with a chmod, which reaches the under store.
+// setACL handles SETXATTR for an access control list. cp -p sets a file's mode by setting its ACL,
+// so setACL also performs a chmod, which propagates the mode to the under store.
 func (fs *FS) setACL(header *fuse.InHeader, name string, value []byte) error {
 	a, err := fs.Callers.DecodeACL(value)
 	if err != nil {
@@ -227,7 +230,8 @@ func (fs *FS) setACL(header *fuse.InHeader, name string, value []byte) error {
 		return err
 	}
 	mode := s.Mode&0o7000 | a.Mode()
-	if header.Uid != 0 && !c.Identity().MemberOf(s.Group) { // as the kernel does for chmod(2)
+	if header.Uid != 0 && !c.Identity().MemberOf(s.Group) {
+		// Like chmod(2), clear the setgid bit if the caller is not in the file's group.
 		mode &^= syscall.S_ISGID
 	}
 	return fs.setAttributes(header.Caller, n, client.Attributes{Mode: &mode}, nil)

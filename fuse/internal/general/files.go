@@ -35,9 +35,10 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 		flags &^= syscall.O_TRUNC
 	}
 	if dfs.IsKind(err, dfs.AlreadyExists) && in.Flags&syscall.O_EXCL == 0 {
-		// Another client created the file first. The kernel checks no permissions on a file that it
-		// considers new. Unless this is a regular file that the caller may open, ESTALE makes the
-		// kernel start over with a lookup.
+		// Another client created the file first. The kernel assumes that CREATE made a new file,
+		// and so checks no permissions on it. Open the existing file only if it is a regular file
+		// that the caller may open. Otherwise return ESTALE, which makes the kernel start over with
+		// a lookup.
 		generation = fs.Inodes.Generation()
 		s, err = fs.Callers.Client(in.Caller).Stat(context.Background(), string(path))
 		if dfs.IsKind(err, dfs.NotFound) ||
@@ -116,19 +117,23 @@ func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 	return fuse.OK
 }
 
-// statusForOpen returns the status to open. It returns Stale if the kernel must repeat its lookup
-// or its permission check.
+// statusForOpen returns the status of the file version that an OPEN request should use. It returns
+// Stale if the kernel must repeat its lookup or its permission check.
 func (fs *FS) statusForOpen(caller fuse.Caller, n *inode.Node, flags uint32) (*dfs.FileStatus, error) {
 	f, hadName := content.Of(n), fs.Inodes.HasName(n)
 	s, unlinked, err := fs.nodes.clusterStatus(caller, n)
 	if err != nil {
 		return nil, err
 	}
-	if own := f.Overlay(s); own.Version >= s.Version { // otherwise a dirty copy will be merged into s
+	if own := f.Overlay(s); own.Version >= s.Version {
+		// Prefer the local status, unless the cluster has a newer version into which local changes
+		// must be merged.
 		s = own
 	}
 	if unlinked && (hadName || f.OpenStatus() == nil) {
-		fs.Inodes.MarkStale(n) // an open through /proc/self/fd then succeeds on the kernel's retry
+		// Detach the node from its name. If the open came through /proc/self/fd, the kernel retries
+		// with this node, and the retry succeeds.
+		fs.Inodes.MarkStale(n)
 		return nil, metadata.ErrReplaced(s.Path)
 	}
 	if !unlinked {
@@ -231,8 +236,8 @@ func (fs *FS) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	}
 }
 
-// Fallocate supports the modes that do not move data. Others get ENOTSUP, because ENOSYS would make
-// the kernel stop sending all modes.
+// Fallocate implements fallocate(2) for the modes that do not move data. Other modes get ENOTSUP,
+// because after ENOSYS the kernel would stop sending FALLOCATE requests altogether.
 func (fs *FS) Fallocate(_ <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
 	h := fs.Handle(in.Fh)
 	if h == nil {

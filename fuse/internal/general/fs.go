@@ -68,11 +68,12 @@ func (fs *FS) Restore(records *recovery.Records, backingFiles map[int32]*os.File
 	return fs.Files.Restore(records, backingFiles)
 }
 
-// Start runs the background work until done is closed, and enables passthrough. It returns the
-// reason if passthrough is unavailable, which does not prevent the file system from working.
+// Start starts background work, which runs until done is closed, and enables passthrough. If
+// passthrough is unavailable it returns the reason, and the file system works without it.
 func (fs *FS) Start(done <-chan struct{}) error {
 	go every(access.Interval, done, func(time.Time) { fs.Files.ReportAccesses() })
-	// This runs even without passthrough, because a crashed daemon may have left backing files.
+	// Release idle backing files even if passthrough is off, because some may have been inherited
+	// from a crashed daemon.
 	go every(time.Second, done, func(now time.Time) {
 		for _, f := range fs.Files.Backed.All() {
 			fs.Files.Backed.ReleaseIfIdle(f, now)
@@ -89,8 +90,8 @@ func (fs *FS) Start(done <-chan struct{}) error {
 	return fs.Files.Passthrough.Enable(probe)
 }
 
-// StartLeases lets the kernel cache metadata under cache leases, if it can expire names. It must
-// only be called under a supervisor; see package kernelcache.
+// StartLeases lets the kernel cache metadata under cache leases, if the kernel supports
+// FUSE_EXPIRE_ONLY. It must only be called under a supervisor; see package kernelcache.
 func (fs *FS) StartLeases(done <-chan struct{}, resumed bool) {
 	if fs.Kernel.Supports(fuse.CAP_HAS_EXPIRE_ONLY) {
 		fs.Leases.Start(done, fs.Client, fs.Kernel, resumed)
@@ -129,8 +130,9 @@ func (p *nodes) NewPrivate(n *inode.Node) any { return p.files.NewFile(n) }
 func (p *nodes) Visible(*dfs.FileStatus) bool { return true }
 func (p *nodes) Evict(n *inode.Node)          { content.Of(n).Evict() }
 
-// Bind replaces a node that is tied to an old version. The node may have been marked by an earlier
-// fstat(2), and its backing file released since.
+// Bind implements metadata.Profile. If n must keep serving an old version of a passthrough file,
+// Bind returns a new node for s. It also checks the Superseded flag, because an earlier fstat(2)
+// may have set it on a node whose backing file has since been released.
 func (p *nodes) Bind(n *inode.Node, s *dfs.FileStatus, _ bool) (*inode.Node, *dfs.FileStatus) {
 	if old := n; content.Of(old).IsSuperseded(s) || old.Superseded.Load() {
 		n = p.files.Inodes.Supersede(old)
@@ -160,7 +162,8 @@ func (p *nodes) freshStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatu
 }
 
 // clusterStatus returns the status of n's file in the cluster. If another client has removed or
-// replaced the file, it returns the last known status if the file is open, and Stale otherwise.
+// replaced the file, clusterStatus returns the last known status for an open file, and Stale for a
+// closed one.
 func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unlinked bool, err error) {
 	f, inodes := content.Of(n), p.files.Inodes
 	path, err := inodes.Path(n)
@@ -172,13 +175,17 @@ func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileSta
 	}
 	ctx := context.Background()
 	dirty, _ := f.DirtyStatus()
-	if dirty != nil { // a writer can continue while the masters are unreachable
+	if dirty != nil {
+		// Use a short timeout and fall back to the local status, so that a writer can continue
+		// while the masters are unreachable.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, content.StatTimeout)
 		defer cancel()
 	}
 	s, err = p.callers.Client(caller).Stat(ctx, string(path))
-	if dfs.IsKind(err, dfs.PermissionDenied) && inodes.HasHardLinks(n) { // the caller used another link
+	if dfs.IsKind(err, dfs.PermissionDenied) && inodes.HasHardLinks(n) {
+		// The caller may have reached the file through another hard link and lack access to this
+		// path. Retry as the mount's own user.
 		s, err = p.files.Client.Stat(ctx, string(path))
 	}
 	notFound := dfs.IsKind(err, dfs.NotFound)
@@ -186,7 +193,7 @@ func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileSta
 	case dirty != nil && err != nil && !notFound:
 		return dirty, false, nil
 	case err == nil && f.IsSuperseded(s):
-		return f.LastStatus(), false, nil // s belongs to the next node
+		return f.LastStatus(), false, nil // s describes a newer version, which gets its own node.
 	case n.ID == inode.RootID, !notFound && (err != nil || inodes.InodeOf(n) == s.ID):
 		return s, false, err
 	case dirty != nil && inodes.SettledPath(n) != path, inodes.TryNextLink(n):

@@ -70,7 +70,8 @@ func lockOf(in *fuse.LkIn) dfs.Lock {
 	}
 }
 
-// lockError translates the errors that have a different errno for locks.
+// lockError converts errors to the errno values that flock(2) and fcntl(2) specify, where those
+// differ from the general mapping.
 func lockError(err error) error {
 	switch kind := dfs.KindOf(err); {
 	case errors.Is(err, filelock.ErrDeadlock):
@@ -81,7 +82,7 @@ func lockError(err error) error {
 		return syscall.ENOLCK
 	case kind == dfs.NotFound:
 		return syscall.ESTALE
-	case kind == dfs.SessionExpired: // the next read or write logs the loss
+	case kind == dfs.SessionExpired: // The lock was lost. The next read or write logs that.
 		return syscall.EIO
 	}
 	return err

@@ -36,8 +36,9 @@ func (fs *FS) createEmpty(header *fuse.InHeader, path dfs.Path, mode uint32) (*d
 	})
 }
 
-// replyCreated completes a request that creates an entry. s is the new entry's status, requested at
-// the given generation of the inode table. If s is nil, the entry is looked up.
+// replyCreated fills in the reply to a request that creates a directory entry, or converts err if
+// it is not nil. s is the new entry's status, or nil to look the entry up. generation is the value
+// of inode.Table.Generation from before s was fetched.
 func (fs *FS) replyCreated(
 	header *fuse.InHeader, name string, s *dfs.FileStatus, generation uint64, err error, out *fuse.EntryOut,
 ) fuse.Status {
@@ -144,7 +145,7 @@ func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 	return fuse.OK
 }
 
-// Unlink implements fuse.RawFileSystem. Open handles keep the file.
+// Unlink implements fuse.RawFileSystem. Open handles can still use the removed file.
 func (fs *FS) Unlink(_ <-chan struct{}, header *fuse.InHeader, name string) fuse.Status {
 	return fs.Errno(fs.remove(header, name, client.RemoveOptions{FileOnly: true}))
 }
@@ -154,7 +155,8 @@ func (fs *FS) Rmdir(_ <-chan struct{}, header *fuse.InHeader, name string) fuse.
 	return fs.Errno(fs.remove(header, name, client.RemoveOptions{DirectoryOnly: true}))
 }
 
-// remove updates the inode table after the cluster, so that a refusal leaves the node its path.
+// remove implements unlink(2) and rmdir(2). It updates the inode table only after the cluster has
+// removed the entry, so that the node keeps its path if the removal fails.
 func (fs *FS) remove(header *fuse.InHeader, name string, o client.RemoveOptions) error {
 	path, err := fs.Inodes.ChildPath(header.NodeId, name)
 	if err != nil {
@@ -167,11 +169,14 @@ func (fs *FS) remove(header *fuse.InHeader, name string, o client.RemoveOptions)
 	if err := fs.nodes.prepareUnlink(header.Caller, at); err != nil {
 		return err
 	}
-	fs.Inodes.Renames.RLock() // a concurrent flush must not blame another client for the removal
+	// Hold Renames, so that a concurrent flush that finds the file missing waits for the table
+	// update and does not report another client's removal.
+	fs.Inodes.Renames.RLock()
 	defer fs.Inodes.Renames.RUnlock()
 	remaining, err := fuseclient.For(c).Unlink(context.Background(), path, o)
 	switch {
-	case server.IsResent(header) && dfs.IsKind(err, dfs.NotFound): // the first delivery was still in flight
+	case server.IsResent(header) && dfs.IsKind(err, dfs.NotFound):
+		// The crashed daemon's RPC removed the entry after alreadyRemoved checked.
 		fs.Inodes.UnlinkUnconfirmed(at)
 		return nil
 	case err == nil:
@@ -211,15 +216,16 @@ func (fs *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName stri
 		fs.Inodes.Rename(source, target)
 	}
 	fs.Inodes.Renames.RUnlock()
-	// The first delivery may still have been in flight during the earlier check.
+	// If this request was resent, the crashed daemon's RPC may have renamed the file after the
+	// check above, so check again.
 	if err != nil && !alreadyRenamed(c, fs.Inodes, &in.InHeader, source, target, to) {
 		return fs.Errno(err)
 	}
 	return fuse.OK
 }
 
-// prepareUnlink keeps what applications still need of an entry that is about to lose its last link:
-// the data of an open file, or the status of a directory.
+// prepareUnlink saves what applications may still need after an entry loses its last link. It
+// copies an open file's data to the staging directory, and remembers a directory's status.
 func (p *nodes) prepareUnlink(caller fuse.Caller, at inode.Dentry) error {
 	n := p.files.Inodes.At(at)
 	if n == nil {
@@ -240,8 +246,8 @@ func (p *nodes) prepareUnlink(caller fuse.Caller, at inode.Dentry) error {
 	return nil
 }
 
-// unlinked records that a name was removed. remaining is the file's status under another link, or
-// nil. Open handles flush to that link.
+// unlinked records that a name was removed. If the file has another hard link, remaining is its
+// status under that link, and open handles flush to that path. Otherwise remaining is nil.
 func (p *nodes) unlinked(at inode.Dentry, remaining *dfs.FileStatus) {
 	inodes := p.files.Inodes
 	n := inodes.At(at)

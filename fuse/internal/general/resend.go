@@ -12,13 +12,16 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// This file detects whether a resent request took effect before the crash.
+// After a daemon crash, the kernel resends unanswered requests. This file detects whether such a
+// request already took effect before the crash.
 //
-// The kernel looked the names up just before the first delivery, and has held their locks since. So
-// a matching result is either the request's own, or an identical change that another mount made in
-// the same interval. The two cannot be distinguished.
+// The kernel looked up the affected names just before it first sent the request, and has held their
+// directory locks since. So if the cluster already shows the expected result, either this request
+// caused it, or another mount made an identical change in the same interval. The two cases cannot
+// be distinguished, and both count as success.
 
-// releaseLeaked releases the handles that earlier deliveries of a request opened.
+// releaseLeaked closes any handles that a crashed daemon opened for this same request but never
+// returned to the kernel.
 func (fs *FS) releaseLeaked(request *fuse.InHeader) {
 	for _, id := range fs.Handles.Leaked(request) {
 		fs.Release(nil, &fuse.ReleaseIn{Fh: id})
@@ -40,8 +43,9 @@ func alreadyCreated(
 	return s, nil
 }
 
-// alreadyRemoved reports whether a resent request's file has left its name, and if so updates the
-// inode table. Any file now at that name belongs to another client and must stay.
+// alreadyRemoved reports whether a resent unlink or rmdir already took effect before the crash, and
+// if so updates the inode table. A different file at the same name was created by another client
+// and must not be removed.
 func alreadyRemoved(
 	c *client.Client, inodes *inode.Table, request *fuse.InHeader, at inode.Dentry, path dfs.Path,
 ) bool {
@@ -59,19 +63,22 @@ func alreadyRemoved(
 	return done
 }
 
-// alreadyRenamed reports whether a resent request's file is at its target, and if so updates the
-// inode table.
+// alreadyRenamed reports whether a resent rename already took effect before the crash, and if so
+// updates the inode table.
 func alreadyRenamed(
 	c *client.Client, inodes *inode.Table, request *fuse.InHeader, source, target inode.Dentry, to dfs.Path,
 ) bool {
 	if !server.IsResent(request) {
 		return false
 	}
-	// Lock before the RPC, so that a resent flush does not blame another client for the rename.
+	// Lock before the RPC, so that a concurrent flush waits for the table update and does not
+	// mistake this rename for another client's.
 	inodes.Renames.RLock()
 	defer inodes.Renames.RUnlock()
 	n := inodes.At(source)
-	if n == nil { // the kernel still references the node, so the table has been updated
+	if n == nil {
+		// The kernel cannot have forgotten the source node, so the crashed daemon must have moved
+		// it in the table already.
 		return inodes.At(target) != nil
 	}
 	s, err := c.Stat(context.Background(), string(to))
@@ -83,7 +90,8 @@ func alreadyRenamed(
 	return true
 }
 
-// publishOnce publishes an O_TMPFILE file, overwriting what an earlier delivery has uploaded.
+// publishOnce uploads an O_TMPFILE file to path. If the request was resent and the crashed daemon
+// had already created the file there, publishOnce overwrites that file.
 func publishOnce(c *client.Client, request *fuse.InHeader, f *content.File, path dfs.Path) error {
 	own := f.LastStatus()
 	earlier, err := alreadyCreated(c, request, path, f.Publish(c, path), func(s *dfs.FileStatus) bool {

@@ -14,7 +14,7 @@ import (
 type Handle interface {
 	// Kind returns the kind of the handle's recovery record.
 	Kind() recovery.Kind
-	// Code encodes or decodes the handle's own part of that record.
+	// Code encodes or decodes the implementation's own fields in the handle's recovery record.
 	Code(*recovery.Codec)
 	header() *Header
 }
@@ -38,11 +38,14 @@ func (h *Header) code(c *recovery.Codec) {
 	recovery.Int(c, &h.request)
 }
 
-// Table holds the open handles. Numbers are never reused, so a late request cannot reach another
-// file. The applications' descriptor limits bound its size. It is safe for concurrent use.
+// Table holds the open handles. Handle numbers are never reused, so a late request cannot reach
+// another file. The table has no size limit other than the applications' descriptor limits. It is
+// safe for concurrent use.
 type Table struct {
-	state    *recovery.State
-	restored map[uint64][]uint64 // handles by opening request; constant after Restore
+	state *recovery.State
+	// Maps a request ID to the handles that the crashed daemon opened for it; read-only after
+	// Restore.
+	restored map[uint64][]uint64
 
 	mu     sync.Mutex
 	open   map[uint64]Handle
@@ -146,8 +149,8 @@ func (t *Table) Restore(
 	})
 }
 
-// Leaked returns the handles that earlier deliveries of a resent request opened. The kernel never
-// received their numbers, so the caller must release them.
+// Leaked returns the handles that a crashed daemon opened for a request that the kernel has now
+// resent. The kernel never received those handle numbers, so the caller must release them.
 func (t *Table) Leaked(request *fuse.InHeader) []uint64 {
 	if !server.IsResent(request) {
 		return nil

@@ -59,8 +59,9 @@ func (c *Callers) identity(caller fuse.Caller) dfs.Identity {
 	return id
 }
 
-// MayOpen reports whether the mode and ACL of s let the caller open it with flags. It ignores the
-// caller's capabilities, so the kernel must make the final decision on a refusal.
+// MayOpen reports whether the mode and ACL of s let the caller open the file with flags. It ignores
+// capabilities such as CAP_DAC_OVERRIDE, so a false result is not final and the kernel must repeat
+// its own check.
 func (c *Callers) MayOpen(caller fuse.Caller, s *dfs.FileStatus, flags uint32) bool {
 	if caller.Uid == 0 {
 		return true
@@ -121,7 +122,8 @@ type groupEntry struct {
 	loaded time.Time
 }
 
-// get returns no groups for a process that has exited or is not visible.
+// get returns the supplementary group IDs of the calling process. It returns none if the process
+// has exited or is not visible in /proc.
 func (g *groupCache) get(caller fuse.Caller) []string {
 	now := time.Now()
 	g.mu.Lock()

@@ -13,7 +13,7 @@ func TestEscape(t *testing.T) {
 		"\ufffd":       "\ufffd",
 		"\xe2\x82":     "\uefe2\uef82",
 		"\uef80":       "\uefee\uefbe\uef80",
-		"\uef2f\uef00": "\uef2f\uef00", // never a slash or NUL
+		"\uef2f\uef00": "\uef2f\uef00", // These are not escapes, so they must not decode to a slash or NUL.
 	} {
 		if Escape(raw) != text || Unescape(text) != raw {
 			t.Errorf("%+q escapes to %+q, and %+q unescapes to %+q", raw, Escape(raw), text, Unescape(text))

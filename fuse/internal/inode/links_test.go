@@ -43,7 +43,7 @@ type fakeKernel struct {
 	name  string
 	table *Table
 	dirs  map[dfs.Path]uint64
-	open  map[*Node]dfs.InodeID // each holds one lookup
+	open  map[*Node]dfs.InodeID // the open nodes, each of which holds one lookup count
 }
 
 func newFakeKernel(c *fakeNamespace, name string) *fakeKernel {
@@ -118,8 +118,8 @@ func (k *fakeKernel) step() {
 	k.table.Forget(n.ID, 1)
 }
 
-// find resolves an open node as a flush does, trying each link in turn. It returns "" if none is
-// left.
+// find returns the path of an open node's file, trying each known hard link in turn as a flush
+// does. It returns "" if no link leads to the file.
 func (k *fakeKernel) find(n *Node) dfs.Path {
 	for range 100 {
 		p, err := k.table.Path(n)
@@ -137,8 +137,9 @@ func (k *fakeKernel) find(n *Node) dfs.Path {
 	return ""
 }
 
-// TestOpenFilesAreFound checks that an open file can be resolved while it has any link. With a
-// second mount changing names, it must at least never resolve to another file.
+// TestOpenFilesAreFound checks that the table finds a path for an open file as long as the file has
+// any hard link. When a second mount changes names too, the table may fail to find the file, but
+// must never return another file's path.
 func TestOpenFilesAreFound(t *testing.T) {
 	for seed := range uint64(200) {
 		c := &fakeNamespace{t: t, rnd: rand.New(rand.NewPCG(seed, 5)), files: map[dfs.Path]dfs.InodeID{}, last: 100}

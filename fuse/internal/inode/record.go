@@ -36,7 +36,8 @@ func (r *record) code(c *recovery.Codec) {
 	}
 }
 
-// recordLocked returns n's record, which is valid until the next call.
+// recordLocked returns n's recovery record. The result uses a shared buffer and is valid only until
+// the next call.
 func (t *Table) recordLocked(n *Node) record {
 	t.scratch = t.scratch[:0]
 	if n.parent != nil {
@@ -84,7 +85,8 @@ func (t *Table) Restore(records *recovery.Records) {
 		t.nodes[r.ID] = t.initNode(r.Node)
 		all = append(all, r)
 	})
-	for _, r := range all { // a child's record may precede its parent's
+	// Link the nodes in a second pass, because a child's record may precede its parent's.
+	for _, r := range all {
 		if r.ID != RootID {
 			t.restoreLinks(r)
 		}
@@ -157,7 +159,8 @@ func (t *Table) CheckRecords() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, n := range t.nodes {
-		// An untouched root needs no record, and Superseded is derived again after a crash.
+		// An unmodified root has no record. Superseded is set without saving the record, because a
+		// restarted daemon can recompute it.
 		if n.ID == RootID && n.times == nil || n.Superseded.Load() {
 			continue
 		}

@@ -30,19 +30,20 @@ import (
 // RootID is the node ID of the root directory.
 const RootID = 1
 
-// firstTemporary is the lowest inode number given to O_TMPFILE files, which the cluster does not
-// know yet.
+// firstTemporary is the lowest of the placeholder inode numbers for O_TMPFILE files, which do not
+// exist in the cluster until they are linked.
 const firstTemporary = 1 << 62
 
 // Node is a file or directory that the kernel references.
 type Node struct {
 	ID      uint64 // never reused
-	Private any    // the profile's state for this node; it does not change
+	Private any    // per-node state owned by the mount's profile (general or dataset); set once
 
-	// Superseded is set when the node is tied to an old version of its file, so that the next
-	// lookup must return a new node. See Table.Supersede.
+	// Superseded is set when the node must keep serving an old version of its file, so that the
+	// next lookup must return a new node. See Table.Supersede.
 	Superseded atomic.Bool
-	// Leased is set once the kernel may have been given a long timeout for the node.
+	// Leased is set once the kernel may have been allowed to cache the node's metadata for the
+	// duration of a cache lease.
 	Leased atomic.Bool
 	// Permissions is a hash of the permissions last sent to the kernel, or 0.
 	Permissions atomic.Uint64
@@ -51,20 +52,21 @@ type Node struct {
 
 	// The table's mutex guards the remaining fields.
 
-	link              // the preferred or last name; the root has no parent
+	link              // the name used to build the node's path, or its last name if unlinked; zero for the root
 	otherLinks []link // further hard links
 	inode      dfs.InodeID
 	lookups    uint64 // the kernel's reference count
 
-	unlinked      bool     // none of the names known to the kernel is left
-	remainingPath dfs.Path // of an unlinked node, if the file has another link
+	unlinked      bool     // all names that the kernel knew for this node have been removed
+	remainingPath dfs.Path // for an unlinked node, the path of another hard link to its file, if there is one
 	stale         bool     // unlinked by another client, so writers must get an error
 
-	linkedAt        uint64 // generation at which the node got its name
-	childUnlinkedAt uint64 // last generation at which an entry of this directory was removed
+	linkedAt        uint64 // the table's generation when the node got its name
+	childUnlinkedAt uint64 // the table's generation when an entry was last removed from this directory
 
-	replacement *Node  // the node that now represents the file, if any
-	pinnedID    uint64 // the first replacement, on which this node holds one lookup
+	replacement *Node // the node that now represents the file, if any
+	// The ID of the node that directly replaced this one; this node holds one lookup count on it.
+	pinnedID uint64
 
 	times *localTimes
 	slot  recovery.Slot
@@ -113,17 +115,17 @@ type Table struct {
 
 	// A method that modifies a node calls markLocked and releases mu with unlock.
 	mu         sync.Mutex
-	nodes      map[uint64]*Node      // the root and every node with lookups
+	nodes      map[uint64]*Node      // by ID: the root, and every node that the kernel references
 	dentries   map[Dentry]*Node      // every link of the nodes that are neither unlinked nor replaced
 	hardLinked map[dfs.InodeID]*Node // files that have or had several links
 	lastID     uint64
-	generation uint64 // counts names added and removed
+	generation uint64 // incremented whenever a name is added or removed
 	modified   []*Node
 	scratch    []Dentry
 }
 
 // NewTable returns a table whose root node is the given directory. newPrivate supplies each node's
-// Private field. It and state may be nil.
+// Private field. Both state and newPrivate may be nil.
 func NewTable(root dfs.Path, state *recovery.State, newPrivate func(*Node) any) *Table {
 	t := &Table{
 		root: root, state: state, newPrivate: newPrivate, lastID: RootID + state.Sequence(),
@@ -210,7 +212,8 @@ func (t *Table) Path(n *Node) (dfs.Path, error) {
 	return p, nil
 }
 
-// SettledPath waits for this mount's renames and unlinks in flight, and returns n's path or "".
+// SettledPath waits until this mount's renames and unlinks in flight have updated the table. It
+// then returns n's path, or "" if n has none.
 func (t *Table) SettledPath(n *Node) dfs.Path {
 	t.Renames.Lock()
 	defer t.Renames.Unlock()
@@ -281,7 +284,8 @@ func (t *Table) HasHardLinks(n *Node) bool {
 	return len(n.otherLinks) > 0 || n.remainingPath != "" || t.hardLinked[n.inode] == n
 }
 
-// Generation returns a counter of the changes to names. See Entry.
+// Generation returns a counter that increases whenever a name is added or removed. Callers read it
+// before an RPC, so that Enter can detect an out-of-date response.
 func (t *Table) Generation() uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -292,18 +296,18 @@ func (t *Table) Generation() uint64 {
 type Entry struct {
 	Dentry
 	Inode      dfs.InodeID
-	Generation uint64 // of the table, before the request was sent
+	Generation uint64 // the value of Table.Generation before the RPC was sent
 	Dir        bool
 	Listed     bool // the entry comes from a listing
 	HardLinked bool // all links of the file share one node
 }
 
-// Enter returns the node for an entry and counts one lookup. A name that now refers to another
-// inode gets a new node, and open files keep the old one.
+// Enter returns the node for an entry and increments its lookup count. A name that now refers to
+// another inode gets a new node, and open files keep the old one.
 //
-// Enter returns nil if the entry may be older than the table, in which case the caller must repeat
-// the request. A directory does not remember which names were removed, so after any removal this
-// applies to all listed entries that have no node.
+// Enter returns nil if this mount may have changed the name since the RPC was sent. The caller must
+// then repeat the RPC. The table does not remember which names were removed, so after any removal
+// in a directory, Enter rejects all entries from older listings that do not have a node yet.
 func (t *Table) Enter(e Entry) *Node {
 	t.mu.Lock()
 	defer t.unlock()
@@ -317,7 +321,8 @@ func (t *Table) Enter(e Entry) *Node {
 		n = nil
 	}
 	if n == nil {
-		// This also applies to a file's last link: it may be open through one that was removed.
+		// Reuse the file's existing node even if this is its only remaining link, because the file
+		// may still be open through a link that was removed.
 		n = t.addHardLinkLocked(e.Inode, link{parent, e.Name})
 	}
 	if n == nil {
@@ -340,8 +345,9 @@ func (t *Table) Enter(e Entry) *Node {
 	return n
 }
 
-// Forget subtracts lookups from a node and removes it when none are left. It returns the removed
-// nodes, which can include replacements that only this node kept alive.
+// Forget decrements a node's lookup count by lookups, and removes the node when the count reaches
+// zero. It returns the removed nodes. There can be several, because an old node holds a reference
+// to the node that replaced it.
 func (t *Table) Forget(id, lookups uint64) (removed []*Node) {
 	t.mu.Lock()
 	defer t.unlock()
@@ -415,7 +421,8 @@ func (t *Table) Unlink(at Dentry, remaining dfs.Path) {
 		return
 	}
 	if other := t.hardLinked[n.inode]; other != nil && other.current() != n && !other.current().unlinked {
-		// The kernel had two nodes for the file. Open handles of this one now follow the other.
+		// The kernel has two nodes for this file. Make this node, which has lost its name, resolve
+		// to the other node's path, so that its open handles can still flush.
 		n.replacement, n.pinnedID = other.current(), other.current().ID
 		n.replacement.lookups++
 		t.markLocked(n.replacement)
@@ -424,8 +431,9 @@ func (t *Table) Unlink(at Dentry, remaining dfs.Path) {
 	}
 }
 
-// UnlinkUnconfirmed is like Unlink when the cluster's response was lost. A file with hard links may
-// remain under an unknown path, so it becomes stale and its writers get an error.
+// UnlinkUnconfirmed is like Unlink, for a removal whose response was lost in a crash. That response
+// would have named a remaining hard link. Without it, a hard-linked file's node has no path to
+// flush to, so the node becomes stale and its writers get an error.
 func (t *Table) UnlinkUnconfirmed(at Dentry) {
 	t.mu.Lock()
 	defer t.unlock()
@@ -447,7 +455,7 @@ func (t *Table) Rename(from, to Dentry) {
 	t.addNameLocked(n, link{parent, to.Name})
 }
 
-// MarkStale records that another client has removed or replaced n's preferred name.
+// MarkStale records that another client has removed or replaced the name that n currently uses.
 func (t *Table) MarkStale(n *Node) {
 	t.mu.Lock()
 	defer t.unlock()
@@ -458,13 +466,13 @@ func (t *Table) MarkStale(n *Node) {
 	case n.unlinked || n.parent == nil:
 	case t.dentries[n.dentry()] == n:
 		t.markStaleLocked(n.dentry())
-	default: // the kernel has forgotten this node, and uses one that it replaced
+	default: // n is no longer in the table. It is reachable only through an older node that it replaced.
 		n.unlinked, n.stale = true, true
 	}
 }
 
-// TryNextLink discards n's preferred path, where the file was not found. It reports whether the
-// caller should resolve n again.
+// TryNextLink is called when n's file was not found at n's path. It discards that path in favor of
+// another hard link, if one is known, and reports whether the caller should resolve n again.
 func (t *Table) TryNextLink(n *Node) bool {
 	t.mu.Lock()
 	defer t.unlock()
@@ -478,14 +486,15 @@ func (t *Table) TryNextLink(n *Node) bool {
 	return hadPath
 }
 
-// Supersede gives the file of a superseded node a new node, and counts one lookup on it. The old
-// node keeps its version for open handles, and resolves to the same path as the new one.
+// Supersede creates the node for the newer version of a file whose node n is marked Superseded, and
+// increments the new node's lookup count. The old node keeps its version for open handles, and
+// resolves to the same path as the new one.
 func (t *Table) Supersede(n *Node) *Node {
 	t.mu.Lock()
 	defer t.unlock()
 	n = n.current()
 	t.markLocked(n)
-	if !n.Superseded.Load() { // a concurrent lookup has done it
+	if !n.Superseded.Load() { // A concurrent lookup has already created the new node.
 		n.lookups++
 		return n
 	}
@@ -505,8 +514,8 @@ func (t *Table) Supersede(n *Node) *Node {
 	return next
 }
 
-// Rebind binds n to the inode that replaced its file before any of that file was read. The kernel
-// learns the new inode number with the next attributes.
+// Rebind points n at a different inode. It is used when another file has replaced n's file before
+// any data was read. The kernel learns the new inode number when it next fetches attributes.
 func (t *Table) Rebind(n *Node, inode dfs.InodeID) {
 	t.mu.Lock()
 	defer t.unlock()
@@ -577,7 +586,7 @@ func (t *Table) addHardLinkLocked(inode dfs.InodeID, l link) *Node {
 	return n
 }
 
-// setHardLinkedLocked makes n the node that further links of its file resolve to.
+// setHardLinkedLocked makes later lookups of any hard link to n's file return n.
 func (t *Table) setHardLinkedLocked(n *Node) {
 	if previous := t.hardLinked[n.inode]; previous != nil {
 		t.markLocked(previous)

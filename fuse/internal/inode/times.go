@@ -42,7 +42,7 @@ func (t *Table) Times(n *Node, s *dfs.FileStatus) (atime, ctime time.Time) {
 		}
 		ctime = later(ctime, local.change)
 	}
-	if s.IsDir() { // the same on every mount
+	if s.IsDir() { // Ignore local times for a directory, so that all mounts report the same ctime.
 		ctime = cmp.Or(s.ChangeTime, s.ModTime)
 	}
 	return atime, ctime

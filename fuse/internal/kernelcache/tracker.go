@@ -1,11 +1,12 @@
 // Package kernelcache lets the kernel cache names and attributes for as long as the client holds a
-// cache lease on them, and forwards the leader's invalidations to the kernel.
+// cache lease on them, and forwards the leading master's invalidations to the kernel.
 //
-// The leader does not wait for the kernel, because the kernel may be waiting for the leader. So
-// stat(2) can briefly return old attributes. open(2) always checks with the client.
+// The master does not wait for the kernel to process an invalidation, because the kernel may hold a
+// lock while it waits for the master. So stat(2) can briefly return old attributes. open(2) always
+// checks with the client.
 //
-// This requires the supervisor. A daemon that is killed during a blocking invalidation cannot exit
-// until a new daemon answers the pending requests.
+// The package may be used only under a supervisor. A daemon that is killed during a blocking
+// invalidation cannot exit until a new daemon answers the pending requests.
 package kernelcache
 
 import (
@@ -21,11 +22,13 @@ import (
 )
 
 const (
-	// maxTracked bounds the tracked paths. Beyond it, the kernel gets the default timeout.
+	// maxTracked limits the number of paths that the kernel caches under a lease. Further paths get
+	// the default, short cache timeout.
 	maxTracked = 1 << 18
 	maxTimeout = 30 * time.Second
-	// batchDelay delays invalidations. Most are caused by this mount's own changes, and after the
-	// delay the directory is unlocked and removed nodes have been forgotten.
+	// batchDelay is how long invalidations are queued before they are sent. Most are caused by this
+	// mount's own changes. After the delay, the kernel has usually released the directory's lock
+	// and forgotten removed nodes, which then need no invalidation.
 	batchDelay = 10 * time.Millisecond
 )
 
@@ -35,13 +38,13 @@ type Kernel interface {
 	ExpireEntry(parent uint64, name string)
 }
 
-// Tracker records the paths for which the kernel was given a long timeout. It grants none until it
-// is enabled.
+// Tracker records the paths that the kernel may cache for the duration of a cache lease, so that it
+// can invalidate them when the lease is revoked. Callers must check Enabled before calling Timeout.
 type Tracker struct {
 	inodes  *inode.Table
 	enabled atomic.Bool
 
-	mu      sync.Mutex // acquired while the client holds its own mutex
+	mu      sync.Mutex // acquired by the client's invalidation callback, which holds the client's mutex
 	tracked map[dfs.Path]grant
 
 	// The queues are separate because expiring a name waits for its directory's lock, and so for
@@ -49,7 +52,7 @@ type Tracker struct {
 	names, attributes queue
 }
 
-// grant is a long timeout given to the kernel.
+// grant records that the kernel was allowed to cache a node's name and attributes under a lease.
 type grant struct {
 	node    *inode.Node
 	dentry  inode.Dentry
@@ -93,29 +96,32 @@ func (t *Tracker) Start(done <-chan struct{}, c *client.Client, kernel Kernel, r
 // Enabled reports whether Start has been called.
 func (t *Tracker) Enabled() bool { return t.enabled.Load() }
 
-// Timeout returns how long the kernel may cache that n is at path with status s, which c fetched.
-// It returns 0 if no lease covers that.
+// Timeout returns how long the kernel may cache n's name and attributes. s is the status that c
+// fetched for path. Timeout returns 0 if c holds no cache lease on that status.
 func (t *Tracker) Timeout(c *client.Client, n *inode.Node, path dfs.Path, s *dfs.FileStatus) time.Duration {
 	if s.Links > 1 && !s.IsDir() { // the file can be changed through another path
 		return 0
 	}
-	// Track the path before checking the lease. An invalidation then either finds the path or has
-	// already ended the lease.
+	// Track the path before checking the lease. A concurrent invalidation then either sees the
+	// tracked path and notifies the kernel, or has already ended the lease, so that the result is
+	// 0.
 	if at, known := t.inodes.DentryOf(n.ID); !known || !t.track(path, grant{n, at, time.Now()}) {
 		return 0
 	}
 	return min(fuseclient.For(c).LeaseRemaining(path, s), maxTimeout)
 }
 
-// Renamed expires the name of a node that this mount has renamed. The kernel carries the long
-// timeout over to the new name, which no lease covers. n may be nil.
+// Renamed makes the kernel revalidate the new name of a node that this mount has renamed. Otherwise
+// the kernel would apply the old name's lease timeout to the new name, which has no lease. n may be
+// nil.
 func (t *Tracker) Renamed(n *inode.Node) {
 	if n != nil && n.Leased.Load() {
 		t.names.add(n.ID, inode.Dentry{})
 	}
 }
 
-// track records a grant, unless too many are tracked or queued.
+// track records that the kernel caches path under a lease. It returns false if too many paths are
+// already tracked or waiting to be invalidated.
 func (t *Tracker) track(path dfs.Path, g grant) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -124,7 +130,9 @@ func (t *Tracker) track(path dfs.Path, g grant) bool {
 		return false
 	}
 	if known && (old.node != g.node || old.dentry != g.dentry) {
-		t.enqueue(old) // no later invalidation would find it
+		// Invalidate the old entry now, because it is about to be overwritten and could not be
+		// found later.
+		t.enqueue(old)
 	}
 	g.node.Leased.Store(true)
 	t.tracked[path] = g
@@ -169,7 +177,7 @@ func (t *Tracker) sweepLoop(done <-chan struct{}, unsubscribe func()) {
 	}
 }
 
-// sweep drops grants that expired long ago.
+// sweep stops tracking paths whose kernel cache timeout has long expired.
 func (t *Tracker) sweep(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -212,9 +220,9 @@ func (q *queue) drain() (nodes map[uint64]inode.Dentry) {
 	return nodes
 }
 
-// run calls notify for queued nodes, without holding a lock. It repeats each call after one or two
-// seconds, because a reply that was in flight can restore the timeout, and the kernel does not
-// report when it has processed a reply.
+// run calls notify for each queued node, without holding a lock. It repeats each call one to two
+// seconds later. A LOOKUP or GETATTR reply that was in flight during the first call can put the
+// stale data back into the kernel's cache, and there is no way to detect that.
 func (q *queue) run(done <-chan struct{}, notify func(uint64, inode.Dentry)) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()

@@ -16,15 +16,17 @@ import (
 )
 
 const (
-	maxSpans      = 1 << 20 // beyond this the changes become untracked
-	maxSavedSpans = 32      // in the recovery record, which is rewritten for each write
+	maxSpans = 1 << 20 // With more written ranges than this, Changes forgets them and sets Untracked.
+	// The recovery record holds at most this many ranges, because it is rewritten after each write.
+	maxSavedSpans = 32
 	compareBytes  = 1 << 20
 )
 
 // ErrConflict means that the changes cannot be merged without discarding another client's.
 var ErrConflict = errors.New("the changes conflict")
 
-// Changes describes the modifications of a copy. It is not safe for concurrent use.
+// Changes describes how the local copy of a file differs from its base, the version that it was
+// copied from. It is not safe for concurrent use.
 type Changes struct {
 	BaseLength  int64
 	BaseModTime time.Time
@@ -34,11 +36,14 @@ type Changes struct {
 	Rewritten   bool      // the file was truncated to zero, even if the base was empty
 	Attempt     Attempt
 
-	spans       []span // written at fixed offsets, below tail; unordered and possibly overlapping
-	compacted   int    // len(spans) after the last compaction
-	tail        int64  // start of the bytes written with O_APPEND, which run to the end; -1 if none
-	tailPinned  bool   // the tail was addressed by offset, so it must not move
-	truncatedTo int64  // lowest length to which the base's bytes were truncated; -1 if none
+	// The ranges written at explicit offsets, all before tail; unordered and possibly overlapping.
+	spans     []span
+	compacted int   // len(spans) after the last compaction
+	tail      int64 // start of the bytes written with O_APPEND, which run to the end; -1 if none
+	// A positional write or a truncation has touched the appended bytes, so a merge must not move
+	// them.
+	tailPinned  bool
+	truncatedTo int64 // lowest length to which the base's bytes were truncated; -1 if none
 }
 
 // span is the byte range [start, end).
@@ -102,7 +107,7 @@ func (ch *Changes) Appended(length int64) {
 	}
 }
 
-// Truncated records a new length.
+// Truncated records that the local copy was truncated or extended to length.
 func (ch *Changes) Truncated(length int64) {
 	if length < ch.BaseLength && (ch.truncatedTo < 0 || length < ch.truncatedTo) {
 		ch.truncatedTo = length
@@ -121,8 +126,8 @@ func (ch *Changes) Truncated(length int64) {
 	ch.spans = slices.DeleteFunc(ch.spans, func(s span) bool { return s.start >= s.end })
 }
 
-// AttemptSucceeded records that the attempt's bytes are in the cluster, so that they are not
-// appended again.
+// AttemptSucceeded records that the flush in ch.Attempt did reach the cluster, so that a later
+// merge does not append its bytes again.
 func (ch *Changes) AttemptSucceeded() {
 	if ch.tail >= 0 {
 		ch.tail = max(ch.tail, ch.Attempt.Length)
@@ -133,10 +138,11 @@ func (ch *Changes) AttemptSucceeded() {
 // Truncates reports whether the changes include a truncation that can conflict.
 func (ch *Changes) Truncates() bool { return ch.truncatedTo >= 0 || ch.Rewritten }
 
-// DiscardsBase reports whether all of the base's bytes were truncated away.
+// DiscardsBase reports whether the changes truncate the base version to zero length.
 func (ch *Changes) DiscardsBase() bool { return ch.truncatedTo == 0 }
 
-// FixedLength returns how many bytes of a copy of the given length precede the appended ones.
+// FixedLength returns the length of the local copy without the bytes written with O_APPEND. length
+// is the copy's full length.
 func (ch *Changes) FixedLength(length int64) int64 {
 	if ch.tail >= 0 {
 		return ch.tail
@@ -147,9 +153,10 @@ func (ch *Changes) FixedLength(length int64) int64 {
 // Apply replays the changes on theirs, a scratch copy of a newer version, taking the changed bytes
 // from ours. It returns the resulting length, and the changes relative to that version.
 //
-// Writes are applied at their offsets, and appended bytes at the new end. Truncation would discard
-// what the other client wrote, so it returns ErrConflict unless concurrent is set: the other
-// client's write then overlapped this flush, and may be ordered before all of it.
+// Writes are applied at their offsets, and appended bytes at the new end. A truncation would
+// discard what the other client wrote, so Apply returns ErrConflict for it unless concurrent is
+// set. concurrent means that the other client's write overlapped this flush in time, so it is valid
+// to treat that write as having happened first.
 func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, error) {
 	ch.spans = slices.Clone(ch.spans)
 	ch.compact()
@@ -166,8 +173,9 @@ func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, er
 	fixed := ch.FixedLength(ours.Length)
 	length, grown := theirs.Length, fixed > ch.BaseLength
 	ch.BaseLength, ch.Attempt = theirs.Length, Attempt{}
-	// Applications that all create a file with O_TRUNC and then write separate parts do not
-	// conflict.
+	// Several applications may each create the same file with O_TRUNC and then write separate
+	// parts. Treat the O_TRUNC of an empty file as a real truncation only if both sides may have
+	// written the same bytes.
 	if ch.truncatedTo < 0 && ch.Rewritten &&
 		(ch.Untracked || slices.ContainsFunc(ch.spans, func(s span) bool { return differ(s, true) })) {
 		ch.truncatedTo = 0
@@ -187,7 +195,9 @@ func (ch Changes) Apply(ours, theirs Image, concurrent bool) (int64, Changes, er
 	}
 	from := int64(0)
 	for _, s := range append(ch.spans, span{fixed, fixed}) {
-		if ch.Untracked && differ(span{from, s.start}, false) { // either side may have changed these bytes
+		if ch.Untracked && differ(span{from, s.start}, false) {
+			// Outside the recorded ranges, a difference could be either side's change, so it cannot
+			// be merged.
 			return 0, ch, cmp.Or(cmpErr, ErrConflict)
 		}
 		if s.start < s.end {

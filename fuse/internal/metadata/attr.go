@@ -21,12 +21,15 @@ const (
 
 // FillAttr converts n's status to the kernel's format.
 //
-// A directory with an unknown number of subdirectories gets one link, which tools such as find(1)
-// understand. The block count derives from the length, because the cluster stores holes as zeros.
+// A directory with an unknown number of subdirectories gets a link count of 1, which tools such as
+// find(1) treat as unknown. The block count derives from the length, because the cluster stores
+// holes as zeros.
 func (fs *FS) FillAttr(n *inode.Node, s *dfs.FileStatus, out *fuse.Attr) {
 	out.Ino, out.Size, out.Blocks = uint64(s.ID), uint64(s.Length), uint64(s.Length+sectorBytes-1)/sectorBytes
 	out.Mode, out.Nlink, out.Blksize = s.Mode&0o7777|FileType(s), uint32(max(s.Links, 1)), ioBlockBytes
-	if !fs.ACL && len(s.Xattr) > 0 { // the kernel checks only the mode, which must not exceed the ACL
+	if !fs.ACL && len(s.Xattr) > 0 {
+		// Without ACL support the kernel checks only the mode, so reduce the mode until it grants
+		// no more than the ACL.
 		out.Mode = dfs.ACLIn(s.Xattr, dfs.ACLXattr).Plain(out.Mode)
 	}
 	_, out.Rdev = parseSpecial(s)
@@ -39,8 +42,9 @@ func (fs *FS) FillAttr(n *inode.Node, s *dfs.FileStatus, out *fuse.Attr) {
 	out.Uid, out.Gid = fs.Callers.UID(s.Owner), fs.Callers.GID(s.Group)
 }
 
-// linkTarget returns a symlink's target. The stub of an archived file stores a path in the
-// namespace, which is made relative so that it works at any mount point.
+// linkTarget returns a symlink's target. The symlink that a tiering policy leaves in place of a
+// moved file holds an absolute path in the namespace. linkTarget makes that path relative, so that
+// it resolves under any mount point.
 func linkTarget(s *dfs.FileStatus) string {
 	target := s.Symlink()
 	if !s.Moved() {

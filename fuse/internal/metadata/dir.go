@@ -19,7 +19,7 @@ import (
 const dotEntries = 2
 
 // dirHandle is an open directory. It fetches one page of entries at a time, so its memory does not
-// depend on the directory's size. Its mutex comes first in the lock order.
+// depend on the directory's size. Its mutex is acquired before any other.
 type dirHandle struct {
 	handle.Header
 	node   *inode.Node
@@ -29,12 +29,13 @@ type dirHandle struct {
 	mu         sync.Mutex
 	next       func() (*dfs.FileStatus, error, bool)
 	stop       func()
-	consumed   uint64          // entries taken from next
-	pending    *dfs.FileStatus // the last of them, if it did not fit into the reply
-	generation uint64          // of the inode table, when the listing began
+	consumed   uint64          // the number of entries that next has returned
+	pending    *dfs.FileStatus // an entry that next returned but that did not fit into the last reply
+	generation uint64          // the inode table's generation when the listing began
 
-	// The start and end of the last reply. A restarted daemon resumes from one of these names.
-	// Counting from the start would skip as many entries as the application has removed.
+	// replyStart and replyEnd are the listing positions before and after the last reply. A
+	// restarted daemon resumes after one of these names. Resuming by entry count would skip entries
+	// if the application has removed some since the listing began.
 	replyStart, replyEnd position
 }
 
@@ -85,7 +86,8 @@ func (fs *FS) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList
 func (fs *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return fs.list(in, func(d *dirHandle, e fuse.DirEntry, s *dfs.FileStatus) bool {
 		entry := out.AddDirLookupEntry(e)
-		// Enter counts a lookup, so it must run only for entries that fit into the reply.
+		// Enter increments the node's lookup count, which must match the kernel's. So call it only
+		// for entries that fit into the reply.
 		if entry != nil && s != nil && d.consumed <= fs.MaxListedNodes {
 			at := inode.Dentry{Parent: d.node.ID, Name: e.Name}
 			fs.Enter(inode.Entry{Dentry: at, Generation: d.generation, Listed: true}, s, entry)
@@ -134,8 +136,8 @@ func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.Fil
 	}
 }
 
-// seekDir positions d after n entries. The cluster's listings resume from a name, so any seek
-// restarts from the closest known position.
+// seekDir positions d after the first n entries. The cluster can resume a listing only from a name,
+// so seekDir restarts at the closest earlier position whose name is known, and skips forward.
 func (fs *FS) seekDir(d *dirHandle, n uint64) error {
 	current := d.consumed
 	if d.pending != nil {
@@ -147,7 +149,9 @@ func (fs *FS) seekDir(d *dirHandle, n uint64) error {
 		if err != nil {
 			return nil // a removed directory is empty
 		}
-		if fs.isReplaced(d.caller, d.node) { // the kernel checked the permissions of the old one
+		if fs.isReplaced(d.caller, d.node) {
+			// Do not list a replacement directory, because the kernel checked only the original's
+			// permissions.
 			return syscall.ESTALE
 		}
 		d.generation = fs.Inodes.Generation()

@@ -34,8 +34,9 @@ type Config struct {
 	ACL        bool
 	// TTL is how long the kernel may cache names and attributes without a cache lease.
 	TTL time.Duration
-	// MaxListedNodes bounds the entries of one listing that come with attributes. Each takes memory
-	// here and in the kernel, even if the application wanted only names.
+	// MaxListedNodes limits how many entries of one listing are returned with attributes. Each such
+	// entry takes memory in the daemon and in the kernel, even if the application wanted only
+	// names.
 	MaxListedNodes uint64
 }
 
@@ -45,8 +46,9 @@ type Profile interface {
 	NewPrivate(*inode.Node) any
 	// Visible reports whether lookups and listings show a file.
 	Visible(*dfs.FileStatus) bool
-	// Bind is called after a lookup has been counted on n. It returns the node and status to
-	// report, or nil after undoing the lookup if the name must be looked up again.
+	// Bind lets the profile adjust the result of a lookup, after n's lookup count was incremented.
+	// It returns the node and status to report to the kernel. If the name must be looked up again,
+	// it undoes the increment and returns nil.
 	Bind(n *inode.Node, s *dfs.FileStatus, listed bool) (*inode.Node, *dfs.FileStatus)
 	// Status returns a node's attributes, and whether its file has been unlinked.
 	Status(fuse.Caller, *inode.Node) (s *dfs.FileStatus, unlinked bool, err error)
@@ -56,7 +58,8 @@ type Profile interface {
 
 // Caching selects how much the kernel and this package may cache.
 type Caching struct {
-	// Revalidate checks a directory's identity before using it, and refetches ACLs.
+	// Revalidate checks that another client has not replaced a directory before using it, and
+	// refetches ACLs on each use.
 	Revalidate bool
 	// ShareHardLinks gives all links of a file one node.
 	ShareHardLinks bool
@@ -64,7 +67,8 @@ type Caching struct {
 	KeepListings bool
 }
 
-// FS implements the shared requests. Others get go-fuse's default reply.
+// FS implements the FUSE requests that both profiles share. Other requests get go-fuse's default
+// reply.
 type FS struct {
 	fuse.RawFileSystem
 	Config
@@ -132,7 +136,9 @@ func (fs *FS) Errno(err error) fuse.Status {
 		return fuse.OK
 	}
 	if errno, ok := errnos[dfs.KindOf(err)]; ok {
-		if errno == syscall.ETIMEDOUT { // the error includes the last response, which often has the cause
+		if errno == syscall.ETIMEDOUT {
+			// Log timeouts. The error includes the last failed attempt, which often shows the
+			// cause.
 			fs.Log.Warn("a FUSE request timed out", "error", err)
 		}
 		return fuse.Status(errno)
@@ -158,8 +164,8 @@ func (fs *FS) Lookup(_ <-chan struct{}, header *fuse.InHeader, name string, out 
 	return fs.Resolve(header, name, out)
 }
 
-// Resolve fills out with the entry for a name. It retries while this mount changes the name during
-// the RPC.
+// Resolve looks up a name in the cluster and fills out with its node and attributes. It retries if
+// this mount changed the name during the RPC.
 func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	for {
 		path, err := fs.Inodes.ChildPath(header.NodeId, name)
@@ -189,9 +195,10 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 	}
 }
 
-// Enter fills out with the node and attributes for status s, and counts one lookup. It sets e's
-// fields that derive from s. It returns the node and the status that it reported, or nil without
-// counting a lookup if s is out of date.
+// Enter adds the entry e with status s to the inode table, increments its lookup count, and fills
+// out with the reply for the kernel. The caller need not set the fields of e that derive from s.
+// Enter returns the node and the reported status. If s is out of date, it returns nil and changes
+// no lookup count.
 func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inode.Node, *dfs.FileStatus) {
 	e.Inode, e.Dir, e.HardLinked = s.ID, s.IsDir(), s.Links > 1 && fs.caching.ShareHardLinks
 	n := fs.Inodes.Enter(e)
@@ -202,7 +209,8 @@ func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inod
 		return nil, nil
 	}
 	out.NodeId = n.ID
-	// OPEN does not say which link was used, so each use of a hard link needs its own lookup.
+	// Do not let the kernel cache the names of a hard-linked file. OPEN does not identify the link
+	// that was used, so the daemon relies on seeing a lookup just before it.
 	if !e.HardLinked || e.Dir {
 		out.SetEntryTimeout(fs.TTL)
 	}
@@ -219,8 +227,9 @@ func (fs *FS) Forget(id, lookups uint64) {
 }
 
 // isReplaced reports whether another client has replaced a directory that the kernel still caches.
-// The kernel must then repeat its lookup first, or nodes created below the old directory would lose
-// their paths while being written. The client's metadata cache usually has the answer.
+// The caller then returns ESTALE, so that the kernel looks the directory up again. Otherwise files
+// created under the old directory's node would lose their paths while being written. The check
+// usually needs no RPC, because the client caches the status.
 func (fs *FS) isReplaced(caller fuse.Caller, dir *inode.Node) bool {
 	if dir == nil || dir.ID == inode.RootID || !fs.caching.Revalidate {
 		return false

@@ -87,7 +87,8 @@ func TestFill(t *testing.T) {
 	}
 }
 
-// TestListingFails checks that an error resets a listing instead of ending it.
+// TestListingFails checks that an RPC error during a listing is returned and resets the iterator,
+// so that it is not mistaken for the end of the directory.
 func TestListingFails(t *testing.T) {
 	stops := 0
 	broken := func() *dirHandle {
@@ -111,7 +112,7 @@ func TestListingFails(t *testing.T) {
 	}
 }
 
-// FuzzRecord checks that no input makes decoding a record panic.
+// FuzzRecord checks that decoding a recovery record never panics.
 func FuzzRecord(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte("\x02\x05\x01\x00\x00\x00\x00\x00\x01\x01\x01f\x00"))

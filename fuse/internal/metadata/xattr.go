@@ -65,7 +65,9 @@ func (fs *FS) GetXAttr(_ <-chan struct{}, header *fuse.InHeader, name string, de
 	if aclName := fs.ACLXattr(name); aclName != "" {
 		a, err := fs.FetchACL(header, aclName)
 		if err != nil {
-			return 0, fs.Errno(err) // never ENOATTR, on which the kernel would fall back to the mode
+			// Do not return ENOATTR here, because the kernel would then ignore the ACL and check
+			// only the mode.
+			return 0, fs.Errno(err)
 		}
 		if a == nil {
 			return 0, fuse.ENOATTR
@@ -119,8 +121,8 @@ func copyXattr(dest, value []byte) (uint32, fuse.Status) {
 }
 
 // FetchACL returns a node's access or default ACL, or nil. It acts as the mount's own user, because
-// the kernel caches the result for all callers. An access ACL reflects this mount's view of the
-// mode.
+// the kernel caches the result for all callers. An access ACL is adjusted to match the mode that
+// this mount reports for the file.
 func (fs *FS) FetchACL(header *fuse.InHeader, name string) (dfs.ACL, error) {
 	n := fs.Inodes.Get(header.NodeId)
 	if n == nil {

@@ -17,23 +17,26 @@ const kernelTick = 10 * time.Millisecond
 
 // File is a registered backing file. It is not safe for concurrent use.
 type File struct {
-	File *os.File // its flock lasts while the daemon, the supervisor or the kernel has it open
-	ID   int32    // the kernel's backing ID
+	// File holds an exclusive flock, which lasts while the daemon, the supervisor or the kernel has
+	// the file open.
+	File *os.File
+	ID   int32 // the kernel's backing ID
 
 	// Mappable is set once the file has been opened with O_RDWR. It may then be written through a
 	// shared mapping, which the daemon does not see.
 	Mappable bool
-	// Baseline is a fingerprint from no later than the start of the last flush.
+	// Baseline is the file's fingerprint when it was last checked for writes through a mapping. A
+	// different fingerprint means that there are new writes to flush.
 	Baseline Fingerprint
 
-	checks   *fuseclient.VerifiedSet // identifies the worker
+	checks   *fuseclient.VerifiedSet // used to find the worker that caches the file
 	inMemory bool
 }
 
-// Fingerprint detects writes through a shared mapping.
+// Fingerprint is a value that changes when a file is written through a shared mapping.
 //
-// On a disk it is the mtime, which changes on the first write to a page after each writeback.
-// Memory file systems never write back, so there it is a hash of the content.
+// On a disk file system it is the mtime, which changes on the first write to a page after each
+// writeback. In-memory file systems never write back, so for them it is a hash of the content.
 type Fingerprint struct {
 	modTimeNanos int64
 	hash         uint64
@@ -42,7 +45,8 @@ type Fingerprint struct {
 func (f *File) attach(file *os.File) {
 	var fs unix.Statfs_t
 	err := unix.Fstatfs(int(file.Fd()), &fs)
-	// Hashing is slower but always correct, so it is the fallback.
+	// If the file system type is unknown, fingerprint by hashing, which is slower but always
+	// correct.
 	f.File, f.inMemory = file, err != nil || fs.Type == unix.TMPFS_MAGIC || fs.Type == unix.RAMFS_MAGIC
 }
 

@@ -30,10 +30,13 @@ import (
 )
 
 const (
-	maxFileBytes = 1 << 40 // verification takes one bit of memory per 64 KiB
-	maxFiles     = 512     // each takes a descriptor in the daemon and in the supervisor
-	maxVerified  = 1 << 16 // versions with verification state; all are forgotten beyond this
-	retryDelay   = 10 * time.Second
+	// The largest eligible file; tracking verified chunks takes one bit of memory per 64 KiB.
+	maxFileBytes = 1 << 40
+	// The most backing files at once; each takes a descriptor in the daemon and in the supervisor.
+	maxFiles = 512
+	// The most file versions whose verified chunks are tracked; at this limit all are forgotten.
+	maxVerified = 1 << 16
+	retryDelay  = 10 * time.Second
 )
 
 // Kernel registers backing files.
@@ -67,7 +70,7 @@ type Registry struct {
 
 	mu       sync.Mutex
 	verified map[dfs.FileVersion]*fuseclient.VerifiedSet
-	retryAt  map[dfs.FileVersion]time.Time // after a failed Acquire
+	retryAt  map[dfs.FileVersion]time.Time // when Acquire may next try a version for which it failed
 	active   int
 }
 
@@ -90,7 +93,9 @@ func (r *Registry) Enable(probe *os.File) error {
 		r.cfg.Kernel.UnregisterBacking(id)
 	case errors.Is(err, syscall.EPERM):
 		return errors.New("it requires root")
-	case errors.Is(err, syscall.ELOOP): // probe is on a stacked file system, but the cache may not be
+	case errors.Is(err, syscall.ELOOP):
+		// The kernel rejects probe only because it is on a stacked file system such as overlayfs.
+		// The worker's cache files may still be accepted.
 	default:
 		return err
 	}
@@ -101,8 +106,9 @@ func (r *Registry) Enable(probe *os.File) error {
 // Disable makes further calls of Acquire fail.
 func (r *Registry) Disable() { r.enabled.Store(false) }
 
-// Verification returns the set in which reads of a version record the chunks that they have
-// verified. It returns nil if the version does not qualify for passthrough.
+// Verification returns the set of chunks of version s whose checksums have been verified. Reads add
+// to the set, and the version can use passthrough once the set is complete. Verification returns
+// nil if the version is not eligible for passthrough.
 func (r *Registry) Verification(s *dfs.FileStatus) *fuseclient.VerifiedSet {
 	if !r.enabled.Load() || s.Persist != dfs.Persisted || s.Unreadable ||
 		s.Length < r.cfg.MinBytes || s.Length > maxFileBytes {
@@ -191,13 +197,14 @@ func (r *Registry) register(f *File) bool {
 		r.cfg.Log.Debug("the kernel rejected a passthrough backing file", "error", err)
 		return false
 	}
-	// A failure invalidates the recovery state, which is logged.
+	// Ignore the error: a failure here disables crash recovery and is logged by the link's
+	// OnFailure.
 	_ = r.cfg.Supervisor.HoldBackingFile(f.ID, f.File)
 	return true
 }
 
-// Reattach completes a File that was decoded after a crash, with the descriptor that the supervisor
-// held. The kernel still knows it by the same ID.
+// Reattach gives a File that was decoded after a crash the descriptor that the supervisor kept
+// open. The file is still registered with the kernel under the same ID.
 func (r *Registry) Reattach(f *File, file *os.File) {
 	f.attach(file)
 	r.mu.Lock()
@@ -207,7 +214,8 @@ func (r *Registry) Reattach(f *File, file *os.File) {
 
 // Release unregisters and closes a backing file.
 func (r *Registry) Release(f *File) {
-	// The supervisor comes first: a restarted daemon assumes that every held file is registered.
+	// Make the supervisor drop the file before unregistering it, because a restarted daemon assumes
+	// that every file that the supervisor holds is still registered.
 	r.cfg.Supervisor.DropBackingFile(f.ID)
 	r.cfg.Kernel.UnregisterBacking(f.ID)
 	_ = f.File.Close()
@@ -224,8 +232,9 @@ func (r *Registry) ReleaseUnclaimed(id int32, file *os.File) {
 	_ = file.Close()
 }
 
-// Adopt makes the worker drop a backing file from its cache, so that the caller can modify it. If
-// the RPC fails, the worker's checksums reveal the change.
+// Adopt makes the worker drop a backing file from its cache, so that the caller can modify the
+// file. If the RPC fails, the worker still never serves the modified bytes, because they fail its
+// checksum verification.
 func (r *Registry) Adopt(f *File, s *dfs.FileStatus) {
 	fuseclient.For(r.cfg.Client).AdoptBackingFile(context.Background(), s, f.checks)
 }

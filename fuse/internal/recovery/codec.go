@@ -46,7 +46,8 @@ func Enum[T ~int](c *Codec, v *T, last T) {
 	}
 }
 
-// Optional encodes or decodes whether *p is non-nil, and reports it. A decoder allocates *p.
+// Optional encodes or decodes whether *p is non-nil, and returns that flag. When decoding a true
+// flag, it allocates *p.
 func Optional[T any](c *Codec, p **T) bool {
 	present := *p != nil
 	if c.Flags(&present); present && c.decoding {
@@ -55,8 +56,8 @@ func Optional[T any](c *Codec, p **T) bool {
 	return present
 }
 
-// Len encodes n, or decodes and returns, the number of elements that follow. Each element must take
-// at least one byte.
+// Len encodes or decodes the number of elements that follow, and returns it. When decoding, it
+// ignores n, and rejects a count larger than the number of remaining bytes.
 func (c *Codec) Len(n int) int {
 	if Int(c, &n); c.decoding && (n < 0 || n > len(c.bytes)) {
 		n, c.failed = 0, true

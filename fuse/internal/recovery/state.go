@@ -4,8 +4,9 @@
 // is a memory copy, without a system call. Nothing is written to disk, because the state describes
 // a kernel connection that does not survive a reboot.
 //
-// The owner of each record defines its layout with a [Codec]. Owners save a record before they send
-// the reply that depends on it, so a restarted daemon may know more than the kernel but never less.
+// The package that owns a record defines its layout with a [Codec], and saves the record before
+// sending the FUSE reply that depends on it. So everything that the kernel has received is in the
+// recovery state, although the state may also include changes whose replies were never sent.
 package recovery
 
 import (
@@ -55,12 +56,13 @@ type State struct {
 	mu      sync.Mutex
 	memory  []byte
 	header  *header
-	free    [32][]Slot // indexed by log2 of the slot size
-	retired []Slot     // by the open transaction
+	free    [32][]Slot // free slots, indexed by log2 of their size
+	retired []Slot     // slots whose records the open transaction has replaced or deleted
 	encoder Codec
 }
 
-// Slot is the location of a record, or 0 if there is none. The record's owner synchronizes access.
+// Slot is the offset of a record in the shared memory, or 0 if there is no record. The record's
+// owner synchronizes access to its Slot variable.
 type Slot uint32
 
 // header is at the start of the memory. Its fields are atomic so that neither the compiler nor the
@@ -70,7 +72,7 @@ type header struct {
 	committed  atomic.Uint64 // number of the last committed transaction
 	end        atomic.Uint64 // offset after the last slot
 	cluster    atomic.Uint64 // the cluster that the recorded inode IDs belong to; 0 if unknown
-	generation atomic.Uint64 // of that cluster
+	generation atomic.Uint64 // that cluster's generation; see dfs.Cluster
 }
 
 // slotHeader precedes each record.
@@ -96,8 +98,9 @@ func New(memory []byte) *State {
 	return s
 }
 
-// Sequence returns the number of committed transactions. Every node, handle and staging file ID
-// costs at least one transaction, so IDs above this number have never been used.
+// Sequence returns the number of committed transactions. Allocating a node, handle or staging file
+// ID commits at least one transaction, so no such ID exceeds this number. A restarted daemon can
+// therefore allocate IDs above it.
 func (s *State) Sequence() uint64 {
 	if s == nil {
 		return 0
@@ -171,7 +174,8 @@ func (s *State) Put(slot *Slot, kind Kind, encode func(*Codec)) {
 		return
 	}
 	h := s.at(*slot)
-	// created comes first, or the slot's previous record would briefly be live again.
+	// Set created before clearing retired. In the other order, a crash in between would revive the
+	// slot's previous record.
 	h.created.Store(s.header.committed.Load() + 1)
 	h.retired.Store(0)
 	h.length, h.kind = uint32(len(record)), kind

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// recoveredTexts returns the records that survive a crash now, followed by one more transaction and
-// a second crash.
+// recoveredTexts simulates a crash of s and returns the surviving records. It recovers twice, with
+// an empty transaction in between, to verify that rolled-back records do not reappear.
 func recoveredTexts(t *testing.T, s *State) (all []string) {
 	t.Helper()
 	first := New(slices.Clone(s.memory))

@@ -29,7 +29,7 @@ type Conn struct {
 	device       *os.File
 	fs           fuse.RawFileSystem
 	options      fuse.MountOptions
-	moved        bool // the mount was created elsewhere, so server does not know its path
+	moved        bool // the mount was moved into place from a temporary path, which is the only path that server has
 	disconnected chan struct{}
 }
 
@@ -46,11 +46,12 @@ func (c *Conn) Mount(fs fuse.RawFileSystem, point string, options fuse.MountOpti
 	return err
 }
 
-// ReplaceStale is like Mount for a point that holds a stale mount.
+// ReplaceStale is like Mount for a mount point that still holds the mount of a dead daemon.
 //
 // It avoids exposing the underlying directory, where applications would write files that never
-// reach the cluster: it mounts under tempDir, moves that mount beneath the stale one and then
-// detaches the stale one. That needs root and Linux 6.5. Otherwise there is a short gap.
+// reach the cluster. To do so it mounts under tempDir, moves that mount beneath the stale one, and
+// then detaches the stale one. That needs root and Linux 6.5. Otherwise ReplaceStale unmounts and
+// mounts again, which exposes the directory briefly.
 func (c *Conn) ReplaceStale(fs fuse.RawFileSystem, point, tempDir string, options fuse.MountOptions) error {
 	const moveMountBeneath = 0x200
 	temp, err := os.MkdirTemp(tempDir, "mount-")
@@ -79,8 +80,9 @@ func (c *Conn) ReplaceStale(fs fuse.RawFileSystem, point, tempDir string, option
 // Resume attaches to a crashed daemon's connection. The caller restores the file system, and then
 // calls Resend and Serve.
 //
-// The kernel sends INIT only once, but go-fuse waits for it. So go-fuse reads the saved INIT from a
-// socket, whose descriptor is then replaced by the device.
+// The kernel sends INIT only once per connection, but go-fuse waits for an INIT at startup. So
+// Resume gives go-fuse a socket that holds the saved INIT request, and afterwards uses dup3(2) to
+// replace that socket with the real /dev/fuse descriptor.
 func (c *Conn) Resume(
 	fs fuse.RawFileSystem, device *os.File, records *recovery.Records, options fuse.MountOptions,
 ) error {
@@ -120,7 +122,8 @@ func (c *Conn) Serve(log *slog.Logger, done func()) error {
 	if err != nil {
 		return fmt.Errorf("find go-fuse's descriptor for /dev/fuse: %w", err)
 	}
-	// c.server has answered INIT, but the dispatcher needs the negotiated settings too.
+	// c.server has answered INIT, but requests are dispatched by a separate ProtocolServer. Replay
+	// INIT to it, so that it has the negotiated settings.
 	protocol := fuse.NewProtocolServer(c.fs, new(c.options))
 	init := initRequest(*c.server.KernelSettings())
 	protocol.HandleRequest([][]byte{init.message()}, [][]byte{make([]byte, shortBytes)})
@@ -187,7 +190,8 @@ func (c *Conn) ExpireEntry(parent uint64, name string) {
 	body := binary.NativeEndian.AppendUint64(nil, parent)
 	body = binary.NativeEndian.AppendUint32(body, uint32(len(name)))
 	body = binary.NativeEndian.AppendUint32(body, expireOnly)
-	_ = c.notify(fuse.NOTIFY_INVAL_ENTRY, append(body, name+"\x00"...)) // fails if the name is not cached
+	// The error is ignored, because it usually means that the name is not cached.
+	_ = c.notify(fuse.NOTIFY_INVAL_ENTRY, append(body, name+"\x00"...))
 }
 
 // RegisterBacking registers a passthrough backing file and returns its ID.

@@ -18,11 +18,14 @@ import (
 
 // Tuning of the request loop. These values affect only performance.
 const (
-	fastReply        = 60 * time.Microsecond // a slower handler has waited for a server or a disk
-	fastRunLength    = 4                     // consecutive fast replies after which an opcode counts as fast
-	busyStreak       = 16                    // back-to-back fast replies after which fewer readers are kept
-	watchdogInterval = 2 * time.Millisecond  // also the gap between requests that ends a streak
-	maxParked        = 64                    // idle goroutines kept so that their stacks need not grow again
+	// A handler that takes longer than this has probably waited for a server or a disk.
+	fastReply     = 60 * time.Microsecond
+	fastRunLength = 4  // consecutive fast replies after which an opcode counts as fast
+	busyStreak    = 16 // back-to-back fast replies after which the loop reduces its readers to busyReaders
+	// How often the watchdog checks for blocked readers; a longer pause also ends a streak of fast
+	// replies.
+	watchdogInterval = 2 * time.Millisecond
+	maxParked        = 64 // the most idle goroutines kept for reuse, which saves regrowing their stacks
 )
 
 // Opcodes from the kernel's fuse.h.
@@ -36,7 +39,7 @@ const (
 	opIoctl       = 39
 	opBatchForget = 42
 	opReaddirplus = 44
-	opcodes       = 64 // higher opcodes share the last counter
+	opcodes       = 64 // the size of the per-opcode counters; higher opcodes share the last one
 )
 
 // Message sizes.
@@ -56,16 +59,17 @@ type handler func(request, reply [][]byte) (int, fuse.Status)
 // loop reads and answers the requests of one connection.
 //
 // Waking a thread is the largest cost of a fast request. So the goroutine that reads a request also
-// handles it, and starts another reader first only if the opcode has been slow. Meanwhile requests
-// queue in the kernel. A watchdog starts a reader if all are blocked, which limits head-of-line
-// blocking to two watchdog intervals.
+// handles it. It starts another reading goroutine first only if recent requests with that opcode
+// were slow. Otherwise new requests queue in the kernel until the handler returns. A watchdog
+// starts another reader if all are blocked in handlers, which limits head-of-line blocking to two
+// watchdog intervals.
 type loop struct {
 	device       syscall.RawConn
 	handle       handler
 	log          *slog.Logger
 	onDisconnect func()
-	busyReaders  int // target number of readers during a streak of fast requests
-	maxReaders   int // target number otherwise
+	busyReaders  int // how many goroutines wait for requests during a streak of fast replies
+	maxReaders   int // the most goroutines that wait for requests at other times
 
 	goroutines sync.WaitGroup
 	wake       chan struct{} // turns a parked goroutine into a reader
@@ -107,7 +111,8 @@ func (l *loop) addReaderLocked() {
 	l.wake <- struct{}{}
 }
 
-// work alternates between reading requests and being parked.
+// work is the body of a request-serving goroutine. It serves requests until it is not needed, and
+// then sleeps until it is woken again.
 func (l *loop) work() {
 	r := &reader{}
 	for l.read(r) {
@@ -126,8 +131,8 @@ type reader struct {
 	in, out        [1][]byte
 }
 
-// read serves requests until there are enough other readers. It reports whether the goroutine
-// should park instead of exiting.
+// read serves requests until enough other goroutines are reading them. It reports whether this
+// goroutine should then sleep for later reuse instead of exiting.
 func (l *loop) read(r *reader) bool {
 	r.streak = 0
 	for done := time.Now(); ; {
@@ -148,8 +153,9 @@ func (l *loop) read(r *reader) bool {
 	}
 }
 
-// receive blocks for the next request. A long request stays in its large buffer, which is returned
-// as well. A short one is copied out, because thousands of them may block for a long time.
+// receive blocks for the next request. A long request stays in the large read buffer, which is
+// returned as well. A short request is copied out so that the buffer can be reused, because
+// thousands of handlers may block at once and must not each hold a large buffer.
 func (l *loop) receive(r *reader) (request, large []byte, err error) {
 	buffer, n := l.getBuffer(), 0
 	closed := l.device.Control(func(fd uintptr) {
@@ -173,9 +179,9 @@ func (l *loop) receive(r *reader) (request, large []byte, err error) {
 	return r.request[:n], nil, nil
 }
 
-// requestBuffers holds buffers whose pages have all been faulted in. The kernel does not fault in
-// pages for a killed process, so a WRITE being copied into a fresh page would fail with EIO instead
-// of being resent.
+// requestBuffers holds read buffers whose pages have all been faulted in. If the daemon were killed
+// while the kernel copies a WRITE request into an untouched page, the page fault would fail. The
+// application would then get EIO, and the request would not be resent to the next daemon.
 var requestBuffers = sync.Pool{New: func() any {
 	buffer := new([maxRequestBytes]byte)
 	for i := 0; i < len(buffer); i += os.Getpagesize() {
@@ -196,7 +202,8 @@ func (l *loop) getBuffer() []byte {
 	return requestBuffers.Get().(*[maxRequestBytes]byte)[:]
 }
 
-// putBufferLocked keeps one buffer per reader out of the pool, which the garbage collector empties.
+// putBufferLocked recycles a read buffer. It keeps up to one buffer per reader in l.buffers,
+// because the garbage collector empties the sync.Pool.
 func (l *loop) putBufferLocked(buffer []byte) {
 	if len(l.buffers) < l.maxReaders {
 		l.buffers = append(l.buffers, buffer)
@@ -205,8 +212,9 @@ func (l *loop) putBufferLocked(buffer []byte) {
 	}
 }
 
-// begin ensures that another reader or the watchdog covers the next request. FORGET never starts a
-// reader: the kernel does not wait for it, so the number of goroutines would be unbounded.
+// begin is called before a request is handled. It ensures that the next request will be read,
+// either by another goroutine or by one that the watchdog starts. FORGET never starts a goroutine:
+// the kernel sends FORGETs without waiting for replies, so their number would be unbounded.
 func (l *loop) begin(opcode uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -223,8 +231,8 @@ func (l *loop) begin(opcode uint32) {
 
 func (l *loop) fastRun(opcode uint32) *uint8 { return &l.fastRuns[min(opcode, opcodes-1)] }
 
-// finish records whether a reply was fast, and decides whether the goroutine keeps reading, parks
-// or exits.
+// finish records whether a reply was fast, and decides whether the calling goroutine keeps reading
+// requests, sleeps for later reuse, or exits.
 func (l *loop) finish(r *reader, opcode uint32, fast bool, buffer []byte) (keepReading, park bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -253,7 +261,8 @@ func (l *loop) finish(r *reader, opcode uint32, fast bool, buffer []byte) (keepR
 	return false, false
 }
 
-// startWatchdogLocked runs the watchdog until an interval passes without a new request.
+// startWatchdogLocked starts the watchdog, a goroutine that adds a reader if all readers are
+// blocked in handlers. The watchdog exits after an interval in which no request was read.
 func (l *loop) startWatchdogLocked() {
 	if l.watching {
 		return
@@ -268,7 +277,8 @@ func (l *loop) startWatchdogLocked() {
 	})
 }
 
-// checkProgress starts a reader if all readers are blocked in handlers. It then treats every opcode
+// checkProgress reports whether any request was read since the count was before. If none was, and
+// all readers are blocked in handlers, it starts another reader. It then also treats every opcode
 // as slow, because more blocking requests may be queued.
 func (l *loop) checkProgress(before uint64) (received uint64, progress bool) {
 	l.mu.Lock()
@@ -297,8 +307,9 @@ func (l *loop) disconnect(err error) {
 	l.onDisconnect()
 }
 
-// reply handles a request and sends the reply. It returns the time at which the handler finished,
-// because sending may wake an application that preempts this thread.
+// reply handles a request and sends the reply. It returns the time at which the handler finished.
+// That excludes the send, which may wake an application that preempts this thread and would make a
+// fast handler appear slow.
 func (l *loop) reply(r *reader, opcode uint32, request []byte) (finished time.Time) {
 	reply := r.reply[:]
 	if size := payloadBytes(opcode, request); size > 0 {
@@ -309,7 +320,7 @@ func (l *loop) reply(r *reader, opcode uint32, request []byte) (finished time.Ti
 	r.in[0], r.out[0] = request, reply
 	n, status := l.handle(r.in[:], r.out[:])
 	if !status.Ok() { // go-fuse has logged the reason
-		copy(reply[8:headerBytes], request[8:]) // the request ID
+		copy(reply[8:headerBytes], request[8:]) // Copy the request ID into the reply's header.
 		n = putHeader(reply, headerBytes, -int32(status))
 	}
 	if finished = time.Now(); n > 0 {
@@ -331,7 +342,8 @@ func putHeader(message []byte, length int, code int32) int {
 }
 
 // send writes one message to the kernel, and may block. It avoids os.File.Write, which serializes
-// writers, and uses writev(2), by which the supervisor recognizes a blocked notification.
+// writers. It uses writev(2) because the supervisor checks for that system call to detect a killed
+// daemon that is stuck in a notification.
 func send(device syscall.RawConn, message []byte) (err error) {
 	closed := device.Control(func(fd uintptr) {
 		for err = syscall.EINTR; err == syscall.EINTR; {

@@ -26,7 +26,8 @@ type fakeKernel struct {
 	served chan struct{}
 }
 
-// Requests of the test handler, which echoes the request body.
+// These are the opcodes and node ID that the test handler recognizes. By default it echoes the
+// request body.
 const (
 	opEcho      = 1
 	opRefuse    = 3
@@ -96,7 +97,7 @@ func TestNoHeadOfLineBlocking(t *testing.T) {
 			for range 3 * busyStreak * k.maxReaders {
 				k.roundTrip(opEcho, nil)
 			}
-			k.mu.Lock() // force the fast path, however slow the machine is
+			k.mu.Lock() // Mark the opcode as fast, so that the test does not depend on the machine's speed.
 			k.fastRuns[opEcho] = fastRunLength
 			k.startWatchdogLocked()
 			k.mu.Unlock()
@@ -108,12 +109,12 @@ func TestNoHeadOfLineBlocking(t *testing.T) {
 	}
 }
 
-// TestReadersComeAndGo checks that a streak of fast replies reduces the readers to the minimum, and
-// that a slow reply adds one.
+// TestReadersComeAndGo checks that a streak of fast replies reduces the number of goroutines that
+// read requests to the minimum, and that a slow reply adds one.
 func TestReadersComeAndGo(t *testing.T) {
 	r := newLoop(nil, nil, nil, nil)
 	r.busyReaders, r.maxReaders, r.readers, r.watching = 1, 3, 3, true
-	r.parked = maxParked // new readers are woken, not started
+	r.parked = maxParked // Pretend that idle goroutines exist, so that adding a reader only signals r.wake.
 	all := []*reader{{}, {}, {}}
 	for turn := 0; turn < 1000; turn++ {
 		i := turn % len(all)
@@ -138,7 +139,7 @@ func TestReadersComeAndGo(t *testing.T) {
 // a request that go-fuse rejects.
 func TestRepliesOfAllSizes(t *testing.T) {
 	var all sync.WaitGroup
-	for range 2 { // the connections share buffer pools
+	for range 2 { // Use two connections at once, because they share buffer pools.
 		k := newFakeKernel(t)
 		all.Go(func() {
 			for _, size := range []int{64, shortBytes - 41, shortBytes - 40, shortBytes - 39, 4096, 4097, 100_000} {
@@ -164,7 +165,7 @@ func ok(t *testing.T, errs ...error) {
 	}
 }
 
-// FuzzRecord checks that no input makes decoding a record panic.
+// FuzzRecord checks that decoding a recovery record never panics.
 func FuzzRecord(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte("\x02\x05\x01\x00\x00\x00\x00\x00\x01\x01\x01f\x00"))

@@ -44,15 +44,15 @@ type Dir struct {
 	spare     []*os.File
 	closed    bool
 	records   map[*os.File]*record
-	unclaimed map[uint64]*record // by ID, during recovery
+	unclaimed map[uint64]*record // the crashed daemon's files that have not been reopened yet, by ID
 	lastID    uint64
 }
 
 // record is the recovery record of a staging file.
 type record struct {
 	path string
-	// id changes whenever the file is reused, so that a stale reference cannot reach the bytes of
-	// another file after a crash.
+	// id changes whenever the staging file is reused. After a crash, an outdated recovery record
+	// that has the old ID therefore cannot reopen the staging file and expose another file's data.
 	id   uint64
 	slot recovery.Slot
 }
@@ -105,7 +105,8 @@ func (d *Dir) Create() (*os.File, error) {
 		if info, err := os.Lstat(file.Name()); err == nil && info.Mode().IsRegular() {
 			return file, nil
 		}
-		// The file was removed from outside, so it could not be preserved after a failed flush.
+		// Another process has removed this spare file. Do not use it, because it could not be
+		// renamed for the operator after a failed flush.
 		_ = file.Close()
 		d.dropRecord(file)
 	}
@@ -148,7 +149,7 @@ func (d *Dir) Discard(file *os.File) {
 	}
 }
 
-// Close removes the spare files.
+// Close removes the empty files that were kept for reuse.
 func (d *Dir) Close() {
 	d.mu.Lock()
 	spare := d.spare
@@ -159,8 +160,9 @@ func (d *Dir) Close() {
 	}
 }
 
-// Resize accounts for a change of a copy's length, before the file is changed. It returns NoSpace
-// if growth would exceed the limit, and EFBIG for an unsupported length. Shrinking always succeeds.
+// Resize reserves or releases staging space for a file whose length is about to change. It returns
+// NoSpace if growth would exceed the limit, and EFBIG for an unsupported length. Shrinking always
+// succeeds.
 func (d *Dir) Resize(from, to int64) error {
 	if to > maxFileBytes {
 		return syscall.EFBIG
@@ -254,8 +256,9 @@ func (d *Dir) dropRecord(file *os.File) {
 	}
 }
 
-// Restore loads the crashed daemon's files. The caller then calls Claim for those it needs, and
-// RemoveUnclaimed. These three must not run concurrently with other methods.
+// Restore loads the records of the crashed daemon's staging files. The caller then calls Claim for
+// each file that it needs, and finally RemoveUnclaimed. None of these three methods may run
+// concurrently with other methods.
 func (d *Dir) Restore(records *recovery.Records) {
 	d.unclaimed = make(map[uint64]*record)
 	records.Each(recovery.KindStagingFile, func(slot recovery.Slot, c *recovery.Codec) {
@@ -281,7 +284,8 @@ func (d *Dir) Claim(id uint64) (*os.File, error) {
 	return file, nil
 }
 
-// RemoveUnclaimed removes the crashed daemon's spare and partly fetched files.
+// RemoveUnclaimed removes the crashed daemon's staging files that were not reopened with Claim.
+// Those are empty files kept for reuse, and unfinished downloads.
 func (d *Dir) RemoveUnclaimed() {
 	for _, r := range d.unclaimed {
 		_ = os.Remove(r.path)

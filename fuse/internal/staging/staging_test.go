@@ -103,7 +103,7 @@ func TestPreserveFails(t *testing.T) {
 	}
 }
 
-// FuzzRecord checks that no input makes decoding a record panic.
+// FuzzRecord checks that decoding a recovery record never panics.
 func FuzzRecord(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte("\x02\x05\x01\x00\x00\x00\x00\x00\x01\x01\x01f\x00"))

@@ -96,7 +96,7 @@ func TestRestoreDamaged(t *testing.T) {
 	} {
 		check(fmt.Sprintf("cut to %d bytes", size), backup[:size])
 	}
-	at := bytes.Index(backup, []byte("Entries")) // inside the Recorder's state
+	at := bytes.Index(backup, []byte("Entries")) // a byte within the state machine's data
 	if at < 0 {
 		t.Fatal("the backup does not have its entries")
 	}

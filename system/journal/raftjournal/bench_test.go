@@ -115,7 +115,8 @@ func BenchmarkFailover(b *testing.B) {
 	c, _ := startMembers(b, 3, func(c *Config) { c.SegmentBytes = 4 << 20 })
 	var gaps []time.Duration
 	for range b.N {
-		leader := firstWrite(b, c) // The restarted member may have changed the leader.
+		// Find the leader again, because restarting a member may have caused an election.
+		leader := firstWrite(b, c)
 		start := time.Now()
 		dead := c.running[leader]
 		c.running[leader] = nil

@@ -75,7 +75,7 @@ func TestCrashInFirstStart(t *testing.T) {
 			t.Errorf("%s: %v", crash.when, err)
 			continue
 		}
-		if i%3 == 0 { // Check a sample, because an election takes 100 ms.
+		if i%3 == 0 { // Verify the entries for only every third crash, because each election takes 100 ms.
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			if term, err := k.Leadership(ctx); err != nil || term == 0 || k.Barrier(ctx) != nil {
 				t.Errorf("%s: no leader: %v; %+v", crash.when, err, k.Status())

@@ -14,7 +14,8 @@ import (
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
-// oldEntries returns a batch from the start of the log with the given total size.
+// oldEntries returns an AppendEntries request for a lagging follower. It holds the first entries of
+// the log, with the given total size in bytes.
 func oldEntries(entries, bytes int, committed uint64) *raft.AppendEntriesRequest {
 	batch := &raft.AppendEntriesRequest{LeaderCommitIndex: committed}
 	for i := range entries {
@@ -23,8 +24,8 @@ func oldEntries(entries, bytes int, committed uint64) *raft.AppendEntriesRequest
 	return batch
 }
 
-// TestCatchUpLimiter checks how long a batch is delayed after a previous batch sent at commit index
-// 1000.
+// TestCatchUpLimiter checks how long the leader delays a batch of old entries for a lagging
+// follower. In each case, the previous batch went to m2 when the commit index was 1000.
 func TestCatchUpLimiter(t *testing.T) {
 	const full, quarter = maxAppendEntries, catchUpBytesPerSecond / 4
 	for name, test := range map[string]struct {
@@ -60,8 +61,8 @@ func TestCatchUpLimiter(t *testing.T) {
 	}
 }
 
-// TestTrailingLogsStable checks that the number of trailing entries does not shrink over successive
-// snapshots.
+// TestTrailingLogsStable checks that the number of log entries retained behind a snapshot does not
+// keep shrinking over successive snapshots.
 func TestTrailingLogsStable(t *testing.T) {
 	c := singleMemberConfig(vfs.NewMem())
 	c.TrailingLogs, c.TrailingBytes = 1<<20, 4<<10

@@ -21,8 +21,9 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// TestSlotReleasedOnce checks that a proposal releases its slot exactly once and keeps its first
-// result, in any order of resolution and shutdown.
+// TestSlotReleasedOnce checks that a proposal releases its unit of the semaphore that limits
+// proposals in flight exactly once, and keeps its first result. It tries several orders of
+// completion and shutdown.
 func TestSlotReleasedOnce(t *testing.T) {
 	h := host.NewReal()
 	first, second := errors.New("first"), errors.New("second")
@@ -72,8 +73,8 @@ func TestSlotReleasedOnce(t *testing.T) {
 	}
 }
 
-// TestReceiver checks that the files of an incomplete transfer are kept if the stream failed but
-// not if the disk did, and that Write reports disk errors.
+// TestReceiver checks the receiving side of a snapshot transfer. Complete files are kept for a
+// retry if the stream is interrupted, but not if the disk fails. Write must report disk errors.
 func TestReceiver(t *testing.T) {
 	source := fileSystem{vfs.NewMem()}
 	makeTree(t, source, "/from", map[string][]byte{"a": []byte("aa"), "b": bytes.Repeat([]byte("b"), 5000)})
@@ -106,7 +107,7 @@ func TestReceiver(t *testing.T) {
 	}
 	wantTree(t, fs, "/in", map[string][]byte{"a": []byte("aa")})
 	r, _, _ = receive(half)
-	if _, err := r.finish(); err == nil { // The leader ends the stream early.
+	if _, err := r.finish(); err == nil { // finish must reject a stream that ends early.
 		t.Error("a truncated stream was accepted")
 	}
 
@@ -157,15 +158,15 @@ func TestNewestSnapshotWins(t *testing.T) {
 	}
 }
 
-// TestMetaFileIsFull checks that a state too large for a slot is rejected and leaves the previous
-// state intact.
+// TestMetaFileIsFull checks that a write that exceeds the meta file's fixed record size is rejected
+// and leaves the previous state intact.
 func TestMetaFileIsFull(t *testing.T) {
 	fs := vfs.NewMem()
 	m := newMeta(t, fs)
 	if err := m.SetStable([]byte("term"), []byte("7")); err != nil {
 		t.Fatal(err)
 	}
-	// The first size still fits after encoding.
+	// Only the first size fits, even with the encoding overhead.
 	for _, size := range []int{metaSlotBytes / 2, 2 * metaSlotBytes} {
 		err := m.SetStable([]byte("large"), make([]byte, size))
 		if fits := size < metaSlotBytes; (err == nil) != fits ||

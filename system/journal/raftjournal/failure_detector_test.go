@@ -13,8 +13,9 @@ func oneSecondTimeouts(c *Config) {
 	c.Timing = Timing{Heartbeat: time.Second, Election: time.Second, Lease: time.Second}
 }
 
-// TestFailureDetector checks that one member's suspicion does not depose the leader, and that an
-// exited leader is replaced within the heartbeat timeout by a single election.
+// TestFailureDetector checks that no election starts if only one follower suspects that the leader
+// has exited. When the leader really exits, a single election must replace it within the heartbeat
+// timeout.
 func TestFailureDetector(t *testing.T) {
 	c, leader := startMembers(t, 3, oneSecondTimeouts)
 	old := c.running[leader]
@@ -34,7 +35,7 @@ func TestFailureDetector(t *testing.T) {
 
 	c.running[leader] = nil
 	begin := time.Now()
-	if err := old.stop(nil); err != nil { // without a leadership transfer
+	if err := old.stop(nil); err != nil { // Stop the leader without transferring leadership.
 		t.Fatal(err)
 	}
 	next := waitLeader(t, c)
@@ -55,8 +56,8 @@ func waitUntil(t *testing.T, done func() bool) {
 	}
 }
 
-// TestGrantsPreVote checks that a member grants a pre-vote only if it suspects the leader and the
-// candidate is a voter with an up-to-date log.
+// TestGrantsPreVote checks that a member grants a pre-vote only if it suspects that the leader has
+// exited, and the candidate is a voter with an up-to-date log.
 func TestGrantsPreVote(t *testing.T) {
 	c, leader := startMembers(t, 3, oneSecondTimeouts)
 	j, candidate := c.running[(leader+1)%3], c.members[(leader+2)%3].ID

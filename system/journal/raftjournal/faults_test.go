@@ -191,7 +191,8 @@ func TestDiskFull(t *testing.T) {
 		t.Skip("slow")
 	}
 	for _, how := range []string{"nothing", "torn", "unsynced"} {
-		for _, entryBytes := range []int{10, 3000} { // Large entries also fail during rotations.
+		// With large entries, the failure also hits segment rotations.
+		for _, entryBytes := range []int{10, 3000} {
 			t.Run(fmt.Sprint(how, entryBytes), func(t *testing.T) { testDiskFull(t, how, entryBytes) })
 		}
 	}
@@ -258,7 +259,7 @@ func TestVoteCannotBeSaved(t *testing.T) {
 	fs.meta.Store(true)
 	fs.log.Store(true)
 	if err := propose(t, j, "x"); !dfs.IsKind(err, dfs.NoSpace) {
-		// The leader steps down and must save the next term.
+		// This failure makes the leader step down. It then blocks trying to save the next term.
 		t.Fatalf("on a full disk: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(testContext(t), 300*time.Millisecond)
@@ -384,7 +385,7 @@ func TestUnreadableWhileRunning(t *testing.T) {
 		}
 	}
 	done := make(chan struct{})
-	go func() { // GetLog exits its goroutine.
+	go func() { // Use a separate goroutine, because GetLog calls runtime.Goexit on a damaged entry.
 		defer close(done)
 		var l raft.Log
 		t.Errorf("read a damaged entry: %v", logReader{j.log, j}.GetLog(index, &l))

@@ -44,7 +44,7 @@ func streamOf(t testing.TB, parts ...part) []byte {
 	return b.Bytes()
 }
 
-// headOf returns a stream's first entry.
+// headOf returns the header entry with which a snapshot stream begins.
 func headOf(t testing.TB, h streamHead) part {
 	t.Helper()
 	data, err := json.Marshal(h)
@@ -54,7 +54,8 @@ func headOf(t testing.TB, h streamHead) part {
 	return part{name: streamHeadName, data: string(data)}
 }
 
-// checksumsOf returns a stream's last entry for files with the given contents.
+// checksumsOf returns the checksum entry that ends a snapshot stream whose files have the given
+// contents.
 func checksumsOf(contents ...string) part {
 	var sums strings.Builder
 	for _, c := range contents {

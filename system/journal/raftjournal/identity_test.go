@@ -64,8 +64,8 @@ func wantRefusal(t *testing.T, err error, text ...string) {
 	}
 }
 
-// TestBootstrapNeedsAllPeers checks that an empty majority waits for an unreachable peer, unless
-// ForceBootstrap is set.
+// TestBootstrapNeedsAllPeers checks that two empty members of three do not create a cluster while
+// the third is unreachable, unless ForceBootstrap is set.
 func TestBootstrapNeedsAllPeers(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, quiet)
@@ -86,8 +86,9 @@ func TestBootstrapNeedsAllPeers(t *testing.T) {
 	until(t, "the last member joins", func() bool { return c.running[2].Status().Cluster == leader.Status().Cluster })
 }
 
-// TestRecoverFromLostMajority checks that a wiped majority creates no cluster beside a survivor,
-// even when forced, and that the cluster continues from the survivor.
+// TestRecoverFromLostMajority wipes two members of three. It checks that they do not bootstrap a
+// new cluster, even with ForceBootstrap, and that Recover rebuilds the cluster from the surviving
+// member.
 func TestRecoverFromLostMajority(t *testing.T) {
 	t.Parallel()
 	c, _ := startWithEntry(t, 3, func(c *Config) { quiet(c); c.ForceBootstrap = c.ID == "m2" })
@@ -144,15 +145,17 @@ func TestOldGenerationStops(t *testing.T) {
 	if _, err := Recover(c.config(0)); err != nil {
 		t.Fatal(err)
 	}
-	c.start(t, 1) // Member 1 starts before the recovered member, so only the periodic check can stop it.
+	// Start member 1 first. Its startup check cannot reach the recovered member, so a later
+	// periodic check must stop it.
+	c.start(t, 1)
 	c.start(t, 0)
 	_, err := Open(c.config(2), &nullMachine{})
 	wantRefusal(t, err, "m2 is left over")
 	until(t, "the old member stops", func() bool { return c.running[1].Status().Failure != nil })
 }
 
-// TestWrongDirectories checks members that are started on another member's directory, on a copy of
-// a live member's, and on another cluster's.
+// TestWrongDirectories checks that a member refuses to start on another member's directory, on a
+// copy of a running member's directory, or on a directory from another cluster.
 func TestWrongDirectories(t *testing.T) {
 	t.Parallel()
 	c, at := startWithEntry(t, 3, quiet)
@@ -190,8 +193,9 @@ func TestWrongDirectories(t *testing.T) {
 	wantRefusal(t, err, ours, theirs)
 }
 
-// TestWipedFirstMemberRejoins checks that the member that a cluster grew from, whose configuration
-// names no other peer, rejoins after losing its disk instead of creating a second cluster.
+// TestWipedFirstMemberRejoins grows a cluster from one member to three and then wipes the first
+// member. Although its configuration lists no other peers, it must rejoin the cluster instead of
+// creating a second one.
 func TestWipedFirstMemberRejoins(t *testing.T) {
 	t.Parallel()
 	c, _ := startWithEntry(t, 1, quiet)
@@ -217,8 +221,8 @@ func TestWipedFirstMemberRejoins(t *testing.T) {
 	until(t, "the entry is back", func() bool { return len(sm.Entries()) == 1 })
 }
 
-// TestMembershipKeepsLiveMajority checks the changes that are refused while one member of three is
-// dead.
+// TestMembershipKeepsLiveMajority checks that while one member of three is dead, the leader refuses
+// membership changes that are invalid or would leave no live majority.
 func TestMembershipKeepsLiveMajority(t *testing.T) {
 	t.Parallel()
 	c, at := startWithEntry(t, 3, quiet)

@@ -50,8 +50,8 @@ func until(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// TestWipedMemberGivesNoVote checks that a lagging member and a wiped one do not elect a leader
-// while only the third has the acknowledged entries.
+// TestWipedMemberGivesNoVote checks that a member that lost its disk does not vote for a lagging
+// member. Electing that member would lose acknowledged entries that only the stopped leader has.
 func TestWipedMemberGivesNoVote(t *testing.T) {
 	var refusals atomic.Int64
 	c := newCluster(t, 3, func(config *Config) {

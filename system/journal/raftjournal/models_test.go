@@ -26,7 +26,8 @@ func TestInternalEntriesModel(t *testing.T) {
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		var o internalEntries
-		log := map[uint64]bool{} // whether each index is an internal entry
+		// For each index, whether the entry is Raft's own (such as a no-op) and not a command.
+		log := map[uint64]bool{}
 		var last uint64
 		seenFrom := uint64(1)
 		for step := range 300 {
@@ -136,8 +137,8 @@ func TestLogCacheModel(t *testing.T) {
 	}
 }
 
-// TestMetaFileDamage checks that the older slot is used if the newer one is damaged, and that Load
-// returns Corrupted if both are.
+// TestMetaFileDamage checks the meta file, which holds the two latest copies of its state. Load
+// must use the older copy if the newer one is damaged, and return Corrupted if both are.
 func TestMetaFileDamage(t *testing.T) {
 	build := func() (vfs.FS, *metaFile) {
 		fs := vfs.NewMem()

@@ -54,7 +54,7 @@ func TestPipelineWithoutReader(t *testing.T) {
 	p := newPipeline(newUnbufferedPipeline())
 	ended := make(chan struct{})
 	go func() { p.run(); close(ended) }()
-	for range 100 { // The inner pipeline alone would block on the second.
+	for range 100 { // Without the wrapper, the second call would block.
 		if _, err := p.AppendEntries(nil, nil); err != nil {
 			t.Fatal(err)
 		}

@@ -25,7 +25,8 @@ func entries(first uint64, terms ...uint64) (all []*raft.Log) {
 	return all
 }
 
-// newLearner returns a learner whose cluster began at index begin. It forwards RPCs to its rpcs
+// newLearner returns the vote filter of a member that started with an empty disk, in a cluster
+// whose initial log ends at index begin. The filter forwards the RPCs that it accepts to its rpcs
 // channel.
 func newLearner(t *testing.T, begin uint64) *learner {
 	t.Helper()
@@ -47,8 +48,9 @@ func (n *learner) marked(t *testing.T) bool {
 	return mark != 0
 }
 
-// TestLearnerVotes checks that a learner refuses votes for logs that extend past begin, and that it
-// forwards all requests to Raft once promoted.
+// TestLearnerVotes checks that a member that started with an empty disk refuses to vote for a
+// candidate whose log has grown since the cluster was created. Once the member has caught up, it
+// must pass all vote requests to Raft.
 func TestLearnerVotes(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		for index, refused := range map[uint64]bool{0: false, 5: false, 6: true, 1 << 40: true} {
@@ -84,8 +86,9 @@ func TestLearnerVotes(t *testing.T) {
 	}
 }
 
-// TestLearnerPromotion checks which AppendEntries requests promote a learner: those that give it
-// every committed entry, and the first ones in a new cluster.
+// TestLearnerPromotion checks which AppendEntries requests let a member that started with an empty
+// disk vote again: those that give it every committed entry, and those that carry the first entries
+// of a new cluster.
 func TestLearnerPromotion(t *testing.T) {
 	for name, c := range map[string]struct {
 		request  raft.AppendEntriesRequest

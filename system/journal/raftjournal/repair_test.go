@@ -95,7 +95,7 @@ func steps() []step {
 type stepDisk struct {
 	vfs.FS
 	step  atomic.Pointer[step]
-	opens atomic.Int64 // how often a segment was opened for writing
+	opens atomic.Int64 // the number of times that a segment was opened for writing
 }
 
 func (d *stepDisk) fails(op, path string, data []byte) (bool, int) {
@@ -231,9 +231,9 @@ func wantNoSpace(t *testing.T, err error, dir string) {
 	}
 }
 
-// TestRepair checks, for each failure point, that writes return NoSpace, that repairs are
-// rate-limited, and that the log recovers with all acknowledged entries after space is freed or the
-// machine crashes.
+// TestRepair fills the disk at each step of appending to the log. It checks that writes return
+// NoSpace, that the log limits how often it reopens its files to retry, and that all acknowledged
+// entries survive, both when space is freed and after a machine crash.
 func TestRepair(t *testing.T) {
 	for _, s := range steps() {
 		t.Run(s.name, func(t *testing.T) {
@@ -294,9 +294,9 @@ func TestSealWithoutRotation(t *testing.T) {
 	m := openModel(t, disk)
 	noList := writeStep("", func(path string, _ []byte) bool { return isMeta(path) }, func(int) int { return 0 })
 	disk.step.Store(&noList)
-	for m.store(1) == nil { // Append until the segment is sealed and the list update fails.
+	for m.store(1) == nil { // Append until a segment is sealed and recording that in the meta file fails.
 	}
-	_ = m.log.close() // A crash leaves the same state.
+	_ = m.log.close() // Closing here leaves the same files as a crash would.
 	disk.step.Store(nil)
 	m.reopen(disk)
 	m.check(false)
@@ -365,7 +365,7 @@ func TestGapAfterSnapshot(t *testing.T) {
 	m.check(false)
 }
 
-// stepMembers starts members that each have their own stepDisk.
+// stepMembers starts members that each have their own in-memory disk with fault injection.
 func stepMembers(t *testing.T, count int) (js []*Journal, disks []*stepDisk, sms []*journaltest.Recorder) {
 	c := newCluster(t, count, nil)
 	for i := range count {
@@ -416,7 +416,8 @@ func testFullDiskHeals(t *testing.T, members int, s step) {
 	for _, d := range disks {
 		d.step.Store(&s)
 	}
-	// These steps also block saving terms; see stableStore.
+	// Faults in the meta file also keep a member from saving its term and vote, which blocks it;
+	// see stableStore.
 	votes := strings.HasPrefix(s.name, "list of segments")
 	var mu sync.Mutex
 	acknowledged := make(map[string]bool)

@@ -15,8 +15,9 @@ import (
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
 
-// writeHook calls at before each mutating file system operation, numbering them from 0. An error
-// from at fails the operation.
+// writeHook is an errorfs.Injector that calls the function in its at field before each mutating
+// file system operation. The operations are numbered from 0. If the function returns an error, the
+// operation fails.
 type writeHook struct {
 	next int // not synchronized; see lockedWriteHook
 	at   func(step int, op errorfs.Op) error

@@ -144,7 +144,8 @@ func TestTransferToHungMember(t *testing.T) {
 	at := stableLeader(t, c.running[:3])
 	j, hung := c.running[at], (at+1)%3
 	c.Kill(hung)
-	silent, err := net.Listen("tcp", c.members[hung].Address) // It never accepts.
+	// Listen without accepting, so that the member appears to hang.
+	silent, err := net.Listen("tcp", c.members[hung].Address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +171,8 @@ func TestSnapshotOverDivergentLog(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, 3, func(config *Config) {
 				longTimeouts(config)
-				config.TrailingLogs, config.SegmentBytes = 1, 256 // Trimming removes whole segments only.
+				// Use tiny segments, because trimming removes only whole segments.
+				config.TrailingLogs, config.SegmentBytes = 1, 256
 			})
 			var members []*Journal
 			for i := range 3 {
@@ -228,8 +230,8 @@ func mustOpenLog(t *testing.T, fs fileSystem, dir string) *logStore {
 	return log
 }
 
-// TestTruncatedTailIsReadable checks that the segment that a truncation seals can be read after a
-// restart (raft-wal issue 31).
+// TestTruncatedTailIsReadable checks that after the end of the log is truncated, the remaining
+// entries of that segment can still be read after a restart (raft-wal issue 31).
 func TestTruncatedTailIsReadable(t *testing.T) {
 	fs := fileSystem{vfs.NewMem()}
 	log := mustOpenLog(t, fs, "/log")
@@ -249,8 +251,9 @@ func TestTruncatedTailIsReadable(t *testing.T) {
 	}
 }
 
-// TestRecoveredEntriesAreDurable checks that an entry that a killed process wrote but did not sync
-// survives a power failure after the next process has found it, and so may have acknowledged it.
+// TestRecoveredEntriesAreDurable checks that opening the log syncs entries that a killed process
+// wrote but did not sync. The new process may acknowledge those entries, so they must survive a
+// later power failure.
 func TestRecoveredEntriesAreDurable(t *testing.T) {
 	disk := vfs.NewCrashableMem()
 	var killed atomic.Bool

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// TestZeroAhead checks that zero-filling never overwrites data, across random writes, rewrites and
-// reopens.
+// TestZeroAhead checks that the zeros that a segment file writes ahead of its data never overwrite
+// data, across random writes, rewrites and reopens.
 func TestZeroAhead(t *testing.T) {
 	const size = 3 * zeroAheadBytes
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -34,7 +34,7 @@ func TestZeroAhead(t *testing.T) {
 		for j := range entry {
 			entry[j] = byte(1 + rng.IntN(255))
 		}
-		if offset+int64(len(entry)) > size+1000 { // The last batch may extend past the size.
+		if offset+int64(len(entry)) > size+1000 { // The last write may extend past the preallocated size.
 			break
 		}
 		if _, err := w.WriteAt(bytes.Clone(entry), offset); err != nil {

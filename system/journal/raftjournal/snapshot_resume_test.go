@@ -69,8 +69,8 @@ func (m *filesMachine) Restore(dir string) error {
 	return nil
 }
 
-// breakingProxy forwards connections to address and counts the bytes sent. It breaks the first cuts
-// connections that reach limit bytes.
+// breakingProxy forwards connections to address and counts the bytes sent. It closes a connection
+// once that has carried limit bytes, but does so at most cuts times.
 func breakingProxy(t *testing.T, address string, cuts int64, limit int64) (front string, carried *atomic.Int64) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -130,7 +130,7 @@ func TestSnapshotTransferResumes(t *testing.T) {
 	}
 	const whole = 8 * 256 << 10
 	m := open(1)
-	// Three files and part of the fourth.
+	// Break the transfer twice, each time after three files and part of a fourth.
 	front, carried := breakingProxy(t, c.members[1].Address, 2, whole*5/12)
 	if err := c.running[leader].Add(testContext(t), journal.Member{ID: c.members[1].ID, Address: front}); err != nil {
 		t.Fatal(err)
@@ -189,7 +189,7 @@ func TestResumeAfterAnyInterruption(t *testing.T) {
 				wantTree(t, receiver, to, files)
 				break
 			}
-			// A later cut would remove only padding.
+			// Cut before the trailing tar padding, whose loss would not be an error.
 			cut := stream.Bytes()[:rnd.IntN(stream.Len()-3*tarBlockBytes)]
 			if _, err := readStream(bytes.NewReader(cut), receiver, to, "/broken"); err == nil {
 				t.Fatalf("seed %d: accepted %d of %d bytes as a snapshot", seed, len(cut), stream.Len())
@@ -215,8 +215,9 @@ func TestResumeAfterAnyInterruption(t *testing.T) {
 	}
 }
 
-// TestInvalidInventories checks that a missing or truncated inventory reuses nothing, and that
-// names outside the snapshot are ignored.
+// TestInvalidInventories checks how the leader handles a follower's list of the files that it kept
+// from an interrupted snapshot transfer. With a missing or truncated list, every file is sent.
+// Names outside the snapshot are ignored.
 func TestInvalidInventories(t *testing.T) {
 	fs := fileSystem{vfs.NewMem()}
 	makeTree(t, fs, "/state", map[string][]byte{"a": []byte("x"), "folder/b": []byte("x")})

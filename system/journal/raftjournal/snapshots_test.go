@@ -183,8 +183,8 @@ func TestSnapshotReaders(t *testing.T) {
 	}
 }
 
-// TestCanceledSnapshots checks that a snapshot canceled at any point leaves only reusable files,
-// and that a later Cancel or Close does nothing.
+// TestCanceledSnapshots checks that canceling an incoming snapshot at any point leaves only the
+// directory of files that a retry can reuse, and that a later Cancel or Close does nothing.
 func TestCanceledSnapshots(t *testing.T) {
 	fs := fileSystem{vfs.NewMem()}
 	makeTree(t, fs, "/from", someFiles())

@@ -23,7 +23,7 @@ func newMeta(t *testing.T, fs vfs.FS) *metaFile {
 	return m
 }
 
-// TestMetaFileCrash checks that the previous state is loaded after a torn slot write.
+// TestMetaFileCrash checks that the previous state is loaded after a torn write to the meta file.
 func TestMetaFileCrash(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	m := newMeta(t, fs)
@@ -205,7 +205,7 @@ func TestLogCacheBound(t *testing.T) {
 	if !c.get(999, &l) || l.Index != 999 || c.get(1, &l) || c.get(1000, &l) {
 		t.Fatal("the cache does not hold exactly the newest entries")
 	}
-	c.add([]*raft.Log{command(2000, 1)}) // after a gap
+	c.add([]*raft.Log{command(2000, 1)}) // Add an entry that does not follow the cached ones.
 	if c.get(999, &l) || !c.get(2000, &l) {
 		t.Fatal("a gap within the cache")
 	}
@@ -215,8 +215,8 @@ func TestLogCacheBound(t *testing.T) {
 	}
 }
 
-// TestLastCommand checks lastCommand across elections, truncation, a restart and snapshot
-// installation.
+// TestLastCommand checks that lastCommand finds the latest entry that is a command, skipping Raft's
+// no-op entries, across elections, truncation, a restart and snapshot installation.
 func TestLastCommand(t *testing.T) {
 	fs := fileSystem{vfs.NewMem()}
 	open := func() *logStore {

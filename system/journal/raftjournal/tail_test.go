@@ -52,8 +52,8 @@ func (w *segmentBuilder) batch(seals bool, sizes ...int) {
 	w.batches = append(w.batches, end)
 }
 
-// repairBytes runs repairSegment on a file that holds data followed by zeros, and returns the end
-// and the repaired bytes.
+// repairBytes runs repairSegment on a file that holds data followed by zeros. It returns the
+// position at which the valid batches end, and the file's bytes after the repair.
 func repairBytes(t testing.TB, data []byte, keep uint64) (tailEnd, []byte) {
 	t.Helper()
 	fs := vfs.NewMem()
@@ -106,7 +106,8 @@ func TestRepairSegmentTorn(t *testing.T) {
 	}
 }
 
-// TestRepairSegmentSealed checks that a complete sealing batch is kept with its index frame.
+// TestRepairSegmentSealed checks that repair keeps a segment's complete final batch, including the
+// index frame that seals the segment.
 func TestRepairSegmentSealed(t *testing.T) {
 	var w segmentBuilder
 	w.batch(false, 5)
@@ -121,8 +122,8 @@ func TestRepairSegmentSealed(t *testing.T) {
 	}
 }
 
-// FuzzRepairSegment checks that repairSegment terminates, preserves the data before the end that it
-// returns, and converges.
+// FuzzRepairSegment checks that repairSegment terminates, does not change the bytes that it reports
+// as valid, and reaches a stable result when repeated.
 func FuzzRepairSegment(f *testing.F) {
 	var w segmentBuilder
 	w.batch(false, 3, 0, 17)
@@ -145,8 +146,8 @@ func FuzzRepairSegment(f *testing.F) {
 		if n := min(end.offset, int64(len(data))); !bytes.Equal(after[:n], data[:n]) {
 			t.Errorf("data before offset %d was changed", n)
 		}
-		// A damaged batch that preceded a torn one is dropped by the second repair, so the result
-		// is stable only from then on.
+		// The first repair drops a torn last batch. If the batch before it is damaged too, only the
+		// second repair drops that one. So compare the second result with the third.
 		again, after := repairBytes(t, after, keep)
 		if third, _ := repairBytes(t, after, keep); again.offset > end.offset || third != again {
 			t.Errorf("the end is %+v, then %+v, then %+v", end, again, third)

@@ -27,8 +27,8 @@ func Binary(t testing.TB) string {
 	return build(t, "forebay")
 }
 
-// Lab builds the forebay-lab command and returns its path. Without the race detector, large
-// simulations run about ten times faster than in the test's process.
+// Lab builds the forebay-lab command and returns its path. The binary is built without the race
+// detector, so it runs large simulations about ten times faster than a test built with -race.
 func Lab(t testing.TB) string {
 	t.Helper()
 	return build(t, "forebay-lab")

@@ -14,9 +14,9 @@ func restore(t *testing.T, dir, master, file string) (stdout, stderr string, cod
 	return forebayAlone(t, "admin", "restore", file, "--config", filepath.Join(dir, master+".yaml"))
 }
 
-// TestBackupAndRestore checks that three masters can be restored from a backup, that data cached
-// after the backup is never served as another file, and that a damaged backup or a non-empty
-// directory is rejected.
+// TestBackupAndRestore checks that three masters can be restored from a backup, and that blocks
+// cached after the backup are never served as the content of another file. It also checks that
+// restore rejects a damaged backup and a non-empty directory.
 func TestBackupAndRestore(t *testing.T) {
 	c, dir := start(t, 3, 1)
 	run := func(want int, args ...string) (string, string) {
@@ -99,7 +99,8 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	ready(t, c)
 	reads("kept", "/a/file")
-	for i := range 5 { // These are loaded from the under store and get new inode IDs.
+	// Create files whose inode IDs could collide with those of the files written after the backup.
+	for i := range 5 {
 		if err := os.WriteFile(filepath.Join(dir, "under", "new-"+strconv.Itoa(i)), []byte("new"+strconv.Itoa(i)),
 			0o644); err != nil {
 			t.Fatal(err)

@@ -129,7 +129,8 @@ func (c *Cluster) configure(ports []string) error {
 	return nil
 }
 
-// addMaster configures a master. quorum holds the keys that make it bootstrap or join.
+// addMaster configures a master. quorum holds additional configuration keys: "peers" to bootstrap a
+// cluster, or "join" to join one.
 func (c *Cluster) addMaster(name, address, journal string, quorum map[string]any) error {
 	dir := filepath.Join(c.cfg.Dir, name)
 	master := map[string]any{

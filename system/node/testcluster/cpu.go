@@ -19,7 +19,7 @@ const clockTick = 10 * time.Millisecond
 // process's CPU clock, which has nanosecond resolution, and falls back to /proc.
 func ProcessCPU(pid int) time.Duration {
 	const scheduled = 2    // CPUCLOCK_SCHED in the kernel's posix-timers.h
-	const maxPID = 1 << 22 // on 64-bit Linux; a clock ID can encode PIDs up to 1<<28
+	const maxPID = 1 << 22 // the largest PID on 64-bit Linux; much larger values would overflow the clock ID
 	var t unix.Timespec
 	if err := unix.ClockGettime(int32(^pid<<3|scheduled), &t); pid > 0 && pid <= maxPID && err == nil {
 		return time.Duration(t.Nano())

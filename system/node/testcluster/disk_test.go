@@ -102,7 +102,7 @@ func TestFullDiskOfAMaster(t *testing.T) {
 	mkdir := func(i int) error {
 		short, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		// Long names fill the log.
+		// Long names fill the journal faster.
 		return cl.Mkdir(short, fmt.Sprintf("/%06d-%s", i, strings.Repeat("n", 200)))
 	}
 	ballast := filepath.Join(dir, "ballast")
@@ -119,7 +119,9 @@ func TestFullDiskOfAMaster(t *testing.T) {
 	_ = f.Close()
 	acked, refused := []int{}, 0
 	var refusal error
-	for i := 0; i < 400_000 && refused < 1; i += 2000 { // Preallocated log segments fill up first.
+	// Many mutations are needed, because writes succeed until the preallocated journal segment is
+	// full.
+	for i := 0; i < 400_000 && refused < 1; i += 2000 {
 		g := host.NewGroup(host.NewReal(), 0)
 		errs := make([]error, 2000)
 		for j := range errs {
@@ -393,7 +395,8 @@ func TestReadOnlyDiskAtStart(t *testing.T) {
 			}
 			readOnly(t, dir)
 			n := c.Nodes(role)[0]
-			// The node's usual log is on the read-only disk.
+			// Capture the output directly, because the node's usual log file is on the read-only
+			// disk.
 			out := startExpectingFailure(t, role, filepath.Join(dir, n.Name+".yaml"))
 			if !strings.Contains(out, "read-only") || !strings.Contains(out, dir) {
 				t.Errorf("a %s on a read-only disk says:\n%s", role, out)

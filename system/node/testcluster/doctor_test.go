@@ -24,8 +24,8 @@ func fillDisk(t *testing.T, dir string) {
 	}
 }
 
-// awaitDoctor waits until doctor, run against one master, fails with a line that contains all of
-// words.
+// awaitDoctor runs `forebay admin doctor` against one master until the command fails and prints a
+// line that contains all of words.
 func awaitDoctor(t *testing.T, master *testcluster.Node, words ...string) {
 	t.Helper()
 	var out string
@@ -50,9 +50,9 @@ func awaitDoctor(t *testing.T, master *testcluster.Node, words ...string) {
 	})
 }
 
-// TestLeaderWithFullDisk checks that a leader whose inode store cannot be flushed hands over, is
-// reported by doctor, logs little, and stops on SIGTERM. It also checks doctor's report of a dead
-// member and of a tier that was removed under its worker.
+// TestLeaderWithFullDisk checks that a leader whose metadata disk is full transfers leadership,
+// does not flood its log, and stops on SIGTERM. It also checks that `forebay admin doctor` reports
+// the full disk, a dead master, and a tier directory that was removed while its worker was running.
 func TestLeaderWithFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "m1", "metadata")

@@ -211,7 +211,8 @@ func TestCorruptedJournalTail(t *testing.T) {
 		}
 		return b
 	})
-	started := strings.Count(victim.Log(10_000), "master is up") // from the first run
+	// The log already has this line from the first run.
+	started := strings.Count(victim.Log(10_000), "master is up")
 	if err := victim.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -95,8 +95,9 @@ func TestDeletedLogDirectory(t *testing.T) {
 	noPanics(t, c)
 }
 
-// TestDeletedDataDirectory checks that a wiped follower and a lagging one do not form a majority
-// while the leader, which alone has all acknowledged entries, is down.
+// TestDeletedDataDirectory checks that a follower whose data was erased and a follower that is
+// behind do not elect a leader between them. They must wait for the old leader, which is the only
+// master that has all acknowledged entries.
 func TestDeletedDataDirectory(t *testing.T) {
 	c, _ := start(t, 3, 0)
 	cl := connect(t, c)

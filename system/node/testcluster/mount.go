@@ -45,8 +45,8 @@ func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Node
 	return n, nil
 }
 
-// DaemonPID returns the PID of the FUSE daemon of a mount with --restart. For such a mount, PID
-// returns the supervisor's.
+// DaemonPID returns the PID of the FUSE daemon of a mount that was started with --restart. For such
+// a mount, Node.PID returns the PID of the supervisor process instead.
 func (n *Node) DaemonPID() (pid int, err error) {
 	all, err := filepath.Glob("/proc/[0-9]*/status")
 	for _, name := range all {

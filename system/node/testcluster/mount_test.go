@@ -38,8 +38,8 @@ func daemonPID(t *testing.T, mount *testcluster.Node) int {
 	return pid
 }
 
-// mountWorkload writes and reads files while it keeps a directory, a read-only file and an
-// unflushed log open.
+// mountWorkload writes and reads files in a FUSE mount. Throughout, it keeps open a directory, a
+// file for reading, and a log file with unflushed appends.
 type mountWorkload struct {
 	dir         *os.Root
 	reader, log *os.File

@@ -46,7 +46,8 @@ func startStubs(t *testing.T, rest string, masters, workers int) *Cluster {
 	return c
 }
 
-// pid waits until the stub has recorded its PID, and consumes the record.
+// pid waits until the stub script has written its PID file, and returns the PID. It renames the
+// file, so that the next call waits for the next run.
 func (n *Node) pid(t *testing.T) int {
 	t.Helper()
 	path := filepath.Join(n.cluster.cfg.Dir, n.Name+".pid")
@@ -139,7 +140,7 @@ func TestReadyNotices(t *testing.T) {
 func TestStartUndoes(t *testing.T) {
 	binary, dir := stub(t, sleeps)
 	if err := os.Mkdir(filepath.Join(dir, "w1.log"), 0o755); err != nil {
-		// Make the log impossible to create.
+		// A directory at the log's path makes starting w1 fail.
 		t.Fatal(err)
 	}
 	c, err := Start(Config{Binary: binary, Dir: dir, Masters: 3, Workers: 1, Capacity: "1MiB"})
