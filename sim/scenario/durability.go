@@ -229,7 +229,9 @@ func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 		away = nil
 	}
 	for i, d := range r.disks {
-		if r.unreadable(i, f.Layout.File) || activeAt(d.recovered, u.began) {
+		// The leader has dropped the blocks of a failed tier. It learns of them again only when the
+		// restarted worker has registered, so allow some time for that.
+		if r.unreadable(i, f.Layout.File) || activeAt(d.recovered, u.began-time.Second) {
 			away = append(away, r.disk(i))
 		}
 	}

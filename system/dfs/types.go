@@ -219,6 +219,16 @@ func (s *FileStatus) Symlink() string { return s.targetOf(TypeSymlink) }
 // and "" for other types.
 func (s *FileStatus) Special() string { return s.targetOf(TypeSpecial) }
 
+// CheckCopyable returns UnsupportedFeature for a FIFO, socket or device. Copying its content would
+// produce an empty regular file.
+func (s *FileStatus) CheckCopyable() error {
+	if s.Special() == "" {
+		return nil
+	}
+	return Errorf(UnsupportedFeature, "copy", string(s.Path),
+		"it is a special file (%s): remove it, or copy it through a FUSE mount with cp -a", s.Special())
+}
+
 func (s *FileStatus) targetOf(t FileType) string {
 	if s.Type != t {
 		return ""

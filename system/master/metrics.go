@@ -39,7 +39,9 @@ func (m *Master) Metrics() []Metric {
 		metric("journal_bytes", "Size of the journal on disk.", func() int64 { return m.journal.Status().LogBytes }),
 		metric("cluster_version", "Cluster version; see 'forebay admin upgrade'.", m.state.Version),
 
-		metric("inodes", "Files and directories in the namespace.", func() int64 { return store.Stats().Inodes }),
+		metric("inodes", "Rough estimate of the number of inodes, from the size of the inode store.", func() int64 {
+			return store.Stats().Inodes
+		}),
 		metric("store_bytes", "Size of the inode store on disk.", func() int64 { return store.Stats().DiskBytes }),
 		metric("cache_bytes", "Memory used by the inode cache.", func() int64 { return store.Stats().CacheBytes }),
 		metric("cache_hits_total", "Lookups served by the inode cache.", func() int64 {

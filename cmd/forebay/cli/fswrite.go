@@ -93,6 +93,9 @@ func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool
 			if s.Symlink() != "" {
 				return copyLink(t.ctx, c, s.Symlink(), at, force)
 			}
+			if err := s.CheckCopyable(); err != nil {
+				return err
+			}
 			return copyOne(t, c, s, at, opts)
 		})
 	}, reportUnmappable(t.fail))

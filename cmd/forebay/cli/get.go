@@ -114,6 +114,9 @@ func (g *getter) copy(s *dfs.FileStatus, target string) error {
 	if s.Symlink() != "" {
 		return localError("get", target, g.link(s.Symlink(), target))
 	}
+	if err := s.CheckCopyable(); err != nil {
+		return err
+	}
 	f, err := g.c.OpenStatus(g.t.ctx, s)
 	if err != nil {
 		return err

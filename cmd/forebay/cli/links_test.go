@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -121,4 +122,21 @@ func TestGetDoesNotFollowLinks(t *testing.T) {
 	if planted, err := os.ReadDir(outside); err != nil || len(planted) > 0 {
 		t.Errorf("written outside the target: %v: %v", planted, err)
 	}
+}
+
+// TestSpecialFilesAreNotCopied checks that commands and jobs refuse to copy a FIFO instead of
+// turning it into an empty regular file.
+func TestSpecialFilesAreNotCopied(t *testing.T) {
+	s, dir := shared(t)
+	s.ok("fs", "mkdir", dir+"/d")
+	if err := fuseclient.For(s.client()).Special(t.Context(), dfs.Path(dir+"/d/pipe"), "fifo"); err != nil {
+		t.Fatal(err)
+	}
+	s.play(dir, t.TempDir(), []step{
+		{line: "fs ls AT/d", has: "prw"},
+		{line: "fs cp -r AT/d AT/e", code: exitUnsupported, errs: "special file"},
+		{line: "fs get -r AT/d LOCAL/out", code: exitUnsupported, errs: "special file"},
+		{line: "job submit copy AT/d AT/f --watch", code: exitError, has: "special file"},
+		{line: "fs stat AT/f/pipe", code: exitNotFound, errs: "pipe"},
+	})
 }

@@ -201,6 +201,10 @@ func modeText(s *dfs.FileStatus) string {
 		text[0] = 'd'
 	} else if s.Symlink() != "" {
 		text[0] = 'l'
+	} else if special := s.Special(); special == "fifo" {
+		text[0] = 'p'
+	} else if special != "" {
+		text[0] = special[0] // socket, char or block
 	}
 	for i := range 9 {
 		if s.Mode&(1<<(8-i)) == 0 {

@@ -75,6 +75,9 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 		return outcome{}, dfs.Errorf(dfs.Incomplete, "copy", string(name),
 			"it is still being written: run the job again when it is complete")
 	}
+	if err := s.CheckCopyable(); err != nil {
+		return outcome{}, err
+	}
 	if there {
 		if same, err := t.isCopy(ctx, name, s, have, look); same && !force || err != nil {
 			return outcome{unchanged: true}, err

@@ -194,7 +194,7 @@ func TestMountCrashLoop(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(m.Point(), strconv.Itoa(mounts)), nil, 0o644); err != nil || mounts > 10 {
 			t.Fatalf("process %d: %v\n%s", mounts, err, m.Log(100))
 		}
-		if strings.Contains(m.Log(100), "it is mounted again") {
+		if strings.Contains(m.Log(100), "remounting") {
 			return
 		}
 		if err := syscall.Kill(daemonPID(t, m), syscall.SIGKILL); err != nil {
