@@ -1,7 +1,7 @@
 // Package fuse benchmarks file systems through system calls: repeated reads of small files, reads
-// and writes of large files, and creates, renames and removals. It compares both profiles of
-// Forebay's FUSE mount with the local disk, go-fuse's loopback, rclone and any other mounted
-// directory. All data that is read is verified.
+// and writes of large files, and creates, renames and removals. It compares Forebay's FUSE mount,
+// in its general and dataset profiles, with the local disk, go-fuse's loopback, rclone and any
+// other mounted directory. All data that is read is verified.
 //
 // The main result is CPU time per operation, summed over this process and the target's daemons.
 // Throughput is too noisy on a shared machine.
@@ -9,10 +9,11 @@
 // # Cache states
 //
 //   - warm: the data is in the kernel's page cache, if the daemon lets it keep pages across opens.
-//   - evicted: the FUSE mount's pages were dropped, but those of its backing files were not. Only
-//     the local disk target really reads the disk. A passthrough file has no pages of its own.
-//   - first epoch: the FUSE mount is new and the worker has the data. The local disk target reads
-//     the disk.
+//   - evicted: the FUSE mount's pages were dropped, but those of the worker's files were not, so
+//     only the local disk target really reads the disk. Files that use passthrough stay warm,
+//     because the kernel reads them from the worker's pages.
+//   - first epoch, as in the first pass of a training job: the FUSE mount is new and the worker has
+//     the data. The local disk target reads the disk.
 //   - cold: the data is only on the under store's disk.
 //
 // Some machines reclaim pages that were unused for a minute even when memory is free. The table
@@ -22,8 +23,9 @@
 //
 // Forebay's rows include the servers' idle CPU time for heartbeats and scrubbing. It matters most
 // in the "until persisted" rows, which mainly wait for the master's persistence delay. Renames and
-// removals act on persisted files, the expensive case, except in the rows "without a pause". No row
-// includes kernel threads, such as writeback.
+// removals act on persisted files, the expensive case. The rows labeled "without a pause" instead
+// act on files that have just been created and are not persisted yet. No row includes kernel
+// threads, such as writeback.
 package fuse
 
 import (

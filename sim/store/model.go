@@ -102,7 +102,7 @@ func (m Model) Check() error {
 			err = errors.Join(err, fmt.Errorf("%s: %v, want 0 (no limit) or more", name, value))
 		}
 	}
-	limit("bytes a second of a stream", m.StreamBytes)
+	limit("bytes per second per stream", m.StreamBytes)
 	limit("bytes a second in total", m.TotalBytes)
 	limit("requests at a time", float64(m.Requests))
 	limit("requests a second", m.RequestRate)

@@ -376,7 +376,7 @@ func TestLeadsOnceTheBarrierPasses(t *testing.T) {
 	}, useJournal(j))
 }
 
-// TestSoftStateStartsEmpty checks that a new epoch inherits no workers or blocks.
+// TestSoftStateStartsEmpty checks that a new leadership epoch inherits no workers or blocks.
 func TestSoftStateStartsEmpty(t *testing.T) {
 	j := &scriptedJournal{}
 	onVirtualTime(t, func(r *rig) {

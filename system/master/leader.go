@@ -176,8 +176,8 @@ func (l *leader) expireWorkers() {
 	}
 }
 
-// end ends the epoch. It returns once the evaluator has stopped proposing, but does not wait for
-// goroutines, which may be stuck in an under store. It is idempotent.
+// end ends the leadership epoch. It returns once the evaluator has stopped proposing, but does not
+// wait for goroutines, which may be stuck in an under store. It is idempotent.
 func (l *leader) end() {
 	l.cancel()
 	l.leases.End()
@@ -252,8 +252,8 @@ func (m *Master) setLastError(err error) {
 	}
 }
 
-// restartOnFailure replaces an epoch that has failed within its term, for example because a full
-// disk rejected an entry. It pauses first, to avoid a busy loop.
+// restartOnFailure replaces a leadership epoch that has failed within its term, for example because
+// a full disk rejected an entry. It pauses first, to avoid a busy loop.
 func (m *Master) restartOnFailure(l *leader, failed host.Event) {
 	if failed.Wait(l.Ctx) != nil || m.leading.Lock(m.ctx) != nil {
 		return

@@ -60,9 +60,9 @@ type Master struct {
 	workers  *workerregistry.Registry
 	follower *ops.Follower
 	started  time.Time
-	// leaseCounters accumulates over all epochs of this process.
+	// leaseCounters accumulates over all leadership epochs of this process.
 	leaseCounters cachelease.Counters
-	// jobTotals accumulates over all epochs of this process.
+	// jobTotals accumulates over all leadership epochs of this process.
 	jobTotals job.Totals
 
 	registering *host.Semaphore
@@ -118,8 +118,8 @@ func (m *Master) Start() error {
 	return m.goroutines.Go(m.ctx, "leadership", func() error { m.followLeadership(); return nil })
 }
 
-// Stop ends the current epoch, waits for background goroutines until ctx ends, and then closes the
-// journal and the stores. It returns the first error. It must be called only once.
+// Stop ends the current leadership epoch, waits for background goroutines until ctx ends, and then
+// closes the journal and the stores. It returns the first error. It must be called only once.
 func (m *Master) Stop(ctx context.Context) error {
 	m.cancel()
 	if l := m.leader.Swap(nil); l != nil {

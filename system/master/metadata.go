@@ -138,7 +138,8 @@ func (s *callbacksServer) OpenMany(stream coherence.CallbackStream) error {
 	return s.serve(stream, (*coherence.Service).ServeMany)
 }
 
-// serve passes a stream to the current epoch, and redirects the client when the epoch ends.
+// serve passes a stream to the current leadership epoch, and redirects the client when the epoch
+// ends.
 func (s *callbacksServer) serve(
 	stream coherence.CallbackStream, serve func(*coherence.Service, coherence.CallbackStream) error,
 ) error {

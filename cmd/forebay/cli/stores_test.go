@@ -573,3 +573,17 @@ func TestRenameOntoItselfThroughAnotherMount(t *testing.T) {
 	defer s.ok("fs", "unmount", at+"2")
 	s.play(at, dir, []step{{line: "fs mv -f AT2/f AT/d/f", code: exitUsage, errs: "overlaps the source"}})
 }
+
+// TestListFileThatBecameDirectory checks that the first listing after another program has replaced
+// a file with a directory shows the directory's entries.
+func TestListFileThatBecameDirectory(t *testing.T) {
+	s, dir := ownCluster(t), t.TempDir()
+	for _, sync := range []string{"0s", "1ns"} {
+		name := "k" + sync
+		local(t, dir, map[string]string{name: "a file"})
+		s.play("/"+sync, dir, []step{{line: "fs mount --sync " + sync + " AT LOCAL"}, {line: "fs ls AT", has: name}})
+		check(t, os.Remove(dir+"/"+name))
+		local(t, dir, map[string]string{name + "/child": "z"})
+		s.play("/"+sync, dir, []step{{line: "fs ls AT/" + name, has: "child"}, {line: "fs unmount AT"}})
+	}
+}

@@ -157,7 +157,8 @@ func TestArchivedFiles(t *testing.T) {
 		}, files{"/hot/e/log": "MONDAY"}, files{kept: "MONDAY"}},
 		"moved onto its content": {func(s *stores) {
 			s.job(job.Move, "/hot/d", "/cold/hot/d", 0, verifying)
-			// The formerly archived content is an ordinary file again, so a job may overwrite it.
+			// Jobs never overwrite a cold copy that a symbolic link still points to. The move has
+			// removed that link, so this copy must succeed.
 			s.put("/other/log", "NEW")
 			s.job(job.Copy, "/other/log", kept, 0)
 		}, files{log: ""}, files{kept: "NEW", "/other/log": "NEW"}},

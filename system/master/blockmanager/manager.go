@@ -18,13 +18,14 @@ import (
 
 // Config configures a Manager.
 type Config struct {
-	// Map and Workers must be empty. They outlive the epoch, so that metrics can be read at any
-	// time.
+	// Map and Workers belong to the master, which reads them for metrics even when it is not the
+	// leader. It must clear them before it creates a Manager for a new term as the leader.
 	Map     *blockmap.Map
 	Workers *workerregistry.Registry
 	// WorkerLostAfter is how long a worker may be silent.
 	WorkerLostAfter time.Duration
-	// SafeStart is how long after the start of an epoch the block map counts as incomplete.
+	// SafeStart is how long after the start of a leadership epoch the block map counts as
+	// incomplete.
 	SafeStart time.Duration
 	// AwaitWorkers is how long an unregistered worker is waited for before its blocks count as
 	// lost.
@@ -36,11 +37,11 @@ type Manager struct {
 	*leadership.Epoch
 	Config
 	// awaitedFrom is the last time that a client completed a file with a block on an unregistered
-	// worker, as a duration since the epoch began.
+	// worker, as a duration since the leadership epoch began.
 	awaitedFrom atomic.Int64
 }
 
-// New returns a Manager for an epoch.
+// New returns a Manager for a leadership epoch.
 func New(epoch *leadership.Epoch, cfg Config) *Manager { return &Manager{Epoch: epoch, Config: cfg} }
 
 // MaxLocateBlocks limits the blocks in one request or response.
@@ -67,15 +68,15 @@ func (m *Manager) Locate(b dfs.BlockID) *proto.BlockLocations {
 	return out
 }
 
-// Starting reports whether the block map is still incomplete, because the epoch is younger than
-// SafeStart or a live worker is still registering.
+// Starting reports whether the block map is still incomplete, because the leadership epoch is
+// younger than SafeStart or a live worker is still registering.
 func (m *Manager) Starting() bool {
 	return m.inSafeStart() || !m.Workers.AllReported()
 }
 
 // Awaiting reports whether it is too early to declare a block lost, because its worker may not have
-// registered yet. Workers get AwaitWorkers to register. That period starts with the epoch, and
-// restarts whenever a client completes a file with a block on an unregistered worker.
+// registered yet. Workers get AwaitWorkers to register. That period starts with the leadership
+// epoch, and restarts whenever a client completes a file with a block on an unregistered worker.
 func (m *Manager) Awaiting() bool {
 	return m.Starting() || m.Host.Now().Sub(m.Began) < time.Duration(m.awaitedFrom.Load())+m.AwaitWorkers
 }

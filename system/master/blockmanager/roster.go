@@ -101,7 +101,7 @@ func (m *Manager) absentWorkers(registered []*proto.WorkerInfo) (absent []namesp
 	return absent, err
 }
 
-// rosterProblems describes the workers that were lost before this epoch began.
+// rosterProblems describes the workers that were lost before this leadership epoch began.
 func (m *Manager) rosterProblems(registered []*proto.WorkerInfo) (out []string) {
 	absent, err := m.absentWorkers(registered)
 	if err != nil {

@@ -66,7 +66,7 @@ func (t *Table) HasStream(session dfs.SessionID) bool {
 	return len(t.sessions[session]) > 0
 }
 
-// Leased reports whether a stream is open in this epoch and has a lease.
+// Leased reports whether a stream is open in this leadership epoch and has a lease.
 func (t *Table) Leased(streamID uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

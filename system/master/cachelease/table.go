@@ -64,8 +64,8 @@ type Change struct {
 	Ancestor bool
 }
 
-// Table holds the cache leases of one epoch. Its lock may be acquired while the state machine's
-// lock is held, and nothing blocks while holding the table's lock.
+// Table holds the cache leases of one leadership epoch. Its lock may be acquired while the state
+// machine's lock is held, and nothing blocks while holding the table's lock.
 type Table struct {
 	h     host.Host
 	lease time.Duration
@@ -90,7 +90,7 @@ type Table struct {
 }
 
 // Counters counts invalidated leases, replies that waited for an acknowledgment, and streams that
-// failed to acknowledge within their lease. It outlives epochs.
+// failed to acknowledge within their lease. It outlives leadership epochs.
 type Counters struct{ Invalidations, Waits, Expired atomic.Int64 }
 
 // grant is one stream's lease on one dentry.

@@ -19,7 +19,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Service serves caching clients during one epoch. It is safe for concurrent use.
+// Service serves caching clients during one leadership epoch. It is safe for concurrent use.
 type Service struct {
 	*leadership.Epoch
 	Table *cachelease.Table
@@ -51,7 +51,8 @@ const MaxLease = time.Hour
 // CallbackStream is the server side of an RPC of the Callbacks service.
 type CallbackStream = grpc.BidiStreamingServer[proto.CallbackRequest, proto.CallbackResponse]
 
-// Serve serves one client's callback stream until the client disconnects or the epoch ends.
+// Serve serves one client's callback stream until the client disconnects or the leadership epoch
+// ends.
 func (s *Service) Serve(stream CallbackStream) error {
 	ctx := stream.Context()
 	first, err := stream.Recv()

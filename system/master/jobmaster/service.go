@@ -59,8 +59,8 @@ func (j *Service) With(ctx context.Context, f func(now time.Time, s *job.Schedul
 		j.scheduler.ExpireHistory(now)
 		err = f(now, j.scheduler)
 		for _, changes := range j.scheduler.Changes() {
-			// Use the epoch's context, because the change must be logged even if the caller gives
-			// up.
+			// Use the leadership epoch's context, because the change must be logged even if the
+			// caller gives up.
 			proposal, failed := j.Evaluator.PutJobs(j.Ctx, changes)
 			if failed != nil {
 				j.lock.Unlock()

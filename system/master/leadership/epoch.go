@@ -26,10 +26,10 @@ type Epoch struct {
 	ReadIndex *ReadIndex
 	Superuser string
 	Began     time.Time
-	// Ctx is canceled when the epoch ends.
+	// Ctx is canceled when the leadership epoch ends.
 	Ctx context.Context
-	// Goroutines runs the epoch's background goroutines, and must not limit their number. The
-	// master waits for them before it closes the inode store.
+	// Goroutines runs the leadership epoch's background goroutines, and must not limit their
+	// number. The master waits for them before it closes the inode store.
 	Goroutines *host.Group
 	// NotLeader returns the error for an operation that arrives after the epoch has ended.
 	NotLeader func(op string) *dfs.Error
@@ -71,8 +71,8 @@ func (e *Epoch) Authorize(
 	return n, at, err
 }
 
-// Every calls f periodically in its own goroutine until the epoch ends. A slow call delays the next
-// one.
+// Every calls f periodically in its own goroutine until the leadership epoch ends. A slow call
+// delays the next one.
 func (e *Epoch) Every(name string, interval time.Duration, f func()) {
 	e.Go(name, func() {
 		ticker := host.NewTicker(e.Host, interval)

@@ -37,7 +37,7 @@ func newAccessFixture(t *testing.T) *accessFixture {
 	return b
 }
 
-// lead starts a new epoch.
+// lead starts a new leadership epoch.
 func (b *accessFixture) lead() {
 	b.t.Helper()
 	if b.e != nil {

@@ -129,7 +129,7 @@ func (m *StateMachine) Identity() ClusterIdentity { return *m.identity.Load() }
 // Cluster implements journal.ClusterState.
 func (m *StateMachine) Cluster() dfs.Cluster { return m.Identity().Cluster }
 
-// reloadIdentity reads the identity and the number of epochs from the store.
+// reloadIdentity reads the identity and the number of leadership epochs from the store.
 func (m *StateMachine) reloadIdentity() error {
 	record, err := m.store.Record(inodestore.TableMeta, metaIdentity)
 	if err != nil {

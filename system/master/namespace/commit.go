@@ -83,8 +83,8 @@ func (t *Proposal) applied(ctx context.Context) error {
 	return t.batch.wait(ctx)
 }
 
-// wait submits the batch to the commit loop, and blocks until the batch is applied or the epoch
-// ends.
+// wait submits the batch to the commit loop, and blocks until the batch is applied or the
+// leadership epoch ends.
 func (b *batch) wait(ctx context.Context) error {
 	b.due.Set()
 	if err := b.done.Wait(ctx); err != nil {
@@ -94,7 +94,7 @@ func (b *batch) wait(ctx context.Context) error {
 }
 
 // AwaitApplied blocks until everything evaluated so far is applied. It returns an error if the
-// epoch has ended.
+// leadership epoch has ended.
 func (e *Evaluator) AwaitApplied(ctx context.Context) error {
 	e.mu.Lock()
 	b := e.open
@@ -134,9 +134,9 @@ const lateEntry = 100 * time.Millisecond
 
 var buggifyLateEntry = host.NewBuggify("a journal entry is proposed late")
 
-// commitLoop proposes batches in sequence order until the epoch ends. While maxInFlight entries are
-// pending in the journal, it leaves the current batch open, so that mutations keep joining it. That
-// is what makes batches large under load.
+// commitLoop proposes batches in sequence order until the leadership epoch ends. While maxInFlight
+// entries are pending in the journal, it leaves the current batch open, so that mutations keep
+// joining it. That is what makes batches large under load.
 func (e *Evaluator) commitLoop() {
 	defer e.stopped.Set()
 	buf := make([]byte, 0, initialEntryBuffer)
@@ -162,7 +162,7 @@ func (e *Evaluator) commitLoop() {
 }
 
 // closeBatch returns the open batch and starts the next one. It appends one effect with the results
-// of each session, in a deterministic order. It returns false if the epoch has ended.
+// of each session, in a deterministic order. It returns false if the leadership epoch has ended.
 func (e *Evaluator) closeBatch() (*batch, entryHeader, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -192,7 +192,8 @@ func (e *Evaluator) await(b *batch, pending journal.Pending) {
 	}
 	e.mu.Lock()
 	if e.inFlight[b.sequence] == nil {
-		// The epoch has ended, and Evaluator.fail has already woken this batch's callers.
+		// The leadership epoch has ended, and Evaluator.fail has already woken this batch's
+		// callers.
 		e.mu.Unlock()
 		return
 	}
@@ -222,9 +223,9 @@ func (e *Evaluator) retireLocked(b *batch) {
 	}
 }
 
-// fail ends the epoch after a journal entry was not committed; all later entries of the epoch would
-// be rejected anyway. It wakes everything that waits for a batch or a path lock. Only the first
-// error is kept. It is safe to call repeatedly and concurrently.
+// fail ends the leadership epoch after a journal entry was not committed; all later entries of the
+// epoch would be rejected anyway. It wakes everything that waits for a batch or a path lock. Only
+// the first error is kept. It is safe to call repeatedly and concurrently.
 func (e *Evaluator) fail(err error) {
 	e.mu.Lock()
 	first := e.failed == nil

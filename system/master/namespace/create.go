@@ -130,7 +130,7 @@ func checkName(op string, p dfs.Path, rel string) error {
 }
 
 // now returns the current time, but never a time earlier than one that it has already returned in
-// this epoch. The caller holds e.mu.
+// this leadership epoch. The caller holds e.mu.
 func (e *Evaluator) now() time.Time {
 	e.lastTime = max(e.lastTime, e.h.Now().UnixNano())
 	return time.Unix(0, e.lastTime)

@@ -26,10 +26,10 @@ const (
 	initialEntryBuffer = 64 << 10
 )
 
-// Evaluator checks and proposes mutations for one epoch. It evaluates one request at a time in
-// memory and collects the effects in the open batch, which grows while earlier batches are being
-// committed. What an operation has checked stays true until its effects apply, because all changes
-// go through this Evaluator and its overlay.
+// Evaluator checks and proposes mutations for one leadership epoch. It evaluates one request at a
+// time in memory and collects the effects in the open batch, which grows while earlier batches are
+// being committed. What an operation has checked stays true until its effects apply, because all
+// changes go through this Evaluator and its overlay.
 type Evaluator struct {
 	h            host.Host
 	m            *StateMachine
@@ -73,9 +73,9 @@ type pendingResult struct {
 	batch  *batch
 }
 
-// NewEvaluator starts an epoch. The caller must have passed the journal's Barrier, must call
-// Bootstrap next, and must eventually call Close. onFatal is called once if an entry is lost, which
-// ends the epoch.
+// NewEvaluator starts a leadership epoch. The caller must have passed the journal's Barrier, must
+// call Bootstrap next, and must eventually call Close. onFatal is called once if an entry is lost,
+// which ends the epoch.
 func NewEvaluator(h host.Host, m *StateMachine, j journal.Journal, onFatal func(error)) (*Evaluator, error) {
 	e := &Evaluator{
 		h: h, m: m, j: j, epoch: h.Rand().Uint64() | 1, onFatal: onFatal,
@@ -109,8 +109,8 @@ func NewEvaluator(h host.Host, m *StateMachine, j journal.Journal, onFatal func(
 // must be called before the first request.
 func (e *Evaluator) OnUnfinished(f func(dfs.FileVersion)) { e.onUnfinished = f }
 
-// Close ends the epoch. Entries already proposed may still commit. Close returns once nothing more
-// will be proposed, so the next epoch's Barrier covers all of them.
+// Close ends the leadership epoch. Entries already proposed may still commit. Close returns once
+// nothing more will be proposed, so the next epoch's Barrier covers all of them.
 func (e *Evaluator) Close() {
 	e.mu.Lock()
 	e.onFatal = nil
@@ -120,7 +120,7 @@ func (e *Evaluator) Close() {
 	_ = e.stopped.Wait(context.Background()) // The loop's context is canceled, so this is brief.
 }
 
-// newBatch returns the next batch of this epoch. The caller holds e.mu.
+// newBatch returns the next batch of this leadership epoch. The caller holds e.mu.
 func (e *Evaluator) newBatch() *batch {
 	e.sequence++
 	capacity := 0 // Preallocate as many effects as the previous batch had.
@@ -233,7 +233,7 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 }
 
 // obstacle returns the event to wait for if the batch is full or a path lock conflicts. Otherwise,
-// or if the epoch has ended, it returns nil. The caller holds e.mu.
+// or if the leadership epoch has ended, it returns nil. The caller holds e.mu.
 func (e *Evaluator) obstacle(r Request, paths []dfs.Path) host.Event {
 	if e.failed != nil {
 		return nil

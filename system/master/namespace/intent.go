@@ -56,7 +56,7 @@ func (e *Evaluator) LogIntent(ctx context.Context, r *Request, plan []byte) erro
 // for its journal entry, because any later change to those paths is applied after that entry.
 func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 	key := intentKey(r.Session, r.Sequence)
-	// An error means that the epoch has ended.
+	// An error means that the leadership epoch has ended.
 	_, _ = e.do(ctx, Request{Lock: r.Lock}, nil, func(t *txn) error {
 		if plan, err := e.view.record(inodestore.TableIntent, key); err == nil && len(plan) == 0 {
 			return errNoRedoRecord

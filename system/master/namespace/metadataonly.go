@@ -12,8 +12,8 @@ import (
 // within moments. While the under store cannot have such a file, those operations need only a
 // journal entry.
 //
-// That is the case for a file whose only version was created in this epoch and is still queued for
-// persistence, until Publishing is called for it.
+// That is the case for a file whose only version was created in this leadership epoch and is still
+// queued for persistence, until Publishing is called for it.
 
 // ErrNeedsStore means that a request with MetadataOnly involves a file that an under store may
 // have. Nothing was evaluated; the caller must change the store first.
@@ -31,8 +31,8 @@ func (e *Evaluator) Publishing(id dfs.InodeID) {
 	e.newFiles.beginPublish(id)
 }
 
-// newFileSet tracks which files of an epoch cannot be in an under store yet. Evaluator.mu guards
-// it.
+// newFileSet tracks which files of a leadership epoch cannot be in an under store yet. Evaluator.mu
+// guards it.
 type newFileSet struct {
 	firstID    uint64               // the first inode ID of this epoch
 	publishing map[dfs.InodeID]bool // new files that may be in their under store
@@ -41,7 +41,8 @@ type newFileSet struct {
 // beginPublish records that the under store may have a file from now on.
 func (s *newFileSet) beginPublish(id dfs.InodeID) {
 	if len(s.publishing) >= maxPublishing {
-		// Stop tracking. For the rest of the epoch, assume that the under store may have any file.
+		// Stop tracking. For the rest of the leadership epoch, assume that the under store may have
+		// any file.
 		s.publishing, s.firstID = nil, math.MaxUint64
 	}
 	if uint64(id) >= s.firstID {

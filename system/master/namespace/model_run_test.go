@@ -67,7 +67,7 @@ func (j *lossyJournal) dieAfter(entries int, replyLost bool) {
 // trial runs random, pipelined mutations against both the namespace and the model, with failovers
 // and retries. The model executes each mutation only once, in the original order. The namespace
 // must end up with the same order, because retries are sent in that order and a lost journal entry
-// discards all later entries of its epoch.
+// discards all later entries of its leadership epoch.
 type trial struct {
 	t         *testing.T
 	rng       *rand.Rand

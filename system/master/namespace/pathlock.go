@@ -13,7 +13,7 @@ import (
 // locks but take none.
 //
 // Complete, Abandon and CloseSession identify files by ID and ignore path locks, so a lock holder
-// must leave open writes alone. Locks are not logged and end with the epoch.
+// must leave open writes alone. Locks are not logged and end with the leadership epoch.
 type PathLock struct {
 	e     *Evaluator
 	paths []dfs.Path
@@ -21,7 +21,8 @@ type PathLock struct {
 }
 
 // LockPaths blocks until no other lock conflicts with paths, and then locks them all at once, so
-// locks cannot deadlock. Waiters are not served in order. It fails only if ctx or the epoch ends.
+// locks cannot deadlock. Waiters are not served in order. It fails only if ctx or the leadership
+// epoch ends.
 func (e *Evaluator) LockPaths(ctx context.Context, paths ...dfs.Path) (*PathLock, error) {
 	c := &PathLock{e: e, paths: paths}
 	for {
@@ -80,7 +81,7 @@ func (c *PathLock) release() {
 	}
 }
 
-// pathLockTable holds the path locks of an epoch. Evaluator.mu guards it.
+// pathLockTable holds the path locks of a leadership epoch. Evaluator.mu guards it.
 type pathLockTable struct {
 	held     []*PathLock
 	released host.Event // set when any lock is released; nil without waiters

@@ -81,7 +81,8 @@ func newScript(t testing.TB) *script {
 
 func (s *script) ctx() context.Context { return context.Background() }
 
-// lead restarts the state machine from the store and starts a new epoch, as in a failover.
+// lead restarts the state machine from the store and starts a new leadership epoch, as in a
+// failover.
 func (s *script) lead() {
 	m, err := NewStateMachine(s.h, s.store)
 	if err != nil {

@@ -177,9 +177,9 @@ func (m *StateMachine) Restore(dir string) error {
 // Apply implements journal.StateMachine. It applies all entries to the inode store in one atomic
 // step, and skips those at or below the applied index.
 //
-// It returns an error for each entry that is undecodable or follows a gap in its epoch. Such an
-// entry has no effect, but still advances the applied index. Apply panics if the inode store cannot
-// be written.
+// It returns an error for each entry that is undecodable or follows a gap in its leadership epoch.
+// Such an entry has no effect, but still advances the applied index. Apply panics if the inode
+// store cannot be written.
 func (m *StateMachine) Apply(entries []journal.Entry) []error {
 	if len(entries) == 0 {
 		return nil
@@ -240,10 +240,10 @@ func (m *StateMachine) releaseDecoded() {
 	}
 }
 
-// admit checks that entry is the next in its epoch, and returns its effects. An entry of another
-// epoch is accepted only if it has sequence number 1, and it ends the previous epoch. The effects
-// of this process's own proposals come from memory instead of being decoded. The caller holds m.mu
-// for writing.
+// admit checks that entry is the next in its leadership epoch, and returns its effects. An entry of
+// another epoch is accepted only if it has sequence number 1, and it ends the previous epoch. The
+// effects of this process's own proposals come from memory instead of being decoded. The caller
+// holds m.mu for writing.
 func (m *StateMachine) admit(entry journal.Entry) ([]effect, error) {
 	h, err := decodeHeader(entry.Data)
 	if err != nil {

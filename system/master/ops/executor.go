@@ -64,7 +64,7 @@ type Config struct {
 	FromBackup func(logged time.Time) bool
 }
 
-// Executor executes operations during one epoch. It is safe for concurrent use.
+// Executor executes operations during one leadership epoch. It is safe for concurrent use.
 type Executor struct {
 	*leadership.Epoch
 	Config

@@ -134,10 +134,12 @@ func demotePrimary(ctx context.Context, c *call, p, removing dfs.Path) error {
 // swapPause is the delay before retrying an under-store rename whose outcome is unknown.
 const swapPause = time.Second
 
-// finishSwap completes the logged move of a file to another of its hard links, first in the under
-// store and then in the namespace. It retries, holding the lock, for as long as the store's outcome
-// is unknown. Giving up could leave the file at different paths in the store and the namespace, and
-// the next sync would then treat the file as deleted.
+// finishSwap completes a journaled swap of two hard links. The under store holds a file under only
+// one of its names, so before that name is removed, the data must be renamed to another one.
+//
+// finishSwap renames first in the under store and then in the namespace. It retries, holding the
+// lock, for as long as the store's outcome is unknown. Giving up could leave the file at different
+// paths in the store and the namespace, and the next sync would then treat the file as deleted.
 func finishSwap(c *call, lock *namespace.PathLock, s namespace.Swap) error {
 	for {
 		err := swapInStore(c, s)

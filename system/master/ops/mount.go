@@ -233,8 +233,8 @@ const (
 
 // MountRoot mounts an under store at / if the cluster has no mounts. It waits up to mountRootWait
 // for the first attempt, so that the first write to a new cluster finds the mount, and retries in
-// the background until the epoch ends. It leaves a non-empty root alone, because the mount would
-// hide its files.
+// the background until the leadership epoch ends. It leaves a non-empty root alone, because the
+// mount would hide its files.
 func (x *Executor) MountRoot(uri string, syncInterval time.Duration) {
 	if len(x.State.Mounts().All()) > 0 {
 		return

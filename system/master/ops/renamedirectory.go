@@ -70,7 +70,8 @@ func renameDirectory(
 	return finishRename(c, r, source, rename, resume)
 }
 
-// finishRename drives a logged rename to completion. Only the end of the epoch interrupts it.
+// finishRename drives a logged rename to completion. Only the end of the leadership epoch
+// interrupts it.
 func finishRename(
 	c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename, resume bool,
 ) (*proto.Result, error) {

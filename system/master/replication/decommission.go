@@ -40,7 +40,7 @@ type Decommissioner struct {
 	problem    string                        // why the last job failed
 }
 
-// NewDecommissioner returns a Decommissioner for an epoch.
+// NewDecommissioner returns a Decommissioner for a leadership epoch.
 func NewDecommissioner(epoch *leadership.Epoch, blocks *blockmanager.Manager, jobs *jobmaster.Service) *Decommissioner {
 	return &Decommissioner{systemJob: systemJob{Epoch: epoch, blocks: blocks, jobs: jobs, kind: job.Evacuate}}
 }

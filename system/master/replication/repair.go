@@ -36,7 +36,7 @@ type Repairer struct {
 	cursor dfs.InodeID
 }
 
-// NewRepairer returns a Repairer for an epoch.
+// NewRepairer returns a Repairer for a leadership epoch.
 func NewRepairer(epoch *leadership.Epoch, blocks *blockmanager.Manager, jobs *jobmaster.Service) *Repairer {
 	return &Repairer{systemJob: systemJob{Epoch: epoch, blocks: blocks, jobs: jobs, kind: job.Repair}}
 }

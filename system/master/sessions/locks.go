@@ -79,7 +79,7 @@ func (t *Tracker) ExpireLocks() {
 	}
 }
 
-// silence returns the time since the session's last request in this epoch.
+// silence returns the time since the session's last request in this leadership epoch.
 func (t *Tracker) silence(id dfs.SessionID) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()

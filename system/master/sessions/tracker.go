@@ -19,7 +19,7 @@ import (
 // the map until the next expiry scan.
 const maxSeen = 400_000
 
-// Tracker tracks client liveness during one epoch. It is safe for concurrent use.
+// Tracker tracks client liveness during one leadership epoch. It is safe for concurrent use.
 type Tracker struct {
 	*leadership.Epoch
 	timeout time.Duration

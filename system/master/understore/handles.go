@@ -16,7 +16,7 @@ import (
 type OpenFunc func(ctx context.Context, uri string, options map[string]string) (ufs.Store, error)
 
 // Handles keeps one open store per under-store mount, and reopens it when the mount's options
-// change. It is safe for concurrent use, and outlives epochs.
+// change. It is safe for concurrent use, and outlives leadership epochs.
 type Handles struct {
 	h    host.Host
 	open OpenFunc

@@ -25,7 +25,7 @@ const OperationTimeout = 10 * time.Minute
 // maxTries limits the concurrent calls of Try.
 const maxTries = 256
 
-// Manager accesses under stores during one epoch. It is safe for concurrent use.
+// Manager accesses under stores during one leadership epoch. It is safe for concurrent use.
 type Manager struct {
 	*leadership.Epoch
 	Syncer *metasync.Syncer
@@ -38,7 +38,8 @@ type Manager struct {
 	lastLog time.Time
 }
 
-// New returns a Manager for an epoch. onRemoved is called for each file that a sync removes.
+// New returns a Manager for a leadership epoch. onRemoved is called for each file that a sync
+// removes.
 func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed) *Manager {
 	return &Manager{
 		Epoch:   epoch,

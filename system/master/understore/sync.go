@@ -92,7 +92,7 @@ func (m *Manager) SyncNow(ctx context.Context, p dfs.Path, children bool, every 
 		_ = m.Syncer.Ancestors(ctx, p, children, mount.SyncInterval)
 	}
 	if n, _, _, _ := m.State.Peek(p); every == 0 && (n != nil || !children) {
-		return m.Syncer.SyncNow(ctx, p, children && n.IsDir())
+		return m.Syncer.SyncNow(ctx, p, children)
 	}
 	return m.Sync(ctx, p, children)
 }
@@ -115,10 +115,7 @@ func (m *Manager) Sync(ctx context.Context, p dfs.Path, children bool) error {
 			return err
 		}
 	}
-	if !n.IsDir() {
-		return m.Syncer.Path(ctx, p)
-	}
-	return m.Syncer.Children(ctx, p)
+	return m.Syncer.Children(ctx, p) // This also handles a file, which may have become a directory.
 }
 
 // LoadIfUnknown syncs p unless Known(p). A path that does not exist is not an error.

@@ -16,8 +16,8 @@ import (
 	"github.com/forebay/forebay/system/master/namespace"
 )
 
-// Run calls body with an epoch on an in-memory journal, an empty namespace and a virtual clock.
-// body must not call t.Fatal, because the virtual host would wait forever for its goroutine.
+// Run calls body with a leadership epoch on an in-memory journal, an empty namespace and a virtual
+// clock. body must not call t.Fatal, because the virtual host would wait forever for its goroutine.
 func Run(t *testing.T, body func(*leadership.Epoch)) {
 	t.Helper()
 	h := hosttest.NewVirtual(1)
