@@ -104,7 +104,7 @@ func TestMigrate(t *testing.T) {
 		strings.Contains(stdout+stderr, s3server.SecretKey) {
 		t.Fatalf("exit code %d: %s%s", code, stdout, stderr)
 	}
-	if reads.Load() < files || len(written) == 0 {
+	if reads.Load() < 10 || len(written) == 0 {
 		t.Errorf("only %d reads and %d writes, too few for a meaningful test", reads.Load(), len(written))
 	}
 	for _, p := range written {
