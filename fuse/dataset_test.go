@@ -193,12 +193,12 @@ func TestDatasetEpochs(t *testing.T) {
 		if ok(t, err); len(entries) != files {
 			t.Fatalf("listed %d files, want %d", len(entries), files)
 		}
-		command := rand.Perm(files)
+		order := rand.Perm(files)
 		if !shuffled {
-			slices.Sort(command)
+			slices.Sort(order)
 		}
 		for epoch := range 2 {
-			for k, i := range command {
+			for k, i := range order {
 				if epoch == 1 && k == files/2 {
 					// Evict the files, so that prefetched block locations become stale.
 					_, err := c.Free(t.Context(), "/set", true, false)

@@ -35,7 +35,7 @@ func fakeCampaign(unchanged verdict, verdicts map[string]verdict) (*campaign, *b
 
 func namedMutants(names ...string) (all []*mutant) {
 	for _, name := range names {
-		all = append(all, &mutant{Name: name, Seeds: 10, Contract: "C1", Bug: "of " + name})
+		all = append(all, &mutant{Name: name, Seeds: 10, Contract: "linearizability", Bug: "of " + name})
 	}
 	return all
 }

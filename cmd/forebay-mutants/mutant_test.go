@@ -9,7 +9,7 @@ import (
 
 const validMutant = `file: system/a/b.go
 bug: it forgets
-contract: C3
+contract: durability
 seeds: 7
 --- find
 	one
@@ -28,7 +28,8 @@ func TestParse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m.Name != "name" || m.File != "system/a/b.go" || m.Bug != "it forgets" || m.Contract != "C3" || m.Seeds != 7 ||
+	if m.Name != "name" || m.File != "system/a/b.go" || m.Bug != "it forgets" ||
+		m.Contract != "durability" || m.Seeds != 7 ||
 		m.Explained != "" {
 		t.Errorf("%+v", m)
 	}
@@ -66,7 +67,7 @@ func TestParseErrors(t *testing.T) {
 		"no seed":                 {change("seeds: 7", "seeds: 0"), "want 1 to"},
 		"unknown key":             {change("bug:", "bugs:"), `unknown key "bugs"`},
 		"twice":                   {change("seeds: 7", "seeds: 7\nseeds: 8"), "seeds is given twice"},
-		"no value":                {change("C3", ""), "has no value"},
+		"no value":                {change("durability", ""), "has no value"},
 		"not production code":     {change("system/a", "sim/a"), "production code"},
 		"outside":                 {change("system/a", "system/../sim"), "production code"},
 		"a test":                  {change("b.go", "b_test.go"), "production code"},

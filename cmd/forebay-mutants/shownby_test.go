@@ -13,7 +13,7 @@ import (
 
 const byTest = `file: system/a/b.go
 bug: it forgets
-contract: C3
+contract: durability
 shown-by: ./system/a TestMemory
 why: nothing in a run asks again
 --- find

@@ -73,7 +73,8 @@ func (f field) kind() string {
 	return "a text"
 }
 
-// set parses text into the field. After an error, which has secrets masked, the field is unchanged.
+// set parses text into the field. On error, the field is unchanged. Secrets are masked in the error
+// message.
 func (f field) set(text string) error {
 	parsed, err := f.parse(text)
 	if err != nil {

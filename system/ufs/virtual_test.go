@@ -203,11 +203,8 @@ func TestLostReplies(t *testing.T) {
 		}
 		d.left = math.MaxInt
 		for e, err := range s.List(ctx, "d", "") {
-			if err == nil && e.Name > "2" && d.calls == 0 {
-				t.Error("went on")
-			}
 			if err == nil && e.Name == "1" {
-				break // Stopping early must not cause a retry.
+				break // The Go runtime panics if the listing continues after this.
 			}
 		}
 	})

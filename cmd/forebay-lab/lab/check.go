@@ -66,8 +66,9 @@ type checkFlags struct {
 }
 
 // historyPartsHelp ends the help text of each check subcommand.
-const historyPartsHelp = `A history consists of independent parts, which are checked separately. Each part holds the
-operations on one directory tree ("tree") or on one directory's extended attributes ("key").
+const historyPartsHelp = `A history consists of independent parts, which are checked separately. The report calls a
+part a "tree" if it holds the operations on one directory tree. It calls a part a "key" if it holds
+the reads and writes of one directory's extended attributes, which the test uses as registers.
 
 Exit codes: 0 linearizable, 2 violation, 3 undecided within --timeout, 1 any other failure.`
 
@@ -117,6 +118,10 @@ effect at a single instant between its start and its end.
 
 The command starts masters and clients, injects faults, and records every operation with its start
 time, end time and result. It saves this record, called the history, and then checks it.
+
+The less obvious faults are: pause (SIGSTOP, then SIGCONT), stall (a pause while responses from
+other masters are in flight), deaf (a master cannot receive), mute (it cannot send) and slow
+(traffic between masters is delayed).
 
 ` + historyPartsHelp,
 		Example: `  forebay-lab check run

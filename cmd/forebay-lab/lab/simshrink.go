@@ -69,8 +69,9 @@ func simShrinkCommand() *cobra.Command {
 		Long: `Reduce a failing simulation to the smallest one that still fails, so that the bug is easier to
 understand. FILE is a failing run saved by 'sim sweep'. Alternatively, give --seed.
 
-The command removes faults, kinds of operations, clients, workers, files and time for as long as
-the run fails in the same way, possibly with another seed. It writes the result to a file that
+The command repeatedly simplifies the scenario. It tries fewer faults, kinds of operations,
+clients, workers and files, and a shorter duration. It runs each candidate with several seeds, and
+keeps the candidate if the same failure occurs. It writes the result to a file that
 'sim run --scenario', 'sim replay' and 'sim shrink' accept.
 
 The search is deterministic and bounded by --runs. If interrupted, the command writes the
@@ -103,7 +104,7 @@ smallest failing run found so far.`,
 	}
 	f := cmd.Flags()
 	f.Uint64Var(&target.seed, "seed", 0,
-		"seed of the failing run; without --scenario, it refers to a seed of 'sim sweep'")
+		"seed of the failing run; without --scenario, use the scenario that 'sim sweep' generates from it")
 	f.StringVar(&target.name, "scenario", "",
 		"scenario `file`, or the name of a built-in scenario (see 'sim scenarios')")
 	f.StringVar(&target.out, "out", "", "output `file` (default: the run's name with .small.yaml)")

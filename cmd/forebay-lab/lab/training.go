@@ -64,6 +64,7 @@ The command needs permission to mount FUSE file systems.
 	}
 	binaryFlag(cmd, &cfg.Binary)
 	cmd.Flags().StringVar(&cfg.S3Server, "s3-server", cfg.S3Server, "path of versitygw, the S3 server to run")
+	cmd.Flags().Lookup("s3-server").DefValue = "the one installed by make versitygw"
 	cmd.Flags().StringVar(&cfg.Scripts, "scripts", "workloads/ml", "directory of the training scripts")
 	cmd.Flags().StringVar(&cfg.Torch, "torch", "", "`python` interpreter with PyTorch, torchvision and boto3")
 	cmd.Flags().StringVar(&cfg.TensorFlow, "tensorflow", "", "`python` interpreter with TensorFlow and Pillow")

@@ -205,8 +205,9 @@ func (e *env) until(what string, ok func() bool) {
 	}
 }
 
-// leader waits for a member on which a barrier succeeds, and returns its index. Leader alone may be
-// stale. The barrier has a short timeout because it can block on a deposed leader.
+// leader waits for a member on which a barrier succeeds, and returns its index. Calling
+// Journal.Leader is not enough, because its result may be stale. The barrier has a short timeout
+// because it can block on a deposed leader.
 func (e *env) leader() int {
 	e.t.Helper()
 	leader := -1

@@ -90,7 +90,8 @@ func (j *Journal) enqueue(ctx context.Context, p *pending, data []byte) error {
 	if err := j.order.Lock(ctx); err != nil {
 		return err
 	}
-	// Hold order until p is queued, so that a caller that gives up leaves no gap in the indexes.
+	// Hold the j.order mutex until p is queued, so that a caller that gives up leaves no gap in the
+	// indexes.
 	defer j.order.Unlock()
 	p.entry = journal.Entry{Index: j.CommitIndex() + 1, Data: data}
 	switch err := j.queue.Send(ctx, p); err {

@@ -300,12 +300,11 @@ func TestOpenLogFailures(t *testing.T) {
 		}
 	}
 	for at := 1; ; at++ {
-		n, failed := 0, false
+		n := 0
 		memory := vfs.NewMem()
 		disk := errorfs.Wrap(memory, errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if n++; n == at && op.Kind != errorfs.OpFileClose && op.Kind != errorfs.OpStat {
 				// Stat is exempt above, because its callers treat any error as "does not exist".
-				failed = true
 				return syscall.ENOSPC
 			}
 			return nil
@@ -328,6 +327,5 @@ func TestOpenLogFailures(t *testing.T) {
 		if n < at {
 			return
 		}
-		_ = failed
 	}
 }

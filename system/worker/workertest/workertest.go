@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"google.golang.org/grpc"
 
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
@@ -131,10 +132,11 @@ func Chunk(offset int64, data []byte) *proto.WriteRequest {
 func (c Client) Download(q *proto.ReadRequest, codec bool) (content []byte, cached bool, err error) {
 	ctx, cancel := context.WithTimeout(c.Context(), 10*time.Second)
 	defer cancel()
-	stream, err := c.Stub.Read(ctx, q)
+	var opts []grpc.CallOption
 	if codec {
-		stream, err = c.Stub.Read(ctx, q, rpc.PageCodec())
+		opts = append(opts, rpc.PageCodec())
 	}
+	stream, err := c.Stub.Read(ctx, q, opts...)
 	if err != nil {
 		return nil, false, err
 	}
