@@ -74,16 +74,16 @@ func TestCache(t *testing.T) {
 	}{{0, len(want)}, {1, 0}, {2, len(want)}, {3, len(want)}, {3, 0}} {
 		n, err := c.client.Cache(c.ctx, s, test.copies)
 		if err != nil || n != int64(test.fetched) {
-			t.Errorf("%d copies: fetched %d, want %d; %v", test.copies, n, test.fetched, err)
+			t.Errorf("%d replicas: fetched %d bytes, want %d; err = %v", test.copies, n, test.fetched, err)
 		}
 		for i, have := range c.copies(s) {
 			if have != max(test.copies, 1) {
-				t.Errorf("%d copies: block %d has %d", test.copies, i, have)
+				t.Errorf("%d replicas requested: block %d has %d", test.copies, i, have)
 			}
 		}
 	}
 	if _, err := c.client.Cache(c.ctx, s, 4); !dfs.IsKind(err, dfs.ResourceExhausted) {
-		t.Errorf("more copies than workers: %v", err)
+		t.Errorf("Cache with more replicas than workers = %v, want ResourceExhausted", err)
 	}
 	c.ok(c.client.WriteFile(c.ctx, "/g", want[:100], client.WithWriteType(dfs.WriteThrough)))
 	s, err = c.client.Stat(c.ctx, "/g")
@@ -101,10 +101,10 @@ func TestCache(t *testing.T) {
 		})
 	}
 	if _, err := c.client.Cache(c.ctx, s, 1); !dfs.IsKind(err, dfs.Unavailable) {
-		t.Errorf("a worker that is away: %v", err)
+		t.Errorf("Cache with an unavailable worker = %v, want Unavailable", err)
 	}
 	if n, err := c.client.Cache(c.ctx, s, 1); err != nil || n != 100 {
-		t.Errorf("the next try: %d, %v", n, err)
+		t.Errorf("retried Cache = %d, %v; want 100, nil", n, err)
 	}
 }
 
@@ -134,7 +134,7 @@ func TestCacheRefuses(t *testing.T) {
 	s, err := other.Stat(c.ctx, "/only")
 	c.ok(err)
 	if _, err := other.Cache(c.ctx, s, 1); !dfs.IsKind(err, dfs.PermissionDenied) {
-		t.Errorf("a file that may not be read: %v", err)
+		t.Errorf("Cache without read permission = %v, want PermissionDenied", err)
 	}
 }
 
@@ -192,11 +192,12 @@ func TestCacheBatchesSmallFiles(t *testing.T) {
 				}
 			}
 			if lost > tt.fails {
-				t.Errorf("%d files failed in %d lost calls: a call that is lost is made again for each", lost, tt.fails)
+				t.Errorf("%d files failed with %d lost calls; want each file of a lost call retried individually",
+					lost, tt.fails)
 			}
 			w.with(func() {
 				if name == "together" && w.prefetches > files/2 {
-					t.Errorf("%d calls for %d files", w.prefetches, files)
+					t.Errorf("%d Prefetch calls for %d files, want at most half as many", w.prefetches, files)
 				}
 			})
 		})
@@ -221,12 +222,12 @@ func TestCachePaced(t *testing.T) {
 		fetched int64
 		fails   dfs.Kind
 	}{
-		{"the first piece is refused", 1, nil, 1, -1, -1, -1, dfs.Canceled},
-		{"the store refuses", 2, []dfs.Kind{dfs.UnderStore, dfs.UnderStore, dfs.UnderStore}, 0, 3, 0,
+		{"throttle rejects the first request", 1, nil, 1, -1, -1, -1, dfs.Canceled},
+		{"under store fails", 2, []dfs.Kind{dfs.UnderStore, dfs.UnderStore, dfs.UnderStore}, 0, 3, 0,
 			0, dfs.UnderStore},
 		{"all", 1, nil, 0, blocks, blocks, -1, dfs.Unknown},
-		{"all of it is there", 1, nil, 0, blocks, blocks, 0, dfs.Unknown},
-		{"another copy", 2, nil, 0, 2 * blocks, 2 * blocks, s.Length, dfs.Unknown},
+		{"already cached", 1, nil, 0, blocks, blocks, 0, dfs.Unknown},
+		{"second replica", 2, nil, 0, 2 * blocks, 2 * blocks, s.Length, dfs.Unknown},
 	} {
 		c.fail(test.faults...)
 		var mu sync.Mutex
@@ -250,7 +251,7 @@ func TestCachePaced(t *testing.T) {
 		})
 		if (err != nil) != (test.fails != dfs.Unknown) || err != nil && !dfs.IsKind(err, test.fails) || took != n ||
 			test.fetched >= 0 && n != test.fetched {
-			t.Errorf("%s: fetched %d, spent %d, %v", test.name, n, took, err)
+			t.Errorf("%s: fetched %d bytes, reported %d to the throttle, err = %v", test.name, n, took, err)
 		}
 		if test.turns >= 0 && (turns != test.turns || got != test.got) ||
 			err == nil && asked != int64(test.copies)*s.Length {

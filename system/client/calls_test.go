@@ -73,7 +73,7 @@ func namespaceCalls() []call {
 			&pb.Operation{
 				Kind: &pb.Operation_Rename{Rename: &pb.Rename{Source: "/a", Target: "/b", NoReplace: true}},
 			}, []string{"rename", "/a"}, false},
-		{"replace what was seen", func(ctx context.Context, c *client.Client) error {
+		{"rename with WithIfVersion", func(ctx context.Context, c *client.Client) error {
 			return c.Rename(ctx, "/a", "/b", client.WithIfVersion(dfs.FileVersion{Inode: 5, Version: 2}))
 		}, &pb.Operation{
 			Kind: &pb.Operation_Rename{Rename: &pb.Rename{Source: "/a", Target: "/b", Inode: 5, Version: 2}},
@@ -81,7 +81,7 @@ func namespaceCalls() []call {
 		{"link", func(ctx context.Context, c *client.Client) error { _, err := c.Link(ctx, "/a", "/b"); return err },
 			&pb.Operation{Kind: &pb.Operation_LinkFile{LinkFile: &pb.LinkFile{Source: "/a", Target: "/b"}}},
 			[]string{"link", "/a"}, false},
-		{"unlink what was seen", func(ctx context.Context, c *client.Client) error {
+		{"unlink a specific version", func(ctx context.Context, c *client.Client) error {
 			_, err := fuseclient.For(c).Unlink(ctx, "/a",
 				client.RemoveOptions{FileOnly: true, Only: dfs.FileVersion{Inode: 5, Version: 2}})
 			return err
@@ -133,7 +133,7 @@ func namespaceCalls() []call {
 		{"stat", func(ctx context.Context, c *client.Client) error { _, err := c.Stat(ctx, "/a"); return err },
 			&pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: &pb.GetStatus{Path: "/a"}}},
 			[]string{"stat", "/a"}, true},
-		{"stat that compares", func(ctx context.Context, c *client.Client) error {
+		{"stat with sync and locations", func(ctx context.Context, c *client.Client) error {
 			_, err := c.Stat(ctx, "/a", client.WithSyncInterval(0), client.WithLocations())
 			return err
 		}, &pb.Operation{
@@ -180,7 +180,7 @@ func clusterCalls(t *testing.T) []call {
 			return counts("free", n, err)
 		}, &pb.Operation{Kind: &pb.Operation_Free{Free: &pb.Free{Path: "/a", Recursive: true}}},
 			[]string{"free", "/a"}, false},
-		{"free by force", func(ctx context.Context, c *client.Client) error {
+		{"forced free", func(ctx context.Context, c *client.Client) error {
 			n, err := c.Free(ctx, "/a", false, true)
 			return counts("free", n, err)
 		}, &pb.Operation{Kind: &pb.Operation_Free{Free: &pb.Free{Path: "/a", Force: true}}}, []string{"free"}, false},
@@ -234,14 +234,14 @@ func TestCallsSendOperations(t *testing.T) {
 				t.Errorf("%s: %d operations, the first with sequence %d", tt.name, len(last), got.Sequence)
 			}
 			if got.Sequence = 0; !proto.Equal(got, tt.want) {
-				t.Errorf("%s: the master was asked %v, want %v", tt.name, got, tt.want)
+				t.Errorf("%s: sent %v, want %v", tt.name, got, tt.want)
 			}
 			refused = true
 			err := tt.do(context.Background(), c)
 			clienttest.WantKind(t, err, dfs.PermissionDenied)
 			for _, word := range append(tt.says, "not for you") {
 				if err == nil || !strings.Contains(err.Error(), word) {
-					t.Errorf("%s: %v does not say %q", tt.name, err, word)
+					t.Errorf("%s: error %v does not contain %q", tt.name, err, word)
 				}
 			}
 		})
@@ -279,10 +279,10 @@ func TestRemainingLinks(t *testing.T) {
 		got                    *pb.Result
 		linked, unlinked, over dfs.Path // the expected paths; "" for no status
 	}{
-		{"only that it is done", &pb.Result{Count: 1}, "", "", ""},
-		{"the file that was asked for", &pb.Result{Status: status("/a")}, "/a", "", ""},
-		{"a file at another of its names", &pb.Result{Status: status("/d/c")}, "/d/c", "/d/c", ""},
-		{"what was moved, and what it has replaced a name of",
+		{"no status", &pb.Result{Count: 1}, "", "", ""},
+		{"status at the requested path", &pb.Result{Status: status("/a")}, "/a", "", ""},
+		{"status at another hard link", &pb.Result{Status: status("/d/c")}, "/d/c", "/d/c", ""},
+		{"statuses of the moved and the replaced file",
 			&pb.Result{Status: status("/b"), Entries: []*pb.FileStatus{status("/d/c")}}, "/b", "/b", "/d/c"},
 	} {
 		script := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -369,10 +369,11 @@ func TestClusterResponses(t *testing.T) {
 		w := workers[0]
 		if w.ID != "w" || w.Address != "h:1" || !w.Live || !w.Registered || w.LastHeartbeat.UnixNano() != 5 ||
 			w.Started.UnixNano() != 4 || w.Version != "v" || w.Blocks != 6 {
-			t.Errorf("the worker is %+v", w)
+			t.Errorf("unexpected worker %+v", w)
 		}
 		if w.CapacityBytes() != 1100 || w.UsedBytes() != 210 || len(w.Tiers) != 3 {
-			t.Errorf("it has %d of %d bytes in %d tiers", w.UsedBytes(), w.CapacityBytes(), len(w.Tiers))
+			t.Errorf("worker uses %d of %d bytes in %d tiers, want 210 of 1100 in 3",
+				w.UsedBytes(), w.CapacityBytes(), len(w.Tiers))
 		}
 		blocks, err := c.Locate(ctx, "/f")
 		if err != nil || fmt.Sprint(blocks) != "[{0 [w x]} {2 []}]" {

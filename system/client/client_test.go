@@ -147,7 +147,7 @@ func TestDamagedChunk(t *testing.T) {
 		t.Fatalf("%d bytes, %v", len(got), err)
 	}
 	if s := c.client.Stats(); s.CorruptChunks != s.Failovers || s.CorruptChunks > 2 {
-		t.Errorf("the counts do not fit: %+v", s)
+		t.Errorf("stats = %+v, want at most 2 corrupt chunks and one failover for each", s)
 	}
 	c.ok(c.client.WriteFile(c.ctx, "/single", want))
 	for _, w := range c.workers {
@@ -177,7 +177,7 @@ func TestWorkerDiesWhileWriting(t *testing.T) {
 			want := content(5, 2*blockBytes+77)
 			c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(writeType)))
 			if faults.Load() == 0 {
-				t.Fatal("no worker failed: the test tests nothing")
+				t.Fatal("no worker failure was injected")
 			}
 			if got, err := c.client.ReadFile(c.ctx, "/f"); err != nil || !bytes.Equal(got, want) {
 				t.Fatalf("%d bytes, %v", len(got), err)
@@ -337,7 +337,7 @@ func TestSessionExpires(t *testing.T) {
 	err = c.client.Mkdir(c.ctx, "/c")
 	c.wants(dfs.SessionExpired, err)
 	if !bytes.Contains([]byte(err.Error()), []byte("outcome is unknown")) {
-		t.Errorf("%v does not say that the outcome is unknown", err)
+		t.Errorf("error %v does not mention the unknown outcome", err)
 	}
 }
 
@@ -478,6 +478,6 @@ func withRealWorkers(t *testing.T, workers int) *cluster {
 func (c *cluster) hasBytes(path dfs.Path, want []byte) {
 	c.t.Helper()
 	if got, err := c.client.ReadFile(c.ctx, string(path)); err != nil || !bytes.Equal(got, want) {
-		c.t.Fatalf("%s has %d bytes, which are not the %d that were written: %v", path, len(got), len(want), err)
+		c.t.Fatalf("ReadFile(%s) returned %d bytes that differ from the %d written: %v", path, len(got), len(want), err)
 	}
 }

@@ -112,22 +112,26 @@ func TestStoreEntries(t *testing.T) {
 		fails  dfs.Kind
 		asked  int // expected requests
 	}{
-		"all":               {dir, nil, names, dfs.Unknown, 3},
-		"one is away":       {dir, []dfs.Kind{dfs.Unavailable}, names, dfs.Unknown, 4},
-		"one is away later": {dir, []dfs.Kind{dfs.Unknown, dfs.Unavailable}, names, dfs.Unknown, 4},
-		"all are away": {
+		"all":                              {dir, nil, names, dfs.Unknown, 3},
+		"one worker unavailable":           {dir, []dfs.Kind{dfs.Unavailable}, names, dfs.Unknown, 4},
+		"one worker unavailable on page 2": {dir, []dfs.Kind{dfs.Unknown, dfs.Unavailable}, names, dfs.Unknown, 4},
+		"all workers unavailable": {
 			dir, []dfs.Kind{dfs.Unavailable, dfs.Unavailable, dfs.DeadlineExceeded}, "", dfs.DeadlineExceeded, 3,
 		},
-		"the store refuses": {dir, []dfs.Kind{dfs.PermissionDenied}, "", dfs.PermissionDenied, 1},
-		"and later":         {dir, []dfs.Kind{dfs.Unknown, dfs.UnderStore}, names[:listPageSize], dfs.UnderStore, 2},
-		"nothing there":     {gone, nil, "", dfs.Unknown, 1},
-		"removed meanwhile": {dir, []dfs.Kind{dfs.Unknown, dfs.NotFound}, names[:listPageSize], dfs.Unknown, 2},
+		"under store denies access": {dir, []dfs.Kind{dfs.PermissionDenied}, "", dfs.PermissionDenied, 1},
+		"under store fails on page 2": {
+			dir, []dfs.Kind{dfs.Unknown, dfs.UnderStore}, names[:listPageSize], dfs.UnderStore, 2,
+		},
+		"missing directory": {gone, nil, "", dfs.Unknown, 1},
+		"removed during the listing": {
+			dir, []dfs.Kind{dfs.Unknown, dfs.NotFound}, names[:listPageSize], dfs.Unknown, 2,
+		},
 	} {
 		asked := c.fail(test.faults...)
 		got, last := "", error(nil)
 		for e, err := range jobclient.For(c.client).StoreEntries(c.ctx, test.of) {
 			if last != nil {
-				t.Errorf("%s: something comes behind the error: %v, %v", name, e, err)
+				t.Errorf("%s: iteration continued after an error: %v, %v", name, e, err)
 			}
 			if last = err; err == nil {
 				got += e.Name
@@ -172,23 +176,24 @@ func TestCompareCached(t *testing.T) {
 		fails    dfs.Kind
 		left     int // replicas that remain afterwards
 	}{
-		{"alike", nil, true, 200, 0, dfs.Unknown, 2},
-		{"one differs", []dfs.Kind{dfs.Corrupted}, false, 200, 1, dfs.Unknown, 2},
-		{"the store has other content", []dfs.Kind{dfs.Unknown, dfs.Stale}, true, 100, 0, dfs.Stale, 2},
-		{"the second one is away", []dfs.Kind{dfs.Corrupted, dfs.Unavailable}, false, 100, 1, dfs.Unavailable, 2},
-		{"both differ, and are dropped", []dfs.Kind{dfs.Corrupted, dfs.Corrupted}, true, 200, 2, dfs.Unknown, 0},
+		{"identical", nil, true, 200, 0, dfs.Unknown, 2},
+		{"one replica differs", []dfs.Kind{dfs.Corrupted}, false, 200, 1, dfs.Unknown, 2},
+		{"under store content changed", []dfs.Kind{dfs.Unknown, dfs.Stale}, true, 100, 0, dfs.Stale, 2},
+		{"second worker unavailable", []dfs.Kind{dfs.Corrupted, dfs.Unavailable}, false, 100, 1, dfs.Unavailable, 2},
+		{"both replicas differ and are dropped", []dfs.Kind{dfs.Corrupted, dfs.Corrupted}, true, 200,
+			2, dfs.Unknown, 0},
 	} {
 		c.fail(test.faults...)
 		compared, wrong, err := jobclient.For(c.client).CompareCached(c.ctx, s, test.drop)
 		if compared != test.compared || len(wrong) != test.wrong || (err != nil) != (test.fails != dfs.Unknown) ||
 			err != nil && !dfs.IsKind(err, test.fails) {
-			t.Errorf("%s: compared %d, wrong at %v, %v", test.name, compared, wrong, err)
+			t.Errorf("%s: compared %d bytes, mismatches at %v, err = %v", test.name, compared, wrong, err)
 		}
 		if err != nil && !strings.Contains(err.Error(), "127.0.0.1:") {
-			t.Errorf("%s: it does not say where: %v", test.name, err)
+			t.Errorf("%s: error does not name the worker: %v", test.name, err)
 		}
 		if left := c.copies(s)[0]; left != test.left {
-			t.Errorf("%s: %d copies are left", test.name, left)
+			t.Errorf("%s: unexpected replica count %d", test.name, left)
 		}
 	}
 	s.Unreadable = true
@@ -232,14 +237,14 @@ func TestCacheListedFile(t *testing.T) {
 		{"cached since the listing", old[0], 1, 0, 0, dfs.Unknown},
 		{"one of two replicas cached since the listing", old[0], 2, len(want), 0, dfs.Unknown},
 		{"listed without locations", unknown[0], 2, 0, 1, dfs.Unknown},
-		{"only workers have it", old[1], 1, 0, 1, dfs.Unknown},
-		{"too few have it", old[1], 2, 0, 1, dfs.Incomplete},
+		{"not persisted", old[1], 1, 0, 1, dfs.Unknown},
+		{"not persisted, too few replicas", old[1], 2, 0, 1, dfs.Incomplete},
 	} {
 		located = 0
 		n, err := c.client.Cache(c.ctx, test.of, test.copies)
 		if n != int64(test.fetched) || located != test.asks || (err != nil) != (test.fails != dfs.Unknown) ||
 			err != nil && !dfs.IsKind(err, test.fails) {
-			t.Errorf("%s: fetched %d, asked the master %d times, %v", test.name, n, located, err)
+			t.Errorf("%s: fetched %d bytes with %d LocateBlocks calls, err = %v", test.name, n, located, err)
 		}
 	}
 }

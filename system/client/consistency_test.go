@@ -35,7 +35,7 @@ func TestWithConsistency(t *testing.T) {
 					t.Fatal(err)
 				}
 				if got := masters[0].Requests[i].Consistency; got != tt.want {
-					t.Errorf("way %d, read %d was %v, want %v", route, i, got, tt.want)
+					t.Errorf("route %d, read %d: consistency = %v, want %v", route, i, got, tt.want)
 				}
 			}
 		})

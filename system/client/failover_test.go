@@ -195,7 +195,7 @@ func TestLeaderKilled(t *testing.T) {
 	wg.Wait()
 	for i, n := range rounds {
 		if n == 0 {
-			t.Errorf("writer %d did nothing", i)
+			t.Errorf("writer %d completed no iterations", i)
 		}
 		for k := range n {
 			if ok, err := fs.Exists(ctx, fmt.Sprintf("/w%d-%d", i, k)); !ok || err != nil {

@@ -43,7 +43,7 @@ func TestDamagedChunkMidStream(t *testing.T) {
 		t.Fatalf("%d bytes, %v", len(got), err)
 	}
 	if s := c.client.Stats(); s.CorruptChunks != 2 || s.Failovers != 2 {
-		t.Errorf("the counts do not fit: %+v, want 2 corrupt chunks", s)
+		t.Errorf("stats = %+v, want 2 corrupt chunks and 2 failovers", s)
 	}
 }
 
@@ -199,11 +199,11 @@ func TestReadFromIdleReader(t *testing.T) {
 	w, err := c.client.Create(c.ctx, "/f")
 	c.ok(err)
 	if _, err := w.ReadFrom(idleReader{}); !errors.Is(err, io.ErrNoProgress) {
-		t.Errorf("got %v, want no progress", err)
+		t.Errorf("got %v, want io.ErrNoProgress", err)
 	}
 	boom := errors.New("boom")
 	if err := w.CloseWithError(boom); !errors.Is(err, boom) {
-		t.Errorf("CloseWithError gave %v", err)
+		t.Errorf("CloseWithError = %v, want the given error", err)
 	}
 	_, err = c.client.Stat(c.ctx, "/f")
 	c.wants(dfs.NotFound, err)
@@ -220,10 +220,10 @@ func TestFileContracts(t *testing.T) {
 		t.Errorf("an empty ReadAt: %d, %v", n, err)
 	}
 	if n, err := f.ReadAt(make([]byte, 10), 0); n != 10 || err != nil {
-		t.Errorf("to the very end: %d, %v", n, err)
+		t.Errorf("ReadAt of the whole file = %d, %v; want 10, nil", n, err)
 	}
 	if n, err := f.ReadAt(make([]byte, 1), 10); n != 0 || !errors.Is(err, io.EOF) {
-		t.Errorf("at the end: %d, %v", n, err)
+		t.Errorf("ReadAt at the end = %d, %v; want 0, EOF", n, err)
 	}
 	_, err = f.ReadAt(make([]byte, 1), -1)
 	c.wants(dfs.InvalidArgument, err)
@@ -232,7 +232,7 @@ func TestFileContracts(t *testing.T) {
 		c.wants(dfs.InvalidArgument, err)
 	}
 	if at, err := f.Seek(100, io.SeekStart); at != 100 || err != nil {
-		t.Errorf("past the end: %d, %v", at, err)
+		t.Errorf("Seek past the end = %d, %v; want 100, nil", at, err)
 	}
 	if n, err := f.Read(make([]byte, 1)); n != 0 || !errors.Is(err, io.EOF) {
 		t.Errorf("read past the end: %d, %v", n, err)
@@ -278,7 +278,7 @@ func TestWriteToShort(t *testing.T) {
 		t.Errorf("%d bytes, %v", n, err)
 	}
 	if rest, err := io.ReadAll(f); err != nil || !bytes.Equal(rest, want[out.n:]) {
-		t.Errorf("the rest: %d bytes, %v", len(rest), err)
+		t.Errorf("ReadAll after the short write: wrong data (%d bytes), err = %v", len(rest), err)
 	}
 }
 
@@ -352,7 +352,7 @@ func TestNoMasterEndsInTime(t *testing.T) {
 	}
 	wg.Wait()
 	if took := time.Since(began); took > 6*timeout {
-		t.Errorf("the last caller ended after %v, each has %v", took, timeout)
+		t.Errorf("the last caller returned after %v, with a timeout of %v", took, timeout)
 	}
 }
 
@@ -485,7 +485,7 @@ func TestCanceledContext(t *testing.T) {
 	c.wants(dfs.Canceled, c.client.Mkdir(ended, "/never"))
 	exists, err := c.client.Exists(c.ctx, "/never")
 	if exists || err != nil {
-		t.Errorf("an operation that was given up before it began took place: %v, %v", exists, err)
+		t.Errorf("Exists after Mkdir with a canceled context = %v, %v; want false, nil", exists, err)
 	}
 	w, err := c.client.Create(c.ctx, "/f")
 	c.ok(err)

@@ -78,7 +78,7 @@ func TestFSErrors(t *testing.T) {
 		}
 	}
 	if fsError("open", "a", nil) != nil {
-		t.Error("no error became one")
+		t.Error("fsError(nil) is not nil")
 	}
 	names := &treeFS{}
 	for name, want := range map[string]string{
@@ -132,7 +132,7 @@ func TestFSDirectories(t *testing.T) {
 		d := open("/denied")
 		for _, n := range []int{1, -1} {
 			if _, err := d.ReadDir(n); !errors.Is(err, fs.ErrPermission) {
-				t.Errorf("ReadDir(%d) of a closed directory: %v", n, err)
+				t.Errorf("ReadDir(%d) without permission = %v, want fs.ErrPermission", n, err)
 			}
 		}
 		if _, err := d.Read(make([]byte, 1)); err == nil {
@@ -165,7 +165,7 @@ func TestFileInfo(t *testing.T) {
 		}
 	}
 	if got := NewFileInfo(&dfs.FileStatus{Path: "/", Type: dfs.TypeDirectory}).Name(); got != "." {
-		t.Errorf("the root is %q", got)
+		t.Errorf("name of the root = %q, want \".\"", got)
 	}
 }
 
@@ -195,7 +195,7 @@ func TestListErrors(t *testing.T) {
 			t.Errorf("listed %v with %d requests", got, asked)
 		}
 		if after := masters[0].Requests[1].Operations[0].GetListStatus().StartAfter; after != "f1" {
-			t.Errorf("the second page begins after %q", after)
+			t.Errorf("StartAfter of the second page = %q, want \"f1\"", after)
 		}
 	})
 }
@@ -213,7 +213,7 @@ func TestConfigDefaults(t *testing.T) {
 				cfg.WorkerListAge != DefaultWorkerListAge ||
 				cfg.ReadaheadBytes != DefaultReadaheadBytes ||
 				cfg.Coalescer.CallTimeout != DefaultTimeout || cfg.Name == "" {
-				t.Errorf("the defaults are %+v", cfg)
+				t.Errorf("unexpected defaults: %+v", cfg)
 			}
 			o := c.options(nil)
 			if o.WriteType != dfs.WriteThrough || o.DurableReplicas != 2 || o.BlockSize != 1<<20 {

@@ -30,11 +30,11 @@ func TestLinksAreFollowed(t *testing.T) {
 			t.Errorf("fs.Stat(%s): %v, %v", p, info, err)
 		}
 		if got, err := fs.ReadFile(fsys, string(p[1:])); err != nil || string(got) != "content" {
-			t.Errorf("io/fs reads %q of %s: %v", got, p, err)
+			t.Errorf("fs.ReadFile returned %q for %s, err = %v", got, p, err)
 		}
 	}
 	if entries, err := fs.ReadDir(fsys, "dir"); err != nil || len(entries) != 2 {
-		t.Errorf("a linked directory lists as %v: %v", entries, err)
+		t.Errorf("ReadDir through a symlink = %v, %v; want 2 entries", entries, err)
 	}
 	if s, err := c.client.Stat(c.ctx, "/far"); err != nil || s.Symlink() != "a/./b/up" {
 		t.Errorf("%+v, %v", s, err)

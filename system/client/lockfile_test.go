@@ -31,7 +31,8 @@ func TestLockFile(t *testing.T) {
 					return
 				}
 				if n := inside.Add(1); n != 1 || filelock.For(cl).Lost(by) {
-					t.Errorf("%d have the lock; lost: %v", n, filelock.For(cl).Lost(by))
+					t.Errorf("%d holders of the exclusive lock, lost = %v; want 1 and false",
+						n, filelock.For(cl).Lost(by))
 				}
 				time.Sleep(time.Millisecond)
 				inside.Add(-1)
@@ -71,14 +72,14 @@ func TestLockHolder(t *testing.T) {
 		held, err := filelock.For(cl).Holder(c.ctx, r)
 		c.ok(err)
 		if got := held; want == 0 && got != nil || want != 0 && (got == nil || got.PID != want) {
-			t.Errorf("%d to %d are held by %+v, want process %d", r.Start, r.End, got, want)
+			t.Errorf("holder of bytes %d to %d = %+v, want PID %d", r.Start, r.End, got, want)
 		}
 	}
 	holder(c.client, ask(1, 0, 9), 0)
 	_, err = filelock.For(c.client).Lock(c.ctx, ask(1, 0, 9))
 	c.ok(err)
 	if all, err := filelock.For(other).Locks(c.ctx, "/f"); err != nil || len(all) != 1 || !all[0].Delegated {
-		t.Errorf("without contention, the master lists %+v, %v", all, err)
+		t.Errorf("without contention: Locks = %+v, %v; want one delegation", all, err)
 	}
 	holder(c.client, ask(2, 5, 5), 1)
 	holder(c.client, ask(1, 5, 5), 0)
@@ -94,7 +95,7 @@ func TestLockHolder(t *testing.T) {
 	holder(other, ask(3, 0, dfs.LockEnd), 1)
 	if all, err := filelock.For(other).Locks(c.ctx, "/f"); err != nil || len(all) != 2 ||
 		all[0].Session == all[1].Session || all[0].PID+all[1].PID != 4 {
-		t.Errorf("the masters know %+v, %v", all, err)
+		t.Errorf("Locks = %+v, %v; want PIDs 1 and 3 in different sessions", all, err)
 	}
 	filelock.For(c.client).UnlockOwner(c.ctx, s.ID, false, 1)
 	holder(other, ask(3, 0, dfs.LockEnd), 0)

@@ -84,7 +84,8 @@ func seeEveryChange(t *testing.T, c *cluster, transport *client.Client) {
 				}
 				checked.Add(1)
 				if err != nil || !dfs.IsKind(gone, dfs.NotFound) {
-					t.Errorf("after %d moves: %v where it is, %v where it was", before/2, err, gone)
+					t.Errorf("after %d renames: Stat(new path) = %v, Stat(old path) = %v; want nil and NotFound",
+						before/2, err, gone)
 				} else if s.ModTime.Unix() < want {
 					t.Errorf("file %d shows change %d, but %d had completed", i, s.ModTime.Unix(), want)
 				}

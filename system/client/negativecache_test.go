@@ -34,7 +34,7 @@ func (c *cluster) knowsAbsent(cl *client.Client, dir dfs.Path) bool {
 	for i := range 2000 {
 		before := cl.Stats().MetadataCacheMisses
 		if _, err := cl.Stat(c.ctx, string(dir.Join(fmt.Sprint("none", i)))); !dfs.IsKind(err, dfs.NotFound) {
-			c.t.Fatalf("a name that is not there: %v", err)
+			c.t.Fatalf("Stat of a missing name = %v, want NotFound", err)
 		}
 		if cl.Stats().MetadataCacheMisses == before {
 			return true
@@ -97,7 +97,7 @@ func TestNegativeCache(t *testing.T) {
 			// If the test machine stalls, the cache lease expires and the filter is lost too. So a
 			// missing filter is an error only if the new name is still cached.
 			if kept := free(dir + "/other"); kept != (own && tt.hinted) && (kept || free(dir+"/new")) {
-				t.Errorf("%s, own %t: the filter is kept: %t", name, own, kept)
+				t.Errorf("%s, own %t: unexpected filter state: kept = %t", name, own, kept)
 			}
 		}
 	}
@@ -122,7 +122,7 @@ func TestNoFilterIsGiven(t *testing.T) {
 		t.Error("want a filter only for /open")
 	}
 	if _, err := cl.Stat(c.ctx, "/open/."); dfs.IsKind(err, dfs.NotFound) {
-		t.Errorf("a path that is not clean: %v", err)
+		t.Errorf("Stat of a non-canonical path = %v, want anything but NotFound", err)
 	}
 	c.ok(c.client.SetAttr(c.ctx, "/open", client.Attributes{Mode: new(uint32(0o700))}))
 	if _, err := cl.Stat(c.ctx, "/open/none"); !dfs.IsKind(err, dfs.PermissionDenied) {
@@ -147,7 +147,7 @@ func TestConcurrentCreatesAreVisible(t *testing.T) {
 				// Miss often enough that the client requests the directory's name filter.
 				for look := range int64(4) {
 					if _, err := cl.Stat(c.ctx, string(file(i, n+look))); !dfs.IsKind(err, dfs.NotFound) {
-						t.Errorf("before it is made: %v", err)
+						t.Errorf("Stat before create = %v, want NotFound", err)
 					}
 				}
 				if _, err := cl.CreateEmpty(c.ctx, string(file(i, n))); err != nil {
@@ -157,7 +157,7 @@ func TestConcurrentCreatesAreVisible(t *testing.T) {
 				for other := range makers {
 					if last := made[other].Load(); last > 0 {
 						if _, err := cl.Stat(c.ctx, string(file(other, last))); err != nil {
-							t.Errorf("after it was made: %v", err)
+							t.Errorf("Stat after create = %v, want success", err)
 						}
 					}
 				}

@@ -59,10 +59,10 @@ func TestVerifiedSet(t *testing.T) {
 	reopen()
 	read(0, 2<<20)
 	read(3<<20, 5)
-	whole(false, "a part was not read")
+	whole(false, "partially read")
 	read(2<<20, 64<<10)
 	read(2<<20+70_000, 1<<20-70_000) // This read starts inside a chunk, and verifies that whole chunk.
-	whole(true, "all was read")
+	whole(true, "fully read")
 
 	data[100]++ // Corrupt the cache file.
 	if err := os.WriteFile(path, data, 0o600); err != nil {
@@ -72,7 +72,7 @@ func TestVerifiedSet(t *testing.T) {
 	time.Sleep(30 * time.Millisecond)
 	reopen()
 	read(0, size) // The corrupt chunk is read from the worker over gRPC instead.
-	whole(false, "it was changed since, and has a bad chunk")
+	whole(false, "modified, with a corrupt chunk")
 
 	status := f.Status()
 	for _, tt := range []struct {
@@ -141,16 +141,16 @@ func TestBackingFileRequests(t *testing.T) {
 	}
 	const adopt, closeIdle = pb.BackingFileAction_BACKING_FILE_ADOPT, pb.BackingFileAction_BACKING_FILE_CLOSE_IDLE
 	if len(asked) != 3 || asked[0].Action != adopt || asked[1].Action != closeIdle || asked[2].Action != adopt {
-		t.Errorf("the worker was asked %v", asked)
+		t.Errorf("worker received %v, want adopt, close-idle, adopt", asked)
 	}
 	for _, q := range asked {
 		if q.File.GetInode() != uint64(status.ID) || q.File.GetVersion() != status.Version {
-			t.Errorf("it was asked about %v, and not about %v", q.File, status.File())
+			t.Errorf("request is for file %v, want %v", q.File, status.File())
 		}
 	}
 	c.workers[0].kill()
 	if fuseclient.For(cl).AdoptBackingFile(t.Context(), status, verified) ||
 		fuseclient.For(cl).AcquireBackingFile(t.Context(), status, verified) {
-		t.Error("a worker that is gone has answered")
+		t.Error("adopt or acquire succeeded although the worker is down")
 	}
 }

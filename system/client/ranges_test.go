@@ -34,7 +34,7 @@ func (c *cluster) readsRanges(f *client.File, data []byte, ranges []client.Range
 	for _, r := range ranges {
 		want := make([]byte, len(r.Data))
 		if n, _ := bytes.NewReader(data).ReadAt(want, r.Offset); r.N != n || !bytes.Equal(r.Data, want) {
-			c.t.Fatalf("%d bytes at %d: got %d, want %d, or other ones", len(r.Data), r.Offset, r.N, n)
+			c.t.Fatalf("range of %d bytes at %d: wrong data or length: N = %d, want %d", len(r.Data), r.Offset, r.N, n)
 		}
 	}
 }
@@ -75,12 +75,12 @@ func TestReadRanges(t *testing.T) {
 	for _, shape := range [][2]int{{0, 1}, {1000, 300}, {8, 5 << 20}} {
 		c.readsRanges(f, data, randomRanges(r, shape[0], len(data), shape[1]))
 		if requests, _, workers := c.served(); requests != workers {
-			t.Errorf("%d ranges: %d requests to %d workers", shape[0], requests, workers)
+			t.Errorf("%d ranges: %d requests to %d workers, want one per worker", shape[0], requests, workers)
 		}
 	}
 	c.readsRanges(f, data, randomRanges(r, 5000, 1000, 10))
 	if requests, _, _ := c.served(); requests != 2 {
-		t.Errorf("more ranges than a request takes came in %d", requests)
+		t.Errorf("ranges beyond the per-request limit took %d requests, want 2", requests)
 	}
 }
 
@@ -146,7 +146,7 @@ func (c *cluster) readsLong(method string, data []byte) client.Stats {
 	cl, got := c.newClient(c.address), make([]byte, len(data))
 	if err := longReads[method](c.opens(cl), got); err != nil || !bytes.Equal(got, data) ||
 		cl.Stats().ReadBufferBytes != 0 {
-		c.t.Fatalf("%s: wrong bytes, or buffers are held at the end: %v, %+v", method, err, cl.Stats())
+		c.t.Fatalf("%s: wrong data or leaked buffers: %v, %+v", method, err, cl.Stats())
 	}
 	return cl.Stats()
 }
@@ -201,7 +201,7 @@ func TestReplicasOfPersisted(t *testing.T) {
 			c.readsLong(method, data)
 		}
 		if _, _, workers := c.served(); workers != want {
-			t.Errorf("at least %d copies: %d workers were asked", least, workers)
+			t.Errorf("minimum replication %d: unexpected number of workers used: %d", least, workers)
 		}
 	}
 }
@@ -225,7 +225,7 @@ func TestReadRangesConcurrent(t *testing.T) {
 		})
 	}
 	if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, data) {
-		t.Errorf("%d bytes beside them: %v", len(got), err)
+		t.Errorf("concurrent ReadAll: wrong data (%d bytes), err = %v", len(got), err)
 	}
 	wg.Wait()
 }
@@ -254,7 +254,7 @@ func TestReadRangesStayTogether(t *testing.T) {
 	w.with(func() { w.fault = func(w *memWorker, _ string) error { return errDying(w) } })
 	c.readsRanges(c.opens(c.client), data, randomRanges(rand.New(rand.NewPCG(5, 5)), 500, len(data), 100))
 	if requests, _, _ := c.served(); requests != 3 {
-		t.Errorf("%d requests, want one to each and one more", requests)
+		t.Errorf("%d requests, want 3 (one per worker and one retry)", requests)
 	}
 }
 
@@ -296,6 +296,6 @@ func TestStripedReadAt(t *testing.T) {
 	n, err := f.ReadAt(got, offset)
 	c.wants(dfs.Corrupted, err)
 	if n == 0 || !bytes.HasPrefix(data[offset:], got[:n]) {
-		t.Errorf("%d bytes are said to be good", n)
+		t.Errorf("ReadAt returned %d bytes, want a nonempty correct prefix", n)
 	}
 }

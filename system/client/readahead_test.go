@@ -27,7 +27,7 @@ func TestBuffersAreShared(t *testing.T) {
 		c.ok(err)
 	}
 	if _, sent, _ := c.served(); sent > limit+files*64<<10 {
-		t.Errorf("%d bytes were sent", sent)
+		t.Errorf("workers sent %d bytes, which exceeds the readahead limit", sent)
 	}
 	if s := cl.Stats(); s.ReadBufferBytes != limit || s.ReadaheadsRefused != files-2 {
 		t.Errorf("%+v", s)
@@ -46,7 +46,7 @@ func TestBuffersOfPatterns(t *testing.T) {
 			c.ok(err)
 		}
 		if held := cl.Stats().ReadBufferBytes; held != want || client.Prefetching(f) != (want > 0) {
-			t.Errorf("%d bytes of %d are held, want %d", held, limit, want)
+			t.Errorf("ReadBufferBytes = %d with limit %d, want %d", held, limit, want)
 		}
 		if c.ok(f.Close()); cl.Stats().ReadBufferBytes != 0 {
 			t.Errorf("after Close: %+v", cl.Stats())
@@ -102,7 +102,7 @@ func TestBuffersAfterFailure(t *testing.T) {
 	}
 	damage(0)
 	if _, err := io.ReadFull(f, got); err != nil || !bytes.Equal(got, data) {
-		t.Errorf("the second time: %v", err)
+		t.Errorf("retried read: wrong data or error: %v", err)
 	}
 }
 

@@ -49,6 +49,6 @@ func TestRenamesShareBatches(t *testing.T) {
 		}
 	})
 	if got, want := fmt.Sprint(ways), "[1 true 2 true late 2 false 3 false 4 true]"; got != want {
-		t.Errorf("sequences, and whether they went in a batch: %s, want %s", got, want)
+		t.Errorf("(sequence number, batched) pairs = %s, want %s", got, want)
 	}
 }

@@ -68,7 +68,7 @@ func TestShortCircuitClose(t *testing.T) {
 	})
 	p := make([]byte, len(data))
 	if n, err := f.ReadRange(c.ctx, p, 0); err != nil || !bytes.Equal(p[:n], data) {
-		t.Errorf("a read with a context of its own: %d bytes, %v", n, err)
+		t.Errorf("ReadRange during Close: wrong data (%d bytes), err = %v", n, err)
 	}
 	if n := client.OpenParts(cl); n != 0 || asked.Load() < 2 {
 		t.Errorf("%d cache files are open after Close; %d lookups", n, asked.Load())
@@ -86,7 +86,7 @@ func TestShortCircuitCancel(t *testing.T) {
 	ended, end := context.WithCancel(t.Context())
 	end()
 	if _, err := f.ReadRange(ended, p, 5); !dfs.IsKind(err, dfs.Canceled) {
-		t.Errorf("with a context that has ended: %v", err)
+		t.Errorf("ReadRange with a canceled context = %v, want Canceled", err)
 	}
 	written := 0
 	n, err := f.WriteTo(writerFunc(func(b []byte) (int, error) {
@@ -95,7 +95,7 @@ func TestShortCircuitCancel(t *testing.T) {
 		return len(b), nil
 	}))
 	if !dfs.IsKind(err, dfs.Canceled) || n != int64(written) || written > len(data)/2 {
-		t.Errorf("%d bytes (%d returned) were written after the context's end, %v", written, n, err)
+		t.Errorf("WriteTo wrote %d bytes and returned %d, %v; want an early Canceled", written, n, err)
 	}
 }
 
@@ -144,10 +144,10 @@ func TestShortCircuitConcurrent(t *testing.T) {
 	read(0)
 	read(600_000)
 	if s := cl.Stats(); s.BytesLocal != 3000 {
-		t.Errorf("%d bytes of 3000 came from this machine's disk", s.BytesLocal)
+		t.Errorf("BytesLocal = %d, want 3000", s.BytesLocal)
 	}
 	if n := client.OpenParts(cl); n != 1 {
-		t.Errorf("%d of a worker's files are open, want 1", n)
+		t.Errorf("%d cache files are open, want 1", n)
 	}
 }
 
@@ -156,16 +156,19 @@ func TestShortCircuitInvalidExtents(t *testing.T) {
 	c, cl, _, data := localFile(t, host.NewReal(), t.Context(), 300_000, 1<<20)
 	tell := c.workers[0].here
 	for name, change := range map[string]func(*pb.LocalExtent){
-		"huge chunks":        func(r *pb.LocalExtent) { r.ChunkBytes, r.Checksums = 1<<60, r.Checksums[:1] },
-		"no chunks":          func(r *pb.LocalExtent) { r.ChunkBytes = 0 },
-		"too few sums":       func(r *pb.LocalExtent) { r.Checksums = r.Checksums[1:] },
-		"behind the offset":  func(r *pb.LocalExtent) { r.Offset += localChunk },
-		"between chunks":     func(r *pb.LocalExtent) { r.Offset += 5 },
-		"a negative length":  func(r *pb.LocalExtent) { r.Length = -1 },
-		"an endless length":  func(r *pb.LocalExtent) { r.Length = 1<<63 - 1 },
-		"a folder":           func(r *pb.LocalExtent) { r.Path = filepath.Dir(r.Path) },
-		"a file not there":   func(r *pb.LocalExtent) { r.Path += "x" },
-		"more than there is": func(r *pb.LocalExtent) { r.Length += localChunk; r.Checksums = append(r.Checksums, 1) },
+		"huge chunks":                  func(r *pb.LocalExtent) { r.ChunkBytes, r.Checksums = 1<<60, r.Checksums[:1] },
+		"no chunks":                    func(r *pb.LocalExtent) { r.ChunkBytes = 0 },
+		"too few checksums":            func(r *pb.LocalExtent) { r.Checksums = r.Checksums[1:] },
+		"starts after the read offset": func(r *pb.LocalExtent) { r.Offset += localChunk },
+		"unaligned offset":             func(r *pb.LocalExtent) { r.Offset += 5 },
+		"negative length":              func(r *pb.LocalExtent) { r.Length = -1 },
+		"maximum length":               func(r *pb.LocalExtent) { r.Length = 1<<63 - 1 },
+		"directory":                    func(r *pb.LocalExtent) { r.Path = filepath.Dir(r.Path) },
+		"missing file":                 func(r *pb.LocalExtent) { r.Path += "x" },
+		"more than there is": func(r *pb.LocalExtent) {
+			r.Length += localChunk
+			r.Checksums = append(r.Checksums, 1)
+		},
 	} {
 		var asked atomic.Bool
 		read := func(change func(*pb.LocalExtent)) {
@@ -195,7 +198,8 @@ func TestShortCircuitInvalidExtents(t *testing.T) {
 		if read(change); !asked.Load() || (cl.Stats().BytesLocal != before) != (name == "more than there is") {
 			// Only an overlong extent may still be read locally, because its first chunks are
 			// valid.
-			t.Errorf("%s: asked %v, %d bytes from the disk", name, asked.Load(), cl.Stats().BytesLocal-before)
+			t.Errorf("%s: OpenLocal called = %v, %d bytes read locally",
+				name, asked.Load(), cl.Stats().BytesLocal-before)
 		}
 	}
 }

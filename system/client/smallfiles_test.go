@@ -92,7 +92,7 @@ func TestReadSmallFile(t *testing.T) {
 	}
 	_, err := s.reader.ReadFile(s.ctx, string(s.files[0].Path))
 	if tries := s.readUntilBatched(); err != nil || tries < 100 {
-		t.Fatalf("after %d reads, want a hundred or more; %v", tries, err)
+		t.Fatalf("batching began after %d reads, want at least 100; err = %v", tries, err)
 	}
 	s.ok(os.WriteFile(s.extent(uint64(s.files[2].ID)).Path, make([]byte, smallFileBytes), 0o600))
 	s.ok(os.Remove(s.extent(uint64(s.files[3].ID)).Path))
@@ -100,7 +100,7 @@ func TestReadSmallFile(t *testing.T) {
 	s.files[5].Unreadable = true
 	for i, what := range map[int]string{2: "damaged", 3: "evicted", 4: "of another version", 5: "unreadable"} {
 		if s.read(s.files[i], smallFileBytes) {
-			t.Errorf("a file is read that is %s", what)
+			t.Errorf("ReadSmallFile succeeded on a file that is %s", what)
 		}
 	}
 	if s.read(s.files[1], smallFileBytes-1) || !s.read(s.files[1], smallFileBytes) ||
@@ -150,7 +150,7 @@ func TestReadSmallFileBatch(t *testing.T) {
 	} {
 		file := *last
 		if change(&file); fuseclient.For(s.reader).ReadSmallFile(s.ctx, &file, p, nil) {
-			t.Errorf("a file that is %s was read", name)
+			t.Errorf("ReadSmallFile succeeded on a file that is %s", name)
 		}
 	}
 	if calls := s.workers[0].speculativeCalls.Load(); calls != 1 {

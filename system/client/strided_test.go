@@ -40,13 +40,13 @@ func TestPatterns(t *testing.T) {
 		at   func(i int) int
 		most int // the maximum number of requests for 400 reads
 	}{
-		"in order":            {func(i int) int { return i * length }, 15},
-		"every fifth":         {func(i int) int { return 100 + i*5000 }, 15},
-		"backwards":           {func(i int) int { return size - (i+1)*length }, 15},
-		"overlapping":         {func(i int) int { return i * 1000 }, 15},
-		"in order, with gaps": {func(i int) int { return i*length + i/100*50_000 }, 40},
-		"the same again":      {func(int) int { return 77 }, 400},
-		"at random":           {func(int) int { return random.IntN(size - length) }, 400},
+		"in order":             {func(i int) int { return i * length }, 15},
+		"stride of 5000 bytes": {func(i int) int { return 100 + i*5000 }, 15},
+		"backwards":            {func(i int) int { return size - (i+1)*length }, 15},
+		"overlapping":          {func(i int) int { return i * 1000 }, 15},
+		"in order, with gaps":  {func(i int) int { return i*length + i/100*50_000 }, 40},
+		"same offset":          {func(int) int { return 77 }, 400},
+		"at random":            {func(int) int { return random.IntN(size - length) }, 400},
 		// Each run of reads ends just when the prefetcher has detected its stride.
 		"threes": {func(i int) int { return i/4*40_000%(size-length*4) + i%4*length }, 410},
 	} {
@@ -106,7 +106,8 @@ func TestPatternReleasesStream(t *testing.T) {
 		}
 	}
 	if client.Prefetching(f) || held < 50 {
-		t.Errorf("a stream is held at the file's end: %v; it was during %d reads", client.Prefetching(f), held)
+		t.Errorf("Prefetching = %v at EOF and true during %d reads; want false and at least 50",
+			client.Prefetching(f), held)
 	}
 }
 

@@ -62,7 +62,7 @@ func TestStalledUploadGoesElsewhere(t *testing.T) {
 				want := content(1, blockBytes/2)
 				c.ok(fs.WriteFile(context.Background(), "/f", want, client.WithWriteType(writeType)))
 				if left.Load() >= 1 {
-					t.Error("no worker hung: the test tests nothing")
+					t.Error("no worker hang was injected")
 				}
 				if got, err := c.client.ReadFile(c.ctx, "/f"); err != nil || !bytes.Equal(got, want) {
 					t.Errorf("%d bytes, %v", len(got), err)
@@ -91,7 +91,7 @@ func TestAllWorkersStall(t *testing.T) {
 			c.wants(dfs.Unavailable, err)
 			for _, word := range []string{"write the file again", "did not acknowledge", "paused"} {
 				if !strings.Contains(err.Error(), word) {
-					t.Errorf("%q does not say %q", err, word)
+					t.Errorf("error %q does not contain %q", err, word)
 				}
 			}
 			_, err = c.client.Stat(c.ctx, "/f")
@@ -112,7 +112,7 @@ func TestStallsAreFew(t *testing.T) {
 	// The time limit for finding another worker starts after the first stall, and allows about two
 	// more stalls.
 	if n := 1<<30 - left.Load(); n < 2 || n > 5 {
-		t.Errorf("%d of 9 workers were waited for", n)
+		t.Errorf("the write waited for %d of 9 workers, want 2 to 5", n)
 	}
 }
 
@@ -177,7 +177,7 @@ func TestWorkersThatAlwaysFail(t *testing.T) {
 					t.Errorf("%v does not quote the worker's error", err)
 				}
 				if n := attempts.Load(); n < 2 {
-					t.Errorf("%d attempts at two workers", n)
+					t.Errorf("%d attempts with two workers, want at least 2", n)
 				}
 				c.released(fs)
 			})
@@ -202,7 +202,7 @@ func TestPermanentWriteErrors(t *testing.T) {
 		}
 		c.wants(kind, c.client.WriteFile(c.ctx, "/f", content(1, 100), client.WithWriteType(dfs.WriteThrough)))
 		if n := attempts.Load(); n != 1 {
-			t.Errorf("%v: tried %d times", kind, n)
+			t.Errorf("%v: %d attempts, want 1", kind, n)
 		}
 	}
 }
@@ -239,13 +239,13 @@ func TestFailureBeyondReplayBuffer(t *testing.T) {
 	}
 	c.wants(dfs.Unavailable, err)
 	if !strings.Contains(err.Error(), "write the file again") {
-		t.Errorf("%v does not say what to do", err)
+		t.Errorf("error %v does not suggest a remedy", err)
 	}
 	if most == 0 || most > blockio.MaxReplayBytesPerUpload {
-		t.Errorf("at most %d bytes were buffered, the bound is %d", most, blockio.MaxReplayBytesPerUpload)
+		t.Errorf("peak buffered bytes = %d, want 1 to %d", most, blockio.MaxReplayBytesPerUpload)
 	}
 	if again := w.Close(); again == nil || again.Error() != err.Error() {
-		t.Errorf("the first error does not stick: %v, then %v", err, again)
+		t.Errorf("first error = %v, but the next Close returned %v", err, again)
 	}
 	c.released(c.client)
 }
@@ -259,7 +259,7 @@ func TestCopiesNeedWorkers(t *testing.T) {
 	err := fs.WriteFile(context.Background(), "/f", []byte("x"), twice...)
 	c.wants(dfs.Unavailable, err)
 	if !strings.Contains(err.Error(), "too few live workers") {
-		t.Errorf("%v does not say why", err)
+		t.Errorf("error %v does not mention too few live workers", err)
 	}
 	done := make(chan error, 1)
 	go func() { done <- c.client.WriteFile(c.ctx, "/g", []byte("x"), twice...) }()
@@ -308,12 +308,12 @@ func TestSideCopiesAreOptional(t *testing.T) {
 			for _, b := range blocks {
 				for _, id := range b.Workers {
 					if string(id) != main.Load().id {
-						t.Errorf("block %d is said to be at %s, which never acknowledged it", b.Index, id)
+						t.Errorf("block %d is located on %s, which never acknowledged it", b.Index, id)
 					}
 				}
 			}
 			if hang && stalls.Load() > 2 {
-				t.Errorf("two hanging workers were waited for %d times", stalls.Load())
+				t.Errorf("the write stalled %d times on two hanging workers, want at most 2", stalls.Load())
 			}
 			if got, err := c.client.ReadFile(c.ctx, "/f"); err != nil || !bytes.Equal(got, want) {
 				t.Errorf("%d bytes, %v", len(got), err)
@@ -334,7 +334,7 @@ func TestAbortReleasesBuffers(t *testing.T) {
 				client.WithDurableReplicas(2))
 			c.ok(err)
 			if w.Status().BlockSize != blockBytes {
-				t.Errorf("blocks of %d bytes", w.Status().BlockSize)
+				t.Errorf("BlockSize = %d, want blockBytes", w.Status().BlockSize)
 			}
 			n, err := w.Write(content(1, size))
 			if n != size || err != nil {

@@ -106,7 +106,7 @@ func TestWalkFromNothing(t *testing.T) {
 			visits++
 			return fs.SkipDir
 		}); err != nil || visits != 1 {
-			t.Errorf("a walk from a file: %d visits, %v", visits, err)
+			t.Errorf("WalkDir on a file: %d visits, %v; want 1, nil", visits, err)
 		}
 	})
 }
@@ -140,7 +140,7 @@ func TestWalkEndsWithItsContext(t *testing.T) {
 		})
 		asked := len(masters[0].Requests)
 		if !dfs.IsKind(err, dfs.Canceled) || strings.Join(seen, " ") != "/ /a /b /c /d /" || asked > 4 {
-			t.Errorf("%v after %v, with %d requests", err, seen, asked)
+			t.Errorf("WalkDir = %v after visiting %v with %d requests; want Canceled after at most 4", err, seen, asked)
 		}
 	})
 }

@@ -70,22 +70,22 @@ func TestControlInEveryState(t *testing.T) {
 			b := newHarness(t)
 			id := in[test.from](b)
 			if got := b.Get(id).State; got != test.from {
-				t.Fatalf("the job to begin with is %v, want %v", got, test.from)
+				t.Fatalf("initial job state = %v, want %v", got, test.from)
 			}
 			j, err := b.Control(b.now, id, action)
 			b.commit()
 			if want == refused {
 				if !dfs.IsKind(err, dfs.Conflict) || b.Get(id).State != test.from {
-					t.Errorf("%v of a job that is %v: %v, %v", action, test.from, j, err)
+					t.Errorf("%v in state %v = %v, %v; want Conflict and no state change", action, test.from, j, err)
 				}
 				continue
 			}
 			if err != nil || j.State != want {
-				t.Errorf("%v of a job that is %v: %v, %v; want %v", action, test.from, j, err, want)
+				t.Errorf("%v in state %v = %v, %v; want %v", action, test.from, j, err, want)
 			}
 			b.failover()
 			if got := b.Get(id).State; got != want {
-				t.Errorf("%v of a job that is %v: the next leader has it as %v, want %v", action, test.from, got, want)
+				t.Errorf("%v in state %v: state after failover = %v, want %v", action, test.from, got, want)
 			}
 		}
 	}
@@ -105,11 +105,11 @@ func TestBackoff(t *testing.T) {
 		for task == nil {
 			next := b.Next()
 			if !next.After(b.now) {
-				t.Fatalf("nothing comes next: %v, and it is %v", next, b.now)
+				t.Fatalf("Next() = %v, want a time after %v", next, b.now)
 			}
 			b.now = next.Add(-1)
 			if early := b.lease("x"); early != nil {
-				t.Fatalf("%v is given out too early", early)
+				t.Fatalf("task %v was leased before its backoff ended", early)
 			}
 			b.now = next
 			task = b.lease("x")
@@ -122,7 +122,7 @@ func TestBackoff(t *testing.T) {
 		})
 	}
 	if want := []int{1, 2, 4, 8, 16, 32, 60, 60, 60}; !slices.Equal(pauses, want) {
-		t.Errorf("the pauses were %v s, want %v", pauses, want)
+		t.Errorf("backoff delays = %v s, want %v", pauses, want)
 	}
 }
 
@@ -143,14 +143,14 @@ func TestCountsOverAttempts(t *testing.T) {
 		tries                            []try
 		done, unchanged, failed, retries int64
 	}{
-		"at once":                      {[]try{{counts: n(5, 2, 0)}}, 5, 2, 0, 0},
-		"more than was listed":         {[]try{{counts: n(7, 0, 0)}}, 7, 0, 0, 0},
-		"the second finds them so":     {[]try{{counts: n(3, 1, 2), retry: true}, {counts: n(5, 3, 0)}}, 5, 1, 0, 1},
-		"the first has moved them":     {[]try{{counts: n(3, 0, 2), retry: true}, {counts: n(2, 0, 0)}}, 5, 0, 0, 1},
-		"an executor dies on the way":  {[]try{{counts: n(2, 0, 0), lost: true}, {counts: n(5, 2, 0)}}, 5, 0, 0, 1},
-		"one fails for good":           {[]try{{counts: n(4, 0, 1)}}, 4, 0, 1, 0},
-		"the walk breaks off for good": {[]try{{counts: n(2, 0, 0), err: away}}, 2, 0, 3, 0},
-		"a failure that passes": {
+		"at once":                        {[]try{{counts: n(5, 2, 0)}}, 5, 2, 0, 0},
+		"more files than listed":         {[]try{{counts: n(7, 0, 0)}}, 7, 0, 0, 0},
+		"retry finds files unchanged":    {[]try{{counts: n(3, 1, 2), retry: true}, {counts: n(5, 3, 0)}}, 5, 1, 0, 1},
+		"first attempt moved some files": {[]try{{counts: n(3, 0, 2), retry: true}, {counts: n(2, 0, 0)}}, 5, 0, 0, 1},
+		"executor dies mid-task":         {[]try{{counts: n(2, 0, 0), lost: true}, {counts: n(5, 2, 0)}}, 5, 0, 0, 1},
+		"one file fails permanently":     {[]try{{counts: n(4, 0, 1)}}, 4, 0, 1, 0},
+		"walk fails permanently":         {[]try{{counts: n(2, 0, 0), err: away}}, 2, 0, 3, 0},
+		"transient failures": {
 			[]try{
 				{counts: n(4, 0, 1), retry: true}, {counts: n(0, 0, 0), err: away, retry: true}, {counts: n(5, 4, 0)},
 			}, 5, 0, 0, 2,
@@ -164,7 +164,7 @@ func TestCountsOverAttempts(t *testing.T) {
 			b.now = b.now.Add(backoffMax)
 			task := b.lease("x")
 			if task == nil {
-				t.Fatalf("%s: there is no try %d: %v", name, i+1, b.Get(id))
+				t.Fatalf("%s: no task to lease for attempt %d: %v", name, i+1, b.Get(id))
 			}
 			b.report(&proto.ReportTaskRequest{
 				Executor: "x", Job: id, Task: task.Id, Done: !try.lost, Counts: try.counts,
@@ -173,7 +173,7 @@ func TestCountsOverAttempts(t *testing.T) {
 			if try.lost {
 				b.now = b.now.Add(LeaseTime)
 				if early := b.lease("y"); early != nil {
-					t.Fatalf("%s: %v has no pause", name, early)
+					t.Fatalf("%s: task %v was leased again without backoff", name, early)
 				}
 			}
 			b.failover()
@@ -209,17 +209,17 @@ func TestPages(t *testing.T) {
 		for before, more := uint64(0), true; more; {
 			var page []*proto.Job
 			if page, more = b.List(false, before, limit, want); len(page) > limit || more && len(page) < limit {
-				t.Fatalf("a page of %d has %d, more: %v", limit, len(page), more)
+				t.Fatalf("List with limit %d returned %d jobs, more = %v", limit, len(page), more)
 			}
 			for _, j := range page {
 				got, before = append(got, j.Id), j.Id
 			}
 			if more != (len(got) < len(anns)) {
-				t.Fatalf("after %d of %d jobs there are more: %v", len(got), len(anns), more)
+				t.Fatalf("after %d of %d jobs, more = %v", len(got), len(anns), more)
 			}
 		}
 		if !slices.Equal(got, anns) {
-			t.Errorf("in pages of %d: %v, want %v", limit, got, anns)
+			t.Errorf("page size %d: jobs = %v, want %v", limit, got, anns)
 		}
 	}
 }
@@ -255,7 +255,7 @@ func TestOrderOfPolicies(t *testing.T) {
 		for _, p := range b.Policies().Policies {
 			order = append(order, p.Name)
 			if changed := p.Pattern == "/y"; changed != (err == nil && p.Name == test.name) {
-				t.Errorf("%s before %q: %s is about %s", test.name, test.before, p.Name, p.Pattern)
+				t.Errorf("%s before %q: policy %s has unexpected pattern %s", test.name, test.before, p.Name, p.Pattern)
 			}
 		}
 		if got := strings.Join(order, " "); got != test.order {
@@ -263,7 +263,7 @@ func TestOrderOfPolicies(t *testing.T) {
 		}
 		if len(given) != 3 || given[0].Name != "a" || given[1].Name != "b" || given[2].Name != "c" ||
 			given[1].Pattern != "/x" {
-			t.Errorf("%s before %q: the list that was given out has changed: %v", test.name, test.before, given)
+			t.Errorf("%s before %q: PutPolicy modified the previous policy slice: %v", test.name, test.before, given)
 		}
 	}
 }
@@ -339,7 +339,7 @@ func TestRangesLeaveNoGap(t *testing.T) {
 			}
 			behind := len(listed) == 0 || Compare(p, listed[len(listed)-1]) > 0
 			if want := 1; !behind && in != want || behind && in != 0 {
-				t.Fatalf("seed %d: %s is in %d ranges of %v", seed, p, in, tasks)
+				t.Fatalf("seed %d: %s is in %d task ranges; tasks: %v", seed, p, in, tasks)
 			}
 		}
 	}
@@ -357,15 +357,17 @@ func TestReclaims(t *testing.T) {
 		reports []said
 		free    time.Duration // when another executor can lease it
 	}{
-		"not reclaimed":     {nil, ReclaimTime},
-		"its executor does": {[]said{{RenewTime, "x", false}}, RenewTime + LeaseTime + backoffMin},
-		"two do": {
+		"not reclaimed":             {nil, ReclaimTime},
+		"reclaimed by its executor": {[]said{{RenewTime, "x", false}}, RenewTime + LeaseTime + backoffMin},
+		"reported by two executors": {
 			[]said{{time.Second, "x", false}, {2 * time.Second, "y", true}}, time.Second + LeaseTime + backoffMin,
 		},
-		"again and again": {
+		"reported repeatedly": {
 			[]said{{time.Second, "x", false}, {5 * time.Second, "x", false}}, 5*time.Second + LeaseTime + backoffMin,
 		},
-		"in the very last moment": {[]said{{ReclaimTime - 1, "x", false}}, ReclaimTime - 1 + LeaseTime + backoffMin},
+		"reclaimed just before the deadline": {
+			[]said{{ReclaimTime - 1, "x", false}}, ReclaimTime - 1 + LeaseTime + backoffMin,
+		},
 	} {
 		b := newHarness(t)
 		id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair}, nil, []*proto.JobTask{{Files: 1}})
@@ -375,19 +377,19 @@ func TestReclaims(t *testing.T) {
 		for _, r := range test.reports {
 			b.now = began.Add(r.after)
 			if other := b.lease("z"); other != nil {
-				t.Errorf("%s: %v is given out after %v", name, other, r.after)
+				t.Errorf("%s: task %v was leased to another executor %v after the failover", name, other, r.after)
 			}
 			if revoked := b.report(&proto.ReportTaskRequest{
 				Executor: r.executor, Job: id, Task: task.Id,
 			}); revoked != r.revoked {
-				t.Errorf("%s: %s is told %v", name, r.executor, revoked)
+				t.Errorf("%s: report by %s: unexpected revoked = %v", name, r.executor, revoked)
 			}
 		}
 		for b.lease("z") == nil {
 			b.now = b.Next()
 		}
 		if got := b.now.Sub(began); got != test.free {
-			t.Errorf("%s: others get it after %v, want %v", name, got, test.free)
+			t.Errorf("%s: task became available after %v, want %v", name, got, test.free)
 		}
 	}
 }
@@ -403,14 +405,14 @@ func TestFullService(t *testing.T) {
 	}
 	b.active += MaxJobs - 1 // Pretend that the scheduler is full.
 	if _, err := b.Submit(b.now, spec, nil, ann, 6); !dfs.IsKind(err, dfs.ResourceExhausted) {
-		t.Errorf("one job too many: %v", err)
+		t.Errorf("Submit beyond MaxJobs = %v, want ResourceExhausted", err)
 	}
 	if again, err := b.Submit(b.now, spec, nil, ann, 5); err != nil || again.Id != first.Id {
 		t.Errorf("a retry: %v, %v", again, err)
 	}
 	if id := b.StartSystemJob(b.now, &proto.JobSpec{Kind: Repair}, nil,
 		[]*proto.JobTask{{Files: 1}}); b.Get(id) == nil {
-		t.Error("a repair has to wait for users")
+		t.Error("system job was not started at MaxJobs")
 	}
 	b.active -= MaxJobs - 1
 	other, err := b.Submit(b.now, spec, nil, &proto.Identity{User: "bob"}, 5)
@@ -434,11 +436,12 @@ func TestTextsAreBounded(t *testing.T) {
 	}
 	j := b.Get(id)
 	if len(j.Problems) != maxProblems || len(j.Planned) != MaxPlanned {
-		t.Errorf("%d problems and %d plans are kept", len(j.Problems), len(j.Planned))
+		t.Errorf("job has %d problems and %d planned actions, want maxProblems and MaxPlanned",
+			len(j.Problems), len(j.Planned))
 	}
 	for _, text := range append(j.Problems, j.Planned...) {
 		if !utf8.ValidString(text) || len(text) > maxProblemBytes+3 || !strings.HasSuffix(text, "...") {
-			t.Errorf("%d bytes are kept: %q", len(text), text)
+			t.Errorf("message of %d bytes is not properly truncated: %q", len(text), text)
 		}
 	}
 }

@@ -33,11 +33,11 @@ func TestDecommissioningIsJournaled(t *testing.T) {
 			for _, w := range b.Decommissioning() {
 				got = append(got, w.Address+"@"+time.Unix(0, w.Since).Format("5"))
 				if w.Ready || w.Problem != "" {
-					t.Errorf("the record has %v", w)
+					t.Errorf("record = %v, want Ready and Problem cleared", w)
 				}
 			}
 			if strings.Join(got, " ") != text {
-				t.Errorf("%v leave, want %s", got, text)
+				t.Errorf("decommissioning workers = %v, want %s", got, text)
 			}
 			b.failover()
 		}
@@ -57,17 +57,17 @@ func TestDecommissioningIsJournaled(t *testing.T) {
 		many[i] = &proto.DecommissioningWorker{Id: time.Unix(int64(i), 0).String()}
 	}
 	if err := b.Decommission(b.now, many); !dfs.IsKind(err, dfs.ResourceExhausted) {
-		t.Errorf("more than there may be: %v", err)
+		t.Errorf("Decommission beyond the limit = %v, want ResourceExhausted", err)
 	}
 	want("b:2@1 c:2@2")
 	b.Recommission([]string{"b", "c"})
 	b.commit()
 	want("")
 	if _, there := b.log[string(DecommissionKey)]; there {
-		t.Error("a record is left")
+		t.Error("an empty list left a journal record")
 	}
 	if _, err := Restore(b.now,
 		[]Change{{Key: DecommissionKey, Value: []byte("no message")}}); !dfs.IsKind(err, dfs.Corrupted) {
-		t.Errorf("a damaged record: %v", err)
+		t.Errorf("Restore with a corrupt record = %v, want Corrupted", err)
 	}
 }

@@ -46,7 +46,7 @@ func TestPriority(t *testing.T) {
 		}
 	}
 	if got := fmt.Sprint(b.all()); got != "[3 5 4 2 1]" && got != "[5 3 4 2 1]" {
-		t.Errorf("the turns were %s", got)
+		t.Errorf("job order = %s, want [3 5 4 2 1] or [5 3 4 2 1]", got)
 	}
 	for _, bad := range []int32{-2, 2} {
 		if _, err := b.with("ann", &proto.JobSpec{Priority: bad}); !dfs.IsKind(err, dfs.InvalidArgument) {
@@ -86,16 +86,17 @@ func TestAfter(t *testing.T) {
 		}
 		if turns != test.turns || fmt.Sprint(failed) != test.failed ||
 			len(b.dependents) != 0 && len(b.dependents[2]) != 0 || b.Stats() != (Stats{}) {
-			t.Errorf("%+v: turns %s, failed %v, %v wait, %+v", test, turns, failed, b.dependents, b.Stats())
+			t.Errorf("%+v: job order %s, failed %v, dependents %v, stats %+v",
+				test, turns, failed, b.dependents, b.Stats())
 		}
 	}
 	b := newHarness(t)
 	if _, err := b.with("ann", &proto.JobSpec{After: 7}); !dfs.IsKind(err, dfs.NotFound) {
-		t.Errorf("behind a job that is not there: %v", err)
+		t.Errorf("dependency on a missing job: got %v, want NotFound", err)
 	}
 	id, _ := b.with("ann", &proto.JobSpec{})
 	_, _ = b.Control(b.now, id, proto.ControlJobRequest_CANCEL)
 	if _, err := b.with("ann", &proto.JobSpec{After: id}); !dfs.IsKind(err, dfs.Conflict) {
-		t.Errorf("behind a job that was cancelled: %v", err)
+		t.Errorf("dependency on a canceled job: got %v, want Conflict", err)
 	}
 }

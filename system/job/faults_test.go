@@ -26,7 +26,7 @@ func TestSystemJobsAreNotStarved(t *testing.T) {
 	b.commit()
 	for turns := 0; b.Get(repair).Finished == 0; turns++ {
 		if turns > 4 {
-			t.Fatalf("after %d turns it is %v", turns, b.Get(repair))
+			t.Fatalf("repair job has not finished after %d tasks: %v", turns, b.Get(repair))
 		}
 		b.report(b.done("x", b.lease("x")))
 	}
@@ -46,16 +46,16 @@ func TestReportsComeTwice(t *testing.T) {
 		b.report(failed)
 	}
 	if n := b.Get(id).Counts; n.Retries != 1 || n.Bytes != 7 || n.Removed != 1 {
-		t.Errorf("one failed try counts as %v", n)
+		t.Errorf("counts = %v, want the failed attempt counted once", n)
 	}
 	b.now = b.now.Add(backoffMax)
 	if task = b.lease("y"); task == nil || task.Attempts != 1 {
-		t.Fatalf("the next try is %v", task)
+		t.Fatalf("retried task = %v, want Attempts 1", task)
 	}
 	b.report(failed) // a late duplicate, while another executor has the task
 	b.report(b.done("y", task))
 	if j := b.Get(id); j.State != proto.JobState_JOB_DONE || j.Counts.Retries != 1 {
-		t.Errorf("it ended as %v", j)
+		t.Errorf("job = %v, want it done after one retry", j)
 	}
 }
 
@@ -72,7 +72,7 @@ func TestFailureAfterFailover(t *testing.T) {
 		Problems: []string{"/f: no"},
 	})
 	if j := b.Get(id); j.State != proto.JobState_JOB_FAILED || j.Counts.Failed != 1 {
-		t.Errorf("it is %v", j)
+		t.Errorf("job = %v, want it failed with one failed file", j)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestCanceledJobsLeaveTheQueue(t *testing.T) {
 		}
 	}
 	if n := len(b.queue.byUser["ann"].jobs[MaxPriority]); n > 100 {
-		t.Errorf("%d cancelled jobs stand in line", n)
+		t.Errorf("%d canceled jobs are still queued, want at most 100", n)
 	}
 }
 
@@ -115,7 +115,7 @@ func TestStartedOnce(t *testing.T) {
 	b.failover()
 	b.now = b.now.Add(ReclaimTime)
 	if b.lease("x") == nil || b.Get(id).Started != began || began == 0 {
-		t.Errorf("it began at %d and then at %d", began, b.Get(id).Started)
+		t.Errorf("start time = %d before the failover and %d after, want equal and nonzero", began, b.Get(id).Started)
 	}
 }
 
@@ -142,11 +142,11 @@ func TestNoRunWithoutPolicies(t *testing.T) {
 	}
 	b.RunPolicies(b.now)
 	if set := b.Policies(); set.Job != 0 {
-		t.Errorf("a round for heat alone: %v", set)
+		t.Errorf("policies = %v, want no enforcement job for a policy with only HotReplicas", set)
 	}
 	if err := b.PutPolicy(b.now, &proto.Policy{Name: "hot", Pattern: "/a", HotReplicas: new(int32(3))}, "hot",
 		nil); err != nil {
-		t.Errorf("a rule before itself stays where it is: %v", err)
+		t.Errorf("PutPolicy positioned before itself = %v, want success", err)
 	}
 }
 
@@ -169,7 +169,7 @@ func TestBatches(t *testing.T) {
 	}
 	batches := b.Changes()
 	if len(batches) < 5 {
-		t.Errorf("%d pieces", len(batches))
+		t.Errorf("%d batches, want at least 5", len(batches))
 	}
 	for i, batch := range batches {
 		size := 0
@@ -177,19 +177,19 @@ func TestBatches(t *testing.T) {
 			size += len(c.Value)
 		}
 		if size > 5*batchBytes {
-			t.Errorf("piece %d has %d bytes", i, size)
+			t.Errorf("batch %d has %d bytes, want at most 5*batchBytes", i, size)
 		}
 		b.apply(batch)
 		b.failover()
 		for id := uint64(2); id <= jobs; id++ {
 			e, _ := b.jobs.Get(id)
 			if before := b.Get(id / 2); hasEnded(before.State) && !hasEnded(e.job.State) {
-				t.Fatalf("after piece %d job %d has not ended, and job %d has", i, id, id/2)
+				t.Fatalf("after batch %d, job %d is active although its dependency %d has ended", i, id, id/2)
 			}
 		}
 	}
 	if b.active != 0 {
-		t.Errorf("%d jobs are left", b.active)
+		t.Errorf("%d jobs are active, want 0", b.active)
 	}
 }
 
@@ -212,7 +212,7 @@ func TestManyExecutorsLost(t *testing.T) {
 	b.now = b.now.Add(LeaseTime)
 	b.Lease(b.now, "x")
 	if batches := b.Changes(); len(batches) < 10 || b.Get(id).Counts.Retries != int64(len(tasks)) {
-		t.Errorf("%d pieces, %v", len(batches), b.Get(id).Counts)
+		t.Errorf("%d batches, counts %v; want at least 10 and one retry per task", len(batches), b.Get(id).Counts)
 	}
 }
 
@@ -226,7 +226,7 @@ func TestListingOfLongPaths(t *testing.T) {
 	}
 	if tasks, next := l.Found(); added < 10 || added > 20 || len(tasks) != added ||
 		next.After != tasks[added-1].Range.Last {
-		t.Errorf("%d files made %d tasks, and the next listing begins behind %d bytes",
+		t.Errorf("%d files produced %d tasks; the next listing starts after a path of %d bytes",
 			added, len(tasks), len(next.After))
 	}
 }

@@ -44,7 +44,7 @@ func TestHistoryBounds(t *testing.T) {
 			left = append(left, j.Id)
 		}
 		if !slices.Equal(left, c.left) || !slices.Equal(heard, []uint64{4, 3, 2, 1}) || s.Get(5) == nil {
-			t.Errorf("%+v: %v are left, want %v; heard of %v", c.history, left, c.left, heard)
+			t.Errorf("%+v: remaining jobs = %v, want %v; callback received %v", c.history, left, c.left, heard)
 		}
 	}
 }

@@ -43,8 +43,8 @@ func TestHotness(t *testing.T) {
 	}{
 		{"cold", [][2]int{{60, 90}}, 3, "[]"},
 		{"hot, then cold", [][2]int{{60, 1000}, {60, 0}}, 3, "[2@2 3@3] [1@54]"},
-		{"one is the most", [][2]int{{60, 1000}}, 1, "[]"},
-		{"a little over", [][2]int{{60, 130}, {60, 90}}, 3, "[2@14] []"},
+		{"limit of one replica", [][2]int{{60, 1000}}, 1, "[]"},
+		{"just above the threshold", [][2]int{{60, 130}, {60, 90}}, 3, "[2@14] []"},
 		{"in waves", [][2]int{{30, 250}, {20, 0}, {30, 250}, {20, 0}, {30, 250}}, 3, "[2@5 3@15] [] [] [] []"},
 		{"cooler", [][2]int{{60, 1000}, {90, 40}}, 3, "[2@2 3@3] [1@59]"},
 	} {
@@ -71,15 +71,16 @@ func TestHotnessForgets(t *testing.T) {
 		w.Add(w.now, []*proto.FileReads{{Inode: uint64(100 + i), Reads: int64(i)}})
 	}
 	if w.Len() > maxTracked || w.Len() < maxTracked/2 || w.Replicas()[5] != 3 || len(w.Replicas()) != 1 {
-		t.Errorf("%d files are watched, %v served", w.Len(), w.Replicas())
+		t.Errorf("%d files tracked, replicas = %v; want a bounded count and 3 replicas of inode 5 only",
+			w.Len(), w.Replicas())
 	}
 	w.limit = 1 // The policy was removed.
 	if got := fmt.Sprint(w.run(1, 1000)); got != "[1@1]" || len(w.Replicas()) != 0 {
-		t.Errorf("without a policy: %s, %v", got, w.Replicas())
+		t.Errorf("after removing the policy: changes = %s, replicas = %v; want [1@1] and none", got, w.Replicas())
 	}
 	w.run(200, 0)
 	if w.Len() != 0 {
-		t.Errorf("%d files are still watched", w.Len())
+		t.Errorf("Len() = %d after reads stopped, want 0", w.Len())
 	}
 }
 
@@ -109,7 +110,7 @@ func TestHotPolicies(t *testing.T) {
 	}
 	b := newHarness(t)
 	if err := b.PutPolicy(b.now, all[0], "", nil); err != nil || !b.Next().IsZero() || b.Stats().Active != 0 {
-		t.Errorf("a round begins for heat: %v, %v", err, b.Stats())
+		t.Errorf("PutPolicy with only HotReplicas: %v, stats %v; want no enforcement job", err, b.Stats())
 	}
 	if DescribeActions(all[0]) != "3 replicas while hot" {
 		t.Error(DescribeActions(all[0]))
@@ -122,7 +123,7 @@ func TestHotnessRespectsMaximum(t *testing.T) {
 	for limit, want := range []int32{3, 1, 2, 3, 3} {
 		if got, _ := HotRule(all, &dfs.FileStatus{Path: "/f", Completed: true, ReplicationMax: int32(limit)},
 			time.Unix(1000, 0)); got != want {
-			t.Errorf("at most %d: %d workers may serve it, want %d", limit, got, want)
+			t.Errorf("ReplicationMax %d: HotRule limit = %d, want %d", limit, got, want)
 		}
 	}
 }

@@ -26,21 +26,23 @@ func TestOverlappingMoves(t *testing.T) {
 		spec *proto.JobSpec
 		with string // the job that the error must name
 	}{
-		"the same again":         {between(Move, "/a/src", "/a/dst", 0), "job 1, a move"},
-		"out of its source":      {between(Move, "/a/src/d", "/x", 0), "job 1,"},
-		"into its source":        {between(Move, "/x", "/a/src/d", 0), "job 1,"},
-		"out of its target":      {between(Move, "/a/dst/d", "/x", 0), "job 1,"},
-		"into its target":        {between(Move, "/x", "/a/dst/d", 0), "job 1,"},
-		"all around it":          {between(Move, "/a", "/x", 0), "job 1,"},
-		"a copy of what moves":   {between(Copy, "/a/src", "/x", 0), "job 1,"},
-		"what is being copied":   {between(Move, "/b/src", "/x", 0), "job 2, a copy"},
-		"after another one":      {between(Move, "/a/dst", "/x", 2), "job 1,"},
-		"after one of two":       {between(Move, "/a/dst", "/b/dst", 3), "job 2,"},
-		"after it":               {spec: between(Move, "/a/dst", "/x", 1)},
-		"after its follower":     {spec: between(Move, "/a/dst", "/x", 3)},
-		"names that begin alike": {spec: between(Move, "/a/src2", "/a/dst2", 0)},
-		"two copies":             {spec: between(Copy, "/b/src", "/x", 0)},
-		"a dry run":              {spec: &proto.JobSpec{Kind: Move, Paths: []string{"/a"}, Target: "/x", DryRun: true}},
+		"identical move":                              {between(Move, "/a/src", "/a/dst", 0), "job 1, a move"},
+		"out of its source":                           {between(Move, "/a/src/d", "/x", 0), "job 1,"},
+		"into its source":                             {between(Move, "/x", "/a/src/d", 0), "job 1,"},
+		"out of its target":                           {between(Move, "/a/dst/d", "/x", 0), "job 1,"},
+		"into its target":                             {between(Move, "/x", "/a/dst/d", 0), "job 1,"},
+		"move of a common parent":                     {between(Move, "/a", "/x", 0), "job 1,"},
+		"copy of a move's source":                     {between(Copy, "/a/src", "/x", 0), "job 1,"},
+		"move of a copy's source":                     {between(Move, "/b/src", "/x", 0), "job 2, a copy"},
+		"depends on an unrelated job":                 {between(Move, "/a/dst", "/x", 2), "job 1,"},
+		"depends on only one of two overlapping jobs": {between(Move, "/a/dst", "/b/dst", 3), "job 2,"},
+		"depends on the move":                         {spec: between(Move, "/a/dst", "/x", 1)},
+		"depends on the move indirectly":              {spec: between(Move, "/a/dst", "/x", 3)},
+		"names with a common prefix":                  {spec: between(Move, "/a/src2", "/a/dst2", 0)},
+		"two copies":                                  {spec: between(Copy, "/b/src", "/x", 0)},
+		"a dry run": {
+			spec: &proto.JobSpec{Kind: Move, Paths: []string{"/a"}, Target: "/x", DryRun: true},
+		},
 	} {
 		b := newHarness(t)
 		for _, spec := range []*proto.JobSpec{
@@ -65,7 +67,7 @@ func TestOverlappingMoves(t *testing.T) {
 			err = b.offered(test.spec)
 		}
 		if err != nil {
-			t.Errorf("%s, with nothing in its way: %v", name, err)
+			t.Errorf("%s, without a conflicting job: %v", name, err)
 		}
 	}
 }
@@ -81,6 +83,6 @@ func TestPoliciesOverlapNothing(t *testing.T) {
 	}
 	b.lease("x")
 	if err := b.offered(between(Move, "/a/2", "/cold/2", 0)); err != nil || b.Stats().Active != 3 {
-		t.Errorf("%v, %+v: want two moves and a round", err, b.Stats())
+		t.Errorf("got %v, %+v; want two moves and an enforcement job active", err, b.Stats())
 	}
 }

@@ -71,11 +71,12 @@ func TestOverlapAgainstAllPairs(t *testing.T) {
 			case dfs.IsKind(err, dfs.Conflict) && strings.Contains(err.Error(), fmt.Sprintf("job %d,", want)):
 				refused++
 			default:
-				t.Fatalf("seed %d, step %d: %v: %v; in its way is job %d", seed, step, spec, err, want)
+				t.Fatalf("seed %d, step %d: Submit(%v) = %v; want a conflict with job %d (0 means none)",
+					seed, step, spec, err, want)
 			}
 		}
 	}
 	if refused < 300 || taken < 300 {
-		t.Errorf("%d were refused and %d taken: too few of one sort to show anything", refused, taken)
+		t.Errorf("%d jobs rejected and %d accepted, want at least 300 of each", refused, taken)
 	}
 }

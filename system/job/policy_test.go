@@ -32,17 +32,17 @@ func TestDecide(t *testing.T) {
 		file  *dfs.FileStatus
 		want  string
 	}{
-		"nothing":     {nil, old, ""},
-		"elsewhere":   {[]*proto.Policy{{Pattern: "/b", Expire: yes}}, old, ""},
-		"freed first": {[]*proto.Policy{free, pin}, old, "free"},
-		"kept first":  {[]*proto.Policy{pin, free}, old, "pin, leave cached, 2 replicas"},
-		"old enough":  {[]*proto.Policy{aged, pin}, old, "free"},
-		"too young":   {[]*proto.Policy{aged, pin}, young, "pin, leave cached, 2 replicas"},
-		"matters of several": {
+		"nothing":           {nil, old, ""},
+		"elsewhere":         {[]*proto.Policy{{Pattern: "/b", Expire: yes}}, old, ""},
+		"free policy first": {[]*proto.Policy{free, pin}, old, "free"},
+		"pin policy first":  {[]*proto.Policy{pin, free}, old, "pin, leave cached, 2 replicas"},
+		"old enough":        {[]*proto.Policy{aged, pin}, old, "free"},
+		"too young":         {[]*proto.Policy{aged, pin}, young, "pin, leave cached, 2 replicas"},
+		"actions from several policies": {
 			[]*proto.Policy{{Pattern: "/a/x", Persist: yes}, free, {Pattern: "/", Persist: no, Expire: no}}, old,
 			"free, persist, keep",
 		},
-		"an exception above all": {
+		"exception listed first": {
 			[]*proto.Policy{{Pattern: "/a/x", Expire: no}, {Pattern: "/a", Expire: yes}}, old, "keep",
 		},
 		"sizes": {
@@ -50,21 +50,21 @@ func TestDecide(t *testing.T) {
 				{Pattern: "/a", LargerBytes: 100, Expire: yes}, {Pattern: "/a", SmallerBytes: 101, Persist: yes},
 			}, old, "persist",
 		},
-		"moved by the first": {
+		"first move target wins": {
 			[]*proto.Policy{{Pattern: "/a", MoveTo: "/c"}, {Pattern: "/a/x", MoveTo: "/d"}}, old, "move to /c",
 		},
-		"unread for long": {[]*proto.Policy{{Pattern: "/a", UnreadNs: days(3), Expire: yes}}, read, "expire"},
-		"perhaps read since": {
+		"not read recently": {[]*proto.Policy{{Pattern: "/a", UnreadNs: days(3), Expire: yes}}, read, "expire"},
+		"access time too imprecise to decide": {
 			[]*proto.Policy{
 				{Pattern: "/a", UnreadNs: days(4), Expire: yes}, {Pattern: "/a", ReadNs: days(4), Pin: yes},
 			}, read, "",
 		},
-		"read not long ago": {
+		"read recently": {
 			[]*proto.Policy{
 				{Pattern: "/a", UnreadNs: days(5), Expire: yes}, {Pattern: "/a", ReadNs: days(5), Pin: yes},
 			}, read, "pin, leave cached",
 		},
-		"not known when": {
+		"access time unknown": {
 			[]*proto.Policy{
 				{Pattern: "/a", UnreadNs: days(1), Expire: yes}, {Pattern: "/a", ReadNs: days(1), Pin: yes},
 			}, old, "",
@@ -82,24 +82,24 @@ func TestDecide(t *testing.T) {
 // TestCheckPolicy checks that empty and contradictory policies are rejected.
 func TestCheckPolicy(t *testing.T) {
 	for name, p := range map[string]*proto.Policy{
-		"no message": nil, "no name": {Pattern: "/a", Pin: yes}, "no matter": {Name: "x", Pattern: "/a"},
-		"no path":             {Name: "x", Pin: yes},
-		"bad pattern":         {Name: "x", Pattern: "/[", Pin: yes},
-		"negative":            {Name: "x", Pattern: "/a", OlderNs: -1, Pin: yes},
-		"no age":              {Name: "x", Pattern: "/a", OlderNs: 5, YoungerNs: 5, Pin: yes},
-		"no size":             {Name: "x", Pattern: "/a", LargerBytes: 5, SmallerBytes: 5, Pin: yes},
-		"gone and kept":       {Name: "x", Pattern: "/a", Expire: yes, Pin: yes},
-		"freed and kept":      {Name: "x", Pattern: "/a", Free: yes, Replicas: new(int32(1))},
-		"unread for an hour":  {Name: "x", Pattern: "/a", UnreadNs: int64(time.Hour), Free: yes},
-		"read within an hour": {Name: "x", Pattern: "/a", ReadNs: 1, Pin: yes},
-		"unread and read": {
+		"no message": nil, "no name": {Pattern: "/a", Pin: yes}, "no action": {Name: "x", Pattern: "/a"},
+		"no path":            {Name: "x", Pin: yes},
+		"bad pattern":        {Name: "x", Pattern: "/[", Pin: yes},
+		"negative":           {Name: "x", Pattern: "/a", OlderNs: -1, Pin: yes},
+		"no age":             {Name: "x", Pattern: "/a", OlderNs: 5, YoungerNs: 5, Pin: yes},
+		"no size":            {Name: "x", Pattern: "/a", LargerBytes: 5, SmallerBytes: 5, Pin: yes},
+		"expire and pin":     {Name: "x", Pattern: "/a", Expire: yes, Pin: yes},
+		"free and replicate": {Name: "x", Pattern: "/a", Free: yes, Replicas: new(int32(1))},
+		"UnreadNs too short": {Name: "x", Pattern: "/a", UnreadNs: int64(time.Hour), Free: yes},
+		"ReadNs too short":   {Name: "x", Pattern: "/a", ReadNs: 1, Pin: yes},
+		"contradictory UnreadNs and ReadNs": {
 			Name: "x", Pattern: "/a", UnreadNs: int64(access.Slack), ReadNs: int64(access.Slack), Pin: yes,
 		},
-		"unread before":      {Name: "x", Pattern: "/a", UnreadNs: -1, Free: yes},
+		"negative UnreadNs":  {Name: "x", Pattern: "/a", UnreadNs: -1, Free: yes},
 		"into itself":        {Name: "x", Pattern: "/a/*/b", MoveTo: "/a/c"},
-		"into what is above": {Name: "x", Pattern: "/a/b", MoveTo: "/a"},
+		"move into a parent": {Name: "x", Pattern: "/a/b", MoveTo: "/a"},
 		"no target":          {Name: "x", Pattern: "/a", MoveTo: "c"},
-		"moved and gone":     {Name: "x", Pattern: "/a", MoveTo: "/c", Expire: yes},
+		"move and expire":    {Name: "x", Pattern: "/a", MoveTo: "/c", Expire: yes},
 	} {
 		if err := CheckPolicy(p); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%s: %v", name, err)
@@ -119,11 +119,13 @@ func TestCycles(t *testing.T) {
 		moves  []move
 		refuse int // the policy that closes the loop, or 0
 	}{
-		"a chain":             {[]move{{"/hot", "/cold"}, {"/cold", "/frozen"}, {"/frozen/new", "/ice"}}, 0},
-		"to one place":        {[]move{{"/a", "/cold"}, {"/b", "/cold"}}, 0},
-		"there and back":      {[]move{{"/hot", "/cold"}, {"/cold", "/hot"}}, 2},
-		"through a third":     {[]move{{"/a", "/b"}, {"/b", "/c"}, {"/c/b/a/*.gz", "/a"}}, 3},
-		"only what was there": {[]move{{"/hot", "/cold"}, {"/cold/own", "/hot"}}, 0},
+		"a chain": {
+			[]move{{"/hot", "/cold"}, {"/cold", "/frozen"}, {"/frozen/new", "/ice"}}, 0,
+		},
+		"shared target":                         {[]move{{"/a", "/cold"}, {"/b", "/cold"}}, 0},
+		"cycle of two":                          {[]move{{"/hot", "/cold"}, {"/cold", "/hot"}}, 2},
+		"cycle of three":                        {[]move{{"/a", "/b"}, {"/b", "/c"}, {"/c/b/a/*.gz", "/a"}}, 3},
+		"reverse policy matches no moved files": {[]move{{"/hot", "/cold"}, {"/cold/own", "/hot"}}, 0},
 	} {
 		b := newHarness(t)
 		for i, m := range test.moves {
@@ -143,7 +145,7 @@ func TestCycles(t *testing.T) {
 func TestPolicyRuns(t *testing.T) {
 	b := newHarness(t)
 	if b.lease("x") != nil || !b.Next().IsZero() {
-		t.Error("there is something to do without policies")
+		t.Error("work is scheduled although there are no policies")
 	}
 	put := func(name, before string) error {
 		err := b.PutPolicy(b.now, &proto.Policy{Name: name, Pattern: "/" + name, Pin: yes}, before, root)
@@ -156,15 +158,15 @@ func TestPolicyRuns(t *testing.T) {
 		b.commit()
 		if r == nil || r.Job.Id != want || r.Job.Spec.Kind != Enforce ||
 			len(r.Policies) != len(b.policies.Policies) || r.Job.Owner.User != "root" {
-			t.Fatalf("the round is %v, want job %d", r, want)
+			t.Fatalf("Lease = %v, want enforcement job %d", r, want)
 		}
 		if b.lease("y") != nil {
-			t.Error("two rounds at a time")
+			t.Error("two enforcement jobs run concurrently")
 		}
 		b.now = b.now.Add(time.Minute * 2)
 		b.report(&proto.ReportTaskRequest{Executor: "x", Job: r.Task.Job, Done: true, Began: r.Task.Range, End: true})
 		if j := b.Get(want); j.State != proto.JobState_JOB_DONE {
-			t.Fatalf("the round ended as %v", j)
+			t.Fatalf("enforcement job = %v, want it done", j)
 		}
 	}
 	for i, before := range []string{"", "", "p0"} {
@@ -177,10 +179,10 @@ func TestPolicyRuns(t *testing.T) {
 	round(1)
 	round(2) // Two policies were added during the first run.
 	if task := b.lease("x"); task != nil {
-		t.Errorf("a round without a pause: %v", task)
+		t.Errorf("an enforcement job started without a pause: %v", task)
 	}
 	if wait := b.Next().Sub(b.now); wait != policyPauseFactor*2*time.Minute {
-		t.Errorf("the next round is in %v", wait)
+		t.Errorf("next enforcement job starts in %v, want policyPauseFactor times 2m", wait)
 	}
 	b.now = b.Next()
 	b.failover()
@@ -190,10 +192,10 @@ func TestPolicyRuns(t *testing.T) {
 		order += p.Name
 	}
 	if order != "p2p0p1" {
-		t.Errorf("the order is %s", order)
+		t.Errorf("policy order = %s, want p2p0p1", order)
 	}
 	if err := b.RemovePolicy("p0"); err != nil || len(b.Policies().Policies) != 2 {
-		t.Error("not removed", err)
+		t.Error("RemovePolicy did not remove the policy:", err)
 	}
 	for i := range MaxPolicies {
 		if err := put(fmt.Sprint("q", i), ""); (err != nil) != (i >= MaxPolicies-2) {

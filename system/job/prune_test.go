@@ -48,7 +48,7 @@ func TestPruneRunsLast(t *testing.T) {
 		b := newHarness(t)
 		id, task := b.copying(&proto.JobSpec{Delete: test.delete, DryRun: test.dry})
 		if more := b.lease("y"); more != nil {
-			t.Fatalf("%+v: %v is given out beside a copy", test, more)
+			t.Fatalf("%+v: task %v was leased while the copy task was running", test, more)
 		}
 		b.Report(b.now,
 			&proto.ReportTaskRequest{
@@ -60,7 +60,7 @@ func TestPruneRunsLast(t *testing.T) {
 		b.now = b.now.Add(2 * ReclaimTime)
 		last := b.lease("y")
 		if test.last != (last.GetAction() == proto.JobAction_JOB_PRUNE) || !test.last && last != nil {
-			t.Fatalf("%+v: the last step is %v", test, last)
+			t.Fatalf("%+v: unexpected final task %v", test, last)
 		}
 		removed := int64(0)
 		if test.last {
@@ -81,7 +81,7 @@ func TestPruneRunsLast(t *testing.T) {
 		}
 		if j := b.Get(id); j.State != test.endState || !strings.Contains(j.Reason, test.reason) ||
 			j.Counts.Removed != removed || len(j.Planned) != 1 {
-			t.Errorf("%+v: the job ended as %v", test, j)
+			t.Errorf("%+v: unexpected final job status %v", test, j)
 		}
 	}
 }
@@ -96,10 +96,10 @@ func TestFullTarget(t *testing.T) {
 	})
 	if j := b.Get(id); j.State != proto.JobState_JOB_FAILED || j.Counts.Done != 1 ||
 		!strings.Contains(j.Reason, "free some space") || !strings.Contains(j.Problems[0], "/b/2") {
-		t.Errorf("the job ended as %v", j)
+		t.Errorf("job = %v, want it failed with a remedy and the path", j)
 	}
 	if st := b.Stats(); st != (Stats{}) {
-		t.Errorf("%+v is left", st)
+		t.Errorf("Stats() = %+v, want zero", st)
 	}
 }
 

@@ -51,7 +51,8 @@ func TestQuotasNeverExceedLimit(t *testing.T) {
 				sum += w.part
 			}
 			if sum > FullQuota {
-				t.Fatalf("seed %d: after %s, %d executors use %d millionths", seed, what, len(working), sum)
+				t.Fatalf("seed %d: after %s, the quotas of %d executors sum to %d, want at most FullQuota",
+					seed, what, len(working), sum)
 			}
 		}
 		for step := range 2000 {
@@ -97,11 +98,11 @@ func TestQuotasNeverExceedLimit(t *testing.T) {
 		for name, w := range working {
 			sum += w.part
 			if fair := uint32(FullQuota / len(working)); w.part < fair-fair/10 || w.part > fair {
-				t.Errorf("seed %d: %s has %d of %d", seed, name, w.part, fair)
+				t.Errorf("seed %d: quota of %s = %d, want about %d", seed, name, w.part, fair)
 			}
 		}
 		if sum < FullQuota*9/10 {
-			t.Errorf("seed %d: %d executors use %d millionths", seed, len(working), sum)
+			t.Errorf("seed %d: the quotas of %d executors sum to %d, want nearly FullQuota", seed, len(working), sum)
 		}
 	}
 }

@@ -166,7 +166,7 @@ func TestFairness(t *testing.T) {
 	small := b.submit("quiet", 5)
 	for turns := 0; b.Get(small).Finished == 0; turns++ {
 		if turns > 20 {
-			t.Fatalf("after %d turns it is %v", turns, b.Get(small))
+			t.Fatalf("small job has not finished after %d tasks: %v", turns, b.Get(small))
 		}
 		b.report(b.done("x", b.lease("x")))
 	}
@@ -183,14 +183,14 @@ func TestFailures(t *testing.T) {
 		task := b.lease("x")
 		if task == nil {
 			if b.Next().IsZero() {
-				t.Fatal("nothing to wait for")
+				t.Fatal("job is unfinished, but no task or retry is pending")
 			}
 			b.now = b.Next()
 			tries--
 			continue
 		}
 		if next := b.lease("y"); next != nil {
-			t.Fatalf("the same task was given twice: %v", next)
+			t.Fatalf("the same task was leased twice: %v", next)
 		}
 		b.report(&proto.ReportTaskRequest{
 			Executor: "x", Job: id, Task: task.Id, Done: true, Retry: true, Problems: []string{"/f: no room"},
@@ -200,14 +200,14 @@ func TestFailures(t *testing.T) {
 	j := b.Get(id)
 	if tries != MaxAttempts || j.State != proto.JobState_JOB_FAILED || j.Counts.Failed != 1 ||
 		j.Problems[0] != "/f: no room" || !strings.Contains(j.Reason, "1 of 1") {
-		t.Errorf("after %d tries: %v", tries, j)
+		t.Errorf("after %d attempts: job = %v, want it failed after MaxAttempts", tries, j)
 	}
 	id = b.submit("u", 1)
 	task := b.lease("x")
 	b.report(&proto.ReportTaskRequest{Executor: "x", Job: id, Task: task.Id, Done: true, Began: task.Range,
 		Error: rpc.ErrorToProto(dfs.Errorf(dfs.PermissionDenied, "list", "/x", "not yours"))})
 	if j := b.Get(id); j.State != proto.JobState_JOB_FAILED || !strings.Contains(j.Reason, "not yours") {
-		t.Errorf("a listing that is refused: %v", j)
+		t.Errorf("listing denied: job = %v, want it failed with the listing's error", j)
 	}
 }
 
@@ -228,29 +228,29 @@ func TestControl(t *testing.T) {
 	control(proto.ControlJobRequest_PAUSE, proto.JobState_JOB_PAUSED)
 	b.failover()
 	if task := b.lease("y"); task != nil {
-		t.Errorf("a paused job gave out %v", task)
+		t.Errorf("a paused job leased task %v", task)
 	}
 	if !b.report(&proto.ReportTaskRequest{Executor: "x", Job: id, Task: one.Id}) {
-		t.Error("work on a paused job goes on")
+		t.Error("a task of a paused job was not revoked")
 	}
 	if b.report(b.done("x", two)); b.Get(id).Counts.Done != 1 {
-		t.Errorf("what was done does not count: %v", b.Get(id))
+		t.Errorf("a task completed during the pause was not counted: %v", b.Get(id))
 	}
 	control(proto.ControlJobRequest_RESUME, proto.JobState_JOB_QUEUED)
 	b.now = b.now.Add(ReclaimTime)
 	if task := b.lease("y"); task == nil || task.Id != one.Id && task.Id != 3 {
-		t.Errorf("a resumed job gave out %v", task)
+		t.Errorf("resumed job leased %v, want an unfinished task", task)
 	}
 	control(proto.ControlJobRequest_CANCEL, proto.JobState_JOB_CANCELED)
 	control(proto.ControlJobRequest_CANCEL, proto.JobState_JOB_CANCELED)
 	if _, err := b.Control(b.now, id, proto.ControlJobRequest_RESUME); !dfs.IsKind(err, dfs.Conflict) {
-		t.Errorf("a cancelled job is resumed: %v", err)
+		t.Errorf("resuming a canceled job = %v, want Conflict", err)
 	}
 	if _, err := b.Control(b.now, 99, proto.ControlJobRequest_CANCEL); !dfs.IsKind(err, dfs.NotFound) {
-		t.Errorf("no job is cancelled: %v", err)
+		t.Errorf("canceling an unknown job = %v, want NotFound", err)
 	}
 	if b.open != 0 || b.running != 0 || len(b.log) != 2 {
-		t.Errorf("%d tasks are open, %d run, %d records", b.open, b.running, len(b.log))
+		t.Errorf("%d open tasks, %d running, %d journal records; want 0, 0, 2", b.open, b.running, len(b.log))
 	}
 }
 
@@ -263,7 +263,7 @@ func TestHistoryAndRetries(t *testing.T) {
 	b.commit()
 	b.failover()
 	if again, err := b.Submit(b.now, spec, nil, nil, 5); err != nil || again.Id != first.Id {
-		t.Errorf("the same submission made %v, %v", again, err)
+		t.Errorf("repeated Submit = %v, %v; want the first job", again, err)
 	}
 	for range DefaultHistory + 10 {
 		id := b.submit("u", 0)
@@ -281,13 +281,13 @@ func TestHistoryAndRetries(t *testing.T) {
 	}
 	jobs, more := b.List(true, 500, 10, all)
 	if len(jobs) != 10 || !more || jobs[0].Id != 499 || jobs[9].Id != 490 {
-		t.Errorf("a page of %d, more %v", len(jobs), more)
+		t.Errorf("List returned %d jobs, more = %v; want jobs 499 to 490 and more", len(jobs), more)
 	}
 	if jobs, _ := b.List(false, 0, 10, all); len(jobs) != 1 || jobs[0].Id != first.Id {
 		t.Errorf("active: %v", jobs)
 	}
 	if id := b.submit("u", 0); id != b.last || id <= jobs[0].Id {
-		t.Errorf("id %d was given again", id)
+		t.Errorf("job ID %d was reused", id)
 	}
 }
 

@@ -40,18 +40,18 @@ func TestPatterns(t *testing.T) {
 		}
 		for _, p := range slices.Concat(test.takes, test.enters, test.not) {
 			if got, want := Includes(root, p), slices.Contains(test.takes, p); got != want {
-				t.Errorf("%s takes %s: %v", test.pattern, p, got)
+				t.Errorf("Includes(%s, %s) = %v", test.pattern, p, got)
 			}
 			if got, want := MayContain(root, p), !slices.Contains(test.not, p); got != want {
-				t.Errorf("%s enters %s: %v", test.pattern, p, got)
+				t.Errorf("MayContain(%s, %s) = %v", test.pattern, p, got)
 			}
 		}
 	}
 	if _, err := RootOf("/data/[a"); !dfs.IsKind(err, dfs.InvalidArgument) {
-		t.Errorf("a bracket that is never closed: %v", err)
+		t.Errorf("RootOf with an unclosed bracket = %v, want InvalidArgument", err)
 	}
 	if all := (&proto.JobRoot{Path: "/x"}); !Includes(all, "/x/y") || !MayContain(all, "/x") {
-		t.Error("a root without a pattern means everything")
+		t.Error("a root without a pattern does not match every path below it")
 	}
 }
 
@@ -78,21 +78,21 @@ func TestCheck(t *testing.T) {
 		{"over its parent", &proto.JobSpec{Kind: Move, Paths: []string{"/a/b"}, Target: "/a"}, dfs.InvalidArgument},
 		{"the root", &proto.JobSpec{Kind: Copy, Paths: []string{"/"}, Target: "/a"}, dfs.InvalidArgument},
 		{"to the root", &proto.JobSpec{Kind: Copy, Paths: []string{"/a"}, Target: "/"}, dfs.InvalidArgument},
-		{"into itself by a detour", &proto.JobSpec{Kind: Copy, Paths: []string{"/a"}, Target: "/b/../a/x"},
+		{"into itself via ..", &proto.JobSpec{Kind: Copy, Paths: []string{"/a"}, Target: "/b/../a/x"},
 			dfs.InvalidArgument},
 		{"all flags", &proto.JobSpec{
 			Kind: Copy, Paths: []string{"/a"}, Target: "/b", Delete: true, Verify: true, DryRun: true,
 		}, dfs.Unknown},
-		{"a move that removes", &proto.JobSpec{Kind: Move, Paths: []string{"/a"}, Target: "/b", Delete: true},
+		{"move with Delete", &proto.JobSpec{Kind: Move, Paths: []string{"/a"}, Target: "/b", Delete: true},
 			dfs.InvalidArgument},
-		{"a load that verifies", &proto.JobSpec{Kind: Load, Paths: []string{"/a"}, Verify: true}, dfs.InvalidArgument},
-		{"a dry run that would free", &proto.JobSpec{Kind: Free, Paths: []string{"/a"}, DryRun: true},
+		{"load with Verify", &proto.JobSpec{Kind: Load, Paths: []string{"/a"}, Verify: true}, dfs.InvalidArgument},
+		{"free with DryRun", &proto.JobSpec{Kind: Free, Paths: []string{"/a"}, DryRun: true},
 			dfs.InvalidArgument},
 		{"metadata", &proto.JobSpec{Kind: Load, Paths: []string{"/a"}, MetadataOnly: true}, dfs.Unknown},
-		{"metadata that would pass for moved",
+		{"move with MetadataOnly",
 			&proto.JobSpec{Kind: Move, Paths: []string{"/a"}, Target: "/b", MetadataOnly: true}, dfs.InvalidArgument},
-		{"the cluster's own repair", &proto.JobSpec{Kind: Repair, Paths: []string{"/a"}}, dfs.InvalidArgument},
-		{"the cluster's own policies", &proto.JobSpec{Kind: Enforce, Paths: []string{"/a"}}, dfs.InvalidArgument},
+		{"system-only kind Repair", &proto.JobSpec{Kind: Repair, Paths: []string{"/a"}}, dfs.InvalidArgument},
+		{"system-only kind Enforce", &proto.JobSpec{Kind: Enforce, Paths: []string{"/a"}}, dfs.InvalidArgument},
 	} {
 		if err := Check(test.spec); (err != nil || test.want != dfs.Unknown) && !dfs.IsKind(err, test.want) {
 			t.Errorf("%s: %v", test.name, err)
@@ -129,16 +129,16 @@ func TestListing(t *testing.T) {
 			after = ""
 		}
 		if task.Range.After != after || task.Range.Last == "" || (task.Range.Root == 1) != (i == 3) {
-			t.Errorf("task %d is %v; want it after %q", i, task, after)
+			t.Errorf("task %d = %v, want a range that starts after %q", i, task, after)
 		}
 		after = task.Range.Last
 	}
 	if !slices.Equal(files, []int64{1, TaskFiles, 1, 1}) || next.Root != 1 || next.After != "/x" {
-		t.Errorf("tasks of %v files, next %v", files, next)
+		t.Errorf("files per task = %v, next range = %v", files, next)
 	}
 	for i := 0; !add(dfs.Path("/x").Join(string(rune('a'+i))), dfs.TypeFile, TaskBytes); i++ {
 		if i > ListingTasks {
-			t.Fatal("a listing never has enough")
+			t.Fatal("Add never reported that the listing is full")
 		}
 	}
 }

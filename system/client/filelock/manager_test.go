@@ -54,10 +54,10 @@ func TestExpiredGrantIsIgnored(t *testing.T) {
 	}, func(_ host.Host, c *Client) {
 		r := exclusive(1, true)
 		if viaMaster, err := c.Lock(context.Background(), r); !viaMaster || err != nil || c.Lost(r.By) {
-			t.Errorf("via the master %v, %v, lost %v", viaMaster, err, c.Lost(r.By))
+			t.Errorf("Lock = %v, %v, lost = %v; want true, nil, false", viaMaster, err, c.Lost(r.By))
 		}
 		if want := []string{"0 0", "7 1"}; len(got) < 3 || !slices.Equal(got[len(got)-2:], want) {
-			t.Errorf("the master received %q, want %q in the end", got, want)
+			t.Errorf("the master received %q, want it to end with %q", got, want)
 		}
 	})
 }
@@ -74,11 +74,11 @@ func TestAbandonedRequestIsUndone(t *testing.T) {
 		ctx, cancel := h.WithTimeout(context.Background(), 100*time.Millisecond)
 		defer cancel()
 		if _, err := c.Lock(ctx, exclusive(1, true)); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("given up: %v", err)
+			t.Errorf("Lock = %v, want DeadlineExceeded", err)
 		}
 		_ = h.Sleep(context.Background(), 10*time.Second)
 		if held != 0 || len(c.m.files) != 0 {
-			t.Errorf("the master has %d locks, and the client knows %d files", held, len(c.m.files))
+			t.Errorf("the master has %d locks and the client tracks %d files, want 0 and 0", held, len(c.m.files))
 		}
 	})
 }
@@ -150,7 +150,7 @@ func TestDelegation(t *testing.T) {
 		l.want(t, "after a callback", "listed 2")
 		lock(3, 3)
 		c.UnlockOwner(ctx, 7, false, 1)
-		l.want(t, "with others", "listed 3", "listed 2")
+		l.want(t, "under contention", "listed 3", "listed 2")
 		_ = h.Sleep(ctx, 2*contendedFor)
 		lock(1, 1)
 		lock(4, 4)
@@ -163,7 +163,7 @@ func TestDelegation(t *testing.T) {
 		_ = h.Sleep(ctx, delegationIdleTime)
 		l.want(t, "when it is idle", "listed 0")
 		if n := len(c.m.files); n != 0 {
-			t.Errorf("%d files are left", n)
+			t.Errorf("the client tracks %d files, want 0", n)
 		}
 		l.callBack(h, 8)
 		l.want(t, "after a callback for an unknown file", "listed 0")
@@ -185,7 +185,7 @@ func TestReturnDelegations(t *testing.T) {
 		c.UnlockOwner(ctx, 11, false, 1)
 		l.updates = nil
 		c.ReturnDelegations(ctx)
-		l.want(t, "one of three is free", "listed 0")
+		l.want(t, "one of three files is unlocked", "listed 0")
 	})
 }
 
@@ -214,7 +214,7 @@ func TestDeadlockDetection(t *testing.T) {
 				t.Errorf("a non-blocking request: %v", err)
 			}
 			if err := lock(n-1, 0, true); !errors.Is(err, ErrDeadlock) {
-				t.Errorf("a circle of %d: %v", n, err)
+				t.Errorf("cycle of %d owners: got %v, want ErrDeadlock", n, err)
 			}
 			for i := range n { // Unlock from the last, which unblocks the others in turn.
 				c.UnlockOwner(ctx, 7, false, n-1-i)
@@ -306,11 +306,11 @@ func TestDataIsSentBeforeItsLock(t *testing.T) {
 		}
 		lock(1, 1, true)
 		l.callBack(h, 7)
-		l.want(t, "given back", "delegated 1", "data", "listed 1")
+		l.want(t, "delegation returned", "delegated 1", "data", "listed 1")
 		lock(1, 1, false)
 		l.want(t, "weakened", "data", "listed 1")
 		lock(2, 2, true)
-		l.want(t, "one more", "listed 2")
+		l.want(t, "additional lock", "listed 2")
 		f := c.m.files[7]
 		if err := f.updateMu.Lock(ctx); err != nil {
 			t.Error(err)
@@ -321,7 +321,7 @@ func TestDataIsSentBeforeItsLock(t *testing.T) {
 		_ = h.Sleep(ctx, time.Millisecond)
 		f.updateMu.Unlock()
 		_ = h.Sleep(ctx, time.Millisecond)
-		l.want(t, "freed by another's request", "data", "listed 2")
+		l.want(t, "unlock sent with another owner's request", "data", "listed 2")
 	})
 }
 
@@ -389,7 +389,7 @@ func TestRequestDuringLockLoss(t *testing.T) {
 			t.Error(err)
 		}
 		if _ = h.Sleep(ctx, time.Minute); !dfs.IsKind(second, dfs.SessionExpired) || held != 0 {
-			t.Errorf("the second lock: %v; the master has %d", second, held)
+			t.Errorf("second Lock = %v and the master has %d locks; want SessionExpired and 0", second, held)
 		}
 	})
 }
@@ -407,7 +407,7 @@ func TestLocalGrantsWaitForRefresh(t *testing.T) {
 				refreshed++
 			}
 			if _, err := c.Lock(ctx, r); err != nil || refreshed == 0 {
-				t.Errorf("%d has a lock after %v, and the file was refreshed %d times: %v",
+				t.Errorf("owner %d: Lock returned after %v and %d refreshes, err = %v; want success after a refresh",
 					owner, h.Now().Sub(began), refreshed, err)
 			}
 		}
@@ -417,7 +417,7 @@ func TestLocalGrantsWaitForRefresh(t *testing.T) {
 		lock(3)
 		l.want(t, "three locks", "delegated 1")
 		if refreshed != 1 {
-			t.Errorf("it was refreshed %d times", refreshed)
+			t.Errorf("Refresh ran %d times, want 1", refreshed)
 		}
 	})
 }
@@ -444,7 +444,7 @@ func TestLossIsNoticed(t *testing.T) {
 			t.Error(err)
 		}
 		if _ = h.Sleep(context.Background(), time.Minute); lost < 20*time.Second || lost >= 30*time.Second {
-			t.Errorf("the loss is noticed after %v", lost)
+			t.Errorf("lock loss was detected after %v, want 20s to 30s", lost)
 		}
 	})
 }

@@ -33,7 +33,7 @@ func TestLockTableAgainstModel(t *testing.T) {
 				}
 			}
 			if got := table.blocking(l.Lock) != nil; got != want {
-				t.Fatalf("seed %d, step %d: %+v is refused: %v, want %v; held are %+v", seed, step, l, got, want, table)
+				t.Fatalf("seed %d, step %d: %+v blocked = %v, want %v; table: %+v", seed, step, l, got, want, table)
 			}
 			if want || rng.IntN(3) == 0 {
 				table = table.without(l.Lock)

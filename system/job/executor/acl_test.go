@@ -37,7 +37,7 @@ func TestACLsAreCopied(t *testing.T) {
 		if s, err := os.Stat(filepath.Clean(p)); err != nil {
 			t.Error(err)
 		} else if s.Mode()&0o077 != 0 {
-			t.Errorf("%s has mode %v in its store", p, s.Mode())
+			t.Errorf("%s has mode %v in the under store, want no group or other permissions", p, s.Mode())
 		}
 	}
 }

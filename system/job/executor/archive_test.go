@@ -69,34 +69,34 @@ func TestArchive(t *testing.T) {
 			t.Errorf("%s holds %q: %v", p, got, err)
 		}
 		if info, err := os.Lstat(filepath.Join(hot, string(p[len("/hot"):]))); err == nil && info.Mode().IsRegular() {
-			t.Errorf("the first store still has the content of %s", p)
+			t.Errorf("the source under store still has the content of %s", p)
 		}
 		if got, err := os.ReadFile(filepath.Join(cold, string(p))); err != nil || string(got) != string(p) {
-			t.Errorf("the other store has %q for %s: %v", got, p, err)
+			t.Errorf("the target under store has %q for %s: %v", got, p, err)
 		}
 	}
 	if s := stat(t, c, "/hot/closed/passing"); s.Symlink() != "" {
-		t.Error("a file that removes itself some day was moved")
+		t.Error("a file with a delete TTL was archived")
 	}
 	if s := stat(t, c, "/cold/hot/f"); s.Mode&0o777 != 0o640 || s.Owner != "daemon" ||
 		!s.ModTime.Equal(before.ModTime) {
-		t.Errorf("it was %+v and is %+v", before, s)
+		t.Errorf("archiving changed mode, owner or time: before %+v, after %+v", before, s)
 	}
 	if s := stat(t, c, "/cold/hot/closed"); s.Mode&0o777 != 0o700 {
-		t.Errorf("a closed directory has mode %o there", s.Mode)
+		t.Errorf("mode of the archived directory = %o, want 700", s.Mode)
 	}
 	if s := stat(t, c, "/hot/f"); s.Symlink() != "/cold/hot/f" || s.Owner != "daemon" {
-		t.Errorf("the link leads to %q and belongs to %s", s.Symlink(), s.Owner)
+		t.Errorf("symlink target = %q, owner = %s; want /cold/hot/f and daemon", s.Symlink(), s.Owner)
 	}
 	if err := c.Rename(ctx, "/hot/f", "/hot/closed/deep/f"); err != nil {
 		t.Error(err)
 	}
 	if got, err := c.ReadFile(ctx, "/hot/closed/deep/f"); err != nil || string(got) != "/hot/f" {
-		t.Errorf("renamed it holds %q: %v", got, err)
+		t.Errorf("ReadFile after rename = %q, %v; want the original content", got, err)
 	}
 	for s, err := range c.List(ctx, "/hot") {
 		if err != nil || s.Name != "closed" {
-			t.Errorf("left behind: %v, %v", s, err)
+			t.Errorf("unexpected entry left in /hot: %v, %v", s, err)
 		}
 	}
 }
@@ -117,14 +117,14 @@ func TestArchiveAndWriters(t *testing.T) {
 	}
 	if got, err := c.ReadFile(ctx, "/hot/f"); err != nil || string(got) != "new" ||
 		stat(t, c, "/hot/f").Symlink() != "" {
-		t.Errorf("after an archiving that came too late it holds %q: %v", got, err)
+		t.Errorf("after archiving a stale version: ReadFile = %q, %v; want \"new\" in a regular file", got, err)
 	}
 	if r := archiving(ctx, c); r.Counts.Failed != 0 {
 		t.Fatal(r)
 	}
 	if got, err := c.ReadFile(ctx, "/hot/f"); err != nil || string(got) != "new" ||
 		stat(t, c, "/hot/f").Symlink() == "" {
-		t.Errorf("archived it holds %q: %v", got, err)
+		t.Errorf("after archiving: ReadFile = %q, %v; want \"new\" through a symlink", got, err)
 	}
 }
 
@@ -145,9 +145,9 @@ func TestArchiveToAnotherPlace(t *testing.T) {
 		t.Error(r)
 	}
 	if to := stat(t, c, "/hot/f").Symlink(); to != "/cold/hot/f" {
-		t.Errorf("the file is a link to %q", to)
+		t.Errorf("symlink target = %q, want /cold/hot/f", to)
 	}
 	if got, err := c.ReadFile(ctx, "/hot/f"); err != nil || string(got) != "/hot/f" {
-		t.Errorf("archived it holds %q: %v", got, err)
+		t.Errorf("ReadFile after archiving = %q, %v; want the original content", got, err)
 	}
 }

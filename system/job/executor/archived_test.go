@@ -136,12 +136,12 @@ func TestArchivedFiles(t *testing.T) {
 	}{
 		"rotated": {func(s *stores) { s.rotate(); s.hold(&proto.Policy{MoveTo: "/cold"}) },
 			files{log + ".1": "MONDAY", log: "TUESDAY"}, files{kept: "MONDAY", kept + ".~": "TUESDAY"}},
-		"another file in its way": {func(s *stores) {
+		"archive path already taken": {func(s *stores) {
 			s.put("/hot/d/f", "moved")
 			s.put("/cold/hot/d/f", "own")
 			s.hold(&proto.Policy{MoveTo: "/cold"})
 		}, files{"/hot/d/f": "moved"}, files{kept: "MONDAY", "/cold/hot/d/f": "own", "/cold/hot/d/f.~": "moved"}},
-		"several names": {func(s *stores) {
+		"hard-linked file": {func(s *stores) {
 			s.put("/hot/d/f", "stays")
 			_, err := s.c.Link(s.Context(), "/hot/d/f", "/hot/d/g")
 			s.must(err)
@@ -165,9 +165,12 @@ func TestArchivedFiles(t *testing.T) {
 		"synced onto its content": {func(s *stores) {
 			s.job(job.Copy, "/hot/d", "/cold/hot/d", 0, deleting, verifying)
 		}, files{log: "MONDAY"}, files{kept: "MONDAY"}},
-		"another synced onto it": {func(s *stores) { s.rotate(); s.job(job.Copy, "/hot/d", "/cold/hot/d", 1) },
+		"different file copied onto the content": {func(s *stores) {
+			s.rotate()
+			s.job(job.Copy, "/hot/d", "/cold/hot/d", 1)
+		},
 			files{log + ".1": "MONDAY"}, files{kept: "MONDAY", kept + ".1": "MONDAY", log: "TUESDAY"}},
-		"another renamed onto it": {func(s *stores) {
+		"different file moved onto the content": {func(s *stores) {
 			s.put("/cold/e/log", "NEW")
 			s.job(job.Move, "/cold/e", "/cold/hot/d", 1)
 		},
@@ -179,43 +182,43 @@ func TestArchivedFiles(t *testing.T) {
 			s.job(job.Copy, "/other", "/hot/d", 0, deleting)
 		},
 			files{log: ""}, files{"/other/f": "f", "/hot/d/f": "f"}},
-		"brought back": {func(s *stores) {
+		"moved back": {func(s *stores) {
 			s.job(job.Move, "/cold/hot/d", "/hot/d", 0)
 		}, files{log: "MONDAY"}, files{log: "MONDAY"}},
-		"brought back after a rotation": {func(s *stores) {
+		"moved back after a rotation": {func(s *stores) {
 			s.rotate()
 			s.hold(&proto.Policy{MoveTo: "/cold"})
 			s.job(job.Move, "/cold/hot/d", "/hot/d", 2)
 			s.job(job.Copy, "/cold/hot/d", "/hot/d", 1, deleting)
 		}, files{log + ".1": "MONDAY", log: "TUESDAY"},
 			files{kept: "MONDAY", kept + ".~": "TUESDAY", log + ".~": "TUESDAY"}},
-		"brought back from further away": {func(s *stores) {
+		"moved back after archiving twice": {func(s *stores) {
 			s.hold(&proto.Policy{Pattern: "/cold", MoveTo: "/other"})
 			s.job(job.Move, "/cold/hot/d", "/hot/d", 0)
 		}, files{log: "MONDAY", kept: ""}, files{log: "MONDAY"}},
-		"taken from its link": {func(s *stores) {
+		"content moved away from its symlink": {func(s *stores) {
 			s.job(job.Move, "/cold/hot", "/other/x", 1)
 			s.job(job.Move, "/cold/hot", "/cold/x", 1)
 		},
 			files{log: "MONDAY"}, files{kept: "MONDAY"}},
-		"a link with two names": {func(s *stores) {
+		"hard-linked symlink": {func(s *stores) {
 			_, err := s.c.Link(s.Context(), log, "/hot/second")
 			s.must(err)
 			s.job(job.Move, "/cold/hot/d", "/hot/d", 1)
 			s.hold(&proto.Policy{Pattern: "/hot/d", Expire: new(true)})
 		}, files{log: "", "/hot/second": "MONDAY"}, files{kept: "MONDAY"}},
-		"of its length and time": {func(s *stores) {
+		"replaced by a file of equal length and time": {func(s *stores) {
 			s.must(s.c.WriteFile(s.Context(), "/other/log", []byte("FRIDAY"),
 				client.WithModTime(stat(s.T, s.c, kept).ModTime)))
 			s.job(job.Move, "/other/log", log, 0)
 		}, files{log: "FRIDAY"}, files{log: "FRIDAY"}},
-		"a link in its content's place": {func(s *stores) {
+		"content replaced by a symlink": {func(s *stores) {
 			s.put("/hot/secret", "secret")
 			s.must(s.c.Remove(s.Context(), kept, client.RemoveOptions{}))
 			s.must(s.c.Symlink(s.Context(), "/hot/secret", kept))
 			s.job(job.Copy, "/hot/d", "/other/d", 0)
 		}, nil, files{"/hot/secret": "secret"}},
-		"by two executors": {func(s *stores) {
+		"archived by two executors": {func(s *stores) {
 			s.put("/hot/d/f", "twice")
 			before := stat(s.T, s.c, "/hot/d/f")
 			s.hold(&proto.Policy{MoveTo: "/cold"})
@@ -226,7 +229,7 @@ func TestArchivedFiles(t *testing.T) {
 		}, nil, files{}},
 		"replaced": {func(s *stores) { s.put("/other/log", "NEW"); s.job(job.Copy, "/other", "/hot/d", 0) },
 			files{log: "NEW"}, files{log: "NEW", "/other/log": "NEW"}},
-		"a copy that was moved is one still": {func(s *stores) {
+		"archived copy still counts as up to date": {func(s *stores) {
 			s.put("/other/f", "f")
 			s.job(job.Copy, "/other", "/hot/e", 0)
 			s.hold(&proto.Policy{MoveTo: "/cold"})
@@ -238,16 +241,16 @@ func TestArchivedFiles(t *testing.T) {
 		"too short to expire": {func(s *stores) {
 			s.hold(&proto.Policy{Expire: new(true), LargerBytes: 6})
 		}, files{log: "MONDAY"}, files{kept: "MONDAY"}},
-		"moved twice, and expired": {func(s *stores) {
+		"archived twice, then expired": {func(s *stores) {
 			s.hold(&proto.Policy{Pattern: "/cold", MoveTo: "/other"})
 			s.hold(&proto.Policy{Expire: new(true), LargerBytes: 5})
 		}, files{log: "", kept: ""}, files{}},
-		"a forged link expires alone": {func(s *stores) {
+		"expiring a forged symlink keeps the content": {func(s *stores) {
 			s.must(s.c.Symlink(s.Context(), kept, "/other/forged"))
 			s.must(s.c.SetXattr(s.Context(), "/other/forged", dfs.MovedXattr, nil, client.XattrAny))
 			s.hold(&proto.Policy{Pattern: "/other", Expire: new(true)})
 		}, files{log: "MONDAY", "/other/forged": ""}, files{kept: "MONDAY"}},
-		"a user's link onto its file": {func(s *stores) {
+		"user symlink copied or moved onto its target": {func(s *stores) {
 			s.put("/other/f", "f")
 			s.must(s.c.Symlink(s.Context(), "../other/f", "/hot/f"))
 			s.job(job.Copy, "/hot/f", "/other/f", 1)
@@ -261,7 +264,7 @@ func TestArchivedFiles(t *testing.T) {
 				s.Error(r)
 			}
 		}, files{log: "MONDAY"}, files{kept: "MONDAY"}},
-		"its content is gone": {func(s *stores) {
+		"content missing": {func(s *stores) {
 			s.must(s.c.Remove(s.Context(), kept, client.RemoveOptions{}))
 			s.job(job.Copy, "/hot/d", "/other/d", 1)
 		}, nil, files{}},
@@ -276,7 +279,7 @@ func TestArchivedFiles(t *testing.T) {
 				}
 			}
 			if got := s.onDisks(); !maps.Equal(got, c.stored) {
-				t.Errorf("the stores have %v, want %v", got, c.stored)
+				t.Errorf("under store contents = %v, want %v", got, c.stored)
 			}
 		})
 	}
@@ -318,7 +321,7 @@ func TestTargetStoreDecides(t *testing.T) {
 	s.rot("/cold", "d/f")
 	s.job(job.Move, "/other/d", "/cold/d", 0, verifying)
 	if got := s.onDisks(); got["/cold/d/f"] != "right" || got["/other/d/f"] != "" {
-		t.Errorf("the stores have %v", got)
+		t.Errorf("under store contents = %v, want an intact /cold/d/f and no /other/d/f", got)
 	}
 }
 

@@ -29,29 +29,31 @@ func TestDiffers(t *testing.T) {
 		there *proto.UnderStoreEntry
 		want  string // "" if they agree
 	}{
-		"neither has it":           {nil, nil, ""},
-		"the same":                 {file(nil), there(5, "a"), ""},
-		"only the store":           {nil, there(5, "a"), "does not know it"},
-		"only the namespace":       {file(nil), nil, "does not have it"},
-		"another length":           {file(nil), there(6, "a"), "has 6 bytes, the namespace 5"},
-		"another content":          {file(nil), there(5, "b"), "different content"},
-		"unknown size":             {file(nil), there(-1, "b"), ""},
-		"a file for a directory":   {dir, there(5, "a"), "has a file"},
-		"a directory for a file":   {file(nil), &proto.UnderStoreEntry{Directory: true}, "has a directory"},
-		"two directories":          {dir, &proto.UnderStoreEntry{Directory: true}, ""},
-		"a directory that is gone": {dir, nil, "does not have it"},
-		"not persisted":            {file(func(s *dfs.FileStatus) { s.Persist = dfs.NotPersisted }), nil, ""},
-		"newer than the store's": {file(func(s *dfs.FileStatus) {
+		"missing in both":                      {nil, nil, ""},
+		"identical":                            {file(nil), there(5, "a"), ""},
+		"only in the under store":              {nil, there(5, "a"), "does not know it"},
+		"only in the namespace":                {file(nil), nil, "does not have it"},
+		"different length":                     {file(nil), there(6, "a"), "has 6 bytes, the namespace 5"},
+		"different content":                    {file(nil), there(5, "b"), "different content"},
+		"unknown size":                         {file(nil), there(-1, "b"), ""},
+		"directory replaced by a file":         {dir, there(5, "a"), "has a file"},
+		"file replaced by a directory":         {file(nil), &proto.UnderStoreEntry{Directory: true}, "has a directory"},
+		"two directories":                      {dir, &proto.UnderStoreEntry{Directory: true}, ""},
+		"directory missing in the under store": {dir, nil, "does not have it"},
+		"not persisted": {file(func(s *dfs.FileStatus) {
+			s.Persist = dfs.NotPersisted
+		}), nil, ""},
+		"waiting to be persisted": {file(func(s *dfs.FileStatus) {
 			s.Persist = dfs.ToBePersisted
 		}), there(9, "b"), ""},
 		"still being written": {file(func(s *dfs.FileStatus) { s.Completed = false }), nil, ""},
-		"a mount lies over it": {
+		"hidden by a mount point": {
 			&dfs.FileStatus{MountID: 2, MountPoint: true, Type: dfs.TypeDirectory, Persist: dfs.Persisted},
 			there(5, "a"), "",
 		},
-		"outside of all mounts": {file(func(s *dfs.FileStatus) { s.MountID = 0 }), nil, ""},
-		"a link that is gone":   {link, nil, "does not have it"},
-		"a file for a link":     {link, there(5, "a"), "link target"},
+		"outside of all mounts":              {file(func(s *dfs.FileStatus) { s.MountID = 0 }), nil, ""},
+		"symlink missing in the under store": {link, nil, "does not have it"},
+		"symlink replaced by a file":         {link, there(5, "a"), "link target"},
 	} {
 		if got := differs(test.known, test.there); (got == "") != (test.want == "") ||
 			!strings.Contains(got, test.want) {

@@ -60,7 +60,7 @@ func TestExtraNeedsASource(t *testing.T) {
 	}
 	for _, p := range []dfs.Path{"/b/both", "/b/only"} {
 		if extra, err := executor.IsExtra(t.Context(), c, spec, p); err == nil || extra {
-			t.Errorf("%s without a source: %v, %v", p, extra, err)
+			t.Errorf("IsExtra(%s) after removing the source = %v, %v; want an error", p, extra, err)
 		}
 	}
 }
@@ -92,7 +92,7 @@ func TestReadOnlyDirectoriesAreCopied(t *testing.T) {
 		}
 	}
 	if s := stat(t, root, "/mine/root/closed"); s.Mode&0o777 != 0o555 {
-		t.Errorf("the superuser's copy has mode %o", s.Mode)
+		t.Errorf("mode of the superuser's copy = %o, want 555", s.Mode)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestActions(t *testing.T) {
 		t.Helper()
 		for end := time.Now().Add(10 * time.Second); cached() != want; time.Sleep(5 * time.Millisecond) {
 			if time.Now().After(end) {
-				t.Fatalf("cached are %q, want %q", cached(), want)
+				t.Fatalf("cached files = %q, want %q", cached(), want)
 			}
 		}
 	}
@@ -189,18 +189,18 @@ func TestEnforce(t *testing.T) {
 	hold(3, pin)
 	hold(4, pin)
 	if s := stat(t, c, "/d/a"); !s.Pinned || s.ReplicationMin != 1 {
-		t.Errorf("the pinned file is %+v", s)
+		t.Errorf("status = %+v, want pinned with ReplicationMin 1", s)
 	}
 	hold(3, persist)
 	hold(4, persist)
 	hold(3, pin, free) // The first policy keeps /d/a cached.
 	if s := stat(t, c, "/d/a", client.WithLocations()); s.CachedBytes == 0 {
-		t.Error("what is pinned was freed")
+		t.Error("a pinned file was freed")
 	}
 	hold(4, &proto.Policy{Pattern: "/d", OlderNs: int64(time.Hour), Expire: new(true)})
 	hold(3, &proto.Policy{Pattern: "/d/c", Expire: new(true)})
 	if got := tree(t, c, "/d"); got != " a b volatile" {
-		t.Errorf("left are %q", got)
+		t.Errorf("remaining files = %q, want a, b and volatile", got)
 	}
 }
 
@@ -258,12 +258,12 @@ func TestTasksWithPaths(t *testing.T) {
 			Paths: []string{"/d/a", "/d/gone", "/d/a/below", "/none/x", "/d/b"},
 		})
 	if r.Error != nil || r.Counts.Done != 2 || r.Counts.Failed != 0 {
-		t.Errorf("of five names two are there: %v", r)
+		t.Errorf("report = %v, want 2 files done and the 3 missing paths skipped", r)
 	}
 	r = executor.TryTask(t.Context(), c, j, &proto.JobTask{Job: 1, Id: 1, Action: 99})
 	if dfs.Kind(r.Error.GetKind()) != dfs.UnsupportedFeature || r.Retry ||
 		!strings.Contains(r.Error.Detail, "upgrade") {
-		t.Errorf("a step of the future: %v", r)
+		t.Errorf("unknown action: report = %v, want a permanent UnsupportedFeature error", r)
 	}
 }
 
@@ -294,11 +294,11 @@ func TestMovesBetweenStores(t *testing.T) {
 	spec := &proto.JobSpec{Kind: job.Move, Paths: []string{"/a"}, Target: "/other/a", DryRun: true}
 	if r := work(t, c, spec); r.Error != nil || r.Counts.Done != 4 || len(r.Planned) != 4 ||
 		tree(t, c, "/other") != "" {
-		t.Errorf("a dry run: %v", r)
+		t.Errorf("dry run: report = %v, want 4 planned files and an empty target", r)
 	}
 	spec.Kind, spec.DryRun = job.Copy, false
 	if r := work(t, c, spec); r.Error != nil || r.Counts.Done != 4 {
-		t.Errorf("a copy first: %v", r)
+		t.Errorf("copy: report = %v, want 4 files done", r)
 	}
 	if stat(t, c, "/other/a/file").Pinned {
 		t.Error("the copy of a pinned file is pinned")
@@ -309,31 +309,31 @@ func TestMovesBetweenStores(t *testing.T) {
 	spec.Kind = job.Move
 	for i, done := range []int64{4, 0} {
 		if r := work(t, c, spec); r.Error != nil || r.Counts.Failed != 0 || r.Counts.Done != done {
-			t.Errorf("try %d: %v", i, r)
+			t.Errorf("attempt %d: %v", i, r)
 		}
 	}
 	if got, err := os.ReadFile(filepath.Join(other, "a", "gone")); err != nil || string(got) != "/a/gone" {
-		t.Errorf("a copy that was gone is %q, %v", got, err)
+		t.Errorf("copy deleted from the under store = %q, %v; want it copied again", got, err)
 	}
 	if r := executor.Try(ctx, c, spec, proto.JobAction_JOB_FINISH); r.Error != nil {
-		t.Errorf("the last step: %v", r)
+		t.Errorf("finish step failed: %v", r)
 	}
 	if there, err := c.Exists(ctx, "/a"); there || err != nil {
-		t.Errorf("the source is there: %v, %v", there, err)
+		t.Errorf("Exists(source) after the move = %v, %v; want false", there, err)
 	}
 	if got := tree(t, c, "/other/a"); got != " dir dir/deep empty file gone link" {
-		t.Errorf("arrived are %q", got)
+		t.Errorf("unexpected target entries: %q", got)
 	}
 	s := stat(t, c, "/other/a/file")
 	if s.Mode&0o777 != mode || s.TTL != time.Hour || s.TTLAction != dfs.TTLFree ||
 		string(s.Xattr["user.kept"]) != "yes" || !s.Pinned {
-		t.Errorf("the file is %+v", s)
+		t.Errorf("moved file lost attributes: %+v", s)
 	}
 	if s := stat(t, c, "/other/a/empty"); s.Mode&0o777 != 0o711 {
-		t.Errorf("the directory has mode %o", s.Mode)
+		t.Errorf("mode of the moved directory = %o, want 711", s.Mode)
 	}
 	if s := stat(t, c, "/other/a/link"); s.Symlink() != "file" {
-		t.Errorf("the link is %+v", s)
+		t.Errorf("moved symlink = %+v, want target \"file\"", s)
 	}
 }
 

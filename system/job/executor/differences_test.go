@@ -61,7 +61,8 @@ func TestCheckOfOtherTypes(t *testing.T) {
 		texts            []string // sorted prefixes of the messages
 	}{
 		{"nothing has changed", nil, nil, false, 0, 0, nil},
-		{"told", []string{"file", "full", "empty", "lost", "gone"}, []string{"file/below", "full", "empty", "new"},
+		{"report only", []string{"file", "full", "empty", "lost", "gone"},
+			[]string{"file/below", "full", "empty", "new"},
 			false, 6, 0, []string{
 				"/m/empty: the under store has a file", "/m/file: the under store has a directory",
 				"/m/full: the under store has a file", "/m/gone: the under store does not",
@@ -69,7 +70,7 @@ func TestCheckOfOtherTypes(t *testing.T) {
 		{"repaired", []string{"file"}, []string{"file"}, true, 2, 4, append(slices.Clone(left),
 			"repaired: /m/empty: ", "repaired: /m/file: the under store has 11 bytes, the namespace 7",
 			"repaired: /m/lost: ", "repaired: /m/new: ")},
-		{"the rest", nil, nil, true, 2, 0, left},
+		{"second repair", nil, nil, true, 2, 0, left},
 	} {
 		changeStore(t, dir, test.remove, test.create...)
 		r := executor.Check(ctx, c, &proto.JobSpec{Paths: []string{"/m"}, Repair: test.repair}, nil, nil)
@@ -138,10 +139,10 @@ func TestCheckCannotConfirm(t *testing.T) {
 			}
 		})
 		if r.Error == nil && r.Counts.Failed == 0 {
-			t.Errorf("closed at look %d of %d, and all is well: %v", closed, looks, r)
+			t.Errorf("permission revoked at namespace read %d of %d, but the check succeeded: %v", closed, looks, r)
 		}
 	}
 	if looks < 4 {
-		t.Errorf("there were only %d looks", looks)
+		t.Errorf("%d namespace reads, want at least 4", looks)
 	}
 }

@@ -82,7 +82,7 @@ func TestWalksVisitEverythingOnce(t *testing.T) {
 		}
 		whole := piece("", "")
 		if len(whole) < 5 || !slices.IsSortedFunc(whole, job.Compare) {
-			t.Fatalf("%v: the walk met %q", root, whole)
+			t.Fatalf("%v: walk visited %q, want at least 5 sorted paths", root, whole)
 		}
 		for range 40 {
 			cuts := []dfs.Path{whole[rng.IntN(len(whole))], whole[rng.IntN(len(whole))], "/tree/a/gone/deep"}
@@ -94,7 +94,7 @@ func TestWalksVisitEverythingOnce(t *testing.T) {
 				after = cut
 			}
 			if !slices.Equal(met, whole) {
-				t.Fatalf("%v cut at %q:\n%q\nwant\n%q", root, cuts, met, whole)
+				t.Fatalf("%v split at %q:\n%q\nwant\n%q", root, cuts, met, whole)
 			}
 		}
 	}
@@ -135,11 +135,11 @@ func TestCopiesAreMadeOnce(t *testing.T) {
 			t.Errorf("step %d: %v", i, r)
 		}
 		if got, err := c.ReadFile(ctx, "/b/two"); err != nil || string(got) != step.two {
-			t.Errorf("step %d: the copy is %q, %v", i, got, err)
+			t.Errorf("step %d: unexpected content of the copy: %q, %v", i, got, err)
 		}
 	}
 	if s, err := c.Stat(ctx, "/b/link"); err != nil || s.Symlink() != "one" {
-		t.Errorf("the link is %+v, %v", s, err)
+		t.Errorf("copied symlink = %+v, %v; want target \"one\"", s, err)
 	}
 }
 
@@ -162,11 +162,11 @@ func TestObstacles(t *testing.T) {
 	told := strings.Join(r.Problems, "\n")
 	for _, part := range []string{"/a/file", "/a/dir", "/a/writing", "still being written"} {
 		if !strings.Contains(told, part) {
-			t.Errorf("%q is not told in\n%s", part, told)
+			t.Errorf("problems do not mention %q:\n%s", part, told)
 		}
 	}
 	if r.Counts.Done != 1 || r.Counts.Failed != 4 || !r.Retry { // The incomplete file may be finished later.
-		t.Errorf("the try ended as %v", r)
+		t.Errorf("report = %v, want 1 done, 4 failed and Retry", r)
 	}
 	if _, err := c.ReadFile(ctx, "/b/good"); err != nil {
 		t.Error(err)
@@ -186,17 +186,17 @@ func TestMoveKeepsLateFiles(t *testing.T) {
 	}
 	move := &proto.JobSpec{Kind: job.Move, Paths: []string{"/a"}, Target: "/b"}
 	if r := executor.Try(ctx, c, move, proto.JobAction_JOB_WORK); r.Error != nil || r.Counts.Done != 5 {
-		t.Fatalf("the try ended as %v", r)
+		t.Fatalf("report = %v, want 5 files done", r)
 	}
 	if err := c.WriteFile(ctx, "/a/d3/late", []byte("late")); err != nil {
 		t.Fatal(err)
 	}
 	if r := executor.Try(ctx, c, move, proto.JobAction_JOB_FINISH); r.Error == nil || r.Retry ||
 		!strings.Contains(r.Error.Path+r.Error.Detail, "/a/d3") {
-		t.Errorf("the last step ended as %v", r)
+		t.Errorf("finish step: report = %v, want a permanent error naming /a/d3", r)
 	}
 	if got, err := c.ReadFile(ctx, "/a/d3/late"); err != nil || string(got) != "late" {
-		t.Errorf("what came in is %q, %v", got, err)
+		t.Errorf("file added after the walk = %q, %v; want \"late\"", got, err)
 	}
 }
 
@@ -297,7 +297,7 @@ func TestVerify(t *testing.T) {
 		t.Fatal(err)
 	}
 	spec.Verify = false
-	try("without a look", 2, 0, "wrong")
+	try("without Verify", 2, 0, "wrong")
 	spec.Verify, spec.DryRun = true, true
 	try("dry", 1, 5, "wrong")
 	spec.DryRun = false

@@ -25,11 +25,11 @@ func TestLimiter(t *testing.T) {
 		pieces          int64 // calls expected in a minute
 	}{
 		{"bytes", &proto.JobSpec{MaxRate: 1000}, job.FullQuota, 100, 1, 600},
-		{"pieces larger than a second's worth", &proto.JobSpec{MaxRate: 1000}, job.FullQuota, 10_000, 1, 6},
+		{"calls larger than one second's quota", &proto.JobSpec{MaxRate: 1000}, job.FullQuota, 10_000, 1, 6},
 		{"requests", &proto.JobSpec{MaxRate: 1000, MaxRequests: 3}, job.FullQuota, 100, 1, 180},
 		{"a tenth", &proto.JobSpec{MaxRate: 1000}, job.FullQuota / 10, 100, 1, 60},
-		{"what costs nothing of the limit", &proto.JobSpec{MaxRate: 1}, job.FullQuota, 0, 5, 60_000},
-		{"nothing yet", &proto.JobSpec{MaxRate: 1000}, 0, 100, 1, 0},
+		{"calls that use only the unlimited resource", &proto.JobSpec{MaxRate: 1}, job.FullQuota, 0, 5, 60_000},
+		{"zero quota", &proto.JobSpec{MaxRate: 1000}, 0, 100, 1, 0},
 	} {
 		v := hosttest.NewVirtual(1)
 		got := int64(0)
@@ -53,7 +53,7 @@ func TestLimiter(t *testing.T) {
 			t.Error(err)
 		}
 		if got < test.pieces*95/100 || got > test.pieces*105/100+2 {
-			t.Errorf("%s: %d pieces in a minute, want %d", test.name, got, test.pieces)
+			t.Errorf("%s: %d calls in a minute, want %d", test.name, got, test.pieces)
 		}
 	}
 }
@@ -72,7 +72,7 @@ func TestQuotaGrows(t *testing.T) {
 		})
 		_ = b.take(ctx, 1, 0)
 		if took := v.Now().Sub(began); took < 1000*time.Second || took > 1006*time.Second {
-			t.Errorf("the debt was paid after %v", took)
+			t.Errorf("take returned after %v, want 1000s to 1006s", took)
 		}
 		began = v.Now()
 		turn := b.fetches()
@@ -84,7 +84,7 @@ func TestQuotaGrows(t *testing.T) {
 			spent(0)
 		}
 		if took := v.Now().Sub(began); took > time.Second {
-			t.Errorf("what was there already took %v", took)
+			t.Errorf("already cached data was throttled for %v, want at most 1s", took)
 		}
 	}); err != nil {
 		t.Error(err)
@@ -92,7 +92,7 @@ func TestQuotaGrows(t *testing.T) {
 	var none *limiter
 	none.setQuota(1)
 	if none.take(t.Context(), 1<<60, 1<<60) != nil || none.fetches() != nil || none.currentQuota() != 0 {
-		t.Error("a job without a limit has one")
+		t.Error("a nil limiter imposes a limit")
 	}
 }
 
@@ -133,7 +133,7 @@ func TestRefundIsNoBurst(t *testing.T) {
 				got++
 			}
 			if got > test.most || got < test.most*8/10 {
-				t.Errorf("%s: %d pieces in ten seconds, want %d at most", test.name, got, test.most)
+				t.Errorf("%s: %d calls in ten seconds, want just under %d", test.name, got, test.most)
 			}
 		}); err != nil {
 			t.Error(err)
@@ -155,25 +155,25 @@ func TestLimiterCancellation(t *testing.T) {
 		var kept strings.Builder
 		for _, err := range []error{b.take(short, 1<<40, 0), writes(b.writer(short, &kept), "late")} {
 			if !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("a turn that does not come in time: %v", err)
+				t.Errorf("throttled call past its deadline = %v, want DeadlineExceeded", err)
 			}
 		}
 		if _, err := b.fetches()(short, 1<<40); err == nil || kept.Len() > 0 {
-			t.Errorf("after the end: %v, and %q was written", err, kept.String())
+			t.Errorf("after the deadline: err = %v, wrote %q; want an error and no data", err, kept.String())
 		}
 		began := v.Now()
 		if err := writes(b.writer(ctx, &kept), "in time"); err != nil || kept.String() != "in time" {
 			t.Errorf("%q was written, %v", kept.String(), err)
 		}
 		if took := v.Now().Sub(began); took < 3900*time.Millisecond || took > 4100*time.Millisecond {
-			t.Errorf("the next one waited %v for what others gave up", took)
+			t.Errorf("call after canceled calls waited %v, want about 4s", took)
 		}
 		clock.back = time.Hour
 		began = v.Now()
 		_ = b.take(ctx, 2000, 0)
 		_ = b.take(ctx, 1, 0)
 		if took := v.Now().Sub(began); took < time.Second || took > 3*time.Second {
-			t.Errorf("with a clock that was set back two seconds' worth took %v", took)
+			t.Errorf("after setting the clock back, take waited %v, want 1s to 3s", took)
 		}
 	}); err != nil {
 		t.Error(err)

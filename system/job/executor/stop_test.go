@@ -21,10 +21,10 @@ func TestStoppedWorkIsNotDone(t *testing.T) {
 	} {
 		r := executor.TryStopped(t.Context(), c, spec)
 		if !r.Done || r.Error == nil || !r.Retry || r.Counts.Done != 0 || r.Counts.Failed != 0 {
-			t.Errorf("%s: the final report is %v", spec.Kind, r)
+			t.Errorf("%s: final report = %v, want a retryable error and no counted files", spec.Kind, r)
 		}
 	}
 	if there, err := c.Exists(t.Context(), "/file"); !there || err != nil {
-		t.Errorf("the file is there: %v, %v", there, err)
+		t.Errorf("Exists(/file) = %v, %v; want true", there, err)
 	}
 }

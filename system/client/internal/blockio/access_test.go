@@ -20,7 +20,7 @@ func TestNoteAccess(t *testing.T) {
 	script := clienttest.SessionsThen(func(_ context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		note := b.Operations[0].GetNoteAccess()
 		if note == nil {
-			t.Errorf("asked %v", b)
+			t.Errorf("unexpected request %v", b)
 			return clienttest.Respond(&pb.Result{}, nil)
 		}
 		if calls++; calls == 1 {
@@ -48,7 +48,7 @@ func TestNoteAccess(t *testing.T) {
 		c.NoteAccess(&dfs.FileStatus{ID: 1, Path: "/f", UfsPath: "f"})
 		_ = h.Sleep(t.Context(), 2*accessPause)
 		if got[1] != 2 {
-			t.Errorf("a file that is still in use was reported %d times", got[1])
+			t.Errorf("a file accessed in two intervals was reported %d times, want 2", got[1])
 		}
 	})
 }

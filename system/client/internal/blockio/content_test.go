@@ -67,10 +67,14 @@ func TestCandidates(t *testing.T) {
 		kind  dfs.Kind
 		words string
 	}{
-		"held by one":      {blockWorld{workers: "ABC", holders: map[uint32][]string{1: {"B"}}}, "B", 0, ""},
-		"held by two":      {blockWorld{workers: "ABC", holders: map[uint32][]string{1: {"B", "A"}}}, "AB", 0, ""},
-		"one of two lives": {blockWorld{workers: "Ab", holders: map[uint32][]string{1: {"b", "A"}}}, "A", 0, ""},
-		"its holder is away": {
+		"held by one": {blockWorld{workers: "ABC", holders: map[uint32][]string{1: {"B"}}}, "B", 0, ""},
+		"held by two": {
+			blockWorld{workers: "ABC", holders: map[uint32][]string{1: {"B", "A"}}}, "AB", 0, "",
+		},
+		"one of two holders is live": {
+			blockWorld{workers: "Ab", holders: map[uint32][]string{1: {"b", "A"}}}, "A", 0, "",
+		},
+		"only holder is not live": {
 			blockWorld{workers: "Ab", holders: map[uint32][]string{1: {"b"}}}, "", dfs.Unavailable, "not live",
 		},
 		"replaced": {
@@ -141,16 +145,16 @@ func TestHoldersAreCached(t *testing.T) {
 				t.Fatal(err)
 			}
 			if len(file.holders) > maxKnownBlocks+locateAtOnce {
-				t.Fatalf("%d blocks are known", len(file.holders))
+				t.Fatalf("holders of %d blocks are cached, which exceeds the limit", len(file.holders))
 			}
 		}
 		if n := len(world.located); n > 10_000/locateAtOnce+4 {
-			t.Errorf("asked %d times for 10,000 blocks", n)
+			t.Errorf("%d LocateBlocks calls for 10,000 blocks, want them batched", n)
 		}
 		for _, l := range world.located {
 			if l.Path != "" || l.Inode != 7 || l.Version != 2 || l.Count > locateAtOnce ||
 				l.First+l.Count > 10_000 || l.Count == 0 {
-				t.Fatalf("asked %v", l)
+				t.Fatalf("invalid LocateBlocks request %v", l)
 			}
 		}
 		asked := len(world.located)
@@ -159,7 +163,7 @@ func TestHoldersAreCached(t *testing.T) {
 			_, _ = file.holdersOf(context.Background(), 9_999)
 		}
 		if n := len(world.located) - asked; n != 1 {
-			t.Errorf("a forgotten block was asked for %d times", n)
+			t.Errorf("%d LocateBlocks calls for a forgotten block, want 1", n)
 		}
 	})
 }
@@ -176,11 +180,11 @@ func TestBlockAt(t *testing.T) {
 	} {
 		file := newContent(nil, &dfs.FileStatus{BlockSize: tt.size, Length: tt.length})
 		if index, end := file.blockAt(tt.offset); index != tt.index || end != tt.end {
-			t.Errorf("%+v: block %d until %d", tt, index, end)
+			t.Errorf("%+v: blockAt = %d, %d", tt, index, end)
 		}
 		w := &Writer{status: &dfs.FileStatus{BlockSize: tt.size}}
 		if index := w.blockIndex(tt.offset); index != tt.index {
-			t.Errorf("%+v: written to block %d", tt, index)
+			t.Errorf("%+v: blockIndex = %d", tt, index)
 		}
 	}
 }

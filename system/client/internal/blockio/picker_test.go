@@ -26,7 +26,7 @@ func TestDecommissioningRanksLast(t *testing.T) {
 		for _, w := range before.Rank(b, 4) {
 			if w.ID != "worker-2" {
 				if others[0].ID != w.ID {
-					t.Fatalf("block %v: the others changed their order", b)
+					t.Fatalf("block %v: the order of the other workers changed", b)
 				}
 				others = others[1:]
 			}
@@ -41,7 +41,7 @@ func TestDecommissioningRanksLast(t *testing.T) {
 		inUse: map[dfs.WorkerID]bool{}, failed: map[dfs.WorkerID]bool{},
 	}
 	if a, b := p.take(), p.take(); a == nil || a.ID != "worker-1" || b != nil {
-		t.Errorf("picked %v and %v", a, b)
+		t.Errorf("picked %v and %v, want worker-1 and nil", a, b)
 	}
 }
 

@@ -53,12 +53,12 @@ func TestChunksAreValidated(t *testing.T) {
 		{"with an empty chunk", []*pb.ReadResponse{good(10, ""), good(10, "0123456789")}, nil, "0123456789", 0, true},
 		{"ends early", []*pb.ReadResponse{good(10, "01234")}, io.EOF, "01234", dfs.Unavailable, true},
 		{"ends at once", nil, io.EOF, "", dfs.Unavailable, false},
-		{"the worker's own error", []*pb.ReadResponse{good(10, "0")},
+		{"error from the worker", []*pb.ReadResponse{good(10, "0")},
 			rpc.ToStatus(dfs.Errorf(dfs.Stale, "read", "/f", "changed")), "0", dfs.Stale, true},
-		{"beginning elsewhere", []*pb.ReadResponse{good(0, "01234")}, nil, "", dfs.Unknown, false},
-		{"a chunk twice", []*pb.ReadResponse{good(10, "01234"), good(10, "01234")}, nil, "01234", dfs.Unknown, true},
+		{"wrong start offset", []*pb.ReadResponse{good(0, "01234")}, nil, "", dfs.Unknown, false},
+		{"duplicate chunk", []*pb.ReadResponse{good(10, "01234"), good(10, "01234")}, nil, "01234", dfs.Unknown, true},
 		{"a hole", []*pb.ReadResponse{good(10, "01234"), good(16, "6789")}, nil, "01234", dfs.Unknown, true},
-		{"too much", []*pb.ReadResponse{good(10, "0123456789!")}, nil, "", dfs.Unknown, false},
+		{"excess data", []*pb.ReadResponse{good(10, "0123456789!")}, nil, "", dfs.Unknown, false},
 		{"damaged", []*pb.ReadResponse{damaged}, nil, "", dfs.Corrupted, false},
 	} {
 		inVirtualTime(t, session.Config{}, clienttest.Scripts{nil}, func(

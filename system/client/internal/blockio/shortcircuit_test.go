@@ -60,7 +60,7 @@ func TestLocalPartReads(t *testing.T) {
 	part, all := newTestExtent(t, vfs.NewMem(), 128, 300, 64)
 	p := make([]byte, 200)
 	if got, err := part.read(p, 192); err != nil || got != 108 || !bytes.Equal(p[:got], all[192:]) {
-		t.Errorf("a part that begins later: %d bytes, %v", got, err)
+		t.Errorf("extent with a nonzero start: read = %d, %v; want 108 correct bytes", got, err)
 	}
 }
 
@@ -86,7 +86,7 @@ func TestLocalPartChanged(t *testing.T) {
 	}
 	part.to, part.checksums = 1280, append(part.checksums, part.checksums...)
 	if _, err := part.read(make([]byte, 64), 640); err == nil {
-		t.Error("bytes behind the end of the file were read")
+		t.Error("a read past the end of the file succeeded")
 	}
 }
 
@@ -113,12 +113,12 @@ func TestStalledFDServer(t *testing.T) {
 		c := &engine{Conn: &session.Conn{Host: h}, shortCircuit: newShortCircuit(h, false)}
 		for range 100 {
 			if _, err := c.openWithToken("f", nil); err == nil {
-				t.Fatal("a file was opened")
+				t.Fatal("openWithToken succeeded, want an error")
 			}
 			h.now = h.now.Add(time.Second)
 		}
 		if h.asked != want {
-			t.Errorf("%v: asked %d times, want %d", err, h.asked, want)
+			t.Errorf("%v: %d OpenWithToken calls, want %d", err, h.asked, want)
 		}
 	}
 }
@@ -131,7 +131,7 @@ func TestLookupBackoff(t *testing.T) {
 	}
 	n := newShortCircuit(host.NewReal(), false)
 	if n.disk == nil {
-		t.Fatal("the machine's processes do not share a disk")
+		t.Fatal("short-circuit reads are disabled, want enabled")
 	}
 	asked := 0
 	for range 5000 {
@@ -148,7 +148,7 @@ func TestLookupBackoff(t *testing.T) {
 	n.record("w", true)
 	for range 10 {
 		if !n.worthAsking("w") || !n.worthAsking("other") {
-			t.Fatal("lookups are still skipped after a useful one")
+			t.Fatal("lookups are still skipped after a successful one")
 		}
 	}
 }

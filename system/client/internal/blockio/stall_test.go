@@ -24,7 +24,7 @@ func TestStallDetector(t *testing.T) {
 		"short steps": {
 			1, 0, []time.Duration{900 * time.Millisecond, 900 * time.Millisecond, 900 * time.Millisecond}, false,
 		},
-		"nothing asked":    {1, time.Minute, nil, false},
+		"no operations":    {1, time.Minute, nil, false},
 		"idle, then short": {1, time.Minute, []time.Duration{time.Second / 2}, false},
 		"hangs at once":    {1, 0, []time.Duration{time.Hour}, true},
 		"hangs after idle": {1, 3*time.Second + 700*time.Millisecond, []time.Duration{time.Hour}, true},
@@ -46,7 +46,7 @@ func TestStallDetector(t *testing.T) {
 				spent := clienttest.Took(h, func() { _ = w.during(func() error { return h.Sleep(ctx, d) }) })
 				lowest, peak := time.Duration(tt.limit)*interval, time.Duration(tt.limit+1)*interval
 				if last := i == len(tt.steps)-1; last && tt.stalls && (spent < lowest || spent > peak) {
-					t.Errorf("%s: given up after %v, want %v to %v", name, spent, lowest, peak)
+					t.Errorf("%s: canceled after %v, want %v to %v", name, spent, lowest, peak)
 				}
 			}
 			if w.stalled.Load() != tt.stalls {
@@ -136,7 +136,7 @@ func TestSearches(t *testing.T) {
 			}
 		}
 		if err := fails(time.Hour, false); !dfs.IsKind(err, dfs.Unavailable) {
-			t.Errorf("search %d: got %v, want the end", u.searches, err)
+			t.Errorf("search %d: got %v, want Unavailable", u.searches, err)
 		}
 	})
 }

@@ -88,7 +88,7 @@ func TestWorkerListAge(t *testing.T) {
 				asked++
 			}
 			if n := masters[0].Count(isListWorkers); n != asked {
-				t.Fatalf("step %d: asked %d times, want %d", i, n, asked)
+				t.Fatalf("step %d: %d ListWorkers calls, want %d", i, n, asked)
 			}
 		}
 		live, err := w.get(ctx)
@@ -100,7 +100,7 @@ func TestWorkerListAge(t *testing.T) {
 			t.Errorf("all %s, live %s, %v", names(all), names(live.Workers()), err)
 		}
 		if a := all[0]; a.CapacityBytes() != 100 || a.UsedBytes() != 10 || a.Address != "A:1" || !a.Registered {
-			t.Errorf("a worker is read as %+v", a)
+			t.Errorf("unexpected worker %+v", a)
 		}
 	})
 }
@@ -152,7 +152,7 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 			}
 			_ = g.Wait(ctx)
 			if slow != 1 || masters[0].Count(isListWorkers) != 2 {
-				t.Errorf("%d readers waited, the master was asked %d times; want 1 and 2",
+				t.Errorf("%d readers waited, %d ListWorkers calls; want 1 and 2",
 					slow, masters[0].Count(isListWorkers))
 			}
 			_ = v.Sleep(ctx, refreshTimeout-time.Millisecond)
@@ -177,7 +177,7 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 				for range 3 { // The callers wait for the same lock, and their timeouts must not add up.
 					_ = done.Go(context.Background(), "first", func() error {
 						if spent := clienttest.Took(v, func() { _, err = w.get(ctx) }); spent > limit+time.Second {
-							t.Errorf("waited %v, has %v", spent, limit)
+							t.Errorf("waited %v, with a timeout of %v", spent, limit)
 						}
 						clienttest.WantKind(t, err, dfs.DeadlineExceeded)
 						return nil
@@ -186,7 +186,7 @@ func TestWorkerListWithoutMaster(t *testing.T) {
 				_ = done.Wait(context.Background())
 			}
 			if held := w.loading.TryLock(); !held {
-				t.Error("the lock was not given back")
+				t.Error("the loading lock was not released")
 			}
 		})
 }
@@ -236,10 +236,10 @@ func TestSuspects(t *testing.T) {
 			_ = h.Sleep(context.Background(), time.Second)
 		}
 		if n := len(w.suspects); n > int(suspicionPeriod/time.Second)+1 {
-			t.Errorf("%d workers are remembered that failed long ago", n)
+			t.Errorf("%d suspects are recorded, want expired ones removed", n)
 		}
 		if w.suspected("gone-1:1") || !w.suspected("gone-99999:1") {
-			t.Error("suspected does not agree with the suspicion's time")
+			t.Error("want only recently failed workers to be suspected")
 		}
 	})
 }
@@ -270,7 +270,7 @@ func TestPickerAgainstModel(t *testing.T) {
 					}
 					got := p.take()
 					if got != want {
-						t.Fatalf("took %v, want %v", got, want)
+						t.Fatalf("take() = %v, want %v", got, want)
 					}
 					if got != nil {
 						used[got.ID] = got
@@ -322,7 +322,7 @@ func TestWorkerListVersion(t *testing.T) {
 				}
 			}
 			if n := masters[0].Count(isListWorkers); n != want {
-				t.Errorf("%s: asked %d times by now, want %d", what, n, want)
+				t.Errorf("%s: %d ListWorkers calls so far, want %d", what, n, want)
 			}
 		}
 		asks("no version: every two seconds", 5)

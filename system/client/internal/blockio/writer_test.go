@@ -75,7 +75,7 @@ func TestWriterCutsPages(t *testing.T) {
 				}
 				rest = rest[n:]
 				if w.Length() != int64(len(want)-len(rest)) {
-					t.Fatalf("seed %d: it counts %d bytes of %d", seed, w.Length(), len(want)-len(rest))
+					t.Fatalf("seed %d: Length() = %d, want %d", seed, w.Length(), len(want)-len(rest))
 				}
 			}
 			if err := w.flush(); err != nil {
@@ -87,14 +87,15 @@ func TestWriterCutsPages(t *testing.T) {
 				blockEnd := int64(s.index+1) * blockSize
 				if s.offset != at || s.offset < blockEnd-blockSize || end > blockEnd || len(s.data) == 0 ||
 					len(s.data) > dfs.PageSizeBytes {
-					t.Fatalf("seed %d, blocks of %d: a chunk [%d,%d) of block %d comes after %d",
+					t.Fatalf("seed %d, block size %d: invalid chunk [%d,%d) of block %d after offset %d",
 						seed, blockSize, s.offset, end, s.index, at)
 				}
 				if end != blockEnd && end != int64(len(want)) && end%dfs.PageSizeBytes != 0 {
-					t.Fatalf("seed %d, blocks of %d: a page ends at %d for no reason", seed, blockSize, end)
+					t.Fatalf("seed %d, block size %d: chunk ends at %d, which is no page, block or file boundary",
+						seed, blockSize, end)
 				}
 				if !bytes.Equal(s.data, want[s.offset:end]) {
-					t.Fatalf("seed %d: other bytes at %d", seed, s.offset)
+					t.Fatalf("seed %d: wrong data at offset %d", seed, s.offset)
 				}
 				at = end
 			}
@@ -115,14 +116,15 @@ func TestWriterErrorsStick(t *testing.T) {
 		w := &Writer{c: c, ctx: context.Background(), status: &dfs.FileStatus{Path: "/f", BlockSize: 100}, sink: sink}
 		if n, err := w.ReadFrom(iotest.TimeoutReader(iotest.OneByteReader(bytes.NewReader(make([]byte, 50))))); n !=
 			1 || err != iotest.ErrTimeout {
-			t.Errorf("a reader that fails: %d, %v", n, err)
+			t.Errorf("ReadFrom a failing reader = %d, %v; want 1, ErrTimeout", n, err)
 		}
 		_, first := w.Write(make([]byte, 1000))
 		clienttest.WantKind(t, first, dfs.NoSpace)
 		_, again := w.Write([]byte{1})
 		_, from := w.ReadFrom(bytes.NewReader([]byte{1}))
 		if again != first || from != first || len(sink.sent) != 2 {
-			t.Errorf("then %v and %v, with %d chunks sent", again, from, len(sink.sent))
+			t.Errorf("later Write = %v, ReadFrom = %v, %d chunks sent; want the first error and 2 chunks",
+				again, from, len(sink.sent))
 		}
 	})
 }
@@ -162,14 +164,15 @@ func TestReplayBuffersAreBounded(t *testing.T) {
 		c.core.replay = host.NewSemaphore(h, maxReplayBytes)
 		full := &upload{c: c.core, replayable: true, bufferedBytes: MaxReplayBytesPerUpload - size}
 		if !c.core.replay.TryAcquire(full.bufferedBytes) {
-			t.Fatal("no room")
+			t.Fatal("TryAcquire on the replay semaphore failed")
 		}
 		for _, keeps := range []bool{true, false} {
 			page := rpc.NewPageBuffer(size)
 			full.buffer(newChunk(0, page))
 			page.Free()
 			if full.replayable != keeps || (c.core.replay.Held() > 0) != keeps {
-				t.Errorf("at its bound it keeps %v, with %d bytes held", full.replayable, c.core.replay.Held())
+				t.Errorf("at the per-upload limit: replayable = %v, %d bytes held",
+					full.replayable, c.core.replay.Held())
 			}
 		}
 	})

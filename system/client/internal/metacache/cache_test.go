@@ -228,7 +228,7 @@ func TestInvalidatedInFlight(t *testing.T) {
 				p.late.Set()
 				_ = answered.Wait(context.Background())
 				begun := p.asked
-				p.want(t, "asked again", length("/d/f"), 2, begun+1)
+				p.want(t, "second lookup", length("/d/f"), 2, begun+1)
 			})
 		})
 	}
@@ -240,7 +240,7 @@ func TestIdleClient(t *testing.T) {
 		length("/f")
 		_ = h.Sleep(context.Background(), time.Hour/2)
 		if p.stream.pings < idleRounds-5 || p.stream.pings > idleRounds+5 {
-			t.Errorf("%d pings in an idle half hour", p.stream.pings)
+			t.Errorf("%d pings in an idle half hour, want about idleRounds", p.stream.pings)
 		}
 		begun := p.asked
 		length("/f")
@@ -305,7 +305,7 @@ func TestCacheIsBounded(t *testing.T) {
 	s.forgetLocked(dfs.Path(fmt.Sprint("/", rand.IntN(10))))
 	for i, k := range s.list {
 		if k.index != i || s.entries[k.path] != k {
-			t.Fatalf("%s is at %d, and says %d", k.path, i, k.index)
+			t.Fatalf("%s is at list position %d, but its index is %d", k.path, i, k.index)
 		}
 	}
 }
@@ -318,7 +318,7 @@ func TestStatusesAreCopied(t *testing.T) {
 		for i := range 3 {
 			s, err := p.c.Stat(context.Background(), "/f")
 			if err != nil || s.Length != 1 || string(s.Xattr["k"]) != "v" || len(s.Xattr) != 1 {
-				t.Fatalf("answer %d: %+v, %v", i, s, err)
+				t.Fatalf("response %d: %+v, %v", i, s, err)
 			}
 			s.Length, s.Xattr["other"] = 9, nil
 			delete(s.Xattr, "k")
@@ -348,12 +348,12 @@ func TestStatusPerIdentity(t *testing.T) {
 			ask(fmt.Sprint("second lookup of user ", i), c, "/f", 0, dfs.Unknown)
 		}
 		ask("an evicted identity", users[0], "/f", 1, dfs.Unknown)
-		ask("the last one", users[maxIdentities], "/f", 0, dfs.Unknown)
+		ask("the most recent identity", users[maxIdentities], "/f", 0, dfs.Unknown)
 		p.fails = dfs.NotFound
-		ask("a file that is not there", users[0], "/none", 1, dfs.NotFound)
-		ask("and is asked for again", users[0], "/none", 1, dfs.NotFound)
+		ask("missing file", users[0], "/none", 1, dfs.NotFound)
+		ask("missing file, second lookup", users[0], "/none", 1, dfs.NotFound)
 		p.fails = dfs.Unknown
-		ask("and is there by then", users[0], "/none", 1, dfs.Unknown)
+		ask("after the file was created", users[0], "/none", 1, dfs.Unknown)
 	})
 }
 
@@ -382,7 +382,7 @@ func TestRefusedStreams(t *testing.T) {
 				_ = h.Sleep(context.Background(), time.Minute)
 			}
 			if p.tries < test.least || p.tries > test.most {
-				t.Errorf("%v: %d tries in ten minutes, want %d to %d", test.refused, p.tries, test.least, test.most)
+				t.Errorf("%v: %d attempts in ten minutes, want %d to %d", test.refused, p.tries, test.least, test.most)
 			}
 			p.refused = nil
 			_ = h.Sleep(context.Background(), test.after)
@@ -390,7 +390,7 @@ func TestRefusedStreams(t *testing.T) {
 			_ = h.Sleep(context.Background(), time.Second)
 			length("/f")
 			begun := p.asked
-			p.want(t, fmt.Sprint("with one again: ", test.refused), length("/f"), p.length, begun)
+			p.want(t, fmt.Sprint("after reconnecting: ", test.refused), length("/f"), p.length, begun)
 		})
 	}
 }
@@ -407,7 +407,7 @@ func TestLeaseRemaining(t *testing.T) {
 			left := p.c.cache.LeaseRemaining(p.c.View, "/f", s)
 			if left < 4*time.Second || left > leased || p.c.cache.LeaseRemaining(p.c.View, "/f", &older) != 0 ||
 				p.c.cache.LeaseRemaining(p.c.View, "/g", s) != 0 {
-				t.Errorf("%v are left of %v, or another status has a lease", left, leased)
+				t.Errorf("LeaseRemaining = %v of a %v lease, or is nonzero for an uncached status", left, leased)
 			}
 			lost := false
 			defer p.c.cache.OnInvalidate(func(path dfs.Path, below bool) { lost = path.IsRoot() && below })()
@@ -415,7 +415,7 @@ func TestLeaseRemaining(t *testing.T) {
 			p.silent = true
 			if _ = h.Sleep(context.Background(), 2*time.Second); !lost ||
 				p.c.cache.LeaseRemaining(p.c.View, "/f", s) != 0 {
-				t.Errorf("a leader that falls silent within %v was not reported", left)
+				t.Errorf("listeners were not notified when the leader stopped responding within %v", left)
 			}
 		})
 	}
@@ -445,7 +445,7 @@ func TestLeasedFlag(t *testing.T) {
 		change func(host.Host, *fakeLeader)
 		leased bool
 	}{
-		"it holds": {func(host.Host, *fakeLeader) {}, true},
+		"valid lease": {func(host.Host, *fakeLeader) {}, true},
 		"silent": {func(h host.Host, p *fakeLeader) {
 			p.silent = true
 			_ = h.Sleep(context.Background(), 950*time.Millisecond)

@@ -127,7 +127,7 @@ func TestStatahead(t *testing.T) {
 func TestStataheadWithoutLeases(t *testing.T) {
 	f := &fakeDir{fakeLeader: fakeLeader{leaseTime: time.Hour}, noStatuses: true}
 	if f.visit(t, ascending(200), time.Millisecond); f.ahead != stataheadBatch {
-		t.Errorf("%d were asked for ahead, want one call", f.ahead)
+		t.Errorf("statahead requested %d statuses, want one batch", f.ahead)
 	}
 }
 

@@ -48,13 +48,14 @@ func TestFollowersRotate(t *testing.T) {
 			for range n - 1 {
 				one, begun := m.follower(), clock.now
 				if one == nil || had[one.Address] || m.follower() != one {
-					t.Fatalf("of %d masters, after %v: %+v", n, had, one)
+					t.Fatalf("%d masters, already used %v: follower() = %+v, want a stable unused follower",
+						n, had, one)
 				}
 				had[one.Address] = true
 				m.followerFailure(begun)
 				clock.move(followerRest - 1)
 				if m.followerFailure(begun); m.follower() != nil {
-					t.Fatal("a follower is asked before the rest is over")
+					t.Fatal("follower() returned a master before followerRest had passed")
 				}
 				clock.move(1)
 			}
@@ -70,7 +71,7 @@ func TestFollowersWithAClockSetBack(t *testing.T) {
 	clock.move(-time.Hour)
 	dead := m.follower()
 	if dead == nil {
-		t.Fatal("the rest lasts an hour")
+		t.Fatal("follower() = nil after the clock was set back")
 	}
 	m.followerFailure(clock.now)
 	clock.move(followerRest)
@@ -104,8 +105,8 @@ func TestSilentLeader(t *testing.T) {
 		atMost time.Duration
 		fails  bool
 	}{
-		"another leads": {"c:1", 300 * time.Millisecond, false},
-		"it leads":      {"a:1", 10 * time.Second, true},
+		"another master is the leader":      {"c:1", 300 * time.Millisecond, false},
+		"silent master is still the leader": {"a:1", 10 * time.Second, true},
 		// The second master claims to be the leader.
 		"no hint": {"", 300 * time.Millisecond, false},
 	} {
@@ -122,7 +123,7 @@ func TestSilentLeader(t *testing.T) {
 				var err error
 				spent := clienttest.Took(v, func() { _, err = c.Read(context.Background(), clienttest.ARead(), route) })
 				if (err != nil) != tt.fails || spent > tt.atMost {
-					t.Errorf("%s, way %d: %v after %v", name, route, err, spent)
+					t.Errorf("%s, route %d: %v after %v", name, route, err, spent)
 				}
 			})
 		}

@@ -103,7 +103,7 @@ func TestMuxErrors(t *testing.T) {
 			}
 		}
 		if settle(); e.opened != 2 || e.ctx.Err() != nil {
-			t.Errorf("%d streams, the last one %v", e.opened, e.ctx.Err())
+			t.Errorf("%d streams opened, context error of the last = %v; want 2 and nil", e.opened, e.ctx.Err())
 		}
 	})
 }

@@ -33,7 +33,7 @@ func TestExecuteEndsInTime(t *testing.T) {
 		}, 0, "scripted"},
 		"hangs, no deadline": {clienttest.Hang, 0, ""},
 		"hangs, deadline":    {clienttest.Hang, time.Second, ""},
-		"refuses after a while, deadline within it": {func(h host.Host, _ context.Context) (*pb.ResultBatch, error) {
+		"refuses after the deadline": {func(h host.Host, _ context.Context) (*pb.ResultBatch, error) {
 			// This master ignores the context, and responds after the deadline.
 			_ = h.Sleep(context.Background(), 1500*time.Millisecond)
 			return clienttest.Refuse(dfs.Unavailable, "")
@@ -57,7 +57,7 @@ func TestExecuteEndsInTime(t *testing.T) {
 				t.Errorf("%s: got %v, want deadline exceeded with %q", name, err, tt.words)
 			}
 			if spent > limit+time.Second {
-				t.Errorf("%s: it took %v of %v", name, spent, limit)
+				t.Errorf("%s: took %v, want about %v", name, spent, limit)
 			}
 		})
 	}
@@ -82,7 +82,7 @@ func TestExecuteIndeterminate(t *testing.T) {
 		"lost, then done":    {[]func() (*pb.ResultBatch, error){unavailable, done}, true, dfs.Unknown},
 		"lost, then refused": {[]func() (*pb.ResultBatch, error){unavailable, missing}, true, dfs.NotFound},
 		"full, then refused": {[]func() (*pb.ResultBatch, error){full, full, missing}, false, dfs.NotFound},
-		"full, lost, then full…": {
+		"full, lost, full, then refused": {
 			[]func() (*pb.ResultBatch, error){full, unavailable, full, missing}, true, dfs.NotFound,
 		},
 	} {
@@ -108,8 +108,8 @@ func TestExecuteIndeterminate(t *testing.T) {
 // response is lost and it is canceled before the retry.
 func TestCanceledMutationIsIndeterminate(t *testing.T) {
 	for name, end := range map[string]func(cancel func(), c *View){
-		"the caller gave up": func(cancel func(), _ *View) { cancel() },
-		"the client closed":  func(_ func(), c *View) { c.Conn.end() },
+		"caller canceled":   func(cancel func(), _ *View) { cancel() },
+		"the client closed": func(_ func(), c *View) { c.Conn.end() },
 	} {
 		var during func()
 		script := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -122,7 +122,7 @@ func TestCanceledMutationIsIndeterminate(t *testing.T) {
 			during = func() { end(cancel, c) }
 			_, err := c.Mutate(ctx, "rename", "/a", clienttest.AMutation(), Unary)
 			if !dfs.IsKind(err, dfs.Canceled) || !strings.Contains(err.Error(), "outcome is unknown") {
-				t.Errorf("%s: %v does not say that the outcome is unknown", name, err)
+				t.Errorf("%s: error %v does not mention the unknown outcome", name, err)
 			}
 		})
 	}
@@ -135,12 +135,12 @@ func TestFailoverFollowsHints(t *testing.T) {
 		hints []string // the leader that each master names, or "leads" if it is the leader
 		asked []int    // expected requests per master for two operations
 	}{
-		"the first leads":    {[]string{"leads", "", ""}, []int{2, 0, 0}},
-		"named":              {[]string{"c:1", "", "leads"}, []int{1, 0, 2}},
-		"not named":          {[]string{"", "", "leads"}, []int{1, 1, 2}},
-		"named wrongly":      {[]string{"b:1", "c:1", "leads"}, []int{1, 1, 2}},
-		"names itself":       {[]string{"a:1", "leads", ""}, []int{1, 2, 0}},
-		"in a circle, twice": {[]string{"b:1", "a:1", "leads"}, nil}, // The leader is never reached.
+		"first master is the leader": {[]string{"leads", "", ""}, []int{2, 0, 0}},
+		"named":                      {[]string{"c:1", "", "leads"}, []int{1, 0, 2}},
+		"no hints":                   {[]string{"", "", "leads"}, []int{1, 1, 2}},
+		"wrong hint":                 {[]string{"b:1", "c:1", "leads"}, []int{1, 1, 2}},
+		"hint points to itself":      {[]string{"a:1", "leads", ""}, []int{1, 2, 0}},
+		"circular hints":             {[]string{"b:1", "a:1", "leads"}, nil}, // The leader is never reached.
 	} {
 		var all clienttest.Scripts
 		for _, hint := range tt.hints {
@@ -164,7 +164,7 @@ func TestFailoverFollowsHints(t *testing.T) {
 			}
 			for i, want := range tt.asked {
 				if got := len(masters[i].Requests); got != want {
-					t.Errorf("%s: master %d was asked %d times, want %d", name, i, got, want)
+					t.Errorf("%s: master %d received %d requests, want %d", name, i, got, want)
 				}
 			}
 		})
@@ -177,7 +177,7 @@ func TestAttemptsCarryRemainingTime(t *testing.T) {
 	script := func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
 		return clienttest.Refuse(dfs.Unavailable, "")
 	}
-	for name, deadline := range map[string]time.Duration{"own": 2 * time.Second, "the client's": 0} {
+	for name, deadline := range map[string]time.Duration{"own": 2 * time.Second, "Config.Timeout": 0} {
 		inVirtualTime(t, Config{Timeout: time.Second}, clienttest.Scripts{script}, func(
 			h host.Host, c *View, masters []*clienttest.FakeMaster,
 		) {
@@ -192,7 +192,7 @@ func TestAttemptsCarryRemainingTime(t *testing.T) {
 			before := int64(most) + 1
 			for i, b := range masters[0].Requests {
 				if b.TimeoutNs <= 0 || b.TimeoutNs >= before {
-					t.Fatalf("%s: attempt %d was given %v, the one before %v",
+					t.Fatalf("%s: timeout of attempt %d = %v, want positive and less than %v",
 						name, i, time.Duration(b.TimeoutNs), time.Duration(before))
 				}
 				before = b.TimeoutNs
@@ -283,7 +283,7 @@ func TestErrorsNameTheMaster(t *testing.T) {
 		}
 	}
 	if err := AtAddress(nil, "a:1"); err != nil {
-		t.Errorf("no error became %v", err)
+		t.Errorf("AtAddress(nil) = %v, want nil", err)
 	}
 	if hint := rpc.LeaderHint(context.Canceled); hint != "" {
 		t.Errorf("unexpected hint %q", hint)
@@ -299,10 +299,10 @@ func TestWaitEnds(t *testing.T) {
 		want    dfs.Kind
 		after   time.Duration
 	}{
-		"its own time":     {0, 0, dfs.DeadlineExceeded, 2 * time.Second},
-		"the caller's":     {700 * time.Millisecond, 0, dfs.DeadlineExceeded, 700 * time.Millisecond},
-		"a longer one":     {5 * time.Second, 0, dfs.DeadlineExceeded, 5 * time.Second},
-		"the client's end": {0, time.Second, dfs.Canceled, time.Second},
+		"Config.Timeout":           {0, 0, dfs.DeadlineExceeded, 2 * time.Second},
+		"shorter context deadline": {700 * time.Millisecond, 0, dfs.DeadlineExceeded, 700 * time.Millisecond},
+		"longer context deadline":  {5 * time.Second, 0, dfs.DeadlineExceeded, 5 * time.Second},
+		"client closed":            {0, time.Second, dfs.Canceled, time.Second},
 	} {
 		inVirtualTime(t, Config{Timeout: 2 * time.Second}, clienttest.Scripts{nil}, func(
 			h host.Host, c *View, _ []*clienttest.FakeMaster,

@@ -25,7 +25,7 @@ func TestSessionAckedBelow(t *testing.T) {
 		if len(open) == 0 || rnd.IntN(2) == 0 {
 			sequence := s.Begin()
 			if sequence == 0 || seen[sequence] {
-				t.Fatalf("sequence %d was given twice, or is 0", sequence)
+				t.Fatalf("Begin returned sequence %d, which is zero or a duplicate", sequence)
 			}
 			seen[sequence] = true
 			open = append(open, sequence)
@@ -39,7 +39,7 @@ func TestSessionAckedBelow(t *testing.T) {
 			want = slices.Min(open)
 		}
 		if got := s.ackedBelow(); got != want {
-			t.Fatalf("acked below %d, want %d (open: %v)", got, want, open)
+			t.Fatalf("ackedBelow = %d, want %d (open: %v)", got, want, open)
 		}
 	}
 }
@@ -104,7 +104,7 @@ func TestRetriesKeepTheSequence(t *testing.T) {
 			}
 		}
 		if s := c.Conn.Sessions[Unary].Current(); s.ackedBelow() != 41 {
-			t.Errorf("acked below %d after 40 mutations", s.ackedBelow())
+			t.Errorf("ackedBelow = %d after 40 mutations, want 41", s.ackedBelow())
 		}
 	})
 }
@@ -161,7 +161,7 @@ func TestSessionWithoutID(t *testing.T) {
 			clienttest.WantKind(t, err, dfs.Unknown)
 		}
 		if n := masters[0].Count(clienttest.IsOpenSession); n != 2 {
-			t.Errorf("a session was asked for %d times", n)
+			t.Errorf("%d OpenSession calls, want 2", n)
 		}
 	})
 }
@@ -175,12 +175,12 @@ func TestExpiredSessionIsReplaced(t *testing.T) {
 		kind          dfs.Kind
 		sessions      int
 	}{
-		"never":         {0, false, dfs.Unknown, 1},
-		"once":          {1, false, dfs.Unknown, 2},
-		"thrice":        {3, false, dfs.Unknown, 4},
-		"always":        {100, false, dfs.SessionExpired, maxReopens + 1},
-		"indeterminate": {1, true, dfs.SessionExpired, 1},
-		"much lost":     {100, true, dfs.SessionExpired, 1},
+		"never":                         {0, false, dfs.Unknown, 1},
+		"once":                          {1, false, dfs.Unknown, 2},
+		"thrice":                        {3, false, dfs.Unknown, 4},
+		"always":                        {100, false, dfs.SessionExpired, maxReopens + 1},
+		"indeterminate":                 {1, true, dfs.SessionExpired, 1},
+		"indeterminate, always expired": {100, true, dfs.SessionExpired, 1},
 	} {
 		expired, lost := 0, false
 		script := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
@@ -201,7 +201,7 @@ func TestExpiredSessionIsReplaced(t *testing.T) {
 				t.Errorf("%s: got %v", name, err)
 			}
 			if tt.indeterminate && !strings.Contains(err.Error(), "outcome is unknown") {
-				t.Errorf("%s: %v does not say that the outcome is unknown", name, err)
+				t.Errorf("%s: error %v does not mention the unknown outcome", name, err)
 			}
 			if n := masters[0].Count(clienttest.IsOpenSession); n != tt.sessions {
 				t.Errorf("%s: %d sessions were opened, want %d", name, n, tt.sessions)
@@ -249,7 +249,7 @@ func TestKeepAlive(t *testing.T) {
 			t.Errorf("renewed %d times in 65 seconds, want 6", n)
 		}
 		if acked[0] != 2 {
-			t.Errorf("acked below %d after one mutation", acked[0])
+			t.Errorf("AckedBelow = %d after one mutation, want 2", acked[0])
 		}
 		forgotten = true
 		_ = h.Sleep(ctx, 60*time.Second)
@@ -291,7 +291,7 @@ func TestKeepAliveAtADeadMaster(t *testing.T) {
 			t.Errorf("%d renewals in 21 seconds, want one every 4 seconds", n)
 		}
 		if c.Conn.Sessions[Unary].Current() == nil {
-			t.Error("the session was dropped because its master is away")
+			t.Error("the session was dropped while its master was unresponsive")
 		}
 	})
 }
@@ -318,13 +318,13 @@ func TestViewsShareASession(t *testing.T) {
 		}
 		s := c.Conn.Sessions[Unary].Current()
 		if first, second := ann.Caller(s, Unary), ann.Caller(s, Unary); first != second || first == c.Caller(s, Unary) {
-			t.Error("a view has no Caller of its own, or several")
+			t.Error("want exactly one distinct Caller per View")
 		}
 		if other := newSession(9); ann.Caller(other, Unary).Session != 9 {
-			t.Error("the Caller of an old session serves a new one")
+			t.Error("the Caller of an old session was reused for a new session")
 		}
 		if ann.Identity().User != "ann" {
-			t.Errorf("the view is %v", ann.Identity())
+			t.Errorf("Identity() = %v, want user ann", ann.Identity())
 		}
 	})
 }
@@ -344,11 +344,11 @@ func TestMutationsAreBounded(t *testing.T) {
 		_, err := c.Mutate(context.Background(), "rename", "/a", clienttest.AMutation(), Unary)
 		clienttest.WantKind(t, err, dfs.DeadlineExceeded)
 		if n := masters[0].Count(clienttest.IsMutation); n != 0 {
-			t.Errorf("%d mutations were sent over the bound", n)
+			t.Errorf("%d mutations were sent beyond the limit, want 0", n)
 		}
 		buf.Release(1)
 		if _, err := c.Mutate(context.Background(), "rename", "/a", clienttest.AMutation(), Unary); err != nil {
-			t.Errorf("with room: %v", err)
+			t.Errorf("Mutate after a slot was released: %v", err)
 		}
 		buf.Release(maxOutstandingMutations - 1)
 	})
