@@ -41,10 +41,10 @@ func TestInvalidModels(t *testing.T) {
 	}{
 		{Model{Latency: Latencies{Rename: {Median: -1}}}, "rename"},
 		{Model{Latency: Latencies{List: {Median: 2, P99: 1}}}, "list"},
-		{Model{StreamBytes: -1}, "of a stream"},
+		{Model{StreamBytes: -1}, "per stream"},
 		{Model{TotalBytes: nan}, "in total"},
 		{Model{Requests: -1}, "at a time"},
-		{Model{RequestRate: nan}, "requests a second"},
+		{Model{RequestRate: nan}, "requests per second"},
 		{Model{ErrorRate: 1}, "error rate"},
 		{Model{LostReplies: -0.1}, "lost replies"},
 		{Model{Breaks: nan}, "breaks"},

@@ -103,9 +103,9 @@ func (m Model) Check() error {
 		}
 	}
 	limit("bytes per second per stream", m.StreamBytes)
-	limit("bytes a second in total", m.TotalBytes)
+	limit("bytes per second in total", m.TotalBytes)
 	limit("requests at a time", float64(m.Requests))
-	limit("requests a second", m.RequestRate)
+	limit("requests per second", m.RequestRate)
 	share := func(name string, value float64) {
 		if !(value >= 0 && value < 1) {
 			err = errors.Join(err, fmt.Errorf("%s: %v, want at least 0 and less than 1", name, value))
