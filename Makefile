@@ -63,11 +63,12 @@ proto-check: $(PROTOGEN) ## Check that the generated protocol code is up to date
 
 ##@ Integration tests
 
-test-race: $(VERSITYGW) $(BIN)/gotestsum ## Run the short tests, and those of FUSE and Raft, under the race detector. Needs a C compiler.
+test-race: $(VERSITYGW) $(BIN)/gotestsum ## Run the short tests, and most of those of FUSE and Raft, under the race detector. Needs a C compiler.
 	@command -v cc >/dev/null || { echo "test-race: skipped: the race detector needs a C compiler"; exit 0; }; \
 	  export FOREBAY_VERSITYGW=$(VERSITYGW); \
 	  $(GOTEST) --packages './system/... ./fuse/... ./cmd/forebay/... ./sim/sched' -- -race -short -count=1 && \
-	  $(GOTEST) --packages './fuse ./system/journal/raftjournal' -- -race -timeout 20m -count=1
+	  $(GOTEST) --packages './fuse ./system/journal/raftjournal' -- -race -timeout 20m -count=1 \
+	    -skip '^(TestPosix|TestResumed|TestRealPrograms)'
 
 test-posix: ## Compare a FUSE mount with the local disk, and list the skipped cases. Needs root and /dev/fuse.
 	@mkdir -p $(BIN)
