@@ -425,7 +425,7 @@ const maxReportRounds = 30
 // without faults.
 const blockReportDelay = 2 * time.Second
 
-// beingWritten is the placeholder version of an incomplete file. It matches any version.
+// beingWritten is the sentinel version of an incomplete file. It matches any version.
 const beingWritten = 0
 
 // checkBlocks checks that the leader's block map matches the blocks on the workers, and that

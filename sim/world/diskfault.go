@@ -81,7 +81,7 @@ type diskFaults struct {
 	onHit       func(DiskHit) // may be nil
 }
 
-// sequential is the placeholder offset of Read and Write.
+// sequential is the sentinel offset for Read and Write, which have no offset argument.
 const sequential = -1
 
 func (x *diskFaults) hit(h DiskHit) {

@@ -252,8 +252,9 @@ func (m *Master) setLastError(err error) {
 	}
 }
 
-// restartOnFailure replaces a leadership epoch that has failed within its term, for example because
-// a full disk rejected an entry. It pauses first, to avoid a busy loop.
+// restartOnFailure rebuilds the leader's in-memory state if it fails while this master is still the
+// Raft leader, for example because a full disk rejected a journal entry. It pauses first, to avoid
+// a busy loop.
 func (m *Master) restartOnFailure(l *leader, failed host.Event) {
 	if failed.Wait(l.Ctx) != nil || m.leading.Lock(m.ctx) != nil {
 		return
