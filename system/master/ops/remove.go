@@ -3,6 +3,7 @@ package ops
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -13,8 +14,15 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// purgeStep is the number of entries that one step of Purge deletes.
-const purgeStep = 500
+const (
+	// purgeStep is the number of entries that one step of Purge deletes.
+	purgeStep = 400
+	// After a step, Purge sleeps for purgePauseFactor times the step's duration, and at most for
+	// maxPurgePause. Nobody waits for a purge, and at full speed its deletions and the compactions
+	// that follow them delay other requests.
+	purgePauseFactor = 3
+	maxPurgePause    = 100 * time.Millisecond
+)
 
 // remove removes a file or directory.
 func remove(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Remove) (*proto.Result, error) {
@@ -204,6 +212,7 @@ func (x *Executor) Purge() {
 		if err != nil || n == 0 {
 			return
 		}
-		x.Pause(began)
+		pause := min(purgePauseFactor*x.Host.Now().Sub(began), maxPurgePause)
+		_ = x.Host.Sleep(x.Ctx, pause) // The loop's condition notices the epoch's end.
 	}
 }
