@@ -150,8 +150,11 @@ billion: build ## Measure one master with up to a billion files, into results/na
 
 results-namespace: peers billion ## Install Alluxio, and then run make billion, which compares with it.
 
-results-large-trees: build ## Measure operations on trees of 50 million files.
+results-large-trees: build ## Measure a directory with 50 million files, and 10 million TTLs.
 	$(BENCH) large-trees
+
+results-tree-removal: build ## Measure the removal of a tree with 50 million files.
+	$(BENCH) tree-removal
 
 results-import-failover: build ## Import 100 million files into three masters, and kill the leader.
 	$(BENCH) import-failover

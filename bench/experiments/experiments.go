@@ -63,7 +63,7 @@ func define[S any](
 func All() []Experiment {
 	return []Experiment{
 		smallFiles(), recommendation(), frameworks(), mlperf(), mountPeers(), alluxioPeer(), largeNamespace(),
-		largeTrees(), importFailover(), scaling(),
+		largeTrees(), treeRemoval(), importFailover(), scaling(),
 		load(), repair(), persistence(), journal(), failovers(), catchUp(), lincheck(), simulatorFidelity(), mutants(),
 		evictionPolicies(),
 	}

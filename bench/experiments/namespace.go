@@ -225,7 +225,6 @@ func (r *namespaceRun) alluxio(ctx context.Context, t *namespace.Tree) (err erro
 
 type largeTreesScenario struct {
 	DirectoryFiles int           `yaml:"directoryFiles"`
-	TreeFiles      int           `yaml:"treeFiles"`
 	ExpiringFiles  int           `yaml:"expiringFiles"`
 	Idle           time.Duration `yaml:"idle"` // how long the other client is measured alone
 }
@@ -233,16 +232,15 @@ type largeTreesScenario struct {
 func largeTrees() Experiment {
 	return define(Experiment{
 		Name: "large-trees", Suite: SuiteLong, Question: "Do operations on huge trees slow down other clients?",
-	}, largeTreesScenario{50e6, 50e6, 10e6, 20 * time.Second},
-		largeTreesScenario{3e4, 3e4, 3e3, 200 * time.Millisecond},
+	}, largeTreesScenario{50e6, 10e6, 20 * time.Second},
+		largeTreesScenario{3e4, 3e3, 200 * time.Millisecond},
 		func(ctx context.Context, e *env, s largeTreesScenario) error {
-			err := namespace.CheckSpace(os.TempDir(), int64(4*max(s.DirectoryFiles, s.TreeFiles, s.ExpiringFiles)))
+			err := namespace.CheckSpace(os.TempDir(), int64(4*max(s.DirectoryFiles, s.ExpiringFiles)))
 			for i, test := range []struct {
 				run   func(*namespace.Cluster, context.Context, int64, time.Duration, namespace.Record) error
 				files int
 			}{
-				{(*namespace.Cluster).WideDirectory, s.DirectoryFiles}, {(*namespace.Cluster).RemoveTree, s.TreeFiles},
-				{(*namespace.Cluster).ExpireFiles, s.ExpiringFiles},
+				{(*namespace.Cluster).WideDirectory, s.DirectoryFiles}, {(*namespace.Cluster).ExpireFiles, s.ExpiringFiles},
 			} {
 				if err != nil {
 					break
@@ -253,6 +251,25 @@ func largeTrees() Experiment {
 			}
 			return err
 		}, bystanderFigure("Latency of another client during work on huge trees", "rss_mb.master"))
+}
+
+type treeRemovalScenario struct {
+	Files int           `yaml:"files"`
+	Idle  time.Duration `yaml:"idle"` // how long the other client is measured alone
+}
+
+func treeRemoval() Experiment {
+	return define(Experiment{
+		Name: "tree-removal", Suite: SuiteLong, Question: "Does removing a huge tree slow down other clients?",
+	}, treeRemovalScenario{50e6, 60 * time.Second}, treeRemovalScenario{3e4, 200 * time.Millisecond},
+		func(ctx context.Context, e *env, s treeRemovalScenario) error {
+			if err := namespace.CheckSpace(os.TempDir(), int64(4*s.Files)); err != nil {
+				return err
+			}
+			return e.withCluster(ctx, namespace.Config{Masters: 1}, func(c *namespace.Cluster) error {
+				return c.RemoveTree(ctx, int64(s.Files), s.Idle, e.recordStep(1))
+			})
+		}, bystanderFigure("Latency of another client during the removal of a huge tree", "rss_mb.master"))
 }
 
 // recordStep returns a function that records steps. The idle step is recorded as the given run,
