@@ -127,6 +127,11 @@ func (w *Writer) Write(p []byte) (int, error) { return w.w.Write(p) }
 // usable.
 func (w *Writer) ReadFrom(r io.Reader) (int64, error) { return w.w.ReadFrom(r) }
 
+// SetContentXattrs sets extended attributes that Close publishes atomically with the content, and
+// that the next version drops. Their names must begin with dfs.ContentXattrPrefix, and their total
+// size is limited to 64 KiB. They are not written to the under store.
+func (w *Writer) SetContentXattrs(xattrs map[string][]byte) { w.w.SetContentXattrs(xattrs) }
+
 // SetBuffered is for callers that buffer writes and upload them later. modTime is the modification
 // time that the file should get, and baseModTime is the one that it had before. The argument
 // written is the time of the last buffered write.

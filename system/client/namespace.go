@@ -21,6 +21,11 @@ func (c *Client) Stat(ctx context.Context, name string, opts ...Option) (*dfs.Fi
 	return c.p.View.Stat(ctx, clean(name), c.statOptions(opts))
 }
 
+// Resolve is like Stat, but follows symbolic links in the last component of name.
+func (c *Client) Resolve(ctx context.Context, name string, opts ...Option) (*dfs.FileStatus, error) {
+	return c.p.View.Follow(ctx, clean(name), c.statOptions(opts))
+}
+
 // Rename moves a file or directory from source to target. It replaces a file at target,
 // or an empty directory if source is a directory.
 //

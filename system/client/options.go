@@ -69,6 +69,18 @@ func WithIfVersion(v dfs.FileVersion) Option {
 // default, an overwrite supersedes the other Writer, whose Close then fails.
 func WithoutTakeover() Option { return func(o *options) { o.NoTakeover = true } }
 
+// Source is a range of one version of a file: Length bytes of File, from Offset.
+type Source = blockio.Source
+
+// WithSources makes Create start the file with the concatenation of the sources. Data that is then
+// written follows them. A source may be the previous version of the same file. Create or Close
+// returns Stale if a source has been replaced.
+//
+// If all sources are persisted and the write type is not MUST_CACHE, their data does not pass
+// through the client. A worker or the under store itself copies it, and the file is written as with
+// THROUGH.
+func WithSources(sources ...Source) Option { return func(o *options) { o.Sources = sources } }
+
 // WithParents creates missing parent directories, and lets Mkdir succeed if the directory exists.
 func WithParents() Option { return func(o *options) { o.Parents = true } }
 

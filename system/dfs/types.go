@@ -192,6 +192,10 @@ func (s *FileStatus) ArchivedFor() (file, link InodeID) {
 	return file, link
 }
 
+// ContentXattrPrefix begins the names of extended attributes that describe one version of a file,
+// such as its ETag. A writer sets them together with the content, and every new version drops them.
+const ContentXattrPrefix = "forebay.content."
+
 // CopiedXattr holds a CopyMark on the files that a copy job has written.
 const CopiedXattr = "forebay.copied"
 

@@ -602,7 +602,10 @@ type WriteHeader struct {
 	Exclusive bool   `protobuf:"varint,8,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // fail if the path exists in the under store
 	// With exclusive, marks a retry. An existing object may then be the result of an earlier attempt
 	// with the same content.
-	Resent        bool `protobuf:"varint,9,opt,name=resent,proto3" json:"resent,omitempty"`
+	Resent bool `protobuf:"varint,9,opt,name=resent,proto3" json:"resent,omitempty"`
+	// The file begins with these ranges of persisted files, which the worker copies from their under
+	// stores. The stream's data follows them, and is not cached.
+	Sources       []*SourceRange `protobuf:"bytes,10,rep,name=sources,proto3" json:"sources,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -700,6 +703,89 @@ func (x *WriteHeader) GetResent() bool {
 	return false
 }
 
+func (x *WriteHeader) GetSources() []*SourceRange {
+	if x != nil {
+		return x.Sources
+	}
+	return nil
+}
+
+type SourceRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
+	UfsPath       string                 `protobuf:"bytes,2,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
+	Fingerprint   string                 `protobuf:"bytes,3,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // the write fails with STALE if the object has another one
+	Offset        int64                  `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length        int64                  `protobuf:"varint,5,opt,name=length,proto3" json:"length,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SourceRange) Reset() {
+	*x = SourceRange{}
+	mi := &file_data_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SourceRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SourceRange) ProtoMessage() {}
+
+func (x *SourceRange) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SourceRange.ProtoReflect.Descriptor instead.
+func (*SourceRange) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SourceRange) GetMountId() uint64 {
+	if x != nil {
+		return x.MountId
+	}
+	return 0
+}
+
+func (x *SourceRange) GetUfsPath() string {
+	if x != nil {
+		return x.UfsPath
+	}
+	return ""
+}
+
+func (x *SourceRange) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
+func (x *SourceRange) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *SourceRange) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
 type WriteResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Length        int64                  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`          // bytes received
@@ -711,7 +797,7 @@ type WriteResponse struct {
 
 func (x *WriteResponse) Reset() {
 	*x = WriteResponse{}
-	mi := &file_data_proto_msgTypes[8]
+	mi := &file_data_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +809,7 @@ func (x *WriteResponse) String() string {
 func (*WriteResponse) ProtoMessage() {}
 
 func (x *WriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[8]
+	mi := &file_data_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +822,7 @@ func (x *WriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteResponse.ProtoReflect.Descriptor instead.
 func (*WriteResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{8}
+	return file_data_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WriteResponse) GetLength() int64 {
@@ -771,7 +857,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_data_proto_msgTypes[9]
+	mi := &file_data_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -783,7 +869,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[9]
+	mi := &file_data_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -796,7 +882,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{9}
+	return file_data_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CheckRequest) GetFile() *FileRef {
@@ -834,7 +920,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_data_proto_msgTypes[10]
+	mi := &file_data_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -846,7 +932,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[10]
+	mi := &file_data_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -859,7 +945,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{10}
+	return file_data_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CheckResponse) GetPages() int64 {
@@ -918,7 +1004,7 @@ type OpenLocalRequest struct {
 
 func (x *OpenLocalRequest) Reset() {
 	*x = OpenLocalRequest{}
-	mi := &file_data_proto_msgTypes[11]
+	mi := &file_data_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -930,7 +1016,7 @@ func (x *OpenLocalRequest) String() string {
 func (*OpenLocalRequest) ProtoMessage() {}
 
 func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[11]
+	mi := &file_data_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -943,7 +1029,7 @@ func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalRequest.ProtoReflect.Descriptor instead.
 func (*OpenLocalRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{11}
+	return file_data_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *OpenLocalRequest) GetReads() []*LocalRead {
@@ -978,7 +1064,7 @@ type LocalRead struct {
 
 func (x *LocalRead) Reset() {
 	*x = LocalRead{}
-	mi := &file_data_proto_msgTypes[12]
+	mi := &file_data_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -990,7 +1076,7 @@ func (x *LocalRead) String() string {
 func (*LocalRead) ProtoMessage() {}
 
 func (x *LocalRead) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[12]
+	mi := &file_data_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1003,7 +1089,7 @@ func (x *LocalRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalRead.ProtoReflect.Descriptor instead.
 func (*LocalRead) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{12}
+	return file_data_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LocalRead) GetFile() *FileRef {
@@ -1030,7 +1116,7 @@ type OpenLocalResponse struct {
 
 func (x *OpenLocalResponse) Reset() {
 	*x = OpenLocalResponse{}
-	mi := &file_data_proto_msgTypes[13]
+	mi := &file_data_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1128,7 @@ func (x *OpenLocalResponse) String() string {
 func (*OpenLocalResponse) ProtoMessage() {}
 
 func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[13]
+	mi := &file_data_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1141,7 @@ func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
 func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{13}
+	return file_data_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *OpenLocalResponse) GetExtents() []*LocalExtent {
@@ -1085,7 +1171,7 @@ type LocalExtent struct {
 
 func (x *LocalExtent) Reset() {
 	*x = LocalExtent{}
-	mi := &file_data_proto_msgTypes[14]
+	mi := &file_data_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1097,7 +1183,7 @@ func (x *LocalExtent) String() string {
 func (*LocalExtent) ProtoMessage() {}
 
 func (x *LocalExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[14]
+	mi := &file_data_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1110,7 +1196,7 @@ func (x *LocalExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalExtent.ProtoReflect.Descriptor instead.
 func (*LocalExtent) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{14}
+	return file_data_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LocalExtent) GetPath() string {
@@ -1165,7 +1251,7 @@ type UpdateBackingFileRequest struct {
 
 func (x *UpdateBackingFileRequest) Reset() {
 	*x = UpdateBackingFileRequest{}
-	mi := &file_data_proto_msgTypes[15]
+	mi := &file_data_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1177,7 +1263,7 @@ func (x *UpdateBackingFileRequest) String() string {
 func (*UpdateBackingFileRequest) ProtoMessage() {}
 
 func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[15]
+	mi := &file_data_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1190,7 +1276,7 @@ func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{15}
+	return file_data_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UpdateBackingFileRequest) GetFile() *FileRef {
@@ -1217,7 +1303,7 @@ type UpdateBackingFileResponse struct {
 
 func (x *UpdateBackingFileResponse) Reset() {
 	*x = UpdateBackingFileResponse{}
-	mi := &file_data_proto_msgTypes[16]
+	mi := &file_data_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1229,7 +1315,7 @@ func (x *UpdateBackingFileResponse) String() string {
 func (*UpdateBackingFileResponse) ProtoMessage() {}
 
 func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[16]
+	mi := &file_data_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1242,7 +1328,7 @@ func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{16}
+	return file_data_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *UpdateBackingFileResponse) GetAccepted() bool {
@@ -1268,7 +1354,7 @@ type PrefetchRequest struct {
 
 func (x *PrefetchRequest) Reset() {
 	*x = PrefetchRequest{}
-	mi := &file_data_proto_msgTypes[17]
+	mi := &file_data_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1280,7 +1366,7 @@ func (x *PrefetchRequest) String() string {
 func (*PrefetchRequest) ProtoMessage() {}
 
 func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[17]
+	mi := &file_data_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1293,7 +1379,7 @@ func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
 func (*PrefetchRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{17}
+	return file_data_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
@@ -1314,7 +1400,7 @@ type PrefetchRange struct {
 
 func (x *PrefetchRange) Reset() {
 	*x = PrefetchRange{}
-	mi := &file_data_proto_msgTypes[18]
+	mi := &file_data_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1326,7 +1412,7 @@ func (x *PrefetchRange) String() string {
 func (*PrefetchRange) ProtoMessage() {}
 
 func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[18]
+	mi := &file_data_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1339,7 +1425,7 @@ func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
 func (*PrefetchRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{18}
+	return file_data_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PrefetchRange) GetFile() *FileRef {
@@ -1372,7 +1458,7 @@ type PrefetchResponse struct {
 
 func (x *PrefetchResponse) Reset() {
 	*x = PrefetchResponse{}
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1470,7 @@ func (x *PrefetchResponse) String() string {
 func (*PrefetchResponse) ProtoMessage() {}
 
 func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1483,7 @@ func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
 func (*PrefetchResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{19}
+	return file_data_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PrefetchResponse) GetResults() []*PrefetchResult {
@@ -1417,7 +1503,7 @@ type PrefetchResult struct {
 
 func (x *PrefetchResult) Reset() {
 	*x = PrefetchResult{}
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1429,7 +1515,7 @@ func (x *PrefetchResult) String() string {
 func (*PrefetchResult) ProtoMessage() {}
 
 func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1442,7 +1528,7 @@ func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
 func (*PrefetchResult) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{20}
+	return file_data_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PrefetchResult) GetFetchedBytes() int64 {
@@ -1471,7 +1557,7 @@ type ListUnderStoreRequest struct {
 
 func (x *ListUnderStoreRequest) Reset() {
 	*x = ListUnderStoreRequest{}
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1569,7 @@ func (x *ListUnderStoreRequest) String() string {
 func (*ListUnderStoreRequest) ProtoMessage() {}
 
 func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1582,7 @@ func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{21}
+	return file_data_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListUnderStoreRequest) GetMountId() uint64 {
@@ -1537,7 +1623,7 @@ type ListUnderStoreResponse struct {
 
 func (x *ListUnderStoreResponse) Reset() {
 	*x = ListUnderStoreResponse{}
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1549,7 +1635,7 @@ func (x *ListUnderStoreResponse) String() string {
 func (*ListUnderStoreResponse) ProtoMessage() {}
 
 func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1562,7 +1648,7 @@ func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{22}
+	return file_data_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
@@ -1592,7 +1678,7 @@ type UnderStoreEntry struct {
 
 func (x *UnderStoreEntry) Reset() {
 	*x = UnderStoreEntry{}
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1604,7 +1690,7 @@ func (x *UnderStoreEntry) String() string {
 func (*UnderStoreEntry) ProtoMessage() {}
 
 func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1617,7 +1703,7 @@ func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
 func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{23}
+	return file_data_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *UnderStoreEntry) GetName() string {
@@ -1701,7 +1787,7 @@ const file_data_proto_rawDesc = "" +
 	"\x05cache\x18\x03 \x01(\bR\x05cache\x12\x16\n" +
 	"\x06crc32c\x18\x04 \x01(\rR\x06crc32c\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\bR\x04last\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\x91\x02\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\xc4\x02\n" +
 	"\vWriteHeader\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x15\n" +
 	"\x06to_ufs\x18\x02 \x01(\bR\x05toUfs\x124\n" +
@@ -1712,7 +1798,15 @@ const file_data_proto_rawDesc = "" +
 	"\x05group\x18\x06 \x01(\tR\x05group\x12\x16\n" +
 	"\x06staged\x18\a \x01(\x06R\x06staged\x12\x1c\n" +
 	"\texclusive\x18\b \x01(\bR\texclusive\x12\x16\n" +
-	"\x06resent\x18\t \x01(\bR\x06resent\"a\n" +
+	"\x06resent\x18\t \x01(\bR\x06resent\x121\n" +
+	"\asources\x18\n" +
+	" \x03(\v2\x17.forebay.v1.SourceRangeR\asources\"\x95\x01\n" +
+	"\vSourceRange\x12\x19\n" +
+	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x19\n" +
+	"\bufs_path\x18\x02 \x01(\tR\aufsPath\x12 \n" +
+	"\vfingerprint\x18\x03 \x01(\tR\vfingerprint\x12\x16\n" +
+	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12\x16\n" +
+	"\x06length\x18\x05 \x01(\x03R\x06length\"a\n" +
 	"\rWriteResponse\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\tR\vfingerprint\x12\x16\n" +
@@ -1805,7 +1899,7 @@ func file_data_proto_rawDescGZIP() []byte {
 }
 
 var file_data_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_data_proto_goTypes = []any{
 	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
 	(*ProbeRequest)(nil),              // 1: forebay.v1.ProbeRequest
@@ -1816,70 +1910,72 @@ var file_data_proto_goTypes = []any{
 	(*ReadResponse)(nil),              // 6: forebay.v1.ReadResponse
 	(*WriteRequest)(nil),              // 7: forebay.v1.WriteRequest
 	(*WriteHeader)(nil),               // 8: forebay.v1.WriteHeader
-	(*WriteResponse)(nil),             // 9: forebay.v1.WriteResponse
-	(*CheckRequest)(nil),              // 10: forebay.v1.CheckRequest
-	(*CheckResponse)(nil),             // 11: forebay.v1.CheckResponse
-	(*OpenLocalRequest)(nil),          // 12: forebay.v1.OpenLocalRequest
-	(*LocalRead)(nil),                 // 13: forebay.v1.LocalRead
-	(*OpenLocalResponse)(nil),         // 14: forebay.v1.OpenLocalResponse
-	(*LocalExtent)(nil),               // 15: forebay.v1.LocalExtent
-	(*UpdateBackingFileRequest)(nil),  // 16: forebay.v1.UpdateBackingFileRequest
-	(*UpdateBackingFileResponse)(nil), // 17: forebay.v1.UpdateBackingFileResponse
-	(*PrefetchRequest)(nil),           // 18: forebay.v1.PrefetchRequest
-	(*PrefetchRange)(nil),             // 19: forebay.v1.PrefetchRange
-	(*PrefetchResponse)(nil),          // 20: forebay.v1.PrefetchResponse
-	(*PrefetchResult)(nil),            // 21: forebay.v1.PrefetchResult
-	(*ListUnderStoreRequest)(nil),     // 22: forebay.v1.ListUnderStoreRequest
-	(*ListUnderStoreResponse)(nil),    // 23: forebay.v1.ListUnderStoreResponse
-	(*UnderStoreEntry)(nil),           // 24: forebay.v1.UnderStoreEntry
-	(*Cluster)(nil),                   // 25: forebay.v1.Cluster
-	(ReadType)(0),                     // 26: forebay.v1.ReadType
-	(WriteType)(0),                    // 27: forebay.v1.WriteType
-	(*TierInfo)(nil),                  // 28: forebay.v1.TierInfo
-	(*Error)(nil),                     // 29: forebay.v1.Error
+	(*SourceRange)(nil),               // 9: forebay.v1.SourceRange
+	(*WriteResponse)(nil),             // 10: forebay.v1.WriteResponse
+	(*CheckRequest)(nil),              // 11: forebay.v1.CheckRequest
+	(*CheckResponse)(nil),             // 12: forebay.v1.CheckResponse
+	(*OpenLocalRequest)(nil),          // 13: forebay.v1.OpenLocalRequest
+	(*LocalRead)(nil),                 // 14: forebay.v1.LocalRead
+	(*OpenLocalResponse)(nil),         // 15: forebay.v1.OpenLocalResponse
+	(*LocalExtent)(nil),               // 16: forebay.v1.LocalExtent
+	(*UpdateBackingFileRequest)(nil),  // 17: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 18: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 19: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 20: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 21: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 22: forebay.v1.PrefetchResult
+	(*ListUnderStoreRequest)(nil),     // 23: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 24: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 25: forebay.v1.UnderStoreEntry
+	(*Cluster)(nil),                   // 26: forebay.v1.Cluster
+	(ReadType)(0),                     // 27: forebay.v1.ReadType
+	(WriteType)(0),                    // 28: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 29: forebay.v1.TierInfo
+	(*Error)(nil),                     // 30: forebay.v1.Error
 }
 var file_data_proto_depIdxs = []int32{
-	25, // 0: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	26, // 0: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
 	3,  // 1: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	26, // 2: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	27, // 2: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
 	5,  // 3: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
 	8,  // 4: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
 	3,  // 5: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	27, // 6: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
-	3,  // 7: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	28, // 8: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	13, // 9: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
-	26, // 10: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	3,  // 11: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
-	15, // 12: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
-	3,  // 13: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 14: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	19, // 15: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	3,  // 16: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	21, // 17: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	29, // 18: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	24, // 19: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	4,  // 20: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	7,  // 21: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	10, // 22: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	22, // 23: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	12, // 24: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	16, // 25: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	18, // 26: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	1,  // 27: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	6,  // 28: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	9,  // 29: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	11, // 30: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	23, // 31: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	14, // 32: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	17, // 33: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	20, // 34: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	2,  // 35: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	28, // [28:36] is the sub-list for method output_type
-	20, // [20:28] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	28, // 6: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	9,  // 7: forebay.v1.WriteHeader.sources:type_name -> forebay.v1.SourceRange
+	3,  // 8: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	29, // 9: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	14, // 10: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
+	27, // 11: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	3,  // 12: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
+	16, // 13: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
+	3,  // 14: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 15: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	20, // 16: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	3,  // 17: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	22, // 18: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	30, // 19: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	25, // 20: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	4,  // 21: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	7,  // 22: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	11, // 23: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	23, // 24: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	13, // 25: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	17, // 26: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	19, // 27: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	1,  // 28: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	6,  // 29: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	10, // 30: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	12, // 31: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	24, // 32: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	15, // 33: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	18, // 34: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	21, // 35: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	2,  // 36: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	29, // [29:37] is the sub-list for method output_type
+	21, // [21:29] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }
@@ -1894,7 +1990,7 @@ func file_data_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_data_proto_rawDesc), len(file_data_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -72,6 +72,60 @@ func (Consistency) EnumDescriptor() ([]byte, []int) {
 	return file_metadata_proto_rawDescGZIP(), []int{0}
 }
 
+// RecordKind selects a set of records in which gateways keep their shared state. The master does
+// not interpret the records, and only the superuser may read or change them.
+type RecordKind int32
+
+const (
+	RecordKind_RECORD_KIND_UNSPECIFIED RecordKind = 0
+	RecordKind_RECORD_KIND_CREDENTIAL  RecordKind = 1
+	RecordKind_RECORD_KIND_PUBLIC_PATH RecordKind = 2
+	RecordKind_RECORD_KIND_UPLOAD      RecordKind = 3
+)
+
+// Enum value maps for RecordKind.
+var (
+	RecordKind_name = map[int32]string{
+		0: "RECORD_KIND_UNSPECIFIED",
+		1: "RECORD_KIND_CREDENTIAL",
+		2: "RECORD_KIND_PUBLIC_PATH",
+		3: "RECORD_KIND_UPLOAD",
+	}
+	RecordKind_value = map[string]int32{
+		"RECORD_KIND_UNSPECIFIED": 0,
+		"RECORD_KIND_CREDENTIAL":  1,
+		"RECORD_KIND_PUBLIC_PATH": 2,
+		"RECORD_KIND_UPLOAD":      3,
+	}
+)
+
+func (x RecordKind) Enum() *RecordKind {
+	p := new(RecordKind)
+	*p = x
+	return p
+}
+
+func (x RecordKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RecordKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_metadata_proto_enumTypes[1].Descriptor()
+}
+
+func (RecordKind) Type() protoreflect.EnumType {
+	return &file_metadata_proto_enumTypes[1]
+}
+
+func (x RecordKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RecordKind.Descriptor instead.
+func (RecordKind) EnumDescriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{1}
+}
+
 type ReadIndexRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -559,6 +613,7 @@ type Operation struct {
 	//	*Operation_NoteAccess
 	//	*Operation_GetUsage
 	//	*Operation_ListQuotas
+	//	*Operation_ListRecords
 	//	*Operation_OpenSession
 	//	*Operation_KeepAlive
 	//	*Operation_CreateFile
@@ -578,6 +633,7 @@ type Operation struct {
 	//	*Operation_LockFile
 	//	*Operation_LinkFile
 	//	*Operation_SetQuota
+	//	*Operation_PutRecord
 	Kind          isOperation_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -710,6 +766,15 @@ func (x *Operation) GetListQuotas() *ListQuotas {
 	if x != nil {
 		if x, ok := x.Kind.(*Operation_ListQuotas); ok {
 			return x.ListQuotas
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetListRecords() *ListRecords {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_ListRecords); ok {
+			return x.ListRecords
 		}
 	}
 	return nil
@@ -886,6 +951,15 @@ func (x *Operation) GetSetQuota() *SetQuota {
 	return nil
 }
 
+func (x *Operation) GetPutRecord() *PutRecord {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_PutRecord); ok {
+			return x.PutRecord
+		}
+	}
+	return nil
+}
+
 type isOperation_Kind interface {
 	isOperation_Kind()
 }
@@ -924,6 +998,10 @@ type Operation_GetUsage struct {
 
 type Operation_ListQuotas struct {
 	ListQuotas *ListQuotas `protobuf:"bytes,18,opt,name=list_quotas,json=listQuotas,proto3,oneof"`
+}
+
+type Operation_ListRecords struct {
+	ListRecords *ListRecords `protobuf:"bytes,19,opt,name=list_records,json=listRecords,proto3,oneof"`
 }
 
 type Operation_OpenSession struct {
@@ -1002,6 +1080,10 @@ type Operation_SetQuota struct {
 	SetQuota *SetQuota `protobuf:"bytes,46,opt,name=set_quota,json=setQuota,proto3,oneof"`
 }
 
+type Operation_PutRecord struct {
+	PutRecord *PutRecord `protobuf:"bytes,47,opt,name=put_record,json=putRecord,proto3,oneof"`
+}
+
 func (*Operation_GetStatus) isOperation_Kind() {}
 
 func (*Operation_ListStatus) isOperation_Kind() {}
@@ -1019,6 +1101,8 @@ func (*Operation_NoteAccess) isOperation_Kind() {}
 func (*Operation_GetUsage) isOperation_Kind() {}
 
 func (*Operation_ListQuotas) isOperation_Kind() {}
+
+func (*Operation_ListRecords) isOperation_Kind() {}
 
 func (*Operation_OpenSession) isOperation_Kind() {}
 
@@ -1058,6 +1142,8 @@ func (*Operation_LinkFile) isOperation_Kind() {}
 
 func (*Operation_SetQuota) isOperation_Kind() {}
 
+func (*Operation_PutRecord) isOperation_Kind() {}
+
 // Result is the result of one Operation. The operation's kind determines which fields are set.
 type Result struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -1093,10 +1179,11 @@ type Result struct {
 	Unmappable *Unmappable `protobuf:"bytes,18,opt,name=unmappable,proto3" json:"unmappable,omitempty"`
 	// Load and a recursive SetAttribute work for a few seconds per request. Unless the cursor is
 	// empty, the client repeats the request with it.
-	Cursor        []byte   `protobuf:"bytes,19,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	Usage         []*Usage `protobuf:"bytes,20,rep,name=usage,proto3" json:"usage,omitempty"`
-	Skipped       []*Error `protobuf:"bytes,21,rep,name=skipped,proto3" json:"skipped,omitempty"` // why Load skipped directories; only the first few, if there are many
-	SkippedCount  int64    `protobuf:"varint,22,opt,name=skipped_count,json=skippedCount,proto3" json:"skipped_count,omitempty"`
+	Cursor        []byte    `protobuf:"bytes,19,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Usage         []*Usage  `protobuf:"bytes,20,rep,name=usage,proto3" json:"usage,omitempty"`
+	Skipped       []*Error  `protobuf:"bytes,21,rep,name=skipped,proto3" json:"skipped,omitempty"` // why Load skipped directories; only the first few, if there are many
+	SkippedCount  int64     `protobuf:"varint,22,opt,name=skipped_count,json=skippedCount,proto3" json:"skipped_count,omitempty"`
+	Records       []*Record `protobuf:"bytes,23,rep,name=records,proto3" json:"records,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1285,6 +1372,188 @@ func (x *Result) GetSkippedCount() int64 {
 	return 0
 }
 
+func (x *Result) GetRecords() []*Record {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+type Record struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Record) Reset() {
+	*x = Record{}
+	mi := &file_metadata_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Record) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Record) ProtoMessage() {}
+
+func (x *Record) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Record.ProtoReflect.Descriptor instead.
+func (*Record) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Record) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Record) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+// PutRecord creates or replaces a record. With remove, it removes one or fails with NOT_FOUND.
+type PutRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          RecordKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=forebay.v1.RecordKind" json:"kind,omitempty"`
+	Record        *Record                `protobuf:"bytes,2,opt,name=record,proto3" json:"record,omitempty"`
+	Remove        bool                   `protobuf:"varint,3,opt,name=remove,proto3" json:"remove,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutRecord) Reset() {
+	*x = PutRecord{}
+	mi := &file_metadata_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutRecord) ProtoMessage() {}
+
+func (x *PutRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutRecord.ProtoReflect.Descriptor instead.
+func (*PutRecord) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PutRecord) GetKind() RecordKind {
+	if x != nil {
+		return x.Kind
+	}
+	return RecordKind_RECORD_KIND_UNSPECIFIED
+}
+
+func (x *PutRecord) GetRecord() *Record {
+	if x != nil {
+		return x.Record
+	}
+	return nil
+}
+
+func (x *PutRecord) GetRemove() bool {
+	if x != nil {
+		return x.Remove
+	}
+	return false
+}
+
+// ListRecords returns the first records whose keys have the prefix and are not less than from, in
+// ascending order. Result.count is 1 if there are more.
+type ListRecords struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          RecordKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=forebay.v1.RecordKind" json:"kind,omitempty"`
+	Prefix        []byte                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	From          []byte                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRecords) Reset() {
+	*x = ListRecords{}
+	mi := &file_metadata_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRecords) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRecords) ProtoMessage() {}
+
+func (x *ListRecords) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRecords.ProtoReflect.Descriptor instead.
+func (*ListRecords) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ListRecords) GetKind() RecordKind {
+	if x != nil {
+		return x.Kind
+	}
+	return RecordKind_RECORD_KIND_UNSPECIFIED
+}
+
+func (x *ListRecords) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
+}
+
+func (x *ListRecords) GetFrom() []byte {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
 // Usage holds the totals of a directory tree, without the directory itself, or of one file.
 type Usage struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -1309,7 +1578,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_metadata_proto_msgTypes[8]
+	mi := &file_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1321,7 +1590,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[8]
+	mi := &file_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1334,7 +1603,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{8}
+	return file_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Usage) GetPath() string {
@@ -1431,7 +1700,7 @@ type GetUsage struct {
 
 func (x *GetUsage) Reset() {
 	*x = GetUsage{}
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1443,7 +1712,7 @@ func (x *GetUsage) String() string {
 func (*GetUsage) ProtoMessage() {}
 
 func (x *GetUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1456,7 +1725,7 @@ func (x *GetUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsage.ProtoReflect.Descriptor instead.
 func (*GetUsage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{9}
+	return file_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GetUsage) GetPath() string {
@@ -1477,7 +1746,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1489,7 +1758,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1502,7 +1771,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{10}
+	return file_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListQuotas) GetFrom() uint64 {
@@ -1524,7 +1793,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1536,7 +1805,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1549,7 +1818,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{11}
+	return file_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SetQuota) GetPath() string {
@@ -1584,7 +1853,7 @@ type DirectoryTime struct {
 
 func (x *DirectoryTime) Reset() {
 	*x = DirectoryTime{}
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1865,7 @@ func (x *DirectoryTime) String() string {
 func (*DirectoryTime) ProtoMessage() {}
 
 func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1878,7 @@ func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryTime.ProtoReflect.Descriptor instead.
 func (*DirectoryTime) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{12}
+	return file_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DirectoryTime) GetInode() uint64 {
@@ -1650,7 +1919,7 @@ type GetStatus struct {
 
 func (x *GetStatus) Reset() {
 	*x = GetStatus{}
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +1931,7 @@ func (x *GetStatus) String() string {
 func (*GetStatus) ProtoMessage() {}
 
 func (x *GetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +1944,7 @@ func (x *GetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatus.ProtoReflect.Descriptor instead.
 func (*GetStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{13}
+	return file_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetStatus) GetPath() string {
@@ -1761,7 +2030,7 @@ type NameHint struct {
 
 func (x *NameHint) Reset() {
 	*x = NameHint{}
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1773,7 +2042,7 @@ func (x *NameHint) String() string {
 func (*NameHint) ProtoMessage() {}
 
 func (x *NameHint) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1786,7 +2055,7 @@ func (x *NameHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameHint.ProtoReflect.Descriptor instead.
 func (*NameHint) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{14}
+	return file_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *NameHint) GetFilter() uint64 {
@@ -1818,7 +2087,7 @@ type ListStatus struct {
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1830,7 +2099,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1843,7 +2112,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{15}
+	return file_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -1910,7 +2179,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1922,7 +2191,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1935,7 +2204,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{16}
+	return file_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -1967,7 +2236,7 @@ type LocateBlocks struct {
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1979,7 +2248,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1992,7 +2261,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{17}
+	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -2040,7 +2309,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2052,7 +2321,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2065,7 +2334,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{18}
+	return file_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -2090,7 +2359,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2102,7 +2371,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2115,7 +2384,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{19}
+	return file_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 type ListWorkers struct {
@@ -2128,7 +2397,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2140,7 +2409,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2153,7 +2422,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{20}
+	return file_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListWorkers) GetKnownVersion() uint64 {
@@ -2181,7 +2450,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2193,7 +2462,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2475,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -2228,7 +2497,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2240,7 +2509,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2253,7 +2522,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -2294,7 +2563,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2306,7 +2575,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2319,7 +2588,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -2345,7 +2614,7 @@ type KeepAlive struct {
 
 func (x *KeepAlive) Reset() {
 	*x = KeepAlive{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2357,7 +2626,7 @@ func (x *KeepAlive) String() string {
 func (*KeepAlive) ProtoMessage() {}
 
 func (x *KeepAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2370,7 +2639,7 @@ func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
 func (*KeepAlive) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 // CreateFile creates a file, or starts a new version of one. CompleteFile or AbandonFile ends the
@@ -2401,7 +2670,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2413,7 +2682,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2426,7 +2695,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -2572,13 +2841,15 @@ type CompleteFile struct {
 	// The session that sent CreateFile, if it differs from this batch's. Clients use a separate
 	// session for slow operations, such as a completion that must copy a large object.
 	CreateSession uint64 `protobuf:"varint,13,opt,name=create_session,json=createSession,proto3" json:"create_session,omitempty"`
+	// The attributes that describe this version. Their names begin with dfs.ContentXattrPrefix.
+	Xattrs        map[string][]byte `protobuf:"bytes,14,rep,name=xattrs,proto3" json:"xattrs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2590,7 +2861,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2603,7 +2874,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{26}
+	return file_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -2697,6 +2968,13 @@ func (x *CompleteFile) GetCreateSession() uint64 {
 	return 0
 }
 
+func (x *CompleteFile) GetXattrs() map[string][]byte {
+	if x != nil {
+		return x.Xattrs
+	}
+	return nil
+}
+
 type AbandonFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -2707,7 +2985,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2719,7 +2997,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2732,7 +3010,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{27}
+	return file_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -2761,7 +3039,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2773,7 +3051,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2786,7 +3064,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{28}
+	return file_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -2830,7 +3108,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2842,7 +3120,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2855,7 +3133,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{29}
+	return file_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Rename) GetSource() string {
@@ -2904,7 +3182,7 @@ type LinkFile struct {
 
 func (x *LinkFile) Reset() {
 	*x = LinkFile{}
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2916,7 +3194,7 @@ func (x *LinkFile) String() string {
 func (*LinkFile) ProtoMessage() {}
 
 func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2929,7 +3207,7 @@ func (x *LinkFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
 func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{30}
+	return file_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *LinkFile) GetSource() string {
@@ -2964,7 +3242,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2976,7 +3254,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2989,7 +3267,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{31}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Remove) GetPath() string {
@@ -3070,7 +3348,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3082,7 +3360,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3095,7 +3373,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{32}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -3203,7 +3481,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3215,7 +3493,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3228,7 +3506,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -3287,7 +3565,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3299,7 +3577,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3312,7 +3590,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -3367,7 +3645,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3379,7 +3657,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3392,7 +3670,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -3423,7 +3701,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3435,7 +3713,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3448,7 +3726,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{36}
+	return file_metadata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -3496,7 +3774,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3508,7 +3786,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3521,7 +3799,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{37}
+	return file_metadata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -3578,7 +3856,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3590,7 +3868,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3603,7 +3881,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{38}
+	return file_metadata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Free) GetPath() string {
@@ -3638,7 +3916,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3650,7 +3928,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3663,7 +3941,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{39}
+	return file_metadata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Persist) GetPath() string {
@@ -3696,7 +3974,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3708,7 +3986,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3721,7 +3999,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{40}
+	return file_metadata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Load) GetPath() string {
@@ -3785,7 +4063,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3797,7 +4075,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3810,7 +4088,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{41}
+	return file_metadata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LockFile) GetPath() string {
@@ -3863,7 +4141,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3875,7 +4153,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3888,7 +4166,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{42}
+	return file_metadata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -3942,7 +4220,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3954,7 +4232,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3967,7 +4245,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{43}
+	return file_metadata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -3990,7 +4268,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4002,7 +4280,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4015,7 +4293,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{44}
+	return file_metadata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -4086,7 +4364,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\aresults\x18\x02 \x03(\v2\x12.forebay.v1.ResultR\aresults\x12'\n" +
 	"\x05error\x18\x03 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12'\n" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
-	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xf8\f\n" +
+	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xee\r\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x126\n" +
@@ -4106,6 +4384,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\tget_usage\x18\x11 \x01(\v2\x14.forebay.v1.GetUsageH\x00R\bgetUsage\x129\n" +
 	"\vlist_quotas\x18\x12 \x01(\v2\x16.forebay.v1.ListQuotasH\x00R\n" +
 	"listQuotas\x12<\n" +
+	"\flist_records\x18\x13 \x01(\v2\x17.forebay.v1.ListRecordsH\x00R\vlistRecords\x12<\n" +
 	"\fopen_session\x18\x14 \x01(\v2\x17.forebay.v1.OpenSessionH\x00R\vopenSession\x126\n" +
 	"\n" +
 	"keep_alive\x18\x15 \x01(\v2\x15.forebay.v1.KeepAliveH\x00R\tkeepAlive\x129\n" +
@@ -4126,8 +4405,10 @@ const file_metadata_proto_rawDesc = "" +
 	"\fchange_mount\x18+ \x01(\v2\x17.forebay.v1.ChangeMountH\x00R\vchangeMount\x123\n" +
 	"\tlock_file\x18, \x01(\v2\x14.forebay.v1.LockFileH\x00R\blockFile\x123\n" +
 	"\tlink_file\x18- \x01(\v2\x14.forebay.v1.LinkFileH\x00R\blinkFile\x123\n" +
-	"\tset_quota\x18. \x01(\v2\x14.forebay.v1.SetQuotaH\x00R\bsetQuotaB\x06\n" +
-	"\x04kind\"\xeb\x06\n" +
+	"\tset_quota\x18. \x01(\v2\x14.forebay.v1.SetQuotaH\x00R\bsetQuota\x126\n" +
+	"\n" +
+	"put_record\x18/ \x01(\v2\x15.forebay.v1.PutRecordH\x00R\tputRecordB\x06\n" +
+	"\x04kind\"\x99\a\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -4154,7 +4435,19 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06cursor\x18\x13 \x01(\fR\x06cursor\x12'\n" +
 	"\x05usage\x18\x14 \x03(\v2\x11.forebay.v1.UsageR\x05usage\x12+\n" +
 	"\askipped\x18\x15 \x03(\v2\x11.forebay.v1.ErrorR\askipped\x12#\n" +
-	"\rskipped_count\x18\x16 \x01(\x03R\fskippedCount\"\xc7\x02\n" +
+	"\rskipped_count\x18\x16 \x01(\x03R\fskippedCount\x12,\n" +
+	"\arecords\x18\x17 \x03(\v2\x12.forebay.v1.RecordR\arecords\"0\n" +
+	"\x06Record\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\"{\n" +
+	"\tPutRecord\x12*\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x16.forebay.v1.RecordKindR\x04kind\x12*\n" +
+	"\x06record\x18\x02 \x01(\v2\x12.forebay.v1.RecordR\x06record\x12\x16\n" +
+	"\x06remove\x18\x03 \x01(\bR\x06remove\"e\n" +
+	"\vListRecords\x12*\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x16.forebay.v1.RecordKindR\x04kind\x12\x16\n" +
+	"\x06prefix\x18\x02 \x01(\fR\x06prefix\x12\x12\n" +
+	"\x04from\x18\x03 \x01(\fR\x04from\"\xc7\x02\n" +
 	"\x05Usage\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
@@ -4262,7 +4555,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"if_version\x18\x10 \x01(\rR\tifVersion\x12\x1f\n" +
 	"\vno_takeover\x18\x11 \x01(\bR\n" +
-	"noTakeover\"\xcb\x03\n" +
+	"noTakeover\"\xc4\x04\n" +
 	"\fCompleteFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
@@ -4278,7 +4571,11 @@ const file_metadata_proto_rawDesc = "" +
 	" \x01(\bR\vconditional\x12\"\n" +
 	"\rbase_mod_time\x18\v \x01(\x03R\vbaseModTime\x12!\n" +
 	"\fwritten_time\x18\f \x01(\x03R\vwrittenTime\x12%\n" +
-	"\x0ecreate_session\x18\r \x01(\x04R\rcreateSessionB\v\n" +
+	"\x0ecreate_session\x18\r \x01(\x04R\rcreateSession\x12<\n" +
+	"\x06xattrs\x18\x0e \x03(\v2$.forebay.v1.CompleteFile.XattrsEntryR\x06xattrs\x1a9\n" +
+	"\vXattrsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\v\n" +
 	"\t_mod_time\"=\n" +
 	"\vAbandonFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
@@ -4411,7 +4708,13 @@ const file_metadata_proto_rawDesc = "" +
 	"\vConsistency\x12\x10\n" +
 	"\fLINEARIZABLE\x10\x00\x12\t\n" +
 	"\x05LEASE\x10\x01\x12\t\n" +
-	"\x05STALE\x10\x022\x8d\x01\n" +
+	"\x05STALE\x10\x02*z\n" +
+	"\n" +
+	"RecordKind\x12\x1b\n" +
+	"\x17RECORD_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16RECORD_KIND_CREDENTIAL\x10\x01\x12\x1b\n" +
+	"\x17RECORD_KIND_PUBLIC_PATH\x10\x02\x12\x16\n" +
+	"\x12RECORD_KIND_UPLOAD\x10\x032\x8d\x01\n" +
 	"\bMetadata\x12>\n" +
 	"\aExecute\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch\x12A\n" +
 	"\x06Stream\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch(\x010\x012U\n" +
@@ -4433,144 +4736,156 @@ func file_metadata_proto_rawDescGZIP() []byte {
 	return file_metadata_proto_rawDescData
 }
 
-var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
-	(*ReadIndexRequest)(nil),  // 1: forebay.v1.ReadIndexRequest
-	(*ReadIndexResponse)(nil), // 2: forebay.v1.ReadIndexResponse
-	(*CallbackRequest)(nil),   // 3: forebay.v1.CallbackRequest
-	(*CallbackResponse)(nil),  // 4: forebay.v1.CallbackResponse
-	(*OperationBatch)(nil),    // 5: forebay.v1.OperationBatch
-	(*ResultBatch)(nil),       // 6: forebay.v1.ResultBatch
-	(*Operation)(nil),         // 7: forebay.v1.Operation
-	(*Result)(nil),            // 8: forebay.v1.Result
-	(*Usage)(nil),             // 9: forebay.v1.Usage
-	(*GetUsage)(nil),          // 10: forebay.v1.GetUsage
-	(*ListQuotas)(nil),        // 11: forebay.v1.ListQuotas
-	(*SetQuota)(nil),          // 12: forebay.v1.SetQuota
-	(*DirectoryTime)(nil),     // 13: forebay.v1.DirectoryTime
-	(*GetStatus)(nil),         // 14: forebay.v1.GetStatus
-	(*NameHint)(nil),          // 15: forebay.v1.NameHint
-	(*ListStatus)(nil),        // 16: forebay.v1.ListStatus
-	(*NoteAccess)(nil),        // 17: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),      // 18: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),    // 19: forebay.v1.BlockLocations
-	(*ListMounts)(nil),        // 20: forebay.v1.ListMounts
-	(*ListWorkers)(nil),       // 21: forebay.v1.ListWorkers
-	(*Placement)(nil),         // 22: forebay.v1.Placement
-	(*PlacedWorker)(nil),      // 23: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),       // 24: forebay.v1.OpenSession
-	(*KeepAlive)(nil),         // 25: forebay.v1.KeepAlive
-	(*CreateFile)(nil),        // 26: forebay.v1.CreateFile
-	(*CompleteFile)(nil),      // 27: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),       // 28: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),     // 29: forebay.v1.MakeDirectory
-	(*Rename)(nil),            // 30: forebay.v1.Rename
-	(*LinkFile)(nil),          // 31: forebay.v1.LinkFile
-	(*Remove)(nil),            // 32: forebay.v1.Remove
-	(*SetAttribute)(nil),      // 33: forebay.v1.SetAttribute
-	(*SetXattr)(nil),          // 34: forebay.v1.SetXattr
-	(*MountUfs)(nil),          // 35: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 36: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 37: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),       // 38: forebay.v1.MountUpdate
-	(*Free)(nil),              // 39: forebay.v1.Free
-	(*Persist)(nil),           // 40: forebay.v1.Persist
-	(*Load)(nil),              // 41: forebay.v1.Load
-	(*LockFile)(nil),          // 42: forebay.v1.LockFile
-	(*FileLock)(nil),          // 43: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 44: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 45: forebay.v1.HeldLock
-	nil,                       // 46: forebay.v1.MountUfs.OptionsEntry
-	nil,                       // 47: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),             // 48: forebay.v1.Error
-	(*Identity)(nil),          // 49: forebay.v1.Identity
-	(*Cluster)(nil),           // 50: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 51: forebay.v1.FileStatus
-	(*Mount)(nil),             // 52: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 53: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),        // 54: forebay.v1.Unmappable
-	(*FileAccess)(nil),        // 55: forebay.v1.FileAccess
-	(WriteType)(0),            // 56: forebay.v1.WriteType
-	(TTLAction)(0),            // 57: forebay.v1.TTLAction
+	(RecordKind)(0),           // 1: forebay.v1.RecordKind
+	(*ReadIndexRequest)(nil),  // 2: forebay.v1.ReadIndexRequest
+	(*ReadIndexResponse)(nil), // 3: forebay.v1.ReadIndexResponse
+	(*CallbackRequest)(nil),   // 4: forebay.v1.CallbackRequest
+	(*CallbackResponse)(nil),  // 5: forebay.v1.CallbackResponse
+	(*OperationBatch)(nil),    // 6: forebay.v1.OperationBatch
+	(*ResultBatch)(nil),       // 7: forebay.v1.ResultBatch
+	(*Operation)(nil),         // 8: forebay.v1.Operation
+	(*Result)(nil),            // 9: forebay.v1.Result
+	(*Record)(nil),            // 10: forebay.v1.Record
+	(*PutRecord)(nil),         // 11: forebay.v1.PutRecord
+	(*ListRecords)(nil),       // 12: forebay.v1.ListRecords
+	(*Usage)(nil),             // 13: forebay.v1.Usage
+	(*GetUsage)(nil),          // 14: forebay.v1.GetUsage
+	(*ListQuotas)(nil),        // 15: forebay.v1.ListQuotas
+	(*SetQuota)(nil),          // 16: forebay.v1.SetQuota
+	(*DirectoryTime)(nil),     // 17: forebay.v1.DirectoryTime
+	(*GetStatus)(nil),         // 18: forebay.v1.GetStatus
+	(*NameHint)(nil),          // 19: forebay.v1.NameHint
+	(*ListStatus)(nil),        // 20: forebay.v1.ListStatus
+	(*NoteAccess)(nil),        // 21: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),      // 22: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),    // 23: forebay.v1.BlockLocations
+	(*ListMounts)(nil),        // 24: forebay.v1.ListMounts
+	(*ListWorkers)(nil),       // 25: forebay.v1.ListWorkers
+	(*Placement)(nil),         // 26: forebay.v1.Placement
+	(*PlacedWorker)(nil),      // 27: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),       // 28: forebay.v1.OpenSession
+	(*KeepAlive)(nil),         // 29: forebay.v1.KeepAlive
+	(*CreateFile)(nil),        // 30: forebay.v1.CreateFile
+	(*CompleteFile)(nil),      // 31: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),       // 32: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),     // 33: forebay.v1.MakeDirectory
+	(*Rename)(nil),            // 34: forebay.v1.Rename
+	(*LinkFile)(nil),          // 35: forebay.v1.LinkFile
+	(*Remove)(nil),            // 36: forebay.v1.Remove
+	(*SetAttribute)(nil),      // 37: forebay.v1.SetAttribute
+	(*SetXattr)(nil),          // 38: forebay.v1.SetXattr
+	(*MountUfs)(nil),          // 39: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 40: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 41: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),       // 42: forebay.v1.MountUpdate
+	(*Free)(nil),              // 43: forebay.v1.Free
+	(*Persist)(nil),           // 44: forebay.v1.Persist
+	(*Load)(nil),              // 45: forebay.v1.Load
+	(*LockFile)(nil),          // 46: forebay.v1.LockFile
+	(*FileLock)(nil),          // 47: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 48: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 49: forebay.v1.HeldLock
+	nil,                       // 50: forebay.v1.CompleteFile.XattrsEntry
+	nil,                       // 51: forebay.v1.MountUfs.OptionsEntry
+	nil,                       // 52: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),             // 53: forebay.v1.Error
+	(*Identity)(nil),          // 54: forebay.v1.Identity
+	(*Cluster)(nil),           // 55: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 56: forebay.v1.FileStatus
+	(*Mount)(nil),             // 57: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 58: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),        // 59: forebay.v1.Unmappable
+	(*FileAccess)(nil),        // 60: forebay.v1.FileAccess
+	(WriteType)(0),            // 61: forebay.v1.WriteType
+	(TTLAction)(0),            // 62: forebay.v1.TTLAction
 }
 var file_metadata_proto_depIdxs = []int32{
-	48, // 0: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	49, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
-	7,  // 2: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
+	53, // 0: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	54, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	8,  // 2: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 3: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	50, // 4: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
-	8,  // 5: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	48, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	50, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	15, // 8: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
-	14, // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	16, // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	18, // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	20, // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	21, // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	44, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	17, // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	10, // 16: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
-	11, // 17: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
-	24, // 18: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	25, // 19: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
-	26, // 20: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	27, // 21: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	29, // 22: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	30, // 23: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	32, // 24: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	33, // 25: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	34, // 26: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	35, // 27: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	36, // 28: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	39, // 29: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	40, // 30: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	41, // 31: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	28, // 32: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	37, // 33: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	42, // 34: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	31, // 35: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	12, // 36: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	48, // 37: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	51, // 38: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	51, // 39: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	19, // 40: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	52, // 41: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	53, // 42: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	45, // 43: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	13, // 44: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	54, // 45: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	9,  // 46: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	48, // 47: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	55, // 48: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	23, // 49: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	56, // 50: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	57, // 51: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	19, // 52: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	56, // 53: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	57, // 54: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	46, // 55: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	38, // 56: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	47, // 57: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	43, // 58: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	43, // 59: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	5,  // 60: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	5,  // 61: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	1,  // 62: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	3,  // 63: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	3,  // 64: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	6,  // 65: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	6,  // 66: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	2,  // 67: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	4,  // 68: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	4,  // 69: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	65, // [65:70] is the sub-list for method output_type
-	60, // [60:65] is the sub-list for method input_type
-	60, // [60:60] is the sub-list for extension type_name
-	60, // [60:60] is the sub-list for extension extendee
-	0,  // [0:60] is the sub-list for field type_name
+	55, // 4: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	9,  // 5: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
+	53, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	55, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	19, // 8: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
+	18, // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	20, // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	22, // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	24, // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	25, // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	48, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	21, // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	14, // 16: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
+	15, // 17: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
+	12, // 18: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
+	28, // 19: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	29, // 20: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
+	30, // 21: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	31, // 22: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	33, // 23: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	34, // 24: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	36, // 25: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	37, // 26: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	38, // 27: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	39, // 28: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	40, // 29: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	43, // 30: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	44, // 31: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	45, // 32: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	32, // 33: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	41, // 34: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	46, // 35: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	35, // 36: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	16, // 37: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	11, // 38: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	53, // 39: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	56, // 40: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	56, // 41: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	23, // 42: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	57, // 43: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	58, // 44: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	49, // 45: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	17, // 46: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	59, // 47: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	13, // 48: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	53, // 49: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	10, // 50: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	1,  // 51: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	10, // 52: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,  // 53: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	60, // 54: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	27, // 55: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	61, // 56: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	62, // 57: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
+	23, // 58: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	61, // 59: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	50, // 60: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	62, // 61: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	51, // 62: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	42, // 63: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	52, // 64: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	47, // 65: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	47, // 66: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	6,  // 67: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	6,  // 68: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	2,  // 69: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	4,  // 70: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	4,  // 71: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	7,  // 72: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	7,  // 73: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	3,  // 74: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	5,  // 75: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	5,  // 76: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	72, // [72:77] is the sub-list for method output_type
+	67, // [67:72] is the sub-list for method input_type
+	67, // [67:67] is the sub-list for extension type_name
+	67, // [67:67] is the sub-list for extension extendee
+	0,  // [0:67] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -4589,6 +4904,7 @@ func file_metadata_proto_init() {
 		(*Operation_NoteAccess)(nil),
 		(*Operation_GetUsage)(nil),
 		(*Operation_ListQuotas)(nil),
+		(*Operation_ListRecords)(nil),
 		(*Operation_OpenSession)(nil),
 		(*Operation_KeepAlive)(nil),
 		(*Operation_CreateFile)(nil),
@@ -4608,18 +4924,19 @@ func file_metadata_proto_init() {
 		(*Operation_LockFile)(nil),
 		(*Operation_LinkFile)(nil),
 		(*Operation_SetQuota)(nil),
+		(*Operation_PutRecord)(nil),
 	}
-	file_metadata_proto_msgTypes[11].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[26].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[32].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[37].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[14].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[29].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[35].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[40].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   47,
+			NumEnums:      2,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

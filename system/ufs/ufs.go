@@ -91,6 +91,23 @@ type CreateOptions struct {
 	// Exclusive makes Create or Commit fail with AlreadyExists if the store has anything at the
 	// path.
 	Exclusive bool
+	// Sources are ranges of other objects that the store itself copies to the start of the new
+	// object. The store must implement Composer, and Composable must accept all of them.
+	Sources []Source
+}
+
+// Source is a range of another object in the same store.
+type Source struct {
+	Path           string
+	Fingerprint    string // Create returns Stale if the object has another one
+	Offset, Length int64
+}
+
+// Composer is implemented by stores that can build an object from others without transferring the
+// data.
+type Composer interface {
+	// Composable returns how many of the first sources Create accepts in CreateOptions.Sources.
+	Composable(sources []Source) int
 }
 
 // RenameOptions configure Store.Rename.

@@ -157,6 +157,9 @@ const (
 	TableQuota Table = 'Q'
 	// TableListing maps directory ID -> the key up to which an unfinished listing has loaded it.
 	TableListing Table = 'L'
+	// TableGateway maps kind ‖ key -> a gateway's record, and 0 ‖ kind -> the number of such
+	// records.
+	TableGateway Table = 'G'
 )
 
 // Reader reads the applied state. Its methods are safe for concurrent use with each other and with

@@ -3,6 +3,8 @@ package namespace
 import (
 	"cmp"
 	"context"
+	"maps"
+	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -39,6 +41,7 @@ func (e *Evaluator) Complete(
 			n.ModTime = before.ModTime
 		}
 		n.Fingerprint, n.Writing = op.Fingerprint, false
+		n.Xattr = withContentXattrs(n.Xattr, op.Xattrs)
 		n.Persist = persistAfter(open.writeType)
 		if n.Persist == dfs.Persisted {
 			n.Unpublished, n.Replaces = false, ""
@@ -83,6 +86,9 @@ func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile) (*inodestor
 	}
 	if err == nil {
 		err = checkLength(op.Length, n.BlockSize, what, op.Path)
+	}
+	if err == nil {
+		err = checkContentXattrs(op.Xattrs, what, op.Path)
 	}
 	if err == nil {
 		err = e.checkQuota(r, n.Parent, 0, dfs.Quota{Bytes: op.Length - n.Length}, "write", dfs.Path(op.Path))
@@ -236,4 +242,34 @@ func (t *txn) unfinished(n *inodestore.Inode) {
 		version := dfs.FileVersion{Inode: n.ID, Version: n.LastVersion}
 		t.then(func() { f(version) })
 	}
+}
+
+// checkContentXattrs checks the attributes that a writer sets on a new version.
+func checkContentXattrs(xattrs map[string][]byte, op, path string) error {
+	total, valid := 0, true
+	for name, value := range xattrs {
+		total += len(name) + len(value)
+		valid = valid && strings.HasPrefix(name, dfs.ContentXattrPrefix) && len(name) <= dfs.MaxNameBytes
+	}
+	if !valid || total > maxXattrBytes {
+		return dfs.Errorf(dfs.InvalidArgument, op, path,
+			"the attributes of a version must begin with %q, and have at most %d bytes in all",
+			dfs.ContentXattrPrefix, maxXattrBytes)
+	}
+	return nil
+}
+
+// withContentXattrs returns the attributes of a new version: those of old that do not describe the
+// content, and content.
+func withContentXattrs(old, content map[string][]byte) map[string][]byte {
+	if len(old)+len(content) == 0 {
+		return nil
+	}
+	all := make(map[string][]byte, len(content))
+	maps.Copy(all, old)
+	maps.DeleteFunc(all, func(name string, _ []byte) bool { return strings.HasPrefix(name, dfs.ContentXattrPrefix) })
+	if maps.Copy(all, content); len(all) == 0 {
+		return nil
+	}
+	return all
 }

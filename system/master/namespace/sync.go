@@ -170,6 +170,7 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 	after.Version = after.LastVersion
 	after.Length, after.ModTime, after.Fingerprint = entry.Size, entry.ModTime, entry.Fingerprint
 	after.DiscoveredHour = discoveredHour(entry.ModTime, t.e.now())
+	after.Xattr = withContentXattrs(after.Xattr, nil)
 	if after.TTLAction == dfs.TTLDelete { // The TTL was meant for the old content, not for another program's.
 		after.TTL = 0
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	protobuf "google.golang.org/protobuf/proto"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/namespace"
@@ -156,12 +158,9 @@ func confirmReplaced(ctx context.Context, at understore.Location, old, staged st
 
 // withFingerprint returns a copy of op with the given fingerprint. It leaves op unchanged.
 func withFingerprint(op *proto.CompleteFile, fingerprint string) *proto.CompleteFile {
-	return &proto.CompleteFile{
-		Inode: op.Inode, Version: op.Version, Length: op.Length, WriteType: op.WriteType, Path: op.Path,
-		Blocks:  op.Blocks,
-		ModTime: op.ModTime, BaseModTime: op.BaseModTime, WrittenTime: op.WrittenTime, Fingerprint: fingerprint,
-		CreateSession: op.CreateSession,
-	}
+	changed := protobuf.CloneOf(op)
+	changed.Fingerprint = fingerprint
+	return changed
 }
 
 // timeoutOf returns the timeout for an operation that continues after its caller gives up. For a

@@ -26,6 +26,7 @@ func operations() []spec {
 		{handler: read((*op).GetNoteAccess, noteAccess)},
 		{handler: read((*op).GetGetUsage, getUsage)},
 		{handler: read((*op).GetListQuotas, listQuotas)},
+		{handler: read((*op).GetListRecords, listRecords)},
 
 		{handler: mutation((*op).GetOpenSession, openSession)},
 		{handler: mutation((*op).GetKeepAlive, keepAlive), blocks: true, unqueued: true},
@@ -42,6 +43,7 @@ func operations() []spec {
 		{handler: pathMutation((*op).GetSetAttribute, setAttribute), followsLinks: always},
 		{handler: pathMutation((*op).GetSetXattr, setXattr), followsLinks: always},
 		{handler: pathMutation((*op).GetSetQuota, setQuota)},
+		{handler: mutation((*op).GetPutRecord, putRecord)},
 
 		{handler: pathMutation((*op).GetMount, mountStore), blocks: true, detached: always},
 		{handler: pathMutation((*op).GetUnmount, unmount), blocks: true, detached: always},

@@ -39,7 +39,12 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 			return nil, dfs.Wrap(err, op, path)
 		}
 	}
-	return &writer{s: s, ctx: ctx, path: path, exclusive: o.Exclusive}, nil
+	w := &writer{s: s, ctx: ctx, path: path, exclusive: o.Exclusive}
+	if err := w.copySources(o.Sources); err != nil {
+		w.Abort()
+		return nil, err
+	}
+	return w, nil
 }
 
 // writer uploads an object, buffering at most one part. A part that fails to upload stays in the

@@ -112,34 +112,42 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload,
 		return nil, err
 	}
 	if header.ToUfs {
-		if u.ufs, err = s.create(ctx, header); err != nil {
-			u.abort()
-			return nil, err
+		var composed int
+		if u.ufs, composed, err = s.create(ctx, header); err == nil {
+			err = u.copySources(ctx, composed)
 		}
+	} else if len(header.Sources) > 0 {
+		err = dfs.Errorf(dfs.InvalidArgument, "write", u.name, "only a write to the under store can have sources")
+	}
+	if err != nil {
+		u.abort()
+		return nil, err
 	}
 	return u, nil
 }
 
-// create opens the under-store writer. It returns NotFound if the mount no longer exists.
-func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (ufs.Writer, error) {
+// create opens the under-store writer, and returns how many of the header's sources the store has
+// copied by itself. It returns NotFound if the mount no longer exists.
+func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (w ufs.Writer, composed int, err error) {
+	path := header.File.UfsPath
 	store, err := s.c.Mount(ctx, dfs.MountID(header.File.MountId))
 	if err != nil {
-		return nil, dfs.Wrap(err, "write", header.File.UfsPath)
+		return nil, 0, dfs.Wrap(err, "write", path)
 	}
-	path := header.File.UfsPath
-	o := ufs.CreateOptions{Mode: header.Mode, Owner: header.Owner, Group: header.Group, Exclusive: header.Exclusive}
+	o := ufs.CreateOptions{
+		Mode: header.Mode, Owner: header.Owner, Group: header.Group, Exclusive: header.Exclusive,
+		Sources: composable(store, header),
+	}
 	if header.Staged != 0 {
-		w, _, err := ufs.CreateStaged(ctx, store,
+		w, _, err = ufs.CreateStaged(ctx, store,
 			ufs.StagedWrite(header.File.Inode, header.File.Version, header.Staged), path, o)
-		return w, dfs.Wrap(err, "write", path)
-	}
-	w, err := store.Create(ctx, path, o)
-	if header.Resent && dfs.IsKind(err, dfs.AlreadyExists) {
+	} else if w, err = store.Create(ctx, path, o); header.Resent && dfs.IsKind(err, dfs.AlreadyExists) {
 		// An earlier attempt of this write may have created the object, so succeed if it has the
 		// same content.
 		w, err = ufs.Compare(ctx, store, path)
+		o.Sources = nil
 	}
-	return w, dfs.Wrap(err, "write", header.File.UfsPath)
+	return w, len(o.Sources), dfs.Wrap(err, "write", path)
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

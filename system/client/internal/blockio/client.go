@@ -104,4 +104,5 @@ type Options struct {
 	Symlink, Special                          string
 	Overwrite, Parents, NoTakeover, NoReplace bool
 	IfVersion                                 dfs.FileVersion
+	Sources                                   []Source
 }

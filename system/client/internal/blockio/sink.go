@@ -151,6 +151,10 @@ func (s *throughSink) start() error {
 	}
 	s.main = s.w.newUpload(p, true)
 	s.main.cache = s.cachedByMain
+	s.main.header.Sources = s.w.sources
+	for _, source := range s.w.sources {
+		s.main.copied += source.Length
+	}
 	// An overwrite is written to a temporary object. The leader moves that into place only if no
 	// later write has superseded this one.
 	s.main.staged = s.w.status.Version > 1

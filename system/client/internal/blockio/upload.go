@@ -54,6 +54,7 @@ type upload struct {
 	picker *replicaPicker
 	cache  func(chunk) bool // whether the worker should cache a chunk; nil means always
 	staged bool             // the worker writes to a temporary object instead of the file's path
+	copied int64            // the length of the header's sources
 	nonce  uint64           // the random part of the temporary object's name in this attempt
 
 	worker        *Worker
@@ -104,9 +105,9 @@ func (u *upload) finish() error {
 func (u *upload) result() (*pb.WriteResponse, error) {
 	for {
 		response, err := u.response()
-		if err == nil && response.Length != u.length {
+		if err == nil && response.Length != u.copied+u.length {
 			err = dfs.Errorf(dfs.Unknown, "write to worker", u.worker.Address, "it counted %d bytes of %d: see its log",
-				response.Length, u.length)
+				response.Length, u.copied+u.length)
 		}
 		if err == nil {
 			u.close()
@@ -121,7 +122,7 @@ func (u *upload) result() (*pb.WriteResponse, error) {
 // response closes the sending side and receives the worker's response.
 func (u *upload) response() (response *pb.WriteResponse, err error) {
 	if u.header.ToUfs {
-		u.stall.limit.Store(commitStallLimit)
+		u.stall.limit.Store(u.storeStallLimit())
 	}
 	err = u.stall.during(func() (err error) {
 		response, err = u.stream.CloseAndRecv()
@@ -132,6 +133,10 @@ func (u *upload) response() (response *pb.WriteResponse, err error) {
 	}
 	return response, session.AtAddress(rpc.FromStatus(err), u.worker.Address)
 }
+
+// storeStallLimit returns the number of stallDetector intervals for which the worker may be busy
+// with the under store. It allows one more for each 128 MiB of sources.
+func (u *upload) storeStallLimit() int64 { return commitStallLimit + u.copied>>27 }
 
 // close cancels the stream and frees the replay buffer. It is idempotent.
 func (u *upload) close() {
@@ -291,6 +296,9 @@ func (u *upload) replay(w *Worker) error {
 		return rpc.FromStatus(err)
 	}
 	u.stream, u.cancel, u.stall = stream, cancel, u.c.newStallDetector(inner, cancel)
+	if u.copied > 0 { // The worker takes no data until it has copied the sources.
+		u.stall.limit.Store(u.storeStallLimit())
+	}
 	header := u.header
 	if u.staged {
 		// Use a new temporary object, because an earlier worker may still be writing or removing

@@ -28,6 +28,9 @@ type Writer struct {
 	ref    *pb.FileRef
 	sink   sink
 
+	sources []*pb.SourceRange // the first contents, which the worker copies
+	xattrs  map[string][]byte
+
 	page                     *rpc.PageBuffer // the page being filled, or nil
 	filled                   int             // bytes in page
 	length                   int64           // bytes written, including those in page
@@ -41,6 +44,13 @@ type Writer struct {
 
 // Create starts a new version of the file at path.
 func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer, error) {
+	sources, err := o.storedSources()
+	if err != nil {
+		return nil, err
+	}
+	if sources != nil {
+		o.WriteType = dfs.WriteThrough // The workers never see all of the data.
+	}
 	result, err := c.Mutate(ctx, "create", string(path), o.CreateOperation(path, false), session.Batched)
 	if err != nil {
 		return nil, err
@@ -51,7 +61,16 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer,
 	}
 	w := &Writer{c: c, o: o, status: status, ref: refOf(status), blocks: make(map[uint32][]string)}
 	w.ctx, w.cancel = c.core.Host.WithCancel(ctx)
-	w.sink = w.newSink()
+	w.sources, w.sink = sources, w.newSink()
+	for _, source := range sources {
+		w.length += source.Length
+	}
+	for i := 0; i < len(o.Sources) && sources == nil; i++ {
+		if err := w.copySource(o.Sources[i]); err != nil {
+			w.Abort()
+			return nil, err
+		}
+	}
 	return w, nil
 }
 
@@ -74,6 +93,9 @@ func (w *Writer) Status() *dfs.FileStatus { return w.status }
 func (w *Writer) SetBuffered(modTime, baseModTime, written time.Time) {
 	w.o.ModTime, w.baseModTime, w.writtenTime = modTime, dfs.UnixNanos(baseModTime), dfs.UnixNanos(written)
 }
+
+// SetContentXattrs implements client.Writer.SetContentXattrs.
+func (w *Writer) SetContentXattrs(xattrs map[string][]byte) { w.xattrs = xattrs }
 
 // Length returns the number of bytes written so far.
 func (w *Writer) Length() int64 { return w.length }
@@ -217,6 +239,7 @@ func (w *Writer) commit() error {
 		Inode: uint64(w.status.ID), Version: w.status.Version, Length: w.length, Fingerprint: w.fingerprint,
 		WriteType: pb.WriteType(w.o.WriteType), Path: string(w.status.Path),
 		Staged: w.staged, Conditional: w.o.IfVersion.Inode != 0, BaseModTime: w.baseModTime, WrittenTime: w.writtenTime,
+		Xattrs: w.xattrs,
 	}
 	if !w.o.ModTime.IsZero() {
 		complete.ModTime = new(dfs.UnixNanos(w.o.ModTime))

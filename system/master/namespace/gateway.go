@@ -1,0 +1,88 @@
+package namespace
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// Limits on the records of gateways.
+const (
+	maxRecordsPerKind = 100_000
+	maxRecordBytes    = 32 << 10
+	recordPageBytes   = 256 << 10
+)
+
+// checkRecordAccess checks that r may use the records of the given kind.
+func checkRecordAccess(r *Request, kind proto.RecordKind, op string) error {
+	if !r.super() {
+		return dfs.Errorf(dfs.PermissionDenied, op, "", "only the superuser may do that, and %q is not",
+			r.Identity.User)
+	}
+	if _, known := proto.RecordKind_name[int32(kind)]; !known || kind == 0 {
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "there are no records of kind %d", kind)
+	}
+	return nil
+}
+
+// PutRecord creates, replaces or removes a record of the gateways. It returns NoSpace if there are
+// too many of its kind.
+func (e *Evaluator) PutRecord(ctx context.Context, r Request, op *proto.PutRecord) (*Proposal, error) {
+	const what = "change a gateway record"
+	if err := checkRecordAccess(&r, op.Kind, what); err != nil {
+		return nil, err
+	}
+	key, value := append([]byte{byte(op.Kind)}, op.Record.GetKey()...), append([]byte{}, op.Record.GetValue()...)
+	if r.bytes = len(key) + len(value); r.bytes > maxRecordBytes {
+		return nil, dfs.Errorf(dfs.InvalidArgument, what, "", "it has %d bytes, the limit is %d",
+			r.bytes, maxRecordBytes)
+	}
+	return e.do(ctx, r, nil, func(t *txn) error {
+		countKey := []byte{0, byte(op.Kind)}
+		old, err := e.view.record(inodestore.TableGateway, key)
+		if err != nil {
+			return err
+		}
+		encoded, err := e.view.record(inodestore.TableGateway, countKey)
+		count, _ := binary.Uvarint(encoded)
+		switch {
+		case err != nil:
+			return err
+		case op.Remove && old == nil:
+			return dfs.Errorf(dfs.NotFound, what, "", "it does not exist")
+		case op.Remove:
+			t.deleteRecord(inodestore.TableGateway, key)
+			count--
+		case old == nil && count >= maxRecordsPerKind:
+			return dfs.Errorf(dfs.NoSpace, what, "", "there are %d of this kind already: remove some", count)
+		default:
+			if t.putRecord(inodestore.TableGateway, key, value); old == nil {
+				count++
+			}
+		}
+		t.putRecord(inodestore.TableGateway, countKey, binary.AppendUvarint(nil, count))
+		return nil
+	})
+}
+
+// ListRecords returns a page of the gateways' records, and reports whether there are more.
+func ListRecords(
+	reader inodestore.Reader, r *Request, op *proto.ListRecords,
+) (page []*proto.Record, more bool, err error) {
+	if err := checkRecordAccess(r, op.Kind, "read gateway records"); err != nil {
+		return nil, false, err
+	}
+	prefix, from, size := append([]byte{byte(op.Kind)}, op.Prefix...), append([]byte{byte(op.Kind)}, op.From...), 0
+	err = reader.Records(inodestore.TableGateway, prefix, from, func(key, value []byte) bool {
+		if more = size >= recordPageBytes; !more {
+			page = append(page, &proto.Record{Key: bytes.Clone(key[1:]), Value: bytes.Clone(value)})
+			size += len(key) + len(value)
+		}
+		return !more
+	})
+	return page, more, err
+}
