@@ -83,6 +83,19 @@ test-minio: ## Test the S3 driver against MinIO. Needs micromamba, or a server b
 	  { test -x $(FOREBAY_MINIO) || micromamba create -q -y -p $(BIN)/minio -c conda-forge minio-server; } && \
 	  FOREBAY_MINIO=$(FOREBAY_MINIO) $(GO) test -count=1 -run MinIO ./system/ufs/s3 ./cmd/forebay/cli
 
+# The gateway tests below skip, and say so, if Python, Java or Maven is missing.
+WITH_CLIENTS = system/gateway/testdata/install $(BIN)/clients $(@:test-%=%) || exit $$(($$? != 3)); \
+  FOREBAY_CLIENTS=$(BIN)/clients FOREBAY_VERSITYGW=$(VERSITYGW) $(GO) test -count=1 -v ./system/gateway -run
+
+test-s3: $(VERSITYGW) $(BIN)/rclone ## Test the S3 gateway with seven clients and versitygw's suite. Needs Python.
+	$(WITH_CLIENTS) TestS3
+
+test-webhdfs: ## Test WebHDFS with Hadoop and fsspec. Needs Python, Java 11 or later, and Maven.
+	$(WITH_CLIENTS) 'TestWebHDFS|TestHadoop'
+
+test-rest: ## Check the REST API against its description with schemathesis. Needs Python.
+	$(WITH_CLIENTS) 'TestREST|TestSchemathesis'
+
 CRASHES ?= 200
 test-crash: build ## Kill random masters and workers under load, CRASHES times.
 	$(LAB) crash --forebay $(BIN)/forebay --kills $(CRASHES)

@@ -42,6 +42,7 @@ var exempt = map[string]string{
 	"system/ufs/local": "it wraps the local file system",
 	"system/ufs/s3":    "it wraps minio-go, which manages its own connections",
 	"fuse":             "it serves the kernel, which is not simulated",
+	"system/gateway":   "it serves HTTP with outside libraries, on top of the public client",
 	"system/config":    "configuration is read from files and the environment before there is a host",
 	"system/metrics":   "its HTTP server is not simulated",
 	"system/proto":     "generated",
@@ -50,7 +51,7 @@ var exempt = map[string]string{
 
 func isExempt(pkg string) bool {
 	for p := range exempt {
-		if pkg == p || p == "fuse" && strings.HasPrefix(pkg, "fuse/") {
+		if pkg == p || (p == "fuse" || p == "system/gateway") && strings.HasPrefix(pkg, p+"/") {
 			return true
 		}
 	}

@@ -40,6 +40,7 @@ type Config struct {
 	Master   Master   `yaml:"master"`
 	Worker   Worker   `yaml:"worker"`
 	Executor Executor `yaml:"executor"`
+	Gateway  Gateway  `yaml:"gateway"`
 	Client   Client   `yaml:"client"`
 }
 
@@ -193,6 +194,35 @@ type Scrub struct {
 	Rate Size `yaml:"rate" doc:"bytes per second read in the background to verify checksums; 0 disables scrubbing"`
 }
 
+// Gateway configures a gateway, which also uses the client's settings.
+type Gateway struct {
+	S3       GatewayS3     `yaml:"s3"`
+	REST     GatewayREST   `yaml:"rest"`
+	TLS      GatewayTLS    `yaml:"tls"`
+	HTTP     HTTP          `yaml:"http"`
+	Requests int           `yaml:"requests" doc:"number of concurrent requests beyond which the gateway asks clients to slow down"`
+	Timeout  time.Duration `yaml:"timeout" doc:"time after which the gateway disconnects a client that neither sends nor receives"`
+}
+
+// GatewayS3 configures the S3 API.
+type GatewayS3 struct {
+	Address string        `yaml:"address" doc:"listen address for the S3 API; empty disables it"`
+	Region  string        `yaml:"region" doc:"region for which S3 clients must sign their requests"`
+	Domain  string        `yaml:"domain" doc:"host name whose subdomains are buckets, for virtual-hosted addressing"`
+	Expiry  time.Duration `yaml:"expiry" doc:"age at which an unfinished multipart upload is removed"`
+}
+
+// GatewayREST configures the REST API and WebHDFS, which share an address.
+type GatewayREST struct {
+	Address string `yaml:"address" doc:"listen address for the REST API and WebHDFS; empty disables them"`
+}
+
+// GatewayTLS enables HTTPS.
+type GatewayTLS struct {
+	Cert string `yaml:"cert" doc:"PEM file with the certificate chain; with it, the gateway serves only HTTPS"`
+	Key  string `yaml:"key" doc:"PEM file with the certificate's private key"`
+}
+
 // Client configures the command line, gateways and FUSE mounts. Go programs that use package client
 // configure it directly instead.
 type Client struct {
@@ -246,6 +276,13 @@ func Default() *Config {
 			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "s3-fifo", Heartbeat: time.Second,
 			Scrub:   Scrub{Rate: 16 << 20},
 			Promote: Promote{Rate: 64 << 20}, Demote: Demote{Rate: 256 << 20},
+		},
+		Gateway: Gateway{
+			S3: GatewayS3{
+				Address: "127.0.0.1:20008", Region: "us-east-1", Domain: "localhost", Expiry: 7 * 24 * time.Hour,
+			},
+			REST: GatewayREST{Address: "127.0.0.1:20009"}, HTTP: HTTP{Address: "127.0.0.1:20010"},
+			Requests: 256, Timeout: time.Minute,
 		},
 		Client: Client{
 			Masters: []string{"127.0.0.1:19998"}, ReadType: "CACHE", Consistency: "linearizable",

@@ -35,7 +35,8 @@ type UpConfig struct {
 // port.
 const (
 	DefaultPort     = 19998
-	portsPerMaster  = 2 // one port for RPCs and one for the journal
+	portsPerMaster  = 2  // one port for RPCs and one for the journal
+	gatewayPort     = 10 // S3, followed by REST and WebHDFS, and by the metrics
 	workerPort      = 20
 	httpMasterPort  = 40
 	httpWorkerPort  = 60
@@ -60,6 +61,7 @@ type Cluster struct {
 	layout  layout
 	masters []*Master
 	workers []*Worker
+	gateway *Gateway // nil unless Up has started it
 }
 
 // Up runs an embedded cluster until ctx is canceled, and prints usage hints to cfg.Out, which must
@@ -71,8 +73,12 @@ func Up(ctx context.Context, h host.Host, cfg UpConfig) error {
 		return err
 	}
 	err = c.Ready(ctx)
+	var gateway string
 	if err == nil {
-		c.printUsage(cfg.Out)
+		gateway, err = c.startGateway(ctx, cfg.Log)
+	}
+	if err == nil {
+		c.printUsage(cfg.Out, gateway)
 		<-ctx.Done()
 		fmt.Fprintln(cfg.Out, "stopping; restart with the same --dir to keep using the data")
 	}
@@ -312,10 +318,13 @@ func (c *Cluster) isReady() bool {
 	return false
 }
 
-// Stop stops the workers and then the masters, and returns all their errors joined. It may be
-// called more than once.
+// Stop stops the gateway, the workers and then the masters, and returns all their errors joined. It
+// may be called more than once.
 func (c *Cluster) Stop(ctx context.Context) error {
 	var errs []error
+	if c.gateway != nil {
+		errs = append(errs, c.gateway.Stop(ctx))
+	}
 	for _, w := range c.workers {
 		errs = append(errs, w.Stop(ctx))
 	}
@@ -326,7 +335,7 @@ func (c *Cluster) Stop(ctx context.Context) error {
 }
 
 // printUsage prints the cluster's addresses and some commands to try.
-func (c *Cluster) printUsage(out io.Writer) {
+func (c *Cluster) printUsage(out io.Writer, gateway string) {
 	masters := strings.Join(c.Masters(), ",")
 	fmt.Fprintf(out, "Forebay is up: %d master(s), %d worker(s), all on loopback.\n",
 		c.layout.Masters, c.layout.Workers)
@@ -342,5 +351,6 @@ func (c *Cluster) printUsage(out io.Writer) {
 	fmt.Fprintln(out, "  forebay fs put README.md /readme")
 	fmt.Fprintln(out, "  forebay fs mount /go $(go env GOROOT) --read-only")
 	fmt.Fprintln(out, "  forebay admin report")
+	fmt.Fprint(out, gateway)
 	fmt.Fprintln(out, "Ctrl-C stops it; the data is kept.")
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -198,7 +199,7 @@ func TestReading(t *testing.T) {
 	s.prints([]string{fmt.Sprintf("%x", sha256.Sum256([]byte("xxxxx"))), "/t/a.txt"}, "fs", "checksum", "/t/a.txt")
 	s.prints([]string{"-rw-r-----", `/t/line\nbreak`, "/t/sub"}, "fs", "ls", "/t")
 	s.prints([]string{"/t/sub/deep/empty"}, "fs", "ls", "-R", "/t")
-	var infos []fileInfo
+	var infos []admin.FileInfo
 	if err := json.Unmarshal([]byte(s.ok("--json", "fs", "ls", "-R", "/t")), &infos); err != nil || len(infos) != 6 ||
 		infos[1].Path != "/t/line\nbreak" {
 		t.Errorf("ls --json: %v, %+v", err, infos)

@@ -47,7 +47,7 @@ func TestForms(t *testing.T) {
 		t.Errorf("an exact size: %s", got)
 	}
 	for d, want := range map[time.Duration]string{-1: "never", -time.Hour: "never", 0: "0s", time.Minute: "1m0s"} {
-		if got := syncText(d); got != want {
+		if got := admin.SyncText(d); got != want {
 			t.Errorf("%v: %s", d, got)
 		}
 	}

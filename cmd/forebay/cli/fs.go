@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -66,7 +67,7 @@ reported as an error.`,
 		out := &listing{a: a}
 		defer out.end()
 		show := func(s *dfs.FileStatus) error {
-			return out.add(describe(s), func(w io.Writer) { printLong(w, s, human) })
+			return out.add(admin.DescribeFile(s), func(w io.Writer) { printLong(w, s, human) })
 		}
 		return a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			var unmappable failures
@@ -161,15 +162,15 @@ func statCommand(a *app) *cobra.Command {
 				return err
 			}
 			if a.asJSON() {
-				return a.printJSON(describe(s))
+				return a.printJSON(admin.DescribeFile(s))
 			}
-			return a.table("KEY\tVALUE", func(row func(...any)) { statRows(describe(s), row) })
+			return a.table("KEY\tVALUE", func(row func(...any)) { statRows(admin.DescribeFile(s), row) })
 		}),
 	}
 }
 
 // statRows emits the fields of i under their JSON names.
-func statRows(i fileInfo, row func(...any)) {
+func statRows(i admin.FileInfo, row func(...any)) {
 	for _, pair := range [][2]any{
 		{"path", i.Path}, {"type", i.Type}, {"length", i.Length}, {"id", i.ID}, {"version", i.Version},
 		{"completed", i.Completed}, {"blockSize", i.BlockSize}, {"mode", i.Mode}, {"owner", i.Owner},

@@ -62,7 +62,7 @@ const syncUsage = "re-read cached metadata from the under store once it is older
 // syncFlag is a sync interval as a flag value.
 type syncFlag time.Duration
 
-func (f *syncFlag) String() string { return syncText(time.Duration(*f)) }
+func (f *syncFlag) String() string { return admin.SyncText(time.Duration(*f)) }
 func (f *syncFlag) Type() string   { return "interval" }
 
 func (f *syncFlag) Set(text string) error {
@@ -159,17 +159,6 @@ under store yet, because that file would be lost.`,
 	return cmd
 }
 
-// mountInfo is the JSON form of an under-store mount. SyncInterval is "never" or a Go duration.
-type mountInfo struct {
-	Path         string            `json:"path"`
-	URI          string            `json:"uri"`
-	ID           uint64            `json:"id"`
-	ReadOnly     bool              `json:"readOnly"`
-	Shared       bool              `json:"shared"`
-	SyncInterval string            `json:"syncInterval"`
-	Options      map[string]string `json:"options,omitempty"`
-}
-
 // mountsCommand returns the fs mounts command. It can print the mounts' options, because the master
 // has already masked the secrets in them.
 func mountsCommand(a *app) *cobra.Command {
@@ -180,11 +169,9 @@ func mountsCommand(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			infos := make([]mountInfo, len(mounts))
+			infos := make([]admin.MountInfo, len(mounts))
 			for i, m := range mounts {
-				infos[i] = mountInfo{
-					string(m.Path), m.URI, uint64(m.ID), m.ReadOnly, m.Shared, syncText(m.SyncInterval), m.Options,
-				}
+				infos[i] = admin.DescribeMount(m)
 			}
 			if a.asJSON() {
 				return a.printJSON(infos)
@@ -196,14 +183,6 @@ func mountsCommand(a *app) *cobra.Command {
 			})
 		}),
 	}
-}
-
-// syncText formats an interval in the syntax of --sync. Negative values mean never.
-func syncText(d time.Duration) string {
-	if d < 0 {
-		return "never"
-	}
-	return d.String()
 }
 
 const skipUnmappableUsage = "warn about store entries that have no valid path, such as the key a//b, instead of failing"

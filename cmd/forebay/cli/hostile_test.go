@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -204,7 +205,7 @@ func TestHostileNames(t *testing.T) {
 	if strings.Count(out, "\n") != len(names) || strings.ContainsAny(out, "\x1b\t\u202e") {
 		t.Errorf("a name breaks the listing:\n%q", out)
 	}
-	var infos []fileInfo
+	var infos []admin.FileInfo
 	if err := json.Unmarshal([]byte(s.ok("--json", "fs", "ls", "/h")), &infos); err != nil || len(infos) != len(names) {
 		t.Fatalf("%d entries, %v", len(infos), err)
 	}

@@ -35,89 +35,6 @@ worker failures and master failover without repeating finished work.`,
 		jobControlCommand(a, "resume", "Resume paused jobs", pb.ControlJobRequest_RESUME))
 }
 
-// jobInfo is the JSON form of a job. Started and Finished are null until the job starts or
-// finishes.
-//
-// Found, Done, Unchanged and Failed count files, and Done includes Unchanged. Bytes includes data
-// that was transferred again by a retry. Removed counts the entries deleted from the target of a
-// copy. Tasks counts the unfinished tasks.
-type jobInfo struct {
-	ID         uint64     `json:"id"`
-	Kind       string     `json:"kind"`
-	State      string     `json:"state"`
-	Reason     string     `json:"reason,omitempty"`
-	Paths      []string   `json:"paths"`
-	Target     string     `json:"target,omitempty"`
-	User       string     `json:"user"`
-	Created    *time.Time `json:"created"`
-	Started    *time.Time `json:"started"`
-	Finished   *time.Time `json:"finished"`
-	Listed     bool       `json:"listed"` // all directories have been listed, so Found is final
-	Found      int64      `json:"found"`
-	FoundBytes int64      `json:"foundBytes"`
-	Done       int64      `json:"done"`
-	Unchanged  int64      `json:"unchanged"`
-	Failed     int64      `json:"failed"`
-	Bytes      int64      `json:"bytes"`
-	Retries    int64      `json:"retries"`
-	Tasks      int32      `json:"tasks"`
-	Running    int32      `json:"running"`
-	Problems   []string   `json:"problems,omitempty"`
-	Removed    int64      `json:"removed"`
-	Repaired   int64      `json:"repaired,omitempty"` // differences fixed by check --repair
-	Priority   int32      `json:"priority"`
-	After      uint64     `json:"after,omitempty"`
-	Planned    []string   `json:"planned,omitempty"` // the first actions of a dry run
-	MaxRate    int64      `json:"maxRate,omitempty"` // bytes per second
-	MaxReqs    int32      `json:"maxRequests,omitempty"`
-	LastRetry  string     `json:"lastRetry,omitempty"` // the error behind the latest retry
-}
-
-func describeJob(j *pb.Job) jobInfo {
-	at := func(nanos int64) *time.Time {
-		if nanos == 0 {
-			return nil
-		}
-		return new(time.Unix(0, nanos).UTC())
-	}
-	n := j.GetCounts()
-	return jobInfo{
-		ID: j.Id, Kind: j.GetSpec().GetKind(), State: jobState(j), Reason: j.Reason, Paths: j.GetSpec().GetPaths(),
-		Target: j.GetSpec().GetTarget(),
-		User:   j.GetOwner().GetUser(), Created: at(j.Created), Started: at(j.Started),
-		Finished: at(j.Finished), Listed: j.Listed,
-		Found: n.GetFound(), FoundBytes: n.GetFoundBytes(), Done: n.GetDone(), Unchanged: n.GetUnchanged(),
-		Failed: n.GetFailed(), Bytes: n.GetBytes(),
-		Retries: n.GetRetries(), Tasks: j.Tasks, Running: j.Running, Problems: j.Problems, Removed: n.GetRemoved(),
-		Repaired: n.GetRepaired(), Planned: j.Planned,
-		Priority: j.GetSpec().GetPriority(), After: j.GetSpec().GetAfter(), MaxRate: j.GetSpec().GetMaxRate(),
-		MaxReqs:   j.GetSpec().GetMaxRequests(),
-		LastRetry: j.LastRetry,
-	}
-}
-
-// jobState returns the name of the job's state in lower case.
-func jobState(j *pb.Job) string { return strings.ToLower(strings.TrimPrefix(j.State.String(), "JOB_")) }
-
-// jobSubmitCommand returns the job submit command. It has one subcommand per job kind, each with
-// only the flags that apply to that kind.
-func jobSubmitCommand(a *app) *cobra.Command {
-	submit := &cobra.Command{
-		Use: "submit", Short: "Submit a job and print its ID",
-		Long: `Submit a background job and print its ID. The job runs with your permissions.
-
-Each PATH is a file, a directory tree, or a quoted glob pattern: * and ? match within one name,
-and [ab] matches one of several characters.`,
-	}
-	var kinds []*cobra.Command
-	for _, k := range job.Kinds {
-		if !k.System && k.Name != job.SetAttributes { // Commands such as 'fs chmod' submit that kind.
-			kinds = append(kinds, jobKindCommand(a, k))
-		}
-	}
-	return group(submit, append(kinds, jobKindCommand(a, syncKind))...)
-}
-
 // syncKind describes "job submit sync". The master has no such job kind; the command submits a copy
 // job with Delete set.
 var syncKind = job.Kind{
@@ -273,7 +190,7 @@ worker still caches any part of it.`
 // printSubmitted prints the ID of a new job.
 func printSubmitted(a *app, j *pb.Job) error {
 	if a.asJSON() {
-		return a.printJSON(describeJob(j))
+		return a.printJSON(admin.DescribeJob(j))
 	}
 	a.printf("%d\n", j.Id)
 	return nil
@@ -294,7 +211,7 @@ func jobListCommand(a *app, use, short string, ended bool) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if err := out.add(describeJob(j), func(w io.Writer) { jobLine(w, j) }); err != nil {
+				if err := out.add(admin.DescribeJob(j), func(w io.Writer) { jobLine(w, j) }); err != nil {
 					return err
 				}
 			}
@@ -318,7 +235,7 @@ func jobLine(w io.Writer, j *pb.Job) {
 	if j.Spec.Target != "" {
 		where += " -> " + j.Spec.Target
 	}
-	fmt.Fprintf(w, jobColumns, j.Id, escape(j.Spec.Kind), jobState(j), escape(j.Owner.GetUser()),
+	fmt.Fprintf(w, jobColumns, j.Id, escape(j.Spec.Kind), admin.JobState(j), escape(j.Owner.GetUser()),
 		fmt.Sprintf("%d/%d%s", n.GetDone(), n.GetFound(), more),
 		n.GetFailed(), bytesText(n.GetBytes(), true), escape(where))
 }
@@ -366,9 +283,9 @@ func jobControlCommand(a *app, use, short string, action pb.ControlJobRequest_Ac
 				return err
 			}
 			if a.asJSON() {
-				return a.printJSON(describeJob(j))
+				return a.printJSON(admin.DescribeJob(j))
 			}
-			a.printf("job %d: %s\n", j.Id, jobState(j))
+			a.printf("job %d: %s\n", j.Id, admin.JobState(j))
 			return nil
 		}),
 	}
@@ -503,7 +420,7 @@ func watchJob(ctx context.Context, a *app, c *client.Client, id uint64) error {
 func barText(j *pb.Job) string {
 	text := fmt.Sprintf("%s %s", j.Spec.Kind, bytesText(j.Counts.Bytes, true))
 	if j.State != pb.JobState_JOB_RUNNING {
-		text += " (" + jobState(j) + ")"
+		text += " (" + admin.JobState(j) + ")"
 	} else if n := j.Counts.Retries; n > 0 {
 		text += fmt.Sprintf(" (retries: %d, see job stat %d)", n, j.Id)
 	}
@@ -526,14 +443,14 @@ func jobEnded(a *app, j *pb.Job) error {
 // a worker fails and its unfinished task is run again.
 func printJob(a *app, j *pb.Job) error {
 	if a.asJSON() {
-		return a.printJSON(describeJob(j))
+		return a.printJSON(admin.DescribeJob(j))
 	}
 	n := j.Counts
 	a.printf("job %d: %s %s", j.Id, escape(j.Spec.Kind), escape(strings.Join(j.Spec.Paths, " ")))
 	if j.Spec.Target != "" {
 		a.printf(" -> %s", escape(j.Spec.Target))
 	}
-	a.printf("\n  %s", jobState(j))
+	a.printf("\n  %s", admin.JobState(j))
 	if j.Reason != "" {
 		a.printf(": %s", escape(j.Reason))
 	}
@@ -591,4 +508,23 @@ func limitsText(spec *pb.JobSpec) string {
 		parts = append(parts, fmt.Sprintf("%d under-store requests per second", spec.MaxRequests))
 	}
 	return strings.Join(parts, ", ")
+}
+
+// jobSubmitCommand returns the job submit command. It has one subcommand per job kind, each with
+// only the flags that apply to that kind.
+func jobSubmitCommand(a *app) *cobra.Command {
+	submit := &cobra.Command{
+		Use: "submit", Short: "Submit a job and print its ID",
+		Long: `Submit a background job and print its ID. The job runs with your permissions.
+
+Each PATH is a file, a directory tree, or a quoted glob pattern: * and ? match within one name,
+and [ab] matches one of several characters.`,
+	}
+	var kinds []*cobra.Command
+	for _, k := range job.Kinds {
+		if !k.System && k.Name != job.SetAttributes { // Commands such as 'fs chmod' submit that kind.
+			kinds = append(kinds, jobKindCommand(a, k))
+		}
+	}
+	return group(submit, append(kinds, jobKindCommand(a, syncKind))...)
 }

@@ -11,6 +11,7 @@ import (
 
 	gproto "google.golang.org/protobuf/proto"
 
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
@@ -301,7 +302,7 @@ func TestListedJobs(t *testing.T) {
 		}
 	}
 	_, out, _ = forebay(t, environ, "job", "ls", "--json")
-	var all []jobInfo
+	var all []admin.JobInfo
 	if err := json.Unmarshal([]byte(out), &all); err != nil || len(all) != 5 || all[0].ID != 5 || all[4].ID != 1 ||
 		all[0].Paths[0] != "/a\nb" || all[0].Found != 9 {
 		t.Errorf("%v: %s", err, out)

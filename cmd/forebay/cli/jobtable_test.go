@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 )
@@ -92,7 +93,7 @@ func TestDescribeJob(t *testing.T) {
 		pb.JobState_JOB_DONE:   "done",
 		pb.JobState_JOB_FAILED: "failed", pb.JobState_JOB_CANCELED: "canceled",
 	} {
-		got := describeJob(&pb.Job{Id: 7, State: state, Created: 5, Spec: &pb.JobSpec{Priority: -1, After: 3}})
+		got := admin.DescribeJob(&pb.Job{Id: 7, State: state, Created: 5, Spec: &pb.JobSpec{Priority: -1, After: 3}})
 		if got.State != want || got.Created == nil || got.Created.UnixNano() != 5 || got.Started != nil ||
 			got.Finished != nil || got.Priority != -1 || got.After != 3 {
 			t.Errorf("%v: %+v", state, got)

@@ -27,6 +27,10 @@ func nodeCommands(a *app) []*cobra.Command {
 			"  forebay master --config /etc/forebay/forebay.yaml\n"+
 				"  FOREBAY_MASTER_JOURNAL_DIR=/fast/journal forebay master --set master.address=10.0.0.1:19998"),
 		worker,
+		roleCommand(a, "gateway", "Run a gateway, which serves the S3, REST and WebHDFS APIs", node.RunGateway,
+			"  forebay gateway --master 10.0.0.1:19998\n"+
+				"  forebay gateway --set gateway.s3.address=:443 --set gateway.tls.cert=cert.pem --set "+
+				"gateway.tls.key=key.pem"),
 		roleCommand(a, "job-worker", "Run a job worker, which executes background jobs but has no cache",
 			node.RunJobWorker,
 			"  forebay job-worker --master 10.0.0.1:19998 --set executor.tasks=16\n"+

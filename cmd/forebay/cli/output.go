@@ -7,80 +7,11 @@ import (
 	"strconv"
 	"strings"
 	"text/tabwriter"
-	"time"
 	"unicode"
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 )
-
-// fileInfo is the JSON form of a file status. Lengths are in bytes, times in RFC 3339, durations in
-// Go syntax, the mode in octal and xattr values in base64. CachedBytes is zero unless locations
-// were requested.
-type fileInfo struct {
-	Path               string            `json:"path"`
-	Name               string            `json:"name"`
-	Type               string            `json:"type"`
-	Length             int64             `json:"length"`
-	ID                 uint64            `json:"id"`
-	Version            uint32            `json:"version"`
-	Completed          bool              `json:"completed"`
-	BlockSize          int64             `json:"blockSize"`
-	Mode               string            `json:"mode"`
-	Owner              string            `json:"owner"`
-	Group              string            `json:"group"`
-	ModTime            time.Time         `json:"modTime"`
-	Persist            string            `json:"persist"`
-	MountID            uint64            `json:"mountId"`
-	MountPoint         bool              `json:"mountPoint"`
-	UfsPath            string            `json:"ufsPath"`
-	Pinned             bool              `json:"pinned"`
-	ReplicationMin     int32             `json:"replicationMin"`
-	ReplicationMax     int32             `json:"replicationMax"`
-	ReplicationDurable int32             `json:"replicationDurable"`
-	TTL                string            `json:"ttl"`
-	TTLAction          string            `json:"ttlAction"`
-	Xattr              map[string][]byte `json:"xattr,omitempty"`
-	Fingerprint        string            `json:"fingerprint"`
-	CachedBytes        int64             `json:"cachedBytes"`
-	// Number of replicas while the file is read frequently, or 0.
-	HotReplicas int32      `json:"hotReplicas"`
-	Target      string     `json:"target,omitempty"`     // the path that a symbolic link points to
-	AccessTime  *time.Time `json:"accessTime,omitempty"` // accurate to a day; set only on request
-	Links       int        `json:"links"`                // number of hard links
-}
-
-// describe converts a status to its JSON form.
-func describe(s *dfs.FileStatus) fileInfo {
-	i := fileInfo{
-		Path: string(s.Path), Name: s.Name, Type: typeName(s), Length: s.Length, ID: uint64(s.ID), Version: s.Version,
-		Completed: s.Completed, BlockSize: s.BlockSize, Mode: fmt.Sprintf("%04o", s.Mode),
-		Owner: s.Owner, Group: s.Group,
-		ModTime: s.ModTime, Persist: s.Persist.String(), MountID: uint64(s.MountID), MountPoint: s.MountPoint,
-		UfsPath: s.UfsPath, Pinned: s.Pinned,
-		ReplicationMin: s.ReplicationMin, ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable,
-		TTL:       s.TTL.String(),
-		TTLAction: s.TTLAction.String(), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
-		HotReplicas: s.HotReplicas,
-		Target:      s.Symlink(), Links: s.Links,
-	}
-	if !s.AccessTime.IsZero() {
-		i.AccessTime = &s.AccessTime
-	}
-	return i
-}
-
-func typeName(s *dfs.FileStatus) string {
-	switch {
-	case s.IsDir():
-		return "directory"
-	case s.Symlink() != "":
-		return "symlink"
-	case s.Special() != "":
-		return "special"
-	}
-	return "file"
-}
 
 // escape replaces unprintable characters with Go escape sequences. All invalid UTF-8 bytes become
 // \ufffd, so different names can look the same.

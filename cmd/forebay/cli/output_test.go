@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 )
@@ -67,7 +68,7 @@ func TestFlagOf(t *testing.T) {
 
 // TestStatForms checks that the text output of stat uses the JSON field names.
 func TestStatForms(t *testing.T) {
-	info := describe(&dfs.FileStatus{
+	info := admin.DescribeFile(&dfs.FileStatus{
 		Path: "/a/f", Name: "f", Length: 5, Mode: 0o640, Owner: "ann", TTL: time.Hour, Persist: dfs.Persisted,
 		Completed: true, ReplicationMin: 2,
 		Xattr: map[string][]byte{"user.x": {0, 255}},

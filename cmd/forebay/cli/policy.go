@@ -32,44 +32,6 @@ The cluster enforces policies periodically, with background jobs that appear in
 	}, policyAddCommand(a), policyListCommand(a), policyRemoveCommand(a), policyExplainCommand(a), policyRunCommand(a))
 }
 
-// policyInfo is the JSON form of a policy. An action that the policy does not set is omitted. An
-// action set to false is disabled, even if a policy further down the list enables it. Ages are Go
-// durations and sizes are bytes.
-type policyInfo struct {
-	Name        string `json:"name"`
-	Pattern     string `json:"pattern"`
-	OlderThan   string `json:"olderThan,omitempty"`
-	YoungerThan string `json:"youngerThan,omitempty"`
-	UnreadFor   string `json:"unreadFor,omitempty"`
-	ReadWithin  string `json:"readWithin,omitempty"`
-	LargerThan  int64  `json:"largerThan,omitempty"`
-	SmallerThan int64  `json:"smallerThan,omitempty"`
-	Pin         *bool  `json:"pin,omitempty"`
-	Replicas    *int32 `json:"replicas,omitempty"`
-	Free        *bool  `json:"free,omitempty"`
-	Persist     *bool  `json:"persist,omitempty"`
-	Expire      *bool  `json:"expire,omitempty"`
-	HotReplicas *int32 `json:"hotReplicas,omitempty"`
-	HotReads    int32  `json:"hotReads,omitempty"`
-	MoveTo      string `json:"moveTo,omitempty"`
-}
-
-func describePolicy(p *pb.Policy) policyInfo {
-	span := func(nanos int64) string {
-		if nanos == 0 {
-			return ""
-		}
-		return time.Duration(nanos).String()
-	}
-	return policyInfo{
-		Name: p.Name, Pattern: p.Pattern, OlderThan: span(p.OlderNs), YoungerThan: span(p.YoungerNs),
-		UnreadFor: span(p.UnreadNs), ReadWithin: span(p.ReadNs), LargerThan: p.LargerBytes,
-		SmallerThan: p.SmallerBytes, Pin: p.Pin, Replicas: p.Replicas, Free: p.Free,
-		Persist: p.Persist, Expire: p.Expire,
-		HotReplicas: p.HotReplicas, HotReads: p.HotReads, MoveTo: p.MoveTo,
-	}
-}
-
 // ageFlag parses the value of the flag name into nanoseconds. It accepts a Go duration or a whole
 // number of days ("30d", at most 100,000). The empty string is 0.
 func ageFlag(name, text string) (int64, error) {
@@ -185,9 +147,9 @@ func policyListCommand(a *app) *cobra.Command {
 				return err
 			}
 			if a.asJSON() {
-				all := []policyInfo{}
+				all := []admin.PolicyInfo{}
 				for _, p := range set.Policies {
-					all = append(all, describePolicy(p))
+					all = append(all, admin.DescribePolicy(p))
 				}
 				return a.printJSON(all)
 			}

@@ -48,8 +48,8 @@ type Config struct {
 	JournalProxy func(master, journal string) (address string, err error)
 }
 
-// Cluster is a set of processes. Its methods are safe for concurrent use, except for Join and
-// Mount.
+// Cluster is a set of processes. Its methods are safe for concurrent use, except for Join, Mount
+// and Gateway.
 type Cluster struct {
 	cfg   Config
 	h     host.Host

@@ -15,7 +15,7 @@ import (
 // Node is one member of the cluster, whose process may or may not be running.
 type Node struct {
 	Name    string
-	Role    string // "master", "worker" or "mount"
+	Role    string // "master", "worker", "mount" or "gateway"
 	Address string // RPC address
 	Journal string // a master's journal address, as other masters dial it
 	config  string

@@ -1,0 +1,172 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os/user"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/auth"
+)
+
+func authCommand(a *app) *cobra.Command {
+	return group(&cobra.Command{
+		Use: "auth", Short: "Manage access to the gateways",
+		Long: `Manage who may use the gateways. S3 clients sign their requests with an access key, and REST and
+WebHDFS clients send a token. Each key or token belongs to a user, whose permissions its requests have.
+Only the superuser may run these commands. Changes reach all gateways within two seconds.`,
+	}, credentialCommand(a, auth.Key, "S3 access keys"),
+		credentialCommand(a, auth.Token, "tokens for REST and WebHDFS"),
+		publicCommand(a))
+}
+
+// credentialCommand returns the commands for one kind of credential. plural names that kind in help
+// texts.
+func credentialCommand(a *app, kind auth.Kind, plural string) *cobra.Command {
+	name := "forebay auth " + string(kind)
+	return group(&cobra.Command{Use: string(kind), Short: "Create, list and revoke " + plural},
+		createCredentialCommand(a, kind), &cobra.Command{
+			Use: "ls", Short: "List " + plural + ", without their secrets", Args: cobra.NoArgs,
+			Example: "  " + name + " ls",
+			RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
+				return listCredentials(ctx, a, c, kind)
+			}),
+		}, &cobra.Command{
+			Use: "revoke ID...", Short: "Revoke " + plural, Args: cobra.MinimumNArgs(1),
+			Example: "  " + name + " revoke FBQ2W7HZKX4N5RJ3TL6M",
+			RunE: a.run(func(ctx context.Context, c *client.Client, ids []string) error {
+				var problems failures
+				for _, id := range ids {
+					id, _, _ = strings.Cut(id, ".") // A whole token is accepted too, and is not echoed.
+					if err := auth.NewStore(c).Revoke(ctx, kind, id); err != nil {
+						problems.add(a, err)
+					}
+				}
+				return problems.result()
+			}),
+		})
+}
+
+func createCredentialCommand(a *app, kind auth.Kind) *cobra.Command {
+	credential := auth.Credential{Kind: kind}
+	var lifetime time.Duration
+	cmd := &cobra.Command{
+		Use: "create USER", Short: fmt.Sprintf("Create a %s for a user, and print its secret", kind),
+		Args: cobra.ExactArgs(1),
+		Long: fmt.Sprintf(
+			`Create a %s with which requests act as USER. The secret is shown only now. The user need not have
+an account on any machine.`, kind),
+		Example: fmt.Sprintf("  forebay auth %[1]s create alice\n"+
+			"  forebay auth %[1]s create etl --groups data,reports --expires 720h --description 'nightly job'", kind),
+	}
+	f := cmd.Flags()
+	f.StringSliceVar(&credential.Groups, "groups", nil,
+		"the user's `groups` (default: those of this machine's account, if any)")
+	f.DurationVar(&lifetime, "expires", 0, "`duration` after which it stops working (default never)")
+	f.StringVar(&credential.Description, "description", "", "`text` that 'ls' shows")
+	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) error {
+		if credential.User = args[0]; !f.Changed("groups") {
+			credential.Groups = localGroups(credential.User)
+		}
+		if f.Changed("expires") && lifetime <= 0 {
+			return dfs.Errorf(dfs.InvalidArgument, "read --expires", lifetime.String(), "want a positive duration")
+		} else if lifetime > 0 {
+			credential.Expires = a.h.Now().Add(lifetime).UTC()
+		}
+		created, err := auth.NewStore(c).Create(ctx, credential)
+		switch {
+		case err != nil:
+		case a.asJSON():
+			err = a.printJSON(created)
+		case kind == auth.Key:
+			a.printf("AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", created.ID, created.Secret)
+		default:
+			a.printf("%s\n", created.Secret)
+		}
+		return err
+	})
+	return cmd
+}
+
+// localGroups returns the groups of the named user on this machine, or none if it has no such
+// account.
+func localGroups(name string) (groups []string) {
+	account, err := user.Lookup(name)
+	if err != nil {
+		return nil
+	}
+	ids, _ := account.GroupIds() // 'ls' shows the groups that were found.
+	for _, id := range ids {
+		if g, err := user.LookupGroupId(id); err == nil {
+			groups = append(groups, g.Name)
+		}
+	}
+	return groups
+}
+
+func listCredentials(ctx context.Context, a *app, c *client.Client, kind auth.Kind) error {
+	const columns = "%-20s  %-12s  %-20s  %-10s  %-20s  %s\n"
+	out := &listing{a: a}
+	defer out.end()
+	if !a.asJSON() {
+		a.printf(columns, "ID", "USER", "GROUPS", "CREATED", "EXPIRES", "DESCRIPTION")
+	}
+	for credential, err := range auth.NewStore(c).List(ctx, kind) {
+		if err == nil {
+			err = out.add(credential, func(w io.Writer) {
+				expires := "never"
+				if !credential.Expires.IsZero() {
+					expires = credential.Expires.Format(time.RFC3339)
+				}
+				fmt.Fprintf(w, columns, credential.ID, escape(credential.User),
+					escape(strings.Join(credential.Groups, ",")),
+					credential.Created.Format(time.DateOnly), expires, escape(credential.Description))
+			})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func publicCommand(a *app) *cobra.Command {
+	return group(&cobra.Command{
+		Use: "public", Short: "Let anyone read directory trees through the gateways",
+		Long: `Manage the paths that the gateways serve without credentials. Anonymous requests can only read and
+list, and only what the user "nobody" may. No path is public by default.`,
+	}, &cobra.Command{
+		Use: "add PATH...", Short: "Make files or directory trees public", Args: cobra.MinimumNArgs(1),
+		Example: "  forebay auth public add /datasets/open",
+		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
+			if _, err := c.Stat(ctx, string(path)); err != nil {
+				return err
+			}
+			return auth.NewStore(c).AddPublic(ctx, path)
+		}),
+	}, &cobra.Command{
+		Use: "rm PATH...", Short: "Make public paths private again", Args: cobra.MinimumNArgs(1),
+		Example: "  forebay auth public rm /datasets/open",
+		RunE: a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
+			return auth.NewStore(c).RemovePublic(ctx, path)
+		}),
+	}, &cobra.Command{
+		Use: "ls", Short: "List the public paths", Args: cobra.NoArgs, Example: "  forebay auth public ls",
+		RunE: a.run(func(ctx context.Context, c *client.Client, _ []string) error {
+			paths, err := auth.NewStore(c).Public(ctx)
+			if err == nil && a.asJSON() {
+				return a.printJSON(paths)
+			}
+			for _, p := range paths {
+				a.printf("%s\n", escape(string(p)))
+			}
+			return err
+		}),
+	})
+}

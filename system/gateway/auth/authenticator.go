@@ -1,0 +1,164 @@
+package auth
+
+import (
+	"context"
+	"crypto/subtle"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// CacheTime is how long a gateway keeps using a credential or the public paths without asking the
+// leader.
+const CacheTime = 2 * time.Second
+
+// Anonymous is the user whose permissions anonymous requests have.
+const Anonymous = "nobody"
+
+// maxCached is the number of cached credentials at which the cache is emptied.
+const maxCached = 10_000
+
+// ErrUnauthenticated means that a request needs a credential, or that its credential is unknown,
+// revoked or expired.
+var ErrUnauthenticated = errors.New(
+	"the request needs a valid token: create one with 'forebay auth token create', and send it as a bearer token")
+
+// Authenticator finds the user of a request. It is safe for concurrent use.
+type Authenticator struct {
+	store Store
+
+	mu     sync.Mutex
+	cached map[string]cachedCredential
+	public []dfs.Path
+	listed time.Time // when public was read
+}
+
+type cachedCredential struct {
+	Credential
+	caller Caller // shared by the credential's requests, so that their operations are batched
+	read   time.Time
+}
+
+// NewAuthenticator returns an Authenticator for the credentials in store.
+func NewAuthenticator(store Store) *Authenticator {
+	return &Authenticator{store: store, cached: map[string]cachedCredential{}}
+}
+
+// Lookup returns the stored credential with the given ID, and a Caller that acts as its user. It
+// does not check the secret: verify the request's signature or token before using the Caller. It
+// returns ErrUnauthenticated if the credential is unknown, revoked or expired.
+func (a *Authenticator) Lookup(ctx context.Context, kind Kind, id string) (Credential, Caller, error) {
+	key, now := recordKey(kind, id), time.Now()
+	a.mu.Lock()
+	c := a.cached[key]
+	a.mu.Unlock()
+	if now.Sub(c.read) > CacheTime {
+		var err error
+		if c.Credential, err = a.store.Get(ctx, kind, id); dfs.IsKind(err, dfs.NotFound) {
+			return Credential{}, Caller{}, ErrUnauthenticated
+		} else if err != nil {
+			return Credential{}, Caller{}, cannotAuthenticate(err)
+		}
+		own := a.store.client
+		c.read, c.caller = now, Caller{
+			Client: own.As(c.Identity()), Superuser: c.Identity().Superuser(own.Identity().User),
+		}
+		a.mu.Lock()
+		if len(a.cached) >= maxCached {
+			clear(a.cached)
+		}
+		a.cached[key] = c
+		a.mu.Unlock()
+	}
+	if !c.Expires.IsZero() && now.After(c.Expires) {
+		return Credential{}, Caller{}, ErrUnauthenticated
+	}
+	return c.Credential, c.caller, nil
+}
+
+// cannotAuthenticate returns the error for a gateway that cannot read its records. That is never
+// the caller's fault.
+func cannotAuthenticate(err error) error {
+	if dfs.IsKind(err, dfs.PermissionDenied) {
+		return dfs.Errorf(dfs.Unavailable, "authenticate", "",
+			"this gateway does not run as the cluster's superuser: restart it with client.user=root")
+	}
+	return err
+}
+
+// PublicPaths returns the paths that anonymous requests may read. The caller must not modify them.
+func (a *Authenticator) PublicPaths(ctx context.Context) ([]dfs.Path, error) {
+	now := time.Now()
+	a.mu.Lock()
+	paths, fresh := a.public, now.Sub(a.listed) <= CacheTime
+	a.mu.Unlock()
+	if fresh {
+		return paths, nil
+	}
+	paths, err := a.store.Public(ctx)
+	if err != nil {
+		return nil, cannotAuthenticate(err)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.public, a.listed = paths, now
+	return paths, nil
+}
+
+// Caller is a client that acts as the user of one request. The client of an anonymous caller must
+// be used only to read paths that CheckRead accepts.
+type Caller struct {
+	*client.Client
+	Anonymous bool
+	Superuser bool
+	public    []dfs.Path
+}
+
+// CheckRead returns ErrUnauthenticated if the caller is anonymous and p is not public.
+func (c Caller) CheckRead(p dfs.Path) error {
+	if c.Anonymous && !slices.ContainsFunc(c.public, func(root dfs.Path) bool { return root.Contains(p) }) {
+		return ErrUnauthenticated
+	}
+	return nil
+}
+
+// AsAnonymous returns the caller for a request without credentials.
+func (a *Authenticator) AsAnonymous(ctx context.Context) (Caller, error) {
+	public, err := a.PublicPaths(ctx)
+	return Caller{Client: a.store.client.As(dfs.Identity{User: Anonymous}), Anonymous: true, public: public}, err
+}
+
+// FromToken returns the caller for a bearer token, or the anonymous one if token is empty.
+func (a *Authenticator) FromToken(ctx context.Context, token string) (Caller, error) {
+	if token == "" {
+		return a.AsAnonymous(ctx)
+	}
+	id, _, _ := strings.Cut(token, ".")
+	c, caller, err := a.Lookup(ctx, Token, id)
+	if err == nil && subtle.ConstantTimeCompare([]byte(c.Secret), []byte(hashOf(token))) != 1 {
+		err = ErrUnauthenticated
+	}
+	if err != nil {
+		return Caller{}, err
+	}
+	return caller, nil
+}
+
+// TokenOf returns the bearer token or the basic password of r. Any other Authorization header is
+// returned whole, so that it is refused.
+func TokenOf(r *http.Request) string {
+	if _, password, ok := r.BasicAuth(); ok && password != "" {
+		return password
+	}
+	header := r.Header.Get("Authorization")
+	if scheme, token, _ := strings.Cut(header, " "); strings.EqualFold(scheme, "Bearer") && token != "" {
+		return token
+	}
+	return header
+}

@@ -1,0 +1,122 @@
+package gateway_test
+
+import (
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// The tests in this file run other projects' clients and test suites. make test-s3, test-webhdfs
+// and test-rest install those with testdata/install.
+
+// tools returns the directory of the installed clients, or skips the test.
+func tools(t *testing.T, target string) string {
+	dir := os.Getenv("FOREBAY_CLIENTS")
+	if dir == "" {
+		t.Skipf("it needs other projects' clients: run make %s", target)
+	}
+	return dir
+}
+
+// command returns a command whose environment points to the fixture's gateway, as u.
+func (f *fixture) command(u user, name string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(f.ctx, name, args...)
+	cmd.Dir = f.TempDir()
+	cmd.Env = []string{
+		"PATH=" + filepath.Dir(name) + ":" + os.Getenv("PATH"), "HOME=" + cmd.Dir, "LANG=C.UTF-8",
+		"PYTHONDONTWRITEBYTECODE=1",
+		"FOREBAY_CLIENTS=" + os.Getenv("FOREBAY_CLIENTS"), "AWS_ENDPOINT_URL=http://" + f.gateway.S3,
+		"AWS_REGION=us-east-1",
+		"AWS_DEFAULT_REGION=us-east-1", "AWS_ACCESS_KEY_ID=" + u.key.ID, "AWS_SECRET_ACCESS_KEY=" + u.key.Secret,
+		"FOREBAY_URL=http://" + f.gateway.REST, "TOKEN=" + u.token.Secret,
+	}
+	return cmd
+}
+
+// succeeds runs cmd, and logs its output.
+func (f *fixture) succeeds(cmd *exec.Cmd) {
+	f.Helper()
+	out, err := cmd.CombinedOutput()
+	if f.Logf("%s", out); err != nil {
+		f.Errorf("%s: %v", cmd, err)
+	}
+}
+
+// pytest runs a file of testdata against a new cluster.
+func pytest(t *testing.T, target, file string) {
+	dir := tools(t, target)
+	f := start(t, 1)
+	file, err := filepath.Abs(filepath.Join("testdata", file))
+	f.ok(err)
+	f.succeeds(f.command(f.alice, dir+"/python/bin/python", "-m", "pytest", "-v", "--tb=short", "-p",
+		"no:cacheprovider", file))
+}
+
+// TestS3Tools runs aws-cli, boto3, rclone, DuckDB and pyarrow.
+func TestS3Tools(t *testing.T) { pytest(t, "test-s3", "test_s3.py") }
+
+// TestHadoop runs Hadoop's FsShell and fsspec.
+func TestHadoop(t *testing.T) { pytest(t, "test-webhdfs", "test_webhdfs.py") }
+
+// TestSchemathesis sends generated requests, and checks the responses against the OpenAPI
+// description.
+func TestSchemathesis(t *testing.T) {
+	dir := tools(t, "test-rest")
+	f := start(t, 1)
+	f.put("file", []byte("content"))
+	// The superuser's run leaves out mounting, which could expose this machine's files to the other
+	// requests.
+	for name, more := range map[string][]string{"alice": nil, "root": {"--exclude-operation-id", "mount"}} {
+		u := f.newUser(name)
+		f.succeeds(f.command(u, dir+"/python/bin/schemathesis", slices.Concat([]string{
+			"run", "http://" + f.gateway.REST + "/api/v1/openapi.json", "--header",
+			"Authorization: Bearer " + u.token.Secret,
+			"--max-examples", "25", "--seed", "1", "--no-color",
+			// A schema cannot say which paths, durations and combinations of fields are valid.
+			"--checks", "all", "--exclude-checks", "positive_data_acceptance",
+		}, more)...))
+	}
+}
+
+// TestS3Suite runs versitygw's integration suite. Exactly the tests in versitygw-passes.txt must
+// pass, and versitygw-exclusions.txt must give a reason for each of the others.
+func TestS3Suite(t *testing.T) {
+	tools(t, "test-s3")
+	f := start(t, 1)
+	root := f.newUser("root")
+	out, _ := f.command(root, os.Getenv("FOREBAY_VERSITYGW"), "test", "--access", root.key.ID,
+		"--secret", root.key.Secret,
+		"--endpoint", "http://"+f.gateway.S3, "full-flow").CombinedOutput() // It fails because of the exclusions.
+	lines := func(file string) []string {
+		text, err := os.ReadFile(filepath.Join("testdata", file))
+		f.ok(err)
+		return slices.DeleteFunc(strings.Split(string(text), "\n"), func(l string) bool {
+			return l == "" || l[0] == '#'
+		})
+	}
+	exclusions, pinned := lines("versitygw-exclusions.txt"), lines("versitygw-passes.txt")
+	var passed []string
+	failed := 0
+	for _, m := range regexp.MustCompile(`(PASS|FAIL) \x1b\[0m([^\s:]+)(.*)`).FindAllStringSubmatch(string(out), -1) {
+		if m[1] == "PASS" {
+			passed = append(passed, m[2])
+		} else if failed++; slices.Contains(pinned, m[2]) ||
+			!slices.ContainsFunc(exclusions, func(pattern string) bool {
+				matches, _ := path.Match(pattern, m[2])
+				return matches
+			}) {
+			t.Errorf("%s%.400s", m[2], m[3])
+		}
+	}
+	t.Logf("%d tests passed, and %d failed", len(passed), failed)
+	if slices.Sort(passed); !slices.Equal(slices.Compact(passed), pinned) {
+		actual := filepath.Join(os.TempDir(), "versitygw-passes.txt")
+		f.ok(os.WriteFile(actual, []byte(strings.Join(slices.Compact(passed), "\n")+"\n"), 0o644))
+		t.Errorf("the passes differ from testdata/versitygw-passes.txt: see %s", actual)
+	}
+}

@@ -1,0 +1,172 @@
+// Package gateway serves the namespace over HTTP, as S3, as a REST API and as WebHDFS.
+//
+// A gateway is an ordinary client of the cluster, which acts for each request as the user whose
+// credentials the request carries. It keeps no state of its own: credentials and multipart uploads
+// are in the masters' journal. So any number of gateways can run behind a load balancer, and a
+// request may go to any of them.
+//
+// The protocols are in internal/s3api, internal/rest and internal/webhdfs. They share the rules for
+// writing a whole file, which are in internal/object.
+package gateway
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"golang.org/x/net/netutil"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/gateway/internal/rest"
+	"github.com/forebay/forebay/system/gateway/internal/s3api"
+	"github.com/forebay/forebay/system/gateway/internal/webhdfs"
+)
+
+// Config configures a Server. The caller keeps ownership of Client and Masters.
+type Config struct {
+	config.Gateway
+	Client    *client.Client // must be the superuser's
+	Masters   *admin.Masters
+	WriteType dfs.WriteType // the default of Client
+	Version   string
+	Log       *slog.Logger
+}
+
+// Limits on each of a server's two listeners.
+const (
+	maxConnections = 8192
+	maxHeaderBytes = 32 << 10
+)
+
+// Server is a running gateway.
+type Server struct {
+	cfg            Config
+	auth           *auth.Authenticator
+	s3             *s3api.Server // nil if disabled, as is http
+	http           *http.Server
+	s3URL, restURL string
+}
+
+// Start listens on the configured addresses, and serves in the background. It returns
+// InvalidArgument for an unusable certificate, and Unavailable if an address is in use.
+func Start(cfg Config) (*Server, error) {
+	if cfg.S3.Address == "" && cfg.REST.Address == "" {
+		return nil, dfs.Errorf(dfs.InvalidArgument, "start gateway", "",
+			"set gateway.s3.address or gateway.rest.address")
+	}
+	s := &Server{cfg: cfg, auth: auth.NewAuthenticator(auth.NewStore(cfg.Client))}
+	if err := errors.Join(s.startS3(), s.startREST()); err != nil {
+		return nil, errors.Join(err, s.Stop(context.Background()))
+	}
+	return s, nil
+}
+
+func (s *Server) startS3() (err error) {
+	if s.cfg.S3.Address == "" {
+		return nil
+	}
+	var l net.Listener
+	if l, s.s3URL, err = s.listen("gateway.s3.address", s.cfg.S3.Address, true); err != nil {
+		return err
+	}
+	s.s3, err = s3api.Start(l, s3api.Config{
+		Client: s.cfg.Client, Auth: s.auth, WriteType: s.cfg.WriteType, Region: s.cfg.S3.Region,
+		Domain:       s.cfg.S3.Domain,
+		UploadExpiry: s.cfg.S3.Expiry, MaxConnections: maxConnections, MaxRequests: s.cfg.Requests, Log: s.cfg.Log,
+	})
+	if err != nil {
+		_ = l.Close() // Report the first error.
+	}
+	return err
+}
+
+func (s *Server) startREST() (err error) {
+	if s.cfg.REST.Address == "" {
+		return nil
+	}
+	var l net.Listener
+	if l, s.restURL, err = s.listen("gateway.rest.address", s.cfg.REST.Address, false); err != nil {
+		return err
+	}
+	api, hdfs := rest.New(s.auth, s.cfg.Masters, s.cfg.Version), webhdfs.New(s.auth)
+	running := make(chan struct{}, s.cfg.Requests)
+	s.http = &http.Server{
+		ReadHeaderTimeout: s.cfg.Timeout, IdleTimeout: s.cfg.Timeout, MaxHeaderBytes: maxHeaderBytes,
+		ErrorLog: slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelDebug),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			r = limitBodyStalls(w, r, s.cfg.Timeout)
+			serve, fail := api.ServeHTTP, rest.Fail
+			if strings.HasPrefix(r.URL.Path, webhdfs.Prefix) {
+				serve, fail = hdfs.ServeHTTP, webhdfs.Fail
+			}
+			select {
+			case running <- struct{}{}:
+				defer func() { <-running }()
+				serve(w, r)
+			default:
+				fail(w, dfs.Errorf(dfs.ResourceExhausted, "serve request", "", "the gateway is busy: try again"))
+			}
+		}),
+	}
+	go func() { _ = s.http.Serve(l) }() // Serve returns when Stop is called.
+	return nil
+}
+
+// listen returns a listener for the address that the configuration key has, and its URL. For
+// limitReads, see stallListener.
+func (s *Server) listen(key, address string, limitReads bool) (_ net.Listener, url string, err error) {
+	var certificate tls.Certificate
+	if c := s.cfg.TLS; c.Cert != "" || c.Key != "" {
+		if certificate, err = tls.LoadX509KeyPair(c.Cert, c.Key); err != nil {
+			return nil, "", dfs.Errorf(dfs.InvalidArgument, "load certificate", c.Cert,
+				"%v: set both gateway.tls.cert and gateway.tls.key to PEM files", err)
+		}
+	}
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return nil, "", dfs.Errorf(dfs.Unavailable, "start gateway", address, "%v: set %s to a free port", err, key)
+	}
+	l = stallListener{netutil.LimitListener(l, maxConnections), s.cfg.Timeout, limitReads}
+	if s.cfg.TLS.Cert == "" {
+		if !l.Addr().(*net.TCPAddr).IP.IsLoopback() {
+			s.cfg.Log.Warn("data and tokens cross the network unencrypted: set gateway.tls.cert", "address", address)
+		}
+		return l, "http://" + l.Addr().String(), nil
+	}
+	return tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{certificate}}), "https://" +
+		l.Addr().String(), nil
+}
+
+// S3URL returns the endpoint of the S3 API, or "" if it is disabled.
+func (s *Server) S3URL() string { return s.s3URL }
+
+// RESTURL returns the base URL of the REST API and of WebHDFS, or "" if they are disabled.
+func (s *Server) RESTURL() string { return s.restURL }
+
+// Ready returns the reason why the gateway cannot serve requests, or nil.
+func (s *Server) Ready() error {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	_, err := s.auth.PublicPaths(ctx)
+	return err
+}
+
+// Stop closes the listeners, and waits for running requests until ctx ends.
+func (s *Server) Stop(ctx context.Context) (err error) {
+	if s.s3 != nil {
+		err = s.s3.Stop(ctx)
+	}
+	if s.http != nil && s.http.Shutdown(ctx) != nil {
+		err = errors.Join(err, s.http.Close())
+	}
+	return err
+}

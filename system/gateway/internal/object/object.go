@@ -1,0 +1,288 @@
+// Package object lets the gateways treat files as objects: values that are replaced as a whole,
+// have an ETag, and do not exist until their first write is complete.
+package object
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// ETagXattr holds the ETag of a version that was written through the S3 API, without quotes.
+const ETagXattr = dfs.ContentXattrPrefix + "etag"
+
+// ETag returns the quoted ETag of a file's version. If the writer has not set one, it is derived
+// from the inode ID, version and length. It then ends with "-1", like the ETag of a multipart
+// upload, so that clients do not mistake it for an MD5 hash.
+func ETag(s *dfs.FileStatus) string {
+	if etag := s.Xattr[ETagXattr]; len(etag) > 0 && len(etag) < 64 && len(bytes.Trim(etag, "0123456789abcdef-")) == 0 {
+		return `"` + string(etag) + `"`
+	}
+	sum := sha256.Sum256(fmt.Appendln(nil, uint64(s.ID), s.Version, s.Length))
+	return fmt.Sprintf(`"%x-1"`, sum[:16])
+}
+
+// IsAbsent reports whether err means that a path does not exist.
+func IsAbsent(err error) bool {
+	return dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory)
+}
+
+// Stat returns the status of the file or directory at p, following symbolic links.
+func Stat(ctx context.Context, c auth.Caller, p dfs.Path) (*dfs.FileStatus, error) {
+	if err := c.CheckRead(p); err != nil {
+		return nil, err
+	}
+	s, err := c.Resolve(ctx, string(p))
+	if err != nil {
+		return nil, err
+	}
+	return s, c.CheckRead(s.Path)
+}
+
+// Open opens the current version of the file at p, following symbolic links. Reads fail rather than
+// continue in another version. It returns NotFound for a file whose first write is not complete.
+func Open(ctx context.Context, c auth.Caller, p dfs.Path) (*client.File, error) {
+	s, err := Stat(ctx, c, p)
+	if err != nil {
+		return nil, err
+	} else if !s.IsDir() && !s.Completed {
+		return nil, dfs.Errorf(dfs.NotFound, "open", string(p), "the file is still being written")
+	}
+	return c.OpenStatus(ctx, s, client.WithThisVersion())
+}
+
+// Put describes the write of a whole file.
+type Put struct {
+	Path dfs.Path
+	Body io.Reader // may be nil; its errors are returned unchanged
+	// Prepare, if not nil, makes the write conditional. It receives the file's current status, or
+	// nil if no complete file exists, and may be called more than once. It returns the ranges that
+	// precede Body, or an error to refuse the write. The write succeeds only if the file has not
+	// changed since that call.
+	Prepare func(current *dfs.FileStatus) ([]client.Source, error)
+	// Sources precede Body if Prepare is nil.
+	Sources []client.Source
+	// Xattrs, if not nil, is called at the end of Body; see client.Writer.SetContentXattrs.
+	Xattrs  func() map[string][]byte
+	Options []client.Option
+	// Mode, if not nil, is the mode of a new file. An existing file loses the permissions that Mode
+	// lacks before it gets the new content.
+	Mode *uint32
+	// NoTakeover makes the write wait for another one for up to maxWait, instead of superseding it.
+	NoTakeover bool
+}
+
+// bufferedBytes is how much of a body is read before the file is touched. A small request that
+// turns out to be invalid then changes nothing, and a slow client does not hold up other writers.
+const bufferedBytes = 256 << 10
+
+// TakeoverAfter is how long a write waits for another write of the same file before it supersedes
+// it. The other writer may have died.
+const TakeoverAfter = 10 * time.Second
+
+// maxWait limits the wait of a write that has NoTakeover.
+const maxWait = 15 * time.Minute
+
+var (
+	retryBackoff = flow.Backoff{Base: 2 * time.Millisecond, Max: 200 * time.Millisecond}
+	realHost     = host.NewReal()
+)
+
+// Do writes the file, and returns its ID, version and length. A failed write keeps the previous
+// version. It returns Stale if another write has superseded this one, and Incomplete if a
+// conditional write finds that the file is still being created.
+func (p Put) Do(ctx context.Context, c *client.Client) (*dfs.FileStatus, error) {
+	var head []byte
+	var err error
+	if p.Body != nil {
+		if head, err = io.ReadAll(io.LimitReader(p.Body, bufferedBytes)); err != nil {
+			return nil, err
+		}
+	}
+	if p.Mode != nil {
+		if err := p.restrict(ctx, c); err != nil {
+			return nil, err
+		}
+		p.Options = append(p.Options, client.WithMode(*p.Mode))
+	}
+	w, err := p.create(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	if _, err = w.Write(head); err == nil && len(head) == bufferedBytes {
+		_, err = w.ReadFrom(p.Body)
+	}
+	written := *w.Status()
+	if written.Length, written.Xattr = w.Length(), nil; err == nil && p.Xattrs != nil {
+		written.Xattr = p.Xattrs()
+		w.SetContentXattrs(written.Xattr)
+	}
+	if err != nil {
+		w.Abort()
+		return nil, err
+	}
+	switch err = w.Close(); {
+	case dfs.IsKind(err, dfs.AlreadyExists) && p.Prepare != nil: // Another program has created it in the under store.
+		if current, statErr := c.Stat(ctx, string(p.Path)); statErr == nil {
+			if _, refusal := p.Prepare(current); refusal != nil {
+				return nil, refusal
+			}
+		}
+	case dfs.IsKind(err, dfs.NotFound):
+		return nil, dfs.Errorf(dfs.Stale, "write", string(p.Path), "the file was removed meanwhile: try again")
+	}
+	return &written, err
+}
+
+// restrict applies p.Mode to an existing file that the write may replace, if the file has readers
+// whom p.Mode excludes.
+func (p Put) restrict(ctx context.Context, c *client.Client) error {
+	const read = 0o444
+	s, err := c.Stat(ctx, string(p.Path))
+	if err != nil || s.Type != dfs.TypeFile || s.Mode&^*p.Mode&read == 0 {
+		return nil // The write reports any error.
+	}
+	if p.Prepare != nil {
+		if _, err := p.Prepare(s); err != nil {
+			return err
+		}
+	}
+	return c.SetAttr(ctx, string(p.Path), client.Attributes{Mode: new(s.Mode & *p.Mode)})
+}
+
+// create starts the write, once no other one is in progress.
+func (p Put) create(ctx context.Context, c *client.Client) (*client.Writer, error) {
+	for attempt, began := 1, time.Now(); ; attempt++ {
+		late := !p.NoTakeover && time.Since(began) > TakeoverAfter
+		opts, err := p.conditions(ctx, c)
+		if err != nil {
+			return nil, err
+		}
+		if !late {
+			opts = append(opts, client.WithoutTakeover())
+		}
+		w, err := c.Create(ctx, string(p.Path), append(opts, p.Options...)...)
+		raced := p.Prepare != nil && (dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.Stale))
+		if !raced && !dfs.IsKind(err, dfs.Incomplete) {
+			return w, err
+		}
+		if late || time.Since(began) > maxWait || retryBackoff.Wait(ctx, realHost, attempt) != nil {
+			return nil, dfs.Errorf(dfs.Incomplete, "write", string(p.Path),
+				"another client is writing the file: try again")
+		}
+	}
+}
+
+// conditions returns the options that tie the write to the file that Prepare has accepted.
+func (p Put) conditions(ctx context.Context, c *client.Client) ([]client.Option, error) {
+	if p.Prepare == nil {
+		return []client.Option{client.WithOverwrite(), client.WithSources(p.Sources...)}, nil
+	}
+	current, err := c.Stat(ctx, string(p.Path))
+	switch {
+	case IsAbsent(err) || err == nil && !current.IsDir() && !current.Completed:
+		sources, err := p.Prepare(nil)
+		return []client.Option{client.WithSources(sources...)}, err
+	case err != nil:
+		return nil, err
+	case current.IsDir():
+		return nil, dfs.Errorf(dfs.IsDirectory, "write", string(p.Path), "a directory has this name")
+	}
+	sources, err := p.Prepare(current)
+	if err == nil && current.Type != dfs.TypeFile {
+		err = dfs.Errorf(dfs.AlreadyExists, "write", string(p.Path), "it is not a regular file: remove it first")
+	}
+	return []client.Option{client.WithIfVersion(current.File()), client.WithSources(sources...)}, err
+}
+
+// Whole returns a file as a source.
+func Whole(s *dfs.FileStatus) client.Source { return client.Source{File: s, Length: s.Length} }
+
+// ErrBody wraps the errors of a reader from RequestBody.
+var ErrBody = errors.New("the request's body ended early or could not be read")
+
+// RequestBody returns a reader whose errors can be told from those of the cluster. Unless length is
+// negative, it fails if r does not have exactly that many bytes.
+func RequestBody(r io.Reader, length int64) io.Reader { return &requestBody{r, length, length >= 0} }
+
+type requestBody struct {
+	r     io.Reader
+	left  int64
+	exact bool
+}
+
+func (b *requestBody) Read(p []byte) (int, error) {
+	n, err := b.r.Read(p)
+	b.left -= int64(n)
+	if err != nil && err != io.EOF {
+		return n, fmt.Errorf("%w: %w", ErrBody, err)
+	} else if b.exact && (b.left < 0 || b.left > 0 && err == io.EOF) {
+		return n, ErrBody
+	}
+	return n, err
+}
+
+// Usage returns the totals of the tree at p, after loading the directories that were never listed.
+func Usage(ctx context.Context, c auth.Caller, p dfs.Path) (*proto.Usage, error) {
+	s, err := Stat(ctx, c, p)
+	if err != nil {
+		return nil, err
+	}
+	u, err := admin.For(c.Client).KnownUsage(ctx, s.Path)
+	if err != nil || u.Unloaded == 0 {
+		return u, err
+	}
+	if _, err := c.LoadMetadata(ctx, string(s.Path), true); err != nil {
+		return nil, err
+	}
+	return admin.For(c.Client).KnownUsage(ctx, s.Path)
+}
+
+// Block is a range of a file, with the addresses of the workers that cache it.
+type Block struct {
+	Offset  int64    `json:"offset"`
+	Length  int64    `json:"length"`
+	Workers []string `json:"workers"`
+}
+
+// Blocks returns all blocks of the file s.
+func Blocks(ctx context.Context, c *client.Client, s *dfs.FileStatus) ([]Block, error) {
+	located, err := c.Locate(ctx, string(s.Path))
+	if err != nil {
+		return nil, err
+	}
+	workers, err := admin.For(c).Workers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	addresses, blocks := map[dfs.WorkerID]string{}, make([]Block, s.Blocks())
+	for _, w := range workers {
+		if w.Live {
+			addresses[w.ID] = w.Address
+		}
+	}
+	for i := range blocks {
+		offset := int64(i) * s.BlockSize
+		blocks[i] = Block{offset, min(s.BlockSize, s.Length-offset), []string{}}
+	}
+	for _, l := range located {
+		for _, id := range l.Workers {
+			if address, live := addresses[id]; live && int(l.Index) < len(blocks) { // The file may have been replaced.
+				blocks[l.Index].Workers = append(blocks[l.Index].Workers, address)
+			}
+		}
+	}
+	return blocks, nil
+}

@@ -1,0 +1,230 @@
+package rest
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/gateway/internal/object"
+)
+
+func (s *server) registerMetadata() {
+	register(s, route{"GET", "/status", "get-status", "Get the status of a path", anonymous, 0, nil}, onPath(getStatus))
+	register(s, route{"PATCH", "/status", "set-attributes", "Change attributes", users, 0, nil}, onPath(setAttributes))
+	register(s, route{"GET", "/entries", "list", "List a directory by name", anonymous, 0, nil}, onPath(list))
+	register(s, route{"GET", "/usage", "get-usage", "Get the totals of a tree", anonymous, 0, nil}, onPath(getUsage))
+	register(s, route{"GET", "/blocks", "get-blocks", "Get the workers that cache a file", users, 0, nil},
+		onPath(getBlocks))
+	register(s,
+		route{"POST", "/directories", "mkdir", "Create a directory", users, http.StatusCreated, nil}, onPath(mkdir))
+	register(s, route{"POST", "/rename", "rename", "Move a file or directory", users, 0, nil}, onPath(rename))
+	register(s, route{"PUT", "/xattrs", "set-xattr", "Set an extended attribute", users, 0, nil}, onPath(setXattr))
+	register(s, route{"DELETE", "/xattrs", "remove-xattr", "Remove an extended attribute", users, 0, nil},
+		onPath(removeXattr))
+}
+
+// Entry is a file's status with its ETag.
+type Entry struct {
+	admin.FileInfo
+	ETag string `json:"etag,omitempty" doc:"Only a complete file has one."`
+}
+
+func entryOf(s *dfs.FileStatus) Entry {
+	e := Entry{FileInfo: admin.DescribeFile(s)}
+	if s.Type == dfs.TypeFile && s.Completed {
+		e.ETag = object.ETag(s)
+	}
+	return e
+}
+
+// StatusParams select what a status includes.
+type StatusParams struct {
+	PathParam
+	Locations bool `query:"locations" doc:"Fill in cachedBytes."`
+}
+
+func (p StatusParams) options() []client.Option {
+	if p.Locations {
+		return []client.Option{client.WithLocations()}
+	}
+	return nil
+}
+
+func getStatus(ctx context.Context, c auth.Caller, p dfs.Path, in StatusParams) (*body[Entry], error) {
+	if err := c.CheckRead(p); err != nil {
+		return nil, err
+	}
+	s, err := c.Stat(ctx, string(p), in.options()...)
+	if err != nil {
+		return nil, err
+	}
+	return reply(entryOf(s), nil)
+}
+
+// PageParams select one page of a list.
+type PageParams struct {
+	After string `query:"after" doc:"The value of next in the previous page."`
+	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"1000" doc:"The largest number of items."`
+}
+
+// Page is a part of a list.
+type Page[T any] struct {
+	Items []T    `json:"items" nullable:"false"`
+	Next  string `json:"next,omitempty" doc:"Present if there are more items. Pass it as the parameter after."`
+	last  string
+}
+
+// add appends an item, whose position in the list is cursor. It reports false if the page was full.
+func (p *Page[T]) add(item T, cursor string, limit int) bool {
+	if len(p.Items) == limit {
+		p.Next = p.last
+		return false
+	}
+	p.Items, p.last = append(p.Items, item), cursor
+	return true
+}
+
+type listInput struct {
+	StatusParams
+	PageParams
+}
+
+func list(ctx context.Context, c auth.Caller, p dfs.Path, in listInput) (*body[Page[Entry]], error) {
+	if err := c.CheckRead(p); err != nil {
+		return nil, err
+	}
+	page := Page[Entry]{Items: []Entry{}}
+	for s, err := range c.List(ctx, string(p), append(in.options(), client.WithStartAfter(in.After))...) {
+		if err != nil || !page.add(entryOf(s), s.Name, in.Limit) {
+			return reply(page, err)
+		}
+	}
+	return reply(page, nil)
+}
+
+// Usage holds the totals of a tree, without its root directory.
+type Usage struct {
+	Files       int64     `json:"files"`
+	Directories int64     `json:"directories"`
+	Bytes       int64     `json:"bytes"`
+	Quota       dfs.Quota `json:"quota" doc:"A limit of 0 means none."`
+}
+
+func getUsage(ctx context.Context, c auth.Caller, p dfs.Path, _ PathParam) (*body[Usage], error) {
+	u, err := object.Usage(ctx, c, p)
+	return reply(Usage{
+		u.GetFiles(), u.GetDirectories(), u.GetBytes(), dfs.Quota{Inodes: u.GetQuotaInodes(), Bytes: u.GetQuotaBytes()},
+	}, err)
+}
+
+func getBlocks(ctx context.Context, c auth.Caller, p dfs.Path, _ PathParam) (*body[[]object.Block], error) {
+	s, err := object.Stat(ctx, c, p)
+	if err != nil {
+		return nil, err
+	}
+	return reply(object.Blocks(ctx, c.Client, s))
+}
+
+// Attributes are changes to a file or directory. Omitted fields keep their values.
+type Attributes struct {
+	Mode           string     `json:"mode,omitempty" pattern:"^[0-7]{3,4}$" doc:"Permission bits in octal."`
+	Owner          *string    `json:"owner,omitempty"`
+	Group          *string    `json:"group,omitempty"`
+	ModTime        *time.Time `json:"modTime,omitempty"`
+	Pinned         *bool      `json:"pinned,omitempty"`
+	TTL            string     `json:"ttl,omitempty" example:"48h" doc:"A Go duration. 0s removes the time to live."`
+	TTLAction      string     `json:"ttlAction,omitempty" enum:"DELETE,FREE"`
+	ReplicationMin *int32     `json:"replicationMin,omitempty" minimum:"0" maximum:"1000"`
+	ReplicationMax *int32     `json:"replicationMax,omitempty" minimum:"0" maximum:"1000"`
+}
+
+// parseDuration parses the value of the named field. The empty string is 0.
+func parseDuration(field, text string) (time.Duration, error) {
+	d, err := time.ParseDuration(text)
+	if text != "" && (err != nil || d < 0) {
+		return 0, dfs.Errorf(dfs.InvalidArgument, "read "+field, text, "want a duration such as 90s or 12h")
+	}
+	return d, nil
+}
+
+func (a Attributes) parse() (client.Attributes, error) {
+	parsed := client.Attributes{
+		Owner: a.Owner, Group: a.Group, ModTime: a.ModTime, Pinned: a.Pinned, ReplicationMin: a.ReplicationMin,
+		ReplicationMax: a.ReplicationMax,
+	}
+	if a.Mode != "" {
+		parsed.Mode = new(parseMode(a.Mode))
+	}
+	if action, err := dfs.ParseTTLAction(a.TTLAction); err == nil {
+		parsed.TTLAction = &action
+	}
+	ttl, err := parseDuration("ttl", a.TTL)
+	if a.TTL != "" {
+		parsed.TTL = &ttl
+	}
+	return parsed, err
+}
+
+type attributesInput struct {
+	PathParam
+	Recursive bool `query:"recursive" doc:"Also change all descendants."`
+	Body      Attributes
+}
+
+func setAttributes(ctx context.Context, c auth.Caller, p dfs.Path, in attributesInput) (*none, error) {
+	a, err := in.Body.parse()
+	if a.Recursive = in.Recursive; err != nil {
+		return nil, err
+	}
+	return nil, c.SetAttr(ctx, string(p), a)
+}
+
+type mkdirInput struct {
+	PathParam
+	CreateParams
+}
+
+func mkdir(ctx context.Context, c auth.Caller, p dfs.Path, in mkdirInput) (*none, error) {
+	return nil, c.Mkdir(ctx, string(p), in.options()...)
+}
+
+type renameInput struct {
+	PathParam
+	Target  string `query:"target" required:"true" pattern:"^/" maxLength:"4096" doc:"The new path."`
+	Replace bool   `query:"replace" doc:"Replace a file or an empty directory at the target."`
+}
+
+func rename(ctx context.Context, c auth.Caller, p dfs.Path, in renameInput) (*none, error) {
+	target, err := dfs.ParsePath(in.Target)
+	if err != nil {
+		return nil, err
+	} else if in.Replace {
+		return nil, c.Rename(ctx, string(p), string(target))
+	}
+	return nil, c.Rename(ctx, string(p), string(target), client.WithNoReplace())
+}
+
+// XattrParams name an extended attribute.
+type XattrParams struct {
+	PathParam
+	Name string `query:"name" required:"true" pattern:"^user\\." maxLength:"255" example:"user.origin"`
+}
+
+type setXattrInput struct {
+	XattrParams
+	Body struct {
+		Value []byte `json:"value"`
+	}
+}
+
+func setXattr(ctx context.Context, c auth.Caller, p dfs.Path, in setXattrInput) (*none, error) {
+	return nil, c.SetXattr(ctx, string(p), in.Name, in.Body.Value, client.XattrAny)
+}
+
+func removeXattr(ctx context.Context, c auth.Caller, p dfs.Path, in XattrParams) (*none, error) {
+	return nil, c.RemoveXattr(ctx, string(p), in.Name)
+}

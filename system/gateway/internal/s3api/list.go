@@ -1,0 +1,344 @@
+package s3api
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"net/http"
+	"net/url"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/valyala/fasthttp"
+	"github.com/versity/versitygw/s3response"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/gateway/internal/object"
+)
+
+// page is one page of a listing.
+type page struct {
+	objects  []listed
+	prefixes []string
+	next     string // the last key or prefix if there are more, otherwise ""
+}
+
+// listed is an object in a listing.
+type listed struct {
+	key string
+	*dfs.FileStatus
+}
+
+// lister walks a bucket in S3 key order. That differs from the name order of a directory listing:
+// the directory "a" comes after the file "a-b", because its keys begin with "a/" and "-" sorts
+// before "/". A lister holds one page of entries for each level of the tree.
+type lister struct {
+	*request
+	page
+	prefix, delimiter string
+	limit             int
+	from              string // the smallest key that is still wanted
+	last              string // the last key or prefix in the page
+}
+
+// Results of the walk other than failures.
+var (
+	errPageFull = errors.New("the page is full")
+	errSeek     = errors.New("the walk must start again at lister.from")
+)
+
+// maxSkipped is the number of consecutive entries before lister.from that the walk skips. Beyond
+// that, it is faster to restart the walk at lister.from than to keep reading.
+const maxSkipped = 1000
+
+// list returns up to limit objects and common prefixes that are greater than after.
+func (r *request) list(prefix, delimiter, after string, limit int) (page, error) {
+	l := &lister{request: r, prefix: prefix, delimiter: delimiter, limit: limit, from: prefix}
+	if after != "" {
+		l.from = max(prefix, after+"\x00")
+		if common, ok := l.commonPrefix(after); ok {
+			l.from = successor(common)
+		}
+	}
+	dir, key := r.bucket, prefix[:strings.LastIndexByte(prefix, '/')+1]
+	var err error
+	if key != "" {
+		if dir, _, err = pathOf(r.bucket, key); err != nil {
+			return page{}, r.c.CheckRead(r.bucket) // No key has such a prefix.
+		}
+	}
+	if err := r.c.CheckRead(dir); err != nil || limit == 0 {
+		return page{}, err
+	}
+	s, err := r.c.Stat(r.ctx, string(dir))
+	if object.IsAbsent(err) || err == nil && !s.IsDir() {
+		return page{}, nil
+	}
+	for err == nil || errors.Is(err, errSeek) {
+		if err = l.directory(s, key); err == nil || errors.Is(err, errPageFull) {
+			return l.page, nil
+		}
+	}
+	return page{}, err
+}
+
+// successor returns the smallest string that is greater than all valid keys with the given prefix.
+func successor(prefix string) string { return prefix + "\xff" }
+
+// validPrefix returns the longest prefix of s that is valid UTF-8.
+func validPrefix(s string) string {
+	for i, r := range s {
+		if _, size := utf8.DecodeRuneInString(s[i:]); r == utf8.RuneError && size == 1 {
+			return s[:i]
+		}
+	}
+	return s
+}
+
+// commonPrefix returns the prefix under which key is grouped, if there is one.
+func (l *lister) commonPrefix(key string) (string, bool) {
+	rest, ok := strings.CutPrefix(key, l.prefix)
+	if i := strings.Index(rest, l.delimiter); ok && l.delimiter != "" && i >= 0 {
+		return key[:len(l.prefix)+i+len(l.delimiter)], true
+	}
+	return "", false
+}
+
+// add adds an object, or the common prefix of its key.
+func (l *lister) add(key string, s *dfs.FileStatus) error {
+	if len(l.objects)+len(l.prefixes) == l.limit {
+		l.next = l.last
+		return errPageFull
+	}
+	if common, ok := l.commonPrefix(key); ok {
+		l.prefixes, l.last, l.from = append(l.prefixes, common), common, successor(common)
+	} else {
+		l.objects, l.last, l.from = append(l.objects, listed{key, s}), key, key+"\x00"
+	}
+	return nil
+}
+
+// wants reports whether the directory with the given key may have wanted keys.
+func (l *lister) wants(dir string) bool {
+	return l.from <= dir || strings.HasPrefix(l.from, dir) && l.from != successor(dir)
+}
+
+// directory adds the wanted keys of the directory s, whose own key is key.
+func (l *lister) directory(s *dfs.FileStatus, key string) error {
+	if !l.wants(key) {
+		return nil
+	}
+	own := key != "" && key >= l.from // The key of the directory itself is wanted.
+	if _, grouped := l.commonPrefix(key); own && (grouped || s.Xattr[metadataXattr] != nil) {
+		if err := l.add(key, s); err != nil || grouped {
+			return err
+		}
+		own = false
+	}
+	from, empty := "", true
+	if strings.HasPrefix(l.from, key) {
+		from, _, _ = strings.Cut(strings.TrimRight(validPrefix(l.from[len(key):]), "\x00"), "/")
+	}
+	var held []*dfs.FileStatus // directories deferred to keep key order; each name is a prefix of the next
+	release := func(before string) error {
+		for n := len(held); n > 0 && held[n-1].Name+"/" < before; n = len(held) {
+			dir := held[n-1]
+			held = held[:n-1]
+			if err := l.directory(dir, key+dir.Name+"/"); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	skipped, began := 0, l.from
+	err := l.entries(s.Path, from, func(e *dfs.FileStatus) error {
+		empty = false
+		if err := release(e.Name); err != nil {
+			return err
+		}
+		switch name := key + e.Name; {
+		case !strings.HasPrefix(name, l.prefix) && name > l.prefix:
+			return errEndOfPrefix
+		case !strings.HasPrefix(name, l.prefix) || isReserved(e.Name):
+		case e.IsDir() && l.wants(name+"/"):
+			held = append(held, e)
+		case name >= l.from:
+			skipped = 0
+			return l.file(name, e)
+		case skipped >= maxSkipped && l.from != began:
+			return errSeek
+		default:
+			skipped++
+		}
+		return nil
+	})
+	if err == nil || errors.Is(err, errEndOfPrefix) {
+		err = release("\xff")
+	}
+	if err == nil && own && empty {
+		err = l.add(key, s)
+	}
+	return err
+}
+
+var errEndOfPrefix = errors.New("no later entry has the prefix")
+
+// entries calls visit for the entries of dir in name order, starting at the name from. It first
+// visits the entries whose names sort before from but whose keys may not: if from is "a-b", the
+// directory "a" is still needed, because "a/" sorts after "a-b".
+func (l *lister) entries(dir dfs.Path, from string, visit func(*dfs.FileStatus) error) error {
+	for i := 1; i <= min(len(from), dfs.MaxNameBytes); i++ {
+		if i < len(from) && from[i] >= '/' || dfs.CheckName(from[:i]) != nil {
+			continue
+		}
+		s, err := l.c.Stat(l.ctx, string(dir.Join(from[:i])))
+		if err == nil {
+			named := *s
+			named.Name, named.Path = from[:i], dir.Join(from[:i]) // A hard link may be reported under another name.
+			err = visit(&named)
+		} else if object.IsAbsent(err) || dfs.IsKind(err, dfs.NameTooLong) {
+			err = nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for s, err := range l.c.List(l.ctx, string(dir), client.WithStartAfter(from)) {
+		if object.IsAbsent(err) || err == nil && s.Path == dir { // The directory was removed or replaced.
+			return nil
+		} else if err == nil {
+			err = visit(s)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// file adds a file, or the file that a symbolic link points to. It omits anything else.
+func (l *lister) file(key string, s *dfs.FileStatus) (err error) {
+	if s.Symlink() != "" {
+		s, err = object.Stat(l.ctx, l.c, s.Path)
+		if object.IsAbsent(err) || dfs.IsKind(err, dfs.InvalidArgument) || dfs.IsKind(err, dfs.PermissionDenied) ||
+			errors.Is(err, auth.ErrUnauthenticated) {
+			return nil
+		}
+	}
+	if err != nil || s.Type != dfs.TypeFile || !s.Completed {
+		return err
+	}
+	return l.add(key, s)
+}
+
+// keyEncoder encodes the keys in a response as the parameter encoding-type asks.
+type keyEncoder types.EncodingType
+
+func encoderOf(ctx context.Context) keyEncoder {
+	if request, ok := ctx.(*fasthttp.RequestCtx); ok && string(request.QueryArgs().Peek("encoding-type")) == "url" {
+		return keyEncoder(types.EncodingTypeUrl)
+	}
+	return ""
+}
+
+// encode returns an encoded key, or nil if it is empty.
+func (e keyEncoder) encode(key string) *string {
+	if e != "" {
+		key = strings.NewReplacer("%2F", "/", "+", "%20").Replace(url.QueryEscape(key))
+	}
+	return optional(key)
+}
+
+// contents returns the objects and prefixes of a page.
+func (p page) contents(e keyEncoder, withOwner bool) (objects []s3response.Object, prefixes []types.CommonPrefix) {
+	for _, s := range p.objects {
+		o := s3response.Object{
+			Key: e.encode(s.key), ETag: new(etagOf(s.FileStatus)), Size: &s.Length, LastModified: new(s.ModTime.UTC()),
+			StorageClass: types.ObjectStorageClassStandard,
+		}
+		if c := metadataOf(s.FileStatus).Checksum; c.Value != "" {
+			o.ChecksumAlgorithm, o.ChecksumType = []types.ChecksumAlgorithm{c.Algorithm}, c.Type
+		}
+		if withOwner {
+			o.Owner = &types.Owner{ID: &s.Owner}
+		}
+		objects = append(objects, o)
+	}
+	for _, prefix := range p.prefixes {
+		prefixes = append(prefixes, types.CommonPrefix{Prefix: e.encode(prefix)})
+	}
+	return objects, prefixes
+}
+
+// ListObjects returns one page of keys.
+func (b *store) ListObjects(ctx context.Context, in *s3.ListObjectsInput) (s3response.ListObjectsResult, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (s3response.ListObjectsResult, error) {
+		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.Marker), int(*in.MaxKeys))
+		e := encoderOf(ctx)
+		out := s3response.ListObjectsResult{
+			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.encode(text(in.Delimiter)),
+			MaxKeys: in.MaxKeys,
+			Marker:  e.encode(text(in.Marker)), NextMarker: e.encode(p.next), IsTruncated: new(p.next != ""),
+			EncodingType: types.EncodingType(e),
+		}
+		out.Contents, out.CommonPrefixes = p.contents(e, true)
+		return out, err
+	})
+}
+
+// ListObjectsV2 returns one page of keys. The continuation token is the last key in base64, because
+// XML cannot represent every key.
+func (b *store) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input) (s3response.ListObjectsV2Result, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.ListObjectsV2Result, err error) {
+		last, err := base64.RawURLEncoding.DecodeString(text(in.ContinuationToken))
+		if err != nil {
+			return out, apiError(http.StatusBadRequest, "InvalidArgument",
+				"The continuation token provided is incorrect")
+		}
+		p, err := r.list(text(in.Prefix), text(in.Delimiter), max(string(last), text(in.StartAfter)), int(*in.MaxKeys))
+		e := encoderOf(ctx)
+		out = s3response.ListObjectsV2Result{
+			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.encode(text(in.Delimiter)),
+			MaxKeys:    in.MaxKeys,
+			StartAfter: e.encode(text(in.StartAfter)), ContinuationToken: optional(text(in.ContinuationToken)),
+			NextContinuationToken: optional(base64.RawURLEncoding.EncodeToString([]byte(p.next))),
+			IsTruncated:           new(p.next != ""), KeyCount: new(int32(len(p.objects) + len(p.prefixes))),
+			EncodingType: types.EncodingType(e),
+		}
+		out.Contents, out.CommonPrefixes = p.contents(e, in.FetchOwner != nil && *in.FetchOwner)
+		return out, err
+	})
+}
+
+// ListObjectVersions returns one page of keys, each with the version "null".
+func (b *store) ListObjectVersions(
+	ctx context.Context, in *s3.ListObjectVersionsInput,
+) (s3response.ListVersionsResult, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (s3response.ListVersionsResult, error) {
+		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.KeyMarker), int(*in.MaxKeys))
+		e := encoderOf(ctx)
+		objects, prefixes := p.contents(e, true)
+		out := s3response.ListVersionsResult{
+			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.encode(text(in.Delimiter)),
+			MaxKeys:   in.MaxKeys,
+			KeyMarker: e.encode(text(in.KeyMarker)), NextKeyMarker: e.encode(p.next), IsTruncated: new(p.next != ""),
+			CommonPrefixes: prefixes, EncodingType: types.EncodingType(e),
+		}
+		if p.next != "" {
+			out.NextVersionIdMarker = new("null")
+		}
+		for _, o := range objects {
+			out.Versions = append(out.Versions, s3response.ObjectVersion{
+				Key: o.Key, ETag: o.ETag, Size: o.Size, LastModified: o.LastModified, Owner: o.Owner,
+				IsLatest:  new(true),
+				VersionId: new("null"), StorageClass: types.ObjectVersionStorageClassStandard,
+				ChecksumAlgorithm: o.ChecksumAlgorithm, ChecksumType: o.ChecksumType,
+			})
+		}
+		return out, err
+	})
+}

@@ -1,0 +1,336 @@
+package s3api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"strconv"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/versity/versitygw/backend"
+	"github.com/versity/versitygw/s3api/utils"
+	"github.com/versity/versitygw/s3err"
+	"github.com/versity/versitygw/s3response"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/internal/object"
+)
+
+const (
+	maxParts = 10_000
+	// maxPartRuns limits the runs of equally sized parts that an object's metadata records. If
+	// there are more, a GET by part number treats the object as one part.
+	maxPartRuns = 500
+)
+
+func partName(number int) string { return fmt.Sprintf("%05d", number) }
+
+// writePart writes a part of u, and returns its ETag and its checksum.
+func (r *request) writePart(u upload, number int32, body io.Reader, want checksum) (*digest, error) {
+	if required := u.Metadata.Checksum.Algorithm; required != "" && want.Algorithm != "" && want.Algorithm != required {
+		return nil, s3err.GetChecksumTypeMismatchErr(required, want.Algorithm)
+	}
+	want.Algorithm = cmp.Or(want.Algorithm, u.Metadata.Checksum.Algorithm)
+	d, err := newDigest(body, want)
+	if err != nil {
+		return nil, err
+	}
+	put := object.Put{Path: u.Dir.Join(partName(int(number))), Body: d, Xattrs: func() map[string][]byte {
+		return xattrsOf(d.etag(), metadata{Checksum: d.checksum()}, nil)
+	}}
+	if r.WriteType != dfs.WriteMustCache {
+		put.Options = []client.Option{client.WithWriteType(dfs.WriteThrough)}
+	}
+	if _, err = put.Do(r.ctx, r.c.Client); object.IsAbsent(err) {
+		err = s3err.GetNoSuchUploadErr(u.ID)
+	}
+	return d, err
+}
+
+// UploadPart writes a part.
+func (b *store) UploadPart(ctx context.Context, in *s3.UploadPartInput) (*s3.UploadPartOutput, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (*s3.UploadPartOutput, error) {
+		u, err := r.findUpload(in.Key, in.UploadId)
+		if err != nil {
+			return nil, err
+		}
+		want := requestedChecksum(in, in.ChecksumAlgorithm, in.Body)
+		if c := u.Metadata.Checksum; want.Algorithm == "" && c.Type == types.ChecksumTypeComposite {
+			return nil, s3err.GetChecksumTypeMismatchErr(c.Algorithm, "null")
+		}
+		d, err := r.writePart(u, *in.PartNumber, object.RequestBody(in.Body, *in.ContentLength), want)
+		if err != nil {
+			return nil, err
+		}
+		out := &s3.UploadPartOutput{ETag: new(d.etag())}
+		if want.Algorithm != "" || u.Metadata.Checksum.Algorithm != "" {
+			d.checksum().setIn(out)
+		}
+		return out, nil
+	})
+}
+
+// UploadPartCopy writes a range of another object as a part. The data passes through the gateway,
+// which must compute the part's ETag.
+func (b *store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) (s3response.CopyPartResult, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.CopyPartResult, err error) {
+		u, err := r.findUpload(in.Key, in.UploadId)
+		if err != nil {
+			return out, err
+		}
+		source, err := r.copySource(in.CopySource, in.ExpectedSourceBucketOwner)
+		if err == nil {
+			err = checkRead(source, in.CopySourceIfMatch, in.CopySourceIfNoneMatch, in.CopySourceIfModifiedSince,
+				in.CopySourceIfUnmodifiedSince)
+		}
+		if err != nil {
+			return out, err
+		}
+		offset, length, err := backend.ParseCopySourceRange(source.Length, text(in.CopySourceRange))
+		if err != nil {
+			return out, err
+		}
+		body, err := object.ReadRange(r.ctx, r.c.Client, source, offset, min(length, source.Length-offset))
+		if err != nil {
+			return out, err
+		}
+		defer func() { _ = body.Close() }()
+		d, err := r.writePart(u, *in.PartNumber, body, checksum{})
+		if err != nil {
+			return out, err
+		}
+		out.ETag, out.LastModified = new(d.etag()), r.modTime(u.Dir.Join(partName(int(*in.PartNumber))))
+		if u.Metadata.Checksum.Algorithm != "" {
+			d.checksum().setIn(&out)
+		}
+		return out, nil
+	})
+}
+
+// part is a finished part of an upload.
+type part struct {
+	number int
+	*dfs.FileStatus
+}
+
+// parts yields the parts of u whose numbers are greater than after.
+func (r *request) parts(u upload, after int) iter.Seq2[part, error] {
+	return func(yield func(part, error) bool) {
+		for s, err := range r.c.List(r.ctx, string(u.Dir), client.WithStartAfter(partName(min(after, maxParts)))) {
+			if object.IsAbsent(err) {
+				err = s3err.GetNoSuchUploadErr(u.ID)
+			}
+			if err != nil {
+				yield(part{}, err)
+				return
+			}
+			// Skip a part that another program has changed. The change dropped its ETag attribute.
+			number, err := strconv.Atoi(s.Name)
+			if err == nil && s.Xattr[object.ETagXattr] != nil && !yield(part{number, s}, nil) {
+				return
+			}
+		}
+	}
+}
+
+// ListParts returns one page of an upload's parts.
+func (b *store) ListParts(ctx context.Context, in *s3.ListPartsInput) (s3response.ListPartsResult, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.ListPartsResult, err error) {
+		u, err := r.findUpload(in.Key, in.UploadId)
+		if err != nil {
+			return out, err
+		}
+		after, _ := strconv.Atoi(text(in.PartNumberMarker)) // versitygw has checked it.
+		out = s3response.ListPartsResult{
+			Bucket: text(in.Bucket), Key: u.Key, UploadID: u.ID, Owner: u.owner(),
+			Initiator:    s3response.Initiator(u.owner()),
+			StorageClass: types.StorageClassStandard, PartNumberMarker: after, MaxParts: int(*in.MaxParts),
+			ChecksumAlgorithm: u.Metadata.Checksum.Algorithm, ChecksumType: u.Metadata.Checksum.Type,
+		}
+		for p, err := range r.parts(u, after) {
+			if out.IsTruncated = len(out.Parts) == out.MaxParts; err != nil || out.IsTruncated {
+				return out, err
+			}
+			entry := s3response.Part{
+				PartNumber: p.number, ETag: etagOf(p.FileStatus), Size: p.Length, LastModified: p.ModTime,
+			}
+			if out.ChecksumAlgorithm != "" {
+				metadataOf(p.FileStatus).Checksum.setIn(&entry)
+			}
+			out.Parts, out.NextPartNumberMarker = append(out.Parts, entry), p.number
+		}
+		return out, nil
+	})
+}
+
+// errCompleted means that an earlier request has completed the upload.
+var errCompleted = errors.New("the upload is complete")
+
+// CompleteMultipartUpload concatenates the listed parts. A repeated request, to any gateway, waits
+// for the first one and returns the same result.
+func (b *store) CompleteMultipartUpload(
+	ctx context.Context, in *s3.CompleteMultipartUploadInput,
+) (s3response.CompleteMultipartUploadResult, string, error) {
+	out, err := serve(ctx, b, in.Bucket, func(r *request) (out s3response.CompleteMultipartUploadResult, err error) {
+		p, _, err := pathOf(r.bucket, text(in.Key))
+		if err != nil {
+			return out, s3err.GetNoSuchUploadErr(text(in.UploadId))
+		}
+		s, err := r.complete(p, in)
+		if err != nil {
+			var statErr error
+			if s, statErr = r.c.Stat(r.ctx, string(p)); statErr != nil || text(in.UploadId) == "" ||
+				metadataOf(s).Upload != text(in.UploadId) {
+				return out, err
+			}
+		}
+		out = s3response.CompleteMultipartUploadResult{Bucket: in.Bucket, Key: in.Key, ETag: new(etagOf(s))}
+		if c := metadataOf(s).Checksum; c.Value != "" {
+			out.ChecksumType = &c.Type
+			c.setIn(&out)
+		}
+		return out, nil
+	})
+	return out, "", err
+}
+
+// complete writes the object of an upload to p, and removes the upload.
+func (r *request) complete(p dfs.Path, in *s3.CompleteMultipartUploadInput) (*dfs.FileStatus, error) {
+	u, err := r.findUpload(in.Key, in.UploadId)
+	if err != nil {
+		return nil, err
+	}
+	parts, err := r.listedParts(u, in)
+	if err != nil {
+		return nil, err
+	}
+	m := u.Metadata
+	if m.Checksum, err = combineChecksums(u, parts, in); err != nil {
+		return nil, err
+	}
+	etag, err := backend.ComputeMultipartETagFromPartETags(in.MultipartUpload.Parts)
+	if err != nil {
+		return nil, err
+	}
+	var sources []client.Source
+	for _, part := range parts {
+		if n := len(m.Parts); n == 0 || m.Parts[n-1].Size != part.Length {
+			m.Parts = append(m.Parts, partRun{Size: part.Length})
+		}
+		m.Parts[len(m.Parts)-1].Count++
+		sources = append(sources, object.Whole(part))
+	}
+	if m.Upload = u.ID; len(m.Parts) > maxPartRuns {
+		m.Parts = nil
+	}
+	s, err := r.put(object.Put{
+		Path: p, NoTakeover: true, Xattrs: func() map[string][]byte { return xattrsOf(etag, m, u.Tags) },
+		Prepare: func(current *dfs.FileStatus) ([]client.Source, error) {
+			if current != nil && metadataOf(current).Upload == u.ID {
+				return nil, errCompleted
+			}
+			return sources, conditions{in.IfMatch, in.IfNoneMatch}.check(current)
+		},
+	}, conditions{})
+	if err == nil || errors.Is(err, errCompleted) {
+		if err := r.removeUpload(u); err != nil {
+			r.Log.Warn("cannot remove the parts of a completed upload; they will expire", "directory",
+				u.Dir, "error", err)
+		}
+	}
+	return s, err
+}
+
+// listedParts returns the files of the parts that a completion lists, after checking their ETags
+// and sizes.
+func (r *request) listedParts(u upload, in *s3.CompleteMultipartUploadInput) (files []*dfs.FileStatus, err error) {
+	uploaded := map[int32]*dfs.FileStatus{}
+	for p, err := range r.parts(u, 0) {
+		if err != nil {
+			return nil, err
+		}
+		uploaded[int32(p.number)] = p.FileStatus
+	}
+	last, size := int32(0), int64(0)
+	for i, listed := range in.MultipartUpload.Parts {
+		if listed.PartNumber == nil || listed.ETag == nil {
+			return nil, s3err.GetAPIError(s3err.ErrMalformedXML)
+		}
+		number := *listed.PartNumber
+		switch s := uploaded[number]; {
+		case number < 1:
+			return nil, s3err.GetInvalidArgumentErr(s3err.InvalidArgCompleteMpPartNumber, fmt.Sprint(number))
+		case number <= last:
+			return nil, s3err.GetAPIError(s3err.ErrInvalidPartOrder)
+		case s == nil || !backend.AreEtagsSame(etagOf(s), *listed.ETag):
+			return nil, s3err.GetInvalidPartErr(u.ID, number, *listed.ETag)
+		case s.Length < backend.MinPartSize && i < len(in.MultipartUpload.Parts)-1:
+			return nil, s3err.GetEntityTooSmallErr(s.Length, backend.MinPartSize)
+		default:
+			files, last, size = append(files, s), number, size+s.Length
+		}
+	}
+	if in.MpuObjectSize != nil && *in.MpuObjectSize != size {
+		return nil, s3err.GetIncorrectMpObjectSizeErr(size, *in.MpuObjectSize)
+	}
+	return files, nil
+}
+
+// combineChecksums derives the object's checksum from the checksums of its parts, and verifies the
+// checksums that the request lists. If the upload names no algorithm, the object gets a checksum
+// only if all parts use the same CRC algorithm.
+func combineChecksums(u upload, parts []*dfs.FileStatus, in *s3.CompleteMultipartUploadInput) (c checksum, err error) {
+	if c = u.Metadata.Checksum; in.ChecksumType != "" && in.ChecksumType != c.Type {
+		return c, s3err.GetChecksumTypeMismatchOnMpErr(cmp.Or(c.Type, "null"))
+	}
+	if c.Algorithm == "" {
+		c = checksum{Algorithm: metadataOf(parts[0]).Checksum.Algorithm, Type: types.ChecksumTypeFullObject}
+	}
+	var composite *utils.CompositeChecksumReader
+	if c.Type == types.ChecksumTypeComposite {
+		if composite, err = utils.NewCompositeChecksumReader(hashType(c.Algorithm)); err != nil {
+			return c, err
+		}
+	}
+	combinable := composite != nil || utils.IsChecksumComposable(c.Algorithm)
+	for i, s := range parts {
+		own, listed := metadataOf(s).Checksum, in.MultipartUpload.Parts[i]
+		for _, given := range checksumsIn(listed) {
+			if !utils.IsValidChecksum(given.Value, given.Algorithm) {
+				return c, s3err.GetInvalidArgumentErr(s3err.InvalidArgChecksumPart, given.Value)
+			} else if given.Algorithm != own.Algorithm || given.Value != own.Value {
+				return c, s3err.GetInvalidPartErr(u.ID, *listed.PartNumber, *listed.ETag)
+			}
+		}
+		switch combinable = combinable && own.Algorithm == c.Algorithm; {
+		case !combinable:
+		case composite != nil:
+			err = composite.Process(own.Value)
+		case i == 0:
+			c.Value = own.Value
+		default:
+			c.Value, err = utils.AddCRCChecksum(c.Algorithm, c.Value, own.Value, s.Length)
+		}
+		if err != nil {
+			return c, err
+		}
+	}
+	if !combinable {
+		c = checksum{}
+	} else if composite != nil {
+		c.Value = fmt.Sprintf("%s-%d", composite.Sum(), len(parts))
+	}
+	for _, given := range checksumsIn(in) {
+		if bare, _, _ := strings.Cut(c.Value, "-"); given.Algorithm != c.Algorithm ||
+			given.Value != c.Value && given.Value != bare {
+			return c, s3err.GetChecksumBadDigestErr(given.Algorithm)
+		}
+	}
+	return c, nil
+}

@@ -1,0 +1,224 @@
+package s3api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/versity/versitygw/backend"
+	"github.com/versity/versitygw/s3err"
+	"github.com/versity/versitygw/s3response"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/internal/object"
+)
+
+// checkVersion refuses any version ID but that of an object in a bucket without versioning.
+func checkVersion(version string) error {
+	if version != "" && version != "null" {
+		return apiError(http.StatusBadRequest, "InvalidArgument", "Invalid version id specified")
+	}
+	return nil
+}
+
+// find returns the readable file or directory that is the object with the given key.
+func (r *request) find(bucket dfs.Path, key, version string) (*dfs.FileStatus, error) {
+	if err := checkVersion(version); err != nil {
+		return nil, err
+	}
+	p, isDir, err := pathOf(bucket, key)
+	if err != nil {
+		return nil, r.missing(bucket)
+	}
+	s, err := object.Stat(r.ctx, r.c, p)
+	switch {
+	case object.IsAbsent(err):
+		return nil, r.missing(bucket)
+	case err != nil:
+		return nil, err
+	case s.IsDir() != isDir || !isDir && (s.Type != dfs.TypeFile || !s.Completed):
+		return nil, r.missing(bucket)
+	case s.Unreadable:
+		return nil, s3err.GetAPIError(s3err.ErrAccessDenied)
+	case !isDir || s.Xattr[metadataXattr] != nil:
+		return s, nil
+	}
+	for _, err := range r.c.List(r.ctx, string(s.Path)) { // Without metadataXattr, it is a key only if it is empty.
+		if err != nil {
+			return nil, err
+		}
+		return nil, r.missing(bucket)
+	}
+	return s, nil
+}
+
+// emptyETag is the MD5 hash of no data.
+const emptyETag = `"d41d8cd98f00b204e9800998ecf8427e"`
+
+func etagOf(s *dfs.FileStatus) string {
+	if s.IsDir() {
+		return emptyETag
+	}
+	return object.ETag(s)
+}
+
+// checkRead evaluates the conditions of a read. HTTP dates have whole seconds.
+func checkRead(s *dfs.FileStatus, ifMatch, ifNoneMatch *string, ifModified, ifUnmodified *time.Time) error {
+	if ifUnmodified != nil { // versitygw would fail an object that was modified at exactly that time.
+		ifUnmodified = new(ifUnmodified.Add(time.Nanosecond))
+	}
+	return backend.EvaluatePreconditions(etagOf(s), s.ModTime.Truncate(time.Second), backend.PreConditions{
+		IfMatch: ifMatch, IfNoneMatch: ifNoneMatch, IfModSince: ifModified, IfUnmodeSince: ifUnmodified,
+	})
+}
+
+// selection is the part of an object that a GET or HEAD returns.
+type selection struct {
+	*dfs.FileStatus
+	metadata
+	offset, length int64
+	partial        bool
+	parts          *int32 // the number of parts, if a part of a multipart object was requested
+}
+
+// selectRange finds an object, checks the request's conditions, and resolves its range or part
+// number.
+func (r *request) selectRange(in *s3.GetObjectInput) (sel selection, err error) {
+	if sel.FileStatus, err = r.find(r.bucket, text(in.Key), text(in.VersionId)); err != nil {
+		return sel, err
+	}
+	sel.metadata = metadataOf(sel.FileStatus)
+	if err := checkRead(sel.FileStatus, in.IfMatch, in.IfNoneMatch, in.IfModifiedSince,
+		in.IfUnmodifiedSince); err != nil {
+		return sel, err
+	}
+	if in.PartNumber == nil {
+		sel.offset, sel.length, sel.partial, err = backend.ParseObjectRange(sel.Length, text(in.Range))
+		return sel, err
+	}
+	err = sel.selectPart(*in.PartNumber)
+	return sel, err
+}
+
+// selectPart selects the bytes of one part. An object that was written whole has one part.
+func (sel *selection) selectPart(number int32) error {
+	runs, before := sel.Parts, int32(0)
+	if runs == nil {
+		runs = []partRun{{1, sel.Length}}
+	}
+	for _, run := range runs {
+		if n := min(number-1-before, run.Count); n >= 0 {
+			sel.offset, sel.length = sel.offset+int64(n)*run.Size, run.Size
+		}
+		before += run.Count
+	}
+	if number > before || sel.offset < 0 || sel.length < 0 || sel.length > sel.Length-sel.offset {
+		return s3err.GetInvalidPartNumberRangeErr(before, number)
+	}
+	if sel.partial = sel.length > 0; sel.Upload != "" {
+		sel.parts = &before
+	}
+	return nil
+}
+
+// describe sets the fields that the outputs of GET and HEAD share, except for those that are not
+// strings. It returns the type of the checksum, if there is one.
+func (sel selection) describe(output any, mode types.ChecksumMode) types.ChecksumType {
+	sel.setHeaders(output, sel.FileStatus)
+	setField(output, "ETag", etagOf(sel.FileStatus))
+	if setField(output, "AcceptRanges", "bytes"); sel.partial {
+		setField(output, "ContentRange", fmt.Sprintf("bytes %d-%d/%d", sel.offset, sel.offset+sel.length-1, sel.Length))
+	}
+	if mode != types.ChecksumModeEnabled || sel.length != sel.Length {
+		return ""
+	}
+	sel.Checksum.setIn(output)
+	return sel.Checksum.Type
+}
+
+// tagCount returns the number of an object's tags, or nil if it has none.
+func (sel selection) tagCount() *int32 {
+	if sel.Xattr[tagsXattr] == nil {
+		return nil
+	}
+	return new(int32(len(tagsIn(sel.Xattr))))
+}
+
+// HeadObject returns the attributes of an object.
+func (b *store) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (*s3.HeadObjectOutput, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (*s3.HeadObjectOutput, error) {
+		sel, err := r.selectRange(&s3.GetObjectInput{
+			Key: in.Key, VersionId: in.VersionId, Range: in.Range, PartNumber: in.PartNumber, IfMatch: in.IfMatch,
+			IfNoneMatch: in.IfNoneMatch, IfModifiedSince: in.IfModifiedSince, IfUnmodifiedSince: in.IfUnmodifiedSince,
+		})
+		if err != nil {
+			return nil, err
+		}
+		out := &s3.HeadObjectOutput{
+			ContentLength: &sel.length, LastModified: new(sel.ModTime.UTC()), Metadata: sel.User, PartsCount: sel.parts,
+			StorageClass: types.StorageClassStandard, TagCount: sel.tagCount(),
+		}
+		out.ChecksumType = sel.describe(out, in.ChecksumMode)
+		return out, nil
+	})
+}
+
+// isVersion reports whether s has the given unquoted ETag or HTTP date.
+func isVersion(s *dfs.FileStatus, validator string) bool {
+	return etagOf(s) == `"`+validator+`"` || s.ModTime.UTC().Format(http.TimeFormat) == validator
+}
+
+// maxReadAttempts limits how often a GET starts over because the object was replaced.
+const maxReadAttempts = 5
+
+// GetObject returns an object or a range of it.
+func (b *store) GetObject(ctx context.Context, in *s3.GetObjectInput) (*s3.GetObjectOutput, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (*s3.GetObjectOutput, error) {
+		for attempt := 1; ; attempt++ {
+			sel, err := r.selectRange(in)
+			if err != nil {
+				return nil, err
+			}
+			// A client that resumes the download of an older version needs the whole object.
+			if want := header(ctx, "If-Range"); want != nil && in.PartNumber == nil &&
+				!isVersion(sel.FileStatus, *want) {
+				sel.offset, sel.length, sel.partial = 0, sel.Length, false
+			}
+			body, err := object.ReadRange(r.ctx, r.c.Client, sel.FileStatus, sel.offset, sel.length)
+			if (dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound)) && attempt < maxReadAttempts {
+				continue
+			} else if err != nil {
+				return nil, err
+			}
+			out := &s3.GetObjectOutput{
+				Body: body, ContentLength: &sel.length, LastModified: new(sel.ModTime.UTC()), Metadata: sel.User,
+				PartsCount: sel.parts, StorageClass: types.StorageClassStandard, TagCount: sel.tagCount(),
+			}
+			out.ChecksumType = sel.describe(out, in.ChecksumMode)
+			return out, nil
+		}
+	})
+}
+
+// GetObjectAttributes returns an object's ETag, size and checksum.
+func (b *store) GetObjectAttributes(
+	ctx context.Context, in *s3.GetObjectAttributesInput,
+) (s3response.GetObjectAttributesResponse, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.GetObjectAttributesResponse, err error) {
+		s, err := r.find(r.bucket, text(in.Key), text(in.VersionId))
+		if err != nil {
+			return out, err
+		}
+		out.ETag, out.ObjectSize, out.LastModified = new(strings.Trim(etagOf(s), `"`)), &s.Length, new(s.ModTime.UTC())
+		out.StorageClass = types.StorageClassStandard
+		if c := metadataOf(s).Checksum; c.Value != "" {
+			out.Checksum = &types.Checksum{ChecksumType: c.Type}
+			c.setIn(out.Checksum)
+		}
+		return out, nil
+	})
+}

@@ -1,0 +1,226 @@
+// Package s3api serves the S3 API. versitygw parses and authenticates the requests, and this
+// package is its storage backend.
+//
+// A bucket is a top-level directory, and a key is a path below it. Directories come and go with
+// their keys. Permissions are those of the namespace: versitygw is told that every account is an
+// administrator, and the cluster checks each operation against the permissions of the account's
+// user.
+package s3api
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gofiber/fiber/v3"
+	"github.com/valyala/fasthttp"
+	vauth "github.com/versity/versitygw/auth"
+	"github.com/versity/versitygw/s3api"
+	"github.com/versity/versitygw/s3api/middlewares"
+	"github.com/versity/versitygw/s3api/utils"
+	"github.com/versity/versitygw/s3err"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// Config configures a Server. Only Domain is optional.
+type Config struct {
+	Client                      *client.Client // must be the superuser's
+	Auth                        *auth.Authenticator
+	WriteType                   dfs.WriteType // the default of Client
+	Region, Domain              string
+	UploadExpiry                time.Duration
+	MaxConnections, MaxRequests int
+	Log                         *slog.Logger
+}
+
+// Server is a running S3 endpoint.
+type Server struct {
+	app      *fiber.App
+	listener net.Listener
+	cancel   context.CancelFunc
+	running  sync.WaitGroup
+}
+
+// Start serves on l in the background.
+func Start(l net.Listener, cfg Config) (*Server, error) {
+	utils.SetBucketNameValidationStrict(false) // Any top-level directory can be used. CreateBucket is strict.
+	ctx, cancel := context.WithCancel(context.Background())
+	b := &store{Config: cfg, ctx: ctx, uploads: admin.For(cfg.Client).Records(proto.RecordKind_RECORD_KIND_UPLOAD)}
+	options := []s3api.Option{
+		s3api.WithQuiet(), s3api.WithKeepAlive(), s3api.WithMpMaxParts(maxParts), s3api.WithMiddleware("/", b.screen),
+		s3api.WithConcurrencyLimiter(cfg.MaxConnections, cfg.MaxRequests),
+	}
+	if cfg.Domain != "" {
+		options = append(options, s3api.WithHostStyle(cfg.Domain))
+	}
+	root := middlewares.RootUserConfig{Access: rand.Text(), Secret: rand.Text()} // required, but never used
+	server, err := s3api.New(b, root, cfg.Region, accounts{store: b}, nil, nil, nil, nil, options...)
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	// versitygw serves only listeners that it creates, and those have no timeouts. To serve l
+	// instead, read its private fiber.App by reflection.
+	s := &Server{
+		app:      (*fiber.App)(reflect.ValueOf(server).Elem().FieldByName("app").UnsafePointer()),
+		listener: l, cancel: cancel,
+	}
+	s.app.Server().DisablePreParseMultipartForm, s.app.Server().Name = true, "Forebay"
+	s.running.Go(func() { _ = s.app.Listener(l, fiber.ListenConfig{DisableStartupMessage: true}) })
+	s.running.Go(b.expireUploads)
+	return s, nil
+}
+
+// Stop waits for running requests until ctx ends, and then cancels them.
+func (s *Server) Stop(ctx context.Context) error {
+	_ = s.app.ShutdownWithContext(ctx) // It fails only if ctx ends, or if serving has not begun.
+	_ = s.listener.Close()
+	s.cancel()
+	s.running.Wait()
+	return nil
+}
+
+// accounts implements versitygw's IAMService. Its other methods serve only the admin API, which is
+// off.
+type accounts struct {
+	vauth.IAMService
+	store *store
+}
+
+// GetUserAccount returns the account of an access key.
+func (a accounts) GetUserAccount(id string) (vauth.Account, error) {
+	c, _, err := a.store.Auth.Lookup(a.store.ctx, auth.Key, id)
+	if errors.Is(err, auth.ErrUnauthenticated) {
+		return vauth.Account{}, vauth.ErrNoSuchUser
+	}
+	return vauth.Account{Access: c.ID, Secret: c.Secret, Role: vauth.RoleAdmin}, a.store.convert(err)
+}
+
+// ResolveAccounts returns those of the access keys that do not exist.
+func (a accounts) ResolveAccounts(ids []string) ([]string, error) {
+	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
+		_, err := a.GetUserAccount(id)
+		return err == nil
+	}), nil
+}
+
+// unsupportedHeaders lists the name prefixes of request headers that the gateway refuses, because
+// versitygw would silently ignore them. Each prefix maps to the values that are still accepted,
+// because they select the default behavior.
+var unsupportedHeaders = map[string][]string{
+	"x-amz-server-side-encryption":             nil,
+	"x-amz-copy-source-server-side-encryption": nil,
+	"x-amz-object-lock-":                       nil,
+	"x-amz-grant-":                             nil,
+	"x-amz-write-offset-bytes":                 nil,
+	"content-range":                            nil,
+	"x-amz-rename-source":                      nil,
+	"x-amz-bucket-object-lock-enabled":         {"false"},
+	"x-amz-acl":                                {"", "private", "bucket-owner-full-control"},
+	"x-amz-storage-class":                      {"", "STANDARD"},
+}
+
+// queryParameters lists the parameters that versitygw knows for the requests that change something.
+// It would take a request with any other parameter, such as a newer operation of S3, for a plain
+// PUT or DELETE.
+var queryParameters = map[string][]string{
+	"PUT object":    {"tagging", "retention", "legal-hold", "acl", "uploadId", "partNumber"},
+	"DELETE object": {"tagging", "uploadId", "versionId"},
+	"PUT bucket":    {"tagging", "ownershipControls", "versioning", "object-lock", "cors", "policy", "acl", "website"},
+	"DELETE bucket": {"tagging", "ownershipControls", "policy", "cors", "website"},
+}
+
+// isUnsupportedHeader reports whether a header, whose name is in lower case, asks for a missing
+// feature.
+func isUnsupportedHeader(name, value string) bool {
+	for prefix, harmless := range unsupportedHeaders {
+		if strings.HasPrefix(name, prefix) && !slices.Contains(harmless, value) {
+			return true
+		}
+	}
+	return false
+}
+
+// isUnsupportedParameter reports whether a request must be refused because of a query parameter.
+// target is "object" or "bucket".
+func isUnsupportedParameter(method, target, name string, query *fasthttp.Args) bool {
+	known, changes := queryParameters[method+" "+target]
+	switch lower := strings.ToLower(name); {
+	case strings.HasPrefix(lower, "x-"): // A presigned URL has its signature and headers here.
+		return isUnsupportedHeader(lower, string(query.Peek(name)))
+	case name == "versionId" && query.Has("tagging"):
+		return false
+	}
+	return changes && !slices.Contains(known, name) || name == "annotation" || name == "torrent"
+}
+
+// maxDocumentBytes limits request bodies other than data, which versitygw holds in memory. It
+// allows the completion of an upload with maxParts parts.
+const maxDocumentBytes = 3 << 20
+
+// readsObject is the key of a request's local value that is set for a GET or HEAD of an object.
+const readsObject = "forebay-reads-object"
+
+// screen refuses requests that ask for features that do not exist, or that would take too much
+// memory.
+func (b *store) screen(c fiber.Ctx) error {
+	request, query := c.Request(), c.Request().URI().QueryArgs()
+	for name, value := range request.Header.All() {
+		if name := strings.ToLower(string(name)); isUnsupportedHeader(name, string(value)) {
+			return refuse(c, notImplemented("the header "+name))
+		}
+	}
+	_, key, _ := strings.Cut(strings.TrimPrefix(c.Path(), "/"), "/")
+	if b.Domain != "" && strings.Contains(string(request.Host()), "."+b.Domain) {
+		key = strings.TrimPrefix(c.Path(), "/")
+	}
+	target := "object"
+	if key == "" {
+		target = "bucket"
+	}
+	for name := range query.All() {
+		if isUnsupportedParameter(c.Method(), target, string(name), query) {
+			return refuse(c, notImplemented("the parameter "+string(name)+" in this request"))
+		}
+	}
+	plain := key != "" && !slices.ContainsFunc([]string{"acl", "tagging", "retention", "legal-hold"}, query.Has)
+	switch method := c.Method(); {
+	case method == fiber.MethodPost &&
+		strings.HasPrefix(strings.ToLower(c.Get("Content-Type")), "multipart/") && key == "":
+		return refuse(c, notImplemented("uploads from HTML forms"))
+	case method == fiber.MethodPut && plain && c.Get("X-Amz-Copy-Source") == "":
+		return c.Next() // The body is streamed.
+	case (method == fiber.MethodGet || method == fiber.MethodHead) && plain && !query.Has("uploadId"):
+		c.Locals(readsObject, true)
+	}
+	if stream := request.BodyStream(); stream != nil && request.Header.ContentLength() != 0 {
+		body, err := io.ReadAll(io.LimitReader(stream, maxDocumentBytes+1))
+		if err != nil {
+			return refuse(c, s3err.GetAPIError(s3err.ErrIncompleteBody))
+		} else if len(body) > maxDocumentBytes {
+			return refuse(c, s3err.GetAPIError(s3err.ErrMaxMessageLengthExceeded))
+		}
+		request.SetBodyRaw(body)
+	}
+	return c.Next()
+}
+
+// refuse responds with an error, and closes the connection, because the body may be unread.
+func refuse(c fiber.Ctx, err s3err.APIError) error {
+	c.Response().SetConnectionClose()
+	c.Response().Header.SetContentType(fiber.MIMEApplicationXML)
+	return c.Status(err.StatusCode()).Send(err.XMLBody(utils.EnsureRequestIDs(c)))
+}

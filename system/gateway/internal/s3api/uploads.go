@@ -1,0 +1,256 @@
+package s3api
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/versity/versitygw/backend"
+	"github.com/versity/versitygw/s3err"
+	"github.com/versity/versitygw/s3response"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/gateway/internal/object"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// A multipart upload is a record in the journal, and a hidden directory with one file per part.
+// Unless the write type is MUST_CACHE, the parts are written to the under store, so an upload needs
+// no space in the cache and survives the loss of any gateway or worker. To complete the upload, the
+// under store concatenates the parts if it can, and otherwise a worker does.
+
+// uploadPrefix begins the name of an upload's directory.
+const uploadPrefix = ".forebay-upload-"
+
+// isReserved reports whether a name belongs to Forebay, and so is no part of any key.
+func isReserved(name string) bool {
+	return strings.HasPrefix(name, uploadPrefix) || strings.HasPrefix(name, ufs.TempPrefix)
+}
+
+// upload is the record of a multipart upload.
+type upload struct {
+	Bucket   dfs.Path          `json:"bucket"`
+	Key      string            `json:"key"`
+	ID       string            `json:"id"` // sorts by time
+	Dir      dfs.Path          `json:"dir"`
+	User     string            `json:"user"`
+	Created  time.Time         `json:"created"`
+	Metadata metadata          `json:"metadata"` // its checksum has no value
+	Tags     map[string]string `json:"tags,omitempty"`
+}
+
+// uploadKey returns the key of a record. Records sort as ListMultipartUploads lists them.
+func uploadKey(bucket dfs.Path, key, id string) string {
+	return string(bucket) + "\x00" + key + "\x00" + id
+}
+
+func (u upload) recordKey() string { return uploadKey(u.Bucket, u.Key, u.ID) }
+
+func (u upload) owner() s3response.Owner { return s3response.Owner{ID: u.User, DisplayName: u.User} }
+
+// mayUse reports whether the caller has started u, or is the superuser.
+func (r *request) mayUse(u upload) bool {
+	return r.c.Superuser || !r.c.Anonymous && u.User == r.c.Identity().User
+}
+
+// findUpload returns an upload that the caller may use.
+func (r *request) findUpload(key, id *string) (u upload, err error) {
+	value, err := r.uploads.Get(r.ctx, uploadKey(r.bucket, text(key), text(id)))
+	if dfs.IsKind(err, dfs.NotFound) {
+		return u, s3err.GetNoSuchUploadErr(text(id))
+	} else if err == nil {
+		err = json.Unmarshal(value, &u)
+	}
+	if err == nil && !r.mayUse(u) {
+		err = s3err.GetAPIError(s3err.ErrAccessDenied)
+	}
+	return u, err
+}
+
+// eachUpload yields the uploads whose record keys have the prefix and are not less than from.
+func (b *store) eachUpload(prefix, from string) iter.Seq2[upload, error] {
+	return func(yield func(upload, error) bool) {
+		for record, err := range b.uploads.List(b.ctx, prefix, from) {
+			var u upload
+			if err == nil {
+				err = json.Unmarshal(record.Value, &u)
+			}
+			if !yield(u, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// ownUploads yields the uploads to the bucket that the caller may use, whose keys have the prefix,
+// and whose record keys are not less than from.
+func (r *request) ownUploads(prefix, from string) iter.Seq2[upload, error] {
+	return func(yield func(upload, error) bool) {
+		for u, err := range r.eachUpload(string(r.bucket)+"\x00"+prefix, from) {
+			if (err != nil || r.mayUse(u)) && !yield(u, err) {
+				return
+			}
+		}
+	}
+}
+
+// CreateMultipartUpload starts an upload.
+func (b *store) CreateMultipartUpload(
+	ctx context.Context, in s3response.CreateMultipartUploadInput,
+) (s3response.InitiateMultipartUploadResult, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.InitiateMultipartUploadResult, err error) {
+		p, isDir, err := pathOf(r.bucket, text(in.Key))
+		if err != nil {
+			return out, err
+		} else if isDir {
+			return out, s3err.GetAPIError(s3err.ErrDirectoryObjectContainsData)
+		}
+		now := time.Now().UTC()
+		u := upload{
+			Bucket: r.bucket, Key: text(in.Key), ID: fmt.Sprintf("%016x%s", now.UnixNano(), rand.Text()[:16]),
+			User: r.c.Identity().User, Created: now, Metadata: newMetadata(in, in.Metadata),
+		}
+		u.Metadata.Checksum = checksum{Algorithm: in.ChecksumAlgorithm, Type: in.ChecksumType}
+		if u.Tags, err = backend.ParseObjectTags(text(in.Tagging)); err == nil {
+			err = r.createUpload(u, p)
+		}
+		return s3response.InitiateMultipartUploadResult{Bucket: text(in.Bucket), Key: u.Key, UploadId: u.ID}, err
+	})
+}
+
+// createUpload records u and creates the directory for its parts. It creates that directory in the
+// highest ancestor of target that is in the same bucket and under store and that the caller may
+// write to. There the parts are least likely to disturb other programs, or to count toward the same
+// quota as the finished object.
+func (r *request) createUpload(u upload, target dfs.Path) error {
+	var places []dfs.Path
+	dir := dfs.Root
+	for _, name := range target.Parent().Components() {
+		dir = dir.Join(name)
+		s, err := r.c.Stat(r.ctx, string(dir))
+		if object.IsAbsent(err) {
+			break
+		} else if err != nil {
+			return err
+		} else if !s.IsDir() {
+			return s3err.GetAPIError(s3err.ErrObjectParentIsFile)
+		} else if s.MountPoint {
+			places = nil
+		}
+		places = append(places, dir)
+	}
+	var err error = s3err.GetBucketErr(s3err.ErrNoSuchBucket, r.bucket.Name())
+	for _, dir := range places {
+		u.Dir = dir.Join(uploadPrefix + u.ID)
+		if err := r.uploads.Put(r.ctx, u.recordKey(), encode(u)); err != nil {
+			// The record is written before the directory, so that expiry can find every directory.
+			return err
+		}
+		if err = r.c.Mkdir(r.ctx, string(u.Dir), client.WithMode(0o700)); err == nil {
+			return nil
+		} else if !dfs.IsKind(err, dfs.PermissionDenied) {
+			break
+		}
+	}
+	_ = r.removeUpload(u) // If this fails, the upload expires.
+	return err
+}
+
+// removeUpload removes the parts of u, and then its record.
+func (r *request) removeUpload(u upload) error {
+	err := r.Client.Remove(r.ctx, string(u.Dir),
+		client.RemoveOptions{Recursive: true, Force: true, DirectoryOnly: true})
+	if err != nil && !object.IsAbsent(err) {
+		return err
+	}
+	if err := r.uploads.Remove(r.ctx, u.recordKey()); !dfs.IsKind(err, dfs.NotFound) {
+		return err
+	}
+	return nil
+}
+
+// AbortMultipartUpload removes an upload.
+func (b *store) AbortMultipartUpload(ctx context.Context, in *s3.AbortMultipartUploadInput) error {
+	return serveVoid(ctx, b, text(in.Bucket), func(r *request) error {
+		u, err := r.findUpload(in.Key, in.UploadId)
+		if err != nil {
+			return err
+		}
+		if t := in.IfMatchInitiatedTime; t != nil && t.Unix() != u.Created.Unix() {
+			return s3err.GetPreconditionFailedErr(s3err.ConditionIfMatchInitiatedTime)
+		}
+		return r.removeUpload(u)
+	})
+}
+
+// expireUploads removes old uploads periodically, until the server stops. Every gateway does so.
+func (b *store) expireUploads() {
+	r := &request{store: b, c: auth.Caller{Client: b.Client}}
+	for tick := time.Tick(min(b.UploadExpiry/2, 10*time.Minute)); ; {
+		select {
+		case <-b.ctx.Done():
+			return
+		case <-tick:
+		}
+		for u, err := range b.eachUpload("", "") {
+			if err == nil && time.Since(u.Created) > b.UploadExpiry {
+				err = r.removeUpload(u)
+			}
+			if err != nil && b.ctx.Err() == nil {
+				b.Log.Warn("cannot remove expired multipart uploads", "directory", u.Dir, "error", err)
+			}
+		}
+	}
+}
+
+// ListMultipartUploads returns one page of the caller's uploads.
+func (b *store) ListMultipartUploads(
+	ctx context.Context, in *s3.ListMultipartUploadsInput,
+) (s3response.ListMultipartUploadsResult, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (s3response.ListMultipartUploadsResult, error) {
+		out := s3response.ListMultipartUploadsResult{
+			Bucket: text(in.Bucket), Prefix: text(in.Prefix), Delimiter: text(in.Delimiter),
+			KeyMarker:      text(in.KeyMarker),
+			UploadIDMarker: text(in.UploadIdMarker), MaxUploads: int(*in.MaxUploads),
+		}
+		from, groups := "", lister{prefix: out.Prefix, delimiter: out.Delimiter}
+		if out.KeyMarker != "" {
+			if from = uploadKey(r.bucket, out.KeyMarker, out.UploadIDMarker); out.UploadIDMarker == "" {
+				from = successor(from)
+			}
+		}
+		key, id := out.KeyMarker, ""
+		for u, err := range r.ownUploads(out.Prefix, from+"\x00") {
+			common, grouped := groups.commonPrefix(u.Key)
+			if err != nil {
+				return out, err
+			} else if grouped && common <= key {
+				continue
+			}
+			if len(out.Uploads)+len(out.CommonPrefixes) == out.MaxUploads {
+				out.IsTruncated, out.NextKeyMarker, out.NextUploadIDMarker = out.MaxUploads > 0, key, id
+				break
+			}
+			if key, id = u.Key, u.ID; grouped {
+				key, id = common, ""
+				out.CommonPrefixes = append(out.CommonPrefixes, s3response.CommonPrefix{Prefix: common})
+				continue
+			}
+			out.Uploads = append(out.Uploads, s3response.Upload{
+				Key: u.Key, UploadID: u.ID, Owner: u.owner(), Initiator: s3response.Initiator(u.owner()),
+				Initiated:    u.Created,
+				StorageClass: types.StorageClassStandard, ChecksumAlgorithm: u.Metadata.Checksum.Algorithm,
+				ChecksumType: u.Metadata.Checksum.Type,
+			})
+		}
+		return out, nil
+	})
+}

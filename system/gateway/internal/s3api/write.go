@@ -1,0 +1,307 @@
+package s3api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/versity/versitygw/backend"
+	"github.com/versity/versitygw/s3err"
+	"github.com/versity/versitygw/s3response"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/internal/object"
+)
+
+// conditions are the If-Match and If-None-Match headers of a write.
+type conditions struct{ ifMatch, ifNoneMatch *string }
+
+// check evaluates the conditions for the current object, which may be nil.
+func (c conditions) check(current *dfs.FileStatus) error {
+	if current == nil {
+		return backend.EvaluateObjectPutPreconditions("", c.ifMatch, c.ifNoneMatch, false)
+	}
+	etag := etagOf(current)
+	if text(c.ifMatch) == "*" {
+		etag = "*"
+	}
+	return backend.EvaluateObjectPutPreconditions(etag, c.ifMatch, c.ifNoneMatch, true)
+}
+
+// maxPruneRaces limits how often a write is repeated because another request has pruned its
+// directory.
+const maxPruneRaces = 3
+
+// put writes an object and creates its directories.
+func (r *request) put(p object.Put, c conditions) (*dfs.FileStatus, error) {
+	if p.Prepare == nil && c != (conditions{}) {
+		p.Prepare = func(current *dfs.FileStatus) ([]client.Source, error) { return p.Sources, c.check(current) }
+	}
+	p.Options = append(p.Options, client.WithParents())
+	s, err := p.Do(r.ctx, r.c.Client)
+	if err == nil {
+		return s, nil
+	}
+	if dfs.IsKind(err, dfs.NotFound) { // Another request has pruned a directory just after this one created it.
+		err = dfs.Errorf(dfs.Stale, "write", string(p.Path), "%s: try again", dfs.DetailOf(err))
+	}
+	if p.Prepare != nil && (dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.Conflict)) {
+		err = dfs.Errorf(dfs.Incomplete, "write", string(p.Path), "%s", dfs.DetailOf(err))
+	}
+	return nil, err
+}
+
+// putDirectory creates a directory, and marks it as a key.
+func (r *request) putDirectory(p dfs.Path, key string, xattrs map[string][]byte, c conditions) error {
+	if c != (conditions{}) {
+		current, err := r.find(r.bucket, key, "")
+		if err != nil && !errors.Is(err, s3err.GetAPIError(s3err.ErrNoSuchKey)) {
+			return err
+		}
+		if err := c.check(current); err != nil {
+			return err
+		}
+	}
+	mode := client.XattrAny
+	if c.ifNoneMatch != nil {
+		mode = client.XattrCreate
+	}
+	var err error
+	for range maxPruneRaces {
+		if err = r.c.Mkdir(r.ctx, string(p), client.WithParents()); dfs.IsKind(err, dfs.AlreadyExists) {
+			return s3err.GetAPIError(s3err.ErrObjectParentIsFile)
+		} else if err == nil {
+			err = r.c.SetXattr(r.ctx, string(p), metadataXattr, xattrs[metadataXattr], mode)
+		}
+		if !dfs.IsKind(err, dfs.NotFound) {
+			break
+		}
+	}
+	if dfs.IsKind(err, dfs.AlreadyExists) {
+		return s3err.GetPreconditionFailedErr(s3err.ConditionIfNoneMatch)
+	} else if err != nil {
+		return err
+	}
+	return r.setTags(p, tagsIn(xattrs))
+}
+
+// PutObject writes an object.
+func (b *store) PutObject(ctx context.Context, in s3response.PutObjectInput) (s3response.PutObjectOutput, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.PutObjectOutput, err error) {
+		p, isDir, err := pathOf(r.bucket, text(in.Key))
+		if err != nil {
+			return out, err
+		}
+		tags, err := backend.ParseObjectTags(text(in.Tagging))
+		if err != nil {
+			return out, err
+		}
+		d, err := newDigest(object.RequestBody(in.Body, *in.ContentLength),
+			requestedChecksum(in, in.ChecksumAlgorithm, in.Body))
+		if err != nil {
+			return out, err
+		}
+		m, c := newMetadata(in, in.Metadata), conditions{in.IfMatch, in.IfNoneMatch}
+		xattrs := func() map[string][]byte {
+			m.Checksum = d.checksum()
+			return xattrsOf(d.etag(), m, tags)
+		}
+		if isDir && *in.ContentLength > 0 {
+			return out, s3err.GetAPIError(s3err.ErrDirectoryObjectContainsData)
+		} else if !isDir {
+			_, err = r.put(object.Put{Path: p, Body: d, Xattrs: xattrs}, c)
+		} else if _, err = io.Copy(io.Discard, d); err == nil {
+			err = r.putDirectory(p, text(in.Key), xattrs(), c)
+		}
+		out = s3response.PutObjectOutput{ETag: d.etag(), Size: in.ContentLength, ChecksumType: m.Checksum.Type}
+		m.Checksum.setIn(&out)
+		return out, err
+	})
+}
+
+// copySource returns the object that the header X-Amz-Copy-Source names.
+func (r *request) copySource(source, expectedOwner *string) (*dfs.FileStatus, error) {
+	name, key, version, err := backend.ParseCopySource(text(source))
+	if err != nil {
+		return nil, err
+	}
+	bucket, err := bucketPath(name)
+	if err != nil {
+		return nil, err
+	}
+	if text(expectedOwner) != "" {
+		if s, err := r.statBucket(bucket); err == nil && s.Owner != *expectedOwner {
+			return nil, s3err.GetAPIError(s3err.ErrAccessDenied)
+		}
+	}
+	return r.find(bucket, key, version)
+}
+
+// CopyObject copies an object. If the source is persisted, a worker or the under store copies the
+// data; see client.WithSources. The gateway also reads the source if the request asks for another
+// checksum algorithm.
+func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (s3response.CopyObjectOutput, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.CopyObjectOutput, err error) {
+		p, isDir, err := pathOf(r.bucket, text(in.Key))
+		if err != nil {
+			return out, err
+		}
+		source, err := r.copySource(in.CopySource, in.ExpectedSourceBucketOwner)
+		if err == nil {
+			err = checkRead(source, in.CopySourceIfMatch, in.CopySourceIfNoneMatch, in.CopySourceIfModifiedSince,
+				in.CopySourceIfUnmodifiedSince)
+		}
+		if err != nil {
+			return out, err
+		}
+		m, tags, etag := metadataOf(source), tagsIn(source.Xattr), etagOf(source)
+		if in.MetadataDirective == types.MetadataDirectiveReplace {
+			given := newMetadata(in, in.Metadata)
+			m.Headers, m.User = given.Headers, given.User
+		} else if source.Path == p {
+			return out, s3err.GetAPIError(s3err.ErrInvalidCopyDest)
+		}
+		if m.Headers == nil {
+			m.Headers = map[string]string{}
+		}
+		m.Headers["WebsiteRedirectLocation"] = text(in.WebsiteRedirectLocation) // S3 never copies this one.
+		if in.TaggingDirective == types.TaggingDirectiveReplace {
+			if tags, err = backend.ParseObjectTags(text(in.Tagging)); err != nil {
+				return out, err
+			}
+		}
+		c := conditions{header(ctx, "If-Match"), header(ctx, "If-None-Match")}
+		put := object.Put{Path: p, Xattrs: func() map[string][]byte { return xattrsOf(etag, m, tags) }}
+		if in.ChecksumAlgorithm != "" && in.ChecksumAlgorithm != m.Checksum.Algorithm {
+			if m.Checksum, err = r.checksumOf(source, in.ChecksumAlgorithm); err != nil {
+				return out, err
+			}
+		}
+		if !source.IsDir() {
+			put.Sources = []client.Source{object.Whole(source)}
+		}
+		if isDir && source.Length > 0 {
+			return out, s3err.GetAPIError(s3err.ErrDirectoryObjectContainsData)
+		} else if isDir {
+			err = r.putDirectory(p, text(in.Key), put.Xattrs(), c)
+		} else {
+			_, err = r.put(put, c)
+		}
+		if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.Incomplete) {
+			// Another program may have changed the source. Let the client's retry see that.
+			_, _ = r.c.Stat(r.ctx, string(source.Path), client.WithSyncInterval(0))
+		}
+		out.CopyObjectResult = &s3response.CopyObjectResult{
+			ETag: &etag, LastModified: new(r.modTime(p)), ChecksumType: m.Checksum.Type,
+		}
+		m.Checksum.setIn(out.CopyObjectResult)
+		return out, err
+	})
+}
+
+// checksumOf reads a file and returns its checksum.
+func (r *request) checksumOf(s *dfs.FileStatus, algorithm types.ChecksumAlgorithm) (checksum, error) {
+	body, err := object.ReadRange(r.ctx, r.c.Client, s, 0, s.Length)
+	if err != nil {
+		return checksum{}, err
+	}
+	defer func() { _ = body.Close() }()
+	d, err := newDigest(body, checksum{Algorithm: algorithm})
+	if err != nil {
+		return checksum{}, err
+	}
+	_, err = io.Copy(io.Discard, d)
+	return d.checksum(), err
+}
+
+// modTime returns the modification time of a file that was just written, or else the current time.
+func (r *request) modTime(p dfs.Path) time.Time {
+	if s, err := r.c.Stat(r.ctx, string(p), client.WithoutSync()); err == nil {
+		return s.ModTime.UTC()
+	}
+	return time.Now().UTC()
+}
+
+// DeleteObject removes an object. A key that does not exist is no error.
+func (b *store) DeleteObject(ctx context.Context, in *s3.DeleteObjectInput) (*s3.DeleteObjectOutput, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (*s3.DeleteObjectOutput, error) {
+		return &s3.DeleteObjectOutput{}, r.remove(text(in.Key), text(in.VersionId), backend.ObjectDeletePreconditions{
+			IfMatch: in.IfMatch, IfMatchLastModTime: in.IfMatchLastModifiedTime, IfMatchSize: in.IfMatchSize,
+		})
+	})
+}
+
+// remove removes an object, and prunes its directories.
+func (r *request) remove(key, version string, c backend.ObjectDeletePreconditions) error {
+	p, isDir, invalid := pathOf(r.bucket, key)
+	if err := checkVersion(version); err != nil || invalid != nil {
+		return err
+	}
+	s, err := r.c.Stat(r.ctx, string(p))
+	if object.IsAbsent(err) { // Success must mean that the under store does not have the object either.
+		s, err = r.c.Stat(r.ctx, string(p), client.WithSyncInterval(0))
+	}
+	if object.IsAbsent(err) || err == nil && (s.IsDir() != isDir || !isDir && !s.Completed) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	o := client.RemoveOptions{DirectoryOnly: isDir, FileOnly: !isDir}
+	if text(c.IfMatch) == "*" {
+		c.IfMatch = nil
+	}
+	if c != (backend.ObjectDeletePreconditions{}) {
+		if err := backend.EvaluateObjectDeletePreconditions(etagOf(s), s.ModTime, s.Length, c); err != nil {
+			return err
+		}
+		o.Only = s.File()
+	}
+	switch err = r.c.Remove(r.ctx, string(p), o); {
+	case isDir && (dfs.IsKind(err, dfs.NotEmpty) || s.MountPoint): // The directory remains as a prefix of other keys.
+		if s.Xattr[metadataXattr] == nil {
+			return nil
+		}
+		return cmp.Or(r.setTags(p, nil), r.c.RemoveXattr(r.ctx, string(p), metadataXattr))
+	case err != nil && !object.IsAbsent(err):
+		return err
+	}
+	r.prune(p.Parent())
+	return nil
+}
+
+// concurrentDeletes is the number of objects that one DeleteObjects request removes at a time.
+const concurrentDeletes = 32
+
+// DeleteObjects removes up to 1,000 objects, and reports the outcome for each.
+func (b *store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (s3response.DeleteResult, error) {
+	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.DeleteResult, _ error) {
+		objects, errs := in.Delete.Objects, make([]error, len(in.Delete.Objects))
+		var removals errgroup.Group
+		removals.SetLimit(concurrentDeletes)
+		for i, o := range objects {
+			removals.Go(func() error {
+				errs[i] = r.convert(r.remove(text(o.Key), text(o.VersionId), backend.ObjectDeletePreconditions{
+					IfMatch: backend.TrimEtag(o.ETag), IfMatchLastModTime: o.LastModifiedTime, IfMatchSize: o.Size,
+				}))
+				return nil
+			})
+		}
+		_ = removals.Wait() // The errors are in errs.
+		for i, o := range objects {
+			var failure s3err.S3Error
+			if errors.As(errs[i], &failure) {
+				e := failure.BaseError()
+				out.Error = append(out.Error, types.Error{Key: o.Key, Code: &e.Code, Message: &e.Description})
+			} else {
+				out.Deleted = append(out.Deleted, types.DeletedObject{Key: o.Key, VersionId: o.VersionId})
+			}
+		}
+		return out, nil
+	})
+}

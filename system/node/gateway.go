@@ -1,0 +1,135 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway"
+	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/metrics"
+)
+
+// Gateway is a running gateway with its client.
+type Gateway struct {
+	*gateway.Server
+	client  *client.Client
+	masters *admin.Masters
+	http    *httpServer
+}
+
+// RunGateway runs a gateway until ctx ends. It then lets requests finish for up to stopTimeout.
+func RunGateway(ctx context.Context, h host.Host, cfg *config.Config, log *slog.Logger) error {
+	return run(ctx, h, log, "gateway", func() (stoppable, error) {
+		g, err := StartGateway(h, cfg, log)
+		if err != nil {
+			return nil, err
+		}
+		log.Info("gateway is up", "s3", g.S3URL(), "rest", g.RESTURL(), "masters", cfg.Client.Masters)
+		return g, nil
+	})
+}
+
+// StartGateway starts a gateway without waiting for the cluster. It must act as the superuser, who
+// is the user of this process unless client.user is set.
+func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway, err error) {
+	c, log := cfg.Client, metrics.RateLimited(log)
+	readType, errRead := dfs.ParseReadType(c.ReadType)
+	writeType, errWrite := dfs.ParseWriteType(c.WriteType)
+	if err := errors.Join(errRead, errWrite); err != nil {
+		return nil, err
+	}
+	machine, _ := os.Hostname() // The name only labels sessions.
+	g := &Gateway{masters: admin.NewMasters(h, c.Masters, c.Timeout)}
+	g.client, err = client.New(client.Config{
+		Host: h, Masters: c.Masters, Identity: dfs.Identity{User: cmp.Or(c.User, client.CurrentUser().User)},
+		Name: "forebay gateway on " + machine, Timeout: c.Timeout, KeepAlive: c.KeepAlive, ReadType: readType,
+		WriteType: writeType, BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable),
+		ReadaheadBytes: int64(c.ReadAhead), ReadBufferBytes: int64(c.ReadBuffers), DisableShortCircuit: !c.Local,
+	})
+	if err == nil {
+		g.Server, err = gateway.Start(gateway.Config{
+			Gateway: cfg.Gateway, Client: g.client, Masters: g.masters, WriteType: writeType,
+			Version: Version, Log: log,
+		})
+	}
+	if err == nil {
+		g.http, err = startHTTP(cfg.Gateway.HTTP, metrics.New(), func() error { return nil }, g.Ready)
+	}
+	if err != nil {
+		return nil, errors.Join(err, g.Stop(context.Background()))
+	}
+	return g, nil
+}
+
+// Stop stops serving. ctx bounds the wait for running requests.
+func (g *Gateway) Stop(ctx context.Context) (err error) {
+	if g.http.close(); g.Server != nil {
+		err = g.Server.Stop(ctx)
+	}
+	if g.client != nil {
+		err = errors.Join(err, g.client.Close())
+	}
+	return errors.Join(err, g.masters.Close())
+}
+
+// startGateway starts the gateway of an embedded cluster, and returns instructions for using it.
+func (c *Cluster) startGateway(ctx context.Context, log *slog.Logger) (_ string, err error) {
+	cfg := config.Default()
+	g := &cfg.Gateway
+	g.S3.Address, g.REST.Address = c.layout.address(gatewayPort), c.layout.address(gatewayPort+1)
+	g.HTTP.Address, cfg.Client.Masters = c.layout.address(gatewayPort+2), c.Masters()
+	if c.gateway, err = StartGateway(c.h, cfg, cmp.Or(log, slog.New(slog.DiscardHandler))); err != nil {
+		return "", err
+	}
+	own, err := ownCredentials(ctx, auth.NewStore(c.gateway.client), filepath.Join(c.Dir, "credentials.json"))
+	if err != nil {
+		return "", err
+	}
+	return fmt.Sprintf(`With S3 tools, for which each top-level directory is a bucket:
+  export AWS_ENDPOINT_URL=%s AWS_REGION=%s
+  export AWS_ACCESS_KEY_ID=%s AWS_SECRET_ACCESS_KEY=%s
+  aws s3 ls
+With REST or WebHDFS:
+  export FOREBAY_URL=%s TOKEN=%s
+  curl -H "Authorization: Bearer $TOKEN" "$FOREBAY_URL/api/v1/entries?path=/"
+  curl -H "Authorization: Bearer $TOKEN" "$FOREBAY_URL/webhdfs/v1/?op=LISTSTATUS"
+`, c.gateway.S3URL(), g.S3.Region, own[auth.Key].ID, own[auth.Key].Secret, c.gateway.RESTURL(),
+		own[auth.Token].Secret), nil
+}
+
+// ownCredentials returns an access key and a token for the user of this process. They are kept in
+// the file at path, and are replaced if they have been revoked.
+func ownCredentials(ctx context.Context, store auth.Store, path string) (map[auth.Kind]auth.Credential, error) {
+	own := map[auth.Kind]auth.Credential{}
+	if text, err := os.ReadFile(path); err == nil {
+		_ = json.Unmarshal(text, &own) // Damaged credentials are replaced too.
+	}
+	for _, kind := range []auth.Kind{auth.Key, auth.Token} {
+		_, err := store.Get(ctx, kind, own[kind].ID)
+		if dfs.IsKind(err, dfs.NotFound) {
+			me := client.CurrentUser()
+			own[kind], err = store.Create(ctx, auth.Credential{
+				Kind: kind, User: me.User, Groups: me.Groups, Description: "created by forebay up",
+			})
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	text, err := json.MarshalIndent(own, "", "  ")
+	if err != nil {
+		return nil, err
+	}
+	return own, os.WriteFile(path, text, 0o600)
+}
