@@ -1,6 +1,8 @@
 package oracle
 
 import (
+	"bytes"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/workloads/content"
 )
@@ -71,4 +73,35 @@ func (o Versions) Check(client int, p dfs.Path, c *WriteCount, version uint32) {
 			"client %d: %s has version %d; it started at %d, and %d of %d later writes were acknowledged",
 			client, p, version, c.First, c.Acknowledged, c.Started)
 	}
+}
+
+// Labels checks that a file's content attribute is published atomically with its bytes. Each write
+// of the file has a different label, or none.
+type Labels struct {
+	Log    *Log
+	Client int
+	Path   dfs.Path
+
+	possible map[string][]byte // the bytes of the writes that may be current, by label
+	failed   bool              // a write has failed
+}
+
+// RecordWrite records a write and its error.
+func (o *Labels) RecordWrite(label string, data []byte, err error) {
+	if o.failed = err != nil; !o.failed || o.possible == nil {
+		o.possible = map[string][]byte{}
+	}
+	o.possible[label] = data
+}
+
+// Check checks one version of the file. A failed write may have reached only the under store, from
+// which the master then loads it without a label.
+func (o *Labels) Check(label string, data []byte) {
+	for written, want := range o.possible {
+		if bytes.Equal(data, want) && (label == written || label == "" && o.failed) {
+			return
+		}
+	}
+	o.Log.Report("contents", "client %d: no write of %s has both the label %q and its %d bytes",
+		o.Client, o.Path, label, len(data))
 }

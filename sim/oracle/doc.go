@@ -16,6 +16,7 @@
 //	Usage             linearizability     directory totals are exact, and quotas hold
 //	Import            durability          after a load, the namespace equals the under store
 //	Versions          immutable versions  each write creates exactly one version
+//	Labels            immutable versions  content attributes change together with the bytes
 //	Contents          cache integrity     every byte read belongs to the right write
 //	Durability        durability          a block is lost only if faults hit all its replicas
 //	Replicas          durability          an acknowledged write has all its replicas

@@ -228,3 +228,26 @@ func TestCapacityAndLeaks(t *testing.T) {
 	Leaks{b}.Check("claims", 4, 3)
 	expect(t, b, "without", "SSD holds 11", "SSD holds -1", "leaks: 4 claims")
 }
+
+// TestLabels checks that a label is accepted only with the bytes of the same write.
+func TestLabels(t *testing.T) {
+	log, _ := newLog()
+	o := &Labels{Log: log, Path: "/f"}
+	o.RecordWrite("a", []byte("first"), nil)
+	o.Check("a", []byte("first"))
+	expect(t, log, "after a write")
+	o.Check("", []byte("first"))
+	expect(t, log, "when the label is lost", "no write of /f")
+
+	o.RecordWrite("b", []byte("second"), failed(dfs.Unavailable))
+	o.Check("a", []byte("first"))
+	o.Check("b", []byte("second"))
+	o.Check("", []byte("second"))
+	expect(t, log, "after a failed write")
+	o.Check("a", []byte("second"))
+	expect(t, log, "when the old label has the new bytes", "no write of /f")
+
+	o.RecordWrite("c", []byte("third"), nil)
+	o.Check("b", []byte("second"))
+	expect(t, log, "when an overwritten version returns", "no write of /f")
+}

@@ -69,6 +69,8 @@ var operationTable = []struct {
 	{"xattr", (*user).xattr},
 	{"import", (*user).importTree},
 	{"quota", (*user).quota},
+	{"compose", (*user).compose},
+	{"record", (*user).record},
 }
 
 // operations indexes operationTable by name.
