@@ -39,6 +39,7 @@ type (
 	request struct{ Model *Model }
 	reply   struct {
 		Address string
+		Server  string
 		Counts  Counts
 	}
 )
@@ -66,7 +67,7 @@ func child(dir string) error {
 				return err
 			}
 		}
-		if err := out.Encode(reply{l.Addr().String(), proxy.Counts()}); err != nil {
+		if err := out.Encode(reply{l.Addr().String(), upstream, proxy.Counts()}); err != nil {
 			return err
 		}
 	}
@@ -77,6 +78,7 @@ func child(dir string) error {
 // time can be told apart from that of the load generator. Its methods are safe for concurrent use.
 type Store struct {
 	Endpoint string // http://127.0.0.1:PORT
+	Server   string // the endpoint of the server itself, without the proxy
 	PID      int
 
 	cmd     *exec.Cmd
@@ -124,7 +126,7 @@ func Start(dir string) (*Store, error) {
 		s.Close()
 		return nil, err
 	}
-	s.Endpoint = "http://" + first.Address
+	s.Endpoint, s.Server = "http://"+first.Address, first.Server
 	return s, nil
 }
 
