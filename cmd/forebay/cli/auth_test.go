@@ -36,7 +36,8 @@ func TestCredentials(t *testing.T) {
 	}
 }
 
-// TestPublicPaths checks that only an existing path can be made public, and that this can be undone.
+// TestPublicPaths checks that only an existing path can be made public, and that this can be
+// undone.
 func TestPublicPaths(t *testing.T) {
 	s := newShell(t)
 	s.fails(exitNotFound, "auth", "public", "add", "/open")

@@ -18,8 +18,8 @@ const (
 	// purgeStep is the number of entries that one step of Purge deletes.
 	purgeStep = 400
 	// After a step, Purge sleeps for purgePauseFactor times the step's duration, and at most for
-	// maxPurgePause. Nobody waits for a purge, and at full speed its deletions and the compactions
-	// that follow them delay other requests.
+	// maxPurgePause. No client waits for a purge, and at full speed its deletions and the
+	// compactions that follow them delay other requests.
 	purgePauseFactor = 3
 	maxPurgePause    = 100 * time.Millisecond
 )
