@@ -39,14 +39,19 @@ var exempt = map[string]string{
 	"system/host/disk": "it implements the interface",
 	"system/journal/raftjournal": "hashicorp/raft uses its own clock, goroutines and network; the simulator " +
 		"replaces it",
-	"system/ufs/local": "it wraps the local file system",
-	"system/ufs/s3":    "it wraps minio-go, which manages its own connections",
-	"fuse":             "it serves the kernel, which is not simulated",
-	"system/gateway":   "it serves HTTP with outside libraries, on top of the public client",
-	"system/config":    "configuration is read from files and the environment before there is a host",
-	"system/metrics":   "its HTTP server is not simulated",
-	"system/proto":     "generated",
-	"system/node":      "it handles signals, lock files and HTTP for real processes",
+	"system/ufs/local":   "it wraps the local file system",
+	"system/ufs/s3":      "it wraps minio-go, which manages its own connections",
+	"system/ufs/azure":   "it wraps Microsoft's SDK",
+	"system/ufs/gcs":     "it wraps Google's client",
+	"system/ufs/swift":   "it wraps ncw/swift",
+	"system/ufs/hdfs":    "it wraps colinmarc/hdfs",
+	"system/ufs/drivers": "it reads the files that the options of those drivers refer to",
+	"fuse":               "it serves the kernel, which is not simulated",
+	"system/gateway":     "it serves HTTP with outside libraries, on top of the public client",
+	"system/config":      "configuration is read from files and the environment before there is a host",
+	"system/metrics":     "its HTTP server is not simulated",
+	"system/proto":       "generated",
+	"system/node":        "it handles signals, lock files and HTTP for real processes",
 }
 
 func isExempt(pkg string) bool {

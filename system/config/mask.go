@@ -10,7 +10,11 @@ const masked = "***"
 
 // secretWords mark a parameter name as secret. The master uses the same words to mask under-store
 // mount options.
-var secretWords = []string{"secret", "password", "passwd", "token", "access_key", "accesskey", "credential"}
+var secretWords = []string{
+	"secret", "password", "passwd", "token", "access_key", "accesskey", "credential", "account_key",
+	"connection_string",
+	"keytab",
+}
 
 // isSecret reports whether name contains one of secretWords, ignoring case.
 func isSecret(name string) bool {

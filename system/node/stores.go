@@ -71,8 +71,12 @@ func splitLimits(options map[string]string) (limits ufs.ThrottleOptions, others 
 		limits.BytesPerSecond = float64(size)
 	}
 	others = maps.Clone(options)
-	delete(others, ufs.OptionMaxRequests)
-	delete(others, ufs.OptionMaxRate)
+	for _, name := range []string{
+		ufs.OptionMaxRequests, ufs.OptionMaxRate, ufs.OptionOwner, ufs.OptionGroup, ufs.OptionFileMode,
+		ufs.OptionDirMode,
+	} {
+		delete(others, name)
+	}
 	return limits, others, nil
 }
 

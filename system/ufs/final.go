@@ -112,6 +112,6 @@ func (w finalWriter) Commit(ctx context.Context) (Entry, error) {
 
 // ListKeys implements KeyLister.
 func (f final) ListKeys(ctx context.Context, dir, after, before string) (page []Entry, more bool, err error) {
-	page, more, err = listKeys(ctx, f.Store, dir, after, before)
+	page, more, err = ListKeys(ctx, f.Store, dir, after, before)
 	return page, more, FinalError(err)
 }

@@ -246,6 +246,6 @@ func (m *metered) Mkdir(ctx context.Context, path string, a Attributes) error {
 
 // ListKeys implements KeyLister.
 func (m *metered) ListKeys(ctx context.Context, dir, after, before string) (page []Entry, more bool, err error) {
-	err = m.time(OpList, func() error { page, more, err = listKeys(ctx, m.Store, dir, after, before); return err })
+	err = m.time(OpList, func() error { page, more, err = ListKeys(ctx, m.Store, dir, after, before); return err })
 	return page, more, err
 }

@@ -45,7 +45,7 @@ func StagingPaths(name, target string) []string {
 // permitted, and returns that path.
 func CreateStaged(ctx context.Context, s Store, name, target string, o CreateOptions) (Writer, string, error) {
 	w, rootErr := s.Create(ctx, name, o)
-	if _, posix := As[Symlinker](s); !posix || !dfs.IsKind(rootErr, dfs.PermissionDenied) {
+	if !IsPOSIX(s) || !dfs.IsKind(rootErr, dfs.PermissionDenied) {
 		return w, name, rootErr
 	}
 	for _, path := range StagingPaths(name, target)[1:] {

@@ -336,6 +336,6 @@ func (rr *retryReader) Close() error {
 
 // ListKeys implements KeyLister.
 func (r *retry) ListKeys(ctx context.Context, dir, after, before string) (page []Entry, more bool, err error) {
-	_, err = r.do(ctx, func() error { page, more, err = listKeys(ctx, r.Store, dir, after, before); return err })
+	_, err = r.do(ctx, func() error { page, more, err = ListKeys(ctx, r.Store, dir, after, before); return err })
 	return page, more, err
 }

@@ -181,5 +181,5 @@ func (t *throttle) ListKeys(ctx context.Context, dir, after, before string) (pag
 	if err := t.requests.take(ctx, "list", dir, 1); err != nil {
 		return nil, false, err
 	}
-	return listKeys(ctx, t.Store, dir, after, before)
+	return ListKeys(ctx, t.Store, dir, after, before)
 }

@@ -20,8 +20,8 @@ type KeyLister interface {
 	ListKeys(ctx context.Context, dir, after, before string) (page []Entry, more bool, err error)
 }
 
-// listKeys calls ListKeys on the outermost layer of s that has it.
-func listKeys(ctx context.Context, s Store, dir, after, before string) ([]Entry, bool, error) {
+// ListKeys calls ListKeys on the outermost layer of s that has it.
+func ListKeys(ctx context.Context, s Store, dir, after, before string) ([]Entry, bool, error) {
 	inner, ok := As[KeyLister](s)
 	if !ok {
 		return nil, false, dfs.Errorf(dfs.UnsupportedFeature, "list", dir, "this under store has no flat listing")
@@ -166,7 +166,7 @@ func (l *treeLister) keys(first, after, last string) (page []Entry, more bool, e
 	if after == first && first != "" {
 		after = first[:len(first)-1] + ".\U0010FFFF" // '.' precedes '/'.
 	}
-	page, more, err = listKeys(l.ctx, l.Store, l.Dir, after, before)
+	page, more, err = ListKeys(l.ctx, l.Store, l.Dir, after, before)
 	for len(page) > 0 && page[0].Name < first {
 		page = page[1:]
 	}

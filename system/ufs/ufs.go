@@ -33,9 +33,9 @@
 //
 // # Adding a driver
 //
-// Implement Store in a new package. Call CheckPath first in every method, and leave retries,
-// throttling and metrics to the wrappers. Run ufstest.Run in its tests, and add its URI scheme to
-// package drivers.
+// For an object store, implement objectstore.Bucket. Otherwise implement Store, and call CheckPath
+// first in every method. Leave retries, throttling and metrics to the wrappers. Call ufstest.Run in
+// the driver's tests, and add its URI scheme to package drivers.
 package ufs
 
 import (
@@ -191,6 +191,19 @@ type Writer interface {
 // and the setgid bit only if the same call sets its group.
 type AttrSetter interface {
 	SetAttr(ctx context.Context, path string, mode *uint32, owner, group *string, modTime *time.Time) error
+}
+
+// Hierarchical is implemented by stores that keep owners and modes, and rename directories
+// atomically, but have no symbolic links.
+type Hierarchical interface {
+	// POSIX does nothing. It only marks the store.
+	POSIX()
+}
+
+// IsPOSIX reports whether s keeps owners and modes, and renames directories atomically.
+func IsPOSIX(s Store) bool {
+	_, hasLinks := As[Symlinker](s)
+	return hasLinks || Supports[Hierarchical](s)
 }
 
 // Symlinker is implemented by stores that are POSIX file systems. Such stores also keep owners and

@@ -52,14 +52,15 @@ func (m *merge) run(chunk *namespace.Listing) error {
 		return dfs.Errorf(dfs.NotFound, "sync", string(m.root), "the directory was removed meanwhile")
 	}
 	// Staging checks no permissions, so use it only for the superuser or in an object store.
-	if mount := m.s.m.Mounts().ByID(m.mountID); m.user == nil || mount != nil && !mount.POSIX {
+	mount := m.s.m.Mounts().ByID(m.mountID)
+	if m.user == nil || mount != nil && !mount.POSIX {
 		if err := m.findNewTrees(root, chunk); err != nil {
 			return err
 		}
 	}
 	if len(m.trees) > 0 && m.inodes >= buggifyAlwaysStage.Bound(m.s.h, minStaged, 1) {
 		defer m.s.e.Discard(m.trees)
-		if err := m.s.e.Stage(m.ctx, m.trees, m.inodes); err != nil {
+		if err := m.s.e.Stage(m.ctx, m.trees, m.inodes, namespace.ModesOf(mount)); err != nil {
 			return err
 		}
 	}

@@ -23,9 +23,10 @@ type Mount struct {
 	Shared       bool              // visible to other users in listings of mounts
 	Options      map[string]string `json:",omitempty"` // includes secrets; see Redacted
 	SyncInterval time.Duration     // negative: load once; 0: sync on every access
-	// POSIX is set if the store keeps owners, modes and symbolic links, and renames directories
-	// atomically. It is determined when the store is mounted.
-	POSIX bool `json:",omitempty"`
+	// POSIX is set if the store keeps owners and modes, and renames directories atomically.
+	// Symlinks is set if it also has symbolic links. Both are determined when the store is mounted.
+	POSIX    bool `json:",omitempty"`
+	Symlinks bool `json:",omitempty"`
 }
 
 // Encode returns the mount's JSON encoding.
@@ -61,7 +62,10 @@ func (m *Mount) Redacted() map[string]string {
 // secret options must contain one of the words below.
 func IsSecret(key string) bool {
 	key = strings.ToLower(key)
-	for _, word := range []string{"secret", "password", "token", "access_key", "accesskey", "credential"} {
+	for _, word := range []string{
+		"secret", "password", "token", "access_key", "accesskey", "credential", "account_key", "connection_string",
+		"keytab", "passwd",
+	} {
 		if strings.Contains(key, word) {
 			return true
 		}

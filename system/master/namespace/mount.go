@@ -2,12 +2,14 @@ package namespace
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/mounttable"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Mount adds an under-store mount at an empty or missing directory. The caller must have verified
@@ -46,6 +48,11 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 		point.MountID, point.Loaded, point.Persist = m.ID, false, dfs.Persisted
 		if r.Stored != nil {
 			adoptAttributes(&point, *r.Stored)
+		}
+		point.Owner = cmp.Or(m.Options[ufs.OptionOwner], point.Owner)
+		point.Group = cmp.Or(m.Options[ufs.OptionGroup], point.Group)
+		if m.Options[ufs.OptionDirMode] != "" {
+			chmod(&point, ModesOf(&m).Dir)
 		}
 		t.putInode(&point)
 		t.putRecord(inodestore.TableMount, idKey(uint64(m.ID)), m.Encode())
@@ -226,4 +233,20 @@ func (t *txn) unmountPoint(n *inodestore.Inode) error {
 	root.MountID, root.Loaded = 0, false
 	t.putInode(&root)
 	return nil
+}
+
+// ModesOf returns the modes for those entries of a mount's store that have none. m may be nil.
+func ModesOf(m *mounttable.Mount) ufs.Modes {
+	var options map[string]string
+	if m != nil {
+		options = m.Options
+	}
+	modes, _ := ufs.ParseModes(options) // They were checked when the store was mounted.
+	return modes
+}
+
+// modesAt returns ModesOf the mount that holds p.
+func (t *txn) modesAt(p dfs.Path) ufs.Modes {
+	m, _ := t.e.m.Mounts().Resolve(p)
+	return ModesOf(m)
 }

@@ -85,7 +85,7 @@ func (t *txn) syncParents(f found, dir dfs.Path) *inodestore.Inode {
 	up := f.deepest
 	for _, name := range names[len(names)-f.missing:] {
 		up = t.newDirectory(&Request{Identity: dfs.Identity{User: up.Owner, Groups: []string{up.Group}}}, up, name,
-			0o755, dfs.Persisted, false)
+			t.modesAt(dir).Dir, dfs.Persisted, false)
 	}
 	return up
 }
@@ -104,7 +104,7 @@ func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Pa
 	case n == nil && entry.Gone:
 		return false, nil
 	case n == nil:
-		t.addFromStore(parent, &entry.Entry)
+		t.addFromStore(parent, dir, &entry.Entry)
 		return true, nil
 	case n.MountID != 0 || n.Writing || n.Persist != dfs.Persisted && !n.IsDir():
 		return false, nil // It is a mount point, or has newer content than the store.
@@ -117,7 +117,7 @@ func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Pa
 			t.then(func() { onRemoved(n) })
 		}
 		if !entry.Gone {
-			t.addFromStore(parent, &entry.Entry)
+			t.addFromStore(parent, dir, &entry.Entry)
 		}
 		return true, nil
 	}
@@ -145,7 +145,7 @@ func (t *txn) syncGoneDirectory(parent, n *inodestore.Inode, entry SyncEntry, di
 	}
 	t.drop(n)
 	if !entry.Gone {
-		t.addFromStore(parent, &entry.Entry)
+		t.addFromStore(parent, dir, &entry.Entry)
 	}
 	return true, nil
 }
@@ -181,8 +181,8 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 
 // addFromStore creates an inode for an entry of the under store. The inode always gets a new ID, so
 // cached blocks of an earlier file at that path are never served for it.
-func (t *txn) addFromStore(parent *inodestore.Inode, entry *ufs.Entry) {
-	n := new(fromStore(dfs.InodeID(t.newID()), parent, entry, t.e.now()))
+func (t *txn) addFromStore(parent *inodestore.Inode, dir dfs.Path, entry *ufs.Entry) {
+	n := new(fromStore(dfs.InodeID(t.newID()), parent, entry, t.modesAt(dir), t.e.now()))
 	n.Name = strings.Clone(n.Name) // The name may be part of a longer key.
 	if t.putInode(n); entry.Dir {
 		t.putLocation(n)
@@ -192,8 +192,10 @@ func (t *txn) addFromStore(parent *inodestore.Inode, entry *ufs.Entry) {
 }
 
 // fromStore returns the inode for an entry of the under store. If the store has no owners, it uses
-// the parent's owner and default modes.
-func fromStore(id dfs.InodeID, parent *inodestore.Inode, entry *ufs.Entry, now time.Time) inodestore.Inode {
+// the parent's owner and the given modes.
+func fromStore(
+	id dfs.InodeID, parent *inodestore.Inode, entry *ufs.Entry, modes ufs.Modes, now time.Time,
+) inodestore.Inode {
 	n := inodestore.Inode{
 		ID: id, Parent: parent.ID, Name: entry.Name, Mode: entry.Mode, Owner: entry.Owner, Group: entry.Group,
 		ModTime: entry.ModTime, Persist: dfs.Persisted,
@@ -207,12 +209,12 @@ func fromStore(id dfs.InodeID, parent *inodestore.Inode, entry *ufs.Entry, now t
 	}
 	if entry.Dir {
 		if n.Type = dfs.TypeDirectory; n.Mode == 0 && entry.Owner == "" {
-			n.Mode = 0o755
+			n.Mode = modes.Dir
 		}
 		return n
 	}
 	if n.Mode == 0 && entry.Owner == "" {
-		n.Mode = 0o644
+		n.Mode = modes.File
 	}
 	if entry.Symlink != "" {
 		n.Type, n.Target = dfs.TypeSymlink, entry.Symlink

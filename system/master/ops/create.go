@@ -42,7 +42,7 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 		return plan
 	}
 	mount, _ := c.State.Mounts().Resolve(p)
-	if op.Symlink != "" && (mount == nil || !mount.POSIX) {
+	if op.Symlink != "" && (mount == nil || !mount.Symlinks) {
 		op.WriteType = proto.WriteType(dfs.WriteMustCache)
 		return plan
 	}
@@ -138,7 +138,7 @@ func symlinkLocked(
 	if err != nil {
 		return nil, err
 	}
-	if at.Store == nil || !at.Mount.POSIX {
+	if at.Store == nil || !at.Mount.Symlinks {
 		return nil, dfs.Errorf(dfs.Conflict, what, string(p), "its under-store mount changed concurrently: try again")
 	}
 	err = c.changeStore(ctx, &r, func() error {

@@ -39,8 +39,8 @@ func mountStore(
 }
 
 // inspectStore verifies that m's store can be opened with m's options, and returns the store's
-// root. It sets m.POSIX. If the store has an ID and m.Options has no ufs.OptionStoreID yet, it adds
-// that option.
+// root. It sets m.POSIX and m.Symlinks. If the store has an ID and m.Options has no
+// ufs.OptionStoreID yet, it adds that option.
 func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (ufs.Entry, error) {
 	const op = "inspect under store"
 	if follows, _ := strconv.ParseBool(m.Options[ufs.OptionFollowSymlinks]); follows && !m.ReadOnly {
@@ -59,7 +59,17 @@ func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (ufs.Entry,
 	if !root.Dir {
 		return root, dfs.Errorf(dfs.NotDirectory, op, m.URI, "the under store's root is a file: mount its directory")
 	}
-	_, m.POSIX = ufs.As[ufs.Symlinker](store)
+	_, m.Symlinks = ufs.As[ufs.Symlinker](store)
+	m.POSIX = ufs.IsPOSIX(store)
+	for _, name := range []string{ufs.OptionOwner, ufs.OptionGroup, ufs.OptionFileMode, ufs.OptionDirMode} {
+		if _, set := m.Options[name]; set && m.POSIX {
+			return root, dfs.Errorf(dfs.InvalidArgument, op, m.URI,
+				"this store has its own owners and modes: remove the option %s", name)
+		}
+	}
+	if _, err := ufs.ParseModes(m.Options); err != nil {
+		return root, err
+	}
 	if identifier, ok := ufs.As[ufs.Identifier](store); ok && m.Options[ufs.OptionStoreID] == "" {
 		id, err := identifier.ID(ctx)
 		if err != nil {
@@ -104,6 +114,12 @@ func updateMount(
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
 			"another endpoint may be another store, and files that it "+
 				"lacks would leave the namespace: add --accept-store if you are sure")
+	}
+	for _, name := range []string{ufs.OptionOwner, ufs.OptionGroup} {
+		if m.Options[name] != old.Options[name] {
+			return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
+				"the option %s applies only when mounting: use 'forebay fs chown -R'", name)
+		}
 	}
 	if u.SyncInterval != nil {
 		m.SyncInterval = time.Duration(*u.SyncInterval)

@@ -27,7 +27,7 @@ const (
 // remove removes a file or directory.
 func remove(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Remove) (*proto.Result, error) {
 	onlyVersion(&r, op.Inode, op.Version)
-	if r.Lock == nil && !op.Recursive && !op.CacheOnly && c.Stores.Known(p) {
+	if r.Lock == nil && !op.Recursive && !op.CacheOnly && c.Stores.Known(p) && !c.Stores.AbsenceIsStale(p) {
 		try := r
 		try.MetadataOnly = !c.Stores.OutsideMounts(p)
 		if out, err := c.Evaluator.Remove(ctx, try, p, op, c.Blocks.FreeFile); !needsStore(err) {
@@ -47,6 +47,7 @@ func removeThrough(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Remove,
 ) (*proto.Result, error) {
 	if !op.CacheOnly {
+		c.discoverSource(ctx, r, p)
 		if err := c.Stores.RefreshBeforeUnlink(ctx, &r, p); err != nil {
 			return nil, err
 		}
@@ -63,6 +64,14 @@ func removeThrough(
 		if err := moveLinksOut(ctx, c, p); err != nil {
 			return nil, err
 		}
+	}
+}
+
+// discoverSource loads an entry that another program has created at p, if a lookup would find it
+// too.
+func (c *call) discoverSource(ctx context.Context, r namespace.Request, p dfs.Path) {
+	if r.Lock == nil && c.Evaluator.FindIntent(&r) == nil && !r.HasIntent && c.Stores.AbsenceIsStale(p) {
+		c.Stores.SyncIfReachable(ctx, p, p)
 	}
 }
 

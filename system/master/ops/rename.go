@@ -26,7 +26,8 @@ func rename(ctx context.Context, c *call, r namespace.Request, op *proto.Rename)
 			"%q overlaps the source in the under store, through another mount: choose another target", to)
 	}
 	onlyVersion(&r, op.Inode, op.Version)
-	if r.Lock == nil && c.Stores.Known(from) && c.Stores.Known(to) && !(op.NoReplace && c.Stores.MayHideEntry(to)) {
+	if r.Lock == nil && c.Stores.Known(from) && c.Stores.Known(to) && !c.Stores.AbsenceIsStale(from) &&
+		!(op.NoReplace && c.Stores.MayHideEntry(to)) {
 		try := r
 		try.MetadataOnly = !c.Stores.OutsideMounts(from) || !c.Stores.OutsideMounts(to)
 		if out, err := c.Evaluator.Rename(ctx, try, from, to, op, c.Blocks.FreeFile); !needsStore(err) {
@@ -55,6 +56,7 @@ func renameThrough(
 	if err := c.Evaluator.FindIntent(&r); err != nil {
 		return nil, err
 	}
+	c.discoverSource(ctx, r, from)
 	for _, p := range []dfs.Path{from, to} {
 		if err := c.Stores.RefreshBeforeUnlink(ctx, &r, p); err != nil {
 			return nil, err

@@ -38,6 +38,13 @@ func (m *Manager) MayHideEntry(p dfs.Path) bool {
 	return err == nil && n == nil
 }
 
+// AbsenceIsStale reports whether the namespace has nothing at p, and the mount's sync interval has
+// passed since that was confirmed.
+func (m *Manager) AbsenceIsStale(p dfs.Path) bool {
+	mount, _ := m.State.Mounts().Resolve(p)
+	return mount != nil && m.MayHideEntry(p) && m.Syncer.Due(p, false, mount.SyncInterval)
+}
+
 // Discover loads p from the under store before p is created, in case another program has created it
 // there. Unlike LoadIfUnknown, it does not trust even a recent listing of the parent.
 func (m *Manager) Discover(ctx context.Context, p dfs.Path) error {

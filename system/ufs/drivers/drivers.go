@@ -1,11 +1,15 @@
 // Package drivers opens under stores by URI. The supported forms are
 //
 //	/path, file:///path   a directory that is shared by all masters and workers
-//	s3://bucket/prefix    also s3a and s3n, as in Hadoop; see s3.Options
+//	s3://bucket/prefix    also s3a and s3n, as in Hadoop
+//	gs://bucket/prefix    also gcs
+//	az://container/prefix
+//	swift://container/prefix
+//	hdfs://service/path
 //	synthetic://FILES     a generated, read-only tree for scale tests; see package synthetic
 //	mem://name            for tests and the simulator
 //
-// To add a driver, add a case to Drivers.Open and to Location. The returned stores are not wrapped;
+// To add a driver, add it to the table remote and to Location. The returned stores are not wrapped;
 // see package ufs for the wrappers and their order.
 package drivers
 
@@ -17,13 +21,26 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/azure"
+	"github.com/forebay/forebay/system/ufs/gcs"
+	"github.com/forebay/forebay/system/ufs/hdfs"
 	"github.com/forebay/forebay/system/ufs/local"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/s3"
+	"github.com/forebay/forebay/system/ufs/swift"
 	"github.com/forebay/forebay/system/ufs/synthetic"
 )
 
 const op = "open under store"
+
+// remoteDrivers maps the URI scheme of each remote store to its driver's Open function, whose
+// string arguments are the URI's authority and path.
+var remoteDrivers = map[string]func(context.Context, host.Host, string, string, map[string]string) (ufs.Store, error){
+	"s3": s3.Open, "gs": gcs.Open, "az": azure.Open, "swift": swift.Open, "hdfs": hdfs.Open,
+}
+
+// aliases maps other schemes to the canonical ones.
+var aliases = map[string]string{"s3a": "s3", "s3n": "s3", "gcs": "gs", "local": "file"}
 
 // Drivers is a set of drivers. The zero value has the production drivers.
 type Drivers struct {
@@ -39,15 +56,13 @@ func Open(ctx context.Context, h host.Host, uri string, options map[string]strin
 // Open opens the under store at uri. It returns InvalidArgument for an unknown scheme or option,
 // and otherwise the driver's error.
 func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[string]string) (ufs.Store, error) {
-	scheme, rest, found := strings.Cut(uri, "://")
-	if !found {
-		scheme, rest = "file", uri
+	scheme, rest, isURI := split(uri)
+	if remoteDrivers[scheme] != nil {
+		return openRemote(ctx, h, scheme, rest, options)
 	}
-	switch strings.ToLower(scheme) {
-	case "file", "local":
-		return openLocal(h, uri, rest, found, options)
-	case "s3", "s3a", "s3n":
-		return openS3(ctx, h, rest, options)
+	switch scheme {
+	case "file":
+		return openLocal(h, uri, rest, isURI, options)
 	case "synthetic":
 		return openSynthetic(rest, options)
 	case "mem":
@@ -58,7 +73,7 @@ func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[
 		return d.Mem.Open(h, rest), nil
 	}
 	return nil, dfs.Errorf(dfs.InvalidArgument, op, uri,
-		"no driver for %q: use /path, file:///path or s3://bucket/prefix", scheme)
+		"no driver for %q: use /path, or a URI that begins with file, s3, gs, az, swift or hdfs", scheme)
 }
 
 // openLocal opens a directory store. It uses a plain path as it is and percent-decodes the path of
@@ -82,21 +97,29 @@ func openLocal(h host.Host, uri, path string, isURI bool, options map[string]str
 	return s, nil
 }
 
-// openS3 opens an S3 store. rest has the form bucket/prefix.
-func openS3(ctx context.Context, h host.Host, rest string, options map[string]string) (ufs.Store, error) {
-	o, err := s3.ParseOptions(options)
+// openRemote opens a remote store. Its options may refer to files and environment variables.
+func openRemote(ctx context.Context, h host.Host, scheme, rest string, options map[string]string) (ufs.Store, error) {
+	authority, path, _ := strings.Cut(rest, "/")
+	if strings.Contains(authority, "@") {
+		return nil, dfs.Errorf(dfs.InvalidArgument, op, scheme+"://", "give accounts and credentials as options")
+	} else if authority == "" && scheme != "hdfs" {
+		return nil, dfs.Errorf(dfs.InvalidArgument, op, scheme+"://"+rest, "want %s://bucket/prefix", scheme)
+	}
+	r := &reloadingStore{h: h, options: options, checked: h.Now()}
+	r.open = func(ctx context.Context, resolved map[string]string) (ufs.Store, error) {
+		return remoteDrivers[scheme](ctx, h, authority, strings.Trim(path, "/"), resolved)
+	}
+	resolved, hasFiles, err := resolve(options)
 	if err != nil {
 		return nil, err
 	}
-	bucket, prefix, _ := strings.Cut(rest, "/")
-	if bucket == "" {
-		return nil, dfs.Errorf(dfs.InvalidArgument, op, "s3://"+rest, "want s3://bucket/prefix")
+	s, err := r.open(ctx, resolved)
+	if err != nil || !hasFiles {
+		return s, err
 	}
-	s, err := s3.Open(ctx, h, bucket, strings.Trim(prefix, "/"), o)
-	if err != nil {
-		return nil, err
-	}
-	return s, nil
+	r.resolved = resolved
+	r.current.Store(&s)
+	return r, nil
 }
 
 // openSynthetic opens a generated store, which has no options.

@@ -31,7 +31,7 @@ func TestOpen(t *testing.T) {
 			t.Errorf("%q reads %q", uri, got)
 		}
 	}
-	for _, uri := range []string{"", "relative", "file://relative", "hdfs://name/x", "mem://x", "s3://"} {
+	for _, uri := range []string{"", "relative", "file://relative", "ftp://name/x", "mem://x", "s3://"} {
 		s, err := drivers.Open(t.Context(), host.NewReal(), uri, nil)
 		if !dfs.IsKind(err, dfs.InvalidArgument) || s != nil {
 			t.Errorf("%q: %v, %v", uri, s, err)

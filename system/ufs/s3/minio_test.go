@@ -39,7 +39,7 @@ func TestMinIO(t *testing.T) {
 
 	t.Run("RenameKeepsProperties", func(t *testing.T) {
 		s, bucket := open(t)
-		s.(*s3.Store).SetCopyLimit(5 << 20)
+		s3.SetCopyLimit(s, 5<<20)
 		kms, err := encrypt.NewSSEKMS("test-key", nil)
 		if err != nil {
 			t.Fatal(err)

@@ -1,111 +1,84 @@
 package s3
 
 import (
-	"net"
-	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
-	"time"
 
-	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
 
-	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/objectstore"
 )
 
-// Options are the under-store mount options of the S3 driver.
-type Options struct {
-	Endpoint     string // host[:port] or URL; empty means AWS
-	Region       string // if empty, discovered on AWS and us-east-1 elsewhere
-	AccessKey    string // if empty, taken from the environment, ~/.aws/credentials or the IAM role
-	SecretKey    string
-	SessionToken string
-	Anonymous    bool
-	PathStyle    bool // put the bucket in the path instead of the host name
-	Insecure     bool // use HTTP if Endpoint has no scheme
-	PartBytes    int64
+// defaultRegion is the region of a server that is not Amazon's, unless the option region is set.
+const defaultRegion = "us-east-1"
+
+// options are the under-store mount options of the S3 driver.
+type options struct {
+	objectstore.Options
+	endpoint, region                   string
+	pathStyle, insecure                bool
+	accessKey, secretKey, sessionToken string
+	anonymous, requesterPays           bool
+	profile                            string
+	roleARN, externalID                string
+	webIdentityToken, stsEndpoint      string
+	encryption, kmsKey, storageClass   string
 }
 
-// ParseOptions parses under-store mount options. It returns InvalidArgument for an unknown or
-// malformed one. Open verifies the endpoint and the credentials.
-func ParseOptions(options map[string]string) (Options, error) {
-	o := Options{PartBytes: defaultPartBytes}
-	texts := map[string]*string{"endpoint": &o.Endpoint, "region": &o.Region, "access_key": &o.AccessKey,
-		"secret_key": &o.SecretKey, "session_token": &o.SessionToken}
-	flags := map[string]*bool{"anonymous": &o.Anonymous, "path_style": &o.PathStyle, "insecure": &o.Insecure}
-	for name, value := range options {
-		var err error
-		if text := texts[name]; text != nil {
-			*text = value
-		} else if flag := flags[name]; flag != nil {
-			*flag, err = strconv.ParseBool(value)
-		} else if name == "part_size" {
-			o.PartBytes, err = strconv.ParseInt(value, 10, 64)
-		} else {
-			return o, dfs.Errorf(dfs.InvalidArgument, "open under store", name,
-				"no such option of s3: use endpoint, region, "+
-					"access_key, secret_key, session_token, anonymous, path_style, insecure or part_size")
-		}
-		if err != nil {
-			return o, dfs.Errorf(dfs.InvalidArgument, "open under store", name,
-				"option value %q: want true, false or a number of bytes", value)
-		}
-	}
-	if o.PartBytes < minPartBytes {
-		return o, dfs.Errorf(dfs.InvalidArgument, "open under store", "part_size",
-			"%d bytes: S3 requires at least %d", o.PartBytes, minPartBytes)
-	}
-	if (o.AccessKey == "") != (o.SecretKey == "") {
-		return o, dfs.Errorf(dfs.InvalidArgument, "open under store", "access_key",
-			"give access_key and secret_key, or neither")
-	}
-	return o, nil
-}
-
-// newTransport returns a connection pool for one store. Its timeouts cover unreachable servers and
-// callers without a deadline.
-func newTransport() *http.Transport {
-	dialer := &net.Dialer{Timeout: 5 * time.Second, KeepAlive: 15 * time.Second}
-	return &http.Transport{
-		Proxy:                 http.ProxyFromEnvironment,
-		DialContext:           dialer.DialContext,
-		MaxIdleConnsPerHost:   256,
-		IdleConnTimeout:       time.Minute,
-		TLSHandshakeTimeout:   5 * time.Second,
-		ResponseHeaderTimeout: time.Minute,
-		DisableCompression:    true,
-		WriteBufferSize:       64 << 10,
-		ReadBufferSize:        64 << 10,
-	}
-}
-
-// creds returns the configured credentials, or else the AWS default chain: environment, credentials
-// file, IAM role. Errors appear at the first request.
-func creds(o Options) *credentials.Credentials {
+// parseOptions returns InvalidArgument for an unknown or malformed option, and for options that
+// contradict each other.
+func parseOptions(given map[string]string) (o options, err error) {
+	err = ufs.ParseOptions("s3", given, o.Fields(map[string]any{
+		"endpoint": &o.endpoint, "region": &o.region, "path_style": &o.pathStyle, "insecure": &o.insecure,
+		"access_key": &o.accessKey, "secret_key": &o.secretKey, "session_token": &o.sessionToken,
+		"anonymous": &o.anonymous, "requester_pays": &o.requesterPays, "profile": &o.profile,
+		"role_arn": &o.roleARN, "external_id": &o.externalID, "web_identity_token": &o.webIdentityToken,
+		"sts_endpoint": &o.stsEndpoint, "encryption": &o.encryption, "kms_key": &o.kmsKey,
+		"storage_class": &o.storageClass,
+	}))
 	switch {
-	case o.Anonymous:
-		return credentials.NewStatic("", "", "", credentials.SignatureAnonymous)
-	case o.AccessKey != "":
-		return credentials.NewStaticV4(o.AccessKey, o.SecretKey, o.SessionToken)
+	case err != nil:
+	case (o.accessKey == "") != (o.secretKey == ""):
+		err = objectstore.Invalid("access_key", "give access_key and secret_key, or neither")
+	case o.accessKey != "" && o.profile != "":
+		err = objectstore.Invalid("profile", "give access_key or profile, not both")
+	case o.anonymous && (o.roleARN != "" || o.profile != "" || o.requesterPays):
+		err = objectstore.Invalid("anonymous", "it cannot be combined with profile, role_arn or requester_pays")
+	case o.roleARN == "" && o.externalID+o.webIdentityToken+o.stsEndpoint != "":
+		err = objectstore.Invalid("role_arn", "external_id, web_identity_token and sts_endpoint need it")
 	}
-	return credentials.NewChainCredentials([]credentials.Provider{
-		&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{},
-	})
+	return o, err
+}
+
+// putOptions returns the properties of new objects.
+func (o options) putOptions() (put minio.PutObjectOptions, err error) {
+	put.StorageClass = o.storageClass
+	put.DisableContentSha256 = o.requesterPays // A body in signed chunks cannot be signed again.
+	switch {
+	case o.encryption == "aws:kms" || o.encryption == "" && o.kmsKey != "":
+		put.ServerSideEncryption, err = encrypt.NewSSEKMS(o.kmsKey, nil)
+	case o.encryption == "AES256" && o.kmsKey == "":
+		put.ServerSideEncryption = encrypt.NewSSE()
+	case o.encryption != "":
+		err = objectstore.Invalid("encryption", "want AES256, or aws:kms with an optional kms_key")
+	}
+	return put, err
 }
 
 // parseEndpoint returns the endpoint's host:port and whether to use TLS. Without a scheme, TLS is
-// used unless o.Insecure is set.
-func parseEndpoint(o Options) (endpoint string, secure bool, err error) {
-	if o.Endpoint == "" {
+// used unless the option insecure is set.
+func (o options) parseEndpoint() (endpoint string, secure bool, err error) {
+	if o.endpoint == "" {
 		return "s3.amazonaws.com", true, nil
 	}
-	if !strings.Contains(o.Endpoint, "://") {
-		return o.Endpoint, !o.Insecure, nil
+	if !strings.Contains(o.endpoint, "://") {
+		return o.endpoint, !o.insecure, nil
 	}
-	u, err := url.Parse(o.Endpoint)
+	u, err := url.Parse(o.endpoint)
 	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" {
-		return "", false, dfs.Errorf(dfs.InvalidArgument, "open under store", o.Endpoint,
-			"want http://host:port or https://host:port")
+		return "", false, objectstore.Invalid("endpoint", "want http://host:port or https://host:port")
 	}
 	return u.Host, u.Scheme == "https", nil
 }

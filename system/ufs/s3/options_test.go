@@ -5,61 +5,33 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net"
 	"net/url"
+	"strings"
 	"testing"
 
 	"github.com/minio/minio-go/v7"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/ufs/objectstore"
 )
 
-// TestParseOptions checks that each option is parsed, and that unknown, malformed and incomplete
-// options are rejected.
-func TestParseOptions(t *testing.T) {
-	keys := map[string]string{"access_key": "a", "secret_key": "hunter2"}
-	with := func(name, value string) map[string]string {
-		o := maps.Clone(keys)
-		o[name] = value
-		return o
-	}
-	base := Options{AccessKey: "a", SecretKey: "hunter2", PartBytes: defaultPartBytes}
-	for _, test := range []struct {
-		name, value string
-		change      func(o *Options) // nil if the option is rejected
-	}{
-		{"endpoint", "h:1", func(o *Options) { o.Endpoint = "h:1" }}, {"region", "eu", func(o *Options) {
-			o.Region = "eu"
-		}},
-		{"session_token", "t", func(o *Options) { o.SessionToken = "t" }}, {"anonymous", "true", func(o *Options) {
-			o.Anonymous = true
-		}},
-		{"path_style", "1", func(o *Options) { o.PathStyle = true }}, {"insecure", "T", func(o *Options) {
-			o.Insecure = true
-		}},
-		{"insecure", "false", func(*Options) {}}, {"part_size", fmt.Sprint(minPartBytes), func(o *Options) {
-			o.PartBytes = minPartBytes
-		}},
-		{"part_size", fmt.Sprint(minPartBytes - 1), nil}, {"part_size", "16MiB", nil}, {"part_size", "", nil},
-		{"part_size", "-1", nil},
-		{"anonymous", "yes", nil}, {"path_style", "", nil}, {"Endpoint", "h:1", nil}, {"", "", nil},
-		{"secret", "x", nil}, {"secret_key", "", nil}, {"access_key", "", nil},
+// TestRefusedOptions checks that unknown, malformed and contradictory options are refused before
+// any request is sent, and that the error does not show a secret.
+func TestRefusedOptions(t *testing.T) {
+	for _, option := range []string{
+		"part_size=1000", "part_size=16MiB", "part_size=", "part_size=99999999999", "anonymous=yes", "path_style=",
+		"Endpoint=h:1", "=", "secret=x", "secret_key=", "access_key=", "profile=p", "external_id=x", "ca=/etc/ca.pem",
+		"encryption=rot13", "web_identity_token=hunter2",
 	} {
-		got, err := ParseOptions(with(test.name, test.value))
-		if test.change == nil {
-			if !dfs.IsKind(err, dfs.InvalidArgument) {
-				t.Errorf("%s=%s: %+v, %v", test.name, test.value, got, err)
-			}
-			continue
+		options := map[string]string{"access_key": "a", "secret_key": "hunter2", "endpoint": "http://unused"}
+		name, value, _ := strings.Cut(option, "=")
+		options[name] = value
+		_, err := Open(t.Context(), host.NewReal(), "bucket", "", options)
+		if !dfs.IsKind(err, dfs.InvalidArgument) || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v", option, err)
 		}
-		want := base
-		if test.change(&want); err != nil || got != want {
-			t.Errorf("%s=%s: %+v, %v, want %+v", test.name, test.value, got, err, want)
-		}
-	}
-	if got, err := ParseOptions(nil); err != nil || got != (Options{PartBytes: defaultPartBytes}) {
-		t.Errorf("no options: %+v, %v", got, err)
 	}
 }
 
@@ -78,7 +50,7 @@ func TestEndpoints(t *testing.T) {
 		{"ftp://h", false, "", false}, {"http://", false, "", false}, {"https://h/path", false, "", false},
 		{"http://h:port", false, "", false}, {"://h", false, "", false},
 	} {
-		host, secure, err := parseEndpoint(Options{Endpoint: test.endpoint, Insecure: test.insecure})
+		host, secure, err := options{endpoint: test.endpoint, insecure: test.insecure}.parseEndpoint()
 		if test.host == "" && !dfs.IsKind(err, dfs.InvalidArgument) ||
 			test.host != "" && (err != nil || host != test.host || secure != test.secure) {
 			t.Errorf("%q, insecure %v: %q, %v, %v", test.endpoint, test.insecure, host, secure, err)
@@ -108,42 +80,8 @@ func TestClassify(t *testing.T) {
 		{minio.ErrorResponse{StatusCode: 599}, dfs.Unavailable}, {minio.ErrorResponse{StatusCode: 418}, dfs.UnderStore},
 		{fmt.Errorf("wrapped: %w", minio.ErrorResponse{Code: "QuotaExceeded", StatusCode: 403}), dfs.NoSpace},
 	} {
-		if kind, detail := classify(test.err); kind != test.kind || detail == "" {
+		if kind, detail := objectstore.Classify(&bucket{}, test.err); kind != test.kind || detail == "" {
 			t.Errorf("%#v: %v (%s), want %v", test.err, kind, detail, test.kind)
 		}
-	}
-	s := &Store{bucket: "b", prefix: "p/"}
-	err := s.convert(io.EOF, "read", "d/o")
-	if s.convert(err, "open", "x") != err || s.convert(nil, "open", "x") != nil {
-		t.Error("a dfs.Error or nil was converted")
-	}
-	var e *dfs.Error
-	if !errors.As(err, &e) || e.Path != "s3://b/p/d/o" || !errors.Is(err, io.EOF) {
-		t.Errorf("%v does not name the object", err)
-	}
-}
-
-// TestPartBuffer checks that the buffer grows gradually up to the part size and keeps its bytes,
-// and that the part size grows after growAfterParts parts.
-func TestPartBuffer(t *testing.T) {
-	w := &writer{s: &Store{partBytes: 1000}}
-	for i := range 1000 {
-		w.grow(1)
-		w.buffer = append(w.buffer, byte(i))
-		if cap(w.buffer) > 1000 || cap(w.buffer) > 2*len(w.buffer) {
-			t.Fatalf("%d bytes in a buffer of %d", len(w.buffer), cap(w.buffer))
-		}
-	}
-	for i, b := range w.buffer {
-		if b != byte(i) {
-			t.Fatalf("byte %d is %d", i, b)
-		}
-	}
-	w.parts = make([]minio.CompletePart, growAfterParts-1)
-	if n := w.partBytes(); n != 1000 {
-		t.Errorf("the last small part has %d bytes", n)
-	}
-	if w.parts = append(w.parts, minio.CompletePart{}); w.partBytes() != 10_000 {
-		t.Errorf("the first large part has %d bytes", w.partBytes())
 	}
 }

@@ -2,7 +2,6 @@ package ufstest
 
 import (
 	"bytes"
-	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
@@ -28,7 +27,7 @@ func (f *fixture) write(path string, o ufs.CreateOptions, content []byte, before
 
 // testExclusive checks that an exclusive write never replaces an entry, even one that appears just
 // before the commit.
-func testExclusive(t *testing.T, f *fixture) {
+func testExclusive(t TB, f *fixture) {
 	exclusive := ufs.CreateOptions{Mode: 0o644, Exclusive: true}
 	for name, size := range map[string]int64{"small": 4, "big": max(f.o.BigObjectBytes, 1<<20)} {
 		ours := bytes.Repeat([]byte{'o'}, int(size))
@@ -47,7 +46,7 @@ func testExclusive(t *testing.T, f *fixture) {
 }
 
 // testNoReplace checks that a no-replace rename fails on any existing target and changes nothing.
-func testNoReplace(t *testing.T, f *fixture) {
+func testNoReplace(t TB, f *fixture) {
 	noReplace := ufs.RenameOptions{NoReplace: true}
 	f.put("a", "ours")
 	f.put("b", "theirs")
@@ -66,10 +65,11 @@ func testNoReplace(t *testing.T, f *fixture) {
 }
 
 // testSymlinks checks that no operation passes through a symbolic link.
-func testSymlinks(t *testing.T, f *fixture) {
+func testSymlinks(t TB, f *fixture) {
 	linker, ok := ufs.As[ufs.Symlinker](f.s)
 	if !ok {
-		return // the store has no links
+		f.notApplicable = "the store has no symbolic links"
+		return
 	}
 	f.put("dir/file", "precious")
 	f.put("other", "x")
@@ -111,7 +111,7 @@ func testSymlinks(t *testing.T, f *fixture) {
 }
 
 // testCompare checks that ufs.Compare accepts exactly the content that the object has.
-func testCompare(t *testing.T, f *fixture) {
+func testCompare(t TB, f *fixture) {
 	stored := f.put("o", "content")
 	for content, same := range map[string]bool{
 		"content": true, "conten": false, "contents": false, "CONTENT": false, "": false,

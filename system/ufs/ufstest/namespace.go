@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
@@ -13,7 +12,7 @@ import (
 // testList checks that List yields only direct children, in order, and can be stopped early. A
 // missing directory must yield NotFound even when the listing starts after a given name. If it
 // yielded nothing, metadata sync would conclude that the remaining entries were deleted.
-func testList(t *testing.T, f *fixture) {
+func testList(t TB, f *fixture) {
 	f.wantList("", "")
 	f.put("b", "12345")
 	f.put("a/1", "x")
@@ -88,7 +87,7 @@ func (f *fixture) populate(dir string, names []string) []string {
 // testListOrder checks that listings are sorted by name rather than by key. The master merges a
 // listing with its own sorted list of the directory's children, so an entry out of order looks like
 // a deletion and a creation.
-func testListOrder(t *testing.T, f *fixture) {
+func testListOrder(t TB, f *fixture) {
 	f.wantList("", "")
 	want := f.populate("dir", orderNames)
 	f.wantList("dir", "", want...)
@@ -102,7 +101,7 @@ func testListOrder(t *testing.T, f *fixture) {
 
 // testListAfter checks resuming a listing after every name, and after strings that are not existing
 // names.
-func testListAfter(t *testing.T, f *fixture) {
+func testListAfter(t TB, f *fixture) {
 	all := f.populate("dir", orderNames)
 	for i, name := range all {
 		f.wantList("dir", strings.TrimSuffix(name, "/"), all[i+1:]...)
@@ -120,7 +119,7 @@ func testListAfter(t *testing.T, f *fixture) {
 
 // testRemove checks that Remove is not recursive, returns NotFound for a missing path, and refuses
 // the root.
-func testRemove(t *testing.T, f *fixture) {
+func testRemove(t TB, f *fixture) {
 	f.put("a/b", "x")
 	f.want(dfs.NotEmpty, "remove a non-empty directory", f.s.Remove(f.ctx, "a"))
 	f.ok("remove", f.s.Remove(f.ctx, "a/b"))
@@ -136,7 +135,7 @@ func testRemove(t *testing.T, f *fixture) {
 
 // testRenameObject checks that a rename creates the target's parents and replaces an existing
 // object, and that renaming an object onto itself keeps it.
-func testRenameObject(t *testing.T, f *fixture) {
+func testRenameObject(t TB, f *fixture) {
 	f.put("a", "content")
 	f.ok("rename", f.s.Rename(f.ctx, "a", "new/dir/b", ufs.RenameOptions{}))
 	if f.get("new/dir/b") != "content" || f.statKind("a") != dfs.NotFound {
@@ -156,7 +155,7 @@ func testRenameObject(t *testing.T, f *fixture) {
 
 // testRenameDirectory checks that a rename moves the whole subtree, including empty directories,
 // but not a sibling that shares its name as a prefix.
-func testRenameDirectory(t *testing.T, f *fixture) {
+func testRenameDirectory(t TB, f *fixture) {
 	for i := range 25 {
 		f.put(fmt.Sprintf("from/%02d/x", i), fmt.Sprint(i))
 	}
@@ -179,7 +178,7 @@ func testRenameDirectory(t *testing.T, f *fixture) {
 
 // testRenameErrors checks that invalid renames return the same errors as rename(2), and change
 // nothing.
-func testRenameErrors(t *testing.T, f *fixture) {
+func testRenameErrors(t TB, f *fixture) {
 	f.put("d/x", "x")
 	f.put("e/y", "y")
 	f.put("o", "o")
@@ -198,7 +197,7 @@ func testRenameErrors(t *testing.T, f *fixture) {
 
 // testMkdir checks that Mkdir is idempotent, and that an empty directory persists even in an object
 // store.
-func testMkdir(t *testing.T, f *fixture) {
+func testMkdir(t TB, f *fixture) {
 	f.ok("mkdir", f.s.Mkdir(f.ctx, "a/b/c", ufs.Attributes{Mode: 0o750}))
 	f.ok("mkdir again", f.s.Mkdir(f.ctx, "a/b/c", ufs.Attributes{Mode: 0o750}))
 	f.ok("mkdir of the root", f.s.Mkdir(f.ctx, "", ufs.Attributes{Mode: 0o750}))
@@ -215,7 +214,7 @@ func testMkdir(t *testing.T, f *fixture) {
 
 // testConfinement checks that every method rejects paths that could escape the root, and that
 // temporary names cannot be read or created.
-func testConfinement(t *testing.T, f *fixture) {
+func testConfinement(t TB, f *fixture) {
 	bad := []string{"..", "../x", "a/../../x", "/etc/passwd", "a//b", "a/", "/", ".", "a/./b", "nul\x00", "bad\xff"}
 	for _, path := range bad {
 		_, err := f.s.Stat(f.ctx, path)
@@ -240,7 +239,7 @@ func testConfinement(t *testing.T, f *fixture) {
 
 // testStaged checks that a staged object is hidden from listings and can be renamed or removed, and
 // that malformed staged paths are rejected.
-func testStaged(t *testing.T, f *fixture) {
+func testStaged(t TB, f *fixture) {
 	f.put("d/kept", "old")
 	f.put(ufs.Staged("1"), "new")
 	f.put(ufs.Staged("2"), "late")
@@ -269,9 +268,12 @@ func testStaged(t *testing.T, f *fixture) {
 
 // testNames checks names that need escaping in URLs, XML or headers. Each object is also renamed,
 // because S3's copy-source header is escaped separately from the key.
-func testNames(t *testing.T, f *fixture) {
+func testNames(t TB, f *fixture) {
 	names := []string{"with space", "a+b", "a%20b", "a&b=c?d", "#hash", "quote\"'", "new\nline", "back\\slash", "日本語",
 		"<xml>&amp;", "..dots", "trailing.", "~tilde", "*star", strings.Repeat("n", 200)}
+	if _, err := f.s.Stat(f.ctx, `back\slash`); dfs.IsKind(err, dfs.InvalidArgument) { // A store may refuse this one.
+		names = slices.DeleteFunc(names, func(name string) bool { return name == `back\slash` })
+	}
 	for _, name := range names {
 		f.put("dir/"+name, name)
 	}
@@ -293,12 +295,13 @@ func testNames(t *testing.T, f *fixture) {
 
 // testSetAttr checks that Stat reflects SetAttr, and that a store without attributes does not
 // implement AttrSetter.
-func testSetAttr(t *testing.T, f *fixture) {
+func testSetAttr(t TB, f *fixture) {
 	setter, ok := ufs.As[ufs.AttrSetter](f.s)
 	if f.o.NoAttributes {
-		if ok {
+		if ufs.Supports[ufs.AttrSetter](f.s) {
 			t.Error("the store has no attributes, but sets them")
 		}
+		f.notApplicable = "the store has no owners and modes"
 		return
 	}
 	if !ok {

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
@@ -14,8 +13,9 @@ import (
 // testRandom applies random operations to the store and to an in-memory model, and compares every
 // error kind and, periodically, the whole tree. It uses few names, so that operations collide,
 // including some whose key order differs from their name order.
-func testRandom(t *testing.T, f *fixture) {
+func testRandom(t TB, f *fixture) {
 	if f.o.Model == nil {
+		f.notApplicable = "it needs a model to compare with"
 		return
 	}
 	names := []string{"a", "a.", "a-b", "b", "é"}
@@ -44,6 +44,9 @@ func testRandom(t *testing.T, f *fixture) {
 			// ufs.Retry assumes that an earlier attempt took effect. It can therefore report
 			// success for a missing path.
 			if f.o.Retried && got == nil && dfs.IsKind(want, dfs.NotFound) && operation >= 5 && operation <= 7 {
+				continue
+			}
+			if f.o.NotFoundBelowFile && dfs.IsKind(want, dfs.NotDirectory) && dfs.IsKind(got, dfs.NotFound) {
 				continue
 			}
 			if kindOf(want) != kindOf(got) {

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"testing"
 
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
@@ -13,7 +12,7 @@ import (
 
 // testTreeListing checks that a ufs.TreeListing yields all files in the order of their keys, and
 // can resume after any key. The names are chosen so that this order differs from that of List.
-func testTreeListing(t *testing.T, f *fixture) {
+func testTreeListing(t TB, f *fixture) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	dirs, files := []string{"a", "a-", "a.d", "a.d.e", "b", "é"}, []string{"a!", "a.c", "a.d!", "a0", "z"}
 	var keys []string
@@ -45,7 +44,7 @@ func testTreeListing(t *testing.T, f *fixture) {
 
 // ListTree returns the distinct keys of a ufs.TreeListing. It fails the test if they are out of
 // order.
-func ListTree(t testing.TB, s ufs.Store, dir, after string) (keys []string) {
+func ListTree(t TB, s ufs.Store, dir, after string) (keys []string) {
 	t.Helper()
 	err := ufs.TreeListing{Host: host.NewReal(), Store: s, Dir: dir, Visit: func(page []ufs.Entry) error {
 		for _, e := range page {

@@ -1,5 +1,5 @@
-// Package ufstest provides the conformance suite for ufs.Store drivers and wrappers. Only tests
-// import it.
+// Package ufstest provides the conformance suite for ufs.Store drivers and wrappers. Tests run it
+// with Run, and the command "forebay ufs test" with Check.
 package ufstest
 
 import (
@@ -11,7 +11,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"sync"
-	"testing"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -30,56 +29,97 @@ type Options struct {
 	NoFileAsDirectory bool
 	// Retried is set for stores that treat NotFound on a retry as success.
 	Retried bool
+	// NotFoundBelowFile is set for stores in which a path through a file may be NotFound.
+	NotFoundBelowFile bool
+	// PutKey writes an object under any key, relative to the root of s, as another program could.
+	// It is nil for stores whose names are all valid paths.
+	PutKey func(ctx context.Context, s ufs.Store, key, content string) error
+	// LoseReply makes the connection break instead of delivering the server's n-th reply from now
+	// on. It returns a function that cancels this, and reports whether it has happened. It may be
+	// nil.
+	LoseReply func(n int) (stop func() (lost bool))
 	// Model returns an empty reference store from package mem. If it is nil, the randomized test is
 	// skipped.
 	Model func() ufs.Store
 }
 
-// Run runs the suite. open must return a new, empty store for each test. Run gives each test one
-// minute and then closes its store.
-func Run(t *testing.T, open func(t *testing.T) ufs.Store, options Options) {
-	tests := []struct {
-		name string
-		run  func(*testing.T, *fixture)
-	}{
-		{"CreateOpen", testCreateOpen}, {"Ranges", testRanges}, {"Replace", testReplace}, {"Abort", testAbort},
-		{"Big", testBig}, {"Stat", testStat}, {"List", testList}, {"ListOrder", testListOrder},
-		{"ListAfter", testListAfter}, {"Remove", testRemove}, {"RenameObject", testRenameObject},
-		{"RenameDirectory", testRenameDirectory}, {"RenameErrors", testRenameErrors}, {"Mkdir", testMkdir},
-		{"Confinement", testConfinement}, {"Staged", testStaged}, {"Names", testNames}, {"SetAttr", testSetAttr},
-		{"Canceled", testCanceled},
-		{"Fingerprint", testFingerprint}, {"Concurrent", testConcurrent}, {"Random", testRandom},
-		{"Exclusive", testExclusive}, {"NoReplace", testNoReplace}, {"Symlinks", testSymlinks},
-		{"Compare", testCompare}, {"TreeListing", testTreeListing},
+// TB is the part of testing.TB that the suite uses.
+type TB interface {
+	Context() context.Context
+	Helper()
+	Error(args ...any)
+	Errorf(format string, args ...any)
+	Fatal(args ...any)
+	Fatalf(format string, args ...any)
+}
+
+type testCase struct {
+	name string
+	run  func(TB, *fixture)
+}
+
+var cases = []testCase{
+	{"CreateOpen", testCreateOpen}, {"Ranges", testRanges}, {"Replace", testReplace}, {"Abort", testAbort},
+	{"Big", testBig}, {"Stat", testStat}, {"List", testList}, {"ListOrder", testListOrder},
+	{"ListAfter", testListAfter}, {"Remove", testRemove}, {"RenameObject", testRenameObject},
+	{"RenameDirectory", testRenameDirectory}, {"RenameErrors", testRenameErrors}, {"Mkdir", testMkdir},
+	{"Confinement", testConfinement}, {"Staged", testStaged}, {"Names", testNames}, {"SetAttr", testSetAttr},
+	{"Canceled", testCanceled}, {"Fingerprint", testFingerprint}, {"Concurrent", testConcurrent},
+	{"Random", testRandom}, {"Exclusive", testExclusive}, {"NoReplace", testNoReplace}, {"Symlinks", testSymlinks},
+	{"Compare", testCompare}, {"TreeListing", testTreeListing}, {"ChangeDuringRead", testChangeDuringRead},
+	{"ForeignKeys", testForeignKeys}, {"LostReplies", testLostReplies},
+}
+
+// Cases returns the names of the suite's cases, in the order in which they run.
+func Cases() (names []string) {
+	for _, c := range cases {
+		names = append(names, c.name)
 	}
-	for _, test := range tests {
-		t.Run(test.name, func(t *testing.T) {
-			s := open(t)
-			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-			f := &fixture{TB: t, ctx: ctx, s: s, o: options}
-			defer func() {
-				cancel()
-				if err := s.Close(); err != nil {
-					t.Errorf("close: %v", err)
-				}
-			}()
-			test.run(t, f)
-		})
+	return names
+}
+
+// caseTimeout allows for a distant store.
+const caseTimeout = 5 * time.Minute
+
+// runOn runs the case and then closes s. It returns the reason if the case does not apply to s.
+func (c testCase) runOn(t TB, s ufs.Store, o Options) (notApplicable string) {
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
+	defer func() {
+		cancel()
+		if err := s.Close(); err != nil {
+			t.Errorf("close: %v", err)
+		}
+	}()
+	f := &fixture{TB: t, ctx: ctx, s: s, o: o}
+	c.run(t, f)
+	return f.notApplicable
+}
+
+// Run runs each case of the suite as a subtest. T is *testing.T. open must return a new, empty
+// store, which Run closes.
+func Run[T interface {
+	TB
+	Run(string, func(T)) bool
+}](t T, open func(t T) ufs.Store, o Options) {
+	for _, c := range cases {
+		t.Run(c.name, func(t T) { c.runOn(t, open(t), o) })
 	}
 }
 
 // fixture is one test's store and options. Its ok, put, get and list methods stop the test on
 // failure, while want and wantList let it continue.
 type fixture struct {
-	testing.TB
+	TB
 	ctx context.Context
 	s   ufs.Store
 	o   Options
+	// notApplicable is set by a case that does not apply to the store, and gives the reason.
+	notApplicable string
 }
 
 // Put writes one object, failing the test on any error. Like production callers, it calls Abort
 // after Commit.
-func Put(ctx context.Context, t testing.TB, s ufs.Store, path string, content []byte) ufs.Entry {
+func Put(ctx context.Context, t TB, s ufs.Store, path string, content []byte) ufs.Entry {
 	t.Helper()
 	w, err := s.Create(ctx, path, ufs.CreateOptions{Mode: 0o644})
 	if err != nil {
@@ -97,7 +137,7 @@ func Put(ctx context.Context, t testing.TB, s ufs.Store, path string, content []
 }
 
 // Get reads a range, failing the test on any error.
-func Get(ctx context.Context, t testing.TB, s ufs.Store, path string, offset, length int64) []byte {
+func Get(ctx context.Context, t TB, s ufs.Store, path string, offset, length int64) []byte {
 	t.Helper()
 	r, err := s.Open(ctx, path, offset, length)
 	if err != nil {
@@ -171,7 +211,7 @@ func (f *fixture) statKind(path string) dfs.Kind {
 
 // testCreateOpen checks that Create makes parents, that Commit returns a complete entry, even for
 // an empty object, and that a directory can be neither opened nor overwritten.
-func testCreateOpen(t *testing.T, f *fixture) {
+func testCreateOpen(t TB, f *fixture) {
 	for _, content := range []string{"", "x", string(make([]byte, 100_000))} {
 		e := f.put("d1/d2/object", content)
 		if e.Name != "object" || e.Dir || e.Size != int64(len(content)) || e.Fingerprint == "" || e.ModTime.IsZero() {
@@ -190,14 +230,15 @@ func testCreateOpen(t *testing.T, f *fixture) {
 	if !f.o.NoFileAsDirectory {
 		_, err = f.s.Create(f.ctx, "d1", ufs.CreateOptions{Mode: 0o644})
 		f.want(dfs.IsDirectory, "create over a directory", err)
-		_, err = f.s.Stat(f.ctx, "d1/d2/object/below")
-		f.want(dfs.NotDirectory, "stat through an object", err)
+		if _, err = f.s.Stat(f.ctx, "d1/d2/object/below"); !f.o.NotFoundBelowFile || !dfs.IsKind(err, dfs.NotFound) {
+			f.want(dfs.NotDirectory, "stat through an object", err)
+		}
 	}
 }
 
 // testRanges checks that a range past the end is truncated, even if offset+length overflows, and
 // that an empty range of a missing object returns NotFound.
-func testRanges(t *testing.T, f *fixture) {
+func testRanges(t TB, f *fixture) {
 	content := "0123456789"
 	f.put("o", content)
 	f.put("empty", "")
@@ -222,7 +263,7 @@ func testRanges(t *testing.T, f *fixture) {
 }
 
 // testReplace checks that readers see the old content until Commit, and the new content afterwards.
-func testReplace(t *testing.T, f *fixture) {
+func testReplace(t TB, f *fixture) {
 	f.put("o", "first content")
 	w, err := f.s.Create(f.ctx, "o", ufs.CreateOptions{Mode: 0o644})
 	f.ok("create", err)
@@ -240,7 +281,7 @@ func testReplace(t *testing.T, f *fixture) {
 }
 
 // testAbort checks that an uncommitted object is never listed, and that Abort is idempotent.
-func testAbort(t *testing.T, f *fixture) {
+func testAbort(t TB, f *fixture) {
 	w, err := f.s.Create(f.ctx, "o", ufs.CreateOptions{Mode: 0o644})
 	f.ok("create", err)
 	_, err = w.Write([]byte("never seen"))
@@ -256,7 +297,7 @@ func testAbort(t *testing.T, f *fixture) {
 
 // testBig checks a large object that is written in pieces of random size, which do not align with
 // the driver's part boundaries.
-func testBig(t *testing.T, f *fixture) {
+func testBig(t TB, f *fixture) {
 	size := f.o.BigObjectBytes
 	if size == 0 {
 		size = 3 << 20
@@ -291,7 +332,7 @@ func testBig(t *testing.T, f *fixture) {
 // testStat checks that the root always exists, that directories have no size or fingerprint, and
 // that Stat returns the fingerprint that Commit did. A path that only shares a prefix with an
 // existing one must be NotFound.
-func testStat(t *testing.T, f *fixture) {
+func testStat(t TB, f *fixture) {
 	root, err := f.s.Stat(f.ctx, "")
 	f.ok("stat root", err)
 	if !root.Dir || root.Name != "" {
@@ -320,7 +361,7 @@ func testStat(t *testing.T, f *fixture) {
 
 // testFingerprint checks that Commit, List and readers report the same fingerprint, and that it
 // changes after an immediate overwrite with the same length.
-func testFingerprint(t *testing.T, f *fixture) {
+func testFingerprint(t TB, f *fixture) {
 	first := f.put("o", "aaaa")
 	r, err := f.s.Open(f.ctx, "o", 0, 4)
 	f.ok("open", err)
@@ -342,7 +383,7 @@ func testFingerprint(t *testing.T, f *fixture) {
 // testCanceled checks that a canceled listing returns Canceled. If it just ended early, metadata
 // sync would conclude that the remaining entries were deleted. Stat may still succeed with a
 // canceled context.
-func testCanceled(t *testing.T, f *fixture) {
+func testCanceled(t TB, f *fixture) {
 	f.put("o", "x")
 	ctx, cancel := context.WithCancel(f.ctx)
 	cancel()
@@ -359,7 +400,7 @@ func testCanceled(t *testing.T, f *fixture) {
 }
 
 // testConcurrent checks that concurrent writers of one path leave exactly one writer's content.
-func testConcurrent(t *testing.T, f *fixture) {
+func testConcurrent(t TB, f *fixture) {
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {

@@ -1,31 +1,28 @@
-package s3
+package objectstore
 
 import (
 	"context"
-
-	"github.com/minio/minio-go/v7"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Limits of the protocol on a multipart upload, and the number of its parts that are copied at a
-// time.
-const (
-	smallestPartBytes = 5 << 20 // except for the last part
-	mostParts         = 10_000
-	concurrentCopies  = 16
-)
+// CopyPartBytes is the largest part that is copied on the server in one request.
+const CopyPartBytes = 1 << 30
+
+// concurrentCopies is the number of parts that are copied at a time.
+const concurrentCopies = 16
 
 // partsOf returns the number of parts in which a source is copied.
-func partsOf(source ufs.Source) int64 { return (source.Length + copyPartBytes - 1) / copyPartBytes }
+func partsOf(source ufs.Source) int64 { return (source.Length + CopyPartBytes - 1) / CopyPartBytes }
 
 // Composable implements ufs.Composer. Each source must be large enough to be a part of its own.
 func (s *Store) Composable(sources []ufs.Source) int {
 	parts := int64(0)
 	for i, source := range sources {
-		if parts += partsOf(source); source.Length < smallestPartBytes || parts > mostParts {
+		if parts += partsOf(source); !s.cfg.CopiesParts || source.Length < MinPartBytes ||
+			parts > int64(s.cfg.MaxParts) {
 			return i
 		}
 	}
@@ -38,8 +35,8 @@ func (w *writer) copySources(sources []ufs.Source) (err error) {
 		return nil
 	}
 	s := w.s
-	if w.upload, err = s.core.NewMultipartUpload(w.ctx, s.bucket, s.key(w.path), minio.PutObjectOptions{}); err != nil {
-		return s.convert(err, "create", w.path)
+	if err := w.startUpload(w.ctx); err != nil {
+		return err
 	}
 	var ranges []ufs.Source
 	for _, source := range sources {
@@ -50,12 +47,12 @@ func (w *writer) copySources(sources []ufs.Source) (err error) {
 		}
 		w.size += source.Length
 	}
-	w.parts = make([]minio.CompletePart, len(ranges))
+	w.parts = make([]Part, len(ranges))
 	ctx, cancel := s.h.WithCancel(w.ctx)
 	defer cancel()
 	copies := host.NewGroup(s.h, concurrentCopies)
 	for i := 0; i < len(ranges) && err == nil; i++ {
-		err = copies.Go(ctx, "s3-copy-part", func() (err error) {
+		err = copies.Go(ctx, "objectstore-copy-part", func() (err error) {
 			if w.parts[i], err = w.copyPart(ctx, i+1, ranges[i]); err != nil && ctx.Err() == nil {
 				cancel()
 				return err
@@ -70,19 +67,33 @@ func (w *writer) copySources(sources []ufs.Source) (err error) {
 }
 
 // copyPart copies a range of an object into the part with the given number.
-func (w *writer) copyPart(ctx context.Context, number int, source ufs.Source) (part minio.CompletePart, err error) {
+func (w *writer) copyPart(ctx context.Context, number int, source ufs.Source) (part Part, err error) {
 	const op = "copy from"
-	s, key := w.s, w.s.key(source.Path)
-	object, err := s.core.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
-	if err == nil && fingerprint(object.ETag) != source.Fingerprint {
+	object, err := w.s.head(ctx, op, w.s.key(source.Path))
+	if err != nil {
+		return part, err
+	} else if fingerprint(object.Version) != source.Fingerprint {
 		return part, dfs.Errorf(dfs.Stale, op, source.Path, "the object has changed in the under store")
 	}
+	part, err = w.upload.(PartCopier).CopyPart(ctx, number, object, source.Offset, source.Length)
+	return part, w.s.convert(err, op, object.Key)
+}
+
+// CopyInParts fills u, which must be a PartCopier, with a copy of source and completes it. After an
+// error it aborts u.
+func CopyInParts(ctx context.Context, h host.Host, u Upload, source Object, partBytes int64) error {
+	var parts []Part
+	var err error
+	for offset := int64(0); offset < source.Size && err == nil; offset += partBytes {
+		var part Part
+		part, err = u.(PartCopier).CopyPart(ctx, len(parts)+1, source, offset, min(partBytes, source.Size-offset))
+		parts = append(parts, part)
+	}
 	if err == nil {
-		part, err = s.core.CopyObjectPart(ctx, s.bucket, key, s.bucket, s.key(w.path), w.upload, number, source.Offset,
-			source.Length, map[string]string{"X-Amz-Copy-Source-If-Match": `"` + unquote(object.ETag) + `"`})
+		_, err = u.Complete(ctx, parts)
 	}
-	if err == nil && part.ETag == "" {
-		err = errCopyUnconfirmed
+	if err != nil {
+		abort(ctx, h, u)
 	}
-	return part, s.convert(err, op, source.Path)
+	return err
 }

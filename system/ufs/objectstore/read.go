@@ -1,13 +1,10 @@
-package s3
+package objectstore
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"io"
 	"net/http"
-	"strings"
-
-	"github.com/minio/minio-go/v7"
 
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -26,44 +23,32 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 	}
 	const maxOffset = 1 << 62 // larger than any object; keeps offset + length from overflowing
 	if length == 0 || offset >= maxOffset {
-		return s.openEmpty(ctx, path)
+		return s.openEmpty(ctx, path, maxOffset)
 	}
-	var o minio.GetObjectOptions
-	last := offset + min(length, maxOffset-offset) - 1
-	if err := o.SetRange(offset, last); err != nil {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "open", path, "range %d+%d: %v", offset, length, err)
-	}
-	if offset == 0 && last == 0 { // minio-go treats the range 0-0 as the whole object.
-		o.Set("Range", "bytes=0-0")
-	}
-	body, info, header, err := s.core.GetObject(ctx, s.bucket, s.key(path), o)
+	body, version, err := s.bucket.Get(ctx, s.key(path), offset, min(length, maxOffset-offset))
 	if err == nil {
-		if got := header.Get("Content-Range"); offset > 0 && info.Size != 0 &&
-			!strings.HasPrefix(got, fmt.Sprintf("bytes %d-", offset)) {
-			_ = body.Close()
-			return nil, dfs.Errorf(dfs.UnderStore, "open", path, "asked for bytes from offset %d and got range %q: "+
-				"the server, or a proxy before it, does not honor ranges", offset, got)
-		}
-		return &reader{s: s, path: path, body: body, left: length, fingerprint: fingerprint(info.ETag)}, nil
+		return &reader{s: s, path: path, body: body, left: length, fingerprint: fingerprint(version)}, nil
 	}
-	if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable {
-		return s.openEmpty(ctx, path)
-	}
-	err = s.convert(err, "open", path)
-	if dfs.IsKind(err, dfs.NotFound) {
-		return s.openEmpty(ctx, path) // Distinguish a directory from a missing object.
+	// Stat tells a directory from a missing object, and an empty range from an object that has just
+	// been replaced.
+	if err = s.convert(err, "open", s.key(path)); errors.Is(err, ErrRange) || dfs.IsKind(err, dfs.NotFound) {
+		return s.openEmpty(ctx, path, offset)
 	}
 	return nil, err
 }
 
-// openEmpty returns an empty reader, after checking with Stat that the object exists.
-func (s *Store) openEmpty(ctx context.Context, path string) (io.ReadCloser, error) {
+// openEmpty returns an empty reader, after checking with Stat that the object exists and has no
+// byte at offset.
+func (s *Store) openEmpty(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
 	e, err := s.Stat(ctx, path)
 	if err != nil {
 		return nil, dfs.Wrap(err, "open", path)
 	}
 	if e.Dir {
 		return nil, dfs.Errorf(dfs.IsDirectory, "open", path, "only objects can be read")
+	}
+	if offset < e.Size {
+		return nil, dfs.Errorf(dfs.Unavailable, "open", path, "the object was replaced while it was opened: try again")
 	}
 	return &reader{s: s, path: path, body: http.NoBody, fingerprint: e.Fingerprint}, nil
 }
@@ -85,7 +70,7 @@ func (r *reader) Read(p []byte) (int, error) {
 	n, err := r.body.Read(p[:min(int64(len(p)), r.left)])
 	r.left -= int64(n)
 	if err != nil && err != io.EOF {
-		err = r.s.convert(err, "read", r.path)
+		err = r.s.convert(err, "read", r.s.key(r.path))
 	}
 	return n, err
 }

@@ -1,4 +1,4 @@
-package s3
+package objectstore
 
 import (
 	"context"
@@ -9,12 +9,13 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// lister converts S3's key order to name order.
+// lister converts a bucket's key order to name order.
 //
-// S3 sorts by key, and a directory's key ends with "/". So S3 lists "a.txt" before "a/", although
-// the name "a" must precede "a.txt". Before yielding a name such as "a.txt", the lister therefore
-// looks at each prefix of the name that is followed by a byte less than '/', here "a". If a
-// directory with that name exists, the lister yields it first, and skips it when S3 lists it later.
+// A bucket sorts by key, and a directory's key ends with "/". So it lists "a.txt" before "a/",
+// although the name "a" must precede "a.txt". Before yielding a name such as "a.txt", the lister
+// therefore looks at each prefix of the name that is followed by a byte less than '/', here "a". If
+// a directory with that name exists, the lister yields it first, and skips it when the bucket lists
+// it later.
 //
 // The lister looks for such a directory in up to two buffered pages, and otherwise sends one extra
 // request. The field known records these lookups. It holds only prefixes of the current key, so its
@@ -83,25 +84,22 @@ func (l *lister) checkExists() error {
 
 // fetch appends the next page to l.ahead. A page may be short or empty without being the last.
 func (l *lister) fetch() error {
-	startAfter := ""
-	if l.token == "" && l.after != "" {
-		startAfter = l.prefix + l.after
+	q := Query{Prefix: l.prefix, Token: l.token, Delimited: true, Limit: pageKeys}
+	if l.after != "" {
+		q.StartAfter = l.prefix + l.after
 	}
-	page, err := l.s.page(l.ctx, l.prefix, startAfter, l.token, "/", pageKeys)
+	page, err := l.s.page(l.ctx, q)
 	if err != nil {
 		return err
 	}
-	l.more, l.token = page.IsTruncated && page.NextContinuationToken != "", page.NextContinuationToken
-	if page.CommonPrefixes, err = l.s.livePrefixes(l.ctx, page.CommonPrefixes); err != nil {
-		return err
-	}
-	items := make([]item, 0, len(page.Contents)+len(page.CommonPrefixes))
-	for _, o := range page.Contents {
+	l.more, l.token = page.Next != "", page.Next
+	items := make([]item, 0, len(page.Objects)+len(page.Prefixes))
+	for _, o := range page.Objects {
 		key := strings.TrimPrefix(o.Key, l.prefix)
 		items = append(items, item{key, entryOf(key, o)})
 	}
-	for _, p := range page.CommonPrefixes {
-		key := strings.TrimPrefix(p.Prefix, l.prefix)
+	for _, p := range page.Prefixes {
+		key := strings.TrimPrefix(p, l.prefix)
 		items = append(items, item{key, ufs.Entry{Name: strings.TrimSuffix(key, "/"), Dir: true}})
 	}
 	slices.SortFunc(items, func(a, b item) int { return strings.Compare(a.key, b.key) })
@@ -141,6 +139,8 @@ func (l *lister) step(it item) (bool, error) {
 		if l.wasYielded(name) {
 			return true, nil
 		}
+		// If the item is a marker without a slash, the directory's prefix may still follow.
+		l.known = append(l.known, candidate{name, true})
 		return l.emit(it.entry)
 	}
 	shadowed, err := l.directoryAhead(name)

@@ -1,6 +1,7 @@
-package s3
+package objectstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -10,7 +11,6 @@ import (
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/minio/minio-go/v7"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -122,7 +122,7 @@ func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to str
 	err := s.checkTarget(ctx, false, to, o)
 	if err == nil {
 		err = s.copy(ctx, s.key(from), s.key(to), source.Fingerprint, o.NoReplace)
-		// minio-go may have retried a copy that had succeeded, so an existing target may be that
+		// The library may have retried a copy that had succeeded, so an existing target may be that
 		// copy.
 		o.Resume = true
 	}
@@ -133,15 +133,41 @@ func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to str
 		return err
 	}
 	if !ufs.IsStaged(from) {
-		now, err := s.core.StatObject(ctx, s.bucket, s.key(from), minio.StatObjectOptions{})
-		if err = s.convert(err, opRename, from); err != nil && !dfs.IsKind(err, dfs.NotFound) {
+		now, err := s.head(ctx, opRename, s.key(from))
+		if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 			return err
 		}
-		if err != nil || fingerprint(now.ETag) != source.Fingerprint {
+		if err != nil || fingerprint(now.Version) != source.Fingerprint {
 			return nil
 		}
 	}
-	return s.delete(ctx, opRename, from, s.key(from))
+	if err = s.delete(ctx, opRename, s.key(from)); err != nil && !transient(err) {
+		return dfs.Errorf(dfs.KindOf(err), opRename, from, "it was copied to %q, but remains at its old name too: %v",
+			to, err)
+	}
+	return err
+}
+
+// copy copies the object with the key from to the key to. It returns Conflict if the source no
+// longer has the fingerprint want. If exclusive is set, it returns AlreadyExists if the target
+// exists.
+func (s *Store) copy(ctx context.Context, from, to, want string, exclusive bool) error {
+	const op = "copy"
+	source, err := s.head(ctx, op, from)
+	if err != nil {
+		return err
+	}
+	if fingerprint(source.Version) != want {
+		return dfs.Errorf(dfs.Conflict, op, strings.TrimPrefix(from, s.prefix),
+			"another program changed the object during the rename: try again")
+	}
+	err = s.convert(s.bucket.Copy(ctx, source, to, exclusive), op, from)
+	if exclusive && dfs.IsKind(err, dfs.Conflict) {
+		if _, missing := s.head(ctx, op, to); missing == nil {
+			return ufs.ErrExists(op, strings.TrimPrefix(to, s.prefix))
+		}
+	}
+	return err
 }
 
 // verifyCopy returns nil if the source and the target object have the same content, and
@@ -156,7 +182,7 @@ func (s *Store) verifyCopy(ctx context.Context, source ufs.Entry, from, to strin
 	case target.Fingerprint == source.Fingerprint:
 		return nil
 	}
-	// A copy of an encrypted or multipart object gets a different ETag, so compare the contents.
+	// A copy may have another version than its source, so compare the contents.
 	w, err := ufs.Compare(ctx, s, to)
 	if err != nil {
 		return err
@@ -185,9 +211,9 @@ type directoryRename struct {
 	remainingErr error               // the error for the first such object
 }
 
-func versionOf(o minio.ObjectInfo) uint64 { return xxhash.Sum64String(o.Key + "\x00" + o.ETag) }
+func versionOf(o Object) uint64 { return xxhash.Sum64String(o.Key + "\x00" + o.Version) }
 
-func isMarker(o minio.ObjectInfo) bool { return strings.HasSuffix(o.Key, "/") && o.Size == 0 }
+func isMarker(o Object) bool { return strings.HasSuffix(o.Key, "/") && o.Size == 0 }
 
 // transient reports whether repeating the failed request may succeed.
 func transient(err error) bool {
@@ -203,8 +229,9 @@ func (r *directoryRename) readMark(ctx context.Context) error {
 	if len(r.markKey()) > maxKeyBytes {
 		return nil
 	}
-	body, _, _, err := r.s.core.GetObject(ctx, r.s.bucket, r.markKey(), minio.GetObjectOptions{})
-	if err = r.s.convert(err, opRename, r.to); dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
+	body, _, err := r.s.bucket.Get(ctx, r.markKey(), 0, 2*maxKeyBytes)
+	if err = r.s.convert(err, opRename, r.markKey()); dfs.IsKind(err, dfs.NotFound) ||
+		dfs.IsKind(err, dfs.NotDirectory) {
 		return nil
 	} else if err != nil {
 		return err
@@ -217,7 +244,7 @@ func (r *directoryRename) readMark(ctx context.Context) error {
 	case deletingPrefix + r.from:
 		r.phase = deleting
 	}
-	return r.s.convert(err, opRename, r.to)
+	return r.s.convert(err, opRename, r.markKey())
 }
 
 func (r *directoryRename) writeMark(ctx context.Context, p phase) error {
@@ -225,12 +252,11 @@ func (r *directoryRename) writeMark(ctx context.Context, p phase) error {
 	if p == deleting {
 		content = deletingPrefix + content
 	}
-	_, err := r.s.core.PutObject(ctx, r.s.bucket, r.markKey(), strings.NewReader(content), int64(len(content)), "", "",
-		minio.PutObjectOptions{})
+	_, err := r.s.bucket.Put(ctx, r.markKey(), []byte(content), false)
 	if err == nil {
 		r.phase = p
 	}
-	return r.s.convert(err, opRename, r.to)
+	return r.s.convertForBucket(err, opRename, r.markKey())
 }
 
 // run continues the rename from r.phase.
@@ -238,7 +264,7 @@ func (r *directoryRename) run(ctx context.Context) error {
 	resumed := r.phase != notStarted
 	if !resumed {
 		if len(r.markKey()) > maxKeyBytes {
-			return dfs.Errorf(dfs.NameTooLong, opRename, r.to, "S3 keys have at most %d bytes: shorten the path",
+			return dfs.Errorf(dfs.NameTooLong, opRename, r.to, "keys have at most %d bytes: shorten the path",
 				maxKeyBytes)
 		}
 		if err := r.writeMark(ctx, copying); err != nil {
@@ -264,13 +290,16 @@ func (r *directoryRename) run(ctx context.Context) error {
 		err = r.writeMark(ctx, deleting)
 	}
 	if err == nil {
-		err = r.deleteAll(ctx, r.from, func(o minio.ObjectInfo) bool {
+		err = r.deleteAll(ctx, r.from, func(o Object) bool {
 			_, copied := r.copied[versionOf(o)]
 			return copied
 		})
 	}
+	if err == nil && r.remaining == 0 {
+		err = r.s.deleteForeignMarker(ctx, opRename, r.from)
+	}
 	if err == nil {
-		if err = r.s.delete(ctx, opRename, r.to, r.markKey()); !transient(err) && r.remaining > 0 {
+		if err = r.s.delete(ctx, opRename, r.markKey()); !transient(err) && r.remaining > 0 {
 			err = nil // The store refuses deletes. The progress object can stay, because listings hide it.
 		}
 	}
@@ -296,7 +325,7 @@ func (r *directoryRename) recordRemaining(err error) {
 
 // each calls do concurrently for the objects, and returns the first error.
 func (r *directoryRename) each(
-	ctx context.Context, objects iter.Seq2[minio.ObjectInfo, error], do func(minio.ObjectInfo) error,
+	ctx context.Context, objects iter.Seq2[Object, error], do func(Object) error,
 ) error {
 	// A failure stops new calls but does not cancel running ones: the server could complete a
 	// canceled copy after the rollback.
@@ -313,7 +342,7 @@ func (r *directoryRename) each(
 	group := host.NewGroup(r.s.h, renameParallelism)
 	for o, err := range objects {
 		if err == nil {
-			err = group.Go(ctx, "s3-rename", func() error { return note(do(o)) })
+			err = group.Go(ctx, "objectstore-rename", func() error { return note(do(o)) })
 		}
 		if note(err) != nil {
 			break
@@ -326,7 +355,7 @@ func (r *directoryRename) each(
 // copyAll copies every source object to the target, skipping those that an earlier attempt copied.
 func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 	source, target := r.s.dirKey(r.from), r.s.dirKey(r.to)
-	remember := func(o minio.ObjectInfo) error {
+	remember := func(o Object) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.copied[versionOf(o)] = struct{}{}; len(r.copied) > maxRenameObjects {
@@ -339,7 +368,7 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 	if resumed {
 		objects = r.notYetCopied(ctx, objects, remember)
 	}
-	return r.each(ctx, objects, func(o minio.ObjectInfo) (err error) {
+	return r.each(ctx, objects, func(o Object) (err error) {
 		rest := strings.TrimPrefix(o.Key, source)
 		path := strings.TrimPrefix(o.Key, r.s.prefix)
 		switch {
@@ -352,11 +381,19 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 		}):
 			// A proxy that normalizes URLs would redirect the request to another object.
 			err = dfs.Errorf(dfs.UnsupportedFeature, "copy", path,
-				`the key has a "." or ".." component: rename it with an S3 tool first`)
+				`the key has a "." or ".." component: rename it with the store's own tools first`)
 		case isMarker(o):
 			err = r.s.putMarker(ctx, "copy", strings.TrimSuffix(strings.TrimPrefix(target+rest, r.s.prefix), "/"))
 		default:
-			err = r.s.copy(ctx, o.Key, target+rest, fingerprint(o.ETag), false)
+			err = r.s.copy(ctx, o.Key, target+rest, fingerprint(o.Version), false)
+		}
+		if dfs.IsKind(err, dfs.NotFound) {
+			if keys, listErr := r.s.firstKeys(ctx, o.Key, 1); listErr != nil {
+				err = listErr
+			} else if slices.Contains(keys, o.Key) {
+				err = dfs.Errorf(dfs.UnderStore, "copy", path,
+					"it is listed but cannot be read, as a broken link is: remove it with the store's own tools first")
+			}
 		}
 		switch {
 		case err == nil:
@@ -375,9 +412,9 @@ func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
 // by merging the sorted listings of the source and the target. For each object that is already
 // copied, it calls the function remember instead.
 func (r *directoryRename) notYetCopied(
-	ctx context.Context, sources iter.Seq2[minio.ObjectInfo, error], remember func(minio.ObjectInfo) error,
-) iter.Seq2[minio.ObjectInfo, error] {
-	return func(yield func(minio.ObjectInfo, error) bool) {
+	ctx context.Context, sources iter.Seq2[Object, error], remember func(Object) error,
+) iter.Seq2[Object, error] {
+	return func(yield func(Object, error) bool) {
 		next, stop := iter.Pull2(r.s.keys(ctx, r.s.dirKey(r.to), pageKeys))
 		defer stop()
 		have, listErr, more := next()
@@ -401,21 +438,19 @@ func (r *directoryRename) notYetCopied(
 	}
 }
 
-// isCopyOf reports whether target, which this rename wrote, has the current content of source. An
-// encrypted copy gets a different ETag, so a target of equal size that is newer than the source
-// also counts as a copy. That rule is not applied to a multipart source, whose modification time is
-// when its upload began.
-func isCopyOf(target, source minio.ObjectInfo) bool {
+// isCopyOf reports whether target, which this rename wrote, has the current content of source. A
+// copy may get a different version, so a target of equal size that is newer than the source also
+// counts as a copy.
+func isCopyOf(target, source Object) bool {
 	return target.Size == source.Size &&
-		(target.ETag == source.ETag ||
-			!strings.Contains(source.ETag, "-") && target.LastModified.After(source.LastModified))
+		(target.Version == source.Version || !source.Backdated && target.ModTime.After(source.ModTime))
 }
 
 // deleteAll deletes the objects below dir that match. Objects that the store refuses to delete are
 // passed to recordRemaining.
-func (r *directoryRename) deleteAll(ctx context.Context, dir string, match func(minio.ObjectInfo) bool) error {
-	remove := func(o minio.ObjectInfo) error {
-		err := r.s.delete(ctx, "delete", strings.TrimPrefix(o.Key, r.s.prefix), o.Key)
+func (r *directoryRename) deleteAll(ctx context.Context, dir string, match func(Object) bool) error {
+	remove := func(o Object) error {
+		err := r.s.delete(ctx, "delete", o.Key)
 		if err == nil || transient(err) {
 			return err
 		}
@@ -426,13 +461,13 @@ func (r *directoryRename) deleteAll(ctx context.Context, dir string, match func(
 	}
 	// Delete directory markers last: servers that store keys as files can remove a marker only once
 	// its directory is empty.
-	var markers []minio.ObjectInfo
-	objects := func(yield func(minio.ObjectInfo, error) bool) {
+	var markers []Object
+	objects := func(yield func(Object, error) bool) {
 		for o, err := range r.s.keys(ctx, r.s.dirKey(dir), pageKeys) {
 			switch {
 			case err == nil && !match(o):
 			case err == nil && isMarker(o):
-				markers = append(markers, minio.ObjectInfo{Key: o.Key})
+				markers = append(markers, Object{Key: o.Key})
 			case !yield(o, err):
 				return
 			}
@@ -465,7 +500,7 @@ func (r *directoryRename) rollBack(ctx context.Context) error {
 			originals[xxhash.Sum64String(rest)] = struct{}{}
 		}
 	}
-	err := r.deleteAll(ctx, r.to, func(o minio.ObjectInfo) bool {
+	err := r.deleteAll(ctx, r.to, func(o Object) bool {
 		_, found := originals[xxhash.Sum64String(strings.TrimPrefix(o.Key, r.s.dirKey(r.to)))]
 		return found
 	})
@@ -475,5 +510,15 @@ func (r *directoryRename) rollBack(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.s.delete(ctx, opRename, r.to, r.markKey())
+	return r.s.delete(ctx, opRename, r.markKey())
+}
+
+// DeleteTree deletes every key below dir in the object store s, including those that listings hide.
+func DeleteTree(ctx context.Context, s ufs.Store, dir string) error {
+	inner, ok := ufs.As[interface{ self() *Store }](s)
+	if !ok {
+		return dfs.Errorf(dfs.InvalidArgument, "remove", dir, "it is not in an object store")
+	}
+	r := &directoryRename{s: inner.self(), from: dir}
+	return cmp.Or(r.deleteAll(ctx, dir, func(Object) bool { return true }), r.remainingErr)
 }

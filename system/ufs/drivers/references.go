@@ -1,0 +1,170 @@
+package drivers
+
+import (
+	"context"
+	"errors"
+	"io"
+	"iter"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode/utf8"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// maxReferenceBytes limits the size of a file that an option refers to.
+const maxReferenceBytes = 1 << 20
+
+// referable lists the options that may be given by reference. It omits those that say where a store
+// is, which must be the same on every server.
+var referable = []string{
+	"access_key", "account_key", "application_credential_id", "application_credential_secret", "ca",
+	"connection_string",
+	"credentials", "external_id", "keytab", "password", "sas_token", "secret_key", "session_token",
+	"web_identity_token",
+}
+
+// resolve replaces each option NAME_file or NAME_env with the option NAME, whose value is the
+// content of that file or environment variable. It also reports whether any option refers to a
+// file.
+func resolve(options map[string]string) (resolved map[string]string, hasFiles bool, err error) {
+	const op = "read the under-store option"
+	resolved = make(map[string]string, len(options))
+	for given, value := range options {
+		name, isFile := strings.CutSuffix(given, ufs.FileSuffix)
+		name, isVariable := strings.CutSuffix(name, ufs.EnvSuffix)
+		if name != given && !slices.Contains(referable, name) {
+			return nil, false, dfs.Errorf(dfs.InvalidArgument, op, given,
+				"only these options can refer to a file or a variable: %s", strings.Join(referable, ", "))
+		} else if _, twice := resolved[name]; twice {
+			return nil, false, dfs.Errorf(dfs.InvalidArgument, op, name,
+				"it is given twice: keep only one of %[1]s, %[1]s_file and %[1]s_env", name)
+		}
+		// The errors omit the value, which may be the secret itself, given by mistake.
+		if hasFiles = hasFiles || isFile; isFile {
+			if value, err = readReference(value); err != nil {
+				return nil, false, dfs.Errorf(dfs.InvalidArgument, op, given,
+					"%v: it must be the absolute path of a file that every master and worker can read", err)
+			}
+		} else if isVariable {
+			if value = os.Getenv(value); value == "" {
+				return nil, false, dfs.Errorf(dfs.InvalidArgument, op, given,
+					"the variable is not set: it must be in the environment of every master and worker")
+			}
+		}
+		resolved[name] = value
+	}
+	return resolved, hasFiles, nil
+}
+
+// readReference returns the content of a file. It removes line breaks from the end of text.
+func readReference(path string) (string, error) {
+	info, err := os.Stat(path)
+	var content []byte
+	switch {
+	case !filepath.IsAbs(path):
+		return "", errors.New("the path is relative")
+	case err != nil:
+	case !info.Mode().IsRegular() || info.Size() > maxReferenceBytes:
+		return "", errors.New("it is not a small regular file")
+	default:
+		content, err = os.ReadFile(path)
+	}
+	if err != nil {
+		return "", errors.Unwrap(err)
+	} else if text := string(content); utf8.ValidString(text) && !strings.Contains(text, "\x00") {
+		content = []byte(strings.TrimRight(text, "\r\n"))
+	}
+	if len(content) == 0 {
+		return "", errors.New("the file is empty")
+	}
+	return string(content), nil
+}
+
+// reloadInterval is how often a store in use reads the files that its options refer to.
+const reloadInterval = time.Second
+
+// reloadingStore is a store that is opened again whenever a file that its options refer to has
+// changed, so that credentials can be rotated. While the new values do not work, it keeps using the
+// old ones.
+type reloadingStore struct {
+	h       host.Host
+	options map[string]string
+	open    func(context.Context, map[string]string) (ufs.Store, error)
+	current atomic.Pointer[ufs.Store]
+
+	mu       sync.Mutex // held during a check
+	resolved map[string]string
+	checked  time.Time
+	closed   bool
+}
+
+// get returns the current store. It first rereads the files if that is due and not in progress.
+func (r *reloadingStore) get(ctx context.Context) ufs.Store {
+	if !r.mu.TryLock() {
+		return r.Unwrap()
+	}
+	defer r.mu.Unlock()
+	if r.closed || r.h.Now().Sub(r.checked) < reloadInterval {
+		return r.Unwrap()
+	}
+	if resolved, _, err := resolve(r.options); err == nil && !maps.Equal(resolved, r.resolved) {
+		if s, err := r.open(ctx, resolved); err == nil {
+			r.resolved = resolved
+			_ = (*r.current.Swap(&s)).Close() // A remote store lets calls in progress finish.
+		}
+	}
+	r.checked = r.h.Now()
+	return r.Unwrap()
+}
+
+// Unwrap returns the current store, for ufs.As.
+func (r *reloadingStore) Unwrap() ufs.Store { return *r.current.Load() }
+
+func (r *reloadingStore) Stat(ctx context.Context, path string) (ufs.Entry, error) {
+	return r.get(ctx).Stat(ctx, path)
+}
+
+func (r *reloadingStore) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
+	return r.get(ctx).List(ctx, dir, after)
+}
+
+func (r *reloadingStore) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+	return r.get(ctx).Open(ctx, path, offset, length)
+}
+
+func (r *reloadingStore) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
+	return r.get(ctx).Create(ctx, path, o)
+}
+
+func (r *reloadingStore) Remove(ctx context.Context, path string) error {
+	return r.get(ctx).Remove(ctx, path)
+}
+
+func (r *reloadingStore) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	return r.get(ctx).Rename(ctx, from, to, o)
+}
+
+func (r *reloadingStore) Mkdir(ctx context.Context, path string, a ufs.Attributes) error {
+	return r.get(ctx).Mkdir(ctx, path, a)
+}
+
+// ListKeys implements ufs.KeyLister.
+func (r *reloadingStore) ListKeys(ctx context.Context, dir, after, before string) ([]ufs.Entry, bool, error) {
+	return ufs.ListKeys(ctx, r.get(ctx), dir, after, before)
+}
+
+func (r *reloadingStore) Close() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closed = true
+	return r.Unwrap().Close()
+}

@@ -1,0 +1,55 @@
+package drivers_test
+
+import (
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/drivers"
+	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
+)
+
+// TestRotation checks that a store picks up a new token from its file, after the old one has
+// expired.
+func TestRotation(t *testing.T) {
+	server, token := s3fake.Start(t), writeFile(t, "first\n")
+	accept := func(valid string) {
+		server.Fail(func(r *http.Request) *s3fake.Failure {
+			if r.Header.Get("X-Amz-Security-Token") != valid {
+				return &s3fake.Failure{Status: http.StatusBadRequest, Code: "ExpiredToken"}
+			}
+			return nil
+		})
+	}
+	accept("first")
+	options := server.Options()
+	options["session_token_file"] = token
+	s, err := drivers.Open(t.Context(), host.NewReal(), "s3://bucket", options)
+	must(t, err)
+	defer s.Close()
+	accept("second")
+	if _, err := s.Stat(t.Context(), ""); !dfs.IsKind(err, dfs.PermissionDenied) || !ufs.Supports[ufs.KeyLister](s) {
+		t.Errorf("with the expired token: %v", err)
+	}
+	must(t, os.WriteFile(token, []byte("second"), 0o600))
+	eventually(t, "the new token is used", func() bool { _, err := s.Stat(t.Context(), ""); return err == nil })
+}
+
+// TestBadReferences checks that a reference without a value is refused, and that the error does not
+// repeat it.
+func TestBadReferences(t *testing.T) {
+	for _, options := range []map[string]string{
+		{"secret_key_file": "hunter2"}, {"secret_key_file": "/hunter2"}, {"secret_key_file": "/dev/zero"},
+		{"secret_key_file": writeFile(t, "\n")}, {"secret_key_env": "hunter2"},
+		{"secret_key": "hunter2", "secret_key_env": "PATH"}, {"endpoint_env": "PATH"},
+	} {
+		_, err := drivers.Open(t.Context(), host.NewReal(), "s3://bucket", options)
+		if !dfs.IsKind(err, dfs.InvalidArgument) || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%v: %v", options, err)
+		}
+	}
+}

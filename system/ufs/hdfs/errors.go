@@ -1,0 +1,97 @@
+package hdfs
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"syscall"
+
+	"github.com/colinmarc/hdfs/v2"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// exceptions maps the simple names of Hadoop's exceptions to kinds. The others are UnderStore.
+var exceptions = map[string]dfs.Kind{
+	"FileNotFoundException":            dfs.NotFound,
+	"FileAlreadyExistsException":       dfs.AlreadyExists,
+	"ParentNotDirectoryException":      dfs.NotDirectory,
+	"PathIsNotEmptyDirectoryException": dfs.NotEmpty,
+	"AccessControlException":           dfs.PermissionDenied,
+	"AuthorizationException":           dfs.PermissionDenied,
+	"SnapshotAccessControlException":   dfs.ReadOnly,
+	"InvalidPathException":             dfs.InvalidArgument,
+	"HadoopIllegalArgumentException":   dfs.InvalidArgument,
+	"PathComponentTooLongException":    dfs.NameTooLong,
+	"DSQuotaExceededException":         dfs.NoSpace,
+	"NSQuotaExceededException":         dfs.NoSpace,
+	"SafeModeException":                dfs.Unavailable,
+	"StandbyException":                 dfs.Unavailable,
+	"RetriableException":               dfs.Unavailable,
+	"NotReplicatedYetException":        dfs.Unavailable,
+}
+
+// classify returns the kind and message for an error of the library. The library reports most
+// failures of a connection as plain text, so any error that is not known is Unavailable.
+func classify(err error) (dfs.Kind, string) {
+	var own *dfs.Error
+	var remote hdfs.Error
+	var wrapper *os.PathError
+	if errors.As(err, &wrapper) {
+		err = wrapper.Err
+	}
+	switch text := err.Error(); {
+	case errors.As(err, &own):
+		return own.Kind, own.Detail
+	case errors.As(err, &remote):
+		message, _, _ := strings.Cut(remote.Message(), "\n")
+		class := remote.Exception()[strings.LastIndexAny(remote.Exception(), ".$")+1:]
+		if strings.Contains(message, "is not a directory") {
+			return dfs.NotDirectory, message
+		} else if kind, known := exceptions[class]; known {
+			return kind, message
+		}
+		return dfs.UnderStore, class + ": " + message
+	case errors.Is(err, context.Canceled):
+		return dfs.Canceled, "the request was canceled"
+	case err == context.DeadlineExceeded: // A timeout of a connection also matches errors.Is.
+		return dfs.DeadlineExceeded, "the server did not answer in time"
+	case err == syscall.ENOTEMPTY:
+		return dfs.NotEmpty, "remove its entries first"
+	case err == os.ErrNotExist:
+		return dfs.NotFound, "no such file or directory"
+	case err == os.ErrExist:
+		return dfs.AlreadyExists, "the under store already has an entry with this name"
+	case err == os.ErrPermission:
+		return dfs.PermissionDenied, "HDFS does not allow the mount's user to do that"
+	case err == os.ErrInvalid:
+		return dfs.InvalidArgument, "HDFS does not allow this name"
+	case strings.Contains(text, "StandbyException"):
+		return dfs.Unavailable, "no NameNode is active; if there are several, mount their name service: " + text
+	case strings.Contains(text, "SASL handshake") && !strings.Contains(text, "Networking_Error"):
+		return dfs.PermissionDenied, text + ": check the options principal and keytab"
+	default:
+		return dfs.Unavailable, "no connection to HDFS: " + text + ": is it running, and is the address right?"
+	}
+}
+
+// kindOf returns the kind of an error of the library, or 0 for nil.
+func kindOf(err error) (kind dfs.Kind) {
+	if err != nil {
+		kind, _ = classify(err)
+	}
+	return kind
+}
+
+func isAbsent(err error) bool { return kindOf(err) == dfs.NotFound || kindOf(err) == dfs.NotDirectory }
+
+// convert converts an error of the library to a dfs.Error whose path is the URI of p. It returns
+// nil unchanged.
+func (s *Store) convert(err error, op, p string) error {
+	if err == nil {
+		return nil
+	}
+	kind, detail := classify(err)
+	return &dfs.Error{Kind: kind, Op: op, Path: s.uri(p), Detail: detail, Err: err}
+}

@@ -1,0 +1,111 @@
+package objectstore
+
+import (
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+)
+
+// Bucket is the protocol of one object store. Its methods take whole keys, are safe for concurrent
+// use, and return the errors of the underlying library, which Classify then interprets.
+//
+// A conditional request that is refused must fail with an error of the kind Conflict. If exclusive
+// is set, the condition includes that the target does not exist.
+type Bucket interface {
+	// List returns one page of keys. It fails with NotFound only if the bucket does not exist.
+	List(ctx context.Context, q Query) (Page, error)
+	// Head returns the attributes of an object.
+	Head(ctx context.Context, key string) (Object, error)
+	// Get reads up to length bytes at offset; length is at least 1. It also returns the object's
+	// version. If offset is not within the object, it may return ErrRange.
+	Get(ctx context.Context, key string, offset, length int64) (body io.ReadCloser, version string, err error)
+	// Put writes a whole object atomically.
+	Put(ctx context.Context, key string, data []byte, exclusive bool) (version string, err error)
+	// NewUpload starts an object that is written in parts.
+	NewUpload(ctx context.Context, key string, exclusive bool) (Upload, error)
+	// Copy copies an object and its properties on the server, on the condition that the source
+	// still has the given version. source is a result of Head.
+	Copy(ctx context.Context, source Object, to string, exclusive bool) error
+	// Delete deletes an object. It may return NotFound.
+	Delete(ctx context.Context, key string) error
+	// Classify returns the kind of an error and a message with a remedy, or false if the error is
+	// not a response of the server.
+	Classify(err error) (kind dfs.Kind, detail string, ok bool)
+	// Close closes idle connections. Requests in progress continue.
+	Close()
+}
+
+// ErrRange means that the offset of a read is not within the object.
+var ErrRange = errors.New("the range begins after the end of the object")
+
+// Object describes an object.
+type Object struct {
+	Key     string
+	Size    int64 // bytes
+	ModTime time.Time
+	// Version changes when the content does. List, Head, Get and Put must agree on it.
+	Version string
+	// Backdated is set if ModTime may be earlier than the moment at which the object appeared.
+	Backdated bool
+	// Dir is set for an empty object whose key has no trailing slash, but whose metadata says that
+	// it stands for a directory. Other programs create those in Swift and Azure.
+	Dir bool
+	// DriverMetadata holds driver-specific metadata from Bucket.Head, for use by Bucket.Copy.
+	DriverMetadata any
+}
+
+// Query selects the keys of a Page.
+type Query struct {
+	Prefix     string
+	StartAfter string // only keys greater than this
+	Token      string // Page.Next of the previous page, whose query was otherwise the same
+	Delimited  bool   // group the keys that have a slash after Prefix into Page.Prefixes
+	Limit      int
+}
+
+// Page is a part of a listing, in ascending order. It may be short or empty without being the last.
+type Page struct {
+	Objects  []Object
+	Prefixes []string // each ends with a slash
+	Next     string   // empty on the last page
+}
+
+// Upload writes one object in parts. A call that fails with Unavailable may be repeated.
+type Upload interface {
+	// PutPart writes a part. Parts are numbered from 1 and written in order.
+	PutPart(ctx context.Context, number int, data []byte) (Part, error)
+	// Complete publishes the object atomically. If an earlier call has done so, it succeeds.
+	Complete(ctx context.Context, parts []Part) (version string, err error)
+	// Abort discards the parts, unless they belong to a published object.
+	Abort(ctx context.Context) error
+}
+
+// PartCopier is implemented by the uploads of a bucket that has Config.CopiesParts.
+type PartCopier interface {
+	// CopyPart fills a part with a range of source, on the condition that source still has the
+	// given version. It may be called concurrently.
+	CopyPart(ctx context.Context, number int, source Object, offset, length int64) (Part, error)
+}
+
+// Part is a part of an upload.
+type Part struct {
+	Number int
+	ETag   string
+	Size   int64 // bytes
+}
+
+// Config describes a bucket, and the prefix in it that is the root of a Store.
+type Config struct {
+	URI         string // of the bucket, for errors
+	Prefix      string // a path, or empty
+	PartBytes   int64
+	MaxParts    int
+	CopiesParts bool
+	Forbidden   string // the characters that a key cannot have
+	// FlatListing is set if the bucket can start a listing at any key, and has no objects with
+	// Object.Dir. The store then implements ufs.KeyLister.
+	FlatListing bool
+}

@@ -1,0 +1,130 @@
+package objectstore
+
+import (
+	"context"
+	"iter"
+	"strings"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// pageKeys is the size of a page, and lookAheadKeys is the maximum number of keys that a listing
+// buffers.
+const (
+	pageKeys      = 1000
+	lookAheadKeys = 2 * pageKeys
+)
+
+// page sends one request for a listing. If ctx ends it returns the context's error, which some
+// libraries report as a network error.
+func (s *Store) page(ctx context.Context, q Query) (Page, error) {
+	page, err := s.bucket.List(ctx, q)
+	if ctx.Err() != nil {
+		err = ctx.Err()
+	}
+	return page, s.convertForBucket(err, "list", q.Prefix)
+}
+
+// keys yields every object whose key starts with prefix, in key order, requesting pageSize at a
+// time.
+func (s *Store) keys(ctx context.Context, prefix string, pageSize int) iter.Seq2[Object, error] {
+	return func(yield func(Object, error) bool) {
+		if len(prefix) > maxKeyBytes {
+			return
+		}
+		for token := ""; ; pageSize = pageKeys {
+			page, err := s.page(ctx, Query{Prefix: prefix, Token: token, Limit: pageSize})
+			if err != nil {
+				yield(Object{}, err)
+				return
+			}
+			for _, o := range page.Objects {
+				if !yield(o, nil) {
+					return
+				}
+			}
+			// Do not stop at an empty page. In a versioned bucket, a page whose keys are all delete
+			// markers is empty, although more pages may follow.
+			if token = page.Next; token == "" {
+				return
+			}
+		}
+	}
+}
+
+// firstKeys returns up to limit keys that start with prefix.
+func (s *Store) firstKeys(ctx context.Context, prefix string, limit int) (keys []string, err error) {
+	for o, err := range s.keys(ctx, prefix, limit) {
+		if err != nil {
+			return nil, err
+		}
+		if keys = append(keys, o.Key); len(keys) == limit {
+			break
+		}
+	}
+	return keys, nil
+}
+
+// List implements ufs.Store. It fetches pages on demand, so an error may follow some entries.
+func (s *Store) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry, error] {
+	return func(yield func(ufs.Entry, error) bool) {
+		if err := s.begin(ctx, "list", dir); err != nil {
+			yield(ufs.Entry{}, err)
+			return
+		}
+		l := &lister{s: s, ctx: ctx, dir: dir, prefix: s.dirKey(dir), after: after, more: true,
+			yield: func(e ufs.Entry) bool { return yield(e, nil) }}
+		if err := l.run(); err != nil {
+			yield(ufs.Entry{}, dfs.Wrap(err, "list", dir))
+		}
+	}
+}
+
+// flatStore is a Store on a bucket that has Config.FlatListing.
+type flatStore struct{ *Store }
+
+// ListKeys implements ufs.KeyLister.
+func (s flatStore) ListKeys(ctx context.Context, dir, after, before string) (page []ufs.Entry, more bool, err error) {
+	if err := s.begin(ctx, "list", dir); err != nil {
+		return nil, false, err
+	}
+	root, startAfter := s.dirKey(dir), ""
+	if after != "" {
+		startAfter = root + after
+	}
+	prefix := root + commonDirectory(after, before)
+	if len(prefix) > maxKeyBytes {
+		return nil, false, nil
+	}
+	for token := ""; ; { // A page of delete markers is empty, but need not be the last.
+		result, err := s.page(ctx, Query{Prefix: prefix, StartAfter: startAfter, Token: token, Limit: pageKeys})
+		if err != nil {
+			return nil, false, dfs.Wrap(err, "list", dir)
+		}
+		token, more = result.Next, result.Next != ""
+		for _, o := range result.Objects {
+			key := strings.TrimPrefix(o.Key, root)
+			if before != "" && key >= before {
+				return page, false, nil
+			}
+			page = append(page, entryOf(key, o))
+		}
+		if len(page) > 0 || !more {
+			return page, more, nil
+		}
+	}
+}
+
+// commonDirectory returns the key of the deepest directory that holds all keys between after and
+// before.
+func commonDirectory(after, before string) string {
+	if dir, ok := strings.CutSuffix(before, "0"); ok && strings.HasPrefix(after, dir+"/") {
+		return dir + "/"
+	}
+	n := 0
+	for n < min(len(after), len(before)) && after[n] == before[n] {
+		n++
+	}
+	return after[:strings.LastIndexByte(after[:n], '/')+1]
+}

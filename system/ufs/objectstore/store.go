@@ -1,0 +1,294 @@
+// Package objectstore implements an under store on a bucket of objects. It has what the drivers for
+// S3, Swift, Google Cloud Storage and Azure share. Each of those implements only Bucket.
+//
+// Directories are implied by keys: "a/b" implies the directory "a". An empty directory is a marker
+// object, "a/". If both an object "a" and keys under "a/" exist, the directory gets the name and
+// listings report the object as unmappable. A hash of an object's version is its fingerprint.
+//
+// Retries are left to ufs.Retry. A rename is a server-side copy followed by a delete; see
+// Store.Rename.
+//
+// # Requests per operation
+//
+// These are the numbers for S3:
+//
+//	Stat              2, sent concurrently
+//	Open              1, plus a Stat for a range past the end
+//	List              1 per 1,000 keys, plus occasional lookups (see lister)
+//	Create to Commit  1 for up to one part, else 2 plus 1 per part; plus a Stat if exclusive
+//	Remove            3 for an object, 5 for a directory
+//	Rename            8 for an object; about 12 plus 3 per key for a directory
+//
+// # Atomicity
+//
+// An object is created or replaced atomically, and the last writer wins. Directory operations are
+// not atomic: a listing during a rename may see keys under both names.
+//
+// # Lost replies
+//
+// A request may take effect although its reply is lost. Writes, copies and deletes are idempotent,
+// unless they are exclusive. If the repetition of an exclusive one is refused, it counts as
+// successful only if the object has the expected content.
+package objectstore
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// maxKeyBytes is the longest key that all supported stores accept.
+const maxKeyBytes = 1024
+
+// Store is a bucket, or a prefix within one. It is safe for concurrent use.
+type Store struct {
+	h      host.Host
+	bucket Bucket
+	cfg    Config
+	prefix string // "" or "a/b/"
+}
+
+// Open returns the store at cfg.Prefix in b, and takes ownership of b. It lists the prefix once, to
+// detect bad credentials or a missing bucket, which is NotFound. The prefix need not exist.
+func Open(ctx context.Context, h host.Host, b Bucket, cfg Config) (ufs.Store, error) {
+	const op = "open under store"
+	s := &Store{h: h, bucket: b, cfg: cfg}
+	if cfg.Prefix != "" {
+		s.prefix = cfg.Prefix + "/"
+	}
+	err := ufs.CheckPath(op, cfg.Prefix)
+	if err == nil {
+		_, err = b.List(ctx, Query{Prefix: s.prefix, Delimited: true, Limit: 1})
+		err = s.convert(explainMissingBucket(b, err, dfs.NotFound), op, s.prefix)
+	}
+	if err != nil {
+		b.Close()
+		return nil, err
+	}
+	if cfg.FlatListing {
+		return flatStore{s}, nil
+	}
+	return s, nil
+}
+
+// explainMissingBucket replaces a NotFound error with a missing-bucket error of the given kind. It
+// is for requests in which NotFound cannot refer to a key.
+func explainMissingBucket(b Bucket, err error, as dfs.Kind) error {
+	if err != nil {
+		if kind, _ := Classify(b, err); kind == dfs.NotFound {
+			return dfs.Errorf(as, "", "", "the bucket does not exist: create the bucket, or correct the mount's URI")
+		}
+	}
+	return err
+}
+
+// Close implements ufs.Store. It closes idle connections; open streams keep theirs.
+func (s *Store) Close() error {
+	s.bucket.Close()
+	return nil
+}
+
+// BucketOf returns the bucket of s and the prefix of its keys, or nil if s is not an object store.
+// It lets tests act as another program.
+func BucketOf(s ufs.Store) (b Bucket, prefix string) {
+	if inner, ok := ufs.As[interface{ self() *Store }](s); ok {
+		return inner.self().bucket, inner.self().prefix
+	}
+	return nil, ""
+}
+
+func (s *Store) self() *Store { return s }
+
+// convert converts an error of the bucket to a dfs.Error whose path is the URI of key. It returns
+// nil unchanged, and also a dfs.Error that has an operation.
+func (s *Store) convert(err error, op, key string) error {
+	var already *dfs.Error
+	if err == nil || errors.As(err, &already) && already.Op != "" {
+		return err
+	}
+	kind, detail := Classify(s.bucket, err)
+	return &dfs.Error{Kind: kind, Op: op, Path: s.cfg.URI + "/" + key, Detail: detail, Err: err}
+}
+
+// convertForBucket is convert for a request that needs no existing key, such as a listing. A
+// missing bucket is then an outage, and must not be taken for a missing key.
+func (s *Store) convertForBucket(err error, op, key string) error {
+	return s.convert(explainMissingBucket(s.bucket, err, dfs.UnderStore), op, key)
+}
+
+func (s *Store) head(ctx context.Context, op, key string) (Object, error) {
+	o, err := s.bucket.Head(ctx, key)
+	return o, s.convert(err, op, key)
+}
+
+// begin validates path and ctx before an operation. The key length limit includes the prefix.
+func (s *Store) begin(ctx context.Context, op, path string) error {
+	if err := ufs.CheckPath(op, path); err != nil {
+		return err
+	}
+	if len(s.key(path)) > maxKeyBytes {
+		return dfs.Errorf(dfs.NameTooLong, op, path, "keys have at most %d bytes: shorten the path", maxKeyBytes)
+	}
+	if i := strings.IndexAny(s.key(path), s.cfg.Forbidden); i >= 0 {
+		return dfs.Errorf(dfs.InvalidArgument, op, path, "this store does not allow %q in a name", s.key(path)[i])
+	}
+	return dfs.Wrap(ctx.Err(), op, path)
+}
+
+// key returns the object key for path.
+func (s *Store) key(path string) string { return s.prefix + path }
+
+// dirKey returns the key prefix of a directory's contents. It is also the key of the directory's
+// marker, the empty object that represents the directory.
+func (s *Store) dirKey(path string) string {
+	if path == "" {
+		return s.prefix
+	}
+	return s.prefix + path + "/"
+}
+
+// Stat implements ufs.Store. It looks for an object and for keys under its name concurrently, and
+// prefers the directory. For the root it verifies that the bucket can be listed.
+func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
+	const op = "stat"
+	if err := s.begin(ctx, op, path); err != nil {
+		return ufs.Entry{}, err
+	}
+	if path == "" {
+		_, err := s.page(ctx, Query{Prefix: s.prefix, Delimited: true, Limit: 1})
+		return ufs.Entry{Dir: true}, dfs.Wrap(err, op, path)
+	}
+	var below []string
+	var listErr error
+	listed := make(chan struct{})
+	s.h.Go("objectstore-stat", func() {
+		defer close(listed)
+		below, listErr = s.firstKeys(ctx, s.dirKey(path), 1)
+	})
+	info, err := s.head(ctx, op, s.key(path))
+	<-listed
+	_, name := ufs.Split(path)
+	switch {
+	case listErr != nil:
+		return ufs.Entry{}, dfs.Wrap(listErr, op, path)
+	case len(below) > 0:
+		return ufs.Entry{Name: name, Dir: true}, nil
+	case err != nil:
+		return ufs.Entry{}, err
+	}
+	return entryOf(name, info), nil
+}
+
+func entryOf(name string, o Object) ufs.Entry {
+	if o.Dir {
+		return ufs.Entry{Name: name, Dir: true}
+	}
+	return ufs.Entry{Name: name, Size: o.Size, ModTime: o.ModTime, Fingerprint: fingerprint(o.Version)}
+}
+
+// Unquote returns etag without quotes, which only some responses include.
+func Unquote(etag string) string { return strings.Trim(etag, `"`) }
+
+// fingerprint returns the fingerprint of an object with the given version, or "" if it has none.
+func fingerprint(version string) string {
+	if version == "" {
+		return ""
+	}
+	return ufs.Digest(version)
+}
+
+// Mkdir implements ufs.Store. It writes an empty marker object with the key "path/", and ignores
+// the attributes. Parent directories need no markers, because the key implies them.
+func (s *Store) Mkdir(ctx context.Context, path string, _ ufs.Attributes) error {
+	if err := s.begin(ctx, "mkdir", path); err != nil || path == "" {
+		return err
+	}
+	if len(s.dirKey(path)) > maxKeyBytes {
+		return dfs.Errorf(dfs.NameTooLong, "mkdir", path, "keys have at most %d bytes: shorten the path",
+			maxKeyBytes)
+	}
+	e, err := s.Stat(ctx, path)
+	switch {
+	case err == nil && e.Dir:
+		return nil
+	case err == nil:
+		return dfs.Errorf(dfs.NotDirectory, "mkdir", path, "an object of that name exists")
+	case !dfs.IsKind(err, dfs.NotFound):
+		return dfs.Wrap(err, "mkdir", path)
+	}
+	return s.putMarker(ctx, "mkdir", path)
+}
+
+// putMarker writes the empty object that represents a directory. It is idempotent.
+func (s *Store) putMarker(ctx context.Context, op, path string) error {
+	_, err := s.bucket.Put(ctx, s.dirKey(path), nil, false)
+	return s.convertForBucket(err, op, s.dirKey(path))
+}
+
+// Remove implements ufs.Store. Removing a directory is not atomic: an object created in it
+// concurrently survives, and so does the directory. A directory without a marker disappears with
+// its last object.
+func (s *Store) Remove(ctx context.Context, path string) error {
+	if err := s.begin(ctx, "remove", path); err != nil {
+		return err
+	}
+	if path == "" {
+		return dfs.Errorf(dfs.InvalidArgument, "remove", path,
+			"the root cannot be removed: unmount the under store instead")
+	}
+	e, err := s.Stat(ctx, path)
+	if err != nil {
+		return dfs.Wrap(err, "remove", path)
+	}
+	if !e.Dir {
+		return s.delete(ctx, "remove", s.key(path))
+	}
+	marker, staleMark := s.dirKey(path), s.dirKey(path)+renameMark
+	keys, err := s.firstKeys(ctx, marker, 3)
+	if err != nil {
+		return dfs.Wrap(err, "remove", path)
+	}
+	if slices.ContainsFunc(keys, func(key string) bool { return key != marker && key != staleMark }) {
+		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove its entries first")
+	}
+	for _, key := range slices.Backward(keys) {
+		if key == marker {
+			info, err := s.head(ctx, "remove", key)
+			if err == nil && info.Size > 0 {
+				return dfs.Errorf(dfs.NotEmpty, "remove", path,
+					"the object %q has content: remove it with the store's own tools first", key)
+			}
+		}
+		if err := s.delete(ctx, "remove", key); err != nil {
+			return err
+		}
+	}
+	return s.deleteForeignMarker(ctx, "remove", path)
+}
+
+// deleteForeignMarker deletes the object with a directory's name if it has Object.Dir set.
+func (s *Store) deleteForeignMarker(ctx context.Context, op, path string) error {
+	if s.cfg.FlatListing {
+		return nil
+	}
+	o, err := s.head(ctx, op, s.key(path))
+	if err == nil && o.Dir {
+		return s.delete(ctx, op, o.Key)
+	} else if dfs.IsKind(err, dfs.NotFound) {
+		return nil
+	}
+	return err
+}
+
+// delete deletes a key. A missing key is not an error.
+func (s *Store) delete(ctx context.Context, op, key string) error {
+	if err := s.convert(s.bucket.Delete(ctx, key), op, key); !dfs.IsKind(err, dfs.NotFound) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,28 @@
+package objectstore
+
+import "testing"
+
+// TestPartBuffer checks that the buffer grows gradually up to the part size and keeps its bytes,
+// and that the part size grows after half of the parts.
+func TestPartBuffer(t *testing.T) {
+	w := &writer{s: &Store{cfg: Config{PartBytes: 1000, MaxParts: 20}}}
+	for i := range 1000 {
+		w.grow(1)
+		w.buffer = append(w.buffer, byte(i))
+		if cap(w.buffer) > 1000 || cap(w.buffer) > 2*len(w.buffer) {
+			t.Fatalf("%d bytes in a buffer of %d", len(w.buffer), cap(w.buffer))
+		}
+	}
+	for i, b := range w.buffer {
+		if b != byte(i) {
+			t.Fatalf("byte %d is %d", i, b)
+		}
+	}
+	w.parts = make([]Part, 9)
+	if n := w.partBytes(); n != 1000 {
+		t.Errorf("the last small part has %d bytes", n)
+	}
+	if w.parts = append(w.parts, Part{}); w.partBytes() != 10_000 {
+		t.Errorf("the first large part has %d bytes", w.partBytes())
+	}
+}

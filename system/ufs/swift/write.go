@@ -1,0 +1,262 @@
+package swift
+
+import (
+	"bytes"
+	"context"
+	"crypto/md5"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/ncw/swift/v2"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs/objectstore"
+)
+
+// An object of more than one part is a static large object: a manifest that lists segments in
+// another container. Swift does not delete the segments with the manifest. This driver deletes only
+// those that it wrote itself for the same key, because other manifests may share any others.
+
+// uploadHeader is the metadata of a large object that names the upload of its segments.
+const uploadHeader = "X-Object-Meta-Forebay-Upload"
+
+// put sends a PUT request with a body, and returns the new object's version.
+func (b *bucket) put(ctx context.Context, r swift.RequestOpts, body []byte, exclusive bool) (string, error) {
+	r.Operation, r.NoResponse, r.Headers = http.MethodPut, true, maps.Clone(r.Headers)
+	if r.Headers["Content-Length"] = strconv.Itoa(len(body)); len(body) > 0 {
+		r.Body = bytes.NewReader(body)
+	}
+	if exclusive {
+		r.Headers["If-None-Match"] = "*"
+	}
+	response, err := b.call(ctx, r)
+	if err != nil {
+		return "", err
+	}
+	return versionOf(response), nil
+}
+
+// replace calls change, which overwrites or deletes the object at key. It then deletes the segments
+// that the object had, unless they belong to the upload keep.
+func (b *bucket) replace(ctx context.Context, key, keep string, change func() error) error {
+	old, err := b.Head(ctx, key)
+	if objectstore.IsTransient(b, err) {
+		return err
+	} else if err := change(); err != nil {
+		return err
+	}
+	header, _ := old.DriverMetadata.(http.Header)
+	if id := header.Get(uploadHeader); id != "" && id != keep && !b.keepsVersions(ctx) {
+		_ = upload{bucket: b, key: key, id: id}.deleteSegments(ctx) // If this fails, they only waste space.
+	}
+	return nil
+}
+
+// keepsVersions reports whether the container may keep old manifests, which need their segments.
+func (b *bucket) keepsVersions(ctx context.Context) bool {
+	h, err := b.containerHeaders(ctx, b.name)
+	return err != nil || h.Get("X-Versions-Location")+h.Get("X-History-Location")+h.Get("X-Versions-Enabled") != ""
+}
+
+// containerHeaders uses GET, because Swift 2.30 follows its response to HEAD with bytes that break
+// the connection.
+func (b *bucket) containerHeaders(ctx context.Context, name string) (http.Header, error) {
+	r, err := b.call(ctx, swift.RequestOpts{
+		Operation: http.MethodGet, Container: name,
+		Parameters: url.Values{"limit": {"1"}, "format": {"json"}}, NoResponse: true,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return r.Header, nil
+}
+
+func (b *bucket) Put(ctx context.Context, key string, data []byte, exclusive bool) (version string, err error) {
+	r := swift.RequestOpts{ObjectName: key, Headers: swift.Headers{"Etag": fmt.Sprintf("%x", md5.Sum(data))}}
+	if strings.HasSuffix(key, "/") {
+		r.Headers["Content-Type"] = directoryType
+	}
+	if exclusive || strings.HasSuffix(key, "/") {
+		return b.put(ctx, r, data, exclusive)
+	}
+	err = b.replace(ctx, key, "", func() error {
+		version, err = b.put(ctx, r, data, false)
+		return err
+	})
+	return version, err
+}
+
+func (b *bucket) Delete(ctx context.Context, key string) error {
+	return b.replace(ctx, key, "", func() error { return b.connection.ObjectDelete(ctx, b.name, key) })
+}
+
+// upload writes a static large object.
+type upload struct {
+	*bucket
+	key, id   string
+	exclusive bool
+	headers   swift.Headers // of the manifest
+}
+
+func (b *bucket) NewUpload(ctx context.Context, key string, exclusive bool) (objectstore.Upload, error) {
+	return b.newUpload(ctx, key, exclusive)
+}
+
+// newUpload creates the container for the segments if necessary, in the storage policy of the
+// bucket.
+func (b *bucket) newUpload(ctx context.Context, key string, exclusive bool) (upload, error) {
+	u := upload{b, key, rand.Text(), exclusive, swift.Headers{}}
+	_, err := b.containerHeaders(ctx, b.segments)
+	if statusOf(err) == http.StatusNotFound {
+		var own http.Header
+		if own, err = b.containerHeaders(ctx, b.name); err == nil {
+			policy := swift.Headers{}
+			if name := own.Get("X-Storage-Policy"); name != "" {
+				policy["X-Storage-Policy"] = name
+			}
+			err = b.connection.ContainerCreate(ctx, b.segments, policy)
+		}
+	}
+	if statusOf(err) == http.StatusForbidden {
+		err = dfs.Errorf(dfs.PermissionDenied, "", "",
+			"large objects need the container %q: grant access to it, or set segments_container", b.segments)
+	}
+	return u, err
+}
+
+// prefix returns the common prefix of the upload's segment names. It depends on the key, so
+// deleting a copy of the manifest under another key never deletes the segments.
+func (u upload) prefix() string {
+	sum := sha256.Sum256([]byte(u.name + "/" + u.key))
+	return fmt.Sprintf("forebay/%x/%s/", sum[:16], u.id)
+}
+
+func (u upload) segment(number int) string { return fmt.Sprintf("%s%05d", u.prefix(), number) }
+
+func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
+	etag, err := u.put(ctx, swift.RequestOpts{
+		Container: u.segments, ObjectName: u.segment(number),
+		Headers: swift.Headers{"Etag": fmt.Sprintf("%x", md5.Sum(data))},
+	}, data, false)
+	return objectstore.Part{Number: number, ETag: etag, Size: int64(len(data))}, err
+}
+
+// copyHeaders returns the headers of a PUT request that copies source.
+func (b *bucket) copyHeaders(source objectstore.Object) swift.Headers {
+	from := url.URL{Path: "/" + b.name + "/" + source.Key}
+	return swift.Headers{"X-Copy-From": from.EscapedPath(), "If-Match": source.Version}
+}
+
+func (u upload) CopyPart(
+	ctx context.Context, number int, source objectstore.Object, offset, length int64,
+) (objectstore.Part, error) {
+	headers := u.copyHeaders(source)
+	headers["Range"], headers["X-Fresh-Metadata"] = objectstore.RangeHeader(offset, length), "true"
+	etag, err := u.put(ctx, swift.RequestOpts{Container: u.segments, ObjectName: u.segment(number), Headers: headers},
+		nil, false)
+	return objectstore.Part{Number: number, ETag: etag, Size: length}, err
+}
+
+// Complete may be refused because an earlier request has completed the upload and its reply was
+// lost. It then succeeds if the object names this upload.
+func (u upload) Complete(ctx context.Context, parts []objectstore.Part) (version string, err error) {
+	var manifest []map[string]any
+	for _, p := range parts {
+		manifest = append(manifest,
+			map[string]any{"path": u.segments + "/" + u.segment(p.Number), "etag": p.ETag, "size_bytes": p.Size})
+	}
+	body, _ := json.Marshal(manifest) // Strings and numbers can always be encoded.
+	u.headers[uploadHeader] = u.id
+	err = u.replace(ctx, u.key, u.id, func() error {
+		version, err = u.put(ctx, swift.RequestOpts{
+			ObjectName: u.key, Headers: u.headers, Parameters: url.Values{"multipart-manifest": {"put"}},
+		}, body, u.exclusive)
+		return err
+	})
+	if statusOf(err) == http.StatusPreconditionFailed {
+		if own, headErr := u.published(ctx); own != "" || headErr != nil {
+			return own, headErr
+		}
+	}
+	return version, err
+}
+
+// published returns the version of the upload's object, or "" if the key does not have that object.
+func (u upload) published(ctx context.Context) (string, error) {
+	o, err := u.Head(ctx, u.key)
+	if err == nil && o.DriverMetadata.(http.Header).Get(uploadHeader) == u.id {
+		return o.Version, nil
+	} else if statusOf(err) == http.StatusNotFound {
+		err = nil
+	}
+	return "", err
+}
+
+// Abort keeps the segments if Complete was ever called and may have succeeded, because a request
+// whose reply was lost can still take effect.
+func (u upload) Abort(ctx context.Context) error {
+	if u.headers[uploadHeader] != "" {
+		if _, err := u.Head(ctx, u.key); !u.exclusive || err != nil {
+			return err
+		} else if own, err := u.published(ctx); own != "" || err != nil {
+			return err
+		}
+	}
+	return u.deleteSegments(ctx)
+}
+
+func (u upload) deleteSegments(ctx context.Context) error {
+	names, err := u.connection.ObjectNamesAll(ctx, u.segments, &swift.ObjectsOpts{Prefix: u.prefix()})
+	for i := 0; i < len(names) && (err == nil || statusOf(err) == http.StatusNotFound); i++ {
+		err = u.connection.ObjectDelete(ctx, u.segments, names[i])
+	}
+	return err
+}
+
+// maxCopyBytes is the size above which an object is copied in segments. Swift copies by reading and
+// writing, and does not respond meanwhile.
+const maxCopyBytes = 256 << 20
+
+// Copy keeps the object's content headers and metadata. It copies the data of a large object, so
+// that no two objects share segments.
+func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string, exclusive bool) error {
+	if source.Size <= maxCopyBytes {
+		// Swift would apply If-None-Match to the source, so an exclusive copy can only check
+		// beforehand.
+		if exclusive {
+			if _, err := b.Head(ctx, to); err == nil {
+				return dfs.Errorf(dfs.Conflict, "", "", "%q exists", to)
+			} else if statusOf(err) != http.StatusNotFound {
+				return err
+			}
+		}
+		return b.replace(ctx, to, "", func() error {
+			headers := b.copyHeaders(source)
+			headers[uploadHeader] = ""
+			_, err := b.put(ctx, swift.RequestOpts{ObjectName: to, Headers: headers}, nil, false)
+			return err
+		})
+	}
+	u, err := b.newUpload(ctx, to, exclusive)
+	if err != nil {
+		return err
+	}
+	for name, values := range source.DriverMetadata.(http.Header) {
+		switch name {
+		case "Content-Type", "Content-Encoding", "Content-Disposition", "Content-Language", "Cache-Control":
+			u.headers[name] = values[0]
+		default:
+			if strings.HasPrefix(name, "X-Object-Meta-") && name != uploadHeader {
+				u.headers[name] = values[0]
+			}
+		}
+	}
+	return objectstore.CopyInParts(ctx, b.h, u, source, max(maxCopyBytes, source.Size/maxParts+1))
+}
