@@ -97,7 +97,7 @@ func (s *Server) startREST() (err error) {
 	if l, s.restURL, err = s.listen("gateway.rest.address", s.cfg.REST.Address, false); err != nil {
 		return err
 	}
-	api, hdfs := rest.New(s.auth, s.cfg.Masters, s.cfg.Version), webhdfs.New(s.auth)
+	api, hdfs := rest.New(s.auth, s.cfg.Client, s.cfg.Masters, s.cfg.Version), webhdfs.New(s.auth)
 	running := make(chan struct{}, s.cfg.Requests)
 	s.http = &http.Server{
 		ReadHeaderTimeout: s.cfg.Timeout, IdleTimeout: s.cfg.Timeout, MaxHeaderBytes: maxHeaderBytes,

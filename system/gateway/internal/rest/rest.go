@@ -15,6 +15,7 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
+	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
@@ -29,10 +30,11 @@ type server struct {
 	api     huma.API
 	auth    *auth.Authenticator
 	masters *admin.Masters
+	own     *client.Client // acts as the superuser
 }
 
 // New returns the handler of the REST API. It serves its description as /api/v1/openapi.json.
-func New(a *auth.Authenticator, masters *admin.Masters, version string) http.Handler {
+func New(a *auth.Authenticator, own *client.Client, masters *admin.Masters, version string) http.Handler {
 	cfg := huma.DefaultConfig("Forebay", version)
 	cfg.Info.Description = "The files, mounts, jobs, policies and state of a Forebay cluster."
 	cfg.OpenAPIPath, cfg.DocsPath, cfg.SchemasPath, cfg.CreateHooks = prefix+"/openapi", "", "", nil
@@ -41,7 +43,7 @@ func New(a *auth.Authenticator, masters *admin.Masters, version string) http.Han
 		"token": {Type: "http", Scheme: "bearer", Description: "Create a token with `forebay auth token create`."},
 	}
 	mux := http.NewServeMux()
-	s := &server{humago.New(mux, cfg), a, masters}
+	s := &server{humago.New(mux, cfg), a, masters, own}
 	s.api.UseMiddleware(func(ctx huma.Context, next func(huma.Context)) {
 		r, _ := humago.Unwrap(ctx)
 		next(huma.WithValue(ctx, requestKey{}, r))
@@ -49,6 +51,7 @@ func New(a *auth.Authenticator, masters *admin.Masters, version string) http.Han
 	s.registerFiles()
 	s.registerMetadata()
 	s.registerMounts()
+	s.registerNotifications()
 	s.registerJobs()
 	s.registerPolicies()
 	s.registerCluster()
