@@ -124,7 +124,8 @@ the under stores are mounted. Workers cache file data in memory or on local disk
 	f.BoolVarP(&a.flags.quiet, "quiet", "q", false, "do not show progress bars")
 	f.DurationVar(&a.flags.timeout, "timeout", 0,
 		"time limit for each metadata operation, as a `duration` (default client.timeout)")
-	root.AddCommand(fsCommand(a), jobCommand(a), policyCommand(a), authCommand(a), adminCommand(a), configCommand(a),
+	root.AddCommand(fsCommand(a), ufsCommand(a), jobCommand(a), policyCommand(a), authCommand(a),
+		adminCommand(a), configCommand(a),
 		versionCommand(a), fuseMountCommand(a), exitCodesTopic())
 	root.AddCommand(nodeCommands(a)...)
 	return root

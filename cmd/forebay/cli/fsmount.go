@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -22,12 +23,15 @@ func mountCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "mount PATH URI", Short: "Mount an under store in the namespace", Args: cobra.ExactArgs(2),
 		Long: `Make the contents of external storage (an "under store") available at PATH in Forebay's namespace.
-URI names an S3 bucket, or a directory that every master and worker sees at the same path.
+URI begins with s3://, gs://, az://, swift:// or hdfs://, or is a directory that every master and worker
+sees at the same path. docs/guide/stores lists the options of each store, and 'forebay ufs test' tries
+them. An option NAME_file or NAME_env takes its value from a file or variable on each server.
 
 Changes that other programs make in the under store become visible within the --sync interval.
 To access Forebay as a local file system, use 'forebay mount' instead.`,
 		Example: `  forebay fs mount /nfs file:///mnt/nfs
-  forebay fs mount /bucket s3://bucket/prefix -O access_key=K -O secret_key=S
+  forebay fs mount /bucket s3://bucket/prefix -O access_key=K -O secret_key_file=/etc/forebay/secret
+  forebay fs mount /warehouse hdfs://prod/warehouse -O conf_dir=/etc/hadoop/conf
 
   # An immutable data set that consists of symbolic links
   forebay fs mount --read-only --sync never -O follow_symlinks=true /imagenet /data/imagenet
@@ -47,7 +51,9 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
 			return err
 		}
 		m.URI = args[1]
-		if m.Options, err = storeOptions(m.Path, options); err != nil {
+		if err := checkStoreURI(args[1]); err != nil {
+			return err
+		} else if m.Options, err = storeOptions(m.Path, options); err != nil {
 			return err
 		}
 		return admin.For(c).Mount(ctx, m)
@@ -129,6 +135,9 @@ func storeOptions(path dfs.Path, options []string) (map[string]string, error) {
 	out := make(map[string]string)
 	for _, option := range options {
 		key, value, ok := strings.Cut(option, "=")
+		if name, _, typo := strings.Cut(key, ":"); typo { // The rest may be a secret.
+			key, ok = name+":...", false
+		}
 		if !ok || key == "" {
 			return nil, dfs.Errorf(dfs.InvalidArgument, "read the options of", string(path),
 				"an option is key=value, not %q", key)
@@ -137,6 +146,19 @@ func storeOptions(path dfs.Path, options []string) (map[string]string, error) {
 	}
 	return out, nil
 }
+
+// checkStoreURI refuses a URI that may contain credentials, without repeating it.
+func checkStoreURI(uri string) error {
+	scheme, rest, _ := strings.Cut(uri, "://")
+	if scheme != "file" && scheme != "synthetic" && credentialsInURI.MatchString(rest) {
+		return dfs.Errorf(dfs.InvalidArgument, "read the URI", scheme+"://...",
+			"pass credentials and other options with -O, not in the URI")
+	}
+	return nil
+}
+
+// credentialsInURI matches a user, a password that may contain slashes, or a query.
+var credentialsInURI = regexp.MustCompile(`^[^/]*@|^[^/:]*:\d*[^/\d,].*@|\?[\w-]+=`)
 
 func unmountCommand(a *app) *cobra.Command {
 	var force bool
@@ -216,7 +238,9 @@ of its files are open. If the command is interrupted, run it again to resume.`,
 		if m.Path, err = dfs.ParsePath(args[0]); err != nil {
 			return err
 		}
-		if m.Options, err = storeOptions(m.Path, options); err != nil {
+		if err := checkStoreURI(args[1]); err != nil {
+			return err
+		} else if m.Options, err = storeOptions(m.Path, options); err != nil {
 			return err
 		}
 		if cmd.Flags().Changed("read-only") {

@@ -23,6 +23,16 @@ func (a *app) newProgress(what string) *progress {
 		progressbar.OptionFullWidth(), progressbar.OptionSetPredictTime(true))}
 }
 
+// newStepProgress is like newProgress for a known number of steps.
+func (a *app) newStepProgress(what string, steps int) *progress {
+	if a.flags.quiet || a.asJSON() || !isTerminal(a.Err) {
+		return &progress{}
+	}
+	return &progress{bar: progressbar.NewOptions(steps, progressbar.OptionSetDescription(what),
+		progressbar.OptionSetWriter(a.Err), progressbar.OptionShowCount(), progressbar.OptionClearOnFinish(),
+		progressbar.OptionFullWidth())}
+}
+
 // expect adds bytes to the total, which grows as a walk finds files.
 func (p *progress) expect(bytes int64) {
 	if p.bar != nil && bytes > 0 {
