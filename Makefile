@@ -63,12 +63,10 @@ proto-check: $(PROTOGEN) ## Check that the generated protocol code is up to date
 
 ##@ Integration tests
 
-test-race: $(VERSITYGW) $(BIN)/gotestsum ## Run the short tests, and most of those of FUSE and Raft, under the race detector. Needs a C compiler.
+RACE ?= ./system/master/... ./system/worker/... ./system/client/... ./system/rpc ./system/host/... ./fuse/...
+test-race: $(VERSITYGW) $(BIN)/gotestsum ## Run the short tests of the servers, the client and FUSE under the race detector. Needs a C compiler.
 	@command -v cc >/dev/null || { echo "test-race: skipped: the race detector needs a C compiler"; exit 0; }; \
-	  export FOREBAY_VERSITYGW=$(VERSITYGW); \
-	  $(GOTEST) --packages './system/... ./fuse/... ./cmd/forebay/... ./sim/sched' -- -race -short -count=1 && \
-	  $(GOTEST) --packages './fuse ./system/journal/raftjournal' -- -race -timeout 20m -count=1 \
-	    -skip '^(TestPosix|TestResumed|TestRealPrograms)'
+	  FOREBAY_VERSITYGW=$(VERSITYGW) $(GOTEST) --packages '$(RACE)' -- -race -short -timeout 20m -count=1
 
 test-posix: ## Compare a FUSE mount with the local disk, and list the skipped cases. Needs root and /dev/fuse.
 	@mkdir -p $(BIN)
@@ -76,12 +74,16 @@ test-posix: ## Compare a FUSE mount with the local disk, and list the skipped ca
 	  grep -E '^ +[a-z]+_test\.go|^ *--- (SKIP|FAIL)|^(ok|FAIL|panic)' $(BIN)/posix.txt; \
 	  echo "$$(grep -c -- '--- PASS' $(BIN)/posix.txt) cases passed; see $(BIN)/posix.txt"; exit $$code
 
-FOREBAY_MINIO ?= $(BIN)/minio/bin/minio
+FOREBAY_MINIO ?= $(BIN)/stores/minio/bin/minio
 test-minio: ## Test the S3 driver against MinIO. Needs micromamba, or a server binary in FOREBAY_MINIO.
 	@test -x $(FOREBAY_MINIO) || command -v micromamba >/dev/null || { \
 	  echo "test-minio: skipped: install micromamba, or set FOREBAY_MINIO to a MinIO server binary"; exit 0; }; \
-	  { test -x $(FOREBAY_MINIO) || micromamba create -q -y -p $(BIN)/minio -c conda-forge minio-server; } && \
+	  { test -x $(FOREBAY_MINIO) || micromamba create -q -y -p $(BIN)/stores/minio -c conda-forge minio-server; } && \
 	  FOREBAY_MINIO=$(FOREBAY_MINIO) $(GO) test -count=1 -run MinIO ./system/ufs/s3 ./cmd/forebay/cli
+
+test-ufs: ## Test each driver against a server: HDFS, Swift, MinIO, Azurite and fake-gcs-server. Needs root to install Swift.
+	system/ufs/ufstest/storeserver/install $(BIN)/stores
+	FOREBAY_STORES=$(BIN)/stores $(GO) test -count=1 -timeout 30m -v ./system/ufs/drivers -run TestServers
 
 # The gateway tests below skip, and say so, if Python, Java or Maven is missing.
 WITH_CLIENTS = system/gateway/testdata/install $(BIN)/clients $(@:test-%=%) || exit $$(($$? != 3)); \
@@ -113,6 +115,11 @@ lincheck: build ## Check three real masters for linearizability under faults. Re
 	$(LAB) check run --duration 65s --min-operations 20000 --witness=false $(LINCHECK)
 
 ##@ Long tests, which CI does not run
+
+test-race-all: ## Run test-race on all of the system, and the long tests of FUSE and Raft too.
+	$(MAKE) test-race RACE='./system/... ./fuse/... ./cmd/forebay/... ./sim/sched'
+	$(GOTEST) --packages './fuse ./system/journal/raftjournal' -- -race -timeout 20m -count=1 \
+	  -skip '^(TestPosix|TestResumed|TestRealPrograms)'
 
 lincheck-long: build ## Run lincheck with five masters for 15 minutes.
 	$(LAB) check run --masters 5 --groups 8 --duration 15m --min-operations 1000000 --timeout 5m $(LINCHECK)
@@ -168,6 +175,10 @@ results-large-trees: build ## Measure a directory with 50 million files, and 10 
 
 results-tree-removal: build ## Measure the removal of a tree with 50 million files.
 	$(BENCH) tree-removal
+
+results-stores: build $(BIN)/rclone ## Measure each under-store driver beside rclone. Installs the servers as test-ufs does.
+	system/ufs/ufstest/storeserver/install $(BIN)/stores
+	FOREBAY_STORES=$(BIN)/stores $(BENCH) stores
 
 results-import-failover: build ## Import 100 million files into three masters, and kill the leader.
 	$(BENCH) import-failover
