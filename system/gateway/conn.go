@@ -5,6 +5,8 @@ import (
 	"net"
 	"net/http"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 )
 
 // A client that stalls is disconnected, so that it releases its memory and the file that it is
@@ -46,6 +48,29 @@ func (c *stallConn) Read(p []byte) (int, error) {
 func (c *stallConn) Write(p []byte) (int, error) {
 	_ = c.SetWriteDeadline(time.Now().Add(c.timeout)) // The write reports a closed connection.
 	return c.Conn.Write(p)
+}
+
+// lingerTimeout limits how long a closed connection still accepts data.
+const lingerTimeout = 2 * time.Second
+
+// lingering limits the number of such connections.
+var lingering = semaphore.NewWeighted(1024)
+
+// Close implements net.Conn. It discards what the client is still sending, in the background.
+// Otherwise the kernel would reset the connection, and the client of a refused upload could miss
+// the response.
+func (c *stallConn) Close() error {
+	tcp, ok := c.Conn.(*net.TCPConn)
+	if !ok || !c.reads || tcp.CloseWrite() != nil || !lingering.TryAcquire(1) {
+		return c.Conn.Close()
+	}
+	timer := time.AfterFunc(lingerTimeout, func() { _ = tcp.Close() })
+	go func() {
+		defer lingering.Release(1)
+		_, _ = io.Copy(io.Discard, tcp)
+		timer.Reset(0)
+	}()
+	return nil
 }
 
 // limitBodyStalls returns r with a body whose reads fail if they block for timeout.

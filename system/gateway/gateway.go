@@ -135,7 +135,7 @@ func (s *Server) listen(key, address string, limitReads bool) (_ net.Listener, u
 	if err != nil {
 		return nil, "", dfs.Errorf(dfs.Unavailable, "start gateway", address, "%v: set %s to a free port", err, key)
 	}
-	l = stallListener{netutil.LimitListener(l, maxConnections), s.cfg.Timeout, limitReads}
+	l = netutil.LimitListener(stallListener{l, s.cfg.Timeout, limitReads}, maxConnections)
 	if s.cfg.TLS.Cert == "" {
 		if !l.Addr().(*net.TCPAddr).IP.IsLoopback() {
 			s.cfg.Log.Warn("data and tokens cross the network unencrypted: set gateway.tls.cert", "address", address)
