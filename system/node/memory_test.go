@@ -65,14 +65,14 @@ func TestTuneMemory(t *testing.T) {
 		got := 0
 		for range 200 { // Finalizers run shortly after the collection.
 			runtime.GC()
-			if got = debug.SetGCPercent(want); got == want {
+			if got = debug.SetGCPercent(want); max(got-want, want-got) <= 2 { // The packages' own variables count too.
 				break
 			}
 			debug.SetGCPercent(got)
 			time.Sleep(5 * time.Millisecond)
 		}
 		runtime.KeepAlive(held)
-		if got != want {
+		if max(got-want, want-got) > 2 {
 			t.Errorf("%d%%, want %d%%", got, want)
 		}
 		return

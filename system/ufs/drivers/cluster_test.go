@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -85,7 +86,11 @@ func testCluster(t *testing.T, b *table, servers map[string]*server) {
 // testMounted changes files in a mounted store, and reads them without the cache.
 func (c cluster) testMounted(t *testing.T, s *server) {
 	uri, dir := s.newURI(t), "/"+filepath.Base(t.Name())
-	c.forebay(t, s, "fs", "mount", dir, uri)
+	mount, isBucket := []string{"fs", "mount", dir, uri}, !strings.HasPrefix(uri, "hdfs:")
+	if isBucket {
+		mount = append(mount, "-O", "owner=ann", "-O", "file_mode=640")
+	}
+	c.forebay(t, s, mount...)
 	at := c.fuse(t) + dir
 	must(t, os.MkdirAll(at+"/a/empty", 0o755))
 	for _, content := range []string{"first", "second"} {
@@ -104,6 +109,10 @@ func (c cluster) testMounted(t *testing.T, s *server) {
 	for _, command := range [][]string{{"rm", dir + "/unseen"}, {"mv", dir + "/unseen", dir + "/seen"}} {
 		ufstest.Put(t.Context(), t, s.open(t, uri, nil), "unseen", []byte("theirs"))
 		c.forebay(t, nil, append([]string{"fs"}, command...)...)
+	}
+	if line := c.forebay(t, nil, "fs", "ls", dir+"/seen"); isBucket &&
+		!regexp.MustCompile(`-rw-r-----.* ann `).MatchString(line) {
+		t.Errorf("another program's object is shown as %s", line)
 	}
 	want := map[string]string{"b/": "", "b/empty/": "", "b/g": "second", "b/async": "later", "seen": "theirs"}
 	for where, got := range map[string]map[string]string{

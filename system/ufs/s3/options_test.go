@@ -21,7 +21,7 @@ import (
 // any request is sent, and that the error does not show a secret.
 func TestRefusedOptions(t *testing.T) {
 	for _, option := range []string{
-		"part_size=1000", "part_size=16MiB", "part_size=", "part_size=99999999999", "anonymous=yes", "path_style=",
+		"part_size=1000", "part_size=16M", "part_size=", "part_size=99999999999", "anonymous=yes", "path_style=",
 		"Endpoint=h:1", "=", "secret=x", "secret_key=", "access_key=", "profile=p", "external_id=x", "ca=/etc/ca.pem",
 		"encryption=rot13", "web_identity_token=hunter2",
 	} {

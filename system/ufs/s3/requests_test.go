@@ -45,7 +45,7 @@ func TestRequestCounts(t *testing.T) {
 		"stat of the root": {func(ctx context.Context, s ufs.Store) error {
 			_, err := s.Stat(ctx, "")
 			return err
-		}, 1, 0},
+		}, 1 + 1, 0}, // A store asks once whether the bucket has versions.
 		"open":              {read("o", 0), 1, 0},
 		"open past the end": {read("o", 100), 3, 0},
 		"write": {func(_ context.Context, s ufs.Store) error {

@@ -228,15 +228,17 @@ func (s *Server) execute(w http.ResponseWriter, r *http.Request, key string, bod
 		delete(s.objects, key)
 		w.WriteHeader(http.StatusNoContent)
 	default:
-		s.get(w, r, key)
+		o, found := s.objects[key]
+		s.mu.Unlock() // A slow reader must not hold up other requests.
+		defer s.mu.Lock()
+		get(w, r, o, found)
 	}
 }
 
 // get handles GET and HEAD. Like S3, http.ServeContent responds with 416 to a range that starts
 // past the end.
-func (s *Server) get(w http.ResponseWriter, r *http.Request, key string) {
-	o, ok := s.objects[key]
-	if !ok {
+func get(w http.ResponseWriter, r *http.Request, o object, found bool) {
+	if !found {
 		writeError(w, http.StatusNotFound, "NoSuchKey")
 		return
 	}
