@@ -240,7 +240,8 @@ func largeTrees() Experiment {
 				run   func(*namespace.Cluster, context.Context, int64, time.Duration, namespace.Record) error
 				files int
 			}{
-				{(*namespace.Cluster).WideDirectory, s.DirectoryFiles}, {(*namespace.Cluster).ExpireFiles, s.ExpiringFiles},
+				{(*namespace.Cluster).WideDirectory, s.DirectoryFiles},
+				{(*namespace.Cluster).ExpireFiles, s.ExpiringFiles},
 			} {
 				if err != nil {
 					break
