@@ -235,7 +235,9 @@ func (c cluster) testNotifications(t *testing.T) {
 		notification.Configuration{}
 	queue.AddEvents(notification.ObjectCreatedAll, notification.ObjectRemovedAll)
 	all.AddQueue(queue)
-	must(t, direct.SetBucketNotification(ctx, "bucket", all))
+	eventually(t, "MinIO has loaded its webhook", func() bool {
+		return direct.SetBucketNotification(ctx, "bucket", all) == nil
+	})
 	c.forebay(t, s, "fs", "mount", "--sync", "never", "/pushed", "s3://bucket/data")
 	dir, slowest := c.fuse(t)+"/pushed/", time.Duration(0)
 	const name = "new dir/a+b é"
