@@ -42,6 +42,11 @@ func ParseOptions(driver string, options map[string]string, fields map[string]an
 	return nil
 }
 
+// InvalidOption returns the error for an under-store mount option that cannot be used.
+func InvalidOption(option, format string, args ...any) error {
+	return dfs.Errorf(dfs.InvalidArgument, "read the under-store option", option, format, args...)
+}
+
 func parseSize(text string) (int64, error) {
 	for i, unit := range []string{"KiB", "MiB", "GiB"} {
 		if number, has := strings.CutSuffix(text, unit); has {

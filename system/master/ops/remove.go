@@ -67,8 +67,8 @@ func removeThrough(
 	}
 }
 
-// discoverSource loads an entry that another program has created at p, if a lookup would find it
-// too.
+// discoverSource syncs p if the namespace lacks it and its sync interval has passed, as a lookup
+// would. A removal or rename then finds an entry that another program has created.
 func (c *call) discoverSource(ctx context.Context, r namespace.Request, p dfs.Path) {
 	if r.Lock == nil && c.Evaluator.FindIntent(&r) == nil && !r.HasIntent && c.Stores.AbsenceIsStale(p) {
 		c.Stores.SyncIfReachable(ctx, p, p)

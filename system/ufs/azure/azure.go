@@ -69,7 +69,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 		b.tier = &tier
 	case "":
 	default:
-		return nil, objectstore.Invalid("storage_class", "want Hot, Cool or Cold")
+		return nil, ufs.InvalidOption("storage_class", "want Hot, Cool or Cold")
 	}
 	if o.encryptionScope != "" {
 		b.scope = &blob.CPKScopeInfo{EncryptionScope: &o.encryptionScope}
@@ -106,17 +106,17 @@ func (o options) connect(name string, transport http.RoundTripper) (c *container
 	switch {
 	case o.connectionString != "":
 		if c, err = container.NewClientFromConnectionString(o.connectionString, name, co); err != nil {
-			return nil, objectstore.Invalid("connection_string", "%v", err)
+			return nil, ufs.InvalidOption("connection_string", "%v", err)
 		} else if checkAccount && (o.account == "" || !strings.Contains(c.URL(), "/"+o.account)) {
-			return nil, objectstore.Invalid("account", "give the name of the account that the connection string is for")
+			return nil, ufs.InvalidOption("account", "give the name of the account that the connection string is for")
 		}
 		return c, nil
 	case o.account == "" && (o.endpoint == "" || o.accountKey != ""):
-		return nil, objectstore.Invalid("account", "give the name of the storage account")
+		return nil, ufs.InvalidOption("account", "give the name of the storage account")
 	case o.accountKey != "":
 		key, err := container.NewSharedKeyCredential(o.account, o.accountKey)
 		if err != nil {
-			return nil, objectstore.Invalid("account_key", "it is not in base64")
+			return nil, ufs.InvalidOption("account_key", "it is not in base64")
 		}
 		return container.NewClientWithSharedKeyCredential(url, key, co)
 	case o.sasToken != "":
@@ -126,7 +126,7 @@ func (o options) connect(name string, transport http.RoundTripper) (c *container
 	}
 	identity, err := azidentity.NewDefaultAzureCredential(nil)
 	if err != nil {
-		return nil, objectstore.Invalid("account_key", "it is not set, and there are no default credentials: %v", err)
+		return nil, ufs.InvalidOption("account_key", "it is not set, and there are no default credentials: %v", err)
 	}
 	return container.NewClient(url, tokenSource{identity}, co)
 }

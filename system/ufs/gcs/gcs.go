@@ -71,7 +71,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 	}
 	client, err := storage.NewService(context.WithoutCancel(ctx), clientOptions...)
 	if err != nil {
-		return nil, objectstore.Invalid("endpoint", "%v", err)
+		return nil, ufs.InvalidOption("endpoint", "%v", err)
 	}
 	if b.objects = client.Objects; b.billingProject != "" {
 		b.payer = append(b.payer, googleapi.QueryParameter("userProject", b.billingProject))

@@ -15,7 +15,7 @@ import (
 	krbconfig "github.com/jcmturner/gokrb5/v8/config"
 	"github.com/jcmturner/gokrb5/v8/keytab"
 
-	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // ioTimeout limits the wait for one response of a NameNode or DataNode.
@@ -24,10 +24,6 @@ const ioTimeout = 30 * time.Second
 // options are the under-store mount options that configure the library.
 type options struct{ confDir, user, principal, keytab, krb5Conf string }
 
-func invalid(option, format string, args ...any) error {
-	return dfs.Errorf(dfs.InvalidArgument, "read the under-store option", option, format, args...)
-}
-
 // resolve combines o with Hadoop's configuration files. It also takes the replication for s from
 // them.
 func (o options) resolve(authority string, s *Store) (c hdfs.ClientOptions, err error) {
@@ -35,14 +31,15 @@ func (o options) resolve(authority string, s *Store) (c hdfs.ClientOptions, err 
 	if o.confDir == "" {
 		conf, err = hadoopconf.LoadFromEnvironment()
 	} else if conf, err = hadoopconf.Load(o.confDir); err == nil && conf == nil {
-		return c, invalid("conf_dir", "%s has no core-site.xml or hdfs-site.xml: put them on every server", o.confDir)
+		return c, ufs.InvalidOption("conf_dir", "%s has no core-site.xml or hdfs-site.xml: put them on every server",
+			o.confDir)
 	}
 	if err != nil {
-		return c, invalid("conf_dir", "%v", err)
+		return c, ufs.InvalidOption("conf_dir", "%v", err)
 	} else if s.replication < 0 {
-		return c, invalid("replication", "it must be positive")
+		return c, ufs.InvalidOption("replication", "it must be positive")
 	} else if s.blockSize < 0 || s.blockSize%512 != 0 {
-		return c, invalid("block_size", "it must be a positive multiple of 512")
+		return c, ufs.InvalidOption("block_size", "it must be a positive multiple of 512")
 	}
 	configured, _ := strconv.ParseInt(conf["dfs.replication"], 10, 16) // If it is missing, this is 0.
 	s.replication = cmp.Or(s.replication, configured)
@@ -59,7 +56,8 @@ func (o options) resolve(authority string, s *Store) (c hdfs.ClientOptions, err 
 		}
 	}
 	if len(c.Addresses) == 0 {
-		return c, invalid("conf_dir", "no NameNode is configured: mount hdfs://HOST:PORT/PATH, or set conf_dir")
+		return c, ufs.InvalidOption("conf_dir",
+			"no NameNode is configured: mount hdfs://HOST:PORT/PATH, or set conf_dir")
 	}
 	dial := (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 15 * time.Second}).DialContext
 	c.NamenodeDialFunc, c.DatanodeDialFunc = dial, dial
@@ -67,13 +65,13 @@ func (o options) resolve(authority string, s *Store) (c hdfs.ClientOptions, err 
 	if c.User = cmp.Or(o.user, os.Getenv("HADOOP_USER_NAME")); c.User == "" {
 		current, err := user.Current()
 		if err != nil {
-			return c, invalid("user", "it is not set, and this process's user has no name: %v", err)
+			return c, ufs.InvalidOption("user", "it is not set, and this process's user has no name: %v", err)
 		}
 		c.User = current.Username
 	}
 	if c.KerberosClient != nil || o.principal+o.keytab != "" {
 		if c.KerberosServicePrincipleName == "" {
-			return c, invalid("conf_dir", "Kerberos needs dfs.namenode.kerberos.principal in hdfs-site.xml")
+			return c, ufs.InvalidOption("conf_dir", "Kerberos needs dfs.namenode.kerberos.principal in hdfs-site.xml")
 		}
 		c.KerberosClient, err = o.kerberos()
 	}
@@ -83,15 +81,15 @@ func (o options) resolve(authority string, s *Store) (c hdfs.ClientOptions, err 
 // kerberos returns a client that logs in with the keytab whenever that is necessary.
 func (o options) kerberos() (*krbclient.Client, error) {
 	if o.principal == "" || o.keytab == "" {
-		return nil, invalid("principal", "Kerberos needs principal and keytab_file")
+		return nil, ufs.InvalidOption("principal", "Kerberos needs principal and keytab_file")
 	}
 	keys := keytab.New()
 	if keys.Unmarshal([]byte(o.keytab)) != nil { // The error would show the keys.
-		return nil, invalid("keytab", "it is not a keytab: to name a file, use keytab_file")
+		return nil, ufs.InvalidOption("keytab", "it is not a keytab: to name a file, use keytab_file")
 	}
 	conf, err := krbconfig.Load(cmp.Or(o.krb5Conf, os.Getenv("KRB5_CONFIG"), "/etc/krb5.conf"))
 	if _, tolerable := err.(krbconfig.UnsupportedDirective); err != nil && !tolerable {
-		return nil, invalid("krb5_conf", "%v", err)
+		return nil, ufs.InvalidOption("krb5_conf", "%v", err)
 	}
 	name, realm, _ := strings.Cut(o.principal, "@")
 	if machine, err := os.Hostname(); err == nil {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Limits on the option part_size. The smallest is S3's.
@@ -37,16 +38,12 @@ func (o *Options) Fields(driver map[string]any) map[string]any {
 	return driver
 }
 
-// Invalid returns the error for an under-store mount option that cannot be used.
-func Invalid(option, format string, args ...any) error {
-	return dfs.Errorf(dfs.InvalidArgument, "read the under-store option", option, format, args...)
-}
-
 // Transport checks o and returns a connection pool for one store. Its timeouts cover unreachable
 // servers and callers without a deadline.
 func (o Options) Transport() (*http.Transport, error) {
 	if o.PartBytes < MinPartBytes || o.PartBytes > maxPartBytes {
-		return nil, Invalid("part_size", "%d bytes: want at least %d and at most %d", o.PartBytes, MinPartBytes,
+		return nil, ufs.InvalidOption("part_size", "%d bytes: want at least %d and at most %d",
+			o.PartBytes, MinPartBytes,
 			maxPartBytes)
 	}
 	dialer := &net.Dialer{Timeout: 5 * time.Second, KeepAlive: 15 * time.Second}
@@ -67,7 +64,7 @@ func (o Options) Transport() (*http.Transport, error) {
 			roots = x509.NewCertPool()
 		}
 		if !roots.AppendCertsFromPEM([]byte(o.CA)) {
-			return nil, Invalid("ca", "it has no certificate in PEM: to name a file, use ca_file")
+			return nil, ufs.InvalidOption("ca", "it has no certificate in PEM: to name a file, use ca_file")
 		}
 		t.TLSClientConfig = &tls.Config{RootCAs: roots}
 	}

@@ -29,8 +29,8 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 	if err == nil {
 		return &reader{s: s, path: path, body: body, left: length, fingerprint: fingerprint(version)}, nil
 	}
-	// Stat tells a directory from a missing object, and an empty range from an object that has just
-	// been replaced.
+	// Both errors are ambiguous, so openEmpty calls Stat. NotFound may mean that the path is a
+	// directory, and ErrRange may mean that the object was replaced during the request.
 	if err = s.convert(err, "open", s.key(path)); errors.Is(err, ErrRange) || dfs.IsKind(err, dfs.NotFound) {
 		return s.openEmpty(ctx, path, offset)
 	}

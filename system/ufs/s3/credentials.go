@@ -16,7 +16,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/signer"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/ufs/objectstore"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // credentials returns the configured credentials, or else those that the AWS SDK finds: in the
@@ -31,7 +31,7 @@ func (o options) credentials(ctx context.Context, transport http.RoundTripper) (
 	cfg, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithSharedConfigProfile(o.profile),
 		awsconfig.WithRegion(o.region), awsconfig.WithDefaultRegion(defaultRegion))
 	if err != nil {
-		return nil, objectstore.Invalid("profile", "%v: check AWS's configuration files on every server", err)
+		return nil, ufs.InvalidOption("profile", "%v: check AWS's configuration files on every server", err)
 	}
 	if o.accessKey != "" {
 		cfg.Credentials = awscredentials.NewStaticCredentialsProvider(o.accessKey, o.secretKey, o.sessionToken)

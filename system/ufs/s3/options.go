@@ -41,13 +41,13 @@ func parseOptions(given map[string]string) (o options, err error) {
 	switch {
 	case err != nil:
 	case (o.accessKey == "") != (o.secretKey == ""):
-		err = objectstore.Invalid("access_key", "give access_key and secret_key, or neither")
+		err = ufs.InvalidOption("access_key", "give access_key and secret_key, or neither")
 	case o.accessKey != "" && o.profile != "":
-		err = objectstore.Invalid("profile", "give access_key or profile, not both")
+		err = ufs.InvalidOption("profile", "give access_key or profile, not both")
 	case o.anonymous && (o.roleARN != "" || o.profile != "" || o.requesterPays):
-		err = objectstore.Invalid("anonymous", "it cannot be combined with profile, role_arn or requester_pays")
+		err = ufs.InvalidOption("anonymous", "it cannot be combined with profile, role_arn or requester_pays")
 	case o.roleARN == "" && o.externalID+o.webIdentityToken+o.stsEndpoint != "":
-		err = objectstore.Invalid("role_arn", "external_id, web_identity_token and sts_endpoint need it")
+		err = ufs.InvalidOption("role_arn", "external_id, web_identity_token and sts_endpoint need it")
 	}
 	return o, err
 }
@@ -62,7 +62,7 @@ func (o options) putOptions() (put minio.PutObjectOptions, err error) {
 	case o.encryption == "AES256" && o.kmsKey == "":
 		put.ServerSideEncryption = encrypt.NewSSE()
 	case o.encryption != "":
-		err = objectstore.Invalid("encryption", "want AES256, or aws:kms with an optional kms_key")
+		err = ufs.InvalidOption("encryption", "want AES256, or aws:kms with an optional kms_key")
 	}
 	return put, err
 }
@@ -78,7 +78,7 @@ func (o options) parseEndpoint() (endpoint string, secure bool, err error) {
 	}
 	u, err := url.Parse(o.endpoint)
 	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" {
-		return "", false, objectstore.Invalid("endpoint", "want http://host:port or https://host:port")
+		return "", false, ufs.InvalidOption("endpoint", "want http://host:port or https://host:port")
 	}
 	return u.Host, u.Scheme == "https", nil
 }

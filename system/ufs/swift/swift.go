@@ -47,7 +47,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, options map[str
 	var version int64
 	if options["auth_url"] == "" {
 		if err := c.ApplyEnvironment(); err != nil {
-			return nil, objectstore.Invalid("auth_url", "%v", err)
+			return nil, ufs.InvalidOption("auth_url", "%v", err)
 		}
 	}
 	err := ufs.ParseOptions("swift", options, common.Fields(map[string]any{
@@ -59,10 +59,10 @@ func Open(ctx context.Context, h host.Host, name, prefix string, options map[str
 	if err != nil {
 		return nil, err
 	} else if u, err := url.Parse(c.AuthUrl); err != nil || u.Host == "" {
-		return nil, objectstore.Invalid("auth_url", "want one like https://keystone:5000/v3 or http://swift/auth/v1.0")
+		return nil, ufs.InvalidOption("auth_url", "want one like https://keystone:5000/v3 or http://swift/auth/v1.0")
 	} else if c.AuthVersion = cmp.Or(int(version), c.AuthVersion, guessVersion(u.Path)); c.AuthVersion < 1 ||
 		c.AuthVersion > 3 {
-		return nil, objectstore.Invalid("auth_version", "want 1 for TempAuth, or 2 or 3 for Keystone")
+		return nil, ufs.InvalidOption("auth_version", "want 1 for TempAuth, or 2 or 3 for Keystone")
 	}
 	if c.AuthVersion == 3 && c.ApplicationCredentialId+c.DomainId == "" {
 		c.Domain = cmp.Or(c.Domain, "Default")
@@ -93,7 +93,7 @@ func (b *bucket) Close() { b.transport.CloseIdleConnections() }
 func (b *bucket) call(ctx context.Context, r swift.RequestOpts) (*http.Response, error) {
 	address, err := b.connection.GetStorageUrl(ctx)
 	if statusOf(err) == http.StatusNotFound {
-		return nil, objectstore.Invalid("auth_url", "the server does not know this URL")
+		return nil, ufs.InvalidOption("auth_url", "the server does not know this URL")
 	} else if err != nil {
 		return nil, err
 	}
