@@ -29,7 +29,7 @@ type Notification struct {
 			} `json:"bucket"`
 			Object struct {
 				_   struct{} `additionalProperties:"true"`
-				Key string   `json:"key,omitempty" doc:"In URL encoding."`
+				Key string   `json:"key,omitempty" nullable:"true" doc:"In URL encoding."`
 			} `json:"object"`
 		} `json:"s3"`
 	} `json:"Records,omitempty" maxItems:"1000"`
