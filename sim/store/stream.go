@@ -70,6 +70,7 @@ func (r *reader) Close() error { return nil }
 
 // writer buffers one file until Commit. It is not safe for concurrent use.
 type writer struct {
+	ufs.NoSplice
 	h       *handle
 	ctx     context.Context
 	path    string

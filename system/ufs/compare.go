@@ -34,6 +34,7 @@ func Compare(ctx context.Context, s Store, path string) (Writer, error) {
 }
 
 type comparer struct {
+	NoSplice
 	r        io.ReadCloser // nil after Abort
 	path     string
 	entry    Entry

@@ -97,12 +97,17 @@ func (r finalReader) Read(p []byte) (int, error) {
 // Fingerprint implements Fingerprinted.
 func (r finalReader) Fingerprint() string { return FingerprintOf(r.ReadCloser) }
 
-// finalWriter applies FinalError to the errors of Write and Commit.
+// finalWriter applies FinalError to the errors of a Writer.
 type finalWriter struct{ Writer }
 
 func (w finalWriter) Write(p []byte) (int, error) {
 	n, err := w.Writer.Write(p)
 	return n, FinalError(err)
+}
+
+func (w finalWriter) Splice(e Extent) (bool, error) {
+	spliced, err := w.Writer.Splice(e)
+	return spliced, FinalError(err)
 }
 
 func (w finalWriter) Commit(ctx context.Context) (Entry, error) {

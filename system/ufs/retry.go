@@ -254,6 +254,11 @@ func (w *retryWriter) Write(p []byte) (int, error) {
 	return taken, err
 }
 
+func (w *retryWriter) Splice(e Extent) (spliced bool, err error) {
+	_, err = w.r.do(w.ctx, func() error { spliced, err = w.Writer.Splice(e); return err })
+	return spliced, err
+}
+
 // Commit can be retried because drivers publish an object only once (see Writer).
 func (w *retryWriter) Commit(ctx context.Context) (e Entry, err error) {
 	_, err = w.r.do(ctx, func() error { e, err = w.Writer.Commit(ctx); return err })

@@ -21,7 +21,7 @@
 //
 // # Writes
 //
-// A write is Create, a sequence of Write calls, and Commit. Nothing is visible before Commit, and
+// A write is Create, calls of Write or Splice, and Commit. Nothing is visible before Commit, and
 // the object is durable when Commit returns. The caller must always call Abort at the end, which
 // releases the temporary file or upload. A driver keeps its state after a failed call, so that
 // Retry can repeat just that call.
@@ -79,6 +79,9 @@ type Entry struct {
 type Attributes struct {
 	Mode         uint32
 	Owner, Group string
+	// Checked reports that the caller has recently found nothing at the path, so that Mkdir need not
+	// look again.
+	Checked bool
 }
 
 // CreateOptions configure Store.Create.
@@ -91,23 +94,9 @@ type CreateOptions struct {
 	// Exclusive makes Create or Commit fail with AlreadyExists if the store has anything at the
 	// path.
 	Exclusive bool
-	// Sources are ranges of other objects that the store itself copies to the start of the new
-	// object. The store must implement Composer, and Composable must accept all of them.
-	Sources []Source
-}
-
-// Source is a range of another object in the same store.
-type Source struct {
-	Path           string
-	Fingerprint    string // Create returns Stale if the object has another one
-	Offset, Length int64
-}
-
-// Composer is implemented by stores that can build an object from others without transferring the
-// data.
-type Composer interface {
-	// Composable returns how many of the first sources Create accepts in CreateOptions.Sources.
-	Composable(sources []Source) int
+	// Checked reports that the caller has recently found nothing at the path. An exclusive write may
+	// then rely on the store's conditional write alone, which detects objects but not directories.
+	Checked bool
 }
 
 // RenameOptions configure Store.Rename.
@@ -180,6 +169,9 @@ type Store interface {
 // may be repeated as is. A repeated Commit publishes the object only once.
 type Writer interface {
 	io.Writer
+	// Splice appends an extent without transferring its data, and reports whether it did. If it
+	// returns false or an error, it has appended nothing. Most callers use Append.
+	Splice(e Extent) (bool, error)
 	// Commit makes the object visible and durable, and returns its entry.
 	Commit(ctx context.Context) (Entry, error)
 	// Abort discards the written data. After a successful Commit it does nothing.

@@ -78,6 +78,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 	}
 	return objectstore.Open(ctx, h, b, objectstore.Config{
 		URI: "gs://" + name, Prefix: prefix, PartBytes: b.PartBytes, MaxParts: maxParts, FlatListing: true,
+		SequentialParts: true,
 	})
 }
 

@@ -24,6 +24,7 @@ const maxBufferedBytes = 16 << 20
 // writer writes a temporary file, and then renames it. Its exchanges with HDFS run in the
 // background, and hold mu, so that one that has outlived its context does not overlap the next.
 type writer struct {
+	ufs.NoSplice
 	s    *Store
 	ctx  context.Context
 	path string

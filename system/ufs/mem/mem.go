@@ -416,6 +416,7 @@ func checkReplace(op, path string, old *node, o ufs.CreateOptions) error {
 // writer buffers an object's content. Commit hands the buffer to the object without copying, so
 // nothing may be written afterwards.
 type writer struct {
+	ufs.NoSplice
 	s    *Store
 	path string
 	o    ufs.CreateOptions

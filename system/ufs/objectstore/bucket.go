@@ -75,7 +75,8 @@ type Page struct {
 
 // Upload writes one object in parts. A call that fails with Unavailable may be repeated.
 type Upload interface {
-	// PutPart writes a part. Parts are numbered from 1 and written in order.
+	// PutPart writes a part. Parts are numbered from 1. It may be called concurrently, unless the
+	// bucket has Config.SequentialParts.
 	PutPart(ctx context.Context, number int, data []byte) (Part, error)
 	// Complete publishes the object atomically. If an earlier call has done so, it succeeds.
 	Complete(ctx context.Context, parts []Part) (version string, err error)
@@ -104,7 +105,9 @@ type Config struct {
 	PartBytes   int64
 	MaxParts    int
 	CopiesParts bool
-	Forbidden   string // the characters that a key cannot have
+	// SequentialParts is set if the parts of an upload must be written one at a time, in order.
+	SequentialParts bool
+	Forbidden       string // the characters that a key cannot have
 	// FlatListing is set if the bucket can start a listing at any key, and has no objects with
 	// Object.Dir. The store then implements ufs.KeyLister.
 	FlatListing bool

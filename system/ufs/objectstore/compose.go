@@ -11,72 +11,60 @@ import (
 // CopyPartBytes is the largest part that is copied on the server in one request.
 const CopyPartBytes = 1 << 30
 
-// concurrentCopies is the number of parts that are copied at a time.
-const concurrentCopies = 16
+// CanSplice implements ufs.Splicer.
+func (s *Store) CanSplice() bool { return s.cfg.CopiesParts }
 
-// partsOf returns the number of parts in which a source is copied.
-func partsOf(source ufs.Source) int64 { return (source.Length + CopyPartBytes - 1) / CopyPartBytes }
-
-// Composable implements ufs.Composer. Each source must be large enough to be a part of its own.
-func (s *Store) Composable(sources []ufs.Source) int {
-	parts := int64(0)
-	for i, source := range sources {
-		if parts += partsOf(source); !s.cfg.CopiesParts || source.Length < MinPartBytes ||
-			parts > int64(s.cfg.MaxParts) {
-			return i
-		}
+// Splice implements ufs.Writer with parts that the server copies. Every part but the last must have
+// MinPartBytes, so it refuses a shorter extent, and any extent that follows less data than that.
+// The copies continue in the background, and a later call reports their errors.
+func (w *writer) Splice(e ufs.Extent) (bool, error) {
+	if err := w.checkOpen("write"); err != nil {
+		return false, err
 	}
-	return len(sources)
-}
-
-// copySources starts a multipart upload whose first parts are server-side copies of the sources.
-func (w *writer) copySources(sources []ufs.Source) (err error) {
-	if len(sources) == 0 {
-		return nil
+	count := (e.Length + CopyPartBytes - 1) / CopyPartBytes
+	if !w.s.cfg.CopiesParts || e.Path == "" || e.Length < MinPartBytes ||
+		int64(len(w.parts))+count+1 > int64(w.s.cfg.MaxParts) {
+		return false, nil
 	}
-	s := w.s
+	if w.aligning = len(w.buffer) > 0 && len(w.buffer) < MinPartBytes; w.aligning {
+		return false, nil
+	}
+	if err := w.flush(w.ctx); err != nil {
+		return false, err
+	}
 	if err := w.startUpload(w.ctx); err != nil {
-		return err
+		return false, err
 	}
-	var ranges []ufs.Source
-	for _, source := range sources {
-		for i, n := int64(0), partsOf(source); i < n; i++ { // Equal parts, so that none is too small.
-			part := source
-			part.Offset, part.Length = source.Offset+source.Length*i/n, source.Length*(i+1)/n-source.Length*i/n
-			ranges = append(ranges, part)
-		}
-		w.size += source.Length
+	if err := w.await(w.ctx, max(concurrentCopies-int(count), 0)); err != nil {
+		return false, err
 	}
-	w.parts = make([]Part, len(ranges))
-	ctx, cancel := s.h.WithCancel(w.ctx)
-	defer cancel()
-	copies := host.NewGroup(s.h, concurrentCopies)
-	for i := 0; i < len(ranges) && err == nil; i++ {
-		err = copies.Go(ctx, "objectstore-copy-part", func() (err error) {
-			if w.parts[i], err = w.copyPart(ctx, i+1, ranges[i]); err != nil && ctx.Err() == nil {
-				cancel()
-				return err
-			}
-			return nil
-		})
+	for i := range count { // Equal parts, so that none is too small.
+		part := e
+		part.Offset, part.Length = e.Offset+e.Length*i/count, e.Length*(i+1)/count-e.Length*i/count
+		w.addPart(0, func(ctx context.Context, number int) (Part, error) { return w.copyPart(ctx, number, part) })
 	}
-	if failed := copies.Wait(context.Background()); failed != nil {
-		return failed
-	}
-	return dfs.Wrap(w.ctx.Err(), "create", w.path)
+	w.size += e.Length
+	return true, nil
 }
 
 // copyPart copies a range of an object into the part with the given number.
-func (w *writer) copyPart(ctx context.Context, number int, source ufs.Source) (part Part, err error) {
+func (w *writer) copyPart(ctx context.Context, number int, source ufs.Extent) (part Part, err error) {
 	const op = "copy from"
+	if err := w.copies.Acquire(ctx, 1); err != nil {
+		return part, dfs.Wrap(err, op, source.Path)
+	}
+	defer w.copies.Release(1)
 	object, err := w.s.head(ctx, op, w.s.key(source.Path))
-	if err != nil {
+	if dfs.IsKind(err, dfs.NotFound) || err == nil && fingerprint(object.Version) != source.Fingerprint {
+		return part, ufs.ErrChanged(source)
+	} else if err != nil {
 		return part, err
-	} else if fingerprint(object.Version) != source.Fingerprint {
-		return part, dfs.Errorf(dfs.Stale, op, source.Path, "the object has changed in the under store")
 	}
 	part, err = w.upload.(PartCopier).CopyPart(ctx, number, object, source.Offset, source.Length)
-	return part, w.s.convert(err, op, object.Key)
+	if err = w.s.convert(err, op, object.Key); dfs.IsKind(err, dfs.Conflict) {
+		return part, ufs.ErrChanged(source)
+	}
+	return part, err
 }
 
 // CopyInParts fills u, which must be a PartCopier, with a copy of source and completes it. After an
@@ -93,7 +81,7 @@ func CopyInParts(ctx context.Context, h host.Host, u Upload, source Object, part
 		_, err = u.Complete(ctx, parts)
 	}
 	if err != nil {
-		abort(ctx, h, u)
+		inBackground(ctx, h, func(ctx context.Context) { _ = u.Abort(ctx) })
 	}
 	return err
 }

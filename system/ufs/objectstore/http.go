@@ -20,7 +20,7 @@ import (
 // Limits on the option part_size. The smallest is S3's.
 const (
 	DefaultPartBytes = 16 << 20
-	MinPartBytes     = 5 << 20
+	MinPartBytes     = ufs.SpliceAlignmentBytes
 	maxPartBytes     = 400 << 20 // Later parts are ten times as large, and Azure allows 4,000 MiB.
 )
 

@@ -15,7 +15,7 @@
 //	Stat              2, sent concurrently
 //	Open              1, plus a Stat for a range past the end
 //	List              1 per 1,000 keys, plus occasional lookups (see lister)
-//	Create to Commit  1 for up to one part, else 2 plus 1 per part; plus a Stat if exclusive
+//	Create to Commit  1 for up to one part, else 4 plus 1 per part; see Create if exclusive
 //	Remove            3 for an object, 5 for a directory
 //	Rename            8 for an object; about 12 plus 3 per key for a directory
 //
@@ -36,6 +36,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -51,13 +52,18 @@ type Store struct {
 	bucket Bucket
 	cfg    Config
 	prefix string // "" or "a/b/"
+
+	partMemory *host.Semaphore // see maxPartsInFlightBytes
+	conditions atomic.Int32    // see honorsConditions
+	nextSweep  atomic.Int64    // in Unix nanoseconds
 }
 
 // Open returns the store at cfg.Prefix in b, and takes ownership of b. It lists the prefix once, to
 // detect bad credentials or a missing bucket, which is NotFound. The prefix need not exist.
 func Open(ctx context.Context, h host.Host, b Bucket, cfg Config) (ufs.Store, error) {
 	const op = "open under store"
-	s := &Store{h: h, bucket: b, cfg: cfg}
+	s := &Store{h: h, bucket: b, cfg: cfg, partMemory: host.NewSemaphore(h, maxPartsInFlightBytes)}
+	s.nextSweep.Store(h.Now().Add(firstSweepDelay).UnixNano())
 	if cfg.Prefix != "" {
 		s.prefix = cfg.Prefix + "/"
 	}
@@ -202,15 +208,18 @@ func fingerprint(version string) string {
 	return ufs.Digest(version)
 }
 
-// Mkdir implements ufs.Store. It writes an empty marker object with the key "path/", and ignores
-// the attributes. Parent directories need no markers, because the key implies them.
-func (s *Store) Mkdir(ctx context.Context, path string, _ ufs.Attributes) error {
+// Mkdir implements ufs.Store. It writes an empty marker object with the key "path/", and keeps
+// no mode or owner. Parent directories need no markers, because the key implies them.
+func (s *Store) Mkdir(ctx context.Context, path string, a ufs.Attributes) error {
 	if err := s.begin(ctx, "mkdir", path); err != nil || path == "" {
 		return err
 	}
 	if len(s.dirKey(path)) > maxKeyBytes {
 		return dfs.Errorf(dfs.NameTooLong, "mkdir", path, "keys have at most %d bytes: shorten the path",
 			maxKeyBytes)
+	}
+	if a.Checked {
+		return s.putMarker(ctx, "mkdir", path)
 	}
 	e, err := s.Stat(ctx, path)
 	switch {

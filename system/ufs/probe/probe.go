@@ -108,13 +108,13 @@ func (p Probe) Run(ctx context.Context) (r *Report, err error) {
 }
 
 func featuresOf(s ufs.Store) []Feature {
-	composer, composes := ufs.As[ufs.Composer](s)
+	splicer, splices := ufs.As[ufs.Splicer](s)
 	return []Feature{
 		{"atomic renames", ufs.IsPOSIX(s)},
 		{"owners and modes", ufs.IsPOSIX(s)},
 		{"symbolic links", ufs.Supports[ufs.Symlinker](s)},
 		{"flat listings of trees", ufs.Supports[ufs.KeyLister](s)},
-		{"server-side concatenation", composes && composer.Composable([]ufs.Source{{Length: 1 << 30}}) == 1},
+		{"server-side concatenation", splices && splicer.CanSplice()},
 	}
 }
 

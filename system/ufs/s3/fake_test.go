@@ -281,23 +281,27 @@ func TestFailedPartIsKept(t *testing.T) {
 	for i := range content {
 		content[i] = byte(i>>10 + i>>20)
 	}
-	down := true
 	server.Fail(func(r *http.Request) *s3fake.Failure {
-		if down && r.URL.Query().Get("partNumber") != "" {
+		if r.URL.Query().Get("partNumber") != "" {
 			return &s3fake.Failure{Status: 503, Code: "SlowDown"}
 		}
 		return nil
 	})
-	n, err := w.Write(content)
-	if !dfs.IsKind(err, dfs.Unavailable) || n != 5<<20 {
-		t.Fatalf("wrote %d bytes, %v", n, err)
+	if _, err = w.Write(content); err == nil {
+		_, err = w.Commit(t.Context())
 	}
-	down = false
-	if m, err := w.Write(content[n:]); err != nil || m != len(content)-n {
-		t.Fatalf("wrote %d bytes, %v", m, err)
+	if !dfs.IsKind(err, dfs.Unavailable) {
+		t.Fatalf("during the outage: %v", err)
 	}
-	if e, err := w.Commit(t.Context()); err != nil || e.Size != int64(len(content)) {
-		t.Fatalf("%+v, %v", e, err)
+	server.Fail(nil)
+	// A part that was still in flight when the outage ended may fail once more.
+	for range 3 {
+		if _, err = w.Commit(t.Context()); err == nil {
+			break
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
 	}
 	if got := ufstest.Get(t.Context(), t, s, "o", 0, 1<<30); string(got) != string(content) {
 		t.Errorf("wrong content of %d bytes", len(got))

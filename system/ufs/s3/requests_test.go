@@ -53,7 +53,7 @@ func TestRequestCounts(t *testing.T) {
 		}, 1, 0},
 		"write in parts": {func(_ context.Context, s ufs.Store) error {
 			return put(s, "new", strings.Repeat("x", 11<<20))
-		}, 2 + 3, 0},
+		}, 4 + 3, 0},
 		"exactly a part": {func(_ context.Context, s ufs.Store) error {
 			return put(s, "new", strings.Repeat("x", 5<<20))
 		}, 1, 0},

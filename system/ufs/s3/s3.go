@@ -1,8 +1,5 @@
 // Package s3 implements an under store on Amazon S3 or a compatible server, using minio-go. It
 // provides the protocol for package objectstore. An object's ETag is its version.
-//
-// A crash can leave incomplete multipart uploads, which are billed, so give the bucket an
-// AbortIncompleteMultipartUpload lifecycle rule.
 package s3
 
 import (

@@ -107,6 +107,14 @@ func (u upload) Complete(ctx context.Context, parts []objectstore.Part) (etag st
 	return "", err
 }
 
-func (u upload) Abort(ctx context.Context) error {
-	return u.core.AbortMultipartUpload(ctx, u.name, u.key, u.id)
+func (u upload) ID() string { return u.id }
+
+func (u upload) Abort(ctx context.Context) error { return u.AbortUpload(ctx, u.key, u.id) }
+
+func (b *bucket) AbortUpload(ctx context.Context, key, id string) error {
+	err := b.core.AbortMultipartUpload(ctx, b.name, key, id)
+	if minio.ToErrorResponse(err).Code == "NoSuchUpload" {
+		return nil
+	}
+	return err
 }

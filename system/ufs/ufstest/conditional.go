@@ -37,6 +37,9 @@ func testExclusive(t TB, f *fixture) {
 		f.want(dfs.AlreadyExists, "exclusive write that loses a race", f.write(name, exclusive, ours, func() {
 			f.put(name, "theirs")
 		}))
+		checked := exclusive
+		checked.Checked = true
+		f.want(dfs.AlreadyExists, "exclusive write after an outdated check", f.write(name, checked, ours, nil))
 		if got := f.get(name); got != "theirs" {
 			t.Errorf("%s: the other writer's object has %d bytes", name, len(got))
 		}

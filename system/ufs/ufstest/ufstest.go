@@ -67,7 +67,7 @@ var cases = []testCase{
 	{"Canceled", testCanceled}, {"Fingerprint", testFingerprint}, {"Concurrent", testConcurrent},
 	{"Random", testRandom}, {"Exclusive", testExclusive}, {"NoReplace", testNoReplace}, {"Symlinks", testSymlinks},
 	{"Compare", testCompare}, {"TreeListing", testTreeListing}, {"ChangeDuringRead", testChangeDuringRead},
-	{"ForeignKeys", testForeignKeys}, {"LostReplies", testLostReplies},
+	{"ForeignKeys", testForeignKeys}, {"LostReplies", testLostReplies}, {"Append", testAppend},
 }
 
 // Cases returns the names of the suite's cases, in the order in which they run.

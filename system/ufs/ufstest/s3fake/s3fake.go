@@ -246,10 +246,16 @@ func get(w http.ResponseWriter, r *http.Request, o object, found bool) {
 	http.ServeContent(w, r, "", o.at, bytes.NewReader(o.data))
 }
 
-// copyObject handles CopyObject.
-func (s *Server) copyObject(w http.ResponseWriter, r *http.Request, key string) {
+// copySource returns the object that a request copies from.
+func (s *Server) copySource(r *http.Request) (object, bool) {
 	source, _ := url.PathUnescape(r.Header.Get("X-Amz-Copy-Source"))
 	from, ok := s.objects[strings.TrimPrefix(strings.TrimPrefix(source, "/"), "bucket/")]
+	return from, ok
+}
+
+// copyObject handles CopyObject.
+func (s *Server) copyObject(w http.ResponseWriter, r *http.Request, key string) {
+	from, ok := s.copySource(r)
 	if !ok {
 		writeError(w, http.StatusNotFound, "NoSuchKey")
 		return
@@ -278,6 +284,17 @@ func (s *Server) multipart(w http.ResponseWriter, r *http.Request, key string, q
 	case r.Method == http.MethodDelete:
 		delete(s.uploads, id)
 		w.WriteHeader(http.StatusNoContent)
+	case r.Method == http.MethodPut && r.Header.Get("X-Amz-Copy-Source") != "":
+		var first, last int
+		from, found := s.copySource(r)
+		_, err := fmt.Sscanf(r.Header.Get("X-Amz-Copy-Source-Range"), "bytes=%d-%d", &first, &last)
+		if !found || err != nil || last >= len(from.data) {
+			writeError(w, http.StatusBadRequest, "InvalidRequest")
+			return
+		}
+		number, _ := strconv.Atoi(q.Get("partNumber"))
+		parts[number] = from.data[first : last+1]
+		fmt.Fprintf(w, `<CopyPartResult><ETag>"%x"</ETag></CopyPartResult>`, md5.Sum(parts[number]))
 	case r.Method == http.MethodPut:
 		number, _ := strconv.Atoi(q.Get("partNumber"))
 		parts[number] = body

@@ -1,0 +1,118 @@
+package objectstore
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// A worker that crashes leaves behind the parts of its uploads, and its staged objects. The store
+// bills for both. A bucket's list of uploads does not show which program started one, so a writer
+// keeps a hidden record of its upload in the store. A sweep aborts only the uploads whose records
+// have not been rewritten for abandonedAge, and removes staged objects of that age.
+const (
+	abandonedAge  = 24 * time.Hour
+	sweepInterval = time.Hour // also the interval at which a running upload rewrites its record
+	// firstSweepDelay keeps short-lived commands from sweeping.
+	firstSweepDelay = time.Minute
+	recordPrefix    = "upload-"
+)
+
+// Abandonable is implemented by uploads whose parts the store keeps until the upload is aborted.
+// The bucket must then implement UploadAborter.
+type Abandonable interface {
+	ID() string
+}
+
+// UploadAborter aborts the uploads of other processes.
+type UploadAborter interface {
+	// AbortUpload discards the parts of an upload, unless they belong to a published object. It may
+	// return NotFound.
+	AbortUpload(ctx context.Context, key, id string) error
+}
+
+// uploadRecord identifies an upload. It is stored as JSON.
+type uploadRecord struct {
+	Key string `json:"key"`
+	ID  string `json:"id"`
+
+	at      string // the key of the record itself; empty if the upload needs none
+	written time.Time
+}
+
+func (s *Store) newRecord(key string, u Upload) uploadRecord {
+	named, ok := u.(Abandonable)
+	if !ok {
+		return uploadRecord{}
+	}
+	name := fmt.Sprintf("%s%016x", recordPrefix, s.h.Rand().Uint64())
+	return uploadRecord{Key: key, ID: named.ID(), at: s.key(ufs.Staged(name))}
+}
+
+// keepRecord writes the record, unless it has done so recently. A failure does not fail the upload,
+// because the credentials may allow writes to only some keys.
+func (s *Store) keepRecord(ctx context.Context, r *uploadRecord) {
+	if now := s.h.Now(); r.at != "" && now.Sub(r.written) >= sweepInterval {
+		content, _ := json.Marshal(r) // Strings can always be encoded.
+		if _, err := s.bucket.Put(ctx, r.at, content, false); !IsTransient(s.bucket, err) {
+			r.written = now
+		}
+	}
+}
+
+// dropRecord deletes the record of an upload that has ended. If that fails, sweep deletes it.
+func (s *Store) dropRecord(ctx context.Context, r uploadRecord) {
+	if r.at != "" {
+		_ = s.delete(ctx, "remove", r.at)
+	}
+}
+
+// sweepIfDue starts a sweep in the background, at most once in each sweepInterval.
+func (s *Store) sweepIfDue(ctx context.Context) {
+	now, due := s.h.Now(), s.nextSweep.Load()
+	if now.UnixNano() >= due && s.nextSweep.CompareAndSwap(due, now.Add(sweepInterval).UnixNano()) {
+		inBackground(ctx, s.h, s.sweep)
+	}
+}
+
+// sweep removes what crashed writers have left behind. Whatever fails is left for the next sweep.
+func (s *Store) sweep(ctx context.Context) {
+	for o, err := range s.keys(ctx, s.key(ufs.Staged("")), pageKeys) {
+		if err != nil {
+			return
+		}
+		if !ufs.IsStaged(strings.TrimPrefix(o.Key, s.prefix)) || s.h.Now().Sub(o.ModTime) < abandonedAge {
+			continue
+		}
+		if !strings.HasPrefix(o.Key, s.key(ufs.Staged(recordPrefix))) || s.abortRecorded(ctx, o.Key) {
+			_ = s.delete(ctx, "remove", o.Key)
+		}
+	}
+}
+
+// abortRecorded aborts the upload whose record has the given key, and reports whether it is gone.
+func (s *Store) abortRecorded(ctx context.Context, key string) bool {
+	const maxRecordBytes = 16 << 10
+	aborter, ok := s.bucket.(UploadAborter)
+	if !ok {
+		return false
+	}
+	body, _, err := s.bucket.Get(ctx, key, 0, maxRecordBytes)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = body.Close() }()
+	var r uploadRecord
+	if json.NewDecoder(io.LimitReader(body, maxRecordBytes)).Decode(&r) != nil || r.ID == "" ||
+		!strings.HasPrefix(r.Key, s.prefix) {
+		return false
+	}
+	err = s.convert(aborter.AbortUpload(ctx, r.Key, r.ID), "abort upload", r.Key)
+	return err == nil || dfs.IsKind(err, dfs.NotFound)
+}

@@ -1,0 +1,55 @@
+package ufstest
+
+import (
+	"bytes"
+	"math/rand/v2"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// testAppend builds an object from data, zeros and ranges of another object, in lengths that a
+// store can and cannot copy by itself. It also checks that a changed source is refused.
+func testAppend(t TB, f *fixture) {
+	size := max(f.o.BigObjectBytes, 1<<20)
+	old := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(old) // It never fails.
+	f.ok("write the source", f.write("old", ufs.CreateOptions{Mode: 0o644}, old, nil))
+	source, err := f.s.Stat(f.ctx, "old")
+	f.ok("stat the source", err)
+	extent := func(offset, length int64) ufs.Extent {
+		return ufs.Extent{Path: "old", Fingerprint: source.Fingerprint, Offset: offset, Length: length}
+	}
+	build := func(extents ...ufs.Extent) (want []byte, err error) {
+		w, err := f.s.Create(f.ctx, "new", ufs.CreateOptions{Mode: 0o644})
+		f.ok("create", err)
+		defer w.Abort()
+		for i, e := range extents {
+			if i > 0 {
+				if _, err := w.Write([]byte("patch")); err != nil {
+					return nil, err
+				}
+				want = append(want, "patch"...)
+			}
+			if err := ufs.Append(f.ctx, w, f.s, e); err != nil {
+				return nil, err
+			}
+			if e.Path == "" {
+				want = append(want, make([]byte, e.Length)...)
+			} else {
+				want = append(want, old[e.Offset:][:e.Length]...)
+			}
+		}
+		_, err = w.Commit(f.ctx)
+		return want, err
+	}
+	want, err := build(extent(0, size), extent(3, size-3), extent(size-10, 10), ufs.Extent{Length: 1 << 20})
+	f.ok("build an object", err)
+	if got := f.get("new"); !bytes.Equal([]byte(got), want) {
+		t.Errorf("the object has %d bytes that differ from the %d expected", len(got), len(want))
+	}
+	old = append(old, 1)
+	f.ok("replace the source", f.write("old", ufs.CreateOptions{Mode: 0o644}, old, nil))
+	_, err = build(extent(0, size))
+	f.want(dfs.Stale, "copy from a changed object", err)
+}
