@@ -15,7 +15,11 @@ import (
 func completeFile(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) (*proto.Result, error) {
 	r.File = 0 // The operation identifies its file by ID.
 	if op.Staged == 0 && !c.Evaluator.NeedsStore(dfs.InodeID(op.Inode), op.Version) {
-		return c.reply(ctx, op.Path)(c.Evaluator.Complete(ctx, r, op, c.Blocks.OnComplete(op)))
+		out, err := c.Evaluator.Complete(ctx, r, op, c.Blocks.OnComplete(op))
+		if !dfs.IsKind(err, dfs.Stale) || op.Fingerprint == "" {
+			return c.reply(ctx, op.Path)(out, err)
+		}
+		// The write was revoked, but its object is in the under store.
 	}
 	if err := c.mayBlock(); err != nil {
 		return nil, err
@@ -29,11 +33,12 @@ func abandonFile(ctx context.Context, c *call, r namespace.Request, op *proto.Ab
 	if err != nil {
 		return nil, err
 	}
+	c.Stores.Writes.End(dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version})
 	return c.await(ctx, out.Proposal, countReply)
 }
 
 // completeThrough publishes a version that a worker has written to the under store, after checking
-// that the store has exactly that content. It logs the store's fingerprint, not the client's.
+// that the store still has that content (see understore.DirectWrites).
 //
 // It returns Stale if the write was revoked by a removal, an overwrite or session expiry, and
 // Conflict if the store has other content.
@@ -45,6 +50,21 @@ func completeThrough(ctx context.Context, c *call, r namespace.Request, op *prot
 	if err != nil {
 		return nil, err
 	}
+	write := c.Stores.Writes.End(dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version})
+	res, err := publishDirect(ctx, c, r, written, write, op)
+	if (dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Conflict)) &&
+		op.Conditional && write.Path() == written {
+		// A conditional write must not create a file. If this fails, the object appears as a new file.
+		_ = c.Stores.RemoveRefused(ctx, written, op.Fingerprint)
+	}
+	return res, err
+}
+
+// publishDirect completes a write that went directly to the path written in the under store.
+func publishDirect(
+	ctx context.Context, c *call, r namespace.Request, written dfs.Path, write understore.DirectWrite,
+	op *proto.CompleteFile,
+) (*proto.Result, error) {
 	p, lock, err := lockOpenFile(ctx, c, dfs.InodeID(op.Inode), written)
 	if err != nil {
 		return nil, err
@@ -52,9 +72,13 @@ func completeThrough(ctx context.Context, c *call, r namespace.Request, op *prot
 	defer lock.Unlock()
 	r.Lock = lock
 	began := c.Host.Now()
-	entry, err := confirmWritten(ctx, c, r, written, p, op)
-	if err != nil {
-		return nil, err
+	entry, mounts := ufs.Entry{Size: op.Length, Fingerprint: op.Fingerprint}, c.State.Mounts()
+	// A POSIX store is always asked, because the inode must get the attributes that the file has there.
+	if mount, _ := mounts.Resolve(p); mount == nil || mount.POSIX || op.Fingerprint == "" || p != written ||
+		write != c.Stores.Writes.Begin(p, mounts) {
+		if entry, err = confirmWritten(ctx, c, r, written, p, op); err != nil {
+			return nil, err
+		}
 	}
 	if err := removeIfOverQuota(ctx, c, r, p, op); err != nil {
 		return nil, err

@@ -4,7 +4,9 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/understore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -18,7 +20,7 @@ func createFile(
 		op.BlockSize = c.BlockSizeBytes
 	}
 	if r.Lock == nil && c.Stores.Known(p) && planCreate(c, p, op) == (createPlan{}) {
-		return c.reply(ctx, op.Path)(c.Evaluator.Create(ctx, r, p, op))
+		return evaluateCreate(ctx, c, r, p, op)
 	}
 	if err := c.mayBlock(); err != nil {
 		return nil, err
@@ -26,10 +28,31 @@ func createFile(
 	return createThrough(ctx, c, r, p, op)
 }
 
+// evaluateCreate evaluates a create that needs nothing more from the under store.
+func evaluateCreate(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
+) (*proto.Result, error) {
+	write := c.Stores.Writes.Begin(p, c.State.Mounts())
+	out, err := c.Evaluator.Create(ctx, r, p, op)
+	if n := out.Inode; err == nil && n != nil && writesThrough(op) &&
+		(n.LastVersion == 1 || n.LastVersion == 2 && understore.AwaitsContent(n)) {
+		c.Stores.Writes.Add(dfs.FileVersion{Inode: n.ID, Version: n.LastVersion}, write)
+	}
+	return c.reply(ctx, op.Path)(out, err)
+}
+
+// writesThrough reports whether a worker will write the content of op to the under store before the
+// file is completed.
+func writesThrough(op *proto.CreateFile) bool {
+	t := dfs.WriteType(op.WriteType)
+	return !op.Empty && t != dfs.WriteMustCache && t != dfs.WriteAsyncThrough
+}
+
 // createPlan lists what a create needs from the under store before it is evaluated.
 type createPlan struct {
 	discover bool // look for an entry that another program has created at the path
 	refresh  bool // sync the existing file that is about to be overwritten
+	adopt    bool // look for an object that an earlier direct write has left, or failed to replace
 	parents  bool // create the ancestors in the store, with their owners and modes
 	symlink  bool // create a symbolic link in the store
 }
@@ -54,16 +77,16 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 		return plan
 	}
 	syncs := mount.SyncInterval >= 0
-	through := !cacheOnly && !op.Empty && dfs.WriteType(op.WriteType) != dfs.WriteAsyncThrough
+	through := writesThrough(op)
 	// Sync an existing file first, because an overwrite that is persisted later must know which
 	// under-store object it will replace.
 	plan.refresh = n != nil && syncs && (mount.POSIX || !through) && op.Overwrite && n.Persist == dfs.Persisted
 	if cacheOnly {
 		return plan
 	}
-	// A write-through to an object store fails by itself if the path exists, so looking the path up
-	// first would waste a request.
-	plan.discover = n == nil && syncs && (!through || mount.POSIX || missing > 1)
+	// A write-through that may replace an object does not depend on whether there is one.
+	plan.discover = n == nil && syncs && (!through || !op.Overwrite || mount.POSIX || missing > 1)
+	plan.adopt = n != nil && op.Overwrite && mayAdopt(n)
 	plan.parents = mount.POSIX && (through || op.Symlink != "") && (missing > 1 || deepest.Persist != dfs.Persisted)
 	plan.symlink = op.Symlink != ""
 	return plan
@@ -82,7 +105,9 @@ func createThrough(
 	var err error
 	switch plan := planCreate(c, p, op); {
 	case plan.discover:
-		err = c.Stores.Discover(ctx, p)
+		_, err = c.Stores.DiscoverNew(ctx, p)
+	case plan.adopt:
+		adoptIfStored(ctx, c, p)
 	case plan.refresh:
 		c.Stores.SyncIfReachable(ctx, p, p)
 	default:
@@ -103,7 +128,7 @@ func createThrough(
 		}, p)
 	}
 	if !plan.parents {
-		return c.reply(ctx, op.Path)(c.Evaluator.Create(ctx, r, p, op))
+		return evaluateCreate(ctx, c, r, p, op)
 	}
 	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		at, err := c.Stores.Locate(ctx, p)
@@ -113,8 +138,37 @@ func createThrough(
 		if err != nil {
 			return nil, err
 		}
-		return c.reply(ctx, op.Path)(c.Evaluator.Create(ctx, r, p, op))
+		return evaluateCreate(ctx, c, r, p, op)
 	}, p)
+}
+
+// mayAdopt reports whether n is a new, empty file whose first overwrite has ended without success.
+func mayAdopt(n *inodestore.Inode) bool {
+	return understore.AwaitsContent(n) && n.LastVersion > 1 && !n.Writing
+}
+
+// adoptIfStored makes the object at p, if there is one, the content of the empty file at p. Without
+// that, every further write of the file would be refused. Errors are left for the write to report.
+func adoptIfStored(ctx context.Context, c *call, p dfs.Path) {
+	mount, _ := c.State.Mounts().Resolve(p)
+	if mount == nil {
+		return
+	}
+	_ = c.Stores.Try(ctx, mount, understore.StaleReadLimit, func(ctx context.Context) error {
+		lock, err := c.Evaluator.LockPaths(ctx, p)
+		if err != nil {
+			return err
+		}
+		defer lock.Unlock()
+		if err := c.Barrier(ctx); err != nil {
+			return err
+		}
+		at, err := c.Stores.Locate(ctx, p)
+		if n, _, _, _ := c.State.Peek(p); err == nil && at.Store != nil && n != nil && mayAdopt(n) {
+			return c.Stores.AdoptStored(ctx, lock, at, n)
+		}
+		return err
+	})
 }
 
 // symlinkLocked creates a symbolic link in the under store and then in the namespace. The caller
@@ -163,5 +217,5 @@ func symlinkLocked(
 	if err != nil {
 		return nil, dfs.Wrap(err, what, string(p))
 	}
-	return c.reply(ctx, op.Path)(c.Evaluator.Create(ctx, r, p, op))
+	return evaluateCreate(ctx, c, r, p, op)
 }

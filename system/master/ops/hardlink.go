@@ -21,6 +21,8 @@ func linkFile(ctx context.Context, c *call, r namespace.Request, op *proto.LinkF
 	if err != nil {
 		return nil, err
 	}
+	c.Stores.Writes.Moving() // Removing a link moves the file to another one.
+	defer c.Stores.Writes.Moving()
 	if !c.Stores.Known(from) || !c.Stores.Known(to) || c.Stores.MayHideEntry(to) {
 		if err := c.mayBlock(); err != nil {
 			return nil, err

@@ -55,11 +55,12 @@ func makeDirectoryThrough(
 	if err != nil {
 		return nil, err
 	}
+	checked := false
 	if r.Lock == nil && !op.MustCache {
 		// A mutation that a new leader resumes already has its lock, and its first attempt did
 		// these steps.
 		c.Stores.RefreshAncestors(ctx, &r, p)
-		if err := c.Stores.Discover(ctx, p); err != nil {
+		if checked, err = c.Stores.DiscoverNew(ctx, p); err != nil {
 			return nil, err
 		}
 		if op.Recursive && at.Mount != nil && at.Mount.POSIX {
@@ -87,7 +88,9 @@ func makeDirectoryThrough(
 				if err := c.Stores.PersistAncestors(ctx, r.Lock, at, p); err != nil {
 					return err
 				}
-				return at.Store.Mkdir(ctx, at.Rel, c.newAttributes(&r, p, op.Mode))
+				a := c.newAttributes(&r, p, op.Mode)
+				a.Checked = checked
+				return at.Store.Mkdir(ctx, at.Rel, a)
 			})
 			if err != nil {
 				return nil, dfs.Wrap(err, "mkdir in the under store", string(p))

@@ -148,7 +148,8 @@ func (p *Persister) assign(file namespace.File) bool {
 		state = &attempt{version: file.Inode.Version, round: p.round, firstSeen: now}
 		p.attempts[file.Inode.ID] = state
 	}
-	if tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay {
+	if tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay ||
+		file.Inode.Writing && understore.AwaitsContent(file.Inode) {
 		return false
 	}
 	mount, rel := p.State.Mounts().Resolve(file.Path)

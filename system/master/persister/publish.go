@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -16,6 +17,8 @@ import (
 )
 
 var probeLatePersist = host.NewProbe("a stale persist result is discarded")
+
+var errBeingWritten = errors.New("the file is being written")
 
 // Report processes a worker's persist results in the background. It blocks while maxPersistResults
 // are being processed, and fails only if ctx ends. If a result is not processed, its file is
@@ -50,6 +53,10 @@ func (p *Persister) finish(res *proto.PersistResult) {
 	}
 	if err == nil {
 		delete(p.attempts, id)
+		return
+	}
+	if errors.Is(err, errBeingWritten) {
+		state.worker, state.until = "", time.Time{}
 		return
 	}
 	state.failures++
@@ -103,6 +110,10 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 	}
 	if err != nil {
 		return err
+	}
+	if n.Writing && understore.AwaitsContent(n) {
+		// The open write may be a direct one, which would fail if the empty object took the path.
+		return cmp.Or(understore.RemoveIfExists(p.Ctx, at.Store, staged), errBeingWritten)
 	}
 	entry, err := p.install(lock, at, staged, n)
 	if dfs.IsKind(err, dfs.AlreadyExists) {
@@ -158,15 +169,7 @@ func (p *Persister) conflict(lock *namespace.PathLock, at understore.Location, n
 			"another program created or changed this path in the under store: "+
 				"keep both by renaming this file with 'forebay fs mv', or discard it with 'forebay fs rm'")
 	}
-	entry, err := at.Store.Stat(p.Ctx, at.Rel)
-	if err == nil {
-		err = p.Evaluator.SetPersisted(p.Ctx, lock, path, n.ID, n.Version, ufs.Entry{})
-	}
-	if err == nil {
-		_, err = p.Evaluator.SyncChildren(p.Ctx, lock, path.Parent(), []namespace.SyncEntry{{Entry: entry}}, false,
-			p.blocks.FreeFile)
-	}
-	return err
+	return p.stores.AdoptStored(p.Ctx, lock, at, n)
 }
 
 func persistedCommand(res *proto.PersistResult) *proto.WorkerCommand {

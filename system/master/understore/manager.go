@@ -29,9 +29,12 @@ const maxTries = 256
 type Manager struct {
 	*leadership.Epoch
 	Syncer *metasync.Syncer
+	Writes DirectWrites
 
-	handles *Handles
-	slots   *host.Semaphore // limits the goroutines of Try, which can outlive their callers
+	bursts    bursts
+	onRemoved namespace.Removed
+	handles   *Handles
+	slots     *host.Semaphore // limits the goroutines of Try, which can outlive their callers
 
 	mu      sync.Mutex
 	probes  map[dfs.MountID]*probe // the running checks for hung stores, by mount
@@ -42,11 +45,12 @@ type Manager struct {
 // removes.
 func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed) *Manager {
 	return &Manager{
-		Epoch:   epoch,
-		Syncer:  metasync.New(epoch.Host, epoch.State, epoch.Evaluator, handles.Get, onRemoved),
-		handles: handles,
-		slots:   host.NewSemaphore(epoch.Host, maxTries),
-		probes:  map[dfs.MountID]*probe{},
+		Epoch:     epoch,
+		Syncer:    metasync.New(epoch.Host, epoch.State, epoch.Evaluator, handles.Get, onRemoved),
+		onRemoved: onRemoved,
+		handles:   handles,
+		slots:     host.NewSemaphore(epoch.Host, maxTries),
+		probes:    map[dfs.MountID]*probe{},
 	}
 }
 

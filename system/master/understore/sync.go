@@ -48,8 +48,15 @@ func (m *Manager) AbsenceIsStale(p dfs.Path) bool {
 // Discover loads p from the under store before p is created, in case another program has created it
 // there. Unlike LoadIfUnknown, it does not trust even a recent listing of the parent.
 func (m *Manager) Discover(ctx context.Context, p dfs.Path) error {
+	_, err := m.discover(ctx, p)
+	return err
+}
+
+// discover implements Discover, and reports whether the under store responded.
+func (m *Manager) discover(ctx context.Context, p dfs.Path) (checked bool, err error) {
 	if !m.Known(p) {
-		return m.Syncer.Path(ctx, p)
+		err := m.Syncer.Path(ctx, p)
+		return err == nil, err
 	}
 	if m.MayHideEntry(p) {
 		_, _, missing, _ := m.State.Peek(p)
@@ -57,22 +64,22 @@ func (m *Manager) Discover(ctx context.Context, p dfs.Path) error {
 		for ; missing > 1; missing-- {
 			first = first.Parent()
 		}
-		m.SyncIfReachable(ctx, first, p)
+		return m.SyncIfReachable(ctx, first, p), nil
 	}
-	return nil
+	return false, nil
 }
 
 // SyncIfReachable compares the under store and the namespace at the path given by the argument
 // probe, which is p or an ancestor of p. If they differ, it syncs p. It gives up silently if the
 // store fails or hangs, because asynchronous writes must continue during an outage. Skipping the
 // sync is safe, because the later write to the store is conditional and does not replace another
-// program's entry.
-func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) {
+// program's entry. SyncIfReachable reports whether the comparison succeeded.
+func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) bool {
 	mount, _ := m.State.Mounts().Resolve(probe)
 	if mount == nil {
-		return
+		return false
 	}
-	_ = m.Try(ctx, mount, StaleReadLimit, func(ctx context.Context) error {
+	err := m.Try(ctx, mount, StaleReadLimit, func(ctx context.Context) error {
 		at, err := m.Locate(ctx, probe)
 		if err != nil || at.Store == nil {
 			return err
@@ -88,6 +95,7 @@ func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) {
 		}
 		return m.Syncer.SyncNow(ctx, p, false)
 	})
+	return err == nil
 }
 
 // SyncNow compares p, or its children, with the under store. If the sync interval is 0, it does not
