@@ -155,7 +155,7 @@ type Worker struct {
 	Dir       string        `yaml:"dir" doc:"directory for this worker's identity and, by default, its cache"`
 	Tiers     []Tier        `yaml:"tiers" doc:"storage tiers, fastest first, each with name, dir and capacity; as a string: NAME:DIR:CAPACITY,..."`
 	Watermark Watermark     `yaml:"watermark"`
-	Eviction  string        `yaml:"eviction" doc:"eviction policy: s3-fifo, lru, sieve, w-tinylfu, or epoch (for training sets larger than the cache)"`
+	Eviction  string        `yaml:"eviction" doc:"eviction policy: w-tinylfu, s3-fifo, lru, sieve, or epoch (for training sets larger than the cache)"`
 	Heartbeat time.Duration `yaml:"heartbeat" doc:"interval between heartbeats to the master"`
 	Scrub     Scrub         `yaml:"scrub"`
 	Promote   Promote       `yaml:"promote"`
@@ -237,6 +237,7 @@ type Client struct {
 	Timeout     time.Duration `yaml:"timeout" doc:"timeout for operations that have no deadline of their own"`
 	KeepAlive   time.Duration `yaml:"keepalive" doc:"interval between session keepalives"`
 	ReadAhead   Size          `yaml:"readahead" doc:"maximum readahead for a sequential reader"`
+	Prefetch    bool          `yaml:"prefetch" doc:"have workers fetch the rest of a directory tree after several of its small files missed the cache"`
 	ReadBuffers Size          `yaml:"readbuffers" doc:"total readahead memory for all open files of a process; 0 uses the default"`
 	Local       bool          `yaml:"local" doc:"use short-circuit reads for data cached by a worker on this machine"`
 }
@@ -273,7 +274,7 @@ func Default() *Config {
 		Worker: Worker{
 			Address: "127.0.0.1:29999", HTTP: HTTP{Address: "127.0.0.1:30000"}, Masters: []string{"127.0.0.1:19998"},
 			Dir: "forebay/worker", Tiers: []Tier{{Name: "SSD", Dir: "forebay/worker/ssd", Capacity: 10 << 30}},
-			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "s3-fifo", Heartbeat: time.Second,
+			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "w-tinylfu", Heartbeat: time.Second,
 			Scrub:   Scrub{Rate: 16 << 20},
 			Promote: Promote{Rate: 64 << 20}, Demote: Demote{Rate: 256 << 20},
 		},
@@ -288,7 +289,7 @@ func Default() *Config {
 			Masters: []string{"127.0.0.1:19998"}, ReadType: "CACHE", Consistency: "linearizable",
 			WriteType:   "CACHE_THROUGH",
 			Replication: Replication{Durable: 1}, Timeout: 30 * time.Second, KeepAlive: 30 * time.Second,
-			ReadAhead: 64 << 20, ReadBuffers: 512 << 20, Local: true,
+			ReadAhead: 128 << 20, ReadBuffers: 512 << 20, Local: true, Prefetch: true,
 		},
 	}
 }

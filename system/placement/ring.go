@@ -59,12 +59,13 @@ func (w *Worker) sum(of func(*Tier) int64) (total int64) {
 //
 // A Ring is immutable and safe for concurrent use.
 type Ring struct {
-	workers      []Worker
-	byID         map[dfs.WorkerID]int
-	seeds        []uint64  // indexed like workers
-	weights      []float64 // indexed like workers
-	equalWeights bool      // all weights are equal, so scores need no logarithm
-	cache        []atomic.Pointer[ranking]
+	workers       []Worker
+	byID          map[dfs.WorkerID]int
+	seeds         []uint64  // indexed like workers
+	weights       []float64 // indexed like workers
+	equalWeights  bool      // all weights are equal, so scores need no logarithm
+	smallestBytes int64
+	cache         []atomic.Pointer[ranking]
 }
 
 // ranking is a cached result of Rank.
@@ -100,12 +101,18 @@ func NewRing(workers []Worker) *Ring {
 		r.weights = append(r.weights, weight)
 		r.equalWeights = r.equalWeights && r.weights[i] == r.weights[0]
 		r.byID[workers[i].ID] = i
+		if capacity := workers[i].CapacityBytes(); capacity > 0 && (r.smallestBytes == 0 || capacity < r.smallestBytes) {
+			r.smallestBytes = capacity
+		}
 	}
 	if len(workers) >= minWorkersToCache {
 		r.cache = make([]atomic.Pointer[ranking], rankCacheSlots)
 	}
 	return r
 }
+
+// SmallestCapacityBytes returns the lowest capacity of a worker that has any, or 0.
+func (r *Ring) SmallestCapacityBytes() int64 { return r.smallestBytes }
 
 // decommissioningWeight makes a decommissioning worker rank last for every block. A score is the
 // weight times a factor that depends on the hash, and these factors differ by less than 10^18

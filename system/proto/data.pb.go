@@ -81,6 +81,57 @@ func (BackingFileAction) EnumDescriptor() ([]byte, []int) {
 	return file_data_proto_rawDescGZIP(), []int{0}
 }
 
+type PrefetchReason int32
+
+const (
+	PrefetchReason_PREFETCH_LOAD PrefetchReason = 0 // a user has asked for the data to be cached
+	// A reader is about to need the data, so the worker does not evict it during the next seconds.
+	PrefetchReason_PREFETCH_READAHEAD PrefetchReason = 1
+	// The data may never be read. It fails with RESOURCE_EXHAUSTED instead of causing an eviction.
+	PrefetchReason_PREFETCH_SPECULATIVE PrefetchReason = 2
+)
+
+// Enum value maps for PrefetchReason.
+var (
+	PrefetchReason_name = map[int32]string{
+		0: "PREFETCH_LOAD",
+		1: "PREFETCH_READAHEAD",
+		2: "PREFETCH_SPECULATIVE",
+	}
+	PrefetchReason_value = map[string]int32{
+		"PREFETCH_LOAD":        0,
+		"PREFETCH_READAHEAD":   1,
+		"PREFETCH_SPECULATIVE": 2,
+	}
+)
+
+func (x PrefetchReason) Enum() *PrefetchReason {
+	p := new(PrefetchReason)
+	*p = x
+	return p
+}
+
+func (x PrefetchReason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PrefetchReason) Descriptor() protoreflect.EnumDescriptor {
+	return file_data_proto_enumTypes[1].Descriptor()
+}
+
+func (PrefetchReason) Type() protoreflect.EnumType {
+	return &file_data_proto_enumTypes[1]
+}
+
+func (x PrefetchReason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PrefetchReason.Descriptor instead.
+func (PrefetchReason) EnumDescriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{1}
+}
+
 type ProbeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -288,16 +339,15 @@ func (x *FileRef) GetPinned() bool {
 }
 
 type ReadRequest struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	File           *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
-	Offset         int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length         int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	ReadType       ReadType               `protobuf:"varint,4,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
-	CachedOnly     bool                   `protobuf:"varint,5,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"`             // fail with NotFound instead of reading the under store
-	ExtraRanges    []*Range               `protobuf:"bytes,6,rep,name=extra_ranges,json=extraRanges,proto3" json:"extra_ranges,omitempty"`           // sent in order after the first range
-	ReadaheadBytes int64                  `protobuf:"varint,7,opt,name=readahead_bytes,json=readaheadBytes,proto3" json:"readahead_bytes,omitempty"` // bytes after the last range that are likely to be read next
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	ReadType      ReadType               `protobuf:"varint,4,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
+	CachedOnly    bool                   `protobuf:"varint,5,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"`   // fail with NotFound instead of reading the under store
+	ExtraRanges   []*Range               `protobuf:"bytes,6,rep,name=extra_ranges,json=extraRanges,proto3" json:"extra_ranges,omitempty"` // sent in order after the first range
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadRequest) Reset() {
@@ -370,13 +420,6 @@ func (x *ReadRequest) GetExtraRanges() []*Range {
 		return x.ExtraRanges
 	}
 	return nil
-}
-
-func (x *ReadRequest) GetReadaheadBytes() int64 {
-	if x != nil {
-		return x.ReadaheadBytes
-	}
-	return 0
 }
 
 type Range struct {
@@ -501,23 +544,190 @@ func (x *ReadResponse) GetData() []byte {
 	return nil
 }
 
+type ReadFilesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         []*FileRef             `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // at most 256, with 8 MiB in all
+	ReadType      ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadFilesRequest) Reset() {
+	*x = ReadFilesRequest{}
+	mi := &file_data_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadFilesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadFilesRequest) ProtoMessage() {}
+
+func (x *ReadFilesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadFilesRequest.ProtoReflect.Descriptor instead.
+func (*ReadFilesRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ReadFilesRequest) GetFiles() []*FileRef {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *ReadFilesRequest) GetReadType() ReadType {
+	if x != nil {
+		return x.ReadType
+	}
+	return ReadType_READ_TYPE_CACHE
+}
+
+type ReadFilesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         []*FileData            `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // in request order
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadFilesResponse) Reset() {
+	*x = ReadFilesResponse{}
+	mi := &file_data_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadFilesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadFilesResponse) ProtoMessage() {}
+
+func (x *ReadFilesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadFilesResponse.ProtoReflect.Descriptor instead.
+func (*ReadFilesResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ReadFilesResponse) GetFiles() []*FileData {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+type FileData struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Error         *Error                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
+	Cached        bool                   `protobuf:"varint,2,opt,name=cached,proto3" json:"cached,omitempty"` // all of the data came from the cache
+	Crc32C        uint32                 `protobuf:"varint,3,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
+	Data          []byte                 `protobuf:"bytes,4,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FileData) Reset() {
+	*x = FileData{}
+	mi := &file_data_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FileData) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FileData) ProtoMessage() {}
+
+func (x *FileData) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FileData.ProtoReflect.Descriptor instead.
+func (*FileData) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *FileData) GetError() *Error {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+func (x *FileData) GetCached() bool {
+	if x != nil {
+		return x.Cached
+	}
+	return false
+}
+
+func (x *FileData) GetCrc32C() uint32 {
+	if x != nil {
+		return x.Crc32C
+	}
+	return 0
+}
+
+func (x *FileData) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 // WriteRequest is one message of a Write stream. The first carries the header, and the others carry
 // chunks in ascending order of offset.
 type WriteRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Header        *WriteHeader           `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	Cache         bool                   `protobuf:"varint,3,opt,name=cache,proto3" json:"cache,omitempty"`   // store this chunk in the worker's cache
-	Crc32C        uint32                 `protobuf:"varint,4,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
-	Last          bool                   `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`     // commit the write; a stream that ends without this flag is discarded
-	Data          []byte                 `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Header *WriteHeader           `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	Offset int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	Cache  bool                   `protobuf:"varint,3,opt,name=cache,proto3" json:"cache,omitempty"`   // store this chunk in the worker's cache
+	Crc32C uint32                 `protobuf:"varint,4,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
+	Last   bool                   `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`     // commit the write; a stream that ends without this flag is discarded
+	// Instead of data, a chunk of a write to the under store can name bytes that the worker obtains by
+	// itself. A write with such a chunk is not cached.
+	Source        *SourceRange `protobuf:"bytes,6,opt,name=source,proto3" json:"source,omitempty"`
+	Data          []byte       `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WriteRequest) Reset() {
 	*x = WriteRequest{}
-	mi := &file_data_proto_msgTypes[6]
+	mi := &file_data_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -529,7 +739,7 @@ func (x *WriteRequest) String() string {
 func (*WriteRequest) ProtoMessage() {}
 
 func (x *WriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[6]
+	mi := &file_data_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -542,7 +752,7 @@ func (x *WriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRequest.ProtoReflect.Descriptor instead.
 func (*WriteRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{6}
+	return file_data_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WriteRequest) GetHeader() *WriteHeader {
@@ -580,6 +790,13 @@ func (x *WriteRequest) GetLast() bool {
 	return false
 }
 
+func (x *WriteRequest) GetSource() *SourceRange {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
 func (x *WriteRequest) GetData() []byte {
 	if x != nil {
 		return x.Data
@@ -602,17 +819,14 @@ type WriteHeader struct {
 	Exclusive bool   `protobuf:"varint,8,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // fail if the path exists in the under store
 	// With exclusive, marks a retry. An existing object may then be the result of an earlier attempt
 	// with the same content.
-	Resent bool `protobuf:"varint,9,opt,name=resent,proto3" json:"resent,omitempty"`
-	// The file begins with these ranges of persisted files, which the worker copies from their under
-	// stores. The stream's data follows them, and is not cached.
-	Sources       []*SourceRange `protobuf:"bytes,10,rep,name=sources,proto3" json:"sources,omitempty"`
+	Resent        bool `protobuf:"varint,9,opt,name=resent,proto3" json:"resent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WriteHeader) Reset() {
 	*x = WriteHeader{}
-	mi := &file_data_proto_msgTypes[7]
+	mi := &file_data_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -624,7 +838,7 @@ func (x *WriteHeader) String() string {
 func (*WriteHeader) ProtoMessage() {}
 
 func (x *WriteHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[7]
+	mi := &file_data_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -637,7 +851,7 @@ func (x *WriteHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteHeader.ProtoReflect.Descriptor instead.
 func (*WriteHeader) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{7}
+	return file_data_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WriteHeader) GetFile() *FileRef {
@@ -703,13 +917,7 @@ func (x *WriteHeader) GetResent() bool {
 	return false
 }
 
-func (x *WriteHeader) GetSources() []*SourceRange {
-	if x != nil {
-		return x.Sources
-	}
-	return nil
-}
-
+// SourceRange is a range of a persisted file, or zeros if ufs_path is empty.
 type SourceRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
@@ -723,7 +931,7 @@ type SourceRange struct {
 
 func (x *SourceRange) Reset() {
 	*x = SourceRange{}
-	mi := &file_data_proto_msgTypes[8]
+	mi := &file_data_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -735,7 +943,7 @@ func (x *SourceRange) String() string {
 func (*SourceRange) ProtoMessage() {}
 
 func (x *SourceRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[8]
+	mi := &file_data_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -748,7 +956,7 @@ func (x *SourceRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRange.ProtoReflect.Descriptor instead.
 func (*SourceRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{8}
+	return file_data_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SourceRange) GetMountId() uint64 {
@@ -797,7 +1005,7 @@ type WriteResponse struct {
 
 func (x *WriteResponse) Reset() {
 	*x = WriteResponse{}
-	mi := &file_data_proto_msgTypes[9]
+	mi := &file_data_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -809,7 +1017,7 @@ func (x *WriteResponse) String() string {
 func (*WriteResponse) ProtoMessage() {}
 
 func (x *WriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[9]
+	mi := &file_data_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -822,7 +1030,7 @@ func (x *WriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteResponse.ProtoReflect.Descriptor instead.
 func (*WriteResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{9}
+	return file_data_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *WriteResponse) GetLength() int64 {
@@ -857,7 +1065,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_data_proto_msgTypes[10]
+	mi := &file_data_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +1077,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[10]
+	mi := &file_data_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +1090,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{10}
+	return file_data_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CheckRequest) GetFile() *FileRef {
@@ -920,7 +1128,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_data_proto_msgTypes[11]
+	mi := &file_data_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +1140,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[11]
+	mi := &file_data_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,7 +1153,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{11}
+	return file_data_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CheckResponse) GetPages() int64 {
@@ -1004,7 +1212,7 @@ type OpenLocalRequest struct {
 
 func (x *OpenLocalRequest) Reset() {
 	*x = OpenLocalRequest{}
-	mi := &file_data_proto_msgTypes[12]
+	mi := &file_data_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1016,7 +1224,7 @@ func (x *OpenLocalRequest) String() string {
 func (*OpenLocalRequest) ProtoMessage() {}
 
 func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[12]
+	mi := &file_data_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1029,7 +1237,7 @@ func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalRequest.ProtoReflect.Descriptor instead.
 func (*OpenLocalRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{12}
+	return file_data_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *OpenLocalRequest) GetReads() []*LocalRead {
@@ -1064,7 +1272,7 @@ type LocalRead struct {
 
 func (x *LocalRead) Reset() {
 	*x = LocalRead{}
-	mi := &file_data_proto_msgTypes[13]
+	mi := &file_data_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1076,7 +1284,7 @@ func (x *LocalRead) String() string {
 func (*LocalRead) ProtoMessage() {}
 
 func (x *LocalRead) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[13]
+	mi := &file_data_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1089,7 +1297,7 @@ func (x *LocalRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalRead.ProtoReflect.Descriptor instead.
 func (*LocalRead) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{13}
+	return file_data_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LocalRead) GetFile() *FileRef {
@@ -1116,7 +1324,7 @@ type OpenLocalResponse struct {
 
 func (x *OpenLocalResponse) Reset() {
 	*x = OpenLocalResponse{}
-	mi := &file_data_proto_msgTypes[14]
+	mi := &file_data_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1336,7 @@ func (x *OpenLocalResponse) String() string {
 func (*OpenLocalResponse) ProtoMessage() {}
 
 func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[14]
+	mi := &file_data_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1141,7 +1349,7 @@ func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
 func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{14}
+	return file_data_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *OpenLocalResponse) GetExtents() []*LocalExtent {
@@ -1171,7 +1379,7 @@ type LocalExtent struct {
 
 func (x *LocalExtent) Reset() {
 	*x = LocalExtent{}
-	mi := &file_data_proto_msgTypes[15]
+	mi := &file_data_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1183,7 +1391,7 @@ func (x *LocalExtent) String() string {
 func (*LocalExtent) ProtoMessage() {}
 
 func (x *LocalExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[15]
+	mi := &file_data_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1196,7 +1404,7 @@ func (x *LocalExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalExtent.ProtoReflect.Descriptor instead.
 func (*LocalExtent) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{15}
+	return file_data_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LocalExtent) GetPath() string {
@@ -1251,7 +1459,7 @@ type UpdateBackingFileRequest struct {
 
 func (x *UpdateBackingFileRequest) Reset() {
 	*x = UpdateBackingFileRequest{}
-	mi := &file_data_proto_msgTypes[16]
+	mi := &file_data_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1471,7 @@ func (x *UpdateBackingFileRequest) String() string {
 func (*UpdateBackingFileRequest) ProtoMessage() {}
 
 func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[16]
+	mi := &file_data_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1484,7 @@ func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{16}
+	return file_data_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UpdateBackingFileRequest) GetFile() *FileRef {
@@ -1303,7 +1511,7 @@ type UpdateBackingFileResponse struct {
 
 func (x *UpdateBackingFileResponse) Reset() {
 	*x = UpdateBackingFileResponse{}
-	mi := &file_data_proto_msgTypes[17]
+	mi := &file_data_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1315,7 +1523,7 @@ func (x *UpdateBackingFileResponse) String() string {
 func (*UpdateBackingFileResponse) ProtoMessage() {}
 
 func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[17]
+	mi := &file_data_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1328,7 +1536,7 @@ func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{17}
+	return file_data_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UpdateBackingFileResponse) GetAccepted() bool {
@@ -1348,13 +1556,14 @@ func (x *UpdateBackingFileResponse) GetPath() string {
 type PrefetchRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ranges        []*PrefetchRange       `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"` // at most 256; fetched concurrently
+	Reason        PrefetchReason         `protobuf:"varint,2,opt,name=reason,proto3,enum=forebay.v1.PrefetchReason" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PrefetchRequest) Reset() {
 	*x = PrefetchRequest{}
-	mi := &file_data_proto_msgTypes[18]
+	mi := &file_data_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1366,7 +1575,7 @@ func (x *PrefetchRequest) String() string {
 func (*PrefetchRequest) ProtoMessage() {}
 
 func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[18]
+	mi := &file_data_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1379,7 +1588,7 @@ func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
 func (*PrefetchRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{18}
+	return file_data_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
@@ -1387,6 +1596,13 @@ func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
 		return x.Ranges
 	}
 	return nil
+}
+
+func (x *PrefetchRequest) GetReason() PrefetchReason {
+	if x != nil {
+		return x.Reason
+	}
+	return PrefetchReason_PREFETCH_LOAD
 }
 
 type PrefetchRange struct {
@@ -1400,7 +1616,7 @@ type PrefetchRange struct {
 
 func (x *PrefetchRange) Reset() {
 	*x = PrefetchRange{}
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1412,7 +1628,7 @@ func (x *PrefetchRange) String() string {
 func (*PrefetchRange) ProtoMessage() {}
 
 func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1425,7 +1641,7 @@ func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
 func (*PrefetchRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{19}
+	return file_data_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PrefetchRange) GetFile() *FileRef {
@@ -1458,7 +1674,7 @@ type PrefetchResponse struct {
 
 func (x *PrefetchResponse) Reset() {
 	*x = PrefetchResponse{}
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1470,7 +1686,7 @@ func (x *PrefetchResponse) String() string {
 func (*PrefetchResponse) ProtoMessage() {}
 
 func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1483,7 +1699,7 @@ func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
 func (*PrefetchResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{20}
+	return file_data_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PrefetchResponse) GetResults() []*PrefetchResult {
@@ -1503,7 +1719,7 @@ type PrefetchResult struct {
 
 func (x *PrefetchResult) Reset() {
 	*x = PrefetchResult{}
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1731,7 @@ func (x *PrefetchResult) String() string {
 func (*PrefetchResult) ProtoMessage() {}
 
 func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1744,7 @@ func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
 func (*PrefetchResult) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{21}
+	return file_data_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PrefetchResult) GetFetchedBytes() int64 {
@@ -1545,6 +1761,172 @@ func (x *PrefetchResult) GetError() *Error {
 	return nil
 }
 
+type UpdatePlanRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Plan  uint64                 `protobuf:"fixed64,1,opt,name=plan,proto3" json:"plan,omitempty"` // chosen at random by the client
+	// The blocks to append to the plan, at most 4,096. start is the number of blocks in the earlier
+	// requests, which makes a repeated request harmless.
+	Blocks        []*PlannedBlock `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	Start         int64           `protobuf:"varint,3,opt,name=start,proto3" json:"start,omitempty"`
+	Cancel        bool            `protobuf:"varint,4,opt,name=cancel,proto3" json:"cancel,omitempty"` // forget the plan
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdatePlanRequest) Reset() {
+	*x = UpdatePlanRequest{}
+	mi := &file_data_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdatePlanRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdatePlanRequest) ProtoMessage() {}
+
+func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdatePlanRequest.ProtoReflect.Descriptor instead.
+func (*UpdatePlanRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *UpdatePlanRequest) GetPlan() uint64 {
+	if x != nil {
+		return x.Plan
+	}
+	return 0
+}
+
+func (x *UpdatePlanRequest) GetBlocks() []*PlannedBlock {
+	if x != nil {
+		return x.Blocks
+	}
+	return nil
+}
+
+func (x *UpdatePlanRequest) GetStart() int64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *UpdatePlanRequest) GetCancel() bool {
+	if x != nil {
+		return x.Cancel
+	}
+	return false
+}
+
+type PlannedBlock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	Index         uint32                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlannedBlock) Reset() {
+	*x = PlannedBlock{}
+	mi := &file_data_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlannedBlock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlannedBlock) ProtoMessage() {}
+
+func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlannedBlock.ProtoReflect.Descriptor instead.
+func (*PlannedBlock) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *PlannedBlock) GetFile() *FileRef {
+	if x != nil {
+		return x.File
+	}
+	return nil
+}
+
+func (x *PlannedBlock) GetIndex() uint32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type UpdatePlanResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Existed       bool                   `protobuf:"varint,1,opt,name=existed,proto3" json:"existed,omitempty"` // the worker had the plan before this request
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdatePlanResponse) Reset() {
+	*x = UpdatePlanResponse{}
+	mi := &file_data_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdatePlanResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdatePlanResponse) ProtoMessage() {}
+
+func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdatePlanResponse.ProtoReflect.Descriptor instead.
+func (*UpdatePlanResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *UpdatePlanResponse) GetExisted() bool {
+	if x != nil {
+		return x.Existed
+	}
+	return false
+}
+
 type ListUnderStoreRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
@@ -1557,7 +1939,7 @@ type ListUnderStoreRequest struct {
 
 func (x *ListUnderStoreRequest) Reset() {
 	*x = ListUnderStoreRequest{}
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1569,7 +1951,7 @@ func (x *ListUnderStoreRequest) String() string {
 func (*ListUnderStoreRequest) ProtoMessage() {}
 
 func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1582,7 +1964,7 @@ func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{22}
+	return file_data_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListUnderStoreRequest) GetMountId() uint64 {
@@ -1623,7 +2005,7 @@ type ListUnderStoreResponse struct {
 
 func (x *ListUnderStoreResponse) Reset() {
 	*x = ListUnderStoreResponse{}
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1635,7 +2017,7 @@ func (x *ListUnderStoreResponse) String() string {
 func (*ListUnderStoreResponse) ProtoMessage() {}
 
 func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1648,7 +2030,7 @@ func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{23}
+	return file_data_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
@@ -1678,7 +2060,7 @@ type UnderStoreEntry struct {
 
 func (x *UnderStoreEntry) Reset() {
 	*x = UnderStoreEntry{}
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1690,7 +2072,7 @@ func (x *UnderStoreEntry) String() string {
 func (*UnderStoreEntry) ProtoMessage() {}
 
 func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1703,7 +2085,7 @@ func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
 func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{24}
+	return file_data_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UnderStoreEntry) GetName() string {
@@ -1763,7 +2145,7 @@ const file_data_proto_rawDesc = "" +
 	"\bufs_path\x18\x06 \x01(\tR\aufsPath\x12 \n" +
 	"\vfingerprint\x18\a \x01(\tR\vfingerprint\x12\x1c\n" +
 	"\tpersisted\x18\b \x01(\bR\tpersisted\x12\x16\n" +
-	"\x06pinned\x18\t \x01(\bR\x06pinned\"\x99\x02\n" +
+	"\x06pinned\x18\t \x01(\bR\x06pinned\"\xf0\x01\n" +
 	"\vReadRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -1771,8 +2153,7 @@ const file_data_proto_rawDesc = "" +
 	"\tread_type\x18\x04 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x1f\n" +
 	"\vcached_only\x18\x05 \x01(\bR\n" +
 	"cachedOnly\x124\n" +
-	"\fextra_ranges\x18\x06 \x03(\v2\x11.forebay.v1.RangeR\vextraRanges\x12'\n" +
-	"\x0freadahead_bytes\x18\a \x01(\x03R\x0ereadaheadBytes\"7\n" +
+	"\fextra_ranges\x18\x06 \x03(\v2\x11.forebay.v1.RangeR\vextraRanges\"7\n" +
 	"\x05Range\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\"j\n" +
@@ -1780,14 +2161,25 @@ const file_data_proto_rawDesc = "" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06cached\x18\x02 \x01(\bR\x06cached\x12\x16\n" +
 	"\x06crc32c\x18\x03 \x01(\rR\x06crc32c\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\xad\x01\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"p\n" +
+	"\x10ReadFilesRequest\x12)\n" +
+	"\x05files\x18\x01 \x03(\v2\x13.forebay.v1.FileRefR\x05files\x121\n" +
+	"\tread_type\x18\x02 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\"?\n" +
+	"\x11ReadFilesResponse\x12*\n" +
+	"\x05files\x18\x01 \x03(\v2\x14.forebay.v1.FileDataR\x05files\"w\n" +
+	"\bFileData\x12'\n" +
+	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12\x16\n" +
+	"\x06cached\x18\x02 \x01(\bR\x06cached\x12\x16\n" +
+	"\x06crc32c\x18\x03 \x01(\rR\x06crc32c\x12\x12\n" +
+	"\x04data\x18\x04 \x01(\fR\x04data\"\xde\x01\n" +
 	"\fWriteRequest\x12/\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.forebay.v1.WriteHeaderR\x06header\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x14\n" +
 	"\x05cache\x18\x03 \x01(\bR\x05cache\x12\x16\n" +
 	"\x06crc32c\x18\x04 \x01(\rR\x06crc32c\x12\x12\n" +
-	"\x04last\x18\x05 \x01(\bR\x04last\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\xc4\x02\n" +
+	"\x04last\x18\x05 \x01(\bR\x04last\x12/\n" +
+	"\x06source\x18\x06 \x01(\v2\x17.forebay.v1.SourceRangeR\x06source\x12\x12\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\x91\x02\n" +
 	"\vWriteHeader\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x15\n" +
 	"\x06to_ufs\x18\x02 \x01(\bR\x05toUfs\x124\n" +
@@ -1798,9 +2190,7 @@ const file_data_proto_rawDesc = "" +
 	"\x05group\x18\x06 \x01(\tR\x05group\x12\x16\n" +
 	"\x06staged\x18\a \x01(\x06R\x06staged\x12\x1c\n" +
 	"\texclusive\x18\b \x01(\bR\texclusive\x12\x16\n" +
-	"\x06resent\x18\t \x01(\bR\x06resent\x121\n" +
-	"\asources\x18\n" +
-	" \x03(\v2\x17.forebay.v1.SourceRangeR\asources\"\x95\x01\n" +
+	"\x06resent\x18\t \x01(\bR\x06resent\"\x95\x01\n" +
 	"\vSourceRange\x12\x19\n" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x02 \x01(\tR\aufsPath\x12 \n" +
@@ -1844,9 +2234,10 @@ const file_data_proto_rawDesc = "" +
 	"\x06action\x18\x02 \x01(\x0e2\x1d.forebay.v1.BackingFileActionR\x06action\"K\n" +
 	"\x19UpdateBackingFileResponse\x12\x1a\n" +
 	"\baccepted\x18\x01 \x01(\bR\baccepted\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\tR\x04path\"D\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\"x\n" +
 	"\x0fPrefetchRequest\x121\n" +
-	"\x06ranges\x18\x01 \x03(\v2\x19.forebay.v1.PrefetchRangeR\x06ranges\"h\n" +
+	"\x06ranges\x18\x01 \x03(\v2\x19.forebay.v1.PrefetchRangeR\x06ranges\x122\n" +
+	"\x06reason\x18\x02 \x01(\x0e2\x1a.forebay.v1.PrefetchReasonR\x06reason\"h\n" +
 	"\rPrefetchRange\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -1855,7 +2246,17 @@ const file_data_proto_rawDesc = "" +
 	"\aresults\x18\x01 \x03(\v2\x1a.forebay.v1.PrefetchResultR\aresults\"^\n" +
 	"\x0ePrefetchResult\x12#\n" +
 	"\rfetched_bytes\x18\x01 \x01(\x03R\ffetchedBytes\x12'\n" +
-	"\x05error\x18\x02 \x01(\v2\x11.forebay.v1.ErrorR\x05error\"\x83\x01\n" +
+	"\x05error\x18\x02 \x01(\v2\x11.forebay.v1.ErrorR\x05error\"\x87\x01\n" +
+	"\x11UpdatePlanRequest\x12\x12\n" +
+	"\x04plan\x18\x01 \x01(\x06R\x04plan\x120\n" +
+	"\x06blocks\x18\x02 \x03(\v2\x18.forebay.v1.PlannedBlockR\x06blocks\x12\x14\n" +
+	"\x05start\x18\x03 \x01(\x03R\x05start\x12\x16\n" +
+	"\x06cancel\x18\x04 \x01(\bR\x06cancel\"M\n" +
+	"\fPlannedBlock\x12'\n" +
+	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\rR\x05index\".\n" +
+	"\x12UpdatePlanResponse\x12\x18\n" +
+	"\aexisted\x18\x01 \x01(\bR\aexisted\"\x83\x01\n" +
 	"\x15ListUnderStoreRequest\x12\x19\n" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1a\n" +
@@ -1875,15 +2276,22 @@ const file_data_proto_rawDesc = "" +
 	"\x18BACKING_FILE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14BACKING_FILE_ACQUIRE\x10\x01\x12\x16\n" +
 	"\x12BACKING_FILE_ADOPT\x10\x02\x12\x1b\n" +
-	"\x17BACKING_FILE_CLOSE_IDLE\x10\x032\xcb\x04\n" +
+	"\x17BACKING_FILE_CLOSE_IDLE\x10\x03*U\n" +
+	"\x0ePrefetchReason\x12\x11\n" +
+	"\rPREFETCH_LOAD\x10\x00\x12\x16\n" +
+	"\x12PREFETCH_READAHEAD\x10\x01\x12\x18\n" +
+	"\x14PREFETCH_SPECULATIVE\x10\x022\xe2\x05\n" +
 	"\x04Data\x12;\n" +
-	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12>\n" +
+	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12H\n" +
+	"\tReadFiles\x12\x1c.forebay.v1.ReadFilesRequest\x1a\x1d.forebay.v1.ReadFilesResponse\x12>\n" +
 	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12<\n" +
 	"\x05Check\x12\x18.forebay.v1.CheckRequest\x1a\x19.forebay.v1.CheckResponse\x12W\n" +
 	"\x0eListUnderStore\x12!.forebay.v1.ListUnderStoreRequest\x1a\".forebay.v1.ListUnderStoreResponse\x12H\n" +
 	"\tOpenLocal\x12\x1c.forebay.v1.OpenLocalRequest\x1a\x1d.forebay.v1.OpenLocalResponse\x12`\n" +
 	"\x11UpdateBackingFile\x12$.forebay.v1.UpdateBackingFileRequest\x1a%.forebay.v1.UpdateBackingFileResponse\x12E\n" +
-	"\bPrefetch\x12\x1b.forebay.v1.PrefetchRequest\x1a\x1c.forebay.v1.PrefetchResponse\x12<\n" +
+	"\bPrefetch\x12\x1b.forebay.v1.PrefetchRequest\x1a\x1c.forebay.v1.PrefetchResponse\x12K\n" +
+	"\n" +
+	"UpdatePlan\x12\x1d.forebay.v1.UpdatePlanRequest\x1a\x1e.forebay.v1.UpdatePlanResponse\x12<\n" +
 	"\x05Probe\x12\x18.forebay.v1.ProbeRequest\x1a\x19.forebay.v1.ProbeResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
@@ -1898,84 +2306,102 @@ func file_data_proto_rawDescGZIP() []byte {
 	return file_data_proto_rawDescData
 }
 
-var file_data_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_data_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_data_proto_goTypes = []any{
 	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
-	(*ProbeRequest)(nil),              // 1: forebay.v1.ProbeRequest
-	(*ProbeResponse)(nil),             // 2: forebay.v1.ProbeResponse
-	(*FileRef)(nil),                   // 3: forebay.v1.FileRef
-	(*ReadRequest)(nil),               // 4: forebay.v1.ReadRequest
-	(*Range)(nil),                     // 5: forebay.v1.Range
-	(*ReadResponse)(nil),              // 6: forebay.v1.ReadResponse
-	(*WriteRequest)(nil),              // 7: forebay.v1.WriteRequest
-	(*WriteHeader)(nil),               // 8: forebay.v1.WriteHeader
-	(*SourceRange)(nil),               // 9: forebay.v1.SourceRange
-	(*WriteResponse)(nil),             // 10: forebay.v1.WriteResponse
-	(*CheckRequest)(nil),              // 11: forebay.v1.CheckRequest
-	(*CheckResponse)(nil),             // 12: forebay.v1.CheckResponse
-	(*OpenLocalRequest)(nil),          // 13: forebay.v1.OpenLocalRequest
-	(*LocalRead)(nil),                 // 14: forebay.v1.LocalRead
-	(*OpenLocalResponse)(nil),         // 15: forebay.v1.OpenLocalResponse
-	(*LocalExtent)(nil),               // 16: forebay.v1.LocalExtent
-	(*UpdateBackingFileRequest)(nil),  // 17: forebay.v1.UpdateBackingFileRequest
-	(*UpdateBackingFileResponse)(nil), // 18: forebay.v1.UpdateBackingFileResponse
-	(*PrefetchRequest)(nil),           // 19: forebay.v1.PrefetchRequest
-	(*PrefetchRange)(nil),             // 20: forebay.v1.PrefetchRange
-	(*PrefetchResponse)(nil),          // 21: forebay.v1.PrefetchResponse
-	(*PrefetchResult)(nil),            // 22: forebay.v1.PrefetchResult
-	(*ListUnderStoreRequest)(nil),     // 23: forebay.v1.ListUnderStoreRequest
-	(*ListUnderStoreResponse)(nil),    // 24: forebay.v1.ListUnderStoreResponse
-	(*UnderStoreEntry)(nil),           // 25: forebay.v1.UnderStoreEntry
-	(*Cluster)(nil),                   // 26: forebay.v1.Cluster
-	(ReadType)(0),                     // 27: forebay.v1.ReadType
-	(WriteType)(0),                    // 28: forebay.v1.WriteType
-	(*TierInfo)(nil),                  // 29: forebay.v1.TierInfo
-	(*Error)(nil),                     // 30: forebay.v1.Error
+	(PrefetchReason)(0),               // 1: forebay.v1.PrefetchReason
+	(*ProbeRequest)(nil),              // 2: forebay.v1.ProbeRequest
+	(*ProbeResponse)(nil),             // 3: forebay.v1.ProbeResponse
+	(*FileRef)(nil),                   // 4: forebay.v1.FileRef
+	(*ReadRequest)(nil),               // 5: forebay.v1.ReadRequest
+	(*Range)(nil),                     // 6: forebay.v1.Range
+	(*ReadResponse)(nil),              // 7: forebay.v1.ReadResponse
+	(*ReadFilesRequest)(nil),          // 8: forebay.v1.ReadFilesRequest
+	(*ReadFilesResponse)(nil),         // 9: forebay.v1.ReadFilesResponse
+	(*FileData)(nil),                  // 10: forebay.v1.FileData
+	(*WriteRequest)(nil),              // 11: forebay.v1.WriteRequest
+	(*WriteHeader)(nil),               // 12: forebay.v1.WriteHeader
+	(*SourceRange)(nil),               // 13: forebay.v1.SourceRange
+	(*WriteResponse)(nil),             // 14: forebay.v1.WriteResponse
+	(*CheckRequest)(nil),              // 15: forebay.v1.CheckRequest
+	(*CheckResponse)(nil),             // 16: forebay.v1.CheckResponse
+	(*OpenLocalRequest)(nil),          // 17: forebay.v1.OpenLocalRequest
+	(*LocalRead)(nil),                 // 18: forebay.v1.LocalRead
+	(*OpenLocalResponse)(nil),         // 19: forebay.v1.OpenLocalResponse
+	(*LocalExtent)(nil),               // 20: forebay.v1.LocalExtent
+	(*UpdateBackingFileRequest)(nil),  // 21: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 22: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 23: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 24: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 25: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 26: forebay.v1.PrefetchResult
+	(*UpdatePlanRequest)(nil),         // 27: forebay.v1.UpdatePlanRequest
+	(*PlannedBlock)(nil),              // 28: forebay.v1.PlannedBlock
+	(*UpdatePlanResponse)(nil),        // 29: forebay.v1.UpdatePlanResponse
+	(*ListUnderStoreRequest)(nil),     // 30: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 31: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 32: forebay.v1.UnderStoreEntry
+	(*Cluster)(nil),                   // 33: forebay.v1.Cluster
+	(ReadType)(0),                     // 34: forebay.v1.ReadType
+	(*Error)(nil),                     // 35: forebay.v1.Error
+	(WriteType)(0),                    // 36: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 37: forebay.v1.TierInfo
 }
 var file_data_proto_depIdxs = []int32{
-	26, // 0: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
-	3,  // 1: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	27, // 2: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
-	5,  // 3: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
-	8,  // 4: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
-	3,  // 5: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	28, // 6: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
-	9,  // 7: forebay.v1.WriteHeader.sources:type_name -> forebay.v1.SourceRange
-	3,  // 8: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	29, // 9: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	14, // 10: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
-	27, // 11: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	3,  // 12: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
-	16, // 13: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
-	3,  // 14: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 15: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	20, // 16: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	3,  // 17: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	22, // 18: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	30, // 19: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	25, // 20: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	4,  // 21: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	7,  // 22: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	11, // 23: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	23, // 24: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	13, // 25: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	17, // 26: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	19, // 27: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	1,  // 28: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	6,  // 29: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	10, // 30: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	12, // 31: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	24, // 32: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	15, // 33: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	18, // 34: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	21, // 35: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	2,  // 36: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	29, // [29:37] is the sub-list for method output_type
-	21, // [21:29] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	33, // 0: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	4,  // 1: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
+	34, // 2: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	6,  // 3: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
+	4,  // 4: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
+	34, // 5: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
+	10, // 6: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
+	35, // 7: forebay.v1.FileData.error:type_name -> forebay.v1.Error
+	12, // 8: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
+	13, // 9: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
+	4,  // 10: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
+	36, // 11: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	4,  // 12: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	37, // 13: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	18, // 14: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
+	34, // 15: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	4,  // 16: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
+	20, // 17: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
+	4,  // 18: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 19: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	24, // 20: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	1,  // 21: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
+	4,  // 22: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	26, // 23: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	35, // 24: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	28, // 25: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	4,  // 26: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
+	32, // 27: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	5,  // 28: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	8,  // 29: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
+	11, // 30: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	15, // 31: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	30, // 32: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	17, // 33: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	21, // 34: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	23, // 35: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	27, // 36: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	2,  // 37: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	7,  // 38: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	9,  // 39: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	14, // 40: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	16, // 41: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	31, // 42: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	19, // 43: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	22, // 44: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	25, // 45: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	29, // 46: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	3,  // 47: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	38, // [38:48] is the sub-list for method output_type
+	28, // [28:38] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }
@@ -1989,8 +2415,8 @@ func file_data_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_data_proto_rawDesc), len(file_data_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   25,
+			NumEnums:      2,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

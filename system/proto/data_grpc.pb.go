@@ -20,12 +20,14 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Data_Read_FullMethodName              = "/forebay.v1.Data/Read"
+	Data_ReadFiles_FullMethodName         = "/forebay.v1.Data/ReadFiles"
 	Data_Write_FullMethodName             = "/forebay.v1.Data/Write"
 	Data_Check_FullMethodName             = "/forebay.v1.Data/Check"
 	Data_ListUnderStore_FullMethodName    = "/forebay.v1.Data/ListUnderStore"
 	Data_OpenLocal_FullMethodName         = "/forebay.v1.Data/OpenLocal"
 	Data_UpdateBackingFile_FullMethodName = "/forebay.v1.Data/UpdateBackingFile"
 	Data_Prefetch_FullMethodName          = "/forebay.v1.Data/Prefetch"
+	Data_UpdatePlan_FullMethodName        = "/forebay.v1.Data/UpdatePlan"
 	Data_Probe_FullMethodName             = "/forebay.v1.Data/Probe"
 )
 
@@ -40,6 +42,8 @@ const (
 type DataClient interface {
 	// Read streams ranges of a file version from the cache or the under store.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadResponse], error)
+	// ReadFiles returns the whole contents of many small files.
+	ReadFiles(ctx context.Context, in *ReadFilesRequest, opts ...grpc.CallOption) (*ReadFilesResponse, error)
 	// Write stores a file version, or some of its blocks, in the cache, the under store or both.
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error)
 	// Check verifies the cached pages of a file version.
@@ -53,6 +57,9 @@ type DataClient interface {
 	UpdateBackingFile(ctx context.Context, in *UpdateBackingFileRequest, opts ...grpc.CallOption) (*UpdateBackingFileResponse, error)
 	// Prefetch loads ranges of persisted files into the cache and returns when they are there.
 	Prefetch(ctx context.Context, in *PrefetchRequest, opts ...grpc.CallOption) (*PrefetchResponse, error)
+	// UpdatePlan tells the worker in which order a program will read its blocks. The worker then
+	// fetches them ahead of the reads, and evicts those that are needed last.
+	UpdatePlan(ctx context.Context, in *UpdatePlanRequest, opts ...grpc.CallOption) (*UpdatePlanResponse, error)
 	// Probe writes, syncs, reads and removes a small file in every tier.
 	Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeResponse, error)
 }
@@ -83,6 +90,16 @@ func (c *dataClient) Read(ctx context.Context, in *ReadRequest, opts ...grpc.Cal
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Data_ReadClient = grpc.ServerStreamingClient[ReadResponse]
+
+func (c *dataClient) ReadFiles(ctx context.Context, in *ReadFilesRequest, opts ...grpc.CallOption) (*ReadFilesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadFilesResponse)
+	err := c.cc.Invoke(ctx, Data_ReadFiles_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
 
 func (c *dataClient) Write(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -147,6 +164,16 @@ func (c *dataClient) Prefetch(ctx context.Context, in *PrefetchRequest, opts ...
 	return out, nil
 }
 
+func (c *dataClient) UpdatePlan(ctx context.Context, in *UpdatePlanRequest, opts ...grpc.CallOption) (*UpdatePlanResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpdatePlanResponse)
+	err := c.cc.Invoke(ctx, Data_UpdatePlan_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *dataClient) Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ProbeResponse)
@@ -168,6 +195,8 @@ func (c *dataClient) Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.C
 type DataServer interface {
 	// Read streams ranges of a file version from the cache or the under store.
 	Read(*ReadRequest, grpc.ServerStreamingServer[ReadResponse]) error
+	// ReadFiles returns the whole contents of many small files.
+	ReadFiles(context.Context, *ReadFilesRequest) (*ReadFilesResponse, error)
 	// Write stores a file version, or some of its blocks, in the cache, the under store or both.
 	Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error
 	// Check verifies the cached pages of a file version.
@@ -181,6 +210,9 @@ type DataServer interface {
 	UpdateBackingFile(context.Context, *UpdateBackingFileRequest) (*UpdateBackingFileResponse, error)
 	// Prefetch loads ranges of persisted files into the cache and returns when they are there.
 	Prefetch(context.Context, *PrefetchRequest) (*PrefetchResponse, error)
+	// UpdatePlan tells the worker in which order a program will read its blocks. The worker then
+	// fetches them ahead of the reads, and evicts those that are needed last.
+	UpdatePlan(context.Context, *UpdatePlanRequest) (*UpdatePlanResponse, error)
 	// Probe writes, syncs, reads and removes a small file in every tier.
 	Probe(context.Context, *ProbeRequest) (*ProbeResponse, error)
 	mustEmbedUnimplementedDataServer()
@@ -195,6 +227,9 @@ type UnimplementedDataServer struct{}
 
 func (UnimplementedDataServer) Read(*ReadRequest, grpc.ServerStreamingServer[ReadResponse]) error {
 	return status.Error(codes.Unimplemented, "method Read not implemented")
+}
+func (UnimplementedDataServer) ReadFiles(context.Context, *ReadFilesRequest) (*ReadFilesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadFiles not implemented")
 }
 func (UnimplementedDataServer) Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error {
 	return status.Error(codes.Unimplemented, "method Write not implemented")
@@ -213,6 +248,9 @@ func (UnimplementedDataServer) UpdateBackingFile(context.Context, *UpdateBacking
 }
 func (UnimplementedDataServer) Prefetch(context.Context, *PrefetchRequest) (*PrefetchResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Prefetch not implemented")
+}
+func (UnimplementedDataServer) UpdatePlan(context.Context, *UpdatePlanRequest) (*UpdatePlanResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpdatePlan not implemented")
 }
 func (UnimplementedDataServer) Probe(context.Context, *ProbeRequest) (*ProbeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Probe not implemented")
@@ -248,6 +286,24 @@ func _Data_Read_Handler(srv interface{}, stream grpc.ServerStream) error {
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Data_ReadServer = grpc.ServerStreamingServer[ReadResponse]
+
+func _Data_ReadFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadFilesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).ReadFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_ReadFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).ReadFiles(ctx, req.(*ReadFilesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
 
 func _Data_Write_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(DataServer).Write(&grpc.GenericServerStream[WriteRequest, WriteResponse]{ServerStream: stream})
@@ -346,6 +402,24 @@ func _Data_Prefetch_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Data_UpdatePlan_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdatePlanRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).UpdatePlan(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_UpdatePlan_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).UpdatePlan(ctx, req.(*UpdatePlanRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Data_Probe_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ProbeRequest)
 	if err := dec(in); err != nil {
@@ -372,6 +446,10 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*DataServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
+			MethodName: "ReadFiles",
+			Handler:    _Data_ReadFiles_Handler,
+		},
+		{
 			MethodName: "Check",
 			Handler:    _Data_Check_Handler,
 		},
@@ -390,6 +468,10 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Prefetch",
 			Handler:    _Data_Prefetch_Handler,
+		},
+		{
+			MethodName: "UpdatePlan",
+			Handler:    _Data_UpdatePlan_Handler,
 		},
 		{
 			MethodName: "Probe",

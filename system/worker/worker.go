@@ -220,6 +220,7 @@ func (w *Worker) Stop(ctx context.Context) error {
 	if w.fdServer != nil {
 		_ = w.fdServer.Close()
 	}
+	w.data.Close()
 	w.fetcher.Close()
 	w.store.Close()
 	w.mounts.close()

@@ -23,8 +23,9 @@ type memIndex struct {
 	// and spaceManager.
 	mu       sync.Mutex
 	files    fileTree
-	policies []eviction.Policy[dfs.BlockID] // by tier
-	changes  changeSet                      // since the last call of TakeChanges
+	policies []*eviction.Planned[dfs.BlockID] // by tier
+	future   futureReads
+	changes  changeSet // since the last call of TakeChanges
 	// passthrough has the size of each data file that a FUSE mount may be using for passthrough.
 	passthrough map[*filePair]int64
 	// spaceFreed wakes writers that wait for space. It is set and replaced whenever a busy marker

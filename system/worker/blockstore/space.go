@@ -140,7 +140,7 @@ func (m *spaceManager) evictTier(tierIndex int) {
 // returns false if no block is evictable.
 func (m *spaceManager) evictOne(tierIndex int) bool {
 	m.index.mu.Lock()
-	key, ok := m.index.policies[tierIndex].Evict(m.index.evictable)
+	key, ok := m.index.victim(tierIndex)
 	if !ok {
 		m.index.mu.Unlock()
 		return false

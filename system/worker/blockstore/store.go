@@ -114,7 +114,7 @@ func newStore(h host.Host, c Config) *Store {
 	s.ctx, s.cancel = h.WithCancel(context.Background())
 	s.index = &memIndex{
 		h: h, config: &s.config, tiers: s.tiers, files: newFileTree(),
-		policies: make([]eviction.Policy[dfs.BlockID], n), passthrough: map[*filePair]int64{}, spaceFreed: h.NewEvent(),
+		policies: make([]*eviction.Planned[dfs.BlockID], n), passthrough: map[*filePair]int64{}, spaceFreed: h.NewEvent(),
 	}
 	s.index.changes.reset()
 	s.disk = &diskIO{
@@ -149,7 +149,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 			return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", c.Policy,
 				"unknown eviction policy: use one of %v", eviction.Names())
 		}
-		s.tiers[i], s.index.policies[i] = t, policy
+		s.tiers[i], s.index.policies[i] = t, eviction.NewPlanned(policy, s.index.future.nextUse)
 		switch err := s.attachTier(t); {
 		case dfs.IsKind(err, dfs.Conflict), dfs.IsKind(err, dfs.Corrupted):
 			s.cancel()

@@ -18,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/dataserver/fetch"
+	"github.com/forebay/forebay/system/worker/dataserver/plan"
 	"github.com/forebay/forebay/system/worker/hotness"
 )
 
@@ -41,7 +42,7 @@ type Config struct {
 	Logger              *slog.Logger
 }
 
-// Server implements proto.DataServer. It is safe for concurrent use and need not be closed.
+// Server implements proto.DataServer. It is safe for concurrent use.
 type Server struct {
 	proto.UnimplementedDataServer
 	h        host.Host
@@ -50,6 +51,7 @@ type Server struct {
 	writes   *host.Semaphore
 	hotFiles hotness.Sketch
 	accesses access.Tracker
+	planner  *plan.Planner
 
 	decommissioning atomic.Bool
 }
@@ -73,7 +75,24 @@ func New(h host.Host, c Config) *Server {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Server{h: h, c: c, reads: host.NewSemaphore(h, c.MaxReads), writes: host.NewSemaphore(h, c.MaxWrites)}
+	return &Server{
+		h: h, c: c, reads: host.NewSemaphore(h, c.MaxReads), writes: host.NewSemaphore(h, c.MaxWrites),
+		planner: plan.New(h, c.Store, c.Fetcher.Prefetch),
+	}
+}
+
+// Close stops prefetching for plans. Call it before closing the fetcher.
+func (s *Server) Close() { s.planner.Close() }
+
+// noteRead records that a client reads a file at an offset.
+func (s *Server) noteRead(file *proto.FileRef, offset int64) {
+	s.accesses.Add(s.h.Now(), file)
+	s.planner.Read(file, offset)
+	if file.Persisted {
+		// Read counts are used to add replicas of hot files. Only a persisted file can be fetched
+		// by other workers, so unpersisted files are not counted.
+		s.hotFiles.Add(file)
+	}
 }
 
 // maxRanges limits the ranges in one Read request, so that one request cannot count against
@@ -85,7 +104,7 @@ func (s *Server) Read(q *proto.ReadRequest, stream grpc.ServerStreamingServer[pr
 	return rpc.ToStatus(s.read(q, stream))
 }
 
-// read sends the requested ranges in order, and starts readahead only after the last range. Data is
+// read sends the requested ranges in order. Data is
 // sent from the page buffer without copying. A client that stops receiving still counts against
 // MaxReads and holds one page; the fetcher reclaims the stream's other buffers if other readers
 // need the memory.
@@ -102,12 +121,7 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 		return dfs.Wrap(err, "read", q.File.UfsPath)
 	}
 	defer s.reads.Release(1)
-	s.accesses.Add(s.h.Now(), q.File)
-	if q.File.Persisted {
-		// Read counts are used to add replicas of hot files. Only a persisted file can be fetched
-		// by other workers, so unpersisted files are not counted.
-		s.hotFiles.Add(q.File)
-	}
+	s.noteRead(q.File, q.Offset)
 	response := &proto.ReadResponse{}
 	page := &rpc.ReadPage{ReadResponse: response}
 	// The response can be reused, because SendMsg does not retain it.
@@ -128,9 +142,6 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 		}
 		if i >= 0 {
 			r.Offset, r.Length = q.ExtraRanges[i].Offset, q.ExtraRanges[i].Length
-		}
-		if i == len(q.ExtraRanges)-1 {
-			r.Readahead = q.ReadaheadBytes
 		}
 		if err := s.c.Fetcher.Read(ctx, r, send); err != nil {
 			return err

@@ -60,12 +60,10 @@ func TestHostileReads(t *testing.T) {
 		{"negative offset", func(q *proto.ReadRequest) { q.Offset = -1 }, dfs.InvalidArgument, 0},
 		{"smallest offset", func(q *proto.ReadRequest) { q.Offset = math.MinInt64 }, dfs.InvalidArgument, 0},
 		{"negative length", func(q *proto.ReadRequest) { q.Length = -1 }, dfs.InvalidArgument, 0},
-		{"largest offset", func(q *proto.ReadRequest) { q.Offset = math.MaxInt64; q.ReadaheadBytes = 1 << 40 }, 0, 0},
+		{"largest offset", func(q *proto.ReadRequest) { q.Offset = math.MaxInt64 }, 0, 0},
 		{"largest offset and length", func(q *proto.ReadRequest) {
-			q.Offset, q.Length, q.ReadaheadBytes = math.MaxInt64-1, math.MaxInt64, math.MaxInt64
+			q.Offset, q.Length = math.MaxInt64-1, math.MaxInt64
 		}, 0, 0},
-		{"negative readahead", func(q *proto.ReadRequest) { q.Length, q.ReadaheadBytes = 5, math.MinInt64 }, 0, 5},
-		{"largest readahead", func(q *proto.ReadRequest) { q.Length, q.ReadaheadBytes = 5, math.MaxInt64 }, 0, 5},
 		{"unknown read type", func(q *proto.ReadRequest) { q.Length, q.ReadType = 5, math.MaxInt32 }, 0, 5},
 		{"invalid extra range", func(q *proto.ReadRequest) {
 			q.Length, q.ExtraRanges = 5, []*proto.Range{{Offset: -5, Length: 1}}
@@ -135,11 +133,11 @@ func (a *fakeReadStream) Send(*proto.ReadResponse) error { return nil }
 // more than was requested.
 func FuzzRead(f *testing.F) {
 	for _, n := range []int64{0, 1, -1, mib, 3*mib + 9, 1 << 32, 1 << 60, math.MaxInt64, math.MinInt64} {
-		f.Add(int64(3*mib+9), int64(2*mib), n, int64(10), n, true)
-		f.Add(n, int64(2*mib), int64(5), n, int64(0), false)
-		f.Add(int64(3*mib+9), n, mib/2+n/2, int64(10), int64(0), true)
+		f.Add(int64(3*mib+9), int64(2*mib), n, int64(10), true)
+		f.Add(n, int64(2*mib), int64(5), n, false)
+		f.Add(int64(3*mib+9), n, mib/2+n/2, int64(10), true)
 	}
-	f.Fuzz(func(t *testing.T, fileLength, blockSize, offset, length, prefetch int64, persisted bool) {
+	f.Fuzz(func(t *testing.T, fileLength, blockSize, offset, length int64, persisted bool) {
 		if blockSize > 0 && blockSize < 10_000 {
 			blockSize += 10_000 // Smaller pages only slow the test down.
 		}
@@ -150,7 +148,7 @@ func FuzzRead(f *testing.F) {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		a := &fakeReadStream{ctx: ctx}
-		err := c.server.Read(&proto.ReadRequest{File: r, Offset: offset, Length: length, ReadaheadBytes: prefetch}, a)
+		err := c.server.Read(&proto.ReadRequest{File: r, Offset: offset, Length: length}, a)
 		if ctx.Err() != nil {
 			t.Error("the read did not finish")
 		}

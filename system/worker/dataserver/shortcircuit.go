@@ -57,6 +57,7 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 		// The worker does not see the short-circuit reads themselves, so clients repeat OpenLocal
 		// periodically to keep the file's access time current.
 		s.accesses.Add(s.h.Now(), read.File)
+		s.planner.Read(read.File, read.Offset)
 	}
 	extent := &proto.LocalExtent{
 		Path: cached.Path, Offset: cached.Offset, Length: cached.Length,
@@ -81,6 +82,7 @@ func (s *Server) UpdateBackingFile(
 		path, ok := s.c.Store.AcquirePassthrough(ref)
 		if ok {
 			s.accesses.Add(s.h.Now(), q.File)
+			s.planner.Read(q.File, 0)
 		}
 		return &proto.UpdateBackingFileResponse{Accepted: ok, Path: path}, nil
 	case proto.BackingFileAction_BACKING_FILE_ADOPT:

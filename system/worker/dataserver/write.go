@@ -38,7 +38,7 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 	if err := stream.RecvMsg(page); err != nil {
 		return nil, recvError(err, "")
 	}
-	if len(page.Data) > 0 { // The data would otherwise be dropped silently.
+	if len(page.Data) > 0 || page.Source != nil { // The data would otherwise be dropped silently.
 		return nil, dfs.Errorf(dfs.InvalidArgument, "write", page.Header.GetFile().GetUfsPath(),
 			"the first message has data besides the header: send it in the next")
 	}
@@ -58,10 +58,12 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		if err := stream.RecvMsg(page); err != nil {
 			return nil, recvError(err, u.name)
 		}
-		if len(page.Data) == 0 {
-			continue
+		if page.Source != nil {
+			err = u.writeSource(ctx, page.WriteRequest)
+		} else if len(page.Data) > 0 {
+			err = u.writeChunk(ctx, page.WriteRequest)
 		}
-		if err := u.writeChunk(ctx, page.WriteRequest); err != nil {
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -88,7 +90,7 @@ type upload struct {
 	s        *Server
 	header   *proto.WriteHeader
 	name     string
-	cache    *blockstore.Writer // nil after an optional cache write has failed
+	cache    *blockstore.Writer // nil if the write has stopped caching
 	ufs      ufs.Writer         // nil unless the header has ToUfs
 	received int64
 	next     int64 // next offset expected by the under store
@@ -112,12 +114,7 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload,
 		return nil, err
 	}
 	if header.ToUfs {
-		var composed int
-		if u.ufs, composed, err = s.create(ctx, header); err == nil {
-			err = u.copySources(ctx, composed)
-		}
-	} else if len(header.Sources) > 0 {
-		err = dfs.Errorf(dfs.InvalidArgument, "write", u.name, "only a write to the under store can have sources")
+		u.ufs, err = s.create(ctx, header)
 	}
 	if err != nil {
 		u.abort()
@@ -126,17 +123,16 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload,
 	return u, nil
 }
 
-// create opens the under-store writer, and returns how many of the header's sources the store has
-// copied by itself. It returns NotFound if the mount no longer exists.
-func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (w ufs.Writer, composed int, err error) {
+// create opens the under-store writer. It returns NotFound if the mount no longer exists.
+func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (w ufs.Writer, err error) {
 	path := header.File.UfsPath
 	store, err := s.c.Mount(ctx, dfs.MountID(header.File.MountId))
 	if err != nil {
-		return nil, 0, dfs.Wrap(err, "write", path)
+		return nil, dfs.Wrap(err, "write", path)
 	}
 	o := ufs.CreateOptions{
 		Mode: header.Mode, Owner: header.Owner, Group: header.Group, Exclusive: header.Exclusive,
-		Sources: composable(store, header),
+		Checked: !header.Resent, // The leader has looked for the path when it created the file.
 	}
 	if header.Staged != 0 {
 		w, _, err = ufs.CreateStaged(ctx, store,
@@ -145,9 +141,8 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (w ufs.W
 		// An earlier attempt of this write may have created the object, so succeed if it has the
 		// same content.
 		w, err = ufs.Compare(ctx, store, path)
-		o.Sources = nil
 	}
-	return w, len(o.Sources), dfs.Wrap(err, "write", path)
+	return w, dfs.Wrap(err, "write", path)
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

@@ -7,7 +7,7 @@ package eviction
 // in DNN training", VLDB 2021).
 //
 // That cache never evicts, so it supports only one data set. Epoch instead detects a new epoch when
-// a key is accessed for the second time in the current one, and evicts in this order:
+// most hits are second accesses in the current one, and evicts in this order:
 //
 //   - Keys not accessed for a whole epoch, oldest first. They belong to another job or have left
 //     the data set.
@@ -26,6 +26,10 @@ type Epoch[K comparable] struct {
 	// current and last are the number of accesses since the current and the previous epoch began.
 	current, last uint32
 	evictions     int
+	// votes is the number of second accesses in the current epoch, less the other hits, since the
+	// clock had the value votingSince. It is never negative.
+	votes       int
+	votingSince uint32
 }
 
 const (
@@ -37,6 +41,9 @@ const (
 	// the least recently used key. Otherwise a cache filled with one data set would never admit the
 	// next data set or detect its epochs.
 	renewEvery = 16
+	// maxVotes is the lead of second accesses that starts a new epoch. A single one proves little:
+	// the epochs of concurrent readers overlap, and a few samples may be read twice.
+	maxVotes = 16
 )
 
 // NewEpoch returns an empty Epoch policy.
@@ -72,19 +79,31 @@ func (e *Epoch[K]) Add(key K, bytes int64) {
 	e.q.push(i)
 }
 
-// Touch implements Policy. A key's second access in an epoch starts the next epoch, unless it
-// follows the first access closely (see correlationWindow).
+// Touch implements Policy. A key's second access in an epoch is a vote to start the next epoch,
+// unless it follows the first access closely (see correlationWindow).
 func (e *Epoch[K]) Touch(key K) {
 	i, ok := e.a.index[key]
 	if !ok || i == e.q.head {
 		return
 	}
-	if age := e.age(i); age > e.correlationWindow() && age < e.current {
-		e.current, e.last = 0, e.current
+	if age := e.age(i); age >= e.current {
+		e.votes = max(e.votes-1, 0)
+	} else if age > e.correlationWindow() {
+		e.vote()
 	}
 	e.a.entries[i].stamp = e.tick()
 	e.q.remove(i)
 	e.q.push(i)
+}
+
+// vote counts a second access. If that decides the vote, the new epoch began with the first vote.
+func (e *Epoch[K]) vote() {
+	if e.votes++; e.votes == 1 {
+		e.votingSince = e.clock
+	}
+	if e.votes > min(maxVotes, e.q.length/32) {
+		e.votes, e.current, e.last = 0, min(e.clock-e.votingSince, e.current), e.current
+	}
 }
 
 // Remove implements Policy.

@@ -74,8 +74,8 @@ func TestQueuesAreLists(t *testing.T) {
 
 // TestNames checks that New maps valid names to their policies and rejects others.
 func TestNames(t *testing.T) {
-	for _, name := range []string{"", "s3-fifo"} {
-		if _, ok := New[int](name).(*S3FIFO[int]); !ok {
+	for _, name := range []string{"", "w-tinylfu"} {
+		if _, ok := New[int](name).(*TinyLFU[int]); !ok {
 			t.Errorf("%q is %T", name, New[int](name))
 		}
 	}

@@ -208,10 +208,10 @@ func (m *sieveModel) Evict(evictable func(int) bool) (int, bool) {
 
 // epochModel is a reference implementation of Epoch that stores each key's epoch number explicitly.
 type epochModel struct {
-	queue                 []item // uses holds the time of the last access
-	epochs                map[int]int
-	now, epoch, evictions int
-	began, lastBegan      int // start times of the last two epochs
+	queue            []item // uses holds the time of the last access
+	now, evictions   int
+	votes, firstVote int
+	began, lastBegan int // start times of the last two epochs
 }
 
 func (m *epochModel) Len() int { return len(m.queue) }
@@ -220,7 +220,6 @@ func (m *epochModel) use(it item) {
 	m.now++
 	it.uses = m.now
 	m.queue = append(m.queue, it)
-	m.epochs[it.key] = m.epoch
 }
 
 func (m *epochModel) Add(key int, bytes int64) {
@@ -234,9 +233,15 @@ func (m *epochModel) Touch(key int) {
 	if i < 0 || i == len(m.queue)-1 {
 		return
 	}
-	if m.epochs[key] == m.epoch && m.now-m.queue[i].uses > min(64, len(m.queue)/8) {
-		m.epoch++
-		m.lastBegan, m.began = m.began, m.now
+	if m.queue[i].uses <= m.began {
+		m.votes = max(m.votes-1, 0)
+	} else if m.now-m.queue[i].uses > min(64, len(m.queue)/8) {
+		if m.votes++; m.votes == 1 {
+			m.firstVote = m.now
+		}
+		if m.votes > min(16, len(m.queue)/32) {
+			m.votes, m.lastBegan, m.began = 0, m.began, m.firstVote
+		}
 	}
 	it := m.queue[i]
 	m.queue = slices.Delete(m.queue, i, i+1)
@@ -260,9 +265,9 @@ func (m *epochModel) Evict(evictable func(int) bool) (int, bool) {
 	m.evictions++
 	length := m.began - m.lastBegan
 	late := m.now-m.began > length+length/8
-	if m.epochs[m.queue[0].key] >= m.epoch-1 && !(late && m.evictions%16 == 0) {
+	if m.queue[0].uses > m.lastBegan && !(late && m.evictions%16 == 0) {
 		for _, minimum := range []int{min(64, len(m.queue)/8), 0} {
-			for i := len(m.queue) - 1; i >= 0 && m.epochs[m.queue[i].key] == m.epoch; i-- {
+			for i := len(m.queue) - 1; i >= 0 && m.queue[i].uses > m.began; i-- {
 				if m.now-m.queue[i].uses >= minimum && evictable(m.queue[i].key) {
 					return m.take(i)
 				}
@@ -285,7 +290,7 @@ func TestAgainstModels(t *testing.T) {
 			return &s3Model{}
 		},
 		"sieve": func() eviction.Policy[int] { return &sieveModel{} },
-		"epoch": func() eviction.Policy[int] { return &epochModel{epochs: map[int]int{}} },
+		"epoch": func() eviction.Policy[int] { return &epochModel{} },
 	}
 	for name := range models {
 		for seed := range uint64(30) {

@@ -23,30 +23,29 @@ type Policy[K comparable] interface {
 }
 
 // names lists the policies that New accepts, the default first.
-var names = []string{"s3-fifo", "lru", "sieve", "w-tinylfu", "epoch"}
+var names = []string{"w-tinylfu", "s3-fifo", "lru", "sieve", "epoch"}
 
 // Names returns the names of the policies, the default first.
 func Names() []string { return slices.Clone(names) }
 
 // New returns the named policy, the default if name is empty, or nil if name is unknown.
 //
-//   - s3-fifo suits mixed workloads.
+//   - w-tinylfu suits mixed workloads, and does nearly as well as epoch on ML training.
+//   - s3-fifo admits new data more readily, but does poorly on ML training.
 //   - sieve suits a small set of files that is read repeatedly.
-//   - w-tinylfu suits workloads in which frequency matters more than recency, such as table
-//     queries.
 //   - epoch suits ML training on a data set larger than the cache.
 //   - lru is a baseline.
 //
 // The command `forebay-lab cache` compares their hit ratios on a trace.
 func New[K comparable](name string) Policy[K] {
 	switch name {
-	case "", "s3-fifo":
+	case "s3-fifo":
 		return NewS3FIFO[K]()
 	case "lru":
 		return NewLRU[K]()
 	case "sieve":
 		return NewSieve[K]()
-	case "w-tinylfu":
+	case "", "w-tinylfu":
 		return NewTinyLFU(hashOf[K]())
 	case "epoch":
 		return NewEpoch[K]()

@@ -2,8 +2,8 @@
 // on a miss fetches the pages from the under store and caches them. Concurrent readers of a page
 // share one fetch. Eviction is the job of package blockstore, and RPCs that of package dataserver.
 //
-// A miss fetches a run of contiguous missing pages with one ranged read. Sequential reads, and
-// reads with a readahead hint, also trigger readahead.
+// A miss fetches a run of contiguous missing pages with one ranged read. Clients implement readahead
+// with Prefetch.
 //
 // # Invariants
 //
@@ -35,13 +35,11 @@ import (
 type Config struct {
 	Store *blockstore.Store
 	// Mount returns the under store of a mount.
-	Mount         func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
-	MaxFetches    int           // concurrent ranged reads; default 32
-	MaxReadaheads int           // how many of those may be readahead; default 8
-	MaxRunBytes   int64         // size of one ranged read; default 8 MiB
-	MaxBytes      int64         // memory buffered for all readers; default 256 MiB
-	MaxWindow     int64         // maximum readahead window of one file; default 16 MiB
-	Timeout       time.Duration // timeout of one ranged read; default 60 s
+	Mount       func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
+	MaxFetches  int           // concurrent ranged reads; default 192
+	MaxRunBytes int64         // size of one ranged read; default 8 MiB
+	MaxBytes    int64         // memory buffered for all readers; default 256 MiB
+	Timeout     time.Duration // timeout of one ranged read; default 60 s
 	// StallTimeout is how long a reader's client may block before the reader's buffers can be
 	// reclaimed. The default is 5 s.
 	StallTimeout time.Duration
@@ -53,7 +51,6 @@ type Counters struct {
 	Reads, BytesCached, BytesFetched atomic.Int64
 	Fetches                          atomic.Int64 // ranged reads of the under store
 	SharedPages                      atomic.Int64 // pages for which a reader joined a fetch in flight
-	ReadaheadPages                   atomic.Int64
 	StaleReads                       atomic.Int64 // reads that failed because the file changed in the under store
 	ReclaimedBytes                   atomic.Int64 // buffer memory reclaimed from stalled readers
 }
@@ -63,13 +60,12 @@ type Counters struct {
 // mu guards the fields below it and the readers' memory accounting. It is acquired before the block
 // store's lock, and is not held while waiting for a semaphore.
 type Fetcher struct {
-	h              host.Host
-	c              Config
-	ctx            context.Context
-	cancel         context.CancelFunc
-	group          *host.Group
-	fetchSlots     *host.Semaphore // limits ranged reads
-	readaheadSlots *host.Semaphore // limits readahead runs
+	h          host.Host
+	c          Config
+	ctx        context.Context
+	cancel     context.CancelFunc
+	group      *host.Group
+	fetchSlots *host.Semaphore // limits ranged reads
 	// prefetchSlots limits Prefetch calls to three quarters of MaxFetches, leaving the rest for
 	// readers.
 	prefetchSlots  *host.Semaphore
@@ -78,37 +74,25 @@ type Fetcher struct {
 	memory         *host.Semaphore // limits bytes buffered for readers
 	promotionSlots *host.Semaphore // limits concurrent promotions
 
-	// lastFillFailure is when the store last failed to cache a page, in Unix nanoseconds.
-	lastFillFailure atomic.Int64
-
 	// Counters may be read at any time.
 	Counters Counters
 
-	mu              sync.Mutex
-	inFlight        map[pageKey]*pageFetch
-	readaheadStates map[dfs.FileVersion]readaheadState
-	holders         []*reader // readers that hold memory
-	waiting         int       // readers that are waiting for memory
-	reclaiming      bool      // whether the reclaim goroutine is running
+	mu         sync.Mutex
+	inFlight   map[pageKey]*pageFetch
+	holders    []*reader // readers that hold memory
+	waiting    int       // readers that are waiting for memory
+	reclaiming bool      // whether the reclaim goroutine is running
 }
-
-// readaheadPause is how long readahead is suspended after the store failed to cache a page.
-const readaheadPause = time.Second
 
 // A ranged read has a size limit, toward which each page counts as at least minFetchBytes. This
 // bounds the number of pages per ranged read for files with tiny blocks.
 const minFetchBytes = 64 << 10
 
-// maxReadaheadStates limits the files with readahead state. At the limit, all state is cleared.
-const maxReadaheadStates = 4096
-
 // New returns a fetcher. The caller must close it.
 func New(h host.Host, c Config) *Fetcher {
-	setDefault(&c.MaxFetches, 32)
-	setDefault(&c.MaxReadaheads, 8)
+	setDefault(&c.MaxFetches, 192)
 	setDefault(&c.MaxRunBytes, 8<<20)
 	setDefault(&c.MaxBytes, 256<<20)
-	setDefault(&c.MaxWindow, 16<<20)
 	setDefault(&c.Timeout, time.Minute)
 	setDefault(&c.StallTimeout, 5*time.Second)
 	if c.Logger == nil {
@@ -117,9 +101,9 @@ func New(h host.Host, c Config) *Fetcher {
 	f := &Fetcher{h: h, c: c, group: host.NewGroup(h, 0), fetchSlots: host.NewSemaphore(h, int64(c.MaxFetches)),
 		writeBackBytes: host.NewSemaphore(h, maxWriteBackBytes), writeBackMu: host.NewMutex(h),
 		prefetchSlots:  host.NewSemaphore(h, int64(max(c.MaxFetches*3/4, 1))),
-		readaheadSlots: host.NewSemaphore(h, int64(c.MaxReadaheads)), memory: host.NewSemaphore(h, c.MaxBytes),
+		memory:         host.NewSemaphore(h, c.MaxBytes),
 		promotionSlots: host.NewSemaphore(h, 2),
-		inFlight:       map[pageKey]*pageFetch{}, readaheadStates: map[dfs.FileVersion]readaheadState{}}
+		inFlight:       map[pageKey]*pageFetch{}}
 	f.ctx, f.cancel = h.WithCancel(context.Background())
 	return f
 }
@@ -164,7 +148,6 @@ type Request struct {
 	Offset, Length int64
 	ReadType       dfs.ReadType
 	CachedOnly     bool
-	Readahead      int64 // hint: bytes after the range that will probably be read next
 }
 
 // Read passes the bytes of a range to consume, in order and in pieces of at most one page. A range
@@ -189,16 +172,5 @@ func (f *Fetcher) Read(ctx context.Context, q Request, consume func(Piece) error
 	end := q.Offset + min(q.Length, ref.Length-q.Offset) // cannot overflow
 	r := &reader{f: f, ctx: ctx, q: &q, ref: ref, next: q.Offset, end: end, consume: consume}
 	defer r.close()
-	window := f.readaheadWindow(&q, ref, end)
-	if window > 0 && q.Length <= f.c.MaxRunBytes {
-		// For a longer request, readahead starts only after the request has been served.
-		f.readahead(q.File, ref, end, min(end+window, ref.Length))
-	}
-	if err := r.run(); err != nil {
-		return err
-	}
-	if window > 0 && q.Length > f.c.MaxRunBytes {
-		f.readahead(q.File, ref, end, min(end+window, ref.Length))
-	}
-	return nil
+	return r.run()
 }

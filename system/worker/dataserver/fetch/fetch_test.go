@@ -211,37 +211,6 @@ func TestNoCache(t *testing.T) {
 	}
 }
 
-// TestReadahead checks that hints and sequential reads trigger readahead, and random reads do not.
-func TestReadahead(t *testing.T) {
-	f := setup(t, 24*mib, nil)
-	f.ok(fetch.Request{Length: mib, Readahead: 5 * mib})
-	f.waitIdle()
-	if n := f.store.Counters.Filled.Load(); n != 6 {
-		t.Errorf("%d pages held, want 6", n)
-	}
-	for at := int64(0); at < 24*mib; at += mib / 2 {
-		f.ok(fetch.Request{Offset: at, Length: mib / 2})
-	}
-	f.waitIdle()
-	if f.fetcher.Counters.ReadaheadPages.Load() < 14 {
-		t.Errorf("%d pages read ahead of a file read in order", f.fetcher.Counters.ReadaheadPages.Load())
-	}
-	for page, n := range f.ufs.pages {
-		if n != 1 {
-			t.Errorf("page %d was read %d times", page, n)
-		}
-	}
-	before := f.ufs.opens.Load()
-	g := setup(t, 24*mib, nil)
-	r := rand.New(rand.NewPCG(1, 1))
-	for range 10 {
-		g.ok(fetch.Request{Offset: 1 + r.Int64N(23*mib), Length: 100})
-	}
-	if g.fetcher.Counters.ReadaheadPages.Load() != 0 {
-		t.Errorf("%d pages read ahead for random reads (%d)", g.fetcher.Counters.ReadaheadPages.Load(), before)
-	}
-}
-
 // TestErrorKinds checks the error kinds of reads that cannot be served.
 func TestErrorKinds(t *testing.T) {
 	f := setup(t, 3*mib, nil)

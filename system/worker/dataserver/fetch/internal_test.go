@@ -14,55 +14,6 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// TestReadaheadWindow checks that sequential reads double the readahead window up to MaxWindow, and
-// that a seek resets it. A client's hint applies immediately, and reads that do not fill the cache
-// get no readahead.
-func TestReadaheadWindow(t *testing.T) {
-	const page = dfs.PageSizeBytes
-	f := New(hosttest.NewVirtual(1), Config{MaxWindow: 4 * page})
-	ref := &blockstore.Ref{File: dfs.FileVersion{Inode: 1, Version: 1}, Length: 100 * page, Persisted: true}
-	for i, step := range []struct {
-		offset, length, hint, want int64
-	}{
-		{0, page, 0, 0}, {page, page, 0, page}, {2 * page, page, 0, 2 * page}, {3 * page, page, 0, 4 * page},
-		{4 * page, page, 0, 4 * page},
-		{50 * page, page, 0, 0}, {51 * page, 10, 0, page}, {51*page + 10, 10, 3 * page, 3 * page},
-		{51*page + 20, 10, 100 * page, 4 * page},
-		{51*page + 20, 10, 0, 0}, {0, page, 2 * page, 2 * page}, {0, page, 0, 0}, {99 * page, page, 4 * page, 0},
-	} {
-		q := &Request{Offset: step.offset, Length: step.length, Readahead: step.hint}
-		if got := f.readaheadWindow(q, ref, step.offset+step.length); got != step.want {
-			t.Errorf("step %d, %+v: %d", i, step, got)
-		}
-	}
-	own := *ref
-	own.Persisted = false
-	for name, q := range map[string]*Request{
-		"NO_CACHE": {ReadType: dfs.ReadNoCache, Readahead: page}, "cached only": {CachedOnly: true, Readahead: page},
-	} {
-		if got := f.readaheadWindow(q, ref, page); got != 0 {
-			t.Errorf("%s: %d", name, got)
-		}
-	}
-	if got := f.readaheadWindow(&Request{Readahead: page}, &own, page); got != 0 {
-		t.Errorf("unpersisted file: %d", got)
-	}
-}
-
-// TestReadaheadStateIsBounded checks the limit on the number of files with readahead state.
-func TestReadaheadStateIsBounded(t *testing.T) {
-	f := New(hosttest.NewVirtual(1), Config{})
-	for i := range 3 * maxReadaheadStates {
-		ref := &blockstore.Ref{
-			File: dfs.FileVersion{Inode: dfs.InodeID(i), Version: 1}, Length: 100 * dfs.PageSizeBytes, Persisted: true,
-		}
-		f.readaheadWindow(&Request{}, ref, dfs.PageSizeBytes)
-		if len(f.readaheadStates) > maxReadaheadStates {
-			t.Fatalf("%d files have readahead state", len(f.readaheadStates))
-		}
-	}
-}
-
 // TestFailedRunKinds checks that a fetch timeout becomes UnderStore, other errors pass through, a
 // closed fetcher returns Unavailable, and failed fetches are unregistered.
 func TestFailedRunKinds(t *testing.T) {

@@ -29,8 +29,11 @@ func (f *Fetcher) Prefetch(ctx context.Context, file *proto.FileRef, offset, len
 	// Wait for that limit before registering any page fetches; otherwise readers of those pages
 	// would wait too.
 	weight := int64(1)
-	if end-offset >= prefetchRunBytes {
+	if end-offset > dfs.PageSizeBytes {
 		weight = longPrefetchWeight
+	}
+	if end-offset >= prefetchRunBytes {
+		weight *= longPrefetchWeight
 	}
 	if err := f.prefetchSlots.Acquire(ctx, weight); err != nil {
 		return 0, dfs.Wrap(err, "cache", file.UfsPath)
@@ -60,10 +63,10 @@ func (f *Fetcher) Prefetch(ctx context.Context, file *proto.FileRef, offset, len
 	return fetched, noSpaceError(file)
 }
 
-// longPrefetchWeight is how many ordinary Prefetch calls a long range counts for in the concurrency
-// limit. Long ranges are limited by bandwidth, so fewer of them are needed to saturate the network
+// longPrefetchWeight is how many Prefetch calls of one page a longer range counts for in the
+// concurrency limit. A range of prefetchRunBytes counts that many times more again. Long ranges are limited by bandwidth, so fewer of them are needed to saturate the network
 // and disk.
-const longPrefetchWeight = 3
+const longPrefetchWeight = 4
 
 // prefetchAttempts is how many times Prefetch fetches the missing pages of its range. One pass may
 // not be enough: it skips pages that another reader is fetching, and that fetch may fail.
@@ -139,6 +142,32 @@ func (f *Fetcher) prefetchMissing(
 		}
 	}
 	return fetched, nil
+}
+
+// registerRun registers fetches for the first contiguous run of pages in [from, to) that are
+// neither cached nor in flight, up to limit bytes. It returns the run, which the caller must start,
+// and the offset at which to continue.
+func (f *Fetcher) registerRun(ref *blockstore.Ref, from, to, limit int64) (run []*pageFetch, next int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	bytes := int64(0)
+	for at := from; at < to; {
+		start, end := ref.PageSpan(at)
+		key := pageKey{ref.File, start}
+		if f.inFlight[key] != nil || f.c.Store.Has(ref, start) {
+			if len(run) > 0 {
+				return run, at
+			}
+			at = end
+			continue
+		}
+		if bytes += max(end-start, minFetchBytes); bytes > limit && len(run) > 0 {
+			return run, at
+		}
+		run = append(run, f.newPageFetch(key, end))
+		at = end
+	}
+	return run, to
 }
 
 // waitUnregistered blocks until a page is no longer in flight, which means that it was cached or

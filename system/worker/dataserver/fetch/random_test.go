@@ -21,7 +21,7 @@ var errEnough = errors.New("enough")
 func TestReadersAtRandom(t *testing.T) {
 	const size, readers, each = 24*mib + 5, 6, 6
 	f := setup(t, size, func(fc *fetch.Config, bc *blockstore.Config) {
-		fc.MaxBytes, fc.MaxRunBytes, fc.MaxFetches, fc.MaxReadaheads, fc.MaxWindow = 6*mib, 3*mib, 3, 2, 4*mib
+		fc.MaxBytes, fc.MaxRunBytes, fc.MaxFetches = 6*mib, 3*mib, 3
 		bc.Tiers[0].CapacityBytes = 10 * mib
 	})
 	var all sync.WaitGroup
@@ -30,7 +30,7 @@ func TestReadersAtRandom(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(uint64(who), 3))
 			for range each {
 				q := fetch.Request{
-					Offset: rnd.Int64N(size), Length: 1 + rnd.Int64N(6*mib), Readahead: rnd.Int64N(2) * 3 * mib,
+					Offset: rnd.Int64N(size), Length: 1 + rnd.Int64N(6*mib),
 					ReadType:   []dfs.ReadType{dfs.ReadCache, dfs.ReadCachePromote, dfs.ReadNoCache}[rnd.IntN(3)],
 					CachedOnly: rnd.IntN(8) == 0,
 				}

@@ -1,0 +1,118 @@
+package eviction
+
+import "github.com/tidwall/btree"
+
+// Planned extends a policy with knowledge of future accesses. Among the keys whose next use is
+// known, it evicts the one that is needed last, which is optimal (Belady, "A study of replacement
+// algorithms for a virtual-storage computer", 1966). The base policy manages all other keys.
+//
+// Those other keys are evicted first, because they have no known use. But they keep a share of the
+// cache that equals their share of the recent accesses, up to a half, so that one program's plan
+// does not starve the others.
+type Planned[K comparable] struct {
+	base    Policy[K]
+	nextUse func(K) (at int64, known bool)
+
+	keys      map[K]*plannedKey[K]
+	byUse     *btree.BTreeG[*plannedKey[K]]
+	added     uint64  // counts insertions, to order keys with the same next use
+	unplanned float64 // moving average of the share of accesses that go to the base policy
+}
+
+type plannedKey[K comparable] struct {
+	key       K
+	at, bytes int64
+	sequence  uint64
+}
+
+const (
+	maxUnplannedShare = 0.5
+	shareSmoothing    = 1.0 / 128 // the weight of one access in Planned.unplanned
+)
+
+// NewPlanned returns a policy that takes ownership of base. nextUse returns the time of a key's
+// next use in any unit. When that time changes for a key that the policy has, the caller must call
+// Reschedule.
+func NewPlanned[K comparable](base Policy[K], nextUse func(K) (at int64, known bool)) *Planned[K] {
+	return &Planned[K]{base: base, nextUse: nextUse, keys: map[K]*plannedKey[K]{},
+		byUse: btree.NewBTreeGOptions(func(a, b *plannedKey[K]) bool {
+			return a.at < b.at || a.at == b.at && a.sequence < b.sequence
+		}, btree.Options{NoLocks: true})}
+}
+
+// Add implements Policy.
+func (p *Planned[K]) Add(key K, bytes int64) {
+	if k := p.keys[key]; k != nil {
+		k.bytes += bytes
+		return
+	}
+	at, known := p.nextUse(key)
+	if p.count(known); !known {
+		p.base.Add(key, bytes)
+		return
+	}
+	p.base.Remove(key)
+	p.added++
+	p.keys[key] = &plannedKey[K]{key: key, at: at, bytes: bytes, sequence: p.added}
+	p.byUse.Set(p.keys[key])
+}
+
+// Reschedule asks again for the next use of a key, which has the given size.
+func (p *Planned[K]) Reschedule(key K, bytes int64) {
+	share := p.unplanned
+	p.Remove(key)
+	p.Add(key, bytes)
+	p.unplanned = share // This was no access.
+}
+
+// Touch implements Policy.
+func (p *Planned[K]) Touch(key K) {
+	planned := p.keys[key] != nil
+	if p.count(planned); !planned {
+		p.base.Touch(key)
+	}
+}
+
+func (p *Planned[K]) count(planned bool) {
+	if p.unplanned *= 1 - shareSmoothing; !planned {
+		p.unplanned += shareSmoothing
+	}
+}
+
+// Remove implements Policy.
+func (p *Planned[K]) Remove(key K) {
+	if k := p.keys[key]; k != nil {
+		p.byUse.Delete(k)
+		delete(p.keys, key)
+	} else {
+		p.base.Remove(key)
+	}
+}
+
+// Len implements Policy.
+func (p *Planned[K]) Len() int { return p.base.Len() + len(p.keys) }
+
+// Evict implements Policy.
+func (p *Planned[K]) Evict(evictable func(K) bool) (K, bool) {
+	first, second := p.base.Evict, p.evictPlanned
+	if float64(p.base.Len()) <= min(p.unplanned, maxUnplannedShare)*float64(p.Len()) {
+		first, second = second, first
+	}
+	if key, ok := first(evictable); ok {
+		return key, true
+	}
+	return second(evictable)
+}
+
+func (p *Planned[K]) evictPlanned(evictable func(K) bool) (key K, found bool) {
+	p.byUse.Reverse(func(k *plannedKey[K]) bool {
+		if found = evictable(k.key); found {
+			key = k.key
+		}
+		return !found
+	})
+	if found {
+		p.Remove(key)
+	}
+	return key, found
+}

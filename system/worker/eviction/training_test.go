@@ -1,0 +1,73 @@
+package eviction
+
+import (
+	"math/rand/v2"
+	"testing"
+)
+
+func anyKey(int) bool { return true }
+
+// TestOverlappingEpochs replays shuffled epochs whose ends overlap, on a cache for half of the keys.
+// The best possible hit ratio after the first epoch is 50%.
+func TestOverlappingEpochs(t *testing.T) {
+	const keys, epochs = 4000, 8
+	for name, want := range map[string]float64{"epoch": 0.45, Names()[0]: 0.4} {
+		for _, overlap := range []int{0, keys / 100} {
+			rng := rand.New(rand.NewPCG(1, 2))
+			var trace []int
+			for epoch := range epochs {
+				if trace = append(trace, rng.Perm(keys)...); epoch > 0 {
+					edge := trace[epoch*keys-overlap : epoch*keys+overlap]
+					rng.Shuffle(len(edge), func(i, j int) { edge[i], edge[j] = edge[j], edge[i] })
+				}
+			}
+			p, cached, hits := New[int](name), map[int]bool{}, 0
+			for _, key := range trace {
+				if cached[key] {
+					p.Touch(key)
+					hits++
+					continue
+				}
+				if len(cached) == keys/2 {
+					victim, _ := p.Evict(anyKey)
+					delete(cached, victim)
+				}
+				p.Add(key, 1)
+				cached[key] = true
+			}
+			ratio := float64(hits) / (keys * (epochs - 1))
+			if t.Logf("%s with an overlap of %d: %.3f", name, overlap, ratio); ratio < want {
+				t.Errorf("want a hit ratio of %.2f", want)
+			}
+		}
+	}
+}
+
+// TestPlanned checks the order of evictions, and that keys without a plan keep a share of the cache
+// while they are in use.
+func TestPlanned(t *testing.T) {
+	next := map[int]int64{1: 30, 2: 10, 3: 20, 4: 5}
+	p := NewPlanned(New[int]("lru"), func(key int) (int64, bool) { at, ok := next[key]; return at, ok })
+	for _, key := range []int{1, 2, 3, 4, 8, 9} {
+		p.Add(key, 1)
+	}
+	evicts := func(want int) {
+		t.Helper()
+		if got, _ := p.Evict(anyKey); got != want {
+			t.Fatalf("evicted %d, want %d", got, want)
+		}
+	}
+	evicts(8)
+	for range 1000 {
+		p.Touch(9)
+	}
+	evicts(1)
+	next[4] = 40
+	p.Reschedule(4, 1)
+	evicts(4)
+	for range 1000 {
+		p.Touch(2)
+	}
+	evicts(9)
+	evicts(3)
+}
