@@ -464,7 +464,7 @@ func (r *run) checkBlocks(ctx context.Context, there map[dfs.InodeID]uint32) err
 // they are evicted.
 var leaveCachedBlocks = []string{
 	"overwrite", "contended-rename", "mount", "job", "link", "mirror", "external-create", "external-symlink",
-	"external-change", "import", "quota", "compose",
+	"external-change", "import", "quota", "compose", "flush",
 }
 
 // mustBeDropped reports whether it is a violation for a worker to still hold f. Pinned and

@@ -71,6 +71,8 @@ var operationTable = []struct {
 	{"quota", (*user).quota},
 	{"compose", (*user).compose},
 	{"record", (*user).record},
+	{"read-in-order", (*user).readInOrder},
+	{"flush", (*user).flush},
 }
 
 // operations indexes operationTable by name.

@@ -27,7 +27,7 @@ const (
 )
 
 // DefaultListPageEntries is the number of entries that List fetches at a time.
-const DefaultListPageEntries = 1000
+const DefaultListPageEntries = blockio.ListPageEntries
 
 // Config configures a Client. Only Masters is required; zero values select the defaults.
 type Config struct {
@@ -47,13 +47,16 @@ type Config struct {
 	BlockSizeBytes int64
 	Replication    int32
 
-	// ReadaheadBytes limits the readahead window of one file. The default is 64 MiB.
+	// ReadaheadBytes limits the readahead window of one file. The default is 128 MiB.
 	ReadaheadBytes int64
 	// ReadBufferBytes limits the readahead of all open files together. The default is 512 MiB.
 	ReadBufferBytes int64
 	// DisableShortCircuit streams all data from workers, instead of reading the cache files of a
 	// worker on this machine directly.
 	DisableShortCircuit bool
+	// DisableTreePrefetch stops workers from fetching the other small files of a directory tree after
+	// this client has read several that were not cached.
+	DisableTreePrefetch bool
 	// MetadataCache caches the results of Stat under leases from the leader, without weakening
 	// consistency. When another client changes a cached file, the change waits until this client
 	// has acknowledged the invalidation.
@@ -139,7 +142,7 @@ func New(cfg Config) (*Client, error) {
 		KeepAlive: cfg.KeepAlive, WorkerListAge: cfg.WorkerListAge, ReadType: cfg.ReadType,
 		ReadaheadBytes: cfg.ReadaheadBytes, ReadBufferBytes: cfg.ReadBufferBytes,
 		DisableShortCircuit: cfg.DisableShortCircuit, MetadataCache: cfg.MetadataCache, Pin: cfg.Pin,
-		Coalescer: cfg.Coalescer,
+		Coalescer: cfg.Coalescer, DisableTreePrefetch: cfg.DisableTreePrefetch,
 	}, transportConn)
 	if err != nil {
 		return nil, err

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"io"
 	"time"
 
@@ -127,6 +126,19 @@ func (w *Writer) Write(p []byte) (int, error) { return w.w.Write(p) }
 // usable.
 func (w *Writer) ReadFrom(r io.Reader) (int64, error) { return w.w.ReadFrom(r) }
 
+// WriteSource appends a range of a file, which may be the previous version of the file being
+// written. It, or a later call, returns Stale if that version has been replaced.
+//
+// If the source is persisted and the write type is THROUGH or CACHE_THROUGH, the data does not pass
+// through the client, and the under store copies it by itself if it can. The new version is then
+// not cached until it is read.
+func (w *Writer) WriteSource(s Source) error { return w.w.WriteSource(s) }
+
+// WriteZeros appends length zero bytes. With the write types THROUGH and CACHE_THROUGH, 1 MiB or
+// more becomes a hole if the under store is a directory, and has the effect on caching that
+// WriteSource describes.
+func (w *Writer) WriteZeros(length int64) error { return w.w.WriteZeros(length) }
+
 // SetContentXattrs sets extended attributes that Close publishes atomically with the content, and
 // that the next version drops. Their names must begin with dfs.ContentXattrPrefix, and their total
 // size is limited to 64 KiB. They are not written to the under store.
@@ -163,24 +175,23 @@ func (w *Writer) CloseWithError(err error) error {
 // ReadFile returns the content of the named file, all of one version. It returns Stale if the file
 // is replaced during the read. It accepts the options of Open.
 func (c *Client) ReadFile(ctx context.Context, name string, opts ...Option) ([]byte, error) {
-	f, err := c.Open(ctx, name, opts...)
+	status, err := c.p.View.Follow(ctx, clean(name), c.statOptions(opts))
 	if err != nil {
-		return nil, err
+		return nil, dfs.Wrap(err, "open", name)
 	}
-	defer func() { _ = f.Close() }()
-	for {
-		data := make([]byte, f.Size())
-		n, err := f.ReadAt(data, 0)
-		if err != nil && !errors.Is(err, io.EOF) {
-			return nil, err
-		}
-		if int64(n) == f.Size() { // The file was not reopened as a longer version.
-			return data[:n], nil
-		}
-		if n > 0 {
-			return nil, dfs.Errorf(dfs.Stale, "read", name, "it changed while it was being read: try again")
-		}
-	}
+	return c.p.Data.ReadWhole(ctx, status, c.options(opts))
+}
+
+// FileData is the content of a file, or the error of reading it.
+type FileData = blockio.FileData
+
+// ReadFiles returns the contents of many files, whose statuses come from Stat or List, in the same
+// order. Persisted files of up to 1 MiB are read with one request for every 128 files of a worker.
+// Each file succeeds or fails as in ReadFile. All contents are held in memory at once.
+//
+// Options: WithReadType, WithThisVersion.
+func (c *Client) ReadFiles(ctx context.Context, files []*dfs.FileStatus, opts ...Option) []FileData {
+	return c.p.Data.ReadFiles(ctx, files, c.options(opts))
 }
 
 // WriteFile atomically creates or replaces the named file. If it fails, the old content remains,

@@ -177,7 +177,7 @@ func (d *fsDirectory) next() (*dfs.FileStatus, error) {
 			return nil, io.EOF
 		}
 		o := d.t.c.options(nil)
-		page, token, err := d.t.c.listPage(d.t.ctx, d.status.Path, d.token, &o)
+		page, token, err := d.t.c.p.Data.ListPage(d.t.ctx, d.status.Path, d.token, &o)
 		if err != nil {
 			return nil, err
 		}

@@ -11,7 +11,6 @@ import (
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/rpc"
 )
 
 // Stat returns the status of the named file or directory. It does not follow symbolic links.
@@ -106,52 +105,7 @@ func (c *Client) Exists(ctx context.Context, name string) (bool, error) {
 //
 // Options: WithSyncInterval, WithLocations, WithAccess, WithStartAfter, WithUnmappable.
 func (c *Client) List(ctx context.Context, dir string, opts ...Option) iter.Seq2[*dfs.FileStatus, error] {
-	o := c.options(opts)
-	return func(yield func(*dfs.FileStatus, error) bool) {
-		for token := o.StartAfter; ; {
-			page, next, err := c.listPage(ctx, clean(dir), token, &o)
-			if err != nil {
-				yield(nil, err)
-				return
-			}
-			for _, entry := range page {
-				if !yield(entry, nil) {
-					return
-				}
-			}
-			if next == "" {
-				return
-			}
-			token = next
-		}
-	}
-}
-
-// listPage fetches one page of the entries of dir, starting after the name in token. It also
-// returns the token for the next page, which is empty after the last page.
-func (c *Client) listPage(
-	ctx context.Context, dir dfs.Path, token string, o *options,
-) ([]*dfs.FileStatus, string, error) {
-	list := &pb.ListStatus{
-		Path: string(dir), StartAfter: token, Limit: DefaultListPageEntries, Locations: o.Locations, Access: o.Access,
-	}
-	list.SyncInterval, list.SyncOverride = o.SyncFields()
-	result, err := c.p.View.Read(ctx, &pb.Operation{Kind: &pb.Operation_ListStatus{ListStatus: list}}, session.Unary)
-	if err != nil {
-		return nil, "", dfs.Wrap(err, "list", string(dir))
-	}
-	if result.Unmappable != nil && o.Unmappable != nil {
-		o.Unmappable(rpc.UnmappableFromProto(dir, result.Unmappable))
-	}
-	entries := make([]*dfs.FileStatus, len(result.Entries))
-	for i, e := range result.Entries {
-		entries[i] = rpc.StatusFromProto(e)
-		entries[i].Located = o.Locations
-		if path := session.ListedPath(dir, e); path != entries[i].Path {
-			entries[i].Path, entries[i].Name = path, e.Path
-		}
-	}
-	return entries, result.NextToken, nil
+	return c.p.Data.List(ctx, clean(dir), c.options(opts))
 }
 
 // Symlink creates name as a symbolic link to target. The link is also created in the under store,

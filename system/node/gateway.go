@@ -56,6 +56,7 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 		Name: "forebay gateway on " + machine, Timeout: c.Timeout, KeepAlive: c.KeepAlive, ReadType: readType,
 		WriteType: writeType, BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable),
 		ReadaheadBytes: int64(c.ReadAhead), ReadBufferBytes: int64(c.ReadBuffers), DisableShortCircuit: !c.Local,
+		DisableTreePrefetch: !c.Prefetch,
 	})
 	if err == nil {
 		g.Server, err = gateway.Start(gateway.Config{

@@ -204,7 +204,7 @@ func (a *app) connect() (*client.Client, error) {
 		Host: a.h, Masters: c.Masters, Identity: identity(c), Name: "forebay " + what + " on " + hostname,
 		Timeout: c.Timeout, KeepAlive: c.KeepAlive, ReadType: readType, WriteType: writeType,
 		BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable),
-		ReadaheadBytes: int64(c.ReadAhead), DisableShortCircuit: !c.Local,
+		ReadaheadBytes: int64(c.ReadAhead), DisableShortCircuit: !c.Local, DisableTreePrefetch: !c.Prefetch,
 		MetadataCache: a.servesFUSE && !relaxed, Coalescer: rpc.CoalescerConfig{Linger: linger},
 		ReadBufferBytes: int64(c.ReadBuffers),
 	})

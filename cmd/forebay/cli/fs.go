@@ -32,7 +32,7 @@ and preserved in JSON.`,
 	fs.AddCommand(chmodCommand(a), chownCommand(a), chgrpCommand(a), pinCommand(a, true),
 		pinCommand(a, false), ttlCommand(a))
 	fs.AddCommand(getXattrCommand(a), setXattrCommand(a), locksCommand(a))
-	fs.AddCommand(freeCommand(a), loadCommand(a), persistCommand(a), replicationCommand(a))
+	fs.AddCommand(freeCommand(a), loadCommand(a), prefetchCommand(a), persistCommand(a), replicationCommand(a))
 	fs.AddCommand(mountCommand(a), migrateCommand(a), unmountCommand(a), mountsCommand(a))
 	return fs
 }

@@ -181,7 +181,7 @@ func (t *content) prefetchRange(ctx context.Context, w *Worker, offset, length i
 		bounded, cancel := core.Host.WithTimeout(ctx, cacheBase+cachingTime(length))
 		defer cancel()
 		var results []*pb.PrefetchResult
-		if results, err = prefetch(bounded, stub, request); err == nil {
+		if results, err = callPrefetch(bounded, stub, pb.PrefetchReason_PREFETCH_LOAD, request); err == nil {
 			fetched, err = results[0].FetchedBytes, rpc.ErrorFromProto(results[0].Error)
 		}
 	}
@@ -289,7 +289,7 @@ func (k *prefetchBatcher) call(stub pb.DataClient, together []*pendingPrefetch) 
 		ranges[i] = o.request
 	}
 	ctx, cancel := k.h.WithTimeout(k.life, cacheBase)
-	results, err := prefetch(ctx, stub, ranges...)
+	results, err := callPrefetch(ctx, stub, pb.PrefetchReason_PREFETCH_LOAD, ranges...)
 	cancel()
 	for i, o := range together {
 		switch {
@@ -304,9 +304,11 @@ func (k *prefetchBatcher) call(stub pb.DataClient, together []*pendingPrefetch) 
 	}
 }
 
-// prefetch calls the Prefetch RPC. Unless the call fails, it returns one result for each range.
-func prefetch(ctx context.Context, stub pb.DataClient, ranges ...*pb.PrefetchRange) ([]*pb.PrefetchResult, error) {
-	response, err := stub.Prefetch(ctx, &pb.PrefetchRequest{Ranges: ranges})
+// callPrefetch calls the Prefetch RPC. Unless the call fails, it returns one result for each range.
+func callPrefetch(
+	ctx context.Context, stub pb.DataClient, why pb.PrefetchReason, ranges ...*pb.PrefetchRange,
+) ([]*pb.PrefetchResult, error) {
+	response, err := stub.Prefetch(ctx, &pb.PrefetchRequest{Ranges: ranges, Reason: why})
 	if err != nil {
 		return nil, rpc.FromStatus(err)
 	}

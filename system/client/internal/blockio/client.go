@@ -4,8 +4,9 @@
 // A File prefers a short-circuit read from a worker on this machine. Otherwise a rangeReader
 // streams the data from the workers that may have the block, trying them in the order in which
 // package placement ranks them. It verifies each chunk, and after a failure continues at the same
-// offset on the next worker. Sequential reads use readahead, strided reads use a prefetcher, and
-// long reads are striped across replicas.
+// offset on the next worker. Sequential and strided reads request their next ranges early, and long
+// reads are striped across replicas. Package prefetch sees all reads, and has workers fetch ahead
+// from the under store.
 //
 // A Writer cuts data into pages and passes them to a sink, which implements the write type. The
 // sink uses one upload per destination worker. An upload buffers the data that it has sent, so that
@@ -20,6 +21,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/forebay/forebay/system/client/internal/prefetch"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -37,6 +39,7 @@ type engine struct {
 	workers        *workerList
 	shortCircuit   *shortCircuit
 	prefetches     *prefetchBatcher
+	prefetcher     *prefetch.Prefetcher
 	following      func(path dfs.Path, limit int) []*dfs.FileStatus
 	replay         *host.Semaphore // limits the bytes that uploads keep for resending
 	readahead      readaheadBudget
@@ -53,6 +56,7 @@ func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, tr
 		Conn: conn, following: following, shortCircuit: newShortCircuit(conn.Host, conn.Config.DisableShortCircuit),
 		prefetches: newPrefetchBatcher(conn.Context, conn.Host), replay: host.NewSemaphore(conn.Host, maxReplayBytes),
 		abandonRetries: host.NewSemaphore(conn.Host, maxAbandonRetries),
+		prefetcher:     prefetch.New(conn.Context, conn.Host, conn.Config.ReadaheadBytes, !conn.Config.DisableTreePrefetch),
 	}
 	e.readahead.limit = conn.Config.ReadBufferBytes
 	if transport != nil {

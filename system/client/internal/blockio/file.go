@@ -31,7 +31,7 @@ type File struct {
 	reopened  bool // the File may no longer switch to a version with other data
 	closed    bool
 
-	prefetcher *prefetcher // prefetches for strided ReadAt and ReadRange calls
+	strided *stridedReader // prefetches for strided ReadAt and ReadRange calls
 
 	reopenMu *host.Mutex // held while looking for a newer version
 
@@ -61,7 +61,7 @@ func (c *Client) Open(ctx context.Context, status *dfs.FileStatus, o Options) (*
 	}
 	f.reopened, f.content.verified = f.o.ThisVersion, f.o.Verified
 	f.ctx, f.stop = c.core.Host.WithCancel(ctx)
-	f.prefetcher = newPrefetcher(c.core.Host, f.ctx)
+	f.strided = newStridedReader(c.core.Host, f.ctx)
 	return f, nil
 }
 
@@ -132,14 +132,14 @@ func (f *File) readFrom(ctx context.Context, t *content, p []byte, offset int64)
 			continue
 		}
 		if n == 0 {
-			if n = f.prefetcher.read(ctx, t, f.o.ReadType, p, at); n > 0 {
+			if n = f.strided.read(ctx, t, f.o.ReadType, p, at); n > 0 {
 				continue
 			}
 			if n = t.readStriped(ctx, f.o.ReadType, p, at); n > 0 {
 				continue
 			}
 		}
-		r := t.newRangeReader(ctx, at, at+int64(len(p)-n), f.o.ReadType, 0)
+		r := t.newRangeReader(ctx, at, at+int64(len(p)-n), f.o.ReadType)
 		got, err := r.readFull(p[n:min(len(p), n+int(r.end-at))])
 		r.close()
 		n += got
@@ -207,17 +207,17 @@ func (f *File) Close() error {
 	defer f.readMu.Unlock()
 	f.dropAhead()
 	f.current().close()
-	if err := f.prefetcher.readMu.Lock(context.WithoutCancel(f.ctx)); err != nil {
+	if err := f.strided.readMu.Lock(context.WithoutCancel(f.ctx)); err != nil {
 		return err
 	}
-	defer f.prefetcher.readMu.Unlock()
-	f.prefetcher.drop()
+	defer f.strided.readMu.Unlock()
+	f.strided.drop()
 	return nil
 }
 
 // Prefetching reports whether the strided prefetcher has a stream open. It is for tests.
 func (f *File) Prefetching() bool {
-	_ = f.prefetcher.readMu.Lock(context.Background())
-	defer f.prefetcher.readMu.Unlock()
-	return f.prefetcher.stream != nil
+	_ = f.strided.readMu.Lock(context.Background())
+	defer f.strided.readMu.Unlock()
+	return f.strided.stream != nil
 }

@@ -94,7 +94,7 @@ func (t *content) readPieces(ctx context.Context, readType dfs.ReadType, pieces 
 		pieces = t.readParallel(ctx, readType, pieces)
 	}
 	for _, p := range pieces {
-		r := t.newRangeReader(ctx, p.offset, p.offset+int64(len(p.buf)), readType, 0)
+		r := t.newRangeReader(ctx, p.offset, p.offset+int64(len(p.buf)), readType)
 		_, err := r.readFull(p.buf)
 		r.close()
 		if err != nil {
@@ -178,7 +178,7 @@ func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *rangeBatc
 	for _, p := range e.pieces {
 		ranges = append(ranges, &pb.Range{Offset: p.offset, Length: int64(len(p.buf))})
 	}
-	s, err := t.c.core.openRange(ctx, e.worker,
+	s, err := t.openRange(ctx, e.worker,
 		&pb.ReadRequest{File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length,
 			ReadType: pb.ReadType(readType), ExtraRanges: ranges[1:]})
 	if err != nil {

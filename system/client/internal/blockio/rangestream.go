@@ -20,23 +20,26 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // rangeStream receives one range from one worker, holding one chunk at a time. Only cancel may be
 // called concurrently.
 type rangeStream struct {
-	c      *engine
-	worker *Worker
-	stream pb.Data_ReadClient
-	cancel context.CancelFunc
-	page   *rpc.ReadPage
-	pieces [][]byte        // the data of page, as the slices in which it arrived
-	rest   [][]byte        // the unconsumed pieces; none is empty
-	joined *rpc.PageBuffer // the buffer returned by whole
-	next   int64           // the file offset of the first byte not yet received
-	end    int64
-	served bool // a chunk has been received
-	stall  *stallDetector
+	c        *engine
+	content  *content
+	readType dfs.ReadType
+	worker   *Worker
+	stream   pb.Data_ReadClient
+	cancel   context.CancelFunc
+	page     *rpc.ReadPage
+	pieces   [][]byte        // the data of page, as the slices in which it arrived
+	rest     [][]byte        // the unconsumed pieces; none is empty
+	joined   *rpc.PageBuffer // the buffer returned by whole
+	next     int64           // the file offset of the first byte not yet received
+	end      int64
+	served   bool // a chunk has been received
+	stall    *stallDetector
 }
 
 // openRange requests a range from a worker without waiting for a response. The caller must close
 // the stream.
-func (c *engine) openRange(ctx context.Context, w *Worker, request *pb.ReadRequest) (*rangeStream, error) {
+func (t *content) openRange(ctx context.Context, w *Worker, request *pb.ReadRequest) (*rangeStream, error) {
+	c := t.c.core
 	stub, err := c.DataClient(w.Address)
 	if err != nil {
 		return nil, err
@@ -50,7 +53,7 @@ func (c *engine) openRange(ctx context.Context, w *Worker, request *pb.ReadReque
 	page := rpc.NewReadPage()
 	page.InFrames = true
 	s := &rangeStream{
-		c: c, worker: w, stream: stream, cancel: cancel, page: page,
+		c: c, content: t, readType: dfs.ReadType(request.ReadType), worker: w, stream: stream, cancel: cancel, page: page,
 		next: request.Offset, end: request.Offset + request.Length, stall: c.newStallDetector(inner, cancel),
 	}
 	return s, nil
@@ -151,6 +154,7 @@ func (s *rangeStream) receive() error {
 	if s.page.Cached {
 		s.c.Counters.BytesFromCache.Add(length)
 	}
+	s.content.c.noteRead(s.content.status, s.readType, s.next, length, s.page.Cached)
 	s.rest = s.pieces
 	s.next += length
 	return nil
@@ -174,7 +178,6 @@ type rangeReader struct {
 	ctx      context.Context
 	content  *content
 	readType dfs.ReadType
-	prefetch int64
 	index    uint32 // the index of the block
 	next     int64  // file offset of the next byte to deliver
 	end      int64
@@ -187,14 +190,11 @@ type rangeReader struct {
 	progress   bool  // bytes were delivered since the last failure
 }
 
-// newRangeReader returns a reader for [offset, end), truncated at the end of the block. prefetch is
-// a readahead hint for the worker. The caller must close the reader.
-func (t *content) newRangeReader(
-	ctx context.Context, offset, end int64, readType dfs.ReadType, prefetch int64,
-) *rangeReader {
+// newRangeReader returns a reader for [offset, end), truncated at the end of the block. The caller must close the reader.
+func (t *content) newRangeReader(ctx context.Context, offset, end int64, readType dfs.ReadType) *rangeReader {
 	index, blockEnd := t.blockAt(offset)
 	return &rangeReader{
-		ctx: ctx, content: t, readType: readType, prefetch: prefetch, index: index, next: offset,
+		ctx: ctx, content: t, readType: readType, index: index, next: offset,
 		end:   min(end, blockEnd),
 		retry: t.c.core.NewRetrier(ctx),
 	}
@@ -277,7 +277,7 @@ func (r *rangeReader) open() error {
 		}
 		w := r.candidates[0]
 		r.candidates = r.candidates[1:]
-		stream, err := r.content.c.core.openRange(r.ctx, w, r.request())
+		stream, err := r.content.openRange(r.ctx, w, r.request())
 		if err == nil {
 			r.stream = stream
 		} else if err := r.failed(w, err); err != nil {
@@ -291,7 +291,6 @@ func (r *rangeReader) open() error {
 func (r *rangeReader) request() *pb.ReadRequest {
 	return &pb.ReadRequest{
 		File: r.content.fileRef(), Offset: r.next, Length: r.end - r.next, ReadType: pb.ReadType(r.readType),
-		ReadaheadBytes: r.prefetch,
 	}
 }
 

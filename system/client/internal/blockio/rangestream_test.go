@@ -68,7 +68,8 @@ func TestChunksAreValidated(t *testing.T) {
 			w := &Worker{ID: "w", Address: "w:1"}
 			c.core.workers.suspect(w.Address)
 			s := &rangeStream{
-				c: c.core, worker: w, stream: &scriptedReads{chunks: tt.chunks, end: tt.end}, cancel: cancel,
+				content: newContent(c, &dfs.FileStatus{}),
+				c:       c.core, worker: w, stream: &scriptedReads{chunks: tt.chunks, end: tt.end}, cancel: cancel,
 				page: rpc.NewReadPage(), next: 10, end: 20,
 				stall: c.core.newStallDetector(ctx, cancel),
 			}
@@ -126,7 +127,7 @@ func TestReadFailureKinds(t *testing.T) {
 				file.holders[1] = []dfs.WorkerID{"A"}
 				ctx, cancel := h.WithCancel(context.Background())
 				defer cancel()
-				r := file.newRangeReader(ctx, 1000, 1500, dfs.ReadCache, 0)
+				r := file.newRangeReader(ctx, 1000, 1500, dfs.ReadCache)
 				r.progress, r.candidates = progress, []*Worker{{ID: "B"}}
 				w := &Worker{ID: "A", Address: "A:1"}
 				err := r.failed(w, dfs.Errorf(tt.kind, "read", "/f", "x"))

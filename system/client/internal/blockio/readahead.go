@@ -65,7 +65,7 @@ func (a *readaheadBudget) counts() (held, peak, refused int64) {
 // block's replicas, and the result is then the reader for the first stripe. f.readMu must be held.
 func (f *File) readAhead(t *content, wanted int64) *rangeReader {
 	window := max(f.window, wanted)
-	r := t.newRangeReader(f.ctx, f.pos, f.pos+window, f.o.ReadType, window)
+	r := t.newRangeReader(f.ctx, f.pos, f.pos+window, f.o.ReadType)
 	if len(f.stripes) > 0 || r.end-r.next >= 2*stripeBytes {
 		if f.openStripes(t, r.end); len(f.stripes) > 0 {
 			r, f.stripes = f.stripes[0], f.stripes[1:]
@@ -87,11 +87,11 @@ func (f *File) openStripes(t *content, end int64) {
 		at = f.stripes[n-1].end
 	}
 	for len(replicas) > 1 && len(f.stripes) < workersAtOnce && at < end {
-		r := t.newRangeReader(f.ctx, at, t.stripeEnd(at), f.o.ReadType, 0)
+		r := t.newRangeReader(f.ctx, at, t.stripeEnd(at), f.o.ReadType)
 		if r.reserved = f.c.core.readahead.reserve(r.end - at); r.reserved == 0 {
 			return
 		}
-		r.stream, _ = f.c.core.openRange(f.ctx, replicaAt(replicas, at), r.request())
+		r.stream, _ = t.openRange(f.ctx, replicaAt(replicas, at), r.request())
 		// Setting progress makes the reader try all workers, without backoff, if this one fails.
 		r.progress = true
 		f.stripes, at = append(f.stripes, r), r.end

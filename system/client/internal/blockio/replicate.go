@@ -122,7 +122,7 @@ func (t *content) replicateBlock(
 func (t *content) copyBlock(ctx context.Context, index uint32, p *replicaPicker) (copied int64, err error) {
 	offset := int64(index) * t.status.BlockSize
 	end := min(offset+t.status.BlockSize, t.status.Length)
-	r := t.newRangeReader(ctx, offset, end, dfs.ReadNoCache, 0)
+	r := t.newRangeReader(ctx, offset, end, dfs.ReadNoCache)
 	defer r.close()
 	u := &upload{c: t.c.core, ctx: ctx, path: t.status.Path, picker: p, replayable: true,
 		header: &pb.WriteHeader{

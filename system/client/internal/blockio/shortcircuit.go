@@ -137,6 +137,7 @@ func (t *content) readLocal(ctx context.Context, readType dfs.ReadType, p []byte
 		t.c.core.shortCircuit.record(part.address, false)
 		return 0
 	}
+	t.c.noteRead(t.status, readType, offset, int64(n), true)
 	t.verified.add(part, offset, int64(n))
 	t.c.core.Counters.BytesRead.Add(int64(n))
 	t.c.core.Counters.BytesFromCache.Add(int64(n))

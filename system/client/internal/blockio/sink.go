@@ -38,7 +38,7 @@ func (w *Writer) newUpload(p *replicaPicker, toUfs bool) *upload {
 		header: &pb.WriteHeader{
 			File: w.ref, ToUfs: toUfs, WriteType: pb.WriteType(w.o.WriteType), Mode: w.status.PlainMode(),
 			Owner: w.status.Owner, Group: w.status.Group,
-			Exclusive: toUfs && w.status.Unpublished && w.status.Version == 1,
+			Exclusive: toUfs && w.status.Unpublished && w.direct(),
 		},
 	}
 }
@@ -133,8 +133,11 @@ func (s *throughSink) write(index uint32, piece chunk) error {
 	if err := s.main.send(piece); err != nil {
 		return err
 	}
-	if s.w.o.WriteType == dfs.WriteCacheThrough {
+	if s.caches() {
 		s.cacheElsewhere(index, piece)
+	} else if s.side != nil {
+		s.side.close()
+		s.side = nil
 	}
 	return nil
 }
@@ -151,20 +154,18 @@ func (s *throughSink) start() error {
 	}
 	s.main = s.w.newUpload(p, true)
 	s.main.cache = s.cachedByMain
-	s.main.header.Sources = s.w.sources
-	for _, source := range s.w.sources {
-		s.main.copied += source.Length
-	}
 	// An overwrite is written to a temporary object. The leader moves that into place only if no
 	// later write has superseded this one.
-	s.main.staged = s.w.status.Version > 1
+	s.main.staged = !s.w.direct()
 	return nil
 }
+
+func (s *throughSink) caches() bool { return s.w.o.WriteType == dfs.WriteCacheThrough && !s.w.spliced }
 
 // cachedByMain reports whether the worker that writes to the under store should also cache piece.
 // The result can change after a failover to another worker.
 func (s *throughSink) cachedByMain(piece chunk) bool {
-	if s.w.o.WriteType != dfs.WriteCacheThrough {
+	if !s.caches() {
 		return false
 	}
 	owner := s.owner(s.w.blockIndex(piece.offset))

@@ -84,6 +84,7 @@ func (c *Client) ReadSmallFile(
 		return false
 	}
 	c.NoteAccess(file)
+	c.noteRead(file, c.core.Config.ReadType, 0, file.Length, true)
 	return true
 }
 

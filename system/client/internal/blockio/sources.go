@@ -13,36 +13,44 @@ type Source struct {
 	Offset, Length int64
 }
 
-// storedSources checks o.Sources, and returns them for a write header if a worker can copy all of
-// them from under stores. Otherwise it returns nil.
-func (o *Options) storedSources() (ranges []*pb.SourceRange, err error) {
+// check returns an error unless the caller may read all of s.
+func (s Source) check() error {
 	const op = "copy from"
-	stored := o.WriteType != dfs.WriteMustCache
-	for _, s := range o.Sources {
-		switch f := s.File; {
-		case f.IsDir():
-			return nil, dfs.Errorf(dfs.IsDirectory, op, string(f.Path), "it is a directory")
-		case f.Unreadable:
-			return nil, dfs.Errorf(dfs.PermissionDenied, op, string(f.Path), "read permission is required")
-		case f.Type != dfs.TypeFile || !f.Completed || s.Offset < 0 || s.Length < 0 || s.Length > f.Length-s.Offset:
-			return nil, dfs.Errorf(dfs.InvalidArgument, op, string(f.Path),
-				"it is not a complete file with %d bytes at offset %d", s.Length, s.Offset)
-		case s.Length > 0:
-			stored = stored && f.Persist == dfs.Persisted
-			ranges = append(ranges, &pb.SourceRange{
-				MountId: uint64(f.MountID), UfsPath: f.UfsPath, Fingerprint: f.Fingerprint, Offset: s.Offset,
-				Length: s.Length,
-			})
-		}
+	switch f := s.File; {
+	case f.IsDir():
+		return dfs.Errorf(dfs.IsDirectory, op, string(f.Path), "it is a directory")
+	case f.Unreadable:
+		return dfs.Errorf(dfs.PermissionDenied, op, string(f.Path), "read permission is required")
+	case f.Type != dfs.TypeFile || !f.Completed || s.Offset < 0 || s.Length < 0 || s.Length > f.Length-s.Offset:
+		return dfs.Errorf(dfs.InvalidArgument, op, string(f.Path),
+			"it is not a complete file with %d bytes at offset %d", s.Length, s.Offset)
 	}
-	if !stored {
-		return nil, nil
-	}
-	return ranges, nil
+	return nil
 }
 
-// copySource reads a range and writes it to w.
-func (w *Writer) copySource(s Source) error {
+// storedSources checks o.Sources, and reports whether they have data, all of which a worker can
+// copy from under stores.
+func (o *Options) storedSources() (bool, error) {
+	stored, length := o.WriteType != dfs.WriteMustCache, int64(0)
+	for _, s := range o.Sources {
+		if err := s.check(); err != nil {
+			return false, err
+		}
+		stored, length = stored && (s.Length == 0 || s.File.Persist == dfs.Persisted), length+s.Length
+	}
+	return stored && length > 0, nil
+}
+
+// WriteSource implements client.Writer.WriteSource.
+func (w *Writer) WriteSource(s Source) error {
+	if err := s.check(); err != nil || s.Length == 0 {
+		return err
+	}
+	if f := s.File; f.Persist == dfs.Persisted && w.o.writesThrough() {
+		return w.splice(&pb.SourceRange{
+			MountId: uint64(f.MountID), UfsPath: f.UfsPath, Fingerprint: f.Fingerprint, Offset: s.Offset, Length: s.Length,
+		})
+	}
 	f, err := w.c.Open(w.ctx, s.File, Options{ReadType: w.o.ReadType, ThisVersion: true})
 	if err != nil {
 		return err
@@ -50,4 +58,48 @@ func (w *Writer) copySource(s Source) error {
 	defer func() { _ = f.Close() }()
 	_, err = w.ReadFrom(io.NewSectionReader(f, s.Offset, s.Length))
 	return err
+}
+
+// minHoleBytes is the length from which zeros are not sent to the worker. Sending fewer is cheap,
+// and lets the worker cache the file.
+const minHoleBytes = dfs.PageSizeBytes
+
+// WriteZeros implements client.Writer.WriteZeros.
+func (w *Writer) WriteZeros(length int64) error {
+	if length >= minHoleBytes && w.o.writesThrough() {
+		return w.splice(&pb.SourceRange{Length: length})
+	}
+	for length > 0 {
+		space, err := w.space()
+		if err != nil {
+			return err
+		}
+		n := min(int64(len(space)), length)
+		clear(space[:n])
+		if length -= n; w.advance(int(n)) != nil {
+			break
+		}
+	}
+	return w.err
+}
+
+func (o *Options) writesThrough() bool {
+	return o.WriteType == dfs.WriteThrough || o.WriteType == dfs.WriteCacheThrough
+}
+
+// splice makes the worker append source to the object in the under store.
+func (w *Writer) splice(source *pb.SourceRange) error {
+	if _, err := w.space(); err != nil { // The Writer has failed or is closed.
+		return err
+	}
+	w.spliced = true
+	if err := w.flush(); err != nil {
+		return err
+	}
+	w.page.Free() // If the page is empty, flush has kept it, but its size depends on its offset.
+	w.page = nil
+	err := w.sink.write(w.blockIndex(w.length), chunk{offset: w.length, source: source})
+	w.length += source.Length
+	w.err = dfs.Wrap(err, "write", string(w.status.Path))
+	return w.err
 }

@@ -20,12 +20,12 @@ const (
 	patternMaxBytes  = 8 << 20
 )
 
-// prefetcher detects ReadAt calls of equal length and constant stride, forwards or backwards. It
+// stridedReader detects ReadAt calls of equal length and constant stride, forwards or backwards. It
 // requests the following ranges in one stream and serves the predicted reads from it.
 //
 // On any misprediction or failure it drops the stream, and the caller falls back to an ordinary
 // read. Each misprediction doubles the number of repeats required.
-type prefetcher struct {
+type stridedReader struct {
 	readMu *host.Mutex // guards the stream and the fields up to mu
 	ctx    context.Context
 
@@ -45,14 +45,14 @@ type prefetcher struct {
 	left       int // predicted reads still to come
 }
 
-func newPrefetcher(h host.Host, ctx context.Context) *prefetcher {
-	return &prefetcher{readMu: host.NewMutex(h), ctx: ctx, needed: patternRepeats, count: patternFirst}
+func newStridedReader(h host.Host, ctx context.Context) *stridedReader {
+	return &stridedReader{readMu: host.NewMutex(h), ctx: ctx, needed: patternRepeats, count: patternFirst}
 }
 
 // learn records a read and updates the detected stride. predicted reports that the open stream has
 // already requested this read. begin reports that the stride has repeated often enough to open a
 // stream.
-func (p *prefetcher) learn(offset, length int64) (predicted, begin bool) {
+func (p *stridedReader) learn(offset, length int64) (predicted, begin bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	step := offset - p.last
@@ -78,13 +78,13 @@ func (p *prefetcher) learn(offset, length int64) (predicted, begin bool) {
 }
 
 // mispredicted resets the detector. p.mu must be held.
-func (p *prefetcher) mispredicted() {
+func (p *stridedReader) mispredicted() {
 	p.left, p.repeats, p.count, p.needed = 0, 0, patternFirst, min(2*p.needed, patternMaxRepeats)
 }
 
 // read serves a read from prefetched data. It either fills all of buffer and returns len(buffer),
 // or returns 0 if the caller must read the data itself.
-func (p *prefetcher) read(ctx context.Context, t *content, readType dfs.ReadType, buffer []byte, offset int64) int {
+func (p *stridedReader) read(ctx context.Context, t *content, readType dfs.ReadType, buffer []byte, offset int64) int {
 	predicted, begin := p.learn(offset, int64(len(buffer)))
 	if !predicted && !begin || p.readMu.Lock(ctx) != nil {
 		return 0
@@ -115,7 +115,7 @@ func (p *prefetcher) read(ctx context.Context, t *content, readType dfs.ReadType
 }
 
 // fill fills buffer from the stream. If ctx ends, the stream is canceled.
-func (p *prefetcher) fill(ctx context.Context, buffer []byte) bool {
+func (p *stridedReader) fill(ctx context.Context, buffer []byte) bool {
 	if ctx != p.ctx && ctx.Done() != nil {
 		h, stream := p.stream.c.Host, p.stream
 		done := h.NewEvent()
@@ -138,7 +138,7 @@ func (p *prefetcher) fill(ctx context.Context, buffer []byte) bool {
 // open starts a stream for the read at offset and for the predicted reads that follow it within the
 // same block, and reports whether it did. It tries only the preferred worker, and does not retry.
 // p.readMu must be held.
-func (p *prefetcher) open(ctx context.Context, t *content, readType dfs.ReadType, offset, length int64) bool {
+func (p *stridedReader) open(ctx context.Context, t *content, readType dfs.ReadType, offset, length int64) bool {
 	p.drop()
 	index, blockEnd := t.blockAt(offset)
 	p.mu.Lock()
@@ -173,7 +173,7 @@ func (p *prefetcher) open(ctx context.Context, t *content, readType dfs.ReadType
 	if step == length {
 		ranges = []*pb.Range{{Offset: offset, Length: length * int64(len(ranges))}}
 	}
-	stream, err := t.c.core.openRange(p.ctx, candidates[0],
+	stream, err := t.openRange(p.ctx, candidates[0],
 		&pb.ReadRequest{File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length,
 			ReadType: pb.ReadType(readType), ExtraRanges: ranges[1:]})
 	if err != nil {
@@ -188,7 +188,7 @@ func (p *prefetcher) open(ctx context.Context, t *content, readType dfs.ReadType
 }
 
 // drop closes the stream. p.readMu must be held.
-func (p *prefetcher) drop() {
+func (p *stridedReader) drop() {
 	if p.stream != nil {
 		p.stream.close()
 		p.stream.c.readahead.release(&p.reserved)

@@ -18,6 +18,7 @@ import (
 const (
 	MaxReplayBytesPerUpload = 64 << 20
 	maxReplayBytes          = 512 << 20
+	minBufferedBytes        = 1 << 10 // what a chunk counts for at least
 )
 
 // Limits on failover. After a failure, an upload searches for another worker for up to
@@ -31,11 +32,20 @@ const (
 	commitStallLimit = 8
 )
 
-// chunk is an immutable piece of a file, at most a page long.
+// chunk is an immutable piece of a file. It has either data, at most a page of it, or a source.
 type chunk struct {
 	offset int64
 	page   *rpc.PageBuffer
 	crc32c uint32
+	source *pb.SourceRange
+}
+
+// dataBytes returns the length of the chunk's data.
+func (c chunk) dataBytes() int64 {
+	if c.page == nil {
+		return 0
+	}
+	return int64(len(c.page.Bytes()))
 }
 
 // newChunk returns a chunk with the checksum of page, which must not be modified afterwards.
@@ -54,7 +64,7 @@ type upload struct {
 	picker *replicaPicker
 	cache  func(chunk) bool // whether the worker should cache a chunk; nil means always
 	staged bool             // the worker writes to a temporary object instead of the file's path
-	copied int64            // the length of the header's sources
+	copied int64            // the length of the sources that were sent
 	nonce  uint64           // the random part of the temporary object's name in this attempt
 
 	worker        *Worker
@@ -82,7 +92,8 @@ func (u *upload) send(piece chunk) error {
 		}
 	}
 	u.buffer(piece)
-	u.length += int64(len(piece.page.Bytes()))
+	u.length += piece.dataBytes()
+	u.copied += piece.source.GetLength()
 	if err := u.transmit(piece); err != nil {
 		return u.restart(err)
 	}
@@ -159,12 +170,14 @@ func (u *upload) buffer(piece chunk) {
 	if !u.replayable {
 		return
 	}
-	size := int64(len(piece.page.Bytes()))
+	size := max(piece.dataBytes(), minBufferedBytes)
 	if u.bufferedBytes+size > MaxReplayBytesPerUpload || !u.c.replay.TryAcquire(size) {
 		u.drop()
 		return
 	}
-	piece.page.Ref()
+	if piece.page != nil {
+		piece.page.Ref()
+	}
 	u.buffered = append(u.buffered, piece)
 	u.bufferedBytes += size
 }
@@ -296,9 +309,6 @@ func (u *upload) replay(w *Worker) error {
 		return rpc.FromStatus(err)
 	}
 	u.stream, u.cancel, u.stall = stream, cancel, u.c.newStallDetector(inner, cancel)
-	if u.copied > 0 { // The worker takes no data until it has copied the sources.
-		u.stall.limit.Store(u.storeStallLimit())
-	}
 	header := u.header
 	if u.staged {
 		// Use a new temporary object, because an earlier worker may still be writing or removing
@@ -326,6 +336,10 @@ func (u *upload) replay(w *Worker) error {
 
 // transmit sends a chunk without copying it. It may block on flow control.
 func (u *upload) transmit(piece chunk) error {
+	if piece.source != nil {
+		u.stall.limit.Store(u.storeStallLimit()) // The worker takes no data while it copies.
+		return u.message(&rpc.WritePage{WriteRequest: &pb.WriteRequest{Offset: piece.offset, Source: piece.source}})
+	}
 	request := &pb.WriteRequest{
 		Offset: piece.offset, Cache: u.cache == nil || u.cache(piece), Crc32C: piece.crc32c, Data: piece.page.Bytes(),
 	}

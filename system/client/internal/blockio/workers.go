@@ -3,6 +3,7 @@ package blockio
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/client/internal/session"
@@ -31,8 +32,9 @@ const refreshTimeout = time.Second
 // use while no master responds. Every response of the leader carries the list's current version, so
 // an unchanged list is not fetched again.
 type workerList struct {
-	c       *session.Conn
-	loading *host.Mutex // held during a refresh
+	c        *session.Conn
+	loading  *host.Mutex  // held during a refresh
+	smallest atomic.Int64 // the capacity in bytes of the smallest live worker, or 0
 
 	mu         sync.Mutex
 	live       *placement.Ring // nil until the first load
@@ -158,6 +160,7 @@ func (w *workerList) load(ctx context.Context) (*placement.Ring, error) {
 			// whole list again next time.
 			live, version = live.Union(old), 0
 		}
+		w.smallest.Store(live.SmallestCapacityBytes())
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -28,7 +28,7 @@ type Writer struct {
 	ref    *pb.FileRef
 	sink   sink
 
-	sources []*pb.SourceRange // the first contents, which the worker copies
+	spliced bool // the workers do not see all of the data, so they cannot cache it
 	xattrs  map[string][]byte
 
 	page                     *rpc.PageBuffer // the page being filled, or nil
@@ -44,11 +44,11 @@ type Writer struct {
 
 // Create starts a new version of the file at path.
 func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer, error) {
-	sources, err := o.storedSources()
+	stored, err := o.storedSources()
 	if err != nil {
 		return nil, err
 	}
-	if sources != nil {
+	if stored {
 		o.WriteType = dfs.WriteThrough // The workers never see all of the data.
 	}
 	result, err := c.Mutate(ctx, "create", string(path), o.CreateOperation(path, false), session.Batched)
@@ -61,12 +61,9 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer,
 	}
 	w := &Writer{c: c, o: o, status: status, ref: refOf(status), blocks: make(map[uint32][]string)}
 	w.ctx, w.cancel = c.core.Host.WithCancel(ctx)
-	w.sources, w.sink = sources, w.newSink()
-	for _, source := range sources {
-		w.length += source.Length
-	}
-	for i := 0; i < len(o.Sources) && sources == nil; i++ {
-		if err := w.copySource(o.Sources[i]); err != nil {
+	w.sink = w.newSink()
+	for _, source := range o.Sources {
+		if err := w.WriteSource(source); err != nil {
 			w.Abort()
 			return nil, err
 		}
@@ -88,6 +85,14 @@ func (o *Options) CreateOperation(path dfs.Path, empty bool) *pb.Operation {
 
 // Status returns the file's status at creation.
 func (w *Writer) Status() *dfs.FileStatus { return w.status }
+
+// direct reports whether a write-through goes to the file's own path in the under store. That is
+// the case for the first version, and for the first conditional overwrite of a file that was
+// created empty and has not reached the store. A FUSE mount writes all new files in that way.
+func (w *Writer) direct() bool {
+	s := w.status
+	return s.Version <= 1 || s.Version == 2 && w.o.IfVersion.Version == 1 && s.Unpublished && s.Length == 0
+}
 
 // SetBuffered implements client.Writer.SetBuffered.
 func (w *Writer) SetBuffered(modTime, baseModTime, written time.Time) {

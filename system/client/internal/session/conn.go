@@ -29,7 +29,7 @@ const (
 	DefaultTimeout         = 30 * time.Second
 	DefaultKeepAlive       = 30 * time.Second
 	DefaultWorkerListAge   = 2 * time.Second
-	DefaultReadaheadBytes  = 64 << 20
+	DefaultReadaheadBytes  = 128 << 20
 	DefaultReadBufferBytes = 512 << 20
 )
 
@@ -44,6 +44,7 @@ type Config struct {
 	WorkerListAge       time.Duration
 	ReadType            dfs.ReadType
 	ReadaheadBytes      int64
+	DisableTreePrefetch bool
 	ReadBufferBytes     int64
 	DisableShortCircuit bool
 	MetadataCache       bool

@@ -1,0 +1,187 @@
+package cluster
+
+import (
+	"context"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/store"
+	"github.com/forebay/forebay/sim/world"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/workloads"
+)
+
+const (
+	trainingReaders = 8
+	// directFilesPerSecond is what the readers would reach without a cache.
+	directFilesPerSecond = trainingReaders * 10
+)
+
+var trainingSet = store.Dataset{Dir: "train/%02d", File: "%06d", Files: 2000, PerDir: 200, Size: 16 << 10}
+
+// slowStore is a cluster with one worker, over a store with 100 ms a read and 20 MB/s a stream.
+type slowStore struct {
+	*testing.T
+	*Cluster
+	node   *world.Node
+	client *client.Client
+	rng    *rand.Rand
+}
+
+func onSlowStore(t *testing.T, cacheBytes int64, test func(context.Context, *slowStore)) {
+	w := world.New(1)
+	defer w.Close()
+	model := store.Model{StreamBytes: 20e6}
+	model.Latency[store.Open] = store.Latency{Median: 100 * time.Millisecond, P99: 100 * time.Millisecond}
+	s := &slowStore{
+		T: t, Cluster: New(w, Config{Workers: 1, WorkerBytes: cacheBytes, Store: model}),
+		node: w.NewNode("client", world.NodeConfig{Rack: "r0", Zone: "z0"}), rng: rand.New(rand.NewPCG(1, 2)),
+	}
+	s.check(s.Store.Declare(trainingSet))
+	done := false
+	s.node.Go("test", func() {
+		defer w.Sched.Stop()
+		var err error
+		s.client, err = s.Client(s.node)
+		s.check(err)
+		s.check(s.client.WriteFile(context.Background(), "/ready", []byte("x")))
+		s.check(s.client.WalkDir(context.Background(), "/", func(_ string, _ *dfs.FileStatus, err error) error { return err }))
+		test(context.Background(), s)
+		done = true
+	})
+	if err := w.Sched.Run(time.Hour); err != nil || !done {
+		t.Fatalf("the test did not finish: %v", err)
+	}
+}
+
+func (s *slowStore) check(err error) {
+	if s.Helper(); err != nil {
+		s.Error(err)
+	}
+}
+
+// measure returns how long work takes, and how many bytes are fetched until the cluster is idle.
+func (s *slowStore) measure(ctx context.Context, work func()) (seconds float64, fetched int64) {
+	before, began := s.Store.Counts().ReadBytes, s.node.Now()
+	work()
+	seconds = s.node.Now().Sub(began).Seconds()
+	s.check(s.node.Sleep(ctx, 5*time.Second))
+	return seconds, int64(s.Store.Counts().ReadBytes - before)
+}
+
+func (s *slowStore) shuffle() (names []string) {
+	for _, i := range s.rng.Perm(trainingSet.Files) {
+		names = append(names, "/"+trainingSet.Path(i))
+	}
+	return names
+}
+
+// epoch reads files, and returns the rate relative to direct reads, and the number of files fetched.
+func (s *slowStore) epoch(ctx context.Context, names []string) (speedup float64, fetched int) {
+	seconds, bytes := s.measure(ctx, func() {
+		s.check(workloads.Parallel(ctx, s.node, trainingReaders, len(names), func(ctx context.Context, i int) error {
+			_, err := s.client.ReadFile(ctx, names[i])
+			return err
+		}))
+	})
+	speedup, fetched = float64(len(names))/seconds/directFilesPerSecond, int(bytes/trainingSet.Size)
+	s.Logf("%d reads ran at %.1f times the direct rate, and fetched %d files", len(names), speedup, fetched)
+	return speedup, fetched
+}
+
+// TestTreePrefetch checks that what is prefetched stays in proportion to what is read.
+func TestTreePrefetch(t *testing.T) {
+	all := trainingSet.Files
+	for reads, limit := range map[int]int{10: 10, all / 100: all / 10, all: all} {
+		onSlowStore(t, 1<<30, func(ctx context.Context, s *slowStore) {
+			if speedup, fetched := s.epoch(ctx, s.shuffle()[:reads]); fetched > limit || reads == all && speedup < 3 {
+				t.Errorf("%d reads: want at most %d files fetched, and a whole epoch at 3 times the direct rate", reads, limit)
+			}
+		})
+	}
+}
+
+// TestKnownOrder reads a training set of twice the size of the cache in an announced order.
+// A read counts as a hit unless its file had to be fetched for it.
+func TestKnownOrder(t *testing.T) {
+	capacity := int64(trainingSet.Files) * trainingSet.Size / 2
+	onSlowStore(t, capacity, func(ctx context.Context, s *slowStore) {
+		orders := [][]string{s.shuffle(), s.shuffle(), s.shuffle(), s.shuffle()}
+		began := s.Store.Counts().ReadBytes
+		_, err := s.client.Prefetch(ctx, slices.Values(slices.Concat(orders...)))
+		s.check(err)
+		for _, names := range orders {
+			if speedup, _ := s.epoch(ctx, names); speedup < 3 {
+				t.Error("want 3 times the direct rate")
+			}
+		}
+		reads := len(orders) * trainingSet.Files
+		hits := 100 - 100*float64(s.Store.Counts().ReadBytes-began)/float64(trainingSet.Size)/float64(reads)
+		optimum := 100 * float64(beladyHits(slices.Concat(orders...), trainingSet.Files/2)) / float64(reads)
+		if t.Logf("the hit ratio is %.1f%%, and Belady's is %.1f%%", hits, optimum); hits < optimum-5 {
+			t.Error("want at most 5 points less")
+		}
+	})
+}
+
+// beladyHits returns the hits of a cache for the given number of files that evicts the file that is
+// needed last.
+func beladyHits(trace []string, capacity int) (hits int) {
+	next, upcoming := make([]int, len(trace)), map[string]int{}
+	for i, name := range slices.Backward(trace) {
+		if next[i] = upcoming[name]; next[i] == 0 {
+			next[i] = len(trace) + i
+		}
+		upcoming[name] = i
+	}
+	var cached []int // the next use of each cached file, in ascending order
+	for i := range trace {
+		if len(cached) > 0 && cached[0] == i {
+			hits, cached = hits+1, cached[1:]
+		}
+		at, _ := slices.BinarySearch(cached, next[i])
+		cached = slices.Insert(cached, at, next[i])
+		cached = cached[:min(len(cached), capacity)]
+	}
+	return hits
+}
+
+// TestReadahead checks that sequential reads keep many requests in flight and fetch nothing twice,
+// even if the cache is full, and that random reads fetch only their
+// own pages.
+func TestReadahead(t *testing.T) {
+	const size = 320 << 20
+	onSlowStore(t, 256<<20, func(ctx context.Context, s *slowStore) {
+		open := func(name string) *client.File {
+			s.check(s.Store.Put(name, 1, size))
+			f, err := s.client.Open(ctx, "/"+name, client.WithSyncInterval(0))
+			s.check(err)
+			return f
+		}
+		page, f := make([]byte, dfs.PageSizeBytes), open("random")
+		const randomReads = 20
+		if _, fetched := s.measure(ctx, func() {
+			for _, i := range s.rng.Perm(size / len(page))[:randomReads] {
+				_, err := f.ReadAt(page, int64(i*len(page)))
+				s.check(err)
+			}
+		}); fetched > 2*randomReads*dfs.PageSizeBytes {
+			t.Errorf("%d random reads of a page fetched %d bytes", randomReads, fetched)
+		}
+		for _, name := range []string{"Read", "ReadAt"} {
+			f := open(name)
+			r := map[string]io.Reader{"Read": struct{ io.Reader }{f}, "ReadAt": io.NewSectionReader(f, 0, size)}[name]
+			seconds, fetched := s.measure(ctx, func() {
+				_, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, r, page)
+				s.check(err)
+			})
+			if rate := size / seconds / 1e6; rate < 100 || fetched > size+size/20 {
+				t.Errorf("%s: %.0f MB/s with %d bytes fetched, want 100 MB/s and %d", name, rate, fetched, size)
+			}
+		}
+	})
+}

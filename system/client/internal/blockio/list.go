@@ -1,0 +1,63 @@
+package blockio
+
+import (
+	"context"
+	"iter"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// ListPageEntries is the number of entries that List fetches at a time.
+const ListPageEntries = 1000
+
+// List implements client.Client.List.
+func (c *Client) List(ctx context.Context, dir dfs.Path, o Options) iter.Seq2[*dfs.FileStatus, error] {
+	return func(yield func(*dfs.FileStatus, error) bool) {
+		for token := o.StartAfter; ; {
+			page, next, err := c.ListPage(ctx, dir, token, &o)
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for _, entry := range page {
+				if !yield(entry, nil) {
+					return
+				}
+			}
+			if next == "" {
+				return
+			}
+			token = next
+		}
+	}
+}
+
+// ListPage fetches one page of the entries of dir, starting after the name in token. It also
+// returns the token for the next page, which is empty after the last page.
+func (c *Client) ListPage(
+	ctx context.Context, dir dfs.Path, token string, o *Options,
+) ([]*dfs.FileStatus, string, error) {
+	list := &pb.ListStatus{
+		Path: string(dir), StartAfter: token, Limit: ListPageEntries, Locations: o.Locations, Access: o.Access,
+	}
+	list.SyncInterval, list.SyncOverride = o.SyncFields()
+	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_ListStatus{ListStatus: list}}, session.Unary)
+	if err != nil {
+		return nil, "", dfs.Wrap(err, "list", string(dir))
+	}
+	if result.Unmappable != nil && o.Unmappable != nil {
+		o.Unmappable(rpc.UnmappableFromProto(dir, result.Unmappable))
+	}
+	entries := make([]*dfs.FileStatus, len(result.Entries))
+	for i, e := range result.Entries {
+		entries[i] = rpc.StatusFromProto(e)
+		entries[i].Located = o.Locations
+		if path := session.ListedPath(dir, e); path != entries[i].Path {
+			entries[i].Path, entries[i].Name = path, e.Path
+		}
+	}
+	return entries, result.NextToken, nil
+}

@@ -1,0 +1,131 @@
+package blockio
+
+import (
+	"context"
+	"iter"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// noteRead shows a read to the client's prefetcher.
+func (c *Client) noteRead(s *dfs.FileStatus, readType dfs.ReadType, offset, length int64, cached bool) {
+	if readType != dfs.ReadNoCache && s.Persist == dfs.Persisted {
+		c.core.prefetcher.Read(prefetchCluster{c}, s, offset, length, cached)
+	}
+}
+
+// prefetchCluster implements prefetch.Cluster.
+type prefetchCluster struct{ c *Client }
+
+func (p prefetchCluster) Prefetch(
+	ctx context.Context, file *dfs.FileStatus, offset, length int64, why pb.PrefetchReason,
+) (int64, error) {
+	t := newContent(p.c, file)
+	index, _ := t.blockAt(offset)
+	workers, err := t.candidates(ctx, index)
+	if err != nil {
+		return 0, err
+	}
+	stub, err := p.c.core.DataClient(workers[0].Address)
+	if err != nil {
+		return 0, err
+	}
+	ctx, cancel := p.c.core.Host.WithTimeout(ctx, cacheBase)
+	defer cancel()
+	results, err := callPrefetch(ctx, stub, why, &pb.PrefetchRange{File: t.fileRef(), Offset: offset, Length: length})
+	if err != nil {
+		return 0, err
+	}
+	return results[0].FetchedBytes, rpc.ErrorFromProto(results[0].Error)
+}
+
+func (p prefetchCluster) Children(ctx context.Context, dir dfs.Path) iter.Seq2[*dfs.FileStatus, error] {
+	return p.c.List(ctx, dir, Options{StatOptions: session.StatOptions{Locations: true}})
+}
+
+func (p prefetchCluster) CacheBytes() int64 { return p.c.core.workers.smallest.Load() }
+
+// plannedBlocksPerRequest keeps an UpdatePlan request small even if paths are long.
+const plannedBlocksPerRequest = 1024
+
+// planPart is the part of a plan that one worker gets.
+type planPart struct {
+	address string
+	request *pb.UpdatePlanRequest
+}
+
+// SendPlan implements client.Client.Prefetch for the statuses of the files.
+func (c *Client) SendPlan(ctx context.Context, id uint64, files iter.Seq2[*dfs.FileStatus, error]) error {
+	var parts []*planPart
+	byAddress := map[string]*planPart{}
+	send := func(part *planPart) error {
+		q := part.request
+		if len(q.Blocks) == 0 {
+			return nil
+		}
+		part.request = &pb.UpdatePlanRequest{Plan: id, Start: q.Start + int64(len(q.Blocks))}
+		_, err := c.updatePlan(ctx, part.address, q)
+		return err
+	}
+	for s, err := range files {
+		if err != nil {
+			return err
+		}
+		t := newContent(c, s)
+		for index := uint32(0); index < s.Blocks() && s.Length > 0 && s.Persist == dfs.Persisted; index++ {
+			workers, err := t.candidates(ctx, index)
+			if err != nil {
+				return err
+			}
+			part := byAddress[workers[0].Address]
+			if part == nil {
+				part = &planPart{workers[0].Address, &pb.UpdatePlanRequest{Plan: id}}
+				byAddress[part.address], parts = part, append(parts, part)
+			}
+			part.request.Blocks = append(part.request.Blocks, &pb.PlannedBlock{File: t.fileRef(), Index: index})
+			if len(part.request.Blocks) == plannedBlocksPerRequest {
+				if err := send(part); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	for _, part := range parts {
+		if err := send(part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CancelPlan implements client.Client.CancelPrefetch.
+func (c *Client) CancelPlan(ctx context.Context, id uint64) (existed bool, failure error) {
+	live, err := c.core.workers.get(ctx)
+	if err != nil {
+		return false, err
+	}
+	for _, w := range live.Workers() {
+		had, err := c.updatePlan(ctx, w.Address, &pb.UpdatePlanRequest{Plan: id, Cancel: true})
+		if existed = existed || had; failure == nil {
+			failure = err
+		}
+	}
+	return existed, failure
+}
+
+func (c *Client) updatePlan(ctx context.Context, address string, q *pb.UpdatePlanRequest) (existed bool, err error) {
+	stub, err := c.core.DataClient(address)
+	if err != nil {
+		return false, err
+	}
+	ctx, cancel := c.core.Host.WithTimeout(ctx, c.core.Config.Timeout)
+	defer cancel()
+	response, err := stub.UpdatePlan(ctx, q)
+	if err = rpc.FromStatus(err); dfs.IsKind(err, dfs.Unavailable) {
+		c.core.workers.suspect(address) // A repeated call then avoids this worker.
+	}
+	return response.GetExisted(), session.AtAddress(err, address)
+}

@@ -1,0 +1,136 @@
+package blockio
+
+import (
+	"context"
+	"errors"
+	"hash/crc32"
+	"io"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// Limits of ReadFiles.
+const (
+	filesPerRequest     = 128
+	fileBytesPerRequest = 4 << 20
+	fileRequestsAtOnce  = 8
+)
+
+// FileData implements client.FileData.
+type FileData struct {
+	Data []byte
+	Err  error
+}
+
+// fileBatch holds the indexes of the files that are read from one worker in one request.
+type fileBatch struct {
+	address string
+	indexes []int
+	bytes   int64
+}
+
+// ReadFiles implements client.Client.ReadFiles.
+func (c *Client) ReadFiles(ctx context.Context, files []*dfs.FileStatus, o Options) []FileData {
+	results := make([]FileData, len(files))
+	inParallel := func(jobs int, job func(i int)) {
+		g := host.NewGroup(c.core.Host, fileRequestsAtOnce)
+		for i := range jobs {
+			// Waiting is bounded, because the jobs end with ctx.
+			_ = g.Go(context.WithoutCancel(ctx), "read-files", func() error { job(i); return nil })
+		}
+		_ = g.Wait(context.WithoutCancel(ctx))
+	}
+	batches := c.batchFiles(ctx, files)
+	inParallel(len(batches), func(i int) { c.readBatch(ctx, batches[i], files, o.ReadType, results) })
+	var rest []int
+	for i := range results {
+		if results[i].Data == nil {
+			rest = append(rest, i)
+		}
+	}
+	inParallel(len(rest), func(i int) {
+		r := &results[rest[i]]
+		r.Data, r.Err = c.ReadWhole(ctx, files[rest[i]], o)
+	})
+	return results
+}
+
+// batchFiles groups the small files by their preferred worker.
+func (c *Client) batchFiles(ctx context.Context, files []*dfs.FileStatus) (batches []*fileBatch) {
+	open := map[string]*fileBatch{}
+	for i, s := range files {
+		if !isSmallPersisted(s) || s.Length > s.BlockSize {
+			continue
+		}
+		workers, err := newContent(c, s).candidates(ctx, 0)
+		if err != nil {
+			break
+		}
+		b := open[workers[0].Address]
+		if b == nil || len(b.indexes) == filesPerRequest || b.bytes+s.Length > fileBytesPerRequest {
+			b = &fileBatch{address: workers[0].Address}
+			open[b.address], batches = b, append(batches, b)
+		}
+		b.indexes, b.bytes = append(b.indexes, i), b.bytes+s.Length
+	}
+	return batches
+}
+
+// readBatch sets the results of the files that one request returns intact. It ignores errors,
+// because the caller reads the other files one by one, with retries.
+func (c *Client) readBatch(
+	ctx context.Context, b *fileBatch, files []*dfs.FileStatus, readType dfs.ReadType, results []FileData,
+) {
+	stub, err := c.core.DataClient(b.address)
+	if err != nil {
+		return
+	}
+	q := &pb.ReadFilesRequest{ReadType: pb.ReadType(readType)}
+	for _, i := range b.indexes {
+		q.Files = append(q.Files, refOf(files[i]))
+	}
+	ctx, cancel := c.core.Host.WithTimeout(ctx, c.core.Config.Timeout/2)
+	defer cancel()
+	response, err := stub.ReadFiles(ctx, q)
+	if err != nil || len(response.Files) != len(b.indexes) {
+		return
+	}
+	for j, got := range response.Files {
+		s := files[b.indexes[j]]
+		if got.Error != nil || int64(len(got.Data)) != s.Length {
+			continue
+		} else if crc32.Checksum(got.Data, castagnoli) != got.Crc32C {
+			c.core.Counters.CorruptChunks.Add(1)
+			continue
+		}
+		results[b.indexes[j]].Data = got.Data
+		if c.core.Counters.BytesRead.Add(s.Length); got.Cached {
+			c.core.Counters.BytesFromCache.Add(s.Length)
+		}
+		c.noteRead(s, readType, 0, s.Length, got.Cached)
+	}
+}
+
+// ReadWhole returns the content of a file, all of one version.
+func (c *Client) ReadWhole(ctx context.Context, status *dfs.FileStatus, o Options) ([]byte, error) {
+	f, err := c.Open(ctx, status, o)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }()
+	for {
+		data := make([]byte, f.Size())
+		n, err := f.ReadAt(data, 0)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return nil, err
+		}
+		if int64(n) == f.Size() { // The file was not reopened as a longer version.
+			return data[:n], nil
+		}
+		if n > 0 {
+			return nil, dfs.Errorf(dfs.Stale, "read", string(status.Path), "it changed while it was being read: try again")
+		}
+	}
+}

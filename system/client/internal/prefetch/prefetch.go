@@ -1,0 +1,62 @@
+// Package prefetch decides what workers should fetch before a client reads it. It watches the reads
+// of all interfaces that a client serves, and recognizes two patterns: a file that is read
+// sequentially, and a directory tree whose small files are read in any order. It acts only after
+// cache misses, buffers no data, and ignores errors, which the read itself then reports. Package
+// blockio calls it.
+package prefetch
+
+import (
+	"context"
+	"iter"
+	"sync"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// Cluster accesses the cluster on behalf of the reader.
+type Cluster interface {
+	// Prefetch makes a worker cache a range within one block, and returns the number of bytes that were
+	// not cached yet.
+	Prefetch(ctx context.Context, file *dfs.FileStatus, offset, length int64, why pb.PrefetchReason) (int64, error)
+	// Children lists a directory, with the number of cached bytes of each file.
+	Children(ctx context.Context, dir dfs.Path) iter.Seq2[*dfs.FileStatus, error]
+	// CacheBytes returns the capacity of the smallest worker, or 0 if that is unknown. It does not
+	// block.
+	CacheBytes() int64
+}
+
+// Prefetcher holds the patterns that one client has seen. It is safe for concurrent use.
+type Prefetcher struct {
+	h              host.Host
+	ctx            context.Context
+	maxWindowBytes int64
+	trees          bool
+
+	mu         sync.Mutex
+	runs       map[dfs.FileVersion][]*run
+	readaheads int // ranges in flight
+	misses     []dfs.Path
+	walks      []*walk
+	prefetched map[dfs.FileVersion]*walk // the files that a walk has fetched, and nothing has read yet
+}
+
+// New returns a Prefetcher that works until ctx ends. maxWindowBytes limits the readahead of one
+// sequential reader. Directory trees are prefetched only if trees is set.
+func New(ctx context.Context, h host.Host, maxWindowBytes int64, trees bool) *Prefetcher {
+	return &Prefetcher{h: h, ctx: ctx, maxWindowBytes: maxWindowBytes, trees: trees}
+}
+
+// Read records that a range of a persisted file has been read, and whether it was cached. It does
+// not block.
+func (p *Prefetcher) Read(c Cluster, file *dfs.FileStatus, offset, length int64, cached bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if file.Length > dfs.PageSizeBytes {
+		p.readSequential(c, file, offset, length, cached)
+	}
+	if p.trees && offset == 0 && file.Length <= smallFileBytes {
+		p.readSmall(c, file, cached)
+	}
+}
