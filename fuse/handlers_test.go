@@ -318,8 +318,8 @@ func testRefused(t *testing.T, f *testFS) {
 	}
 }
 
-// testFullStaging checks that a write that would exceed the staging directory's size limit fails
-// without writing anything, and that earlier writes are still flushed.
+// testFullStaging checks that a write that cannot fit into the staging directory fails without
+// writing anything, and that earlier writes are still flushed.
 func testFullStaging(t *testing.T, f *testFS) {
 	f.Files.Staging.Limit = 10
 	file := f.create(t, "full", 0)
@@ -327,19 +327,19 @@ func testFullStaging(t *testing.T, f *testFS) {
 		offset int
 		data   string
 		want   fuse.Status
-	}{{0, "12345678", fuse.OK}, {8, "9AB", fuse.Status(syscall.ENOSPC)}, {8, "9A", fuse.OK}, {0, "changed", fuse.OK},
-		{1 << 40, "x", fuse.Status(syscall.ENOSPC)}}
+	}{{0, "12345678", fuse.OK}, {8, "eleven byte", fuse.Status(syscall.ENOSPC)}, {8, "9A", fuse.OK},
+		{0, "changed", fuse.OK}, {1 << 50, "x", fuse.Status(syscall.EFBIG)}}
 	for _, s := range steps {
 		if got := f.write(file.Fh, s.offset, s.data); got != s.want {
 			t.Errorf("%d bytes at %d: %v, want %v", len(s.data), s.offset, got, s.want)
 		}
 	}
-	if got := f.Fallocate(nil, &fuse.FallocateIn{Fh: file.Fh, Length: 11}); got != fuse.Status(syscall.ENOSPC) {
+	if got := f.Fallocate(nil, &fuse.FallocateIn{Fh: file.Fh, Length: 21}); got != fuse.Status(syscall.ENOSPC) {
 		t.Errorf("fallocate beyond the limit: %v", got)
 	}
 	size := &fuse.SetAttrIn{
 		SetAttrInCommon: fuse.SetAttrInCommon{
-			InHeader: fuse.InHeader{NodeId: file.NodeId}, Valid: fuse.FATTR_SIZE, Size: 11,
+			InHeader: fuse.InHeader{NodeId: file.NodeId}, Valid: fuse.FATTR_SIZE, Size: 21,
 		},
 	}
 	if got := f.SetAttr(nil, size, &fuse.AttrOut{}); got != fuse.Status(syscall.ENOSPC) {

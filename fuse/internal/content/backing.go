@@ -357,7 +357,7 @@ func (b *BackedFiles) ReleaseIfIdle(f *File, now time.Time) {
 		f.env.Log.Warn("cannot flush writes made through a mapping; will retry",
 			"file", f.env.nameOf(f.node), "error", err)
 	}
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if idle() && !b.releaseIfUnused(f) {
 		f.backing.attempts++
@@ -367,7 +367,7 @@ func (b *BackedFiles) ReleaseIfIdle(f *File, now time.Time) {
 
 // release flushes and releases a backing file that the kernel can no longer use.
 func (b *BackedFiles) release(f *File) {
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if f.backingState == NoBacking {
 		return

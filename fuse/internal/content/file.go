@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/merge"
 	"github.com/forebay/forebay/fuse/internal/passthrough"
 	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/fuse/internal/sparse"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
@@ -24,8 +25,10 @@ type File struct {
 	env  *Env
 	node *inode.Node
 
-	// mu guards the fields below, except atomic ones. After changing a field, release mu with
-	// File.unlock, which also saves the recovery record.
+	// changing is held by every operation that changes the file's content or version. A flush keeps it
+	// while it releases mu to upload, so that the file can be read and opened meanwhile.
+	changing sync.Mutex
+	// mu guards the fields below, except atomic ones. File.lock acquires both mutexes.
 	mu    sync.RWMutex
 	state State
 	// status describes the open version, except that its length and mtime are those of the local
@@ -35,16 +38,22 @@ type File struct {
 	handles int       // open handles, plus temporary references held by this package
 	writers int
 
-	reader *client.File // reads from the workers when there is no local copy; opened on first use
+	reader *client.File // reads what the local copy lacks from the workers; opened on first use
 	served atomic.Bool  // the kernel has received bytes of the open version
 
 	copy    *os.File      // the local copy; nil if and only if state is Remote
+	gaps    sparse.Gaps   // the ranges that the copy does not store; none if it is a backing file
 	changes merge.Changes // the unflushed changes; valid only in states Dirty, Suspect and Fenced
 	// epoch is incremented whenever the unflushed changes are flushed or set aside by quarantine.
 	epoch      atomic.Uint64
 	lastAppend appendResult    // lets a restarted daemon recognize an append that the kernel resends
 	emptied    dfs.FileVersion // the empty version created by an open with O_CREAT and O_TRUNC
 	movedTo    dfs.Path        // where the last flush found the file after another client's rename
+
+	uploading bool      // a flush is waiting for the cluster, without mu
+	stream    *stream   // the upload that runs while the file is being written, or nil
+	run       writeRun  // the latest sequential writes
+	flushAt   time.Time // when unflushed changes are due for a background flush
 
 	backingState BackingState
 	backing      *backing      // nil if and only if backingState is NoBacking
@@ -73,12 +82,47 @@ type appendResult struct {
 	bytes   int
 }
 
-// unlock saves the recovery record and releases mu. A restarted daemon therefore sees the file as
+// lock acquires the file for a change.
+func (f *File) lock() {
+	f.changing.Lock()
+	f.mu.Lock()
+}
+
+// unlock saves the recovery record and undoes lock. A restarted daemon therefore sees the file as
 // it was between two critical sections. The local copy may also contain the effect of one
 // unfinished request, but the kernel resends that request.
 func (f *File) unlock() {
 	f.save()
 	f.mu.Unlock()
+	f.changing.Unlock()
+}
+
+// whileUploading calls wait without mu. The caller has called lock, so the file's content and
+// version stay as they are.
+func (f *File) whileUploading(wait func()) {
+	f.uploading = true
+	f.save()
+	f.mu.Unlock()
+	defer func() {
+		f.mu.Lock()
+		f.uploading = false
+	}()
+	wait()
+}
+
+// openDuringUpload adds a handle to a file that is being uploaded, without waiting for the upload.
+// It reports whether it could.
+func (f *File) openDuringUpload(h *Handle, s *dfs.FileStatus) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.uploading || f.backingState != NoBacking || f.isNewer(s) {
+		return false
+	}
+	f.handles++
+	if h.droppedPagesFor = f.status.File(); h.writable {
+		f.writers++
+	}
+	return true
 }
 
 // OpensForWriting reports whether open flags allow or cause a change of the file.
@@ -89,10 +133,13 @@ func OpensForWriting(flags uint32) bool {
 // Open opens the file, whose status in the cluster is s, and sets the caching flags in out. It does
 // not apply O_TRUNC. The caller adds the handle to the handle table or releases it.
 func (f *File) Open(s *dfs.FileStatus, flags uint32, out *fuse.OpenOut) (*Handle, error) {
+	h := &Handle{file: f, writable: OpensForWriting(flags), writeOnly: flags&syscall.O_ACCMODE == syscall.O_WRONLY}
+	if f.openDuringUpload(h, s) {
+		return h, nil
+	}
 	f.collectMappedPages(s)
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
-	h := &Handle{file: f, writable: OpensForWriting(flags)}
 	direct, err := openPassthrough(f, s, flags, out)
 	if err != nil {
 		return nil, err
@@ -163,7 +210,7 @@ func (f *File) acquire(s *dfs.FileStatus) {
 // so another process may have opened and truncated the file by then, and flushing would publish
 // that unfinished state. Errors can only be logged.
 func (f *File) release(writer bool) {
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if writer {
 		f.writers--
@@ -194,6 +241,8 @@ func (f *File) release(writer bool) {
 // clearCopy forgets the local copy and enters state Remote. The caller closes or discards the
 // copy's file. mu is held.
 func (f *File) clearCopy() {
+	f.cancelStream()
+	f.clearGaps()
 	f.copy = nil
 	f.state.set(Remote)
 }
@@ -207,7 +256,12 @@ func (f *File) closeReader() {
 
 // isOutdated reports whether s is a newer version and there are no unflushed changes. mu is held.
 func (f *File) isOutdated(s *dfs.FileStatus) bool {
-	return !f.state.unflushed() && s.ID == f.status.ID && s.Version > f.status.Version
+	return !f.state.unflushed() && f.isNewer(s)
+}
+
+// isNewer reports whether s is a newer version of the open file. mu is held.
+func (f *File) isNewer(s *dfs.FileStatus) bool {
+	return s.ID == f.status.ID && s.Version > f.status.Version
 }
 
 // withAttributes returns a copy of own with the mode, ownership, extended attributes, link count
@@ -233,7 +287,9 @@ func (f *File) DirtyStatus() (*dfs.FileStatus, time.Duration) {
 
 // Overlay returns the cluster's status s, updated with unflushed changes and with any version that
 // this mount has flushed since s was fetched. An old length would make the kernel cut off reads.
+// If s extends the open version, the open file moves on to s.
 func (f *File) Overlay(s *dfs.FileStatus) *dfs.FileStatus {
+	f.followAppends(s)
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	switch {
@@ -277,7 +333,7 @@ func (f *File) HasWriters() bool {
 
 // CreatedEmpty records that an open with O_TRUNC has created the file.
 func (f *File) CreatedEmpty(s *dfs.FileStatus) {
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	f.emptied = s.File()
 }
@@ -285,7 +341,7 @@ func (f *File) CreatedEmpty(s *dfs.FileStatus) {
 // DeferModTime sets the mtime of a copy with unflushed changes, to be sent with the flush. It
 // reports whether there is such a copy.
 func (f *File) DeferModTime(t time.Time) bool {
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if !f.state.unflushed() {
 		return false
@@ -297,7 +353,7 @@ func (f *File) DeferModTime(t time.Time) bool {
 
 // SetAttributes records attributes that this mount has changed in the cluster.
 func (f *File) SetAttributes(a client.Attributes) {
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if f.status == nil {
 		return
@@ -324,7 +380,7 @@ func assign[T any](to, from *T) {
 
 // SetLinkCount records the link count in s, if s describes this file.
 func (f *File) SetLinkCount(s *dfs.FileStatus) {
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if f.status != nil && f.status.ID == s.ID {
 		f.status = new(*f.status)
@@ -335,7 +391,7 @@ func (f *File) SetLinkCount(s *dfs.FileStatus) {
 // RememberDirectory keeps the status of a directory that is about to be removed. It may still be a
 // process's working directory.
 func (f *File) RememberDirectory(s *dfs.FileStatus) {
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	f.acquire(s)
 	f.handles--

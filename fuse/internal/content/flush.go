@@ -3,7 +3,6 @@ package content
 import (
 	"context"
 	"errors"
-	"io"
 	"time"
 
 	"github.com/forebay/forebay/fuse/internal/inode"
@@ -44,7 +43,7 @@ var conflictBackoff = flow.Backoff{Base: 2 * time.Millisecond, Max: 75 * time.Mi
 // The exceptions are a merge conflict and a lost lock, after which the local copy is set aside in
 // the staging directory.
 func (f *File) Flush() error {
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	return f.flushLocked()
 }
@@ -53,13 +52,23 @@ func (f *File) flushLocked() error {
 	if err := f.detectMappedWrites(); err != nil {
 		return err
 	}
+	ctx := context.Background()
+	streamed, release := f.takeStream(ctx)
+	defer release()
+	if f.run = (writeRun{}); streamed != nil {
+		defer streamed.Abort()
+	}
 	if !f.state.unflushed() {
 		return nil
 	}
 	if err := f.checkFlushable(); err != nil {
 		return err
 	}
-	return (&flush{file: f, env: f.env, takeoverDelay: takeoverDelay}).run(context.Background())
+	fl := &flush{file: f, env: f.env, takeoverDelay: takeoverDelay}
+	if streamed != nil && fl.finish(ctx, streamed) == nil {
+		return nil
+	}
+	return fl.run(ctx)
 }
 
 // flush holds the state that one call of Flush keeps across its retries. The file's mutex is held.
@@ -74,7 +83,8 @@ type flush struct {
 	concurrent bool
 	// behind means that the cluster may have a newer version than the one the local copy is based
 	// on.
-	behind bool
+	behind      bool
+	transferAll bool // see upload
 }
 
 func (fl *flush) run(ctx context.Context) error {
@@ -94,12 +104,23 @@ func (fl *flush) run(ctx context.Context) error {
 			return nil
 		}
 		start := time.Now()
-		err = fl.finish(ctx, w, path)
+		u := &upload{Writer: w, env: fl.env, path: path, transferAll: fl.transferAll}
+		err = fl.finish(ctx, u)
 		if errors.Is(err, merge.ErrConflict) {
 			return dfs.Errorf(dfs.Stale, "write", string(path),
 				"the changes conflict with another client's, and were preserved in the staging directory")
 		}
-		if !dfs.IsKind(err, dfs.Stale) || round == maxFlushRounds {
+		switch kind := dfs.KindOf(err); {
+		case err == nil || round == maxFlushRounds:
+			return err
+		case kind == dfs.AlreadyExists && round <= 2:
+			// The file is new, and something else took its path in the under store. The next round
+			// finds that as a newer version, which must not be overwritten.
+			fl.responded, fl.concurrent, f.changes.Rewritten = true, false, true
+		case u.copied && (kind == dfs.UnderStore || kind == dfs.PermissionDenied || kind == dfs.UnsupportedFeature):
+			fl.transferAll = true
+		case kind == dfs.Conflict && round == 1: // The file was renamed during the upload.
+		case kind != dfs.Stale:
 			return err
 		}
 		// Another client preempted the upload. Before preempting in turn, wait longer than an
@@ -133,7 +154,7 @@ func (fl *flush) begin(ctx context.Context) (*client.Writer, dfs.Path, error) {
 		switch {
 		case dfs.IsKind(err, dfs.Incomplete):
 			waits++
-			_ = conflictBackoff.Wait(ctx, fl.env.Host, waits)
+			f.whileUploading(func() { _ = conflictBackoff.Wait(ctx, fl.env.Host, waits) })
 		case !dfs.IsKind(err, dfs.Stale):
 			return nil, path, err
 		case !fl.behind:
@@ -157,7 +178,7 @@ func (fl *flush) begin(ctx context.Context) (*client.Writer, dfs.Path, error) {
 
 // create makes one attempt to start overwriting the file. If another client is writing the file,
 // create preempts that write, or returns Incomplete if wait is set.
-func (fl *flush) create(ctx context.Context, path dfs.Path, wait bool) (*client.Writer, error) {
+func (fl *flush) create(ctx context.Context, path dfs.Path, wait bool) (w *client.Writer, err error) {
 	base := fl.file.status.File()
 	if fl.behind {
 		base.Version = 0 // any version of this inode
@@ -166,7 +187,7 @@ func (fl *flush) create(ctx context.Context, path dfs.Path, wait bool) (*client.
 	if wait {
 		o = append(o, client.WithoutTakeover())
 	}
-	w, err := fl.env.Client.Create(ctx, string(path), o...)
+	fl.file.whileUploading(func() { w, err = fl.env.Client.Create(ctx, string(path), o...) })
 	if !fl.responded {
 		fl.responded, fl.concurrent = true, !dfs.IsKind(err, dfs.Stale)
 	}
@@ -174,24 +195,25 @@ func (fl *flush) create(ctx context.Context, path dfs.Path, wait bool) (*client.
 }
 
 // finish merges if necessary, uploads the copy through w and closes w.
-func (fl *flush) finish(ctx context.Context, w *client.Writer, path dfs.Path) error {
+func (fl *flush) finish(ctx context.Context, w *upload) (err error) {
 	f := fl.file
 	if fl.behind {
-		if err := fl.mergeCurrent(ctx, path); err != nil {
+		if err := fl.mergeCurrent(ctx, w.path); err != nil {
 			return w.CloseWithError(err)
 		}
 	}
 	earlier := f.changes.Attempt
 	f.changes.Attempt = merge.Attempt{Version: w.Status().Version, Length: f.status.Length}
-	f.save() // a restarted daemon must not append the same bytes again
 	w.SetBuffered(f.status.ModTime, f.changes.BaseModTime, f.changes.Written)
-	_, err := w.ReadFrom(io.NewSectionReader(f.copy, 0, f.status.Length))
-	if err == nil {
+	l, length, mark := f.layout(), f.status.Length, f.extensionMark(w.Status().Version)
+	w.SetContentXattrs(mark)
+	// This also saves the attempt, so that a restarted daemon does not append the same bytes again.
+	if f.whileUploading(func() { err = w.send(ctx, l, length) }); err == nil {
 		err = f.checkFlushable() // a lock may have been lost during the upload
 	}
 	aborted := err != nil
-	if err := w.CloseWithError(err); err != nil {
-		if aborted || dfs.IsKind(err, dfs.Stale) {
+	if f.whileUploading(func() { err = w.CloseWithError(err) }); err != nil {
+		if aborted || dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.AlreadyExists) {
 			f.changes.Attempt = earlier
 		}
 		return err
@@ -203,6 +225,8 @@ func (fl *flush) finish(ctx context.Context, w *client.Writer, path dfs.Path) er
 	// the base version, it now holds the new one.
 	pagesCurrent := f.pages.version == f.status.File()
 	f.status.Version, f.status.Completed = w.Status().Version, true
+	f.status.Xattr = withXattrs(f.status.Xattr, mark)
+	f.closeReader() // The base has changed.
 	if pagesCurrent {
 		f.pages.version = f.status.File()
 	}
@@ -325,6 +349,7 @@ func (f *File) merge(s *dfs.FileStatus, concurrent bool) error {
 	if f.backingState.isCopy() {
 		return mergeIntoBacking(f, s, scratch, remaining)
 	}
+	f.clearGaps()
 	f.copy, f.changes, scratch = file, remaining, merge.Image{}
 	f.rebase(s, length)
 	f.save()
@@ -339,6 +364,9 @@ func (f *File) merge(s *dfs.FileStatus, concurrent bool) error {
 
 // rebase records that the unflushed copy, which has the given length, is based on s. mu is held.
 func (f *File) rebase(s *dfs.FileStatus, length int64) {
+	f.cancelStream()
+	f.closeReader()
+	f.changes.Rebased = true
 	f.status = withAttributes(f.status, s)
 	f.status.Version, f.status.Length = s.Version, length
 	if !f.changes.ModTimeSet {
@@ -362,7 +390,7 @@ func (f *File) mergeEarly(s *dfs.FileStatus) bool {
 // the file remains unlinked, and Publish can be called again.
 func (f *File) Publish(c *client.Client, path dfs.Path, o ...client.Option) error {
 	ctx := context.Background()
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if !f.state.hasCopy() {
 		return dfs.Errorf(dfs.NotFound, "link", string(path), "the file was closed")
@@ -372,8 +400,8 @@ func (f *File) Publish(c *client.Client, path dfs.Path, o ...client.Option) erro
 	if err != nil {
 		return err
 	}
-	_, err = w.ReadFrom(io.NewSectionReader(f.copy, 0, f.status.Length))
-	if err := w.CloseWithError(err); err != nil {
+	u, l, length := &upload{Writer: w, env: f.env}, layout{copy: f.copy, gaps: f.gaps}, f.status.Length
+	if f.whileUploading(func() { err = w.CloseWithError(u.send(ctx, l, length)) }); err != nil {
 		return err
 	}
 	created := w.Status()

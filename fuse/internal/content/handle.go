@@ -24,16 +24,18 @@ const maxVersionSwitches = 5
 // Handle is an open file description. Permissions are checked only at open, as POSIX requires.
 type Handle struct {
 	handle.Header
-	file     *File
-	writable bool
+	file      *File
+	writable  bool
+	writeOnly bool
 
 	// droppedPagesFor is the version that this handle opened, if the open told the kernel to drop
 	// the file's cached pages. Otherwise it is zero.
 	droppedPagesFor dfs.FileVersion
 	firstUse        sync.Once
 
-	wroteEpoch atomic.Uint64 // 1 + the file's epoch at the last write; 0 if there was none
-	failed     atomic.Bool   // its writes were discarded, so requests return EIO
+	wroteEpoch  atomic.Uint64 // 1 + the file's epoch at the last write; 0 if there was none
+	interrupted atomic.Bool
+	failed      atomic.Bool // its writes were discarded, so requests return EIO
 
 	locker atomic.Pointer[filelock.Handle] // nil until the first lock
 	// The handle table's mutex guards lockOwners and holdsLocks, which are kept only for recovery.
@@ -88,16 +90,17 @@ func readOpenVersion(f *File, p []byte, offset int64) (n int, _ dfs.FileVersion,
 		return int(f.status.Length), f.status.File(), nil
 	}
 	// Loop, because opening a newer version can close the reader while mu is released.
-	for f.state == Remote && f.reader == nil {
+	for f.needsReader() && f.reader == nil {
+		version := f.status.File()
 		f.mu.RUnlock()
 		if err := openReader(f); err != nil {
-			return 0, dfs.FileVersion{}, err
+			return 0, version, err
 		}
 		f.mu.RLock()
 	}
 	defer f.mu.RUnlock()
 	if f.state.hasCopy() {
-		n, err = f.copy.ReadAt(p, offset)
+		n, err = f.readCopy(ctx, p, offset)
 	} else {
 		n, err = f.reader.ReadRange(ctx, p, offset)
 	}
@@ -110,37 +113,38 @@ func readOpenVersion(f *File, p []byte, offset int64) (n int, _ dfs.FileVersion,
 	return n, f.status.File(), err
 }
 
-func openReader(f *File) (err error) {
+func openReader(f *File) error {
 	f.mu.Lock()
-	defer f.unlock()
-	if f.reader != nil || f.state.hasCopy() {
-		return nil
-	}
+	defer f.mu.Unlock()
 	if f.handles == 0 {
 		return dfs.Errorf(dfs.Stale, "read", "", "the file is not open")
 	}
-	f.reader, err = f.env.Client.OpenStatus(context.Background(), f.status, client.WithThisVersion(),
-		fuseclient.WithVerifiedSet(f.env.Passthrough.Verification(f.status)))
-	return err
+	return f.openReaderLocked()
 }
 
 // SwitchVersion handles a read that failed because its version no longer exists. The argument stale
 // is that version. SwitchVersion switches the open file to whatever is now at its path, and reports
 // whether the read should be retried. It refuses if the kernel has already received bytes of the
-// old version, or if the path now holds another file with different permissions.
+// old version that the new one may lack, or if the path now holds another file with different permissions.
 func (h *Handle) SwitchVersion(stale dfs.FileVersion) bool {
 	f, env := h.file, h.file.env
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
-	if f.handles == 0 || f.state.hasCopy() || f.status.File() != stale {
+	if f.handles == 0 || !f.needsReader() || f.status.File() != stale {
 		return f.handles > 0 // Another request has already switched versions, or the file is closed.
 	}
 	path, err := env.Inodes.Path(f.node)
-	if err != nil || f.served.Load() {
+	if err != nil {
 		return false
 	}
 	s, err := env.Client.Stat(context.Background(), string(path), client.WithSyncInterval(0))
-	if err != nil || s.File() == stale || s.IsDir() || !s.Completed || s.Symlink()+s.Special() != "" {
+	switch {
+	case err != nil:
+		return false
+	case f.state.hasCopy():
+		return f.replaceBase(s)
+	case s.File() == stale || s.IsDir() || !s.Completed || s.Symlink()+s.Special() != "",
+		f.served.Load() && !f.isExtendedBy(s):
 		return false
 	}
 	if s.ID != f.status.ID && !s.SamePermissions(f.status) {
@@ -153,7 +157,19 @@ func (h *Handle) SwitchVersion(stale dfs.FileVersion) bool {
 	return true
 }
 
-// SeekExtent implements SEEK_DATA and SEEK_HOLE. Only a local copy can have holes.
+// replaceBase handles a failure to read a remote gap, and reports whether the read should be
+// retried. s is the current status at the file's path. As for a write, the file moves on to a newer
+// version. mu is held.
+func (f *File) replaceBase(s *dfs.FileStatus) bool {
+	if s.File() == f.status.File() { // The file was renamed since the reader was opened.
+		f.closeReader()
+		return true
+	}
+	return f.mergeEarly(s) || f.isOutdated(s) && f.advance(s) == nil
+}
+
+// SeekExtent implements SEEK_DATA and SEEK_HOLE. Only a local copy without remote gaps reports
+// holes.
 func (h *Handle) SeekExtent(offset int64, whence int) (int64, error) {
 	f := h.file
 	f.mu.RLock()
@@ -163,7 +179,7 @@ func (h *Handle) SeekExtent(offset int64, whence int) (int64, error) {
 		return 0, syscall.EINVAL
 	case offset < 0 || offset >= f.status.Length:
 		return 0, syscall.ENXIO
-	case f.state.hasCopy():
+	case !f.needsReader():
 		// Seeking is safe, because all other I/O on the copy uses explicit offsets.
 		return unix.Seek(int(f.copy.Fd()), offset, whence)
 	case whence == unix.SEEK_HOLE:
@@ -180,6 +196,21 @@ func (h *Handle) Flush() error {
 	// If the flush merges in another client's writes, later reads must see them.
 	defer h.file.dropStalePages()
 	return h.use().Flush()
+}
+
+// Interrupt records that the application has stopped waiting for a flush.
+func (h *Handle) Interrupt() { h.interrupted.Store(true) }
+
+// StillInterrupted reports whether a flush that the application has stopped waiting for is still
+// running.
+func (h *Handle) StillInterrupted() bool {
+	if !h.interrupted.Load() {
+		return false
+	}
+	h.file.mu.RLock()
+	defer h.file.mu.RUnlock()
+	h.interrupted.Store(h.file.uploading)
+	return h.file.uploading
 }
 
 // Release closes the handle and releases its locks. The caller has removed it from the handle

@@ -131,7 +131,7 @@ func (h *Handle) recordLockOwner(owner lockOwner, holds bool) {
 // other client has written or locked it.
 func (h *Handle) FlushForHandoff() {
 	f := h.file
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if err := f.flushLocked(); err != nil {
 		if f.state == Dirty {
@@ -168,7 +168,7 @@ func (h *Handle) checkLocks() error {
 // losses is the client's current count of lost locks. Fence reports whether the state changed.
 func (h *Handle) Fence(losses int) bool {
 	f := h.file
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if f.state != Dirty && f.state != Suspect || f.lockLosses == losses {
 		return false
@@ -204,7 +204,7 @@ func refreshAfterLock(f *File) {
 // moveToVersion switches an open file to version s and reports whether it did. It returns false if
 // s is not newer, or if unflushed changes cannot be merged into s.
 func moveToVersion(f *File, s *dfs.FileStatus) bool {
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if f.mergeEarly(s) {
 		return true
@@ -286,7 +286,7 @@ func (f *File) checkFlushable() error {
 
 // quarantineIfUnsafe runs checkFlushable and reports whether it quarantined the copy.
 func (f *File) quarantineIfUnsafe() bool {
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	return f.checkFlushable() != nil && f.state == Remote
 }
@@ -314,7 +314,14 @@ func (f *File) preserveUnflushed(name string) {
 		path, err = f.env.Staging.PreserveCopy(f.copy, f.status.ID, name)
 		f.backingState.set(Revoked)
 	} else {
-		path, err = f.env.Staging.Preserve(f.copy, f.status.ID, name)
+		f.cancelStream()
+		saved := name
+		if f.gaps.HasRemote() {
+			saved = "partial-" + name
+			f.env.Log.Error("the preserved copy of a file has zeros in the ranges that were not changed", "file", name,
+				"ranges", f.gaps)
+		}
+		path, err = f.env.Staging.Preserve(f.copy, f.status.ID, saved)
 		_ = f.copy.Close()
 	}
 	f.env.Log.Error("changes to a file did not reach the cluster and were preserved locally",

@@ -21,7 +21,7 @@ type pageCache struct {
 // pagesDropped records that the kernel has no pages older than version.
 func (f *File) pagesDropped(version dfs.FileVersion) {
 	f.mu.Lock()
-	defer f.unlock()
+	defer f.mu.Unlock()
 	if f.status.File() == version { // otherwise a newer version has been opened since
 		f.pages.version = version
 	}
@@ -42,7 +42,7 @@ func (f *File) dropStalePages() {
 		p.dropping.Lock()
 		if seen := p.stale.Load(); seen != 0 {
 			f.env.Kernel.InvalidatePages(f.node.ID)
-			f.mu.Lock()
+			f.lock()
 			if p.stale.CompareAndSwap(seen, 0) {
 				f.env.discard(p.superseded)
 				p.superseded = merge.Image{}

@@ -25,6 +25,7 @@ func (r *record) code(c *recovery.Codec) {
 	recovery.Enum(c, &f.backingState, Revoked)
 	c.Flags(&r.locked)
 	c.Status(&f.status)
+	f.gaps.Code(c)
 	if f.state.unflushed() {
 		f.changes.Code(c)
 	}
@@ -41,7 +42,7 @@ func (h *Handle) Kind() recovery.Kind { return recovery.KindFileHandle }
 
 // Code implements handle.Handle.
 func (h *Handle) Code(c *recovery.Codec) {
-	c.Flags(&h.writable, &h.holdsLocks)
+	c.Flags(&h.writable, &h.holdsLocks, &h.writeOnly)
 	c.AtomicFlag(&h.failed)
 }
 
@@ -147,6 +148,7 @@ func (r *restorer) restoreFile(slot recovery.Slot, c *recovery.Codec) {
 	case f.copy == nil:
 		// There is no local copy. If the record has unflushed changes, the copy is missing, or was
 		// set aside or flushed just before the crash.
+		f.gaps = nil
 		f.state, r.dataLost[f] = Remote, r.dataLost[f] || unflushed
 	case unflushed && f.backingState == Overwriting:
 		// The crash interrupted a merge into the backing file, so the local changes are lost.
@@ -197,10 +199,11 @@ func (r *restorer) restoreCopy(f *File, id uint64) error {
 	case info.Size() < f.status.Length:
 		f.trackChanges()
 		f.changes.Truncated(info.Size())
+		f.gaps = f.gapsAtLength(info.Size())
 		f.markModified(info.Size())
 	}
 	if err == nil {
-		r.env.Staging.Adjust(f.status.Length)
+		r.env.Staging.Adjust(f.stagedBytes())
 	}
 	return err
 }
@@ -237,7 +240,7 @@ func (r *restorer) restoreHandle(nodeID uint64, c *recovery.Codec) handle.Handle
 // repair redoes an overwrite of a backing file that the crash interrupted. The repair cannot be
 // deferred until the next read, because passthrough reads bypass the daemon.
 func (r *restorer) repair(f *File) {
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if f.backingState != Overwriting {
 		return

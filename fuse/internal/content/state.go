@@ -2,8 +2,10 @@
 // bytes are read from, stages writes, and flushes them to the cluster.
 //
 // All handles of a node share one [File], so applications on one mount see each other's writes at
-// once. The first write copies the file into the staging directory. close(2) and fsync(2) upload
-// that copy as the file's next version, merging it with any version written by another client.
+// once. The first write makes a local copy in the staging directory, which for a large file stores
+// only what is written (gaps.go). close(2), fsync(2) and a timer upload that copy as the file's next
+// version, merging it with any version written by another client. Long sequential writes are
+// uploaded as they arrive (upload.go).
 //
 // # States
 //
@@ -36,9 +38,9 @@
 //
 // # Locking
 //
-// A File's mutex is held while its data is transferred, and never together with another File's. It
-// comes before the locks of the inode table, the handle table and the recovery state. It must not
-// be held while the kernel invalidates pages, which waits for requests that need the mutex.
+// File.changing comes before File.mu, and neither is held together with another File's. Both are
+// held while data is fetched, but only the first during an upload. They come before the locks of the inode table, the handle table and the recovery state. They must
+// not be held while the kernel invalidates pages, which waits for requests that need them.
 package content
 
 import (

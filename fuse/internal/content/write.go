@@ -2,10 +2,12 @@ package content
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"math"
+	"slices"
 	"syscall"
 	"time"
 
@@ -14,6 +16,8 @@ import (
 
 	"github.com/forebay/forebay/fuse/internal/merge"
 	"github.com/forebay/forebay/fuse/internal/server"
+	"github.com/forebay/forebay/fuse/internal/sparse"
+	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/filelock"
 	"github.com/forebay/forebay/system/dfs"
@@ -33,7 +37,7 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) (n int, err error) {
 	}
 	f, offset := h.use(), int64(in.Offset)
 	defer h.markWritten()
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	switch {
 	case in.WriteFlags&fuse.WRITE_CACHE != 0:
@@ -45,7 +49,7 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) (n int, err error) {
 	if err := f.stageLatest(wholeFile); err != nil {
 		return 0, err
 	}
-	if n, err = f.writeCopy(p, offset); n > 0 {
+	if n, err = f.writeOrSpill(p, func() int64 { return offset }); n > 0 {
 		f.changes.Wrote(offset, offset+int64(n))
 	}
 	return n, err
@@ -69,9 +73,8 @@ func appendOnce(f *File, request *fuse.InHeader, p []byte, kernelEnd int64) (int
 	if err := f.stageLatest(wholeFile); err != nil {
 		return 0, err
 	}
-	end := f.status.Length
-	n, err := f.writeCopy(p, end)
-	if n > 0 {
+	n, err := f.writeOrSpill(p, func() int64 { return f.status.Length })
+	if end := f.status.Length - int64(n); n > 0 {
 		f.changes.Appended(end)
 		f.lastAppend = appendResult{server.RequestID(request), n}
 		if kernelEnd != end { // the kernel has cached the bytes at the wrong offset
@@ -92,14 +95,18 @@ func writeMappedPages(f *File, p []byte, offset int64) (int, error) {
 		return 0, err
 	}
 	current := make([]byte, len(p))
-	err := merge.ReadPadded(f.copy, current, offset)
-	cached := current
-	if err == nil && f.pages.superseded.File != nil {
-		cached = make([]byte, len(p))
-		err = merge.ReadPadded(f.pages.superseded.File, cached, offset)
+	if err := f.openReaderLocked(); err != nil {
+		return 0, err
 	}
-	if err != nil {
-		return 0, stagingError(err)
+	if _, err := f.readCopy(context.Background(), current, offset); err != nil {
+		return 0, err
+	}
+	cached := current
+	if f.pages.superseded.File != nil {
+		cached = make([]byte, len(p))
+		if err := merge.ReadPadded(f.pages.superseded.File, cached, offset); err != nil {
+			return 0, stagingError(err)
+		}
 	}
 	if bytes.Equal(p, cached) {
 		return len(p), nil
@@ -129,7 +136,7 @@ func (h *Handle) Allocate(mode uint32, offset, n int64) error {
 	}
 	f := h.file
 	defer h.markWritten()
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if err := f.stageLatest(wholeFile); err != nil {
 		return err
@@ -138,14 +145,23 @@ func (h *Handle) Allocate(mode uint32, offset, n int64) error {
 	if mode&unix.FALLOC_FL_KEEP_SIZE != 0 {
 		length = f.status.Length
 	}
-	if err := f.env.Staging.Resize(f.status.Length, length); err != nil {
+	if err := f.limitGaps(); err != nil {
 		return err
 	}
-	if err := unix.Fallocate(int(f.copy.Fd()), mode, offset, n); err != nil {
-		f.env.Staging.Adjust(f.status.Length - length)
+	// Allocated bytes count as data, so that writing them cannot exceed the staging limit.
+	gaps, end := f.gaps, min(offset+n, length)
+	zeroes := mode&(unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_ZERO_RANGE) != 0
+	if zeroes {
+		f.aboutToChange(offset)
+		gaps = gaps.Without(offset, end)
+	}
+	if mode&unix.FALLOC_FL_PUNCH_HOLE != 0 && end-offset >= minHoleBytes && f.backingState == NoBacking {
+		gaps = gaps.With(sparse.Gap{Start: offset, End: end})
+	}
+	if err := f.reshape(length, gaps, func() error { return unix.Fallocate(int(f.copy.Fd()), mode, offset, n) }); err != nil {
 		return err
 	}
-	if mode&(unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_ZERO_RANGE) != 0 {
+	if zeroes {
 		f.changes.Wrote(offset, min(offset+n, length))
 	}
 	if length > f.status.Length {
@@ -171,14 +187,14 @@ func (h *Handle) Truncate(length int64) error {
 // TruncatePath implements truncate(2). It flushes at once unless the file is open, in which case
 // the length is flushed with the other handles' writes.
 func (f *File) TruncatePath(length int64, current *dfs.FileStatus) error {
-	f.mu.Lock()
+	f.lock()
 	f.acquire(current)
 	f.unlock()
 	defer f.release(false)
 	if err := f.Truncate(length, current); err != nil {
 		return err
 	}
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if f.handles > 1 {
 		return nil
@@ -186,13 +202,12 @@ func (f *File) TruncatePath(length int64, current *dfs.FileStatus) error {
 	return f.flushLocked()
 }
 
-// Truncate sets the length of an open file. A hole counts against the staging limit, because its
-// zeros will be uploaded.
+// Truncate sets the length of an open file.
 //
 // current is the file's status in the cluster, or nil. The truncation is considered to happen after
 // that version was written, so the two do not conflict.
 func (f *File) Truncate(length int64, current *dfs.FileStatus) error {
-	f.mu.Lock()
+	f.lock()
 	defer f.unlock()
 	if current != nil && length > 0 && !f.mergeEarly(current) && f.isOutdated(current) {
 		if err := f.advance(current); err != nil {
@@ -202,12 +217,13 @@ func (f *File) Truncate(length int64, current *dfs.FileStatus) error {
 	if err := f.stageLatest(length); err != nil {
 		return err
 	}
-	if err := f.env.Staging.Resize(f.status.Length, length); err != nil {
+	if err := f.limitGaps(); err != nil {
 		return err
 	}
-	if err := f.copy.Truncate(length); err != nil {
-		f.env.Staging.Adjust(f.status.Length - length)
-		return stagingError(err)
+	f.aboutToChange(length)
+	f.run.end = min(f.run.end, length)
+	if err := f.reshape(length, f.gapsAtLength(length), func() error { return stagingError(f.copy.Truncate(length)) }); err != nil {
+		return err
 	}
 	f.markModified(length)
 	if length == 0 && current != nil && current.ID == f.status.ID && current.Version > f.status.Version &&
@@ -218,35 +234,72 @@ func (f *File) Truncate(length int64, current *dfs.FileStatus) error {
 	return nil
 }
 
-// Detach copies an open file into the staging directory before its last link is removed. Workers
-// drop the pages of a removed file, so unread parts would be lost.
+// Detach prepares for the removal of the file's last link, after which the cluster and the under
+// store drop its data. If a handle can still read the file, Detach copies what is not local yet into
+// the staging directory.
 func (f *File) Detach() error {
-	f.mu.Lock()
-	defer f.unlock()
-	if f.handles == 0 || f.backingState.usable() {
-		// An open backing file stays readable after the file is removed.
+	f.mu.RLock()
+	// An open backing file stays readable after the file is removed.
+	needed := f.handles > 0 && !f.backingState.usable() && f.needsReader()
+	f.mu.RUnlock()
+	if !needed {
 		return nil
 	}
-	if err := f.stage(f.status.Length); !dfs.IsKind(err, dfs.Stale) {
-		return err
+	f.lock()
+	defer f.unlock()
+	if f.handles == 0 || f.backingState.usable() {
+		return nil
 	}
-	return nil // another client has already removed the version
+	err := f.stage(f.status.Length)
+	if slices.ContainsFunc(f.env.handlesOf(f), func(h *Handle) bool { return !h.writeOnly }) {
+		for _, g := range f.gaps {
+			if g.Remote && err == nil {
+				err = f.fillGap(g)
+			}
+		}
+	}
+	if dfs.IsKind(err, dfs.Stale) {
+		return nil // another client has already removed the version
+	}
+	return err
+}
+
+// writeOrSpill is like writeCopy, but makes room with spill if the staging space is full. The offset
+// is a function, because a spill can merge in another client's appends.
+func (f *File) writeOrSpill(p []byte, offset func() int64) (int, error) {
+	n, err := f.writeCopy(p, offset())
+	if n > 0 || !dfs.IsKind(err, dfs.NoSpace) {
+		return n, err
+	}
+	if spilled, failure := f.spill(); !spilled {
+		return 0, cmp.Or(failure, err)
+	}
+	f.trackChanges()
+	return f.writeCopy(p, offset())
 }
 
 // writeCopy writes p to the local copy. It reserves staging space first, and releases any part that
 // a short write did not use. The caller holds mu and records the write in f.changes.
 func (f *File) writeCopy(p []byte, offset int64) (int, error) {
-	reserved := max(f.status.Length, offset+int64(len(p)))
-	if err := f.env.Staging.Resize(f.status.Length, reserved); err != nil {
+	end := offset + int64(len(p))
+	if end > staging.MaxFileBytes {
+		return 0, syscall.EFBIG
+	}
+	if err := f.limitGaps(); err != nil {
 		return 0, err
 	}
-	n, err := f.copy.WriteAt(p, offset)
-	length := f.status.Length
-	if n > 0 {
-		length = max(length, offset+int64(n))
-		f.markModified(length)
+	reserved := max(f.status.Length, end) - f.gapsAfterWrite(offset, end).Bytes()
+	if err := f.env.Staging.Resize(f.stagedBytes(), reserved); err != nil {
+		return 0, err
 	}
-	f.env.Staging.Adjust(length - reserved)
+	f.aboutToChange(offset)
+	n, err := f.copy.WriteAt(p, offset)
+	if end = offset + int64(n); n > 0 {
+		f.gaps = f.gapsAfterWrite(offset, end)
+		f.markModified(max(f.status.Length, end))
+		f.wrote(offset, end)
+	}
+	f.env.Staging.Adjust(f.stagedBytes() - reserved)
 	return n, stagingError(err)
 }
 
@@ -256,6 +309,9 @@ func (f *File) markModified(length int64) {
 	if !f.state.unflushed() {
 		f.lockLosses = filelock.For(f.env.Client).Losses()
 		f.state.set(Dirty)
+		if due := time.Now().Add(backgroundFlushDelay); due.After(f.flushAt) {
+			f.flushAt = due
+		}
 	}
 	f.status.Length, f.status.ModTime = length, time.Now()
 	f.changes.Written, f.changes.ModTimeSet = f.status.ModTime, false
@@ -307,23 +363,26 @@ func (f *File) advance(s *dfs.FileStatus) (err error) {
 	return err
 }
 
-// stage creates a local copy of the first keep bytes, unless there is a copy. The cluster accepts
-// only whole versions, so a writer needs every byte that it does not replace. mu is held.
+// stage creates a local copy of the first keep bytes, unless there is a copy. The copy of a large,
+// persisted file consists of one remote gap. mu is held.
 func (f *File) stage(keep int64) error {
 	if f.state.hasCopy() {
 		return nil
 	}
 	keep = min(keep, f.status.Length)
-	// Reserving first makes a file that does not fit fail before it is fetched.
-	if err := f.env.Staging.Resize(0, keep); err != nil {
-		return err
-	}
-	create := fetchCopy
+	create, stored := fetchCopy, keep
 	if f.backingState == Shared {
 		create = adoptBacking
+	} else if keep >= min(minRemoteBytes, f.env.Staging.Limit/2+1) && f.backingState == NoBacking &&
+		f.status.Persist == dfs.Persisted && !f.status.Unreadable {
+		create, stored = referToBase, 0
+	}
+	// Reserving first makes a file that does not fit fail before it is fetched.
+	if err := f.env.Staging.Resize(0, stored); err != nil {
+		return err
 	}
 	if err := create(f, keep); err != nil {
-		f.env.Staging.Adjust(-keep)
+		f.env.Staging.Adjust(-stored)
 		return err
 	}
 	f.state.set(Clean)
@@ -332,6 +391,14 @@ func (f *File) stage(keep int64) error {
 	f.status.Length = keep
 	f.served.Store(true) // Writes will build on this version, so SwitchVersion must not replace it.
 	return nil
+}
+
+// referToBase sets f.copy to a staging file whose keep bytes are a remote gap.
+func referToBase(f *File, keep int64) (err error) {
+	if f.copy, err = f.env.emptyCopy(keep); err == nil {
+		f.gaps = sparse.Gaps{{End: keep, Remote: true}}
+	}
+	return err
 }
 
 // fetchCopy sets f.copy to a staging file with the first keep bytes of the open version.

@@ -211,22 +211,22 @@ func (fs *FS) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, f
 }
 
 // Flush handles close(2). When it succeeds, the file's changes are in the cluster.
-func (fs *FS) Flush(_ <-chan struct{}, in *fuse.FlushIn) fuse.Status {
+func (fs *FS) Flush(interrupted <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	h := fs.Handle(in.Fh)
 	if h == nil {
 		return fuse.EBADF
 	}
 	defer h.UnlockOwner(in.LockOwner)
-	return fs.Errno(h.Flush())
+	return fs.Errno(flushInterruptibly(h, in.Pid, interrupted))
 }
 
 // Fsync implements fuse.RawFileSystem.
-func (fs *FS) Fsync(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
+func (fs *FS) Fsync(interrupted <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	h := fs.Handle(in.Fh)
 	if h == nil {
 		return fuse.EBADF
 	}
-	return fs.Errno(h.Flush())
+	return fs.Errno(flushInterruptibly(h, in.Pid, interrupted))
 }
 
 // Release closes a handle, and retries a failed flush. close(2) has already returned.

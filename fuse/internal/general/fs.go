@@ -72,6 +72,7 @@ func (fs *FS) Restore(records *recovery.Records, backingFiles map[int32]*os.File
 // passthrough is unavailable it returns the reason, and the file system works without it.
 func (fs *FS) Start(done <-chan struct{}) error {
 	go every(access.Interval, done, func(time.Time) { fs.Files.ReportAccesses() })
+	go every(5*time.Second, done, fs.Files.FlushOverdue)
 	// Release idle backing files even if passthrough is off, because some may have been inherited
 	// from a crashed daemon.
 	go every(time.Second, done, func(now time.Time) {

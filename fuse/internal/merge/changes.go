@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/fuse/internal/sparse"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -35,6 +36,9 @@ type Changes struct {
 	Untracked   bool      // bytes outside the recorded spans may have changed too
 	Rewritten   bool      // the file was truncated to zero, even if the base was empty
 	Attempt     Attempt
+	// Rebased means that the base is no longer the version that the changes began with, or that they
+	// were restored after a crash.
+	Rebased bool
 
 	// The ranges written at explicit offsets, all before tail; unordered and possibly overlapping.
 	spans     []span
@@ -85,7 +89,7 @@ func (ch *Changes) Wrote(start, end int64) {
 
 // compact sorts the spans and joins those that touch.
 func (ch *Changes) compact() {
-	slices.SortFunc(ch.spans, func(a, b span) int { return cmp.Compare(a.start, b.start) })
+	slices.SortFunc(ch.spans, compareStarts)
 	joined := ch.spans[:0]
 	for _, s := range ch.spans {
 		if last := len(joined) - 1; last >= 0 && s.start <= joined[last].end {
@@ -140,6 +144,33 @@ func (ch *Changes) Truncates() bool { return ch.truncatedTo >= 0 || ch.Rewritten
 
 // DiscardsBase reports whether the changes truncate the base version to zero length.
 func (ch *Changes) DiscardsBase() bool { return ch.truncatedTo == 0 }
+
+// Unchanged returns the ranges of at least minBytes in which the copy is known to equal its base.
+func (ch *Changes) Unchanged(minBytes int64) (same sparse.Gaps) {
+	end := ch.BaseLength
+	if ch.truncatedTo >= 0 {
+		end = ch.truncatedTo
+	}
+	if ch.Untracked || ch.Rebased || end < minBytes {
+		return nil
+	}
+	from := int64(0)
+	for _, s := range append(slices.SortedFunc(slices.Values(ch.spans), compareStarts), span{end, end}) {
+		if to := min(s.start, end); to-from >= minBytes {
+			same = append(same, sparse.Gap{Start: from, End: to, Remote: true})
+		}
+		from = max(from, s.end)
+	}
+	return same
+}
+
+func compareStarts(a, b span) int { return cmp.Compare(a.start, b.start) }
+
+// OnlyExtends reports whether the changes leave all bytes of the base as they were.
+func (ch *Changes) OnlyExtends() bool {
+	return !ch.Untracked && ch.truncatedTo < 0 &&
+		!slices.ContainsFunc(ch.spans, func(s span) bool { return s.start < ch.BaseLength })
+}
 
 // FixedLength returns the length of the local copy without the bytes written with O_APPEND. length
 // is the copy's full length.
@@ -277,7 +308,7 @@ func (ch *Changes) Code(c *recovery.Codec) {
 	c.Flags(&ch.ModTimeSet, &untracked, &ch.tailPinned, &ch.Rewritten)
 	if n := c.Len(len(spans)); c.Decoding() {
 		spans = make([]span, n)
-		ch.spans, ch.Untracked = spans, untracked
+		ch.spans, ch.Untracked, ch.Rebased = spans, untracked, true
 	}
 	for i := range spans {
 		recovery.Int(c, &spans[i].start)

@@ -79,6 +79,7 @@ type FS struct {
 
 	profile Profile
 	caching Caching
+	space   spaceCache
 }
 
 // New returns the shared part of a profile's file system.
@@ -277,13 +278,4 @@ func (fs *FS) Readlink(_ <-chan struct{}, header *fuse.InHeader) ([]byte, fuse.S
 		return nil, fuse.EINVAL
 	}
 	return []byte(linkTarget(s)), fuse.OK
-}
-
-// StatFs reports a very large capacity, because under stores do not report theirs.
-func (fs *FS) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
-	const blocks, files = 1 << 50 / ioBlockBytes, 1 << 40
-	out.Bsize, out.Frsize, out.NameLen = ioBlockBytes, ioBlockBytes, dfs.MaxNameBytes
-	out.Blocks, out.Bfree, out.Bavail = blocks, blocks, blocks
-	out.Files, out.Ffree = files, files
-	return fuse.OK
 }

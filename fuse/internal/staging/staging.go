@@ -24,8 +24,8 @@ const (
 	// maxSpareFiles bounds the empty files that are kept for reuse. When an archive is unpacked,
 	// creating and removing a staging file per entry can cost more than all other work.
 	maxSpareFiles = 32
-	// maxFileBytes is the largest file that ext4 supports.
-	maxFileBytes = 16 << 40
+	// MaxFileBytes is the largest file that ext4 supports.
+	MaxFileBytes = 16 << 40
 	// maxPreservedNameBytes leaves space for a prefix and a suffix in a 255-byte file name.
 	maxPreservedNameBytes = 200
 	filePattern           = "forebay-*.staged"
@@ -38,7 +38,7 @@ type Dir struct {
 	Limit int64 // in bytes
 
 	state *recovery.State
-	used  atomic.Int64 // sum of the lengths of the copies
+	used  atomic.Int64 // the bytes that the copies store
 
 	mu        sync.Mutex
 	spare     []*os.File
@@ -165,7 +165,7 @@ func (d *Dir) Close() {
 // NoSpace if growth would exceed the limit, and EFBIG for an unsupported length. Shrinking always
 // succeeds.
 func (d *Dir) Resize(from, to int64) error {
-	if to > maxFileBytes {
+	if to > MaxFileBytes {
 		return syscall.EFBIG
 	}
 	for {
@@ -210,7 +210,7 @@ func (d *Dir) PreserveCopy(file *os.File, inode dfs.InodeID, name string) (strin
 	if err != nil {
 		return "", err
 	}
-	_, err = io.Copy(copied, io.NewSectionReader(file, 0, maxFileBytes))
+	_, err = io.Copy(copied, io.NewSectionReader(file, 0, MaxFileBytes))
 	if err := errors.Join(err, copied.Close()); err != nil {
 		_ = os.Remove(copied.Name())
 		return "", err

@@ -1,0 +1,58 @@
+package general
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/forebay/forebay/fuse/internal/content"
+)
+
+// signalPollInterval is how often an interrupted flush checks its caller's signals. The kernel
+// reports only the first signal.
+const signalPollInterval = 100 * time.Millisecond
+
+// flushInterruptibly flushes h. It returns EINTR if the calling thread is told to terminate
+// meanwhile, and the flush then continues in the background. Other signals are ignored, because few
+// applications handle EINTR from close(2) or fsync(2).
+func flushInterruptibly(h *content.Handle, thread uint32, interrupted <-chan struct{}) error {
+	if h.StillInterrupted() { // The application is closing the file on its way out.
+		return syscall.EINTR
+	}
+	done := make(chan error, 1)
+	go func() { done <- h.Flush() }()
+	select {
+	case err := <-done:
+		return err
+	case <-interrupted:
+	}
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(signalPollInterval):
+		}
+		if isTerminating(thread) {
+			h.Interrupt()
+			return syscall.EINTR
+		}
+	}
+}
+
+// isTerminating reports whether SIGINT, SIGTERM or SIGKILL is pending for a thread. The kernel turns
+// every other fatal signal into SIGKILL.
+func isTerminating(thread uint32) bool {
+	const signals = 1<<(syscall.SIGINT-1) | 1<<(syscall.SIGTERM-1) | 1<<(syscall.SIGKILL-1)
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", thread)) // It fails outside the PID namespace.
+	for line := range strings.Lines(string(status)) {
+		if name, value, _ := strings.Cut(line, ":"); name == "SigPnd" || name == "ShdPnd" {
+			if pending, _ := strconv.ParseUint(strings.TrimSpace(value), 16, 64); pending&signals != 0 {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,369 @@
+package fuse
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
+)
+
+const mib = 1 << 20
+
+// bucketFixture is a cluster with a bucket at /s3 and a directory at /dir, and two FUSE mounts.
+type bucketFixture struct {
+	*s3fake.Server
+	c        *client.Client
+	one, two *Mounted
+	store    string // the directory behind /dir
+}
+
+func newBucketFixture(t *testing.T, o Options) *bucketFixture {
+	c, _ := clusterOf(t, 1, 3)
+	f := &bucketFixture{Server: s3fake.Start(t), c: c[2], store: t.TempDir()}
+	ok(t, admin.For(f.c).Mount(t.Context(),
+		admin.Mount{Path: "/s3", URI: "s3://bucket", Options: f.Options(), SyncInterval: time.Minute}))
+	ok(t, admin.For(f.c).Mount(t.Context(), admin.Mount{Path: "/dir", URI: f.store, SyncInterval: time.Minute}))
+	f.one, f.two = mounted(t, c[0], o), mounted(t, c[1], o)
+	return f
+}
+
+// uploadedBytes counts the bytes that are sent to the bucket from now on.
+func (f *bucketFixture) uploadedBytes() *atomic.Int64 {
+	var n atomic.Int64
+	f.Fail(func(r *http.Request) *s3fake.Failure {
+		n.Add(max(r.ContentLength, 0))
+		return nil
+	})
+	return &n
+}
+
+// holdUpload blocks the PUT requests for key until release is called. arrived is closed at the first.
+func (f *bucketFixture) holdUpload(t *testing.T, key string) (arrived <-chan struct{}, release func()) {
+	first, released := make(chan struct{}), make(chan struct{})
+	signal := sync.OnceFunc(func() { close(first) })
+	f.Fail(func(r *http.Request) *s3fake.Failure {
+		if r.Method == http.MethodPut && r.URL.Path == "/bucket/"+key {
+			signal()
+			<-released
+		}
+		return nil
+	})
+	release = sync.OnceFunc(func() { close(released) })
+	t.Cleanup(release)
+	return first, release
+}
+
+func (f *bucketFixture) checkObject(t *testing.T, key string, want []byte) {
+	t.Helper()
+	if got, found := f.Get(key); !found || got != string(want) {
+		t.Errorf("the object %s has %d bytes that differ from the %d written; found: %v", key, len(got), len(want), found)
+	}
+}
+
+func randomBytes(seed byte, size int) []byte {
+	data := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{seed}).Read(data)
+	return data
+}
+
+func writeAt(t *testing.T, f *os.File, data []byte, offset int) {
+	t.Helper()
+	_, err := f.WriteAt(data, int64(offset))
+	ok(t, err)
+}
+
+// TestLargeRandomOperations is like fsx. Two mounts take turns to write, truncate, punch holes in,
+// read, sync and rename one file, which is larger than their staging space.
+func TestLargeRandomOperations(t *testing.T) {
+	f := newBucketFixture(t, Options{StagingBytes: 20 * mib, NoPassthrough: true})
+	source := randomBytes(1, 20*mib)
+	for seed, dir := range []string{"s3", "dir"} {
+		rng, name := rand.New(rand.NewPCG(uint64(seed), 31)), "0"
+		var want []byte
+		resize := func(length int) {
+			want = append(want[:min(length, len(want))], make([]byte, max(length-len(want), 0))...)
+		}
+		for turn := range 12 {
+			root := filepath.Join([]*Mounted{f.one, f.two}[rng.IntN(2)].point, dir)
+			file := openRW(t, filepath.Join(root, name), os.O_CREATE)
+			for step := range 10 {
+				offset, length := rng.IntN(28*mib), 1+rng.IntN([]int{5000, mib, 12 * mib}[rng.IntN(3)])
+				op := rng.IntN(10)
+				t.Logf("%s, turn %d, step %d: operation %d at %d+%d", dir, turn, step, op, offset, length)
+				switch op {
+				case 0:
+					ok(t, file.Truncate(int64(offset)))
+					resize(offset)
+				case 1:
+					ok(t, unix.Fallocate(int(file.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE,
+						int64(offset), int64(length)))
+					clear(want[min(offset, len(want)):min(offset+length, len(want))])
+				case 2:
+					ok(t, file.Sync())
+				case 3:
+					renamed := fmt.Sprint(turn, "-", step)
+					ok(t, os.Rename(filepath.Join(root, name), filepath.Join(root, renamed)))
+					name = renamed
+				case 4, 5:
+					ok(t, unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED))
+					got, err := io.ReadAll(io.NewSectionReader(file, int64(offset), int64(length)))
+					if ok(t, err); !bytes.Equal(got, want[min(offset, len(want)):min(offset+length, len(want))]) {
+						t.Fatal("the read returned wrong data")
+					}
+				default:
+					data := source[rng.IntN(8*mib):][:length]
+					writeAt(t, file, data, offset)
+					resize(max(len(want), offset+length))
+					copy(want[offset:], data)
+				}
+			}
+			ok(t, file.Close())
+			if got, err := f.c.ReadFile(t.Context(), "/"+dir+"/"+name); err != nil || !bytes.Equal(got, want) {
+				t.Fatalf("the cluster has %d bytes that differ from the %d written: %v", len(got), len(want), err)
+			}
+		}
+	}
+	for _, m := range []*Mounted{f.one, f.two} {
+		waitFor(t, "the staging space is free", func() bool { return testFSOf(m).Files.Staging.Used() == 0 })
+	}
+	waitFor(t, "no upload is left", func() bool { return f.Uploads() == 0 })
+}
+
+// TestChangesCostWhatChanged checks that appends and patches upload little of a large file, whether
+// or not the mount has a copy of it.
+func TestChangesCostWhatChanged(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	path, want := f.one.point+"/s3/log", randomBytes(2, 40*mib)
+	file := openRW(t, path, os.O_CREATE)
+	writeAt(t, file, want, 0)
+	ok(t, file.Sync())
+	uploaded := f.uploadedBytes()
+	for i := range 4 {
+		if i == 2 {
+			ok(t, file.Close())
+			file = openRW(t, path, os.O_APPEND)
+		}
+		_, err := file.Seek(0, io.SeekEnd)
+		writeString(t, file, "line\n")
+		ok(t, err, file.Sync())
+		want = append(want, "line\n"...)
+	}
+	if ok(t, file.Close()); uploaded.Load() > mib {
+		t.Errorf("four appends uploaded %d bytes", uploaded.Load())
+	}
+	file = openRW(t, path, 0)
+	writeAt(t, file, []byte("patch"), 20*mib)
+	copy(want[20*mib:], "patch")
+	if ok(t, file.Close()); uploaded.Load() > 7*mib {
+		t.Errorf("a patch uploaded %d bytes", uploaded.Load())
+	}
+	f.checkObject(t, "log", want)
+
+	// A server that cannot copy parts gets all of the data.
+	f.Fail(func(r *http.Request) *s3fake.Failure {
+		if r.Header.Get("X-Amz-Copy-Source-Range") != "" {
+			return &s3fake.Failure{Status: http.StatusNotImplemented, Code: "NotImplemented"}
+		}
+		return nil
+	})
+	file = openRW(t, path, os.O_APPEND)
+	writeString(t, file, "last")
+	ok(t, file.Close())
+	f.checkObject(t, "log", append(want, "last"...))
+}
+
+// TestSmallFilesCostOneRequest checks the requests for a burst of new files, and that an object that
+// another program creates during the burst is not overwritten.
+func TestSmallFilesCostOneRequest(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	const files = 500
+	before := len(f.Requests())
+	for i := range files {
+		writeFile(t, fmt.Sprint(f.one.point, "/s3/", i), "content")
+	}
+	if requests := f.Requests()[before:]; len(requests) > 700 {
+		t.Errorf("%d files took %d requests, ending with %q", files, len(requests), requests[len(requests)-10:])
+	}
+	f.checkObject(t, "499", []byte("content"))
+	file := openRW(t, f.one.point+"/s3/taken", os.O_CREATE|os.O_EXCL)
+	f.Put("taken", "another program's")
+	writeString(t, file, "ours")
+	if err := file.Close(); err == nil {
+		t.Error("close succeeded although another program has created the object")
+	}
+	f.checkObject(t, "taken", []byte("another program's"))
+	checkContent(t, f.two.point+"/s3/taken", "another program's")
+}
+
+// TestStreaming checks that a sequential write reaches the store before close, that the old version
+// stays whole meanwhile, and that a seek back into the uploaded part is not lost.
+func TestStreaming(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	f.Put("model", "old")
+	uploaded := f.uploadedBytes()
+	for _, seeksBack := range []bool{false, true} {
+		old, _ := f.Get("model")
+		file, want := openRW(t, f.one.point+"/s3/model", os.O_TRUNC), randomBytes(3, 42*mib)
+		uploaded.Store(0)
+		writeAt(t, file, want, 0)
+		waitFor(t, "two parts are uploaded", func() bool { return uploaded.Load() >= 32*mib })
+		checkContent(t, f.two.point+"/s3/model", old)
+		if seeksBack {
+			writeAt(t, file, []byte("header"), 0)
+			copy(want, "header")
+		}
+		if ok(t, file.Close()); !seeksBack && uploaded.Load() > 44*mib {
+			t.Errorf("%d bytes were uploaded for a file of %d", uploaded.Load(), len(want))
+		}
+		f.checkObject(t, "model", want)
+	}
+	waitFor(t, "the canceled upload is aborted", func() bool { return f.Uploads() == 0 })
+}
+
+func TestLargerThanStaging(t *testing.T) {
+	f := newBucketFixture(t, Options{StagingBytes: 12 * mib})
+	want := randomBytes(4, 48*mib)
+	ok(t, os.WriteFile(f.one.point+"/s3/large", want, 0o644))
+	f.checkObject(t, "large", want)
+}
+
+// TestSparse checks that holes take no space in the staging directory or in a directory store.
+func TestSparse(t *testing.T) {
+	f := newBucketFixture(t, Options{StagingBytes: mib})
+	const size = 100 << 30
+	for offset, m := range map[int]*Mounted{size - 1: f.one, size / 2: f.two} {
+		file := openRW(t, m.point+"/dir/sparse", os.O_CREATE)
+		ok(t, file.Truncate(size))
+		writeAt(t, file, []byte("x"), offset)
+		ok(t, file.Close())
+	}
+	stored := openRW(t, f.store+"/sparse", 0)
+	var s unix.Stat_t
+	if ok(t, unix.Fstat(int(stored.Fd()), &s)); s.Size != size || s.Blocks*512 > mib {
+		t.Errorf("the stored file has %d bytes in %d sectors", s.Size, s.Blocks)
+	}
+	for _, offset := range []int64{size - 1, size / 2} {
+		if got, err := io.ReadAll(io.NewSectionReader(stored, offset-1, 2)); string(got) != "\x00x" {
+			t.Errorf("at %d the stored file has %q: %v", offset, got, err)
+		}
+	}
+}
+
+// TestLMDB runs a database that writes through a mapping of a large, sparse file.
+func TestLMDB(t *testing.T) {
+	const python = "/usr/bin/python3"
+	if exec.Command(python, "-c", "import lmdb").Run() != nil {
+		t.Skip("it needs Debian's python3-lmdb")
+	}
+	f := newBucketFixture(t, Options{StagingBytes: 64 * mib})
+	for round, m := range []*Mounted{f.one, f.two, f.one} {
+		out, err := exec.CommandContext(t.Context(), python, "-c", `
+import lmdb, sys
+first = 1000 * int(sys.argv[2])
+with lmdb.open(sys.argv[1], map_size=100 << 30, writemap=True) as env:
+    with env.begin() as txn:
+        assert all(txn.get(b"%d" % i) == b"%d" % i * 500 for i in range(first))
+    for batch in range(first, first + 1000, 250):
+        with env.begin(write=True) as txn:
+            for i in range(batch, batch + 250):
+                txn.put(b"%d" % i, b"%d" % i * 500)
+`, m.point+"/dir/db", fmt.Sprint(round)).CombinedOutput()
+		if err != nil {
+			t.Fatalf("round %d: %v: %s", round, err, out)
+		}
+	}
+}
+
+// TestUploadBlocksNothing checks that a file can be listed and read during its upload, and that the
+// process that waits for the upload can be killed without losing the data.
+func TestUploadBlocksNothing(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	arrived, release := f.holdUpload(t, "slow")
+	writer := exec.CommandContext(t.Context(), "dd", "of="+f.one.point+"/s3/slow", "conv=fsync", "status=none", "bs=100")
+	writer.Stdin = strings.NewReader("content")
+	ok(t, writer.Start())
+	<-arrived
+	if out, err := shellIn(t.Context(), f.one.point, "ls -l s3 && cat s3/slow").Output(); err != nil ||
+		!strings.HasSuffix(string(out), "slow\ncontent") {
+		t.Errorf("during the upload: %q: %v", out, err)
+	}
+	ok(t, writer.Process.Signal(syscall.SIGTERM))
+	_ = writer.Wait()
+	release()
+	waitFor(t, "the upload ends", func() bool { return testFSOf(f.one).Files.Staging.Used() == 0 })
+	f.checkObject(t, "slow", []byte("content"))
+}
+
+// TestRemovedDuringFirstUpload checks that the upload of a new file does not bring it back.
+func TestRemovedDuringFirstUpload(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	arrived, release := f.holdUpload(t, "gone")
+	closed := make(chan error)
+	go func() { closed <- os.WriteFile(f.one.point+"/s3/gone", []byte("content"), 0o644) }()
+	<-arrived
+	ok(t, f.c.Remove(t.Context(), "/s3/gone", client.RemoveOptions{}))
+	release()
+	wantErr(t, "close", <-closed, syscall.ESTALE)
+	if _, found := f.Get("gone"); found {
+		t.Error("the removed file is in the bucket")
+	}
+}
+
+// TestFollow checks that writes that are never synced reach a reader that keeps the file open on
+// another mount, as with tail -f.
+func TestFollow(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	log := openRW(t, f.one.point+"/s3/log", os.O_CREATE|os.O_APPEND)
+	tail, err := os.Open(f.two.point + "/s3/log")
+	ok(t, err)
+	defer tail.Close()
+	var got, want string
+	for _, lines := range [][]string{{"a\n"}, {"b\n", "c\n"}, {"d\n"}} {
+		for _, line := range lines {
+			writeString(t, log, line)
+			want += line
+			waitFor(t, "the line is flushed", func() bool {
+				testFSOf(f.one).Files.FlushOverdue(time.Now().Add(30 * time.Second))
+				stored, _ := f.Get("log")
+				return stored == want
+			})
+		}
+		waitFor(t, "the reader has "+want, func() bool {
+			more, err := io.ReadAll(tail)
+			ok(t, err)
+			got += string(more)
+			return got == want
+		})
+	}
+}
+
+// TestStatfs checks that df shows a quota where there is one, and otherwise the cache.
+func TestStatfs(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	ok(t, os.MkdirAll(f.one.point+"/dir/team/sub", 0o755))
+	ok(t, admin.For(f.c).SetQuota(t.Context(), "/dir/team", nil, new(int64(10*mib))))
+	writeFile(t, f.one.point+"/dir/team/file", strings.Repeat("x", mib))
+	for dir, want := range map[string][2]uint64{"/dir/team/sub": {10 * mib, 9 * mib}, "/s3": {512 * mib, 512 * mib}} {
+		var s unix.Statfs_t
+		ok(t, unix.Statfs(f.two.point+dir, &s))
+		if got := [2]uint64{s.Blocks * uint64(s.Frsize), s.Bavail * uint64(s.Frsize)}; got != want {
+			t.Errorf("%s has the size and available bytes %d, want %d", dir, got, want)
+		}
+	}
+}
