@@ -180,6 +180,9 @@ results-stores: build $(BIN)/rclone ## Measure each under-store driver beside rc
 	system/ufs/ufstest/storeserver/install $(BIN)/stores
 	FOREBAY_STORES=$(BIN)/stores $(BENCH) stores
 
+results-remote-data: build $(BIN)/rclone ## Measure cold reads and writes through a mount of a slow store. Takes 30 minutes, and needs root.
+	$(BENCH) remote-data
+
 results-import-failover: build ## Import 100 million files into three masters, and kill the leader.
 	$(BENCH) import-failover
 

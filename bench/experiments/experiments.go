@@ -63,7 +63,7 @@ func define[S any](
 func All() []Experiment {
 	return []Experiment{
 		smallFiles(), recommendation(), frameworks(), mlperf(), mountPeers(), alluxioPeer(), largeNamespace(),
-		largeTrees(), treeRemoval(), importFailover(), gateways(), stores(), scaling(),
+		largeTrees(), treeRemoval(), importFailover(), gateways(), stores(), remoteData(), scaling(),
 		load(), repair(), persistence(), journal(), failovers(), catchUp(), lincheck(), simulatorFidelity(), mutants(),
 		evictionPolicies(),
 	}
