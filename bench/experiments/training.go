@@ -101,7 +101,7 @@ func runTraining(ctx context.Context, e *env, s trainingScenario) error {
 	}
 	_, bytes, _ := small.Size()
 	for _, percent := range s.CachePercent {
-		for _, policy := range []string{"w-tinylfu", "s3-fifo", "epoch"} {
+		for _, policy := range []string{"s3-fifo", "epoch"} {
 			sweeps = append(sweeps, testbed.Trial{
 				Workload: small, At: sweep("cache", float64(percent)), System: testbed.System{
 					Name: policy + " eviction", Kind: testbed.Forebay, Eviction: policy,

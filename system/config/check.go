@@ -60,7 +60,7 @@ func (l *Loaded) check() error {
 			!(c.Worker.Watermark.Low > 0 && c.Worker.Watermark.Low < c.Worker.Watermark.High),
 			"want a fraction above 0 and below worker.watermark.high"),
 		// These names repeat eviction.Names, which this package may not import.
-		oneOf("worker.eviction", c.Worker.Eviction, "w-tinylfu", "s3-fifo", "lru", "sieve", "epoch"),
+		oneOf("worker.eviction", c.Worker.Eviction, "epoch", "s3-fifo", "lru", "sieve", "w-tinylfu"),
 		tiers(c.Worker.Tiers),
 		within("client.replication.durable", c.Client.Replication.Durable, 1, maxDurable),
 		oneOf("client.consistency", c.Client.Consistency, "linearizable", "followers", "lease", "stale"),

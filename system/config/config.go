@@ -155,7 +155,7 @@ type Worker struct {
 	Dir       string        `yaml:"dir" doc:"directory for this worker's identity and, by default, its cache"`
 	Tiers     []Tier        `yaml:"tiers" doc:"storage tiers, fastest first, each with name, dir and capacity; as a string: NAME:DIR:CAPACITY,..."`
 	Watermark Watermark     `yaml:"watermark"`
-	Eviction  string        `yaml:"eviction" doc:"eviction policy: w-tinylfu, s3-fifo, lru, sieve, or epoch (for training sets larger than the cache)"`
+	Eviction  string        `yaml:"eviction" doc:"eviction policy: epoch, s3-fifo, lru, sieve or w-tinylfu"`
 	Heartbeat time.Duration `yaml:"heartbeat" doc:"interval between heartbeats to the master"`
 	Scrub     Scrub         `yaml:"scrub"`
 	Promote   Promote       `yaml:"promote"`
@@ -274,7 +274,7 @@ func Default() *Config {
 		Worker: Worker{
 			Address: "127.0.0.1:29999", HTTP: HTTP{Address: "127.0.0.1:30000"}, Masters: []string{"127.0.0.1:19998"},
 			Dir: "forebay/worker", Tiers: []Tier{{Name: "SSD", Dir: "forebay/worker/ssd", Capacity: 10 << 30}},
-			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "w-tinylfu", Heartbeat: time.Second,
+			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "epoch", Heartbeat: time.Second,
 			Scrub:   Scrub{Rate: 16 << 20},
 			Promote: Promote{Rate: 64 << 20}, Demote: Demote{Rate: 256 << 20},
 		},

@@ -74,8 +74,8 @@ func TestQueuesAreLists(t *testing.T) {
 
 // TestNames checks that New maps valid names to their policies and rejects others.
 func TestNames(t *testing.T) {
-	for _, name := range []string{"", "w-tinylfu"} {
-		if _, ok := New[int](name).(*TinyLFU[int]); !ok {
+	for _, name := range []string{"", "epoch"} {
+		if _, ok := New[int](name).(*Epoch[int]); !ok {
 			t.Errorf("%q is %T", name, New[int](name))
 		}
 	}

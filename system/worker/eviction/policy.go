@@ -23,17 +23,17 @@ type Policy[K comparable] interface {
 }
 
 // names lists the policies that New accepts, the default first.
-var names = []string{"w-tinylfu", "s3-fifo", "lru", "sieve", "epoch"}
+var names = []string{"epoch", "s3-fifo", "lru", "sieve", "w-tinylfu"}
 
 // Names returns the names of the policies, the default first.
 func Names() []string { return slices.Clone(names) }
 
 // New returns the named policy, the default if name is empty, or nil if name is unknown.
 //
-//   - w-tinylfu suits mixed workloads, and does nearly as well as epoch on ML training.
-//   - s3-fifo admits new data more readily, but does poorly on ML training.
+//   - epoch suits ML training on a data set larger than the cache, and otherwise behaves like lru.
+//   - s3-fifo suits mixed workloads, but does poorly on ML training.
 //   - sieve suits a small set of files that is read repeatedly.
-//   - epoch suits ML training on a data set larger than the cache.
+//   - w-tinylfu suits workloads in which frequency matters more than recency.
 //   - lru is a baseline.
 //
 // The command `forebay-lab cache` compares their hit ratios on a trace.
@@ -45,9 +45,9 @@ func New[K comparable](name string) Policy[K] {
 		return NewLRU[K]()
 	case "sieve":
 		return NewSieve[K]()
-	case "", "w-tinylfu":
+	case "w-tinylfu":
 		return NewTinyLFU(hashOf[K]())
-	case "epoch":
+	case "", "epoch":
 		return NewEpoch[K]()
 	}
 	return nil

@@ -11,7 +11,7 @@ func anyKey(int) bool { return true }
 // The best possible hit ratio after the first epoch is 50%.
 func TestOverlappingEpochs(t *testing.T) {
 	const keys, epochs = 4000, 8
-	for name, want := range map[string]float64{"epoch": 0.45, Names()[0]: 0.4} {
+	for name, want := range map[string]float64{"epoch": 0.45, "w-tinylfu": 0.4} {
 		for _, overlap := range []int{0, keys / 100} {
 			rng := rand.New(rand.NewPCG(1, 2))
 			var trace []int
