@@ -53,7 +53,8 @@ func (f *bucketFixture) uploadedBytes() *atomic.Int64 {
 	return &n
 }
 
-// holdUpload blocks the PUT requests for key until release is called. arrived is closed at the first.
+// holdUpload blocks the PUT requests for key until release is called. arrived is closed at the
+// first.
 func (f *bucketFixture) holdUpload(t *testing.T, key string) (arrived <-chan struct{}, release func()) {
 	first, released := make(chan struct{}), make(chan struct{})
 	signal := sync.OnceFunc(func() { close(first) })
@@ -72,7 +73,8 @@ func (f *bucketFixture) holdUpload(t *testing.T, key string) (arrived <-chan str
 func (f *bucketFixture) checkObject(t *testing.T, key string, want []byte) {
 	t.Helper()
 	if got, found := f.Get(key); !found || got != string(want) {
-		t.Errorf("the object %s has %d bytes that differ from the %d written; found: %v", key, len(got), len(want), found)
+		t.Errorf("the object %s has %d bytes that differ from the %d written; found: %v",
+			key, len(got), len(want), found)
 	}
 }
 
@@ -188,8 +190,8 @@ func TestChangesCostWhatChanged(t *testing.T) {
 	f.checkObject(t, "log", append(want, "last"...))
 }
 
-// TestSmallFilesCostOneRequest checks the requests for a burst of new files, and that an object that
-// another program creates during the burst is not overwritten.
+// TestSmallFilesCostOneRequest checks the requests for a burst of new files, and that an object
+// that another program creates during the burst is not overwritten.
 func TestSmallFilesCostOneRequest(t *testing.T) {
 	f := newBucketFixture(t, Options{})
 	const files = 500
@@ -365,5 +367,40 @@ func TestStatfs(t *testing.T) {
 		if got := [2]uint64{s.Blocks * uint64(s.Frsize), s.Bavail * uint64(s.Frsize)}; got != want {
 			t.Errorf("%s has the size and available bytes %d, want %d", dir, got, want)
 		}
+	}
+}
+
+// TestStreamedFileKeepsForeignObject checks that a large, new file is not merged into an object
+// that another program has created in its place.
+func TestStreamedFileKeepsForeignObject(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	file := openRW(t, f.one.point+"/s3/taken", os.O_CREATE|os.O_EXCL)
+	f.Put("taken", "another program's")
+	writeAt(t, file, randomBytes(5, 20*mib), 0)
+	if err := file.Close(); err == nil {
+		t.Error("close succeeded although another program has created the object")
+	}
+	f.checkObject(t, "taken", []byte("another program's"))
+}
+
+// TestRevokedWriteReplacesNothing checks that the first upload of a file, if it ends after the file
+// has been renamed and overwritten, leaves the newer content and no object of its own.
+func TestRevokedWriteReplacesNothing(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	arrived, release := f.holdUpload(t, "a")
+	empty, err := f.c.CreateEmpty(t.Context(), "/s3/a")
+	ok(t, err)
+	written := make(chan error)
+	go func() {
+		written <- f.c.WriteFile(t.Context(), "/s3/a", []byte("older"), client.WithIfVersion(empty.File()))
+	}()
+	<-arrived
+	ok(t, f.c.Rename(t.Context(), "/s3/a", "/s3/b"), f.c.WriteFile(t.Context(), "/s3/b", []byte("newer")))
+	if release(); <-written == nil {
+		t.Error("the revoked write succeeded")
+	}
+	f.checkObject(t, "b", []byte("newer"))
+	if _, found := f.Get("a"); found {
+		t.Error("the revoked write has left its object")
 	}
 }

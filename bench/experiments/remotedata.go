@@ -36,15 +36,16 @@ type remoteDataScenario struct {
 
 const (
 	remoteReaders = 8
-	remoteEpochs  = 3
-	// remotePeerShare is the fraction of an epoch that is measured on a system that does not prefetch,
-	// and so has a constant rate.
+	remoteEpochs  = 2
+	// remotePeerShare divides the data that is read from a system that does not prefetch, and so
+	// has a constant rate.
 	remotePeerShare = 4
 )
 
 func remoteData() Experiment {
 	return define(Experiment{
-		Name: "remote-data", Suite: SuiteLong, Question: "How fast are first reads and writes when the store is far away?",
+		Name: "remote-data", Suite: SuiteLong,
+		Question: "How fast are first reads and writes when the store is far away?",
 	}, remoteDataScenario{
 		1 << 30, []keys.Size{20e6, 80e6}, 4000, []time.Duration{30 * time.Millisecond, 100 * time.Millisecond}, 500, 3,
 	}, remoteDataScenario{32 << 20, []keys.Size{80e6}, 200, []time.Duration{5 * time.Millisecond}, 20, 1},
@@ -176,7 +177,8 @@ func readGenerated(ctx context.Context, t workloads.Target, size int64, names []
 // cache, so that close waits for the upload.
 func remoteSystems(writes bool) []testbed.System {
 	all := systems(testbed.FUSE, testbed.Direct, testbed.Rclone)
-	if all[0].CacheBytes = 8 << 30; writes {
+	all[2].RcloneFlags = []string{"--vfs-read-chunk-streams", "16", "--vfs-read-chunk-size", "4M"}
+	if writes {
 		all[2].RcloneFlags = []string{"--vfs-cache-mode=off"}
 	}
 	return all
@@ -191,6 +193,10 @@ func (r *remoteDataRun) largeFiles(ctx context.Context) error {
 			return err
 		}
 		err := r.with(ctx, remoteSystems(false), func(s remoteSystem) error {
+			size := size
+			if s.Path == "" { // One request has a constant rate.
+				size /= remotePeerShare
+			}
 			return s.measure("large read", x, 1, size, func() error {
 				return readGenerated(ctx, s.Target, size, []string{"large"})
 			})
@@ -200,7 +206,9 @@ func (r *remoteDataRun) largeFiles(ctx context.Context) error {
 		}
 		err = r.with(ctx, remoteSystems(true), func(s remoteSystem) error {
 			name := []string{"written"}
-			err := s.measure("large write", x, 1, size, func() error { return writeGenerated(ctx, s.Target, size, name) })
+			err := s.measure("large write", x, 1, size, func() error {
+				return writeGenerated(ctx, s.Target, size, name)
+			})
 			return errors.Join(err, r.verifyStored(ctx, size, name), s.Target.Remove(ctx, name[0]))
 		})
 		if err != nil {
@@ -312,7 +320,7 @@ func (r *remoteDataRun) sample(ctx context.Context, s remoteSystem, rng *rand.Ra
 
 // batchedReads reads cached files from a worker on another machine, singly and in batches.
 func (r *remoteDataRun) batchedReads(ctx context.Context, names []string) error {
-	remote := testbed.System{Kind: testbed.Forebay, Name: "Forebay", CacheBytes: 8 << 30, NoShortCircuit: true}
+	remote := testbed.System{Kind: testbed.Forebay, Name: "Forebay", NoShortCircuit: true}
 	return r.with(ctx, []testbed.System{remote}, func(s remoteSystem) error {
 		const batchFiles = 64
 		var files []*dfs.FileStatus
@@ -324,7 +332,8 @@ func (r *remoteDataRun) batchedReads(ctx context.Context, names []string) error 
 		})
 		batches := slices.Collect(slices.Chunk(files, batchFiles))
 		batched := func() error {
-			return workloads.Parallel(ctx, host.NewReal(), remoteReaders, len(batches), func(ctx context.Context, i int) error {
+			h := host.NewReal()
+			return workloads.Parallel(ctx, h, remoteReaders, len(batches), func(ctx context.Context, i int) error {
 				for j, got := range s.Client.ReadFiles(ctx, batches[i]) {
 					name := string(batches[i][j].Path)[len(testbed.DataPath)+1:]
 					if got.Err != nil || content.Of(name, 0).FirstMismatch(got.Data, 0) >= 0 {

@@ -49,7 +49,8 @@ func onSlowStore(t *testing.T, cacheBytes int64, test func(context.Context, *slo
 		s.client, err = s.Client(s.node)
 		s.check(err)
 		s.check(s.client.WriteFile(context.Background(), "/ready", []byte("x")))
-		s.check(s.client.WalkDir(context.Background(), "/", func(_ string, _ *dfs.FileStatus, err error) error { return err }))
+		_, err = s.client.LoadMetadata(context.Background(), "/", true)
+		s.check(err)
 		test(context.Background(), s)
 		done = true
 	})
@@ -80,7 +81,8 @@ func (s *slowStore) shuffle() (names []string) {
 	return names
 }
 
-// epoch reads files, and returns the rate relative to direct reads, and the number of files fetched.
+// epoch reads files, and returns the rate relative to direct reads, and the number of files
+// fetched.
 func (s *slowStore) epoch(ctx context.Context, names []string) (speedup float64, fetched int) {
 	seconds, bytes := s.measure(ctx, func() {
 		s.check(workloads.Parallel(ctx, s.node, trainingReaders, len(names), func(ctx context.Context, i int) error {
@@ -99,7 +101,8 @@ func TestTreePrefetch(t *testing.T) {
 	for reads, limit := range map[int]int{10: 10, all / 100: all / 10, all: all} {
 		onSlowStore(t, 1<<30, func(ctx context.Context, s *slowStore) {
 			if speedup, fetched := s.epoch(ctx, s.shuffle()[:reads]); fetched > limit || reads == all && speedup < 3 {
-				t.Errorf("%d reads: want at most %d files fetched, and a whole epoch at 3 times the direct rate", reads, limit)
+				t.Errorf("%d reads: want at most %d files fetched, and a whole epoch at 3 times the direct rate",
+					reads, limit)
 			}
 		})
 	}

@@ -40,7 +40,8 @@ func (u *user) readInOrder(ctx context.Context) error {
 			if got.Err != nil {
 				return got.Err
 			} else if !bytes.Equal(got.Data, u.r.sharedContent(batch[j]).Bytes()) {
-				u.r.violations.Report("contents", "client %d: a batch returned wrong bytes for %s", u.id, statuses[j].Path)
+				u.r.violations.Report("contents", "client %d: a batch returned wrong bytes for %s",
+					u.id, statuses[j].Path)
 			}
 		}
 	}
@@ -50,10 +51,10 @@ func (u *user) readInOrder(ctx context.Context) error {
 	return err
 }
 
-// flush writes a file as a FUSE mount does. It creates the file empty, and then writes versions that
-// each depend on the previous one, and consist of its bytes, a hole and new data. After each write,
-// successful or not, the file must hold one whole version. It goes on after a failed write, because
-// the next one has to cope with whatever that has left in the under store.
+// flush writes a file as a FUSE mount does. It creates the file empty, and then writes versions
+// that each depend on the previous one, and consist of its bytes, a hole and new data. After each
+// write, successful or not, the file must hold one whole version. It goes on after a failed write,
+// because the next one has to cope with whatever that has left in the under store.
 func (u *user) flush(ctx context.Context) (failure error) {
 	u.seq++
 	p, writeType := fmt.Sprintf("/flushed/%d-%d", u.id, u.seq), client.WithWriteType(u.writeType())
@@ -70,7 +71,8 @@ func (u *user) flush(ctx context.Context) (failure error) {
 		w, err := u.c.Create(ctx, p, client.WithIfVersion(base.File()), writeType)
 		if err == nil {
 			w.SetContentXattrs(map[string][]byte{labelXattr: []byte(label)})
-			if err = cmp.Or(w.WriteSource(client.Source{File: base, Length: base.Length}), w.WriteZeros(hole)); err == nil {
+			err = cmp.Or(w.WriteSource(client.Source{File: base, Length: base.Length}), w.WriteZeros(hole))
+			if err == nil {
 				_, err = w.Write(tail)
 			}
 			err = w.CloseWithError(err)

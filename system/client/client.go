@@ -54,8 +54,8 @@ type Config struct {
 	// DisableShortCircuit streams all data from workers, instead of reading the cache files of a
 	// worker on this machine directly.
 	DisableShortCircuit bool
-	// DisableTreePrefetch stops workers from fetching the other small files of a directory tree after
-	// this client has read several that were not cached.
+	// DisableTreePrefetch stops workers from fetching the other small files of a directory tree
+	// after this client has read several that were not cached.
 	DisableTreePrefetch bool
 	// MetadataCache caches the results of Stat under leases from the leader, without weakening
 	// consistency. When another client changes a cached file, the change waits until this client

@@ -19,8 +19,8 @@ func (l Lock) Excludes(o Lock) bool {
 }
 
 // ExcludesRemote is like Excludes for a lock of another client. Exclusive locks of different
-// clients conflict even if their ranges are disjoint, because each client uploads the whole file
-// and would overwrite the other's changes.
+// clients conflict even if their ranges are disjoint, because each client publishes a whole
+// version and would overwrite the other's changes.
 func (l Lock) ExcludesRemote(o Lock) bool {
 	return l.Excludes(o) || l.Flock == o.Flock && l.Exclusive && o.Exclusive
 }

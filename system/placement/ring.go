@@ -101,8 +101,8 @@ func NewRing(workers []Worker) *Ring {
 		r.weights = append(r.weights, weight)
 		r.equalWeights = r.equalWeights && r.weights[i] == r.weights[0]
 		r.byID[workers[i].ID] = i
-		if capacity := workers[i].CapacityBytes(); capacity > 0 && (r.smallestBytes == 0 || capacity < r.smallestBytes) {
-			r.smallestBytes = capacity
+		if bytes := workers[i].CapacityBytes(); bytes > 0 && (r.smallestBytes == 0 || bytes < r.smallestBytes) {
+			r.smallestBytes = bytes
 		}
 	}
 	if len(workers) >= minWorkersToCache {

@@ -79,8 +79,8 @@ type Entry struct {
 type Attributes struct {
 	Mode         uint32
 	Owner, Group string
-	// Checked reports that the caller has recently found nothing at the path, so that Mkdir need not
-	// look again.
+	// Checked reports that the caller has recently found nothing at the path, so that Mkdir need
+	// not look again.
 	Checked bool
 }
 
@@ -94,8 +94,9 @@ type CreateOptions struct {
 	// Exclusive makes Create or Commit fail with AlreadyExists if the store has anything at the
 	// path.
 	Exclusive bool
-	// Checked reports that the caller has recently found nothing at the path. An exclusive write may
-	// then rely on the store's conditional write alone, which detects objects but not directories.
+	// Checked reports that the caller has recently found nothing at the path. An exclusive write
+	// may then rely on the store's conditional write alone, which detects objects but not
+	// directories.
 	Checked bool
 }
 

@@ -23,9 +23,9 @@ namespace at POINT, an empty local directory. Mounting requires root or fusermou
 (package fuse3). The command runs until SIGINT, SIGTERM or "fusermount3 -u POINT". After a
 signal, it keeps serving until applications have closed their files.
 
-Writes go to a local staging directory and are in the cluster by the time close() or
-fsync() returns, or about 25 seconds later without either. Other mounts see them when they
-next open the file.
+Writes go to a local staging directory. They are in the cluster when close() or fsync()
+returns, and usually within 25 seconds even if the file stays open. Other mounts see them
+when they next open the file.
 
 File locks (flock, fcntl) apply across all mounts and cost about 20 µs each. If only this
 mount uses a database, --local-locks leaves locking to the kernel, which is faster.
@@ -104,7 +104,7 @@ func fuseMountCommand(a *app) *cobra.Command {
 	f.BoolVar(&o.AllowOther, "allow-other", false, "let other users access the mount with their own permissions")
 	f.BoolVar(&o.LocalLocks, "local-locks", false, "keep file locks local to this mount, which is faster")
 	f.StringVar(&o.StagingDir, "staging-dir", "", "`directory` for files being written (default under $TMPDIR)")
-	f.StringVar(&stagingSize, "staging-size", "", "maximum total `size` of the changes kept in the staging directory (default 64GiB)")
+	f.StringVar(&stagingSize, "staging-size", "", "maximum `size` of the staging directory (default 64GiB)")
 	f.StringVar(&passthrough, "passthrough", passthrough,
 		"let the kernel read a local worker's cache files directly: auto or off")
 	f.StringVar(&passthroughMinSize, "passthrough-min-size", "",

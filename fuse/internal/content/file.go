@@ -25,8 +25,8 @@ type File struct {
 	env  *Env
 	node *inode.Node
 
-	// changing is held by every operation that changes the file's content or version. A flush keeps it
-	// while it releases mu to upload, so that the file can be read and opened meanwhile.
+	// changing is held by every operation that changes the file's content or version. A flush keeps
+	// it while it releases mu to upload, so that the file can be read and opened meanwhile.
 	changing sync.Mutex
 	// mu guards the fields below, except atomic ones. File.lock acquires both mutexes.
 	mu    sync.RWMutex
@@ -47,7 +47,7 @@ type File struct {
 	// epoch is incremented whenever the unflushed changes are flushed or set aside by quarantine.
 	epoch      atomic.Uint64
 	lastAppend appendResult    // lets a restarted daemon recognize an append that the kernel resends
-	emptied    dfs.FileVersion // the empty version created by an open with O_CREAT and O_TRUNC
+	emptied    dfs.FileVersion // the empty version created by O_CREAT with O_TRUNC or O_EXCL
 	movedTo    dfs.Path        // where the last flush found the file after another client's rename
 
 	uploading bool      // a flush is waiting for the cluster, without mu
@@ -331,7 +331,8 @@ func (f *File) HasWriters() bool {
 	return f.writers > 0
 }
 
-// CreatedEmpty records that an open with O_TRUNC has created the file.
+// CreatedEmpty records that an open with O_TRUNC or O_EXCL has created the file. Its writes are
+// then not merged into bytes that another client has written.
 func (f *File) CreatedEmpty(s *dfs.FileStatus) {
 	f.lock()
 	defer f.unlock()

@@ -65,13 +65,17 @@ func (f *File) flushLocked() error {
 		return err
 	}
 	fl := &flush{file: f, env: f.env, takeoverDelay: takeoverDelay}
-	if streamed != nil && fl.finish(ctx, streamed) == nil {
-		return nil
+	if streamed != nil {
+		// After an error, start again, unless the changes must not be flushed any more.
+		if err := fl.finish(ctx, streamed); err == nil || f.state != Dirty {
+			return err
+		}
 	}
 	return fl.run(ctx)
 }
 
-// flush holds the state that one call of Flush keeps across its retries. The file's mutex is held.
+// flush holds the state that one call of Flush keeps across its retries. File.changing is held
+// throughout, and File.mu except in whileUploading.
 type flush struct {
 	file          *File
 	env           *Env
@@ -84,7 +88,7 @@ type flush struct {
 	// behind means that the cluster may have a newer version than the one the local copy is based
 	// on.
 	behind      bool
-	transferAll bool // see upload
+	transferAll bool // see upload.transferAll
 }
 
 func (fl *flush) run(ctx context.Context) error {
@@ -118,13 +122,13 @@ func (fl *flush) run(ctx context.Context) error {
 			// finds that as a newer version, which must not be overwritten.
 			fl.responded, fl.concurrent, f.changes.Rewritten = true, false, true
 		case u.copied && (kind == dfs.UnderStore || kind == dfs.PermissionDenied || kind == dfs.UnsupportedFeature):
-			fl.transferAll = true
+			fl.transferAll = true // The under store could not copy the unchanged ranges.
 		case kind == dfs.Conflict && round == 1: // The file was renamed during the upload.
 		case kind != dfs.Stale:
 			return err
 		}
-		// Another client preempted the upload. Before preempting in turn, wait longer than an
-		// upload takes, or two mounts could preempt each other forever.
+		// Another client may have preempted the upload. Before preempting in turn, wait longer than
+		// an upload takes, or two mounts could preempt each other forever.
 		fl.takeoverDelay = takeoverDelay + 2*time.Since(start)
 		// Resync with the under store, in case the conflicting change was made there.
 		_, _ = fl.env.Client.Stat(ctx, string(path), client.WithSyncInterval(0))
@@ -213,7 +217,9 @@ func (fl *flush) finish(ctx context.Context, w *upload) (err error) {
 	}
 	aborted := err != nil
 	if f.whileUploading(func() { err = w.CloseWithError(err) }); err != nil {
-		if aborted || dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.AlreadyExists) {
+		// A direct write leaves its object in the under store even if the leader refuses it.
+		direct := w.Status().Unpublished && f.changes.BaseLength == 0
+		if aborted || dfs.IsKind(err, dfs.Stale) && !direct || dfs.IsKind(err, dfs.AlreadyExists) {
 			f.changes.Attempt = earlier
 		}
 		return err
@@ -348,6 +354,9 @@ func (f *File) merge(s *dfs.FileStatus, concurrent bool) error {
 	scratch.Length = length
 	if f.backingState.isCopy() {
 		return mergeIntoBacking(f, s, scratch, remaining)
+	}
+	if f.pages.superseded.File == nil {
+		f.pages.supersededGaps = f.gaps
 	}
 	f.clearGaps()
 	f.copy, f.changes, scratch = file, remaining, merge.Image{}

@@ -28,7 +28,8 @@ func (f *File) extensionMark(version uint32) map[string][]byte {
 	if f.changes.BaseLength == 0 || !f.changes.OnlyExtends() {
 		return nil
 	}
-	return map[string][]byte{extendsXattr: fmt.Appendf(nil, "%d %d %d", f.status.ID, earliestExtended(f.status), version)}
+	mark := fmt.Appendf(nil, "%d %d %d", f.status.ID, earliestExtended(f.status), version)
+	return map[string][]byte{extendsXattr: mark}
 }
 
 // withXattrs returns a new map with the attributes of both.

@@ -22,8 +22,8 @@ import (
 // the local disk, and do not count against the staging limit. A remote gap stands for bytes of the
 // base, the version in the cluster whose number is in File.status.
 const (
-	// minRemoteBytes is the length from which a writer does not fetch a file, and a flush does not
-	// upload an unchanged range.
+	// minRemoteBytes is the minimum length of a file that is staged without being fetched, and of
+	// an unchanged range that a flush copies from the base instead of uploading it.
 	minRemoteBytes = 8 << 20
 	minHoleBytes   = 64 << 10
 	// maxGaps bounds the recovery record. At this number, a write first fills the smallest gap.
@@ -97,7 +97,8 @@ func (f *File) fillGap(g sparse.Gap) error {
 
 // copyRange writes the bytes [start, end) of r to w.
 func copyRange(w io.Writer, r io.ReaderAt, start, end int64) error {
-	n, err := io.CopyBuffer(w, io.NewSectionReader(r, start, end-start), make([]byte, min(end-start, dfs.PageSizeBytes)))
+	buffer := make([]byte, min(end-start, dfs.PageSizeBytes))
+	n, err := io.CopyBuffer(w, io.NewSectionReader(r, start, end-start), buffer)
 	if err == nil && n < end-start {
 		return io.ErrUnexpectedEOF
 	}
@@ -126,8 +127,8 @@ func (f *File) openReaderLocked() (err error) {
 }
 
 // statBase returns the cluster's status of a copy's base, or Stale if path no longer has it.
-// File.status cannot serve, because it describes the copy, and a flush or a rename changes where the
-// under store has the bytes.
+// File.status cannot serve, because it describes the copy, and a flush or a rename changes where
+// the under store has the bytes.
 func (e *Env) statBase(ctx context.Context, path dfs.Path, base dfs.FileVersion) (s *dfs.FileStatus, err error) {
 	if path != "" {
 		s, err = e.Client.Stat(ctx, string(path))
@@ -179,10 +180,12 @@ func (e *Env) emptyCopy(length int64) (*os.File, error) {
 	return file, nil
 }
 
-// spill frees the file's staging space, so that a file can be larger than that space. It flushes the
-// file, and replaces the copy by one that stores nothing. It reports whether it did. mu is held.
+// spill frees the file's staging space, so that a file can be larger than that space. It flushes
+// the file, and replaces the copy by one that stores nothing. It reports whether it did. The caller
+// has called lock.
 func (f *File) spill() (bool, error) {
-	// A flush for each few bytes would be too slow, so fail if other files occupy most of the space.
+	// A flush for each few bytes would be too slow, so fail if other files occupy most of the
+	// space.
 	const minShare = 16
 	if _, err := f.env.Inodes.Path(f.node); err != nil || f.backingState != NoBacking ||
 		f.stagedBytes() <= f.env.Staging.Limit/minShare {

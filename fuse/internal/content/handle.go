@@ -125,7 +125,8 @@ func openReader(f *File) error {
 // SwitchVersion handles a read that failed because its version no longer exists. The argument stale
 // is that version. SwitchVersion switches the open file to whatever is now at its path, and reports
 // whether the read should be retried. It refuses if the kernel has already received bytes of the
-// old version that the new one may lack, or if the path now holds another file with different permissions.
+// old version that the new one may lack, or if the path now holds another file with different
+// permissions.
 func (h *Handle) SwitchVersion(stale dfs.FileVersion) bool {
 	f, env := h.file, h.file.env
 	f.lock()

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/forebay/forebay/fuse/internal/merge"
+	"github.com/forebay/forebay/fuse/internal/sparse"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -14,8 +15,9 @@ type pageCache struct {
 	stale   atomic.Uint64   // calls of markPagesStale since the pages were last dropped
 	// superseded is the local copy as it was before a merge. It is kept until the kernel has
 	// dropped the pages that it cached from that copy.
-	superseded merge.Image
-	dropping   sync.Mutex // serializes dropStalePages; acquired before File.mu
+	superseded     merge.Image
+	supersededGaps sparse.Gaps // the gaps of superseded
+	dropping       sync.Mutex  // serializes dropStalePages; acquired before File.changing
 }
 
 // pagesDropped records that the kernel has no pages older than version.

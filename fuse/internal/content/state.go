@@ -3,8 +3,8 @@
 //
 // All handles of a node share one [File], so applications on one mount see each other's writes at
 // once. The first write makes a local copy in the staging directory, which for a large file stores
-// only what is written (gaps.go). close(2), fsync(2) and a timer upload that copy as the file's next
-// version, merging it with any version written by another client. Long sequential writes are
+// only what is written (gaps.go). close(2), fsync(2) and a timer upload that copy as the file's
+// next version, merging it with any version written by another client. Long sequential writes are
 // uploaded as they arrive (upload.go).
 //
 // # States
@@ -33,14 +33,16 @@
 // Versions are monotonic: a File never returns to an older version. Responses from the master can
 // be reordered, and a copy made from an old version would undo later writes.
 //
-// Reads are stable: once an application has received bytes of one version, it gets none of another
-// until the file is opened again, a lock is acquired from another client, or a write is merged.
+// Reads are stable: once an application has received bytes of one version, it gets bytes of another
+// only if that extends the first (follow.go), the file is opened again, a lock is acquired from
+// another client, or a write is merged.
 //
 // # Locking
 //
 // File.changing comes before File.mu, and neither is held together with another File's. Both are
-// held while data is fetched, but only the first during an upload. They come before the locks of the inode table, the handle table and the recovery state. They must
-// not be held while the kernel invalidates pages, which waits for requests that need them.
+// held while data is fetched, but only the first during an upload. They come before the locks of
+// the inode table, the handle table and the recovery state. They must not be held while the kernel
+// invalidates pages, which waits for requests that need them.
 package content
 
 import (

@@ -94,8 +94,8 @@ type stream struct {
 	cancel context.CancelFunc
 	wake   chan struct{} // signals more data; closed to stop
 	done   chan struct{}
-	// claimed is the offset up to which the stream has read, or is reading, the copy. File.mu guards
-	// it and canceled.
+	// claimed is the offset up to which the stream has read, or is reading, the copy. File.mu
+	// guards it and canceled.
 	claimed  int64
 	canceled bool
 	upload   *upload // valid once done is closed; nil if the stream has failed
@@ -134,7 +134,8 @@ func (f *File) wrote(start, end int64) {
 		f.startStream()
 	}
 	if s := f.stream; s != nil && !s.canceled {
-		// A background flush would publish part of the file, and the stream would have to copy that.
+		// A background flush would publish part of the file, and the stream would have to copy
+		// that.
 		f.flushAt = time.Now().Add(backgroundFlushDelay)
 		select {
 		case s.wake <- struct{}{}:
@@ -188,7 +189,7 @@ func (s *stream) run(ctx context.Context, f *File, path dfs.Path, base dfs.FileV
 }
 
 // takeStream stops the stream, and returns its upload if a flush can continue that. Otherwise it
-// returns nil. The caller must call release after the upload has ended. mu is held.
+// returns nil. The caller must call release after the upload has ended. It has called lock.
 func (f *File) takeStream(ctx context.Context) (u *upload, release func()) {
 	s := f.stream
 	if s == nil {
@@ -223,8 +224,8 @@ const (
 	backgroundFlushSpacing = 10
 )
 
-// FlushOverdue starts to flush the open files whose changes are due for that at now. It leaves out
-// files that were truncated and not written yet, which are usually about to be rewritten.
+// FlushOverdue starts a background flush of each open file whose flushAt is before now. It skips
+// empty files, which were usually truncated and are about to be rewritten.
 func (e *Env) FlushOverdue(now time.Time) {
 	for _, h := range handle.Select(e.Handles, func(h *Handle) bool { return h.writable }) {
 		f := h.file
@@ -243,7 +244,8 @@ func (f *File) isOverdue(now time.Time) bool {
 	return f.state == Dirty && f.status.Length > 0 && now.After(f.flushAt)
 }
 
-// flushInBackground is called with f.changing held.
+// flushInBackground flushes the file if it is still overdue. The caller has locked f.changing, and
+// flushInBackground unlocks it.
 func (f *File) flushInBackground(now time.Time) {
 	defer f.dropStalePages()
 	f.mu.Lock()

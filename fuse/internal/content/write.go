@@ -103,6 +103,10 @@ func writeMappedPages(f *File, p []byte, offset int64) (int, error) {
 	}
 	cached := current
 	if f.pages.superseded.File != nil {
+		if f.pages.supersededGaps.Within(offset, offset+int64(len(p))).HasRemote() {
+			return 0, dfs.Errorf(dfs.Stale, "write", f.env.nameOf(f.node),
+				"another client has replaced the mapped version")
+		}
 		cached = make([]byte, len(p))
 		if err := merge.ReadPadded(f.pages.superseded.File, cached, offset); err != nil {
 			return 0, stagingError(err)
@@ -111,6 +115,7 @@ func writeMappedPages(f *File, p []byte, offset int64) (int, error) {
 	if bytes.Equal(p, cached) {
 		return len(p), nil
 	}
+	var changed [][2]int64
 	end := 0
 	for i := 0; i < len(p); i++ {
 		start := i
@@ -119,12 +124,14 @@ func writeMappedPages(f *File, p []byte, offset int64) (int, error) {
 		}
 		if i > start {
 			copy(current[start:i], p[start:i])
-			f.changes.Wrote(offset+int64(start), offset+int64(i))
-			end = i
+			changed, end = append(changed, [2]int64{offset + int64(start), offset + int64(i)}), i
 		}
 	}
 	if _, err := f.writeCopy(current[:end], offset); err != nil {
 		return 0, err
+	}
+	for _, span := range changed {
+		f.changes.Wrote(span[0], span[1])
 	}
 	return len(p), nil
 }
@@ -148,7 +155,8 @@ func (h *Handle) Allocate(mode uint32, offset, n int64) error {
 	if err := f.limitGaps(); err != nil {
 		return err
 	}
-	// Allocated bytes count as data, so that writing them cannot exceed the staging limit.
+	// Bytes that extend the file count as stored, so that writing them cannot exceed the staging
+	// limit. Existing gaps stay gaps unless they are zeroed.
 	gaps, end := f.gaps, min(offset+n, length)
 	zeroes := mode&(unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_ZERO_RANGE) != 0
 	if zeroes {
@@ -158,7 +166,8 @@ func (h *Handle) Allocate(mode uint32, offset, n int64) error {
 	if mode&unix.FALLOC_FL_PUNCH_HOLE != 0 && end-offset >= minHoleBytes && f.backingState == NoBacking {
 		gaps = gaps.With(sparse.Gap{Start: offset, End: end})
 	}
-	if err := f.reshape(length, gaps, func() error { return unix.Fallocate(int(f.copy.Fd()), mode, offset, n) }); err != nil {
+	allocate := func() error { return unix.Fallocate(int(f.copy.Fd()), mode, offset, n) }
+	if err := f.reshape(length, gaps, allocate); err != nil {
 		return err
 	}
 	if zeroes {
@@ -222,7 +231,8 @@ func (f *File) Truncate(length int64, current *dfs.FileStatus) error {
 	}
 	f.aboutToChange(length)
 	f.run.end = min(f.run.end, length)
-	if err := f.reshape(length, f.gapsAtLength(length), func() error { return stagingError(f.copy.Truncate(length)) }); err != nil {
+	truncate := func() error { return stagingError(f.copy.Truncate(length)) }
+	if err := f.reshape(length, f.gapsAtLength(length), truncate); err != nil {
 		return err
 	}
 	f.markModified(length)
@@ -235,8 +245,8 @@ func (f *File) Truncate(length int64, current *dfs.FileStatus) error {
 }
 
 // Detach prepares for the removal of the file's last link, after which the cluster and the under
-// store drop its data. If a handle can still read the file, Detach copies what is not local yet into
-// the staging directory.
+// store drop its data. If a handle can still read the file, Detach copies what is not local yet
+// into the staging directory.
 func (f *File) Detach() error {
 	f.mu.RLock()
 	// An open backing file stays readable after the file is removed.
@@ -264,8 +274,8 @@ func (f *File) Detach() error {
 	return err
 }
 
-// writeOrSpill is like writeCopy, but makes room with spill if the staging space is full. The offset
-// is a function, because a spill can merge in another client's appends.
+// writeOrSpill is like writeCopy, but makes room with spill if the staging space is full. The
+// offset is a function, because a spill can merge in another client's appends.
 func (f *File) writeOrSpill(p []byte, offset func() int64) (int, error) {
 	n, err := f.writeCopy(p, offset())
 	if n > 0 || !dfs.IsKind(err, dfs.NoSpace) {
@@ -279,7 +289,7 @@ func (f *File) writeOrSpill(p []byte, offset func() int64) (int, error) {
 }
 
 // writeCopy writes p to the local copy. It reserves staging space first, and releases any part that
-// a short write did not use. The caller holds mu and records the write in f.changes.
+// a short write did not use. The caller has called lock, and records the write in f.changes.
 func (f *File) writeCopy(p []byte, offset int64) (int, error) {
 	end := offset + int64(len(p))
 	if end > staging.MaxFileBytes {

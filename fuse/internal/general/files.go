@@ -58,7 +58,7 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 		fs.Forget(n.ID, 1) // the kernel does not count a lookup for an error reply
 		return fs.Errno(err)
 	}
-	if created && in.Flags&syscall.O_TRUNC != 0 {
+	if created && in.Flags&(syscall.O_TRUNC|syscall.O_EXCL) != 0 {
 		content.Of(n).CreatedEmpty(s)
 	}
 	fs.FillAttr(n, content.Of(n).LastStatus(), &out.Attr)

@@ -1,6 +1,7 @@
 package general
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"strconv"
@@ -19,7 +20,7 @@ const signalPollInterval = 100 * time.Millisecond
 // meanwhile, and the flush then continues in the background. Other signals are ignored, because few
 // applications handle EINTR from close(2) or fsync(2).
 func flushInterruptibly(h *content.Handle, thread uint32, interrupted <-chan struct{}) error {
-	if h.StillInterrupted() { // The application is closing the file on its way out.
+	if h.StillInterrupted() && isExiting(thread) {
 		return syscall.EINTR
 	}
 	done := make(chan error, 1)
@@ -42,8 +43,20 @@ func flushInterruptibly(h *content.Handle, thread uint32, interrupted <-chan str
 	}
 }
 
-// isTerminating reports whether SIGINT, SIGTERM or SIGKILL is pending for a thread. The kernel turns
-// every other fatal signal into SIGKILL.
+// isExiting reports whether a thread is closing its files because its process has ended.
+func isExiting(thread uint32) bool {
+	const flagsField, exiting = 6, 0x4 // counted from the end of the command's name; PF_EXITING
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", thread))
+	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+	if len(fields) <= flagsField {
+		return false
+	}
+	flags, _ := strconv.ParseUint(fields[flagsField], 10, 64)
+	return flags&exiting != 0
+}
+
+// isTerminating reports whether SIGINT, SIGTERM or SIGKILL is pending for a thread. The kernel
+// turns every other fatal signal into SIGKILL.
 func isTerminating(thread uint32) bool {
 	const signals = 1<<(syscall.SIGINT-1) | 1<<(syscall.SIGTERM-1) | 1<<(syscall.SIGKILL-1)
 	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", thread)) // It fails outside the PID namespace.

@@ -36,8 +36,8 @@ type Changes struct {
 	Untracked   bool      // bytes outside the recorded spans may have changed too
 	Rewritten   bool      // the file was truncated to zero, even if the base was empty
 	Attempt     Attempt
-	// Rebased means that the base is no longer the version that the changes began with, or that they
-	// were restored after a crash.
+	// Rebased means that the base is no longer the version that the changes began with, or that
+	// they were restored after a crash.
 	Rebased bool
 
 	// The ranges written at explicit offsets, all before tail; unordered and possibly overlapping.

@@ -11,8 +11,8 @@ import (
 // Gap is the byte range [Start, End).
 type Gap struct {
 	Start, End int64
-	// Remote is set if the bytes are those of the file's version in the cluster, at the same offsets.
-	// Otherwise they are zeros.
+	// Remote is set if the bytes are those of the file's version in the cluster, at the same
+	// offsets. Otherwise they are zeros.
 	Remote bool
 }
 

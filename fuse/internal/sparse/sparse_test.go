@@ -23,7 +23,8 @@ func TestGaps(t *testing.T) {
 		}
 		var got [64]int
 		for i, g := range gaps {
-			if g.Length() <= 0 || i > 0 && (gaps[i-1].End > g.Start || gaps[i-1].End == g.Start && gaps[i-1].Remote == g.Remote) {
+			if g.Length() <= 0 ||
+				i > 0 && (gaps[i-1].End > g.Start || gaps[i-1].End == g.Start && gaps[i-1].Remote == g.Remote) {
 				t.Fatalf("the gaps are empty, unordered or not joined: %v", gaps)
 			}
 		}

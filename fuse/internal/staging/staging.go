@@ -161,7 +161,7 @@ func (d *Dir) Close() {
 	}
 }
 
-// Resize reserves or releases staging space for a file whose length is about to change. It returns
+// Resize reserves or releases staging space for a copy whose stored bytes will change. It returns
 // NoSpace if growth would exceed the limit, and EFBIG for an unsupported length. Shrinking always
 // succeeds.
 func (d *Dir) Resize(from, to int64) error {

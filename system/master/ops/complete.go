@@ -54,7 +54,8 @@ func completeThrough(ctx context.Context, c *call, r namespace.Request, op *prot
 	res, err := publishDirect(ctx, c, r, written, write, op)
 	if (dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Conflict)) &&
 		op.Conditional && write.Path() == written {
-		// A conditional write must not create a file. If this fails, the object appears as a new file.
+		// A conditional write must not create a file. If this fails, the object appears as a new
+		// file.
 		_ = c.Stores.RemoveRefused(ctx, written, op.Fingerprint)
 	}
 	return res, err
@@ -71,11 +72,17 @@ func publishDirect(
 	}
 	defer lock.Unlock()
 	r.Lock = lock
+	// Check before followRename can replace an object. removeIfOverQuota handles quotas.
+	if _, err := c.Evaluator.CheckComplete(r, op); err != nil && !dfs.IsKind(err, dfs.QuotaExceeded) {
+		return nil, err
+	}
 	began := c.Host.Now()
 	entry, mounts := ufs.Entry{Size: op.Length, Fingerprint: op.Fingerprint}, c.State.Mounts()
-	// A POSIX store is always asked, because the inode must get the attributes that the file has there.
+	// Skip the request if no rename, link or mount change has happened since the write began. A
+	// POSIX store is always asked, because the inode must get the attributes that the file has
+	// there.
 	if mount, _ := mounts.Resolve(p); mount == nil || mount.POSIX || op.Fingerprint == "" || p != written ||
-		write != c.Stores.Writes.Begin(p, mounts) {
+		write != c.Stores.Writes.Snapshot(p, mounts) {
 		if entry, err = confirmWritten(ctx, c, r, written, p, op); err != nil {
 			return nil, err
 		}

@@ -32,7 +32,7 @@ func createFile(
 func evaluateCreate(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
 ) (*proto.Result, error) {
-	write := c.Stores.Writes.Begin(p, c.State.Mounts())
+	write := c.Stores.Writes.Snapshot(p, c.State.Mounts())
 	out, err := c.Evaluator.Create(ctx, r, p, op)
 	if n := out.Inode; err == nil && n != nil && writesThrough(op) &&
 		(n.LastVersion == 1 || n.LastVersion == 2 && understore.AwaitsContent(n)) {
@@ -50,11 +50,11 @@ func writesThrough(op *proto.CreateFile) bool {
 
 // createPlan lists what a create needs from the under store before it is evaluated.
 type createPlan struct {
-	discover bool // look for an entry that another program has created at the path
-	refresh  bool // sync the existing file that is about to be overwritten
-	adopt    bool // look for an object that an earlier direct write has left, or failed to replace
-	parents  bool // create the ancestors in the store, with their owners and modes
-	symlink  bool // create a symbolic link in the store
+	discover   bool // look for an entry that another program has created at the path
+	refresh    bool // sync the existing file that is about to be overwritten
+	loadStored bool // look for an object that an earlier direct write has left, or failed to replace
+	parents    bool // create the ancestors in the store, with their owners and modes
+	symlink    bool // create a symbolic link in the store
 }
 
 // planCreate decides from the applied state which under-store steps the create needs. If op is a
@@ -86,7 +86,7 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 	}
 	// A write-through that may replace an object does not depend on whether there is one.
 	plan.discover = n == nil && syncs && (!through || !op.Overwrite || mount.POSIX || missing > 1)
-	plan.adopt = n != nil && op.Overwrite && mayAdopt(n)
+	plan.loadStored = n != nil && op.Overwrite && mayHaveStoredContent(n)
 	plan.parents = mount.POSIX && (through || op.Symlink != "") && (missing > 1 || deepest.Persist != dfs.Persisted)
 	plan.symlink = op.Symlink != ""
 	return plan
@@ -106,8 +106,8 @@ func createThrough(
 	switch plan := planCreate(c, p, op); {
 	case plan.discover:
 		_, err = c.Stores.DiscoverNew(ctx, p)
-	case plan.adopt:
-		adoptIfStored(ctx, c, p)
+	case plan.loadStored:
+		loadIfStored(ctx, c, p)
 	case plan.refresh:
 		c.Stores.SyncIfReachable(ctx, p, p)
 	default:
@@ -142,14 +142,15 @@ func createThrough(
 	}, p)
 }
 
-// mayAdopt reports whether n is a new, empty file whose first overwrite has ended without success.
-func mayAdopt(n *inodestore.Inode) bool {
+// mayHaveStoredContent reports whether n is a new, empty file whose first overwrite has ended
+// without success.
+func mayHaveStoredContent(n *inodestore.Inode) bool {
 	return understore.AwaitsContent(n) && n.LastVersion > 1 && !n.Writing
 }
 
-// adoptIfStored makes the object at p, if there is one, the content of the empty file at p. Without
+// loadIfStored makes the object at p, if there is one, the content of the empty file at p. Without
 // that, every further write of the file would be refused. Errors are left for the write to report.
-func adoptIfStored(ctx context.Context, c *call, p dfs.Path) {
+func loadIfStored(ctx context.Context, c *call, p dfs.Path) {
 	mount, _ := c.State.Mounts().Resolve(p)
 	if mount == nil {
 		return
@@ -164,8 +165,8 @@ func adoptIfStored(ctx context.Context, c *call, p dfs.Path) {
 			return err
 		}
 		at, err := c.Stores.Locate(ctx, p)
-		if n, _, _, _ := c.State.Peek(p); err == nil && at.Store != nil && n != nil && mayAdopt(n) {
-			return c.Stores.AdoptStored(ctx, lock, at, n)
+		if n, _, _, _ := c.State.Peek(p); err == nil && at.Store != nil && n != nil && mayHaveStoredContent(n) {
+			return c.Stores.LoadStoredContent(ctx, lock, at, n)
 		}
 		return err
 	})

@@ -21,8 +21,9 @@ func linkFile(ctx context.Context, c *call, r namespace.Request, op *proto.LinkF
 	if err != nil {
 		return nil, err
 	}
-	c.Stores.Writes.Moving() // Removing a link moves the file to another one.
-	defer c.Stores.Writes.Moving()
+	// Once the file has another link, removing the first one moves the file to the other path.
+	c.Stores.Writes.RecordMove()
+	defer c.Stores.Writes.RecordMove()
 	if !c.Stores.Known(from) || !c.Stores.Known(to) || c.Stores.MayHideEntry(to) {
 		if err := c.mayBlock(); err != nil {
 			return nil, err

@@ -25,8 +25,8 @@ func rename(ctx context.Context, c *call, r namespace.Request, op *proto.Rename)
 		return nil, dfs.Errorf(dfs.InvalidArgument, "rename", string(from),
 			"%q overlaps the source in the under store, through another mount: choose another target", to)
 	}
-	c.Stores.Writes.Moving()
-	defer c.Stores.Writes.Moving()
+	c.Stores.Writes.RecordMove()
+	defer c.Stores.Writes.RecordMove()
 	onlyVersion(&r, op.Inode, op.Version)
 	if r.Lock == nil && c.Stores.Known(from) && c.Stores.Known(to) && !c.Stores.AbsenceIsStale(from) &&
 		!(op.NoReplace && c.Stores.MayHideEntry(to)) {

@@ -169,7 +169,7 @@ func (p *Persister) conflict(lock *namespace.PathLock, at understore.Location, n
 			"another program created or changed this path in the under store: "+
 				"keep both by renaming this file with 'forebay fs mv', or discard it with 'forebay fs rm'")
 	}
-	return p.stores.AdoptStored(p.Ctx, lock, at, n)
+	return p.stores.LoadStoredContent(p.Ctx, lock, at, n)
 }
 
 func persistedCommand(res *proto.PersistResult) *proto.WorkerCommand {

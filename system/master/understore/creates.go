@@ -17,8 +17,8 @@ import (
 const (
 	burstCreates = 8               // creates in one directory that begin a burst
 	burstGap     = 2 * time.Second // a longer pause between creates ends the burst
-	// listingLifetime is how long a listing answers for the directory, unless the mount's sync
-	// interval is shorter.
+	// listingLifetime is how long a listing may replace lookups in the directory, unless the
+	// mount's sync interval is shorter.
 	listingLifetime = 10 * time.Second
 	// maxBurstEntries is the size of the largest directory that a burst lists.
 	maxBurstEntries = 20_000
@@ -37,7 +37,7 @@ type burst struct {
 	unlisted bool // the directory is too large or too slow to list
 }
 
-// add counts a create in dir, and reports whether a listing should answer for it.
+// add counts a create in dir, and reports whether to use a listing instead of a lookup.
 func (b *bursts) add(dir dfs.Path, now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -34,8 +34,8 @@ type DirectWrite struct {
 	mounts *mounttable.Table
 }
 
-// Begin returns the state for a write to p that is about to be evaluated.
-func (d *DirectWrites) Begin(p dfs.Path, mounts *mounttable.Table) DirectWrite {
+// Snapshot returns the current state for a write to p.
+func (d *DirectWrites) Snapshot(p dfs.Path, mounts *mounttable.Table) DirectWrite {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return DirectWrite{p, d.moves, mounts}
@@ -63,9 +63,9 @@ func (d *DirectWrites) End(file dfs.FileVersion) DirectWrite {
 // Path returns the path that the write began with.
 func (w DirectWrite) Path() dfs.Path { return w.path }
 
-// Moving records an operation that can take a file from its path. The caller calls it both before
-// and after the operation.
-func (d *DirectWrites) Moving() {
+// RecordMove records an operation that can take a file from its path. The caller calls it both
+// before and after the operation.
+func (d *DirectWrites) RecordMove() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.moves++
@@ -95,7 +95,7 @@ func (m *Manager) RemoveRefused(ctx context.Context, p dfs.Path, fingerprint str
 	if entry, err := at.Store.Stat(ctx, at.Rel); err != nil || entry.Dir || entry.Fingerprint != fingerprint {
 		return err
 	}
-	m.Writes.Moving() // Another write of the same content may have created the object.
+	m.Writes.RecordMove() // Another write of the same content may have created the object.
 	return RemoveIfExists(ctx, at.Store, at.Rel)
 }
 
@@ -105,9 +105,9 @@ func AwaitsContent(n *inodestore.Inode) bool {
 	return n.Type == dfs.TypeFile && n.Unpublished && n.Version == 1 && n.Length == 0
 }
 
-// AdoptStored replaces the content of the empty, unpersisted file n with whatever the under store
-// has at its location, which loses no data. The caller holds lock on the file's path.
-func (m *Manager) AdoptStored(ctx context.Context, lock *namespace.PathLock, at Location, n *inodestore.Inode) error {
+// LoadStoredContent replaces the content of the empty, unpersisted file n with whatever the under
+// store has at its location, which loses no data. The caller holds lock on the file's path.
+func (m *Manager) LoadStoredContent(ctx context.Context, lock *namespace.PathLock, at Location, n *inodestore.Inode) error {
 	entry, err := at.Store.Stat(ctx, at.Rel)
 	if err == nil {
 		err = m.Evaluator.SetPersisted(ctx, lock, at.Path(), n.ID, n.Version, ufs.Entry{})

@@ -18,12 +18,12 @@ import (
 const (
 	// cleanupTimeout bounds the background requests that abort an upload.
 	cleanupTimeout = time.Minute
-	// concurrentParts and concurrentCopies are the numbers of parts that one writer uploads, and has
-	// the server copy, at a time.
+	// concurrentParts and concurrentCopies are the numbers of parts that one writer uploads, and
+	// has the server copy, at a time.
 	concurrentParts  = 8
 	concurrentCopies = 16
-	// maxPartsInFlightBytes bounds the memory of the parts that all writers of a store are uploading,
-	// beyond one part for each writer.
+	// maxPartsInFlightBytes bounds the memory of the parts that all writers of a store are
+	// uploading, beyond one part for each writer.
 	maxPartsInFlightBytes = 512 << 20
 )
 
@@ -55,13 +55,13 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 const (
 	conditionsUnknown = iota
 	conditionsHonored
-	conditionsNotShown // the server ignores conditions, or the test is running or was refused
+	conditionsUnconfirmed // the server ignores conditions, or the test is running or was refused
 )
 
 // honorsConditions reports whether the server is known to refuse an exclusive Put of an existing
 // key. The first call tests that with a temporary object.
 func (s *Store) honorsConditions(ctx context.Context) bool {
-	if s.conditions.CompareAndSwap(conditionsUnknown, conditionsNotShown) {
+	if s.conditions.CompareAndSwap(conditionsUnknown, conditionsUnconfirmed) {
 		const op = "test conditional writes"
 		key := s.key(ufs.Staged(fmt.Sprintf("condition-%016x", s.h.Rand().Uint64())))
 		_, err := s.bucket.Put(ctx, key, nil, false)
@@ -79,8 +79,8 @@ func (s *Store) honorsConditions(ctx context.Context) bool {
 }
 
 // writer uploads an object. It fills one part while earlier parts are uploaded in the background.
-// If a part fails, the next call returns the error, and the call after that sends the part again.
-// ctx applies to Write and Splice; Commit has its own.
+// If a part fails, the first call that waits for it returns the error, and the next one sends the
+// part again. ctx applies to Write and Splice; Commit has its own.
 type writer struct {
 	s      *Store
 	ctx    context.Context
@@ -88,8 +88,9 @@ type writer struct {
 	buffer []byte
 	size   int64
 	done   bool
-	// aligning is set if Splice has found too little data in the buffer. The part may then grow beyond
-	// its usual size, so that the data that the caller adds does not start another short part.
+	// aligning is set if Splice has found too little data in the buffer. The part may then grow
+	// beyond its usual size, so that the data that the caller adds does not start another short
+	// part.
 	aligning bool
 
 	exclusive bool

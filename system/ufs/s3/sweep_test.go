@@ -2,7 +2,6 @@ package s3_test
 
 import (
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -50,7 +49,7 @@ func TestSweep(t *testing.T) {
 	}{{23, 2, 2}, {25, 1, 0}} {
 		h.ahead.Store(int64(time.Duration(step.hours) * time.Hour))
 		ufstest.Put(ctx, t, s, "small", nil)
-		hidden := slices.DeleteFunc(server.Keys(), func(key string) bool { return !strings.HasPrefix(key, ufs.TempPrefix) })
+		hidden := slices.DeleteFunc(server.Keys(), func(key string) bool { return !ufs.IsTemporary(key) })
 		if server.Uploads() != step.uploads || len(hidden) != step.hidden {
 			t.Errorf("after %d hours there are %d uploads and the hidden keys %q", step.hours, server.Uploads(), hidden)
 		}

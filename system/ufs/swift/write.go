@@ -199,19 +199,21 @@ func (u upload) published(ctx context.Context) (string, error) {
 	return "", err
 }
 
-// Abort keeps the segments if Complete was ever called and may have succeeded, because a request
-// whose reply was lost can still take effect.
+// ID implements objectstore.Abandonable.
 func (u upload) ID() string { return u.id }
 
-// AbortUpload deletes the segments of an upload, unless the object at key consists of them.
+// AbortUpload deletes the segments of an upload, unless the object at key consists of them. In a
+// container with versions, an older version may, so it keeps them.
 func (b *bucket) AbortUpload(ctx context.Context, key, id string) error {
 	u := upload{bucket: b, key: key, id: id}
-	if own, err := u.published(ctx); own != "" || err != nil {
+	if own, err := u.published(ctx); own != "" || err != nil || b.keepsVersions(ctx) {
 		return err
 	}
 	return u.deleteSegments(ctx)
 }
 
+// Abort keeps the segments if Complete was ever called and may have succeeded, because a request
+// whose reply was lost can still take effect.
 func (u upload) Abort(ctx context.Context) error {
 	if u.headers[uploadHeader] != "" {
 		if _, err := u.Head(ctx, u.key); !u.exclusive || err != nil {

@@ -114,7 +114,8 @@ func newStore(h host.Host, c Config) *Store {
 	s.ctx, s.cancel = h.WithCancel(context.Background())
 	s.index = &memIndex{
 		h: h, config: &s.config, tiers: s.tiers, files: newFileTree(),
-		policies: make([]*eviction.Planned[dfs.BlockID], n), passthrough: map[*filePair]int64{}, spaceFreed: h.NewEvent(),
+		policies: make([]*eviction.Planned[dfs.BlockID], n), passthrough: map[*filePair]int64{},
+		spaceFreed: h.NewEvent(),
 	}
 	s.index.changes.reset()
 	s.disk = &diskIO{

@@ -132,7 +132,9 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (w ufs.W
 	}
 	o := ufs.CreateOptions{
 		Mode: header.Mode, Owner: header.Owner, Group: header.Group, Exclusive: header.Exclusive,
-		Checked: !header.Resent, // The leader has looked for the path when it created the file.
+		// The leader looked for the path when it created the file. If that lookup failed, a
+		// directory of this name goes undetected, but an object is still not replaced.
+		Checked: !header.Resent,
 	}
 	if header.Staged != 0 {
 		w, _, err = ufs.CreateStaged(ctx, store,

@@ -62,7 +62,7 @@ func (p *Planned[K]) Reschedule(key K, bytes int64) {
 	share := p.unplanned
 	p.Remove(key)
 	p.Add(key, bytes)
-	p.unplanned = share // This was no access.
+	p.unplanned = share // Rescheduling does not count as an access.
 }
 
 // Touch implements Policy.

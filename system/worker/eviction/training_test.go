@@ -7,8 +7,8 @@ import (
 
 func anyKey(int) bool { return true }
 
-// TestOverlappingEpochs replays shuffled epochs whose ends overlap, on a cache for half of the keys.
-// The best possible hit ratio after the first epoch is 50%.
+// TestOverlappingEpochs replays shuffled epochs whose ends overlap, on a cache for half of the
+// keys. The best possible hit ratio after the first epoch is 50%.
 func TestOverlappingEpochs(t *testing.T) {
 	const keys, epochs = 4000, 8
 	for name, want := range map[string]float64{"epoch": 0.45, "w-tinylfu": 0.4} {

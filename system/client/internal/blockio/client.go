@@ -56,7 +56,8 @@ func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, tr
 		Conn: conn, following: following, shortCircuit: newShortCircuit(conn.Host, conn.Config.DisableShortCircuit),
 		prefetches: newPrefetchBatcher(conn.Context, conn.Host), replay: host.NewSemaphore(conn.Host, maxReplayBytes),
 		abandonRetries: host.NewSemaphore(conn.Host, maxAbandonRetries),
-		prefetcher:     prefetch.New(conn.Context, conn.Host, conn.Config.ReadaheadBytes, !conn.Config.DisableTreePrefetch),
+		prefetcher: prefetch.New(conn.Context, conn.Host, conn.Config.ReadaheadBytes,
+			!conn.Config.DisableTreePrefetch),
 	}
 	e.readahead.limit = conn.Config.ReadBufferBytes
 	if transport != nil {

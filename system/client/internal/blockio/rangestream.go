@@ -53,7 +53,8 @@ func (t *content) openRange(ctx context.Context, w *Worker, request *pb.ReadRequ
 	page := rpc.NewReadPage()
 	page.InFrames = true
 	s := &rangeStream{
-		c: c, content: t, readType: dfs.ReadType(request.ReadType), worker: w, stream: stream, cancel: cancel, page: page,
+		c: c, content: t, readType: dfs.ReadType(request.ReadType), worker: w, stream: stream, cancel: cancel,
+		page: page,
 		next: request.Offset, end: request.Offset + request.Length, stall: c.newStallDetector(inner, cancel),
 	}
 	return s, nil
@@ -190,7 +191,8 @@ type rangeReader struct {
 	progress   bool  // bytes were delivered since the last failure
 }
 
-// newRangeReader returns a reader for [offset, end), truncated at the end of the block. The caller must close the reader.
+// newRangeReader returns a reader for [offset, end), truncated at the end of the block. The caller
+// must close the reader.
 func (t *content) newRangeReader(ctx context.Context, offset, end int64, readType dfs.ReadType) *rangeReader {
 	index, blockEnd := t.blockAt(offset)
 	return &rangeReader{

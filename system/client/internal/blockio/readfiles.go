@@ -130,7 +130,8 @@ func (c *Client) ReadWhole(ctx context.Context, status *dfs.FileStatus, o Option
 			return data[:n], nil
 		}
 		if n > 0 {
-			return nil, dfs.Errorf(dfs.Stale, "read", string(status.Path), "it changed while it was being read: try again")
+			return nil, dfs.Errorf(dfs.Stale, "read", string(status.Path),
+				"it changed while it was being read: try again")
 		}
 	}
 }

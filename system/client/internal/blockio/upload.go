@@ -18,7 +18,7 @@ import (
 const (
 	MaxReplayBytesPerUpload = 64 << 20
 	maxReplayBytes          = 512 << 20
-	minBufferedBytes        = 1 << 10 // what a chunk counts for at least
+	minBufferedBytes        = 1 << 10 // the minimum that a chunk counts toward these limits
 )
 
 // Limits on failover. After a failure, an upload searches for another worker for up to

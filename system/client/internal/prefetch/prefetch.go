@@ -17,8 +17,8 @@ import (
 
 // Cluster accesses the cluster on behalf of the reader.
 type Cluster interface {
-	// Prefetch makes a worker cache a range within one block, and returns the number of bytes that were
-	// not cached yet.
+	// Prefetch makes a worker cache a range within one block, and returns the number of bytes that
+	// were not cached yet.
 	Prefetch(ctx context.Context, file *dfs.FileStatus, offset, length int64, why pb.PrefetchReason) (int64, error)
 	// Children lists a directory, with the number of cached bytes of each file.
 	Children(ctx context.Context, dir dfs.Path) iter.Seq2[*dfs.FileStatus, error]

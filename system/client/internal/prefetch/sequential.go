@@ -14,8 +14,8 @@ const (
 	// slackBytes is how far a read may be from the end of a run to continue it. The kernel reorders
 	// its readahead requests, and page faults skip a little.
 	slackBytes = 2 << 20
-	// rangeBytes is the size of one request to the under store. Block sizes need not be multiples of
-	// it.
+	// rangeBytes is the size of one request to the under store. Block sizes need not be multiples
+	// of it.
 	rangeBytes = 4 << 20
 	// A run's window is windowGrowth times its length, so it grows with each round trip until the
 	// reader no longer waits, or the window reaches its limit.
@@ -55,7 +55,8 @@ func (p *Prefetcher) readSequential(c Cluster, file *dfs.FileStatus, offset, len
 	if offset+length > r.end {
 		r.end, r.bytes = offset+length, r.bytes+min(length, offset+length-r.end)
 	}
-	if r.cold = r.cold || !cached; !r.cold || r.bytes <= sequentialBytes && (!r.fromStart || r.bytes < dfs.PageSizeBytes) {
+	r.cold = r.cold || !cached
+	if !r.cold || r.bytes <= sequentialBytes && (!r.fromStart || r.bytes < dfs.PageSizeBytes) {
 		return
 	}
 	window := min(max(windowGrowth*r.bytes, minWindowBytes), p.maxWindowBytes)

@@ -23,8 +23,8 @@ const (
 	entriesPerFile = 32
 
 	// The number of concurrent fetches grows while their latency stays near the lowest seen. It
-	// shrinks if the under store, its rate limit or the worker is saturated, so that the program's own
-	// reads do not queue behind the prefetches.
+	// shrinks if the under store, its rate limit or the worker is saturated, so that the program's
+	// own reads do not queue behind the prefetches.
 	firstFetches, minFetches, maxFetches = 16, 2, 128
 	latencyFactor, latencyMargin         = 2, 50 * time.Millisecond
 

@@ -2,8 +2,8 @@
 // on a miss fetches the pages from the under store and caches them. Concurrent readers of a page
 // share one fetch. Eviction is the job of package blockstore, and RPCs that of package dataserver.
 //
-// A miss fetches a run of contiguous missing pages with one ranged read. Clients implement readahead
-// with Prefetch.
+// A miss fetches a run of contiguous missing pages with one ranged read. Clients implement
+// readahead with Prefetch.
 //
 // # Invariants
 //

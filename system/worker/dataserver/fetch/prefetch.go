@@ -63,9 +63,9 @@ func (f *Fetcher) Prefetch(ctx context.Context, file *proto.FileRef, offset, len
 	return fetched, noSpaceError(file)
 }
 
-// longPrefetchWeight is how many Prefetch calls of one page a longer range counts for in the
-// concurrency limit. A range of prefetchRunBytes counts that many times more again. Long ranges are limited by bandwidth, so fewer of them are needed to saturate the network
-// and disk.
+// longPrefetchWeight is the weight in prefetchSlots of a range longer than one page. A range of at
+// least prefetchRunBytes weighs its square. Long ranges are limited by bandwidth, so fewer of them
+// saturate the network and disk.
 const longPrefetchWeight = 4
 
 // prefetchAttempts is how many times Prefetch fetches the missing pages of its range. One pass may

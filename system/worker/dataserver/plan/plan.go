@@ -32,15 +32,16 @@ const (
 	// IdleTimeout is how long a plan lasts without progress.
 	IdleTimeout = 15 * time.Minute
 
-	// The windows of all plans together take 1/windowShare of the cache, and at most maxWindowBytes.
+	// The windows of all plans together take 1/windowShare of the cache, and at most
+	// maxWindowBytes.
 	windowShare    = 16
 	maxWindowBytes = 4 << 30
 	fetchesAtOnce  = 128
 	fetchBytes     = 8 << 20 // a larger block is fetched in pieces
 	// minBlockBytes is what a block counts for at least, because it occupies that much of a disk.
 	minBlockBytes = 4 << 10
-	// jumpReads is the number of consecutive reads beyond the window, and near each other, that move
-	// the cursor there. A single such read may come from an unrelated program.
+	// jumpReads is the number of consecutive reads beyond the window, and near each other, that
+	// move the cursor there. A single such read may come from an unrelated program.
 	jumpReads = 3
 )
 
