@@ -20,6 +20,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
@@ -243,6 +244,20 @@ func TestLargerThanStaging(t *testing.T) {
 	want := randomBytes(4, 48*mib)
 	ok(t, os.WriteFile(f.one.point+"/s3/large", want, 0o644))
 	f.checkObject(t, "large", want)
+	if _, err := exec.LookPath("python3"); err != nil {
+		t.Skip("the write through a mapping needs Python")
+	}
+	out, err := exec.CommandContext(t.Context(), "python3", "-c", `
+import mmap, sys
+with open(sys.argv[1], "w+b") as f:
+    f.truncate(30 << 20)
+    with mmap.mmap(f.fileno(), 0) as m:
+        m.write(b"x" * len(m))
+`, f.one.point+"/s3/mapped").CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	f.checkObject(t, "mapped", bytes.Repeat([]byte("x"), 30*mib))
 }
 
 // TestSparse checks that holes take no space in the staging directory or in a directory store.
@@ -403,4 +418,43 @@ func TestRevokedWriteReplacesNothing(t *testing.T) {
 	if _, found := f.Get("a"); found {
 		t.Error("the revoked write has left its object")
 	}
+}
+
+// TestReadAfterRename checks that an open, uncached file stays readable when either mount renames
+// it.
+func TestReadAfterRename(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	for i, renamer := range []*Mounted{f.one, f.two} {
+		name := fmt.Sprint("/s3/", i)
+		ok(t, f.c.WriteFile(t.Context(), name, []byte("content"), client.WithWriteType(dfs.WriteThrough)))
+		file, err := os.Open(f.one.point + name)
+		ok(t, err, os.Rename(renamer.point+name, renamer.point+name+".old"))
+		if got, err := io.ReadAll(file); string(got) != "content" {
+			t.Errorf("after a rename on mount %d: %q: %v", i, got, err)
+		}
+		ok(t, file.Close())
+	}
+}
+
+// TestAppendsToLargeFileMerge checks that two mounts can append to a file that exceeds their
+// staging space, and that another program's write just before the last request of a flush is kept.
+func TestAppendsToLargeFileMerge(t *testing.T) {
+	f := newBucketFixture(t, Options{StagingBytes: 4 * mib})
+	old := string(randomBytes(6, 10*mib))
+	f.Put("log", old)
+	one, two := openRW(t, f.one.point+"/s3/log", os.O_APPEND), openRW(t, f.two.point+"/s3/log", os.O_APPEND)
+	writeString(t, one, "one")
+	writeString(t, two, "two")
+	ok(t, two.Close(), one.Sync())
+	f.checkObject(t, "log", []byte(old+"twoone"))
+	overwrite := sync.OnceFunc(func() { f.Put("log", "theirs;") })
+	f.Fail(func(r *http.Request) *s3fake.Failure {
+		if r.Method == http.MethodPut && r.URL.Path == "/bucket/log" {
+			overwrite()
+		}
+		return nil
+	})
+	writeString(t, one, "ours")
+	ok(t, one.Close())
+	f.checkObject(t, "log", []byte("theirs;ours"))
 }

@@ -111,6 +111,10 @@ type RenameOptions struct {
 	// a retry, a target that still has this fingerprint is the old object, not the result of an
 	// earlier attempt.
 	Replaces string
+	// IfUnchanged makes an object store fail with Stale if the target no longer has the fingerprint
+	// Replaces. Such a store takes several requests to rename, and another program may write
+	// meanwhile.
+	IfUnchanged bool
 	// Source has the fingerprint and the size of the file being renamed, if the caller knows them.
 	// With them, a retry does not move a file that another program has created in its place.
 	Source Entry

@@ -68,7 +68,7 @@ func readOrder(stdin io.Reader, file string, dir dfs.Path) (names []string, err 
 	if file != "-" {
 		f, err := os.Open(file)
 		if err != nil {
-			return nil, dfs.Wrap(err, op, file)
+			return nil, localError(op, file, err)
 		}
 		defer func() { _ = f.Close() }()
 		stdin = f

@@ -124,7 +124,7 @@ func (fl *flush) run(ctx context.Context) error {
 		case u.copied && (kind == dfs.UnderStore || kind == dfs.PermissionDenied || kind == dfs.UnsupportedFeature):
 			fl.transferAll = true // The under store could not copy the unchanged ranges.
 		case kind == dfs.Conflict && round == 1: // The file was renamed during the upload.
-		case kind != dfs.Stale:
+		case kind != dfs.Stale && kind != dfs.NotFound:
 			return err
 		}
 		// Another client may have preempted the upload. Before preempting in turn, wait longer than
@@ -259,6 +259,7 @@ func (fl *flush) mergeCurrent(ctx context.Context, path dfs.Path) error {
 				h.markWritten()
 			}
 		}
+		fl.env.Log.Error("the changes to a file conflict with another client's or program's", "file", path)
 		f.quarantine()
 		f.status = s
 		f.markPagesStale()
@@ -330,19 +331,12 @@ func (f *File) merge(s *dfs.FileStatus, concurrent bool) error {
 		// the current version s. So the upload never completed.
 		ch.Attempt = merge.Attempt{}
 	}
-	if err := dir.Resize(0, s.Length); err != nil {
-		return err
-	}
-	file, err := dir.Create()
+	remote := f.leavesRemote(s, s.Length) && !ch.ComparesContent() && ch.Spans() < maxGaps-1
+	scratch, err := f.env.copyOf(s, remote)
 	if err != nil {
-		dir.Adjust(-s.Length)
 		return err
 	}
-	scratch := merge.Image{File: file, Length: s.Length}
 	defer func() { f.env.discard(scratch) }()
-	if err := fetch(f.env.Client, s, file, s.Length); err != nil {
-		return err
-	}
 	ours := merge.Image{File: f.copy, Length: f.status.Length}
 	length, remaining, err := ch.Apply(ours, scratch, concurrent)
 	if err != nil {
@@ -355,11 +349,15 @@ func (f *File) merge(s *dfs.FileStatus, concurrent bool) error {
 	if f.backingState.isCopy() {
 		return mergeIntoBacking(f, s, scratch, remaining)
 	}
-	if f.pages.superseded.File == nil {
+	if ours.Length = f.stagedBytes(); f.pages.superseded.File == nil {
 		f.pages.supersededGaps = f.gaps
 	}
-	f.clearGaps()
-	f.copy, f.changes, scratch = file, remaining, merge.Image{}
+	f.gaps = nil
+	f.copy, f.changes, scratch = scratch.File, remaining, merge.Image{}
+	if remote {
+		f.gaps = remaining.Gaps(length)
+		dir.Adjust(-f.gaps.Bytes())
+	}
 	f.rebase(s, length)
 	f.save()
 	if f.pages.superseded.File == nil {
@@ -369,6 +367,29 @@ func (f *File) merge(s *dfs.FileStatus, concurrent bool) error {
 	}
 	f.markPagesStale()
 	return nil
+}
+
+// copyOf returns a staging file with the content of s, or only with its length if remote is set.
+// The whole length counts as staging space.
+func (e *Env) copyOf(s *dfs.FileStatus, remote bool) (merge.Image, error) {
+	if remote {
+		e.Staging.Adjust(s.Length)
+	} else if err := e.Staging.Resize(0, s.Length); err != nil {
+		return merge.Image{}, err
+	}
+	file, err := e.emptyCopy(s.Length)
+	if err != nil {
+		e.Staging.Adjust(-s.Length)
+		return merge.Image{}, err
+	}
+	image := merge.Image{File: file, Length: s.Length}
+	if !remote {
+		if err := fetch(e.Client, s, file, s.Length); err != nil {
+			e.discard(image)
+			return merge.Image{}, err
+		}
+	}
+	return image, nil
 }
 
 // rebase records that the unflushed copy, which has the given length, is based on s. mu is held.

@@ -1,6 +1,7 @@
 package content
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -138,13 +139,25 @@ func (h *Handle) SwitchVersion(stale dfs.FileVersion) bool {
 	if err != nil {
 		return false
 	}
-	s, err := env.Client.Stat(context.Background(), string(path), client.WithSyncInterval(0))
+	ctx := context.Background()
+	s, err := env.Client.Stat(ctx, string(cmp.Or(f.movedTo, path)), client.WithSyncInterval(0))
+	if dfs.IsKind(err, dfs.NotFound) || err == nil && s.ID != stale.Inode {
+		if moved, failure := fuseclient.For(env.Client).StatInode(ctx, stale.Inode); failure == nil {
+			s, err, f.movedTo = moved, nil, moved.Path // Another client has renamed the file.
+		}
+	}
 	switch {
 	case err != nil:
 		return false
+	case s.File() == stale && !f.state.hasCopy():
+		// A rename has moved the version's object in the under store.
+		f.closeReader()
+		s = new(*s)
+		s.Unreadable, f.status = f.status.Unreadable, s // Permissions are checked only at open.
+		return true
 	case f.state.hasCopy():
 		return f.replaceBase(s)
-	case s.File() == stale || s.IsDir() || !s.Completed || s.Symlink()+s.Special() != "",
+	case s.IsDir() || !s.Completed || s.Symlink()+s.Special() != "",
 		f.served.Load() && !f.isExtendedBy(s):
 		return false
 	}

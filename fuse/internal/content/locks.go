@@ -325,7 +325,10 @@ func (f *File) preserveUnflushed(name string) {
 		_ = f.copy.Close()
 	}
 	f.env.Log.Error("changes to a file did not reach the cluster and were preserved locally",
-		"file", name, "at", path, "error", err)
+		"file", name, "at", path)
+	if err != nil {
+		f.env.Log.Error("cannot give the preserved changes their own name", "file", name, "error", err)
+	}
 	f.env.Staging.Adjust(-f.status.Length)
 	f.clearCopy()
 	// The kernel's cached pages came from the abandoned copy, so they match no version.

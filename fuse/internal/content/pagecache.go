@@ -14,7 +14,8 @@ type pageCache struct {
 	version dfs.FileVersion // all cached pages belong to this version; zero if unknown
 	stale   atomic.Uint64   // calls of markPagesStale since the pages were last dropped
 	// superseded is the local copy as it was before a merge. It is kept until the kernel has
-	// dropped the pages that it cached from that copy.
+	// dropped the pages that it cached from that copy. Its Length is the staging space that it
+	// uses.
 	superseded     merge.Image
 	supersededGaps sparse.Gaps // the gaps of superseded
 	dropping       sync.Mutex  // serializes dropStalePages; acquired before File.changing

@@ -41,7 +41,12 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) (n int, err error) {
 	defer f.unlock()
 	switch {
 	case in.WriteFlags&fuse.WRITE_CACHE != 0:
-		return writeMappedPages(f, p, offset)
+		n, err = f.spillingIfFull(func() (int, error) { return writeMappedPages(f, p, offset) })
+		if err != nil { // The application may never ask for the result.
+			f.env.Log.Error("a write through a mapping is lost", "file", f.env.nameOf(f.node), "offset", offset,
+				"error", err)
+		}
+		return n, err
 	case in.Flags&syscall.O_APPEND != 0:
 		// Use the request's flags and not those from open, because F_SETFL can change O_APPEND.
 		return appendOnce(f, &in.InHeader, p, offset)
@@ -49,7 +54,7 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) (n int, err error) {
 	if err := f.stageLatest(wholeFile); err != nil {
 		return 0, err
 	}
-	if n, err = f.writeOrSpill(p, func() int64 { return offset }); n > 0 {
+	if n, err = f.spillingIfFull(func() (int, error) { return f.writeCopy(p, offset) }); n > 0 {
 		f.changes.Wrote(offset, offset+int64(n))
 	}
 	return n, err
@@ -73,7 +78,7 @@ func appendOnce(f *File, request *fuse.InHeader, p []byte, kernelEnd int64) (int
 	if err := f.stageLatest(wholeFile); err != nil {
 		return 0, err
 	}
-	n, err := f.writeOrSpill(p, func() int64 { return f.status.Length })
+	n, err := f.spillingIfFull(func() (int, error) { return f.writeCopy(p, f.status.Length) })
 	if end := f.status.Length - int64(n); n > 0 {
 		f.changes.Appended(end)
 		f.lastAppend = appendResult{server.RequestID(request), n}
@@ -274,18 +279,18 @@ func (f *File) Detach() error {
 	return err
 }
 
-// writeOrSpill is like writeCopy, but makes room with spill if the staging space is full. The
-// offset is a function, because a spill can merge in another client's appends.
-func (f *File) writeOrSpill(p []byte, offset func() int64) (int, error) {
-	n, err := f.writeCopy(p, offset())
-	if n > 0 || !dfs.IsKind(err, dfs.NoSpace) {
+// spillingIfFull calls write. If the staging space is full, it makes room with spill and calls
+// write again. The spill can merge in another client's changes. The caller has called lock.
+func (f *File) spillingIfFull(write func() (int, error)) (int, error) {
+	n, err := write()
+	if n > 0 || !dfs.IsKind(err, dfs.NoSpace) || !f.state.hasCopy() {
 		return n, err
 	}
 	if spilled, failure := f.spill(); !spilled {
 		return 0, cmp.Or(failure, err)
 	}
 	f.trackChanges()
-	return f.writeCopy(p, offset())
+	return write()
 }
 
 // writeCopy writes p to the local copy. It reserves staging space first, and releases any part that
@@ -373,8 +378,8 @@ func (f *File) advance(s *dfs.FileStatus) (err error) {
 	return err
 }
 
-// stage creates a local copy of the first keep bytes, unless there is a copy. The copy of a large,
-// persisted file consists of one remote gap. mu is held.
+// stage creates a local copy of the first keep bytes, unless there is a copy. The copy of a large
+// file consists of one remote gap. mu is held.
 func (f *File) stage(keep int64) error {
 	if f.state.hasCopy() {
 		return nil
@@ -383,8 +388,7 @@ func (f *File) stage(keep int64) error {
 	create, stored := fetchCopy, keep
 	if f.backingState == Shared {
 		create = adoptBacking
-	} else if keep >= min(minRemoteBytes, f.env.Staging.Limit/2+1) && f.backingState == NoBacking &&
-		f.status.Persist == dfs.Persisted && !f.status.Unreadable {
+	} else if f.leavesRemote(f.status, keep) {
 		create, stored = referToBase, 0
 	}
 	// Reserving first makes a file that does not fit fail before it is fetched.
@@ -401,6 +405,15 @@ func (f *File) stage(keep int64) error {
 	f.status.Length = keep
 	f.served.Store(true) // Writes will build on this version, so SwitchVersion must not replace it.
 	return nil
+}
+
+// leavesRemote reports whether a copy should refer to the first bytes of version s instead of
+// storing them. An unpersisted file is stored if it fits, because each flush has to read all of it.
+// mu is held.
+func (f *File) leavesRemote(s *dfs.FileStatus, bytes int64) bool {
+	free := f.env.Staging.Limit - f.env.Staging.Used()
+	return f.backingState == NoBacking && !s.Unreadable && bytes > 0 &&
+		(bytes >= minRemoteBytes && s.Persist == dfs.Persisted || bytes > free/2)
 }
 
 // referToBase sets f.copy to a staging file whose keep bytes are a remote gap.

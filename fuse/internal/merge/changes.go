@@ -139,6 +139,9 @@ func (ch *Changes) AttemptSucceeded() {
 	ch.BaseLength, ch.Attempt = ch.Attempt.Length, Attempt{}
 }
 
+// Spans returns an upper bound on the number of ranges that were written at explicit offsets.
+func (ch *Changes) Spans() int { return len(ch.spans) }
+
 // Truncates reports whether the changes include a truncation that can conflict.
 func (ch *Changes) Truncates() bool { return ch.truncatedTo >= 0 || ch.Rewritten }
 
@@ -170,6 +173,22 @@ func compareStarts(a, b span) int { return cmp.Compare(a.start, b.start) }
 func (ch *Changes) OnlyExtends() bool {
 	return !ch.Untracked && ch.truncatedTo < 0 &&
 		!slices.ContainsFunc(ch.spans, func(s span) bool { return s.start < ch.BaseLength })
+}
+
+// ComparesContent reports whether Apply needs the bytes of the newer version, and not just its
+// length.
+func (ch *Changes) ComparesContent() bool {
+	return ch.Truncates() || ch.Untracked || ch.Attempt.Version != 0
+}
+
+// Gaps returns the ranges that the changes leave alone in a copy of the given length.
+func (ch *Changes) Gaps(length int64) sparse.Gaps {
+	gaps := sparse.Gaps{}.With(sparse.Gap{End: ch.BaseLength, Remote: true})
+	gaps = gaps.With(sparse.Gap{Start: ch.BaseLength, End: ch.FixedLength(length)})
+	for _, s := range ch.spans {
+		gaps = gaps.Without(s.start, s.end)
+	}
+	return gaps
 }
 
 // FixedLength returns the length of the local copy without the bytes written with O_APPEND. length

@@ -133,7 +133,8 @@ func moveStaged(ctx context.Context, c *call, r *namespace.Request, at understor
 		}
 	}
 	return c.changeStore(ctx, r, func() error {
-		err := c.Stores.RenameStaged(ctx, r.Lock, at, staged, n, before.Fingerprint)
+		err := c.Stores.RenameStaged(ctx, r.Lock, at, staged, n,
+			ufs.RenameOptions{Replaces: before.Fingerprint, IfUnchanged: op.Conditional && exists})
 		if err == nil || dfs.IsKind(err, dfs.AlreadyExists) {
 			return err
 		}

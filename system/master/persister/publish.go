@@ -145,7 +145,8 @@ func (p *Persister) install(
 	case err != nil && !understore.IsAbsent(err):
 		return before, dfs.Wrap(err, op, at.Rel)
 	}
-	if err := p.stores.RenameStaged(ctx, lock, at, staged, n, before.Fingerprint); err != nil {
+	o := ufs.RenameOptions{Replaces: before.Fingerprint}
+	if err := p.stores.RenameStaged(ctx, lock, at, staged, n, o); err != nil {
 		return before, dfs.Wrap(err, op, at.Rel)
 	}
 	e, err := at.Store.Stat(ctx, at.Rel)

@@ -27,11 +27,12 @@ func (at Location) FindStaged(ctx context.Context, name string, targets ...strin
 	return name
 }
 
-// RenameStaged moves a temporary (staged) object to the under-store path of the file n. replaces is
-// the fingerprint of the object that is expected at that path, or empty. If n has never been
+// RenameStaged moves a temporary (staged) object to the under-store path of the file n. o.Replaces
+// is the fingerprint of the object that is expected at that path, or empty. If n has never been
 // written to that path, RenameStaged returns AlreadyExists instead of replacing an object.
 func (m *Manager) RenameStaged(
-	ctx context.Context, lock *namespace.PathLock, at Location, staged string, n *inodestore.Inode, replaces string,
+	ctx context.Context, lock *namespace.PathLock, at Location, staged string, n *inodestore.Inode,
+	o ufs.RenameOptions,
 ) error {
 	if err := m.PersistAncestors(ctx, lock, at, at.Path()); err != nil {
 		return err
@@ -44,7 +45,8 @@ func (m *Manager) RenameStaged(
 			return err
 		}
 	}
-	err := at.Store.Rename(ctx, staged, at.Rel, ufs.RenameOptions{NoReplace: n.Unpublished, Replaces: replaces})
+	o.NoReplace = n.Unpublished
+	err := at.Store.Rename(ctx, staged, at.Rel, o)
 	if n.Unpublished && dfs.IsKind(err, dfs.AlreadyExists) {
 		return cmp.Or(m.Evaluator.SetUnpublished(ctx, lock, at.Path(), n.ID, true), err)
 	}

@@ -38,6 +38,13 @@ type Bucket interface {
 	Close()
 }
 
+// Replacer is implemented by buckets that can make a copy depend on the version of its target.
+type Replacer interface {
+	// Replace is like Bucket.Copy, on the further condition that target, a result of Head, still
+	// has its version. A server may ignore that condition.
+	Replace(ctx context.Context, source, target Object) error
+}
+
 // ErrRange means that the offset of a read is not within the object.
 var ErrRange = errors.New("the range begins after the end of the object")
 

@@ -120,7 +120,9 @@ func (s *Store) checkTarget(ctx context.Context, sourceIsDir bool, to string, o 
 // renameObject copies one object and deletes the source, unless the source changed during the copy.
 func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to string, o ufs.RenameOptions) error {
 	err := s.checkTarget(ctx, false, to, o)
-	if err == nil {
+	if err == nil && o.IfUnchanged {
+		err = s.replace(ctx, source, from, to, o.Replaces)
+	} else if err == nil {
 		err = s.copy(ctx, s.key(from), s.key(to), source.Fingerprint, o.NoReplace)
 		// The library may have retried a copy that had succeeded, so an existing target may be that
 		// copy.
@@ -144,6 +146,31 @@ func (s *Store) renameObject(ctx context.Context, source ufs.Entry, from, to str
 	if err = s.delete(ctx, opRename, s.key(from)); err != nil && !transient(err) {
 		return dfs.Errorf(dfs.KindOf(err), opRename, from, "it was copied to %q, but remains at its old name too: %v",
 			to, err)
+	}
+	return err
+}
+
+// replace copies the object at from over the one at to, if that still has the fingerprint old.
+// Otherwise it returns Stale, unless an earlier attempt has made the copy.
+func (s *Store) replace(ctx context.Context, source ufs.Entry, from, to, old string) error {
+	const op = "copy"
+	object, err := s.head(ctx, op, s.key(from))
+	if err != nil {
+		return err
+	}
+	target, err := s.head(ctx, op, s.key(to))
+	if replacer, ok := s.bucket.(Replacer); err == nil && fingerprint(target.Version) != old {
+		err = dfs.Errorf(dfs.Conflict, op, to, "the target has changed")
+	} else if err == nil && ok {
+		err = s.convert(replacer.Replace(ctx, object, target), op, object.Key)
+	} else if err == nil {
+		err = s.convert(s.bucket.Copy(ctx, object, target.Key, false), op, object.Key)
+	}
+	if dfs.IsKind(err, dfs.Conflict) {
+		err = s.verifyCopy(ctx, source, from, to)
+	}
+	if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.AlreadyExists) {
+		return dfs.Errorf(dfs.Stale, op, to, "another program has changed or removed the object")
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package s3
 
 import (
 	"context"
+	"maps"
 	"net/http"
 
 	"github.com/minio/minio-go/v7"
@@ -35,17 +36,36 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 		return b.copyInParts(ctx, info, source, to, exclusive)
 	}
 	return conditionally(exclusive, func(exclusive bool) error {
-		headers := headersOf(info, placementHeaders)
-		if headers[sourceCondition] = `"` + source.Version + `"`; exclusive {
-			headers["If-None-Match"] = "*"
+		if exclusive {
+			return b.copyObject(ctx, source, to, map[string]string{"If-None-Match": "*"})
 		}
-		made, err := b.core.CopyObject(ctx, b.name, source.Key, b.name, to, headers, minio.CopySrcOptions{},
-			minio.PutObjectOptions{})
-		if err == nil && made.ETag == "" {
-			return errCopyUnconfirmed
-		}
-		return err
+		return b.copyObject(ctx, source, to, nil)
 	})
+}
+
+// Replace implements objectstore.Replacer. A copy in parts has no condition on its target.
+func (b *bucket) Replace(ctx context.Context, source, target objectstore.Object) error {
+	return conditionally(source.Size <= b.copyLimitBytes, func(conditional bool) error {
+		if conditional {
+			return b.copyObject(ctx, source, target.Key, map[string]string{"If-Match": `"` + target.Version + `"`})
+		}
+		return b.Copy(ctx, source, target.Key, false)
+	})
+}
+
+// copyObject copies an object with one request, which has the given conditions on its target.
+func (b *bucket) copyObject(
+	ctx context.Context, source objectstore.Object, to string, conditions map[string]string,
+) error {
+	headers := headersOf(source.DriverMetadata.(minio.ObjectInfo), placementHeaders)
+	headers[sourceCondition] = `"` + source.Version + `"`
+	maps.Copy(headers, conditions)
+	made, err := b.core.CopyObject(ctx, b.name, source.Key, b.name, to, headers, minio.CopySrcOptions{},
+		minio.PutObjectOptions{})
+	if err == nil && made.ETag == "" {
+		return errCopyUnconfirmed
+	}
+	return err
 }
 
 // headersOf returns those of the named headers that the object has.

@@ -216,7 +216,9 @@ func (s *Server) execute(w http.ResponseWriter, r *http.Request, key string, bod
 		writeError(w, http.StatusNotFound, "NoSuchBucket")
 	case key == "" && r.Method == http.MethodGet:
 		s.list(w, q)
-	case r.Header.Get("If-None-Match") == "*" && s.objects[key].etag != "":
+	case r.Header.Get("If-None-Match") == "*" && s.objects[key].etag != "",
+		r.Method == http.MethodPut &&
+			!slices.Contains([]string{"", `"` + s.objects[key].etag + `"`}, r.Header.Get("If-Match")):
 		writeError(w, http.StatusPreconditionFailed, "PreconditionFailed")
 	case q.Has("uploads") || q.Has("uploadId"):
 		s.multipart(w, r, key, q, body)
