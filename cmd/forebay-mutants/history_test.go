@@ -30,8 +30,7 @@ faults:
 
 // changes are harmless one-line edits to the worker, the client and the master.
 var changes = []struct{ name, file, find, replace string }{
-	{"eviction order", "system/worker/eviction/s3fifo.go", "e.queue == inSmall && e.uses > 1",
-		"e.queue == inSmall && e.uses > 0"},
+	{"eviction order", "system/worker/eviction/epoch.go", "renewEvery = 16", "renewEvery = 1"},
 	{"client retry delay", "system/client/internal/session/retry.go", "backoffFloor   = 5 * time.Millisecond",
 		"backoffFloor   = 6 * time.Millisecond"},
 	{"master persist interval", "system/master/leader.go", "persistInterval = 200 * time.Millisecond",

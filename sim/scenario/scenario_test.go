@@ -282,7 +282,11 @@ func TestSweep(t *testing.T) {
 		return func() {}
 	}
 	defer delete(faultKinds, "test")
-	w, err = RunSweep(t.Context(), SweepOptions{First: 1, Count: 8, Kinds: []string{"test"}}, nil)
+	seed, planted := uint64(1), []string{"test"}
+	for len(Swarm(seed, planted).Faults) == 0 { // Not every seed draws a fault.
+		seed++
+	}
+	w, err = RunSweep(t.Context(), SweepOptions{First: seed, Count: 1, Kinds: planted}, nil)
 	if err != nil || len(w.Failed) == 0 || w.First == "" {
 		t.Errorf("%v, a planted violation was not found: %+v", err, w)
 	}
