@@ -45,7 +45,10 @@ func startRig(ctx context.Context, binary, dir string, workers int) (*rig, error
 	defer cancel()
 	err = r.cluster.Ready(ready)
 	if err == nil {
-		r.c, err = r.cluster.Client(func(c *client.Config) { c.Host = counting{c.Host, r.counts} })
+		r.c, err = r.cluster.Client(func(c *client.Config) {
+			// A workload measures the cost of one kind of operation, which prefetching would hide.
+			c.Host, c.DisableTreePrefetch = counting{c.Host, r.counts}, true
+		})
 	}
 	if err != nil {
 		return nil, errors.Join(err, r.cluster.Close())

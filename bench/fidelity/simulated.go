@@ -115,7 +115,9 @@ func (s *simulation) work(w Workload) error {
 		return err
 	}
 	var err error
-	s.c, err = s.cluster.ClientOn(s.node, func(c *client.Config) { c.Host = counting{host.Host(s.node), s.counts} })
+	s.c, err = s.cluster.ClientOn(s.node, func(c *client.Config) {
+		c.Host, c.DisableTreePrefetch = counting{host.Host(s.node), s.counts}, true
+	})
 	if err != nil {
 		return err
 	}

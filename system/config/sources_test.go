@@ -25,12 +25,12 @@ func sample(f field) (text, shown string) {
 	case "client.readtype":
 		return "NO_CACHE", "NO_CACHE"
 	case "worker.eviction":
-		return "epoch", "epoch"
+		return "sieve", "sieve"
 	case "client.writetype":
 		return "THROUGH", "THROUGH"
 	case "master.peers":
 		return "m1=h:1/h:2", "m1=h:1/h:2"
-	case "client.local":
+	case "client.local", "client.prefetch":
 		return "false", "false"
 	case "worker.watermark.high":
 		return "0.96", "0.96"

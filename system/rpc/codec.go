@@ -70,7 +70,9 @@ func readHead(m *pb.ReadResponse) vtMessage {
 
 // writeHead is like readHead for a WriteRequest.
 func writeHead(m *pb.WriteRequest) vtMessage {
-	return &pb.WriteRequest{Header: m.Header, Offset: m.Offset, Cache: m.Cache, Crc32C: m.Crc32C, Last: m.Last}
+	return &pb.WriteRequest{
+		Header: m.Header, Offset: m.Offset, Cache: m.Cache, Crc32C: m.Crc32C, Last: m.Last, Source: m.Source,
+	}
 }
 
 // marshalPage encodes head, which is the message without its data, followed by the data field. data

@@ -255,9 +255,9 @@ func TestAbortEndsTheUpload(t *testing.T) {
 	}
 	cancel()
 	w.Abort()
-	for end := time.Now().Add(10 * time.Second); server.Uploads() > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the upload is still there")
+	for end := time.Now().Add(10 * time.Second); server.Uploads()+len(server.Keys()) > 0; {
+		if time.Sleep(time.Millisecond); time.Now().After(end) {
+			t.Fatal("the upload or its record is still there")
 		}
 	}
 	if _, err := w.Write([]byte("x")); !dfs.IsKind(err, dfs.InvalidArgument) {

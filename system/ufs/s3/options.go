@@ -55,7 +55,7 @@ func parseOptions(given map[string]string) (o options, err error) {
 // putOptions returns the properties of new objects.
 func (o options) putOptions() (put minio.PutObjectOptions, err error) {
 	put.StorageClass = o.storageClass
-	put.DisableContentSha256 = o.requesterPays // A body in signed chunks cannot be signed again.
+	put.DisableContentSha256 = true // See hashOf.
 	switch {
 	case o.encryption == "aws:kms" || o.encryption == "" && o.kmsKey != "":
 		put.ServerSideEncryption, err = encrypt.NewSSEKMS(o.kmsKey, nil)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/md5"
+	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
 	"net/http"
@@ -13,18 +14,21 @@ import (
 	"github.com/forebay/forebay/system/ufs/objectstore"
 )
 
-// emptySHA256 is the SHA-256 of an empty payload.
-const emptySHA256 = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
+// hashOf returns the hash with which a body is signed. Without one, minio-go signs a body over
+// plain HTTP in chunks, which costs both sides more CPU. Some servers also close the connection
+// without reading an empty body in chunks, which made about one request in 750 fail with a broken
+// pipe. Over HTTPS, TLS already protects the body.
+func (b *bucket) hashOf(data []byte) string {
+	if b.options.Secure && len(data) > 0 {
+		return ""
+	}
+	sum := sha256.Sum256(data)
+	return hex.EncodeToString(sum[:])
+}
 
-// Put signs an empty object with emptySHA256, because over plain HTTP minio-go otherwise sends even
-// an empty body in signed chunks. Some servers respond and close the connection without reading
-// that body, which made about one request in 750 fail with a broken pipe.
 func (b *bucket) Put(ctx context.Context, key string, data []byte, exclusive bool) (etag string, err error) {
 	err = conditionally(exclusive, func(exclusive bool) error {
-		o, sum := withCondition(b.put, exclusive), ""
-		if len(data) == 0 {
-			o.DisableContentSha256, sum = true, emptySHA256
-		}
+		o, sum := withCondition(b.put, exclusive), b.hashOf(data)
 		info, err := b.core.PutObject(ctx, b.name, key, bytes.NewReader(data), int64(len(data)), "", sum, o)
 		etag = objectstore.Unquote(info.ETag)
 		return err
@@ -64,7 +68,7 @@ func (b *bucket) NewUpload(ctx context.Context, key string, exclusive bool) (obj
 
 func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
 	part, err := u.core.PutObjectPart(ctx, u.name, u.key, u.id, number, bytes.NewReader(data), int64(len(data)),
-		minio.PutObjectPartOptions{DisableContentSha256: u.put.DisableContentSha256})
+		minio.PutObjectPartOptions{DisableContentSha256: true, Sha256Hex: u.hashOf(data)})
 	return objectstore.Part{Number: number, ETag: part.ETag}, err
 }
 

@@ -101,7 +101,7 @@ func (e *Epoch[K]) vote() {
 	if e.votes++; e.votes == 1 {
 		e.votingSince = e.clock
 	}
-	if e.votes > min(maxVotes, e.q.length/32) {
+	if e.votes > min(maxVotes, e.q.length/128) {
 		e.votes, e.current, e.last = 0, min(e.clock-e.votingSince, e.current), e.current
 	}
 }

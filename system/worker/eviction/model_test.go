@@ -239,7 +239,7 @@ func (m *epochModel) Touch(key int) {
 		if m.votes++; m.votes == 1 {
 			m.firstVote = m.now
 		}
-		if m.votes > min(16, len(m.queue)/32) {
+		if m.votes > min(16, len(m.queue)/128) {
 			m.votes, m.lastBegan, m.began = 0, m.began, m.firstVote
 		}
 	}
