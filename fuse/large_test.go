@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
@@ -457,4 +459,22 @@ func TestAppendsToLargeFileMerge(t *testing.T) {
 	writeString(t, one, "ours")
 	ok(t, one.Close())
 	f.checkObject(t, "log", []byte("theirs;ours"))
+}
+
+// TestGapsSurviveRestart checks that a restarted daemon knows which ranges its staging copy lacks.
+func TestGapsSurviveRestart(t *testing.T) {
+	f := unmounted(t, cluster(t))
+	want := randomBytes(7, 9*mib)
+	ok(t, f.c.WriteFile(t.Context(), "/large", want))
+	file := f.create(t, "large", syscall.O_RDWR)
+	wantStatus(t, fuse.OK, f.write(file.Fh, 10, "patch"), f.write(file.Fh, 11*mib, "end"))
+	copy(want[10:], "patch")
+	f = f.restarted(t, f.Recovery.Snapshot())
+	f.checkRead(t, file.Fh, string(want[:100]))
+	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	want = slices.Concat(want, make([]byte, 2*mib), []byte("end"))
+	if got, err := f.c.ReadFile(t.Context(), "/large"); !bytes.Equal(got, want) {
+		t.Errorf("the cluster has %d wrong bytes: %v", len(got), err)
+	}
+	f.checkIdle(t)
 }

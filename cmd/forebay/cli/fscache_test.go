@@ -2,6 +2,8 @@ package cli
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
 )
 
@@ -22,4 +24,31 @@ func TestSetReplication(t *testing.T) {
 	if got := fmt.Sprint(stat["replicationMin"], stat["replicationMax"]); got != "1 2" {
 		t.Errorf("the minimum and maximum are %s", got)
 	}
+}
+
+// TestPrefetch checks that a plan can be announced and canceled, and that bad input is rejected.
+func TestPrefetch(t *testing.T) {
+	s, dir := shared(t)
+	local := t.TempDir()
+	for name, text := range map[string]string{
+		"good": "f\n\n" + dir + "/f\r\n", "missing": "f\nnone\n", "dir": dir, "empty": "",
+	} {
+		if err := os.WriteFile(filepath.Join(local, name), []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	order := "fs prefetch AT --order " + local
+	s.play(dir, "", []step{
+		{line: "fs put " + local + "/good AT/f"},
+		{line: order + "/missing", code: exitNotFound, errs: "AT/none"},
+		{line: order + "/dir", code: exitWrongState, errs: "directory"},
+		{line: order + "/empty", code: exitUsage, errs: "one path on each line"},
+		{line: "fs prefetch --cancel soon", code: exitUsage, errs: "want the ID"},
+	})
+	plan := s.object("fs", "prefetch", dir, "--order", local+"/good")
+	if fmt.Sprint(plan["files"]) != "2" {
+		t.Errorf("the plan is %v", plan)
+	}
+	cancel := fmt.Sprint("fs prefetch --cancel ", plan["plan"])
+	s.play(dir, "", []step{{line: cancel}, {line: cancel, code: exitNotFound, errs: "no worker has this plan"}})
 }

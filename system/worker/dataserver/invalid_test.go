@@ -227,3 +227,29 @@ func TestSilentLoss(t *testing.T) {
 		t.Errorf("data in the header's message: %v", err)
 	}
 }
+
+// FuzzPlan checks that plans and batched reads with arbitrary references terminate and do not
+// panic.
+func FuzzPlan(f *testing.F) {
+	for _, n := range []int64{0, 1, -1, mib, 1 << 32, 1 << 60, math.MaxInt64, math.MinInt64} {
+		f.Add(n, int64(2*mib), uint32(0))
+		f.Add(int64(3*mib+9), n, uint32(1))
+		f.Add(n, n, uint32(n))
+	}
+	f.Fuzz(func(t *testing.T, fileLength, blockSize int64, index uint32) {
+		if blockSize > 0 && blockSize < 10_000 {
+			blockSize += 10_000 // Smaller pages only slow the test down.
+		}
+		c := serve(t, 4*mib)
+		defer c.server.Close()
+		ufstest.Put(t.Context(), t, c.ufs, "dir/1", make([]byte, 3*mib+9))
+		r := file(1, fileLength)
+		r.BlockSize, r.Persisted = blockSize, true
+		block := &proto.PlannedBlock{File: r, Index: index}
+		_, _ = c.server.UpdatePlan(t.Context(), &proto.UpdatePlanRequest{Blocks: []*proto.PlannedBlock{block, block}})
+		response, err := c.server.ReadFiles(t.Context(), &proto.ReadFilesRequest{Files: []*proto.FileRef{r}})
+		if err == nil && response.Files[0].Error == nil && int64(len(response.Files[0].Data)) != fileLength {
+			t.Errorf("a file of %d bytes was returned with %d", fileLength, len(response.Files[0].Data))
+		}
+	})
+}

@@ -266,7 +266,7 @@ func (p *Planner) run(pl *plan) {
 	for err := error(nil); err == nil; {
 		for s, ok := p.nextFetch(pl); ok && p.ctx.Err() == nil; s, ok = p.nextFetch(pl) {
 			start, length := s.span()
-			for offset := start; offset < start+length; offset += fetchBytes {
+			for offset := start; offset < start+length && p.ctx.Err() == nil; offset += fetchBytes {
 				_ = p.fetches.Go(p.ctx, "fetch-planned", func() error {
 					_, _ = p.fetch(p.ctx, s.file, offset, min(fetchBytes, start+length-offset))
 					return nil
