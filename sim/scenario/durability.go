@@ -244,9 +244,11 @@ func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 	if err != nil {
 		return true // no leader is available
 	}
+	// A worker that has started since the operation began was not registered when the read failed.
+	began := u.node.Now().Add(u.began - r.w.Sched.Elapsed())
 	for i := range r.disks {
 		serves := func(w admin.Worker) bool {
-			return w.Live && w.Registered && w.Address == r.cluster.WorkerAddress(i)
+			return w.Live && w.Registered && w.Started.Before(began) && w.Address == r.cluster.WorkerAddress(i)
 		}
 		if !slices.ContainsFunc(workers, serves) {
 			away = append(away, r.disk(i))

@@ -146,7 +146,13 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Every("expire-ttls", scanInterval, l.executor.ExpireTTLs)
 	l.Every("check-workers", scanInterval, l.workerCheck())
 	l.Every("maintain-roster", m.cfg.WorkerLostAfter/3, l.blocks.MaintainRoster())
-	l.Every("expire-provisional-locations", m.cfg.WorkerLostAfter, m.blockMap.ExpireProvisional)
+	l.Go("expire-provisional-locations", func() {
+		// Do not use Every. After a jump of the clock it can tick twice in a row, which would
+		// expire a location before its worker's next heartbeat.
+		for l.Host.Sleep(l.Ctx, m.cfg.WorkerLostAfter) == nil {
+			m.blockMap.ExpireProvisional()
+		}
+	})
 	l.Every("expire-sessions", m.cfg.SessionTimeout/checksPerExpiry, l.sessions.ExpireSessions)
 	l.Every("expire-locks", l.sessions.LockLease()/checksPerExpiry, l.sessions.ExpireLocks)
 	l.Every("persist", persistInterval, l.persister.Schedule)
