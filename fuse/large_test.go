@@ -314,7 +314,8 @@ with lmdb.open(sys.argv[1], map_size=100 << 30, writemap=True) as env:
 func TestUploadBlocksNothing(t *testing.T) {
 	f := newBucketFixture(t, Options{})
 	arrived, release := f.holdUpload(t, "slow")
-	writer := exec.CommandContext(t.Context(), "dd", "of="+f.one.point+"/s3/slow", "conv=fsync", "status=none", "bs=100")
+	writer := exec.CommandContext(t.Context(), "dd", "of="+f.one.point+"/s3/slow", "conv=fsync",
+		"status=none", "bs=100")
 	writer.Stdin = strings.NewReader("content")
 	ok(t, writer.Start())
 	<-arrived

@@ -107,7 +107,9 @@ func AwaitsContent(n *inodestore.Inode) bool {
 
 // LoadStoredContent replaces the content of the empty, unpersisted file n with whatever the under
 // store has at its location, which loses no data. The caller holds lock on the file's path.
-func (m *Manager) LoadStoredContent(ctx context.Context, lock *namespace.PathLock, at Location, n *inodestore.Inode) error {
+func (m *Manager) LoadStoredContent(
+	ctx context.Context, lock *namespace.PathLock, at Location, n *inodestore.Inode,
+) error {
 	entry, err := at.Store.Stat(ctx, at.Rel)
 	if err == nil {
 		err = m.Evaluator.SetPersisted(ctx, lock, at.Path(), n.ID, n.Version, ufs.Entry{})
