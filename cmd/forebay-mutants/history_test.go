@@ -30,7 +30,8 @@ faults:
 
 // changes are harmless one-line edits to the worker, the client and the master.
 var changes = []struct{ name, file, find, replace string }{
-	{"eviction order", "system/worker/eviction/epoch.go", "renewEvery = 16", "renewEvery = 1"},
+	{"eviction order", "system/worker/eviction/epoch.go", "i := e.q.tail; i != none; i = e.a.entries[i].prev",
+		"i := e.q.head; i != none; i = e.a.entries[i].next"},
 	{"client retry delay", "system/client/internal/session/retry.go", "backoffFloor   = 5 * time.Millisecond",
 		"backoffFloor   = 6 * time.Millisecond"},
 	{"master persist interval", "system/master/leader.go", "persistInterval = 200 * time.Millisecond",
