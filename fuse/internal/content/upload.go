@@ -216,9 +216,8 @@ func (f *File) takeStream(ctx context.Context) (u *upload, release func()) {
 	return u, s.cancel
 }
 
-// A file's changes are flushed in the background backgroundFlushDelay after the first of them.
-// Writers wait during a flush, so after a slow one the delay is backgroundFlushSpacing times its
-// duration.
+// A background flush starts once a file has been dirty for backgroundFlushDelay. Writers wait
+// during a flush, so the pause after a slow one is backgroundFlushSpacing times its duration.
 const (
 	backgroundFlushDelay   = 20 * time.Second
 	backgroundFlushSpacing = 10

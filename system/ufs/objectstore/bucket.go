@@ -40,8 +40,8 @@ type Bucket interface {
 
 // Replacer is implemented by buckets that can make a copy depend on the version of its target.
 type Replacer interface {
-	// Replace is like Bucket.Copy, on the further condition that target, a result of Head, still
-	// has its version. A server may ignore that condition.
+	// Replace copies source over target. Both are results of Head, and the copy is refused if
+	// either has changed since. Some servers ignore the condition on the target.
 	Replace(ctx context.Context, source, target Object) error
 }
 
