@@ -717,8 +717,8 @@ type WriteRequest struct {
 	Cache  bool                   `protobuf:"varint,3,opt,name=cache,proto3" json:"cache,omitempty"`   // store this chunk in the worker's cache
 	Crc32C uint32                 `protobuf:"varint,4,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
 	Last   bool                   `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`     // commit the write; a stream that ends without this flag is discarded
-	// Instead of data, a chunk of a write to the under store can name bytes that the worker obtains by
-	// itself. A write with such a chunk is not cached.
+	// Instead of data, a chunk of a write to the under store can name bytes that the worker obtains
+	// by itself. A write with such a chunk is not cached.
 	Source        *SourceRange `protobuf:"bytes,6,opt,name=source,proto3" json:"source,omitempty"`
 	Data          []byte       `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
