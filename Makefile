@@ -98,6 +98,13 @@ test-webhdfs: ## Test WebHDFS with Hadoop and fsspec. Needs Python, Java 11 or l
 test-rest: ## Check the REST API against its description with schemathesis. Needs Python.
 	$(WITH_CLIENTS) 'TestREST|TestSchemathesis'
 
+test-security: ## Attack real clusters, and run the security guide. Parts need root. UPDATE=1 rewrites the permissions page.
+	$(GO) test -count=1 -v ./system/security/integration $(if $(UPDATE),-update)
+	$(GO) test -count=1 -v ./system/gateway -run TestSecurityMatrix
+
+vulncheck: ## Check the dependencies for known vulnerabilities. Needs access to vuln.go.dev.
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
+
 CRASHES ?= 200
 test-crash: build ## Kill random masters and workers under load, CRASHES times.
 	$(LAB) crash --forebay $(BIN)/forebay --kills $(CRASHES)

@@ -23,7 +23,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -97,6 +96,7 @@ func run(
 	defer func() { _ = network.Close() }() // runs after the masters have exited
 	c, err := testcluster.Start(testcluster.Config{
 		Binary: cfg.Binary, MasterBinary: cfg.MasterBinary, Dir: dir, Masters: cfg.Masters, JournalProxy: network.Front,
+		TLS: true,
 	})
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func run(
 		loadErr <- load.Run(loadCtx, load.Config{
 			Host: host.NewReal(), Seed: cfg.Seed, Groups: cfg.Groups, Clients: cfg.Clients, Record: record, Now: now,
 			ThinkTime: cfg.ThinkTime,
-			CLI:       []string{cfg.Binary, "--master", strings.Join(c.Masters(), ","), "--user", "root"},
+			CLI:       append(c.CLI(), "--user", "root"),
 			Connect: func(first int, timeout time.Duration) (*client.Client, error) {
 				return c.Client(preferMaster(first, timeout))
 			},

@@ -18,6 +18,7 @@ var layers = [][]string{
 	{"system/dfs", "system/host"},
 	{"system/config", "system/metrics", "system/proto"},
 	{"system/rpc", "system/placement", "system/access"},
+	{"system/security"},
 	{"system/journal", "system/ufs", "system/master/inodestore", "system/master/mounttable", "system/master/blockmap",
 		"system/master/workerregistry", "system/master/cachelease", "system/worker/eviction",
 		"system/worker/hotness", "system/job"},
@@ -28,7 +29,7 @@ var layers = [][]string{
 	{"system/ufs/s3", "system/ufs/gcs", "system/ufs/azure", "system/ufs/swift", "system/ufs/ufstest"},
 	{"system/ufs/drivers", "system/ufs/probe", "system/worker/blockstore", "system/master/metasync"},
 	// The components of a leading master.
-	{"system/master/leadership"},
+	{"system/master/leadership", "system/master/authority"},
 	{"system/master/blockmanager", "system/master/understore", "system/master/sessions", "system/master/accesstime"},
 	{"system/master/coherence", "system/master/persister", "system/master/jobmaster"},
 	{"system/master/replication"},

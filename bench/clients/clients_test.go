@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/nodetest"
 )
@@ -113,8 +115,11 @@ type countedConn struct {
 	c *counting
 }
 
-func (c *counting) Dial(string) (host.Conn, error) { c.dialed++; return countedConn{nil, c}, nil }
-func (c countedConn) Close() error                 { c.c.closed++; return nil }
+func (c *counting) Dial(string, ...grpc.DialOption) (host.Conn, error) {
+	c.dialed++
+	return countedConn{nil, c}, nil
+}
+func (c countedConn) Close() error { c.c.closed++; return nil }
 
 // TestConnPool checks how many connections are dialed and closed with and without sharing, and that
 // clients cannot use short-circuit reads.

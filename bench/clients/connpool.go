@@ -3,6 +3,8 @@ package clients
 import (
 	"sync"
 
+	"google.golang.org/grpc"
+
 	"github.com/forebay/forebay/system/host"
 )
 
@@ -42,7 +44,7 @@ type pooledHost struct {
 }
 
 // Dial implements host.Host. It can hold the lock because dialing does not block.
-func (c *pooledHost) Dial(target string) (host.Conn, error) {
+func (c *pooledHost) Dial(target string, _ ...grpc.DialOption) (host.Conn, error) {
 	if c.pool.count == 0 {
 		return c.Host.Dial(target)
 	}

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/forebay/forebay/system/host"
 )
 
@@ -123,7 +125,9 @@ func TestProfiles(t *testing.T) {
 // failing is a host whose Dial always fails.
 type failing struct{ host.Host }
 
-func (failing) Dial(string) (host.Conn, error) { return nil, errors.New("no route") }
+func (failing) Dial(string, ...grpc.DialOption) (host.Conn, error) {
+	return nil, errors.New("no route")
+}
 
 // TestConnPoolDialError checks that a dial error is returned and not cached.
 func TestConnPoolDialError(t *testing.T) {

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -125,7 +127,7 @@ type blackholeHost struct {
 }
 
 // Dial implements host.Host.
-func (w *blackholeHost) Dial(target string) (host.Conn, error) {
+func (w *blackholeHost) Dial(target string, _ ...grpc.DialOption) (host.Conn, error) {
 	address, err := w.proxyTo(target)
 	if err != nil {
 		return nil, err

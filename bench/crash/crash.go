@@ -110,7 +110,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		capacity = "64MiB"
 	}
 	c, err := testcluster.Start(testcluster.Config{
-		Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 3, Capacity: capacity, RootURI: under,
+		Binary: cfg.Binary, Dir: dir, Masters: 3, Workers: 3, Capacity: capacity, RootURI: under, TLS: true,
 	})
 	if err != nil { // no process ran, so there are no logs to keep
 		return nil, errors.Join(err, os.RemoveAll(dir))

@@ -63,7 +63,8 @@ func define[S any](
 func All() []Experiment {
 	return []Experiment{
 		smallFiles(), recommendation(), frameworks(), mlperf(), mountPeers(), alluxioPeer(), largeNamespace(),
-		largeTrees(), treeRemoval(), importFailover(), gateways(), stores(), remoteData(), scaling(),
+		largeTrees(), treeRemoval(), importFailover(), gateways(), stores(), remoteData(), securityCost(),
+		scaling(),
 		load(), repair(), persistence(), journal(), failovers(), catchUp(), lincheck(), simulatorFidelity(), mutants(),
 		evictionPolicies(),
 	}

@@ -33,7 +33,7 @@ type counting struct {
 }
 
 // Dial implements host.Host.
-func (h counting) Dial(target string) (host.Conn, error) {
+func (h counting) Dial(target string, _ ...grpc.DialOption) (host.Conn, error) {
 	c, err := h.Host.Dial(target)
 	if err != nil {
 		return nil, err

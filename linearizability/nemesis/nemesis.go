@@ -11,7 +11,6 @@ import (
 
 	"github.com/forebay/forebay/linearizability/history"
 	"github.com/forebay/forebay/linearizability/powerloss"
-	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -270,7 +269,7 @@ func (n *Nemesis) admin(
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	conn, err := host.NewReal().Dial(node.Address)
+	conn, err := n.Cluster.Host().Dial(node.Address)
 	if err != nil {
 		return err
 	}

@@ -48,6 +48,7 @@ import (
 	"github.com/forebay/forebay/system/node"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker"
 	"github.com/forebay/forebay/system/worker/tier"
@@ -64,8 +65,8 @@ const (
 	storeURI    = "sim://" + storeNode
 )
 
-// Config describes a cluster. Zero values select the defaults. The cluster does not model TLS,
-// authentication (every client is the superuser), or reads between workers.
+// Config describes a cluster. Zero values select the defaults. The cluster does not model TLS or
+// reads between workers.
 type Config struct {
 	Masters     int
 	Workers     int
@@ -122,6 +123,7 @@ type Cluster struct {
 	stores     inodestore.Heaps
 	pebbles    pebbleStores
 	recoveries uint64
+	servers    map[string]*security.Principal // by node name
 	// pin records the ID of the cluster that first responded to a client. All clients share it,
 	// unless ClientOn overrides it.
 	pin rpc.ClusterPin
@@ -139,12 +141,13 @@ type Cluster struct {
 //
 // New panics if Config.Store is invalid; the caller must validate it first.
 func New(w *world.World, cfg Config) *Cluster {
-	c := &Cluster{World: w, cfg: cfg.withDefaults()}
+	c := &Cluster{World: w, cfg: cfg.withDefaults(), servers: map[string]*security.Principal{}}
 	c.installModel()
 	var members []journal.Member
 	for i := range c.cfg.Masters {
 		id := fmt.Sprintf("m%d", i+1)
 		members = append(members, journal.Member{ID: id, Address: id + ":" + journalPort, Voter: true})
+		c.servers[id] = masterPrincipal
 		c.Masters = append(c.Masters, w.NewNode(id, c.NodeConfig(i)))
 	}
 	c.quorum = simjournal.NewQuorum(w, members, c.timing())
@@ -159,6 +162,7 @@ func New(w *world.World, cfg Config) *Cluster {
 	c.workers = make([]*worker.Worker, c.cfg.Workers)
 	for i := range c.cfg.Workers {
 		n := w.NewNode(fmt.Sprintf("w%d", i+1), c.NodeConfig(i))
+		c.servers[n.Name()] = workerPrincipal
 		c.Workers = append(c.Workers, n)
 		c.StartWorker(i)
 	}
@@ -223,7 +227,7 @@ func (c *Cluster) startMaster(i int) error {
 	m, err := master.New(master.Config{
 		Host: n, ID: n.Name(), Address: server.Addr(), Store: state,
 		OpenStore: func(context.Context, string, map[string]string) (ufs.Store, error) { return c.openStore(n), nil },
-		Superuser: superuser, Group: superuser, Log: c.log(n), RootURI: storeURI,
+		Superuser: superuser, Group: superuser, Log: c.log(n), RootURI: storeURI, Security: c.security(n),
 		RootSyncInterval: new(cmp.Or(c.cfg.SyncInterval, dfs.SyncNever)),
 		SessionTimeout:   c.cfg.SessionTimeout, WorkerLostAfter: c.cfg.WorkerLostAfter,
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) { return c.quorum.Open(n, n.Name(), sm) },
@@ -284,6 +288,7 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 		Tiers:      []tier.Config{{Name: "SSD", Dir: tierDir, CapacityBytes: c.cfg.WorkerBytes}},
 		OpenUFS:    func(context.Context, *proto.Mount) (ufs.Store, error) { return c.openStore(n), nil },
 		Inventory:  c.inventory(i),
+		Security:   c.security(n),
 		ReadRemote: node.ReadRemote(peers),
 		Pin:        fuseclient.For(peers).ClusterPin(),
 	})

@@ -73,6 +73,7 @@ var operationTable = []struct {
 	{"record", (*user).record},
 	{"read-in-order", (*user).readInOrder},
 	{"flush", (*user).flush},
+	{"token", (*user).useToken},
 }
 
 // operations indexes operationTable by name.

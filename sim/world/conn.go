@@ -30,7 +30,7 @@ type conn struct {
 }
 
 // Dial implements host.Host. It never fails and sends nothing; a bad target fails the first call.
-func (n *Node) Dial(target string) (host.Conn, error) {
+func (n *Node) Dial(target string, _ ...grpc.DialOption) (host.Conn, error) {
 	return &conn{node: n, incarnation: n.incarnation, target: target}, nil
 }
 

@@ -43,7 +43,7 @@ type method struct {
 // Listen implements host.Host. The host part of addr must be the node's name or empty, and port 0
 // picks a free port. The address is released when the server stops or the node crashes. Connections
 // are refused until Serve is called.
-func (n *Node) Listen(addr string) (host.Server, error) {
+func (n *Node) Listen(addr string, _ ...grpc.ServerOption) (host.Server, error) {
 	name, port, ok := strings.Cut(addr, ":")
 	if !ok || name != "" && name != n.name {
 		return nil, fmt.Errorf("listen on %s: the address does not belong to node %q", addr, n.name)

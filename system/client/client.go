@@ -1,10 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"os"
-	"os/user"
-	"strconv"
 	"time"
 
 	"github.com/forebay/forebay/system/client/internal/blockio"
@@ -15,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security/transport"
 )
 
 // Defaults for Config.
@@ -33,7 +33,11 @@ const DefaultListPageEntries = blockio.ListPageEntries
 type Config struct {
 	// Masters lists the masters' addresses as "host:port". One live master is enough.
 	Masters []string
-	// Identity is the user on whose behalf the client acts. Dial defaults it to the current user.
+	// Credentials are needed for a cluster that uses TLS. On loopback, the kernel identifies the
+	// process's user instead.
+	Credentials Credentials
+	// Identity is the user on whose behalf the client acts. Only admins, gateways and workers may
+	// name a user other than the owner of their credential, who is the default.
 	Identity dfs.Identity
 	// Name identifies the client in listings of sessions and locks.
 	Name string
@@ -81,6 +85,9 @@ type Config struct {
 	Host host.Host
 }
 
+// Credentials names a client's certificate directory, its token, or both.
+type Credentials = transport.Config
+
 // Client accesses a Forebay cluster on behalf of one identity. It is safe for concurrent use.
 type Client struct {
 	p        parts.Parts
@@ -89,7 +96,8 @@ type Client struct {
 
 func init() { parts.Of = func(c any) *parts.Parts { return &c.(*Client).p } }
 
-// Dial connects to the cluster with the given masters, as the current user. It returns an error if
+// Dial connects to the cluster with the given masters, as the owner of
+// Config.Credentials or else as the current user. It returns an error if
 // no leader responds in time. The configure functions may change the Config. The context applies
 // only to Dial itself.
 func Dial(ctx context.Context, addresses []string, configure ...func(*Config)) (*Client, error) {
@@ -97,7 +105,7 @@ func Dial(ctx context.Context, addresses []string, configure ...func(*Config)) (
 	for _, f := range configure {
 		f(&cfg)
 	}
-	if cfg.Identity.User == "" {
+	if cfg.Identity.User == "" && cfg.Credentials == (Credentials{}) {
 		cfg.Identity = CurrentUser()
 	}
 	c, err := New(cfg)
@@ -114,28 +122,24 @@ func Dial(ctx context.Context, addresses []string, configure ...func(*Config)) (
 // CurrentUser returns the user and groups of this process. If the user has no name, it returns the
 // numeric user ID.
 func CurrentUser() dfs.Identity {
-	me, err := user.Current()
-	if err != nil {
-		return dfs.Identity{User: strconv.Itoa(os.Getuid())}
-	}
-	id := dfs.Identity{User: me.Username}
-	numbers, _ := me.GroupIds() // On error, the user has no groups.
-	for _, n := range numbers {
-		if g, err := user.LookupGroupId(n); err == nil {
-			id.Groups = append(id.Groups, g.Name)
-		}
-	}
-	return id
+	name, groups := transport.Account(os.Geteuid())
+	return dfs.Identity{User: name, Groups: groups}
 }
 
 // New returns a Client without contacting the cluster, so it succeeds while the cluster is down.
 // Most programs use Dial instead.
 func New(cfg Config) (*Client, error) {
-	var transport parts.Parts
+	var shared parts.Parts
 	var transportConn *session.Conn
 	if cfg.SharedTransport != nil {
-		transport = cfg.SharedTransport.p
-		transportConn = transport.View.Conn
+		shared = cfg.SharedTransport.p
+		transportConn = shared.View.Conn
+	} else if cfg.Host == nil || cfg.Credentials != (Credentials{}) {
+		t, err := transport.Open(cfg.Credentials)
+		if err != nil {
+			return nil, err
+		}
+		cfg.Host = t.Host(cmp.Or[host.Host](cfg.Host, host.NewReal()))
 	}
 	conn, err := session.NewConn(session.Config{
 		Host: cfg.Host, Masters: cfg.Masters, Identity: cfg.Identity, Name: cfg.Name, Timeout: cfg.Timeout,
@@ -150,7 +154,7 @@ func New(cfg Config) (*Client, error) {
 	view, cache := conn.As(cfg.Identity), metacache.New(conn)
 	return &Client{
 		p: parts.Parts{
-			View: view, Data: blockio.New(view, cache.Following, transport.Data), Cache: cache, Locks: new(parts.Lazy),
+			View: view, Data: blockio.New(view, cache.Following, shared.Data), Cache: cache, Locks: new(parts.Lazy),
 		},
 		defaults: &options{
 			ReadType: cfg.ReadType, WriteType: cfg.WriteType, BlockSize: cfg.BlockSizeBytes,
@@ -168,7 +172,7 @@ func (c *Client) Close() error { return c.p.View.Conn.Close() }
 func (c *Client) Identity() dfs.Identity { return c.p.View.Identity() }
 
 // As returns a client that acts as who, with linearizable reads, and shares everything else with c.
-// The identity is not authenticated. Reuse the result: only operations of one Client share batches.
+// The masters refuse its requests unless the client's role may impersonate users. Reuse the result: only operations of one Client share batches.
 func (c *Client) As(who dfs.Identity) *Client { return c.with(c.p.View.Conn.As(who)) }
 
 func (c *Client) with(view *session.View) *Client {

@@ -23,6 +23,15 @@ func (l *Loaded) check() error {
 	problems := []problem{
 		oneOf("log.level", c.Log.Level, "debug", "info", "warn", "error"),
 		oneOf("log.format", c.Log.Format, "text", "json"),
+		within("security.rate", c.Security.Rate, 0, math.MaxInt32),
+		problemIf("security.tokenfile", c.Security.TokenFile != "" && c.Security.Token != "",
+			"want either a token or a token file, not both"),
+		problemIf("security.oidc.issuer",
+			c.Security.OIDC.Issuer != "" && !strings.HasPrefix(c.Security.OIDC.Issuer, "https://"), "want an https URL"),
+		problemIf("security.oidc.audience", c.Security.OIDC.Audience == "", "want the audience of the tokens"),
+		problemIf("security.mounts", slices.ContainsFunc(c.Security.Mounts, func(entry string) bool {
+			return !strings.HasPrefix(entry, "/") && !strings.Contains(entry, "://")
+		}), "want absolute directories, and URIs such as s3://bucket or https://endpoint"),
 		address("master.address", c.Master.Address), address("master.journal.address", c.Master.Journal.Address),
 		address("worker.address", c.Worker.Address),
 		advertised("master.advertise", c.Master.Advertise),

@@ -37,6 +37,7 @@ import (
 // all processes on a machine.
 type Config struct {
 	Log      Log      `yaml:"log"`
+	Security Security `yaml:"security"`
 	Master   Master   `yaml:"master"`
 	Worker   Worker   `yaml:"worker"`
 	Executor Executor `yaml:"executor"`
@@ -50,8 +51,32 @@ type Log struct {
 	Format string `yaml:"format" doc:"log format: text or json"`
 }
 
-// HTTP configures a process's monitoring endpoint. It has no authentication, so it listens on
-// loopback by default.
+// Security configures credentials, which all processes use, and what servers accept.
+type Security struct {
+	Certs     string   `yaml:"certs" doc:"directory with ca.crt, tls.crt and tls.key; with it, all connections use TLS"`
+	Cluster   string   `yaml:"cluster" doc:"cluster ID that certificates must have; defaults to that of tls.crt or ca.crt"`
+	Token     string   `yaml:"token" secret:"true" doc:"bearer token or JWT that a client uses instead of a certificate"`
+	TokenFile string   `yaml:"tokenfile" doc:"file with that token, which is read again when it changes"`
+	Insecure  bool     `yaml:"insecure" doc:"let a server without certificates listen on any address and trust all callers"`
+	Secrets   string   `yaml:"secrets" doc:"file with the key that encrypts a master's secrets; defaults to secrets.key in security.certs"`
+	Mounts    []string `yaml:"mounts" doc:"directories, URI prefixes and endpoints that may be mounted; by default any on loopback, and with TLS only remote stores at their standard endpoints"`
+	Rate      int      `yaml:"rate" doc:"metadata operations per second that a master accepts from each user; 0 means no limit"`
+	Audit     string   `yaml:"audit" doc:"directory for a server's audit log; if empty, only administration and denials are recorded, in the server's log"`
+	OIDC      OIDC     `yaml:"oidc"`
+}
+
+// OIDC makes masters accept the JSON Web Tokens of an OpenID Connect issuer.
+type OIDC struct {
+	Issuer   string `yaml:"issuer" doc:"HTTPS URL of an OpenID Connect issuer whose tokens the masters accept"`
+	Audience string `yaml:"audience" doc:"audience that those tokens must have"`
+	CA       string `yaml:"ca" doc:"PEM file with the CA of the issuer's server; defaults to the system's CAs"`
+	User     string `yaml:"user" doc:"claim that holds the user's name"`
+	Groups   string `yaml:"groups" doc:"claim that holds the user's groups"`
+	Prefix   string `yaml:"prefix" doc:"prefix for those names and groups, which keeps them apart from others"`
+}
+
+// HTTP configures a process's monitoring endpoint. It has no authentication. Beyond loopback, it
+// serves HTTPS with the process's certificate.
 type HTTP struct {
 	Address  string `yaml:"address" doc:"listen address for /metrics, /healthz and /readyz; empty disables them"`
 	Profiles bool   `yaml:"profiles" doc:"also serve /debug/pprof, which exposes the command line and costs CPU while profiling"`
@@ -227,8 +252,8 @@ type GatewayTLS struct {
 // configure it directly instead.
 type Client struct {
 	Masters     []string      `yaml:"masters" doc:"addresses of all masters"`
-	User        string        `yaml:"user" doc:"user to act as; defaults to the user of the process"`
-	Groups      []string      `yaml:"groups" doc:"groups of the user; defaults to those of the process's user"`
+	User        string        `yaml:"user" doc:"user to act as, which only admins may choose; defaults to the owner of the credential"`
+	Groups      []string      `yaml:"groups" doc:"groups to act with, which only admins may choose"`
 	ReadType    string        `yaml:"readtype" doc:"default read type: CACHE, CACHE_PROMOTE or NO_CACHE"`
 	Consistency string        `yaml:"consistency" doc:"consistency of metadata reads: linearizable, followers (linearizable, served by followers), lease or stale"`
 	WriteType   string        `yaml:"writetype" doc:"default write type: CACHE_THROUGH, MUST_CACHE, THROUGH or ASYNC_THROUGH"`
@@ -258,6 +283,9 @@ type Replication struct {
 func Default() *Config {
 	return &Config{
 		Log: Log{Level: "info", Format: "text"},
+		Security: Security{
+			Rate: 50_000, OIDC: OIDC{Audience: "forebay", User: "sub", Groups: "groups", Prefix: "oidc-"},
+		},
 		Master: Master{
 			ID: "master-1", Address: "127.0.0.1:19998", HTTP: HTTP{Address: "127.0.0.1:19999"},
 			Journal: Journal{Address: "127.0.0.1:19997", Dir: "forebay/journal"},

@@ -44,6 +44,8 @@ type Loaded struct {
 // alphabetical order, so FOREBAY_WORKER_MASTERS is applied after FOREBAY_MASTERS and overrides it.
 var aliases = map[string][]string{
 	"FOREBAY_MASTERS": {"client.masters", "worker.masters"},
+	"FOREBAY_CERTS":   {"security.certs"},
+	"FOREBAY_TOKEN":   {"security.token"},
 	"FOREBAY_USER":    {"client.user"},
 }
 
@@ -185,7 +187,7 @@ func (l *loader) environment(environ map[string]string) error {
 func inSection(name string) bool {
 	for _, section := range []string{
 		"FOREBAY_LOG_", "FOREBAY_MASTER_", "FOREBAY_WORKER_", "FOREBAY_EXECUTOR_", "FOREBAY_CLIENT_",
-		"FOREBAY_GATEWAY_",
+		"FOREBAY_GATEWAY_", "FOREBAY_SECURITY_",
 	} {
 		if strings.HasPrefix(name, section) {
 			return true

@@ -8,16 +8,15 @@ import (
 // masked replaces secrets in listings and errors.
 const masked = "***"
 
-// secretWords mark a parameter name as secret. The master uses the same words to mask under-store
-// mount options.
+// secretWords mark a parameter name as secret. A driver's secret options must contain one of them.
 var secretWords = []string{
 	"secret", "password", "passwd", "token", "access_key", "accesskey", "credential", "account_key",
 	"connection_string",
 	"keytab",
 }
 
-// isSecret reports whether name contains one of secretWords, ignoring case.
-func isSecret(name string) bool {
+// IsSecret reports whether name contains one of secretWords, ignoring case.
+func IsSecret(name string) bool {
 	name = strings.ToLower(strings.ReplaceAll(name, "-", "_"))
 	for _, word := range secretWords {
 		if strings.Contains(name, word) {
@@ -78,7 +77,7 @@ func maskParameters(text string) string {
 		if plain, err := url.QueryUnescape(name); err == nil {
 			name = plain
 		}
-		if !isSecret(name) {
+		if !IsSecret(name) {
 			continue
 		}
 		if text != "" && strings.IndexByte("\"'", text[0]) >= 0 { // Keep the quotes of a quoted value.

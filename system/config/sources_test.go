@@ -28,6 +28,12 @@ func sample(f field) (text, shown string) {
 		return "sieve", "sieve"
 	case "client.writetype":
 		return "THROUGH", "THROUGH"
+	case "security.token":
+		return "text", "***"
+	case "security.mounts":
+		return "/data, s3://b", "/data,s3://b"
+	case "security.oidc.issuer":
+		return "https://h", "https://h"
 	case "master.peers":
 		return "m1=h:1/h:2", "m1=h:1/h:2"
 	case "client.local", "client.prefetch":

@@ -123,8 +123,8 @@ func TestKindOfContextErrors(t *testing.T) {
 	if !NotLeader.Retryable() || NotFound.Retryable() {
 		t.Error("retryable kinds are wrong")
 	}
-	if len(kindNames) != int(QuotaExceeded)+1 || Kind(200).String() != "kind 200" {
-		t.Errorf("%d names for %d kinds", len(kindNames), QuotaExceeded+1)
+	if len(kindNames) != int(Unauthenticated)+1 || Kind(200).String() != "kind 200" {
+		t.Errorf("%d names for %d kinds", len(kindNames), Unauthenticated+1)
 	}
 }
 

@@ -40,12 +40,14 @@ const (
 	UnderStore         // the under store returned an error, which Detail quotes
 	Stale              // an open version was replaced or removed
 	QuotaExceeded      // a directory has reached its quota
+	Unauthenticated    // the credential or block token is missing, invalid, expired or revoked
 )
 
 var kindNames = [...]string{"unknown", "not found", "already exists", "not a directory", "is a directory", "not empty",
 	"invalid argument", "name too long", "permission denied", "incomplete", "not leader", "unavailable",
 	"deadline exceeded", "canceled", "resource exhausted", "session expired", "corrupted", "data lost", "read-only",
-	"cross-mount", "unsupported", "conflict", "no space", "under store error", "stale", "quota exceeded"}
+	"cross-mount", "unsupported", "conflict", "no space", "under store error", "stale", "quota exceeded",
+	"unauthenticated"}
 
 // String returns the kind's name.
 func (k Kind) String() string {

@@ -1,7 +1,8 @@
 package dfs
 
-// Identity is the user and groups on whose behalf a request is made. It is not authenticated. The
-// zero value is an anonymous user without groups.
+// Identity is the user and groups on whose behalf a request is made. The masters accept it only
+// if it matches the caller's credential, or if the caller's role may impersonate users. The zero
+// value stands for the owner of the credential.
 type Identity struct {
 	User   string
 	Groups []string

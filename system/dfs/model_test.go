@@ -20,7 +20,7 @@ func TestKindsAreAppendOnly(t *testing.T) {
 		NameTooLong, PermissionDenied,
 		Incomplete, NotLeader, Unavailable, DeadlineExceeded, Canceled, ResourceExhausted, SessionExpired, Corrupted,
 		DataLost, ReadOnly,
-		CrossMount, UnsupportedFeature, Conflict, NoSpace, UnderStore, Stale, QuotaExceeded,
+		CrossMount, UnsupportedFeature, Conflict, NoSpace, UnderStore, Stale, QuotaExceeded, Unauthenticated,
 	}
 	if len(fixed) != len(kindNames) {
 		t.Errorf("%d kinds and %d names", len(fixed), len(kindNames))

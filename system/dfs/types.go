@@ -2,6 +2,7 @@ package dfs
 
 import (
 	"fmt"
+	"math"
 	"strings"
 	"time"
 )
@@ -158,7 +159,14 @@ type FileStatus struct {
 	Links       int  // number of hard links; 0 if the status did not come from a master
 	Unpublished bool // no version has reached the under store yet
 	Unreadable  bool // the caller may not read the content or extended attributes
+	// Token is the block token that the client shows to workers. It is opaque, may be empty, and
+	// works only for the principal that obtained the status.
+	Token string `json:"-"`
 }
+
+// UncachedVersion is a version number that no file has. Job executors read a persisted file under it
+// to bypass the cache.
+const UncachedVersion = math.MaxUint32
 
 // File returns the cache key of this version.
 func (s *FileStatus) File() FileVersion { return FileVersion{s.ID, s.Version} }

@@ -81,6 +81,7 @@ func start(t *testing.T, masters int, settings ...string) *fixture {
 	var err error
 	f.cluster, err = testcluster.Start(testcluster.Config{
 		Binary: binary, Dir: dir, Masters: masters, Workers: 1, Capacity: "512MiB", RootURI: f.under,
+		TLS: true, Env: []string{"FOREBAY_SECURITY_MOUNTS=" + os.TempDir() + ",s3://,http://"},
 	})
 	f.ok(err)
 	t.Cleanup(func() {

@@ -29,6 +29,8 @@ import (
 	"github.com/forebay/forebay/system/gateway/internal/rest"
 	"github.com/forebay/forebay/system/gateway/internal/s3api"
 	"github.com/forebay/forebay/system/gateway/internal/webhdfs"
+	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/security/transport"
 )
 
 // Config configures a Server. The caller keeps ownership of Client and Masters.
@@ -39,6 +41,8 @@ type Config struct {
 	WriteType dfs.WriteType // the default of Client
 	Version   string
 	Log       *slog.Logger
+	Audit     *security.Audit // records the requests that the gateway refuses by itself
+	Insecure  bool            // allow plain HTTP beyond loopback
 }
 
 // Limits on each of a server's two listeners.
@@ -63,7 +67,7 @@ func Start(cfg Config) (*Server, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "start gateway", "",
 			"set gateway.s3.address or gateway.rest.address")
 	}
-	s := &Server{cfg: cfg, auth: auth.NewAuthenticator(auth.NewStore(cfg.Client))}
+	s := &Server{cfg: cfg, auth: auth.NewAuthenticator(auth.NewStore(cfg.Client), cfg.Masters, cfg.Audit)}
 	if err := errors.Join(s.startS3(), s.startREST()); err != nil {
 		return nil, errors.Join(err, s.Stop(context.Background()))
 	}
@@ -124,26 +128,31 @@ func (s *Server) startREST() (err error) {
 // listen returns a listener for the address that the configuration key has, and its URL. For
 // limitReads, see stallListener.
 func (s *Server) listen(key, address string, limitReads bool) (_ net.Listener, url string, err error) {
-	var certificate tls.Certificate
+	var certificate *transport.Reloader[*tls.Certificate]
 	if c := s.cfg.TLS; c.Cert != "" || c.Key != "" {
-		if certificate, err = tls.LoadX509KeyPair(c.Cert, c.Key); err != nil {
+		certificate, err = transport.NewReloader(func(files [][]byte) (*tls.Certificate, error) {
+			pair, err := tls.X509KeyPair(files[0], files[1])
+			return &pair, err
+		}, c.Cert, c.Key)
+		if err != nil {
 			return nil, "", dfs.Errorf(dfs.InvalidArgument, "load certificate", c.Cert,
-				"%v: set both gateway.tls.cert and gateway.tls.key to PEM files", err)
+				"%s: set both gateway.tls.cert and gateway.tls.key to PEM files", dfs.DetailOf(err))
 		}
+	} else if !s.cfg.Insecure && !transport.IsLoopback(address) {
+		return nil, "", dfs.Errorf(dfs.InvalidArgument, "listen on", address, "%s is not a loopback address, so data "+
+			"and tokens would cross the network unencrypted: set gateway.tls.cert, or accept that with --insecure", key)
 	}
 	l, err := net.Listen("tcp", address)
 	if err != nil {
 		return nil, "", dfs.Errorf(dfs.Unavailable, "start gateway", address, "%v: set %s to a free port", err, key)
 	}
 	l = netutil.LimitListener(stallListener{l, s.cfg.Timeout, limitReads}, maxConnections)
-	if s.cfg.TLS.Cert == "" {
-		if !l.Addr().(*net.TCPAddr).IP.IsLoopback() {
-			s.cfg.Log.Warn("data and tokens cross the network unencrypted: set gateway.tls.cert", "address", address)
-		}
+	if certificate == nil {
 		return l, "http://" + l.Addr().String(), nil
 	}
-	return tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{certificate}}), "https://" +
-		l.Addr().String(), nil
+	return tls.NewListener(l, &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+		return certificate.Get(), nil
+	}}), "https://" + l.Addr().String(), nil
 }
 
 // S3URL returns the endpoint of the S3 API, or "" if it is disabled.

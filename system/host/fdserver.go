@@ -4,6 +4,7 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -21,15 +22,15 @@ import (
 // those of other users or in containers.
 //
 // A token has four parts of equal length: the name of an abstract Unix socket, a nonce, and the two
-// halves of an HMAC of the nonce and the path. The client proves that it has a token by sending the
+// halves of an HMAC of the nonce and the path. The nonce begins with the time of issue. The client proves that it has a token by sending the
 // first half of the HMAC. The server replies with the second half, so that another process that has
 // bound the same socket name cannot substitute its own file.
 
 // FDServer passes read-only file descriptors to the holders of its tokens. It is safe for
 // concurrent use.
 type FDServer interface {
-	// Token returns a token for SharedDisk.OpenWithToken. It is valid until Close, for whichever
-	// file is at path when it is used.
+	// Token returns a token for SharedDisk.OpenWithToken. It is valid for ten minutes or until
+	// Close, for whichever file is at path when it is used.
 	Token(path string) []byte
 	io.Closer
 }
@@ -41,10 +42,11 @@ type ReadOnlyFile interface {
 }
 
 const (
-	tokenPart    = sha256.Size / 2
-	fdHandlers   = 8 // concurrent requests; others wait in the socket's backlog
-	fdTimeout    = time.Second
-	maxTokenPath = 4096
+	tokenPart     = sha256.Size / 2
+	fdHandlers    = 8 // concurrent requests; others wait in the socket's backlog
+	fdTimeout     = time.Second
+	maxTokenPath  = 4096
+	tokenLifetime = 10 * time.Minute
 )
 
 var errTokenRejected = errors.New("the descriptor token was rejected")
@@ -53,6 +55,7 @@ var errTokenRejected = errors.New("the descriptor token was rejected")
 type fdServer struct {
 	name     [tokenPart]byte
 	key      [sha256.Size]byte
+	started  time.Time
 	listener *net.UnixListener
 	handlers sync.WaitGroup
 }
@@ -66,7 +69,7 @@ func (*Real) NewFDServer() (_ FDServer, err error) {
 	if runtime.GOOS != "linux" {
 		return nil, errors.New("pass descriptors: only supported on Linux")
 	}
-	s := &fdServer{}
+	s := &fdServer{started: time.Now()}
 	rand.Read(s.name[:])
 	rand.Read(s.key[:])
 	if s.listener, err = net.ListenUnix("unixpacket", socketOf(s.name[:])); err != nil {
@@ -82,6 +85,7 @@ func (*Real) NewFDServer() (_ FDServer, err error) {
 func (s *fdServer) Token(path string) []byte {
 	var nonce [tokenPart]byte
 	rand.Read(nonce[:])
+	binary.BigEndian.PutUint64(nonce[:], uint64(time.Since(s.started)))
 	return slices.Concat(s.name[:], nonce[:], s.sign(nonce[:], []byte(path)))
 }
 
@@ -123,7 +127,8 @@ func (s *fdServer) handle(conn *net.UnixConn, request []byte) {
 	}
 	nonce, clientMAC, path := request[:tokenPart], request[tokenPart:2*tokenPart], request[2*tokenPart:n]
 	mac := s.sign(nonce, path)
-	if !hmac.Equal(clientMAC, mac[:tokenPart]) {
+	age := time.Since(s.started) - time.Duration(binary.BigEndian.Uint64(nonce))
+	if !hmac.Equal(clientMAC, mac[:tokenPart]) || age > tokenLifetime {
 		return
 	}
 	file, err := os.OpenFile(string(path), os.O_RDONLY|syscall.O_NOFOLLOW, 0)

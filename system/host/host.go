@@ -42,10 +42,11 @@ type Host interface {
 	// Rand returns a random source that is safe for concurrent use. It must not be used for
 	// secrets, because a simulated host derives it from a seed.
 	Rand() *rand.Rand
-	// Dial returns a connection to target ("host:port") without waiting for the server.
-	Dial(target string) (Conn, error)
+	// Dial returns a connection to target ("host:port") without waiting for the server. The
+	// options, like those of Listen, apply only to real connections.
+	Dial(target string, options ...grpc.DialOption) (Conn, error)
 	// Listen binds addr ("host:port", with port 0 for any free port).
-	Listen(addr string) (Server, error)
+	Listen(addr string, options ...grpc.ServerOption) (Server, error)
 	// FileSystem returns a handle for the node's disk. Use disk.Of instead of calling it.
 	FileSystem() FileSystem
 }

@@ -25,7 +25,10 @@ const (
 	socketBufferBytes   = 1 << 20
 	metadataBufferBytes = 64 << 10
 	maxMessageBytes     = 16 << 20
-	maxStreamsPerConn   = 1 << 20
+	metadataWindowBytes = 256 << 10
+	maxHeaderBytes      = 64 << 10
+	maxStreamsPerConn   = 4096 // further calls wait in the client
+	handshakeTimeout    = 10 * time.Second
 	keepaliveInterval   = 10 * time.Second
 	keepaliveTimeout    = 5 * time.Second
 	dialBackoffCeiling  = 500 * time.Millisecond
@@ -127,64 +130,62 @@ func (*Real) FileSystem() FileSystem { return nil }
 
 // Dial implements Host. The connection reconnects with a backoff of at most half a second, so that
 // a restarted server is found in time for a failover. With calls in progress, it fails 15 seconds
-// after the server stops responding. Messages are limited to 16 MiB and are not encrypted.
-func (*Real) Dial(target string) (Conn, error) {
+// after the server stops responding. Messages are limited to 16 MiB.
+func (*Real) Dial(target string, options ...grpc.DialOption) (Conn, error) {
 	params := grpc.ConnectParams{MinConnectTimeout: time.Second}
 	params.Backoff.BaseDelay = 20 * time.Millisecond
 	params.Backoff.Multiplier = 1.6
 	params.Backoff.Jitter = 0.2
 	params.Backoff.MaxDelay = dialBackoffCeiling
-	conn, err := grpc.NewClient("passthrough:///"+target,
+	conn, err := grpc.NewClient("passthrough:///"+target, append([]grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(params),
 		grpc.WithInitialWindowSize(streamWindowBytes),
-		grpc.WithInitialConnWindowSize(2*streamWindowBytes),
+		grpc.WithInitialConnWindowSize(2 * streamWindowBytes),
 		grpc.WithReadBufferSize(socketBufferBytes),
 		grpc.WithWriteBufferSize(socketBufferBytes),
 		grpc.WithDisableServiceConfig(),
 		experimental.WithBufferPool(frames),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveInterval, Timeout: keepaliveTimeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)),
-	)
+	}, options...)...)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", target, err)
 	}
 	return conn, nil
 }
 
-// Listen implements Host.
-func (*Real) Listen(addr string) (Server, error) { return listen(addr, socketBufferBytes) }
-
-// ListenForMetadata is like h.Listen, but uses smaller connection buffers, which suit a server of
-// small messages. Full-size buffers made up half of a master's heap.
+// ListenForMetadata is like h.Listen, but uses smaller buffers and flow-control windows, which suit
+// a server of small messages. Full-size buffers made up half of a master's heap.
 func ListenForMetadata(h Host, addr string) (Server, error) {
-	if _, real := h.(*Real); real {
-		return listen(addr, metadataBufferBytes)
-	}
-	return h.Listen(addr)
+	return h.Listen(addr, grpc.ReadBufferSize(metadataBufferBytes), grpc.WriteBufferSize(metadataBufferBytes),
+		grpc.InitialWindowSize(metadataWindowBytes))
 }
 
-func listen(addr string, bufferBytes int) (Server, error) {
+// Listen implements Host.
+func (*Real) Listen(addr string, options ...grpc.ServerOption) (Server, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w; choose a free port, or 0 for any", addr, err)
 	}
 	s := &realServer{listener: l}
-	s.Server = grpc.NewServer(
+	s.Server = grpc.NewServer(append([]grpc.ServerOption{
 		grpc.InitialWindowSize(streamWindowBytes),
-		grpc.InitialConnWindowSize(2*streamWindowBytes),
-		grpc.ReadBufferSize(bufferBytes),
-		grpc.WriteBufferSize(bufferBytes),
+		grpc.InitialConnWindowSize(2 * streamWindowBytes),
+		grpc.ReadBufferSize(socketBufferBytes),
+		grpc.WriteBufferSize(socketBufferBytes),
 		experimental.BufferPool(frames),
 		grpc.MaxRecvMsgSize(maxMessageBytes),
 		grpc.MaxSendMsgSize(maxMessageBytes),
 		grpc.MaxConcurrentStreams(maxStreamsPerConn),
+		grpc.MaxHeaderListSize(maxHeaderBytes),
+		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
 			MinTime: keepaliveInterval / 2, PermitWithoutStream: true,
 		}),
 		grpc.ChainUnaryInterceptor(unaryInterceptor),
 		grpc.ChainStreamInterceptor(streamInterceptor),
-	)
+	}, options...)...)
 	return s, nil
 }
 

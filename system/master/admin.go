@@ -36,7 +36,7 @@ func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.R
 		ClusterVersion: uint32(m.state.Version()), LatestVersion: uint32(namespace.LatestVersion),
 		Cluster: rpc.ClusterToProto(m.state.Cluster()),
 	}
-	out.Problems = m.journalProblems(ctx, j, req.GetProbe())
+	out.Problems = append(m.journalProblems(ctx, j, req.GetProbe()), m.authority.Problems()...)
 	if l := m.leader.Load(); l != nil {
 		out.Serving, out.Workers, out.PurgedInodes = true, l.blocks.WorkerInfos(), l.Evaluator.PurgedInodes()
 		queue, err := m.state.PersistQueue(0, persister.MaxInFlight)

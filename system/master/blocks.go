@@ -111,6 +111,7 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 	l.hotFiles.Report(req.HotFiles)
 	response.AccessesTaken = int32(l.accesses.Report(req.Accessed, req.AccessesLost))
 	response.Position = m.historyPosition()
+	response.KeysVersion, response.Now = m.authority.KeysVersion(), m.h.Now().UnixNano()
 	response.NextNs = int64(m.workers.HeartbeatInterval())
 	return response, nil
 }
@@ -130,8 +131,14 @@ func (m *Master) Mounts(ctx context.Context, req *proto.MountsRequest) (*proto.M
 	}
 	out := &proto.MountsResponse{}
 	for _, mount := range understore.ListMounts(m.state.Mounts(), nil, true) {
-		if req.Id == 0 || req.Id == mount.Id {
+		if req.Id != 0 && req.Id != mount.Id {
+			continue
+		}
+		var err error
+		if mount.Options, err = m.cfg.openOptions(mount.Options); err == nil {
 			out.Mounts = append(out.Mounts, mount)
+		} else if req.Id != 0 { // One such mount must not keep workers from refreshing the others.
+			return nil, rpc.ToStatus(dfs.Wrap(err, "open the under store of mount", mount.Path))
 		}
 	}
 	return out, nil

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/understore"
+	"github.com/forebay/forebay/system/security"
 )
 
 // Config configures a Master. Host, ID, Address, Store, OpenJournal, OpenStore and Superuser are
@@ -27,8 +28,10 @@ type Config struct {
 	Group       string // the group that owns the root directory
 	Version     string
 	Log         *slog.Logger
+	Security    security.Config
 	// RootURI, if not empty, is mounted at / in a new cluster.
-	RootURI string
+	RootURI     string
+	RootOptions map[string]string
 	// RootSyncInterval is how often the metadata of the under store at RootURI is checked for
 	// outside changes. Nil means dfs.DefaultSyncInterval.
 	RootSyncInterval *time.Duration

@@ -28,10 +28,11 @@ const (
 
 // Intervals of the leader's background work.
 const (
-	purgeInterval   = 200 * time.Millisecond
-	persistInterval = 200 * time.Millisecond
-	scanInterval    = time.Second
-	checksPerExpiry = 10 // expiry of sessions and locks is checked this many times per timeout period
+	purgeInterval    = 200 * time.Millisecond
+	persistInterval  = 200 * time.Millisecond
+	scanInterval     = time.Second
+	rotationInterval = 10 * time.Minute
+	checksPerExpiry  = 10 // expiry of sessions and locks is checked this many times per timeout period
 )
 
 // leader holds the components that exist during one epoch, a period in which this master serves as
@@ -73,6 +74,9 @@ func (m *Master) newLeader(term uint64, onFatal func(error)) (*leader, error) {
 	if err = e.Bootstrap(ctx, m.cfg.Superuser, m.cfg.Group, m.cfg.ID, m.cfg.Address); err == nil {
 		err = m.establishIdentity(ctx, e)
 	}
+	if err == nil {
+		err = m.authority.RotateIfDue(ctx, e)
+	}
 	if err != nil {
 		e.Close()
 		return nil, err
@@ -92,7 +96,7 @@ func (m *Master) newLeader(term uint64, onFatal func(error)) (*leader, error) {
 	}
 	m.startBackgroundWork(l)
 	if m.cfg.RootURI != "" {
-		l.executor.MountRoot(m.cfg.RootURI, *m.cfg.RootSyncInterval)
+		l.executor.MountRoot(m.cfg.RootURI, m.cfg.RootOptions, *m.cfg.RootSyncInterval)
 	}
 	return l, nil
 }
@@ -128,6 +132,7 @@ func (m *Master) assemble(l *leader) error {
 	l.executor = ops.New(l.Epoch, ops.Config{
 		Stores: l.stores, Blocks: l.blocks, Sessions: l.sessions, Coherence: l.coherence, HotFiles: l.hotFiles,
 		Accesses: l.accesses, BlockSizeBytes: m.cfg.BlockSizeBytes, FromBackup: m.fromBackup,
+		Secrets: m.cfg.Security.Secrets,
 	})
 	l.validator = jobmaster.NewValidator(l.Epoch, l.stores, l.executor.Stat)
 	return nil
@@ -159,6 +164,9 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Every("decommission", scanInterval, l.decommissioner.Scan)
 	l.Every("update-hot-files", scanInterval, l.hotFiles.Update)
 	l.Every("log-accesses", scanInterval, l.accesses.Flush)
+	l.Every("rotate-keys", rotationInterval, func() {
+		_ = m.authority.RotateIfDue(l.Ctx, l.Evaluator) // It fails only if the epoch is ending.
+	})
 	l.Every("close-stores", scanInterval, func() { m.handles.Retain(m.state.Mounts()) })
 }
 

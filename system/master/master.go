@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/journal"
+	"github.com/forebay/forebay/system/master/authority"
 	"github.com/forebay/forebay/system/master/blockmap"
 	"github.com/forebay/forebay/system/master/cachelease"
 	"github.com/forebay/forebay/system/master/namespace"
@@ -21,6 +22,7 @@ import (
 	"github.com/forebay/forebay/system/master/workerregistry"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
 )
 
 // RegisteredWorkers returns the number of live workers that have reported all of their blocks.
@@ -50,16 +52,19 @@ type Master struct {
 	proto.UnimplementedAdminServer
 	proto.UnimplementedFollowersServer
 
-	cfg      Config
-	h        host.Host
-	log      *slog.Logger
-	state    *namespace.StateMachine
-	journal  journal.Journal
-	handles  *understore.Handles
-	blockMap *blockmap.Map
-	workers  *workerregistry.Registry
-	follower *ops.Follower
-	started  time.Time
+	cfg       Config
+	h         host.Host
+	log       *slog.Logger
+	state     *namespace.StateMachine
+	journal   journal.Journal
+	handles   *understore.Handles
+	blockMap  *blockmap.Map
+	workers   *workerregistry.Registry
+	follower  *ops.Follower
+	authority *authority.Authority
+	audit     *security.Audit
+	guard     *security.Guard
+	started   time.Time
 	// leaseCounters accumulates over all leadership epochs of this process.
 	leaseCounters cachelease.Counters
 	// jobTotals accumulates over all leadership epochs of this process.
@@ -89,7 +94,7 @@ func New(cfg Config) (*Master, error) {
 	}
 	m := &Master{
 		cfg: cfg, h: cfg.Host, log: cfg.Log, state: state, journal: j, started: cfg.Host.Now(),
-		handles: understore.NewHandles(cfg.Host, cfg.OpenStore), blockMap: blockmap.New(),
+		handles: understore.NewHandles(cfg.Host, cfg.openSealedStore), blockMap: blockmap.New(),
 		workers:     workerregistry.New(cfg.WorkerLostAfter),
 		registering: host.NewSemaphore(cfg.Host, maxRegistrations),
 		goroutines:  host.NewGroup(cfg.Host, 0),
@@ -97,18 +102,25 @@ func New(cfg Config) (*Master, error) {
 	}
 	m.ctx, m.cancel = m.h.WithCancel(context.Background())
 	m.follower = ops.NewFollower(m.ctx, m.h, state)
+	m.authority = authority.New(authority.Config{
+		Config: cfg.Security, Host: m.h, State: state, Superuser: cfg.Superuser, ConfirmLeadership: m.confirmLeadership,
+	})
+	m.audit = security.NewAudit(m.h, cfg.Security, m.log)
+	m.guard = security.NewGuard(m.h, cfg.Security, m.authority, m.audit)
 	return m, nil
 }
 
 // RegisterServices adds the master's gRPC services to s. Until Start is called they return
 // NotLeader.
 func (m *Master) RegisterServices(s grpc.ServiceRegistrar) {
+	s = m.guard.Protect(s)
 	proto.RegisterMetadataServer(s, m)
 	proto.RegisterBlocksServer(s, m)
 	proto.RegisterAdminServer(s, m)
 	proto.RegisterFollowersServer(s, m)
 	checked := rpc.CheckCluster(s, m.checkCluster) // The Metadata and Blocks services check the cluster themselves.
 	proto.RegisterJobsServer(checked, &jobsServer{m: m})
+	proto.RegisterSecurityServer(checked, &securityServer{m: m})
 	proto.RegisterCallbacksServer(checked, &callbacksServer{m: m})
 }
 

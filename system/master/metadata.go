@@ -7,7 +7,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/coherence"
 	"github.com/forebay/forebay/system/master/inodestore"
-	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/ops"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -106,15 +106,20 @@ func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *p
 		return reject(dfs.Errorf(dfs.InvalidArgument, op, "", "%d operations exceed the limit of %d",
 			len(b.Operations), maxOperationsInBatch))
 	}
-	req := namespace.Request{
-		Identity: rpc.IdentityFromProto(b.Identity), Superuser: m.cfg.Superuser,
-		Session: dfs.SessionID(b.Session), AckedBelow: b.AckedBelow,
+	req, err := m.admitBatch(ctx, b)
+	if err != nil {
+		return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}
 	}
+	res := &proto.ResultBatch{}
 	if l == nil {
-		return m.follower.Execute(ctx, m.leaderAddress(), req, b.Operations)
+		res = m.follower.Execute(ctx, m.leaderAddress(), req, b.Operations)
+	} else {
+		res.Results = l.executor.Execute(ctx, req, b.Consistency, b.Operations)
+		res.WorkersVersion = l.blocks.PlacementVersion()
 	}
-	results := l.executor.Execute(ctx, req, b.Consistency, b.Operations)
-	return &proto.ResultBatch{Results: results, WorkersVersion: l.blocks.PlacementVersion()}
+	ops.Audit(ctx, m.audit, &req, b.Operations, res.Results)
+	res.BlockTokens = m.authority.Enabled()
+	return res
 }
 
 // reject returns the reply to a batch that was not attempted.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/security"
 )
 
 // Gateway is a running gateway with its client.
@@ -26,6 +28,7 @@ type Gateway struct {
 	client  *client.Client
 	masters *admin.Masters
 	http    *httpServer
+	audit   *auditFile
 }
 
 // RunGateway runs a gateway until ctx ends. It then lets requests finish for up to stopTimeout.
@@ -40,8 +43,8 @@ func RunGateway(ctx context.Context, h host.Host, cfg *config.Config, log *slog.
 	})
 }
 
-// StartGateway starts a gateway without waiting for the cluster. It must act as the superuser, who
-// is the user of this process unless client.user is set.
+// StartGateway starts a gateway without waiting for the cluster. It needs a certificate with the
+// role gateway, or on loopback must run as root or as the masters' user.
 func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway, err error) {
 	c, log := cfg.Client, metrics.RateLimited(log)
 	readType, errRead := dfs.ParseReadType(c.ReadType)
@@ -49,10 +52,23 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 	if err := errors.Join(errRead, errWrite); err != nil {
 		return nil, err
 	}
+	t, err := openServiceTransport(cfg.Security, security.Gateway)
+	if err != nil {
+		return nil, err
+	}
+	h, own := t.Host(h), client.CurrentUser().User
+	if t.UsesTLS() {
+		own = "root"
+	}
+	_, port, _ := net.SplitHostPort(cmp.Or(cfg.Gateway.S3.Address, cfg.Gateway.REST.Address))
+	auditFile, auditLog, err := openAuditLog(cfg.Security.Audit, "gateway-"+port)
+	if err != nil {
+		return nil, err
+	}
 	machine, _ := os.Hostname() // The name only labels sessions.
-	g := &Gateway{masters: admin.NewMasters(h, c.Masters, c.Timeout)}
+	g := &Gateway{masters: admin.NewMasters(h, c.Masters, c.Timeout), audit: auditFile}
 	g.client, err = client.New(client.Config{
-		Host: h, Masters: c.Masters, Identity: dfs.Identity{User: cmp.Or(c.User, client.CurrentUser().User)},
+		Host: h, Masters: c.Masters, Identity: dfs.Identity{User: cmp.Or(c.User, own)},
 		Name: "forebay gateway on " + machine, Timeout: c.Timeout, KeepAlive: c.KeepAlive, ReadType: readType,
 		WriteType: writeType, BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable),
 		ReadaheadBytes: int64(c.ReadAhead), ReadBufferBytes: int64(c.ReadBuffers), DisableShortCircuit: !c.Local,
@@ -61,11 +77,12 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 	if err == nil {
 		g.Server, err = gateway.Start(gateway.Config{
 			Gateway: cfg.Gateway, Client: g.client, Masters: g.masters, WriteType: writeType,
-			Version: Version, Log: log,
+			Version: Version, Log: log, Insecure: cfg.Security.Insecure,
+			Audit: security.NewAudit(h, security.Config{AuditLog: auditLog}, log),
 		})
 	}
 	if err == nil {
-		g.http, err = startHTTP(cfg.Gateway.HTTP, metrics.New(), func() error { return nil }, g.Ready)
+		g.http, err = startHTTP(cfg.Gateway.HTTP, t, metrics.New(), func() error { return nil }, g.Ready)
 	}
 	if err != nil {
 		return nil, errors.Join(err, g.Stop(context.Background()))
@@ -75,6 +92,7 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 
 // Stop stops serving. ctx bounds the wait for running requests.
 func (g *Gateway) Stop(ctx context.Context) (err error) {
+	defer g.audit.Flush()
 	if g.http.close(); g.Server != nil {
 		err = g.Server.Stop(ctx)
 	}
@@ -86,7 +104,7 @@ func (g *Gateway) Stop(ctx context.Context) (err error) {
 
 // startGateway starts the gateway of an embedded cluster, and returns instructions for using it.
 func (c *Cluster) startGateway(ctx context.Context, log *slog.Logger) (_ string, err error) {
-	cfg := config.Default()
+	cfg := c.config()
 	g := &cfg.Gateway
 	g.S3.Address, g.REST.Address = c.layout.address(gatewayPort), c.layout.address(gatewayPort+1)
 	g.HTTP.Address, cfg.Client.Masters = c.layout.address(gatewayPort+2), c.Masters()

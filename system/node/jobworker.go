@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job/executor"
+	"github.com/forebay/forebay/system/security"
 )
 
 // JobWorker is a process that runs job tasks but caches no data, which keeps copy traffic off the
@@ -38,6 +39,11 @@ func StartJobWorker(h host.Host, cfg *config.Config, log *slog.Logger) (*JobWork
 		return nil, dfs.Errorf(dfs.InvalidArgument, "start job-worker", "",
 			"executor.tasks is 0, so it would run nothing: add --set executor.tasks=4")
 	}
+	t, err := openServiceTransport(cfg.Security, security.Worker)
+	if err != nil {
+		return nil, err
+	}
+	h = t.Host(h)
 	machine, _ := os.Hostname() // The name is used only in logs.
 	name := "job-worker " + machine
 	c, err := ownClient(h, cfg.Client.Masters, name)
@@ -52,11 +58,10 @@ func (w *JobWorker) Stop(ctx context.Context) error {
 	return errors.Join(w.jobs.Stop(ctx), w.client.Close())
 }
 
-// ownClient returns a client that acts as the process's user and reads without filling the cache.
+// ownClient returns a client that acts as the superuser and reads without filling the cache.
 func ownClient(h host.Host, masters []string, name string) (*client.Client, error) {
-	user, group := processUser()
 	return client.New(client.Config{
-		Host: h, Masters: masters, Name: name, Identity: dfs.Identity{User: user, Groups: []string{group}},
+		Host: h, Masters: masters, Name: name, Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
 		ReadType: dfs.ReadNoCache,
 	})
 }

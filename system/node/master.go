@@ -20,18 +20,20 @@ import (
 	"github.com/forebay/forebay/system/master"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
 // Master is a running master with its gRPC and HTTP servers. Its fields are immutable once it has
 // started.
 type Master struct {
-	h       host.Host
-	master  *master.Master // nil if its state could not be opened
-	server  host.Server
-	address string // the advertised address
-	http    *httpServer
-	stop    once
+	h        host.Host
+	master   *master.Master // nil if its state could not be opened
+	server   host.Server
+	address  string // the advertised address
+	http     *httpServer
+	security *serverSecurity
+	stop     once
 
 	openInodeStore inodeStoreOpener
 }
@@ -81,12 +83,19 @@ func startMaster(
 	if err != nil {
 		return nil, err
 	}
+	log = metrics.RateLimited(log)
+	secure, err := openSecurity(h, cfg.Security, security.Master, "master-"+c.ID, log,
+		[2]string{"master.address", c.Address}, [2]string{"master.journal.address", c.Journal.Address})
+	if err != nil {
+		return nil, err
+	}
+	h = secure.Host(h)
 	server, err := host.ListenForMetadata(h, c.Address)
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start master", c.Address, "%v", err)
 	}
-	m := &Master{h: h, server: server, openInodeStore: open}
-	if err := m.open(c, peers, d, metrics.RateLimited(log)); err != nil {
+	m := &Master{h: h, server: server, security: secure, openInodeStore: open}
+	if err := m.open(cfg, peers, d, log); err != nil {
 		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
 		_ = m.Stop(ctx) // Report the first error.
@@ -99,18 +108,20 @@ func startMaster(
 // open opens the master's journal and inode store, and only then starts the HTTP server, so that
 // health probes never succeed for a master with damaged state. After an error, the caller must call
 // Stop.
-func (m *Master) open(c *config.Master, peers []journal.Member, d drivers.Drivers, log *slog.Logger) error {
-	reg := metrics.New()
+func (m *Master) open(cfg *config.Config, peers []journal.Member, d drivers.Drivers, log *slog.Logger) error {
+	c, reg := &cfg.Master, metrics.New()
+	stores := newStoreOpener(m.h, d, reg)
+	stores.allowed = allowedStores(cfg)
 	var err error
 	_, fromPeers := ownPeer(c)
 	if m.address, err = advertisedAddress(c.Advertise, c.Address, m.server.Addr(), fromPeers); err != nil {
 		return err
 	}
-	if m.master, err = m.openMaster(c, peers, newStoreOpener(m.h, d, reg), log); err != nil {
+	if m.master, err = m.openMaster(c, peers, stores, log); err != nil {
 		return err
 	}
 	exportMaster(reg.Part("master"), m.master)
-	if m.http, err = startHTTP(c.HTTP, reg, m.master.Healthy, m.master.Ready); err != nil {
+	if m.http, err = startHTTP(c.HTTP, m.security.Transport, reg, m.master.Healthy, m.master.Ready); err != nil {
 		return err
 	}
 	m.master.RegisterServices(m.server)
@@ -161,6 +172,7 @@ func (m *Master) Serving() bool { return m.master.Serving() }
 // requests. Later calls return the result of the first.
 func (m *Master) Stop(ctx context.Context) error {
 	return m.stop.do(ctx, m.h, func() error {
+		defer m.security.file.Flush()
 		m.http.close()
 		if m.master != nil {
 			// Give up leadership before stopping the server, so that clients can be redirected to
@@ -192,24 +204,27 @@ func (m *Master) openMaster(
 	if err != nil {
 		return nil, err
 	}
-	name, group := processUser()
+	name, group := m.security.superuser()
+	members := &raftAuthenticator{serverSecurity: m.security}
 	opened, err := master.New(master.Config{
 		Host: h, ID: c.ID, Address: m.address, Store: store, OpenStore: stores.open, Superuser: name, Group: group,
 		Version: Version, Log: log, WorkerLostAfter: c.Worker.Lost.Timeout, SessionTimeout: c.Session.Timeout,
 		BlockSizeBytes: int64(c.Block.Size), RootURI: rootURI(c), RootSyncInterval: rootSyncInterval(c),
+		Security: m.security.config, RootOptions: rootOptions(rootURI(c)),
 		MaxBlocks: int64(c.Block.Limit), JobHistory: job.History{Jobs: c.Jobs.History, Retention: c.Jobs.Retention},
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) {
 			return raftjournal.Open(raftjournal.Config{
 				Host: h, ID: c.ID, Dir: c.Journal.Dir, BindAddr: c.Journal.Address,
 				AdvertiseAddr: advertised, Peers: peers, ForceBootstrap: c.Bootstrap.Force,
 				Health: diskHealth(h, c, store),
-				Logger: log,
+				Logger: log, Authenticator: members,
 			}, sm)
 		},
 	})
 	if err != nil {
 		_ = store.Close() // Report the first error.
 	}
+	members.master.Store(opened)
 	return opened, err
 }
 
@@ -259,8 +274,7 @@ func parsePeers(c *config.Master) ([]journal.Member, error) {
 // rootURI returns the under store that a new cluster mounts at /, or "".
 func rootURI(c *config.Master) string { return c.Root.URI }
 
-// processUser returns the user and group of the process, or root if they are unknown. That user is
-// the cluster's superuser.
+// processUser returns the user and group of the process, or root if they are unknown.
 func processUser() (name, group string) {
 	u, err := user.Current()
 	if err != nil {

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
 	"log/slog"
 	"net"
 	"net/http"
@@ -14,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/security/transport"
 )
 
 // stopTimeout bounds a clean shutdown.
@@ -53,14 +55,22 @@ type httpServer struct {
 
 // startHTTP serves metrics and health probes on c's address, unless that is empty. healthy and
 // ready may be called before startHTTP returns.
-func startHTTP(c config.HTTP, reg *metrics.Registry, healthy, ready metrics.Check) (*httpServer, error) {
+func startHTTP(
+	c config.HTTP, t *transport.Transport, reg *metrics.Registry, healthy, ready metrics.Check,
+) (*httpServer, error) {
 	if c.Address == "" {
 		return &httpServer{}, nil
+	}
+	if err := t.CheckListen("http.address", c.Address); err != nil {
+		return nil, err
 	}
 	l, err := net.Listen("tcp", c.Address)
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start the HTTP server", c.Address,
 			"%v: set http.address to a free port, or leave it empty", err)
+	}
+	if t.UsesTLS() && !transport.IsLoopback(c.Address) {
+		l = tls.NewListener(l, t.HTTPSConfig())
 	}
 	mux := http.NewServeMux()
 	mux.Handle("/", reg.Handler(healthy, ready))

@@ -20,6 +20,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/security/transport"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
@@ -333,16 +334,16 @@ func TestHTTPServer(t *testing.T) {
 	if none.Addr() != "" {
 		t.Error("a nil server has an address")
 	}
-	d, err := startHTTP(config.HTTP{}, metrics.New(), nil, nil)
+	d, err := startHTTP(config.HTTP{}, nil, metrics.New(), nil, nil)
 	if err != nil || d.Addr() != "" {
 		t.Errorf("without an address: %v", err)
 	}
 	d.close()
-	if _, err := startHTTP(config.HTTP{Address: usedAddress(t)}, metrics.New(), nil, nil); !dfs.IsKind(err,
+	if _, err := startHTTP(config.HTTP{Address: usedAddress(t)}, new(transport.Transport), metrics.New(), nil, nil); !dfs.IsKind(err,
 		dfs.Unavailable) {
 		t.Errorf("a port in use: %v", err)
 	}
-	d, err = startHTTP(config.HTTP{Address: "127.0.0.1:0"}, metrics.New(), nil, nil)
+	d, err = startHTTP(config.HTTP{Address: "127.0.0.1:0"}, new(transport.Transport), metrics.New(), nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -355,7 +356,7 @@ func TestHTTPServer(t *testing.T) {
 // TestProfiles checks that profiles are served only if the configuration enables them.
 func TestProfiles(t *testing.T) {
 	for on, want := range map[bool]int{true: http.StatusOK, false: http.StatusNotFound} {
-		d, err := startHTTP(config.HTTP{Address: "127.0.0.1:0", Profiles: on}, metrics.New(), nil, nil)
+		d, err := startHTTP(config.HTTP{Address: "127.0.0.1:0", Profiles: on}, new(transport.Transport), metrics.New(), nil, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

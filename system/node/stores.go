@@ -19,6 +19,7 @@ type storeOpener struct {
 	h        host.Host
 	drivers  drivers.Drivers
 	counters *ufs.Counters
+	allowed  drivers.AllowList
 }
 
 // newStoreOpener returns a storeOpener. All under stores of a process share one set of counters.
@@ -32,6 +33,23 @@ func newStoreOpener(h host.Host, d drivers.Drivers, reg *metrics.Registry) *stor
 // from opening, are marked with ufs.FinalError so that callers do not add retries of their own. The
 // caller must close the store.
 func (o *storeOpener) open(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
+	if err := o.allowed.Check(uri, options); err != nil {
+		return nil, err
+	}
+	if marked, _ := strconv.ParseBool(options[optionServerCredentials]); !marked &&
+		drivers.UsesServerCredentials(uri, options) {
+		return nil, dfs.Errorf(dfs.PermissionDenied, "open under store", config.MaskURI(uri), "it has no credentials: "+
+			"give them as options, or add --option %s=true to use those of the masters and workers",
+			optionServerCredentials)
+	}
+	return o.openUnchecked(ctx, uri, options)
+}
+
+// optionServerCredentials marks a mount that may use the servers' own cloud credentials.
+const optionServerCredentials = "server_auth"
+
+// openUnchecked is like open, but applies no policy.
+func (o *storeOpener) openUnchecked(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
 	limits, options, err := splitLimits(options)
 	if err != nil {
 		return nil, err
@@ -46,7 +64,7 @@ func (o *storeOpener) open(ctx context.Context, uri string, options map[string]s
 // OpenStore opens an under store as masters and workers do, for commands that run without a
 // cluster. The caller must close it.
 func OpenStore(ctx context.Context, h host.Host, uri string, options map[string]string) (ufs.Store, error) {
-	return (&storeOpener{h: h, counters: &ufs.Counters{}}).open(ctx, uri, options)
+	return (&storeOpener{h: h, counters: &ufs.Counters{}}).openUnchecked(ctx, uri, options)
 }
 
 // splitLimits separates the rate limits in a mount's options from the driver's options, without
@@ -73,7 +91,7 @@ func splitLimits(options map[string]string) (limits ufs.ThrottleOptions, others 
 	others = maps.Clone(options)
 	for _, name := range []string{
 		ufs.OptionMaxRequests, ufs.OptionMaxRate, ufs.OptionOwner, ufs.OptionGroup, ufs.OptionFileMode,
-		ufs.OptionDirMode,
+		ufs.OptionDirMode, optionServerCredentials,
 	} {
 		delete(others, name)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/security/pki"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
@@ -213,6 +214,9 @@ func (l layout) masterAddresses() []string {
 // start starts all masters, waits for a leader, and then starts the workers. On error, the caller
 // must call Stop.
 func (c *Cluster) start(log *slog.Logger) error {
+	if err := pki.CreateSecretsKey(filepath.Join(c.Dir, pki.SecretsKeyFile)); err != nil {
+		return dfs.Errorf(dfs.Unavailable, "start cluster", c.Dir, "%v: pass a writable directory to --dir", err)
+	}
 	for i := range c.layout.Masters {
 		m, err := StartMaster(c.h, c.masterConfig(i), log.With("node", fmt.Sprintf("m%d", i+1)), drivers.Drivers{})
 		if err != nil {
@@ -254,9 +258,16 @@ func (c *Cluster) awaitLeader() error {
 	}
 }
 
+// config returns the configuration that all servers share.
+func (c *Cluster) config() *config.Config {
+	cfg := config.Default()
+	cfg.Security.Secrets, cfg.Security.Audit = filepath.Join(c.Dir, pki.SecretsKeyFile), filepath.Join(c.Dir, "audit")
+	return cfg
+}
+
 // masterConfig returns the configuration of master i.
 func (c *Cluster) masterConfig(i int) *config.Config {
-	cfg := config.Default()
+	cfg := c.config()
 	m := &cfg.Master
 	dir := filepath.Join(c.Dir, fmt.Sprintf("m%d", i+1))
 	m.ID = fmt.Sprintf("m%d", i+1)
@@ -273,7 +284,7 @@ func (c *Cluster) masterConfig(i int) *config.Config {
 
 // workerConfig returns the configuration of worker i.
 func (c *Cluster) workerConfig(i int) (*config.Config, error) {
-	cfg := config.Default()
+	cfg := c.config()
 	w := &cfg.Worker
 	capacity, err := config.ParseSize(c.layout.Capacity)
 	if err != nil {
@@ -341,6 +352,7 @@ func (c *Cluster) printUsage(out io.Writer, gateway string) {
 		c.layout.Masters, c.layout.Workers)
 	fmt.Fprintf(out, "  state          %s\n", c.Dir)
 	fmt.Fprintf(out, "  under store    %s, mounted at /\n", filepath.Join(c.Dir, "under"))
+	fmt.Fprintf(out, "  audit log      %s\n", filepath.Join(c.Dir, "audit"))
 	fmt.Fprintf(out, "  masters        %s\n", masters)
 	fmt.Fprintf(out, "  metrics        http://%s/metrics\n", c.layout.address(httpMasterPort))
 	fmt.Fprintln(out, "In another terminal:")

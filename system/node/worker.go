@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
 	"github.com/forebay/forebay/system/worker"
@@ -27,14 +29,15 @@ import (
 // Worker is a running worker process: the gRPC and HTTP servers, the worker itself, a job executor,
 // and a client for reading from other workers. Its methods are safe for concurrent use.
 type Worker struct {
-	h       host.Host
-	worker  *worker.Worker // nil if the tiers could not be opened
-	server  host.Server
-	address string // advertised address
-	http    *httpServer
-	client  *client.Client // for jobs and for reading from other workers
-	jobs    *executor.Executor
-	stop    once
+	h        host.Host
+	worker   *worker.Worker // nil if the tiers could not be opened
+	server   host.Server
+	address  string // advertised address
+	http     *httpServer
+	security *serverSecurity
+	client   *client.Client // for jobs and for reading from other workers
+	jobs     *executor.Executor
+	stop     once
 }
 
 // RunWorker runs a worker until ctx is canceled, and then stops it within stopTimeout.
@@ -53,12 +56,18 @@ func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.L
 // one in the background. Recovery has no timeout; clients that connect wait until it is done. On
 // error, all ports and files are released.
 func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Drivers) (*Worker, error) {
-	c := &cfg.Worker
+	c, log := &cfg.Worker, metrics.RateLimited(log)
+	_, port, _ := net.SplitHostPort(c.Address)
+	secure, err := openSecurity(h, cfg.Security, security.Worker, "worker-"+port, log, [2]string{"worker.address", c.Address})
+	if err != nil {
+		return nil, err
+	}
+	h = secure.Host(h)
 	server, err := h.Listen(c.Address)
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start worker", c.Address, "%v", err)
 	}
-	w, log := &Worker{h: h, server: server}, metrics.RateLimited(log)
+	w := &Worker{h: h, server: server, security: secure}
 	reg := metrics.New()
 	if err := w.open(c, newStoreOpener(h, d, reg), reg, log); err != nil {
 		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
@@ -90,8 +99,8 @@ func (w *Worker) open(c *config.Worker, stores *storeOpener, reg *metrics.Regist
 	}
 	w.worker, err = worker.New(context.Background(), worker.Config{
 		Host: w.h, Dir: c.Dir, Address: w.address, Masters: c.Masters, Version: Version, Logger: log,
-		HeartbeatInterval: c.Heartbeat,
-		Tiers:             tiers(c), Store: storeConfig(c), ReadRemote: ReadRemote(w.client),
+		HeartbeatInterval: c.Heartbeat, Security: w.security.config,
+		Tiers: tiers(c), Store: storeConfig(c), ReadRemote: ReadRemote(w.client),
 		Pin: fuseclient.For(w.client).ClusterPin(),
 		OpenUFS: func(ctx context.Context, m *proto.Mount) (ufs.Store, error) {
 			return stores.open(ctx, m.Uri, m.Options)
@@ -101,7 +110,7 @@ func (w *Worker) open(c *config.Worker, stores *storeOpener, reg *metrics.Regist
 		return err
 	}
 	exportWorker(reg.Part("worker"), w.worker)
-	w.http, err = startHTTP(c.HTTP, reg, nil, w.worker.Rejection)
+	w.http, err = startHTTP(c.HTTP, w.security.Transport, reg, nil, w.worker.Rejection)
 	return err
 }
 
@@ -143,6 +152,7 @@ func (w *Worker) Address() string { return w.address }
 // worker. Further calls return the result of the first.
 func (w *Worker) Stop(ctx context.Context) error {
 	return w.stop.do(ctx, w.h, func() error {
+		defer w.security.file.Flush()
 		w.http.close()
 		var err error
 		if w.jobs != nil {

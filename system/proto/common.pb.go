@@ -299,6 +299,7 @@ const (
 	ErrorKind_ERROR_KIND_UNDER_STORE         ErrorKind = 23
 	ErrorKind_ERROR_KIND_STALE               ErrorKind = 24
 	ErrorKind_ERROR_KIND_QUOTA_EXCEEDED      ErrorKind = 25
+	ErrorKind_ERROR_KIND_UNAUTHENTICATED     ErrorKind = 26
 )
 
 // Enum value maps for ErrorKind.
@@ -330,6 +331,7 @@ var (
 		23: "ERROR_KIND_UNDER_STORE",
 		24: "ERROR_KIND_STALE",
 		25: "ERROR_KIND_QUOTA_EXCEEDED",
+		26: "ERROR_KIND_UNAUTHENTICATED",
 	}
 	ErrorKind_value = map[string]int32{
 		"ERROR_KIND_UNKNOWN":             0,
@@ -358,6 +360,7 @@ var (
 		"ERROR_KIND_UNDER_STORE":         23,
 		"ERROR_KIND_STALE":               24,
 		"ERROR_KIND_QUOTA_EXCEEDED":      25,
+		"ERROR_KIND_UNAUTHENTICATED":     26,
 	}
 )
 
@@ -465,7 +468,8 @@ func (x *Error) GetLeader() string {
 	return ""
 }
 
-// Identity is a dfs.Identity.
+// Identity is a dfs.Identity. In a request it names the user to act as, which only some roles may
+// choose. If it is empty, the request acts as the owner of its credential.
 type Identity struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
@@ -560,8 +564,11 @@ type FileStatus struct {
 	ChangeTime         int64                  `protobuf:"varint,29,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`    // 0 if the attributes never changed
 	// No version of the file has reached the under store yet, so a write must not overwrite an object
 	// that exists at its path.
-	Unpublished   bool   `protobuf:"varint,30,opt,name=unpublished,proto3" json:"unpublished,omitempty"`
-	Target        []byte `protobuf:"bytes,31,opt,name=target,proto3" json:"target,omitempty"` // the target of a symbolic link, or the description of a special file
+	Unpublished bool   `protobuf:"varint,30,opt,name=unpublished,proto3" json:"unpublished,omitempty"`
+	Target      []byte `protobuf:"bytes,31,opt,name=target,proto3" json:"target,omitempty"` // the target of a symbolic link, or the description of a special file
+	// The block token for FileRef.token. In the result of CreateFile it permits writing, and
+	// otherwise reading. It may be absent; see RenewTokens.
+	Token         []byte `protobuf:"bytes,32,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -809,6 +816,13 @@ func (x *FileStatus) GetUnpublished() bool {
 func (x *FileStatus) GetTarget() []byte {
 	if x != nil {
 		return x.Target
+	}
+	return nil
+}
+
+func (x *FileStatus) GetToken() []byte {
+	if x != nil {
+		return x.Token
 	}
 	return nil
 }
@@ -1329,7 +1343,7 @@ const file_common_proto_rawDesc = "" +
 	"\bIdentity\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
 	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\x18\n" +
-	"\agateway\x18\x03 \x01(\tR\agateway\"\x9f\b\n" +
+	"\agateway\x18\x03 \x01(\tR\agateway\"\xb5\b\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -1370,7 +1384,8 @@ const file_common_proto_rawDesc = "" +
 	"\vchange_time\x18\x1d \x01(\x03R\n" +
 	"changeTime\x12 \n" +
 	"\vunpublished\x18\x1e \x01(\bR\vunpublished\x12\x16\n" +
-	"\x06target\x18\x1f \x01(\fR\x06target\x1a8\n" +
+	"\x06target\x18\x1f \x01(\fR\x06target\x12\x14\n" +
+	"\x05token\x18  \x01(\fR\x05token\x1a8\n" +
 	"\n" +
 	"XattrEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -1444,7 +1459,7 @@ const file_common_proto_rawDesc = "" +
 	"\x17PERSIST_STATE_PERSISTED\x10\x02*7\n" +
 	"\tTTLAction\x12\x15\n" +
 	"\x11TTL_ACTION_DELETE\x10\x00\x12\x13\n" +
-	"\x0fTTL_ACTION_FREE\x10\x01*\xf3\x05\n" +
+	"\x0fTTL_ACTION_FREE\x10\x01*\x93\x06\n" +
 	"\tErrorKind\x12\x16\n" +
 	"\x12ERROR_KIND_UNKNOWN\x10\x00\x12\x18\n" +
 	"\x14ERROR_KIND_NOT_FOUND\x10\x01\x12\x1d\n" +
@@ -1472,7 +1487,8 @@ const file_common_proto_rawDesc = "" +
 	"\x13ERROR_KIND_NO_SPACE\x10\x16\x12\x1a\n" +
 	"\x16ERROR_KIND_UNDER_STORE\x10\x17\x12\x14\n" +
 	"\x10ERROR_KIND_STALE\x10\x18\x12\x1d\n" +
-	"\x19ERROR_KIND_QUOTA_EXCEEDED\x10\x19B)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\x19ERROR_KIND_QUOTA_EXCEEDED\x10\x19\x12\x1e\n" +
+	"\x1aERROR_KIND_UNAUTHENTICATED\x10\x1aB)Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_common_proto_rawDescOnce sync.Once

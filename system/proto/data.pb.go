@@ -231,16 +231,19 @@ func (x *ProbeResponse) GetProblems() []string {
 // FileRef identifies a file version and its location in the under store, so that a worker can fill
 // its cache without contacting a master.
 type FileRef struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	BlockSize     int64                  `protobuf:"varint,4,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
-	MountId       uint64                 `protobuf:"varint,5,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
-	UfsPath       string                 `protobuf:"bytes,6,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
-	Fingerprint   string                 `protobuf:"bytes,7,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
-	Persisted     bool                   `protobuf:"varint,8,opt,name=persisted,proto3" json:"persisted,omitempty"` // if false, the data is only on workers and the under store must not be read
-	Pinned        bool                   `protobuf:"varint,9,opt,name=pinned,proto3" json:"pinned,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Inode       uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Version     uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Length      int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	BlockSize   int64                  `protobuf:"varint,4,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
+	MountId     uint64                 `protobuf:"varint,5,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
+	UfsPath     string                 `protobuf:"bytes,6,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
+	Fingerprint string                 `protobuf:"bytes,7,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	Persisted   bool                   `protobuf:"varint,8,opt,name=persisted,proto3" json:"persisted,omitempty"` // if false, the data is only on workers and the under store must not be read
+	Pinned      bool                   `protobuf:"varint,9,opt,name=pinned,proto3" json:"pinned,omitempty"`
+	// The master's signature of the other fields. If it is missing, expired or wrong, the call fails
+	// with UNAUTHENTICATED, and the client should send RenewTokens to the master.
+	Token         []byte `protobuf:"bytes,10,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -336,6 +339,13 @@ func (x *FileRef) GetPinned() bool {
 		return x.Pinned
 	}
 	return false
+}
+
+func (x *FileRef) GetToken() []byte {
+	if x != nil {
+		return x.Token
+	}
+	return nil
 }
 
 type ReadRequest struct {
@@ -917,12 +927,10 @@ func (x *WriteHeader) GetResent() bool {
 	return false
 }
 
-// SourceRange is a range of a persisted file, or zeros if ufs_path is empty.
+// SourceRange is a range of a persisted file, or zeros if file is absent.
 type SourceRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
-	UfsPath       string                 `protobuf:"bytes,2,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
-	Fingerprint   string                 `protobuf:"bytes,3,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // the write fails with STALE if the object has another one
+	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"` // the write fails with STALE if the object has another fingerprint
 	Offset        int64                  `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
 	Length        int64                  `protobuf:"varint,5,opt,name=length,proto3" json:"length,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -959,25 +967,11 @@ func (*SourceRange) Descriptor() ([]byte, []int) {
 	return file_data_proto_rawDescGZIP(), []int{11}
 }
 
-func (x *SourceRange) GetMountId() uint64 {
+func (x *SourceRange) GetFile() *FileRef {
 	if x != nil {
-		return x.MountId
+		return x.File
 	}
-	return 0
-}
-
-func (x *SourceRange) GetUfsPath() string {
-	if x != nil {
-		return x.UfsPath
-	}
-	return ""
-}
-
-func (x *SourceRange) GetFingerprint() string {
-	if x != nil {
-		return x.Fingerprint
-	}
-	return ""
+	return nil
 }
 
 func (x *SourceRange) GetOffset() int64 {
@@ -2134,7 +2128,7 @@ const file_data_proto_rawDesc = "" +
 	"\rProbeResponse\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12-\n" +
 	"\acluster\x18\x02 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12\x1a\n" +
-	"\bproblems\x18\x03 \x03(\tR\bproblems\"\xfe\x01\n" +
+	"\bproblems\x18\x03 \x03(\tR\bproblems\"\x94\x02\n" +
 	"\aFileRef\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
@@ -2145,7 +2139,9 @@ const file_data_proto_rawDesc = "" +
 	"\bufs_path\x18\x06 \x01(\tR\aufsPath\x12 \n" +
 	"\vfingerprint\x18\a \x01(\tR\vfingerprint\x12\x1c\n" +
 	"\tpersisted\x18\b \x01(\bR\tpersisted\x12\x16\n" +
-	"\x06pinned\x18\t \x01(\bR\x06pinned\"\xf0\x01\n" +
+	"\x06pinned\x18\t \x01(\bR\x06pinned\x12\x14\n" +
+	"\x05token\x18\n" +
+	" \x01(\fR\x05token\"\xf0\x01\n" +
 	"\vReadRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -2190,11 +2186,9 @@ const file_data_proto_rawDesc = "" +
 	"\x05group\x18\x06 \x01(\tR\x05group\x12\x16\n" +
 	"\x06staged\x18\a \x01(\x06R\x06staged\x12\x1c\n" +
 	"\texclusive\x18\b \x01(\bR\texclusive\x12\x16\n" +
-	"\x06resent\x18\t \x01(\bR\x06resent\"\x95\x01\n" +
-	"\vSourceRange\x12\x19\n" +
-	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x19\n" +
-	"\bufs_path\x18\x02 \x01(\tR\aufsPath\x12 \n" +
-	"\vfingerprint\x18\x03 \x01(\tR\vfingerprint\x12\x16\n" +
+	"\x06resent\x18\t \x01(\bR\x06resent\"f\n" +
+	"\vSourceRange\x12'\n" +
+	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x05 \x01(\x03R\x06length\"a\n" +
 	"\rWriteResponse\x12\x16\n" +
@@ -2361,47 +2355,48 @@ var file_data_proto_depIdxs = []int32{
 	13, // 9: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
 	4,  // 10: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
 	36, // 11: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
-	4,  // 12: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	37, // 13: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	18, // 14: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
-	34, // 15: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	4,  // 16: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
-	20, // 17: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
-	4,  // 18: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 19: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	24, // 20: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	1,  // 21: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
-	4,  // 22: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	26, // 23: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	35, // 24: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	28, // 25: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
-	4,  // 26: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
-	32, // 27: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	5,  // 28: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	8,  // 29: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
-	11, // 30: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	15, // 31: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	30, // 32: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	17, // 33: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	21, // 34: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	23, // 35: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	27, // 36: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
-	2,  // 37: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	7,  // 38: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	9,  // 39: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	14, // 40: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	16, // 41: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	31, // 42: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	19, // 43: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	22, // 44: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	25, // 45: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	29, // 46: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	3,  // 47: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	38, // [38:48] is the sub-list for method output_type
-	28, // [28:38] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	4,  // 12: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
+	4,  // 13: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	37, // 14: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	18, // 15: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
+	34, // 16: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	4,  // 17: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
+	20, // 18: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
+	4,  // 19: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 20: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	24, // 21: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	1,  // 22: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
+	4,  // 23: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	26, // 24: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	35, // 25: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	28, // 26: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	4,  // 27: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
+	32, // 28: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	5,  // 29: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	8,  // 30: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
+	11, // 31: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	15, // 32: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	30, // 33: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	17, // 34: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	21, // 35: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	23, // 36: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	27, // 37: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	2,  // 38: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	7,  // 39: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	9,  // 40: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	14, // 41: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	16, // 42: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	31, // 43: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	19, // 44: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	22, // 45: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	25, // 46: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	29, // 47: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	3,  // 48: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	39, // [39:49] is the sub-list for method output_type
+	29, // [29:39] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }

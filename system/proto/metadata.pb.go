@@ -72,8 +72,8 @@ func (Consistency) EnumDescriptor() ([]byte, []int) {
 	return file_metadata_proto_rawDescGZIP(), []int{0}
 }
 
-// RecordKind selects a set of records in which gateways keep their shared state. The master does
-// not interpret the records, and only the superuser may read or change them.
+// RecordKind selects a set of records with credentials or with the shared state of gateways. Only
+// the superuser may read or change them.
 type RecordKind int32
 
 const (
@@ -81,6 +81,7 @@ const (
 	RecordKind_RECORD_KIND_CREDENTIAL  RecordKind = 1
 	RecordKind_RECORD_KIND_PUBLIC_PATH RecordKind = 2
 	RecordKind_RECORD_KIND_UPLOAD      RecordKind = 3
+	RecordKind_RECORD_KIND_REVOCATION  RecordKind = 4 // the key is ROLE/NAME or serial/HEX
 )
 
 // Enum value maps for RecordKind.
@@ -90,12 +91,14 @@ var (
 		1: "RECORD_KIND_CREDENTIAL",
 		2: "RECORD_KIND_PUBLIC_PATH",
 		3: "RECORD_KIND_UPLOAD",
+		4: "RECORD_KIND_REVOCATION",
 	}
 	RecordKind_value = map[string]int32{
 		"RECORD_KIND_UNSPECIFIED": 0,
 		"RECORD_KIND_CREDENTIAL":  1,
 		"RECORD_KIND_PUBLIC_PATH": 2,
 		"RECORD_KIND_UPLOAD":      3,
+		"RECORD_KIND_REVOCATION":  4,
 	}
 )
 
@@ -526,7 +529,8 @@ type ResultBatch struct {
 	// The version of the current list of live workers (see Placement), or 0 if the leader is too new
 	// to know all workers.
 	WorkersVersion uint64   `protobuf:"varint,4,opt,name=workers_version,json=workersVersion,proto3" json:"workers_version,omitempty"`
-	Cluster        *Cluster `protobuf:"bytes,5,opt,name=cluster,proto3" json:"cluster,omitempty"` // absent if the batch was rejected
+	Cluster        *Cluster `protobuf:"bytes,5,opt,name=cluster,proto3" json:"cluster,omitempty"`                             // absent if the batch was rejected
+	BlockTokens    bool     `protobuf:"varint,6,opt,name=block_tokens,json=blockTokens,proto3" json:"block_tokens,omitempty"` // the workers require block tokens
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -596,6 +600,13 @@ func (x *ResultBatch) GetCluster() *Cluster {
 	return nil
 }
 
+func (x *ResultBatch) GetBlockTokens() bool {
+	if x != nil {
+		return x.BlockTokens
+	}
+	return false
+}
+
 // Operation is one request to the namespace. docs/guide/adding-an-operation.md describes how to add
 // a kind.
 type Operation struct {
@@ -616,6 +627,7 @@ type Operation struct {
 	//	*Operation_ListRecords
 	//	*Operation_OpenSession
 	//	*Operation_KeepAlive
+	//	*Operation_RenewTokens
 	//	*Operation_CreateFile
 	//	*Operation_CompleteFile
 	//	*Operation_MakeDirectory
@@ -793,6 +805,15 @@ func (x *Operation) GetKeepAlive() *KeepAlive {
 	if x != nil {
 		if x, ok := x.Kind.(*Operation_KeepAlive); ok {
 			return x.KeepAlive
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetRenewTokens() *RenewTokens {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_RenewTokens); ok {
+			return x.RenewTokens
 		}
 	}
 	return nil
@@ -1012,6 +1033,10 @@ type Operation_KeepAlive struct {
 	KeepAlive *KeepAlive `protobuf:"bytes,21,opt,name=keep_alive,json=keepAlive,proto3,oneof"`
 }
 
+type Operation_RenewTokens struct {
+	RenewTokens *RenewTokens `protobuf:"bytes,22,opt,name=renew_tokens,json=renewTokens,proto3,oneof"`
+}
+
 type Operation_CreateFile struct {
 	CreateFile *CreateFile `protobuf:"bytes,30,opt,name=create_file,json=createFile,proto3,oneof"`
 }
@@ -1108,6 +1133,8 @@ func (*Operation_OpenSession) isOperation_Kind() {}
 
 func (*Operation_KeepAlive) isOperation_Kind() {}
 
+func (*Operation_RenewTokens) isOperation_Kind() {}
+
 func (*Operation_CreateFile) isOperation_Kind() {}
 
 func (*Operation_CompleteFile) isOperation_Kind() {}
@@ -1184,6 +1211,7 @@ type Result struct {
 	Skipped       []*Error  `protobuf:"bytes,21,rep,name=skipped,proto3" json:"skipped,omitempty"` // why Load skipped directories; only the first few, if there are many
 	SkippedCount  int64     `protobuf:"varint,22,opt,name=skipped_count,json=skippedCount,proto3" json:"skipped_count,omitempty"`
 	Records       []*Record `protobuf:"bytes,23,rep,name=records,proto3" json:"records,omitempty"`
+	Tokens        [][]byte  `protobuf:"bytes,24,rep,name=tokens,proto3" json:"tokens,omitempty"` // for RenewTokens, in request order
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1379,6 +1407,69 @@ func (x *Result) GetRecords() []*Record {
 	return nil
 }
 
+func (x *Result) GetTokens() [][]byte {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+// RenewTokens returns new block tokens, either for reads or for one write. A valid token is renewed
+// even if it has expired, so an open file stays readable after a rename or a chmod. Without one,
+// the file must still be as described (or the request fails with STALE), and the caller must have
+// permission. A write must still be open.
+type RenewTokens struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reads         []*FileRef             `protobuf:"bytes,1,rep,name=reads,proto3" json:"reads,omitempty"` // at most 4,096
+	Write         *WriteHeader           `protobuf:"bytes,2,opt,name=write,proto3" json:"write,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewTokens) Reset() {
+	*x = RenewTokens{}
+	mi := &file_metadata_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewTokens) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewTokens) ProtoMessage() {}
+
+func (x *RenewTokens) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewTokens.ProtoReflect.Descriptor instead.
+func (*RenewTokens) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RenewTokens) GetReads() []*FileRef {
+	if x != nil {
+		return x.Reads
+	}
+	return nil
+}
+
+func (x *RenewTokens) GetWrite() *WriteHeader {
+	if x != nil {
+		return x.Write
+	}
+	return nil
+}
+
 type Record struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -1389,7 +1480,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_metadata_proto_msgTypes[8]
+	mi := &file_metadata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1492,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[8]
+	mi := &file_metadata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1505,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{8}
+	return file_metadata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Record) GetKey() []byte {
@@ -1443,7 +1534,7 @@ type PutRecord struct {
 
 func (x *PutRecord) Reset() {
 	*x = PutRecord{}
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1455,7 +1546,7 @@ func (x *PutRecord) String() string {
 func (*PutRecord) ProtoMessage() {}
 
 func (x *PutRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1468,7 +1559,7 @@ func (x *PutRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRecord.ProtoReflect.Descriptor instead.
 func (*PutRecord) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{9}
+	return file_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PutRecord) GetKind() RecordKind {
@@ -1505,7 +1596,7 @@ type ListRecords struct {
 
 func (x *ListRecords) Reset() {
 	*x = ListRecords{}
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1517,7 +1608,7 @@ func (x *ListRecords) String() string {
 func (*ListRecords) ProtoMessage() {}
 
 func (x *ListRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1530,7 +1621,7 @@ func (x *ListRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRecords.ProtoReflect.Descriptor instead.
 func (*ListRecords) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{10}
+	return file_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListRecords) GetKind() RecordKind {
@@ -1578,7 +1669,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1590,7 +1681,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1603,7 +1694,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{11}
+	return file_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Usage) GetPath() string {
@@ -1700,7 +1791,7 @@ type GetUsage struct {
 
 func (x *GetUsage) Reset() {
 	*x = GetUsage{}
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +1803,7 @@ func (x *GetUsage) String() string {
 func (*GetUsage) ProtoMessage() {}
 
 func (x *GetUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +1816,7 @@ func (x *GetUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsage.ProtoReflect.Descriptor instead.
 func (*GetUsage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{12}
+	return file_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetUsage) GetPath() string {
@@ -1746,7 +1837,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1758,7 +1849,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1771,7 +1862,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{13}
+	return file_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListQuotas) GetFrom() uint64 {
@@ -1793,7 +1884,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +1896,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +1909,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{14}
+	return file_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SetQuota) GetPath() string {
@@ -1853,7 +1944,7 @@ type DirectoryTime struct {
 
 func (x *DirectoryTime) Reset() {
 	*x = DirectoryTime{}
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1865,7 +1956,7 @@ func (x *DirectoryTime) String() string {
 func (*DirectoryTime) ProtoMessage() {}
 
 func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1878,7 +1969,7 @@ func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryTime.ProtoReflect.Descriptor instead.
 func (*DirectoryTime) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{15}
+	return file_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DirectoryTime) GetInode() uint64 {
@@ -1919,7 +2010,7 @@ type GetStatus struct {
 
 func (x *GetStatus) Reset() {
 	*x = GetStatus{}
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1931,7 +2022,7 @@ func (x *GetStatus) String() string {
 func (*GetStatus) ProtoMessage() {}
 
 func (x *GetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1944,7 +2035,7 @@ func (x *GetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatus.ProtoReflect.Descriptor instead.
 func (*GetStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{16}
+	return file_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetStatus) GetPath() string {
@@ -2030,7 +2121,7 @@ type NameHint struct {
 
 func (x *NameHint) Reset() {
 	*x = NameHint{}
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2042,7 +2133,7 @@ func (x *NameHint) String() string {
 func (*NameHint) ProtoMessage() {}
 
 func (x *NameHint) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2055,7 +2146,7 @@ func (x *NameHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameHint.ProtoReflect.Descriptor instead.
 func (*NameHint) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{17}
+	return file_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NameHint) GetFilter() uint64 {
@@ -2087,7 +2178,7 @@ type ListStatus struct {
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2099,7 +2190,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2112,7 +2203,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{18}
+	return file_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -2179,7 +2270,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2191,7 +2282,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2204,7 +2295,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{19}
+	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -2236,7 +2327,7 @@ type LocateBlocks struct {
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2248,7 +2339,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2261,7 +2352,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{20}
+	return file_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -2309,7 +2400,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2321,7 +2412,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2334,7 +2425,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -2359,7 +2450,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2371,7 +2462,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2384,7 +2475,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 type ListWorkers struct {
@@ -2397,7 +2488,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2409,7 +2500,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2422,7 +2513,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListWorkers) GetKnownVersion() uint64 {
@@ -2450,7 +2541,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2462,7 +2553,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2475,7 +2566,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -2497,7 +2588,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2509,7 +2600,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2522,7 +2613,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -2563,7 +2654,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2575,7 +2666,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2588,7 +2679,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{26}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -2614,7 +2705,7 @@ type KeepAlive struct {
 
 func (x *KeepAlive) Reset() {
 	*x = KeepAlive{}
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2626,7 +2717,7 @@ func (x *KeepAlive) String() string {
 func (*KeepAlive) ProtoMessage() {}
 
 func (x *KeepAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2639,7 +2730,7 @@ func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
 func (*KeepAlive) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{27}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 // CreateFile creates a file, or starts a new version of one. CompleteFile or AbandonFile ends the
@@ -2670,7 +2761,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2682,7 +2773,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2695,7 +2786,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{28}
+	return file_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -2849,7 +2940,7 @@ type CompleteFile struct {
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2861,7 +2952,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2874,7 +2965,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{29}
+	return file_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -2985,7 +3076,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2997,7 +3088,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3010,7 +3101,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{30}
+	return file_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -3039,7 +3130,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3051,7 +3142,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3064,7 +3155,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{31}
+	return file_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -3108,7 +3199,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3120,7 +3211,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3133,7 +3224,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{32}
+	return file_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Rename) GetSource() string {
@@ -3182,7 +3273,7 @@ type LinkFile struct {
 
 func (x *LinkFile) Reset() {
 	*x = LinkFile{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3194,7 +3285,7 @@ func (x *LinkFile) String() string {
 func (*LinkFile) ProtoMessage() {}
 
 func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3207,7 +3298,7 @@ func (x *LinkFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
 func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *LinkFile) GetSource() string {
@@ -3242,7 +3333,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3254,7 +3345,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3267,7 +3358,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Remove) GetPath() string {
@@ -3348,7 +3439,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3360,7 +3451,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3373,7 +3464,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -3481,7 +3572,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3493,7 +3584,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3506,7 +3597,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{36}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -3565,7 +3656,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3577,7 +3668,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3590,7 +3681,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{37}
+	return file_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -3645,7 +3736,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3657,7 +3748,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3670,7 +3761,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{38}
+	return file_metadata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -3701,7 +3792,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3713,7 +3804,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3726,7 +3817,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{39}
+	return file_metadata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -3774,7 +3865,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3786,7 +3877,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3799,7 +3890,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{40}
+	return file_metadata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -3856,7 +3947,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3868,7 +3959,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3881,7 +3972,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{41}
+	return file_metadata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Free) GetPath() string {
@@ -3916,7 +4007,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3928,7 +4019,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3941,7 +4032,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{42}
+	return file_metadata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Persist) GetPath() string {
@@ -3974,7 +4065,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3986,7 +4077,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3999,7 +4090,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{43}
+	return file_metadata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Load) GetPath() string {
@@ -4063,7 +4154,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4075,7 +4166,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4088,7 +4179,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{44}
+	return file_metadata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *LockFile) GetPath() string {
@@ -4141,7 +4232,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4153,7 +4244,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4166,7 +4257,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{45}
+	return file_metadata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -4220,7 +4311,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4232,7 +4323,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4245,7 +4336,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{46}
+	return file_metadata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -4268,7 +4359,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4280,7 +4371,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4293,7 +4384,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{47}
+	return file_metadata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -4322,7 +4413,8 @@ var File_metadata_proto protoreflect.FileDescriptor
 const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"\x0emetadata.proto\x12\n" +
-	"forebay.v1\x1a\fcommon.proto\"\x12\n" +
+	"forebay.v1\x1a\fcommon.proto\x1a\n" +
+	"data.proto\"\x12\n" +
 	"\x10ReadIndexRequest\")\n" +
 	"\x11ReadIndexResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"\x93\x01\n" +
@@ -4358,13 +4450,14 @@ const file_metadata_proto_rawDesc = "" +
 	"\vconsistency\x18\a \x01(\x0e2\x17.forebay.v1.ConsistencyR\vconsistency\x12\x1d\n" +
 	"\n" +
 	"any_master\x18\b \x01(\bR\tanyMaster\x12-\n" +
-	"\acluster\x18\t \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xd7\x01\n" +
+	"\acluster\x18\t \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xfa\x01\n" +
 	"\vResultBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12,\n" +
 	"\aresults\x18\x02 \x03(\v2\x12.forebay.v1.ResultR\aresults\x12'\n" +
 	"\x05error\x18\x03 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12'\n" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
-	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\xee\r\n" +
+	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
+	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\"\xac\x0e\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x126\n" +
@@ -4387,7 +4480,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\flist_records\x18\x13 \x01(\v2\x17.forebay.v1.ListRecordsH\x00R\vlistRecords\x12<\n" +
 	"\fopen_session\x18\x14 \x01(\v2\x17.forebay.v1.OpenSessionH\x00R\vopenSession\x126\n" +
 	"\n" +
-	"keep_alive\x18\x15 \x01(\v2\x15.forebay.v1.KeepAliveH\x00R\tkeepAlive\x129\n" +
+	"keep_alive\x18\x15 \x01(\v2\x15.forebay.v1.KeepAliveH\x00R\tkeepAlive\x12<\n" +
+	"\frenew_tokens\x18\x16 \x01(\v2\x17.forebay.v1.RenewTokensH\x00R\vrenewTokens\x129\n" +
 	"\vcreate_file\x18\x1e \x01(\v2\x16.forebay.v1.CreateFileH\x00R\n" +
 	"createFile\x12?\n" +
 	"\rcomplete_file\x18\x1f \x01(\v2\x18.forebay.v1.CompleteFileH\x00R\fcompleteFile\x12B\n" +
@@ -4408,7 +4502,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\tset_quota\x18. \x01(\v2\x14.forebay.v1.SetQuotaH\x00R\bsetQuota\x126\n" +
 	"\n" +
 	"put_record\x18/ \x01(\v2\x15.forebay.v1.PutRecordH\x00R\tputRecordB\x06\n" +
-	"\x04kind\"\x99\a\n" +
+	"\x04kind\"\xb1\a\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -4436,7 +4530,11 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05usage\x18\x14 \x03(\v2\x11.forebay.v1.UsageR\x05usage\x12+\n" +
 	"\askipped\x18\x15 \x03(\v2\x11.forebay.v1.ErrorR\askipped\x12#\n" +
 	"\rskipped_count\x18\x16 \x01(\x03R\fskippedCount\x12,\n" +
-	"\arecords\x18\x17 \x03(\v2\x12.forebay.v1.RecordR\arecords\"0\n" +
+	"\arecords\x18\x17 \x03(\v2\x12.forebay.v1.RecordR\arecords\x12\x16\n" +
+	"\x06tokens\x18\x18 \x03(\fR\x06tokens\"g\n" +
+	"\vRenewTokens\x12)\n" +
+	"\x05reads\x18\x01 \x03(\v2\x13.forebay.v1.FileRefR\x05reads\x12-\n" +
+	"\x05write\x18\x02 \x01(\v2\x17.forebay.v1.WriteHeaderR\x05write\"0\n" +
 	"\x06Record\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\"{\n" +
@@ -4708,13 +4806,14 @@ const file_metadata_proto_rawDesc = "" +
 	"\vConsistency\x12\x10\n" +
 	"\fLINEARIZABLE\x10\x00\x12\t\n" +
 	"\x05LEASE\x10\x01\x12\t\n" +
-	"\x05STALE\x10\x02*z\n" +
+	"\x05STALE\x10\x02*\x96\x01\n" +
 	"\n" +
 	"RecordKind\x12\x1b\n" +
 	"\x17RECORD_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16RECORD_KIND_CREDENTIAL\x10\x01\x12\x1b\n" +
 	"\x17RECORD_KIND_PUBLIC_PATH\x10\x02\x12\x16\n" +
-	"\x12RECORD_KIND_UPLOAD\x10\x032\x8d\x01\n" +
+	"\x12RECORD_KIND_UPLOAD\x10\x03\x12\x1a\n" +
+	"\x16RECORD_KIND_REVOCATION\x10\x042\x8d\x01\n" +
 	"\bMetadata\x12>\n" +
 	"\aExecute\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch\x12A\n" +
 	"\x06Stream\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch(\x010\x012U\n" +
@@ -4737,7 +4836,7 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(RecordKind)(0),           // 1: forebay.v1.RecordKind
@@ -4749,143 +4848,149 @@ var file_metadata_proto_goTypes = []any{
 	(*ResultBatch)(nil),       // 7: forebay.v1.ResultBatch
 	(*Operation)(nil),         // 8: forebay.v1.Operation
 	(*Result)(nil),            // 9: forebay.v1.Result
-	(*Record)(nil),            // 10: forebay.v1.Record
-	(*PutRecord)(nil),         // 11: forebay.v1.PutRecord
-	(*ListRecords)(nil),       // 12: forebay.v1.ListRecords
-	(*Usage)(nil),             // 13: forebay.v1.Usage
-	(*GetUsage)(nil),          // 14: forebay.v1.GetUsage
-	(*ListQuotas)(nil),        // 15: forebay.v1.ListQuotas
-	(*SetQuota)(nil),          // 16: forebay.v1.SetQuota
-	(*DirectoryTime)(nil),     // 17: forebay.v1.DirectoryTime
-	(*GetStatus)(nil),         // 18: forebay.v1.GetStatus
-	(*NameHint)(nil),          // 19: forebay.v1.NameHint
-	(*ListStatus)(nil),        // 20: forebay.v1.ListStatus
-	(*NoteAccess)(nil),        // 21: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),      // 22: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),    // 23: forebay.v1.BlockLocations
-	(*ListMounts)(nil),        // 24: forebay.v1.ListMounts
-	(*ListWorkers)(nil),       // 25: forebay.v1.ListWorkers
-	(*Placement)(nil),         // 26: forebay.v1.Placement
-	(*PlacedWorker)(nil),      // 27: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),       // 28: forebay.v1.OpenSession
-	(*KeepAlive)(nil),         // 29: forebay.v1.KeepAlive
-	(*CreateFile)(nil),        // 30: forebay.v1.CreateFile
-	(*CompleteFile)(nil),      // 31: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),       // 32: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),     // 33: forebay.v1.MakeDirectory
-	(*Rename)(nil),            // 34: forebay.v1.Rename
-	(*LinkFile)(nil),          // 35: forebay.v1.LinkFile
-	(*Remove)(nil),            // 36: forebay.v1.Remove
-	(*SetAttribute)(nil),      // 37: forebay.v1.SetAttribute
-	(*SetXattr)(nil),          // 38: forebay.v1.SetXattr
-	(*MountUfs)(nil),          // 39: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 40: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 41: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),       // 42: forebay.v1.MountUpdate
-	(*Free)(nil),              // 43: forebay.v1.Free
-	(*Persist)(nil),           // 44: forebay.v1.Persist
-	(*Load)(nil),              // 45: forebay.v1.Load
-	(*LockFile)(nil),          // 46: forebay.v1.LockFile
-	(*FileLock)(nil),          // 47: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 48: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 49: forebay.v1.HeldLock
-	nil,                       // 50: forebay.v1.CompleteFile.XattrsEntry
-	nil,                       // 51: forebay.v1.MountUfs.OptionsEntry
-	nil,                       // 52: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),             // 53: forebay.v1.Error
-	(*Identity)(nil),          // 54: forebay.v1.Identity
-	(*Cluster)(nil),           // 55: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 56: forebay.v1.FileStatus
-	(*Mount)(nil),             // 57: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 58: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),        // 59: forebay.v1.Unmappable
-	(*FileAccess)(nil),        // 60: forebay.v1.FileAccess
-	(WriteType)(0),            // 61: forebay.v1.WriteType
-	(TTLAction)(0),            // 62: forebay.v1.TTLAction
+	(*RenewTokens)(nil),       // 10: forebay.v1.RenewTokens
+	(*Record)(nil),            // 11: forebay.v1.Record
+	(*PutRecord)(nil),         // 12: forebay.v1.PutRecord
+	(*ListRecords)(nil),       // 13: forebay.v1.ListRecords
+	(*Usage)(nil),             // 14: forebay.v1.Usage
+	(*GetUsage)(nil),          // 15: forebay.v1.GetUsage
+	(*ListQuotas)(nil),        // 16: forebay.v1.ListQuotas
+	(*SetQuota)(nil),          // 17: forebay.v1.SetQuota
+	(*DirectoryTime)(nil),     // 18: forebay.v1.DirectoryTime
+	(*GetStatus)(nil),         // 19: forebay.v1.GetStatus
+	(*NameHint)(nil),          // 20: forebay.v1.NameHint
+	(*ListStatus)(nil),        // 21: forebay.v1.ListStatus
+	(*NoteAccess)(nil),        // 22: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),      // 23: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),    // 24: forebay.v1.BlockLocations
+	(*ListMounts)(nil),        // 25: forebay.v1.ListMounts
+	(*ListWorkers)(nil),       // 26: forebay.v1.ListWorkers
+	(*Placement)(nil),         // 27: forebay.v1.Placement
+	(*PlacedWorker)(nil),      // 28: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),       // 29: forebay.v1.OpenSession
+	(*KeepAlive)(nil),         // 30: forebay.v1.KeepAlive
+	(*CreateFile)(nil),        // 31: forebay.v1.CreateFile
+	(*CompleteFile)(nil),      // 32: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),       // 33: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),     // 34: forebay.v1.MakeDirectory
+	(*Rename)(nil),            // 35: forebay.v1.Rename
+	(*LinkFile)(nil),          // 36: forebay.v1.LinkFile
+	(*Remove)(nil),            // 37: forebay.v1.Remove
+	(*SetAttribute)(nil),      // 38: forebay.v1.SetAttribute
+	(*SetXattr)(nil),          // 39: forebay.v1.SetXattr
+	(*MountUfs)(nil),          // 40: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 41: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 42: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),       // 43: forebay.v1.MountUpdate
+	(*Free)(nil),              // 44: forebay.v1.Free
+	(*Persist)(nil),           // 45: forebay.v1.Persist
+	(*Load)(nil),              // 46: forebay.v1.Load
+	(*LockFile)(nil),          // 47: forebay.v1.LockFile
+	(*FileLock)(nil),          // 48: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 49: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 50: forebay.v1.HeldLock
+	nil,                       // 51: forebay.v1.CompleteFile.XattrsEntry
+	nil,                       // 52: forebay.v1.MountUfs.OptionsEntry
+	nil,                       // 53: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),             // 54: forebay.v1.Error
+	(*Identity)(nil),          // 55: forebay.v1.Identity
+	(*Cluster)(nil),           // 56: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 57: forebay.v1.FileStatus
+	(*Mount)(nil),             // 58: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 59: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),        // 60: forebay.v1.Unmappable
+	(*FileRef)(nil),           // 61: forebay.v1.FileRef
+	(*WriteHeader)(nil),       // 62: forebay.v1.WriteHeader
+	(*FileAccess)(nil),        // 63: forebay.v1.FileAccess
+	(WriteType)(0),            // 64: forebay.v1.WriteType
+	(TTLAction)(0),            // 65: forebay.v1.TTLAction
 }
 var file_metadata_proto_depIdxs = []int32{
-	53, // 0: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	54, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	54, // 0: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	55, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	8,  // 2: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 3: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	55, // 4: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	56, // 4: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
 	9,  // 5: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	53, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	55, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	19, // 8: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
-	18, // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	20, // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	22, // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	24, // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	25, // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	48, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	21, // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	14, // 16: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
-	15, // 17: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
-	12, // 18: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
-	28, // 19: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	29, // 20: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
-	30, // 21: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	31, // 22: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	33, // 23: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	34, // 24: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	36, // 25: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	37, // 26: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	38, // 27: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	39, // 28: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	40, // 29: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	43, // 30: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	44, // 31: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	45, // 32: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	32, // 33: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	41, // 34: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	46, // 35: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	35, // 36: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	16, // 37: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	11, // 38: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	53, // 39: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	56, // 40: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	56, // 41: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	23, // 42: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	57, // 43: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	58, // 44: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	49, // 45: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	17, // 46: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	59, // 47: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	13, // 48: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	53, // 49: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	10, // 50: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	1,  // 51: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	10, // 52: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,  // 53: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	60, // 54: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	27, // 55: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	61, // 56: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	62, // 57: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	23, // 58: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	61, // 59: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	50, // 60: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	62, // 61: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	51, // 62: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	42, // 63: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	52, // 64: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	47, // 65: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	47, // 66: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	6,  // 67: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	6,  // 68: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	2,  // 69: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	4,  // 70: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	4,  // 71: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	7,  // 72: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	7,  // 73: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	3,  // 74: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	5,  // 75: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	5,  // 76: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	72, // [72:77] is the sub-list for method output_type
-	67, // [67:72] is the sub-list for method input_type
-	67, // [67:67] is the sub-list for extension type_name
-	67, // [67:67] is the sub-list for extension extendee
-	0,  // [0:67] is the sub-list for field type_name
+	54, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	56, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	20, // 8: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
+	19, // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	21, // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	23, // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	25, // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	26, // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	49, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	22, // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	15, // 16: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
+	16, // 17: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
+	13, // 18: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
+	29, // 19: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	30, // 20: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
+	10, // 21: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
+	31, // 22: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	32, // 23: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	34, // 24: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	35, // 25: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	37, // 26: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	38, // 27: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	39, // 28: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	40, // 29: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	41, // 30: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	44, // 31: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	45, // 32: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	46, // 33: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	33, // 34: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	42, // 35: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	47, // 36: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	36, // 37: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	17, // 38: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	12, // 39: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	54, // 40: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	57, // 41: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	57, // 42: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	24, // 43: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	58, // 44: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	59, // 45: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	50, // 46: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	18, // 47: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	60, // 48: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	14, // 49: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	54, // 50: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	11, // 51: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	61, // 52: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	62, // 53: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,  // 54: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	11, // 55: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,  // 56: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	63, // 57: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	28, // 58: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	64, // 59: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	65, // 60: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
+	24, // 61: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	64, // 62: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	51, // 63: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	65, // 64: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	52, // 65: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	43, // 66: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	53, // 67: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	48, // 68: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	48, // 69: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	6,  // 70: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	6,  // 71: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	2,  // 72: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	4,  // 73: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	4,  // 74: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	7,  // 75: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	7,  // 76: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	3,  // 77: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	5,  // 78: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	5,  // 79: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	75, // [75:80] is the sub-list for method output_type
+	70, // [70:75] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -4894,6 +4999,7 @@ func file_metadata_proto_init() {
 		return
 	}
 	file_common_proto_init()
+	file_data_proto_init()
 	file_metadata_proto_msgTypes[6].OneofWrappers = []any{
 		(*Operation_GetStatus)(nil),
 		(*Operation_ListStatus)(nil),
@@ -4907,6 +5013,7 @@ func file_metadata_proto_init() {
 		(*Operation_ListRecords)(nil),
 		(*Operation_OpenSession)(nil),
 		(*Operation_KeepAlive)(nil),
+		(*Operation_RenewTokens)(nil),
 		(*Operation_CreateFile)(nil),
 		(*Operation_CompleteFile)(nil),
 		(*Operation_MakeDirectory)(nil),
@@ -4926,17 +5033,17 @@ func file_metadata_proto_init() {
 		(*Operation_SetQuota)(nil),
 		(*Operation_PutRecord)(nil),
 	}
-	file_metadata_proto_msgTypes[14].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[29].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[35].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[40].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[15].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[30].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[36].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[41].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   51,
+			NumMessages:   52,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -21,7 +21,7 @@ func StatusToProto(s *dfs.FileStatus) *pb.FileStatus {
 		TtlAction: pb.TTLAction(s.TTLAction), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
 		Unpublished: s.Unpublished, Unreadable: s.Unreadable, HotReplicas: s.HotReplicas,
 		AccessTime: timeToNanos(s.AccessTime),
-		ChangeTime: timeToNanos(s.ChangeTime), Target: []byte(s.Target),
+		ChangeTime: timeToNanos(s.ChangeTime), Target: []byte(s.Target), Token: []byte(s.Token),
 	}
 }
 
@@ -41,7 +41,7 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 		ReplicationMax: m.ReplicationMax, ReplicationDurable: m.ReplicationDurable, TTL: time.Duration(m.Ttl),
 		TTLAction: dfs.TTLAction(m.TtlAction), Xattr: m.Xattr, Fingerprint: m.Fingerprint, CachedBytes: m.CachedBytes,
 		Unpublished: m.Unpublished, Unreadable: m.Unreadable, HotReplicas: m.HotReplicas, Links: max(int(m.Links), 1),
-		Target: string(m.Target),
+		Target: string(m.Target), Token: string(m.Token),
 	}
 	if m.ChangeTime != 0 {
 		s.ChangeTime = time.Unix(0, m.ChangeTime).UTC()
@@ -57,8 +57,7 @@ func IdentityToProto(id dfs.Identity) *pb.Identity {
 	return &pb.Identity{User: id.User, Groups: id.Groups, Gateway: id.Gateway}
 }
 
-// IdentityFromProto converts m. A nil message is the anonymous user. The result shares m.Groups,
-// and is not authenticated.
+// IdentityFromProto converts m. The result shares m.Groups.
 func IdentityFromProto(m *pb.Identity) dfs.Identity {
 	return dfs.Identity{User: m.GetUser(), Groups: m.GetGroups(), Gateway: m.GetGateway()}
 }

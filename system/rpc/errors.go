@@ -41,6 +41,7 @@ var codeOfKind = map[dfs.Kind]codes.Code{
 	dfs.UnderStore:         codes.Internal,
 	dfs.QuotaExceeded:      codes.ResourceExhausted,
 	dfs.Stale:              codes.Aborted,
+	dfs.Unauthenticated:    codes.Unauthenticated,
 }
 
 // ToStatus converts err to a gRPC status error. The dfs.Error, without its cause, is attached as a
@@ -86,6 +87,7 @@ var transportFaults = map[codes.Code]transportFault{
 	},
 	codes.InvalidArgument:  {dfs.InvalidArgument, "the server rejected the request as malformed"},
 	codes.PermissionDenied: {dfs.PermissionDenied, "the connection is not allowed to do this"},
+	codes.Unauthenticated:  {dfs.Unauthenticated, "check the credentials"},
 	codes.NotFound:         {dfs.NotFound, "the server does not have the object"},
 }
 

@@ -53,6 +53,9 @@ func (c plainCodec) Unmarshal(in mem.BufferSlice, v any) error {
 	}
 	whole := in.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer whole.Free()
+	if err := checkDecodedSize(whole.ReadOnlyData(), m); err != nil {
+		return err
+	}
 	m.Reset()
 	return m.UnmarshalVT(whole.ReadOnlyData())
 }

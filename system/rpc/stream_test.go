@@ -561,7 +561,7 @@ type dialer struct {
 	dial func(string) (host.Conn, error)
 }
 
-func (d dialer) Dial(target string) (host.Conn, error) { return d.dial(target) }
+func (d dialer) Dial(target string, _ ...grpc.DialOption) (host.Conn, error) { return d.dial(target) }
 
 // TestPoolOwnership checks that concurrent callers share a connection, that the limit holds, and
 // that each connection is closed once.

@@ -30,11 +30,16 @@ func newMasterClient(h host.Host, addresses []string, pin *rpc.ClusterPin) *mast
 
 func (m *masterClient) close() { _ = m.pool.Close() } // no RPCs are in flight
 
-// call runs do against the leader, trying each master up to about twice. It moves on to another
+// call is like callConn, for the Blocks service.
+func (m *masterClient) call(ctx context.Context, do func(ctx context.Context, stub proto.BlocksClient) error) error {
+	return m.callConn(ctx, func(ctx context.Context, conn host.Conn) error { return do(ctx, proto.NewBlocksClient(conn)) })
+}
+
+// callConn runs do against the leader, trying each master up to about twice. It moves on to another
 // master after NotLeader, Unavailable, DeadlineExceeded and UnsupportedFeature (during an upgrade
 // another master may support the RPC), and returns any other error immediately. ctx bounds all
 // attempts together; do must set its own timeout for each.
-func (m *masterClient) call(ctx context.Context, do func(ctx context.Context, stub proto.BlocksClient) error) error {
+func (m *masterClient) callConn(ctx context.Context, do func(context.Context, host.Conn) error) error {
 	var err error
 	for range m.attempts {
 		address := m.finder.Leader()
@@ -55,14 +60,12 @@ func (m *masterClient) call(ctx context.Context, do func(ctx context.Context, st
 }
 
 // callOne runs do against the master at address and converts the error to a dfs.Error.
-func (m *masterClient) callOne(
-	ctx context.Context, address string, do func(ctx context.Context, stub proto.BlocksClient) error,
-) error {
+func (m *masterClient) callOne(ctx context.Context, address string, do func(context.Context, host.Conn) error) error {
 	conn, err := m.pool.Get(address)
 	if err != nil {
 		return err
 	}
-	return rpc.FromStatus(do(ctx, proto.NewBlocksClient(conn)))
+	return rpc.FromStatus(do(ctx, conn))
 }
 
 // mounts returns the under-store mount with the given ID, or all mounts if id is 0.

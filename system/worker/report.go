@@ -212,6 +212,9 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	}
 	w.data.SetDecommissioning(response.Decommissioning)
 	w.recordPosition(response.Position)
+	if w.c.Security.Peer != nil {
+		w.authority.observe(w.ctx, response)
+	}
 	*unsent = pendingReport{
 		added: restAdded, removed: restRemoved, interval: time.Duration(response.NextNs),
 		ackedSequence: response.Sequence, writesStopped: unsent.writesStopped,

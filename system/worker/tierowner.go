@@ -144,6 +144,9 @@ func (s dataService) Probe(ctx context.Context, _ *proto.ProbeRequest) (*proto.P
 	}
 	defer w.probing.Unlock()
 	out := &proto.ProbeResponse{Worker: string(w.id), Cluster: rpc.ClusterToProto(w.Cluster())}
+	if w.c.Security.Problems != nil {
+		out.Problems = w.c.Security.Problems()
+	}
 	for _, t := range w.tiers {
 		if err := t.probe(); err != nil {
 			out.Problems = append(out.Problems,

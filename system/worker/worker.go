@@ -3,7 +3,8 @@
 // communication with the masters and its under stores. Package blockstore stores the data, package
 // dataserver serves it, and package node builds a worker from a configuration.
 //
-// A worker serves cached data without a master, and needs one only to look up under-store mounts.
+// A worker serves cached data without a master, and needs one only to look up under-store mounts
+// and to check credentials (see authority.go).
 // The master treats block locations as soft state: the worker sends a full block report when it
 // registers and incremental changes in heartbeats. It registers again when the master requests it
 // or when the store's change set overflows.
@@ -38,6 +39,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/dataserver"
@@ -71,6 +73,7 @@ type Config struct {
 	Store              blockstore.Config
 	Fetch              fetch.Config
 	Data               dataserver.Config
+	Security           security.Config
 	Logger             *slog.Logger
 }
 
@@ -131,6 +134,7 @@ type Worker struct {
 	fdServer  host.FDServer // nil if the host cannot pass file descriptors
 	mounts    *mountCache
 	masters   *masterClient
+	authority *authority
 	persist   *persister
 
 	ctx      context.Context
@@ -166,6 +170,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	}
 	w.ctx, w.cancel = h.WithCancel(context.Background())
 	w.masters = newMasterClient(h, c.Masters, c.Pin)
+	w.authority = &authority{h: h, masters: w.masters, fetching: host.NewMutex(h)}
 	w.mounts = newMountCache(h, c.OpenUFS, w.masters.mounts, w.log)
 	c.Fetch.Store, c.Fetch.Mount, c.Fetch.Logger = w.store, w.mounts.get, w.log
 	w.fetcher = fetch.New(h, c.Fetch)
@@ -193,7 +198,8 @@ func (w *Worker) Fetcher() *fetch.Fetcher { return w.fetcher }
 
 // Register adds the worker's services to a server. Call it before the server serves.
 func (w *Worker) Register(s grpc.ServiceRegistrar) {
-	proto.RegisterDataServer(rpc.CheckCluster(s, w.checkCaller), dataService{w.data, w})
+	guard := security.NewGuard(w.h, w.c.Security, w.authority, security.NewAudit(w.h, w.c.Security, w.log))
+	proto.RegisterDataServer(rpc.CheckCluster(guard.Protect(s), w.checkCaller), dataService{w.data, w})
 }
 
 // Start starts registration and heartbeats in the background. It must be called at most once. The

@@ -27,11 +27,11 @@ func adminCommand(a *app) *cobra.Command {
 // onMasters returns a RunE function that calls do with the configured masters.
 func (a *app) onMasters(do func(ctx context.Context, m *admin.Masters, args []string) error) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
-		loaded, err := a.load(nil)
+		h, err := a.secureHost()
 		if err != nil {
 			return err
 		}
-		m := admin.NewMasters(a.h, loaded.Config.Client.Masters, loaded.Config.Client.Timeout)
+		m := admin.NewMasters(h, a.config.Config.Client.Masters, a.config.Config.Client.Timeout)
 		defer m.Close()
 		return do(cmd.Context(), m, args)
 	}

@@ -17,12 +17,19 @@ import (
 
 func authCommand(a *app) *cobra.Command {
 	return group(&cobra.Command{
-		Use: "auth", Short: "Manage access to the gateways",
-		Long: `Manage who may use the gateways. S3 clients sign their requests with an access key, and REST and
-WebHDFS clients send a token. Each key or token belongs to a user, whose permissions its requests have.
-Only the superuser may run these commands. Changes reach all gateways within two seconds.`,
-	}, credentialCommand(a, auth.Key, "S3 access keys"),
-		credentialCommand(a, auth.Token, "tokens for REST and WebHDFS"),
+		Use: "auth", Short: "Manage certificates, tokens and access keys",
+		Long: `Manage who may use the cluster. A cluster on loopback needs none of this, because the kernel
+identifies its callers. Any other cluster needs TLS: 'init' creates a certificate authority (CA), and
+'cert' issues a directory for each server and person, which they pass to --certs.
+
+A user can have a token instead of a certificate. Tokens also work with the REST and WebHDFS APIs, and
+S3 clients sign their requests with an access key. Only admins may manage those.`,
+		Example: "  forebay auth init ca\n" +
+			"  forebay auth cert --ca ca master/m1 worker/w1 admin/ops user/alice\n" +
+			"  forebay master --certs certs/master/m1\n" +
+			"  forebay --certs certs/user/alice auth whoami",
+	}, initCommand(a), certCommand(a), whoamiCommand(a), revokeCommand(a), rotateCommand(a),
+		credentialCommand(a, auth.Key, "S3 access keys"), credentialCommand(a, auth.Token, "bearer tokens"),
 		publicCommand(a))
 }
 

@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"os"
-	"os/user"
 	"strings"
 	"time"
 
@@ -15,11 +14,13 @@ import (
 	"golang.org/x/term"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security/transport"
 )
 
 // Version names this build. The linker sets it in package node.
@@ -41,6 +42,7 @@ type app struct {
 	h          host.Host
 	flags      globalFlags
 	config     *config.Loaded
+	transport  *transport.Transport // nil until secureHost is called
 	client     *client.Client
 	servesFUSE bool // the client serves a FUSE mount
 	dataset    bool // the FUSE mount uses the read-only dataset profile
@@ -52,6 +54,7 @@ type globalFlags struct {
 	config  string
 	masters []string
 	user    string
+	certs   string
 	output  string
 	json    bool
 	quiet   bool
@@ -118,7 +121,9 @@ the under stores are mounted. Workers cache file data in memory or on local disk
 		"configuration `file` (default FOREBAY_CONFIG, or "+config.DefaultFile+")")
 	f.StringSliceVarP(&a.flags.masters, "master", "m", nil,
 		"`addresses` of the masters (default FOREBAY_MASTERS, or client.masters)")
-	f.StringVar(&a.flags.user, "user", "", "act as this `user`")
+	f.StringVar(&a.flags.user, "user", "", "act as this `user`, if you are an admin")
+	f.StringVar(&a.flags.certs, "certs", "",
+		"`directory` with the certificates for TLS (default FOREBAY_CERTS, or security.certs)")
 	f.StringVarP(&a.flags.output, "output", "o", "table", "output `format`: table or json")
 	f.BoolVar(&a.flags.json, "json", false, "shorthand for -o json")
 	f.BoolVarP(&a.flags.quiet, "quiet", "q", false, "do not show progress bars")
@@ -165,6 +170,9 @@ func (a *app) load(more map[string]config.Flag) (*config.Loaded, error) {
 	if a.flags.user != "" {
 		flags["client.user"] = config.Flag{Name: "--user", Value: a.flags.user}
 	}
+	if a.flags.certs != "" {
+		flags["security.certs"] = config.Flag{Name: "--certs", Value: a.flags.certs}
+	}
 	if a.flags.timeout > 0 {
 		flags["client.timeout"] = config.Flag{Name: "--timeout", Value: a.flags.timeout.String()}
 	}
@@ -173,16 +181,33 @@ func (a *app) load(more map[string]config.Flag) (*config.Loaded, error) {
 	return loaded, err
 }
 
+// secureHost returns a host whose connections use the configured credentials.
+func (a *app) secureHost() (host.Host, error) {
+	loaded, err := a.load(nil)
+	if err == nil && a.transport == nil {
+		a.transport, err = transport.Open(node.Credentials(loaded.Config.Security))
+	}
+	if err != nil {
+		a.transport = nil
+		return nil, err
+	}
+	return a.transport.Host(a.h), nil
+}
+
 // connect creates the client on first use, without contacting the cluster. Main closes it.
 func (a *app) connect() (*client.Client, error) {
 	if a.client != nil {
 		return a.client, nil
 	}
-	loaded, err := a.load(nil)
+	h, err := a.secureHost()
 	if err != nil {
 		return nil, err
 	}
-	c := loaded.Config.Client
+	c := a.config.Config.Client
+	who, err := a.identity(h, c)
+	if err != nil {
+		return nil, err
+	}
 	readType, err := dfs.ParseReadType(c.ReadType)
 	if err != nil {
 		return nil, err
@@ -201,7 +226,7 @@ func (a *app) connect() (*client.Client, error) {
 		what, linger = "mount", rpc.DefaultLinger
 	}
 	a.client, err = client.New(client.Config{
-		Host: a.h, Masters: c.Masters, Identity: identity(c), Name: "forebay " + what + " on " + hostname,
+		Host: h, Masters: c.Masters, Identity: who, Name: "forebay " + what + " on " + hostname,
 		Timeout: c.Timeout, KeepAlive: c.KeepAlive, ReadType: readType, WriteType: writeType,
 		BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable),
 		ReadaheadBytes: int64(c.ReadAhead), DisableShortCircuit: !c.Local, DisableTreePrefetch: !c.Prefetch,
@@ -219,28 +244,29 @@ var consistencies = map[string]client.Consistency{
 	"followers": client.Followers, "lease": client.Lease, "stale": client.Stale,
 }
 
-// identity returns the configured user and groups, or else those of the process. A configured user
-// does not inherit the groups of the process.
-func identity(c config.Client) dfs.Identity {
-	id := dfs.Identity{User: c.User, Groups: c.Groups}
-	if id.User != "" {
-		return id
-	}
-	me, err := user.Current()
-	if err != nil {
-		return dfs.Identity{User: "nobody", Groups: c.Groups}
-	}
-	id.User = me.Username
-	if len(id.Groups) > 0 {
-		return id
-	}
-	numbers, _ := me.GroupIds() // On error, the user has no groups.
-	for _, n := range numbers {
-		if g, err := user.LookupGroupId(n); err == nil {
-			id.Groups = append(id.Groups, g.Name)
+// identity returns the configured user and groups, or else those of the credential. A configured
+// user does not inherit the groups of the credential.
+func (a *app) identity(h host.Host, c config.Client) (id dfs.Identity, err error) {
+	switch own := a.transport.Own(); {
+	case c.User != "":
+		return dfs.Identity{User: c.User, Groups: c.Groups}, nil
+	case a.transport.UsesToken() && a.servesFUSE: // Only the masters know the owner of a token.
+		masters := admin.NewMasters(h, c.Masters, c.Timeout)
+		defer masters.Close()
+		if own, err = masters.WhoAmI(context.Background(), ""); err != nil {
+			return id, err
 		}
+		id = own.Identity()
+	case a.transport.UsesToken():
+	case own != nil:
+		id = own.Identity()
+	default:
+		id = client.CurrentUser()
 	}
-	return id
+	if len(c.Groups) > 0 {
+		id.Groups = c.Groups
+	}
+	return id, nil
 }
 
 // run returns a RunE function that calls do with the client.

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security/transport"
 )
 
 // TestModeText checks ls-style permission strings, including setuid, setgid and sticky bits.
@@ -81,6 +82,15 @@ func TestSettings(t *testing.T) {
 
 // TestIdentity checks that the configured user and groups override those of the process.
 func TestIdentity(t *testing.T) {
+	identity := func(c config.Client) dfs.Identity {
+		a := &app{}
+		a.transport, _ = transport.Open(transport.Config{})
+		id, err := a.identity(nil, c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return id
+	}
 	if id := identity(config.Client{User: "ann", Groups: []string{"x"}}); id.User != "ann" || len(id.Groups) != 1 {
 		t.Errorf("%+v", id)
 	}

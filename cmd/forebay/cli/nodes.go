@@ -50,6 +50,7 @@ type runRole func(ctx context.Context, h host.Host, cfg *config.Config, log *slo
 // anything is opened and have exit code 2, so a service manager can distinguish them from crashes.
 func roleCommand(a *app, name, short string, run runRole, example string) *cobra.Command {
 	var set []string
+	var insecure bool
 	cmd := &cobra.Command{
 		Use: name, Short: short, Example: example, Args: cobra.NoArgs,
 		Long: short + `.
@@ -61,6 +62,9 @@ ones. 'forebay config show --origin' lists them all.`,
 			flags, err := settings(set)
 			if err != nil {
 				return err
+			}
+			if insecure {
+				flags["security.insecure"] = config.Flag{Name: "--insecure", Value: "true"}
 			}
 			loaded, err := a.load(flags)
 			if err != nil {
@@ -74,6 +78,8 @@ ones. 'forebay config show --origin' lists them all.`,
 		},
 	}
 	cmd.Flags().StringArrayVar(&set, "set", nil, "set a configuration `key=value`; may be repeated")
+	cmd.Flags().BoolVar(&insecure, "insecure", false,
+		"without TLS, listen beyond loopback and trust all callers; only for isolated networks")
 	return cmd
 }
 

@@ -128,6 +128,7 @@ var errnos = map[dfs.Kind]syscall.Errno{
 	dfs.UnsupportedFeature: syscall.ENOTSUP,
 	dfs.Conflict:           syscall.EBUSY,
 	dfs.QuotaExceeded:      syscall.EDQUOT,
+	dfs.Unauthenticated:    syscall.EACCES,
 	dfs.NoSpace:            syscall.ENOSPC,
 	dfs.Stale:              syscall.ESTALE,
 }

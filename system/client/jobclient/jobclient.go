@@ -5,7 +5,6 @@ package jobclient
 import (
 	"context"
 	"iter"
-	"math"
 	"slices"
 
 	"github.com/forebay/forebay/system/client"
@@ -87,11 +86,13 @@ func (c *Client) StoreEntry(ctx context.Context, s *dfs.FileStatus) (*pb.UnderSt
 }
 
 // OpenStored is like OpenStatus, but reads a persisted file from the under store, bypassing the
-// cache. Reads return Stale if the under store's content differs from s.
+// cache. Reads return Stale if the under store's content differs from s. The client needs the role
+// worker.
 func (c *Client) OpenStored(ctx context.Context, s *dfs.FileStatus, opts ...client.Option) (*client.File, error) {
 	uncached := *s
 	if s.Persist == dfs.Persisted {
-		uncached.Version = math.MaxUint32 // No worker has cached this version.
+		uncached.Version = dfs.UncachedVersion
+		uncached.Token = ""
 	}
 	opts = append(slices.Clip(opts), client.WithReadType(dfs.ReadNoCache), client.WithThisVersion())
 	return c.client.OpenStatus(ctx, &uncached, opts...)

@@ -2,7 +2,6 @@ package auth
 
 import (
 	"context"
-	"crypto/subtle"
 	"errors"
 	"net/http"
 	"slices"
@@ -11,7 +10,9 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/security"
 )
 
 // CacheTime is how long a gateway keeps using a credential or the public paths without asking the
@@ -31,7 +32,9 @@ var ErrUnauthenticated = errors.New(
 
 // Authenticator finds the user of a request. It is safe for concurrent use.
 type Authenticator struct {
-	store Store
+	store   Store
+	masters *admin.Masters
+	audit   *security.Audit
 
 	mu     sync.Mutex
 	cached map[string]cachedCredential
@@ -45,22 +48,60 @@ type cachedCredential struct {
 	read   time.Time
 }
 
-// NewAuthenticator returns an Authenticator for the credentials in store.
-func NewAuthenticator(store Store) *Authenticator {
-	return &Authenticator{store: store, cached: map[string]cachedCredential{}}
+// NewAuthenticator returns an Authenticator for the credentials in store. It has the masters
+// verify JWTs, and records refusals in audit.
+func NewAuthenticator(store Store, masters *admin.Masters, audit *security.Audit) *Authenticator {
+	return &Authenticator{store: store, masters: masters, audit: audit, cached: map[string]cachedCredential{}}
 }
 
 // Lookup returns the stored credential with the given ID, and a Caller that acts as its user. It
 // does not check the secret: verify the request's signature or token before using the Caller. It
 // returns ErrUnauthenticated if the credential is unknown, revoked or expired.
 func (a *Authenticator) Lookup(ctx context.Context, kind Kind, id string) (Credential, Caller, error) {
-	key, now := recordKey(kind, id), time.Now()
+	return a.lookup(security.CredentialKey(kind, id), func() (Credential, error) {
+		c, err := a.store.Get(ctx, kind, id)
+		if err == nil && c.Secret == "" { // The masters send secrets only to the role gateway.
+			return c, dfs.Errorf(dfs.PermissionDenied, "", "", "the secret is missing")
+		} else if err != nil {
+			return c, err
+		}
+		// A revocation of the user covers all of the user's credentials.
+		revoked, err := a.store.IsRevoked(ctx, c.Principal(a.store.client.Identity().User).String())
+		if revoked {
+			err = ErrUnauthenticated
+		}
+		return c, err
+	})
+}
+
+// Refused records that a request from the given address had no valid credential.
+func (a *Authenticator) Refused(ctx context.Context, peer, op string, err error) {
+	a.audit.Record(ctx, security.Event{Kind: security.Denial, Peer: peer, Op: op, Err: err})
+}
+
+// fromJWT returns the caller for a JSON Web Token.
+func (a *Authenticator) fromJWT(ctx context.Context, token string) (Caller, error) {
+	_, caller, err := a.lookup("jwt/"+security.HashToken(token), func() (Credential, error) {
+		p, err := a.masters.WhoAmI(ctx, token)
+		if dfs.IsKind(err, dfs.Unauthenticated) {
+			return Credential{}, ErrUnauthenticated
+		} else if err != nil {
+			return Credential{}, err
+		}
+		return Credential{User: p.Name, Groups: p.Groups, Expires: p.Expires}, nil
+	})
+	return caller, err
+}
+
+// lookup returns the credential that is cached under key, and calls fetch if that is too old.
+func (a *Authenticator) lookup(key string, fetch func() (Credential, error)) (Credential, Caller, error) {
+	now := time.Now()
 	a.mu.Lock()
 	c := a.cached[key]
 	a.mu.Unlock()
 	if now.Sub(c.read) > CacheTime {
 		var err error
-		if c.Credential, err = a.store.Get(ctx, kind, id); dfs.IsKind(err, dfs.NotFound) {
+		if c.Credential, err = fetch(); dfs.IsKind(err, dfs.NotFound) {
 			return Credential{}, Caller{}, ErrUnauthenticated
 		} else if err != nil {
 			return Credential{}, Caller{}, cannotAuthenticate(err)
@@ -85,9 +126,10 @@ func (a *Authenticator) Lookup(ctx context.Context, kind Kind, id string) (Crede
 // cannotAuthenticate returns the error for a gateway that cannot read its records. That is never
 // the caller's fault.
 func cannotAuthenticate(err error) error {
-	if dfs.IsKind(err, dfs.PermissionDenied) {
+	if security.IsDenial(err) {
 		return dfs.Errorf(dfs.Unavailable, "authenticate", "",
-			"this gateway does not run as the cluster's superuser: restart it with client.user=root")
+			"the masters do not accept this gateway, which needs a certificate with the role gateway, or must "+
+				"run as their user: %s", dfs.DetailOf(err))
 	}
 	return err
 }
@@ -139,9 +181,12 @@ func (a *Authenticator) FromToken(ctx context.Context, token string) (Caller, er
 	if token == "" {
 		return a.AsAnonymous(ctx)
 	}
+	if security.IsJWT(token) {
+		return a.fromJWT(ctx, token)
+	}
 	id, _, _ := strings.Cut(token, ".")
 	c, caller, err := a.Lookup(ctx, Token, id)
-	if err == nil && subtle.ConstantTimeCompare([]byte(c.Secret), []byte(hashOf(token))) != 1 {
+	if err == nil && !c.Matches(token) {
 		err = ErrUnauthenticated
 	}
 	if err != nil {

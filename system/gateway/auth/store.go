@@ -5,8 +5,6 @@ package auth
 import (
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"iter"
 	"slices"
@@ -16,38 +14,25 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 )
 
-// Kind is the kind of a Credential.
-type Kind string
+// The types of credentials, which the masters share.
+type (
+	Kind       = security.CredentialKind
+	Credential = security.Credential
+)
 
 // The kinds of credentials.
 const (
-	Key   Kind = "key"   // an S3 access key
-	Token Kind = "token" // a bearer token for REST and WebHDFS
+	Key   = security.AccessKey
+	Token = security.BearerToken
 )
 
-// Credential lets its holder act as a user.
-type Credential struct {
-	Kind        Kind      `json:"kind"`
-	ID          string    `json:"id"` // for a key, the access key ID
-	User        string    `json:"user"`
-	Groups      []string  `json:"groups"`
-	Description string    `json:"description,omitempty"`
-	Created     time.Time `json:"created"`
-	Expires     time.Time `json:"expires,omitzero"` // zero means never
-	// Secret is the secret access key, or the whole token. A key's secret must be stored, because
-	// checking a signature needs it. Of a token, only a hash is stored.
-	Secret string `json:"secret,omitempty"`
-}
-
-// Identity returns the user as whom the credential acts.
-func (c Credential) Identity() dfs.Identity { return dfs.Identity{User: c.User, Groups: c.Groups} }
-
-// Store reads and changes credentials and public paths.
+// Store reads and changes credentials, revocations and public paths.
 type Store struct {
-	client              *client.Client
-	credentials, public admin.Records
+	client                       *client.Client
+	credentials, public, revoked admin.Records
 }
 
 // NewStore returns a Store that uses c.
@@ -55,14 +40,8 @@ func NewStore(c *client.Client) Store {
 	a := admin.For(c)
 	return Store{
 		c, a.Records(proto.RecordKind_RECORD_KIND_CREDENTIAL), a.Records(proto.RecordKind_RECORD_KIND_PUBLIC_PATH),
+		a.Records(proto.RecordKind_RECORD_KIND_REVOCATION),
 	}
-}
-
-func recordKey(kind Kind, id string) string { return string(kind) + "/" + id }
-
-func hashOf(token string) string {
-	sum := sha256.Sum256([]byte(token))
-	return hex.EncodeToString(sum[:])
 }
 
 // Create stores c with a new ID and secret, and returns the result. The secret of a token cannot be
@@ -75,11 +54,11 @@ func (s Store) Create(ctx context.Context, c Credential) (Credential, error) {
 	stored := c
 	if c.Kind == Token {
 		c.Secret = c.ID + "." + c.Secret
-		stored.Secret = hashOf(c.Secret)
+		stored.Secret = security.HashToken(c.Secret)
 	}
 	value, err := json.Marshal(stored)
 	if err == nil {
-		err = s.credentials.Put(ctx, recordKey(c.Kind, c.ID), value)
+		err = s.credentials.Put(ctx, security.CredentialKey(c.Kind, c.ID), value)
 	}
 	return c, describe(err, "create", c.Kind, "")
 }
@@ -96,7 +75,7 @@ func describe(err error, verb string, kind Kind, id string) error {
 
 // Get returns a credential as it is stored, or NotFound.
 func (s Store) Get(ctx context.Context, kind Kind, id string) (c Credential, err error) {
-	value, err := s.credentials.Get(ctx, recordKey(kind, id))
+	value, err := s.credentials.Get(ctx, security.CredentialKey(kind, id))
 	if err == nil {
 		err = json.Unmarshal(value, &c)
 	}
@@ -106,7 +85,7 @@ func (s Store) Get(ctx context.Context, kind Kind, id string) (c Credential, err
 // List yields the credentials of a kind without their secrets. An error ends the sequence.
 func (s Store) List(ctx context.Context, kind Kind) iter.Seq2[Credential, error] {
 	return func(yield func(Credential, error) bool) {
-		for record, err := range s.credentials.List(ctx, recordKey(kind, ""), "") {
+		for record, err := range s.credentials.List(ctx, security.CredentialKey(kind, ""), "") {
 			var c Credential
 			if err == nil {
 				err = json.Unmarshal(record.Value, &c)
@@ -118,9 +97,48 @@ func (s Store) List(ctx context.Context, kind Kind) iter.Seq2[Credential, error]
 	}
 }
 
-// Revoke removes a credential, or returns NotFound. Gateways refuse it within CacheTime.
+// Revoke removes a credential, or returns NotFound. Gateways refuse it within CacheTime, and masters
+// and workers within 15 seconds.
 func (s Store) Revoke(ctx context.Context, kind Kind, id string) error {
-	return describe(s.credentials.Remove(ctx, recordKey(kind, id)), "revoke", kind, id)
+	return describe(s.credentials.Remove(ctx, security.CredentialKey(kind, id)), "revoke", kind, id)
+}
+
+// Revocation is an entry of security.Revocations.
+type Revocation struct {
+	Name string    `json:"name"` // "ROLE/NAME" or "serial/HEX"
+	Time time.Time `json:"time"`
+}
+
+// AddRevocation makes the cluster refuse a principal or a certificate.
+func (s Store) AddRevocation(ctx context.Context, name string) error {
+	return describe(s.revoked.Put(ctx, name, time.Now().UTC().AppendFormat(nil, time.RFC3339)), "add", "revocation", name)
+}
+
+// RemoveRevocation undoes AddRevocation, or returns NotFound.
+func (s Store) RemoveRevocation(ctx context.Context, name string) error {
+	return describe(s.revoked.Remove(ctx, name), "remove", "revocation", name)
+}
+
+// IsRevoked reports whether AddRevocation is in effect for name.
+func (s Store) IsRevoked(ctx context.Context, name string) (bool, error) {
+	_, err := s.revoked.Get(ctx, name)
+	if dfs.IsKind(err, dfs.NotFound) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// Revocations returns all revocations, ordered by name.
+func (s Store) Revocations(ctx context.Context) ([]Revocation, error) {
+	all := []Revocation{}
+	for record, err := range s.revoked.List(ctx, "", "") {
+		if err != nil {
+			return nil, describe(err, "list", "revocations", "")
+		}
+		at, _ := time.Parse(time.RFC3339, string(record.Value)) // The time is only for display.
+		all = append(all, Revocation{string(record.Key), at})
+	}
+	return all, nil
 }
 
 // AddPublic lets anonymous requests read the tree at p, with the permissions of the user Anonymous.

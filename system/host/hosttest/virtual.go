@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"google.golang.org/grpc"
 
 	"github.com/forebay/forebay/system/host"
 )
@@ -175,10 +176,10 @@ func (v *Virtual) FileSystem() host.FileSystem { return v.fs }
 var errNoNetwork = errors.New("the minimal virtual host has no network")
 
 // Dial implements host.Host; there is no network.
-func (v *Virtual) Dial(string) (host.Conn, error) { return nil, errNoNetwork }
+func (v *Virtual) Dial(string, ...grpc.DialOption) (host.Conn, error) { return nil, errNoNetwork }
 
 // Listen implements host.Host; there is no network.
-func (v *Virtual) Listen(string) (host.Server, error) { return nil, errNoNetwork }
+func (v *Virtual) Listen(string, ...grpc.ServerOption) (host.Server, error) { return nil, errNoNetwork }
 
 // event implements host.Event. Virtual.mu guards it.
 type event struct {

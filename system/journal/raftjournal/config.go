@@ -1,8 +1,10 @@
 package raftjournal
 
 import (
+	"context"
 	"log/slog"
 	"math"
+	"net"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -35,6 +37,8 @@ type Config struct {
 	// Health, if not nil, returns why this member should not lead, such as a full disk. It must not
 	// block.
 	Health func() error
+	// Authenticator, if not nil, authenticates the other members before any message is read.
+	Authenticator Authenticator
 
 	Timing Timing
 
@@ -51,6 +55,14 @@ type Config struct {
 
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
+}
+
+// Authenticator secures the connections between members. Each method returns the connection to use
+// instead of raw, or an error if the other end is not a master of this cluster. After an error, the
+// caller closes raw.
+type Authenticator interface {
+	Accept(raw net.Conn) (net.Conn, error)
+	Connect(ctx context.Context, raw net.Conn) (net.Conn, error)
 }
 
 // Timing holds Raft's timeouts. With the defaults, on two loaded cores, writes resume within about

@@ -111,21 +111,28 @@ func (a *admission) describe(full bool) hello {
 }
 
 // exchange connects to address and exchanges hellos, within ctx.
-func exchange(ctx context.Context, address string, request hello) (net.Conn, hello, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+func (j *Journal) exchange(ctx context.Context, address string, request hello) (net.Conn, hello, error) {
+	raw, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, hello{}, err
 	}
-	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
+	conn := raw
+	if a := j.config.Authenticator; a != nil {
+		conn, err = a.Connect(ctx, raw)
+	}
+	if err == nil {
+		err = writeHello(conn, request)
+	}
 	var response hello
-	if err = writeHello(conn, request); err == nil {
+	if err == nil {
 		response, err = readHello(conn)
 	}
 	if !stop() {
 		err = ctx.Err()
 	}
 	if err != nil {
-		_ = conn.Close()
+		_ = raw.Close()
 		return nil, hello{}, fmt.Errorf("handshake with %s: %w", address, err)
 	}
 	return conn, response, nil
@@ -146,7 +153,7 @@ func (j *Journal) probeAll(ctx context.Context, members []journal.Member, limit 
 	var wg sync.WaitGroup
 	for i, m := range members {
 		wg.Go(func() {
-			conn, response, err := exchange(ctx, m.Address, hello{Probe: true})
+			conn, response, err := j.exchange(ctx, m.Address, hello{Probe: true})
 			if err == nil {
 				_ = conn.Close()
 			}
@@ -171,7 +178,7 @@ func (a *admission) dial(address raft.ServerAddress, timeout time.Duration) (net
 	}
 	ctx, cancel := a.host.WithTimeout(a.ctx, timeout)
 	defer cancel()
-	conn, response, err := exchange(ctx, string(address), request)
+	conn, response, err := a.exchange(ctx, string(address), request)
 	if err == nil && response.Refusal != "" {
 		_ = conn.Close()
 		err = fmt.Errorf("%s refuses the connection: %s", address, response.Refusal)
@@ -217,6 +224,13 @@ func (c *acceptedConn) Read(b []byte) (int, error) {
 func (c *acceptedConn) handshake() error {
 	a := c.admission
 	_ = c.SetDeadline(time.Now().Add(handshakeTimeout))
+	if authenticator := a.config.Authenticator; authenticator != nil {
+		secured, err := authenticator.Accept(c.Conn)
+		if err != nil {
+			return io.EOF // The Authenticator has recorded the reason.
+		}
+		c.Conn = secured
+	}
 	peer, err := readHello(c.Conn)
 	if err != nil {
 		return err

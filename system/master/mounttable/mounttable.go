@@ -7,9 +7,9 @@ import (
 	"encoding/json"
 	"maps"
 	"sort"
-	"strings"
 	"time"
 
+	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -21,7 +21,7 @@ type Mount struct {
 	URI          string
 	ReadOnly     bool
 	Shared       bool              // visible to other users in listings of mounts
-	Options      map[string]string `json:",omitempty"` // includes secrets; see Redacted
+	Options      map[string]string `json:",omitempty"` // includes secrets, usually encrypted; see Redacted
 	SyncInterval time.Duration     // negative: load once; 0: sync on every access
 	// POSIX is set if the store keeps owners and modes, and renames directories atomically.
 	// Symlinks is set if it also has symbolic links. Both are determined when the store is mounted.
@@ -51,26 +51,11 @@ func Decode(b []byte) (*Mount, error) {
 func (m *Mount) Redacted() map[string]string {
 	out := maps.Clone(m.Options)
 	for k := range out {
-		if IsSecret(k) {
+		if config.IsSecret(k) {
 			out[k] = "***"
 		}
 	}
 	return out
-}
-
-// IsSecret reports whether an option's value must be masked. It decides by the name, so a driver's
-// secret options must contain one of the words below.
-func IsSecret(key string) bool {
-	key = strings.ToLower(key)
-	for _, word := range []string{
-		"secret", "password", "token", "access_key", "accesskey", "credential", "account_key", "connection_string",
-		"keytab", "passwd",
-	} {
-		if strings.Contains(key, word) {
-			return true
-		}
-	}
-	return false
 }
 
 // Table is an immutable set of mounts.

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -135,12 +136,12 @@ func TestSecretsAreKnownByName(t *testing.T) {
 		"secret_key", "SecretAccessKey", "AWS_SECRET", "password", "db.Password", "session_token", "access_key_id",
 		"accessKeyID", "credentials",
 	} {
-		if !IsSecret(key) {
+		if !config.IsSecret(key) {
 			t.Errorf("%s would be shown", key)
 		}
 	}
 	for _, key := range []string{"endpoint", "region", "bucket", "path_style", "key_prefix", ""} {
-		if IsSecret(key) {
+		if config.IsSecret(key) {
 			t.Errorf("%s would be hidden", key)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 )
 
 func as(user string) Request {
@@ -329,15 +330,15 @@ func TestRestore(t *testing.T) {
 // number needs a session.
 func TestSessionEdgeCases(t *testing.T) {
 	l := newLeader(t)
-	first, a, err := l.e.OpenSession(background, 77, "client")
+	first, a, err := l.e.OpenSession(background, security.Unrestricted, 77, "client")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, b, err := l.e.OpenSession(background, 77, "client") // The first OpenSession may not be applied yet.
+	_, b, err := l.e.OpenSession(background, security.Unrestricted, 77, "client") // The first OpenSession may not be applied yet.
 	if err != nil || a != b || first.Wait(background) != nil {
 		t.Errorf("one nonce yielded sessions %d and %d, %v", a, b, err)
 	}
-	if _, c, err := l.e.OpenSession(background, 77, "client"); err != nil || c != a {
+	if _, c, err := l.e.OpenSession(background, security.Unrestricted, 77, "client"); err != nil || c != a {
 		t.Errorf("a later retry yielded session %d, %v", c, err)
 	}
 	if got := l.tee.SessionIDs(); len(got) != 1 || got[0] != a {
@@ -363,7 +364,7 @@ func TestSessionEdgeCases(t *testing.T) {
 	if _, err := l.e.Replay(r); !dfs.IsKind(err, dfs.SessionExpired) || l.tee.HasSession(a) {
 		t.Errorf("after CloseSession: %v", err)
 	}
-	if _, d, err := l.e.OpenSession(background, 77, "client"); err != nil || d == a {
+	if _, d, err := l.e.OpenSession(background, security.Unrestricted, 77, "client"); err != nil || d == a {
 		t.Errorf("the nonce yielded the closed session %d again, %v", d, err)
 	}
 	stranger := asRoot

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/master/cachelease"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -162,10 +163,37 @@ func (e *Evaluator) newBatch() *batch {
 
 var buggifySmallBatch = host.NewBuggify("a journal entry is closed early")
 
+// Client describes the authenticated sender of a batch of requests.
+type Client struct {
+	Principal *security.Principal
+	Signer    security.Signer
+	// If the batch has several operations, Batched is set, and ResponseBytes is the size of the
+	// results of its reads so far.
+	Batched       bool
+	ResponseBytes atomic.Int64
+}
+
+// Principal returns the sender of r.
+func (r *Request) Principal() *security.Principal {
+	if r.Client == nil {
+		return security.Unrestricted
+	}
+	return r.Client.Principal
+}
+
+// Signer returns the Signer of the block tokens in the result of r.
+func (r *Request) Signer() security.Signer {
+	if r.Client == nil {
+		return security.Signer{}
+	}
+	return r.Client.Signer
+}
+
 // Request holds the caller's identity and the options of one evaluation.
 type Request struct {
 	Identity     dfs.Identity
-	Superuser    string // the user that the master runs as
+	Superuser    string  // the user, besides root, that bypasses permission checks
+	Client       *Client // nil for the master's own requests
 	Session      dfs.SessionID
 	Sequence     uint64 // 0 for the master's own requests, which are not retried
 	AckedBelow   uint64

@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 )
 
 // Limits on the records of gateways.
@@ -35,6 +36,11 @@ func (e *Evaluator) PutRecord(ctx context.Context, r Request, op *proto.PutRecor
 	const what = "change a gateway record"
 	if err := checkRecordAccess(&r, op.Kind, what); err != nil {
 		return nil, err
+	}
+	if op.Kind != proto.RecordKind_RECORD_KIND_UPLOAD { // A gateway must not be able to make itself an admin.
+		if err := r.Principal().Require(security.Admin, what); err != nil {
+			return nil, err
+		}
 	}
 	key, value := append([]byte{byte(op.Kind)}, op.Record.GetKey()...), append([]byte{}, op.Record.GetValue()...)
 	if r.bytes = len(key) + len(value); r.bytes > maxRecordBytes {

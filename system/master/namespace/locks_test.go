@@ -9,12 +9,13 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
 )
 
 // sessionOn opens a session and returns a Request of user in it.
 func (l *leader) sessionOn(t *testing.T, nonce uint64, user string) Request {
 	t.Helper()
-	proposal, id, err := l.e.OpenSession(background, nonce, "client")
+	proposal, id, err := l.e.OpenSession(background, security.Unrestricted, nonce, "client")
 	if err == nil {
 		err = proposal.Wait(background)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -221,7 +222,7 @@ func (tr *trial) openSession(i int) {
 	s := &tr.sessions[i]
 	*s = clientSession{nonce: tr.rng.Uint64() | 1}
 	tr.retry(func() error {
-		t, id, err := tr.e.OpenSession(background, s.nonce, "trial")
+		t, id, err := tr.e.OpenSession(background, security.Unrestricted, s.nonce, "trial")
 		if err == nil {
 			err = t.Wait(background)
 		}

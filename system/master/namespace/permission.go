@@ -77,8 +77,7 @@ func CheckAccess(r *Request, n *inodestore.Inode, perm uint32, op string, p dfs.
 	return checkAccess(r, n, perm, op, p)
 }
 
-// MayRead reports whether r may read the content of n. The result is sent to the client in the
-// file's status, because workers do not check permissions.
+// MayRead reports whether r may read the content of n. Only then does r get a block token.
 func MayRead(r *Request, n *inodestore.Inode) bool { return allowed(r, n, permRead) }
 
 // checkOwner returns PermissionDenied unless r is n's owner or the superuser.

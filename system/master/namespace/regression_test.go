@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -56,7 +57,7 @@ func (l *leader) mount(t *testing.T, p dfs.Path, readOnly bool) {
 
 func (l *leader) session(t *testing.T, nonce uint64) dfs.SessionID {
 	t.Helper()
-	proposal, id, err := l.e.OpenSession(background, nonce, "test")
+	proposal, id, err := l.e.OpenSession(background, security.Unrestricted, nonce, "test")
 	if err != nil || proposal.Wait(background) != nil {
 		t.Fatal(err)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/journal/memjournal"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 )
 
 // tee is a state machine that records the entries it applies, so that tests can replay them on
@@ -180,7 +181,7 @@ func TestReplicasConverge(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		l := newLeader(t)
-		proposal, session, err := l.e.OpenSession(context.Background(), 1, "test")
+		proposal, session, err := l.e.OpenSession(context.Background(), security.Unrestricted, 1, "test")
 		if err != nil || proposal.Wait(context.Background()) != nil {
 			t.Fatal(err)
 		}
@@ -446,7 +447,7 @@ func TestFailedCommitEndsTheEpoch(t *testing.T) {
 func TestSessionBounds(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
-	proposal, id, err := l.e.OpenSession(ctx, 3, strings.Repeat("x", 1000))
+	proposal, id, err := l.e.OpenSession(ctx, security.Unrestricted, 3, strings.Repeat("x", 1000))
 	if err != nil || proposal.Wait(ctx) != nil {
 		t.Fatal(err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -184,7 +185,7 @@ func (s *script) run(verb string, args []string, opts map[string]string) (string
 	case "as":
 		s.user = args[0]
 	case "session":
-		t, id, err := s.e.OpenSession(s.ctx(), uint64(number(opts, "nonce")), "script")
+		t, id, err := s.e.OpenSession(s.ctx(), security.Unrestricted, uint64(number(opts, "nonce")), "script")
 		if err == nil {
 			err = t.Wait(s.ctx())
 		}

@@ -8,11 +8,13 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/security"
 )
 
 // Limits on the session table.
 const (
 	maxSessions          = 200_000
+	maxSessionsPerUser   = maxSessions / 2
 	maxResultsPerSession = 8192
 )
 
@@ -22,6 +24,7 @@ const (
 type session struct {
 	id         dfs.SessionID
 	nonce      uint64
+	owner      string // the principal that opened the session
 	client     string
 	ackedBelow uint64
 	results    map[uint64]result
@@ -35,15 +38,18 @@ type resultRecord struct{ key, last uint64 }
 type sessionTable struct {
 	byID    map[dfs.SessionID]*session
 	byNonce map[uint64]dfs.SessionID
+	byOwner map[string]int // the number of sessions
 }
 
 func newSessionTable() *sessionTable {
-	return &sessionTable{byID: map[dfs.SessionID]*session{}, byNonce: map[uint64]dfs.SessionID{}}
+	return &sessionTable{byID: map[dfs.SessionID]*session{}, byNonce: map[uint64]dfs.SessionID{}, byOwner: map[string]int{}}
 }
 
-// sessionHead encodes a session's main record: the nonce, followed by the client's description.
-func sessionHead(nonce uint64, client string) []byte {
-	return append(binary.BigEndian.AppendUint64(nil, nonce), client...)
+// sessionHead encodes a session's main record: the nonce, the owner's length and name, and the
+// client's description.
+func sessionHead(nonce uint64, owner, client string) []byte {
+	head := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint64(nil, nonce), uint16(len(owner)))
+	return append(append(head, owner...), client...)
 }
 
 // observe updates the table from a record of TableSession; a nil value is a deletion. An 8-byte key
@@ -56,14 +62,19 @@ func (t *sessionTable) observe(key, value []byte) error {
 			if s := t.byID[id]; s != nil {
 				delete(t.byNonce, s.nonce)
 				delete(t.byID, id)
+				if t.byOwner[s.owner]--; t.byOwner[s.owner] == 0 {
+					delete(t.byOwner, s.owner)
+				}
 			}
 			return nil
 		}
-		nonce := keyID(value)
-		t.byID[id] = &session{
-			id: id, nonce: nonce, client: string(value[min(8, len(value)):]), results: map[uint64]result{},
+		s := &session{id: id, nonce: keyID(value), results: map[uint64]result{}}
+		if len(value) >= 10 {
+			end := min(10+int(binary.BigEndian.Uint16(value[8:])), len(value))
+			s.owner, s.client = string(value[10:end]), string(value[end:])
 		}
-		t.byNonce[nonce] = id
+		t.byID[id], t.byNonce[s.nonce] = s, id
+		t.byOwner[s.owner]++
 		return nil
 	}
 	if value == nil || len(key) != 16 {
@@ -162,8 +173,10 @@ var (
 
 // OpenSession opens a session, or returns the existing one with the same nonce. client is a
 // description for display, and is truncated to the length of a name. It returns ResourceExhausted
-// if maxSessions are open.
-func (e *Evaluator) OpenSession(ctx context.Context, nonce uint64, client string) (*Proposal, dfs.SessionID, error) {
+// if too many sessions are open, in all or of that owner.
+func (e *Evaluator) OpenSession(
+	ctx context.Context, owner *security.Principal, nonce uint64, client string,
+) (*Proposal, dfs.SessionID, error) {
 	var id dfs.SessionID
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		if len(client) > dfs.MaxNameBytes {
@@ -172,12 +185,15 @@ func (e *Evaluator) OpenSession(ctx context.Context, nonce uint64, client string
 		if id = e.sessionOf(nonce); id != 0 {
 			return nil
 		}
-		if e.m.Sessions() >= maxSessions {
+		e.m.mu.RLock()
+		all, own := len(e.m.sessions.byID), e.m.sessions.byOwner[owner.String()]
+		e.m.mu.RUnlock()
+		if all >= maxSessions || own >= maxSessionsPerUser && !owner.MayImpersonate() {
 			return dfs.Errorf(dfs.ResourceExhausted, "open session", "",
-				"%d sessions are open: close some clients, or retry later", maxSessions)
+				"%d sessions are open, %d of them of %v: close some clients, or retry later", all, own, owner)
 		}
 		id = dfs.SessionID(t.newID())
-		t.putRecord(inodestore.TableSession, idKey(uint64(id)), sessionHead(nonce, client))
+		t.putRecord(inodestore.TableSession, idKey(uint64(id)), sessionHead(nonce, owner.String(), client))
 		e.nonces[nonce] = id
 		e.open.nonces = append(e.open.nonces, nonce)
 		return nil
@@ -212,6 +228,38 @@ func (m *StateMachine) HasSession(id dfs.SessionID) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.sessions.byID[id] != nil
+}
+
+// SessionOwner returns the principal that opened a session, if that exists in the applied state.
+func (m *StateMachine) SessionOwner(id dfs.SessionID) (owner string, exists bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if s := m.sessions.byID[id]; s != nil {
+		return s.owner, true
+	}
+	return "", false
+}
+
+// OpenWriteOf returns the inode of a version that is being written, its path, and the principal
+// that is writing it. It returns Stale if there is no such write. It must be called within View.
+func (m *StateMachine) OpenWriteOf(
+	r inodestore.Reader, f dfs.FileVersion,
+) (n *inodestore.Inode, p dfs.Path, writer string, err error) {
+	open, found, err := openWriteOf(r.Record, f.Inode)
+	s := m.sessions.byID[open.session]
+	if found && s != nil && open.version == f.Version {
+		n, err = open.find(r, f.Inode)
+	}
+	if n != nil {
+		p, err = pathOf(r, r.Record, n)
+	}
+	if n == nil && err == nil || dfs.IsKind(err, dfs.NotFound) {
+		err = dfs.Errorf(dfs.Stale, "write", "", "the file was removed or replaced while it was being written")
+	}
+	if err != nil {
+		return nil, "", "", err
+	}
+	return n, p, s.owner, nil
 }
 
 // CloseSession deletes a session with its results, intents and locks, abandons its open writes, and

@@ -30,7 +30,7 @@ func TestSessionResultsModel(t *testing.T) {
 		rng, store := rand.New(rand.NewPCG(seed, 7)), newStore(t)
 		table, want := newSessionTable(), map[uint64]result{}
 		const id = dfs.SessionID(9)
-		head := sessionHead(77, "client")
+		head := sessionHead(77, "user/alice", "client")
 		if err := table.observe(idKey(uint64(id)), head); err != nil {
 			t.Fatal(err)
 		}
@@ -111,8 +111,8 @@ func TestSessionRecords(t *testing.T) {
 	if len(table.byID)+len(table.byNonce) != 0 {
 		t.Errorf("%d sessions and %d nonces, want none", len(table.byID), len(table.byNonce))
 	}
-	observe(idKey(5), sessionHead(50, "ann"))
-	observe(idKey(6), sessionHead(60, ""))
+	observe(idKey(5), sessionHead(50, "user/alice", "ann"))
+	observe(idKey(6), sessionHead(60, "user/alice", ""))
 	observe(idKey(7), []byte("cut")) // A truncated session record must not stop the master.
 	observe(resultsKey(5, 3), one)
 	observe(resultsKey(5, 3), nil) // Results are dropped by acknowledgement, not by record deletion.

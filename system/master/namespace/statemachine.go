@@ -3,6 +3,7 @@ package namespace
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"sync"
 	"sync/atomic"
 
@@ -23,12 +24,14 @@ type StateMachine struct {
 	store inodestore.Store
 
 	// mu guards the applied state. Apply and Restore hold it for writing, and View for reading.
-	mu       sync.RWMutex
-	sessions *sessionTable
-	mounts   atomic.Pointer[mounttable.Table]
-	epoch    uint64
-	sequence uint64
-	decoded  []effect // a reusable buffer for Apply
+	mu              sync.RWMutex
+	sessions        *sessionTable
+	mounts          atomic.Pointer[mounttable.Table]
+	security        atomic.Pointer[SecurityRecords]
+	securityChanged bool // the current call of Apply has changed those records
+	epoch           uint64
+	sequence        uint64
+	decoded         []effect // a reusable buffer for Apply
 
 	epochs   uint64            // the number of leader epochs that have begun so far
 	ended    []HistoryPosition // the last positions of the epochs that ended during the current call of Apply
@@ -91,7 +94,7 @@ func (m *StateMachine) reload() error {
 	if err != nil {
 		return err
 	}
-	return m.reloadMounts()
+	return errors.Join(m.reloadSecurity(), m.reloadMounts())
 }
 
 // reloadMounts rebuilds the mount table and publishes it atomically.
@@ -217,6 +220,9 @@ func (m *StateMachine) Apply(entries []journal.Entry) []error {
 	if err == nil && mountsChanged {
 		err = m.reloadMounts()
 	}
+	if err == nil && m.securityChanged {
+		err = m.reloadSecurity()
+	}
 	if err != nil {
 		// The entry is committed, so a replica that cannot apply it must stop serving.
 		panic(dfs.Wrap(err, "apply journal entry to the inode store", "").Error() +
@@ -301,6 +307,7 @@ func (m *StateMachine) applyEffects(b inodestore.Batch, effects []effect) (mount
 			m.sessions.applyResults(b, e.results)
 		}
 		mountsChanged = mountsChanged || e.table == inodestore.TableMount
+		m.securityChanged = m.securityChanged || e.table == inodestore.TableGateway && isSecurityRecord(e.key)
 		if e.table == inodestore.TableSession {
 			m.observeSession(b, e)
 		}

@@ -80,6 +80,10 @@ func (b *batch) dispatch(i int) {
 			"operation %d of the batch is empty or unknown to this master", i))
 		return
 	}
+	if err := s.authorize(&b.req); err != nil {
+		b.fail(i, err)
+		return
+	}
 	if s.read != nil {
 		b.reads = append(b.reads, i)
 		return

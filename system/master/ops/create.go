@@ -38,7 +38,18 @@ func evaluateCreate(
 		(n.LastVersion == 1 || n.LastVersion == 2 && understore.AwaitsContent(n)) {
 		c.Stores.Writes.Add(dfs.FileVersion{Inode: n.ID, Version: n.LastVersion}, write)
 	}
-	return c.reply(ctx, op.Path)(out, err)
+	if err != nil {
+		return nil, err
+	}
+	build, signer := c.statusReply(out, op.Path), r.Signer()
+	return c.await(ctx, out.Proposal, func(t *namespace.Proposal) *proto.Result {
+		res := build(t)
+		// A recorded result gets no token, because its write may have ended long ago.
+		if !t.Replayed && out.Inode != nil && out.Inode.Writing {
+			res.Status.Token = writeToken(signer, res.Status)
+		}
+		return res
+	})
 }
 
 // writesThrough reports whether a worker will write the content of op to the under store before the

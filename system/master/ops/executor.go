@@ -44,12 +44,13 @@ import (
 	"github.com/forebay/forebay/system/master/understore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
 )
 
 // maxBlocking limits the operations that wait for under stores at a time.
 const maxBlocking = 256
 
-// Config holds the components that operations use. All fields are required.
+// Config holds the components that operations use. All fields except Secrets are required.
 type Config struct {
 	Stores    *understore.Manager
 	Blocks    *blockmanager.Manager
@@ -57,6 +58,7 @@ type Config struct {
 	Coherence *coherence.Service
 	HotFiles  *replication.HotFiles
 	Accesses  *accesstime.Recorder
+	Secrets   *security.Sealer
 	// BlockSizeBytes is the default block size of new files.
 	BlockSizeBytes int64
 	// FromBackup reports whether a record that was logged at the given time came from a restored

@@ -93,7 +93,10 @@ func unavailable(cause error) *proto.ResultBatch {
 // read serves op on the follower. It fails with NotLeader if op needs the leader, for example to
 // sync a path with the under store.
 func (f *Follower) read(v *view, op *proto.Operation) *proto.Result {
-	if rpc.ForAnyMaster(op) {
+	if rpc.ForAnyMaster(op) && specOf(op) != nil {
+		if err := specOf(op).authorize(v.req); err != nil {
+			return errorResult(err)
+		}
 		if res := v.read(op); v.sync == nil {
 			f.served.Add(1)
 			return res

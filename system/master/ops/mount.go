@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/mounttable"
 	"github.com/forebay/forebay/system/master/namespace"
@@ -25,17 +26,28 @@ func mountStore(
 		return nil, dfs.Errorf(dfs.PermissionDenied, "mount", string(p), "only the superuser may mount")
 	}
 	m := mounttable.Mount{
-		Path: p, URI: op.Uri, ReadOnly: op.ReadOnly, Shared: op.Shared, Options: op.Options,
+		Path: p, URI: op.Uri, ReadOnly: op.ReadOnly, Shared: op.Shared, Options: c.seal(op.Options),
 		SyncInterval: time.Duration(op.SyncInterval),
 	}
 	root, err := inspectStore(ctx, c, &m)
 	if err != nil {
-		return nil, dfs.Wrap(err, "mount", op.Uri)
+		return nil, dfs.Wrap(err, "mount", config.MaskURI(op.Uri))
 	}
 	r.Stored = &root
 	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		return c.reply(ctx, string(p))(c.Evaluator.Mount(ctx, r, m))
 	}, p)
+}
+
+// seal returns a copy of a mount's options in which the secrets are encrypted.
+func (c *call) seal(options map[string]string) map[string]string {
+	sealed := maps.Clone(options)
+	for name, value := range options {
+		if config.IsSecret(name) {
+			sealed[name] = c.Secrets.Seal(value)
+		}
+	}
+	return sealed
 }
 
 // inspectStore verifies that m's store can be opened with m's options, and returns the store's
@@ -109,7 +121,7 @@ func updateMount(
 	if u.AcceptStore {
 		delete(m.Options, ufs.OptionStoreID)
 	}
-	maps.Copy(m.Options, u.SetOptions)
+	maps.Copy(m.Options, c.seal(u.SetOptions))
 	if understore.Address(&m) != understore.Address(old) && !u.AcceptStore {
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
 			"another endpoint may be another store, and files that it "+
@@ -252,11 +264,11 @@ const (
 // for the first attempt, so that the first write to a new cluster finds the mount, and retries in
 // the background until the leadership epoch ends. It leaves a non-empty root alone, because the
 // mount would hide its files.
-func (x *Executor) MountRoot(uri string, syncInterval time.Duration) {
+func (x *Executor) MountRoot(uri string, options map[string]string, syncInterval time.Duration) {
 	if len(x.State.Mounts().All()) > 0 {
 		return
 	}
-	op := &proto.MountUfs{Path: "/", Uri: uri, SyncInterval: int64(syncInterval)}
+	op := &proto.MountUfs{Path: "/", Uri: uri, Options: options, SyncInterval: int64(syncInterval)}
 	attempted := x.Host.NewEvent()
 	x.Go("mount-root", func() {
 		defer attempted.Set()

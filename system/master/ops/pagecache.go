@@ -6,6 +6,7 @@ import (
 
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 )
 
 // maxPages limits the number of cached pages.
@@ -25,6 +26,7 @@ type pageKey struct {
 	limit        int32
 	user, groups string
 	gateway      string
+	signer       security.SignerID
 }
 
 type page struct {
@@ -35,7 +37,7 @@ type page struct {
 func keyOf(req *namespace.Request, op *proto.ListStatus) pageKey {
 	return pageKey{
 		op.Path, op.StartAfter, int32(op.Limit), req.Identity.User, strings.Join(req.Identity.Groups, "\x00"),
-		req.Identity.Gateway,
+		req.Identity.Gateway, req.Signer().ID(),
 	}
 }
 

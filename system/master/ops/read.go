@@ -29,12 +29,24 @@ func (x *Executor) newView(r inodestore.Reader, req *namespace.Request) *view {
 	return &view{state: x.State, reader: r, req: req, pages: &x.pages, leader: x}
 }
 
+// maxResponseBytes is the size of a batch's results from which its remaining reads are refused, so
+// that a small request cannot make the master build a huge response. Clients retry them.
+const maxResponseBytes = 8 << 20
+
 // read runs the handler of the read operation op.
 func (v *view) read(op *proto.Operation) *proto.Result {
 	v.sync, v.reveals = nil, coherence.Read{}
+	client := v.req.Client
+	if client != nil && client.Batched && client.ResponseBytes.Load() > maxResponseBytes {
+		return errorResult(dfs.Errorf(dfs.ResourceExhausted, "execute batch", "",
+			"the results of the batch are too large: send fewer operations at a time"))
+	}
 	res, err := specOf(op).read(v, op)
 	if err != nil {
 		return errorResult(err)
+	}
+	if client != nil && client.Batched {
+		client.ResponseBytes.Add(int64(res.SizeVT()))
 	}
 	return res
 }
@@ -161,8 +173,8 @@ func (v *view) addAccessTime(n *inodestore.Inode, s *proto.FileStatus) error {
 	return err
 }
 
-// statusFor returns the status of n as req may see it. Extended attributes need read permission, as
-// in xattr(7).
+// statusFor returns the status of n as req may see it. The block token needs read permission, as do
+// extended attributes (see xattr(7)).
 func statusFor(
 	r inodestore.Reader, req *namespace.Request, n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table,
 ) *proto.FileStatus {
@@ -175,6 +187,8 @@ func statusFor(
 	}
 	if s.Unreadable = !namespace.MayRead(req, n); s.Unreadable {
 		s.Xattr = namespace.PublicXattrs(n.Xattr)
+	} else if !n.IsDir() && s.Completed && s.Length > 0 {
+		s.Token = req.Signer().Read(refOf(s))
 	}
 	return s
 }

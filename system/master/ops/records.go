@@ -2,13 +2,19 @@ package ops
 
 import (
 	"context"
+	"encoding/json"
 
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 )
 
 // putRecord changes one record of the gateways.
 func putRecord(ctx context.Context, c *call, r namespace.Request, op *proto.PutRecord) (*proto.Result, error) {
+	if op.Kind == proto.RecordKind_RECORD_KIND_CREDENTIAL && !op.Remove {
+		sealed := c.Secrets.Seal(string(op.Record.GetValue()))
+		op = &proto.PutRecord{Kind: op.Kind, Record: &proto.Record{Key: op.Record.GetKey(), Value: []byte(sealed)}}
+	}
 	proposal, err := c.Evaluator.PutRecord(ctx, r, op)
 	if err != nil {
 		return nil, err
@@ -23,5 +29,24 @@ func listRecords(v *view, op *proto.ListRecords) (*proto.Result, error) {
 	if more {
 		res.Count = 1
 	}
+	for _, record := range page {
+		if op.Kind == proto.RecordKind_RECORD_KIND_CREDENTIAL && err == nil {
+			record.Value, err = v.openCredential(record.Value)
+		}
+	}
 	return res, err
+}
+
+// openCredential decrypts a credential. Only a gateway receives its secret.
+func (v *view) openCredential(sealed []byte) ([]byte, error) {
+	plain, err := v.leader.Secrets.Open(string(sealed))
+	if err != nil || v.req.Principal().Has(security.Gateway) {
+		return []byte(plain), err
+	}
+	var c security.Credential
+	if err := json.Unmarshal([]byte(plain), &c); err != nil {
+		return nil, err
+	}
+	c.Secret = ""
+	return json.Marshal(c)
 }

@@ -9,8 +9,8 @@ import (
 
 // openSession opens a session. The request has no session of its own, so a retry is recognized by
 // its nonce.
-func openSession(ctx context.Context, c *call, _ namespace.Request, op *proto.OpenSession) (*proto.Result, error) {
-	proposal, id, err := c.Evaluator.OpenSession(ctx, op.Nonce, op.Client)
+func openSession(ctx context.Context, c *call, r namespace.Request, op *proto.OpenSession) (*proto.Result, error) {
+	proposal, id, err := c.Evaluator.OpenSession(ctx, r.Principal(), op.Nonce, op.Client)
 	if err != nil {
 		return nil, err
 	}

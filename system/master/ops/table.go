@@ -10,48 +10,68 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 )
 
 // operations returns the table of all operations. To add one, see
 // docs/guide/adding-an-operation.md.
 func operations() []spec {
 	type op = proto.Operation
+	const (
+		clients = security.Clients
+		// The handlers of the managers' operations also require that they act as the superuser.
+		managers             = security.Admin | security.Gateway
+		mutates, administers = security.Mutation, security.Administration
+	)
 	return []spec{
-		{handler: read((*op).GetGetStatus, getStatus)},
-		{handler: read((*op).GetListStatus, listStatus)},
-		{handler: read((*op).GetLocateBlocks, locateBlocks)},
-		{handler: read((*op).GetListMounts, listMounts)},
-		{handler: read((*op).GetListWorkers, listWorkers)},
-		{handler: read((*op).GetListLocks, listLocks)},
-		{handler: read((*op).GetNoteAccess, noteAccess)},
-		{handler: read((*op).GetGetUsage, getUsage)},
-		{handler: read((*op).GetListQuotas, listQuotas)},
-		{handler: read((*op).GetListRecords, listRecords)},
+		{handler: read((*op).GetGetStatus, getStatus), roles: clients},
+		{handler: read((*op).GetListStatus, listStatus), roles: clients},
+		{handler: read((*op).GetLocateBlocks, locateBlocks), roles: clients},
+		{handler: read((*op).GetListMounts, listMounts), roles: clients},
+		{handler: read((*op).GetListWorkers, listWorkers), roles: clients},
+		{handler: read((*op).GetListLocks, listLocks), roles: clients},
+		{handler: read((*op).GetNoteAccess, noteAccess), roles: clients},
+		{handler: read((*op).GetGetUsage, getUsage), roles: clients},
+		{handler: read((*op).GetListQuotas, listQuotas), roles: clients},
+		{handler: read((*op).GetListRecords, listRecords), roles: managers},
+		{handler: read((*op).GetRenewTokens, renewTokens), roles: clients},
 
-		{handler: mutation((*op).GetOpenSession, openSession)},
-		{handler: mutation((*op).GetKeepAlive, keepAlive), blocks: true, unqueued: true},
-		{handler: mutation((*op).GetLockFile, lockFile)},
+		{handler: mutation((*op).GetOpenSession, openSession), roles: clients},
+		{handler: mutation((*op).GetKeepAlive, keepAlive), roles: clients, blocks: true, unqueued: true},
+		{handler: mutation((*op).GetLockFile, lockFile), roles: clients},
 
-		{handler: pathMutation((*op).GetCreateFile, createFile), followsLinks: overwrites, detached: createsSymlink,
-			earlyReply: true},
-		{handler: mutation((*op).GetCompleteFile, completeFile), followsLinks: always, detached: always},
-		{handler: mutation((*op).GetAbandonFile, abandonFile)},
-		{handler: pathMutation((*op).GetMakeDirectory, makeDirectory), detached: always},
-		{handler: mutation((*op).GetRename, rename), detached: always},
-		{handler: mutation((*op).GetLinkFile, linkFile)},
-		{handler: pathMutation((*op).GetRemove, remove), detached: always},
-		{handler: pathMutation((*op).GetSetAttribute, setAttribute), followsLinks: always},
-		{handler: pathMutation((*op).GetSetXattr, setXattr), followsLinks: always},
-		{handler: pathMutation((*op).GetSetQuota, setQuota)},
-		{handler: mutation((*op).GetPutRecord, putRecord)},
+		{handler: pathMutation((*op).GetCreateFile, createFile), roles: clients, audit: mutates,
+			followsLinks: overwrites, detached: createsSymlink, earlyReply: true},
+		{handler: mutation((*op).GetCompleteFile, completeFile), roles: clients, audit: mutates,
+			followsLinks: always, detached: always},
+		{handler: mutation((*op).GetAbandonFile, abandonFile), roles: clients, audit: mutates},
+		{handler: pathMutation((*op).GetMakeDirectory, makeDirectory), roles: clients, audit: mutates,
+			detached: always},
+		{handler: mutation((*op).GetRename, rename), roles: clients, audit: mutates,
+			detached: always},
+		{handler: mutation((*op).GetLinkFile, linkFile), roles: clients, audit: mutates},
+		{handler: pathMutation((*op).GetRemove, remove), roles: clients, audit: mutates,
+			detached: always},
+		{handler: pathMutation((*op).GetSetAttribute, setAttribute), roles: clients, audit: mutates,
+			followsLinks: always},
+		{handler: pathMutation((*op).GetSetXattr, setXattr), roles: clients, audit: mutates,
+			followsLinks: always},
+		{handler: pathMutation((*op).GetSetQuota, setQuota), roles: clients, audit: administers},
+		{handler: mutation((*op).GetPutRecord, putRecord), roles: managers, audit: administers},
 
-		{handler: pathMutation((*op).GetMount, mountStore), blocks: true, detached: always},
-		{handler: pathMutation((*op).GetUnmount, unmount), blocks: true, detached: always},
-		{handler: pathMutation((*op).GetChangeMount, changeMount), blocks: true, detached: always},
+		{handler: pathMutation((*op).GetMount, mountStore), roles: managers, audit: administers,
+			blocks: true, detached: always},
+		{handler: pathMutation((*op).GetUnmount, unmount), roles: managers, audit: administers,
+			blocks: true, detached: always},
+		{handler: pathMutation((*op).GetChangeMount, changeMount), roles: managers, audit: administers,
+			blocks: true, detached: always},
 
-		{handler: pathMutation((*op).GetFree, free), blocks: true, followsLinks: always},
-		{handler: pathMutation((*op).GetPersist, requestPersist), blocks: true, followsLinks: always},
-		{handler: pathMutation((*op).GetLoad, load), blocks: true, followsLinks: always},
+		{handler: pathMutation((*op).GetFree, free), roles: clients, audit: mutates,
+			blocks: true, followsLinks: always},
+		{handler: pathMutation((*op).GetPersist, requestPersist), roles: clients, audit: mutates,
+			blocks: true, followsLinks: always},
+		{handler: pathMutation((*op).GetLoad, load), roles: clients, audit: mutates,
+			blocks: true, followsLinks: always},
 	}
 }
 
@@ -59,9 +79,15 @@ func always(*proto.Operation) bool            { return true }
 func overwrites(op *proto.Operation) bool     { return op.GetCreateFile().Overwrite }
 func createsSymlink(op *proto.Operation) bool { return op.GetCreateFile().Symlink != "" }
 
-// spec describes one kind of operation. Apart from handler, its fields apply only to mutations.
+// spec describes one kind of operation.
 type spec struct {
 	handler
+	// roles may send the operation. If the field is omitted, none may.
+	roles security.Role
+	// audit is how the operation is recorded in the audit log. If it is empty, only denials are.
+	audit security.EventKind
+
+	// The remaining fields apply only to mutations.
 
 	// followsLinks reports whether the operation acts on a file rather than on one of its names. If
 	// so, a path that is an additional hard link is replaced by the path that holds the file's

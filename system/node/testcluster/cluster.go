@@ -25,6 +25,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security/pki"
 )
 
 // Config describes a cluster of 1, 3 or 5 masters and any number of workers.
@@ -38,6 +39,9 @@ type Config struct {
 	Workers      int
 	Capacity     string // size of each worker's tier, such as "1GiB"
 	RootURI      string // under store mounted at /, if any
+	// TLS gives each process a certificate from a new CA, and an audit log in Dir/audit. The masters
+	// may mount directories in Dir.
+	TLS bool
 	// TierDir, if set, is the directory for the workers' tiers instead of Dir.
 	TierDir string
 	// Env is added to the processes' environment. They inherit no variable that starts with
@@ -53,6 +57,7 @@ type Config struct {
 type Cluster struct {
 	cfg   Config
 	h     host.Host
+	ca    *pki.CA // nil without TLS
 	nodes []*Node
 }
 
@@ -60,6 +65,11 @@ type Cluster struct {
 // one cannot be started, it kills the others. cfg.Dir must exist and is not removed by Close.
 func Start(cfg Config) (*Cluster, error) {
 	c := &Cluster{cfg: cfg, h: host.NewReal()}
+	if cfg.TLS {
+		if err := c.createCA(); err != nil {
+			return nil, err
+		}
+	}
 	ports, err := freePorts(2*cfg.Masters + cfg.Workers)
 	if err != nil {
 		return nil, err

@@ -56,7 +56,11 @@ func (n *Node) Start() error {
 	// The user's own settings, such as FOREBAY_MASTERS, would connect this process to a real
 	// cluster.
 	inherited := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "FOREBAY_") })
-	cmd.Env = append(inherited, n.cluster.cfg.Env...)
+	secure, err := n.cluster.securityEnv(n)
+	if err != nil {
+		return err
+	}
+	cmd.Env = slices.Concat(inherited, secure, n.cluster.cfg.Env)
 	// The child must not outlive this process.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {

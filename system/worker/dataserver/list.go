@@ -12,8 +12,8 @@ import (
 // maxListEntries limits the entries in one ListUnderStore response.
 const maxListEntries = 1000
 
-// ListUnderStore implements proto.DataServer. Like Read, it does not check permissions; the master
-// checks them when it resolves the path.
+// ListUnderStore implements proto.DataServer. It checks no permissions, so only trusted roles
+// may call it.
 func (s *Server) ListUnderStore(
 	ctx context.Context, q *proto.ListUnderStoreRequest,
 ) (*proto.ListUnderStoreResponse, error) {

@@ -22,14 +22,14 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 		u.cache = nil
 	}
 	mount := u.header.File.MountId
-	if source.UfsPath != "" {
-		mount = source.MountId
+	e := ufs.Extent{Offset: source.Offset, Length: source.Length}
+	if f := source.File; f != nil {
+		mount, e.Path, e.Fingerprint = f.MountId, f.UfsPath, f.Fingerprint
 	}
 	store, err := u.s.c.Mount(ctx, dfs.MountID(mount))
 	if err != nil {
-		return dfs.Wrap(err, "copy from", source.UfsPath)
+		return dfs.Wrap(err, "copy from", e.Path)
 	}
-	e := ufs.Extent{Path: source.UfsPath, Fingerprint: source.Fingerprint, Offset: source.Offset, Length: source.Length}
 	if mount == u.header.File.MountId {
 		err = ufs.Append(ctx, u.ufs, store, e)
 	} else {

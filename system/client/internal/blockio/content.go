@@ -50,12 +50,12 @@ func newContent(c *Client, status *dfs.FileStatus) *content {
 	return t
 }
 
-// refOf returns what a worker needs to serve a file without asking the master. Workers do not check
-// permissions.
+// refOf returns what a worker needs to serve a file without asking the master.
 func refOf(s *dfs.FileStatus) *pb.FileRef {
 	return &pb.FileRef{
 		Inode: uint64(s.ID), Version: s.Version, Length: s.Length, BlockSize: s.BlockSize, MountId: uint64(s.MountID),
 		UfsPath: s.UfsPath, Fingerprint: s.Fingerprint, Persisted: s.Persist == dfs.Persisted, Pinned: s.Pinned,
+		Token: []byte(s.Token),
 	}
 }
 

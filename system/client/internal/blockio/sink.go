@@ -34,7 +34,7 @@ func (w *Writer) newSink() sink {
 // sent.
 func (w *Writer) newUpload(p *replicaPicker, toUfs bool) *upload {
 	return &upload{
-		c: w.c.core, ctx: w.ctx, path: w.status.Path, picker: p, replayable: true,
+		c: w.c.core, ctx: w.ctx, path: w.status.Path, picker: p, replayable: true, issued: w.created,
 		header: &pb.WriteHeader{
 			File: w.ref, ToUfs: toUfs, WriteType: pb.WriteType(w.o.WriteType), Mode: w.status.PlainMode(),
 			Owner: w.status.Owner, Group: w.status.Group,

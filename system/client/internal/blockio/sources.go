@@ -47,10 +47,7 @@ func (w *Writer) WriteSource(s Source) error {
 		return err
 	}
 	if f := s.File; f.Persist == dfs.Persisted && w.o.writesThrough() {
-		return w.splice(&pb.SourceRange{
-			MountId: uint64(f.MountID), UfsPath: f.UfsPath, Fingerprint: f.Fingerprint,
-			Offset: s.Offset, Length: s.Length,
-		})
+		return w.splice(&pb.SourceRange{File: refOf(f), Offset: s.Offset, Length: s.Length})
 	}
 	f, err := w.c.Open(w.ctx, s.File, Options{ReadType: w.o.ReadType, ThisVersion: true})
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
 )
 
 // Limits on the data that is buffered for replay after a worker fails. An upload that exceeds them
@@ -25,6 +26,8 @@ const (
 // Config.Timeout. It makes at most maxSearches such searches.
 const (
 	maxSearches = 8
+	// maxRefusals limits how often an upload starts again with a new block token.
+	maxRefusals = 3
 
 	// commitStallLimit is the number of stallDetector intervals that a commit in the under store
 	// may take, since it can be slow for large objects. That is two minutes with the default
@@ -65,7 +68,12 @@ type upload struct {
 	cache  func(chunk) bool // whether the worker should cache a chunk; nil means always
 	staged bool             // the worker writes to a temporary object instead of the file's path
 	copied int64            // the length of the sources that were sent
-	nonce  uint64           // the random part of the temporary object's name in this attempt
+	// issued is when the write token in header was issued. It is zero for a copy of an existing
+	// block, which has a read token.
+	issued   time.Time
+	refused  bool // a worker has refused a token, and the upload has not renewed it yet
+	refusals int
+	nonce    uint64 // the random part of the temporary object's name in this attempt
 
 	worker        *Worker
 	stream        pb.Data_WriteClient
@@ -195,6 +203,9 @@ func (u *upload) drop() {
 // error, or nil for the first connection.
 func (u *upload) restart(failure error) error {
 	if failure != nil {
+		if failure = u.retryIfRefused(failure); failure == nil {
+			return nil
+		}
 		if err := u.beginSearch(failure); err != nil {
 			return err
 		}
@@ -214,7 +225,7 @@ func (u *upload) restart(failure error) error {
 			}
 		}
 		last := failure
-		if failure = u.replay(u.worker); failure == nil {
+		if failure = u.retryIfRefused(u.replay(u.worker)); failure == nil {
 			u.steady = u.c.Host.Now()
 			return nil
 		}
@@ -224,6 +235,17 @@ func (u *upload) restart(failure error) error {
 			}
 		}
 	}
+}
+
+// retryIfRefused replays the upload to the same worker with a new block token, if failure is a
+// refusal of the old one. It returns the error that remains.
+func (u *upload) retryIfRefused(failure error) error {
+	for ; session.TokenRefused(failure) && u.replayable && u.refusals < maxRefusals; u.refusals++ {
+		u.disconnect()
+		u.refused = true
+		failure = u.replay(u.worker)
+	}
+	return failure
 }
 
 // beginSearch restarts the time limit for finding another worker, if the failed stream had worked
@@ -302,6 +324,9 @@ func (u *upload) replay(w *Worker) error {
 	if err != nil {
 		return err
 	}
+	if err := u.renewToken(); err != nil {
+		return err
+	}
 	inner, cancel := u.c.Host.WithCancel(u.ctx)
 	stream, err := stub.Write(inner, rpc.PageCodec())
 	if err != nil {
@@ -334,11 +359,52 @@ func (u *upload) replay(w *Worker) error {
 	return nil
 }
 
+// renewToken replaces the header's block token if it is missing, old or was refused. A write does
+// not wait for a refusal as a read does, because it may be unable to send its data again.
+func (u *upload) renewToken() error {
+	now, isCopy := u.c.Host.Now(), u.issued.IsZero()
+	fresh := len(u.header.File.Token) > 0 && (isCopy || now.Sub(u.issued).Abs() < security.WriteTokenLifetime/4)
+	if !u.refused && (fresh || !u.c.TokensRequired()) {
+		return nil
+	}
+	request := &pb.RenewTokens{Reads: []*pb.FileRef{u.header.File}}
+	if !isCopy {
+		request = &pb.RenewTokens{Write: u.header}
+	}
+	tokens, err := u.c.RenewTokens(u.ctx, request)
+	if err != nil {
+		return err
+	}
+	u.header, u.refused = protobuf.CloneOf(u.header), false
+	if u.header.File.Token = tokens[0]; !isCopy {
+		u.issued = now
+	}
+	return nil
+}
+
+// renewSource returns source with a new block token, for the same reason.
+func (u *upload) renewSource(source *pb.SourceRange) (*pb.SourceRange, error) {
+	if source.File == nil || !u.c.TokensRequired() {
+		return source, nil
+	}
+	tokens, err := u.c.RenewTokens(u.ctx, &pb.RenewTokens{Reads: []*pb.FileRef{source.File}})
+	if err != nil {
+		return nil, err
+	}
+	source = protobuf.CloneOf(source)
+	source.File.Token = tokens[0]
+	return source, nil
+}
+
 // transmit sends a chunk without copying it. It may block on flow control.
 func (u *upload) transmit(piece chunk) error {
 	if piece.source != nil {
+		source, err := u.renewSource(piece.source)
+		if err != nil {
+			return err
+		}
 		u.stall.limit.Store(u.storeStallLimit()) // The worker takes no data while it copies.
-		return u.message(&rpc.WritePage{WriteRequest: &pb.WriteRequest{Offset: piece.offset, Source: piece.source}})
+		return u.message(&rpc.WritePage{WriteRequest: &pb.WriteRequest{Offset: piece.offset, Source: source}})
 	}
 	request := &pb.WriteRequest{
 		Offset: piece.offset, Cache: u.cache == nil || u.cache(piece), Crc32C: piece.crc32c, Data: piece.page.Bytes(),

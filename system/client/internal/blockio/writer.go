@@ -20,13 +20,14 @@ const abandonTimeout = 5 * time.Second
 
 // Writer implements client.Writer.
 type Writer struct {
-	c      *Client
-	ctx    context.Context
-	cancel context.CancelFunc
-	o      Options
-	status *dfs.FileStatus
-	ref    *pb.FileRef
-	sink   sink
+	c       *Client
+	ctx     context.Context
+	cancel  context.CancelFunc
+	o       Options
+	status  *dfs.FileStatus
+	ref     *pb.FileRef
+	created time.Time // when the token in ref was issued
+	sink    sink
 
 	spliced bool // the workers do not see all of the data, so they cannot cache it
 	xattrs  map[string][]byte
@@ -60,6 +61,7 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer,
 		return nil, err
 	}
 	w := &Writer{c: c, o: o, status: status, ref: refOf(status), blocks: make(map[uint32][]string)}
+	w.created = c.core.Host.Now()
 	w.ctx, w.cancel = c.core.Host.WithCancel(ctx)
 	w.sink = w.newSink()
 	for _, source := range o.Sources {

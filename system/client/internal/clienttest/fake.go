@@ -38,7 +38,7 @@ type fakeHost struct {
 	masters map[string]*FakeMaster
 }
 
-func (h *fakeHost) Dial(address string) (host.Conn, error) {
+func (h *fakeHost) Dial(address string, _ ...grpc.DialOption) (host.Conn, error) {
 	if m := h.masters[address]; m != nil {
 		return fakeConn{m}, nil
 	}

@@ -112,6 +112,7 @@ type Conn struct {
 	sharesTransport bool
 	conns           *rpc.Pool
 	masters         *masters
+	tokens          *tokens
 	budget          *flow.Limiter
 	slowRename      atomic.Int64 // when a rename last timed out in a batch, in Unix nanoseconds
 }
@@ -135,9 +136,13 @@ func NewConn(cfg Config, transport *Conn) (*Conn, error) {
 	}
 	c.Context, c.end = c.Host.WithCancel(parent)
 	if transport != nil {
-		c.sharesTransport, c.conns, c.masters = true, transport.conns, transport.masters
+		c.sharesTransport, c.conns, c.masters, c.tokens = true, transport.conns, transport.masters, transport.tokens
 	} else {
+		c.tokens = &tokens{}
 		cfg.Coalescer.Observe = func(response *pb.ResultBatch) {
+			if response.BlockTokens && !c.TokensRequired() {
+				c.tokens.required.Store(true)
+			}
 			if c.OnWorkersVersion != nil {
 				c.OnWorkersVersion(response.WorkersVersion)
 			}
@@ -187,7 +192,7 @@ func (c *Conn) DataClient(address string) (pb.DataClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	return pb.NewDataClient(conn), nil
+	return pb.NewDataClient(renewingConn{conn, c}), nil
 }
 
 // checkOpen returns an error if c is closed but its shared transport may still be open.

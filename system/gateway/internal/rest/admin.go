@@ -184,9 +184,9 @@ func (s *server) registerPolicies() {
 			return replyPolicies(admin.For(c.Client).Policies(ctx))
 		})
 	register(s,
-		route{"POST", "/policies", "put-policy", "Add a policy, or replace the one with its name", users, 0, nil},
+		route{"POST", "/policies", "put-policy", "Add a policy, or replace the one with its name", superuser, 0, nil},
 		putPolicy)
-	register(s, route{"DELETE", "/policies/{name}", "remove-policy", "Remove a policy", users, 0, nil},
+	register(s, route{"DELETE", "/policies/{name}", "remove-policy", "Remove a policy", superuser, 0, nil},
 		func(ctx context.Context, c auth.Caller, in *policyParam) (*body[[]admin.PolicyInfo], error) {
 			return replyPolicies(admin.For(c.Client).RemovePolicy(ctx, in.Name))
 		})

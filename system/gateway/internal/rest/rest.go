@@ -89,6 +89,25 @@ type route struct {
 	more                      *huma.Operation // what huma cannot derive from the types
 }
 
+// callerKey is the context key of the auth.Caller.
+type callerKey struct{}
+
+// admit returns the caller of a request, if that caller may attempt the operation r.
+func (s *server) admit(ctx context.Context, r route) (auth.Caller, error) {
+	c, err := s.auth.FromToken(ctx, auth.TokenOf(requestOf(ctx)))
+	switch {
+	case err != nil:
+	case c.Anonymous && r.access != anonymous:
+		err = auth.ErrUnauthenticated
+	case !c.Superuser && r.access == superuser:
+		err = dfs.Errorf(dfs.PermissionDenied, r.id, "", "only the superuser may do that, and %q is not", c.Identity().User)
+	}
+	if errors.Is(err, auth.ErrUnauthenticated) || dfs.IsKind(err, dfs.PermissionDenied) {
+		s.auth.Refused(ctx, requestOf(ctx).RemoteAddr, "REST "+r.id, err)
+	}
+	return c, err
+}
+
 // register adds an operation, which authenticates its caller and converts its errors.
 func register[I, O any](s *server, r route, handle func(context.Context, auth.Caller, *I) (*O, error)) {
 	var op huma.Operation
@@ -100,16 +119,20 @@ func register[I, O any](s *server, r route, handle func(context.Context, auth.Ca
 	if op.Security = []map[string][]string{{"token": {}}}; r.access == anonymous {
 		op.Security = append(op.Security, map[string][]string{})
 	}
-	huma.Register(s.api, op, func(ctx context.Context, in *I) (out *O, err error) {
-		c, err := s.auth.FromToken(ctx, auth.TokenOf(requestOf(ctx)))
-		switch {
-		case err != nil:
-		case c.Anonymous && r.access != anonymous:
-			err = auth.ErrUnauthenticated
-		case !c.Superuser && r.access == superuser:
-			err = dfs.Errorf(dfs.PermissionDenied, r.id, "", "only the superuser may do that")
-		default:
-			out, err = handle(ctx, c, in)
+	// Authenticate in a middleware, so that a refused request's body is never read.
+	op.Middlewares = append(op.Middlewares, func(ctx huma.Context, next func(huma.Context)) {
+		c, err := s.admit(ctx.Context(), r)
+		if err != nil {
+			_, w := humago.Unwrap(ctx)
+			Fail(w, err)
+			return
+		}
+		next(huma.WithValue(ctx, callerKey{}, c))
+	})
+	huma.Register(s.api, op, func(ctx context.Context, in *I) (*O, error) {
+		out, err := handle(ctx, ctx.Value(callerKey{}).(auth.Caller), in)
+		if errors.Is(err, auth.ErrUnauthenticated) {
+			s.auth.Refused(ctx, requestOf(ctx).RemoteAddr, "REST "+r.id, err)
 		}
 		if err != nil {
 			p := problem(err)

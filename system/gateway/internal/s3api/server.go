@@ -60,7 +60,8 @@ func Start(l net.Listener, cfg Config) (*Server, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	b := &store{Config: cfg, ctx: ctx, uploads: admin.For(cfg.Client).Records(proto.RecordKind_RECORD_KIND_UPLOAD)}
 	options := []s3api.Option{
-		s3api.WithQuiet(), s3api.WithKeepAlive(), s3api.WithMpMaxParts(maxParts), s3api.WithMiddleware("/", b.screen),
+		s3api.WithQuiet(), s3api.WithKeepAlive(), s3api.WithMpMaxParts(maxParts),
+		s3api.WithMiddleware("/", b.auditRefusals), s3api.WithMiddleware("/", b.screen),
 		s3api.WithConcurrencyLimiter(cfg.MaxConnections, cfg.MaxRequests),
 	}
 	if cfg.Domain != "" {
@@ -173,6 +174,18 @@ const maxDocumentBytes = 3 << 20
 
 // readsObject is the key of a request's local value that is set for a GET or HEAD of an object.
 const readsObject = "forebay-reads-object"
+
+// auditRefusals records the requests that end with 403 Forbidden. versitygw checks signatures
+// itself, so this is the only place that sees a wrong one.
+func (b *store) auditRefusals(c fiber.Ctx) error {
+	err := c.Next()
+	if c.Response().StatusCode() == fiber.StatusForbidden {
+		b.Auth.Refused(b.ctx, c.RequestCtx().RemoteAddr().String(), "S3 "+c.Method()+" "+c.Path(), errForbidden)
+	}
+	return err
+}
+
+var errForbidden = errors.New("403 Forbidden")
 
 // screen refuses requests that ask for features that do not exist, or that would take too much
 // memory.

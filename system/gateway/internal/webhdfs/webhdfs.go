@@ -8,14 +8,17 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/gateway/internal/object"
+	"github.com/forebay/forebay/system/security"
 )
 
 // Prefix begins every URL that this package serves.
@@ -86,6 +89,9 @@ var operations = map[string]func(*request) (fields, error){
 	"DELETE DELETE":          (*request).delete,
 }
 
+// Operations returns the method and name of each operation, such as "GET OPEN", in sorted order.
+func Operations() []string { return slices.Sorted(maps.Keys(operations)) }
+
 // New returns the handler for the URLs below Prefix.
 func New(a *auth.Authenticator) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -95,6 +101,9 @@ func New(a *auth.Authenticator) http.Handler {
 			serve = exchangeToken
 		}
 		if result, err := serve(a, w, r); err != nil {
+			if errors.Is(err, auth.ErrUnauthenticated) || security.IsDenial(err) {
+				a.Refused(r.Context(), r.RemoteAddr, "WebHDFS "+r.Method+" "+r.URL.Path, err)
+			}
 			Fail(w, err)
 		} else if result != nil {
 			respond(w, http.StatusOK, result)

@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/leadership"
 	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/security"
 )
 
 // Run calls body with a leadership epoch on an in-memory journal, an empty namespace and a virtual
@@ -61,7 +62,7 @@ func run(h host.Host, body func(*leadership.Epoch)) error {
 // OpenSession opens a session and waits until it is applied.
 func OpenSession(t *testing.T, e *leadership.Epoch) dfs.SessionID {
 	t.Helper()
-	p, id, err := e.Evaluator.OpenSession(e.Ctx, e.Host.Rand().Uint64(), t.Name())
+	p, id, err := e.Evaluator.OpenSession(e.Ctx, security.Unrestricted, e.Host.Rand().Uint64(), t.Name())
 	if err == nil {
 		err = p.Wait(e.Ctx)
 	}

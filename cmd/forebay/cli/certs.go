@@ -1,0 +1,246 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"math/big"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/security/pki"
+)
+
+func initCommand(a *app) *cobra.Command {
+	var cluster string
+	cmd := &cobra.Command{
+		Use: "init DIR", Short: "Create a certificate authority for a cluster", Args: cobra.ExactArgs(1),
+		Long: `Create a certificate authority (CA) in DIR, and the key with which the masters encrypt secrets. No
+server needs DIR. Keep it private, and back it up: anyone who has it can become an admin, and the
+secrets in a backup of the cluster cannot be read without it.`,
+		Example: "  forebay auth init ca\n  forebay auth init ca --cluster training.example.com",
+		RunE: func(_ *cobra.Command, args []string) error {
+			ca, err := pki.Init(args[0], cluster)
+			if err != nil {
+				return err
+			} else if a.asJSON() {
+				return a.printJSON(map[string]string{"cluster": ca.Cluster, "dir": args[0]})
+			}
+			a.printf("Created the CA of cluster %s in %s.\n", ca.Cluster, args[0])
+			return nil
+		},
+	}
+	cmd.Flags().StringVar(&cluster, "cluster", "", "the cluster `ID` that all certificates carry (default random)")
+	return cmd
+}
+
+// principalJSON is the output of 'auth cert' and 'auth whoami'.
+type principalJSON struct {
+	Principal string    `json:"principal"`
+	Groups    []string  `json:"groups"`
+	Serial    string    `json:"serial,omitempty"`
+	Expires   time.Time `json:"expires,omitzero"`
+	Dir       string    `json:"dir,omitempty"`
+}
+
+func describePrincipal(p *security.Principal, dir string) principalJSON {
+	return principalJSON{p.String(), append([]string{}, p.Groups...), p.Serial, p.Expires.UTC(), dir}
+}
+
+func printPrincipals(a *app, all ...principalJSON) error {
+	header := "PRINCIPAL\tGROUPS\tEXPIRES\tSERIAL"
+	if all[0].Dir != "" {
+		header += "\tDIRECTORY"
+	}
+	return a.table(header, func(row func(...any)) {
+		for _, p := range all {
+			expires := "never"
+			if !p.Expires.IsZero() {
+				expires = p.Expires.Format(time.RFC3339)
+			}
+			cells := []any{escape(p.Principal), cmp.Or(escape(strings.Join(p.Groups, ",")), "-"), expires, cmp.Or(p.Serial, "-")}
+			if p.Dir != "" {
+				cells = append(cells, p.Dir)
+			}
+			row(cells...)
+		}
+	})
+}
+
+func certCommand(a *app) *cobra.Command {
+	var caDir, out string
+	var lifetime time.Duration
+	var request pki.Request
+	cmd := &cobra.Command{
+		Use: "cert ROLE/NAME...", Short: "Issue or renew certificates", Args: cobra.MinimumNArgs(1),
+		Long: `Issue a certificate for each argument, into the directory certs/ROLE/NAME. Copy that directory to the
+machine that needs it, and pass it to --certs. To renew a certificate, issue it again and replace the
+files; running processes use the new ones within a second. The roles are:
+
+  master   a master
+  worker   a worker or job worker
+  gateway  a gateway, or a FUSE mount that several users share
+  admin    an operator, who is the superuser and may act as any user
+  user     a person or program, which acts as NAME with the given groups`,
+		Example: "  forebay auth cert --ca ca master/m1 master/m2 master/m3 worker/w1 admin/ops\n" +
+			"  forebay auth cert --ca ca user/alice --groups research --expires 720h\n" +
+			"  forebay auth cert --ca ca gateway/g1 --hosts s3.example.com",
+	}
+	f := cmd.Flags()
+	f.StringVar(&caDir, "ca", "ca", "the `directory` from 'forebay auth init'")
+	f.StringVar(&out, "out", "certs", "the `directory` in which to create ROLE/NAME")
+	f.DurationVar(&lifetime, "expires", 365*24*time.Hour, "the `duration` for which the certificates are valid")
+	f.StringSliceVar(&request.Groups, "groups", nil, "the users' `groups`")
+	f.StringSliceVar(&request.Hosts, "hosts", nil, "host `names` or addresses, which only HTTPS clients check")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if lifetime <= 0 {
+			return dfs.Errorf(dfs.InvalidArgument, "read --expires", lifetime.String(), "want a positive duration")
+		}
+		ca, err := pki.Open(caDir)
+		for _, request.Principal = range args {
+			err = cmp.Or(err, request.Check())
+		}
+		if err != nil {
+			return err
+		}
+		request.Expires = a.h.Now().Add(lifetime)
+		var issued []principalJSON
+		for _, request.Principal = range args {
+			dir := filepath.Join(out, request.Principal)
+			p, err := ca.Issue(dir, request)
+			if err != nil {
+				return err
+			}
+			issued = append(issued, describePrincipal(p, dir))
+		}
+		if a.asJSON() {
+			return a.printJSON(issued)
+		}
+		return printPrincipals(a, issued...)
+	}
+	return cmd
+}
+
+func whoamiCommand(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use: "whoami", Short: "Show who the masters take you for", Args: cobra.NoArgs,
+		Example: "  forebay auth whoami\n  FOREBAY_TOKEN=$(cat token) forebay auth whoami",
+		RunE: a.onMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
+			p, err := m.WhoAmI(ctx, "")
+			if err != nil {
+				return err
+			} else if a.asJSON() {
+				return a.printJSON(describePrincipal(p, ""))
+			}
+			return printPrincipals(a, describePrincipal(p, ""))
+		}),
+	}
+}
+
+func revokeCommand(a *app) *cobra.Command {
+	var undo bool
+	cmd := &cobra.Command{
+		Use: "revoke [FILE | serial/HEX | ROLE/NAME]...", Short: "Revoke certificates or principals, or list the revoked ones",
+		Long: `Make the cluster refuse a certificate, given by its file or its serial number. With ROLE/NAME, refuse
+all present and future credentials of that principal, including tokens and access keys. A revocation
+takes effect within 15 seconds, on open connections too. Without arguments, list the revocations.`,
+		Example: "  forebay auth revoke certs/user/alice/tls.crt\n  forebay auth revoke user/mallory\n" +
+			"  forebay auth revoke --undo user/mallory",
+	}
+	cmd.Flags().BoolVar(&undo, "undo", false, "accept the certificates or principals again")
+	cmd.RunE = a.run(func(ctx context.Context, c *client.Client, args []string) error {
+		store := auth.NewStore(c)
+		if len(args) == 0 {
+			return listRevocations(ctx, a, store)
+		}
+		change, verb := store.AddRevocation, "Revoked"
+		if undo {
+			change, verb = store.RemoveRevocation, "Reinstated"
+		}
+		var problems failures
+		for _, arg := range args {
+			name, err := revocationName(arg)
+			if own := a.transport.Own(); err == nil && own != nil && !undo && (security.Revocations{name: true}).Check(own) != nil {
+				err = dfs.Errorf(dfs.InvalidArgument, "revoke", arg,
+					"this command is using that certificate: run it with another admin's")
+			}
+			if err == nil {
+				err = change(ctx, name)
+			}
+			if problems.add(a, err); err == nil && !a.asJSON() {
+				a.printf("%s %s\n", verb, escape(name))
+			}
+		}
+		return problems.result()
+	})
+	return cmd
+}
+
+// revocationName converts an argument of 'auth revoke' to an entry of security.Revocations.
+func revocationName(arg string) (string, error) {
+	invalid := dfs.Errorf(dfs.InvalidArgument, "revoke", arg, "want a certificate file, serial/HEX or ROLE/NAME")
+	if text, err := os.ReadFile(arg); err == nil {
+		certs, err := pki.ParseCertificates(text)
+		if err != nil || certs[0].IsCA {
+			return "", invalid
+		}
+		return security.SerialPrefix + certs[0].SerialNumber.Text(16), nil
+	}
+	if hex, ok := strings.CutPrefix(arg, security.SerialPrefix); ok {
+		if serial, ok := new(big.Int).SetString(strings.ReplaceAll(hex, ":", ""), 16); ok {
+			return security.SerialPrefix + serial.Text(16), nil
+		}
+	}
+	role, name, _ := strings.Cut(arg, "/")
+	if security.ParseRole(role) == 0 || name == "" || strings.HasSuffix(name, "/") || strings.HasSuffix(name, ".crt") {
+		return "", invalid
+	}
+	return arg, nil
+}
+
+func listRevocations(ctx context.Context, a *app, store auth.Store) error {
+	all, err := store.Revocations(ctx)
+	if err != nil {
+		return err
+	} else if a.asJSON() {
+		return a.printJSON(all)
+	}
+	return a.table("REVOKED\tSINCE", func(row func(...any)) {
+		for _, r := range all {
+			row(escape(r.Name), r.Time.Format(time.RFC3339))
+		}
+	})
+}
+
+func rotateCommand(a *app) *cobra.Command {
+	var dropOld bool
+	cmd := &cobra.Command{
+		Use: "rotate", Short: "Replace the key that signs block tokens", Args: cobra.NoArgs,
+		Long: `Make the masters sign block tokens with a new key. They also do that by themselves once a day.
+
+Every worker knows these keys. If one was compromised, revoke its certificate and then use --drop-old,
+which invalidates all tokens. Clients replace theirs without an error, unless the file has been
+renamed or replaced since they opened it, or they may no longer read it.`,
+		Example: "  forebay auth rotate\n  forebay auth revoke worker/w7 && forebay auth rotate --drop-old",
+		RunE: a.onMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
+			keys, err := m.RotateKeys(ctx, dropOld)
+			if err != nil {
+				return err
+			} else if a.asJSON() {
+				return a.printJSON(map[string]int{"keys": keys})
+			}
+			a.printf("The masters sign with a new key. Keys in use: %d.\n", keys)
+			return nil
+		}),
+	}
+	cmd.Flags().BoolVar(&dropOld, "drop-old", false, "stop accepting the earlier keys")
+	return cmd
+}

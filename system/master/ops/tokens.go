@@ -1,0 +1,114 @@
+package ops
+
+import (
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
+)
+
+// maxRenewals limits the tokens of one RenewTokens operation.
+const maxRenewals = 4096
+
+const opRenew = "renew block token"
+
+// refOf returns the FileRef that a client derives from s.
+func refOf(s *proto.FileStatus) *proto.FileRef {
+	return &proto.FileRef{
+		Inode: s.Id, Version: s.Version, Length: s.Length, BlockSize: s.BlockSize, MountId: s.MountId,
+		UfsPath: s.UfsPath, Fingerprint: s.Fingerprint, Persisted: s.Persist == proto.PersistState(dfs.Persisted),
+	}
+}
+
+// writeToken returns the token for writing the version that s describes. Only the first version of
+// a file that was created to overwrite any object may replace one. Later versions are staged, and
+// the leader moves them into place.
+func writeToken(signer security.Signer, s *proto.FileStatus) []byte {
+	mode := dfs.ACLIn(s.Xattr, dfs.ACLXattr).Plain(s.Mode)
+	header := &proto.WriteHeader{File: refOf(s), Mode: mode, Owner: s.Owner, Group: s.Group}
+	return signer.Write(header, s.Version <= 1 && !s.Unpublished)
+}
+
+// renewTokens implements proto.RenewTokens.
+func renewTokens(v *view, op *proto.RenewTokens) (*proto.Result, error) {
+	if op.Write != nil {
+		token, err := v.renewWrite(op.Write)
+		return &proto.Result{Tokens: [][]byte{token}}, err
+	}
+	if len(op.Reads) > maxRenewals {
+		return nil, dfs.Errorf(dfs.InvalidArgument, opRenew, "", "%d files exceed the limit of %d", len(op.Reads),
+			maxRenewals)
+	}
+	res, signer := &proto.Result{}, v.req.Signer()
+	for _, f := range op.Reads {
+		token := signer.Renew(f, nil)
+		if token == nil {
+			if err := v.checkReadable(f); err != nil {
+				return nil, err
+			}
+			token = signer.Read(f)
+		}
+		res.Tokens = append(res.Tokens, token)
+	}
+	return res, nil
+}
+
+// checkReadable returns an error unless f describes the current version of a file that the caller
+// may read, or owns and so could make readable.
+func (v *view) checkReadable(f *proto.FileRef) error {
+	n, p, err := v.find(f)
+	if err != nil {
+		return err
+	}
+	if n != nil && !namespace.MayRead(v.req, n) && n.Owner != v.req.Identity.User {
+		return namespace.CheckAccess(v.req, n, namespace.PermRead, opRenew, p)
+	}
+	if n != nil && !n.IsDir() && n.Completed() {
+		now := refOf(namespace.ToProto(n, p, v.state.Mounts()))
+		stored := now.Persisted && now.MountId == f.MountId && now.UfsPath == f.UfsPath && now.Fingerprint == f.Fingerprint
+		if f.Version == dfs.UncachedVersion && v.req.Principal().Has(security.Worker) {
+			now.Version = f.Version
+		}
+		if now.Version == f.Version && now.Length == f.Length && now.BlockSize == f.BlockSize && (stored || !f.Persisted) {
+			return nil
+		}
+	}
+	return dfs.Errorf(dfs.Stale, opRenew, f.UfsPath, "the file was replaced, moved or removed: open it again")
+}
+
+// find returns the inode of f and its path, or nil if it is not where f says.
+func (v *view) find(f *proto.FileRef) (*inodestore.Inode, dfs.Path, error) {
+	p, err := v.state.Find(v.reader, v.req, dfs.InodeID(f.Inode))
+	if mount := v.state.Mounts().ByID(dfs.MountID(f.MountId)); dfs.IsKind(err, dfs.NotFound) && mount != nil {
+		p, err = dfs.ParsePath(string(mount.Path) + "/" + f.UfsPath) // Most persisted files cannot be found by ID.
+	}
+	var n *inodestore.Inode
+	if err == nil {
+		n, p, err = v.state.Status(v.reader, v.req, p)
+	}
+	if understore.IsAbsent(err) || err == nil && uint64(n.ID) != f.Inode {
+		return nil, "", nil
+	}
+	return n, p, err
+}
+
+// renewWrite returns a new token for a write that the caller still has open.
+func (v *view) renewWrite(h *proto.WriteHeader) ([]byte, error) {
+	version := dfs.FileVersion{Inode: dfs.InodeID(h.File.GetInode()), Version: h.File.GetVersion()}
+	n, p, writer, err := v.state.OpenWriteOf(v.reader, version)
+	if err != nil {
+		return nil, err
+	} else if caller := v.req.Principal(); writer != caller.String() {
+		return nil, dfs.Errorf(dfs.PermissionDenied, opRenew, "", "%v is not writing this file", caller)
+	}
+	if token := v.req.Signer().Renew(h.File, h); token != nil {
+		return token, nil
+	}
+	s := namespace.ToProto(n, p, v.state.Mounts())
+	s.Version = version.Version
+	// The token must have been lost or dropped. One for the file as it is now is useless if the
+	// file has been renamed or its attributes have changed, and the write then fails.
+	return writeToken(v.req.Signer(), s), nil
+}

@@ -1,0 +1,295 @@
+package security
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/binary"
+	"hash"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// A block token is a master's statement that one principal may read or write one file version, as
+// in HDFS. It consists of
+//
+//	key ID (4 bytes) | expiry in Unix seconds (4) | operation (1) | HMAC-SHA256 (16)
+//
+// The HMAC covers the preceding bytes, the principal, and every field of the request that selects
+// data or decides who owns it. The request carries those fields anyway, so the token omits them.
+const (
+	headBytes  = 9
+	tokenBytes = headBytes + 16
+)
+
+// operation is what a token permits.
+type operation byte
+
+const (
+	opRead    operation = iota + 1
+	opCreate            // write a version, but never replace an object in the under store
+	opReplace           // write a version, replacing any object at its path
+)
+
+// Lifetimes of block tokens. A token must be valid only when a call begins.
+const (
+	ReadTokenLifetime  = time.Hour
+	WriteTokenLifetime = 2 * time.Minute
+	// readTokenPeriod is how long the masters issue the same read token, so that they can cache
+	// listings.
+	readTokenPeriod = 10 * time.Minute
+)
+
+// Keyring holds the keys of block tokens. It is immutable.
+type Keyring struct {
+	keys []*blockKey // the first one signs
+}
+
+type blockKey struct {
+	id   uint32
+	macs sync.Pool // of *macState
+}
+
+type macState struct {
+	hash.Hash
+	input []byte
+}
+
+// NewKeyring returns a Keyring that signs with the first of keys.
+func NewKeyring(keys []*proto.BlockKey) *Keyring {
+	r := &Keyring{}
+	for _, k := range keys {
+		key := &blockKey{id: k.Id}
+		key.macs.New = func() any { return &macState{Hash: hmac.New(sha256.New, k.Secret)} }
+		r.keys = append(r.keys, key)
+	}
+	return r
+}
+
+// keyOf returns the key that token names, or nil.
+func (r *Keyring) keyOf(token []byte) *blockKey {
+	for _, k := range r.keys {
+		if len(token) == tokenBytes && k.id == binary.BigEndian.Uint32(token) {
+			return k
+		}
+	}
+	return nil
+}
+
+// sign returns the token with the given head. write is nil for a read token.
+func (k *blockKey) sign(head []byte, p *Principal, f *proto.FileRef, write *proto.WriteHeader) []byte {
+	m := k.macs.Get().(*macState)
+	defer k.macs.Put(m)
+	in := append(m.input[:0], head...)
+	number := func(n uint64) { in = binary.AppendUvarint(in, n) }
+	text := func(s string) { number(uint64(len(s))); in = append(in, s...) }
+	text(p.id)
+	number(f.GetInode())
+	number(uint64(f.GetVersion()))
+	number(uint64(f.GetBlockSize()))
+	if write != nil {
+		number(uint64(write.Mode))
+		text(write.Owner)
+		text(write.Group)
+	} else {
+		number(uint64(f.GetLength()))
+	}
+	if write != nil || f.GetPersisted() { // Otherwise the worker does not use the under store.
+		number(f.GetMountId())
+		text(f.GetUfsPath())
+		text(f.GetFingerprint())
+	}
+	m.Reset()
+	m.Write(in)
+	m.input = m.Sum(in[:0])
+	return append(append(make([]byte, 0, tokenBytes), head...), m.input[:tokenBytes-headBytes]...)
+}
+
+// verify returns the operation and expiry of f's token, or 0 if it was not issued to p for f.
+func (r *Keyring) verify(p *Principal, f *proto.FileRef, write *proto.WriteHeader) (operation, time.Time) {
+	token := f.GetToken()
+	k := r.keyOf(token)
+	if k == nil {
+		return 0, time.Time{}
+	}
+	op := operation(token[headBytes-1])
+	if (op == opRead) != (write == nil) || !hmac.Equal(token, k.sign(token[:headBytes], p, f, write)) {
+		return 0, time.Time{}
+	}
+	return op, time.Unix(int64(binary.BigEndian.Uint32(token[4:])), 0)
+}
+
+// Knows reports whether r has the key of every well-formed token in a request to a worker.
+func (r *Keyring) Knows(request any) bool {
+	for _, f := range FileRefs(request) {
+		if len(f.GetToken()) == tokenBytes && r.keyOf(f.Token) == nil {
+			return false
+		}
+	}
+	return true
+}
+
+// Check returns Unauthenticated unless the block tokens in a request to a worker permit p to make
+// it at the given time. It returns PermissionDenied for a request of an unknown type.
+func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
+	switch m := request.(type) {
+	case *proto.ProbeRequest, *proto.ListUnderStoreRequest: // These name no file, and are limited to trusted roles.
+		return nil
+	case *rpc.WritePage:
+		return r.checkWrite(p, now, m.WriteRequest)
+	case *proto.WriteRequest:
+		return r.checkWrite(p, now, m)
+	}
+	refs := FileRefs(request)
+	if refs == nil {
+		return dfs.Errorf(dfs.PermissionDenied, "check block token", "", "there is no rule for %T", request)
+	}
+	for _, f := range refs {
+		if _, err := r.check(p, now, f, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *Keyring) check(p *Principal, now time.Time, f *proto.FileRef, write *proto.WriteHeader) (operation, error) {
+	op, expiry := r.verify(p, f, write)
+	problem := "has expired"
+	if op == 0 {
+		problem = "is missing, has an unknown key, or was issued for another file, operation or caller"
+	} else if now.Before(expiry) {
+		return op, nil
+	}
+	return 0, dfs.Errorf(dfs.Unauthenticated, "check block token", f.GetUfsPath(),
+		"the token for version %d of inode %d %s: get one from the master", f.GetVersion(), f.GetInode(), problem)
+}
+
+func (r *Keyring) checkWrite(p *Principal, now time.Time, m *proto.WriteRequest) error {
+	const what = "check block token"
+	if source := m.GetSource().GetFile(); source != nil {
+		if _, err := r.check(p, now, source, nil); err != nil {
+			return err
+		} else if !source.Persisted {
+			return dfs.Errorf(dfs.PermissionDenied, what, source.UfsPath, "the source is not in the under store")
+		}
+	}
+	h := m.Header
+	if h == nil {
+		return nil
+	}
+	if op, expiry := r.verify(p, h.File, nil); op == opRead && now.Before(expiry) && !h.ToUfs && p.Has(Worker) {
+		return nil // A job executor is adding a replica.
+	}
+	op, err := r.check(p, now, h.File, h)
+	if op == opCreate && h.ToUfs && h.Staged == 0 && !h.Exclusive {
+		return dfs.Errorf(dfs.PermissionDenied, what, h.File.UfsPath, "the token does not permit replacing an object")
+	}
+	return err
+}
+
+// FileRefs returns the files that a request to a worker names. The elements may be nil. The result
+// is nil only if the request is of a type that names no files.
+func FileRefs(request any) []*proto.FileRef {
+	switch m := request.(type) {
+	case *rpc.WritePage:
+		return FileRefs(m.WriteRequest)
+	case *proto.WriteRequest:
+		return []*proto.FileRef{m.GetHeader().GetFile(), m.GetSource().GetFile()}
+	case interface{ GetFile() *proto.FileRef }:
+		return []*proto.FileRef{m.GetFile()}
+	case *proto.ReadFilesRequest:
+		return append([]*proto.FileRef{}, m.Files...)
+	case *proto.OpenLocalRequest:
+		return refsOf(m.Reads)
+	case *proto.PrefetchRequest:
+		return refsOf(m.Ranges)
+	case *proto.UpdatePlanRequest:
+		return refsOf(m.Blocks)
+	}
+	return nil
+}
+
+func refsOf[T interface{ GetFile() *proto.FileRef }](items []T) []*proto.FileRef {
+	refs := make([]*proto.FileRef, len(items))
+	for i, item := range items {
+		refs[i] = item.GetFile()
+	}
+	return refs
+}
+
+// Signer issues block tokens to one principal at one time. The zero value issues none.
+type Signer struct {
+	keys   *Keyring
+	holder *Principal
+	now    int64 // in Unix seconds
+}
+
+// Signer returns a Signer for p. r may be nil.
+func (r *Keyring) Signer(p *Principal, now time.Time) Signer {
+	if r == nil || len(r.keys) == 0 {
+		return Signer{}
+	}
+	return Signer{r, p, now.Unix()}
+}
+
+// SignerID is equal for two Signers that issue the same read tokens.
+type SignerID struct {
+	keys   *Keyring
+	holder string
+	expiry int64
+}
+
+// ID returns the SignerID of s.
+func (s Signer) ID() SignerID {
+	if s.keys == nil {
+		return SignerID{}
+	}
+	return SignerID{s.keys, s.holder.id, s.readExpiry()}
+}
+
+func (s Signer) readExpiry() int64 {
+	return s.now - s.now%int64(readTokenPeriod.Seconds()) + int64(ReadTokenLifetime.Seconds())
+}
+
+func (s Signer) issue(op operation, expiry int64, f *proto.FileRef, write *proto.WriteHeader) []byte {
+	if s.keys == nil {
+		return nil
+	}
+	var head [headBytes]byte
+	key := s.keys.keys[0]
+	binary.BigEndian.PutUint32(head[:], key.id)
+	binary.BigEndian.PutUint32(head[4:], uint32(expiry))
+	head[headBytes-1] = byte(op)
+	return key.sign(head[:], s.holder, f, write)
+}
+
+// Read returns a token for reading f.
+func (s Signer) Read(f *proto.FileRef) []byte { return s.issue(opRead, s.readExpiry(), f, nil) }
+
+// Write returns a token for a write with the given header. With replace, the write may replace an
+// object at the file's path in the under store.
+func (s Signer) Write(h *proto.WriteHeader, replace bool) []byte {
+	op := opCreate
+	if replace {
+		op = opReplace
+	}
+	return s.issue(op, s.now+int64(WriteTokenLifetime.Seconds()), h.File, h)
+}
+
+// Renew returns a token that permits the same as f's, or nil if f's token, expired or not, was
+// never issued to this principal. write is nil for a read token.
+func (s Signer) Renew(f *proto.FileRef, write *proto.WriteHeader) []byte {
+	if s.keys == nil {
+		return nil
+	}
+	switch op, _ := s.keys.verify(s.holder, f, write); op {
+	case opRead:
+		return s.Read(f)
+	case opCreate, opReplace:
+		return s.Write(write, op == opReplace)
+	}
+	return nil
+}

@@ -1,0 +1,64 @@
+package security
+
+import "github.com/forebay/forebay/system/proto"
+
+// rule says who may make one RPC.
+type rule struct {
+	roles   Role
+	audited bool // every call is recorded, not only a denial
+	// finishes lets a stream continue after its credential has expired or been revoked.
+	finishes bool
+}
+
+// rules has a row for every RPC. An RPC without one is denied to all callers.
+//
+// The gateway role may inspect the cluster, because the REST API offers that to the superuser.
+var rules = map[string]rule{
+	proto.Metadata_Execute_FullMethodName:   {roles: Clients},
+	proto.Metadata_Stream_FullMethodName:    {roles: Clients},
+	proto.Callbacks_Open_FullMethodName:     {roles: Clients},
+	proto.Callbacks_OpenMany_FullMethodName: {roles: Clients},
+
+	proto.Followers_ReadIndex_FullMethodName: {roles: Master},
+
+	proto.Blocks_Identify_FullMethodName:  {roles: Worker},
+	proto.Blocks_Register_FullMethodName:  {roles: Worker},
+	proto.Blocks_Heartbeat_FullMethodName: {roles: Worker},
+	proto.Blocks_Mounts_FullMethodName:    {roles: Worker},
+
+	proto.Admin_Report_FullMethodName:           {roles: Admin | Gateway},
+	proto.Admin_CheckStores_FullMethodName:      {roles: Admin | Gateway},
+	proto.Admin_Membership_FullMethodName:       {roles: Admin | Gateway},
+	proto.Admin_ChangeMembership_FullMethodName: {roles: Admin, audited: true},
+	proto.Admin_Checkpoint_FullMethodName:       {roles: Admin, audited: true},
+	proto.Admin_Backup_FullMethodName:           {roles: Admin, audited: true},
+	proto.Admin_Upgrade_FullMethodName:          {roles: Admin, audited: true},
+
+	proto.Security_WhoAmI_FullMethodName:     {roles: Owner},
+	proto.Security_GetKeys_FullMethodName:    {roles: Worker},
+	proto.Security_RotateKeys_FullMethodName: {roles: Admin, audited: true},
+
+	proto.Jobs_Submit_FullMethodName:        {roles: Clients, audited: true},
+	proto.Jobs_List_FullMethodName:          {roles: Clients},
+	proto.Jobs_Get_FullMethodName:           {roles: Clients},
+	proto.Jobs_Control_FullMethodName:       {roles: Clients, audited: true},
+	proto.Jobs_PersistStatus_FullMethodName: {roles: Clients},
+	proto.Jobs_Policies_FullMethodName:      {roles: User | Gateway | Admin, audited: true},
+	proto.Jobs_Decommission_FullMethodName:  {roles: Admin, audited: true},
+	proto.Jobs_Lease_FullMethodName:         {roles: Worker},
+	proto.Jobs_Report_FullMethodName:        {roles: Worker},
+	proto.Jobs_DropMisplaced_FullMethodName: {roles: Worker},
+
+	// These also need block tokens.
+	proto.Data_Read_FullMethodName:              {roles: Clients},
+	proto.Data_ReadFiles_FullMethodName:         {roles: Clients},
+	proto.Data_Write_FullMethodName:             {roles: Clients, finishes: true},
+	proto.Data_Check_FullMethodName:             {roles: Clients},
+	proto.Data_OpenLocal_FullMethodName:         {roles: Clients},
+	proto.Data_UpdateBackingFile_FullMethodName: {roles: Clients},
+	proto.Data_Prefetch_FullMethodName:          {roles: Clients},
+	proto.Data_UpdatePlan_FullMethodName:        {roles: Clients},
+
+	proto.Data_ListUnderStore_FullMethodName: {roles: Worker | Admin | Gateway},
+	proto.Data_Probe_FullMethodName:          {roles: Admin | Gateway},
+}

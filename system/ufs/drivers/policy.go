@@ -1,0 +1,97 @@
+package drivers
+
+import (
+	"net/url"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// AllowList limits which under stores may be mounted. An entry is a directory such as "/data", the
+// prefix of a URI such as "s3://" or "s3://bucket/team", or an endpoint such as
+// "https://minio:9000". A store needs an entry for its URI, and one for each endpoint in its
+// options. A nil AllowList allows everything.
+type AllowList []string
+
+// RemoteStores allows all remote stores at their standard endpoints, and no directories.
+var RemoteStores = AllowList{"s3://", "gs://", "az://", "swift://", "hdfs://"}
+
+// Check returns PermissionDenied unless the store may be mounted. It resolves symbolic links in the
+// paths of directories.
+func (l AllowList) Check(uri string, options map[string]string) error {
+	if l == nil {
+		return nil
+	}
+	for _, needed := range append(endpoints(options), uri) {
+		at := allowKey(needed)
+		if !slices.ContainsFunc(l, func(entry string) bool { return strings.HasPrefix(at, allowKey(entry)) }) {
+			return dfs.Errorf(dfs.PermissionDenied, op, config.MaskURI(uri), "%s is not in the allow-list: add it to "+
+				"security.mounts on every master", config.MaskURI(needed))
+		}
+	}
+	return nil
+}
+
+// endpoints returns the URLs of the servers that options name.
+func endpoints(options map[string]string) (all []string) {
+	named := []string{options["endpoint"], options["sts_endpoint"], options["auth_url"]}
+	for setting := range strings.SplitSeq(options["connection_string"], ";") {
+		if name, value, _ := strings.Cut(setting, "="); name == "BlobEndpoint" {
+			named = append(named, value)
+		}
+	}
+	for _, endpoint := range named {
+		if endpoint != "" && !strings.Contains(endpoint, "://") {
+			all = append(all, "https://"+endpoint)
+		} else if endpoint != "" {
+			all = append(all, endpoint)
+		}
+	}
+	return all
+}
+
+// allowKey returns a canonical form of uri that ends with a slash.
+func allowKey(uri string) string {
+	scheme, rest, isURI := split(uri)
+	if scheme == "file" {
+		if decoded, err := url.PathUnescape(strings.TrimPrefix(rest, "localhost")); isURI && err == nil {
+			rest = decoded
+		}
+		if resolved, err := filepath.EvalSymlinks(rest); err == nil {
+			rest = resolved
+		}
+		if !filepath.IsAbs(rest) {
+			return "relative:" + rest
+		}
+	} else if slices.Contains(strings.Split(rest, "/"), "..") { // Cleaning could hide another authority.
+		return "invalid:" + uri
+	}
+	return strings.TrimSuffix(scheme+":"+path.Clean("/"+rest), "/") + "/"
+}
+
+// ownCredentialOptions lists, for each driver, the options that keep it from looking for
+// credentials in its process's environment, files and cloud metadata. HDFS has no such search.
+var ownCredentialOptions = map[string][]string{
+	"s3":    {"access_key", "web_identity_token"},
+	"gs":    {"credentials"},
+	"az":    {"account_key", "sas_token", "connection_string"},
+	"swift": {"auth_url"},
+}
+
+// UsesServerCredentials reports whether opening a store would use the credentials of the process.
+func UsesServerCredentials(uri string, options map[string]string) bool {
+	scheme, _, _ := split(uri)
+	names := ownCredentialOptions[scheme]
+	if anonymous, _ := strconv.ParseBool(options["anonymous"]); anonymous && scheme != "swift" {
+		return false
+	}
+	return names != nil && !slices.ContainsFunc(names, func(name string) bool {
+		return options[name]+options[name+ufs.FileSuffix]+options[name+ufs.EnvSuffix] != ""
+	})
+}

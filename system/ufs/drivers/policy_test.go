@@ -1,0 +1,23 @@
+package drivers
+
+import "testing"
+
+// TestAllowList checks that an entry covers only itself and what is below it.
+func TestAllowList(t *testing.T) {
+	list := AllowList{"/data", "s3://team/a", "gs://", "https://minio:9000"}
+	for _, c := range []struct {
+		uri, endpoint string
+		allowed       bool
+	}{
+		{"/data", "", true}, {"file:///data/x", "", true}, {"s3a://team/a/b", "", true}, {"gs://any", "", true},
+		{"s3://team/a", "minio:9000", true},
+		{"/database", "", false}, {"/data/../etc", "", false}, {"file:///data/%2e%2e/etc", "", false}, {"data", "", false},
+		{"s3://team", "", false}, {"s3://team/ab", "", false}, {"s3://other/../team/a", "", false}, {"az://team/a", "", false},
+		{"s3://team/a", "http://minio:9000", false}, {"s3://team/a", "https://minio:9000@evil", false},
+		{"s3://team/a", "https://evil/../minio:9000", false},
+	} {
+		if err := list.Check(c.uri, map[string]string{"endpoint": c.endpoint}); (err == nil) != c.allowed {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
