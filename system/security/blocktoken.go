@@ -180,7 +180,7 @@ func (r *Keyring) checkWrite(p *Principal, now time.Time, m *proto.WriteRequest)
 	if h == nil {
 		return nil
 	}
-	if op, expiry := r.verify(p, h.File, nil); op == opRead && now.Before(expiry) && !h.ToUfs && p.Has(Worker) {
+	if op, expiry := r.verify(p, h.File, nil); op == opRead && now.Before(expiry) && !h.ToUfs && p.Has(Worker|Admin) {
 		return nil // A job executor is adding a replica.
 	}
 	op, err := r.check(p, now, h.File, h)

@@ -47,7 +47,7 @@ var rules = map[string]rule{
 	proto.Jobs_Decommission_FullMethodName:  {roles: Admin, audited: true},
 	proto.Jobs_Lease_FullMethodName:         {roles: Worker},
 	proto.Jobs_Report_FullMethodName:        {roles: Worker},
-	proto.Jobs_DropMisplaced_FullMethodName: {roles: Worker},
+	proto.Jobs_DropMisplaced_FullMethodName: {roles: Worker | Admin},
 
 	// These also need block tokens.
 	proto.Data_Read_FullMethodName:              {roles: Clients},

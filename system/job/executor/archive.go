@@ -105,6 +105,10 @@ func (t *attempt) earlierCopy(ctx context.Context, s *dfs.FileStatus, p dfs.Path
 	}
 	file, _ := have.ArchivedFor()
 	own := file == s.ID
+	if !own && !have.IsDir() && !have.Completed {
+		// An attempt may have died before it could mark its copy, which then ends with its session.
+		return nil, dfs.Errorf(dfs.Incomplete, "archive", string(s.Path), "%s is still being written: try again", p)
+	}
 	timely := have.ModTime.Equal(s.ModTime) || have.ModTime.Unix() >= time.Unix(0, t.job.Created).Unix()
 	if len(have.Xattr) == 0 && have.Type == dfs.TypeFile && have.Links <= 1 && have.Persist == dfs.Persisted && timely {
 		own, err = t.sameBytes(ctx, s, p)
