@@ -3,6 +3,7 @@
 GO      ?= go
 BIN     := $(CURDIR)/.bin
 TOOLS   := $(CURDIR)/.ci/tools
+PYTHON_SDK := system/sdk/python/src/forebay
 LAB     := $(BIN)/forebay-lab
 VERSION := $(shell git describe --always --dirty 2>/dev/null || echo unknown)
 LDFLAGS := -X github.com/forebay/forebay/system/node.Version=$(VERSION)
@@ -52,13 +53,15 @@ lint: $(GOLANGCI) $(BIN)/prose ## Run golangci-lint, and check for retired words
 docs: ## Regenerate docs/reference.
 	$(GO) test -count=1 ./docs -update
 
-proto: $(PROTOGEN) ## Regenerate the Go code of the protocol.
+proto: $(PROTOGEN) ## Regenerate the Go code of the protocol, and its description for Python.
 	$(BIN)/protogen system/proto $(BIN)
+	mv system/proto/forebay.binpb $(PYTHON_SDK)
 
 proto-check: $(PROTOGEN) ## Check that the generated protocol code is up to date.
 	@d=$$(mktemp -d) && trap 'rm -rf $$d' EXIT && cp system/proto/*.proto $$d && $(BIN)/protogen $$d $(BIN) && \
-	for f in $$d/*.pb.go; do \
-	  cmp -s $$f system/proto/$$(basename $$f) || { echo "$$(basename $$f) is out of date: run make proto"; exit 1; }; \
+	for f in $$d/*.pb.go $$d/*.binpb; do \
+	  cmp -s $$f system/proto/$$(basename $$f) || cmp -s $$f $(PYTHON_SDK)/$$(basename $$f) || \
+	  { echo "$$(basename $$f) is out of date: run make proto"; exit 1; }; \
 	done
 
 ##@ Integration tests
@@ -98,6 +101,19 @@ test-webhdfs: ## Test WebHDFS with Hadoop and fsspec. Needs Python, Java 11 or l
 test-rest: ## Check the REST API against its description with schemathesis. Needs Python.
 	$(WITH_CLIENTS) 'TestREST|TestSchemathesis'
 
+# So do the tests of the Java and Python clients.
+WITH_SDK = system/sdk/testdata/install $(BIN)/sdk $(@:test-%=%) || exit $$(($$? != 3)); \
+  FOREBAY_SDKS=$(BIN)/sdk $(GO) test -count=1 -timeout 20m -v ./system/sdk -run
+
+test-java: ## Test the Java client, and run Hadoop's file system contract tests. Needs Java 11 or later and Maven.
+	$(WITH_SDK) TestJava
+
+test-spark: ## Run queries with PySpark on forebay://. Needs Java 17, Maven and Python.
+	$(WITH_SDK) TestSpark
+
+test-python: ## Test the Python client with fsspec's suite, pandas, DuckDB, PyTorch and others. Needs Python.
+	$(WITH_SDK) TestPython
+
 test-security: ## Attack real clusters, and run the security guide. Parts need root. UPDATE=1 rewrites the permissions page.
 	$(GO) test -count=1 -v ./system/security/integration $(if $(UPDATE),-update)
 	$(GO) test -count=1 -v ./system/gateway -run TestSecurityMatrix
@@ -122,6 +138,9 @@ lincheck: build ## Check three real masters for linearizability under faults. Re
 	$(LAB) check run --duration 65s --min-operations 20000 --witness=false $(LINCHECK)
 
 ##@ Long tests, which CI does not run
+
+test-trino: ## Run Trino on the S3 gateway. Needs Python and micromamba, and downloads 1 GB.
+	$(WITH_CLIENTS) TestTrino
 
 test-race-all: ## Run test-race on all of the system, and the long tests of FUSE and Raft too.
 	$(MAKE) test-race RACE='./system/... ./fuse/... ./cmd/forebay/... ./sim/sched'
@@ -189,6 +208,19 @@ results-stores: build $(BIN)/rclone ## Measure each under-store driver beside rc
 
 results-remote-data: build $(BIN)/rclone ## Measure cold reads and writes through a mount of a slow store. Takes 30 minutes, and needs root.
 	$(BENCH) remote-data
+
+results-olap: build ## Measure Spark's queries on a slow store, directly and through Forebay. Needs Java 17, Maven and Python.
+	system/sdk/testdata/install $(BIN)/sdk olap
+	FOREBAY_SDKS=$(BIN)/sdk $(BENCH) olap
+
+results-training: build ## Measure PyTorch's epochs with and without ordered prefetch. Needs Python.
+	system/sdk/testdata/install $(BIN)/sdk python
+	FOREBAY_SDKS=$(BIN)/sdk $(BENCH) training
+
+results-java: build ## Compare the reads of the Java client with those of Alluxio's. Needs root, Maven and micromamba.
+	system/sdk/testdata/install $(BIN)/sdk java
+	bench/alluxio/install $(BIN)/alluxio
+	export FOREBAY_SDKS=$(BIN)/sdk; $(WITH_PEERS) $(BENCH) java
 
 results-import-failover: build ## Import 100 million files into three masters, and kill the leader.
 	$(BENCH) import-failover

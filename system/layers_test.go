@@ -38,7 +38,7 @@ var layers = [][]string{
 	{"system/client/admin", "system/client/filelock", "system/client/fuseclient", "system/client/jobclient"},
 	{"system/master", "system/worker", "system/job/executor"},
 	{"system/gateway", "fuse"},
-	{"system/node"},
+	{"system/node", "system/sdk"},
 	{"workloads"},
 	{"sim"},
 	{"linearizability"},

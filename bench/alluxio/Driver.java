@@ -1,33 +1,22 @@
-import alluxio.AlluxioURI;
-import alluxio.client.file.FileInStream;
-import alluxio.client.file.FileSystem;
-import alluxio.client.file.FileSystemContext;
-import alluxio.conf.Configuration;
-import alluxio.grpc.CreateDirectoryPOptions;
-import alluxio.grpc.CreateFilePOptions;
-import alluxio.grpc.OpenFilePOptions;
-import alluxio.grpc.ReadPType;
-import alluxio.grpc.WritePType;
 import java.io.BufferedInputStream;
 import java.io.BufferedOutputStream;
 import java.io.DataInputStream;
 import java.io.DataOutputStream;
 import java.io.IOException;
+import java.io.InputStream;
 import java.lang.invoke.MethodHandles;
 import java.lang.invoke.VarHandle;
 import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
+import java.util.concurrent.Callable;
 import java.util.concurrent.Phaser;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 
 /**
- * Driver executes operations through Alluxio's native client.
- *
- * <p>"Driver setup [PATH URI]" waits for a worker, mounts the under store if one is given, and
- * exits. "Driver serve" answers requests on standard input. Every number is a big-endian 64-bit
- * integer, and a string is its length followed by UTF-8 bytes.
+ * Driver times the operations of a Java client. It answers requests on standard input. Every number
+ * is a big-endian 64-bit integer, and a string is its length followed by UTF-8 bytes.
  *
  * <pre>
  * request: threads, count, count * (kind string, path string, size, content)
@@ -39,45 +28,33 @@ public final class Driver {
   private static final VarHandle WORDS = MethodHandles.byteArrayViewVarHandle(long[].class, ByteOrder.LITTLE_ENDIAN);
   private static final long GOLDEN = 0x9e3779b97f4a7c15L;
 
-  // MUST_CACHE keeps new files and directories out of the under store. The default, ASYNC_THROUGH,
-  // needs the job service.
-  private static final CreateDirectoryPOptions MKDIR =
-      CreateDirectoryPOptions.newBuilder().setWriteType(WritePType.MUST_CACHE).build();
-  private static final CreateFilePOptions CREATE =
-      CreateFilePOptions.newBuilder().setWriteType(WritePType.MUST_CACHE).build();
-  private static final OpenFilePOptions OPEN = OpenFilePOptions.newBuilder().setReadType(ReadPType.CACHE).build();
+  interface Client {
+    void execute(Op op, byte[] buffer) throws Exception;
+  }
 
-  private static final class Op {
+  static final class Op {
     final String kind;
-    final AlluxioURI path;
+    final String path;
     final long size;
     final long content;
 
     Op(DataInputStream in) throws IOException {
       kind = readString(in).intern();
-      path = new AlluxioURI(readString(in));
+      path = readString(in);
       size = in.readLong();
       content = in.readLong();
     }
   }
 
-  public static void main(String[] args) {
+  /** Answers requests until its input ends, and then exits. If connect returns null, it exits at once. */
+  static void serve(Callable<Client> connect) {
     DataOutputStream out = new DataOutputStream(new BufferedOutputStream(System.out));
     System.setOut(System.err); // Libraries must not write into the replies.
     // Exit explicitly, because the client's threads would keep the JVM alive.
     try {
-      FileSystemContext context = FileSystemContext.create(Configuration.global());
-      FileSystem fs = FileSystem.Factory.create(context);
-      if (args[0].equals("setup")) {
-        while (context.getCachedWorkers().isEmpty()) {
-          Thread.sleep(100);
-        }
-        if (args.length > 1) {
-          fs.mount(new AlluxioURI(args[1]), new AlluxioURI(args[2]));
-        }
-      } else {
-        fs.getStatus(new AlluxioURI("/")); // Connect before the first timed operation.
-        serve(fs, new DataInputStream(new BufferedInputStream(System.in)), out);
+      Client client = connect.call();
+      if (client != null) {
+        serve(client, new DataInputStream(new BufferedInputStream(System.in)), out);
       }
     } catch (Throwable e) {
       e.printStackTrace();
@@ -86,21 +63,20 @@ public final class Driver {
     System.exit(0);
   }
 
-  /** Answers requests until the process is killed or its input ends. */
-  private static void serve(FileSystem fs, DataInputStream in, DataOutputStream out) throws Exception {
+  private static void serve(Client client, DataInputStream in, DataOutputStream out) throws Exception {
     while (true) {
       int threads = Math.toIntExact(in.readLong());
       Op[] ops = new Op[Math.toIntExact(in.readLong())];
       for (int i = 0; i < ops.length; i++) {
         ops[i] = new Op(in);
       }
-      run(fs, threads, ops, out);
+      run(client, threads, ops, out);
       out.flush();
     }
   }
 
   /** Executes ops and writes the reply. Starting threads and allocating buffers are not timed. */
-  private static void run(FileSystem fs, int threads, Op[] ops, DataOutputStream out) throws Exception {
+  private static void run(Client client, int threads, Op[] ops, DataOutputStream out) throws Exception {
     boolean reads = Arrays.stream(ops).anyMatch(op -> op.kind.equals("read"));
     long[] latencies = new long[ops.length];
     AtomicInteger next = new AtomicInteger();
@@ -114,7 +90,7 @@ public final class Driver {
         for (int i; failure.get() == null && (i = next.getAndIncrement()) < ops.length; ) {
           long start = System.nanoTime();
           try {
-            execute(fs, ops[i], buffer);
+            client.execute(ops[i], buffer);
           } catch (Throwable e) {
             failure.compareAndSet(null, ops[i].kind + " " + ops[i].path + ": " + e);
           }
@@ -140,37 +116,10 @@ public final class Driver {
     }
   }
 
-  private static void execute(FileSystem fs, Op op, byte[] buffer) throws Exception {
-    switch (op.kind) {
-      case "mkdir":
-        fs.createDirectory(op.path, MKDIR);
-        break;
-      case "create":
-        fs.createFile(op.path, CREATE).close();
-        break;
-      case "stat":
-        expect("length", fs.getStatus(op.path).getLength(), op.size);
-        break;
-      case "rename":
-        fs.rename(op.path, new AlluxioURI(op.path.getPath() + ".old"));
-        break;
-      case "remove":
-        fs.delete(op.path);
-        break;
-      case "list":
-        expect("number of entries", fs.listStatus(op.path).size(), op.size);
-        break;
-      case "read":
-        read(fs, op, buffer);
-        break;
-      default:
-        throw new IllegalArgumentException("unknown kind of operation");
-    }
-  }
-
-  private static void read(FileSystem fs, Op op, byte[] buffer) throws Exception {
+  /** Reads a whole file, checks its content and closes it. */
+  static void read(InputStream file, Op op, byte[] buffer) throws Exception {
     long offset = 0;
-    try (FileInStream in = fs.openFile(op.path, OPEN)) {
+    try (InputStream in = file) {
       // readNBytes fills the buffer unless the file ends, so every offset is a multiple of 8.
       for (int n; (n = in.readNBytes(buffer, 0, buffer.length)) > 0; offset += n) {
         int at = firstMismatch(op.content, buffer, n, offset);
@@ -207,7 +156,7 @@ public final class Driver {
     return z ^ z >>> 31;
   }
 
-  private static void expect(String what, long got, long want) throws IOException {
+  static void expect(String what, long got, long want) throws IOException {
     if (got != want) {
       throw new IOException(what + " is " + got + ", want " + want);
     }

@@ -12,7 +12,7 @@ package alluxio
 
 import (
 	"context"
-	_ "embed"
+	"embed"
 	"errors"
 	"fmt"
 	"net"
@@ -25,8 +25,8 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 )
 
-//go:embed Driver.java
-var driverSource string
+//go:embed *.java
+var drivers embed.FS
 
 // Check returns the reason why the installation in the directory install cannot run, or nil.
 func Check(install string) error {
@@ -63,6 +63,8 @@ type Config struct {
 	// Bucket is mounted at /data, unless it is empty. Endpoint has the form
 	// "http://127.0.0.1:port", and is addressed in path style.
 	Endpoint, Bucket, AccessKey, SecretKey string
+	// ForebayJar is the absolute path of Forebay's Java client. Only ForebayClient needs it.
+	ForebayJar string
 }
 
 // Cluster is a running master and worker. Its methods are safe for concurrent use.
@@ -109,14 +111,14 @@ func (c *Cluster) start(ctx context.Context) error {
 		return err
 	}
 	// Compiling separately keeps the compiler out of the clients' memory and CPU time.
-	if err := c.runTool(ctx, "javac", c.jdk("javac", "-proc:none", c.path("conf", "Driver.java"))); err != nil {
+	if err := c.runTool(ctx, "javac", c.jdk("javac", "-proc:none", c.path("conf", "AlluxioDriver.java"))); err != nil {
 		return err
 	}
 	setup := []string{"setup"}
 	if c.config.Bucket != "" {
 		setup = append(setup, "/data", "s3://"+c.config.Bucket+"/")
 	}
-	return c.runTool(ctx, "setup", c.java(setupFlags, "Driver", setup...))
+	return c.runTool(ctx, "setup", c.java(setupFlags, "AlluxioDriver", setup...))
 }
 
 // writeFiles creates the cluster's directories and configuration. An empty directory is a formatted
@@ -143,7 +145,7 @@ func (c *Cluster) writeFiles() error {
 		write("alluxio-site.properties", c.siteProperties(port)),
 		write("log4j.properties", logProperties),
 		write("hosts", "127.0.0.1 localhost "+hostname+"\n"),
-		write("Driver.java", driverSource))
+		os.CopyFS(c.path("conf"), drivers))
 }
 
 // runTool runs a command to completion. It fails early if the master or the worker exits.
@@ -191,6 +193,9 @@ func (c *Cluster) java(flags []string, class string, args ...string) *exec.Cmd {
 // variables such as JAVA_TOOL_OPTIONS and AWS_PROFILE cannot change a result.
 func (c *Cluster) jdk(program string, args ...string) *exec.Cmd {
 	classPath := c.path("conf") + ":" + filepath.Join(c.config.Install, "lib", "*")
+	if c.config.ForebayJar != "" {
+		classPath += ":" + c.config.ForebayJar
+	}
 	cmd := exec.Command(filepath.Join(c.config.Install, "jdk", "bin", program),
 		slices.Concat([]string{"-cp", classPath}, args)...)
 	cmd.Dir, cmd.Env = c.config.Dir, []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C.UTF-8"}

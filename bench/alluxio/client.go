@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os/exec"
 	"slices"
 	"sync"
 	"time"
@@ -31,7 +32,7 @@ type Op struct {
 	Content uint64
 }
 
-// Client is one JVM with one Alluxio FileSystem, which all of its threads share. Driver.java
+// Client is one JVM with one file system client, which all of its threads share. Driver.java
 // describes the protocol. Concurrent calls of Run execute one after another.
 type Client struct {
 	process *process
@@ -48,7 +49,19 @@ type Client struct {
 // A new JVM interprets its code at first, so run a workload for a while before measuring it.
 func (c *Cluster) Client(ctx context.Context, shortCircuit bool) (*Client, error) {
 	flags := append(slices.Clone(clientFlags), fmt.Sprintf("-Dalluxio.user.short.circuit.enabled=%t", shortCircuit))
-	cmd := c.java(flags, "Driver", "serve")
+	return c.startClient(ctx, c.java(flags, "AlluxioDriver", "serve"))
+}
+
+// ForebayClient starts Forebay's Java client with the same JDK, flags and driver as Alluxio's
+// client. It supports only the operation "read".
+func (c *Cluster) ForebayClient(ctx context.Context, masters []string) (*Client, error) {
+	if err := c.runTool(ctx, "javac", c.jdk("javac", "-proc:none", c.path("conf", "ForebayDriver.java"))); err != nil {
+		return nil, err
+	}
+	return c.startClient(ctx, c.java(clientFlags, "ForebayDriver", masters...))
+}
+
+func (c *Cluster) startClient(ctx context.Context, cmd *exec.Cmd) (*Client, error) {
 	requests, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path"
 	"sync"
@@ -63,13 +64,17 @@ type alluxioRun struct {
 	alluxioScenario
 	cluster *alluxio.Cluster         // nil if Alluxio is missing
 	clients map[bool]*alluxio.Client // by whether they use short-circuit reads
+
+	// Only the experiment "java" sets these.
+	forebay       *testbed.Instance
+	forebayClient *alluxio.Client
 }
 
 func runAlluxio(ctx context.Context, e *env, s alluxioScenario) (err error) {
 	a := &alluxioRun{env: e, alluxioScenario: s, clients: map[bool]*alluxio.Client{}}
 	if install, err := alluxioInstallation(); err != nil {
 		e.result.Missing("Alluxio", err)
-	} else if err := a.start(ctx, install); err != nil {
+	} else if err := a.start(ctx, install, ""); err != nil {
 		return err
 	}
 	if a.cluster != nil {
@@ -106,7 +111,7 @@ func alluxioInstallation() (string, error) {
 }
 
 // start starts Alluxio and its two clients.
-func (a *alluxioRun) start(ctx context.Context, install string) error {
+func (a *alluxioRun) start(ctx context.Context, install, forebayJar string) error {
 	store, err := a.bed.Store(ctx)
 	if err != nil {
 		return err
@@ -117,7 +122,7 @@ func (a *alluxioRun) start(ctx context.Context, install string) error {
 	}
 	a.cluster, err = alluxio.Start(ctx, alluxio.Config{
 		Install: install, Dir: dir, CacheBytes: int64(a.CacheSize), Endpoint: store.Endpoint, Bucket: testbed.Bucket,
-		AccessKey: remotestore.AccessKey, SecretKey: remotestore.SecretKey,
+		AccessKey: remotestore.AccessKey, SecretKey: remotestore.SecretKey, ForebayJar: forebayJar,
 	})
 	if err != nil {
 		return err
@@ -159,7 +164,7 @@ func (a *alluxioRun) metadata(ctx context.Context, forebay *testbed.Instance, ru
 	t := testbed.Trial{Workload: w, System: testbed.System{Name: "Forebay"},
 		At: func(p *workloads.Phase) (string, float64) { return p.Name[len(dir)+1:], 0 }}
 	return a.both(run, func() error { return a.bed.Measure(ctx, forebay, t, run) },
-		func() error { return a.replay(ctx, t, "Alluxio", "/", true, a.Threads, run) })
+		func() error { return a.replay(ctx, t, "Alluxio", "/", a.clients[true], a.Threads, run) })
 }
 
 // reads reads a new set of files several times on both systems.
@@ -191,13 +196,15 @@ func (a *alluxioRun) reads(
 			return err
 		}
 		return errors.Join(a.bed.Measure(ctx, in, t, run), in.Close())
-	}, func() error { return a.replay(ctx, t, "Alluxio"+how, testbed.DataPath, shortCircuit, threads, run) })
+	}, func() error {
+		return a.replay(ctx, t, "Alluxio"+how, testbed.DataPath, a.clients[shortCircuit], threads, run)
+	})
 }
 
-// replay records the operations of the trial's workload, and has Alluxio's Java client perform them
+// replay records the operations of the trial's workload, and has a Java client perform them
 // below root, one phase at a time.
 func (a *alluxioRun) replay(
-	ctx context.Context, t testbed.Trial, system, root string, shortCircuit bool, threads, run int,
+	ctx context.Context, t testbed.Trial, system, root string, client *alluxio.Client, threads, run int,
 ) error {
 	recorder := &opRecorder{root: root, files: map[string]workloads.File{}, ops: map[*workloads.Phase][]alluxio.Op{}}
 	for f := range t.Workload.DataSet() {
@@ -207,15 +214,18 @@ func (a *alluxioRun) replay(
 	if err != nil {
 		return err
 	}
-	client := a.clients[shortCircuit]
 	if setUp := recorder.ops[nil]; len(setUp) > 0 {
 		if _, _, err := client.Run(ctx, 1, setUp); err != nil {
 			return err
 		}
 	}
 	processes := harness.Processes{"client": {client.PID()}}
-	for role, pid := range a.cluster.PIDs() {
-		processes[role] = []int{pid}
+	if client == a.forebayClient {
+		maps.Copy(processes, a.forebay.Processes)
+	} else {
+		for role, pid := range a.cluster.PIDs() {
+			processes[role] = []int{pid}
+		}
 	}
 	for _, p := range phases {
 		stop := a.bed.WatchStore(processes)
@@ -235,6 +245,67 @@ func (a *alluxioRun) replay(
 		a.result.Add(at, run, m)
 	}
 	return nil
+}
+
+type javaScenario struct {
+	SmallFiles int       `yaml:"smallFiles"`
+	LargeSize  keys.Size `yaml:"largeSize"` // of each of the four large files
+	Rounds     int       `yaml:"rounds"`    // passes over the files; the first one is cold
+	Runs       int       `yaml:"runs"`
+}
+
+func javaReads() Experiment {
+	return define(Experiment{Name: "java", Suite: SuiteLong, Question: "How fast does the Java client read?"},
+		javaScenario{1000, 128 << 20, 4, 3}, javaScenario{100, 16 << 20, 4, 1}, runJava,
+		func(r *harness.Result) []plot.Figure {
+			return withData(bars("reads", "Reads by Java clients over gRPC",
+				r.Panel("cached large files, MB per second", "large files", 4, "mb_per_s"),
+				r.Panel("cached small files per second", "small files", 4, "operations_per_s"),
+				r.Panel("cold large files, MB per second", "large files", 1, "mb_per_s"),
+				r.Panel("cold small files per second", "small files", 1, "operations_per_s")))
+		})
+}
+
+func runJava(ctx context.Context, e *env, s javaScenario) (err error) {
+	a := &alluxioRun{env: e, alluxioScenario: alluxioScenario{CacheSize: 8 << 30}, clients: map[bool]*alluxio.Client{}}
+	install, err := alluxioInstallation()
+	jar, jarErr := sdkFile("forebay-client.jar")
+	if err = errors.Join(err, jarErr); err == nil {
+		err = a.start(ctx, install, jar)
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, a.cluster.Close()) }()
+	cases := map[string]struct{ files, size, threads int }{
+		"small files": {s.SmallFiles, 114_660, 8}, "large files": {4, int(s.LargeSize), 2},
+	}
+	a.forebay, err = e.bed.Start(ctx, testbed.System{Kind: testbed.Forebay, CacheBytes: int64(a.CacheSize)}, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, a.forebay.Close()) }()
+	if a.forebayClient, err = a.cluster.ForebayClient(ctx, a.forebay.Cluster.Masters()); err != nil {
+		return err
+	}
+	var trials []func(int) error
+	for name, c := range sorted(cases) {
+		trials = append(trials, func(run int) error {
+			w, err := inDirectory(fmt.Sprintf("run%d-%d", run, c.threads), fmt.Sprintf(
+				"{base: large-reads, files: %d, fileSize: %d, threads: %d, rounds: %d}", c.files, c.size, c.threads, s.Rounds))
+			if err == nil {
+				err = e.bed.FillBucket(ctx, w)
+			}
+			if err != nil {
+				return err
+			}
+			t := testbed.Trial{Workload: w, At: func(p *workloads.Phase) (string, float64) { return name, float64(p.Number) }}
+			return a.both(run,
+				func() error { return a.replay(ctx, t, "Forebay", testbed.DataPath, a.forebayClient, c.threads, run) },
+				func() error { return a.replay(ctx, t, "Alluxio", testbed.DataPath, a.clients[false], c.threads, run) })
+		})
+	}
+	return harness.Repeat(ctx, s.Runs, true, trials...)
 }
 
 // opRecorder is a workloads.Target that records operations for Alluxio's driver. It supports the

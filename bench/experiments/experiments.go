@@ -64,7 +64,7 @@ func All() []Experiment {
 	return []Experiment{
 		smallFiles(), recommendation(), frameworks(), mlperf(), mountPeers(), alluxioPeer(), largeNamespace(),
 		largeTrees(), treeRemoval(), importFailover(), gateways(), stores(), remoteData(), securityCost(),
-		scaling(),
+		sparkQueries(), orderedTraining(), javaReads(), scaling(),
 		load(), repair(), persistence(), journal(), failovers(), catchUp(), lincheck(), simulatorFidelity(), mutants(),
 		evictionPolicies(),
 	}

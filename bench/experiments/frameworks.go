@@ -148,8 +148,13 @@ func (t *trainer) prepare(ctx context.Context, python string) (err error) {
 	if _, err := t.script(ctx, python, "data.py", data, "--samples", fmt.Sprint(t.Samples)); err != nil {
 		return err
 	}
-	return t.bed.Unthrottled(ctx, func() error {
-		bucket, err := t.bed.Direct()
+	return t.upload(ctx, data)
+}
+
+// upload copies the files below a local directory into the bucket.
+func (e *env) upload(ctx context.Context, data string) error {
+	return e.bed.Unthrottled(ctx, func() error {
+		bucket, err := e.bed.Direct()
 		if err != nil {
 			return err
 		}

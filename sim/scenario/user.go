@@ -74,6 +74,7 @@ var operationTable = []struct {
 	{"read-in-order", (*user).readInOrder},
 	{"flush", (*user).flush},
 	{"token", (*user).useToken},
+	{"route", (*user).readByRoute},
 }
 
 // operations indexes operationTable by name.

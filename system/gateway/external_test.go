@@ -47,21 +47,24 @@ func (f *fixture) succeeds(cmd *exec.Cmd) {
 	}
 }
 
-// pytest runs a file of testdata against a new cluster.
-func pytest(t *testing.T, target, file string) {
+// pytest runs a file of testdata against a new cluster, as the given user.
+func pytest(t *testing.T, target, file, as string) {
 	dir := tools(t, target)
 	f := start(t, 1)
 	file, err := filepath.Abs(filepath.Join("testdata", file))
 	f.ok(err)
-	f.succeeds(f.command(f.alice, dir+"/python/bin/python", "-m", "pytest", "-v", "--tb=short", "-p",
+	f.succeeds(f.command(f.newUser(as), dir+"/python/bin/python", "-m", "pytest", "-v", "--tb=short", "-p",
 		"no:cacheprovider", file))
 }
 
 // TestS3Tools runs aws-cli, boto3, rclone, DuckDB and pyarrow.
-func TestS3Tools(t *testing.T) { pytest(t, "test-s3", "test_s3.py") }
+func TestS3Tools(t *testing.T) { pytest(t, "test-s3", "test_s3.py", "alice") }
 
 // TestHadoop runs Hadoop's FsShell and fsspec.
-func TestHadoop(t *testing.T) { pytest(t, "test-webhdfs", "test_webhdfs.py") }
+func TestHadoop(t *testing.T) { pytest(t, "test-webhdfs", "test_webhdfs.py", "alice") }
+
+// TestTrino runs the guide for Trino.
+func TestTrino(t *testing.T) { pytest(t, "test-trino", "test_trino.py", "root") }
 
 // TestSchemathesis sends generated requests, and checks the responses against the OpenAPI
 // description.

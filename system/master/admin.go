@@ -37,6 +37,9 @@ func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.R
 		Cluster: rpc.ClusterToProto(m.state.Cluster()),
 	}
 	out.Problems = append(m.journalProblems(ctx, j, req.GetProbe()), m.authority.Problems()...)
+	if own := m.cfg.Security.Own; own != nil && own() != nil {
+		out.Certificate = own().ToProto()
+	}
 	if l := m.leader.Load(); l != nil {
 		out.Serving, out.Workers, out.PurgedInodes = true, l.blocks.WorkerInfos(), l.Evaluator.PurgedInodes()
 		queue, err := m.state.PersistQueue(0, persister.MaxInFlight)

@@ -132,7 +132,7 @@ func (m *Master) assemble(l *leader) error {
 	l.executor = ops.New(l.Epoch, ops.Config{
 		Stores: l.stores, Blocks: l.blocks, Sessions: l.sessions, Coherence: l.coherence, HotFiles: l.hotFiles,
 		Accesses: l.accesses, BlockSizeBytes: m.cfg.BlockSizeBytes, FromBackup: m.fromBackup,
-		Secrets: m.cfg.Security.Secrets,
+		Secrets: m.cfg.Security.Secrets, HasReceipt: m.authority.HasReceipt,
 	})
 	l.validator = jobmaster.NewValidator(l.Epoch, l.stores, l.executor.Stat)
 	return nil
@@ -167,6 +167,7 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Every("rotate-keys", rotationInterval, func() {
 		_ = m.authority.RotateIfDue(l.Ctx, l.Evaluator) // It fails only if the epoch is ending.
 	})
+	l.Go("reseal-secrets", l.executor.ResealSecrets)
 	l.Every("close-stores", scanInterval, func() { m.handles.Retain(m.state.Mounts()) })
 }
 

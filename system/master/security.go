@@ -39,7 +39,7 @@ func (m *Master) admitBatch(ctx context.Context, b *proto.OperationBatch) (names
 		Client: &namespace.Client{Principal: p, Batched: len(b.Operations) > 1},
 	}
 	var err error
-	if req.Identity, err = p.ActAs(rpc.IdentityFromProto(b.Identity)); err == nil {
+	if req.Identity, err = m.authority.ActAs(p, rpc.IdentityFromProto(b.Identity)); err == nil {
 		err = m.authority.CheckSession(ctx, p, req.Session)
 	}
 	cost := len(b.Operations)

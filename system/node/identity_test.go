@@ -25,6 +25,7 @@ import (
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security/pki"
 	"github.com/forebay/forebay/system/ufs/drivers"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/workertest"
@@ -41,6 +42,7 @@ func newSite(t *testing.T, masters int) site {
 	s := site{t, &Cluster{Dir: t.TempDir(), h: host.NewReal(),
 		layout: layout{Masters: masters, Port: basePort(t), Capacity: "64MiB"}}}
 	s.must(os.Mkdir(s.path("under"), 0o755))
+	s.must(pki.CreateSecretsKey(s.path(pki.SecretsKeyFile)))
 	return s
 }
 
@@ -441,11 +443,15 @@ func TestAdvertise(t *testing.T) {
 	c := &cfg.Master
 	wildcard := func(address string) string { return strings.Replace(address, "127.0.0.1", "0.0.0.0", 1) }
 	c.Peers, c.Address, c.Journal.Address = nil, wildcard(c.Address), wildcard(c.Journal.Address)
-	c.Advertise, c.Journal.Advertise = "localhost", "localhost"
+	c.Advertise, c.Journal.Advertise, cfg.Security.Insecure = "localhost", "localhost", true
 	m, err := s.tryMaster(cfg)
 	s.must(err)
-	_, err = s.tryWorker(0, func(c *config.Worker) { c.Address, c.Advertise = wildcard(c.Address), "localhost" })
+	cfg, err = s.workerConfig(0)
 	s.must(err)
+	cfg.Worker.Address, cfg.Worker.Advertise, cfg.Security.Insecure = wildcard(cfg.Worker.Address), "localhost", true
+	w, err := StartWorker(s.h, cfg, slog.New(slog.DiscardHandler), drivers.Drivers{})
+	s.must(err)
+	t.Cleanup(func() { _ = w.Stop(context.Background()) })
 	s.awaitWorkers(m, 1)
 	report, err := m.master.Report(s.Context(), &proto.ReportRequest{})
 	s.must(err)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"log/slog"
@@ -18,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/security/oidc"
 	"github.com/forebay/forebay/system/security/pki"
 	"github.com/forebay/forebay/system/security/transport"
+	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
@@ -70,8 +72,8 @@ func openSecurity(
 	if err != nil {
 		return nil, err
 	}
-	if s.config.Problems = s.problems; s.Authenticates() {
-		s.config.Peer = transport.Peer
+	if s.config.Problems, s.config.Own = s.problems, s.Own; s.Authenticates() {
+		s.config.Peer = s.Peer
 	} else {
 		log.Warn("authentication is off: anyone who can connect has full access")
 	}
@@ -146,7 +148,7 @@ func allowedStores(cfg *config.Config) drivers.AllowList {
 // configuring it implies the use of the servers' own.
 func rootOptions(uri string) map[string]string {
 	if drivers.UsesServerCredentials(uri, nil) {
-		return map[string]string{optionServerCredentials: "true"}
+		return map[string]string{ufs.OptionServerAuth: "true"}
 	}
 	return nil
 }
@@ -166,22 +168,22 @@ func (a *raftAuthenticator) Accept(raw net.Conn) (net.Conn, error) {
 	// Masters detect each other's death with connections that send nothing. Those are no attempts.
 	if security.IsDenial(err) {
 		if n, _ := conn.Read(make([]byte, 1)); n > 0 {
-			a.deny(p, raw.RemoteAddr().String(), "Raft", err)
+			a.deny(p.Principal, raw.RemoteAddr().String(), "Raft", err)
 		}
 	}
-	return memberConn{conn, a, p}, err
+	return &memberConn{conn, a, p}, err
 }
 
 // Connect implements raftjournal.Authenticator.
 func (a *raftAuthenticator) Connect(ctx context.Context, raw net.Conn) (net.Conn, error) {
 	conn, p, err := a.ConnectMaster(ctx, raw)
-	return memberConn{conn, a, p}, err
+	return &memberConn{conn, a, p}, err
 }
 
-// admit returns an error if the master p has expired or is revoked. p is nil if it is unknown.
-func (a *raftAuthenticator) admit(p *security.Principal) error {
-	if m := a.master.Load(); m != nil && p != nil {
-		return m.Admit(context.Background(), p)
+// admit returns an error if a master's certificate has expired, is revoked or has lost its CA.
+func (a *raftAuthenticator) admit(p transport.Member) error {
+	if m := a.master.Load(); m != nil && p.Principal != nil {
+		return cmp.Or(m.Admit(context.Background(), p.Principal), p.Recheck())
 	}
 	return nil
 }
@@ -191,11 +193,11 @@ func (a *raftAuthenticator) admit(p *security.Principal) error {
 type memberConn struct {
 	net.Conn
 	a      *raftAuthenticator
-	member *security.Principal
+	member transport.Member
 }
 
 // Read implements net.Conn.
-func (c memberConn) Read(p []byte) (int, error) {
+func (c *memberConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if refusal := c.a.admit(c.member); refusal != nil {
 		return 0, refusal

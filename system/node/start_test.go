@@ -20,6 +20,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/security/pki"
 	"github.com/forebay/forebay/system/security/transport"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
@@ -63,6 +64,9 @@ func newUnstartedCluster(t *testing.T) *Cluster {
 	t.Helper()
 	l := layout{Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"}
 	c := &Cluster{Dir: t.TempDir(), h: host.NewReal(), layout: l}
+	if err := pki.CreateSecretsKey(filepath.Join(c.Dir, pki.SecretsKeyFile)); err != nil {
+		t.Fatal(err)
+	}
 	if err := os.MkdirAll(filepath.Join(c.Dir, "under"), 0o700); err != nil {
 		t.Fatal(err)
 	}

@@ -36,17 +36,14 @@ func (o *storeOpener) open(ctx context.Context, uri string, options map[string]s
 	if err := o.allowed.Check(uri, options); err != nil {
 		return nil, err
 	}
-	if marked, _ := strconv.ParseBool(options[optionServerCredentials]); !marked &&
+	if marked, _ := strconv.ParseBool(options[ufs.OptionServerAuth]); !marked &&
 		drivers.UsesServerCredentials(uri, options) {
 		return nil, dfs.Errorf(dfs.PermissionDenied, "open under store", config.MaskURI(uri), "it has no credentials: "+
 			"give them as options, or add --option %s=true to use those of the masters and workers",
-			optionServerCredentials)
+			ufs.OptionServerAuth)
 	}
 	return o.openUnchecked(ctx, uri, options)
 }
-
-// optionServerCredentials marks a mount that may use the servers' own cloud credentials.
-const optionServerCredentials = "server_auth"
 
 // openUnchecked is like open, but applies no policy.
 func (o *storeOpener) openUnchecked(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
@@ -91,7 +88,7 @@ func splitLimits(options map[string]string) (limits ufs.ThrottleOptions, others 
 	others = maps.Clone(options)
 	for _, name := range []string{
 		ufs.OptionMaxRequests, ufs.OptionMaxRate, ufs.OptionOwner, ufs.OptionGroup, ufs.OptionFileMode,
-		ufs.OptionDirMode, optionServerCredentials,
+		ufs.OptionDirMode, ufs.OptionServerAuth,
 	} {
 		delete(others, name)
 	}

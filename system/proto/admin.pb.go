@@ -90,10 +90,11 @@ type ReportResponse struct {
 	// Problems for `forebay admin doctor` to print. Each includes a suggested fix.
 	Problems []string `protobuf:"bytes,21,rep,name=problems,proto3" json:"problems,omitempty"`
 	// The cluster's feature version, which determines what the journal may contain.
-	ClusterVersion uint32   `protobuf:"varint,22,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
-	LatestVersion  uint32   `protobuf:"varint,23,opt,name=latest_version,json=latestVersion,proto3" json:"latest_version,omitempty"` // the highest cluster version that this build supports
-	PurgedInodes   int64    `protobuf:"varint,24,opt,name=purged_inodes,json=purgedInodes,proto3" json:"purged_inodes,omitempty"`    // deleted from removed directories since this master became the leader
-	Cluster        *Cluster `protobuf:"bytes,40,opt,name=cluster,proto3" json:"cluster,omitempty"`                                   // absent until this master has applied the cluster's first entries
+	ClusterVersion uint32     `protobuf:"varint,22,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
+	LatestVersion  uint32     `protobuf:"varint,23,opt,name=latest_version,json=latestVersion,proto3" json:"latest_version,omitempty"` // the highest cluster version that this build supports
+	PurgedInodes   int64      `protobuf:"varint,24,opt,name=purged_inodes,json=purgedInodes,proto3" json:"purged_inodes,omitempty"`    // deleted from removed directories since this master became the leader
+	Certificate    *Principal `protobuf:"bytes,25,opt,name=certificate,proto3" json:"certificate,omitempty"`                           // the holder of this master's certificate; absent without TLS
+	Cluster        *Cluster   `protobuf:"bytes,40,opt,name=cluster,proto3" json:"cluster,omitempty"`                                   // absent until this master has applied the cluster's first entries
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -294,6 +295,13 @@ func (x *ReportResponse) GetPurgedInodes() int64 {
 		return x.PurgedInodes
 	}
 	return 0
+}
+
+func (x *ReportResponse) GetCertificate() *Principal {
+	if x != nil {
+		return x.Certificate
+	}
+	return nil
 }
 
 func (x *ReportResponse) GetCluster() *Cluster {
@@ -940,9 +948,9 @@ var File_admin_proto protoreflect.FileDescriptor
 const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"\vadmin.proto\x12\n" +
-	"forebay.v1\x1a\fcommon.proto\"%\n" +
+	"forebay.v1\x1a\fcommon.proto\x1a\x0esecurity.proto\"%\n" +
 	"\rReportRequest\x12\x14\n" +
-	"\x05probe\x18\x01 \x01(\bR\x05probe\"\xd0\x06\n" +
+	"\x05probe\x18\x01 \x01(\bR\x05probe\"\x89\a\n" +
 	"\x0eReportResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x18\n" +
@@ -972,7 +980,8 @@ const file_admin_proto_rawDesc = "" +
 	"\bproblems\x18\x15 \x03(\tR\bproblems\x12'\n" +
 	"\x0fcluster_version\x18\x16 \x01(\rR\x0eclusterVersion\x12%\n" +
 	"\x0elatest_version\x18\x17 \x01(\rR\rlatestVersion\x12#\n" +
-	"\rpurged_inodes\x18\x18 \x01(\x03R\fpurgedInodes\x12-\n" +
+	"\rpurged_inodes\x18\x18 \x01(\x03R\fpurgedInodes\x127\n" +
+	"\vcertificate\x18\x19 \x01(\v2\x15.forebay.v1.PrincipalR\vcertificate\x12-\n" +
 	"\acluster\x18( \x01(\v2\x13.forebay.v1.ClusterR\acluster\"\x14\n" +
 	"\x12CheckStoresRequest\"X\n" +
 	"\x13CheckStoresResponse\x12\x1a\n" +
@@ -1020,7 +1029,8 @@ const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"Checkpoint\x12\x1d.forebay.v1.CheckpointRequest\x1a\x1e.forebay.v1.CheckpointResponse\x12>\n" +
 	"\x06Backup\x12\x19.forebay.v1.BackupRequest\x1a\x17.forebay.v1.BackupChunk0\x01\x12B\n" +
-	"\aUpgrade\x12\x1a.forebay.v1.UpgradeRequest\x1a\x1b.forebay.v1.UpgradeResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\aUpgrade\x12\x1a.forebay.v1.UpgradeRequest\x1a\x1b.forebay.v1.UpgradeResponseB=\n" +
+	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_admin_proto_rawDescOnce sync.Once
@@ -1053,34 +1063,36 @@ var file_admin_proto_goTypes = []any{
 	nil,                             // 14: forebay.v1.UpgradeRequest.LatestVersionsEntry
 	(*WorkerInfo)(nil),              // 15: forebay.v1.WorkerInfo
 	(*Mount)(nil),                   // 16: forebay.v1.Mount
-	(*Cluster)(nil),                 // 17: forebay.v1.Cluster
+	(*Principal)(nil),               // 17: forebay.v1.Principal
+	(*Cluster)(nil),                 // 18: forebay.v1.Cluster
 }
 var file_admin_proto_depIdxs = []int32{
 	15, // 0: forebay.v1.ReportResponse.workers:type_name -> forebay.v1.WorkerInfo
 	16, // 1: forebay.v1.ReportResponse.mounts:type_name -> forebay.v1.Mount
-	17, // 2: forebay.v1.ReportResponse.cluster:type_name -> forebay.v1.Cluster
-	14, // 3: forebay.v1.UpgradeRequest.latest_versions:type_name -> forebay.v1.UpgradeRequest.LatestVersionsEntry
-	7,  // 4: forebay.v1.MembershipResponse.members:type_name -> forebay.v1.Member
-	7,  // 5: forebay.v1.ChangeMembershipRequest.add:type_name -> forebay.v1.Member
-	0,  // 6: forebay.v1.Admin.Report:input_type -> forebay.v1.ReportRequest
-	2,  // 7: forebay.v1.Admin.CheckStores:input_type -> forebay.v1.CheckStoresRequest
-	6,  // 8: forebay.v1.Admin.Membership:input_type -> forebay.v1.MembershipRequest
-	9,  // 9: forebay.v1.Admin.ChangeMembership:input_type -> forebay.v1.ChangeMembershipRequest
-	10, // 10: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
-	12, // 11: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
-	4,  // 12: forebay.v1.Admin.Upgrade:input_type -> forebay.v1.UpgradeRequest
-	1,  // 13: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
-	3,  // 14: forebay.v1.Admin.CheckStores:output_type -> forebay.v1.CheckStoresResponse
-	8,  // 15: forebay.v1.Admin.Membership:output_type -> forebay.v1.MembershipResponse
-	8,  // 16: forebay.v1.Admin.ChangeMembership:output_type -> forebay.v1.MembershipResponse
-	11, // 17: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
-	13, // 18: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
-	5,  // 19: forebay.v1.Admin.Upgrade:output_type -> forebay.v1.UpgradeResponse
-	13, // [13:20] is the sub-list for method output_type
-	6,  // [6:13] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	17, // 2: forebay.v1.ReportResponse.certificate:type_name -> forebay.v1.Principal
+	18, // 3: forebay.v1.ReportResponse.cluster:type_name -> forebay.v1.Cluster
+	14, // 4: forebay.v1.UpgradeRequest.latest_versions:type_name -> forebay.v1.UpgradeRequest.LatestVersionsEntry
+	7,  // 5: forebay.v1.MembershipResponse.members:type_name -> forebay.v1.Member
+	7,  // 6: forebay.v1.ChangeMembershipRequest.add:type_name -> forebay.v1.Member
+	0,  // 7: forebay.v1.Admin.Report:input_type -> forebay.v1.ReportRequest
+	2,  // 8: forebay.v1.Admin.CheckStores:input_type -> forebay.v1.CheckStoresRequest
+	6,  // 9: forebay.v1.Admin.Membership:input_type -> forebay.v1.MembershipRequest
+	9,  // 10: forebay.v1.Admin.ChangeMembership:input_type -> forebay.v1.ChangeMembershipRequest
+	10, // 11: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
+	12, // 12: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
+	4,  // 13: forebay.v1.Admin.Upgrade:input_type -> forebay.v1.UpgradeRequest
+	1,  // 14: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
+	3,  // 15: forebay.v1.Admin.CheckStores:output_type -> forebay.v1.CheckStoresResponse
+	8,  // 16: forebay.v1.Admin.Membership:output_type -> forebay.v1.MembershipResponse
+	8,  // 17: forebay.v1.Admin.ChangeMembership:output_type -> forebay.v1.MembershipResponse
+	11, // 18: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
+	13, // 19: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
+	5,  // 20: forebay.v1.Admin.Upgrade:output_type -> forebay.v1.UpgradeResponse
+	14, // [14:21] is the sub-list for method output_type
+	7,  // [7:14] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_admin_proto_init() }
@@ -1089,6 +1101,7 @@ func file_admin_proto_init() {
 		return
 	}
 	file_common_proto_init()
+	file_security_proto_init()
 	file_admin_proto_msgTypes[9].OneofWrappers = []any{
 		(*ChangeMembershipRequest_Add)(nil),
 		(*ChangeMembershipRequest_Remove)(nil),

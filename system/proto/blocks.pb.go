@@ -1228,7 +1228,8 @@ const file_blocks_proto_rawDesc = "" +
 	"\bIdentify\x12\x1b.forebay.v1.IdentifyRequest\x1a\x1c.forebay.v1.IdentifyResponse\x12I\n" +
 	"\bRegister\x12\x1b.forebay.v1.RegisterRequest\x1a\x1c.forebay.v1.RegisterResponse(\x010\x01\x12H\n" +
 	"\tHeartbeat\x12\x1c.forebay.v1.HeartbeatRequest\x1a\x1d.forebay.v1.HeartbeatResponse\x12?\n" +
-	"\x06Mounts\x12\x19.forebay.v1.MountsRequest\x1a\x1a.forebay.v1.MountsResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\x06Mounts\x12\x19.forebay.v1.MountsRequest\x1a\x1a.forebay.v1.MountsResponseB=\n" +
+	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_blocks_proto_rawDescOnce sync.Once

@@ -1488,7 +1488,8 @@ const file_common_proto_rawDesc = "" +
 	"\x16ERROR_KIND_UNDER_STORE\x10\x17\x12\x14\n" +
 	"\x10ERROR_KIND_STALE\x10\x18\x12\x1d\n" +
 	"\x19ERROR_KIND_QUOTA_EXCEEDED\x10\x19\x12\x1e\n" +
-	"\x1aERROR_KIND_UNAUTHENTICATED\x10\x1aB)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\x1aERROR_KIND_UNAUTHENTICATED\x10\x1aB=\n" +
+	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_common_proto_rawDescOnce sync.Once

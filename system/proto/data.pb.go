@@ -993,6 +993,7 @@ type WriteResponse struct {
 	Length        int64                  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`          // bytes received
 	Fingerprint   string                 `protobuf:"bytes,2,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // set with to_ufs
 	Blocks        []uint32               `protobuf:"varint,3,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`   // indexes of the blocks that were cached
+	Receipt       []byte                 `protobuf:"bytes,4,opt,name=receipt,proto3" json:"receipt,omitempty"`         // with to_ufs, for CompleteFile.receipt
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1044,6 +1045,13 @@ func (x *WriteResponse) GetFingerprint() string {
 func (x *WriteResponse) GetBlocks() []uint32 {
 	if x != nil {
 		return x.Blocks
+	}
+	return nil
+}
+
+func (x *WriteResponse) GetReceipt() []byte {
+	if x != nil {
+		return x.Receipt
 	}
 	return nil
 }
@@ -2190,11 +2198,12 @@ const file_data_proto_rawDesc = "" +
 	"\vSourceRange\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12\x16\n" +
-	"\x06length\x18\x05 \x01(\x03R\x06length\"a\n" +
+	"\x06length\x18\x05 \x01(\x03R\x06length\"{\n" +
 	"\rWriteResponse\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\tR\vfingerprint\x12\x16\n" +
-	"\x06blocks\x18\x03 \x03(\rR\x06blocks\"e\n" +
+	"\x06blocks\x18\x03 \x03(\rR\x06blocks\x12\x18\n" +
+	"\areceipt\x18\x04 \x01(\fR\areceipt\"e\n" +
 	"\fCheckRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x18\n" +
 	"\acompare\x18\x02 \x01(\bR\acompare\x12\x12\n" +
@@ -2286,7 +2295,8 @@ const file_data_proto_rawDesc = "" +
 	"\bPrefetch\x12\x1b.forebay.v1.PrefetchRequest\x1a\x1c.forebay.v1.PrefetchResponse\x12K\n" +
 	"\n" +
 	"UpdatePlan\x12\x1d.forebay.v1.UpdatePlanRequest\x1a\x1e.forebay.v1.UpdatePlanResponse\x12<\n" +
-	"\x05Probe\x12\x18.forebay.v1.ProbeRequest\x1a\x19.forebay.v1.ProbeResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\x05Probe\x12\x18.forebay.v1.ProbeRequest\x1a\x19.forebay.v1.ProbeResponseB=\n" +
+	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_data_proto_rawDescOnce sync.Once

@@ -2802,7 +2802,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\bPolicies\x12\x1b.forebay.v1.PoliciesRequest\x1a\x1c.forebay.v1.PoliciesResponse\x12Q\n" +
 	"\fDecommission\x12\x1f.forebay.v1.DecommissionRequest\x1a .forebay.v1.DecommissionResponse\x12T\n" +
 	"\rPersistStatus\x12 .forebay.v1.PersistStatusRequest\x1a!.forebay.v1.PersistStatusResponse\x12T\n" +
-	"\rDropMisplaced\x12 .forebay.v1.DropMisplacedRequest\x1a!.forebay.v1.DropMisplacedResponseB)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\rDropMisplaced\x12 .forebay.v1.DropMisplacedRequest\x1a!.forebay.v1.DropMisplacedResponseB=\n" +
+	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_jobs_proto_rawDescOnce sync.Once

@@ -628,6 +628,8 @@ type Operation struct {
 	//	*Operation_OpenSession
 	//	*Operation_KeepAlive
 	//	*Operation_RenewTokens
+	//	*Operation_RouteRead
+	//	*Operation_RouteWrite
 	//	*Operation_CreateFile
 	//	*Operation_CompleteFile
 	//	*Operation_MakeDirectory
@@ -814,6 +816,24 @@ func (x *Operation) GetRenewTokens() *RenewTokens {
 	if x != nil {
 		if x, ok := x.Kind.(*Operation_RenewTokens); ok {
 			return x.RenewTokens
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetRouteRead() *RouteRead {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_RouteRead); ok {
+			return x.RouteRead
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetRouteWrite() *RouteWrite {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_RouteWrite); ok {
+			return x.RouteWrite
 		}
 	}
 	return nil
@@ -1037,6 +1057,14 @@ type Operation_RenewTokens struct {
 	RenewTokens *RenewTokens `protobuf:"bytes,22,opt,name=renew_tokens,json=renewTokens,proto3,oneof"`
 }
 
+type Operation_RouteRead struct {
+	RouteRead *RouteRead `protobuf:"bytes,23,opt,name=route_read,json=routeRead,proto3,oneof"`
+}
+
+type Operation_RouteWrite struct {
+	RouteWrite *RouteWrite `protobuf:"bytes,24,opt,name=route_write,json=routeWrite,proto3,oneof"`
+}
+
 type Operation_CreateFile struct {
 	CreateFile *CreateFile `protobuf:"bytes,30,opt,name=create_file,json=createFile,proto3,oneof"`
 }
@@ -1135,6 +1163,10 @@ func (*Operation_KeepAlive) isOperation_Kind() {}
 
 func (*Operation_RenewTokens) isOperation_Kind() {}
 
+func (*Operation_RouteRead) isOperation_Kind() {}
+
+func (*Operation_RouteWrite) isOperation_Kind() {}
+
 func (*Operation_CreateFile) isOperation_Kind() {}
 
 func (*Operation_CompleteFile) isOperation_Kind() {}
@@ -1212,6 +1244,7 @@ type Result struct {
 	SkippedCount  int64     `protobuf:"varint,22,opt,name=skipped_count,json=skippedCount,proto3" json:"skipped_count,omitempty"`
 	Records       []*Record `protobuf:"bytes,23,rep,name=records,proto3" json:"records,omitempty"`
 	Tokens        [][]byte  `protobuf:"bytes,24,rep,name=tokens,proto3" json:"tokens,omitempty"` // for RenewTokens, in request order
+	Route         *Route    `protobuf:"bytes,25,opt,name=route,proto3" json:"route,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1414,6 +1447,286 @@ func (x *Result) GetTokens() [][]byte {
 	return nil
 }
 
+func (x *Result) GetRoute() *Route {
+	if x != nil {
+		return x.Route
+	}
+	return nil
+}
+
+// Route tells a client which requests to send to which workers. It lets the Java and Python clients
+// leave placement and the rules of writes to the master. The Go client applies them itself, which
+// saves requests.
+type Route struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	File   *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`     // for a read: what to send to the workers
+	Blocks []*BlockRoute          `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty"` // consecutive blocks
+	// The remaining fields are for a write. If header.to_ufs is set, the whole file goes to one worker
+	// in one stream. Otherwise each block goes to several workers in streams of its own.
+	Header        *WriteHeader `protobuf:"bytes,3,opt,name=header,proto3" json:"header,omitempty"`
+	Replicas      int32        `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"` // the number of those workers, unless the client wants more
+	Staged        bool         `protobuf:"varint,5,opt,name=staged,proto3" json:"staged,omitempty"`     // set header.staged to a new random number for each attempt
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Route) Reset() {
+	*x = Route{}
+	mi := &file_metadata_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Route) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Route) ProtoMessage() {}
+
+func (x *Route) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Route.ProtoReflect.Descriptor instead.
+func (*Route) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Route) GetFile() *FileRef {
+	if x != nil {
+		return x.File
+	}
+	return nil
+}
+
+func (x *Route) GetBlocks() []*BlockRoute {
+	if x != nil {
+		return x.Blocks
+	}
+	return nil
+}
+
+func (x *Route) GetHeader() *WriteHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *Route) GetReplicas() int32 {
+	if x != nil {
+		return x.Replicas
+	}
+	return 0
+}
+
+func (x *Route) GetStaged() bool {
+	if x != nil {
+		return x.Staged
+	}
+	return false
+}
+
+type BlockRoute struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint32                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	Workers       []*PlacedWorker        `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`  // to try in this order; only id and address are set
+	Holders       int32                  `protobuf:"varint,3,opt,name=holders,proto3" json:"holders,omitempty"` // how many of the first workers have the block cached
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BlockRoute) Reset() {
+	*x = BlockRoute{}
+	mi := &file_metadata_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BlockRoute) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BlockRoute) ProtoMessage() {}
+
+func (x *BlockRoute) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BlockRoute.ProtoReflect.Descriptor instead.
+func (*BlockRoute) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *BlockRoute) GetIndex() uint32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *BlockRoute) GetWorkers() []*PlacedWorker {
+	if x != nil {
+		return x.Workers
+	}
+	return nil
+}
+
+func (x *BlockRoute) GetHolders() int32 {
+	if x != nil {
+		return x.Holders
+	}
+	return 0
+}
+
+// RouteRead returns the Route of some blocks of an open file, with a new block token. It fails with
+// UNAVAILABLE, STALE or DATA_LOST if the first of them cannot be read from any worker.
+type RouteRead struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	First         uint32                 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
+	Count         uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"` // clipped to the file's length and to 16,384
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouteRead) Reset() {
+	*x = RouteRead{}
+	mi := &file_metadata_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouteRead) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouteRead) ProtoMessage() {}
+
+func (x *RouteRead) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouteRead.ProtoReflect.Descriptor instead.
+func (*RouteRead) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *RouteRead) GetFile() *FileRef {
+	if x != nil {
+		return x.File
+	}
+	return nil
+}
+
+func (x *RouteRead) GetFirst() uint32 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *RouteRead) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+// RouteWrite returns the Route for writing one block of a version that the caller has created, with
+// a new block token. Result.status has only the file's present path, for CompleteFile.path.
+type RouteWrite struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	WriteType     WriteType              `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
+	Block         uint32                 `protobuf:"varint,4,opt,name=block,proto3" json:"block,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouteWrite) Reset() {
+	*x = RouteWrite{}
+	mi := &file_metadata_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouteWrite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouteWrite) ProtoMessage() {}
+
+func (x *RouteWrite) ProtoReflect() protoreflect.Message {
+	mi := &file_metadata_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouteWrite.ProtoReflect.Descriptor instead.
+func (*RouteWrite) Descriptor() ([]byte, []int) {
+	return file_metadata_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *RouteWrite) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *RouteWrite) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *RouteWrite) GetWriteType() WriteType {
+	if x != nil {
+		return x.WriteType
+	}
+	return WriteType_WRITE_TYPE_CACHE_THROUGH
+}
+
+func (x *RouteWrite) GetBlock() uint32 {
+	if x != nil {
+		return x.Block
+	}
+	return 0
+}
+
 // RenewTokens returns new block tokens, either for reads or for one write. A valid token is renewed
 // even if it has expired, so an open file stays readable after a rename or a chmod. Without one,
 // the file must still be as described (or the request fails with STALE), and the caller must have
@@ -1428,7 +1741,7 @@ type RenewTokens struct {
 
 func (x *RenewTokens) Reset() {
 	*x = RenewTokens{}
-	mi := &file_metadata_proto_msgTypes[8]
+	mi := &file_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1753,7 @@ func (x *RenewTokens) String() string {
 func (*RenewTokens) ProtoMessage() {}
 
 func (x *RenewTokens) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[8]
+	mi := &file_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1766,7 @@ func (x *RenewTokens) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewTokens.ProtoReflect.Descriptor instead.
 func (*RenewTokens) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{8}
+	return file_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RenewTokens) GetReads() []*FileRef {
@@ -1480,7 +1793,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1492,7 +1805,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[9]
+	mi := &file_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1505,7 +1818,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{9}
+	return file_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Record) GetKey() []byte {
@@ -1534,7 +1847,7 @@ type PutRecord struct {
 
 func (x *PutRecord) Reset() {
 	*x = PutRecord{}
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1546,7 +1859,7 @@ func (x *PutRecord) String() string {
 func (*PutRecord) ProtoMessage() {}
 
 func (x *PutRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[10]
+	mi := &file_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1559,7 +1872,7 @@ func (x *PutRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRecord.ProtoReflect.Descriptor instead.
 func (*PutRecord) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{10}
+	return file_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PutRecord) GetKind() RecordKind {
@@ -1596,7 +1909,7 @@ type ListRecords struct {
 
 func (x *ListRecords) Reset() {
 	*x = ListRecords{}
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1608,7 +1921,7 @@ func (x *ListRecords) String() string {
 func (*ListRecords) ProtoMessage() {}
 
 func (x *ListRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[11]
+	mi := &file_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1621,7 +1934,7 @@ func (x *ListRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRecords.ProtoReflect.Descriptor instead.
 func (*ListRecords) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{11}
+	return file_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListRecords) GetKind() RecordKind {
@@ -1669,7 +1982,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1681,7 +1994,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[12]
+	mi := &file_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1694,7 +2007,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{12}
+	return file_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Usage) GetPath() string {
@@ -1791,7 +2104,7 @@ type GetUsage struct {
 
 func (x *GetUsage) Reset() {
 	*x = GetUsage{}
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1803,7 +2116,7 @@ func (x *GetUsage) String() string {
 func (*GetUsage) ProtoMessage() {}
 
 func (x *GetUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[13]
+	mi := &file_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1816,7 +2129,7 @@ func (x *GetUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsage.ProtoReflect.Descriptor instead.
 func (*GetUsage) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{13}
+	return file_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetUsage) GetPath() string {
@@ -1837,7 +2150,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1849,7 +2162,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[14]
+	mi := &file_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1862,7 +2175,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{14}
+	return file_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListQuotas) GetFrom() uint64 {
@@ -1884,7 +2197,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1896,7 +2209,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[15]
+	mi := &file_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1909,7 +2222,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{15}
+	return file_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SetQuota) GetPath() string {
@@ -1944,7 +2257,7 @@ type DirectoryTime struct {
 
 func (x *DirectoryTime) Reset() {
 	*x = DirectoryTime{}
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1956,7 +2269,7 @@ func (x *DirectoryTime) String() string {
 func (*DirectoryTime) ProtoMessage() {}
 
 func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[16]
+	mi := &file_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1969,7 +2282,7 @@ func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryTime.ProtoReflect.Descriptor instead.
 func (*DirectoryTime) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{16}
+	return file_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DirectoryTime) GetInode() uint64 {
@@ -2002,15 +2315,18 @@ type GetStatus struct {
 	Leased bool `protobuf:"varint,8,opt,name=leased,proto3" json:"leased,omitempty"`
 	// If not 0 and the path does not exist, also return a filter of the parent directory's names in
 	// Result.names. Later invalidations refer to the filter by this ID.
-	Filter        uint64 `protobuf:"fixed64,9,opt,name=filter,proto3" json:"filter,omitempty"`
-	Inode         uint64 `protobuf:"varint,10,opt,name=inode,proto3" json:"inode,omitempty"` // if not 0, look up this inode instead of path
+	Filter uint64 `protobuf:"fixed64,9,opt,name=filter,proto3" json:"filter,omitempty"`
+	Inode  uint64 `protobuf:"varint,10,opt,name=inode,proto3" json:"inode,omitempty"` // if not 0, look up this inode instead of path
+	// If the path is a complete file that the caller may read, return the Route of up to this many
+	// blocks from its start. A block that no worker can serve at present has no workers.
+	Route         uint32 `protobuf:"varint,11,opt,name=route,proto3" json:"route,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetStatus) Reset() {
 	*x = GetStatus{}
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2022,7 +2338,7 @@ func (x *GetStatus) String() string {
 func (*GetStatus) ProtoMessage() {}
 
 func (x *GetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[17]
+	mi := &file_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2035,7 +2351,7 @@ func (x *GetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatus.ProtoReflect.Descriptor instead.
 func (*GetStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{17}
+	return file_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetStatus) GetPath() string {
@@ -2108,6 +2424,13 @@ func (x *GetStatus) GetInode() uint64 {
 	return 0
 }
 
+func (x *GetStatus) GetRoute() uint32 {
+	if x != nil {
+		return x.Route
+	}
+	return 0
+}
+
 // NameHint accompanies a create in a directory for which the client caches a filter of existing
 // names (see Result.names). The client has already added the new name to its copy of the filter.
 // The leader does the same, and so does not need to invalidate the filter.
@@ -2121,7 +2444,7 @@ type NameHint struct {
 
 func (x *NameHint) Reset() {
 	*x = NameHint{}
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2133,7 +2456,7 @@ func (x *NameHint) String() string {
 func (*NameHint) ProtoMessage() {}
 
 func (x *NameHint) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[18]
+	mi := &file_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2469,7 @@ func (x *NameHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameHint.ProtoReflect.Descriptor instead.
 func (*NameHint) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{18}
+	return file_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *NameHint) GetFilter() uint64 {
@@ -2178,7 +2501,7 @@ type ListStatus struct {
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2190,7 +2513,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[19]
+	mi := &file_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2203,7 +2526,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{19}
+	return file_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -2270,7 +2593,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2282,7 +2605,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[20]
+	mi := &file_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2295,7 +2618,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{20}
+	return file_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -2327,7 +2650,7 @@ type LocateBlocks struct {
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2339,7 +2662,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[21]
+	mi := &file_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2352,7 +2675,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{21}
+	return file_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -2400,7 +2723,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2412,7 +2735,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[22]
+	mi := &file_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2425,7 +2748,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{22}
+	return file_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -2450,7 +2773,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2462,7 +2785,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[23]
+	mi := &file_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2475,7 +2798,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{23}
+	return file_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 type ListWorkers struct {
@@ -2488,7 +2811,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2500,7 +2823,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[24]
+	mi := &file_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2513,7 +2836,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{24}
+	return file_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListWorkers) GetKnownVersion() uint64 {
@@ -2541,7 +2864,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2553,7 +2876,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[25]
+	mi := &file_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2566,7 +2889,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{25}
+	return file_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -2588,7 +2911,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2600,7 +2923,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[26]
+	mi := &file_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2613,7 +2936,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{26}
+	return file_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -2654,7 +2977,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2666,7 +2989,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[27]
+	mi := &file_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2679,7 +3002,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{27}
+	return file_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -2705,7 +3028,7 @@ type KeepAlive struct {
 
 func (x *KeepAlive) Reset() {
 	*x = KeepAlive{}
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2717,7 +3040,7 @@ func (x *KeepAlive) String() string {
 func (*KeepAlive) ProtoMessage() {}
 
 func (x *KeepAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[28]
+	mi := &file_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2730,7 +3053,7 @@ func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
 func (*KeepAlive) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{28}
+	return file_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 // CreateFile creates a file, or starts a new version of one. CompleteFile or AbandonFile ends the
@@ -2761,7 +3084,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2773,7 +3096,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[29]
+	mi := &file_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2786,7 +3109,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{29}
+	return file_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -2933,14 +3256,17 @@ type CompleteFile struct {
 	// session for slow operations, such as a completion that must copy a large object.
 	CreateSession uint64 `protobuf:"varint,13,opt,name=create_session,json=createSession,proto3" json:"create_session,omitempty"`
 	// The attributes that describe this version. Their names begin with dfs.ContentXattrPrefix.
-	Xattrs        map[string][]byte `protobuf:"bytes,14,rep,name=xattrs,proto3" json:"xattrs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Xattrs map[string][]byte `protobuf:"bytes,14,rep,name=xattrs,proto3" json:"xattrs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The worker's signature of the object that it has written to the under store. Without it, a user
+	// could claim an object that belongs to someone else.
+	Receipt       []byte `protobuf:"bytes,15,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2952,7 +3278,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[30]
+	mi := &file_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2965,7 +3291,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{30}
+	return file_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -3066,6 +3392,13 @@ func (x *CompleteFile) GetXattrs() map[string][]byte {
 	return nil
 }
 
+func (x *CompleteFile) GetReceipt() []byte {
+	if x != nil {
+		return x.Receipt
+	}
+	return nil
+}
+
 type AbandonFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -3076,7 +3409,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3088,7 +3421,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[31]
+	mi := &file_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3101,7 +3434,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{31}
+	return file_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -3130,7 +3463,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3142,7 +3475,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[32]
+	mi := &file_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3155,7 +3488,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{32}
+	return file_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -3199,7 +3532,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3211,7 +3544,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[33]
+	mi := &file_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3224,7 +3557,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{33}
+	return file_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Rename) GetSource() string {
@@ -3273,7 +3606,7 @@ type LinkFile struct {
 
 func (x *LinkFile) Reset() {
 	*x = LinkFile{}
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3285,7 +3618,7 @@ func (x *LinkFile) String() string {
 func (*LinkFile) ProtoMessage() {}
 
 func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[34]
+	mi := &file_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3298,7 +3631,7 @@ func (x *LinkFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
 func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{34}
+	return file_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LinkFile) GetSource() string {
@@ -3333,7 +3666,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3345,7 +3678,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[35]
+	mi := &file_metadata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3358,7 +3691,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{35}
+	return file_metadata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Remove) GetPath() string {
@@ -3439,7 +3772,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3451,7 +3784,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[36]
+	mi := &file_metadata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3464,7 +3797,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{36}
+	return file_metadata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -3572,7 +3905,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3584,7 +3917,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[37]
+	mi := &file_metadata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3597,7 +3930,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{37}
+	return file_metadata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -3656,7 +3989,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3668,7 +4001,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[38]
+	mi := &file_metadata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3681,7 +4014,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{38}
+	return file_metadata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -3736,7 +4069,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3748,7 +4081,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[39]
+	mi := &file_metadata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3761,7 +4094,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{39}
+	return file_metadata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -3792,7 +4125,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3804,7 +4137,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[40]
+	mi := &file_metadata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3817,7 +4150,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{40}
+	return file_metadata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -3865,7 +4198,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3877,7 +4210,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[41]
+	mi := &file_metadata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3890,7 +4223,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{41}
+	return file_metadata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -3947,7 +4280,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3959,7 +4292,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[42]
+	mi := &file_metadata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3972,7 +4305,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{42}
+	return file_metadata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Free) GetPath() string {
@@ -4007,7 +4340,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4019,7 +4352,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[43]
+	mi := &file_metadata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4032,7 +4365,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{43}
+	return file_metadata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Persist) GetPath() string {
@@ -4065,7 +4398,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4077,7 +4410,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[44]
+	mi := &file_metadata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4090,7 +4423,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{44}
+	return file_metadata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Load) GetPath() string {
@@ -4154,7 +4487,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4166,7 +4499,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[45]
+	mi := &file_metadata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4179,7 +4512,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{45}
+	return file_metadata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LockFile) GetPath() string {
@@ -4232,7 +4565,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4244,7 +4577,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[46]
+	mi := &file_metadata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4257,7 +4590,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{46}
+	return file_metadata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -4311,7 +4644,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4323,7 +4656,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[47]
+	mi := &file_metadata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4336,7 +4669,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{47}
+	return file_metadata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -4359,7 +4692,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4371,7 +4704,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_metadata_proto_msgTypes[48]
+	mi := &file_metadata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4384,7 +4717,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_metadata_proto_rawDescGZIP(), []int{48}
+	return file_metadata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -4457,7 +4790,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x05error\x18\x03 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12'\n" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
-	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\"\xac\x0e\n" +
+	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\"\x9f\x0f\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x126\n" +
@@ -4481,7 +4814,11 @@ const file_metadata_proto_rawDesc = "" +
 	"\fopen_session\x18\x14 \x01(\v2\x17.forebay.v1.OpenSessionH\x00R\vopenSession\x126\n" +
 	"\n" +
 	"keep_alive\x18\x15 \x01(\v2\x15.forebay.v1.KeepAliveH\x00R\tkeepAlive\x12<\n" +
-	"\frenew_tokens\x18\x16 \x01(\v2\x17.forebay.v1.RenewTokensH\x00R\vrenewTokens\x129\n" +
+	"\frenew_tokens\x18\x16 \x01(\v2\x17.forebay.v1.RenewTokensH\x00R\vrenewTokens\x126\n" +
+	"\n" +
+	"route_read\x18\x17 \x01(\v2\x15.forebay.v1.RouteReadH\x00R\trouteRead\x129\n" +
+	"\vroute_write\x18\x18 \x01(\v2\x16.forebay.v1.RouteWriteH\x00R\n" +
+	"routeWrite\x129\n" +
 	"\vcreate_file\x18\x1e \x01(\v2\x16.forebay.v1.CreateFileH\x00R\n" +
 	"createFile\x12?\n" +
 	"\rcomplete_file\x18\x1f \x01(\v2\x18.forebay.v1.CompleteFileH\x00R\fcompleteFile\x12B\n" +
@@ -4502,7 +4839,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\tset_quota\x18. \x01(\v2\x14.forebay.v1.SetQuotaH\x00R\bsetQuota\x126\n" +
 	"\n" +
 	"put_record\x18/ \x01(\v2\x15.forebay.v1.PutRecordH\x00R\tputRecordB\x06\n" +
-	"\x04kind\"\xb1\a\n" +
+	"\x04kind\"\xda\a\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -4531,7 +4868,30 @@ const file_metadata_proto_rawDesc = "" +
 	"\askipped\x18\x15 \x03(\v2\x11.forebay.v1.ErrorR\askipped\x12#\n" +
 	"\rskipped_count\x18\x16 \x01(\x03R\fskippedCount\x12,\n" +
 	"\arecords\x18\x17 \x03(\v2\x12.forebay.v1.RecordR\arecords\x12\x16\n" +
-	"\x06tokens\x18\x18 \x03(\fR\x06tokens\"g\n" +
+	"\x06tokens\x18\x18 \x03(\fR\x06tokens\x12'\n" +
+	"\x05route\x18\x19 \x01(\v2\x11.forebay.v1.RouteR\x05route\"\xc5\x01\n" +
+	"\x05Route\x12'\n" +
+	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12.\n" +
+	"\x06blocks\x18\x02 \x03(\v2\x16.forebay.v1.BlockRouteR\x06blocks\x12/\n" +
+	"\x06header\x18\x03 \x01(\v2\x17.forebay.v1.WriteHeaderR\x06header\x12\x1a\n" +
+	"\breplicas\x18\x04 \x01(\x05R\breplicas\x12\x16\n" +
+	"\x06staged\x18\x05 \x01(\bR\x06staged\"p\n" +
+	"\n" +
+	"BlockRoute\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\rR\x05index\x122\n" +
+	"\aworkers\x18\x02 \x03(\v2\x18.forebay.v1.PlacedWorkerR\aworkers\x12\x18\n" +
+	"\aholders\x18\x03 \x01(\x05R\aholders\"`\n" +
+	"\tRouteRead\x12'\n" +
+	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x14\n" +
+	"\x05first\x18\x02 \x01(\rR\x05first\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\"\x88\x01\n" +
+	"\n" +
+	"RouteWrite\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\rR\aversion\x124\n" +
+	"\n" +
+	"write_type\x18\x03 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12\x14\n" +
+	"\x05block\x18\x04 \x01(\rR\x05block\"g\n" +
 	"\vRenewTokens\x12)\n" +
 	"\x05reads\x18\x01 \x03(\v2\x13.forebay.v1.FileRefR\x05reads\x12-\n" +
 	"\x05write\x18\x02 \x01(\v2\x17.forebay.v1.WriteHeaderR\x05write\"0\n" +
@@ -4574,7 +4934,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06_bytes\"9\n" +
 	"\rDirectoryTime\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04time\x18\x02 \x01(\x03R\x04time\"\xa0\x02\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\"\xb6\x02\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
@@ -4586,7 +4946,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06leased\x18\b \x01(\bR\x06leased\x12\x16\n" +
 	"\x06filter\x18\t \x01(\x06R\x06filter\x12\x14\n" +
 	"\x05inode\x18\n" +
-	" \x01(\x04R\x05inode\"6\n" +
+	" \x01(\x04R\x05inode\x12\x14\n" +
+	"\x05route\x18\v \x01(\rR\x05route\"6\n" +
 	"\bNameHint\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\x06R\x06filter\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\x06R\x04name\"\xd7\x01\n" +
@@ -4653,7 +5014,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\n" +
 	"if_version\x18\x10 \x01(\rR\tifVersion\x12\x1f\n" +
 	"\vno_takeover\x18\x11 \x01(\bR\n" +
-	"noTakeover\"\xc4\x04\n" +
+	"noTakeover\"\xde\x04\n" +
 	"\fCompleteFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
@@ -4670,7 +5031,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\rbase_mod_time\x18\v \x01(\x03R\vbaseModTime\x12!\n" +
 	"\fwritten_time\x18\f \x01(\x03R\vwrittenTime\x12%\n" +
 	"\x0ecreate_session\x18\r \x01(\x04R\rcreateSession\x12<\n" +
-	"\x06xattrs\x18\x0e \x03(\v2$.forebay.v1.CompleteFile.XattrsEntryR\x06xattrs\x1a9\n" +
+	"\x06xattrs\x18\x0e \x03(\v2$.forebay.v1.CompleteFile.XattrsEntryR\x06xattrs\x12\x18\n" +
+	"\areceipt\x18\x0f \x01(\fR\areceipt\x1a9\n" +
 	"\vXattrsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\v\n" +
@@ -4821,7 +5183,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\tReadIndex\x12\x1c.forebay.v1.ReadIndexRequest\x1a\x1d.forebay.v1.ReadIndexResponse2\x9d\x01\n" +
 	"\tCallbacks\x12E\n" +
 	"\x04Open\x12\x1b.forebay.v1.CallbackRequest\x1a\x1c.forebay.v1.CallbackResponse(\x010\x01\x12I\n" +
-	"\bOpenMany\x12\x1b.forebay.v1.CallbackRequest\x1a\x1c.forebay.v1.CallbackResponse(\x010\x01B)Z'github.com/forebay/forebay/system/protob\x06proto3"
+	"\bOpenMany\x12\x1b.forebay.v1.CallbackRequest\x1a\x1c.forebay.v1.CallbackResponse(\x010\x01B=\n" +
+	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
 	file_metadata_proto_rawDescOnce sync.Once
@@ -4836,7 +5199,7 @@ func file_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_metadata_proto_goTypes = []any{
 	(Consistency)(0),          // 0: forebay.v1.Consistency
 	(RecordKind)(0),           // 1: forebay.v1.RecordKind
@@ -4848,149 +5211,162 @@ var file_metadata_proto_goTypes = []any{
 	(*ResultBatch)(nil),       // 7: forebay.v1.ResultBatch
 	(*Operation)(nil),         // 8: forebay.v1.Operation
 	(*Result)(nil),            // 9: forebay.v1.Result
-	(*RenewTokens)(nil),       // 10: forebay.v1.RenewTokens
-	(*Record)(nil),            // 11: forebay.v1.Record
-	(*PutRecord)(nil),         // 12: forebay.v1.PutRecord
-	(*ListRecords)(nil),       // 13: forebay.v1.ListRecords
-	(*Usage)(nil),             // 14: forebay.v1.Usage
-	(*GetUsage)(nil),          // 15: forebay.v1.GetUsage
-	(*ListQuotas)(nil),        // 16: forebay.v1.ListQuotas
-	(*SetQuota)(nil),          // 17: forebay.v1.SetQuota
-	(*DirectoryTime)(nil),     // 18: forebay.v1.DirectoryTime
-	(*GetStatus)(nil),         // 19: forebay.v1.GetStatus
-	(*NameHint)(nil),          // 20: forebay.v1.NameHint
-	(*ListStatus)(nil),        // 21: forebay.v1.ListStatus
-	(*NoteAccess)(nil),        // 22: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),      // 23: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),    // 24: forebay.v1.BlockLocations
-	(*ListMounts)(nil),        // 25: forebay.v1.ListMounts
-	(*ListWorkers)(nil),       // 26: forebay.v1.ListWorkers
-	(*Placement)(nil),         // 27: forebay.v1.Placement
-	(*PlacedWorker)(nil),      // 28: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),       // 29: forebay.v1.OpenSession
-	(*KeepAlive)(nil),         // 30: forebay.v1.KeepAlive
-	(*CreateFile)(nil),        // 31: forebay.v1.CreateFile
-	(*CompleteFile)(nil),      // 32: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),       // 33: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),     // 34: forebay.v1.MakeDirectory
-	(*Rename)(nil),            // 35: forebay.v1.Rename
-	(*LinkFile)(nil),          // 36: forebay.v1.LinkFile
-	(*Remove)(nil),            // 37: forebay.v1.Remove
-	(*SetAttribute)(nil),      // 38: forebay.v1.SetAttribute
-	(*SetXattr)(nil),          // 39: forebay.v1.SetXattr
-	(*MountUfs)(nil),          // 40: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),        // 41: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),       // 42: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),       // 43: forebay.v1.MountUpdate
-	(*Free)(nil),              // 44: forebay.v1.Free
-	(*Persist)(nil),           // 45: forebay.v1.Persist
-	(*Load)(nil),              // 46: forebay.v1.Load
-	(*LockFile)(nil),          // 47: forebay.v1.LockFile
-	(*FileLock)(nil),          // 48: forebay.v1.FileLock
-	(*ListLocks)(nil),         // 49: forebay.v1.ListLocks
-	(*HeldLock)(nil),          // 50: forebay.v1.HeldLock
-	nil,                       // 51: forebay.v1.CompleteFile.XattrsEntry
-	nil,                       // 52: forebay.v1.MountUfs.OptionsEntry
-	nil,                       // 53: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),             // 54: forebay.v1.Error
-	(*Identity)(nil),          // 55: forebay.v1.Identity
-	(*Cluster)(nil),           // 56: forebay.v1.Cluster
-	(*FileStatus)(nil),        // 57: forebay.v1.FileStatus
-	(*Mount)(nil),             // 58: forebay.v1.Mount
-	(*WorkerInfo)(nil),        // 59: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),        // 60: forebay.v1.Unmappable
-	(*FileRef)(nil),           // 61: forebay.v1.FileRef
-	(*WriteHeader)(nil),       // 62: forebay.v1.WriteHeader
-	(*FileAccess)(nil),        // 63: forebay.v1.FileAccess
-	(WriteType)(0),            // 64: forebay.v1.WriteType
-	(TTLAction)(0),            // 65: forebay.v1.TTLAction
+	(*Route)(nil),             // 10: forebay.v1.Route
+	(*BlockRoute)(nil),        // 11: forebay.v1.BlockRoute
+	(*RouteRead)(nil),         // 12: forebay.v1.RouteRead
+	(*RouteWrite)(nil),        // 13: forebay.v1.RouteWrite
+	(*RenewTokens)(nil),       // 14: forebay.v1.RenewTokens
+	(*Record)(nil),            // 15: forebay.v1.Record
+	(*PutRecord)(nil),         // 16: forebay.v1.PutRecord
+	(*ListRecords)(nil),       // 17: forebay.v1.ListRecords
+	(*Usage)(nil),             // 18: forebay.v1.Usage
+	(*GetUsage)(nil),          // 19: forebay.v1.GetUsage
+	(*ListQuotas)(nil),        // 20: forebay.v1.ListQuotas
+	(*SetQuota)(nil),          // 21: forebay.v1.SetQuota
+	(*DirectoryTime)(nil),     // 22: forebay.v1.DirectoryTime
+	(*GetStatus)(nil),         // 23: forebay.v1.GetStatus
+	(*NameHint)(nil),          // 24: forebay.v1.NameHint
+	(*ListStatus)(nil),        // 25: forebay.v1.ListStatus
+	(*NoteAccess)(nil),        // 26: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),      // 27: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),    // 28: forebay.v1.BlockLocations
+	(*ListMounts)(nil),        // 29: forebay.v1.ListMounts
+	(*ListWorkers)(nil),       // 30: forebay.v1.ListWorkers
+	(*Placement)(nil),         // 31: forebay.v1.Placement
+	(*PlacedWorker)(nil),      // 32: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),       // 33: forebay.v1.OpenSession
+	(*KeepAlive)(nil),         // 34: forebay.v1.KeepAlive
+	(*CreateFile)(nil),        // 35: forebay.v1.CreateFile
+	(*CompleteFile)(nil),      // 36: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),       // 37: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),     // 38: forebay.v1.MakeDirectory
+	(*Rename)(nil),            // 39: forebay.v1.Rename
+	(*LinkFile)(nil),          // 40: forebay.v1.LinkFile
+	(*Remove)(nil),            // 41: forebay.v1.Remove
+	(*SetAttribute)(nil),      // 42: forebay.v1.SetAttribute
+	(*SetXattr)(nil),          // 43: forebay.v1.SetXattr
+	(*MountUfs)(nil),          // 44: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),        // 45: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),       // 46: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),       // 47: forebay.v1.MountUpdate
+	(*Free)(nil),              // 48: forebay.v1.Free
+	(*Persist)(nil),           // 49: forebay.v1.Persist
+	(*Load)(nil),              // 50: forebay.v1.Load
+	(*LockFile)(nil),          // 51: forebay.v1.LockFile
+	(*FileLock)(nil),          // 52: forebay.v1.FileLock
+	(*ListLocks)(nil),         // 53: forebay.v1.ListLocks
+	(*HeldLock)(nil),          // 54: forebay.v1.HeldLock
+	nil,                       // 55: forebay.v1.CompleteFile.XattrsEntry
+	nil,                       // 56: forebay.v1.MountUfs.OptionsEntry
+	nil,                       // 57: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),             // 58: forebay.v1.Error
+	(*Identity)(nil),          // 59: forebay.v1.Identity
+	(*Cluster)(nil),           // 60: forebay.v1.Cluster
+	(*FileStatus)(nil),        // 61: forebay.v1.FileStatus
+	(*Mount)(nil),             // 62: forebay.v1.Mount
+	(*WorkerInfo)(nil),        // 63: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),        // 64: forebay.v1.Unmappable
+	(*FileRef)(nil),           // 65: forebay.v1.FileRef
+	(*WriteHeader)(nil),       // 66: forebay.v1.WriteHeader
+	(WriteType)(0),            // 67: forebay.v1.WriteType
+	(*FileAccess)(nil),        // 68: forebay.v1.FileAccess
+	(TTLAction)(0),            // 69: forebay.v1.TTLAction
 }
 var file_metadata_proto_depIdxs = []int32{
-	54, // 0: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	55, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	58, // 0: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	59, // 1: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	8,  // 2: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,  // 3: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	56, // 4: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	60, // 4: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
 	9,  // 5: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	54, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	56, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	20, // 8: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
-	19, // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	21, // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	23, // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	25, // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	26, // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	49, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	22, // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	15, // 16: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
-	16, // 17: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
-	13, // 18: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
-	29, // 19: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	30, // 20: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
-	10, // 21: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
-	31, // 22: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	32, // 23: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	34, // 24: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	35, // 25: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	37, // 26: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	38, // 27: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	39, // 28: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	40, // 29: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	41, // 30: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	44, // 31: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	45, // 32: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	46, // 33: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	33, // 34: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	42, // 35: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	47, // 36: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	36, // 37: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	17, // 38: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	12, // 39: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	54, // 40: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	57, // 41: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	57, // 42: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	24, // 43: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	58, // 44: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	59, // 45: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	50, // 46: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	18, // 47: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	60, // 48: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	14, // 49: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	54, // 50: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	11, // 51: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	61, // 52: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	62, // 53: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
-	1,  // 54: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	11, // 55: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,  // 56: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	63, // 57: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	28, // 58: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	64, // 59: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	65, // 60: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	24, // 61: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	64, // 62: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	51, // 63: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	65, // 64: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	52, // 65: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	43, // 66: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	53, // 67: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	48, // 68: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	48, // 69: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	6,  // 70: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	6,  // 71: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	2,  // 72: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	4,  // 73: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	4,  // 74: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	7,  // 75: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	7,  // 76: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	3,  // 77: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	5,  // 78: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	5,  // 79: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	75, // [75:80] is the sub-list for method output_type
-	70, // [70:75] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	58, // 6: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	60, // 7: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	24, // 8: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
+	23, // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	25, // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	27, // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	29, // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	30, // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	53, // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	26, // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	19, // 16: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
+	20, // 17: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
+	17, // 18: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
+	33, // 19: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	34, // 20: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
+	14, // 21: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
+	12, // 22: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
+	13, // 23: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
+	35, // 24: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	36, // 25: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	38, // 26: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	39, // 27: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	41, // 28: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	42, // 29: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	43, // 30: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	44, // 31: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	45, // 32: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	48, // 33: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	49, // 34: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	50, // 35: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	37, // 36: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	46, // 37: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	51, // 38: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	40, // 39: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
+	21, // 40: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	16, // 41: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	58, // 42: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	61, // 43: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	61, // 44: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	28, // 45: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	62, // 46: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	63, // 47: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	54, // 48: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	22, // 49: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	64, // 50: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	18, // 51: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	58, // 52: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	15, // 53: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	10, // 54: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	65, // 55: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	11, // 56: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	66, // 57: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	32, // 58: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	65, // 59: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	67, // 60: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	65, // 61: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	66, // 62: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,  // 63: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	15, // 64: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,  // 65: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	68, // 66: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	32, // 67: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	67, // 68: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	69, // 69: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
+	28, // 70: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	67, // 71: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	55, // 72: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	69, // 73: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
+	56, // 74: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	47, // 75: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	57, // 76: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	52, // 77: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	52, // 78: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	6,  // 79: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	6,  // 80: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	2,  // 81: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	4,  // 82: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	4,  // 83: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	7,  // 84: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	7,  // 85: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	3,  // 86: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	5,  // 87: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	5,  // 88: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	84, // [84:89] is the sub-list for method output_type
+	79, // [79:84] is the sub-list for method input_type
+	79, // [79:79] is the sub-list for extension type_name
+	79, // [79:79] is the sub-list for extension extendee
+	0,  // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -5014,6 +5390,8 @@ func file_metadata_proto_init() {
 		(*Operation_OpenSession)(nil),
 		(*Operation_KeepAlive)(nil),
 		(*Operation_RenewTokens)(nil),
+		(*Operation_RouteRead)(nil),
+		(*Operation_RouteWrite)(nil),
 		(*Operation_CreateFile)(nil),
 		(*Operation_CompleteFile)(nil),
 		(*Operation_MakeDirectory)(nil),
@@ -5033,17 +5411,17 @@ func file_metadata_proto_init() {
 		(*Operation_SetQuota)(nil),
 		(*Operation_PutRecord)(nil),
 	}
-	file_metadata_proto_msgTypes[15].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[30].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[36].OneofWrappers = []any{}
-	file_metadata_proto_msgTypes[41].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[19].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[34].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[40].OneofWrappers = []any{}
+	file_metadata_proto_msgTypes[45].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metadata_proto_rawDesc), len(file_metadata_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   52,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

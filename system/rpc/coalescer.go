@@ -87,7 +87,7 @@ type Caller struct {
 // Block locations and cache leases exist only on the leader.
 func ForAnyMaster(op *pb.Operation) bool {
 	if status := op.GetGetStatus(); status != nil {
-		return !status.Locations && status.StreamId == 0
+		return !status.Locations && status.StreamId == 0 && status.Route == 0
 	}
 	list := op.GetListStatus()
 	return list != nil && !list.Locations

@@ -32,6 +32,8 @@ const (
 	opRead    operation = iota + 1
 	opCreate            // write a version, but never replace an object in the under store
 	opReplace           // write a version, replacing any object at its path
+	opStage             // write a version, but only to the cache or to a staged object
+	opReceipt           // not a permission, but a worker's statement that it has written an object
 )
 
 // Lifetimes of block tokens. A token must be valid only when a call begins.
@@ -100,6 +102,8 @@ func (k *blockKey) sign(head []byte, p *Principal, f *proto.FileRef, write *prot
 	if write != nil || f.GetPersisted() { // Otherwise the worker does not use the under store.
 		number(f.GetMountId())
 		text(f.GetUfsPath())
+	}
+	if write == nil && f.GetPersisted() {
 		text(f.GetFingerprint())
 	}
 	m.Reset()
@@ -116,7 +120,7 @@ func (r *Keyring) verify(p *Principal, f *proto.FileRef, write *proto.WriteHeade
 		return 0, time.Time{}
 	}
 	op := operation(token[headBytes-1])
-	if (op == opRead) != (write == nil) || !hmac.Equal(token, k.sign(token[:headBytes], p, f, write)) {
+	if (op == opRead || op == opReceipt) != (write == nil) || !hmac.Equal(token, k.sign(token[:headBytes], p, f, write)) {
 		return 0, time.Time{}
 	}
 	return op, time.Unix(int64(binary.BigEndian.Uint32(token[4:])), 0)
@@ -158,7 +162,7 @@ func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 func (r *Keyring) check(p *Principal, now time.Time, f *proto.FileRef, write *proto.WriteHeader) (operation, error) {
 	op, expiry := r.verify(p, f, write)
 	problem := "has expired"
-	if op == 0 {
+	if op == 0 || op == opReceipt {
 		problem = "is missing, has an unknown key, or was issued for another file, operation or caller"
 	} else if now.Before(expiry) {
 		return op, nil
@@ -184,8 +188,12 @@ func (r *Keyring) checkWrite(p *Principal, now time.Time, m *proto.WriteRequest)
 		return nil // A job executor is adding a replica.
 	}
 	op, err := r.check(p, now, h.File, h)
-	if op == opCreate && h.ToUfs && h.Staged == 0 && !h.Exclusive {
+	switch direct := h.ToUfs && h.Staged == 0; {
+	case direct && op == opCreate && !h.Exclusive:
 		return dfs.Errorf(dfs.PermissionDenied, what, h.File.UfsPath, "the token does not permit replacing an object")
+	case direct && op == opStage:
+		return dfs.Errorf(dfs.PermissionDenied, what, h.File.UfsPath,
+			"the file was renamed before its data reached the under store: write it again")
 	}
 	return err
 }
@@ -279,17 +287,53 @@ func (s Signer) Write(h *proto.WriteHeader, replace bool) []byte {
 	return s.issue(op, s.now+int64(WriteTokenLifetime.Seconds()), h.File, h)
 }
 
-// Renew returns a token that permits the same as f's, or nil if f's token, expired or not, was
-// never issued to this principal. write is nil for a read token.
-func (s Signer) Renew(f *proto.FileRef, write *proto.WriteHeader) []byte {
+// RenewRead returns a new token for f, or nil if f's token, expired or not, was never issued to this
+// principal.
+func (s Signer) RenewRead(f *proto.FileRef) []byte {
+	if s.keys == nil {
+		return nil
+	} else if op, _ := s.keys.verify(s.holder, f, nil); op != opRead {
+		return nil
+	}
+	return s.Read(f)
+}
+
+// RenewWrite is like RenewRead for the token of a write. If the file has moved, its old path may
+// belong to someone else by now, so the new token does not permit writing there.
+func (s Signer) RenewWrite(h *proto.WriteHeader, moved bool) []byte {
 	if s.keys == nil {
 		return nil
 	}
-	switch op, _ := s.keys.verify(s.holder, f, write); op {
-	case opRead:
-		return s.Read(f)
-	case opCreate, opReplace:
-		return s.Write(write, op == opReplace)
+	op, _ := s.keys.verify(s.holder, h.File, h)
+	if op == 0 {
+		return nil
+	} else if moved {
+		op = opStage
 	}
-	return nil
+	return s.issue(op, s.now+int64(WriteTokenLifetime.Seconds()), h.File, h)
+}
+
+// Object describes what a worker has written to an under store.
+type Object struct {
+	File        dfs.FileVersion
+	Mount       dfs.MountID
+	Path        string // in the under store
+	Length      int64
+	Fingerprint string
+}
+
+func (o Object) ref(receipt []byte) *proto.FileRef {
+	return &proto.FileRef{
+		Inode: uint64(o.File.Inode), Version: o.File.Version, MountId: uint64(o.Mount), UfsPath: o.Path,
+		Length: o.Length, Fingerprint: o.Fingerprint, Persisted: true, Token: receipt,
+	}
+}
+
+// Receipt returns a worker's proof that it has written o for the principal of s.
+func (s Signer) Receipt(o Object) []byte { return s.issue(opReceipt, 0, o.ref(nil), nil) }
+
+// HasReceipt reports whether receipt proves that a worker has written o for p.
+func (r *Keyring) HasReceipt(p *Principal, o Object, receipt []byte) bool {
+	op, _ := r.verify(p, o.ref(receipt), nil)
+	return op == opReceipt
 }

@@ -33,6 +33,8 @@ type Config struct {
 
 	// The remaining fields are for masters.
 
+	// Own, if not nil, returns the holder of the master's certificate, or nil.
+	Own func() *Principal
 	// VerifyJWT, if not nil, returns the owner of a token from an OpenID Connect issuer.
 	VerifyJWT func(ctx context.Context, token string) (*Principal, error)
 	// Secrets encrypts the secrets in the journal. If it is nil, they are not encrypted.

@@ -21,7 +21,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/rpc"
 )
 
 // Role is a set of roles. The values are part of the protocol.
@@ -182,13 +181,4 @@ func PrincipalOf(ctx context.Context) *Principal {
 		return p
 	}
 	return Unrestricted
-}
-
-// Authorize applies ActAs to the identity in a request, which must not be nil.
-func (p *Principal) Authorize(claimed *proto.Identity) error {
-	id, err := p.ActAs(rpc.IdentityFromProto(claimed))
-	if err == nil {
-		claimed.User, claimed.Groups, claimed.Gateway = id.User, id.Groups, id.Gateway
-	}
-	return err
 }

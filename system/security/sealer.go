@@ -71,6 +71,17 @@ func (s *Sealer) Seal(secret string) string {
 	return sealedPrefix + k.id + ":" + base64.StdEncoding.EncodeToString(sealed)
 }
 
+// Reseal returns a value encrypted with the first key, and reports whether it was not before. It
+// returns a value that it cannot decrypt unchanged.
+func (s *Sealer) Reseal(value string) (sealed string, changed bool) {
+	secret, err := s.Open(value)
+	if err != nil {
+		return value, false
+	}
+	sealed = s.Seal(secret)
+	return sealed, sealed != value
+}
+
 // Open decrypts the result of Seal, and returns any other value unchanged. It returns Corrupted if
 // s lacks the key or the value is damaged.
 func (s *Sealer) Open(value string) (string, error) {

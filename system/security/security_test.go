@@ -71,10 +71,16 @@ func TestTokenLifetime(t *testing.T) {
 		if err := keyring.Check(alice, later, c.request); !dfs.IsKind(err, dfs.Unauthenticated) {
 			t.Errorf("at the expiry: %v", err)
 		}
-		if keyring.Signer(NewPrincipal(User, "bob"), later).Renew(c.ref, c.header) != nil {
+		renew := func(p *Principal) []byte {
+			if c.header != nil {
+				return keyring.Signer(p, later).RenewWrite(c.header, false)
+			}
+			return keyring.Signer(p, later).RenewRead(c.ref)
+		}
+		if renew(NewPrincipal(User, "bob")) != nil {
 			t.Error("another user renewed the token")
 		}
-		c.ref.Token = keyring.Signer(alice, later).Renew(c.ref, c.header)
+		c.ref.Token = renew(alice)
 		if err := keyring.Check(alice, later, c.request); err != nil {
 			t.Errorf("after the renewal: %v", err)
 		}

@@ -225,6 +225,8 @@ const (
 	OptionStoreID = "store_id"
 	// AnyStoreID disables the identity check.
 	AnyStoreID = "any"
+	// OptionServerAuth lets a mount use the cloud credentials of the masters and workers.
+	OptionServerAuth = "server_auth"
 	// OptionFollowSymlinks presents symbolic links as their targets. It requires a read-only mount.
 	OptionFollowSymlinks = "follow_symlinks"
 )

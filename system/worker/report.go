@@ -115,6 +115,11 @@ func (w *Worker) register() (lease uint64, err error) {
 		if err := w.identify(ctx, stub); err != nil {
 			return err
 		}
+		if w.c.Security.Peer != nil { // Have the keys before clients learn of this worker.
+			if _, err := w.authority.refresh(ctx); err != nil {
+				return err
+			}
+		}
 		lease, err = w.registerAt(ctx, stub)
 		return err
 	})

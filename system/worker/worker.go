@@ -182,6 +182,9 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 		}
 	}
 	c.Data.FDServer = w.fdServer
+	if c.Security.Peer != nil {
+		c.Data.Receipt = w.authority.receipt
+	}
 	w.data = dataserver.New(h, c.Data)
 	w.persist = newPersister(w)
 	return w, nil

@@ -68,6 +68,9 @@ func generate(dir, pluginDir string) error {
 	for _, f := range files {
 		req.ProtoFile = appendFile(req.ProtoFile, seen, f)
 	}
+	if err := writeDescriptors(req.ProtoFile, filepath.Join(dir, descriptorFile)); err != nil {
+		return err
+	}
 	for _, plugin := range plugins {
 		req.Parameter = &plugin.parameter
 		if err := run(filepath.Join(pluginDir, plugin.name), req, dir); err != nil {
@@ -75,6 +78,23 @@ func generate(dir, pluginDir string) error {
 		}
 	}
 	return nil
+}
+
+// descriptorFile holds the whole protocol as a FileDescriptorSet, from which the Python client
+// builds its messages.
+const descriptorFile = "forebay.binpb"
+
+// writeDescriptors writes files to path without their comments.
+func writeDescriptors(files []*descriptorpb.FileDescriptorProto, path string) error {
+	set := proto.CloneOf(&descriptorpb.FileDescriptorSet{File: files})
+	for _, f := range set.File {
+		f.SourceCodeInfo = nil
+	}
+	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(set)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, encoded, 0o644)
 }
 
 // appendFile appends f after its transitive imports, skipping files already seen. Plugins require

@@ -117,7 +117,8 @@ func restoreCommand(a *app) *cobra.Command {
 into this machine's master.journal.dir and master.metadata.dir, which must be empty.
 
 Run it with the same backup on each master in master.peers, and then start the masters. They wait
-until every one of them has been restored.`,
+until every one of them has been restored. They need the secrets.key of the original masters.
+Credentials that were revoked after the backup work again, so repeat those revocations.`,
 		Example: "  forebay admin restore /backup/forebay.backup --config /etc/forebay/forebay.yaml && systemctl " +
 			"start forebay-master",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -174,6 +175,7 @@ func restoreBackup(a *app, backup io.Reader, size int64, cfg *config.Config) err
 		return a.printJSON(map[string]any{"master": cfg.Master.ID, "index": index})
 	}
 	a.printf("master %s has the state at index %d: start it once all of its peers are restored\n", cfg.Master.ID, index)
+	a.printf("credentials that were revoked after the backup will work again: repeat those revocations\n")
 	return nil
 }
 

@@ -3,9 +3,11 @@ package cli
 import (
 	"cmp"
 	"context"
+	"maps"
 	"math/big"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -161,20 +163,24 @@ takes effect within 15 seconds, on open connections too. Without arguments, list
 		if len(args) == 0 {
 			return listRevocations(ctx, a, store)
 		}
-		change, verb := store.AddRevocation, "Revoked"
-		if undo {
-			change, verb = store.RemoveRevocation, "Reinstated"
-		}
-		var problems failures
+		names := security.Revocations{}
 		for _, arg := range args {
 			name, err := revocationName(arg)
-			if own := a.transport.Own(); err == nil && own != nil && !undo && (security.Revocations{name: true}).Check(own) != nil {
-				err = dfs.Errorf(dfs.InvalidArgument, "revoke", arg,
-					"this command is using that certificate: run it with another admin's")
+			if err != nil {
+				return err
 			}
-			if err == nil {
-				err = change(ctx, name)
+			names[name] = true
+		}
+		change, verb := store.RemoveRevocation, "Reinstated"
+		if !undo {
+			change, verb = store.AddRevocation, "Revoked"
+			if err := checkLockout(ctx, a, names); err != nil {
+				return err
 			}
+		}
+		var problems failures
+		for _, name := range slices.Sorted(maps.Keys(names)) {
+			err := change(ctx, name)
 			if problems.add(a, err); err == nil && !a.asJSON() {
 				a.printf("%s %s\n", verb, escape(name))
 			}
@@ -182,6 +188,30 @@ takes effect within 15 seconds, on open connections too. Without arguments, list
 		return problems.result()
 	})
 	return cmd
+}
+
+// checkLockout refuses revocations that could not be undone, because they include this command's own
+// certificate or those of half of the masters.
+func checkLockout(ctx context.Context, a *app, names security.Revocations) error {
+	if own := a.transport.Own(); own != nil && names.Check(own) != nil {
+		return dfs.Errorf(dfs.InvalidArgument, "revoke", own.String(),
+			"this command is using that certificate: run it with another admin's")
+	}
+	c := a.config.Config.Client
+	masters := admin.NewMasters(a.transport.Host(a.h), c.Masters, min(c.Timeout, 3*time.Second))
+	defer masters.Close()
+	certificates := masters.Certificates(ctx)
+	var hit []string
+	for _, address := range slices.Sorted(maps.Keys(certificates)) {
+		if names.Check(certificates[address]) != nil {
+			hit = append(hit, address)
+		}
+	}
+	if len(hit) > 0 && 2*(len(certificates)-len(hit)) <= len(c.Masters) {
+		return dfs.Errorf(dfs.InvalidArgument, "revoke", strings.Join(hit, ","),
+			"the cluster would lose its majority: first give these masters other certificates")
+	}
+	return nil
 }
 
 // revocationName converts an argument of 'auth revoke' to an entry of security.Revocations.

@@ -29,3 +29,15 @@ func (m *Masters) RotateKeys(ctx context.Context, dropOld bool) (int, error) {
 		})
 	return int(response.GetKeys()), err
 }
+
+// Certificates returns the holders of the certificates that the masters are using, by address. It
+// omits masters that do not respond.
+func (m *Masters) Certificates(ctx context.Context) map[string]*security.Principal {
+	all := map[string]*security.Principal{}
+	for _, r := range m.reports(ctx, &pb.ReportRequest{}) {
+		if c := r.report.GetCertificate(); c != nil {
+			all[r.address] = security.PrincipalFromProto(c)
+		}
+	}
+	return all
+}

@@ -60,7 +60,9 @@ func NewAuthenticator(store Store, masters *admin.Masters, audit *security.Audit
 func (a *Authenticator) Lookup(ctx context.Context, kind Kind, id string) (Credential, Caller, error) {
 	return a.lookup(security.CredentialKey(kind, id), func() (Credential, error) {
 		c, err := a.store.Get(ctx, kind, id)
-		if err == nil && c.Secret == "" { // The masters send secrets only to the role gateway.
+		if err == nil && c.User == "" { // The masters cannot decrypt it.
+			return c, ErrUnauthenticated
+		} else if err == nil && c.Secret == "" { // The masters send secrets only to the role gateway.
 			return c, dfs.Errorf(dfs.PermissionDenied, "", "", "the secret is missing")
 		} else if err != nil {
 			return c, err

@@ -22,6 +22,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
 )
 
@@ -31,6 +32,9 @@ const (
 	KeyLifetime = 24 * time.Hour
 	maxKeys     = 8
 	keyBytes    = 32
+	// receiptGrace is how long a dropped key stays valid for receipts, which workers keep signing
+	// with it until their next heartbeat.
+	receiptGrace = time.Minute
 )
 
 // Config configures an Authority. All fields are required.
@@ -57,8 +61,9 @@ type Authority struct {
 type decoded struct {
 	from    *namespace.SecurityRecords
 	keys    []*proto.BlockKey
-	keyring *security.Keyring
-	revoked []string // sorted
+	dropped []*proto.BlockKey
+	keyring *security.Keyring // of keys
+	revoked []string          // sorted
 	version uint64
 	err     error // why keys is empty although the record is not
 }
@@ -83,7 +88,14 @@ func (a *Authority) current() *decoded {
 	if plain, d.err = a.Secrets.Open(string(records.BlockKeys)); d.err == nil {
 		d.err = keys.UnmarshalVT([]byte(plain))
 	}
-	d.keys, d.keyring = keys.Keys, security.NewKeyring(keys.Keys)
+	for _, k := range keys.Keys {
+		if k.Dropped == 0 {
+			d.keys = append(d.keys, k)
+		} else {
+			d.dropped = append(d.dropped, k)
+		}
+	}
+	d.keyring = security.NewKeyring(d.keys)
 	sum := fnv.New64a()
 	for _, k := range d.keys {
 		sum.Write(binary.BigEndian.AppendUint32(nil, k.Id))
@@ -102,6 +114,18 @@ func (a *Authority) Signer(p *security.Principal) security.Signer {
 	return a.current().keyring.Signer(p, a.Host.Now())
 }
 
+// HasReceipt reports whether receipt proves that a worker has written o for p.
+func (a *Authority) HasReceipt(p *security.Principal, o security.Object, receipt []byte) bool {
+	d := a.current()
+	return d.keyring.HasReceipt(p, o, receipt) || security.NewKeyring(a.recentlyDropped(d)).HasReceipt(p, o, receipt)
+}
+
+func (a *Authority) recentlyDropped(d *decoded) []*proto.BlockKey {
+	return slices.DeleteFunc(slices.Clone(d.dropped), func(k *proto.BlockKey) bool {
+		return a.Host.Now().Sub(time.Unix(0, k.Dropped)).Abs() > receiptGrace
+	})
+}
+
 // Keys returns what workers need to check their callers. The caller must not modify its lists.
 func (a *Authority) Keys() *proto.Keys {
 	d := a.current()
@@ -111,13 +135,16 @@ func (a *Authority) Keys() *proto.Keys {
 // KeysVersion returns the version that Keys would have.
 func (a *Authority) KeysVersion() uint64 { return a.current().version }
 
-// RotateIfDue adds a key if there is no usable one, or if the newest is older than KeyLifetime.
+// RotateIfDue adds a key if there is no usable one, or if the newest is older than KeyLifetime. It
+// drops keys that were stored without the present secrets key.
 func (a *Authority) RotateIfDue(ctx context.Context, e *namespace.Evaluator) error {
-	keys := a.current().keys
-	if !a.Enabled() || len(keys) > 0 && a.Host.Now().Sub(time.Unix(0, keys[0].Created)).Abs() < KeyLifetime {
+	d := a.current()
+	_, exposed := a.Secrets.Reseal(string(d.from.BlockKeys))
+	fresh := len(d.keys) > 0 && a.Host.Now().Sub(time.Unix(0, d.keys[0].Created)).Abs() < KeyLifetime
+	if !a.Enabled() || fresh && !exposed {
 		return nil
 	}
-	_, err := a.Rotate(ctx, e, false)
+	_, err := a.Rotate(ctx, e, exposed)
 	return err
 }
 
@@ -141,10 +168,16 @@ func (a *Authority) Rotate(
 	keys := []*proto.BlockKey{
 		{Id: binary.BigEndian.Uint32(random), Secret: random[4:], Created: a.Host.Now().UnixNano()},
 	}
-	if old := a.current().keys; !dropOld {
-		keys = append(keys, old[:min(len(old), maxKeys-1)]...)
+	old := a.current()
+	dropped := a.recentlyDropped(old)
+	for _, k := range old.keys[:min(len(old.keys), maxKeys-1)] {
+		if dropOld {
+			dropped = append(dropped, &proto.BlockKey{Id: k.Id, Secret: k.Secret, Dropped: keys[0].Created})
+		} else {
+			keys = append(keys, k)
+		}
 	}
-	encoded, err := (&proto.Keys{Keys: keys}).MarshalVT()
+	encoded, err := (&proto.Keys{Keys: slices.Concat(keys, dropped[max(len(dropped)-maxKeys, 0):])}).MarshalVT()
 	if err == nil {
 		err = e.SetBlockKeys(ctx, []byte(a.Secrets.Seal(string(encoded))))
 	}
@@ -217,12 +250,25 @@ func (a *Authority) CheckRequest(ctx context.Context, p *security.Principal, _ t
 	case identified:
 		r := m.ProtoReflect()
 		r.Mutable(r.Descriptor().Fields().ByName("identity")) // Create it if it is absent.
-		if err := p.Authorize(m.GetIdentity()); err != nil {
+		claimed := m.GetIdentity()
+		id, err := a.ActAs(p, rpc.IdentityFromProto(claimed))
+		if err != nil {
 			return err
 		}
-		user = m.GetIdentity().User
+		user, claimed.User, claimed.Groups, claimed.Gateway = id.User, id.User, id.Groups, id.Gateway
 	}
 	return a.Rate.Wait(ctx, p, user, 1)
+}
+
+// ActAs is like p.ActAs, but also refuses to let p act for a revoked user. That stops the user's jobs,
+// and the user's access through shared FUSE mounts.
+func (a *Authority) ActAs(p *security.Principal, claimed dfs.Identity) (dfs.Identity, error) {
+	id, err := p.ActAs(claimed)
+	if revoked := a.State.Security().Revoked; err == nil && len(revoked) > 0 && !id.Superuser(a.Superuser) &&
+		revoked[security.User.String()+"/"+id.User] {
+		return id, dfs.Errorf(dfs.PermissionDenied, "act as another user", "", "user/%s is revoked: ask an admin", id.User)
+	}
+	return id, err
 }
 
 // identified is a request with an identity.

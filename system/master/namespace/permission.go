@@ -59,7 +59,8 @@ func checkAccess(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.
 	}
 	descriptions := map[uint32]string{
 		permRead: "read", permWrite: "write to", permWrite | permExecute: "change entries of", permExecute: "search",
-		permRead | permExecute: "list",
+		permRead | permExecute: "list", permRead | permWrite: "read and write",
+		permRead | permWrite | permExecute: "list and change",
 	}
 	return dfs.Errorf(dfs.PermissionDenied, op, string(p), "user %q may not %s %q (mode %04o, owner %s:%s)",
 		r.Identity.User, descriptions[want], nameOf(n), n.Mode, n.Owner, n.Group)

@@ -66,3 +66,20 @@ func (m *StateMachine) Credential(key string) (value []byte, err error) {
 	})
 	return value, err
 }
+
+// ReplaceCredential changes the value of a credential's record, unless the record has been changed
+// or removed since the caller read it. It waits until that is applied.
+func (e *Evaluator) ReplaceCredential(ctx context.Context, old *proto.Record, value []byte) error {
+	key := append([]byte{byte(proto.RecordKind_RECORD_KIND_CREDENTIAL)}, old.Key...)
+	p, err := e.do(ctx, Request{bytes: len(key) + len(value)}, nil, func(t *txn) error {
+		current, err := e.view.record(inodestore.TableGateway, key)
+		if err == nil && bytes.Equal(current, old.Value) {
+			t.putRecord(inodestore.TableGateway, key, value)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return p.Wait(ctx)
+}

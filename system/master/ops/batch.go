@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 
+	protobuf "google.golang.org/protobuf/proto"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/cachelease"
@@ -67,6 +69,15 @@ func (x *Executor) Execute(
 		}
 	}
 	b.awaitGracePeriod()
+	for i, result := range b.results {
+		if !req.Identity.Superuser(req.Superuser) && !IsRead(ops[i]) && // Reads have done this themselves.
+			(result.GetStatus().GetFingerprint() != "" || len(result.GetEntries()) > 0) {
+			b.results[i] = protobuf.CloneOf(result) // Retries of a blocking mutation share its result.
+			for _, s := range append(b.results[i].Entries, b.results[i].Status) {
+				hideFingerprint(&req, s)
+			}
+		}
+	}
 	return b.results
 }
 

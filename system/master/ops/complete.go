@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/master/understore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -50,7 +51,18 @@ func completeThrough(ctx context.Context, c *call, r namespace.Request, op *prot
 	if err != nil {
 		return nil, err
 	}
-	write := c.Stores.Writes.End(dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version})
+	version := dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version}
+	if mount, rel := c.State.Mounts().Resolve(written); !r.Principal().MayImpersonate() {
+		claimed := security.Object{File: version, Path: rel, Length: op.Length, Fingerprint: op.Fingerprint}
+		if mount != nil {
+			claimed.Mount = mount.ID
+		}
+		if !c.HasReceipt(r.Principal(), claimed, op.Receipt) {
+			return nil, dfs.Errorf(dfs.PermissionDenied, "complete", op.Path,
+				"no worker has confirmed that it wrote this object: write the file again")
+		}
+	}
+	write := c.Stores.Writes.End(version)
 	res, err := publishDirect(ctx, c, r, written, write, op)
 	if (dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Conflict)) &&
 		op.Conditional && write.Path() == written {
@@ -161,9 +173,11 @@ func confirmWritten(
 		return ufs.Entry{}, dfs.Errorf(dfs.Conflict, "complete", string(p),
 			"the mount was removed while the file was being written")
 	}
-	moved := written != p
-	if from, rel := c.State.Mounts().Resolve(written); moved && from == at.Mount {
-		if err := followRename(ctx, c, r, at, written, rel, op.Fingerprint); err != nil {
+	// An object that this call has not moved itself could be anyone's, so a user's must be unchanged.
+	moved := written != p && r.Principal().MayImpersonate()
+	if from, rel := c.State.Mounts().Resolve(written); written != p && from == at.Mount {
+		movedNow, err := followRename(ctx, c, r, at, written, rel, op.Fingerprint)
+		if moved = moved || movedNow; err != nil {
 			return ufs.Entry{}, err
 		}
 	}
@@ -185,33 +199,33 @@ func confirmWritten(
 
 // followRename moves the writer's object in the under store from the file's old path to its new
 // one. If the store has nothing at the old path, an earlier attempt or a directory rename has
-// already moved the object.
+// already moved the object, and reports whether it moved it.
 //
 // The old path comes from the client. Checking the fingerprint and calling CheckOldPath prevent a
 // client from having an arbitrary object moved.
 func followRename(
 	ctx context.Context, c *call, r namespace.Request, at understore.Location, written dfs.Path,
 	rel, fingerprint string,
-) error {
+) (moved bool, err error) {
 	left, err := at.Store.Stat(ctx, rel)
 	if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
-		return nil
+		return false, nil
 	}
 	if err != nil {
-		return dfs.Wrap(err, "complete: find the written object", string(written))
+		return false, dfs.Wrap(err, "complete: find the written object", string(written))
 	}
 	if left.Dir || left.Fingerprint != fingerprint {
-		return dfs.Errorf(dfs.Conflict, "complete", string(written),
+		return false, dfs.Errorf(dfs.Conflict, "complete", string(written),
 			"another writer replaced the object in the under store meanwhile: write again")
 	}
 	if err := c.Evaluator.CheckOldPath(r, written, "complete"); err != nil {
-		return err
+		return false, err
 	}
 	if err := c.Stores.PersistAncestors(ctx, r.Lock, at, at.Path()); err != nil {
-		return err
+		return false, err
 	}
-	if err := at.Store.Rename(ctx, rel, at.Rel, ufs.RenameOptions{}); err != nil && !dfs.IsKind(err, dfs.NotFound) {
-		return dfs.Wrap(err, "complete: follow the rename in the under store", string(written))
+	if err = at.Store.Rename(ctx, rel, at.Rel, ufs.RenameOptions{}); dfs.IsKind(err, dfs.NotFound) {
+		return false, nil
 	}
-	return nil
+	return err == nil, dfs.Wrap(err, "complete: follow the rename in the under store", string(written))
 }

@@ -50,7 +50,8 @@ import (
 // maxBlocking limits the operations that wait for under stores at a time.
 const maxBlocking = 256
 
-// Config holds the components that operations use. All fields except Secrets are required.
+// Config holds the components that operations use. Secrets and HasReceipt are needed only if the
+// cluster authenticates its callers.
 type Config struct {
 	Stores    *understore.Manager
 	Blocks    *blockmanager.Manager
@@ -59,6 +60,8 @@ type Config struct {
 	HotFiles  *replication.HotFiles
 	Accesses  *accesstime.Recorder
 	Secrets   *security.Sealer
+	// HasReceipt reports whether a worker has written an object for a user.
+	HasReceipt func(*security.Principal, security.Object, []byte) bool
 	// BlockSizeBytes is the default block size of new files.
 	BlockSizeBytes int64
 	// FromBackup reports whether a record that was logged at the given time came from a restored

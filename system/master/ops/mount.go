@@ -3,7 +3,9 @@ package ops
 import (
 	"context"
 	"maps"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/config"
@@ -12,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/master/understore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -29,6 +32,9 @@ func mountStore(
 		Path: p, URI: op.Uri, ReadOnly: op.ReadOnly, Shared: op.Shared, Options: c.seal(op.Options),
 		SyncInterval: time.Duration(op.SyncInterval),
 	}
+	if err := checkServerOptions(&r, m.Options); err != nil {
+		return nil, err
+	}
 	root, err := inspectStore(ctx, c, &m)
 	if err != nil {
 		return nil, dfs.Wrap(err, "mount", config.MaskURI(op.Uri))
@@ -37,6 +43,21 @@ func mountStore(
 	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		return c.reply(ctx, string(p))(c.Evaluator.Mount(ctx, r, m))
 	}, p)
+}
+
+// serverOptions are the options that give a mount access to the servers' own files or credentials,
+// besides those that refer to a file or variable.
+var serverOptions = []string{ufs.OptionServerAuth, ufs.OptionFollowSymlinks, "conf_dir", "krb5_conf"}
+
+// checkServerOptions lets only an admin use such options. A gateway could otherwise read a master's key.
+func checkServerOptions(r *namespace.Request, options map[string]string) error {
+	for _, name := range slices.Sorted(maps.Keys(options)) {
+		if slices.Contains(serverOptions, name) || strings.HasSuffix(name, ufs.FileSuffix) ||
+			strings.HasSuffix(name, ufs.EnvSuffix) {
+			return r.Principal().Require(security.Admin, "use the option "+name)
+		}
+	}
+	return nil
 }
 
 // seal returns a copy of a mount's options in which the secrets are encrypted.
@@ -122,6 +143,11 @@ func updateMount(
 		delete(m.Options, ufs.OptionStoreID)
 	}
 	maps.Copy(m.Options, c.seal(u.SetOptions))
+	if !maps.Equal(m.Options, old.Options) {
+		if err := checkServerOptions(&r, m.Options); err != nil {
+			return nil, err
+		}
+	}
 	if understore.Address(&m) != understore.Address(old) && !u.AcceptStore {
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
 			"another endpoint may be another store, and files that it "+

@@ -98,6 +98,11 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	if op.Access {
 		err = v.addAccessTime(n, s)
 	}
+	if op.Route > 0 && !n.IsDir() && s.Completed && !s.Unreadable && err == nil {
+		file := refOf(s)
+		file.Token = s.Token
+		res.Route, err = v.routeBlocks(file, 0, op.Route)
+	}
 	res.Status = s
 	return res, err
 }
@@ -187,6 +192,7 @@ func statusFor(
 	}
 	if s.Unreadable = !namespace.MayRead(req, n); s.Unreadable {
 		s.Xattr = namespace.PublicXattrs(n.Xattr)
+		hideFingerprint(req, s)
 	} else if !n.IsDir() && s.Completed && s.Length > 0 {
 		s.Token = req.Signer().Read(refOf(s))
 	}

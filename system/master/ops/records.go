@@ -3,6 +3,7 @@ package ops
 import (
 	"context"
 	"encoding/json"
+	"strings"
 
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
@@ -31,17 +32,22 @@ func listRecords(v *view, op *proto.ListRecords) (*proto.Result, error) {
 	}
 	for _, record := range page {
 		if op.Kind == proto.RecordKind_RECORD_KIND_CREDENTIAL && err == nil {
-			record.Value, err = v.openCredential(record.Value)
+			record.Value, err = v.openCredential(record)
 		}
 	}
 	return res, err
 }
 
 // openCredential decrypts a credential. Only a gateway receives its secret.
-func (v *view) openCredential(sealed []byte) ([]byte, error) {
-	plain, err := v.leader.Secrets.Open(string(sealed))
-	if err != nil || v.req.Principal().Has(security.Gateway) {
-		return []byte(plain), err
+func (v *view) openCredential(record *proto.Record) ([]byte, error) {
+	plain, err := v.leader.Secrets.Open(string(record.Value))
+	if err != nil { // It cannot be used, but an admin must still be able to find and revoke it.
+		kind, id, _ := strings.Cut(string(record.Key), "/")
+		return json.Marshal(security.Credential{
+			Kind: security.CredentialKind(kind), ID: id, Description: "unusable: the masters lack its secrets key",
+		})
+	} else if v.req.Principal().Has(security.Gateway) {
+		return []byte(plain), nil
 	}
 	var c security.Credential
 	if err := json.Unmarshal([]byte(plain), &c); err != nil {

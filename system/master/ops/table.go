@@ -35,6 +35,8 @@ func operations() []spec {
 		{handler: read((*op).GetListQuotas, listQuotas), roles: clients},
 		{handler: read((*op).GetListRecords, listRecords), roles: managers},
 		{handler: read((*op).GetRenewTokens, renewTokens), roles: clients},
+		{handler: read((*op).GetRouteRead, routeRead), roles: clients},
+		{handler: read((*op).GetRouteWrite, routeWrite), roles: clients},
 
 		{handler: mutation((*op).GetOpenSession, openSession), roles: clients},
 		{handler: mutation((*op).GetKeepAlive, keepAlive), roles: clients, blocks: true, unqueued: true},

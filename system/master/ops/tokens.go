@@ -19,6 +19,7 @@ func refOf(s *proto.FileStatus) *proto.FileRef {
 	return &proto.FileRef{
 		Inode: s.Id, Version: s.Version, Length: s.Length, BlockSize: s.BlockSize, MountId: s.MountId,
 		UfsPath: s.UfsPath, Fingerprint: s.Fingerprint, Persisted: s.Persist == proto.PersistState(dfs.Persisted),
+		Pinned: s.Pinned,
 	}
 }
 
@@ -26,9 +27,13 @@ func refOf(s *proto.FileStatus) *proto.FileRef {
 // a file that was created to overwrite any object may replace one. Later versions are staged, and
 // the leader moves them into place.
 func writeToken(signer security.Signer, s *proto.FileStatus) []byte {
+	return signer.Write(headerOf(s), s.Version <= 1 && !s.Unpublished)
+}
+
+// headerOf returns the fields of a WriteHeader that a client derives from s.
+func headerOf(s *proto.FileStatus) *proto.WriteHeader {
 	mode := dfs.ACLIn(s.Xattr, dfs.ACLXattr).Plain(s.Mode)
-	header := &proto.WriteHeader{File: refOf(s), Mode: mode, Owner: s.Owner, Group: s.Group}
-	return signer.Write(header, s.Version <= 1 && !s.Unpublished)
+	return &proto.WriteHeader{File: refOf(s), Mode: mode, Owner: s.Owner, Group: s.Group}
 }
 
 // renewTokens implements proto.RenewTokens.
@@ -41,18 +46,27 @@ func renewTokens(v *view, op *proto.RenewTokens) (*proto.Result, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, opRenew, "", "%d files exceed the limit of %d", len(op.Reads),
 			maxRenewals)
 	}
-	res, signer := &proto.Result{}, v.req.Signer()
+	res := &proto.Result{}
 	for _, f := range op.Reads {
-		token := signer.Renew(f, nil)
-		if token == nil {
-			if err := v.checkReadable(f); err != nil {
-				return nil, err
-			}
-			token = signer.Read(f)
+		token, err := v.renewRead(f)
+		if err != nil {
+			return nil, err
 		}
 		res.Tokens = append(res.Tokens, token)
 	}
 	return res, nil
+}
+
+// renewRead returns a new token for reading f, or nil if the cluster uses none.
+func (v *view) renewRead(f *proto.FileRef) ([]byte, error) {
+	signer := v.req.Signer()
+	if token := signer.RenewRead(f); token != nil || v.req.Principal() == security.Unrestricted {
+		return token, nil
+	}
+	if err := v.checkReadable(f); err != nil {
+		return nil, err
+	}
+	return signer.Read(f), nil
 }
 
 // checkReadable returns an error unless f describes the current version of a file that the caller
@@ -96,19 +110,40 @@ func (v *view) find(f *proto.FileRef) (*inodestore.Inode, dfs.Path, error) {
 
 // renewWrite returns a new token for a write that the caller still has open.
 func (v *view) renewWrite(h *proto.WriteHeader) ([]byte, error) {
-	version := dfs.FileVersion{Inode: dfs.InodeID(h.File.GetInode()), Version: h.File.GetVersion()}
-	n, p, writer, err := v.state.OpenWriteOf(v.reader, version)
+	s, err := v.openWrite(h.File.GetInode(), h.File.GetVersion())
+	if err != nil {
+		return nil, err
+	} else if token := v.req.Signer().RenewWrite(h, hasMoved(h.File, s)); token != nil {
+		return token, nil
+	}
+	// The token was lost, or its key was dropped. One for the file as it is now is useless if the
+	// file has been renamed or its attributes have changed, and the write then fails.
+	return writeToken(v.req.Signer(), s), nil
+}
+
+// hasMoved reports whether the file s is no longer where f says.
+func hasMoved(f *proto.FileRef, s *proto.FileStatus) bool {
+	return f.GetMountId() != s.MountId || f.GetUfsPath() != s.UfsPath
+}
+
+// openWrite returns the status of a version that the caller is writing.
+func (v *view) openWrite(inode uint64, version uint32) (*proto.FileStatus, error) {
+	n, p, writer, err := v.state.OpenWriteOf(v.reader, dfs.FileVersion{Inode: dfs.InodeID(inode), Version: version})
 	if err != nil {
 		return nil, err
 	} else if caller := v.req.Principal(); writer != caller.String() {
 		return nil, dfs.Errorf(dfs.PermissionDenied, opRenew, "", "%v is not writing this file", caller)
 	}
-	if token := v.req.Signer().Renew(h.File, h); token != nil {
-		return token, nil
-	}
 	s := namespace.ToProto(n, p, v.state.Mounts())
-	s.Version = version.Version
-	// The token must have been lost or dropped. One for the file as it is now is useless if the
-	// file has been renamed or its attributes have changed, and the write then fails.
-	return writeToken(v.req.Signer(), s), nil
+	s.Version = version
+	return s, nil
+}
+
+// hideFingerprint removes the fingerprint from s unless the caller owns or may read the file. A
+// fingerprint can confirm a guess of the content.
+func hideFingerprint(req *namespace.Request, s *proto.FileStatus) {
+	if s.GetFingerprint() != "" && s.Owner != req.Identity.User &&
+		!namespace.MayRead(req, &inodestore.Inode{Mode: s.Mode, Owner: s.Owner, Group: s.Group, Xattr: s.Xattr}) {
+		s.Fingerprint = ""
+	}
 }

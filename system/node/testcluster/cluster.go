@@ -16,6 +16,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"go.yaml.in/yaml/v3"
@@ -42,6 +43,9 @@ type Config struct {
 	// TLS gives each process a certificate from a new CA, and an audit log in Dir/audit. The masters
 	// may mount directories in Dir.
 	TLS bool
+	// WorkerHosts gives each worker a loopback address of its own, from 127.0.0.2 on, so that
+	// schedulers take them for different machines.
+	WorkerHosts bool
 	// TierDir, if set, is the directory for the workers' tiers instead of Dir.
 	TierDir string
 	// Env is added to the processes' environment. They inherit no variable that starts with
@@ -129,6 +133,9 @@ func (c *Cluster) configure(ports []string) error {
 		tier := filepath.Join(dir, "tier")
 		if c.cfg.TierDir != "" {
 			tier = filepath.Join(c.cfg.TierDir, name)
+		}
+		if c.cfg.WorkerHosts {
+			ports[2*c.cfg.Masters+i] = strings.Replace(ports[2*c.cfg.Masters+i], "127.0.0.1", fmt.Sprint("127.0.0.", i+2), 1)
 		}
 		err := c.add(name, "worker", ports[2*c.cfg.Masters+i], map[string]any{"worker": map[string]any{
 			"address": ports[2*c.cfg.Masters+i], "http": map[string]any{"address": ""}, "masters": masters, "dir": dir,

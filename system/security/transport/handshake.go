@@ -2,12 +2,14 @@ package transport
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"io"
 	"net"
 	"os/user"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -22,12 +24,43 @@ import (
 type connInfo struct {
 	principal *security.Principal // nil if unknown
 	err       error               // why a server refuses the connection's calls
-	loopback  bool                // for a client without TLS: the server is on this machine
-	uid       int                 // the user that runs that server, or -1 if unknown
+	// chain is the certificate from which principal comes, and verified the CAs that last accepted it.
+	chain    []*x509.Certificate
+	usage    x509.ExtKeyUsage
+	verified atomic.Pointer[certificates]
+	loopback bool // for a client without TLS: the server is on this machine
+	uid      int  // the user that runs that server, or -1 if unknown
 }
 
 // AuthType implements credentials.AuthInfo.
 func (*connInfo) AuthType() string { return "forebay" }
+
+// recheck returns an error if the CA of a connection's certificate is no longer trusted.
+func (t *Transport) recheck(info *connInfo) error {
+	if info.chain == nil || info.principal == nil {
+		return nil
+	}
+	c := t.certs.Get()
+	if c == info.verified.Load() {
+		return nil
+	}
+	_, err := c.verify(info.chain, info.usage)
+	if err == nil {
+		info.verified.Store(c)
+	}
+	return err
+}
+
+// Member is the master at the other end of a Raft connection.
+type Member struct {
+	Principal *security.Principal // nil if it is unknown
+	// Recheck returns an error if the member's CA is no longer trusted.
+	Recheck func() error
+}
+
+func (t *Transport) member(info *connInfo) Member {
+	return Member{info.principal, func() error { return t.recheck(info) }}
+}
 
 // accept performs a server's handshake.
 func (t *Transport) accept(raw net.Conn) (net.Conn, *connInfo, error) {
@@ -105,24 +138,24 @@ func (t *Transport) checkServer(info *connInfo, role security.Role) error {
 
 // AcceptMaster authenticates an incoming Raft connection, which must come from a master. It returns
 // the connection to use instead of raw.
-func (t *Transport) AcceptMaster(raw net.Conn) (net.Conn, *security.Principal, error) {
+func (t *Transport) AcceptMaster(raw net.Conn) (net.Conn, Member, error) {
 	conn, info, err := t.accept(raw)
 	if err != nil {
-		return nil, nil, err
+		return nil, Member{}, err
 	}
 	if err = info.err; err == nil {
 		err = info.principal.Require(security.Master, "join Raft")
 	}
-	return conn, info.principal, err
+	return conn, t.member(info), err
 }
 
-// ConnectMaster is the counterpart of AcceptMaster. The principal is nil without TLS.
-func (t *Transport) ConnectMaster(ctx context.Context, raw net.Conn) (net.Conn, *security.Principal, error) {
+// ConnectMaster is the counterpart of AcceptMaster.
+func (t *Transport) ConnectMaster(ctx context.Context, raw net.Conn) (net.Conn, Member, error) {
 	conn, info, err := t.connect(ctx, raw)
 	if err != nil {
-		return nil, nil, err
+		return nil, Member{}, err
 	}
-	return conn, info.principal, t.checkServer(info, security.Master)
+	return conn, t.member(info), t.checkServer(info, security.Master)
 }
 
 // grpcCredentials implements gRPC's TransportCredentials and PerRPCCredentials.

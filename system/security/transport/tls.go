@@ -116,6 +116,8 @@ func (t *Transport) connectTLS(ctx context.Context, raw net.Conn) (net.Conn, *co
 		if info.principal, err = c.verify(s.PeerCertificates, x509.ExtKeyUsageServerAuth); err != nil {
 			return fmt.Errorf("the server is not trusted: %w", err)
 		}
+		info.chain, info.usage = s.PeerCertificates, x509.ExtKeyUsageServerAuth
+		info.verified.Store(c)
 		return info.principal.Require(security.Master|security.Worker, "serve the cluster")
 	}
 	conn := tls.Client(raw, cfg)
@@ -146,7 +148,9 @@ func (t *Transport) acceptTLS(raw net.Conn) (net.Conn, *connInfo, error) {
 	if err := conn.Handshake(); err != nil {
 		return nil, nil, err
 	}
-	info.principal, info.err = c.verify(conn.ConnectionState().PeerCertificates, x509.ExtKeyUsageClientAuth)
+	info.chain, info.usage = conn.ConnectionState().PeerCertificates, x509.ExtKeyUsageClientAuth
+	info.principal, info.err = c.verify(info.chain, info.usage)
+	info.verified.Store(c)
 	return conn, info, nil
 }
 

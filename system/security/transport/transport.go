@@ -10,6 +10,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"os"
@@ -115,7 +116,7 @@ func (t *Transport) Own() *security.Principal {
 	if t.certs == nil {
 		return nil
 	}
-	return t.certs.Get().own
+	return t.certs.Reload().own
 }
 
 // Authenticates reports whether a server can tell who its callers are.
@@ -124,10 +125,10 @@ func (t *Transport) Authenticates() bool {
 }
 
 // Peer implements security.Config.Peer.
-func Peer(ctx context.Context) (*security.Principal, error) {
+func (t *Transport) Peer(ctx context.Context) (*security.Principal, error) {
 	if p, ok := peer.FromContext(ctx); ok {
 		if info, ok := p.AuthInfo.(*connInfo); ok && (info.principal != nil || info.err != nil) {
-			return info.principal, info.err
+			return info.principal, cmp.Or(info.err, t.recheck(info))
 		}
 	}
 	return nil, security.Refuse("the connection was not authenticated")

@@ -28,7 +28,11 @@ func (l AllowList) Check(uri string, options map[string]string) error {
 	if l == nil {
 		return nil
 	}
-	for _, needed := range append(endpoints(options), uri) {
+	all := append(endpoints(options), uri)
+	if follows, _ := strconv.ParseBool(options[ufs.OptionFollowSymlinks]); follows {
+		all = append(all, "/") // Any user who can create a link in the directory chooses what it leads to.
+	}
+	for _, needed := range all {
 		at := allowKey(needed)
 		if !slices.ContainsFunc(l, func(entry string) bool { return strings.HasPrefix(at, allowKey(entry)) }) {
 			return dfs.Errorf(dfs.PermissionDenied, op, config.MaskURI(uri), "%s is not in the allow-list: add it to "+

@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/dataserver/fetch"
@@ -35,6 +36,8 @@ type Config struct {
 	// FDServer passes file descriptors to local clients that lack permission to open the store's
 	// files. If it is nil, those clients use Read.
 	FDServer host.FDServer
+	// Receipt, if not nil, returns the WriteResponse.receipt for the caller of an RPC.
+	Receipt func(context.Context, security.Object) []byte
 	// MaxReads and MaxWrites limit concurrent streams; further streams wait. The defaults are 4096
 	// and 512. A read buffers a few pages; a write buffers two pages plus the buffer of its
 	// under-store writer.

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
@@ -216,6 +217,12 @@ func (u *upload) commit(ctx context.Context) (*proto.WriteResponse, error) {
 			return nil, dfs.Wrap(err, "write", u.name)
 		}
 		response.Fingerprint = e.Fingerprint
+		if f := u.header.File; u.s.c.Receipt != nil && u.header.Staged == 0 {
+			response.Receipt = u.s.c.Receipt(ctx, security.Object{
+				File: dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}, Mount: dfs.MountID(f.MountId),
+				Path: f.UfsPath, Length: u.received, Fingerprint: e.Fingerprint,
+			})
+		}
 	}
 	if u.cache == nil {
 		return response, nil

@@ -245,7 +245,7 @@ func (s *throughSink) commit() error {
 	for _, index := range response.Blocks {
 		s.w.located(index, s.main.worker.ID)
 	}
-	s.w.fingerprint, s.w.staged = response.Fingerprint, s.main.nonce
+	s.w.fingerprint, s.w.receipt, s.w.staged = response.Fingerprint, response.Receipt, s.main.nonce
 	s.endSide()
 	return nil
 }

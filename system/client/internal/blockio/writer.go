@@ -37,6 +37,7 @@ type Writer struct {
 	length                   int64           // bytes written, including those in page
 	blocks                   map[uint32][]string
 	fingerprint              string
+	receipt                  []byte
 	staged                   uint64 // identifies the temporary object of an overwrite in the under store, or 0
 	baseModTime, writtenTime int64  // see SetBuffered
 	err                      error  // the first error, which all later calls return
@@ -246,7 +247,7 @@ func (w *Writer) commit() error {
 		Inode: uint64(w.status.ID), Version: w.status.Version, Length: w.length, Fingerprint: w.fingerprint,
 		WriteType: pb.WriteType(w.o.WriteType), Path: string(w.status.Path),
 		Staged: w.staged, Conditional: w.o.IfVersion.Inode != 0, BaseModTime: w.baseModTime, WrittenTime: w.writtenTime,
-		Xattrs: w.xattrs,
+		Xattrs: w.xattrs, Receipt: w.receipt,
 	}
 	if !w.o.ModTime.IsZero() {
 		complete.ModTime = new(dfs.UnixNanos(w.o.ModTime))

@@ -101,7 +101,7 @@ func (f *Fetcher) checkFingerprint(ctx context.Context, store ufs.Store, got str
 	if got != m.Fingerprint {
 		probeStale.Reached(f.h)
 		f.Counters.StaleReads.Add(1)
-		return staleError(m, "fingerprint %s, expected %s", got, m.Fingerprint)
+		return staleError(m, "its fingerprint differs") // The caller may not be entitled to the new one.
 	}
 	return nil
 }

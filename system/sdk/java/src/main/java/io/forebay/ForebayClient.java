@@ -1,0 +1,178 @@
+package io.forebay;
+
+import io.forebay.proto.BlockRoute;
+import io.forebay.proto.CreateFile;
+import io.forebay.proto.FileRef;
+import io.forebay.proto.FileType;
+import io.forebay.proto.GetStatus;
+import io.forebay.proto.MakeDirectory;
+import io.forebay.proto.Operation;
+import io.forebay.proto.Remove;
+import io.forebay.proto.Rename;
+import io.forebay.proto.Result;
+import io.forebay.proto.Route;
+import io.forebay.proto.RouteRead;
+import io.forebay.proto.SetAttribute;
+import java.io.Closeable;
+import java.io.IOException;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+
+/**
+ * A client of a Forebay cluster. It is safe for concurrent use, so a process needs only one.
+ *
+ * <p>Paths are absolute. Operations survive the failure of the leader or of a worker, and each
+ * mutation takes effect exactly once. See {@link ForebayException} for the errors.
+ */
+public final class ForebayClient implements Closeable {
+  /** The number of blocks whose workers one request returns for a reader. */
+  static final int ROUTE_BLOCKS = 16;
+
+  private static final int MAX_ROUTE_BLOCKS = 16384;
+  private static final int MAX_LINKS = 40;
+
+  final Masters masters;
+  final Options options;
+
+  /** Creates a client without contacting the cluster. The options must not change afterwards. */
+  public ForebayClient(Options options) throws IOException {
+    this.options = options;
+    masters = new Masters(options);
+  }
+
+  /** Executes GetStatus, and follows symbolic links in the last component. */
+  Result lookup(String path, int route, boolean sync) throws IOException {
+    for (int i = 0; i < MAX_LINKS; i++) {
+      GetStatus.Builder get = GetStatus.newBuilder().setPath(path).setRoute(route).setSyncOverride(sync);
+      Result result = masters.read(Operation.newBuilder().setGetStatus(get));
+      if (result.getStatus().getType() != FileType.FILE_TYPE_SYMLINK) {
+        return result;
+      }
+      String target = result.getStatus().getTarget().toStringUtf8();
+      path = clean(target.startsWith("/") ? target : path + "/../" + target);
+    }
+    throw ForebayException.of("INVALID_ARGUMENT", path, "too many levels of symbolic links");
+  }
+
+  /** Resolves the dots in an absolute path. */
+  private static String clean(String path) {
+    List<String> names = new ArrayList<>();
+    for (String name : path.split("/")) {
+      if (name.equals("..") && !names.isEmpty()) {
+        names.remove(names.size() - 1);
+      } else if (!name.matches("\\.{0,2}")) {
+        names.add(name);
+      }
+    }
+    return "/" + String.join("/", names);
+  }
+
+  /** Returns the status of a file or directory, following symbolic links. */
+  public FileInfo stat(String path) throws IOException {
+    return new FileInfo(lookup(path, 0, false).getStatus(), path);
+  }
+
+  /** Lists a directory. A file lists as itself. */
+  public Listing list(String path) throws IOException {
+    return new Listing(this, path);
+  }
+
+  /** Returns the blocks of a file that overlap a range. A directory or unreadable file has none. */
+  public List<BlockInfo> blocks(String path, long offset, long length) throws IOException {
+    List<BlockInfo> blocks = new ArrayList<>();
+    Route route = lookup(path, MAX_ROUTE_BLOCKS, false).getRoute();
+    while (route.getBlocksCount() > 0) {
+      for (BlockRoute one : route.getBlocksList()) {
+        BlockInfo block = new BlockInfo(route.getFile(), one);
+        if (block.offset + block.length > offset && block.offset - offset < length) {
+          blocks.add(block);
+        }
+      }
+      if (route.getBlocksCount() < MAX_ROUTE_BLOCKS) {
+        break;
+      }
+      route = route(route.getFile(), route.getBlocks(0).getIndex() + MAX_ROUTE_BLOCKS, MAX_ROUTE_BLOCKS);
+    }
+    return blocks;
+  }
+
+  Route route(FileRef file, int first, int count) throws IOException {
+    RouteRead.Builder request = RouteRead.newBuilder().setFile(file).setFirst(first).setCount(count);
+    return masters.read(Operation.newBuilder().setRouteRead(request)).getRoute();
+  }
+
+  /** Opens the current version of a file for reading. */
+  public FileInput open(String path) throws IOException {
+    return new FileInput(this, lookup(path, ROUTE_BLOCKS, false));
+  }
+
+  /** How {@link #create} treats the path. */
+  public enum CreateFlag {
+    /** Replace an existing file. */
+    OVERWRITE,
+    /** Create missing parent directories. */
+    PARENTS
+  }
+
+  /** Begins to write a file with the given permission bits. */
+  public FileOutput create(String path, int mode, CreateFlag... flags) throws IOException {
+    CreateFile.Builder request = CreateFile.newBuilder().setPath(path).setMode(mode)
+        .setOverwrite(Arrays.asList(flags).contains(CreateFlag.OVERWRITE))
+        .setRecursive(Arrays.asList(flags).contains(CreateFlag.PARENTS));
+    return new FileOutput(this, request, null);
+  }
+
+  /** Begins to replace a file with a longer one. It fails if another client is writing the file. */
+  public FileOutput append(String path) throws IOException {
+    try (FileInput base = open(path)) {
+      CreateFile.Builder request = CreateFile.newBuilder().setPath(base.status.getPath()).setOverwrite(true)
+          .setIfInode(base.status.getId()).setIfVersion(base.status.getVersion()).setNoTakeover(true);
+      return new FileOutput(this, request, base);
+    }
+  }
+
+  /** Creates a directory. With parents, it creates those too, and succeeds if the directory exists. */
+  public void mkdir(String path, int mode, boolean parents) throws IOException {
+    masters.mutate(Operation.newBuilder().setMakeDirectory(MakeDirectory.newBuilder().setPath(path).setMode(mode).setRecursive(parents)));
+  }
+
+  /** Renames a file or directory within one under store. That is atomic for Forebay's clients. */
+  public void rename(String source, String target, boolean replace) throws IOException {
+    masters.mutate(Operation.newBuilder().setRename(Rename.newBuilder().setSource(source).setTarget(target).setNoReplace(!replace)));
+  }
+
+  /** Removes a file or directory, from the under store too. */
+  public void remove(String path, boolean recursive) throws IOException {
+    masters.mutate(Operation.newBuilder().setRemove(Remove.newBuilder().setPath(path).setRecursive(recursive)));
+  }
+
+  public void setMode(String path, int mode) throws IOException {
+    setAttributes(path, SetAttribute.newBuilder().setMode(mode));
+  }
+
+  /** Changes the owner and the group. Either may be null, which keeps it. */
+  public void setOwner(String path, String owner, String group) throws IOException {
+    SetAttribute.Builder change = SetAttribute.newBuilder();
+    if (owner != null) {
+      change.setOwner(owner);
+    }
+    setAttributes(path, group == null ? change : change.setGroup(group));
+  }
+
+  public void setModified(String path, Instant time) throws IOException {
+    setAttributes(path, SetAttribute.newBuilder().setModTime(Duration.between(Instant.EPOCH, time).toNanos()));
+  }
+
+  private void setAttributes(String path, SetAttribute.Builder change) throws IOException {
+    masters.mutate(Operation.newBuilder().setSetAttribute(change.setPath(path)));
+  }
+
+  /** Closes the connections. Files that are still being written are discarded. */
+  @Override
+  public void close() {
+    masters.close();
+  }
+}

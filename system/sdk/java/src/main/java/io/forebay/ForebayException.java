@@ -1,0 +1,122 @@
+package io.forebay;
+
+import com.google.protobuf.InvalidProtocolBufferException;
+import io.forebay.proto.ErrorKind;
+import io.grpc.Status;
+import io.grpc.protobuf.StatusProto;
+import java.io.FileNotFoundException;
+import java.io.IOException;
+import java.io.InterruptedIOException;
+import java.nio.file.AccessDeniedException;
+import java.nio.file.DirectoryNotEmptyException;
+import java.nio.file.FileAlreadyExistsException;
+import java.nio.file.NotDirectoryException;
+import java.util.Arrays;
+import java.util.Locale;
+import java.util.Set;
+
+/**
+ * An error of the cluster.
+ *
+ * <p>Where the JDK has a more specific exception, such as {@link FileNotFoundException}, the client
+ * throws that with a ForebayException as its cause. {@link #kindOf} handles both forms.
+ */
+public final class ForebayException extends IOException {
+  private static final long serialVersionUID = 1;
+
+  private static final Set<String> TRANSIENT =
+      Set.of("NOT_LEADER", "UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED", "CANCELED");
+
+  private final String kind;
+  private final String leader;
+
+  private ForebayException(String kind, String message, String leader) {
+    super(message);
+    this.kind = kind;
+    this.leader = leader;
+  }
+
+  /** Returns the protocol's name for an error, such as "QUOTA_EXCEEDED", or "" for a local one. */
+  public static String kindOf(Throwable e) {
+    Throwable found = e instanceof ForebayException ? e : e.getCause();
+    return found instanceof ForebayException ? ((ForebayException) found).kind : "";
+  }
+
+  static boolean is(Throwable e, String... kinds) {
+    return Arrays.asList(kinds).contains(kindOf(e));
+  }
+
+  /** Reports whether another attempt, or another master, may succeed. */
+  static boolean isTransient(Throwable e) {
+    return TRANSIENT.contains(kindOf(e));
+  }
+
+  /** Reports whether another worker, or a new route, may succeed. */
+  static boolean failsOver(Throwable e) {
+    return isTransient(e) || is(e, "UNAUTHENTICATED", "CORRUPTED", "UNKNOWN", "INTERNAL");
+  }
+
+  /** Returns the leader's address if the error names it, and otherwise "". */
+  static String leaderOf(IOException e) {
+    return e instanceof ForebayException ? ((ForebayException) e).leader : "";
+  }
+
+  static IOException of(String kind, String path, String detail) {
+    return of(kind, path, detail, "");
+  }
+
+  static IOException of(io.forebay.proto.Error e) {
+    String kind = e.getKind() == ErrorKind.UNRECOGNIZED ? "UNKNOWN" : e.getKind().name().replace("ERROR_KIND_", "");
+    String detail = e.getDetail().isEmpty() ? kind.toLowerCase(Locale.ROOT).replace('_', ' ') : e.getDetail();
+    return of(kind, e.getPath(), e.getOp().isEmpty() ? detail : e.getOp() + ": " + detail, e.getLeader());
+  }
+
+  private static IOException of(String kind, String path, String detail, String leader) {
+    ForebayException cause = new ForebayException(kind, path.isEmpty() ? detail : path + ": " + detail, leader);
+    IOException specific;
+    switch (kind) {
+      case "NOT_FOUND":
+        specific = new FileNotFoundException(cause.getMessage());
+        break;
+      case "ALREADY_EXISTS":
+        specific = new FileAlreadyExistsException(path, null, detail);
+        break;
+      case "PERMISSION_DENIED":
+      case "UNAUTHENTICATED":
+        specific = new AccessDeniedException(path, null, detail);
+        break;
+      case "NOT_DIRECTORY":
+        specific = new NotDirectoryException(path);
+        break;
+      case "NOT_EMPTY":
+        specific = new DirectoryNotEmptyException(path);
+        break;
+      default:
+        return cause;
+    }
+    specific.initCause(cause);
+    return specific;
+  }
+
+  /** Converts the failure of a call to the server at the given address. */
+  static IOException ofCall(Exception e, String address) {
+    if (e instanceof InterruptedException || Thread.currentThread().isInterrupted()) {
+      Thread.currentThread().interrupt();
+      return new InterruptedIOException("interrupted while calling " + address);
+    }
+    com.google.rpc.Status details = StatusProto.fromThrowable(e);
+    if (details != null && details.getDetailsCount() > 0) {
+      try {
+        return of(io.forebay.proto.Error.parseFrom(details.getDetails(0).getValue()));
+      } catch (InvalidProtocolBufferException damaged) {
+        e.addSuppressed(damaged);
+      }
+    }
+    Status status = Status.fromThrowable(e);
+    String kind = status.getCode() == Status.Code.CANCELLED ? "CANCELED" : status.getCode().name();
+    if (status.getCause() instanceof IOException) { // gRPC reports some broken connections as UNKNOWN.
+      kind = "UNAVAILABLE";
+    }
+    return of(kind, "", "call " + address + ": " + e.getMessage() + (e.getCause() == null ? "" : ": " + e.getCause()));
+  }
+}

@@ -1,0 +1,168 @@
+package io.forebay;
+
+import com.google.protobuf.ByteString;
+import io.forebay.proto.Cluster;
+import io.forebay.proto.DataGrpc;
+import io.forebay.proto.PlacedWorker;
+import io.grpc.Channel;
+import io.grpc.ChannelCredentials;
+import io.grpc.ClientInterceptors;
+import io.grpc.InsecureChannelCredentials;
+import io.grpc.ManagedChannel;
+import io.grpc.Metadata;
+import io.grpc.TlsChannelCredentials;
+import io.grpc.netty.shaded.io.grpc.netty.NettyChannelBuilder;
+import io.grpc.netty.shaded.io.netty.channel.ChannelOption;
+import io.grpc.stub.MetadataUtils;
+import java.io.ByteArrayInputStream;
+import java.io.Closeable;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.security.GeneralSecurityException;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
+
+/** Keeps one connection to each server. It is safe for concurrent use. */
+final class Transport implements Closeable {
+  private static final int MAX_MESSAGE_BYTES = 16 << 20;
+  private static final int WINDOW_BYTES = 8 << 20;
+  private static final int CONNECT_MILLIS = 3000;
+  /** How long a worker that has failed is tried last. */
+  private static final long AVOID_NANOS = TimeUnit.SECONDS.toNanos(10);
+
+  private final Options options;
+  private final Map<String, ManagedChannel> channels = new HashMap<>();
+  private final Map<String, Long> failedAt = new ConcurrentHashMap<>();
+  /** The contents of ca.crt, tls.crt and tls.key, and the token. */
+  private byte[][] credentials;
+  private long replacedAt = System.nanoTime() - AVOID_NANOS;
+  private boolean closed;
+  /** The cluster that has responded, which all later calls name. */
+  volatile Cluster cluster;
+
+  Transport(Options options) throws IOException {
+    this.options = options;
+    credentials = readCredentials();
+  }
+
+  private byte[][] readCredentials() throws IOException {
+    byte[][] all = new byte[4][0];
+    String[] names = {"ca.crt", "tls.crt", "tls.key"};
+    for (int i = 0; i < names.length && !options.certs.isEmpty(); i++) {
+      Path file = Path.of(options.certs, names[i]);
+      all[i] = i == 0 || Files.exists(file) ? Files.readAllBytes(file) : all[i];
+    }
+    String token = options.tokenFile.isEmpty() ? options.token : Files.readString(Path.of(options.tokenFile));
+    all[3] = ByteString.copyFromUtf8(token.strip()).toByteArray();
+    return all;
+  }
+
+  DataGrpc.DataBlockingV2Stub worker(String address) throws IOException {
+    return DataGrpc.newBlockingV2Stub(channel(address, "worker"));
+  }
+
+  synchronized Channel channel(String address, String role) throws IOException {
+    if (closed) {
+      throw new IOException("the client is closed");
+    }
+    ManagedChannel channel = channels.get(role + " " + address);
+    if (channel == null) {
+      channel = connect(address, role);
+      channels.put(role + " " + address, channel);
+    }
+    Metadata headers = new Metadata();
+    if (credentials[3].length > 0) {
+      headers.put(header("authorization"), "Bearer " + ByteString.copyFrom(credentials[3]).toStringUtf8());
+    }
+    Cluster known = cluster;
+    if (known != null) {
+      headers.put(header("forebay-cluster"), String.format("%x/%x", known.getId(), known.getGeneration()));
+    }
+    return ClientInterceptors.intercept(channel, MetadataUtils.newAttachHeadersInterceptor(headers));
+  }
+
+  private static Metadata.Key<String> header(String name) {
+    return Metadata.Key.of(name, Metadata.ASCII_STRING_MARSHALLER);
+  }
+
+  private ManagedChannel connect(String address, String role) throws IOException {
+    try {
+      ChannelCredentials security = InsecureChannelCredentials.create();
+      if (!options.certs.isEmpty()) {
+        TlsChannelCredentials.Builder tls = TlsChannelCredentials.newBuilder()
+            .trustManager(new ServerVerifier(credentials[0], credentials[1], options.cluster, role));
+        if (credentials[1].length > 0) {
+          tls.keyManager(new ByteArrayInputStream(credentials[1]), new ByteArrayInputStream(credentials[2]));
+        }
+        security = tls.build();
+      } else if (credentials[3].length > 0 && !address.matches("(localhost|127\\.[\\d.]+|\\[::1]):\\d+")) {
+        throw new GeneralSecurityException("a token is never sent unencrypted: give the certificates");
+      }
+      int colon = address.lastIndexOf(':');
+      // Pings detect a server that has stopped responding within 15 seconds, as in the Go client.
+      return NettyChannelBuilder.forAddress(address.substring(0, colon), Integer.parseInt(address.substring(colon + 1)), security)
+          .withOption(ChannelOption.CONNECT_TIMEOUT_MILLIS, CONNECT_MILLIS)
+          .keepAliveTime(10, TimeUnit.SECONDS)
+          .keepAliveTimeout(5, TimeUnit.SECONDS)
+          .flowControlWindow(WINDOW_BYTES)
+          .maxInboundMessageSize(MAX_MESSAGE_BYTES)
+          .disableRetry()
+          .disableServiceConfigLookUp()
+          .build();
+    } catch (GeneralSecurityException | IllegalArgumentException | IndexOutOfBoundsException e) {
+      throw ForebayException.of("INVALID_ARGUMENT", "", "connect to " + address + " (as host:port): " + e.getMessage());
+    }
+  }
+
+  /**
+   * Converts the failure of a call. If the credentials have been replaced, it switches to them and
+   * makes the error transient.
+   */
+  synchronized IOException failed(Exception cause, String address) throws IOException {
+    IOException e = ForebayException.ofCall(cause, address);
+    if (ForebayException.is(e, "UNAVAILABLE")) {
+      failedAt.put(address, System.nanoTime());
+      for (String role : List.of("master", "worker")) {
+        ManagedChannel channel = channels.get(role + " " + address);
+        if (channel != null) {
+          channel.resetConnectBackoff(); // The caller paces its attempts.
+        }
+      }
+    } else if (!ForebayException.is(e, "UNAUTHENTICATED")) {
+      return e;
+    }
+    byte[][] current = readCredentials();
+    if (!Arrays.deepEquals(current, credentials)) {
+      credentials = current;
+      replacedAt = System.nanoTime();
+      channels.values().forEach(ManagedChannel::shutdown); // Calls in progress continue.
+      channels.clear();
+    }
+    boolean replaced = System.nanoTime() - replacedAt < AVOID_NANOS;
+    return replaced ? ForebayException.of("UNAVAILABLE", "", e.getMessage()) : e;
+  }
+
+  /** Returns workers in their order, except that those that have failed recently come last. */
+  List<PlacedWorker> order(List<PlacedWorker> workers) {
+    List<PlacedWorker> healthy = new ArrayList<>();
+    List<PlacedWorker> failed = new ArrayList<>();
+    for (PlacedWorker worker : workers) {
+      Long at = failedAt.get(worker.getAddress());
+      (at != null && System.nanoTime() - at < AVOID_NANOS ? failed : healthy).add(worker);
+    }
+    healthy.addAll(failed);
+    return healthy;
+  }
+
+  @Override
+  public synchronized void close() {
+    closed = true;
+    channels.values().forEach(ManagedChannel::shutdownNow);
+  }
+}

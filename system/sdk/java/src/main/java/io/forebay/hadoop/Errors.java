@@ -1,0 +1,79 @@
+package io.forebay.hadoop;
+
+import io.forebay.ForebayException;
+import java.io.FileNotFoundException;
+import java.io.IOException;
+import java.util.Arrays;
+import org.apache.hadoop.fs.FileAlreadyExistsException;
+import org.apache.hadoop.fs.ParentNotDirectoryException;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.PathIsNotEmptyDirectoryException;
+import org.apache.hadoop.security.AccessControlException;
+
+/** Converts the client's errors to those that Hadoop's callers expect. */
+final class Errors {
+  private Errors() {}
+
+  /** An operation of the client. */
+  interface Call<T> {
+    T run() throws IOException;
+  }
+
+  /** An operation without a result. */
+  interface Action {
+    void run() throws IOException;
+  }
+
+  static <T> T get(Path path, Call<T> call) throws IOException {
+    try {
+      return call.run();
+    } catch (IOException e) {
+      throw convert(path, e);
+    }
+  }
+
+  static void run(Path path, Action action) throws IOException {
+    try {
+      action.run();
+    } catch (IOException e) {
+      throw convert(path, e);
+    }
+  }
+
+  static boolean is(IOException e, String... kinds) {
+    return Arrays.asList(kinds).contains(ForebayException.kindOf(e));
+  }
+
+  static IOException convert(Path path, IOException e) {
+    IOException converted;
+    switch (ForebayException.kindOf(e)) {
+      case "ALREADY_EXISTS":
+      case "IS_DIRECTORY":
+        converted = new FileAlreadyExistsException(e.getMessage());
+        break;
+      case "PERMISSION_DENIED":
+      case "UNAUTHENTICATED":
+        converted = new AccessControlException(e.getMessage());
+        break;
+      case "NOT_DIRECTORY":
+        converted = new ParentNotDirectoryException(e.getMessage());
+        break;
+      case "NOT_EMPTY":
+        converted = new PathIsNotEmptyDirectoryException(path.toString());
+        break;
+      default:
+        return e;
+    }
+    converted.initCause(e instanceof ForebayException ? e : e.getCause());
+    return converted;
+  }
+
+  /** Is like {@link #get}, for an operation that needs an existing directory or a closed file. */
+  static <T> T find(Path path, Call<T> call) throws IOException {
+    try {
+      return call.run();
+    } catch (IOException e) {
+      throw is(e, "NOT_DIRECTORY", "IS_DIRECTORY", "INCOMPLETE") ? new FileNotFoundException(e.getMessage()) : convert(path, e);
+    }
+  }
+}

@@ -1,0 +1,204 @@
+package io.forebay.hadoop;
+
+import static org.junit.Assert.assertArrayEquals;
+import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertThrows;
+import static org.junit.Assert.assertTrue;
+
+import io.forebay.Options;
+import java.io.IOException;
+import java.io.InputStream;
+import java.io.OutputStream;
+import java.net.URI;
+import java.nio.file.Files;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.EnumSet;
+import java.util.List;
+import java.util.Random;
+import java.util.UUID;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Collectors;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.BlockLocation;
+import org.apache.hadoop.fs.CreateFlag;
+import org.apache.hadoop.fs.FSDataOutputStream;
+import org.apache.hadoop.fs.FileAlreadyExistsException;
+import org.apache.hadoop.fs.FileContext;
+import org.apache.hadoop.fs.FileSystem;
+import org.apache.hadoop.fs.Options.Rename;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.security.AccessControlException;
+import org.junit.After;
+import org.junit.Test;
+
+/** What the contract tests leave out: write types, locations, permissions, credentials and failures. */
+public class ClusterTest {
+  private static final int MIB = 1 << 20;
+
+  private final Path home = new Path("/" + UUID.randomUUID());
+  private final List<FileSystem> opened = Collections.synchronizedList(new ArrayList<>());
+
+  private FileSystem fileSystem(String... settings) throws IOException {
+    Configuration conf = new Configuration();
+    for (int i = 0; i < settings.length; i += 2) {
+      conf.set("fs.forebay." + settings[i], settings[i + 1]);
+    }
+    FileSystem fs = FileSystem.newInstance(URI.create("forebay:///"), conf);
+    opened.add(fs);
+    return fs;
+  }
+
+  @After
+  public void removeFiles() throws IOException {
+    fileSystem().delete(home, true);
+    for (FileSystem fs : opened) {
+      fs.close();
+    }
+  }
+
+  /** Sends a command to the test's cluster, and returns the response. */
+  private static String control(String command) throws IOException {
+    try (InputStream in = URI.create(System.getenv("TEST_CONTROL") + "/" + command).toURL().openStream()) {
+      return new String(in.readAllBytes());
+    }
+  }
+
+  private static byte[] content(long seed, int size) {
+    byte[] data = new byte[size];
+    new Random(seed).nextBytes(data);
+    return data;
+  }
+
+  private static void write(FSDataOutputStream stream, byte[] data) throws IOException {
+    try (OutputStream out = stream) {
+      out.write(data);
+    }
+  }
+
+  private static byte[] read(FileSystem fs, Path path) throws IOException {
+    try (InputStream in = fs.open(path)) {
+      return in.readAllBytes();
+    }
+  }
+
+  @Test
+  public void writesAndAppends() throws IOException {
+    for (Options.WriteType type : Options.WriteType.values()) {
+      FileSystem fs = fileSystem("write.type", type.name(), "replicas", "2", "block.size", "1m");
+      for (int size : new int[] {0, 1, MIB, 3 * MIB + 5}) {
+        Path path = new Path(home, type + "-" + size);
+        byte[] data = content(size, size + 4);
+        write(fs.create(path), new byte[] {1});
+        write(fs.create(path), Arrays.copyOf(data, size));
+        write(fs.append(path), Arrays.copyOfRange(data, size, size + 4));
+        assertArrayEquals(path.toString(), data, read(fs, path));
+      }
+    }
+  }
+
+  @Test
+  public void renamesThroughFileContext() throws IOException {
+    Configuration conf = new Configuration();
+    conf.set("fs.AbstractFileSystem.forebay.impl", ForebayFs.class.getName());
+    FileContext context = FileContext.getFileContext(URI.create("forebay:///"), conf);
+    FileSystem fs = fileSystem();
+    Path source = new Path(home, "source");
+    Path target = new Path(home, "target");
+    write(fs.create(target), content(1, 10));
+    write(context.create(source, EnumSet.of(CreateFlag.CREATE)), content(2, 10));
+    assertThrows(FileAlreadyExistsException.class, () -> context.rename(source, target));
+    context.rename(source, target, Rename.OVERWRITE);
+    assertArrayEquals(content(2, 10), read(fs, target));
+  }
+
+  @Test
+  public void locatesBlocks() throws IOException {
+    FileSystem fs = fileSystem("write.type", "MUST_CACHE", "block.size", "1m");
+    Path path = new Path(home, "file");
+    write(fs.create(path), content(1, 20 * MIB));
+    List<String> located = new ArrayList<>();
+    for (BlockLocation block : fs.listLocatedStatus(home).next().getBlockLocations()) {
+      assertEquals((long) located.size() * MIB, block.getOffset());
+      assertArrayEquals(block.getHosts(), block.getCachedHosts());
+      located.add(String.join(" ", block.getNames()));
+    }
+    assertEquals(control("holders?path=" + path).lines().map(String::strip).collect(Collectors.toList()), located);
+    assertEquals(2, fs.getFileBlockLocations(path, MIB - 1, 2).length);
+  }
+
+  @Test
+  public void enforcesPermissions() throws IOException {
+    FileSystem fs = fileSystem();
+    fs.mkdirs(home);
+    control("private?path=" + home + "/private");
+    assertThrows(AccessControlException.class, () -> fs.open(new Path(home, "private")));
+    assertThrows(AccessControlException.class, () -> fs.setOwner(home, "root", null));
+    fs.setPermission(home, new FsPermission("700"));
+    assertEquals("nobody rwx------", fs.getFileStatus(home).getOwner() + " " + fs.getFileStatus(home).getPermission());
+  }
+
+  @Test
+  public void usesTokensAndVerifiesServers() throws IOException {
+    java.nio.file.Path certs = Files.createTempDirectory("certs");
+    java.nio.file.Path ca = Files.copy(java.nio.file.Path.of(System.getenv("FOREBAY_CERTS"), "ca.crt"), certs.resolve("ca.crt"));
+    FileSystem fs = fileSystem("certs", certs.toString(), "token", System.getenv("TEST_TOKEN"));
+    Path path = new Path(home, "file");
+    write(fs.create(path), content(1, 10));
+    try (InputStream in = fs.open(path)) {
+      control("rotate"); // This invalidates the open file's block token.
+      assertArrayEquals(content(1, 10), in.readAllBytes());
+    }
+    assertThrows(AccessControlException.class, () -> fileSystem("certs", certs.toString(), "token", "wrong.token").exists(path));
+    IOException e = assertThrows(IOException.class, () -> fileSystem("cluster", "other", "timeout", "2s").exists(path));
+    assertTrue(e.getMessage(), e.getMessage().contains("spiffe://other/master"));
+    Files.delete(ca);
+    Files.delete(certs);
+  }
+
+  /** The leader and the workers are killed repeatedly. Each mutation here fails if it is applied twice. */
+  @Test
+  public void survivesFailures() throws Exception {
+    AtomicBoolean stop = new AtomicBoolean();
+    ExecutorService threads = Executors.newCachedThreadPool();
+    List<Future<Integer>> loads = List.of(
+        threads.submit(() -> work("CACHE_THROUGH", 20 * MIB, stop)),
+        threads.submit(() -> work("CACHE_THROUGH", 1000, stop)),
+        threads.submit(() -> work("ASYNC_THROUGH", 9 * MIB, stop)));
+    try {
+      control("kill");
+    } finally {
+      stop.set(true);
+      threads.shutdown();
+    }
+    for (Future<Integer> rounds : loads) {
+      System.out.println("rounds: " + rounds.get());
+      assertTrue(rounds.get() > 1);
+    }
+  }
+
+  private int work(String type, int size, AtomicBoolean stop) throws IOException {
+    FileSystem fs = fileSystem("write.type", type, "replicas", "2", "block.size", "4m");
+    Path dir = new Path(home, type + size);
+    Path log = new Path(dir, "log");
+    write(fs.create(log, false), new byte[0]);
+    StringBuilder logged = new StringBuilder();
+    int round = 0;
+    for (; !stop.get(); round++) {
+      byte[] data = content(round, size);
+      write(fs.create(new Path(dir, "a"), false), data);
+      assertTrue(fs.rename(new Path(dir, "a"), new Path(dir, "b")));
+      assertArrayEquals(data, read(fs, new Path(dir, "b")));
+      assertTrue(fs.delete(new Path(dir, "b"), false));
+      write(fs.append(log), (round + " ").getBytes());
+      logged.append(round).append(' ');
+    }
+    assertEquals(logged.toString(), new String(read(fs, log)));
+    return round;
+  }
+}

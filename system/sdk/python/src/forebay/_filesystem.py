@@ -1,0 +1,429 @@
+"""The fsspec file system."""
+
+import asyncio
+import grp
+import os
+import posixpath
+import pwd
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, nullcontext
+from datetime import datetime, timezone
+from typing import Any, NamedTuple, cast
+
+from fsspec.asyn import AbstractAsyncStreamedFile, AsyncFileSystem, get_loop, sync, sync_wrapper
+from fsspec.callbacks import DEFAULT_CALLBACK
+from fsspec.spec import AbstractBufferedFile
+from fsspec.utils import stringify_path
+
+from forebay._errors import ForebayError, make_error
+from forebay._masters import Masters
+from forebay._proto import Message, pb
+from forebay._reader import OpenFile, Plan, Reader
+from forebay._transport import Credentials, Transport
+from forebay._writer import WriteOptions, Writer
+
+_COPY_BYTES = 32 << 20
+_TYPES = {pb.FILE_TYPE_FILE: "file", pb.FILE_TYPE_DIRECTORY: "directory", pb.FILE_TYPE_SYMLINK: "link"}
+
+Info = dict[str, Any]
+
+
+class _Client(NamedTuple):
+    masters: Masters
+    reader: Reader
+
+
+def _addresses(masters: str | Sequence[str] | None) -> list[str]:
+    """Returns the given masters. If one is among FOREBAY_MASTERS, the others are added."""
+    known = [address.strip() for address in os.environ.get("FOREBAY_MASTERS", "").split(",") if address.strip()]
+    given = masters.split(",") if isinstance(masters, str) else list(masters or [])
+    if not given or set(given) & set(known):
+        given += [address for address in known if address not in given]
+    return given or ["127.0.0.1:19998"]
+
+
+def _process_identity() -> Message:
+    """Returns this process's user, which a cluster without authentication cannot find out."""
+    try:
+        account = pwd.getpwuid(os.geteuid())
+        return pb.Identity(user=account.pw_name, groups=[grp.getgrgid(account.pw_gid).gr_name])
+    except KeyError:
+        return pb.Identity()
+
+
+def _info(status: Message, name: str) -> Info:
+    return {
+        "name": name, "size": status.length, "type": _TYPES.get(status.type, "other"), "mtime": status.mod_time / 1e9,
+        "mode": status.mode, "owner": status.owner, "group": status.group, "ino": status.id, "version": status.version,
+        "islink": status.type == pb.FILE_TYPE_SYMLINK,
+    }  # fmt: skip
+
+
+class ForebayFileSystem(AsyncFileSystem):
+    """The files of a Forebay cluster, at ``forebay:///path`` or ``forebay://host:port/path``.
+
+    Every operation is also available as a coroutine, such as ``_cat_file``. An instance can be
+    pickled, and used after fork(). Operations survive the failure of the leader or of a worker.
+
+    Args:
+        masters: The masters' addresses. The default is FOREBAY_MASTERS, or else the local cluster.
+        certs: A directory from ``forebay auth cert``, for TLS. The default is FOREBAY_CERTS.
+        token: A bearer token or a JWT. The default is FOREBAY_TOKEN.
+        token_file: A file with such a token. The default is FOREBAY_SECURITY_TOKENFILE.
+        cluster: The cluster ID in the certificates, if only the servers' have it.
+        user: The user to act as, which only admins may choose.
+        timeout: How many seconds an operation keeps retrying.
+        write_type: CACHE_THROUGH, THROUGH, ASYNC_THROUGH or MUST_CACHE.
+        replicas: How many workers must have an ASYNC_THROUGH write before it succeeds.
+        file_block_size: The block size of new files in bytes, or 0 for the cluster's default.
+    """
+
+    protocol = "forebay"
+    root_marker = "/"
+
+    def __init__(
+        self,
+        masters: str | Sequence[str] | None = None,
+        *,
+        certs: str | None = None,
+        token: str | None = None,
+        token_file: str | None = None,
+        cluster: str | None = None,
+        user: str | None = None,
+        timeout: float = 30,
+        write_type: str = "CACHE_THROUGH",
+        replicas: int = 1,
+        file_block_size: int = 0,
+        **kwargs: Any,
+    ) -> None:
+        super().__init__(**kwargs)
+        env = os.environ.get
+        if not token and not token_file:
+            token, token_file = env("FOREBAY_TOKEN"), env("FOREBAY_SECURITY_TOKENFILE")
+        self._credentials = Credentials(
+            certs or env("FOREBAY_CERTS"), token, token_file, cluster or env("FOREBAY_SECURITY_CLUSTER")
+        )
+        self._identity = pb.Identity(user=user)
+        if not (user or self._credentials.certs or token or token_file):
+            self._identity = _process_identity()
+        if not hasattr(pb, f"WRITE_TYPE_{write_type}"):
+            raise ValueError(f"write_type is {write_type!r}: want CACHE_THROUGH, THROUGH, ASYNC_THROUGH or MUST_CACHE")
+        self._write_options = WriteOptions(getattr(pb, f"WRITE_TYPE_{write_type}"), replicas, file_block_size)
+        self._addresses, self._timeout = _addresses(masters), timeout
+        self._clients: dict[asyncio.AbstractEventLoop, _Client] = {}
+
+    @classmethod
+    def _strip_protocol(cls, path: Any) -> Any:
+        if isinstance(path, list):
+            return [cls._strip_protocol(one) for one in path]
+        path = stringify_path(path)
+        if path.startswith("forebay://"):
+            path = path.removeprefix("forebay://").partition("/")[2]
+        elif path.startswith("forebay:/"):  # Hadoop prints URLs without a host in this form.
+            path = path.removeprefix("forebay:")
+        return posixpath.normpath("/" + path.lstrip("/"))
+
+    @staticmethod
+    def _get_kwargs_from_urls(path: str) -> dict[str, Any]:
+        masters = path.removeprefix("forebay://").partition("/")[0] if path.startswith("forebay://") else ""
+        return {"masters": masters} if masters else {}
+
+    @property
+    def loop(self) -> Any:
+        """The loop of the blocking methods. After fork(), that is a new one."""
+        return self._loop if self._pid == os.getpid() else get_loop()
+
+    @property
+    def _client(self) -> _Client:
+        """The connections of the running event loop."""
+        loop = asyncio.get_running_loop()
+        if loop not in self._clients:
+            self._clients = {other: client for other, client in self._clients.items() if not other.is_closed()}
+            masters = Masters(Transport(self._credentials), self._addresses, self._identity, self._timeout)
+            self._clients[loop] = _Client(masters, Reader(masters))
+        return self._clients[loop]
+
+    async def _disconnect(self) -> None:
+        """Closes the running loop's connections. A later operation connects again."""
+        self._client.masters.transport.close()
+
+    # The namespace.
+
+    async def _info(self, path: str, **kwargs: Any) -> Info:
+        path = self._strip_protocol(path)
+        try:
+            return _info((await self._client.reader.stat(path)).status, path)
+        except NotADirectoryError as e:  # fsspec expects this for anything that does not exist.
+            raise make_error("NOT_FOUND", str(e.strerror), path) from None
+
+    async def _ls(self, path: str, detail: bool = True, **kwargs: Any) -> list[Info] | list[str]:
+        path, client, infos = self._strip_protocol(path), self._client, []
+        request = pb.ListStatus(path=path)
+        while True:
+            page = await client.masters.read(list_status=request)
+            if page.status.type == pb.FILE_TYPE_SYMLINK:
+                request.path = (await client.reader.stat(path)).status.path
+                continue
+            for status in page.entries:
+                name = path
+                if page.status.type == pb.FILE_TYPE_DIRECTORY:
+                    name = posixpath.join(path, posixpath.basename(status.path))
+                if status.type == pb.FILE_TYPE_SYMLINK:
+                    infos.append(await self._link_info(status, name))
+                elif status.completed or status.type != pb.FILE_TYPE_FILE:  # A new file appears when it is closed.
+                    infos.append(_info(status, name))
+            if not page.next_token:
+                return infos if detail else [info["name"] for info in infos]
+            request.start_after = page.next_token
+
+    async def _link_info(self, status: Message, name: str) -> Info:
+        """Describes a link to a file as that file, which makes archived files transparent."""
+        try:
+            target = (await self._client.reader.stat(status.path)).status
+        except ForebayError:
+            return _info(status, name)
+        return _info(target if target.type == pb.FILE_TYPE_FILE else status, name) | {"islink": True}
+
+    async def _mkdir(self, path: str, create_parents: bool = True, **kwargs: Any) -> None:
+        path = self._strip_protocol(path)
+        if create_parents:
+            await self._makedirs(posixpath.dirname(path), exist_ok=True)
+        await self._client.masters.mutate(make_directory=pb.MakeDirectory(path=path, mode=0o755))
+
+    async def _makedirs(self, path: str, exist_ok: bool = False) -> None:
+        if not exist_ok:
+            return await self._mkdir(path)
+        request = pb.MakeDirectory(path=self._strip_protocol(path), mode=0o755, recursive=True)
+        await self._client.masters.mutate(make_directory=request)
+
+    async def _rmdir(self, path: str) -> None:
+        await self._client.masters.mutate(remove=pb.Remove(path=self._strip_protocol(path), directory=True))
+
+    async def _rm_file(self, path: str, **kwargs: Any) -> None:
+        await self._client.masters.mutate(remove=pb.Remove(path=self._strip_protocol(path)))
+
+    async def _rm(self, path: str | list[str], recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> None:
+        """Removes files. A recursive removal of a directory is one operation of the master."""
+        if maxdepth is not None:
+            paths, recursive = await self._expand_path(path, recursive=recursive, maxdepth=maxdepth), False
+        else:
+            paths = await self._expand_path(path)
+        for one in reversed(paths):  # Remove entries before their directories.
+            await self._client.masters.mutate(remove=pb.Remove(path=one, recursive=recursive), slow=recursive)
+
+    async def _mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> None:
+        """Renames a file or directory atomically. Lists, patterns and moves between under stores copy."""
+        if not isinstance(path1, list) and not isinstance(path2, list) and maxdepth is None:
+            source, target = self._strip_protocol(path1), self._strip_protocol(path2)
+            if await self._exists(source):
+                if source == target:
+                    return
+                if str(path2).endswith("/") or await self._isdir(target):
+                    target = posixpath.join(target, posixpath.basename(source))
+                await self._makedirs(posixpath.dirname(target), exist_ok=True)
+                try:
+                    await self._client.masters.mutate(rename=pb.Rename(source=source, target=target), slow=True)
+                    return
+                except ForebayError as e:
+                    if e.kind != "CROSS_MOUNT":
+                        raise
+                path1, path2, recursive = source, target, True
+        await self._copy(path1, path2, recursive=recursive, maxdepth=maxdepth, on_error="raise")
+        await self._rm(path1, recursive=recursive, maxdepth=maxdepth)
+
+    async def _chmod(self, path: str, mode: int) -> None:
+        await self._client.masters.mutate(set_attribute=pb.SetAttribute(path=self._strip_protocol(path), mode=mode))
+
+    def modified(self, path: str) -> datetime:
+        return datetime.fromtimestamp(self.info(path)["mtime"], timezone.utc)
+
+    # Reads.
+
+    async def _cat_file(self, path: str, start: int | None = None, end: int | None = None, **kwargs: Any) -> bytes:
+        return await self._client.reader.read_path(self._strip_protocol(path), start, end)
+
+    async def _read_files(self, paths: Sequence[str]) -> list[bytes]:
+        """Returns the contents of many files. Small ones are read with a few requests in all."""
+        contents = []
+        for result in await self._client.reader.read_files([self._strip_protocol(path) for path in paths]):
+            if isinstance(result, ForebayError):
+                raise result
+            contents.append(result)
+        return contents
+
+    async def _prefetch(self, paths: Sequence[str], plan: Plan | None = None) -> Plan:
+        """Announces that files will be read in this order, by any process, after those of plan.
+
+        Workers fetch each file shortly before its turn, and evict those that are needed last.
+        """
+        plan = plan or Plan(self._client.reader)
+        await plan.extend([self._strip_protocol(path) for path in paths])
+        return plan
+
+    async def _cancel_prefetch(self, plan: Plan) -> None:
+        """Withdraws an order that will not be read to its end."""
+        await plan.cancel()
+
+    async def _get_file(self, rpath: str, lpath: Any, callback: Any = DEFAULT_CALLBACK, **kwargs: Any) -> None:
+        reader = self._client.reader
+        try:
+            file = await reader.open(self._strip_protocol(rpath))
+        except IsADirectoryError:
+            return os.makedirs(lpath, exist_ok=True)
+        callback.set_size(file.ref.length)
+        with nullcontext(lpath) if hasattr(lpath, "write") else open(lpath, "wb") as out:
+            for offset in range(0, file.ref.length, _COPY_BYTES):
+                callback.relative_update(out.write(await reader.read(file, offset, offset + _COPY_BYTES)))
+
+    # Writes.
+
+    @asynccontextmanager
+    async def _writing(self, path: str, mode: str) -> AsyncIterator[Writer]:
+        """Returns a Writer that is closed at the end of the block, or aborted after an exception."""
+        writer = await self._create(path, "x" if mode == "create" else "w")
+        try:
+            yield writer
+        except BaseException:
+            await writer.abort()
+            raise
+        await writer.close()
+
+    async def _create(self, path: str, mode: str) -> Writer:
+        writer = Writer(*self._client, self._write_options)
+        await writer.create(self._strip_protocol(path), mode)
+        return writer
+
+    async def _pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **kwargs: Any) -> None:
+        async with self._writing(path, mode) as writer:
+            await writer.write(value)
+
+    async def _put_file(self, lpath: str, rpath: str, mode: str = "overwrite", callback: Any = DEFAULT_CALLBACK, **kwargs: Any) -> None:
+        if os.path.isdir(lpath):
+            return await self._makedirs(rpath, exist_ok=True)
+        with open(lpath, "rb") as source:
+            callback.set_size(os.fstat(source.fileno()).st_size)
+            async with self._writing(rpath, mode) as writer:
+                while data := source.read(_COPY_BYTES):
+                    await writer.write(data)
+                    callback.relative_update(len(data))
+
+    async def _cp_file(self, path1: str, path2: str, **kwargs: Any) -> None:
+        reader = self._client.reader
+        try:
+            file = await reader.open(self._strip_protocol(path1))
+        except IsADirectoryError:
+            return await self._makedirs(path2, exist_ok=True)
+        async with self._writing(path2, "overwrite") as writer:
+            for offset in range(0, file.ref.length, _COPY_BYTES):
+                await writer.write(await reader.read(file, offset, offset + _COPY_BYTES))
+
+    def _open(self, path: str, mode: str = "rb", **kwargs: Any) -> "ForebayFile":
+        return ForebayFile(self, path, mode, sync(self.loop, self._begin, path, mode), **kwargs)
+
+    async def open_async(self, path: str, mode: str = "rb", **kwargs: Any) -> "ForebayAsyncFile":
+        if "b" not in mode or kwargs.get("compression"):
+            raise ValueError("open_async supports only binary modes, without compression")
+        return ForebayAsyncFile(self, path, mode, await self._begin(path, mode), **kwargs)
+
+    async def _begin(self, path: str, mode: str) -> OpenFile | Writer:
+        if mode not in ("rb", "wb", "xb", "ab"):
+            raise NotImplementedError(f"the mode {mode!r} is not supported: a file is either read or written")
+        if mode == "rb":
+            return await self._client.reader.open(self._strip_protocol(path))
+        return await self._create(path, mode[0])
+
+    async def _read(self, file: OpenFile, start: int, end: int) -> bytes:
+        return await self._client.reader.read(file, start, end)
+
+    # fsspec derives the other blocking methods from their coroutines by itself.
+    chmod = sync_wrapper(_chmod)
+    mv = sync_wrapper(_mv)
+    rmdir = sync_wrapper(_rmdir)
+
+    def read_files(self, paths: Sequence[str]) -> list[bytes]:
+        """The blocking form of _read_files."""
+        return cast(list[bytes], sync(self.loop, self._read_files, paths))
+
+    def prefetch(self, paths: Sequence[str], plan: Plan | None = None) -> Plan:
+        """The blocking form of _prefetch."""
+        return cast(Plan, sync(self.loop, self._prefetch, paths, plan))
+
+    def cancel_prefetch(self, plan: Plan) -> None:
+        """The blocking form of _cancel_prefetch."""
+        sync(self.loop, self._cancel_prefetch, plan)
+
+
+class ForebayFile(AbstractBufferedFile):
+    """An open file. A reader sees one version. A writer changes the file when it is closed."""
+
+    def __init__(self, fs: ForebayFileSystem, path: str, mode: str, handle: Any, **kwargs: Any) -> None:
+        self._handle, self._pid = handle, os.getpid()
+        kwargs["size"] = handle.ref.length if mode == "rb" else None
+        kwargs["block_size"] = kwargs.get("block_size") or "default"
+        super().__init__(fs, path, mode, **kwargs)
+        if mode == "ab":
+            self.loc = handle.length
+
+    def _fetch_range(self, start: int, end: int) -> bytes:
+        return cast(bytes, sync(self.fs.loop, self.fs._read, self._handle, start, end))
+
+    def _upload_chunk(self, final: bool = False) -> bool:
+        if self._pid != os.getpid():  # The parent process owns the write.
+            return True
+        try:
+            sync(self.fs.loop, self._handle.write, self.buffer.getvalue())
+        except BaseException:
+            self.discard()
+            raise
+        if final and self.autocommit:
+            self.commit()
+        return True
+
+    def commit(self) -> None:
+        sync(self.fs.loop, self._handle.close)
+
+    def discard(self) -> None:
+        """Abandons the write, and leaves the file as it was."""
+        self.closed = True
+        sync(self.fs.loop, self._handle.abort)
+
+    def __exit__(self, kind: object, *details: object) -> None:
+        """Closes the file. After an exception it discards a write, so that no partial file appears."""
+        if kind is not None and self.writable():
+            self.discard()
+        self.close()
+
+
+class ForebayAsyncFile(AbstractAsyncStreamedFile):
+    """Like ForebayFile, with coroutines."""
+
+    def __init__(self, fs: ForebayFileSystem, path: str, mode: str, handle: Any, **kwargs: Any) -> None:
+        self._handle = handle
+        kwargs["size"] = handle.ref.length if mode == "rb" else None
+        super().__init__(fs, path, mode, **kwargs)
+
+    async def _fetch_range(self, start: int, end: int) -> bytes:
+        return cast(bytes, await self.fs._read(self._handle, start, end))
+
+    async def _initiate_upload(self) -> None:
+        pass
+
+    async def _upload_chunk(self, final: bool = False) -> bool:
+        try:
+            await self._handle.write(self.buffer.getvalue())
+        except BaseException:
+            await self.discard()
+            raise
+        if final:
+            await self._handle.close()
+        return True
+
+    async def discard(self) -> None:
+        """Abandons the write, and leaves the file as it was."""
+        self.closed = True
+        await self._handle.abort()
+
+    async def __aexit__(self, kind: object, *details: object) -> None:
+        if kind is not None and self.writable():
+            await self.discard()
+        await self.close()

@@ -1,0 +1,256 @@
+"""Reads files from the workers that the leader names."""
+
+import asyncio
+import logging
+import posixpath
+import secrets
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Iterable, Sequence
+from typing import TypeVar
+
+import google_crc32c
+
+from forebay._errors import TRANSIENT, ForebayError, make_error
+from forebay._masters import Masters, Retry
+from forebay._proto import Message, pb
+
+#: The kinds after which another worker, or a new route, may succeed.
+FAILS_OVER = TRANSIENT | {"UNAUTHENTICATED", "CORRUPTED", "UNKNOWN", "INTERNAL"}
+
+_ROUTE_BLOCKS = 16  # blocks whose workers one request returns
+_PIECE_BYTES, _PIECES_AT_ONCE = 4 << 20, 8  # A long read is divided, so that workers fetch it in parallel.
+_BATCH_FILES, _BATCH_BYTES, _SMALL_BYTES = 256, 8 << 20, 1 << 20
+_LOOKUPS_AT_ONCE = 1024
+_AVOID_SECONDS = 10  # how long a worker that has failed is tried last
+_MAX_LINKS = 40
+
+T = TypeVar("T")
+
+_log = logging.getLogger("forebay")
+
+
+async def gather(calls: Iterable[Awaitable[T]]) -> list[T]:
+    """Like asyncio.gather, but cancels the other calls when one fails."""
+    tasks = [asyncio.ensure_future(call) for call in calls]
+    try:
+        return await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+
+
+class OpenFile:
+    """One version of a file, and the workers for some of its blocks."""
+
+    def __init__(self, result: Message) -> None:
+        self.status = status = result.status
+        if status.type != pb.FILE_TYPE_FILE:
+            kind = "IS_DIRECTORY" if status.type == pb.FILE_TYPE_DIRECTORY else "INVALID_ARGUMENT"
+            raise make_error(kind, "it is not a regular file", status.path)
+        if status.unreadable:
+            detail = f"you may not read it (mode {status.mode:04o}, owner {status.owner}:{status.group})"
+            raise make_error("PERMISSION_DENIED", detail, status.path)
+        if not status.completed:
+            raise make_error("INCOMPLETE", "it is still being written", status.path)
+        self.follow(result.route)
+
+    def follow(self, route: Message) -> None:
+        self.ref = route.file
+        self.workers = {block.index: [worker.address for worker in block.workers] for block in route.blocks}
+
+
+class Reader:
+    """Opens and reads files. It belongs to one event loop."""
+
+    def __init__(self, masters: Masters) -> None:
+        self._masters, self._transport = masters, masters.transport
+        self._failed: dict[str, float] = {}
+
+    def order(self, addresses: Sequence[str]) -> list[str]:
+        """Returns addresses with those of recently failed workers last."""
+        return sorted(addresses, key=lambda address: self._failed.get(address, 0) > time.monotonic())
+
+    def avoid(self, address: str, error: ForebayError) -> None:
+        """Records that a worker has failed."""
+        if error.kind == "UNAVAILABLE":
+            self._failed[address] = time.monotonic() + _AVOID_SECONDS
+
+    async def stat(self, path: str, route: int = 0, sync: bool = False) -> Message:
+        """Returns the result of GetStatus, following symbolic links in the last component."""
+        for _ in range(_MAX_LINKS):
+            result = await self._masters.read(get_status=pb.GetStatus(path=path, route=route, sync_override=sync))
+            if result.status.type != pb.FILE_TYPE_SYMLINK:
+                return result
+            path = posixpath.normpath(posixpath.join(posixpath.dirname(path), result.status.target.decode()))
+        raise make_error("INVALID_ARGUMENT", "too many levels of symbolic links", path)
+
+    async def open(self, path: str) -> OpenFile:
+        return OpenFile(await self.stat(path, _ROUTE_BLOCKS))
+
+    async def open_many(self, paths: Sequence[str], blocks: int) -> list[OpenFile | ForebayError]:
+        """Opens files with one request for every thousand."""
+        opened: list[OpenFile | ForebayError] = []
+        for start in range(0, len(paths), _LOOKUPS_AT_ONCE):
+            some = paths[start : start + _LOOKUPS_AT_ONCE]
+            lookups = [pb.Operation(get_status=pb.GetStatus(path=path, route=blocks)) for path in some]
+            for path, result in zip(some, await self._masters.read_many(lookups), strict=True):
+                try:
+                    if not isinstance(result, ForebayError) and result.status.type == pb.FILE_TYPE_SYMLINK:
+                        result = await self.stat(path, blocks)
+                    opened.append(result if isinstance(result, ForebayError) else OpenFile(result))
+                except ForebayError as e:
+                    opened.append(e)
+        return opened
+
+    async def read(self, file: OpenFile, start: int, end: int) -> bytes:
+        """Returns a range of a file, clipped to its length."""
+        end, size, pieces = min(end, file.ref.length), file.ref.block_size, []
+        while start < end:
+            stop = min(end, (start // size + 1) * size, (start // _PIECE_BYTES + 1) * _PIECE_BYTES)
+            pieces.append((start, stop))
+            start = stop
+        limit = asyncio.Semaphore(_PIECES_AT_ONCE)
+
+        async def piece(start: int, stop: int) -> list[bytes]:
+            async with limit:
+                return await self._read_piece(file, start, stop)
+
+        try:
+            return b"".join(chunk for chunks in await gather(piece(*p) for p in pieces) for chunk in chunks)
+        except ForebayError as e:
+            if e.kind == "STALE":  # Have the master look at the under store, so that the next open works.
+                await self.stat(file.status.path, sync=True)
+            e.filename = file.status.path
+            raise
+
+    async def _read_piece(self, file: OpenFile, offset: int, end: int) -> list[bytes]:
+        """Reads a range within one block. After a failure, it continues at another worker."""
+        index, chunks, retry = offset // file.ref.block_size, [], Retry(self._masters.timeout)
+        while True:
+            if not file.workers.get(index):
+                request = pb.RouteRead(file=file.ref, first=index, count=_ROUTE_BLOCKS)
+                file.follow((await self._masters.read(route_read=request)).route)
+            for address in self.order(file.workers[index]):
+                try:
+                    async with self._transport.call(address, "Data/Read", pb.ReadRequest, pb.ReadResponse) as stream:
+                        request = pb.ReadRequest(file=file.ref, offset=offset, length=end - offset)
+                        await stream.send_message(request, end=True)
+                        async for chunk in stream:
+                            data = chunk.data
+                            if chunk.offset != offset or google_crc32c.value(data) != chunk.crc32c:
+                                raise make_error("CORRUPTED", f"{address} sent a damaged chunk at offset {offset}")
+                            chunks.append(data)
+                            offset += len(data)
+                        await stream.recv_trailing_metadata()
+                    if offset == end:
+                        return chunks
+                    raise make_error("UNKNOWN", f"{address} ended the read at offset {offset} instead of {end}")
+                except ForebayError as e:
+                    if offset == end:
+                        return chunks
+                    if e.kind not in FAILS_OVER and (file.ref.persisted or e.kind not in ("NOT_FOUND", "DATA_LOST")):
+                        raise
+                    self.avoid(address, failure := e)
+            file.workers.pop(index, None)
+            await retry.wait(failure)
+
+    async def read_path(self, path: str, start: int | None = None, end: int | None = None) -> bytes:
+        """Returns a slice of a file. If the file changes meanwhile, it reads the new version."""
+        for _ in range(2):
+            try:
+                return await self._read_slice(path, start, end)
+            except ForebayError as e:
+                if e.kind != "STALE":
+                    raise
+        return await self._read_slice(path, start, end)
+
+    async def _read_slice(self, path: str, start: int | None, end: int | None) -> bytes:
+        file = await self.open(path)
+        return await self.read(file, *slice(start, end).indices(file.ref.length)[:2])
+
+    async def read_files(self, paths: Sequence[str]) -> list[bytes | ForebayError]:
+        """Returns the content of each file. Small files share their requests."""
+        results: list[bytes | ForebayError | None] = [None] * len(paths)
+        batches: dict[str, list[list[int]]] = defaultdict(lambda: [[]])
+        sizes: dict[str, int] = defaultdict(int)
+        refs = {}
+        for i, file in enumerate(await self.open_many(paths, 1)):
+            if isinstance(file, ForebayError):
+                results[i] = file
+            elif 0 < file.ref.length <= min(_SMALL_BYTES, file.ref.block_size) and file.workers[0]:
+                address, refs[i] = self.order(file.workers[0])[0], file.ref
+                if len(batches[address][-1]) == _BATCH_FILES or sizes[address] + file.ref.length > _BATCH_BYTES:
+                    batches[address].append([])
+                    sizes[address] = 0
+                batches[address][-1].append(i)
+                sizes[address] += file.ref.length
+        limit = asyncio.Semaphore(_PIECES_AT_ONCE)
+
+        async def read_batch(address: str, batch: list[int]) -> None:
+            request = pb.ReadFilesRequest(files=[refs[i] for i in batch])
+            try:
+                async with limit:
+                    response = await self._transport.unary(
+                        address, "Data/ReadFiles", request, pb.ReadFilesResponse, self._masters.timeout
+                    )
+            except ForebayError as e:
+                return self.avoid(address, e)
+            for i, reply in zip(batch, response.files, strict=True):
+                data = reply.data
+                if len(data) == refs[i].length and google_crc32c.value(data) == reply.crc32c:
+                    results[i] = data
+
+        async def read_alone(i: int) -> bytes | ForebayError:
+            if (done := results[i]) is not None:
+                return done
+            try:
+                async with limit:
+                    return await self.read_path(paths[i])
+            except ForebayError as e:
+                return e
+
+        await gather(read_batch(address, batch) for address, some in batches.items() for batch in some)
+        return await gather(read_alone(i) for i in range(len(paths)))
+
+
+class Plan:
+    """An order of reads that has been announced to the workers."""
+
+    _BLOCKS_PER_REQUEST = 1024
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader, self._id = reader, secrets.randbits(64)
+        self._sent: dict[str, int] = defaultdict(int)  # the number of blocks, by worker
+        self._failed: set[str] = set()
+
+    async def extend(self, paths: Sequence[str]) -> None:
+        """Appends files. A plan is only a hint, so this skips unreadable files and failed workers."""
+        for start in range(0, len(paths), _LOOKUPS_AT_ONCE):
+            blocks = defaultdict(list)
+            for file in await self._reader.open_many(paths[start : start + _LOOKUPS_AT_ONCE], 1 << 14):
+                if isinstance(file, OpenFile) and file.ref.persisted:
+                    for index, workers in file.workers.items():
+                        for address in self._reader.order(workers)[:1]:
+                            blocks[address].append(pb.PlannedBlock(file=file.ref, index=index))
+            await gather(self._append(address, some) for address, some in blocks.items())
+
+    async def _append(self, address: str, blocks: list[Message]) -> None:
+        for start in range(0, len(blocks), self._BLOCKS_PER_REQUEST):
+            some = blocks[start : start + self._BLOCKS_PER_REQUEST]
+            await self._update(address, blocks=some, start=self._sent[address])
+            self._sent[address] += len(some)
+
+    async def cancel(self) -> None:
+        """Makes the workers forget the plan. They also do that after 15 minutes without progress."""
+        await gather(self._update(address, cancel=True) for address in self._sent)
+
+    async def _update(self, address: str, **fields: object) -> None:
+        if address in self._failed:
+            return
+        request = pb.UpdatePlanRequest(plan=self._id, **fields)
+        try:
+            await self._reader._transport.unary(address, "Data/UpdatePlan", request, pb.UpdatePlanResponse, 10)
+        except ForebayError as e:
+            self._failed.add(address)
+            _log.warning("the worker at %s does not prefetch: %s", address, e)

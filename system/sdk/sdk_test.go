@@ -1,0 +1,222 @@
+package sdk_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/node/testcluster"
+)
+
+// fixture is a cluster with TLS, of three masters and three workers. The clients under test are an
+// ordinary user, and control the cluster through an HTTP server.
+type fixture struct {
+	*testing.T
+	tools   string // the directory that testdata/install has filled
+	cluster *testcluster.Cluster
+	root    *client.Client
+	env     []string
+}
+
+func start(t *testing.T, target string) *fixture {
+	f := &fixture{T: t, tools: os.Getenv("FOREBAY_SDKS")}
+	if f.tools == "" {
+		t.Skipf("it needs other languages: run make %s", target)
+	}
+	dir := t.TempDir()
+	under := filepath.Join(dir, "under")
+	f.ok(errors.Join(os.Mkdir(under, 0o700), os.Chmod(under, 0o777)))
+	var err error
+	f.cluster, err = testcluster.Start(testcluster.Config{
+		Binary: nodetest.Binary(t), Dir: dir, Masters: 3, Workers: 3, Capacity: "1GiB", RootURI: under, TLS: true,
+		WorkerHosts: true,
+	})
+	f.ok(err)
+	t.Cleanup(func() { f.ok(f.cluster.Close()) })
+	f.ok(f.cluster.Ready(t.Context()))
+	f.root, err = f.cluster.Client(nil)
+	f.ok(err)
+	t.Cleanup(func() { _ = f.root.Close() })
+	certs, err := f.cluster.Certs("user/nobody") // A directory store can record only users that exist.
+	f.ok(err)
+	token, err := auth.NewStore(f.root).Create(t.Context(), auth.Credential{Kind: auth.Token, User: "nobody"})
+	f.ok(err)
+	control := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := f.control(w, r); err != nil {
+			t.Errorf("%s: %v", r.URL, err)
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+		}
+	}))
+	t.Cleanup(control.Close)
+	f.env = append(os.Environ(), "FOREBAY_MASTERS="+strings.Join(f.cluster.Masters(), ","), "FOREBAY_CERTS="+certs,
+		"TEST_TOKEN="+token.Secret, "TEST_UNDER="+under, "TEST_CONTROL="+control.URL, "PYTHONDONTWRITEBYTECODE=1")
+	return f
+}
+
+func (f *fixture) ok(err error) {
+	if f.Helper(); err != nil {
+		f.Fatal(err)
+	}
+}
+
+// control does what a test cannot do as an ordinary user.
+func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
+	ctx, path := r.Context(), r.FormValue("path")
+	switch r.URL.Path {
+	case "/private": // Create a file that only root may read.
+		return f.root.WriteFile(ctx, path, []byte("private"), client.WithMode(0o600))
+	case "/cached": // List the files in a tree that are cached.
+		return f.root.WalkDir(ctx, path, func(name string, s *dfs.FileStatus, err error) error {
+			if err == nil && !s.IsDir() {
+				if s, err = f.root.Stat(ctx, name, client.WithLocations()); err == nil && s.CachedBytes == s.Length {
+					fmt.Fprintln(w, name)
+				}
+			}
+			return err
+		})
+	case "/holders": // List the addresses of the workers that hold each block of a file.
+		return f.holders(ctx, w, path)
+	case "/rotate": // Invalidate all block tokens.
+		return f.rotate(ctx)
+	case "/kill":
+		return f.kill(ctx)
+	}
+	return errors.New("unknown command")
+}
+
+func (f *fixture) holders(ctx context.Context, w http.ResponseWriter, path string) error {
+	workers, err := admin.For(f.root).Workers(ctx)
+	if err != nil {
+		return err
+	}
+	blocks, err := f.root.Locate(ctx, path)
+	for _, block := range blocks {
+		for _, worker := range workers {
+			if slices.Contains(block.Workers, worker.ID) {
+				fmt.Fprint(w, worker.Address, " ")
+			}
+		}
+		fmt.Fprintln(w)
+	}
+	return err
+}
+
+// rotate replaces the keys, and restarts the workers so that they are certain to have dropped the
+// old ones.
+func (f *fixture) rotate(ctx context.Context) error {
+	masters := admin.NewMasters(f.cluster.Host(), f.cluster.Masters(), time.Minute)
+	defer masters.Close()
+	_, err := masters.RotateKeys(ctx, true)
+	for _, n := range f.cluster.Nodes("worker") {
+		n.Kill()
+		err = errors.Join(err, n.Start())
+	}
+	return errors.Join(err, f.cluster.Ready(ctx))
+}
+
+// kill kills the leader together with a worker, once for each worker and then again. It keeps them
+// down for a second, and lets the cluster work for a second in between.
+func (f *fixture) kill(ctx context.Context) error {
+	workers := f.cluster.Nodes("worker")
+	for _, worker := range append(workers, workers...) {
+		if err := errors.Join(f.cluster.Host().Sleep(ctx, time.Second), f.cluster.Ready(ctx)); err != nil {
+			return err
+		}
+		victims := []*testcluster.Node{worker}
+		if leader := f.cluster.Leader(ctx); leader != nil {
+			victims = append(victims, leader)
+		}
+		for _, n := range victims {
+			n.Kill()
+		}
+		err := f.cluster.Host().Sleep(ctx, time.Second)
+		for _, n := range victims {
+			err = errors.Join(err, n.Start())
+		}
+		if err := errors.Join(err, f.cluster.Ready(ctx)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// run runs a command in dir as a subtest.
+func (f *fixture) run(name, dir string, command ...string) {
+	f.Run(name, func(t *testing.T) {
+		cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
+		cmd.Dir, cmd.Env = dir, f.env
+		out, err := cmd.CombinedOutput()
+		if t.Logf("%s", out); err != nil {
+			t.Errorf("%s: %v", cmd, err)
+		}
+	})
+}
+
+func (f *fixture) pytest(name, environment string, args ...string) {
+	python := filepath.Join(f.tools, environment, "bin", "python")
+	f.run(name, ".", append([]string{python, "-m", "pytest", "-q", "-rsP", "--tb=short", "-p", "no:cacheprovider"}, args...)...)
+}
+
+// code returns the concatenated code blocks of a guide that are in one language.
+func (f *fixture) code(guide, language string) (program []byte) {
+	text, err := os.ReadFile("../../docs/guide/" + guide + ".md")
+	f.ok(err)
+	for _, block := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(text, -1) {
+		program = append(program, block[1]...)
+	}
+	if len(program) == 0 {
+		f.Fatalf("the guide %s has no example", guide)
+	}
+	return program
+}
+
+// example runs the Python code blocks of a guide as one program.
+func (f *fixture) example(guide, environment string) {
+	root, err := filepath.Abs("../..")
+	f.ok(err)
+	dir := f.TempDir() // Spark leaves files in its working directory.
+	f.ok(os.Symlink(filepath.Join(root, "system"), filepath.Join(dir, "system")))
+	f.ok(os.WriteFile(filepath.Join(dir, "example.py"), f.code(guide, "python"), 0o600))
+	f.run("guide-"+guide, dir, filepath.Join(f.tools, environment, "bin", "python"), "example.py")
+}
+
+func TestJava(t *testing.T) {
+	f := start(t, "test-java")
+	f.run("maven", "java", "mvn", "--batch-mode", "test")
+	dir := t.TempDir()
+	f.ok(os.WriteFile(filepath.Join(dir, "Hello.java"), f.code("java", "java"), 0o600))
+	f.run("guide-java", dir, "java", "-cp", filepath.Join(f.tools, "forebay-client.jar"), "Hello.java")
+}
+
+func TestSpark(t *testing.T) {
+	f := start(t, "test-spark")
+	f.pytest("queries", "spark", "testdata/test_spark.py")
+	f.example("spark", "spark")
+}
+
+func TestPython(t *testing.T) {
+	f := start(t, "test-python")
+	f.run("types", "python", filepath.Join(f.tools, "python/bin/mypy"), "--cache-dir", t.TempDir(), "src")
+	// PyTorch and TensorFlow each get a process of their own, because their libraries conflict.
+	for _, name := range []string{"fsspec", "libraries", "torch", "tensorflow", "files"} {
+		f.pytest(name, "python", "python/tests/test_"+name+".py")
+	}
+	for _, guide := range []string{"python", "pytorch", "tensorflow"} {
+		f.example(guide, "python")
+	}
+}
