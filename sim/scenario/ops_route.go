@@ -13,8 +13,8 @@ import (
 )
 
 // readByRoute reads the start of a shared file as the Java and Python clients do: it has the leader
-// choose the worker and renew the block token. Unlike them, it makes only one attempt, so it ignores
-// the errors that faults cause.
+// choose the worker and renew the block token. Unlike them, it makes only one attempt, so it
+// ignores the errors that faults cause.
 func (u *user) readByRoute(ctx context.Context) error {
 	i, ok := u.pickShared()
 	leader := u.r.cluster.Leader()

@@ -15,9 +15,9 @@ import (
 	"github.com/forebay/forebay/system/security"
 )
 
-// useToken follows the life of a bearer token. Its owner reads a shared file while the keys of block
-// tokens are replaced, and tries what only an admin may do. The owner is then revoked, and must be
-// refused from then on.
+// useToken follows the life of a bearer token. Its owner reads a shared file while the keys of
+// block tokens are replaced, and tries what only an admin may do. The owner is then revoked, and
+// must be refused from then on.
 func (u *user) useToken(ctx context.Context) error {
 	u.seq++
 	name := fmt.Sprintf("guest-%d-%d", u.id, u.seq)

@@ -172,7 +172,8 @@ func (c *Client) Close() error { return c.p.View.Conn.Close() }
 func (c *Client) Identity() dfs.Identity { return c.p.View.Identity() }
 
 // As returns a client that acts as who, with linearizable reads, and shares everything else with c.
-// The masters refuse its requests unless the client's role may impersonate users. Reuse the result: only operations of one Client share batches.
+// The masters refuse its requests unless the client's role may impersonate users. Reuse the result:
+// only operations of one Client share batches.
 func (c *Client) As(who dfs.Identity) *Client { return c.with(c.p.View.Conn.As(who)) }
 
 func (c *Client) with(view *session.View) *Client {

@@ -31,8 +31,8 @@ func TestDamagedChunkMidStream(t *testing.T) {
 	for _, w := range c.workers {
 		w.with(func() {
 			w.fault = func(w *memWorker, event string) error {
-				if n := chunks.Add(1); event == "read" && (n == 2 || n == 5) {
-					// Corrupt only chunks that follow a good one.
+				if event == "read" && chunks.Add(1) == 2 {
+					// A later chunk could be on the stream that the client abandons.
 					w.damage = 1
 				}
 				return nil
@@ -42,8 +42,8 @@ func TestDamagedChunkMidStream(t *testing.T) {
 	if got, err := c.client.ReadFile(c.ctx, "/f"); err != nil || !bytes.Equal(got, want) {
 		t.Fatalf("%d bytes, %v", len(got), err)
 	}
-	if s := c.client.Stats(); s.CorruptChunks != 2 || s.Failovers != 2 {
-		t.Errorf("stats = %+v, want 2 corrupt chunks and 2 failovers", s)
+	if s := c.client.Stats(); s.CorruptChunks != 1 || s.Failovers != 1 {
+		t.Errorf("stats = %+v, want 1 corrupt chunk and 1 failover", s)
 	}
 }
 

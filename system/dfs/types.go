@@ -164,8 +164,8 @@ type FileStatus struct {
 	Token string `json:"-"`
 }
 
-// UncachedVersion is a version number that no file has. Job executors read a persisted file under it
-// to bypass the cache.
+// UncachedVersion is a version number that no file has. Job executors read a persisted file under
+// it to bypass the cache.
 const UncachedVersion = math.MaxUint32
 
 // File returns the cache key of this version.

@@ -22,9 +22,10 @@ import (
 // those of other users or in containers.
 //
 // A token has four parts of equal length: the name of an abstract Unix socket, a nonce, and the two
-// halves of an HMAC of the nonce and the path. The nonce begins with the time of issue. The client proves that it has a token by sending the
-// first half of the HMAC. The server replies with the second half, so that another process that has
-// bound the same socket name cannot substitute its own file.
+// halves of an HMAC of the nonce and the path. The nonce begins with the time of issue. The client
+// proves that it has a token by sending the first half of the HMAC. The server replies with the
+// second half, so that another process that has bound the same socket name cannot substitute its
+// own file.
 
 // FDServer passes read-only file descriptors to the holders of its tokens. It is safe for
 // concurrent use.

@@ -36,8 +36,8 @@ type auditFile struct {
 	lost    int // bytes
 }
 
-// openAuditLog returns the file NAME.log in dir, and a logger that writes JSON to it. Both are nil if
-// dir is empty.
+// openAuditLog returns the file NAME.log in dir, and a logger that writes JSON to it. Both are nil
+// if dir is empty.
 func openAuditLog(dir, name string) (*auditFile, *slog.Logger, error) {
 	if dir == "" {
 		return nil, nil, nil

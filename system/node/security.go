@@ -165,7 +165,8 @@ func (a *raftAuthenticator) Accept(raw net.Conn) (net.Conn, error) {
 	if err == nil {
 		err = a.admit(p)
 	}
-	// Masters detect each other's death with connections that send nothing. Those are no attempts.
+	// Masters detect each other's death with connections that send nothing. Those are not attempts
+	// to authenticate.
 	if security.IsDenial(err) {
 		if n, _ := conn.Read(make([]byte, 1)); n > 0 {
 			a.deny(p.Principal, raw.RemoteAddr().String(), "Raft", err)
@@ -180,7 +181,8 @@ func (a *raftAuthenticator) Connect(ctx context.Context, raw net.Conn) (net.Conn
 	return &memberConn{conn, a, p}, err
 }
 
-// admit returns an error if a master's certificate has expired, is revoked or has lost its CA.
+// admit returns an error if a master's certificate has expired or is revoked, or if its CA is no
+// longer trusted.
 func (a *raftAuthenticator) admit(p transport.Member) error {
 	if m := a.master.Load(); m != nil && p.Principal != nil {
 		return cmp.Or(m.Admit(context.Background(), p.Principal), p.Recheck())

@@ -1461,8 +1461,8 @@ type Route struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	File   *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`     // for a read: what to send to the workers
 	Blocks []*BlockRoute          `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty"` // consecutive blocks
-	// The remaining fields are for a write. If header.to_ufs is set, the whole file goes to one worker
-	// in one stream. Otherwise each block goes to several workers in streams of its own.
+	// The remaining fields are for a write. If header.to_ufs is set, the whole file goes to one
+	// worker in one stream. Otherwise each block goes to several workers in streams of its own.
 	Header        *WriteHeader `protobuf:"bytes,3,opt,name=header,proto3" json:"header,omitempty"`
 	Replicas      int32        `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"` // the number of those workers, unless the client wants more
 	Staged        bool         `protobuf:"varint,5,opt,name=staged,proto3" json:"staged,omitempty"`     // set header.staged to a new random number for each attempt

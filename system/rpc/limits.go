@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Two bytes of a request can encode an empty message that takes a hundred when decoded. So a large
-// request is measured before it is decoded, and may take at most decodedAllowanceBytes plus
+// Two bytes of a request can encode an empty message that takes a hundred bytes when decoded. So a
+// large request is measured before it is decoded, and may take at most decodedAllowanceBytes plus
 // maxExpansion times its encoded size.
 const (
 	decodedAllowanceBytes = 4 << 20

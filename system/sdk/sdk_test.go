@@ -28,6 +28,7 @@ import (
 type fixture struct {
 	*testing.T
 	tools   string // the directory that testdata/install has filled
+	dir     string // the cluster's files
 	cluster *testcluster.Cluster
 	root    *client.Client
 	env     []string
@@ -38,13 +39,13 @@ func start(t *testing.T, target string) *fixture {
 	if f.tools == "" {
 		t.Skipf("it needs other languages: run make %s", target)
 	}
-	dir := t.TempDir()
-	under := filepath.Join(dir, "under")
+	f.dir = t.TempDir()
+	under := filepath.Join(f.dir, "under")
 	f.ok(errors.Join(os.Mkdir(under, 0o700), os.Chmod(under, 0o777)))
 	var err error
 	f.cluster, err = testcluster.Start(testcluster.Config{
-		Binary: nodetest.Binary(t), Dir: dir, Masters: 3, Workers: 3, Capacity: "1GiB", RootURI: under, TLS: true,
-		WorkerHosts: true,
+		Binary: nodetest.Binary(t), Dir: f.dir, Masters: 3, Workers: 3, Capacity: "1GiB", RootURI: under, TLS: true,
+		WorkerHosts: true, Env: []string{"FOREBAY_SECURITY_MOUNTS=" + f.dir},
 	})
 	f.ok(err)
 	t.Cleanup(func() { f.ok(f.cluster.Close()) })
@@ -52,9 +53,10 @@ func start(t *testing.T, target string) *fixture {
 	f.root, err = f.cluster.Client(nil)
 	f.ok(err)
 	t.Cleanup(func() { _ = f.root.Close() })
-	certs, err := f.cluster.Certs("user/nobody") // A directory store can record only users that exist.
+	const user = "nobody" // A directory store can record only users that exist.
+	certs, err := f.cluster.Certs("user/" + user)
 	f.ok(err)
-	token, err := auth.NewStore(f.root).Create(t.Context(), auth.Credential{Kind: auth.Token, User: "nobody"})
+	token, err := auth.NewStore(f.root).Create(t.Context(), auth.Credential{Kind: auth.Token, User: user})
 	f.ok(err)
 	control := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := f.control(w, r); err != nil {
@@ -80,6 +82,9 @@ func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
 	switch r.URL.Path {
 	case "/private": // Create a file that only root may read.
 		return f.root.WriteFile(ctx, path, []byte("private"), client.WithMode(0o600))
+	case "/mount": // Mount an empty directory.
+		dir := filepath.Join(f.dir, "other")
+		return errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, 0o777), admin.For(f.root).Mount(ctx, admin.Mount{Path: dfs.Path(path), URI: dir}))
 	case "/cached": // List the files in a tree that are cached.
 		return f.root.WalkDir(ctx, path, func(name string, s *dfs.FileStatus, err error) error {
 			if err == nil && !s.IsDir() {
@@ -213,7 +218,7 @@ func TestPython(t *testing.T) {
 	f := start(t, "test-python")
 	f.run("types", "python", filepath.Join(f.tools, "python/bin/mypy"), "--cache-dir", t.TempDir(), "src")
 	// PyTorch and TensorFlow each get a process of their own, because their libraries conflict.
-	for _, name := range []string{"fsspec", "libraries", "torch", "tensorflow", "files"} {
+	for _, name := range []string{"fsspec", "libraries", "torch", "tensorflow", "mistakes", "files"} {
 		f.pytest(name, "python", "python/tests/test_"+name+".py")
 	}
 	for _, guide := range []string{"python", "pytorch", "tensorflow"} {

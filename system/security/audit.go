@@ -44,7 +44,8 @@ func IsDenial(err error) bool {
 const (
 	maxFieldBytes = dfs.MaxPathBytes
 	// maxDenialsPerSecond limits the recorded denials of each principal, and of all unauthenticated
-	// callers together, so that a flood of them takes long to push other records out of the log.
+	// callers together, so that a flood of denials cannot quickly push other records out of the
+	// log.
 	maxDenialsPerSecond = 100
 )
 
@@ -72,7 +73,7 @@ func NewAudit(h host.Host, c Config, server *slog.Logger) *Audit {
 // RecordsMutations reports whether events of the kind Mutation are recorded.
 func (a *Audit) RecordsMutations() bool { return a.mutations }
 
-// Record writes one record. If denials were dropped, the next recorded one has their number.
+// Record writes one record. If denials were dropped, the next recorded denial reports how many.
 func (a *Audit) Record(ctx context.Context, e Event) {
 	level, principal, dropped := slog.LevelInfo, "", int64(0)
 	if e.Principal != nil {

@@ -45,7 +45,7 @@ const (
 	readTokenPeriod = 10 * time.Minute
 )
 
-// Keyring holds the keys of block tokens. It is immutable.
+// Keyring holds the keys that sign and verify block tokens. It is immutable.
 type Keyring struct {
 	keys []*blockKey // the first one signs
 }
@@ -287,8 +287,8 @@ func (s Signer) Write(h *proto.WriteHeader, replace bool) []byte {
 	return s.issue(op, s.now+int64(WriteTokenLifetime.Seconds()), h.File, h)
 }
 
-// RenewRead returns a new token for f, or nil if f's token, expired or not, was never issued to this
-// principal.
+// RenewRead returns a new token for f, or nil if f's token was not issued to this principal for f
+// with a key that is still accepted. The old token may have expired.
 func (s Signer) RenewRead(f *proto.FileRef) []byte {
 	if s.keys == nil {
 		return nil
@@ -299,7 +299,7 @@ func (s Signer) RenewRead(f *proto.FileRef) []byte {
 }
 
 // RenewWrite is like RenewRead for the token of a write. If the file has moved, its old path may
-// belong to someone else by now, so the new token does not permit writing there.
+// belong to another user by now, so the new token does not permit writing there.
 func (s Signer) RenewWrite(h *proto.WriteHeader, moved bool) []byte {
 	if s.keys == nil {
 		return nil

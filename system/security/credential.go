@@ -29,7 +29,7 @@ type Credential struct {
 	Created     time.Time      `json:"created"`
 	Expires     time.Time      `json:"expires,omitzero"` // zero means never
 	// Secret is the secret access key, or the whole token. A key's secret must be stored, because
-	// checking a signature needs it. Of a token, only a hash is stored.
+	// checking a signature needs it. For a token, the masters store only a hash.
 	Secret string `json:"secret,omitempty"`
 }
 

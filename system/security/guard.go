@@ -33,7 +33,7 @@ type Config struct {
 
 	// The remaining fields are for masters.
 
-	// Own, if not nil, returns the holder of the master's certificate, or nil.
+	// Own, if not nil, returns the principal in the master's certificate, or nil without TLS.
 	Own func() *Principal
 	// VerifyJWT, if not nil, returns the owner of a token from an OpenID Connect issuer.
 	VerifyJWT func(ctx context.Context, token string) (*Principal, error)
@@ -185,7 +185,8 @@ type call struct {
 }
 
 // begin authenticates and authorizes a call. It runs before the request is read, so a refused
-// caller cannot make the server buffer or decode a message. The call is never nil.
+// caller cannot make the server buffer or decode a message. The returned call is not nil, even
+// after an error.
 func (g *Guard) begin(ctx context.Context, method string) (_ *call, err error) {
 	c := &call{Guard: g, rule: rules[method], ctx: ctx, name: method[strings.LastIndex(method, ".")+1:], began: g.h.Now()}
 	if c.principal, err = g.authenticate(ctx); err != nil {
@@ -212,7 +213,7 @@ func (c *call) received(request any, err error) error {
 	return rpc.ToStatus(c.authority.CheckRequest(c.ctx, c.principal, c.began, request))
 }
 
-// end records the call if necessary, and returns err as a status.
+// end writes the call's audit record if it needs one, and returns err as a gRPC status.
 func (c *call) end(err error) error {
 	if err == nil && !c.audited {
 		return nil
@@ -240,7 +241,7 @@ func (s *guardedStream) Context() context.Context { return s.call.ctx }
 // RecvMsg implements grpc.ServerStream. It fails once the caller's credential is no longer valid.
 func (s *guardedStream) RecvMsg(m any) error {
 	c := s.call
-	if err := c.received(m, s.ServerStream.RecvMsg(m)); err != nil || c.finishes || c.peer == nil {
+	if err := c.received(m, s.ServerStream.RecvMsg(m)); err != nil || c.survivesRevocation || c.peer == nil {
 		return err
 	}
 	if now := c.h.Now(); now.Sub(s.checked).Abs() >= recheckInterval {

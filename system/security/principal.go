@@ -1,5 +1,5 @@
-// Package security decides who may do what. It is deterministic and does no I/O, so it runs
-// unchanged in the simulator. docs/guide/security.md describes the model for operators.
+// Package security authenticates, authorizes and audits RPCs. It is deterministic and does no I/O,
+// so it runs unchanged in the simulator. docs/guide/security.md describes the model for operators.
 //
 // Every RPC passes through these checks, in order:
 //
@@ -112,8 +112,9 @@ func (p *Principal) Identity() dfs.Identity {
 	return dfs.Identity{User: p.Name, Groups: p.Groups}
 }
 
-// ActAs returns the identity for a request of p that claims the given one. Unless p may
-// impersonate, its groups come from its credential, and naming another user is PermissionDenied.
+// ActAs returns the identity under which a request from p runs, given the identity that the request
+// claims. Unless p may impersonate, the groups come from p's credential, and ActAs returns
+// PermissionDenied if the request names another user.
 func (p *Principal) ActAs(claimed dfs.Identity) (dfs.Identity, error) {
 	switch {
 	case p.MayImpersonate() && (claimed.User != "" || p == Unrestricted):
@@ -148,7 +149,7 @@ func PrincipalFromProto(m *proto.Principal) *Principal {
 	return p
 }
 
-// SerialPrefix begins the revocation of one certificate.
+// SerialPrefix is the prefix of an entry in Revocations that names one certificate.
 const SerialPrefix = "serial/"
 
 // Revocations is a set of revoked principals, as "ROLE/NAME", and of revoked certificates, as

@@ -30,7 +30,8 @@ func NewRateLimit(h host.Host, perSecond int) *RateLimit {
 }
 
 // Wait delays n operations that p sends as user until they are within the user's rate. If that
-// would take longer than a second, it returns ResourceExhausted. Admins and servers are not limited.
+// would take longer than a second, it returns ResourceExhausted. Admins, workers and masters are
+// not limited.
 func (r *RateLimit) Wait(ctx context.Context, p *Principal, user string, n int) error {
 	if r.perSecond == 0 || n == 0 || p.Has(Admin|Worker|Master) {
 		return nil

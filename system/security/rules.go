@@ -2,12 +2,12 @@ package security
 
 import "github.com/forebay/forebay/system/proto"
 
-// rule says who may make one RPC.
+// rule lists the roles that may call one RPC, and says how the Guard treats the call.
 type rule struct {
 	roles   Role
 	audited bool // every call is recorded, not only a denial
-	// finishes lets a stream continue after its credential has expired or been revoked.
-	finishes bool
+	// survivesRevocation lets a stream continue after its credential has expired or been revoked.
+	survivesRevocation bool
 }
 
 // rules has a row for every RPC. An RPC without one is denied to all callers.
@@ -52,7 +52,7 @@ var rules = map[string]rule{
 	// These also need block tokens.
 	proto.Data_Read_FullMethodName:              {roles: Clients},
 	proto.Data_ReadFiles_FullMethodName:         {roles: Clients},
-	proto.Data_Write_FullMethodName:             {roles: Clients, finishes: true},
+	proto.Data_Write_FullMethodName:             {roles: Clients, survivesRevocation: true},
 	proto.Data_Check_FullMethodName:             {roles: Clients},
 	proto.Data_OpenLocal_FullMethodName:         {roles: Clients},
 	proto.Data_UpdateBackingFile_FullMethodName: {roles: Clients},

@@ -71,8 +71,8 @@ func (s *Sealer) Seal(secret string) string {
 	return sealedPrefix + k.id + ":" + base64.StdEncoding.EncodeToString(sealed)
 }
 
-// Reseal returns a value encrypted with the first key, and reports whether it was not before. It
-// returns a value that it cannot decrypt unchanged.
+// Reseal encrypts value with the first key, and reports whether that changed it. If s cannot
+// decrypt value, Reseal returns it unchanged.
 func (s *Sealer) Reseal(value string) (sealed string, changed bool) {
 	secret, err := s.Open(value)
 	if err != nil {

@@ -173,8 +173,8 @@ type fixedClock struct {
 
 func (c fixedClock) Now() time.Time { return *c.now }
 
-// TestDenialFlood checks that one principal's denials are limited and counted, and do not hide those
-// of another.
+// TestDenialFlood checks that one principal's denials are limited and counted, and do not hide
+// those of another.
 func TestDenialFlood(t *testing.T) {
 	var log strings.Builder
 	clock := fixedClock{now: new(now)}

@@ -31,7 +31,7 @@ type authority struct {
 	offset atomic.Int64
 }
 
-// keys is immutable.
+// keys holds the keys and revocations from one fetch. It is immutable.
 type keys struct {
 	*security.Keyring
 	revoked security.Revocations
@@ -68,7 +68,7 @@ func (a *authority) refresh(ctx context.Context) (*keys, error) {
 	return k, nil
 }
 
-// cannotCheck returns the error for a caller whose credentials the leader has not judged.
+// cannotCheck returns the error for a failed attempt to check credentials with the leader.
 func cannotCheck(err error) error {
 	return dfs.Errorf(dfs.Unavailable, "check credentials", "", "the worker cannot ask the leader: %v", err)
 }

@@ -24,7 +24,7 @@ class Objects(Dataset):
 
 
 def main():
-    p = argparse.ArgumentParser(description=__doc__ + " The files' names come from standard input.")
+    p = argparse.ArgumentParser(description=__doc__ + " For S3, the files' names come from standard input.")
     p.add_argument("data", help="forebay://host:port/directory or http://host:port/bucket")
     p.add_argument("--announce", action="store_true", help="tell the cluster each epoch's order")
     p.add_argument("--epochs", type=int, default=2)
@@ -34,17 +34,18 @@ def main():
     names = sys.stdin.read().split()
     torch.set_num_threads(1)
     torch.manual_seed(1)
+    epoch = common.Epoch(args.step)  # The first epoch includes the listing.
     if args.data.startswith("forebay:"):
-        dataset = FileDataset([f"{args.data}/{name}" for name in names], lambda _, content: common.digest(content))
+        dataset = FileDataset(args.data, lambda _, content: common.digest(content))
     else:
         dataset = Objects(args.data, names)
     sampler = PrefetchSampler(RandomSampler(dataset), dataset) if args.announce else RandomSampler(dataset)
     loader = DataLoader(dataset, batch_size=32, sampler=sampler, num_workers=args.loaders, persistent_workers=True)
     for _ in range(args.epochs):
-        epoch = common.Epoch(args.step)
         for digests in loader:
             epoch.train(len(digests), int(digests.sum()), lambda: 0)
         epoch.report()
+        epoch = common.Epoch(args.step)
 
 
 if __name__ == "__main__":

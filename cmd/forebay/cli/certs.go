@@ -190,8 +190,8 @@ takes effect within 15 seconds, on open connections too. Without arguments, list
 	return cmd
 }
 
-// checkLockout refuses revocations that could not be undone, because they include this command's own
-// certificate or those of half of the masters.
+// checkLockout refuses revocations that could not be undone, because they include this command's
+// own certificate or those of half of the masters.
 func checkLockout(ctx context.Context, a *app, names security.Revocations) error {
 	if own := a.transport.Own(); own != nil && names.Check(own) != nil {
 		return dfs.Errorf(dfs.InvalidArgument, "revoke", own.String(),

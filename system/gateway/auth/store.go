@@ -97,8 +97,8 @@ func (s Store) List(ctx context.Context, kind Kind) iter.Seq2[Credential, error]
 	}
 }
 
-// Revoke removes a credential, or returns NotFound. Gateways refuse it within CacheTime, and masters
-// and workers within 15 seconds.
+// Revoke removes a credential, or returns NotFound. Gateways refuse it within CacheTime, and
+// masters and workers within 15 seconds.
 func (s Store) Revoke(ctx context.Context, kind Kind, id string) error {
 	return describe(s.credentials.Remove(ctx, security.CredentialKey(kind, id)), "revoke", kind, id)
 }

@@ -4,6 +4,7 @@ import os
 import re
 import socket
 import subprocess
+import time
 from pathlib import Path
 
 import boto3
@@ -45,9 +46,19 @@ def cursor(tmp_path):
             server.kill()
 
 
+def ready(cursor):
+    """Reports whether the server has announced itself as a node that runs queries."""
+    try:
+        return cursor.execute("SELECT count(*) FROM tpch.tiny.nation").fetchall()
+    except trino.exceptions.TrinoQueryError:
+        return False
+
+
 def test_guide(cursor):
-    s3 = boto3.client("s3")
+    s3, deadline = boto3.client("s3"), time.monotonic() + 60
     s3.create_bucket(Bucket="warehouse")
+    while not ready(cursor):
+        assert time.monotonic() < deadline
     *statements, query = block("sql").strip().rstrip(";").split(";")
     for statement in statements:
         cursor.execute(statement).fetchall()

@@ -135,16 +135,16 @@ func (a *Authority) Keys() *proto.Keys {
 // KeysVersion returns the version that Keys would have.
 func (a *Authority) KeysVersion() uint64 { return a.current().version }
 
-// RotateIfDue adds a key if there is no usable one, or if the newest is older than KeyLifetime. It
-// drops keys that were stored without the present secrets key.
+// RotateIfDue adds a key if there is no usable one, or if the newest is older than KeyLifetime. If
+// the stored keys are not encrypted with the current secrets key, it adds a key and drops them.
 func (a *Authority) RotateIfDue(ctx context.Context, e *namespace.Evaluator) error {
 	d := a.current()
-	_, exposed := a.Secrets.Reseal(string(d.from.BlockKeys))
+	_, needsReseal := a.Secrets.Reseal(string(d.from.BlockKeys))
 	fresh := len(d.keys) > 0 && a.Host.Now().Sub(time.Unix(0, d.keys[0].Created)).Abs() < KeyLifetime
-	if !a.Enabled() || fresh && !exposed {
+	if !a.Enabled() || fresh && !needsReseal {
 		return nil
 	}
-	_, err := a.Rotate(ctx, e, exposed)
+	_, err := a.Rotate(ctx, e, needsReseal)
 	return err
 }
 
@@ -206,8 +206,8 @@ func (a *Authority) VerifyToken(ctx context.Context, token string) (*security.Pr
 	id, _, _ := strings.Cut(token, ".")
 	c, err := a.credential(security.CredentialKey(security.BearerToken, id))
 	if err != nil || !c.Matches(token) {
-		// Only the leader can tell that a token does not exist. It has applied the creation of a
-		// token before anyone learns it.
+		// A follower may lag, so only the leader can tell that a token does not exist. The leader
+		// applies the creation of a token before any client receives that token.
 		if err := cmp.Or(a.ConfirmLeadership(ctx), err); err != nil {
 			return nil, err
 		}
@@ -226,7 +226,8 @@ func (a *Authority) credential(key string) (c security.Credential, err error) {
 	if err != nil {
 		return c, err
 	}
-	return c, json.Unmarshal([]byte(plain), &c)
+	err = json.Unmarshal([]byte(plain), &c)
+	return c, err
 }
 
 // Admit implements security.Authority.
@@ -260,8 +261,8 @@ func (a *Authority) CheckRequest(ctx context.Context, p *security.Principal, _ t
 	return a.Rate.Wait(ctx, p, user, 1)
 }
 
-// ActAs is like p.ActAs, but also refuses to let p act for a revoked user. That stops the user's jobs,
-// and the user's access through shared FUSE mounts.
+// ActAs is like p.ActAs, but also refuses to let p act for a revoked user. That stops the user's
+// jobs, and the user's access through shared FUSE mounts.
 func (a *Authority) ActAs(p *security.Principal, claimed dfs.Identity) (dfs.Identity, error) {
 	id, err := p.ActAs(claimed)
 	if revoked := a.State.Security().Revoked; err == nil && len(revoked) > 0 && !id.Superuser(a.Superuser) &&

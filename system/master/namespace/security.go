@@ -19,7 +19,8 @@ func isSecurityRecord(key []byte) bool {
 	return bytes.Equal(key, blockKeysRecord) || len(key) > 0 && key[0] == revocationKind
 }
 
-// SecurityRecords holds the replicated state that every request is checked against. It is immutable.
+// SecurityRecords holds the replicated state that every request is checked against. It is
+// immutable.
 type SecurityRecords struct {
 	BlockKeys []byte // as passed to SetBlockKeys; nil before that
 	Revoked   security.Revocations

@@ -173,7 +173,7 @@ var (
 
 // OpenSession opens a session, or returns the existing one with the same nonce. client is a
 // description for display, and is truncated to the length of a name. It returns ResourceExhausted
-// if too many sessions are open, in all or of that owner.
+// if too many sessions are open, in total or for that owner.
 func (e *Evaluator) OpenSession(
 	ctx context.Context, owner *security.Principal, nonce uint64, client string,
 ) (*Proposal, dfs.SessionID, error) {

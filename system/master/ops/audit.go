@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/security"
 )
 
-// authorize returns PermissionDenied unless the sender of req has a role that may send the operation.
+// authorize returns PermissionDenied unless the sender of req has one of the roles in s.roles.
 func (s *spec) authorize(req *namespace.Request) error {
 	if p := req.Principal(); !p.Has(s.roles) {
 		return p.Require(s.roles, string(s.field.Name()))

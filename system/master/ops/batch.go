@@ -70,7 +70,7 @@ func (x *Executor) Execute(
 	}
 	b.awaitGracePeriod()
 	for i, result := range b.results {
-		if !req.Identity.Superuser(req.Superuser) && !IsRead(ops[i]) && // Reads have done this themselves.
+		if !req.Identity.Superuser(req.Superuser) && !IsRead(ops[i]) && // statusFor has already done this for reads.
 			(result.GetStatus().GetFingerprint() != "" || len(result.GetEntries()) > 0) {
 			b.results[i] = protobuf.CloneOf(result) // Retries of a blocking mutation share its result.
 			for _, s := range append(b.results[i].Entries, b.results[i].Status) {

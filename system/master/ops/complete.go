@@ -173,7 +173,8 @@ func confirmWritten(
 		return ufs.Entry{}, dfs.Errorf(dfs.Conflict, "complete", string(p),
 			"the mount was removed while the file was being written")
 	}
-	// An object that this call has not moved itself could be anyone's, so a user's must be unchanged.
+	// An object that this call did not move could belong to another user. Its fingerprint must
+	// therefore match, unless the caller may impersonate users.
 	moved := written != p && r.Principal().MayImpersonate()
 	if from, rel := c.State.Mounts().Resolve(written); written != p && from == at.Mount {
 		movedNow, err := followRename(ctx, c, r, at, written, rel, op.Fingerprint)
@@ -199,7 +200,7 @@ func confirmWritten(
 
 // followRename moves the writer's object in the under store from the file's old path to its new
 // one. If the store has nothing at the old path, an earlier attempt or a directory rename has
-// already moved the object, and reports whether it moved it.
+// already moved the object. followRename reports whether this call moved it.
 //
 // The old path comes from the client. Checking the fingerprint and calling CheckOldPath prevent a
 // client from having an arbitrary object moved.

@@ -44,7 +44,7 @@ func evaluateCreate(
 	build, signer := c.statusReply(out, op.Path), r.Signer()
 	return c.await(ctx, out.Proposal, func(t *namespace.Proposal) *proto.Result {
 		res := build(t)
-		// A recorded result gets no token, because its write may have ended long ago.
+		// A replayed result gets no token, because its write may have ended long ago.
 		if !t.Replayed && out.Inode != nil && out.Inode.Writing {
 			res.Status.Token = writeToken(signer, res.Status)
 		}

@@ -49,7 +49,9 @@ func mountStore(
 // besides those that refer to a file or variable.
 var serverOptions = []string{ufs.OptionServerAuth, ufs.OptionFollowSymlinks, "conf_dir", "krb5_conf"}
 
-// checkServerOptions lets only an admin use such options. A gateway could otherwise read a master's key.
+// checkServerOptions returns PermissionDenied if a caller other than an admin uses one of
+// serverOptions, or an option that refers to a file or variable. A gateway could otherwise read a
+// master's key.
 func checkServerOptions(r *namespace.Request, options map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(options)) {
 		if slices.Contains(serverOptions, name) || strings.HasSuffix(name, ufs.FileSuffix) ||

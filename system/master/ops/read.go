@@ -29,8 +29,9 @@ func (x *Executor) newView(r inodestore.Reader, req *namespace.Request) *view {
 	return &view{state: x.State, reader: r, req: req, pages: &x.pages, leader: x}
 }
 
-// maxResponseBytes is the size of a batch's results from which its remaining reads are refused, so
-// that a small request cannot make the master build a huge response. Clients retry them.
+// maxResponseBytes limits the size of a batch's results, so that a small request cannot make the
+// master build a huge response. Beyond it, the master refuses the batch's remaining reads, and
+// clients retry them.
 const maxResponseBytes = 8 << 20
 
 // read runs the handler of the read operation op.

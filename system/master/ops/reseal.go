@@ -10,8 +10,8 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// ResealSecrets encrypts all secrets with the present key. They may have been stored before the
-// cluster had a key, or with an earlier one. After an error, the next leader tries again.
+// ResealSecrets encrypts all secrets with the current secrets key. They may have been stored before
+// the cluster had a key, or with an earlier one. After an error, the next leader tries again.
 func (x *Executor) ResealSecrets() {
 	if x.Secrets == nil {
 		return

@@ -25,7 +25,7 @@ func (v *view) ring() (*placement.Ring, error) {
 	return placement.Decode(v.leader.Blocks.Workers.Placement())
 }
 
-// appendWorkers adds those of workers to a route that it does not have yet.
+// appendWorkers appends workers to route, skipping those that route already lists.
 func appendWorkers(route *proto.BlockRoute, workers []*placement.Worker) {
 	for _, w := range workers {
 		if !slices.ContainsFunc(route.Workers, func(have *proto.PlacedWorker) bool { return have.Id == string(w.ID) }) {

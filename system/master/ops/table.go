@@ -19,7 +19,7 @@ func operations() []spec {
 	type op = proto.Operation
 	const (
 		clients = security.Clients
-		// The handlers of the managers' operations also require that they act as the superuser.
+		// The handlers of operations for these roles also require the identity of the superuser.
 		managers             = security.Admin | security.Gateway
 		mutates, administers = security.Mutation, security.Administration
 	)
@@ -84,7 +84,7 @@ func createsSymlink(op *proto.Operation) bool { return op.GetCreateFile().Symlin
 // spec describes one kind of operation.
 type spec struct {
 	handler
-	// roles may send the operation. If the field is omitted, none may.
+	// roles is the set of roles that may send the operation. The zero value denies all callers.
 	roles security.Role
 	// audit is how the operation is recorded in the audit log. If it is empty, only denials are.
 	audit security.EventKind

@@ -92,7 +92,8 @@ func (v *view) checkReadable(f *proto.FileRef) error {
 	return dfs.Errorf(dfs.Stale, opRenew, f.UfsPath, "the file was replaced, moved or removed: open it again")
 }
 
-// find returns the inode of f and its path, or nil if it is not where f says.
+// find returns the inode of f and its path, or nil if neither f's inode ID nor its under-store path
+// leads to that inode.
 func (v *view) find(f *proto.FileRef) (*inodestore.Inode, dfs.Path, error) {
 	p, err := v.state.Find(v.reader, v.req, dfs.InodeID(f.Inode))
 	if mount := v.state.Mounts().ByID(dfs.MountID(f.MountId)); dfs.IsKind(err, dfs.NotFound) && mount != nil {
@@ -116,12 +117,13 @@ func (v *view) renewWrite(h *proto.WriteHeader) ([]byte, error) {
 	} else if token := v.req.Signer().RenewWrite(h, hasMoved(h.File, s)); token != nil {
 		return token, nil
 	}
-	// The token was lost, or its key was dropped. One for the file as it is now is useless if the
-	// file has been renamed or its attributes have changed, and the write then fails.
+	// The token was lost, or its key was dropped. Issue a token for the file's current status. If
+	// the file has been renamed or its attributes have changed, that token does not match the
+	// writer's header, and the write fails.
 	return writeToken(v.req.Signer(), s), nil
 }
 
-// hasMoved reports whether the file s is no longer where f says.
+// hasMoved reports whether s and f differ in their under-store mount or path.
 func hasMoved(f *proto.FileRef, s *proto.FileStatus) bool {
 	return f.GetMountId() != s.MountId || f.GetUfsPath() != s.UfsPath
 }

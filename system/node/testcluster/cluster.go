@@ -40,8 +40,8 @@ type Config struct {
 	Workers      int
 	Capacity     string // size of each worker's tier, such as "1GiB"
 	RootURI      string // under store mounted at /, if any
-	// TLS gives each process a certificate from a new CA, and an audit log in Dir/audit. The masters
-	// may mount directories in Dir.
+	// TLS gives each process a certificate from a new CA, and an audit log in Dir/audit. The
+	// masters may mount directories in Dir.
 	TLS bool
 	// WorkerHosts gives each worker a loopback address of its own, from 127.0.0.2 on, so that
 	// schedulers take them for different machines.

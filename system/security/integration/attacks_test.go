@@ -148,7 +148,7 @@ func (f *fixture) attackRaft() error {
 	var conn net.Conn
 	var err error
 	if f.cluster == nil {
-		conn, err = dialAsNobody(f.ctx, f.journal)
+		conn, err = dialAsAttacker(f.ctx, f.journal)
 	} else {
 		dir, _ := f.cluster.Certs("user/mallory")
 		pair, failed := tls.LoadX509KeyPair(filepath.Join(dir, pki.CertFile), filepath.Join(dir, pki.KeyFile))
@@ -234,7 +234,7 @@ func TestFakeWorker(t *testing.T) {
 		h, _ := f.attacker()
 		if f.cluster == nil {
 			runtime.LockOSThread()
-			_ = syscall.Setfsuid(nobodyUID)
+			_ = syscall.Setfsuid(attackerUID)
 		}
 		server, err := h.Listen("127.0.0.1:0")
 		if f.cluster == nil {

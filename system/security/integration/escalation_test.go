@@ -61,7 +61,8 @@ func TestClaimedObjects(t *testing.T) {
 	f.ok(w.Close())
 }
 
-// TestGatewayAgainstServerFiles checks that neither a gateway nor a link can expose a server's files.
+// TestGatewayAgainstServerFiles checks that neither a gateway nor a link can expose a server's
+// files.
 func TestGatewayAgainstServerFiles(t *testing.T) {
 	f := startTLS(t)
 	gateway, dir := admin.For(f.client(f.hostOf("gateway/g"))), filepath.Join(f.dir, "ca")
@@ -102,8 +103,8 @@ func TestRemovedCA(t *testing.T) {
 	f.eventually("the master refuses", func() bool { return dfs.IsKind(failure(f.root.Stat(f.ctx, "/")), dfs.Unauthenticated) })
 }
 
-// TestNewSecretsKey checks that a leader encrypts existing secrets with a new key, so that the old one
-// can be removed.
+// TestNewSecretsKey checks that a leader encrypts existing secrets with a new key, so that the old
+// one can be removed.
 func TestNewSecretsKey(t *testing.T) {
 	f := startTLS(t)
 	token := strings.TrimSpace(f.mustRun("auth", "token", "create", "alice"))

@@ -150,22 +150,22 @@ func (f *fixture) caOnly() string {
 	return dir
 }
 
-// nobodyUID is the user that attacks a loopback cluster.
-const nobodyUID = 65534
+// attackerUID is the user that attacks a loopback cluster.
+const attackerUID = 65534
 
-// dialAsNobody opens a connection whose socket belongs to nobodyUID. It needs root.
-func dialAsNobody(ctx context.Context, address string) (net.Conn, error) {
+// dialAsAttacker opens a connection whose socket belongs to attackerUID. It needs root.
+func dialAsAttacker(ctx context.Context, address string) (net.Conn, error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	_ = syscall.Setfsuid(nobodyUID)
+	_ = syscall.Setfsuid(attackerUID)
 	defer func() { _ = syscall.Setfsuid(0) }()
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
 
-type nobodyHost struct{ host.Host }
+type attackerHost struct{ host.Host }
 
-func (h nobodyHost) Dial(target string, options ...grpc.DialOption) (host.Conn, error) {
-	return h.Host.Dial(target, append(options, grpc.WithContextDialer(dialAsNobody))...)
+func (h attackerHost) Dial(target string, options ...grpc.DialOption) (host.Conn, error) {
+	return h.Host.Dial(target, append(options, grpc.WithContextDialer(dialAsAttacker))...)
 }
 
 // attacker returns the host and the name of an ordinary user.
@@ -175,8 +175,8 @@ func (f *fixture) attacker() (host.Host, string) {
 	} else if os.Geteuid() != 0 {
 		f.Skip("connecting as another local user needs root")
 	}
-	name, _ := transport.Account(nobodyUID)
-	return nobodyHost{host.NewReal()}, name
+	name, _ := transport.Account(attackerUID)
+	return attackerHost{host.NewReal()}, name
 }
 
 // client returns a client that acts as the owner of h's credential.

@@ -4,8 +4,8 @@
 //
 //	spiffe://CLUSTER/ROLE/NAME
 //
-// The organizations in its subject are a user's groups, as in Kubernetes. Host names play no part,
-// so a server keeps its certificate when its address changes.
+// The organizations in its subject are a user's groups, as in Kubernetes. Host names are not
+// checked, so a server keeps its certificate when its address changes.
 package pki
 
 import (

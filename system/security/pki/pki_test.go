@@ -38,7 +38,7 @@ func TestIssue(t *testing.T) {
 	}
 }
 
-// FuzzName checks that any certificate names either one role or nobody.
+// FuzzName checks that any certificate names either one role or none.
 func FuzzName(f *testing.F) {
 	dir := f.TempDir()
 	ca, err := Init(dir, "")

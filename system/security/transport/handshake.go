@@ -24,7 +24,8 @@ import (
 type connInfo struct {
 	principal *security.Principal // nil if unknown
 	err       error               // why a server refuses the connection's calls
-	// chain is the certificate from which principal comes, and verified the CAs that last accepted it.
+	// chain is the certificate chain that names principal. verified holds the CAs against which the
+	// chain was last verified.
 	chain    []*x509.Certificate
 	usage    x509.ExtKeyUsage
 	verified atomic.Pointer[certificates]
@@ -86,7 +87,8 @@ func (t *Transport) accept(raw net.Conn) (net.Conn, *connInfo, error) {
 	return raw, &connInfo{principal: security.NewPrincipal(security.User, name, groups...)}, nil
 }
 
-// Account returns the name and groups of a local user. The name of an unknown user is the number.
+// Account returns the name and groups of a local user. For an unknown user, the name is the decimal
+// user ID.
 func Account(uid int) (name string, groups []string) {
 	account, err := user.LookupId(strconv.Itoa(uid))
 	if err != nil {

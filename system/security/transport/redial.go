@@ -58,7 +58,7 @@ func newRedialingConn(t *Transport, dial func() (host.Conn, error)) (host.Conn, 
 	return &redialingConn{t: t, dial: dial, current: conn, open: map[*countedConn]bool{conn: true}}, nil
 }
 
-// acquire returns the connection for a new call, which must be released.
+// acquire returns the connection for a new call. The caller must release it.
 func (r *redialingConn) acquire() *countedConn {
 	r.mu.Lock()
 	defer r.mu.Unlock()

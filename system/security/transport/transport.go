@@ -31,8 +31,8 @@ import (
 type Config struct {
 	// Dir is a directory from 'forebay auth cert'. A client with a token needs only its ca.crt.
 	Dir string
-	// Cluster is the cluster ID that peers' certificates must have. The default is that of this
-	// process's certificate, or else that of the CA's.
+	// Cluster is the cluster ID that peers' certificates must have. The default is the ID in this
+	// process's certificate, or else the ID in the CA's certificate.
 	Cluster string
 	// Token is a bearer token or a JWT. TokenFile names a file that holds one.
 	Token, TokenFile string

@@ -49,8 +49,8 @@ func TestClosedSocketHasNoOwner(t *testing.T) {
 	}
 }
 
-// TestReload checks that a half-replaced certificate is reported but not used, and that one near its
-// expiry is reported.
+// TestReload checks that a half-replaced certificate is reported but not used, and that one near
+// its expiry is reported.
 func TestReload(t *testing.T) {
 	ca, live, next := must(pki.Init(t.TempDir(), "")), t.TempDir(), t.TempDir()
 	first := must(ca.Issue(live, pki.Request{Principal: "worker/w", Expires: time.Now().Add(time.Minute)}))

@@ -19,7 +19,7 @@ import (
 // The client never predicts from its own clock when a token expires. When a worker refuses one, the
 // client gets a new token from the master, repeats the call, and remembers the replacement.
 
-// maxRenewedTokens is the number of remembered replacements at which they are all forgotten.
+// maxRenewedTokens limits the cache of renewed tokens, which is cleared when it is full.
 const maxRenewedTokens = 1 << 16
 
 // tokens is shared by all clients of one transport.

@@ -1,13 +1,19 @@
 """The fsspec file system."""
 
 import asyncio
+import atexit
+import difflib
 import grp
+import inspect
 import os
 import posixpath
 import pwd
+import warnings
+import weakref
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from datetime import datetime, timezone
+from glob import has_magic
 from typing import Any, NamedTuple, cast
 
 from fsspec.asyn import AbstractAsyncStreamedFile, AsyncFileSystem, get_loop, sync, sync_wrapper
@@ -23,6 +29,7 @@ from forebay._transport import Credentials, Transport
 from forebay._writer import WriteOptions, Writer
 
 _COPY_BYTES = 32 << 20
+_APPEND_ATTEMPTS = 3
 _TYPES = {pb.FILE_TYPE_FILE: "file", pb.FILE_TYPE_DIRECTORY: "directory", pb.FILE_TYPE_SYMLINK: "link"}
 
 Info = dict[str, Any]
@@ -51,6 +58,11 @@ def _process_identity() -> Message:
         return pb.Identity()
 
 
+def _raise_unless_missing(error: OSError) -> None:
+    if not isinstance(error, FileNotFoundError | NotADirectoryError):
+        raise error
+
+
 def _info(status: Message, name: str) -> Info:
     return {
         "name": name, "size": status.length, "type": _TYPES.get(status.type, "other"), "mtime": status.mod_time / 1e9,
@@ -70,8 +82,8 @@ class ForebayFileSystem(AsyncFileSystem):
         certs: A directory from ``forebay auth cert``, for TLS. The default is FOREBAY_CERTS.
         token: A bearer token or a JWT. The default is FOREBAY_TOKEN.
         token_file: A file with such a token. The default is FOREBAY_SECURITY_TOKENFILE.
-        cluster: The cluster ID in the certificates, if only the servers' have it.
-        user: The user to act as, which only admins may choose.
+        cluster: The cluster ID in the certificates, for a client with a token and an external CA.
+        user: The user to act as. Only admins, gateways and workers may name another user.
         timeout: How many seconds an operation keeps retrying.
         write_type: CACHE_THROUGH, THROUGH, ASYNC_THROUGH or MUST_CACHE.
         replicas: How many workers must have an ASYNC_THROUGH write before it succeeds.
@@ -96,7 +108,11 @@ class ForebayFileSystem(AsyncFileSystem):
         file_block_size: int = 0,
         **kwargs: Any,
     ) -> None:
+        for name in kwargs:  # Libraries pass options of their own, so only a likely typing error is refused.
+            for meant in difflib.get_close_matches(name, inspect.signature(self.__init__).parameters, 1, 0.8):  # type: ignore[misc]
+                raise TypeError(f"there is no option {name!r}: did you mean {meant!r}?")
         super().__init__(**kwargs)
+        self._strip_protocol = self._own_path  # type: ignore[method-assign]
         env = os.environ.get
         if not token and not token_file:
             token, token_file = env("FOREBAY_TOKEN"), env("FOREBAY_SECURITY_TOKENFILE")
@@ -109,7 +125,7 @@ class ForebayFileSystem(AsyncFileSystem):
         if not hasattr(pb, f"WRITE_TYPE_{write_type}"):
             raise ValueError(f"write_type is {write_type!r}: want CACHE_THROUGH, THROUGH, ASYNC_THROUGH or MUST_CACHE")
         self._write_options = WriteOptions(getattr(pb, f"WRITE_TYPE_{write_type}"), replicas, file_block_size)
-        self._addresses, self._timeout = _addresses(masters), timeout
+        self._addresses, self._timeout = _addresses(masters), float(timeout)
         self._clients: dict[asyncio.AbstractEventLoop, _Client] = {}
 
     @classmethod
@@ -122,6 +138,15 @@ class ForebayFileSystem(AsyncFileSystem):
         elif path.startswith("forebay:/"):  # Hadoop prints URLs without a host in this form.
             path = path.removeprefix("forebay:")
         return posixpath.normpath("/" + path.lstrip("/"))
+
+    def _own_path(self, path: Any) -> Any:
+        """Is like _strip_protocol, but refuses the URL of another cluster."""
+        if isinstance(path, list):
+            return [self._own_path(one) for one in path]
+        masters = self._get_kwargs_from_urls(stringify_path(path)).get("masters")
+        if masters and not set(masters.split(",")) & set(self._addresses):
+            raise ValueError(f"{path} is not on this file system, whose masters are {','.join(self._addresses)}")
+        return type(self)._strip_protocol(path)
 
     @staticmethod
     def _get_kwargs_from_urls(path: str) -> dict[str, Any]:
@@ -156,9 +181,43 @@ class ForebayFileSystem(AsyncFileSystem):
         except NotADirectoryError as e:  # fsspec expects this for anything that does not exist.
             raise make_error("NOT_FOUND", str(e.strerror), path) from None
 
-    async def _ls(self, path: str, detail: bool = True, **kwargs: Any) -> list[Info] | list[str]:
+    # fsspec's versions of isfile, isdir and walk treat every error as a missing file, which would make
+    # an outage look like an empty directory.
+
+    async def _type(self, path: str) -> str | None:
+        try:
+            return cast(str, (await self._info(path))["type"])
+        except FileNotFoundError:
+            return None
+
+    async def _isfile(self, path: str) -> bool:
+        return await self._type(path) == "file"
+
+    async def _isdir(self, path: str) -> bool:
+        return await self._type(path) == "directory"
+
+    def _walk(self, *args: Any, on_error: Any = _raise_unless_missing, **kwargs: Any) -> Any:
+        return super()._walk(*args, on_error=on_error, **kwargs)
+
+    def walk(self, *args: Any, on_error: Any = _raise_unless_missing, **kwargs: Any) -> Any:
+        return super().walk(*args, on_error=on_error, **kwargs)
+
+    async def _expand_path(self, path: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> list[str]:
+        """Expands patterns, but takes a name such as "f[1]" literally if it exists."""
+        found, others = set(), []
+        for one in self._strip_protocol(path if isinstance(path, list) else [path]):
+            if has_magic(one) and await self._exists(one):
+                found |= {one, *(await self._find(one, maxdepth, withdirs=True) if recursive else [])}
+            else:
+                others.append(one)
+        if others or not found:
+            found.update(await super()._expand_path(others, recursive, maxdepth, **kwargs))
+        return sorted(found)
+
+    async def _ls(self, path: str, detail: bool = True, refresh: bool = False, **kwargs: Any) -> list[Info] | list[str]:
+        """Lists a directory. With refresh, the master first looks for changes in the under store."""
         path, client, infos = self._strip_protocol(path), self._client, []
-        request = pb.ListStatus(path=path)
+        request = pb.ListStatus(path=path, sync_override=refresh)
         while True:
             page = await client.masters.read(list_status=request)
             if page.status.type == pb.FILE_TYPE_SYMLINK:
@@ -174,7 +233,7 @@ class ForebayFileSystem(AsyncFileSystem):
                     infos.append(_info(status, name))
             if not page.next_token:
                 return infos if detail else [info["name"] for info in infos]
-            request.start_after = page.next_token
+            request.start_after, request.sync_override = page.next_token, False
 
     async def _link_info(self, status: Message, name: str) -> Info:
         """Describes a link to a file as that file, which makes archived files transparent."""
@@ -212,24 +271,52 @@ class ForebayFileSystem(AsyncFileSystem):
             await self._client.masters.mutate(remove=pb.Remove(path=one, recursive=recursive), slow=recursive)
 
     async def _mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> None:
-        """Renames a file or directory atomically. Lists, patterns and moves between under stores copy."""
-        if not isinstance(path1, list) and not isinstance(path2, list) and maxdepth is None:
-            source, target = self._strip_protocol(path1), self._strip_protocol(path2)
-            if await self._exists(source):
-                if source == target:
-                    return
-                if str(path2).endswith("/") or await self._isdir(target):
-                    target = posixpath.join(target, posixpath.basename(source))
-                await self._makedirs(posixpath.dirname(target), exist_ok=True)
-                try:
-                    await self._client.masters.mutate(rename=pb.Rename(source=source, target=target), slow=True)
-                    return
-                except ForebayError as e:
-                    if e.kind != "CROSS_MOUNT":
-                        raise
-                path1, path2, recursive = source, target, True
-        await self._copy(path1, path2, recursive=recursive, maxdepth=maxdepth, on_error="raise")
-        await self._rm(path1, recursive=recursive, maxdepth=maxdepth)
+        """Moves a file or directory, a list of them, or the matches of a pattern.
+
+        Each move is an atomic rename, except between two under stores. A pattern matches directories
+        only with recursive.
+        """
+        if maxdepth is not None:
+            raise NotImplementedError("mv moves whole directories, so it takes no maxdepth")
+        moves = await self._moves(path1, path2, recursive)
+        sources, targets = {source for source, _ in moves}, {target for _, target in moves}
+        if len(targets) < len(moves) or sources & targets:
+            raise ValueError(f"moving {path1} to {path2} would overwrite a file that is being moved")
+        for source, target in moves:
+            await self._makedirs(posixpath.dirname(target), exist_ok=True)
+            try:
+                await self._client.masters.mutate(rename=pb.Rename(source=source, target=target), slow=True)
+            except ForebayError as e:
+                if e.kind != "CROSS_MOUNT" or f"{target}/".startswith(f"{source.rstrip('/')}/"):
+                    raise
+                await self._move_by_copy(source, target)
+
+    async def _moves(self, path1: Any, path2: Any, recursive: bool) -> list[tuple[str, str]]:
+        """Returns the source and the target of each move, except those that would change nothing."""
+        sources = self._strip_protocol(path1 if isinstance(path1, list) else [path1])
+        several = isinstance(path1, list)
+        if not several and not await self._exists(sources[0]):
+            matches = await self._glob(sources[0], detail=True) if has_magic(sources[0]) else {}
+            sources, several = [name for name, info in matches.items() if recursive or info["type"] != "directory"], True
+            if not sources:
+                raise make_error("NOT_FOUND", "there is nothing to move", str(path1))
+        if isinstance(path2, list):
+            if len(path2) != len(sources):
+                raise ValueError(f"mv got {len(sources)} sources and {len(path2)} targets")
+            targets = self._strip_protocol(path2)
+        else:
+            target = self._strip_protocol(path2)
+            into = several or str(path2).endswith("/") or await self._isdir(target)
+            targets = [posixpath.join(target, posixpath.basename(one)) if into and one != target else target for one in sources]
+        return [(source, target) for source, target in zip(sources, targets, strict=True) if source != target]
+
+    async def _move_by_copy(self, source: str, target: str) -> None:
+        """Copies a tree, and then removes only what it has copied."""
+        names = sorted({source, *await self._find(source, withdirs=True)})
+        for name in names:
+            await self._cp_file(name, target + name.removeprefix(source))
+        for name in reversed(names):
+            await self._rm_file(name)
 
     async def _chmod(self, path: str, mode: int) -> None:
         await self._client.masters.mutate(set_attribute=pb.SetAttribute(path=self._strip_protocol(path), mode=mode))
@@ -289,9 +376,15 @@ class ForebayFileSystem(AsyncFileSystem):
         await writer.close()
 
     async def _create(self, path: str, mode: str) -> Writer:
-        writer = Writer(*self._client, self._write_options)
-        await writer.create(self._strip_protocol(path), mode)
-        return writer
+        attempts = _APPEND_ATTEMPTS if mode == "a" else 1
+        while True:
+            writer, attempts = Writer(*self._client, self._write_options), attempts - 1
+            try:
+                await writer.create(self._strip_protocol(path), mode)
+                return writer
+            except ForebayError as e:  # The file that an append extends may have changed after its lookup.
+                if attempts == 0 or e.kind not in ("STALE", "ALREADY_EXISTS"):
+                    raise
 
     async def _pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **kwargs: Any) -> None:
         async with self._writing(path, mode) as writer:
@@ -353,6 +446,18 @@ class ForebayFileSystem(AsyncFileSystem):
         sync(self.loop, self._cancel_prefetch, plan)
 
 
+_writers: "weakref.WeakValueDictionary[int, ForebayFile]" = weakref.WeakValueDictionary()
+
+
+@atexit.register
+def _discard_writers() -> None:
+    """Discards unclosed writes while the event loop's thread still runs. They may be incomplete."""
+    for file in list(_writers.values()):
+        if not file.closed and file._pid == os.getpid():
+            warnings.warn(f"discarding the write of {file.path}, which was never closed", stacklevel=1)
+            file.discard()
+
+
 class ForebayFile(AbstractBufferedFile):
     """An open file. A reader sees one version. A writer changes the file when it is closed."""
 
@@ -363,6 +468,8 @@ class ForebayFile(AbstractBufferedFile):
         super().__init__(fs, path, mode, **kwargs)
         if mode == "ab":
             self.loc = handle.length
+        if mode != "rb":
+            _writers[id(self)] = self
 
     def _fetch_range(self, start: int, end: int) -> bytes:
         return cast(bytes, sync(self.fs.loop, self.fs._read, self._handle, start, end))

@@ -118,7 +118,7 @@ class Masters:
             return self._session
 
     async def keep_alive(self, session: Session) -> None:
-        """Renews a session until it is canceled. A session needs that only while it has open writes."""
+        """Renews a session until this task is canceled. Only a session with open writes needs that."""
         while True:
             await asyncio.sleep(10)
             try:

@@ -37,7 +37,7 @@ def resolve(files: str | Sequence[str], fs: ForebayFileSystem | None) -> tuple[F
     fs = fs or ForebayFileSystem(**ForebayFileSystem._get_kwargs_from_urls(first))
     if not isinstance(files, str):
         return fs, list(files)
-    found = fs.glob(files, detail=True) if glob.has_magic(files) else fs.find(files, detail=True)
+    found = fs.glob(files, detail=True) if glob.has_magic(files) and not fs.exists(files) else fs.find(files, detail=True)
     paths = sorted(path for path, info in found.items() if info["type"] == "file")
     if not paths:
         raise FileNotFoundError(errno.ENOENT, "no file matches", files)

@@ -119,7 +119,7 @@ class Reader:
         try:
             return b"".join(chunk for chunks in await gather(piece(*p) for p in pieces) for chunk in chunks)
         except ForebayError as e:
-            if e.kind == "STALE":  # Have the master look at the under store, so that the next open works.
+            if e.kind in ("STALE", "NOT_FOUND"):  # Sync with the under store, so that the next open succeeds.
                 await self.stat(file.status.path, sync=True)
             e.filename = file.status.path
             raise

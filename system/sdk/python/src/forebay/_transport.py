@@ -111,7 +111,7 @@ class Transport:
         if (address, role) not in self._channels:
             host, _, port = address.rpartition(":")
             if not host or not port.isdigit():
-                raise make_error("INVALID_ARGUMENT", f"the address {address!r} is not of the form host:port")
+                raise make_error("INVALID_ARGUMENT", f"the address {address!r} is not host:port; a URL without one is forebay:///path")
             if self._in_use[1] and not self.credentials.certs and not re.fullmatch(r"localhost|127\.[\d.]+|\[::1]", host):
                 raise make_error("INVALID_ARGUMENT", "a token is never sent unencrypted: pass certs=")
             self._channels[address, role] = _Channel(

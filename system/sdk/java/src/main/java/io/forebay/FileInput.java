@@ -107,7 +107,7 @@ public final class FileInput extends InputStream {
     return read(ByteBuffer.wrap(buffer, offset, length));
   }
 
-  /** Fills a buffer as far as the file reaches. Returns the number of bytes, or -1 at the end. */
+  /** Reads until the buffer is full or the file ends. Returns the byte count, or -1 at the end. */
   public synchronized int read(ByteBuffer to) throws IOException {
     checkOpen(0);
     int before = to.position();
@@ -123,7 +123,7 @@ public final class FileInput extends InputStream {
     return to.position() == before && to.hasRemaining() ? -1 : to.position() - before;
   }
 
-  /** Is like {@link #read(ByteBuffer)} at an offset, and does not change the position. */
+  /** Reads like {@link #read(ByteBuffer)}, but at an offset and without changing the position. */
   public int read(long offset, ByteBuffer to) throws IOException {
     checkOpen(offset);
     long at = offset;
@@ -219,7 +219,7 @@ public final class FileInput extends InputStream {
           return;
         } catch (IOException e) {
           close();
-          if (ForebayException.is(e, "STALE")) { // Have the master look at the store, so that the next open works.
+          if (ForebayException.is(e, "STALE")) { // Sync with the under store, so that the next open succeeds.
             client.lookup(status.getPath(), 0, true);
           }
           if (!ForebayException.failsOver(e) && (ref().getPersisted() || !ForebayException.is(e, "NOT_FOUND", "DATA_LOST"))) {

@@ -71,6 +71,7 @@ public final class FileOutput extends OutputStream {
     status = masters.mutate(Operation.newBuilder().setCreateFile(request)).getStatus();
     complete.setInode(status.getId()).setVersion(status.getVersion()).setPath(status.getPath()).setWriteType(type)
         .setConditional(base != null);
+    client.writes.add(this);
     if (base != null && source == null) {
       guard(() -> base.transferTo(this));
     }
@@ -104,9 +105,16 @@ public final class FileOutput extends OutputStream {
     try {
       step.run();
     } catch (IOException e) {
-      failure = e;
-      abort();
+      fail(e);
       throw e;
+    }
+  }
+
+  /** Discards the write, and makes later calls throw. */
+  synchronized void fail(IOException cause) {
+    if (!closed) {
+      failure = cause;
+      abort();
     }
   }
 
@@ -242,6 +250,7 @@ public final class FileOutput extends OutputStream {
       }
       masters.mutate(Operation.newBuilder().setCompleteFile(complete.setLength(sent)));
       closed = true;
+      client.writes.remove(this);
     });
   }
 
@@ -251,6 +260,7 @@ public final class FileOutput extends OutputStream {
       return;
     }
     closed = true;
+    client.writes.remove(this);
     if (upload != null) {
       upload.cancel();
     }

@@ -20,6 +20,8 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 
 /**
  * A client of a Forebay cluster. It is safe for concurrent use, so a process needs only one.
@@ -33,9 +35,11 @@ public final class ForebayClient implements Closeable {
 
   private static final int MAX_ROUTE_BLOCKS = 16384;
   private static final int MAX_LINKS = 40;
+  private static final int APPEND_ATTEMPTS = 3;
 
   final Masters masters;
   final Options options;
+  final Set<FileOutput> writes = ConcurrentHashMap.newKeySet(); // those that have not ended
 
   /** Creates a client without contacting the cluster. The options must not change afterwards. */
   public ForebayClient(Options options) throws IOException {
@@ -57,7 +61,7 @@ public final class ForebayClient implements Closeable {
     throw ForebayException.of("INVALID_ARGUMENT", path, "too many levels of symbolic links");
   }
 
-  /** Resolves the dots in an absolute path. */
+  /** Resolves "." and ".." in an absolute path. */
   private static String clean(String path) {
     List<String> names = new ArrayList<>();
     for (String name : path.split("/")) {
@@ -127,10 +131,16 @@ public final class ForebayClient implements Closeable {
 
   /** Begins to replace a file with a longer one. It fails if another client is writing the file. */
   public FileOutput append(String path) throws IOException {
-    try (FileInput base = open(path)) {
-      CreateFile.Builder request = CreateFile.newBuilder().setPath(base.status.getPath()).setOverwrite(true)
-          .setIfInode(base.status.getId()).setIfVersion(base.status.getVersion()).setNoTakeover(true);
-      return new FileOutput(this, request, base);
+    for (int attempt = 1; ; attempt++) {
+      try (FileInput base = open(path)) {
+        CreateFile.Builder request = CreateFile.newBuilder().setPath(base.status.getPath()).setOverwrite(true)
+            .setIfInode(base.status.getId()).setIfVersion(base.status.getVersion()).setNoTakeover(true);
+        return new FileOutput(this, request, base);
+      } catch (ForebayException e) { // The file may have changed after its lookup.
+        if (attempt == APPEND_ATTEMPTS || !ForebayException.is(e, "STALE")) {
+          throw e;
+        }
+      }
     }
   }
 
@@ -173,6 +183,7 @@ public final class ForebayClient implements Closeable {
   /** Closes the connections. Files that are still being written are discarded. */
   @Override
   public void close() {
+    writes.forEach(write -> write.fail(new IOException("the client was closed before the file")));
     masters.close();
   }
 }

@@ -73,7 +73,7 @@ public final class Options {
     return this;
   }
 
-  /** Sets the user to act as. Only admins and gateways may name another than their own. */
+  /** Sets the user to act as. Only admins, gateways and workers may name another user. */
   public Options user(String name, List<String> memberOf) {
     user = name;
     groups = List.copyOf(memberOf);

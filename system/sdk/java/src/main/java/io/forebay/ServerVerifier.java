@@ -16,14 +16,14 @@ import javax.net.ssl.TrustManagerFactory;
 import javax.net.ssl.X509ExtendedTrustManager;
 import javax.net.ssl.X509TrustManager;
 
-/** Accepts only servers whose certificate names the cluster and a role. Host names play no part. */
+/** Accepts only servers whose certificate names the cluster and a role. Ignores host names. */
 final class ServerVerifier extends X509ExtendedTrustManager {
   private static final int URI_NAME = 6;
 
   private final X509TrustManager chains;
   private final String prefix;
 
-  /** The cluster may be empty, if the client's certificate or else the CA's names it. */
+  /** If cluster is empty, the ID comes from the client's certificate, or else from the CA's. */
   ServerVerifier(byte[] ca, byte[] own, String cluster, String role) throws GeneralSecurityException, IOException {
     KeyStore roots = KeyStore.getInstance(KeyStore.getDefaultType());
     roots.load(null, null);

@@ -43,7 +43,7 @@ final class Transport implements Closeable {
   private byte[][] credentials;
   private long replacedAt = System.nanoTime() - AVOID_NANOS;
   private boolean closed;
-  /** The cluster that has responded, which all later calls name. */
+  /** The identity of the cluster that has responded. All later calls send it. */
   volatile Cluster cluster;
 
   Transport(Options options) throws IOException {

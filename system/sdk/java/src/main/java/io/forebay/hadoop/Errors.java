@@ -68,7 +68,7 @@ final class Errors {
     return converted;
   }
 
-  /** Is like {@link #get}, for an operation that needs an existing directory or a closed file. */
+  /** Like {@link #get}, but reports a wrong file type or an incomplete file as not found. */
   static <T> T find(Path path, Call<T> call) throws IOException {
     try {
       return call.run();

@@ -120,13 +120,13 @@ public final class ForebayFileSystem extends FileSystem {
     workingDirectory = makeQualified(directory);
   }
 
-  /** Returns the absolute path in the namespace for an operation that only reads. */
-  private String reading(Path path) {
+  /** Counts a read operation in the statistics, and returns the absolute path in the namespace. */
+  private String countRead(Path path) {
     statistics.incrementReadOps(1);
     return makeQualified(path).toUri().getPath();
   }
 
-  private String writing(Path path) {
+  private String countWrite(Path path) {
     statistics.incrementWriteOps(1);
     return makeQualified(path).toUri().getPath();
   }
@@ -139,12 +139,12 @@ public final class ForebayFileSystem extends FileSystem {
 
   @Override
   public FileStatus getFileStatus(Path path) throws IOException {
-    return statusOf(Errors.find(path, () -> client.stat(reading(path))));
+    return statusOf(Errors.find(path, () -> client.stat(countRead(path))));
   }
 
   @Override
   public RemoteIterator<FileStatus> listStatusIterator(Path path) throws IOException {
-    Listing listing = Errors.find(path, () -> client.list(reading(path)));
+    Listing listing = Errors.find(path, () -> client.list(countRead(path)));
     return new RemoteIterator<>() {
       private FileInfo next;
 
@@ -183,7 +183,7 @@ public final class ForebayFileSystem extends FileSystem {
     if (start < 0 || length < 0) {
       throw new IllegalArgumentException("the start and the length must not be negative");
     }
-    return Errors.find(path, () -> client.blocks(reading(path), start, length)).stream()
+    return Errors.find(path, () -> client.blocks(countRead(path), start, length)).stream()
         .map(block -> new BlockLocation(block.preferred.toArray(new String[0]), hostsOf(block.preferred),
             hostsOf(block.holders), null, block.offset, block.length, false))
         .toArray(BlockLocation[]::new);
@@ -200,7 +200,7 @@ public final class ForebayFileSystem extends FileSystem {
 
   @Override
   public FSDataInputStream open(Path path, int bufferSize) throws IOException {
-    FileInput in = Errors.find(path, () -> client.open(reading(path)));
+    FileInput in = Errors.find(path, () -> client.open(countRead(path)));
     return new FSDataInputStream(new ForebayInputStream(path, in, statistics, vectoredReads));
   }
 
@@ -228,12 +228,12 @@ public final class ForebayFileSystem extends FileSystem {
       flags.add(ForebayClient.CreateFlag.PARENTS);
     }
     int mode = modeOf(permission == null ? FsPermission.getFileDefault() : permission);
-    return stream(path, Errors.get(path, () -> client.create(writing(path), mode, flags.toArray(new ForebayClient.CreateFlag[0]))));
+    return stream(path, Errors.get(path, () -> client.create(countWrite(path), mode, flags.toArray(new ForebayClient.CreateFlag[0]))));
   }
 
   @Override
   public FSDataOutputStream append(Path path, int bufferSize, Progressable progress) throws IOException {
-    return stream(path, Errors.find(path, () -> client.append(writing(path))));
+    return stream(path, Errors.find(path, () -> client.append(countWrite(path))));
   }
 
   private FSDataOutputStream stream(Path path, FileOutput file) throws IOException {
@@ -258,17 +258,17 @@ public final class ForebayFileSystem extends FileSystem {
   @Override
   public boolean mkdirs(Path path, FsPermission permission) throws IOException {
     int mode = modeOf(permission == null ? FsPermission.getDirDefault() : permission);
-    Errors.run(path, () -> client.mkdir(writing(path), mode, true));
+    Errors.run(path, () -> client.mkdir(countWrite(path), mode, true));
     return true;
   }
 
   /** Renames as HDFS does: into the target if that is a directory, and never over a file. */
   @Override
   public boolean rename(Path source, Path target) throws IOException {
-    String from = writing(source);
+    String from = countWrite(source);
     try {
-      boolean into = !from.equals(reading(target)) && isExistingDirectory(target);
-      String to = reading(into ? new Path(target, source.getName()) : target);
+      boolean into = !from.equals(countRead(target)) && isExistingDirectory(target);
+      String to = countRead(into ? new Path(target, source.getName()) : target);
       if (from.equals("/") || from.equals(to)) {
         return !from.equals("/") && exists(source);
       }
@@ -295,13 +295,13 @@ public final class ForebayFileSystem extends FileSystem {
   @SuppressWarnings("deprecation")
   protected void rename(Path source, Path target, org.apache.hadoop.fs.Options.Rename... options) throws IOException {
     boolean replace = Arrays.asList(options).contains(org.apache.hadoop.fs.Options.Rename.OVERWRITE);
-    Errors.run(target, () -> client.rename(writing(source), reading(target), replace));
+    Errors.run(target, () -> client.rename(countWrite(source), countRead(target), replace));
   }
 
   /** Deletes as HDFS does, which includes never deleting the root. */
   @Override
   public boolean delete(Path path, boolean recursive) throws IOException {
-    String name = writing(path);
+    String name = countWrite(path);
     if (name.equals("/")) {
       if (!recursive && listStatusIterator(path).hasNext()) {
         throw new PathIsNotEmptyDirectoryException(name);
@@ -321,12 +321,12 @@ public final class ForebayFileSystem extends FileSystem {
 
   @Override
   public void setPermission(Path path, FsPermission permission) throws IOException {
-    Errors.run(path, () -> client.setMode(writing(path), permission.toShort()));
+    Errors.run(path, () -> client.setMode(countWrite(path), permission.toShort()));
   }
 
   @Override
   public void setOwner(Path path, String owner, String group) throws IOException {
-    Errors.run(path, () -> client.setOwner(writing(path), owner, group));
+    Errors.run(path, () -> client.setOwner(countWrite(path), owner, group));
   }
 
   /** Sets the modification time, unless it is -1. Access times cannot be set. */
@@ -335,7 +335,7 @@ public final class ForebayFileSystem extends FileSystem {
     if (modified == -1) {
       getFileStatus(path);
     } else {
-      Errors.run(path, () -> client.setModified(writing(path), Instant.ofEpochMilli(modified)));
+      Errors.run(path, () -> client.setModified(countWrite(path), Instant.ofEpochMilli(modified)));
     }
   }
 

@@ -55,7 +55,7 @@ final class ForebayInputStream extends FSInputStream
 
   @Override
   public boolean seekToNewSource(long position) {
-    return false; // Reads change to another worker by themselves.
+    return false; // Reads fail over to another worker automatically.
   }
 
   private int counted(Errors.Call<Integer> read) throws IOException {

@@ -118,6 +118,25 @@ public class ClusterTest {
   }
 
   @Test
+  public void discardsUnclosedFiles() throws IOException {
+    FileSystem fs = fileSystem();
+    FSDataOutputStream out = fs.create(new Path(home, "file"));
+    fs.close();
+    assertThrows(IOException.class, out::close);
+    assertEquals(0, fileSystem().listStatus(home).length);
+  }
+
+  @Test
+  public void appendsAfterAnotherProgram() throws IOException {
+    FileSystem fs = fileSystem();
+    Path path = new Path(home, "file");
+    write(fs.create(path), "old".getBytes());
+    Files.writeString(java.nio.file.Path.of(System.getenv("TEST_UNDER") + path), "theirs");
+    write(fs.append(path), "+".getBytes());
+    assertEquals("theirs+", new String(read(fs, path)));
+  }
+
+  @Test
   public void locatesBlocks() throws IOException {
     FileSystem fs = fileSystem("write.type", "MUST_CACHE", "block.size", "1m");
     Path path = new Path(home, "file");
@@ -140,7 +159,8 @@ public class ClusterTest {
     assertThrows(AccessControlException.class, () -> fs.open(new Path(home, "private")));
     assertThrows(AccessControlException.class, () -> fs.setOwner(home, "root", null));
     fs.setPermission(home, new FsPermission("700"));
-    assertEquals("nobody rwx------", fs.getFileStatus(home).getOwner() + " " + fs.getFileStatus(home).getPermission());
+    assertEquals("nobody", fs.getFileStatus(home).getOwner());
+    assertEquals(new FsPermission("700"), fs.getFileStatus(home).getPermission());
   }
 
   @Test

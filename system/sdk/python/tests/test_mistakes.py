@@ -1,0 +1,77 @@
+"""Careless calls, outages, and other programs that use the under store."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from forebay import ForebayFileSystem
+from forebay._order import resolve
+
+
+def tree(fs, home):
+    return {name.removeprefix(home): fs.cat_file(name) for name in fs.find(home)}
+
+
+def test_moves_lose_nothing(fs, home):
+    a, b, before = f"{home}/a", f"{home}/b", {"/a": b"A", "/b": b"B", "/d/x": b"X"}
+    fs.pipe({home + name: content for name, content in before.items()})
+    fs.mv(f"{home}/*", f"{home}/")
+    fs.mv([a], [f"{home}/./a"])
+    for targets in [b, a], [f"{home}/c"], [f"{home}/c"] * 2:
+        with pytest.raises(ValueError):
+            fs.mv([a, b], targets)
+    assert tree(fs, home) == before
+    fs.mv(f"{home}/*", f"{home}/d", recursive=True)
+    assert tree(fs, home) == {"/d/a": b"A", "/d/b": b"B", "/d/x": b"X"}
+
+
+def test_move_between_under_stores(fs, home, control):
+    control(f"mount?path={home}/other")
+    fs.pipe({f"{home}/d/f[1]": b"1", f"{home}/d/e/f": b"2", f"{home}/g": b"3"})
+    fs.mv([f"{home}/d", f"{home}/g"], f"{home}/other")
+    assert tree(fs, home) == {"/other/d/f[1]": b"1", "/other/d/e/f": b"2", "/other/g": b"3"}
+
+
+def test_names_that_look_like_patterns(fs, home):
+    fs.pipe({f"{home}/f[1]": b"literal", f"{home}/f1": b"other", f"{home}/d[1]/x": b""})
+    assert fs.cat(f"{home}/f[1]") == b"literal"
+    assert resolve(f"{home}/d[1]", fs)[1] == [f"{home}/d[1]/x"]
+    fs.rm([f"{home}/f[1]", f"{home}/d[1]"], recursive=True)
+    assert tree(fs, home) == {"/f1": b"other"}
+
+
+@pytest.mark.parametrize("method", ["glob", "find", "du", "walk", "isfile", "isdir"])
+def test_outage_is_not_an_empty_directory(method):
+    down = ForebayFileSystem("127.0.0.1:1", timeout=0.01)
+    with pytest.raises(ConnectionError):
+        list(getattr(down, method)("/d/*" if method == "glob" else "/d"))
+
+
+def test_wrong_cluster(fs, home):
+    with pytest.raises(ValueError, match="not on this file system"):
+        fs.rm(f"forebay://elsewhere:1{home}", recursive=True)
+    with pytest.raises(TypeError, match="did you mean 'masters'"):
+        ForebayFileSystem(master="elsewhere:1")
+
+
+def test_exit_with_an_open_file(fs, home):
+    program = f"import fsspec; f = fsspec.filesystem('forebay').open('{home}/f', 'w'); f.write('x')"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)
+    assert "never closed" in done.stderr and not fs.exists(f"{home}/f")
+
+
+def test_another_program(fs, home):
+    under = Path(os.environ["TEST_UNDER"] + home)
+    fs.pipe(f"{home}/changed", b"old")
+    fs.ls(home)
+    for name in "changed", "created", "listed":
+        (under / name).write_bytes(b"theirs")
+        (under / name).chmod(0o666)
+    for name in "changed", "created":
+        with fs.open(f"{home}/{name}", "ab") as f:
+            f.write(b"+")
+        assert (under / name).read_bytes() == b"theirs+"
+    assert f"{home}/listed" in fs.ls(home, detail=False, refresh=True)
