@@ -15,12 +15,13 @@ const module = "github.com/forebay/forebay/"
 // layers lists packages from the bottom up. A package may import packages of lower rows, and those
 // under its own entry. The longest matching prefix selects the entry.
 var layers = [][]string{
-	{"system/dfs", "system/host"},
-	{"system/config", "system/metrics", "system/proto"},
+	{"system/dfs", "system/host", "system/registry"},
+	{"system/metrics", "system/proto", "system/worker/eviction", "system/worker/admission"},
 	{"system/rpc", "system/placement", "system/access"},
+	{"system/config"},
 	{"system/security"},
 	{"system/journal", "system/ufs", "system/master/inodestore", "system/master/mounttable", "system/master/blockmap",
-		"system/master/workerregistry", "system/master/cachelease", "system/worker/eviction",
+		"system/master/workerregistry", "system/master/cachelease", "system/worker/missratio",
 		"system/worker/hotness", "system/job"},
 	{"system/journal/raftjournal", "system/journal/memjournal", "system/journal/journaltest", "system/ufs/local",
 		"system/ufs/objectstore", "system/ufs/hdfs", "system/ufs/mem", "system/ufs/synthetic", "system/ufs/inventory",

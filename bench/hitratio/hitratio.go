@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/worker/eviction"
 )
 
@@ -32,7 +33,9 @@ func Measure(t *Trace, policy string, cacheBytes int64) (Result, error) {
 	var p eviction.Policy[int]
 	if policy == Optimum {
 		p = newBelady(t)
-	} else if p = eviction.New[int](policy); p == nil || policy == "" {
+	} else if blocks := eviction.New(policy); blocks != nil && policy != "" {
+		p = byObject{blocks}
+	} else {
 		return Result{}, fmt.Errorf("unknown policy %q: want one of %v", policy, append(eviction.Names(), Optimum))
 	}
 	r := Result{Trace: t.Name, Policy: policy, CacheBytes: cacheBytes, Accesses: len(t.Accesses)}
@@ -67,6 +70,22 @@ func Measure(t *Trace, policy string, cacheBytes int64) (Result, error) {
 	}
 	r.HitRatio, r.BytesRatio = float64(r.Hits)/float64(max(r.Accesses, 1)), found/max(read, 1)
 	return r, nil
+}
+
+// byObject presents each object of a trace to a worker's policy as a file with one block.
+type byObject struct{ eviction.Policy[eviction.Key] }
+
+func blockOf(object int) eviction.Key {
+	return eviction.Key{File: dfs.FileVersion{Inode: dfs.InodeID(object)}}
+}
+
+func (p byObject) Add(object int, bytes int64) { p.Policy.Add(blockOf(object), bytes) }
+func (p byObject) Touch(object int)            { p.Policy.Touch(blockOf(object)) }
+func (p byObject) Remove(object int)           { p.Policy.Remove(blockOf(object)) }
+
+func (p byObject) Evict(evictable func(int) bool) (int, bool) {
+	victim, ok := p.Policy.Evict(func(k eviction.Key) bool { return evictable(int(k.File.Inode)) })
+	return int(victim.File.Inode), ok
 }
 
 // Compare measures each policy at each cache size, given as a fraction of the total size of all

@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/placement"
+	"github.com/forebay/forebay/system/worker/admission"
+	"github.com/forebay/forebay/system/worker/eviction"
 )
 
 // maxDurable is the maximum of client.replication.durable. Anything larger is assumed to be a typo.
@@ -27,7 +30,8 @@ func (l *Loaded) check() error {
 		problemIf("security.tokenfile", c.Security.TokenFile != "" && c.Security.Token != "",
 			"want either a token or a token file, not both"),
 		problemIf("security.oidc.issuer",
-			c.Security.OIDC.Issuer != "" && !strings.HasPrefix(c.Security.OIDC.Issuer, "https://"), "want an https URL"),
+			c.Security.OIDC.Issuer != "" && !strings.HasPrefix(c.Security.OIDC.Issuer, "https://"),
+			"want an https URL"),
 		problemIf("security.oidc.audience", c.Security.OIDC.Audience == "", "want the audience of the tokens"),
 		problemIf("security.mounts", slices.ContainsFunc(c.Security.Mounts, func(entry string) bool {
 			return !strings.HasPrefix(entry, "/") && !strings.Contains(entry, "://")
@@ -68,8 +72,9 @@ func (l *Loaded) check() error {
 		problemIf("worker.watermark.low",
 			!(c.Worker.Watermark.Low > 0 && c.Worker.Watermark.Low < c.Worker.Watermark.High),
 			"want a fraction above 0 and below worker.watermark.high"),
-		// These names repeat eviction.Names, which this package may not import.
-		oneOf("worker.eviction", c.Worker.Eviction, "epoch", "s3-fifo", "lru", "sieve", "w-tinylfu"),
+		oneOf("worker.eviction", c.Worker.Eviction, eviction.Names()...),
+		oneOf("worker.admission", c.Worker.Admission, admission.Names()...),
+		oneOf("master.placement", c.Master.Placement, placement.Names()...),
 		tiers(c.Worker.Tiers),
 		within("client.replication.durable", c.Client.Replication.Durable, 1, maxDurable),
 		oneOf("client.consistency", c.Client.Consistency, "linearizable", "followers", "lease", "stale"),

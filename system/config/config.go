@@ -95,6 +95,7 @@ type Master struct {
 	Metadata  Metadata      `yaml:"metadata"`
 	Root      Root          `yaml:"root"`
 	Block     Block         `yaml:"block"`
+	Placement string        `yaml:"placement" doc:"policy that chooses the workers of a block: rendezvous, whole-file or spread-4; the leader's value applies"`
 	Session   MasterSession `yaml:"session"`
 	Worker    MasterWorker  `yaml:"worker"`
 	Jobs      MasterJobs    `yaml:"jobs"`
@@ -181,6 +182,7 @@ type Worker struct {
 	Tiers     []Tier        `yaml:"tiers" doc:"storage tiers, fastest first, each with name, dir and capacity; as a string: NAME:DIR:CAPACITY,..."`
 	Watermark Watermark     `yaml:"watermark"`
 	Eviction  string        `yaml:"eviction" doc:"eviction policy: epoch, s3-fifo, lru, sieve or w-tinylfu"`
+	Admission string        `yaml:"admission" doc:"policy that decides whether a read fills the cache: always or second-miss"`
 	Heartbeat time.Duration `yaml:"heartbeat" doc:"interval between heartbeats to the master"`
 	Scrub     Scrub         `yaml:"scrub"`
 	Promote   Promote       `yaml:"promote"`
@@ -292,7 +294,7 @@ func Default() *Config {
 			Metadata: Metadata{
 				Dir: "forebay/metadata", Cache: MetadataCache{Size: 256 << 20, Blocks: 256 << 20},
 			},
-			Root:    Root{Sync: "1m"},
+			Root: Root{Sync: "1m"}, Placement: "rendezvous",
 			Block:   Block{Size: dfs.DefaultBlockSizeBytes, Limit: 100_000_000},
 			Session: MasterSession{Timeout: 2 * time.Minute},
 			Worker:  MasterWorker{Lost: Lost{Timeout: 10 * time.Second}},
@@ -303,7 +305,7 @@ func Default() *Config {
 			Address: "127.0.0.1:29999", HTTP: HTTP{Address: "127.0.0.1:30000"}, Masters: []string{"127.0.0.1:19998"},
 			Dir: "forebay/worker", Tiers: []Tier{{Name: "SSD", Dir: "forebay/worker/ssd", Capacity: 10 << 30}},
 			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "epoch", Heartbeat: time.Second,
-			Scrub:   Scrub{Rate: 16 << 20},
+			Admission: "always", Scrub: Scrub{Rate: 16 << 20},
 			Promote: Promote{Rate: 64 << 20}, Demote: Demote{Rate: 256 << 20},
 		},
 		Gateway: Gateway{

@@ -75,6 +75,16 @@ func Load(from Sources) (*Loaded, error) {
 	return l.loaded, l.loaded.check()
 }
 
+// Parse is like Load for the text of one YAML file, and reads nothing else. name is the origin of
+// its values.
+func Parse(name string, text []byte) (*Loaded, error) {
+	l := newLoader()
+	if err := l.yaml(name, text); err != nil {
+		return nil, err
+	}
+	return l.loaded, l.loaded.check()
+}
+
 // Settings returns every key in declaration order, with secrets masked.
 func (l *Loaded) Settings() []Setting {
 	var all []Setting

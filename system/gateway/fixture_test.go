@@ -45,8 +45,8 @@ func TestMain(m *testing.M) {
 		}
 		defer os.RemoveAll(dir)
 		binary = filepath.Join(dir, "forebay")
-		if out, err := exec.Command("go", "build", "-o", binary,
-			"github.com/forebay/forebay/cmd/forebay").CombinedOutput(); err != nil {
+		if out, err := exec.Command("go", "run", "-exec", "cp", // See nodetest.Binary.
+			"github.com/forebay/forebay/cmd/forebay", binary).CombinedOutput(); err != nil {
 			panic(fmt.Sprintf("build forebay: %v\n%s", err, out))
 		}
 		return m.Run()

@@ -43,6 +43,7 @@ type Config struct {
 	// replicas. Zero means DefaultSafeStart; the leader then also waits WorkerLostAfter before it
 	// declares any block lost.
 	SafeStart  time.Duration
+	Placement  string // one of placement.Names; empty means the default
 	JobHistory job.History
 	MaxBlocks  int64 // see blockmanager.Config.MaxReplicas; 0 means DefaultMaxBlocks
 

@@ -100,6 +100,7 @@ func New(cfg Config) (*Master, error) {
 		goroutines:  host.NewGroup(cfg.Host, 0),
 		leading:     host.NewMutex(cfg.Host),
 	}
+	m.workers.SetPolicy(cfg.Placement)
 	m.ctx, m.cancel = m.h.WithCancel(context.Background())
 	m.follower = ops.NewFollower(m.ctx, m.h, state)
 	m.authority = authority.New(authority.Config{

@@ -118,7 +118,9 @@ func (s *securityServer) GetKeys(ctx context.Context, _ *proto.GetKeysRequest) (
 }
 
 // RotateKeys implements proto.SecurityServer.
-func (s *securityServer) RotateKeys(ctx context.Context, r *proto.RotateKeysRequest) (*proto.RotateKeysResponse, error) {
+func (s *securityServer) RotateKeys(
+	ctx context.Context, r *proto.RotateKeysRequest,
+) (*proto.RotateKeysResponse, error) {
 	l := s.m.leader.Load()
 	if l == nil {
 		return nil, rpc.ToStatus(s.m.notLeader("rotate the keys of block tokens"))

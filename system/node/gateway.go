@@ -47,11 +47,6 @@ func RunGateway(ctx context.Context, h host.Host, cfg *config.Config, log *slog.
 // role gateway, or on loopback must run as root or as the masters' user.
 func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway, err error) {
 	c, log := cfg.Client, metrics.RateLimited(log)
-	readType, errRead := dfs.ParseReadType(c.ReadType)
-	writeType, errWrite := dfs.ParseWriteType(c.WriteType)
-	if err := errors.Join(errRead, errWrite); err != nil {
-		return nil, err
-	}
 	t, err := openServiceTransport(cfg.Security, security.Gateway)
 	if err != nil {
 		return nil, err
@@ -67,16 +62,13 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 	}
 	machine, _ := os.Hostname() // The name only labels sessions.
 	g := &Gateway{masters: admin.NewMasters(h, c.Masters, c.Timeout), audit: auditFile}
-	g.client, err = client.New(client.Config{
+	settings := ConfigureClient(&cfg.Client, client.Config{
 		Host: h, Masters: c.Masters, Identity: dfs.Identity{User: cmp.Or(c.User, own)},
-		Name: "forebay gateway on " + machine, Timeout: c.Timeout, KeepAlive: c.KeepAlive, ReadType: readType,
-		WriteType: writeType, BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable),
-		ReadaheadBytes: int64(c.ReadAhead), ReadBufferBytes: int64(c.ReadBuffers), DisableShortCircuit: !c.Local,
-		DisableTreePrefetch: !c.Prefetch,
+		Name: "forebay gateway on " + machine,
 	})
-	if err == nil {
+	if g.client, err = client.New(settings); err == nil {
 		g.Server, err = gateway.Start(gateway.Config{
-			Gateway: cfg.Gateway, Client: g.client, Masters: g.masters, WriteType: writeType,
+			Gateway: cfg.Gateway, Client: g.client, Masters: g.masters, WriteType: settings.WriteType,
 			Version: Version, Log: log, Insecure: cfg.Security.Insecure,
 			Audit: security.NewAudit(h, security.Config{AuditLog: auditLog}, log),
 		})

@@ -14,7 +14,6 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/raftjournal"
 	"github.com/forebay/forebay/system/master"
@@ -206,12 +205,10 @@ func (m *Master) openMaster(
 	}
 	name, group := m.security.superuser()
 	members := &raftAuthenticator{serverSecurity: m.security}
-	opened, err := master.New(master.Config{
+	opened, err := master.New(ConfigureMaster(c, master.Config{
 		Host: h, ID: c.ID, Address: m.address, Store: store, OpenStore: stores.open, Superuser: name, Group: group,
-		Version: Version, Log: log, WorkerLostAfter: c.Worker.Lost.Timeout, SessionTimeout: c.Session.Timeout,
-		BlockSizeBytes: int64(c.Block.Size), RootURI: rootURI(c), RootSyncInterval: rootSyncInterval(c),
-		Security: m.security.config, RootOptions: rootOptions(rootURI(c)),
-		MaxBlocks: int64(c.Block.Limit), JobHistory: job.History{Jobs: c.Jobs.History, Retention: c.Jobs.Retention},
+		Version: Version, Log: log, RootURI: rootURI(c), RootOptions: rootOptions(rootURI(c)),
+		Security: m.security.config,
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) {
 			return raftjournal.Open(raftjournal.Config{
 				Host: h, ID: c.ID, Dir: c.Journal.Dir, BindAddr: c.Journal.Address,
@@ -220,7 +217,7 @@ func (m *Master) openMaster(
 				Logger: log, Authenticator: members,
 			}, sm)
 		},
-	})
+	}))
 	if err != nil {
 		_ = store.Close() // Report the first error.
 	}

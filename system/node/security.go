@@ -25,7 +25,9 @@ import (
 
 // Credentials returns the credentials that c configures.
 func Credentials(c config.Security) transport.Config {
-	return transport.Config{Dir: c.Certs, Cluster: c.Cluster, Token: c.Token, TokenFile: c.TokenFile, Insecure: c.Insecure}
+	return transport.Config{
+		Dir: c.Certs, Cluster: c.Cluster, Token: c.Token, TokenFile: c.TokenFile, Insecure: c.Insecure,
+	}
 }
 
 // openServiceTransport returns the transport of a gateway or job worker, which are clients with a
@@ -106,7 +108,8 @@ func (s *serverSecurity) openMaster(c config.Security) (err error) {
 }
 
 func (s *serverSecurity) deny(p *security.Principal, peer, op string, err error) {
-	s.audit.Record(context.Background(), security.Event{Kind: security.Denial, Principal: p, Peer: peer, Op: op, Err: err})
+	s.audit.Record(context.Background(),
+		security.Event{Kind: security.Denial, Principal: p, Peer: peer, Op: op, Err: err})
 }
 
 func (s *serverSecurity) problems() []string {

@@ -343,8 +343,8 @@ func TestHTTPServer(t *testing.T) {
 		t.Errorf("without an address: %v", err)
 	}
 	d.close()
-	if _, err := startHTTP(config.HTTP{Address: usedAddress(t)}, new(transport.Transport), metrics.New(), nil, nil); !dfs.IsKind(err,
-		dfs.Unavailable) {
+	if _, err := startHTTP(config.HTTP{Address: usedAddress(t)}, new(transport.Transport),
+		metrics.New(), nil, nil); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("a port in use: %v", err)
 	}
 	d, err = startHTTP(config.HTTP{Address: "127.0.0.1:0"}, new(transport.Transport), metrics.New(), nil, nil)
@@ -360,7 +360,8 @@ func TestHTTPServer(t *testing.T) {
 // TestProfiles checks that profiles are served only if the configuration enables them.
 func TestProfiles(t *testing.T) {
 	for on, want := range map[bool]int{true: http.StatusOK, false: http.StatusNotFound} {
-		d, err := startHTTP(config.HTTP{Address: "127.0.0.1:0", Profiles: on}, new(transport.Transport), metrics.New(), nil, nil)
+		d, err := startHTTP(config.HTTP{Address: "127.0.0.1:0", Profiles: on},
+			new(transport.Transport), metrics.New(), nil, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -23,7 +23,6 @@ import (
 	"github.com/forebay/forebay/system/ufs/drivers"
 	"github.com/forebay/forebay/system/worker"
 	"github.com/forebay/forebay/system/worker/blockstore"
-	"github.com/forebay/forebay/system/worker/tier"
 )
 
 // Worker is a running worker process: the gRPC and HTTP servers, the worker itself, a job executor,
@@ -58,7 +57,8 @@ func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.L
 func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Drivers) (*Worker, error) {
 	c, log := &cfg.Worker, metrics.RateLimited(log)
 	_, port, _ := net.SplitHostPort(c.Address)
-	secure, err := openSecurity(h, cfg.Security, security.Worker, "worker-"+port, log, [2]string{"worker.address", c.Address})
+	secure, err := openSecurity(h, cfg.Security, security.Worker, "worker-"+port, log,
+		[2]string{"worker.address", c.Address})
 	if err != nil {
 		return nil, err
 	}
@@ -97,16 +97,19 @@ func (w *Worker) open(c *config.Worker, stores *storeOpener, reg *metrics.Regist
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return dfs.Errorf(dfs.Unavailable, "start worker", c.Dir, "%v: set worker.dir to a writable directory", err)
 	}
-	w.worker, err = worker.New(context.Background(), worker.Config{
+	settings := ConfigureWorker(c, worker.Config{
 		Host: w.h, Dir: c.Dir, Address: w.address, Masters: c.Masters, Version: Version, Logger: log,
-		HeartbeatInterval: c.Heartbeat, Security: w.security.config,
-		Tiers: tiers(c), Store: storeConfig(c), ReadRemote: ReadRemote(w.client),
-		Pin: fuseclient.For(w.client).ClusterPin(),
+		Security: w.security.config, ReadRemote: ReadRemote(w.client), Pin: fuseclient.For(w.client).ClusterPin(),
 		OpenUFS: func(ctx context.Context, m *proto.Mount) (ufs.Store, error) {
 			return stores.open(ctx, m.Uri, m.Options)
 		},
 	})
-	if err != nil {
+	for i, t := range settings.Tiers {
+		if dir, err := filepath.Abs(t.Dir); err == nil { // A relative path disables short-circuit reads.
+			settings.Tiers[i].Dir = dir
+		}
+	}
+	if w.worker, err = worker.New(context.Background(), settings); err != nil {
 		return err
 	}
 	exportWorker(reg.Part("worker"), w.worker)
@@ -127,22 +130,6 @@ func storeRate(rate config.Size) int64 {
 		return -1
 	}
 	return int64(rate)
-}
-
-// tiers returns the configuration of the tiers. It makes their paths absolute, as short-circuit
-// reads require.
-func tiers(c *config.Worker) []tier.Config {
-	var out []tier.Config
-	for _, t := range c.Tiers {
-		dir, err := filepath.Abs(t.Dir)
-		if err != nil { // Keep the relative path, which disables short-circuit reads.
-			dir = t.Dir
-		}
-		out = append(out, tier.Config{
-			Name: t.Name, Dir: dir, CapacityBytes: int64(t.Capacity), High: c.Watermark.High, Low: c.Watermark.Low,
-		})
-	}
-	return out
 }
 
 // Address returns the worker's advertised address.

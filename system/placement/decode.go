@@ -45,6 +45,11 @@ func (c *ringCache) get(version uint64, encoded []byte) (*Ring, error) {
 		return nil, dfs.Errorf(dfs.Unknown, "list workers", "",
 			"cannot decode the master's placement (%v): see its log", err)
 	}
+	policy, ok := policies.Lookup(p.Policy)
+	if !ok {
+		return nil, dfs.Errorf(dfs.InvalidArgument, "list workers", "", "the cluster uses the placement policy %q, "+
+			"but this program has only %v: use a build that registers it", p.Policy, Names())
+	}
 	workers := make([]Worker, len(p.Workers))
 	tiers := make([]Tier, len(p.Workers))
 	for i, w := range p.Workers {
@@ -54,7 +59,7 @@ func (c *ringCache) get(version uint64, encoded []byte) (*Ring, error) {
 			Decommissioning: w.Decommissioning,
 		}
 	}
-	made := &sharedRing{*NewRing(workers), encoded}
+	made := &sharedRing{*newRing(workers, policy), encoded}
 	if len(c.byVersion) >= maxRings {
 		for key, p := range c.byVersion {
 			if p.Value() == nil {

@@ -50,20 +50,18 @@ func (w *Worker) sum(of func(*Tier) int64) (total int64) {
 	return total
 }
 
-// Ring ranks workers for a block by weighted rendezvous hashing: every worker gets a pseudo-random
-// score for the block, and the highest score ranks first. It has these properties:
-//
-//   - A worker ranks first for a share of the blocks proportional to its capacity.
-//   - Adding or removing a worker moves only the blocks for which that worker ranks first.
-//   - The ranking does not depend on the order of the worker list.
-//
-// A Ring is immutable and safe for concurrent use.
+// Ring ranks workers for a block by the scores of a Policy. The ranking does not depend on the
+// order of the worker list. A Ring is immutable and safe for concurrent use.
 type Ring struct {
-	workers       []Worker
-	byID          map[dfs.WorkerID]int
+	workers []Worker
+	byID    map[dfs.WorkerID]int
+	policy  Policy
+	// rendezvous is set if the policy is Rendezvous. The ring then computes the scores itself, from
+	// the seeds and weights that it has prepared.
+	rendezvous    bool
 	seeds         []uint64  // indexed like workers
 	weights       []float64 // indexed like workers
-	equalWeights  bool      // all weights are equal, so scores need no logarithm
+	equalWeights  bool      // rendezvous is set and all weights are equal, so scores need no logarithm
 	smallestBytes int64
 	cache         []atomic.Pointer[ranking]
 }
@@ -83,22 +81,17 @@ const (
 	maxCachedRank     = 16 // longer rankings are not cached
 )
 
-// NewRing returns a ring of the given workers, and retains the slice.
-//
-// Workers are weighted by capacity rather than by free space, because placement must not change
-// with every block that is written. A worker whose tiers have all failed ranks last for nearly
-// every block. A decommissioning worker ranks last for every block.
-func NewRing(workers []Worker) *Ring {
-	r := &Ring{workers: workers, equalWeights: true, byID: make(map[dfs.WorkerID]int, len(workers))}
+// NewRing returns a ring of the given workers with the default policy, and retains the slice. A
+// worker whose tiers have all failed ranks last for nearly every block. A decommissioning worker
+// ranks last for every block.
+func NewRing(workers []Worker) *Ring { return newRing(workers, Rendezvous{}) }
+
+func newRing(workers []Worker, p Policy) *Ring {
+	r := &Ring{workers: workers, policy: p, byID: make(map[dfs.WorkerID]int, len(workers))}
+	_, r.rendezvous = p.(Rendezvous)
+	r.equalWeights = r.rendezvous
 	for i := range workers {
-		h := fnv.New64a()
-		_, _ = h.Write([]byte(workers[i].ID))
-		r.seeds = append(r.seeds, mix(h.Sum64()))
-		weight := float64(max(workers[i].CapacityBytes(), 1))
-		if workers[i].Decommissioning {
-			weight = decommissioningWeight
-		}
-		r.weights = append(r.weights, weight)
+		r.seeds, r.weights = append(r.seeds, workerSeed(workers[i].ID)), append(r.weights, weight(&workers[i]))
 		r.equalWeights = r.equalWeights && r.weights[i] == r.weights[0]
 		r.byID[workers[i].ID] = i
 		if bytes := workers[i].CapacityBytes(); bytes > 0 && (r.smallestBytes == 0 || bytes < r.smallestBytes) {
@@ -110,6 +103,9 @@ func NewRing(workers []Worker) *Ring {
 	}
 	return r
 }
+
+// Spread returns the number of highest-ranked workers among which readers choose at random.
+func (r *Ring) Spread() int { return min(r.policy.Spread(), len(r.workers)) }
 
 // SmallestCapacityBytes returns the lowest capacity of a worker that has any, or 0.
 func (r *Ring) SmallestCapacityBytes() int64 { return r.smallestBytes }
@@ -141,7 +137,7 @@ func (r *Ring) Union(other *Ring) *Ring {
 	if len(more) == 0 {
 		return r
 	}
-	return NewRing(append(slices.Clone(r.workers), more...))
+	return newRing(append(slices.Clone(r.workers), more...), r.policy)
 }
 
 // mix is the finalizer of splitmix64.
@@ -159,15 +155,35 @@ func blockSeed(b dfs.BlockID) uint64 {
 	return mix(mix(uint64(b.File.Inode)+golden) ^ (uint64(b.File.Version)<<32 | uint64(b.Index)) + golden)
 }
 
-// score returns the score of worker i for a block: -weight/ln(u), with u uniform in (0,1). A worker
-// has the highest score with a probability proportional to its weight (Schindelhauer and Schomaker,
-// SPAA 2005).
-func (r *Ring) score(i int, block uint64) float64 {
-	u := (float64(mix(r.seeds[i]^block)>>11) + 0.5) / (1 << 53)
-	if r.equalWeights {
-		return u
+// workerSeed hashes a worker's ID.
+func workerSeed(id dfs.WorkerID) uint64 {
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(id))
+	return mix(h.Sum64())
+}
+
+// weight returns a worker's weight in rendezvous hashing.
+func weight(w *Worker) float64 {
+	if w.Decommissioning {
+		return decommissioningWeight
 	}
-	return -r.weights[i] / math.Log(u)
+	return float64(max(w.CapacityBytes(), 1))
+}
+
+// uniform maps the seeds of a worker and a block to a pseudorandom number in (0,1).
+func uniform(worker, block uint64) float64 { return (float64(mix(worker^block)>>11) + 0.5) / (1 << 53) }
+
+// score returns the score of worker i for b, whose blockSeed is seed.
+func (r *Ring) score(i int, b dfs.BlockID, seed uint64) float64 {
+	switch {
+	case r.equalWeights:
+		return uniform(r.seeds[i], seed)
+	case r.rendezvous:
+		return -r.weights[i] / math.Log(uniform(r.seeds[i], seed))
+	case r.workers[i].Decommissioning:
+		return math.Inf(-1)
+	}
+	return r.policy.Score(b, &r.workers[i])
 }
 
 // ranked is a worker's index in the ring and its score.
@@ -186,7 +202,7 @@ func (r *Ring) First(b dfs.BlockID) *Worker {
 	block := blockSeed(b)
 	best := ranked{index: -1}
 	for i := range r.workers {
-		if one := (ranked{i, r.score(i, block)}); best.index < 0 || r.before(one, best) {
+		if one := (ranked{i, r.score(i, b, block)}); best.index < 0 || r.before(one, best) {
 			best = one
 		}
 	}
@@ -201,24 +217,25 @@ func (r *Ring) First(b dfs.BlockID) *Worker {
 func (r *Ring) Rank(b dfs.BlockID, n int) []*Worker {
 	block := blockSeed(b)
 	if r.cache == nil || n > maxCachedRank {
-		return r.computeRank(block, n)
+		return r.computeRank(b, n)
 	}
 	slot := &r.cache[block%rankCacheSlots]
 	if known := slot.Load(); known != nil && known.block == b && known.n == n {
 		return known.workers
 	}
-	workers := r.computeRank(block, n)
+	workers := r.computeRank(b, n)
 	slot.Store(&ranking{b, n, workers})
 	return workers
 }
 
 // computeRank implements Rank without the cache.
-func (r *Ring) computeRank(block uint64, n int) []*Worker {
+func (r *Ring) computeRank(b dfs.BlockID, n int) []*Worker {
+	block := blockSeed(b)
 	n = min(n, len(r.workers))
 	best := make([]ranked, 0, n+1)
 	var threshold uint64 // workers with a lower hash cannot be among the best n
 	for i := 0; i < len(r.seeds); i = r.nextCandidate(i+1, block, threshold) {
-		one := ranked{i, r.score(i, block)}
+		one := ranked{i, r.score(i, b, block)}
 		if len(best) == n && (n == 0 || !r.before(one, best[n-1])) {
 			continue
 		}
@@ -261,7 +278,7 @@ func (r *Ring) RankOnly(b dfs.BlockID, ids []dfs.WorkerID) []*Worker {
 	var best []ranked
 	for _, id := range ids {
 		if i, ok := r.byID[id]; ok {
-			best = append(best, ranked{i, r.score(i, block)})
+			best = append(best, ranked{i, r.score(i, b, block)})
 		}
 	}
 	slices.SortFunc(best, func(a, b ranked) int {

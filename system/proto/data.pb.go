@@ -132,6 +132,351 @@ func (PrefetchReason) EnumDescriptor() ([]byte, []int) {
 	return file_data_proto_rawDescGZIP(), []int{1}
 }
 
+type GetMissRatioCurveRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetMissRatioCurveRequest) Reset() {
+	*x = GetMissRatioCurveRequest{}
+	mi := &file_data_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetMissRatioCurveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetMissRatioCurveRequest) ProtoMessage() {}
+
+func (x *GetMissRatioCurveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetMissRatioCurveRequest.ProtoReflect.Descriptor instead.
+func (*GetMissRatioCurveRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{0}
+}
+
+// MissRatioCurve holds totals since the worker started. It omits NO_CACHE reads.
+type MissRatioCurve struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ReadBytes     int64                  `protobuf:"varint,1,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"`
+	CachedBytes   int64                  `protobuf:"varint,2,opt,name=cached_bytes,json=cachedBytes,proto3" json:"cached_bytes,omitempty"` // the part of read_bytes that the real cache served
+	Points        []*MissRatioPoint      `protobuf:"bytes,3,rep,name=points,proto3" json:"points,omitempty"`                               // by ascending scale
+	Started       int64                  `protobuf:"varint,4,opt,name=started,proto3" json:"started,omitempty"`                            // when the worker started, in Unix nanoseconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MissRatioCurve) Reset() {
+	*x = MissRatioCurve{}
+	mi := &file_data_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MissRatioCurve) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MissRatioCurve) ProtoMessage() {}
+
+func (x *MissRatioCurve) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MissRatioCurve.ProtoReflect.Descriptor instead.
+func (*MissRatioCurve) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *MissRatioCurve) GetReadBytes() int64 {
+	if x != nil {
+		return x.ReadBytes
+	}
+	return 0
+}
+
+func (x *MissRatioCurve) GetCachedBytes() int64 {
+	if x != nil {
+		return x.CachedBytes
+	}
+	return 0
+}
+
+func (x *MissRatioCurve) GetPoints() []*MissRatioPoint {
+	if x != nil {
+		return x.Points
+	}
+	return nil
+}
+
+func (x *MissRatioCurve) GetStarted() int64 {
+	if x != nil {
+		return x.Started
+	}
+	return 0
+}
+
+type MissRatioPoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Scale         float64                `protobuf:"fixed64,1,opt,name=scale,proto3" json:"scale,omitempty"`                                  // the modeled capacity, as a multiple of the real one
+	MissedBytes   int64                  `protobuf:"varint,2,opt,name=missed_bytes,json=missedBytes,proto3" json:"missed_bytes,omitempty"`    // the part of read_bytes that such a cache would have missed
+	FetchedBytes  int64                  `protobuf:"varint,3,opt,name=fetched_bytes,json=fetchedBytes,proto3" json:"fetched_bytes,omitempty"` // the size of the whole pages that contain those bytes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MissRatioPoint) Reset() {
+	*x = MissRatioPoint{}
+	mi := &file_data_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MissRatioPoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MissRatioPoint) ProtoMessage() {}
+
+func (x *MissRatioPoint) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MissRatioPoint.ProtoReflect.Descriptor instead.
+func (*MissRatioPoint) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *MissRatioPoint) GetScale() float64 {
+	if x != nil {
+		return x.Scale
+	}
+	return 0
+}
+
+func (x *MissRatioPoint) GetMissedBytes() int64 {
+	if x != nil {
+		return x.MissedBytes
+	}
+	return 0
+}
+
+func (x *MissRatioPoint) GetFetchedBytes() int64 {
+	if x != nil {
+		return x.FetchedBytes
+	}
+	return 0
+}
+
+type TraceReadsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	DurationNs    int64                  `protobuf:"varint,1,opt,name=duration_ns,json=durationNs,proto3" json:"duration_ns,omitempty"`
+	Sample        float64                `protobuf:"fixed64,2,opt,name=sample,proto3" json:"sample,omitempty"` // the fraction of the files to trace, in (0, 1]; all workers choose the same files
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TraceReadsRequest) Reset() {
+	*x = TraceReadsRequest{}
+	mi := &file_data_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TraceReadsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TraceReadsRequest) ProtoMessage() {}
+
+func (x *TraceReadsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TraceReadsRequest.ProtoReflect.Descriptor instead.
+func (*TraceReadsRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *TraceReadsRequest) GetDurationNs() int64 {
+	if x != nil {
+		return x.DurationNs
+	}
+	return 0
+}
+
+func (x *TraceReadsRequest) GetSample() float64 {
+	if x != nil {
+		return x.Sample
+	}
+	return 0
+}
+
+type TraceReadsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reads         []*TracedRead          `protobuf:"bytes,1,rep,name=reads,proto3" json:"reads,omitempty"`
+	Dropped       int64                  `protobuf:"varint,2,opt,name=dropped,proto3" json:"dropped,omitempty"` // reads since the previous response that did not fit in the worker's buffer
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TraceReadsResponse) Reset() {
+	*x = TraceReadsResponse{}
+	mi := &file_data_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TraceReadsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TraceReadsResponse) ProtoMessage() {}
+
+func (x *TraceReadsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TraceReadsResponse.ProtoReflect.Descriptor instead.
+func (*TraceReadsResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *TraceReadsResponse) GetReads() []*TracedRead {
+	if x != nil {
+		return x.Reads
+	}
+	return nil
+}
+
+func (x *TraceReadsResponse) GetDropped() int64 {
+	if x != nil {
+		return x.Dropped
+	}
+	return 0
+}
+
+type TracedRead struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TimeNs        int64                  `protobuf:"varint,1,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // from the start of the call to the end of the read
+	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Version       uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Offset        int64                  `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length        int64                  `protobuf:"varint,5,opt,name=length,proto3" json:"length,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TracedRead) Reset() {
+	*x = TracedRead{}
+	mi := &file_data_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TracedRead) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TracedRead) ProtoMessage() {}
+
+func (x *TracedRead) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TracedRead.ProtoReflect.Descriptor instead.
+func (*TracedRead) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *TracedRead) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
+}
+
+func (x *TracedRead) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *TracedRead) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *TracedRead) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *TracedRead) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
 type ProbeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -140,7 +485,7 @@ type ProbeRequest struct {
 
 func (x *ProbeRequest) Reset() {
 	*x = ProbeRequest{}
-	mi := &file_data_proto_msgTypes[0]
+	mi := &file_data_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -152,7 +497,7 @@ func (x *ProbeRequest) String() string {
 func (*ProbeRequest) ProtoMessage() {}
 
 func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[0]
+	mi := &file_data_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -165,7 +510,7 @@ func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeRequest.ProtoReflect.Descriptor instead.
 func (*ProbeRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{0}
+	return file_data_proto_rawDescGZIP(), []int{6}
 }
 
 type ProbeResponse struct {
@@ -179,7 +524,7 @@ type ProbeResponse struct {
 
 func (x *ProbeResponse) Reset() {
 	*x = ProbeResponse{}
-	mi := &file_data_proto_msgTypes[1]
+	mi := &file_data_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -191,7 +536,7 @@ func (x *ProbeResponse) String() string {
 func (*ProbeResponse) ProtoMessage() {}
 
 func (x *ProbeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[1]
+	mi := &file_data_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -204,7 +549,7 @@ func (x *ProbeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeResponse.ProtoReflect.Descriptor instead.
 func (*ProbeResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{1}
+	return file_data_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ProbeResponse) GetWorker() string {
@@ -250,7 +595,7 @@ type FileRef struct {
 
 func (x *FileRef) Reset() {
 	*x = FileRef{}
-	mi := &file_data_proto_msgTypes[2]
+	mi := &file_data_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -262,7 +607,7 @@ func (x *FileRef) String() string {
 func (*FileRef) ProtoMessage() {}
 
 func (x *FileRef) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[2]
+	mi := &file_data_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -275,7 +620,7 @@ func (x *FileRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileRef.ProtoReflect.Descriptor instead.
 func (*FileRef) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{2}
+	return file_data_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *FileRef) GetInode() uint64 {
@@ -362,7 +707,7 @@ type ReadRequest struct {
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_data_proto_msgTypes[3]
+	mi := &file_data_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -374,7 +719,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[3]
+	mi := &file_data_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -387,7 +732,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{3}
+	return file_data_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReadRequest) GetFile() *FileRef {
@@ -442,7 +787,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_data_proto_msgTypes[4]
+	mi := &file_data_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -454,7 +799,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[4]
+	mi := &file_data_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -467,7 +812,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{4}
+	return file_data_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Range) GetOffset() int64 {
@@ -498,7 +843,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_data_proto_msgTypes[5]
+	mi := &file_data_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -510,7 +855,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[5]
+	mi := &file_data_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -523,7 +868,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{5}
+	return file_data_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReadResponse) GetOffset() int64 {
@@ -564,7 +909,7 @@ type ReadFilesRequest struct {
 
 func (x *ReadFilesRequest) Reset() {
 	*x = ReadFilesRequest{}
-	mi := &file_data_proto_msgTypes[6]
+	mi := &file_data_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -576,7 +921,7 @@ func (x *ReadFilesRequest) String() string {
 func (*ReadFilesRequest) ProtoMessage() {}
 
 func (x *ReadFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[6]
+	mi := &file_data_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -589,7 +934,7 @@ func (x *ReadFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFilesRequest.ProtoReflect.Descriptor instead.
 func (*ReadFilesRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{6}
+	return file_data_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReadFilesRequest) GetFiles() []*FileRef {
@@ -615,7 +960,7 @@ type ReadFilesResponse struct {
 
 func (x *ReadFilesResponse) Reset() {
 	*x = ReadFilesResponse{}
-	mi := &file_data_proto_msgTypes[7]
+	mi := &file_data_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -627,7 +972,7 @@ func (x *ReadFilesResponse) String() string {
 func (*ReadFilesResponse) ProtoMessage() {}
 
 func (x *ReadFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[7]
+	mi := &file_data_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -640,7 +985,7 @@ func (x *ReadFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFilesResponse.ProtoReflect.Descriptor instead.
 func (*ReadFilesResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{7}
+	return file_data_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReadFilesResponse) GetFiles() []*FileData {
@@ -662,7 +1007,7 @@ type FileData struct {
 
 func (x *FileData) Reset() {
 	*x = FileData{}
-	mi := &file_data_proto_msgTypes[8]
+	mi := &file_data_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -674,7 +1019,7 @@ func (x *FileData) String() string {
 func (*FileData) ProtoMessage() {}
 
 func (x *FileData) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[8]
+	mi := &file_data_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -687,7 +1032,7 @@ func (x *FileData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileData.ProtoReflect.Descriptor instead.
 func (*FileData) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{8}
+	return file_data_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *FileData) GetError() *Error {
@@ -737,7 +1082,7 @@ type WriteRequest struct {
 
 func (x *WriteRequest) Reset() {
 	*x = WriteRequest{}
-	mi := &file_data_proto_msgTypes[9]
+	mi := &file_data_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -749,7 +1094,7 @@ func (x *WriteRequest) String() string {
 func (*WriteRequest) ProtoMessage() {}
 
 func (x *WriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[9]
+	mi := &file_data_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -762,7 +1107,7 @@ func (x *WriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRequest.ProtoReflect.Descriptor instead.
 func (*WriteRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{9}
+	return file_data_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *WriteRequest) GetHeader() *WriteHeader {
@@ -836,7 +1181,7 @@ type WriteHeader struct {
 
 func (x *WriteHeader) Reset() {
 	*x = WriteHeader{}
-	mi := &file_data_proto_msgTypes[10]
+	mi := &file_data_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -848,7 +1193,7 @@ func (x *WriteHeader) String() string {
 func (*WriteHeader) ProtoMessage() {}
 
 func (x *WriteHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[10]
+	mi := &file_data_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -861,7 +1206,7 @@ func (x *WriteHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteHeader.ProtoReflect.Descriptor instead.
 func (*WriteHeader) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{10}
+	return file_data_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *WriteHeader) GetFile() *FileRef {
@@ -939,7 +1284,7 @@ type SourceRange struct {
 
 func (x *SourceRange) Reset() {
 	*x = SourceRange{}
-	mi := &file_data_proto_msgTypes[11]
+	mi := &file_data_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -951,7 +1296,7 @@ func (x *SourceRange) String() string {
 func (*SourceRange) ProtoMessage() {}
 
 func (x *SourceRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[11]
+	mi := &file_data_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -964,7 +1309,7 @@ func (x *SourceRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRange.ProtoReflect.Descriptor instead.
 func (*SourceRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{11}
+	return file_data_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SourceRange) GetFile() *FileRef {
@@ -1000,7 +1345,7 @@ type WriteResponse struct {
 
 func (x *WriteResponse) Reset() {
 	*x = WriteResponse{}
-	mi := &file_data_proto_msgTypes[12]
+	mi := &file_data_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1012,7 +1357,7 @@ func (x *WriteResponse) String() string {
 func (*WriteResponse) ProtoMessage() {}
 
 func (x *WriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[12]
+	mi := &file_data_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1025,7 +1370,7 @@ func (x *WriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteResponse.ProtoReflect.Descriptor instead.
 func (*WriteResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{12}
+	return file_data_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WriteResponse) GetLength() int64 {
@@ -1067,7 +1412,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_data_proto_msgTypes[13]
+	mi := &file_data_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1079,7 +1424,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[13]
+	mi := &file_data_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1092,7 +1437,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{13}
+	return file_data_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CheckRequest) GetFile() *FileRef {
@@ -1130,7 +1475,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_data_proto_msgTypes[14]
+	mi := &file_data_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1142,7 +1487,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[14]
+	mi := &file_data_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1155,7 +1500,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{14}
+	return file_data_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CheckResponse) GetPages() int64 {
@@ -1214,7 +1559,7 @@ type OpenLocalRequest struct {
 
 func (x *OpenLocalRequest) Reset() {
 	*x = OpenLocalRequest{}
-	mi := &file_data_proto_msgTypes[15]
+	mi := &file_data_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1226,7 +1571,7 @@ func (x *OpenLocalRequest) String() string {
 func (*OpenLocalRequest) ProtoMessage() {}
 
 func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[15]
+	mi := &file_data_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1239,7 +1584,7 @@ func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalRequest.ProtoReflect.Descriptor instead.
 func (*OpenLocalRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{15}
+	return file_data_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *OpenLocalRequest) GetReads() []*LocalRead {
@@ -1274,7 +1619,7 @@ type LocalRead struct {
 
 func (x *LocalRead) Reset() {
 	*x = LocalRead{}
-	mi := &file_data_proto_msgTypes[16]
+	mi := &file_data_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1286,7 +1631,7 @@ func (x *LocalRead) String() string {
 func (*LocalRead) ProtoMessage() {}
 
 func (x *LocalRead) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[16]
+	mi := &file_data_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1299,7 +1644,7 @@ func (x *LocalRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalRead.ProtoReflect.Descriptor instead.
 func (*LocalRead) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{16}
+	return file_data_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LocalRead) GetFile() *FileRef {
@@ -1326,7 +1671,7 @@ type OpenLocalResponse struct {
 
 func (x *OpenLocalResponse) Reset() {
 	*x = OpenLocalResponse{}
-	mi := &file_data_proto_msgTypes[17]
+	mi := &file_data_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1338,7 +1683,7 @@ func (x *OpenLocalResponse) String() string {
 func (*OpenLocalResponse) ProtoMessage() {}
 
 func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[17]
+	mi := &file_data_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1351,7 +1696,7 @@ func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
 func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{17}
+	return file_data_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *OpenLocalResponse) GetExtents() []*LocalExtent {
@@ -1381,7 +1726,7 @@ type LocalExtent struct {
 
 func (x *LocalExtent) Reset() {
 	*x = LocalExtent{}
-	mi := &file_data_proto_msgTypes[18]
+	mi := &file_data_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1393,7 +1738,7 @@ func (x *LocalExtent) String() string {
 func (*LocalExtent) ProtoMessage() {}
 
 func (x *LocalExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[18]
+	mi := &file_data_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1406,7 +1751,7 @@ func (x *LocalExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalExtent.ProtoReflect.Descriptor instead.
 func (*LocalExtent) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{18}
+	return file_data_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *LocalExtent) GetPath() string {
@@ -1461,7 +1806,7 @@ type UpdateBackingFileRequest struct {
 
 func (x *UpdateBackingFileRequest) Reset() {
 	*x = UpdateBackingFileRequest{}
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1473,7 +1818,7 @@ func (x *UpdateBackingFileRequest) String() string {
 func (*UpdateBackingFileRequest) ProtoMessage() {}
 
 func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1486,7 +1831,7 @@ func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{19}
+	return file_data_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *UpdateBackingFileRequest) GetFile() *FileRef {
@@ -1513,7 +1858,7 @@ type UpdateBackingFileResponse struct {
 
 func (x *UpdateBackingFileResponse) Reset() {
 	*x = UpdateBackingFileResponse{}
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1525,7 +1870,7 @@ func (x *UpdateBackingFileResponse) String() string {
 func (*UpdateBackingFileResponse) ProtoMessage() {}
 
 func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1538,7 +1883,7 @@ func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{20}
+	return file_data_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *UpdateBackingFileResponse) GetAccepted() bool {
@@ -1565,7 +1910,7 @@ type PrefetchRequest struct {
 
 func (x *PrefetchRequest) Reset() {
 	*x = PrefetchRequest{}
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1577,7 +1922,7 @@ func (x *PrefetchRequest) String() string {
 func (*PrefetchRequest) ProtoMessage() {}
 
 func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1590,7 +1935,7 @@ func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
 func (*PrefetchRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{21}
+	return file_data_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
@@ -1618,7 +1963,7 @@ type PrefetchRange struct {
 
 func (x *PrefetchRange) Reset() {
 	*x = PrefetchRange{}
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1630,7 +1975,7 @@ func (x *PrefetchRange) String() string {
 func (*PrefetchRange) ProtoMessage() {}
 
 func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1643,7 +1988,7 @@ func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
 func (*PrefetchRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{22}
+	return file_data_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PrefetchRange) GetFile() *FileRef {
@@ -1676,7 +2021,7 @@ type PrefetchResponse struct {
 
 func (x *PrefetchResponse) Reset() {
 	*x = PrefetchResponse{}
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1688,7 +2033,7 @@ func (x *PrefetchResponse) String() string {
 func (*PrefetchResponse) ProtoMessage() {}
 
 func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1701,7 +2046,7 @@ func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
 func (*PrefetchResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{23}
+	return file_data_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PrefetchResponse) GetResults() []*PrefetchResult {
@@ -1721,7 +2066,7 @@ type PrefetchResult struct {
 
 func (x *PrefetchResult) Reset() {
 	*x = PrefetchResult{}
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1733,7 +2078,7 @@ func (x *PrefetchResult) String() string {
 func (*PrefetchResult) ProtoMessage() {}
 
 func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1746,7 +2091,7 @@ func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
 func (*PrefetchResult) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{24}
+	return file_data_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PrefetchResult) GetFetchedBytes() int64 {
@@ -1777,7 +2122,7 @@ type UpdatePlanRequest struct {
 
 func (x *UpdatePlanRequest) Reset() {
 	*x = UpdatePlanRequest{}
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1789,7 +2134,7 @@ func (x *UpdatePlanRequest) String() string {
 func (*UpdatePlanRequest) ProtoMessage() {}
 
 func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1802,7 +2147,7 @@ func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanRequest.ProtoReflect.Descriptor instead.
 func (*UpdatePlanRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{25}
+	return file_data_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UpdatePlanRequest) GetPlan() uint64 {
@@ -1843,7 +2188,7 @@ type PlannedBlock struct {
 
 func (x *PlannedBlock) Reset() {
 	*x = PlannedBlock{}
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1855,7 +2200,7 @@ func (x *PlannedBlock) String() string {
 func (*PlannedBlock) ProtoMessage() {}
 
 func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1868,7 +2213,7 @@ func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedBlock.ProtoReflect.Descriptor instead.
 func (*PlannedBlock) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{26}
+	return file_data_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PlannedBlock) GetFile() *FileRef {
@@ -1894,7 +2239,7 @@ type UpdatePlanResponse struct {
 
 func (x *UpdatePlanResponse) Reset() {
 	*x = UpdatePlanResponse{}
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1906,7 +2251,7 @@ func (x *UpdatePlanResponse) String() string {
 func (*UpdatePlanResponse) ProtoMessage() {}
 
 func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1919,7 +2264,7 @@ func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanResponse.ProtoReflect.Descriptor instead.
 func (*UpdatePlanResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{27}
+	return file_data_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UpdatePlanResponse) GetExisted() bool {
@@ -1941,7 +2286,7 @@ type ListUnderStoreRequest struct {
 
 func (x *ListUnderStoreRequest) Reset() {
 	*x = ListUnderStoreRequest{}
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1953,7 +2298,7 @@ func (x *ListUnderStoreRequest) String() string {
 func (*ListUnderStoreRequest) ProtoMessage() {}
 
 func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1966,7 +2311,7 @@ func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{28}
+	return file_data_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListUnderStoreRequest) GetMountId() uint64 {
@@ -2007,7 +2352,7 @@ type ListUnderStoreResponse struct {
 
 func (x *ListUnderStoreResponse) Reset() {
 	*x = ListUnderStoreResponse{}
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2364,7 @@ func (x *ListUnderStoreResponse) String() string {
 func (*ListUnderStoreResponse) ProtoMessage() {}
 
 func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2032,7 +2377,7 @@ func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{29}
+	return file_data_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
@@ -2062,7 +2407,7 @@ type UnderStoreEntry struct {
 
 func (x *UnderStoreEntry) Reset() {
 	*x = UnderStoreEntry{}
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2074,7 +2419,7 @@ func (x *UnderStoreEntry) String() string {
 func (*UnderStoreEntry) ProtoMessage() {}
 
 func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2087,7 +2432,7 @@ func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
 func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{30}
+	return file_data_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UnderStoreEntry) GetName() string {
@@ -2131,7 +2476,32 @@ const file_data_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
 	"data.proto\x12\n" +
-	"forebay.v1\x1a\fcommon.proto\"\x0e\n" +
+	"forebay.v1\x1a\fcommon.proto\"\x1a\n" +
+	"\x18GetMissRatioCurveRequest\"\xa0\x01\n" +
+	"\x0eMissRatioCurve\x12\x1d\n" +
+	"\n" +
+	"read_bytes\x18\x01 \x01(\x03R\treadBytes\x12!\n" +
+	"\fcached_bytes\x18\x02 \x01(\x03R\vcachedBytes\x122\n" +
+	"\x06points\x18\x03 \x03(\v2\x1a.forebay.v1.MissRatioPointR\x06points\x12\x18\n" +
+	"\astarted\x18\x04 \x01(\x03R\astarted\"n\n" +
+	"\x0eMissRatioPoint\x12\x14\n" +
+	"\x05scale\x18\x01 \x01(\x01R\x05scale\x12!\n" +
+	"\fmissed_bytes\x18\x02 \x01(\x03R\vmissedBytes\x12#\n" +
+	"\rfetched_bytes\x18\x03 \x01(\x03R\ffetchedBytes\"L\n" +
+	"\x11TraceReadsRequest\x12\x1f\n" +
+	"\vduration_ns\x18\x01 \x01(\x03R\n" +
+	"durationNs\x12\x16\n" +
+	"\x06sample\x18\x02 \x01(\x01R\x06sample\"\\\n" +
+	"\x12TraceReadsResponse\x12,\n" +
+	"\x05reads\x18\x01 \x03(\v2\x16.forebay.v1.TracedReadR\x05reads\x12\x18\n" +
+	"\adropped\x18\x02 \x01(\x03R\adropped\"\x85\x01\n" +
+	"\n" +
+	"TracedRead\x12\x17\n" +
+	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12\x14\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\rR\aversion\x12\x16\n" +
+	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12\x16\n" +
+	"\x06length\x18\x05 \x01(\x03R\x06length\"\x0e\n" +
 	"\fProbeRequest\"r\n" +
 	"\rProbeResponse\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12-\n" +
@@ -2283,7 +2653,7 @@ const file_data_proto_rawDesc = "" +
 	"\x0ePrefetchReason\x12\x11\n" +
 	"\rPREFETCH_LOAD\x10\x00\x12\x16\n" +
 	"\x12PREFETCH_READAHEAD\x10\x01\x12\x18\n" +
-	"\x14PREFETCH_SPECULATIVE\x10\x022\xe2\x05\n" +
+	"\x14PREFETCH_SPECULATIVE\x10\x022\x88\a\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12H\n" +
 	"\tReadFiles\x12\x1c.forebay.v1.ReadFilesRequest\x1a\x1d.forebay.v1.ReadFilesResponse\x12>\n" +
@@ -2295,7 +2665,10 @@ const file_data_proto_rawDesc = "" +
 	"\bPrefetch\x12\x1b.forebay.v1.PrefetchRequest\x1a\x1c.forebay.v1.PrefetchResponse\x12K\n" +
 	"\n" +
 	"UpdatePlan\x12\x1d.forebay.v1.UpdatePlanRequest\x1a\x1e.forebay.v1.UpdatePlanResponse\x12<\n" +
-	"\x05Probe\x12\x18.forebay.v1.ProbeRequest\x1a\x19.forebay.v1.ProbeResponseB=\n" +
+	"\x05Probe\x12\x18.forebay.v1.ProbeRequest\x1a\x19.forebay.v1.ProbeResponse\x12U\n" +
+	"\x11GetMissRatioCurve\x12$.forebay.v1.GetMissRatioCurveRequest\x1a\x1a.forebay.v1.MissRatioCurve\x12M\n" +
+	"\n" +
+	"TraceReads\x12\x1d.forebay.v1.TraceReadsRequest\x1a\x1e.forebay.v1.TraceReadsResponse0\x01B=\n" +
 	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
@@ -2311,102 +2684,114 @@ func file_data_proto_rawDescGZIP() []byte {
 }
 
 var file_data_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_data_proto_goTypes = []any{
 	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
 	(PrefetchReason)(0),               // 1: forebay.v1.PrefetchReason
-	(*ProbeRequest)(nil),              // 2: forebay.v1.ProbeRequest
-	(*ProbeResponse)(nil),             // 3: forebay.v1.ProbeResponse
-	(*FileRef)(nil),                   // 4: forebay.v1.FileRef
-	(*ReadRequest)(nil),               // 5: forebay.v1.ReadRequest
-	(*Range)(nil),                     // 6: forebay.v1.Range
-	(*ReadResponse)(nil),              // 7: forebay.v1.ReadResponse
-	(*ReadFilesRequest)(nil),          // 8: forebay.v1.ReadFilesRequest
-	(*ReadFilesResponse)(nil),         // 9: forebay.v1.ReadFilesResponse
-	(*FileData)(nil),                  // 10: forebay.v1.FileData
-	(*WriteRequest)(nil),              // 11: forebay.v1.WriteRequest
-	(*WriteHeader)(nil),               // 12: forebay.v1.WriteHeader
-	(*SourceRange)(nil),               // 13: forebay.v1.SourceRange
-	(*WriteResponse)(nil),             // 14: forebay.v1.WriteResponse
-	(*CheckRequest)(nil),              // 15: forebay.v1.CheckRequest
-	(*CheckResponse)(nil),             // 16: forebay.v1.CheckResponse
-	(*OpenLocalRequest)(nil),          // 17: forebay.v1.OpenLocalRequest
-	(*LocalRead)(nil),                 // 18: forebay.v1.LocalRead
-	(*OpenLocalResponse)(nil),         // 19: forebay.v1.OpenLocalResponse
-	(*LocalExtent)(nil),               // 20: forebay.v1.LocalExtent
-	(*UpdateBackingFileRequest)(nil),  // 21: forebay.v1.UpdateBackingFileRequest
-	(*UpdateBackingFileResponse)(nil), // 22: forebay.v1.UpdateBackingFileResponse
-	(*PrefetchRequest)(nil),           // 23: forebay.v1.PrefetchRequest
-	(*PrefetchRange)(nil),             // 24: forebay.v1.PrefetchRange
-	(*PrefetchResponse)(nil),          // 25: forebay.v1.PrefetchResponse
-	(*PrefetchResult)(nil),            // 26: forebay.v1.PrefetchResult
-	(*UpdatePlanRequest)(nil),         // 27: forebay.v1.UpdatePlanRequest
-	(*PlannedBlock)(nil),              // 28: forebay.v1.PlannedBlock
-	(*UpdatePlanResponse)(nil),        // 29: forebay.v1.UpdatePlanResponse
-	(*ListUnderStoreRequest)(nil),     // 30: forebay.v1.ListUnderStoreRequest
-	(*ListUnderStoreResponse)(nil),    // 31: forebay.v1.ListUnderStoreResponse
-	(*UnderStoreEntry)(nil),           // 32: forebay.v1.UnderStoreEntry
-	(*Cluster)(nil),                   // 33: forebay.v1.Cluster
-	(ReadType)(0),                     // 34: forebay.v1.ReadType
-	(*Error)(nil),                     // 35: forebay.v1.Error
-	(WriteType)(0),                    // 36: forebay.v1.WriteType
-	(*TierInfo)(nil),                  // 37: forebay.v1.TierInfo
+	(*GetMissRatioCurveRequest)(nil),  // 2: forebay.v1.GetMissRatioCurveRequest
+	(*MissRatioCurve)(nil),            // 3: forebay.v1.MissRatioCurve
+	(*MissRatioPoint)(nil),            // 4: forebay.v1.MissRatioPoint
+	(*TraceReadsRequest)(nil),         // 5: forebay.v1.TraceReadsRequest
+	(*TraceReadsResponse)(nil),        // 6: forebay.v1.TraceReadsResponse
+	(*TracedRead)(nil),                // 7: forebay.v1.TracedRead
+	(*ProbeRequest)(nil),              // 8: forebay.v1.ProbeRequest
+	(*ProbeResponse)(nil),             // 9: forebay.v1.ProbeResponse
+	(*FileRef)(nil),                   // 10: forebay.v1.FileRef
+	(*ReadRequest)(nil),               // 11: forebay.v1.ReadRequest
+	(*Range)(nil),                     // 12: forebay.v1.Range
+	(*ReadResponse)(nil),              // 13: forebay.v1.ReadResponse
+	(*ReadFilesRequest)(nil),          // 14: forebay.v1.ReadFilesRequest
+	(*ReadFilesResponse)(nil),         // 15: forebay.v1.ReadFilesResponse
+	(*FileData)(nil),                  // 16: forebay.v1.FileData
+	(*WriteRequest)(nil),              // 17: forebay.v1.WriteRequest
+	(*WriteHeader)(nil),               // 18: forebay.v1.WriteHeader
+	(*SourceRange)(nil),               // 19: forebay.v1.SourceRange
+	(*WriteResponse)(nil),             // 20: forebay.v1.WriteResponse
+	(*CheckRequest)(nil),              // 21: forebay.v1.CheckRequest
+	(*CheckResponse)(nil),             // 22: forebay.v1.CheckResponse
+	(*OpenLocalRequest)(nil),          // 23: forebay.v1.OpenLocalRequest
+	(*LocalRead)(nil),                 // 24: forebay.v1.LocalRead
+	(*OpenLocalResponse)(nil),         // 25: forebay.v1.OpenLocalResponse
+	(*LocalExtent)(nil),               // 26: forebay.v1.LocalExtent
+	(*UpdateBackingFileRequest)(nil),  // 27: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 28: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 29: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 30: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 31: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 32: forebay.v1.PrefetchResult
+	(*UpdatePlanRequest)(nil),         // 33: forebay.v1.UpdatePlanRequest
+	(*PlannedBlock)(nil),              // 34: forebay.v1.PlannedBlock
+	(*UpdatePlanResponse)(nil),        // 35: forebay.v1.UpdatePlanResponse
+	(*ListUnderStoreRequest)(nil),     // 36: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 37: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 38: forebay.v1.UnderStoreEntry
+	(*Cluster)(nil),                   // 39: forebay.v1.Cluster
+	(ReadType)(0),                     // 40: forebay.v1.ReadType
+	(*Error)(nil),                     // 41: forebay.v1.Error
+	(WriteType)(0),                    // 42: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 43: forebay.v1.TierInfo
 }
 var file_data_proto_depIdxs = []int32{
-	33, // 0: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
-	4,  // 1: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	34, // 2: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
-	6,  // 3: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
-	4,  // 4: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
-	34, // 5: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
-	10, // 6: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
-	35, // 7: forebay.v1.FileData.error:type_name -> forebay.v1.Error
-	12, // 8: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
-	13, // 9: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
-	4,  // 10: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	36, // 11: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
-	4,  // 12: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
-	4,  // 13: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	37, // 14: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	18, // 15: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
-	34, // 16: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	4,  // 17: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
-	20, // 18: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
-	4,  // 19: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 20: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	24, // 21: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	1,  // 22: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
-	4,  // 23: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	26, // 24: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	35, // 25: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	28, // 26: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
-	4,  // 27: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
-	32, // 28: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	5,  // 29: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	8,  // 30: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
-	11, // 31: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	15, // 32: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	30, // 33: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	17, // 34: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	21, // 35: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	23, // 36: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	27, // 37: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
-	2,  // 38: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	7,  // 39: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	9,  // 40: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	14, // 41: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	16, // 42: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	31, // 43: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	19, // 44: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	22, // 45: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	25, // 46: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	29, // 47: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	3,  // 48: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	39, // [39:49] is the sub-list for method output_type
-	29, // [29:39] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	4,  // 0: forebay.v1.MissRatioCurve.points:type_name -> forebay.v1.MissRatioPoint
+	7,  // 1: forebay.v1.TraceReadsResponse.reads:type_name -> forebay.v1.TracedRead
+	39, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	10, // 3: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
+	40, // 4: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	12, // 5: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
+	10, // 6: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
+	40, // 7: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
+	16, // 8: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
+	41, // 9: forebay.v1.FileData.error:type_name -> forebay.v1.Error
+	18, // 10: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
+	19, // 11: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
+	10, // 12: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
+	42, // 13: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	10, // 14: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
+	10, // 15: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	43, // 16: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	24, // 17: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
+	40, // 18: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	10, // 19: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
+	26, // 20: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
+	10, // 21: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 22: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	30, // 23: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	1,  // 24: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
+	10, // 25: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	32, // 26: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	41, // 27: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	34, // 28: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	10, // 29: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
+	38, // 30: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	11, // 31: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	14, // 32: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
+	17, // 33: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	21, // 34: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	36, // 35: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	23, // 36: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	27, // 37: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	29, // 38: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	33, // 39: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	8,  // 40: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	2,  // 41: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
+	5,  // 42: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
+	13, // 43: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	15, // 44: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	20, // 45: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	22, // 46: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	37, // 47: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	25, // 48: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	28, // 49: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	31, // 50: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	35, // 51: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	9,  // 52: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	3,  // 53: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
+	6,  // 54: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
+	43, // [43:55] is the sub-list for method output_type
+	31, // [31:43] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }
@@ -2421,7 +2806,7 @@ func file_data_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_data_proto_rawDesc), len(file_data_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   31,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

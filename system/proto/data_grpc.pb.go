@@ -29,6 +29,8 @@ const (
 	Data_Prefetch_FullMethodName          = "/forebay.v1.Data/Prefetch"
 	Data_UpdatePlan_FullMethodName        = "/forebay.v1.Data/UpdatePlan"
 	Data_Probe_FullMethodName             = "/forebay.v1.Data/Probe"
+	Data_GetMissRatioCurve_FullMethodName = "/forebay.v1.Data/GetMissRatioCurve"
+	Data_TraceReads_FullMethodName        = "/forebay.v1.Data/TraceReads"
 )
 
 // DataClient is the client API for Data service.
@@ -62,6 +64,10 @@ type DataClient interface {
 	UpdatePlan(ctx context.Context, in *UpdatePlanRequest, opts ...grpc.CallOption) (*UpdatePlanResponse, error)
 	// Probe writes, syncs, reads and removes a small file in every tier.
 	Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeResponse, error)
+	// GetMissRatioCurve estimates how many bytes the worker would have missed at other capacities.
+	GetMissRatioCurve(ctx context.Context, in *GetMissRatioCurveRequest, opts ...grpc.CallOption) (*MissRatioCurve, error)
+	// TraceReads streams the reads that the worker serves for a sample of the files.
+	TraceReads(ctx context.Context, in *TraceReadsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceReadsResponse], error)
 }
 
 type dataClient struct {
@@ -184,6 +190,35 @@ func (c *dataClient) Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.C
 	return out, nil
 }
 
+func (c *dataClient) GetMissRatioCurve(ctx context.Context, in *GetMissRatioCurveRequest, opts ...grpc.CallOption) (*MissRatioCurve, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MissRatioCurve)
+	err := c.cc.Invoke(ctx, Data_GetMissRatioCurve_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *dataClient) TraceReads(ctx context.Context, in *TraceReadsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceReadsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Data_ServiceDesc.Streams[2], Data_TraceReads_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[TraceReadsRequest, TraceReadsResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Data_TraceReadsClient = grpc.ServerStreamingClient[TraceReadsResponse]
+
 // DataServer is the server API for Data service.
 // All implementations must embed UnimplementedDataServer
 // for forward compatibility.
@@ -215,6 +250,10 @@ type DataServer interface {
 	UpdatePlan(context.Context, *UpdatePlanRequest) (*UpdatePlanResponse, error)
 	// Probe writes, syncs, reads and removes a small file in every tier.
 	Probe(context.Context, *ProbeRequest) (*ProbeResponse, error)
+	// GetMissRatioCurve estimates how many bytes the worker would have missed at other capacities.
+	GetMissRatioCurve(context.Context, *GetMissRatioCurveRequest) (*MissRatioCurve, error)
+	// TraceReads streams the reads that the worker serves for a sample of the files.
+	TraceReads(*TraceReadsRequest, grpc.ServerStreamingServer[TraceReadsResponse]) error
 	mustEmbedUnimplementedDataServer()
 }
 
@@ -254,6 +293,12 @@ func (UnimplementedDataServer) UpdatePlan(context.Context, *UpdatePlanRequest) (
 }
 func (UnimplementedDataServer) Probe(context.Context, *ProbeRequest) (*ProbeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Probe not implemented")
+}
+func (UnimplementedDataServer) GetMissRatioCurve(context.Context, *GetMissRatioCurveRequest) (*MissRatioCurve, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetMissRatioCurve not implemented")
+}
+func (UnimplementedDataServer) TraceReads(*TraceReadsRequest, grpc.ServerStreamingServer[TraceReadsResponse]) error {
+	return status.Error(codes.Unimplemented, "method TraceReads not implemented")
 }
 func (UnimplementedDataServer) mustEmbedUnimplementedDataServer() {}
 func (UnimplementedDataServer) testEmbeddedByValue()              {}
@@ -438,6 +483,35 @@ func _Data_Probe_Handler(srv interface{}, ctx context.Context, dec func(interfac
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Data_GetMissRatioCurve_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetMissRatioCurveRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).GetMissRatioCurve(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_GetMissRatioCurve_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).GetMissRatioCurve(ctx, req.(*GetMissRatioCurveRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Data_TraceReads_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(TraceReadsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(DataServer).TraceReads(m, &grpc.GenericServerStream[TraceReadsRequest, TraceReadsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Data_TraceReadsServer = grpc.ServerStreamingServer[TraceReadsResponse]
+
 // Data_ServiceDesc is the grpc.ServiceDesc for Data service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -477,6 +551,10 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "Probe",
 			Handler:    _Data_Probe_Handler,
 		},
+		{
+			MethodName: "GetMissRatioCurve",
+			Handler:    _Data_GetMissRatioCurve_Handler,
+		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
@@ -488,6 +566,11 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 			StreamName:    "Write",
 			Handler:       _Data_Write_Handler,
 			ClientStreams: true,
+		},
+		{
+			StreamName:    "TraceReads",
+			Handler:       _Data_TraceReads_Handler,
+			ServerStreams: true,
 		},
 	},
 	Metadata: "data.proto",

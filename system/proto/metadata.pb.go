@@ -2858,6 +2858,7 @@ func (x *ListWorkers) GetPlacement() bool {
 type Placement struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Workers       []*PlacedWorker        `protobuf:"bytes,1,rep,name=workers,proto3" json:"workers,omitempty"`
+	Policy        string                 `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"` // the leader's master.placement; empty means the default
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2897,6 +2898,13 @@ func (x *Placement) GetWorkers() []*PlacedWorker {
 		return x.Workers
 	}
 	return nil
+}
+
+func (x *Placement) GetPolicy() string {
+	if x != nil {
+		return x.Policy
+	}
+	return ""
 }
 
 type PlacedWorker struct {
@@ -4978,9 +4986,10 @@ const file_metadata_proto_rawDesc = "" +
 	"ListMounts\"P\n" +
 	"\vListWorkers\x12#\n" +
 	"\rknown_version\x18\x01 \x01(\x04R\fknownVersion\x12\x1c\n" +
-	"\tplacement\x18\x02 \x01(\bR\tplacement\"?\n" +
+	"\tplacement\x18\x02 \x01(\bR\tplacement\"W\n" +
 	"\tPlacement\x122\n" +
-	"\aworkers\x18\x01 \x03(\v2\x18.forebay.v1.PlacedWorkerR\aworkers\"\x89\x01\n" +
+	"\aworkers\x18\x01 \x03(\v2\x18.forebay.v1.PlacedWorkerR\aworkers\x12\x16\n" +
+	"\x06policy\x18\x02 \x01(\tR\x06policy\"\x89\x01\n" +
 	"\fPlacedWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12%\n" +

@@ -25,7 +25,8 @@ func TestLargeRequestsPass(t *testing.T) {
 			&pb.Operation{Kind: &pb.Operation_CreateFile{CreateFile: &pb.CreateFile{Path: "/a"}}})
 	}
 	for i := range 100_000 {
-		complete.Blocks = append(complete.Blocks, &pb.BlockLocations{Index: uint32(i), Workers: []string{fmt.Sprintf("%016x", i)}})
+		complete.Blocks = append(complete.Blocks,
+			&pb.BlockLocations{Index: uint32(i), Workers: []string{fmt.Sprintf("%016x", i)}})
 	}
 	large := &pb.OperationBatch{Operations: []*pb.Operation{{Kind: &pb.Operation_CompleteFile{CompleteFile: complete}}}}
 	for _, m := range []vtMessage{heartbeat, batch, large} {
@@ -50,7 +51,8 @@ func FuzzDecodedSize(f *testing.F) {
 		_ = plain.Unmarshal(mem.BufferSlice{mem.SliceBuffer(wire)}, &pb.OperationBatch{})
 		runtime.ReadMemStats(&after)
 		// Growing a slice allocates about five times its final size in all.
-		if got, limit := int(after.TotalAlloc-before.TotalAlloc), 5*(decodedAllowanceBytes+maxExpansion*len(wire)); got > limit {
+		if got, limit := int(after.TotalAlloc-before.TotalAlloc),
+			5*(decodedAllowanceBytes+maxExpansion*len(wire)); got > limit {
 			t.Errorf("%d bytes allocated %d, want at most %d", len(wire), got, limit)
 		}
 	})

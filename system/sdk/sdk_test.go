@@ -84,7 +84,8 @@ func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
 		return f.root.WriteFile(ctx, path, []byte("private"), client.WithMode(0o600))
 	case "/mount": // Mount an empty directory.
 		dir := filepath.Join(f.dir, "other")
-		return errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, 0o777), admin.For(f.root).Mount(ctx, admin.Mount{Path: dfs.Path(path), URI: dir}))
+		return errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, 0o777),
+			admin.For(f.root).Mount(ctx, admin.Mount{Path: dfs.Path(path), URI: dir}))
 	case "/cached": // List the files in a tree that are cached.
 		return f.root.WalkDir(ctx, path, func(name string, s *dfs.FileStatus, err error) error {
 			if err == nil && !s.IsDir() {
@@ -174,7 +175,8 @@ func (f *fixture) run(name, dir string, command ...string) {
 
 func (f *fixture) pytest(name, environment string, args ...string) {
 	python := filepath.Join(f.tools, environment, "bin", "python")
-	f.run(name, ".", append([]string{python, "-m", "pytest", "-q", "-rsP", "--tb=short", "-p", "no:cacheprovider"}, args...)...)
+	f.run(name, ".",
+		append([]string{python, "-m", "pytest", "-q", "-rsP", "--tb=short", "-p", "no:cacheprovider"}, args...)...)
 }
 
 // code returns the concatenated code blocks of a guide that are in one language.

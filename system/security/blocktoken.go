@@ -120,7 +120,8 @@ func (r *Keyring) verify(p *Principal, f *proto.FileRef, write *proto.WriteHeade
 		return 0, time.Time{}
 	}
 	op := operation(token[headBytes-1])
-	if (op == opRead || op == opReceipt) != (write == nil) || !hmac.Equal(token, k.sign(token[:headBytes], p, f, write)) {
+	if (op == opRead || op == opReceipt) != (write == nil) ||
+		!hmac.Equal(token, k.sign(token[:headBytes], p, f, write)) {
 		return 0, time.Time{}
 	}
 	return op, time.Unix(int64(binary.BigEndian.Uint32(token[4:])), 0)
@@ -140,7 +141,8 @@ func (r *Keyring) Knows(request any) bool {
 // it at the given time. It returns PermissionDenied for a request of an unknown type.
 func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 	switch m := request.(type) {
-	case *proto.ProbeRequest, *proto.ListUnderStoreRequest: // These name no file, and are limited to trusted roles.
+	case *proto.ProbeRequest, *proto.ListUnderStoreRequest, *proto.GetMissRatioCurveRequest,
+		*proto.TraceReadsRequest: // These name no file, and are limited to trusted roles.
 		return nil
 	case *rpc.WritePage:
 		return r.checkWrite(p, now, m.WriteRequest)

@@ -155,7 +155,9 @@ func (r registrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 			interceptor grpc.UnaryServerInterceptor) (response any, err error) {
 			c, err := r.g.begin(ctx, name)
 			if err == nil {
-				response, err = m.Handler(srv, c.ctx, func(m any) error { return c.received(m, decode(m)) }, interceptor)
+				response, err = m.Handler(srv, c.ctx, func(m any) error {
+					return c.received(m, decode(m))
+				}, interceptor)
 			}
 			return response, c.end(err)
 		}
@@ -188,7 +190,9 @@ type call struct {
 // caller cannot make the server buffer or decode a message. The returned call is not nil, even
 // after an error.
 func (g *Guard) begin(ctx context.Context, method string) (_ *call, err error) {
-	c := &call{Guard: g, rule: rules[method], ctx: ctx, name: method[strings.LastIndex(method, ".")+1:], began: g.h.Now()}
+	c := &call{
+		Guard: g, rule: rules[method], ctx: ctx, name: method[strings.LastIndex(method, ".")+1:], began: g.h.Now(),
+	}
 	if c.principal, err = g.authenticate(ctx); err != nil {
 		return c, err
 	}

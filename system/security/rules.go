@@ -59,6 +59,8 @@ var rules = map[string]rule{
 	proto.Data_Prefetch_FullMethodName:          {roles: Clients},
 	proto.Data_UpdatePlan_FullMethodName:        {roles: Clients},
 
-	proto.Data_ListUnderStore_FullMethodName: {roles: Worker | Admin | Gateway},
-	proto.Data_Probe_FullMethodName:          {roles: Admin | Gateway},
+	proto.Data_ListUnderStore_FullMethodName:    {roles: Worker | Admin | Gateway},
+	proto.Data_GetMissRatioCurve_FullMethodName: {roles: Admin | Gateway},
+	proto.Data_TraceReads_FullMethodName:        {roles: Admin},
+	proto.Data_Probe_FullMethodName:             {roles: Admin | Gateway},
 }

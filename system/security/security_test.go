@@ -26,7 +26,8 @@ var (
 
 func exampleRef() *proto.FileRef {
 	return &proto.FileRef{
-		Inode: 5, Version: 2, Length: 10, BlockSize: 1 << 20, MountId: 3, UfsPath: "a", Fingerprint: "f", Persisted: true,
+		Inode: 5, Version: 2, Length: 10, BlockSize: 1 << 20, MountId: 3, UfsPath: "a",
+		Fingerprint: "f", Persisted: true,
 	}
 }
 

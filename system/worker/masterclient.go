@@ -32,7 +32,9 @@ func (m *masterClient) close() { _ = m.pool.Close() } // no RPCs are in flight
 
 // call is like callConn, for the Blocks service.
 func (m *masterClient) call(ctx context.Context, do func(ctx context.Context, stub proto.BlocksClient) error) error {
-	return m.callConn(ctx, func(ctx context.Context, conn host.Conn) error { return do(ctx, proto.NewBlocksClient(conn)) })
+	return m.callConn(ctx, func(ctx context.Context, conn host.Conn) error {
+		return do(ctx, proto.NewBlocksClient(conn))
+	})
 }
 
 // callConn runs do against the leader, trying each master up to about twice. It moves on to another

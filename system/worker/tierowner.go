@@ -136,6 +136,15 @@ type dataService struct {
 	w *Worker
 }
 
+// GetMissRatioCurve implements proto.DataServer.
+func (s dataService) GetMissRatioCurve(
+	context.Context, *proto.GetMissRatioCurveRequest,
+) (*proto.MissRatioCurve, error) {
+	curve := s.w.missRatio.Curve()
+	curve.Started = s.w.started.UnixNano()
+	return curve, nil
+}
+
 // Probe implements proto.DataServer.
 func (s dataService) Probe(ctx context.Context, _ *proto.ProbeRequest) (*proto.ProbeResponse, error) {
 	w := s.w

@@ -27,6 +27,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
@@ -44,6 +45,7 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/dataserver"
 	"github.com/forebay/forebay/system/worker/dataserver/fetch"
+	"github.com/forebay/forebay/system/worker/missratio"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
@@ -131,6 +133,7 @@ type Worker struct {
 	inventory Inventory // store, or a wrapper of it
 	fetcher   *fetch.Fetcher
 	data      *dataserver.Server
+	missRatio *missratio.Estimator
 	fdServer  host.FDServer // nil if the host cannot pass file descriptors
 	mounts    *mountCache
 	masters   *masterClient
@@ -185,9 +188,21 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	if c.Security.Peer != nil {
 		c.Data.Receipt = w.authority.receipt
 	}
+	w.missRatio = newEstimator(c.Store)
+	c.Data.MissRatio = w.missRatio
 	w.data = dataserver.New(h, c.Data)
 	w.persist = newPersister(w)
 	return w, nil
+}
+
+// newEstimator returns a miss-ratio estimator that treats all tiers as one cache.
+func newEstimator(c blockstore.Config) *missratio.Estimator {
+	model := missratio.Config{Eviction: c.Policy}
+	for _, t := range c.Tiers {
+		model.HighBytes += cmp.Or(t.High, tier.DefaultHigh) * float64(t.CapacityBytes)
+		model.LowBytes += cmp.Or(t.Low, tier.DefaultLow) * float64(t.CapacityBytes)
+	}
+	return missratio.New(model)
 }
 
 // ID returns the worker's ID, which is stable across restarts.

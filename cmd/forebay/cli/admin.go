@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 )
 
-// adminCommand groups the commands for operators. They contact each master directly and need
+// adminCommand groups the commands for operators. Most contact each master directly and need
 // neither a leader nor a session.
 func adminCommand(a *app) *cobra.Command {
 	journal := group(&cobra.Command{
@@ -21,7 +21,7 @@ func adminCommand(a *app) *cobra.Command {
 		quorumCommand(a), checkpointCommand(a))
 	return group(&cobra.Command{Use: "admin", Short: "Operate a cluster"},
 		reportCommand(a), doctorCommand(a), backupCommand(a), restoreCommand(a), recoverCommand(a),
-		upgradeCommand(a), journal)
+		upgradeCommand(a), cacheAdviceCommand(a), traceCommand(a), journal)
 }
 
 // onMasters returns a RunE function that calls do with the configured masters.

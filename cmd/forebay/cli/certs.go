@@ -68,7 +68,9 @@ func printPrincipals(a *app, all ...principalJSON) error {
 			if !p.Expires.IsZero() {
 				expires = p.Expires.Format(time.RFC3339)
 			}
-			cells := []any{escape(p.Principal), cmp.Or(escape(strings.Join(p.Groups, ",")), "-"), expires, cmp.Or(p.Serial, "-")}
+			cells := []any{
+				escape(p.Principal), cmp.Or(escape(strings.Join(p.Groups, ",")), "-"), expires, cmp.Or(p.Serial, "-"),
+			}
 			if p.Dir != "" {
 				cells = append(cells, p.Dir)
 			}
@@ -150,7 +152,8 @@ func whoamiCommand(a *app) *cobra.Command {
 func revokeCommand(a *app) *cobra.Command {
 	var undo bool
 	cmd := &cobra.Command{
-		Use: "revoke [FILE | serial/HEX | ROLE/NAME]...", Short: "Revoke certificates or principals, or list the revoked ones",
+		Use:   "revoke [FILE | serial/HEX | ROLE/NAME]...",
+		Short: "Revoke certificates or principals, or list the revoked ones",
 		Long: `Make the cluster refuse a certificate, given by its file or its serial number. With ROLE/NAME, refuse
 all present and future credentials of that principal, including tokens and access keys. A revocation
 takes effect within 15 seconds, on open connections too. Without arguments, list the revocations.`,

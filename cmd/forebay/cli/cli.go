@@ -208,16 +208,8 @@ func (a *app) connect() (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	readType, err := dfs.ParseReadType(c.ReadType)
-	if err != nil {
-		return nil, err
-	}
-	writeType, err := dfs.ParseWriteType(c.WriteType)
-	if err != nil {
-		return nil, err
-	}
 	hostname, _ := os.Hostname() // The name only labels sessions and locks, so it may be empty.
-	other, relaxed := consistencies[c.Consistency]
+	other, relaxed := node.Consistency(&c)
 	// A FUSE mount with the general profile ignores client.consistency. It caches metadata under
 	// leases, which only the leader grants.
 	relaxed = relaxed && (!a.servesFUSE || a.dataset)
@@ -225,23 +217,14 @@ func (a *app) connect() (*client.Client, error) {
 	if a.servesFUSE {
 		what, linger = "mount", rpc.DefaultLinger
 	}
-	a.client, err = client.New(client.Config{
+	a.client, err = client.New(node.ConfigureClient(&c, client.Config{
 		Host: h, Masters: c.Masters, Identity: who, Name: "forebay " + what + " on " + hostname,
-		Timeout: c.Timeout, KeepAlive: c.KeepAlive, ReadType: readType, WriteType: writeType,
-		BlockSizeBytes: int64(c.Block.Size), Replication: int32(c.Replication.Durable),
-		ReadaheadBytes: int64(c.ReadAhead), DisableShortCircuit: !c.Local, DisableTreePrefetch: !c.Prefetch,
 		MetadataCache: a.servesFUSE && !relaxed, Coalescer: rpc.CoalescerConfig{Linger: linger},
-		ReadBufferBytes: int64(c.ReadBuffers),
-	})
+	}))
 	if relaxed && err == nil {
 		a.client = a.client.WithConsistency(other)
 	}
 	return a.client, err
-}
-
-// consistencies maps the non-default values of client.consistency.
-var consistencies = map[string]client.Consistency{
-	"followers": client.Followers, "lease": client.Lease, "stale": client.Stale,
 }
 
 // identity returns the configured user and groups, or else those of the credential. A configured

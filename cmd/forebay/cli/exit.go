@@ -45,7 +45,10 @@ var exitMeanings = []struct {
 	{exitUsage, "invalid command line or configuration", []dfs.Kind{dfs.InvalidArgument, dfs.NameTooLong}},
 	{exitNotFound, "the path does not exist", []dfs.Kind{dfs.NotFound}},
 	{exitExists, "the target already exists", []dfs.Kind{dfs.AlreadyExists}},
-	{exitPermission, "permission denied, or read-only", []dfs.Kind{dfs.PermissionDenied, dfs.Unauthenticated, dfs.ReadOnly}},
+	{
+		exitPermission, "permission denied, or read-only",
+		[]dfs.Kind{dfs.PermissionDenied, dfs.Unauthenticated, dfs.ReadOnly},
+	},
 	{exitUnavailable, "the cluster did not respond in time; try again", []dfs.Kind{
 		dfs.Unavailable, dfs.NotLeader, dfs.DeadlineExceeded, dfs.ResourceExhausted, dfs.SessionExpired,
 	}},

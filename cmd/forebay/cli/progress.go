@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"io"
 	"time"
 
@@ -31,6 +32,20 @@ func (a *app) newStepProgress(what string, steps int) *progress {
 	return &progress{bar: progressbar.NewOptions(steps, progressbar.OptionSetDescription(what),
 		progressbar.OptionSetWriter(a.Err), progressbar.OptionShowCount(), progressbar.OptionClearOnFinish(),
 		progressbar.OptionFullWidth())}
+}
+
+// showWait shows a bar that fills during the time d, until stop is called.
+func (a *app) showWait(ctx context.Context, what string, d time.Duration) (stop func()) {
+	bar, ended := a.newStepProgress(what, int(d/time.Second)+1), make(chan struct{})
+	ctx, cancel := a.h.WithCancel(ctx)
+	a.h.Go("progress", func() {
+		defer close(ended)
+		for a.h.Sleep(ctx, time.Second) == nil {
+			bar.advance(1)
+		}
+		bar.end()
+	})
+	return func() { cancel(); <-ended }
 }
 
 // expect adds bytes to the total, which grows as a walk finds files.

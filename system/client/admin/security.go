@@ -11,9 +11,10 @@ import (
 // WhoAmI returns the owner of a bearer token or JWT, or the caller if token is empty. It returns
 // Unauthenticated if the masters do not accept that credential.
 func (m *Masters) WhoAmI(ctx context.Context, token string) (*security.Principal, error) {
-	response, err := callLeader(ctx, m, "authenticate", func(ctx context.Context, conn host.Conn) (*pb.Principal, error) {
-		return pb.NewSecurityClient(conn).WhoAmI(ctx, &pb.WhoAmIRequest{Token: token})
-	})
+	response, err := callLeader(ctx, m, "authenticate",
+		func(ctx context.Context, conn host.Conn) (*pb.Principal, error) {
+			return pb.NewSecurityClient(conn).WhoAmI(ctx, &pb.WhoAmIRequest{Token: token})
+		})
 	if err != nil {
 		return nil, err
 	}

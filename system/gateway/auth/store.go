@@ -111,7 +111,8 @@ type Revocation struct {
 
 // AddRevocation makes the cluster refuse a principal or a certificate.
 func (s Store) AddRevocation(ctx context.Context, name string) error {
-	return describe(s.revoked.Put(ctx, name, time.Now().UTC().AppendFormat(nil, time.RFC3339)), "add", "revocation", name)
+	return describe(s.revoked.Put(ctx, name, time.Now().UTC().AppendFormat(nil, time.RFC3339)),
+		"add", "revocation", name)
 }
 
 // RemoveRevocation undoes AddRevocation, or returns NotFound.

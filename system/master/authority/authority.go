@@ -267,7 +267,8 @@ func (a *Authority) ActAs(p *security.Principal, claimed dfs.Identity) (dfs.Iden
 	id, err := p.ActAs(claimed)
 	if revoked := a.State.Security().Revoked; err == nil && len(revoked) > 0 && !id.Superuser(a.Superuser) &&
 		revoked[security.User.String()+"/"+id.User] {
-		return id, dfs.Errorf(dfs.PermissionDenied, "act as another user", "", "user/%s is revoked: ask an admin", id.User)
+		return id, dfs.Errorf(dfs.PermissionDenied, "act as another user", "", "user/%s is revoked: ask an admin",
+			id.User)
 	}
 	return id, err
 }

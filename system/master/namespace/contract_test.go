@@ -334,7 +334,8 @@ func TestSessionEdgeCases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, b, err := l.e.OpenSession(background, security.Unrestricted, 77, "client") // The first OpenSession may not be applied yet.
+	// The first OpenSession may not be applied yet.
+	_, b, err := l.e.OpenSession(background, security.Unrestricted, 77, "client")
 	if err != nil || a != b || first.Wait(background) != nil {
 		t.Errorf("one nonce yielded sessions %d and %d, %v", a, b, err)
 	}

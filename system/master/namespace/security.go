@@ -61,7 +61,8 @@ func (e *Evaluator) SetBlockKeys(ctx context.Context, encoded []byte) error {
 // Credential returns the record of an access key or token as it is stored, or nil.
 func (m *StateMachine) Credential(key string) (value []byte, err error) {
 	err = m.View(func(r inodestore.Reader) error {
-		value, err = r.Record(inodestore.TableGateway, append([]byte{byte(proto.RecordKind_RECORD_KIND_CREDENTIAL)}, key...))
+		value, err = r.Record(inodestore.TableGateway,
+			append([]byte{byte(proto.RecordKind_RECORD_KIND_CREDENTIAL)}, key...))
 		value = bytes.Clone(value)
 		return err
 	})

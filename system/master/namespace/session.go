@@ -42,7 +42,9 @@ type sessionTable struct {
 }
 
 func newSessionTable() *sessionTable {
-	return &sessionTable{byID: map[dfs.SessionID]*session{}, byNonce: map[uint64]dfs.SessionID{}, byOwner: map[string]int{}}
+	return &sessionTable{
+		byID: map[dfs.SessionID]*session{}, byNonce: map[uint64]dfs.SessionID{}, byOwner: map[string]int{},
+	}
 }
 
 // sessionHead encodes a session's main record: the nonce, the owner's length and name, and the

@@ -85,7 +85,8 @@ func routeRead(v *view, op *proto.RouteRead) (res *proto.Result, err error) {
 	case err != nil || len(route.Blocks) == 0 || len(route.Blocks[0].Workers) > 0:
 		return &proto.Result{Route: route}, err
 	case f.Persisted || v.leader.Blocks.Awaiting():
-		return nil, dfs.Errorf(dfs.Unavailable, what, f.UfsPath, "no live worker can serve block %d yet: retry", op.First)
+		return nil, dfs.Errorf(dfs.Unavailable, what, f.UfsPath, "no live worker can serve block %d yet: retry",
+			op.First)
 	case n == nil || n.Version != f.Version:
 		return nil, dfs.Errorf(dfs.Stale, what, f.UfsPath, "this version was replaced or removed: open the file again")
 	}

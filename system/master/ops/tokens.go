@@ -81,11 +81,13 @@ func (v *view) checkReadable(f *proto.FileRef) error {
 	}
 	if n != nil && !n.IsDir() && n.Completed() {
 		now := refOf(namespace.ToProto(n, p, v.state.Mounts()))
-		stored := now.Persisted && now.MountId == f.MountId && now.UfsPath == f.UfsPath && now.Fingerprint == f.Fingerprint
+		stored := now.Persisted && now.MountId == f.MountId && now.UfsPath == f.UfsPath &&
+			now.Fingerprint == f.Fingerprint
 		if f.Version == dfs.UncachedVersion && v.req.Principal().Has(security.Worker|security.Admin) {
 			now.Version = f.Version
 		}
-		if now.Version == f.Version && now.Length == f.Length && now.BlockSize == f.BlockSize && (stored || !f.Persisted) {
+		if now.Version == f.Version && now.Length == f.Length && now.BlockSize == f.BlockSize &&
+			(stored || !f.Persisted) {
 			return nil
 		}
 	}

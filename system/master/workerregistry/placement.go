@@ -26,6 +26,12 @@ type placement struct {
 	encoded []byte
 }
 
+// SetPolicy sets the name of the placement policy. It must be called at most once, before any other
+// method. The name is part of the version, so clients notice a new leader with another policy.
+func (r *Registry) SetPolicy(name string) {
+	r.policy, r.placementHash = name, entryHash(&proto.WorkerInfo{Id: name})
+}
+
 // updatePlacement updates the hash of the list of live workers, which serves as the list's version,
 // after w has changed. The caller must hold r.mu.
 func (r *Registry) updatePlacement(w *worker) {
@@ -96,7 +102,7 @@ func (r *Registry) Placement() (version uint64, encoded []byte) {
 
 // encode encodes the live workers, ordered by ID. The caller must hold r.mu.
 func (r *Registry) encode() []byte {
-	m := &proto.Placement{}
+	m := &proto.Placement{Policy: r.policy}
 	for _, w := range r.workers {
 		if w.live {
 			one := &proto.PlacedWorker{Id: w.info.Id, Address: w.info.Address, CapacityBytes: capacity(w.info)}

@@ -44,6 +44,7 @@ type worker struct {
 // lock.
 type Registry struct {
 	lostAfter time.Duration
+	policy    string // see SetPolicy
 
 	mu              sync.Mutex
 	workers         map[dfs.WorkerID]*worker

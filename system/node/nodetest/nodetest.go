@@ -40,8 +40,9 @@ func build(t testing.TB, name string) string {
 		t.Skip("slow: builds and runs", name)
 	}
 	binary := filepath.Join(t.TempDir(), name)
-	if out, err := exec.Command("go", "build", "-o", binary,
-		"github.com/forebay/forebay/cmd/"+name).CombinedOutput(); err != nil {
+	// Unlike go build, go run caches the executable, so only the first test has to link it.
+	if out, err := exec.Command("go", "run", "-exec", "cp", "github.com/forebay/forebay/cmd/"+name,
+		binary).CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", name, err, out)
 	}
 	return binary

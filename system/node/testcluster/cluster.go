@@ -135,7 +135,8 @@ func (c *Cluster) configure(ports []string) error {
 			tier = filepath.Join(c.cfg.TierDir, name)
 		}
 		if c.cfg.WorkerHosts {
-			ports[2*c.cfg.Masters+i] = strings.Replace(ports[2*c.cfg.Masters+i], "127.0.0.1", fmt.Sprint("127.0.0.", i+2), 1)
+			ports[2*c.cfg.Masters+i] = strings.Replace(ports[2*c.cfg.Masters+i], "127.0.0.1",
+				fmt.Sprint("127.0.0.", i+2), 1)
 		}
 		err := c.add(name, "worker", ports[2*c.cfg.Masters+i], map[string]any{"worker": map[string]any{
 			"address": ports[2*c.cfg.Masters+i], "http": map[string]any{"address": ""}, "masters": masters, "dir": dir,

@@ -138,7 +138,9 @@ func TestUserAgainstMasters(t *testing.T) {
 			f.Errorf("after the Raft message, the membership is %+v (%v), and was %+v", after, err, before)
 		}
 		f.ok(f.root.Mkdir(ctx, "/still-works"))
-		f.eventually("the mutation is audited", func() bool { return f.auditCount(security.Mutation, "make_directory") == 1 })
+		f.eventually("the mutation is audited", func() bool {
+			return f.auditCount(security.Mutation, "make_directory") == 1
+		})
 	})
 }
 
@@ -153,7 +155,8 @@ func (f *fixture) attackRaft() error {
 		dir, _ := f.cluster.Certs("user/mallory")
 		pair, failed := tls.LoadX509KeyPair(filepath.Join(dir, pki.CertFile), filepath.Join(dir, pki.KeyFile))
 		f.ok(failed)
-		conn, err = tls.Dial("tcp", f.journal, &tls.Config{Certificates: []tls.Certificate{pair}, InsecureSkipVerify: true})
+		conn, err = tls.Dial("tcp", f.journal,
+			&tls.Config{Certificates: []tls.Certificate{pair}, InsecureSkipVerify: true})
 	}
 	f.ok(err)
 	defer conn.Close()
@@ -186,7 +189,8 @@ func TestUserAgainstWorkers(t *testing.T) {
 		} {
 			f.refused("read "+what, "Data/Read", func() error { return f.read(worker, ref) })
 			f.refused("open a cache file "+what, "Data/OpenLocal", func() error {
-				return failure(worker.OpenLocal(ctx, &pb.OpenLocalRequest{Reads: []*pb.LocalRead{{File: public}, {File: ref}}}))
+				return failure(worker.OpenLocal(ctx,
+					&pb.OpenLocalRequest{Reads: []*pb.LocalRead{{File: public}, {File: ref}}}))
 			})
 			_, err := f.execute(f.dial(h, f.masters[0]), &pb.OperationBatch{}, &pb.Operation{
 				Kind: &pb.Operation_RenewTokens{RenewTokens: &pb.RenewTokens{Reads: []*pb.FileRef{ref}}},
@@ -196,13 +200,16 @@ func TestUserAgainstWorkers(t *testing.T) {
 			}
 		}
 		f.refused("list a store", "Data/ListUnderStore", func() error {
-			return failure(worker.ListUnderStore(ctx, &pb.ListUnderStoreRequest{MountId: public.MountId, Children: true}))
+			return failure(worker.ListUnderStore(ctx,
+				&pb.ListUnderStoreRequest{MountId: public.MountId, Children: true}))
 		})
 
 		w, err := mallory.Create(ctx, "/tmp/own")
 		f.ok(err)
 		s := w.Status()
-		own := &pb.WriteHeader{File: refOf(s), ToUfs: true, Exclusive: true, Mode: s.Mode, Owner: s.Owner, Group: s.Group}
+		own := &pb.WriteHeader{
+			File: refOf(s), ToUfs: true, Exclusive: true, Mode: s.Mode, Owner: s.Owner, Group: s.Group,
+		}
 		for what, header := range map[string]*pb.WriteHeader{
 			"an object with a read token":   {File: public, ToUfs: true},
 			"the cache with a read token":   {File: public},
@@ -287,7 +294,9 @@ func TestInvalidCredentials(t *testing.T) {
 		"a JWT without an issuer":          withToken("a.b.c"),
 	} {
 		f.refused("stat with "+what, "Metadata/", func() error { return failure(f.client(h).Stat(f.ctx, "/")) })
-		f.refused("read with "+what, "Data/Read", func() error { return f.read(pb.NewDataClient(f.dial(h, f.worker)), public) })
+		f.refused("read with "+what, "Data/Read", func() error {
+			return f.read(pb.NewDataClient(f.dial(h, f.worker)), public)
+		})
 	}
 }
 
@@ -352,7 +361,8 @@ func TestOpenFilesRenewTokens(t *testing.T) {
 func TestSafeDefaults(t *testing.T) {
 	f := startTLS(t, "AWS_ACCESS_KEY_ID=server", "AWS_SECRET_ACCESS_KEY=server", "FOREBAY_SECURITY_MOUNTS=")
 	for _, args := range []string{
-		"master --set master.address=0.0.0.0:0", "master --set master.journal.address=:1 --set master.journal.advertise=m:1",
+		"master --set master.address=0.0.0.0:0",
+		"master --set master.journal.address=:1 --set master.journal.advertise=m:1",
 		"worker --set worker.address=:0", "gateway --set gateway.s3.address=:0 --set gateway.rest.address=",
 	} {
 		cmd := exec.CommandContext(f.ctx, binary, strings.Fields(args)...)

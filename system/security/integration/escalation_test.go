@@ -30,7 +30,9 @@ func TestClaimedObjects(t *testing.T) {
 		op.Sequence = sequence
 		return f.execute(master, &pb.OperationBatch{Session: opened.Session}, op)
 	}
-	created, err := mutate(&pb.Operation{Kind: &pb.Operation_CreateFile{CreateFile: &pb.CreateFile{Path: "/tmp/theirs"}}})
+	created, err := mutate(&pb.Operation{
+		Kind: &pb.Operation_CreateFile{CreateFile: &pb.CreateFile{Path: "/tmp/theirs"}},
+	})
 	f.ok(err)
 	f.ok(os.WriteFile(filepath.Join(f.dir, "under/tmp/theirs"), []byte("secret"), 0o600))
 	for _, path := range []string{"/tmp/theirs", "/elsewhere"} {
@@ -42,7 +44,9 @@ func TestClaimedObjects(t *testing.T) {
 	}
 
 	f.ok(f.root.WriteFile(f.ctx, "/tmp/private", []byte("secret"), client.WithMode(0o600)))
-	renamed, err := mutate(&pb.Operation{Kind: &pb.Operation_Rename{Rename: &pb.Rename{Source: "/tmp/private", Target: "/tmp/p"}}})
+	renamed, err := mutate(&pb.Operation{Kind: &pb.Operation_Rename{Rename: &pb.Rename{
+		Source: "/tmp/private", Target: "/tmp/p",
+	}}})
 	if f.ok(err); renamed.Status.GetFingerprint()+f.status(mallory, "/tmp/p").Fingerprint != "" {
 		t.Error("a user sees the fingerprint of a private file")
 	}
@@ -51,7 +55,9 @@ func TestClaimedObjects(t *testing.T) {
 	f.ok(err)
 	f.ok(mallory.Rename(f.ctx, "/tmp/old", "/tmp/new"))
 	s := w.Status()
-	header := &pb.WriteHeader{File: refOf(s), ToUfs: true, Exclusive: true, Mode: s.Mode, Owner: s.Owner, Group: s.Group}
+	header := &pb.WriteHeader{
+		File: refOf(s), ToUfs: true, Exclusive: true, Mode: s.Mode, Owner: s.Owner, Group: s.Group,
+	}
 	renewed, err := f.execute(master, &pb.OperationBatch{},
 		&pb.Operation{Kind: &pb.Operation_RenewTokens{RenewTokens: &pb.RenewTokens{Write: header}}})
 	f.ok(err)
@@ -68,7 +74,8 @@ func TestGatewayAgainstServerFiles(t *testing.T) {
 	gateway, dir := admin.For(f.client(f.hostOf("gateway/g"))), filepath.Join(f.dir, "ca")
 	for _, option := range []string{"follow_symlinks", "server_auth", "access_key_file", "secret_key_env"} {
 		f.refused("use "+option, "mount", func() error {
-			return gateway.Mount(f.ctx, admin.Mount{Path: "/m", URI: dir, ReadOnly: true, Options: map[string]string{option: "true"}})
+			return gateway.Mount(f.ctx,
+				admin.Mount{Path: "/m", URI: dir, ReadOnly: true, Options: map[string]string{option: "true"}})
 		})
 	}
 	if out, err := f.run("fs", "mount", "/m", dir, "--read-only", "-O", "follow_symlinks=true"); err == nil ||
@@ -100,7 +107,9 @@ func TestRemovedCA(t *testing.T) {
 	f.ok(err)
 	f.ok(failure(next.Issue(filepath.Join(f.dir, "certs/master/m1"),
 		pki.Request{Principal: "master/m1", Expires: time.Now().Add(time.Hour)})))
-	f.eventually("the master refuses", func() bool { return dfs.IsKind(failure(f.root.Stat(f.ctx, "/")), dfs.Unauthenticated) })
+	f.eventually("the master refuses", func() bool {
+		return dfs.IsKind(failure(f.root.Stat(f.ctx, "/")), dfs.Unauthenticated)
+	})
 }
 
 // TestNewSecretsKey checks that a leader encrypts existing secrets with a new key, so that the old

@@ -48,8 +48,8 @@ func TestMain(m *testing.M) {
 		}
 		defer os.RemoveAll(dir)
 		binary = filepath.Join(dir, "forebay")
-		if out, err := exec.Command("go", "build", "-o", binary,
-			"github.com/forebay/forebay/cmd/forebay").CombinedOutput(); err != nil {
+		if out, err := exec.Command("go", "run", "-exec", "cp", // See nodetest.Binary.
+			"github.com/forebay/forebay/cmd/forebay", binary).CombinedOutput(); err != nil {
 			panic(fmt.Sprintf("build forebay: %v\n%s", err, out))
 		}
 		return m.Run()
@@ -89,7 +89,8 @@ func startTLS(t *testing.T, env ...string) *fixture {
 	t.Cleanup(func() { f.ok(c.Close()) })
 	f.ok(c.Ready(f.ctx))
 	m := c.Nodes("master")[0]
-	f.cluster, f.masters, f.worker, f.journal, f.masterPID = c, c.Masters(), c.Nodes("worker")[0].Address, m.Journal, m.PID()
+	f.cluster, f.masters, f.worker, f.journal, f.masterPID = c, c.Masters(),
+		c.Nodes("worker")[0].Address, m.Journal, m.PID()
 	f.cli, f.adminHost = c.CLI(), c.Host()
 	f.root = f.client(f.adminHost)
 	return f
@@ -259,7 +260,9 @@ func (f *fixture) refused(what, op string, attempt func() error) {
 		f.Errorf("%s: got %v, want a denial", what, err)
 		return
 	}
-	f.eventually("the audit log has the attempt to "+what, func() bool { return f.auditCount(security.Denial, op) > before })
+	f.eventually("the audit log has the attempt to "+what, func() bool {
+		return f.auditCount(security.Denial, op) > before
+	})
 }
 
 // status returns the status of path, with the block token of c's principal.

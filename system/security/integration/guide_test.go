@@ -62,7 +62,8 @@ func TestGuide(t *testing.T) {
 		if out, err := exec.Command("unshare", "-nm", "sh", "-c", probe).CombinedOutput(); err != nil {
 			t.Skipf("network namespaces need root, unshare and ip: %v %s", err, out)
 		}
-		cmd := exec.Command("unshare", "-nmpf", "--kill-child", "--mount-proc", os.Args[0], "-test.run=^TestGuide$", "-test.v")
+		cmd := exec.Command("unshare", "-nmpf", "--kill-child", "--mount-proc", os.Args[0],
+			"-test.run=^TestGuide$", "-test.v")
 		cmd.Env = append(os.Environ(), "TEST_IN_NAMESPACE=1", "TEST_FOREBAY_BINARY="+binary)
 		out, err := cmd.CombinedOutput()
 		if t.Logf("%s", out); err != nil {
@@ -100,7 +101,9 @@ func TestGuide(t *testing.T) {
 		t.Errorf("the guide needs %d commands", commands)
 	}
 	f.masters = []string{"m1:19998", "m2:19998", "m3:19998"}
-	f.cli = []string{binary, "--master", strings.Join(f.masters, ","), "--certs", filepath.Join(f.dir, "certs/admin/ops")}
+	f.cli = []string{
+		binary, "--master", strings.Join(f.masters, ","), "--certs", filepath.Join(f.dir, "certs/admin/ops"),
+	}
 	f.eventually("the cluster is healthy", func() bool { return failure(f.run("admin", "doctor")) == nil })
 	environment, _, _ := strings.Cut(guideBlocks(f, "Add users")[0], "\n") // exports the admin's settings
 	t.Log(shell(strings.Join(guideBlocks(f, "Add users"), "")))
@@ -177,7 +180,9 @@ func round(ctx context.Context, c *client.Client, path string, data []byte, open
 // progress waits for several hundred rounds, and for at least two heartbeats of the worker.
 func (l *load) progress() {
 	rounds, began := l.rounds.Load()+300, time.Now()
-	l.f.eventually("the load progresses", func() bool { return l.rounds.Load() > rounds && time.Since(began) > 3*time.Second })
+	l.f.eventually("the load progresses", func() bool {
+		return l.rounds.Load() > rounds && time.Since(began) > 3*time.Second
+	})
 }
 
 func (l *load) stop() (rounds int64) {

@@ -24,12 +24,15 @@ import (
 func TestOIDC(t *testing.T) {
 	key, _ := rsa.GenerateKey(rand.Reader, 2048)
 	otherKey, _ := rsa.GenerateKey(rand.Reader, 2048)
-	handler := &oidctest.Server{PublicKeys: []oidctest.PublicKey{{PublicKey: key.Public(), KeyID: "1", Algorithm: "RS256"}}}
+	handler := &oidctest.Server{PublicKeys: []oidctest.PublicKey{{
+		PublicKey: key.Public(), KeyID: "1", Algorithm: "RS256",
+	}}}
 	issuer := httptest.NewTLSServer(handler)
 	defer issuer.Close()
 	handler.SetIssuer(issuer.URL)
 	ca, file := filepath.Join(t.TempDir(), "ca"), filepath.Join(t.TempDir(), "token")
-	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: issuer.Certificate().Raw}), 0o600); err != nil {
+	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: issuer.Certificate().Raw}),
+		0o600); err != nil {
 		t.Fatal(err)
 	}
 	f := startTLS(t, "FOREBAY_SECURITY_OIDC_ISSUER="+issuer.URL, "FOREBAY_SECURITY_OIDC_CA="+ca,

@@ -51,7 +51,8 @@ func New(cfg config.OIDC) (*Verifier, error) {
 	}
 	v := &Verifier{cfg: cfg}
 	v.client = &http.Client{
-		Timeout: requestTimeout, Transport: issuerTransport{v, transport, rate.NewLimiter(requestsPerSecond, requestBurst)},
+		Timeout:   requestTimeout,
+		Transport: issuerTransport{v, transport, rate.NewLimiter(requestsPerSecond, requestBurst)},
 	}
 	return v, nil
 }

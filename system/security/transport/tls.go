@@ -63,7 +63,9 @@ func (c *certificates) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage)
 		return nil, security.Refuse("the certificate of %v belongs to cluster %.64q, not to %q: check --certs and "+
 			"the masters' addresses", p, cluster, c.cluster)
 	}
-	options := x509.VerifyOptions{Roots: c.roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
+	options := x509.VerifyOptions{
+		Roots: c.roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage},
+	}
 	for _, cert := range chain[1:] {
 		options.Intermediates.AddCert(cert)
 	}

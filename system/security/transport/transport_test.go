@@ -68,7 +68,8 @@ func TestReload(t *testing.T) {
 			must(0, os.Rename(filepath.Join(next, step.replace), filepath.Join(live, step.replace)))
 		}
 		problems := strings.Join(tr.Problems(), "\n")
-		if !strings.Contains(problems, step.problem) || step.problem == "" && problems != "" || tr.Own().Serial != step.serial {
+		if !strings.Contains(problems, step.problem) || step.problem == "" && problems != "" ||
+			tr.Own().Serial != step.serial {
 			t.Errorf("after replacing %q: serial %s, problems %q", step.replace, tr.Own().Serial, problems)
 		}
 	}

@@ -11,8 +11,10 @@ func TestAllowList(t *testing.T) {
 	}{
 		{"/data", "", true}, {"file:///data/x", "", true}, {"s3a://team/a/b", "", true}, {"gs://any", "", true},
 		{"s3://team/a", "minio:9000", true},
-		{"/database", "", false}, {"/data/../etc", "", false}, {"file:///data/%2e%2e/etc", "", false}, {"data", "", false},
-		{"s3://team", "", false}, {"s3://team/ab", "", false}, {"s3://other/../team/a", "", false}, {"az://team/a", "", false},
+		{"/database", "", false}, {"/data/../etc", "", false}, {"file:///data/%2e%2e/etc", "", false},
+		{"data", "", false},
+		{"s3://team", "", false}, {"s3://team/ab", "", false}, {"s3://other/../team/a", "", false},
+		{"az://team/a", "", false},
 		{"s3://team/a", "http://minio:9000", false}, {"s3://team/a", "https://minio:9000@evil", false},
 		{"s3://team/a", "https://evil/../minio:9000", false},
 	} {

@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/forebay/forebay/system/host"
@@ -144,6 +145,11 @@ func (m *spaceManager) evictOne(tierIndex int) bool {
 	if !ok {
 		m.index.mu.Unlock()
 		return false
+	}
+	if !m.index.evictable(key) {
+		m.index.mu.Unlock()
+		panic(fmt.Sprintf("the eviction policy %q chose the block %v, which is not cached or not evictable",
+			m.config.Policy, key))
 	}
 	f, _ := m.index.files.get(key.File)
 	b := f.blocks.get(key.Index)

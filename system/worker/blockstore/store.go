@@ -144,7 +144,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 			s.cancel()
 			return nil, err
 		}
-		policy := eviction.New[dfs.BlockID](c.Policy)
+		policy := eviction.New(c.Policy)
 		if policy == nil {
 			s.cancel()
 			return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", c.Policy,

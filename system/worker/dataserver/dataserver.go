@@ -21,6 +21,7 @@ import (
 	"github.com/forebay/forebay/system/worker/dataserver/fetch"
 	"github.com/forebay/forebay/system/worker/dataserver/plan"
 	"github.com/forebay/forebay/system/worker/hotness"
+	"github.com/forebay/forebay/system/worker/missratio"
 )
 
 // buggifyReadFails lets the simulator check that clients fail over to another worker.
@@ -38,6 +39,8 @@ type Config struct {
 	FDServer host.FDServer
 	// Receipt, if not nil, returns the WriteResponse.receipt for the caller of an RPC.
 	Receipt func(context.Context, security.Object) []byte
+	// MissRatio, if not nil, receives every read except NO_CACHE reads.
+	MissRatio *missratio.Estimator
 	// MaxReads and MaxWrites limit concurrent streams; further streams wait. The defaults are 4096
 	// and 512. A read buffers a few pages; a write buffers two pages plus the buffer of its
 	// under-store writer.
@@ -55,6 +58,7 @@ type Server struct {
 	hotFiles hotness.Sketch
 	accesses access.Tracker
 	planner  *plan.Planner
+	traces   traces
 
 	decommissioning atomic.Bool
 }
@@ -146,7 +150,7 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 		if i >= 0 {
 			r.Offset, r.Length = q.ExtraRanges[i].Offset, q.ExtraRanges[i].Length
 		}
-		if err := s.c.Fetcher.Read(ctx, r, send); err != nil {
+		if err := s.serve(ctx, r, send); err != nil {
 			return err
 		}
 	}

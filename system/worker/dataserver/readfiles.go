@@ -57,7 +57,7 @@ func (s *Server) ReadFiles(ctx context.Context, q *proto.ReadFilesRequest) (*pro
 
 func (s *Server) readFile(ctx context.Context, r fetch.Request) *proto.FileData {
 	result := &proto.FileData{Cached: true}
-	err := s.c.Fetcher.Read(ctx, r, func(p fetch.Piece) error {
+	err := s.serve(ctx, r, func(p fetch.Piece) error {
 		if result.Crc32C = p.CRC32C; p.Offset > 0 {
 			result.Crc32C = crc32.Update(crc32.Checksum(result.Data, castagnoli), castagnoli, p.Data)
 		}

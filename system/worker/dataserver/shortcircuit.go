@@ -58,6 +58,13 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 		// periodically to keep the file's access time current.
 		s.accesses.Add(s.h.Now(), read.File)
 		s.planner.Read(read.File, read.Offset)
+		// Assume that a client that starts at the beginning of a block reads the whole extent, and
+		// that any other reads one page.
+		length := cached.Length
+		if read.Offset%ref.BlockSize != 0 {
+			length = min(length, dfs.PageSizeBytes)
+		}
+		s.recordRead(fetch.Request{File: read.File, Offset: cached.Offset, Length: length, ReadType: readType}, length)
 	}
 	extent := &proto.LocalExtent{
 		Path: cached.Path, Offset: cached.Offset, Length: cached.Length,

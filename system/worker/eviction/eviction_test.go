@@ -44,7 +44,7 @@ func TestOrder(t *testing.T) {
 		{"w-tinylfu", nil, map[int]bool{4: true, 1: true}, []int{2, 3}},
 	}
 	for _, test := range tests {
-		p := eviction.New[int](test.policy)
+		p := eviction.NewOf[int](test.policy)
 		for key := 1; key <= 4; key++ {
 			p.Add(key, 100)
 		}
@@ -80,7 +80,7 @@ func TestOrder(t *testing.T) {
 func TestModel(t *testing.T) {
 	for _, name := range policies {
 		r := rand.New(rand.NewPCG(1, 1))
-		p := eviction.New[int](name)
+		p := eviction.NewOf[int](name)
 		held := map[int]bool{}
 		for range 100_000 {
 			key := r.IntN(300)
@@ -148,7 +148,7 @@ func TestBetterThanLRU(t *testing.T) {
 		for _, name := range []string{"lru", "s3-fifo"} {
 			r := rand.New(rand.NewPCG(7, 7))
 			zipf := rand.NewZipf(r, 1.05, 1, 100_000)
-			ratio[name] = missRatio(eviction.New[int](name), 2000, 400_000, func(i int) int {
+			ratio[name] = missRatio(eviction.NewOf[int](name), 2000, 400_000, func(i int) int {
 				if test.scan && i%10_000 < 3000 {
 					return 1_000_000 + i
 				}

@@ -75,15 +75,15 @@ func TestQueuesAreLists(t *testing.T) {
 // TestNames checks that New maps valid names to their policies and rejects others.
 func TestNames(t *testing.T) {
 	for _, name := range []string{"", "epoch"} {
-		if _, ok := New[int](name).(*Epoch[int]); !ok {
-			t.Errorf("%q is %T", name, New[int](name))
+		if _, ok := NewOf[int](name).(*Epoch[int]); !ok {
+			t.Errorf("%q is %T", name, NewOf[int](name))
 		}
 	}
-	if _, ok := New[int]("lru").(*LRU[int]); !ok {
-		t.Errorf("lru is %T", New[int]("lru"))
+	if _, ok := NewOf[int]("lru").(*LRU[int]); !ok {
+		t.Errorf("lru is %T", NewOf[int]("lru"))
 	}
 	for _, name := range []string{"LRU", "fifo", " lru"} {
-		if p := New[int](name); p != nil {
+		if p := NewOf[int](name); p != nil {
 			t.Errorf("%q is %T", name, p)
 		}
 	}

@@ -295,7 +295,7 @@ func TestAgainstModels(t *testing.T) {
 	for name := range models {
 		for seed := range uint64(30) {
 			r := rand.New(rand.NewPCG(seed, 11))
-			p, m := eviction.New[int](name), models[name]()
+			p, m := eviction.NewOf[int](name), models[name]()
 			keys, pinned := 20+r.IntN(300), r.IntN(4) // pinned keys per ten
 			evictable := func(k int) bool { return (k*7+int(seed))%10 >= pinned }
 			for step := range 1500 {

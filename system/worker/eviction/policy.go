@@ -2,7 +2,13 @@
 // goroutines or I/O, so the block store, the simulator and trace replays share the same code.
 package eviction
 
-import "slices"
+import (
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/registry"
+)
+
+// Key identifies a cached block.
+type Key = dfs.BlockID
 
 // Policy chooses which keys of one tier to evict. Implementations are not safe for concurrent use.
 type Policy[K comparable] interface {
@@ -22,11 +28,25 @@ type Policy[K comparable] interface {
 	Len() int
 }
 
-// names lists the policies that New accepts, the default first.
-var names = []string{"epoch", "s3-fifo", "lru", "sieve", "w-tinylfu"}
+var policies registry.Registry[func() Policy[Key]]
+
+func init() {
+	Register("epoch", func() Policy[Key] { return NewEpoch[Key]() })
+	Register("s3-fifo", func() Policy[Key] { return NewS3FIFO[Key]() })
+	Register("lru", func() Policy[Key] { return NewLRU[Key]() })
+	Register("sieve", func() Policy[Key] { return NewSieve[Key]() })
+	Register("w-tinylfu", func() Policy[Key] { return NewTinyLFU(hashOf[Key]()) })
+}
+
+// Register makes a policy available as a value of the configuration key worker.eviction. Call it
+// when the program starts. It panics if the name is taken.
+//
+// create must return a new, empty policy each time. The policy must not block, and must not depend
+// on the clock, unseeded randomness or the order of map iteration.
+func Register(name string, create func() Policy[Key]) { policies.Register(name, create) }
 
 // Names returns the names of the policies, the default first.
-func Names() []string { return slices.Clone(names) }
+func Names() []string { return policies.Names() }
 
 // New returns the named policy, the default if name is empty, or nil if name is unknown.
 //
@@ -37,18 +57,9 @@ func Names() []string { return slices.Clone(names) }
 //   - lru is a baseline.
 //
 // The command `forebay-lab cache` compares their hit ratios on a trace.
-func New[K comparable](name string) Policy[K] {
-	switch name {
-	case "s3-fifo":
-		return NewS3FIFO[K]()
-	case "lru":
-		return NewLRU[K]()
-	case "sieve":
-		return NewSieve[K]()
-	case "w-tinylfu":
-		return NewTinyLFU(hashOf[K]())
-	case "", "epoch":
-		return NewEpoch[K]()
+func New(name string) Policy[Key] {
+	if create, ok := policies.Lookup(name); ok {
+		return create()
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ func TestEveryKeyOnce(t *testing.T) {
 	for _, name := range policies {
 		for seed := range uint64(20) {
 			r := rand.New(rand.NewPCG(seed, 3))
-			p := eviction.New[int](name)
+			p := eviction.NewOf[int](name)
 			n := 1 + r.IntN(500)
 			for key := range n {
 				p.Add(key, r.Int64N(1<<20))
@@ -48,7 +48,7 @@ func TestEveryKeyOnce(t *testing.T) {
 func TestEvictIsBounded(t *testing.T) {
 	for _, name := range policies {
 		for _, free := range []int{-1, 0, 499, 999} {
-			p := eviction.New[int](name)
+			p := eviction.NewOf[int](name)
 			for key := range 1000 {
 				p.Add(key, 1)
 				for range key % 7 {
@@ -73,7 +73,7 @@ func TestEvictIsBounded(t *testing.T) {
 // TestUnknownKeys checks that Touch and Remove ignore unknown keys.
 func TestUnknownKeys(t *testing.T) {
 	for _, name := range policies {
-		p := eviction.New[string](name)
+		p := eviction.NewOf[string](name)
 		p.Touch("x")
 		p.Remove("x")
 		if _, ok := p.Evict(func(string) bool { return true }); ok || p.Len() != 0 {
@@ -87,7 +87,7 @@ func TestUnknownKeys(t *testing.T) {
 			t.Errorf("%s: %q, %v, %d left", name, key, ok, p.Len())
 		}
 	}
-	if eviction.New[int]("fifo") != nil {
+	if eviction.NewOf[int]("fifo") != nil {
 		t.Error("New accepted an unknown name")
 	}
 }
@@ -95,7 +95,7 @@ func TestUnknownKeys(t *testing.T) {
 // TestScanResistance checks that frequently accessed keys survive a scan.
 func TestScanResistance(t *testing.T) {
 	for _, name := range policies {
-		p := eviction.New[int](name)
+		p := eviction.NewOf[int](name)
 		for key := range 100 {
 			p.Add(key, 1)
 		}

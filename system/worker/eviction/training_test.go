@@ -21,7 +21,7 @@ func TestOverlappingEpochs(t *testing.T) {
 					rng.Shuffle(len(edge), func(i, j int) { edge[i], edge[j] = edge[j], edge[i] })
 				}
 			}
-			p, cached, hits := New[int](name), map[int]bool{}, 0
+			p, cached, hits := NewOf[int](name), map[int]bool{}, 0
 			for _, key := range trace {
 				if cached[key] {
 					p.Touch(key)
@@ -47,7 +47,7 @@ func TestOverlappingEpochs(t *testing.T) {
 // while they are in use.
 func TestPlanned(t *testing.T) {
 	next := map[int]int64{1: 30, 2: 10, 3: 20, 4: 5}
-	p := NewPlanned(New[int]("lru"), func(key int) (int64, bool) { at, ok := next[key]; return at, ok })
+	p := NewPlanned(NewOf[int]("lru"), func(key int) (int64, bool) { at, ok := next[key]; return at, ok })
 	for _, key := range []int{1, 2, 3, 4, 8, 9} {
 		p.Add(key, 1)
 	}

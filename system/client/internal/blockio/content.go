@@ -28,7 +28,7 @@ const (
 type content struct {
 	c         *Client
 	status    *dfs.FileStatus
-	hotOffset uint32 // random; spreads the readers of a hot file over its replicas
+	hotOffset uint32 // random; spreads the readers of a file over its replicas
 
 	throttle Throttle     // may be nil
 	verified *VerifiedSet // may be nil
@@ -43,11 +43,10 @@ type content struct {
 }
 
 func newContent(c *Client, status *dfs.FileStatus) *content {
-	t := &content{c: c, status: status, ref: refOf(status), holders: make(map[uint32][]dfs.WorkerID)}
-	if status.HotReplicas > 1 {
-		t.hotOffset = c.core.Host.Rand().Uint32()
+	return &content{
+		c: c, status: status, ref: refOf(status), holders: make(map[uint32][]dfs.WorkerID),
+		hotOffset: c.core.Host.Rand().Uint32(),
 	}
-	return t
 }
 
 // refOf returns what a worker needs to serve a file without asking the master.
@@ -124,7 +123,7 @@ func (t *content) holderUnavailable(index uint32, holders []dfs.WorkerID) error 
 // that have failed recently come last.
 func (t *content) fetchers(live *placement.Ring, index uint32) ([]*Worker, error) {
 	workers := t.c.core.workers
-	hot := int(t.status.HotReplicas)
+	hot := max(int(t.status.HotReplicas), live.Spread())
 	ranked := workers.preferred(live.Rank(t.block(index), max(maxCandidates, hot)+workers.suspectedCount()))
 	if len(ranked) == 0 {
 		return nil, dfs.Errorf(dfs.Unavailable, "read", string(t.status.Path),

@@ -39,7 +39,9 @@ type renewalKey struct {
 }
 
 func keyOf(f *pb.FileRef) renewalKey {
-	return renewalKey{dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}, f.Persisted, f.UfsPath, string(f.Token)}
+	return renewalKey{
+		dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}, f.Persisted, f.UfsPath, string(f.Token),
+	}
 }
 
 // TokensRequired reports whether the workers require block tokens.
@@ -47,7 +49,8 @@ func (c *Conn) TokensRequired() bool { return c.tokens.required.Load() }
 
 // RenewTokens returns new block tokens, one for each file in op.
 func (c *Conn) RenewTokens(ctx context.Context, op *pb.RenewTokens) ([][]byte, error) {
-	result, _, err := c.Execute(ctx, c.OwnCaller, &pb.Operation{Kind: &pb.Operation_RenewTokens{RenewTokens: op}}, Unary)
+	result, _, err := c.Execute(ctx, c.OwnCaller, &pb.Operation{Kind: &pb.Operation_RenewTokens{RenewTokens: op}},
+		Unary)
 	if err == nil && len(result.Tokens) != max(len(op.Reads), 1) {
 		err = dfs.Errorf(dfs.Unknown, "renew block tokens", "", "the master returned %d tokens", len(result.Tokens))
 	}

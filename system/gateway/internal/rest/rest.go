@@ -100,7 +100,8 @@ func (s *server) admit(ctx context.Context, r route) (auth.Caller, error) {
 	case c.Anonymous && r.access != anonymous:
 		err = auth.ErrUnauthenticated
 	case !c.Superuser && r.access == superuser:
-		err = dfs.Errorf(dfs.PermissionDenied, r.id, "", "only the superuser may do that, and %q is not", c.Identity().User)
+		err = dfs.Errorf(dfs.PermissionDenied, r.id, "", "only the superuser may do that, and %q is not",
+			c.Identity().User)
 	}
 	if errors.Is(err, auth.ErrUnauthenticated) || dfs.IsKind(err, dfs.PermissionDenied) {
 		s.auth.Refused(ctx, requestOf(ctx).RemoteAddr, "REST "+r.id, err)

@@ -28,6 +28,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/worker/admission"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
@@ -43,6 +44,7 @@ type Config struct {
 	// StallTimeout is how long a reader's client may block before the reader's buffers can be
 	// reclaimed. The default is 5 s.
 	StallTimeout time.Duration
+	Admission    admission.Policy
 	Logger       *slog.Logger
 }
 
@@ -95,6 +97,9 @@ func New(h host.Host, c Config) *Fetcher {
 	setDefault(&c.MaxBytes, 256<<20)
 	setDefault(&c.Timeout, time.Minute)
 	setDefault(&c.StallTimeout, 5*time.Second)
+	if c.Admission == nil {
+		c.Admission = admission.New("")
+	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/worker/admission"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
@@ -110,7 +111,7 @@ func (r *reader) miss() error {
 		return dfs.Errorf(dfs.NotFound, "read", r.q.File.UfsPath,
 			"bytes at %d are not on this worker and the under store does not have "+
 				"them yet: read from a worker that has the block", r.next)
-	case r.q.ReadType == dfs.ReadNoCache:
+	case r.q.ReadType == dfs.ReadNoCache || !r.admitted():
 		return r.readUncached()
 	}
 	want := min(r.end-r.next+dfs.PageSizeBytes, r.f.c.MaxRunBytes)
@@ -123,6 +124,18 @@ func (r *reader) miss() error {
 		r.f.release(r)
 	}
 	return nil
+}
+
+// admitted reports whether the next page should be cached. The admission policy decides, unless the
+// file is pinned or the page is already being fetched.
+func (r *reader) admitted() bool {
+	start, end := r.ref.PageSpan(r.next)
+	miss := admission.Miss{
+		File: r.ref.File, FileBytes: r.ref.Length, Offset: start, CacheFull: !r.f.c.Store.HasFreeSpace(end - start),
+	}
+	r.f.mu.Lock()
+	defer r.f.mu.Unlock()
+	return r.ref.Pinned || r.f.inFlight[pageKey{r.ref.File, start}] != nil || r.f.c.Admission.Admit(miss)
 }
 
 // join makes the reader wait for the pages starting at offset at, sharing fetches in flight and
@@ -196,7 +209,7 @@ func (r *reader) joinMore() {
 	}
 }
 
-// readUncached serves a NO_CACHE read directly from the under store, up to the next cached page.
+// readUncached serves a read directly from the under store, up to the next cached page.
 // The read is not shared with other readers and buffers only one page.
 func (r *reader) readUncached() error {
 	end := r.end
