@@ -25,7 +25,7 @@ func (o *olap) prepare(scale float64) error {
 	err := errors.Join(scaled("files", &o.Files, scale), scaled("queries", &o.Queries, scale),
 		within("rowGroups", o.RowGroups, 1, 1000), within("columns", o.Columns, 1, 1000),
 		within("chunkSize", o.ChunkSize, 1, maxRange/16), within("footerSize", o.FooterSize, 1, maxRange),
-		within("columnsPerQuery", o.ColumnsPerQuery, 1, max(o.Columns, 1)), within("zipf", o.Zipf, 1.001, 10),
+		within("columnsPerQuery", o.ColumnsPerQuery, 1, max(o.Columns, 1)), within("zipf", o.Zipf, 0.01, 10),
 		within("threads", o.Threads, 1, maxThreads), within("rounds", o.Rounds, 1, maxRounds))
 	if err != nil {
 		return err
@@ -66,10 +66,10 @@ func (o *olap) run(ctx context.Context, r *runner) (err error) {
 	layout := o.layout(r.scope)
 	query := func(ctx context.Context, p *Phase, i int) error {
 		rng := r.rand(forOperations, (p.Number-1)*o.Queries+i)
-		f := o.file(r.scope, layout, zipf(rng, o.Zipf, o.Files, r.key(forOrder, 0)))
+		f := o.file(r.scope, layout, Zipf(rng, o.Zipf, o.Files, r.key(forOrder, 0)))
 		chosen := make([]bool, o.Columns)
 		for range o.ColumnsPerQuery {
-			c := zipf(rng, o.Zipf, o.Columns, r.key(forOrder, 1))
+			c := Zipf(rng, o.Zipf, o.Columns, r.key(forOrder, 1))
 			for chosen[c] {
 				c = (c + 1) % o.Columns
 			}

@@ -48,7 +48,7 @@ func (m *mix) prepare(scale float64) error {
 		err = errors.Join(err, within("rate", m.Rate, 0.01, 1e7))
 	}
 	if m.Order == "zipf" {
-		err = errors.Join(err, within("zipf", m.Zipf, 1.001, 10))
+		err = errors.Join(err, within("zipf", m.Zipf, 0.01, 10))
 	}
 	if m.Hot.Files > 0 && m.Order != "random" {
 		err = errors.Join(err, errors.New("hot needs the order random"))
@@ -94,7 +94,7 @@ func (m *mix) pick(in scope, rng *rand.Rand, n int) int {
 	case "epochs":
 		return InEpochs(n, m.Files, in.key(forOrder, 0))
 	case "zipf":
-		return zipf(rng, m.Zipf, m.Files, in.key(forOrder, 0))
+		return Zipf(rng, m.Zipf, m.Files, in.key(forOrder, 0))
 	}
 	return m.Hot.Pick(rng, m.Files)
 }

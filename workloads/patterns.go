@@ -1,6 +1,7 @@
 package workloads
 
 import (
+	"cmp"
 	"iter"
 	"math"
 	"math/bits"
@@ -120,8 +121,21 @@ func drawSize(rng *rand.Rand, distribution string, mean, stddev Size) int64 {
 	}
 }
 
-// zipf draws one of n items. The item of rank k, counted from 1, has a probability proportional to
-// k^-exponent. key selects which item has which rank, so that popular items are not neighbors.
-func zipf(rng *rand.Rand, exponent float64, n int, key uint64) int {
-	return Shuffled(int(rand.NewZipf(rng, exponent, 1, uint64(n-1)).Uint64()), n, key)
+// Zipf draws one of n items. The item of rank k, counted from 1, has a probability proportional to
+// k^-exponent, where exponent is positive. key selects which item has which rank, so that popular
+// items are not neighbors.
+//
+// It uses rejection-inversion (Hörmann and Derflinger, TOMACS 1996). rand.Zipf does too, but
+// supports only exponents above 1, and those of storage workloads are usually lower.
+func Zipf(rng *rand.Rand, exponent float64, n int, key uint64) int {
+	q := cmp.Or(1-exponent, 1e-9)
+	integral := func(x float64) float64 { return math.Expm1(q*math.Log(x)) / q } // of t^-exponent, from 1 to x
+	low, high := integral(1.5)-1, integral(float64(n)+0.5)
+	for {
+		u := low + rng.Float64()*(high-low)
+		rank := min(max(math.Round(math.Exp(math.Log1p(q*u)/q)), 1), float64(n))
+		if u >= integral(rank+0.5)-math.Pow(rank, -exponent) {
+			return Shuffled(int(rank)-1, n, key)
+		}
+	}
 }

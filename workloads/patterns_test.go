@@ -102,6 +102,8 @@ func TestPopularity(t *testing.T) {
 	}{
 		{[]string{"order=random"}, false, func(int) float64 { return 1 }},
 		{[]string{"order=random", "hot={files: 5, share: 0.6}"}, false, hot},
+		{[]string{"order=zipf", "zipf=0.8"}, true, func(k int) float64 { return math.Pow(float64(k+1), -0.8) }},
+		{[]string{"order=zipf", "zipf=1"}, true, func(k int) float64 { return 1 / float64(k+1) }},
 		{[]string{"order=zipf", "zipf=1.1"}, true, func(k int) float64 { return math.Pow(float64(k+1), -1.1) }},
 	} {
 		m := load(t, "mixed", append(tt.overrides, fmt.Sprint("files=", files))...).gen.(*mix)

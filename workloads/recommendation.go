@@ -36,7 +36,7 @@ type recommendation struct {
 func (g *recommendation) prepare(scale float64) error {
 	err := errors.Join(g.check(), scaled("batches", &g.Batches, scale), within("maxRows", g.MaxRows, 1, 2*maxCount),
 		within("rowSize", g.RowSize, 1, 4<<10), within("pageSize", g.PageSize, g.RowSize, bufferBytes),
-		within("zipf", g.Zipf, 1.001, 10), within("readers", g.Readers, 1, maxThreads))
+		within("zipf", g.Zipf, 0.01, 10), within("readers", g.Readers, 1, maxThreads))
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (g *recommendation) pages(in scope, batch int) (pages []page) {
 	rng, seen := in.rand(forOperations, batch), map[page]bool{}
 	for range g.Batch {
 		for table := range criteoRows {
-			at := int64(zipf(rng, g.Zipf, g.rows(table), in.key(forSizes, table))) * int64(g.RowSize)
+			at := int64(Zipf(rng, g.Zipf, g.rows(table), in.key(forSizes, table))) * int64(g.RowSize)
 			if p := (page{table, at - at%int64(g.PageSize)}); !seen[p] {
 				seen[p], pages = true, append(pages, p)
 			}

@@ -122,6 +122,15 @@ func (w *Workload) Size() (files int, bytes, writtenBytes int64) {
 	return files, bytes, w.gen.writtenBytes()
 }
 
+// TraceLength returns the number of operations that a replay holds in memory, or 0 for any other
+// kind of workload.
+func (w *Workload) TraceLength() int {
+	if g, ok := w.gen.(*replay); ok {
+		return len(g.ops)
+	}
+	return 0
+}
+
 // ChangesDataSet reports whether a run may modify or remove files of the data set. If so, the
 // caller must call Populate before every run.
 func (w *Workload) ChangesDataSet() bool {

@@ -28,6 +28,7 @@ import (
 	"log/slog"
 	"path"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -39,6 +40,7 @@ import (
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job/executor"
@@ -51,7 +53,6 @@ import (
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker"
-	"github.com/forebay/forebay/system/worker/tier"
 )
 
 // Ports, paths and identities shared by all simulated clusters.
@@ -70,7 +71,7 @@ const (
 type Config struct {
 	Masters     int
 	Workers     int
-	WorkerBytes int64 // cache capacity of each worker
+	WorkerBytes int64 // if not 0, the capacity of each worker's only tier, whatever Settings says
 	// SyntheticBlocks is the number of fake blocks that each worker adds to its block reports.
 	SyntheticBlocks int
 	Racks           int // number of racks that nodes are distributed over
@@ -79,17 +80,31 @@ type Config struct {
 	Pebble          bool // masters use the Pebble inode store; the caller must call Close
 	Log             *slog.Logger
 
-	SyncInterval time.Duration // metadata sync interval of the root mount; 0 disables sync
-
-	// Zero values select the defaults of the master and the journal.
-	SessionTimeout, WorkerLostAfter time.Duration
-	SnapshotEntries                 int
+	// Settings is the validated production configuration; nil means DefaultSettings. Addresses and
+	// directories are ignored.
+	Settings        *config.Config
+	Hardware        Hardware
+	SnapshotEntries int // 0 selects the journal's default
 	// Model holds calibrated costs; nil selects the world's defaults. If it is set and Store is
 	// zero, the under store is modeled as a local file system.
 	Model *model.Model
 	// OneMachine makes all nodes share the cores and the disk of one machine, like the processes of
 	// a local benchmark. It requires Model.
 	OneMachine bool
+}
+
+// Hardware overrides properties of the machines. Zero values keep those of the cost model.
+type Hardware struct {
+	Cores, MasterCores  int
+	NICBytes, DiskBytes float64 // per second
+}
+
+// DefaultSettings returns the production defaults, except that each worker has 1 GiB of cache and
+// the root mount is never synced.
+func DefaultSettings() *config.Config {
+	c := config.Default()
+	c.Worker.Tiers[0].Capacity, c.Master.Root.Sync = 1<<30, "never"
+	return c
 }
 
 var discard = slog.New(slog.DiscardHandler)
@@ -99,9 +114,17 @@ var discard = slog.New(slog.DiscardHandler)
 func (c Config) withDefaults() Config {
 	c.Masters, c.Workers = max(c.Masters, 1), max(c.Workers, 1)
 	c.Racks = max(c.Racks, 1)
-	if c.WorkerBytes == 0 {
-		c.WorkerBytes = 1 << 30
+	c.Settings = new(*cmp.Or(c.Settings, DefaultSettings()))
+	tiers := slices.Clone(c.Settings.Worker.Tiers)
+	if c.WorkerBytes != 0 {
+		tiers = []config.Tier{{Name: "SSD", Capacity: config.Size(c.WorkerBytes)}}
 	}
+	for i := range tiers {
+		if tiers[i].Dir = tierDir; i > 0 {
+			tiers[i].Dir += strconv.Itoa(i)
+		}
+	}
+	c.Settings.Worker.Tiers = tiers
 	if c.Log == nil {
 		c.Log = discard
 	}
@@ -148,7 +171,7 @@ func New(w *world.World, cfg Config) *Cluster {
 		id := fmt.Sprintf("m%d", i+1)
 		members = append(members, journal.Member{ID: id, Address: id + ":" + journalPort, Voter: true})
 		c.servers[id] = masterPrincipal
-		c.Masters = append(c.Masters, w.NewNode(id, c.NodeConfig(i)))
+		c.Masters = append(c.Masters, w.NewNode(id, c.nodeConfig(i, c.cfg.Hardware.MasterCores)))
 	}
 	c.quorum = simjournal.NewQuorum(w, members, c.timing())
 	c.masters = make([]*master.Master, c.cfg.Masters)
@@ -171,10 +194,16 @@ func New(w *world.World, cfg Config) *Cluster {
 
 // NodeConfig returns the configuration of the i-th master, worker or client. Nodes are assigned to
 // racks, and racks to three zones, in round-robin order, so that every zone has nodes of each kind.
-func (c *Cluster) NodeConfig(i int) world.NodeConfig {
+func (c *Cluster) NodeConfig(i int) world.NodeConfig { return c.nodeConfig(i, 0) }
+
+func (c *Cluster) nodeConfig(i, cores int) world.NodeConfig {
 	rack := i % c.cfg.Racks
 	cfg := world.NodeConfig{Rack: fmt.Sprintf("r%d", rack), Zone: fmt.Sprintf("z%d", rack%3)}
-	return c.withModel(cfg)
+	cfg.Cores, cfg.NIC = cmp.Or(cores, c.cfg.Hardware.Cores), c.cfg.Hardware.NICBytes
+	if cfg = c.withModel(cfg); c.cfg.Hardware.DiskBytes > 0 {
+		cfg.Disk.Rate, cfg.Disk.ReadRate = c.cfg.Hardware.DiskBytes, c.cfg.Hardware.DiskBytes
+	}
+	return cfg
 }
 
 // mustStart panics if a service failed to start. The scheduler turns the panic into a sched.Fault,
@@ -224,14 +253,12 @@ func (c *Cluster) startMaster(i int) error {
 	if err != nil {
 		return err
 	}
-	m, err := master.New(master.Config{
+	m, err := master.New(node.ConfigureMaster(&c.cfg.Settings.Master, master.Config{
 		Host: n, ID: n.Name(), Address: server.Addr(), Store: state,
 		OpenStore: func(context.Context, string, map[string]string) (ufs.Store, error) { return c.openStore(n), nil },
 		Superuser: superuser, Group: superuser, Log: c.log(n), RootURI: storeURI, Security: c.security(n),
-		RootSyncInterval: new(cmp.Or(c.cfg.SyncInterval, dfs.SyncNever)),
-		SessionTimeout:   c.cfg.SessionTimeout, WorkerLostAfter: c.cfg.WorkerLostAfter,
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) { return c.quorum.Open(n, n.Name(), sm) },
-	})
+	}))
 	if err != nil {
 		return err
 	}
@@ -278,29 +305,30 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 	n := c.Workers[i]
 	peers, err := client.New(client.Config{
 		Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), ReadType: dfs.ReadNoCache,
-		KeepAlive: c.cfg.SessionTimeout / 2,
+		KeepAlive: c.cfg.Settings.Client.KeepAlive,
 	})
 	if err != nil {
 		return err
 	}
-	w, err := worker.New(context.Background(), worker.Config{
+	w, err := worker.New(context.Background(), node.ConfigureWorker(&c.cfg.Settings.Worker, worker.Config{
 		Host: n, Dir: "worker", Address: server.Addr(), Masters: c.Addresses(), Logger: c.log(n),
-		Tiers:      []tier.Config{{Name: "SSD", Dir: tierDir, CapacityBytes: c.cfg.WorkerBytes}},
 		OpenUFS:    func(context.Context, *proto.Mount) (ufs.Store, error) { return c.openStore(n), nil },
 		Inventory:  c.inventory(i),
 		Security:   c.security(n),
 		ReadRemote: node.ReadRemote(peers),
 		Pin:        fuseclient.For(peers).ClusterPin(),
-	})
+	}))
 	if err != nil {
 		return err
 	}
 	w.Register(server)
 	server.Serve()
 	w.Start()
-	if c.cfg.Jobs {
+	if e := c.cfg.Settings.Executor; c.cfg.Jobs && e.Tasks > 0 {
 		// The executor needs no cleanup, because it stops when the node crashes.
-		executor.Start(executor.Config{Host: n, Client: peers, Name: n.Name(), Logger: c.log(n)})
+		executor.Start(executor.Config{
+			Host: n, Client: peers, Name: n.Name(), Tasks: e.Tasks, Files: e.Files, Logger: c.log(n),
+		})
 	}
 	c.workers[i] = w
 	return nil
@@ -319,10 +347,8 @@ func (c *Cluster) Client(n *world.Node) (*client.Client, error) { return c.Clien
 
 // ClientOn is like Client, but first calls change, if it is not nil, to adjust the configuration.
 func (c *Cluster) ClientOn(n *world.Node, change func(*client.Config)) (*client.Client, error) {
-	cfg := client.Config{
-		Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), Timeout: 30 * time.Second, Pin: &c.pin,
-	}
-	cfg.KeepAlive = c.cfg.SessionTimeout / 2 // 0 selects the client's default
+	cfg := node.ConfigureClient(&c.cfg.Settings.Client,
+		client.Config{Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), Pin: &c.pin})
 	if change != nil {
 		change(&cfg)
 	}
@@ -358,12 +384,14 @@ func ParseBackingFile(name string) (f dfs.FileVersion, data, ok bool) {
 // not be running.
 func (c *Cluster) OnDisk(i int) (files []dfs.FileVersion) {
 	fs := c.Workers[i].FS()
-	dirs, _ := fs.List(tierDir) // a missing directory holds nothing
-	for _, dir := range dirs {
-		names, _ := fs.List(fs.PathJoin(tierDir, dir))
-		for _, name := range names {
-			if f, data, _ := ParseBackingFile(name); data {
-				files = append(files, f)
+	for _, t := range c.cfg.Settings.Worker.Tiers {
+		dirs, _ := fs.List(t.Dir) // a missing directory holds nothing
+		for _, dir := range dirs {
+			names, _ := fs.List(fs.PathJoin(t.Dir, dir))
+			for _, name := range names {
+				if f, data, _ := ParseBackingFile(name); data {
+					files = append(files, f)
+				}
 			}
 		}
 	}

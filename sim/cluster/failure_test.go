@@ -208,7 +208,7 @@ func TestNodePlacement(t *testing.T) {
 		t.Errorf("addresses %s", got)
 	}
 	if d := (Config{}).withDefaults(); d.Masters != 1 || d.Workers != 1 || d.Racks != 1 ||
-		d.WorkerBytes != 1<<30 || d.Log == nil {
+		d.Settings.Worker.Tiers[0].Capacity != 1<<30 || d.Log == nil {
 		t.Errorf("defaults %+v", d)
 	}
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"time"
@@ -23,7 +24,7 @@ func (c *Cluster) installModel() {
 	}
 	c.World.Costs = m
 	if c.cfg.OneMachine {
-		c.machine = m.NewMachine()
+		c.machine = m.NewMachine(m.Cores)
 		c.World.Net.Topology = m.Topology()
 	}
 }
@@ -35,11 +36,11 @@ func (c *Cluster) withModel(cfg world.NodeConfig) world.NodeConfig {
 	if m == nil {
 		return cfg
 	}
-	cfg.Cores, cfg.Disk, cfg.On = m.Cores, m.DiskConfig(), c.machine
+	cfg.Cores, cfg.Disk, cfg.On = cmp.Or(cfg.Cores, m.Cores), m.DiskConfig(), c.machine
 	if c.machine != nil {
 		cfg.NIC = -1
 	} else {
-		cfg.On = m.NewMachine()
+		cfg.On = m.NewMachine(cfg.Cores)
 	}
 	return cfg
 }

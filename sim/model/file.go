@@ -2,6 +2,7 @@ package model
 
 import (
 	"bytes"
+	_ "embed"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,6 +16,19 @@ import (
 // maxFileBytes limits the size of a model file, so that a wrong path, such as a core dump, cannot
 // exhaust memory. Real models take a few kilobytes.
 const maxFileBytes = 1 << 20
+
+//go:embed default.json
+var defaultFile []byte
+
+// Default returns the model that scenarios use unless they name another. Its fields Commit, Time
+// and Machine say where it was calibrated.
+func Default() *Model {
+	m, err := Parse(defaultFile)
+	if err != nil {
+		panic(fmt.Sprintf("sim/model/default.json: %v", err))
+	}
+	return m
+}
 
 // Load reads a model file. It rejects unknown keys, other format versions and out-of-range values.
 func Load(path string) (*Model, error) {

@@ -227,9 +227,9 @@ func Kind(op *proto.Operation) string {
 	return Other
 }
 
-// NewMachine returns a simulated machine with the model's cores.
-func (m *Model) NewMachine() *world.Machine {
-	on := world.NewMachine(m.Cores)
+// NewMachine returns a simulated machine with the given number of the model's cores.
+func (m *Model) NewMachine(cores int) *world.Machine {
+	on := world.NewMachine(cores)
 	on.Slack, on.QueueSpread = m.Slack, m.QueueSpread
 	return on
 }

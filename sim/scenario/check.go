@@ -409,12 +409,12 @@ func (r *run) checkLeaks() {
 	o := oracle.Leaks{Log: r.violations}
 	if r.faultFree() {
 		states, _ := r.w.HookCounts()
-		oracle.Sessions{Log: r.violations}.CheckExpired(states[sessionEnds])
+		oracle.Sessions{Log: r.violations}.CheckExpired(max(states[sessionEnds]-r.guests, 0))
 	}
 	if l := r.cluster.Leader(); l >= 0 {
 		g := r.cluster.Master(l).Gauges()
 		o.Check("registrations", int(g["registrations_running"]()), 0)
-		o.Check("sessions", int(g["sessions"]()), 4*(r.s.Clients+r.s.Workers+1)+r.report.Faults)
+		o.Check("sessions", int(g["sessions"]()), 4*(r.s.Clients+r.s.Workers+1)+r.report.Faults+r.guests)
 	}
 }
 

@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -226,7 +225,7 @@ func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 		return false
 	}
 	away := slices.Clone(r.moved) // The leader may not have learned yet where these moved disks are.
-	if !activeAt(r.movedUntil, u.began-r.s.workerLostAfter()) {
+	if !activeAt(r.movedUntil, u.began-r.s.WorkerLostAfter) {
 		away = nil
 	}
 	for i, d := range r.disks {
@@ -256,6 +255,3 @@ func (u *user) mayBeUnreachable(ctx context.Context, f *oracle.File) bool {
 	}
 	return len(r.durable.ExcusedBlocks(f.Layout, f.Replicas, away)) > 0
 }
-
-// workerLostAfter returns how long the leader waits for a silent worker.
-func (s *Scenario) workerLostAfter() time.Duration { return cmp.Or(s.WorkerLostAfter, 30*time.Second) }

@@ -66,8 +66,9 @@ func (r *run) scheduleFault(f Fault, after time.Duration, n int) {
 		ended := r.traceFault(f)
 		r.earlierFaultsUntil = r.faultsUntil
 		r.faultsUntil = max(r.faultsUntil, r.w.Sched.Elapsed()+f.For)
-		end := faultKinds[f.Kind](r, f, n)
+		end := r.inject(f, n)
 		r.beginImpact(f)
+		r.watchRecovery()
 		now := &activeFault{end: func() { end(); ended() }}
 		// Drop finished faults to bound memory in long runs.
 		r.faults = append(slices.DeleteFunc(r.faults, func(f *activeFault) bool { return f.finished }), now)
@@ -77,6 +78,22 @@ func (r *run) scheduleFault(f Fault, after time.Duration, n int) {
 			r.scheduleFault(f, f.Every, n+1)
 		}
 	})
+}
+
+// countedFaults lists the kinds that support Fault.Count.
+var countedFaults = []string{"restart-worker", "wipe-worker", "pause-worker", "slow-disk", "slow-connection"}
+
+// inject injects the n-th occurrence of f into f.Count consecutive nodes.
+func (r *run) inject(f Fault, n int) (end func()) {
+	ends := make([]func(), max(f.Count, 1))
+	for i := range ends {
+		ends[i] = faultKinds[f.Kind](r, f, n*len(ends)+i)
+	}
+	return func() {
+		for _, end := range ends {
+			end()
+		}
+	}
 }
 
 // heal ends all active faults in the order in which they began, prevents new ones, and disables all

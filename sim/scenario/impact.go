@@ -23,13 +23,14 @@ type FaultImpact struct {
 
 	leader    bool // the fault targets the leader
 	recovered bool // Complete has been measured
+	deposed   int  // index of the old leader while it still reports that it is serving, or -1
 }
 
 const (
 	maxImpacts   = 1000 // further faults are not reported
 	impactWindow = time.Minute
-	// recoveryStep is the resolution of Serving and Complete.
-	recoveryStep = 10 * time.Millisecond
+	// recoveryStep is the finest resolution of Serving and Complete.
+	recoveryStep = time.Millisecond
 )
 
 // beginImpact starts measuring the impact of a fault. All later failures are attributed to it, even
@@ -37,6 +38,7 @@ const (
 func (r *run) beginImpact(f Fault) {
 	t := &FaultImpact{
 		Kind: f.Kind, At: r.w.Sched.Elapsed(), For: f.For, leader: f.Kind == kindKillLeader || f.Kind == kindCutLeader,
+		deposed: r.cluster.Leader(),
 	}
 	if len(r.report.Impacts) < maxImpacts {
 		r.report.Impacts = append(r.report.Impacts, t)
@@ -77,7 +79,10 @@ func (r *run) measureRecovery() {
 		return
 	}
 	i := r.cluster.Leader()
-	if i < 0 {
+	if i == t.deposed && r.w.Sched.Elapsed() < t.At+t.For { // A partitioned leader cannot commit.
+		return
+	}
+	if t.deposed = -1; i < 0 {
 		return
 	}
 	now := r.w.Sched.Elapsed()
@@ -96,12 +101,15 @@ func (r *run) measureRecovery() {
 	}
 }
 
-// nextStep returns the time at which the simulation must next stop for a measurement. Short steps
-// are expensive, so they are used only while a leader recovers.
-func (r *run) nextStep(at, limit time.Duration) time.Duration {
-	next := min(at-at%r.sampler.series.Step+r.sampler.series.Step, limit)
+// watchRecovery calls measureRecovery periodically until the cluster has recovered from the current
+// fault. The interval grows with the time since the fault, because counting workers is expensive.
+func (r *run) watchRecovery() {
 	if t := r.currentImpact(); t != nil && t.recovering() {
-		next = min(next, at+recoveryStep)
+		r.w.Sched.After(max(recoveryStep, (r.w.Sched.Elapsed()-t.At)/50), func() {
+			if r.currentImpact() == t {
+				r.measureRecovery()
+				r.watchRecovery()
+			}
+		})
 	}
-	return next
 }

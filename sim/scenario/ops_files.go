@@ -111,7 +111,7 @@ func (u *user) write(ctx context.Context) error {
 // writeLarge creates a file that may span several pages and blocks.
 func (u *user) writeLarge(ctx context.Context) error {
 	p := u.newPath("big")
-	f := u.newFile(p, u.rng.Int64N(int64(u.r.largeSize())))
+	f := u.newFile(p, u.rng.Int64N(int64(u.r.s.largeSize())))
 	err := u.put(ctx, p, f)
 	u.checkExactlyOnce("write", p, err)
 	u.recordWrite(p, nil, f, err)

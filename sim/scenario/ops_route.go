@@ -23,8 +23,10 @@ func (u *user) readByRoute(ctx context.Context) error {
 	}
 	want := u.r.sharedContent(i).Bytes()
 	got, err := u.followRoute(ctx, u.r.cluster.Addresses()[leader], sharedPath(i))
-	if err == nil && (len(got) == 0 || !bytes.HasPrefix(want, got)) || security.IsDenial(err) && !errors.Is(err, errWorker) {
-		u.r.violations.Report("route", "client %d read %d bytes that do not begin %s: %v", u.id, len(got), sharedPath(i), err)
+	if err == nil && (len(got) == 0 || !bytes.HasPrefix(want, got)) ||
+		security.IsDenial(err) && !errors.Is(err, errWorker) {
+		u.r.violations.Report("route", "client %d read %d bytes that do not begin %s: %v",
+			u.id, len(got), sharedPath(i), err)
 	}
 	return nil
 }
@@ -40,15 +42,20 @@ func (u *user) followRoute(ctx context.Context, master string, p dfs.Path) ([]by
 		return nil, err
 	}
 	route := func(op *proto.Operation) (*proto.Route, error) {
-		response, err := proto.NewMetadataClient(conn).Execute(ctx, &proto.OperationBatch{Operations: []*proto.Operation{op}})
+		response, err := proto.NewMetadataClient(conn).Execute(ctx,
+			&proto.OperationBatch{Operations: []*proto.Operation{op}})
 		if err != nil || response.Error != nil {
 			return nil, errors.Join(rpc.FromStatus(err), rpc.ErrorFromProto(response.GetError()))
 		}
 		return response.Results[0].Route, rpc.ErrorFromProto(response.Results[0].Error)
 	}
-	r, err := route(&proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: string(p), Route: 1}}})
+	r, err := route(&proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{
+		Path: string(p), Route: 1,
+	}}})
 	if err == nil {
-		r, err = route(&proto.Operation{Kind: &proto.Operation_RouteRead{RouteRead: &proto.RouteRead{File: r.File, Count: 1}}})
+		r, err = route(&proto.Operation{Kind: &proto.Operation_RouteRead{RouteRead: &proto.RouteRead{
+			File: r.File, Count: 1,
+		}}})
 	}
 	if err == nil {
 		conn, err = conns.Get(r.Blocks[0].Workers[0].Address)
@@ -56,7 +63,8 @@ func (u *user) followRoute(ctx context.Context, master string, p dfs.Path) ([]by
 	if err != nil {
 		return nil, err
 	}
-	stream, err := proto.NewDataClient(conn).Read(ctx, &proto.ReadRequest{File: r.File, Length: min(r.File.Length, 1000)})
+	stream, err := proto.NewDataClient(conn).Read(ctx,
+		&proto.ReadRequest{File: r.File, Length: min(r.File.Length, 1000)})
 	var data []byte
 	for err == nil {
 		var chunk *proto.ReadResponse

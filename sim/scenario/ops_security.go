@@ -39,6 +39,7 @@ func (u *user) useToken(ctx context.Context) error {
 		return err
 	}
 	defer guest.Close()
+	u.r.guests++
 	if err := u.readAcrossRotation(ctx, guest); err != nil {
 		return err
 	}
@@ -46,7 +47,8 @@ func (u *user) useToken(ctx context.Context) error {
 	_, err = guest.As(dfs.Identity{User: "root"}).Stat(ctx, "/", client.WithoutSync())
 	check.Refused("acted as root with a user's token", err)
 	revocations := proto.RecordKind_RECORD_KIND_REVOCATION
-	check.Refused("revoked an admin with a user's token", admin.For(guest).Records(revocations).Put(ctx, "admin/x", nil))
+	check.Refused("revoked an admin with a user's token",
+		admin.For(guest).Records(revocations).Put(ctx, "admin/x", nil))
 
 	if err := admin.For(u.c).Records(revocations).Put(ctx, "user/"+name, nil); err != nil {
 		return err

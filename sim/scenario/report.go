@@ -39,6 +39,7 @@ type Report struct {
 	Oracle  string         `json:"oracle,omitempty"` // the oracle that reported the first violation
 	History string         `json:"history"`          // hash of all events; equal for identical runs
 	Totals  Totals         `json:"totals"`
+	Phases  []Phase        `json:"phases"`       // those of Scenario.Workload, and then WholeRun
 	Impacts []*FaultImpact `json:"faultImpacts"` // in chronological order
 	Jobs    []JobOutcome   `json:"jobs,omitempty"`
 	Series  Series         `json:"series"`
@@ -142,6 +143,7 @@ func (r *Report) Print(w io.Writer) error {
 	if err := r.printImpacts(w); err != nil {
 		return err
 	}
+	r.printPhases(w)
 	r.printTotals(w)
 	if !r.Settled {
 		fmt.Fprintln(w, "responses were checked as they arrived; set settle in the scenario to add a final check")
@@ -201,6 +203,25 @@ func (r *Report) printImpacts(w io.Writer) error {
 			durationOrDash(f.Serving), durationOrDash(f.Complete), countOrDash(f.Blocks))
 	}
 	return t.Flush()
+}
+
+// printPhases prints the main metrics of each phase.
+func (r *Report) printPhases(w io.Writer) {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
+	columns := []string{"duration_s", "operations_per_s", "p50_ms", "p99_ms", "hit_ratio_pct", "store_read_mb"}
+	fmt.Fprintf(t, "\nphase\t%s\t\n", strings.Join(columns, "\t"))
+	for _, p := range r.Phases {
+		fmt.Fprint(t, p.Name)
+		for _, name := range columns {
+			if value, ok := p.Metrics[name]; ok {
+				fmt.Fprintf(t, "\t%.2f", value)
+			} else {
+				fmt.Fprint(t, "\t-")
+			}
+		}
+		fmt.Fprintln(t, "\t")
+	}
+	_ = t.Flush() // Print detects a broken writer with its last line.
 }
 
 // durationOrDash formats d, or returns "-" for 0, which means not observed.

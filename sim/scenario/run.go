@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/trace"
 	"github.com/forebay/forebay/sim/world"
+	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
@@ -45,18 +47,23 @@ type Options struct {
 type run struct {
 	appends appendLog
 
-	s       *Scenario
-	w       *world.World
-	cluster *cluster.Cluster
-	store   ufs.Store // direct access to the under store, without latency or faults
-	report  *Report
-	record  *trace.Recorder
-	users   []*user
-	working int // users that have not finished
-	sampler *sampler
-	hottest *blockstore.Ref // the first shared file; nil until it is opened
+	s        *Scenario
+	settings *config.Config
+	w        *world.World
+	cluster  *cluster.Cluster
+	store    ufs.Store // direct access to the under store, without latency or faults
+	report   *Report
+	record   *trace.Recorder
+	users    []*user
+	working  int // users that have not finished
+	guests   int // clients whose tokens get revoked, so that their sessions remain until they expire
+	sampler  *sampler
+	hottest  *blockstore.Ref // the first shared file; nil until it is opened
 
 	writeTypes []dfs.WriteType
+
+	measuring    *measurement // nil outside the phase WholeRun
+	generatorErr error        // why Scenario.Workload has not succeeded
 
 	violations   *oracle.Log
 	registers    *oracle.Registers
@@ -114,14 +121,22 @@ func Run(ctx context.Context, s *Scenario, o Options) (*Report, error) {
 	}
 	r.recordTo(o.Record)
 	r.populateStore()
+	w.Sched.After(max(s.MeasureFrom, warmUp), func() { r.measuring = &measurement{before: r.readCounters()} })
 	for _, g := range s.groups() {
 		for number := range g.clients {
 			i := len(r.users)
 			u := newUser(r, i, w.NewNode(fmt.Sprintf("c%d", i+1), r.cluster.NodeConfig(i)))
 			u.group, u.number = g, number
 			r.users = append(r.users, u)
-			r.working++
-			u.node.Go("user", func() { u.work(); r.working-- })
+			if s.Workload == nil {
+				r.working++
+				u.node.Go("user", func() { u.work(); r.working-- })
+			}
+		}
+	}
+	if s.Workload != nil {
+		if err := r.startGenerator(o.Seed); err != nil {
+			return nil, err
 		}
 	}
 	r.startOperator()
@@ -130,7 +145,10 @@ func Run(ctx context.Context, s *Scenario, o Options) (*Report, error) {
 		r.monitorWorkers()
 	}
 	err := r.advance(ctx, o.Progress)
-	if err == nil {
+	if s.Workload == nil {
+		r.endMeasurement()
+	}
+	if err = cmp.Or(err, r.generatorErr); err == nil {
 		err = r.settle(ctx)
 	}
 	r.report.finish(r)
@@ -142,7 +160,9 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	if o.Log == nil {
 		o.Log = o.Record.Logger(w.Sched.Elapsed)
 	}
-	r := &run{s: s, w: w, report: newReport(s, o.Seed), contendedFailedWrites: map[string]bool{},
+	settings, _ := s.settings() // Scenario.Check has validated them.
+	s, w.Net.Topology = s.resolved(settings), s.Network.topology()
+	r := &run{s: s, settings: settings, w: w, report: newReport(s, o.Seed), contendedFailedWrites: map[string]bool{},
 		lastRead: map[dfs.InodeID]time.Duration{}}
 	r.violations = &oracle.Log{Now: w.Sched.Elapsed, Mix: w.Sched.MixText}
 	r.registers, r.creates, r.pins = oracle.NewRegisters(r.violations, max(s.Registers, 1)),
@@ -151,11 +171,13 @@ func newRun(s *Scenario, w *world.World, o Options) *run {
 	model, _ := s.Store.model() // Scenario.Check has validated both models.
 	costs, _ := s.costs()
 	r.cluster = cluster.New(w, cluster.Config{
-		Masters: s.Masters, Workers: s.Workers, Racks: s.Racks, WorkerBytes: int64(s.WorkerCache), Log: o.Log,
-		SessionTimeout: s.SessionTimeout, WorkerLostAfter: s.WorkerLostAfter, SnapshotEntries: s.SnapshotEntries,
-		Pebble:       s.InodeStore == inodeStorePebble,
-		SyncInterval: s.SyncInterval,
-		Jobs:         s.needsJobs(), SyntheticBlocks: (s.Blocks + s.Workers - 1) / s.Workers,
+		Masters: s.Masters, Workers: s.Workers, Racks: s.Racks, Log: o.Log, Settings: settings,
+		SnapshotEntries: s.SnapshotEntries, Pebble: s.InodeStore == inodeStorePebble,
+		Hardware: cluster.Hardware{
+			Cores: s.Hardware.Cores, MasterCores: s.Hardware.MasterCores, NICBytes: float64(s.Hardware.NIC),
+			DiskBytes: float64(s.Hardware.Disk),
+		},
+		Jobs: s.needsJobs(), SyntheticBlocks: (s.Blocks + s.Workers - 1) / s.Workers,
 		Store: model, Model: costs,
 	})
 	r.sampler = newSampler(r)
@@ -178,12 +200,7 @@ func expandWeights(names []string, weights map[string]int) (all []string) {
 }
 
 // largeSize returns the exclusive upper bound on the size of files written by writeLarge.
-func (r *run) largeSize() Size {
-	if r.s.LargeSize > 0 {
-		return r.s.LargeSize
-	}
-	return 4 * dfs.PageSizeBytes
-}
+func (s *Scenario) largeSize() Size { return cmp.Or(s.LargeSize, 4*dfs.PageSizeBytes) }
 
 // populateStore adds the shared files and tables directly to the under store, before the run
 // starts.
@@ -204,21 +221,22 @@ func (r *run) populateStore() {
 func (r *run) advance(ctx context.Context, progress io.Writer) error {
 	began := r.report.clock()
 	told := began
-	for at := time.Duration(0); at < r.s.Duration; {
-		at = r.nextStep(at, r.s.Duration)
+	for at := time.Duration(0); at < r.s.Duration && (r.s.Workload == nil || r.working > 0); {
+		at = min(at+r.sampler.series.Step, r.s.Duration)
 		if err := r.w.Sched.Run(at); err != nil {
 			return err
 		}
-		r.measureRecovery()
-		if at%r.sampler.series.Step == 0 || at == r.s.Duration {
-			r.sampler.take()
-		}
+		r.sampler.take()
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("interrupted at %v of %v: %w", at, r.s.Duration, err)
 		}
 		if progress != nil &&
 			(at%progressInterval == 0 || at == r.s.Duration || r.report.clock().Sub(told) >= progressInterval) {
 			told = r.report.clock()
+			if r.s.Workload != nil { // The length of the run is unknown.
+				fmt.Fprintf(progress, "sim: %v, %d operations\n", at, r.report.Operations())
+				continue
+			}
 			wall := told.Sub(began)
 			left := time.Duration(float64(wall) / float64(at) * float64(r.s.Duration-at))
 			fmt.Fprintf(progress, "sim: %v of %v, %d operations, %.1f simulated seconds per second, about %v to go\n",

@@ -63,22 +63,33 @@ import (
 // Scenario is the content of a scenario file. Sizes have units, as in Forebay's configuration. A
 // scenario and a seed fully determine a run.
 type Scenario struct {
-	Name        string        `yaml:"-"`
-	Description string        `yaml:"description,omitempty"`
-	Masters     int           `yaml:"masters,omitempty"` // 1, 3 or 5; 0 means 3
-	Workers     int           `yaml:"workers"`
-	Clients     int           `yaml:"clients"`
-	Racks       int           `yaml:"racks,omitempty"`
-	Duration    time.Duration `yaml:"duration"`
+	Name        string `yaml:"-"`
+	Description string `yaml:"description,omitempty"`
+	Masters     int    `yaml:"masters,omitempty"` // 1, 3 or 5; 0 means 3
+	Workers     int    `yaml:"workers"`
+	Clients     int    `yaml:"clients"`
+	Racks       int    `yaml:"racks,omitempty"`
+	// Duration is the length of the load. With Workload, it is only a limit, and 0 means 30
+	// minutes.
+	Duration time.Duration `yaml:"duration"`
+	// MeasureFrom excludes the start of the run from the phase "all" of Report.Phases.
+	MeasureFrom time.Duration `yaml:"measureFrom,omitempty"`
+	// Config holds keys of the production configuration, as in forebay.yaml.
+	Config   map[string]any `yaml:"config,omitempty"`
+	Hardware Hardware       `yaml:"hardware,omitempty"`
+	Network  Network        `yaml:"network,omitempty"`
+	// Workload holds the keys of a generator from package workloads, which replaces Mix and Groups.
+	Workload map[string]any `yaml:"workload,omitempty"`
 	// Settle is the fault-free time between the end of the workload and the final check of all
 	// files. Zero skips that check.
 	Settle time.Duration `yaml:"settle,omitempty"`
-	// Rate, Batch, Order, Hot and Mix describe the workload of all clients if Groups is empty. See
-	// Workload for their meanings.
+	// Rate, Batch, Order, Hot, Zipf and Mix describe the load of all clients if Groups is empty.
+	// See the type Workload for their meanings.
 	Rate      float64        `yaml:"rate,omitempty"`
 	Batch     int            `yaml:"batch,omitempty"`
 	Order     string         `yaml:"order,omitempty"`
 	Hot       Hot            `yaml:"hot,omitempty"`
+	Zipf      float64        `yaml:"zipf,omitempty"`
 	Mix       map[string]int `yaml:"mix,omitempty"`
 	Groups    []Group        `yaml:"groups,omitempty"`
 	Files     int            `yaml:"files,omitempty"`
@@ -111,8 +122,8 @@ type Scenario struct {
 
 	Buggify []string `yaml:"buggify,omitempty"` // buggify points to enable (see host.NewBuggify)
 
-	// Model is the output of `forebay-lab calibrate`, or empty for the rough costs of
-	// world.DefaultCPU. It holds the text instead of a path so that the scenario is self-contained.
+	// Model selects the costs: empty for model.Default, "rough" for world.DefaultCPU, or else the
+	// path or the text of a file that `forebay-lab calibrate` wrote.
 	Model string `yaml:"model,omitempty"`
 
 	// Zero values select the cluster's defaults.
@@ -146,6 +157,8 @@ type Fault struct {
 	For   time.Duration `yaml:"for,omitempty"`
 	Kind  string        `yaml:"kind"`
 	Zone  string        `yaml:"zone,omitempty"`
+	// Count is the number of workers that the fault affects at once (see countedFaults); 0 means 1.
+	Count int `yaml:"count,omitempty"`
 	// Slow, Errors and Capacity apply only to a brownout of the under store. Slow multiplies its
 	// latencies, Errors is the additional fraction of requests that fail, and Capacity scales down
 	// its request limits.
@@ -213,6 +226,9 @@ func (s *Scenario) Check() error {
 	if s.Masters == 0 {
 		s.Masters = 3
 	}
+	if s.Duration == 0 && s.Workload != nil {
+		s.Duration = maxSamples * time.Second
+	}
 	err := errors.Join(checkRange("masters", s.Masters, 1, 5), checkRange("workers", s.Workers, 1, maxWorkers),
 		checkRange("clients", s.Clients, 1, maxClients),
 		checkRange("racks", s.Racks, 0, maxWorkers), checkRange("files", s.Files, 0, maxFiles),
@@ -227,6 +243,9 @@ func (s *Scenario) Check() error {
 	}
 	if s.Duration <= 0 || s.Duration > maxDuration {
 		err = errors.Join(err, fmt.Errorf("duration is %v: want more than 0 and at most %v", s.Duration, maxDuration))
+	}
+	if s.MeasureFrom < 0 || s.MeasureFrom > 0 && s.MeasureFrom >= s.Duration {
+		err = errors.Join(err, fmt.Errorf("measureFrom is %v: want a time within the duration", s.MeasureFrom))
 	}
 	if s.Settle < 0 || s.Settle > maxDuration {
 		err = errors.Join(err, fmt.Errorf("settle is %v: want 0 to %v", s.Settle, maxDuration))
@@ -246,18 +265,29 @@ func (s *Scenario) Check() error {
 	}
 	_, storeErr := s.Store.model()
 	_, costsErr := s.costs()
-	return errors.Join(err, costsErr, checkRange("tables.count", s.Tables.Count, 0, maxTables),
+	_, configErr := s.settings()
+	return errors.Join(err, costsErr, configErr, s.checkHardware(),
+		checkRange("tables.count", s.Tables.Count, 0, maxTables),
 		checkRange("tables.size", int(s.Tables.Size), min(s.Tables.Count, 1), maxTableSize),
 		checkRange("blocks", s.Blocks, 0, maxBlocks), storeErr, s.checkGroups(), s.checkWriteTypes(), s.checkFaults(),
 		s.checkBuggify(), s.validatePolicies(), s.validateJobs())
 }
 
-// costs returns the calibrated model, or nil if there is none.
-func (s *Scenario) costs() (*model.Model, error) {
-	if s.Model == "" {
-		return nil, nil
+// RoughModel is the value of Scenario.Model that selects uncalibrated costs. They are faster to
+// simulate and do not change with a new calibration, so searches for bugs use them.
+const RoughModel = "rough"
+
+// costs returns the calibrated model, or nil for RoughModel.
+func (s *Scenario) costs() (m *model.Model, err error) {
+	switch {
+	case s.Model == RoughModel:
+	case s.Model == "":
+		m = model.Default()
+	case strings.HasPrefix(strings.TrimSpace(s.Model), "{"):
+		m, err = model.Parse([]byte(s.Model))
+	default:
+		m, err = model.Load(s.Model)
 	}
-	m, err := model.Parse([]byte(s.Model))
 	if err != nil {
 		return nil, fmt.Errorf("model: %w", err)
 	}
@@ -341,6 +371,10 @@ func (s *Scenario) checkFaults() (err error) {
 		if f.Kind == kindCutZone && !slices.Contains(s.zones(), f.Zone) {
 			err = errors.Join(err, fmt.Errorf("fault %d: zone %q has no machines: want %s, or more racks",
 				i+1, f.Zone, strings.Join(s.zones(), ", ")))
+		}
+		if f.Count != 0 && (f.Count < 0 || f.Count > s.Workers || !slices.Contains(countedFaults, f.Kind)) {
+			err = errors.Join(err, fmt.Errorf("fault %d: count is %d: want 1 to the number of workers, and one of "+
+				"the kinds %s", i+1, f.Count, strings.Join(countedFaults, ", ")))
 		}
 		if bad := f.checkStore(); bad != nil {
 			err = errors.Join(err, fmt.Errorf("fault %d: %w", i+1, bad))

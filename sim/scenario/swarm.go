@@ -9,13 +9,16 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/placement"
+	"github.com/forebay/forebay/system/worker/admission"
+	"github.com/forebay/forebay/system/worker/eviction"
 )
 
 // This file implements swarm testing (Groce et al. 2012): each seed enables a random subset of
 // features. A fault that is always enabled would hide the bugs that occur only without it.
 
 // swarmSettle is the fault-free time before the final check of a generated scenario. It exceeds the
-// cluster's own recovery times: a worker is declared lost after 30 s, and failed work is retried
+// cluster's own recovery times: a worker is declared lost after 10 s, and failed work is retried
 // within 32 s.
 const swarmSettle = 45 * time.Second
 
@@ -51,6 +54,13 @@ func swarm(seed uint64, kinds []string, p profile) *Scenario {
 	if rng.IntN(pebbleOdds) == 0 {
 		s.InodeStore = inodeStorePebble
 	}
+	if rng.IntN(3) == 0 { // This includes any policies that the program has registered.
+		pick := func(names []string) string { return names[rng.IntN(len(names))] }
+		s.Config = map[string]any{
+			"worker.eviction": pick(eviction.Names()), "worker.admission": pick(admission.Names()),
+			"master.placement": pick(placement.Names()),
+		}
+	}
 	return s
 }
 
@@ -65,7 +75,7 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 		Clients: 2 + rng.IntN(8), Racks: 3,
 		Duration: 30 * time.Second, Settle: swarmSettle, Rate: 3 + 7*rng.Float64(), Mix: map[string]int{},
 		Files: 1 + rng.IntN(60), FileSize: Size(1 + rng.IntN(40_000)),
-		Registers: 1 + rng.IntN(6),
+		Registers: 1 + rng.IntN(6), Model: RoughModel,
 	}
 	if rng.IntN(12) == 0 {
 		s.Masters = 5
@@ -114,7 +124,7 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 var longOperations = []string{
 	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount",
 	"persist-status",
-	"external-change", "external-symlink", "walk", "import", "quota",
+	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice",
 }
 
 // swarmLongOperations enables a random subset of longOperations and, in half of the cases, the

@@ -3,6 +3,7 @@ package scenario
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/forebay/forebay/sim/store"
 )
@@ -12,12 +13,15 @@ import (
 // but not removed.
 type UnderStore struct {
 	// Model is "instant" (no latency, the default) or "object" (a cloud object store).
-	Model           string  `yaml:"model,omitempty"`
-	StreamBandwidth Size    `yaml:"streamBandwidth,omitempty"` // bytes per second per stream
-	TotalBandwidth  Size    `yaml:"totalBandwidth,omitempty"`  // bytes per second in total
-	Requests        int     `yaml:"requests,omitempty"`        // concurrent requests; more are throttled
-	RequestRate     float64 `yaml:"requestRate,omitempty"`     // requests per second; more are throttled
-	ErrorRate       float64 `yaml:"errorRate,omitempty"`       // fraction of requests that fail
+	Model string `yaml:"model,omitempty"`
+	// Latency and LatencyP99 are the median and the 99th percentile for all kinds of requests.
+	Latency         time.Duration `yaml:"latency,omitempty"`
+	LatencyP99      time.Duration `yaml:"latencyP99,omitempty"`
+	StreamBandwidth Size          `yaml:"streamBandwidth,omitempty"` // bytes per second per stream
+	TotalBandwidth  Size          `yaml:"totalBandwidth,omitempty"`  // bytes per second in total
+	Requests        int           `yaml:"requests,omitempty"`        // concurrent requests; more are throttled
+	RequestRate     float64       `yaml:"requestRate,omitempty"`     // requests per second; more are throttled
+	ErrorRate       float64       `yaml:"errorRate,omitempty"`       // fraction of requests that fail
 }
 
 const (
@@ -42,6 +46,12 @@ func (u UnderStore) model() (m store.Model, err error) {
 		if replace.by != 0 {
 			*replace.of = replace.by
 		}
+	}
+	if u.Latency < 0 || u.LatencyP99 != 0 && (u.Latency == 0 || u.LatencyP99 < u.Latency) {
+		return m, errors.New("store.latencyP99 needs a store.latency above 0, and must not be lower than that")
+	}
+	for i := 0; i < len(m.Latency) && u.Latency > 0; i++ {
+		m.Latency[i] = store.Latency{Median: u.Latency, P99: u.LatencyP99}
 	}
 	if u.Requests < 0 {
 		return m, fmt.Errorf("store.requests is %d: want 0 or more", u.Requests)

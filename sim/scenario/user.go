@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node"
 	"github.com/forebay/forebay/system/rpc"
 )
 
@@ -75,6 +76,7 @@ var operationTable = []struct {
 	{"flush", (*user).flush},
 	{"token", (*user).useToken},
 	{"route", (*user).readByRoute},
+	{"cache-advice", (*user).cacheAdvice},
 }
 
 // operations indexes operationTable by name.
@@ -193,15 +195,16 @@ func (u *user) connect() bool {
 	}
 	if err != nil {
 		u.r.violations.Report("workload", "cannot create client %d: %v", u.id, err)
+	} else if level, ok := node.Consistency(&u.r.settings.Client); ok {
+		u.c = u.c.WithConsistency(level)
 	} else if u.r.s.FollowerReads && u.id%2 == 1 {
 		u.c = u.c.WithConsistency(client.Followers)
 	}
 	return err == nil
 }
 
-// runOperation performs one operation and records its latency and error in the run's statistics. It
-// also adds the outcome to the history hash, so that runs that differ in a single result have
-// different hashes. An operation that has no file to work on succeeds immediately.
+// runOperation performs and records one operation. An operation that has no file to work on
+// succeeds immediately.
 func (u *user) runOperation(ctx context.Context, name string) {
 	bounded, cancel := u.node.WithTimeout(ctx, operationTimeout)
 	defer cancel()
@@ -210,11 +213,7 @@ func (u *user) runOperation(ctx context.Context, name string) {
 	span := u.traceOperation(name)
 	err := operations[name](u, bounded)
 	span.End(u.r.w.Sched.Elapsed(), errorText(err))
-	u.r.report.add(name, u.r.w.Sched.Elapsed()-before, err)
-	u.r.sampler.add(u.r.w.Sched.Elapsed()-before, err)
-	u.r.recordImpact(before, err)
-	u.r.w.Sched.MixText(name)
-	u.r.w.Sched.Mix(uint64(dfs.KindOf(err)))
+	u.r.recordOperation(name, before, err)
 	// Two errors are acceptable without faults. Each operation checks for itself whether NotFound
 	// is legitimate, and a register's file is Incomplete while it is first being written.
 	expected := err == nil || dfs.IsKind(err, dfs.NotFound) ||

@@ -20,6 +20,7 @@ type Workload struct {
 	Batch int            `yaml:"batch,omitempty"`
 	Order string         `yaml:"order,omitempty"` // access order of the shared files: random (default) or epochs
 	Hot   Hot            `yaml:"hot,omitempty"`   // Hot may be set only if Order is random.
+	Zipf  float64        `yaml:"zipf,omitempty"`  // if not 0, the exponent of the shared files' popularity
 	Mix   map[string]int `yaml:"mix,omitempty"`   // weight of each operation
 
 	// From and Until limit when a group is active. Zero means no limit.
@@ -68,6 +69,9 @@ func (d *Workload) check(where string, files int) error {
 		err = errors.Join(err,
 			fmt.Errorf("%shot cannot be combined with order epochs, which reads every file once", where))
 	}
+	if d.Zipf != 0 && (!(d.Zipf > 0 && d.Zipf <= 10) || d.Hot.Files > 0 || d.Order == orderEpochs) {
+		err = errors.Join(err, fmt.Errorf("%szipf is %v: want 0 to 10, without hot or order epochs", where, d.Zipf))
+	}
 	if d.From < 0 || d.Until < 0 || d.Until > 0 && d.Until <= d.From {
 		err = errors.Join(err,
 			fmt.Errorf("%sfrom is %v and until is %v: want 0 or more, and until after from", where, d.From, d.Until))
@@ -77,11 +81,14 @@ func (d *Workload) check(where string, files int) error {
 
 // workload returns the workload of a scenario without groups.
 func (s *Scenario) workload() Workload {
-	return Workload{Rate: s.Rate, Batch: s.Batch, Order: s.Order, Hot: s.Hot, Mix: s.Mix}
+	return Workload{Rate: s.Rate, Batch: s.Batch, Order: s.Order, Hot: s.Hot, Zipf: s.Zipf, Mix: s.Mix}
 }
 
 // checkGroups validates the workloads. A scenario with groups must not have a top-level workload.
 func (s *Scenario) checkGroups() error {
+	if s.Workload != nil {
+		return s.checkGenerator()
+	}
 	if len(s.Groups) == 0 {
 		d := s.workload()
 		return d.check("", s.Files)
@@ -89,6 +96,9 @@ func (s *Scenario) checkGroups() error {
 	err := checkRange("the number of groups", len(s.Groups), 1, min(maxGroups, max(s.Clients, 1)))
 	if s.Batch != 0 || s.Order != "" || s.Hot != (Hot{}) || len(s.Mix) > 0 {
 		err = errors.Join(err, errors.New("batch, order, hot and mix must be set per group"))
+	}
+	if s.Zipf != 0 {
+		err = errors.Join(err, errors.New("zipf must be set per group"))
 	}
 	if s.Rate != 0 {
 		err = errors.Join(err, errors.New("rate must be set per group"))
@@ -146,6 +156,8 @@ func (u *user) pickShared() (i int, ok bool) {
 	switch {
 	case files == 0:
 		return 0, false
+	case u.group.Zipf > 0:
+		return workloads.Zipf(u.rng, u.group.Zipf, files, 0), true
 	case u.group.Order == orderEpochs:
 		at := u.number + u.taken*u.group.clients
 		u.taken++

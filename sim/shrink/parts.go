@@ -120,6 +120,7 @@ func (x *search) sizes() {
 		clear func(s *scenario.Scenario)
 	}{
 		{"replicas", func(s *scenario.Scenario) { s.Replicas = 0 }},
+		{"config", func(s *scenario.Scenario) { s.Config = nil }},
 		{"racks", func(s *scenario.Scenario) { s.Racks = 0 }},
 		{"workerCache", func(s *scenario.Scenario) { s.WorkerCache = 0 }},
 		{"largeSize", func(s *scenario.Scenario) { s.LargeSize = 0 }},

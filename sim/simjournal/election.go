@@ -17,14 +17,14 @@ func (m *Member) tick() {
 			m.checkLease()
 			continue
 		}
-		wait := m.lastContact + m.timeout - m.now()
+		wait := max(m.lastContact, m.timerFired) + m.timeout - m.now()
 		if wait > 0 {
 			if m.node.Sleep(m.ctx, wait) != nil {
 				return
 			}
 			continue // the leader may have made contact meanwhile
 		}
-		m.lastContact, m.timeout = m.now(), m.electionTimeout()
+		m.timerFired, m.timeout, m.leaderID = m.now(), m.electionTimeout(), ""
 		if m.mayCampaign() && m.role != leader {
 			m.requestVotes(true, m.s.term+1)
 		}
@@ -108,7 +108,7 @@ func (m *Member) requestVotes(pre bool, term uint64) {
 
 // vote handles a vote request. It grants the vote if the candidate's log is at least as up to date
 // (section 5.4.1) and the member has not voted for another candidate. It rejects a pre-vote while
-// it has contact with a leader.
+// it has a leader that it does not suspect.
 //
 // A higher term makes the member a follower even if it rejects the vote (section 5.1). The vote is
 // synced before the response, and withdrawn if the term changes meanwhile.
@@ -121,8 +121,8 @@ func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm ui
 	upToDate := lastTerm > myTerm || lastTerm == myTerm && last >= mine
 	upToDate = upToDate && (!m.s.learner || last == 0) // a learner votes only in the bootstrap election
 	if pre {
-		quiet := m.role != leader && m.now()-m.lastContact >= m.q.timing.Heartbeat*9/10
-		return upToDate && quiet, m.s.term
+		leaderless := m.leaderID == "" && m.now()-m.lastContact >= m.q.timing.Heartbeat*9/10
+		return upToDate && (leaderless || m.suspectsLeader()), m.s.term
 	}
 	if term > m.s.term {
 		m.becomeFollower(term, "")

@@ -45,17 +45,19 @@ type Member struct {
 	closed bool
 	dead   bool // crashed
 
-	role        role
-	leaderID    string
-	lastContact time.Duration // when a leader last made contact or a vote was granted
-	timeout     time.Duration // current election timeout
-	truncations int           // number of log truncations
-	commit      uint64
-	applied     uint64
-	applying    *host.Mutex // held over calls of the state machine's Apply and Restore
-	waiters     []*waiter   // goroutines blocked in waitUntil
-	slots       *host.Semaphore
-	pending     map[uint64]*pending
+	role         role
+	leaderID     string
+	lastContact  time.Duration // when a leader last made contact or a vote was granted
+	timerFired   time.Duration // when the election timer last fired
+	leaderExited time.Duration // when a leader's process was last found to have exited
+	timeout      time.Duration // current election timeout
+	truncations  int           // number of log truncations
+	commit       uint64
+	applied      uint64
+	applying     *host.Mutex // held over calls of the state machine's Apply and Restore
+	waiters      []*waiter   // goroutines blocked in waitUntil
+	slots        *host.Semaphore
+	pending      map[uint64]*pending
 
 	votes        map[string]bool
 	peers        map[string]*progress // set only on the leader
@@ -96,6 +98,7 @@ func (q *Quorum) Open(node *world.Node, id string, sm journal.StateMachine) (*Me
 	m.lastContact, m.timeout = m.now(), m.electionTimeout()
 	q.live[id], q.nodes[id] = m, node
 	node.Go("journal ticker", m.tick)
+	node.Go("journal failure detector", m.detectFailures)
 	node.Go("journal sync", m.syncLog)
 	node.Go("journal apply", m.applyLog)
 	node.Go("journal snapshots", m.takeSnapshots)

@@ -277,6 +277,7 @@ func (q *Quorum) Crashed(id string) {
 	if m := q.live[id]; m != nil {
 		m.dead = true
 		delete(q.live, id)
+		q.announceExit(m)
 	}
 	if s := q.stores[id]; s != nil {
 		s.crash()

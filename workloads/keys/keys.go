@@ -89,18 +89,39 @@ func Override(values map[string]any, overrides []string) error {
 		if err := yaml.Unmarshal([]byte(text), &value); err != nil {
 			return fmt.Errorf("%q: %w", o, err)
 		}
-		in, names := values, strings.Split(key, ".")
-		for _, name := range names[:len(names)-1] {
-			if in[name] == nil {
-				in[name] = map[string]any{}
-			}
-			if in, ok = in[name].(map[string]any); !ok {
-				return fmt.Errorf("%q: %s has no nested keys", o, name)
-			}
+		if err := Set(values, key, value); err != nil {
+			return fmt.Errorf("%q: %w", o, err)
 		}
-		in[names[len(names)-1]] = value
 	}
 	return nil
+}
+
+// Set stores value under key. Dots in key select nested keys, and a number before a dot selects an
+// element of a list, counted from 0. A nil value removes the key.
+func Set(values map[string]any, key string, value any) error {
+	name, rest, nested := strings.Cut(key, ".")
+	if !nested {
+		if values[key] = value; value == nil {
+			delete(values, key)
+		}
+		return nil
+	}
+	if values[name] == nil {
+		values[name] = map[string]any{}
+	}
+	below := values[name]
+	if list, ok := below.([]any); ok {
+		index, after, _ := strings.Cut(rest, ".")
+		i, err := strconv.Atoi(index)
+		if err != nil || i < 0 || i >= len(list) || after == "" {
+			return fmt.Errorf("%s is a list of length %d: want %s.INDEX.KEY, counting from 0", name, len(list), name)
+		}
+		below, rest = list[i], after
+	}
+	if inner, ok := below.(map[string]any); ok {
+		return Set(inner, rest, value)
+	}
+	return fmt.Errorf("%s has no nested keys", name)
 }
 
 // Decode stores each key in the field with that yaml tag, in one of the structs that targets point
@@ -110,7 +131,7 @@ func Decode(values map[string]any, targets ...any) error {
 	for _, target := range targets {
 		v := reflect.ValueOf(target).Elem()
 		for _, f := range reflect.VisibleFields(v.Type()) {
-			if name, _, _ := strings.Cut(f.Tag.Get("yaml"), ","); name != "" {
+			if name, _, _ := strings.Cut(f.Tag.Get("yaml"), ","); name != "" && name != "-" {
 				fields[name] = v.FieldByIndex(f.Index)
 			}
 		}
@@ -168,8 +189,10 @@ func describe(t reflect.Type) string {
 		return "a mapping, each value " + describe(t.Elem())
 	case reflect.Struct:
 		var names []string
-		for f := range t.Fields() {
-			names = append(names, f.Tag.Get("yaml"))
+		for _, f := range reflect.VisibleFields(t) {
+			if name, _, _ := strings.Cut(f.Tag.Get("yaml"), ","); name != "" {
+				names = append(names, name)
+			}
 		}
 		return "a mapping with the keys " + strings.Join(names, ", ")
 	}

@@ -43,3 +43,4 @@ faults:
 syncInterval: 300ms
 workerLostAfter: 5s
 snapshotEntries: 31
+model: rough

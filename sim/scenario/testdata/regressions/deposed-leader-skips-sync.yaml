@@ -13,3 +13,4 @@ mix: {external-change: 1}
 syncInterval: 40ms
 faults:
     - {at: 1s, every: 2s, for: 1s, kind: cut-leader}
+model: rough

@@ -13,3 +13,4 @@ mix: {write: 3, overwrite: 4, replace: 3}
 fileSize: 100B
 writeTypes: {ASYNC_THROUGH: 1, THROUGH: 1}
 faults: [{at: 4s, for: 6s, kind: lost-replies}]
+model: rough

@@ -27,3 +27,4 @@ writeTypes:
     MUST_CACHE: 1
     THROUGH: 2
 metadataCache: true
+model: rough

@@ -11,3 +11,4 @@ settle: 45s
 rate: 20
 mix: {pin: 1}
 fileSize: 100B
+model: rough

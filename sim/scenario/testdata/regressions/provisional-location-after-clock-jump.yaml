@@ -68,3 +68,4 @@ buggify:
     - a worker breaks off a read
     - removed directories are purged one inode at a time
 workerLostAfter: 5s
+model: rough

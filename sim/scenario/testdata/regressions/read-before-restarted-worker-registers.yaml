@@ -46,3 +46,4 @@ buggify:
 sessionTimeout: 12s
 workerLostAfter: 5s
 snapshotEntries: 14
+model: rough

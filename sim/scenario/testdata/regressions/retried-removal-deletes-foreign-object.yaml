@@ -36,3 +36,4 @@ buggify:
     - a journal entry is closed early
 sessionTimeout: 12s
 workerLostAfter: 5s
+model: rough

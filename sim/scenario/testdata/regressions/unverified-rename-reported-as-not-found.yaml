@@ -53,3 +53,4 @@ faults:
       for: 924.932097ms
       kind: outage
 sessionTimeout: 12s
+model: rough

@@ -1,0 +1,60 @@
+package scenario
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// cacheAdvice reads a shared file while the workers trace their reads and estimate their miss
+// ratios. Without faults, both must include that read. Workers limit concurrent traces, so only the
+// first client does this.
+func (u *user) cacheAdvice(ctx context.Context) error {
+	const window, margin = time.Second, 200 * time.Millisecond
+	i, ok := u.pickShared()
+	if !ok || u.id != 0 {
+		return nil
+	}
+	s, err := u.c.Stat(ctx, string(sharedPath(i)))
+	if err != nil {
+		return err
+	}
+	var trace *admin.Trace
+	var advice *admin.CacheAdvice
+	began, observers := u.r.w.Sched.Elapsed(), host.NewGroup(u.node, 0)
+	err = cmp.Or(
+		observers.Go(ctx, "trace", func() (err error) {
+			trace, err = admin.For(u.c).TraceReads(ctx, window, 1)
+			return err
+		}),
+		observers.Go(ctx, "advice", func() (err error) {
+			advice, err = admin.For(u.c).CacheAdvice(ctx, window)
+			return err
+		}),
+		u.node.Sleep(ctx, margin))
+	if err == nil {
+		_, err = u.c.ReadFile(ctx, string(s.Path))
+	}
+	inTime := u.r.w.Sched.Elapsed()-began < window
+	if err := cmp.Or(err, observers.Wait(context.WithoutCancel(ctx))); err != nil {
+		return err
+	}
+	// The read lies within both windows only if they started before it did.
+	inTime = inTime && u.r.w.Sched.Elapsed()-began < window+margin
+	traced := slices.ContainsFunc(trace.Reads, func(r *proto.TracedRead) bool { return r.Inode == uint64(s.ID) })
+	if inTime && s.Length > 0 && u.r.faultFree() && (!traced || advice.ReadBytes < s.Length) {
+		u.r.violations.Report("cache-advice", "the workers did not record a read of %s: traced %v, advice %+v",
+			s.Path, traced, advice)
+	}
+	if advice.ReadBytes < 0 || slices.ContainsFunc(advice.Predictions, func(p admin.CachePrediction) bool {
+		return p.HitRatio > 1 || p.StoreBytes < 0
+	}) {
+		u.r.violations.Report("cache-advice", "the advice is impossible: %+v", advice)
+	}
+	return nil
+}

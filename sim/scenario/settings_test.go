@@ -1,0 +1,95 @@
+package scenario
+
+import (
+	"strings"
+	"testing"
+)
+
+// smallWith returns a small scenario under cache pressure, with the settings in args.
+func smallWith(args string) (*Scenario, error) {
+	s, err := Load("cache-pressure")
+	if err != nil {
+		return nil, err
+	}
+	settings, err := ParseSettings(strings.Fields("workerCache=1MiB workload.scale=0.15 workload.threads=4 " + args))
+	if err != nil {
+		return nil, err
+	}
+	return s.With(settings...)
+}
+
+// TestSettingsTakeEffect checks that each kind of key reaches the simulated nodes.
+func TestSettingsTakeEffect(t *testing.T) {
+	measure := func(args string) map[string]float64 {
+		s, err := smallWith(args)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := Run(t.Context(), s, Options{Seed: 1})
+		if err != nil || r.ViolationCount > 0 {
+			t.Fatalf("%s: %v, %v", args, err, r.Violations)
+		}
+		return r.Phases[1].Metrics
+	}
+	base := measure("")
+	for args, metric := range map[string]string{ // Each must raise its metric.
+		"worker.eviction=s3-fifo":                             "hit_ratio_pct",
+		"worker.admission=second-miss":                        "hit_ratio_pct",
+		"workerCache=null worker.tiers=MEM:a:1MiB,SSD:b:1MiB": "hit_ratio_pct",
+		"master.placement=spread-4":                           "store_read_mb",
+		"client.readtype=NO_CACHE":                            "store_read_mb",
+		"store.latency=1s":                                    "p99_ms",
+		"network.rack=5ms":                                    "p50_ms",
+		"hardware.nic=1MB":                                    "p50_ms",
+	} {
+		if got := measure(args)[metric]; got <= base[metric]*1.01 {
+			t.Errorf("%s: %s is %v, and %v without it", args, metric, got, base[metric])
+		}
+	}
+}
+
+func TestBadSettings(t *testing.T) {
+	for args, want := range map[string]string{
+		"worker.evicton=lru":       "the nearest is worker.eviction",
+		"worker.eviction=mine":     "is not one of epoch",
+		"worker.address=a:1":       "no effect",
+		"worker.tiers=SSD:a:2MiB":  "both are set",
+		"worker=3":                 "want a section",
+		"wokers=3":                 "unknown key",
+		"files=10":                 "workload.files",
+		"workload.zipf=-1":         "zipf is -1",
+		"store.latencyP99=1s":      "needs a store.latency",
+		"faults=[] faults.0.at=1s": "a list of length 0",
+	} {
+		if _, err := smallWith(args); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", args, err, want)
+		}
+	}
+}
+
+// TestUnfinishedWorkload checks that a workload that is cut short is not reported as a result.
+func TestUnfinishedWorkload(t *testing.T) {
+	s, err := smallWith("duration=4s")
+	if err == nil {
+		_, err = Run(t.Context(), s, Options{Seed: 1})
+	}
+	if err == nil || !strings.Contains(err.Error(), "raise duration") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// TestFailureDetection checks that a killed leader is replaced without waiting for a timeout, and a
+// partitioned one only after it.
+func TestFailureDetection(t *testing.T) {
+	for kind, ms := range map[string][2]float64{kindKillLeader: {1, 100}, kindCutLeader: {225, 600}} {
+		s, err := Parse([]byte("{workers: 1, clients: 2, duration: 8s, rate: 5, mix: {mkdir: 1}, " +
+			"faults: [{at: 5s, for: 2s, kind: " + kind + "}]}"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := Run(t.Context(), s, Options{Seed: 1})
+		if got := r.Phases[0].Metrics["failover_ms"]; err != nil || got < ms[0] || got > ms[1] {
+			t.Errorf("%s: the failover took %v ms, want %v (%v)", kind, got, ms, err)
+		}
+	}
+}
