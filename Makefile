@@ -15,6 +15,9 @@ VERSITYGW := $(BIN)/versitygw-v1.8.0
 RCLONE    := v1.76.0
 PROTOGEN  := $(addprefix $(BIN)/,protogen protoc-gen-go protoc-gen-go-grpc protoc-gen-go-vtproto)
 
+# make lint runs go vet, so go test need not repeat it.
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -vet=off
+
 .DEFAULT_GOAL := build
 .PHONY: $(shell sed -n 's/^\([a-z-]*\):.* \#\# .*/\1/p' $(MAKEFILE_LIST))
 
@@ -141,6 +144,9 @@ lincheck: build ## Check three real masters for linearizability under faults. Re
 
 test-trino: ## Run Trino on the S3 gateway. Needs Python and micromamba, and downloads 1 GB.
 	$(WITH_CLIENTS) TestTrino
+
+test-tutorial: ## Follow docs/guide/own-policy.md in a new module.
+	$(GO) test -count=1 -timeout 15m -v ./docs -run TestOwnPolicyTutorial -tutorial
 
 test-race-all: ## Run test-race on all of the system, and the long tests of FUSE and Raft too.
 	$(MAKE) test-race RACE='./system/... ./fuse/... ./cmd/forebay/... ./sim/sched'

@@ -292,14 +292,17 @@ func runJava(ctx context.Context, e *env, s javaScenario) (err error) {
 	for name, c := range sorted(cases) {
 		trials = append(trials, func(run int) error {
 			w, err := inDirectory(fmt.Sprintf("run%d-%d", run, c.threads), fmt.Sprintf(
-				"{base: large-reads, files: %d, fileSize: %d, threads: %d, rounds: %d}", c.files, c.size, c.threads, s.Rounds))
+				"{base: large-reads, files: %d, fileSize: %d, threads: %d, rounds: %d}",
+				c.files, c.size, c.threads, s.Rounds))
 			if err == nil {
 				err = e.bed.FillBucket(ctx, w)
 			}
 			if err != nil {
 				return err
 			}
-			t := testbed.Trial{Workload: w, At: func(p *workloads.Phase) (string, float64) { return name, float64(p.Number) }}
+			t := testbed.Trial{Workload: w, At: func(p *workloads.Phase) (string, float64) {
+				return name, float64(p.Number)
+			}}
 			return a.both(run,
 				func() error { return a.replay(ctx, t, "Forebay", testbed.DataPath, a.forebayClient, c.threads, run) },
 				func() error { return a.replay(ctx, t, "Alluxio", testbed.DataPath, a.clients[false], c.threads, run) })

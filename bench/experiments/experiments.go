@@ -27,9 +27,10 @@ import (
 
 // The suites, which are the groups of experiments that one make target runs.
 const (
-	SuiteMain  = "main"  // make results
-	SuitePeers = "peers" // make results-peers
-	SuiteLong  = "long"  // each has a target of its own
+	SuiteMain    = "main"    // make results
+	SuitePeers   = "peers"   // make results-peers
+	SuiteStudies = "studies" // make results ONLY=studies
+	SuiteLong    = "long"    // each has a target of its own
 )
 
 // Experiment answers one question.
@@ -61,13 +62,13 @@ func define[S any](
 
 // All returns the experiments in the order of the gallery.
 func All() []Experiment {
-	return []Experiment{
+	return append([]Experiment{
 		smallFiles(), recommendation(), frameworks(), mlperf(), mountPeers(), alluxioPeer(), largeNamespace(),
 		largeTrees(), treeRemoval(), importFailover(), gateways(), stores(), remoteData(), securityCost(),
 		sparkQueries(), orderedTraining(), javaReads(), scaling(),
 		load(), repair(), persistence(), journal(), failovers(), catchUp(), lincheck(), simulatorFidelity(), mutants(),
-		evictionPolicies(),
-	}
+		evictionPolicies(), cacheAdvice(),
+	}, simulatorStudies()...)
 }
 
 // Select returns the experiments with the given names. The name of a suite stands for all of its
@@ -82,8 +83,8 @@ func Select(names ...string) (selected []Experiment, err error) {
 			}
 		}
 		if len(selected) == before {
-			return nil, fmt.Errorf("unknown experiment %q: want the suite %s or %s, or one of %s",
-				name, SuiteMain, SuitePeers, strings.Join(known, ", "))
+			return nil, fmt.Errorf("unknown experiment %q: want the suite %s, %s or %s, or one of %s",
+				name, SuiteMain, SuiteStudies, SuitePeers, strings.Join(known, ", "))
 		}
 	}
 	return selected, nil

@@ -11,11 +11,13 @@ import (
 
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/remotestore"
+	"github.com/forebay/forebay/bench/study"
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 func TestMain(m *testing.M) {
 	remotestore.RunIfChild()
+	study.RunIfChild()
 	os.Exit(m.Run())
 }
 
@@ -66,7 +68,8 @@ func TestQuickRuns(t *testing.T) {
 	for _, name := range []string{"FOREBAY_ALLUXIO", "FOREBAY_TORCH", "FOREBAY_TENSORFLOW"} {
 		t.Setenv(name, "")
 	}
-	selected, err := Select("load", "persistence", "repair", "alluxio", "frameworks", "eviction")
+	selected, err := Select("load", "persistence", "repair", "alluxio", "frameworks", "eviction", "cache-advice",
+		"cache-size")
 	if err != nil {
 		t.Fatal(err)
 	}

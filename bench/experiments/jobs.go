@@ -265,6 +265,7 @@ func runRepair(ctx context.Context, e *env, s repairScenario) error {
 			return err
 		}
 		sc.Workers, sc.Files, sc.Duration, sc.Settle = s.Workers, s.Files, repairUntil, 0
+		sc.Model, sc.WorkerLostAfter = scenario.RoughModel, 30*time.Second
 		sc.Faults[0].At, sc.Faults[0].For = zoneLostAt, repairUntil
 		report, err := simulate(ctx, sc, seed)
 		if err != nil {

@@ -122,7 +122,7 @@ func (s scalingScenario) simulated(ctx context.Context, e *env, n, seed int) err
 		return err
 	}
 	sc.Workers, sc.Clients, sc.Duration, sc.Rate = n, 10*n, s.Duration, 1/s.Interval.Seconds()
-	sc.Mix = map[string]int{"stat": 1, "read": 3}
+	sc.Mix, sc.Model = map[string]int{"stat": 1, "read": 3}, scenario.RoughModel
 	report, err := simulate(ctx, sc, seed)
 	if err != nil {
 		return err

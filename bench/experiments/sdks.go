@@ -61,12 +61,16 @@ func startProgram(ctx context.Context, dir string, environ []string, command ...
 	return p, p.cmd.Start()
 }
 
-// receive decodes the next line. After an error, close explains it.
+// receive decodes the next line of JSON. It copies other lines to standard error, because Spark's
+// JVM can log to the same output. After an error, close explains it.
 func (p *program) receive(v any) error {
-	if !p.stdout.Scan() {
-		return errors.Join(io.ErrUnexpectedEOF, p.stdout.Err())
+	for p.stdout.Scan() {
+		if json.Valid(p.stdout.Bytes()) {
+			return json.Unmarshal(p.stdout.Bytes(), v)
+		}
+		fmt.Fprintln(os.Stderr, p.stdout.Text())
 	}
-	return json.Unmarshal(p.stdout.Bytes(), v)
+	return errors.Join(io.ErrUnexpectedEOF, p.stdout.Err())
 }
 
 // close ends the program's input, and waits for it to exit.
@@ -123,7 +127,8 @@ func runOLAP(ctx context.Context, e *env, s olapScenario) (err error) {
 	}
 	submit := fmt.Sprintf("--master local[%d] --driver-memory 4g --driver-class-path %s:%s/*", s.Slots, jar, s3a)
 	for _, setting := range []string{
-		"spark.ui.enabled=false", "spark.ui.showConsoleProgress=false", fmt.Sprint("spark.sql.shuffle.partitions=", s.Slots),
+		"spark.ui.enabled=false", "spark.ui.showConsoleProgress=false",
+		fmt.Sprint("spark.sql.shuffle.partitions=", s.Slots),
 		"spark.hadoop.fs.s3a.endpoint=" + store.Endpoint, "spark.hadoop.fs.s3a.endpoint.region=us-east-1",
 		"spark.hadoop.fs.s3a.path.style.access=true", "spark.hadoop.fs.s3a.experimental.input.fadvise=random",
 	} {
@@ -208,14 +213,15 @@ const (
 func orderedTraining() Experiment {
 	return define(Experiment{
 		Name: "training", Suite: SuiteLong, Question: "What does PyTorch gain by announcing each epoch's order?",
-	}, orderScenario{4000, 2, 8, 3}, orderScenario{640, 2, 2, 1}, runOrderedTraining, func(r *harness.Result) []plot.Figure {
-		var panels []plot.Panel
-		for _, name := range []string{halfFits, allFits} {
-			panels = append(panels, r.Panel(name+", first epoch", name, 1, "samples_per_s"),
-				r.Panel(name+", second epoch", name, 2, "samples_per_s"))
-		}
-		return withData(bars("epochs", "Samples per second in PyTorch's DataLoader", panels...))
-	})
+	}, orderScenario{4000, 2, 8, 3}, orderScenario{640, 2, 2, 1}, runOrderedTraining,
+		func(r *harness.Result) []plot.Figure {
+			var panels []plot.Panel
+			for _, name := range []string{halfFits, allFits} {
+				panels = append(panels, r.Panel(name+", first epoch", name, 1, "samples_per_s"),
+					r.Panel(name+", second epoch", name, 2, "samples_per_s"))
+			}
+			return withData(bars("epochs", "Samples per second in PyTorch's DataLoader", panels...))
+		})
 }
 
 func runOrderedTraining(ctx context.Context, e *env, s orderScenario) error {
@@ -223,7 +229,8 @@ func runOrderedTraining(ctx context.Context, e *env, s orderScenario) error {
 	python, err1 := sdkFile("python/bin/python")
 	dir, err2 := e.bed.TempDir("training")
 	store, err3 := e.bed.Store(ctx)
-	w, err4 := workloads.Parse("training", fmt.Appendf(nil, "{base: large-reads, files: %d, fileSize: %d}", s.Files, fileBytes))
+	w, err4 := workloads.Parse("training",
+		fmt.Appendf(nil, "{base: large-reads, files: %d, fileSize: %d}", s.Files, fileBytes))
 	if err := errors.Join(err1, err2, err3, err4); err != nil {
 		return err
 	}
@@ -237,8 +244,9 @@ func runOrderedTraining(ctx context.Context, e *env, s orderScenario) error {
 	}
 	digest := "" // of the first epoch of the first trial
 	train := func(at harness.Point, run int, args ...string) (err error) {
-		p, err := startProgram(ctx, dir, nil, append([]string{python, "order_torch.py", "--epochs", fmt.Sprint(s.Epochs),
-			"--loaders", fmt.Sprint(s.Loaders), "--step", fmt.Sprint(imageStep.Seconds())}, args...)...)
+		p, err := startProgram(ctx, dir, nil,
+			append([]string{python, "order_torch.py", "--epochs", fmt.Sprint(s.Epochs),
+				"--loaders", fmt.Sprint(s.Loaders), "--step", fmt.Sprint(imageStep.Seconds())}, args...)...)
 		if err != nil {
 			return err
 		}
@@ -250,7 +258,8 @@ func runOrderedTraining(ctx context.Context, e *env, s orderScenario) error {
 			m, stop := harness.Metrics{}, e.bed.WatchStore(nil)
 			err = p.receive(&got)
 			stop(m)
-			if digest = cmp.Or(digest, got.Digest); err == nil && (got.Digest != digest || got.Samples != int64(s.Files)) {
+			if digest = cmp.Or(digest, got.Digest); err == nil &&
+				(got.Digest != digest || got.Samples != int64(s.Files)) {
 				err = fmt.Errorf("%s: %w", at, workloads.ErrWrongData)
 			}
 			m["samples_per_s"], m["utilization_pct"] = float64(got.Samples)/got.Seconds, 100*got.Busy/got.Seconds
@@ -262,9 +271,12 @@ func runOrderedTraining(ctx context.Context, e *env, s orderScenario) error {
 		return train(harness.Point{Case: halfFits, System: "S3 direct"}, run, store.Endpoint+"/"+testbed.Bucket)
 	}}
 	for name, files := range sorted(map[string]int{halfFits: s.Files / 2, allFits: 2 * s.Files}) {
-		for system, flags := range sorted(map[string][]string{"order unknown": nil, "order announced": {"--announce"}}) {
+		for system, flags := range sorted(map[string][]string{
+			"order unknown": nil, "order announced": {"--announce"},
+		}) {
 			trials = append(trials, func(run int) error {
-				in, err := e.bed.Start(ctx, testbed.System{Kind: testbed.Forebay, CacheBytes: int64(files) * fileBytes}, nil)
+				in, err := e.bed.Start(ctx, testbed.System{Kind: testbed.Forebay, CacheBytes: int64(files) * fileBytes},
+					nil)
 				if err != nil {
 					return err
 				}

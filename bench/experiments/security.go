@@ -40,9 +40,12 @@ func securityCost() Experiment {
 		func(ctx context.Context, e *env, s securityScenario) error {
 			var trials []func(int) error
 			for _, system := range []string{insecureCluster, securedCluster, auditedCluster} {
-				trials = append(trials, func(run int) error { return (&securityTrial{e, s, system, run, nil}).run(ctx) })
+				trials = append(trials, func(run int) error {
+					return (&securityTrial{e, s, system, run, nil}).run(ctx)
+				})
 			}
-			e.result.Note("The secured clusters have an ordinary user as their client, and no limit on that user's rate.")
+			e.result.Note(
+				"The secured clusters have an ordinary user as their client, and no limit on that user's rate.")
 			return harness.Repeat(ctx, s.Runs, false, trials...)
 		}, func(r *harness.Result) []plot.Figure {
 			panel := func(name, unit, metric string) plot.Panel { return r.Panel(name+" ("+unit+")", name, 0, metric) }

@@ -17,8 +17,8 @@
 // workloads in the simulator, and adjusts one parameter at a time until the simulated results match
 // the real ones.
 //
-// The comparison uses a second, held-out set of workloads, which differ in callers, sizes and
-// workers and never influence the model. A model is valid only for the machine, and roughly the
+// The comparison uses a second, held-out set of workloads, which are drawn at random from a
+// seed and never influence the model. A model is valid only for the machine, and roughly the
 // hour, in which it was calibrated.
 package fidelity
 
@@ -40,7 +40,7 @@ type Config struct {
 	Binary   string    // path of the forebay binary
 	Quiet    Quiet     // zero fields default to DefaultQuiet and this machine's cores
 	Quick    bool      // run a short smoke test whose figures are not meaningful
-	Seed     uint64    // seed for the simulator
+	Seed     uint64    // selects the validation workloads, and seeds the simulator
 	Progress io.Writer // may be nil
 	Raw      io.Writer // receives a CSV line for each short run on real processes; may be nil
 }
@@ -159,7 +159,7 @@ func Run(ctx context.Context, cfg Config, m *model.Model) (*Report, error) {
 			fmt.Errorf("fidelity: the model is for a machine with %d cores, but this one has %d: run calibrate here",
 				m.Cores, cfg.Quiet.Cores)
 	}
-	real, err := measureAll(ctx, cfg, "fidelity", reduceIfQuick(heldOut(), cfg.Quick))
+	real, err := measureAll(ctx, cfg, "fidelity", reduceIfQuick(heldOut(cfg.Seed), cfg.Quick))
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +169,7 @@ func Run(ctx context.Context, cfg Config, m *model.Model) (*Report, error) {
 // compareAll simulates each real sample's workload, with the same background load, and builds the
 // report.
 func compareAll(ctx context.Context, cfg Config, m *model.Model, real []Sample) (*Report, error) {
-	r := &Report{Model: m}
+	r := &Report{Model: m, Seed: cfg.Seed}
 	seeds := []uint64{cfg.Seed}
 	for len(seeds) < min(cfg.Quiet.Slices, DefaultQuiet.Slices) {
 		seeds = append(seeds, cfg.Seed+uint64(len(seeds)))
@@ -185,7 +185,9 @@ func compareAll(ctx context.Context, cfg Config, m *model.Model, real []Sample) 
 		r.Rows = append(r.Rows, compare(s, p))
 	}
 	r.aggregate()
-	return r, nil
+	var err error
+	r.Behaviors, err = compareBehaviors(ctx, cfg, m)
+	return r, err
 }
 
 // CalibrateAndRun is like Run, but if m is nil it also calibrates a model. It interleaves the
@@ -197,7 +199,7 @@ func CalibrateAndRun(ctx context.Context, cfg Config, m *model.Model) (*Report, 
 	}
 	cfg = cfg.withDefaults()
 	ours := reduceIfQuick(calibration(), cfg.Quick)
-	samples, err := measureAll(ctx, cfg, "fidelity", append(ours, reduceIfQuick(heldOut(), cfg.Quick)...))
+	samples, err := measureAll(ctx, cfg, "fidelity", append(ours, reduceIfQuick(heldOut(cfg.Seed), cfg.Quick)...))
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/nodetest"
@@ -180,7 +181,7 @@ func TestFitMissingWorkload(t *testing.T) {
 // TestHeldOutIsHeldOut checks that all calibration and held-out workloads are distinct.
 func TestHeldOutIsHeldOut(t *testing.T) {
 	seen := map[string]bool{}
-	for _, w := range append(calibration(), heldOut()...) {
+	for _, w := range append(calibration(), heldOut(1)...) {
 		if seen[w.Name()] {
 			t.Errorf("%s comes twice", w.Name())
 		}
@@ -351,4 +352,9 @@ func TestNumbers(t *testing.T) {
 		cpuUsage{1, 1, 1, 1}); own != (cpuUsage{0, 1, 2, 9}) || own.ours() != 3 {
 		t.Errorf("%+v", own)
 	}
+}
+
+func TestMain(m *testing.M) {
+	remotestore.RunIfChild()
+	os.Exit(m.Run())
 }

@@ -1,6 +1,11 @@
 package fidelity
 
-import "github.com/forebay/forebay/system/dfs"
+import (
+	"math"
+	"math/rand/v2"
+
+	"github.com/forebay/forebay/system/dfs"
+)
 
 const kib, mib = 1 << 10, 1 << 20
 
@@ -35,37 +40,49 @@ func calibration() []Workload {
 	return all
 }
 
-// heldOut returns the workloads on which a model's predictions are tested. None is used for
-// calibration. Some use three workers, whereas calibration always uses one.
-func heldOut() []Workload {
-	return []Workload{
-		{Op: opStatus, Callers: 2, Workers: 1, Ops: 3000},
-		{Op: opStatus, Callers: 4, Workers: 1, Ops: 5000},
-		{Op: opStatus, Callers: 16, Workers: 1, Ops: 12000},
-		{Op: opStatus, Callers: 32, Workers: 1, Ops: 20000},
-		{Op: opMkdir, Callers: 2, Workers: 1, Ops: 500},
-		{Op: opMkdir, Callers: 16, Workers: 1, Ops: 3000},
-		{Op: opMkdir, Callers: 32, Workers: 1, Ops: 4000},
-		{Op: opCreate, Callers: 1, Workers: 1, Ops: 150},
-		{Op: opCreate, Callers: 8, Workers: 1, Ops: 1000},
-		{Op: opCreate, Callers: 32, Workers: 1, Ops: 2500},
-		{Op: opList, Callers: 1, Entries: 100, Workers: 1, Ops: 300},
-		{Op: opList, Callers: 2, Entries: 1000, Workers: 1, Ops: 80},
-		{Op: opWarm, Callers: 1, Bytes: 16 * kib, Workers: 1, Ops: 400},
-		{Op: opWarm, Callers: 4, Bytes: 16 * kib, Workers: 1, Ops: 1200},
-		{Op: opWarm, Callers: 2, Bytes: mib, Workers: 1, Ops: 150},
-		{Op: opCold, Callers: 2, Bytes: 256 * kib, Workers: 1, Ops: 100},
-		{Op: opWrite, Type: dfs.WriteMustCache, Callers: 4, Bytes: 256 * kib, Workers: 1, Ops: 60},
-		{Op: opWrite, Type: dfs.WriteThrough, Callers: 2, Bytes: mib, Workers: 1, Ops: 30},
-		{Op: opWrite, Type: dfs.WriteAsyncThrough, Callers: 4, Bytes: 128 * kib, Workers: 1, Ops: 60},
-		{Op: opStatus, Callers: 24, Workers: 3, Ops: 16000},
-		{Op: opWarm, Callers: 16, Bytes: 128 * kib, Workers: 3, Ops: 1200},
-		{Op: opWarm, Callers: 2, Bytes: 8 * mib, Workers: 3, Ops: 24},
-		{Op: opCold, Callers: 4, Bytes: 128 * kib, Workers: 3, Ops: 150},
-		{Op: opCold, Callers: 2, Bytes: 2 * mib, Workers: 3, Ops: 24},
-		{Op: opWrite, Type: dfs.WriteMustCache, Callers: 16, Bytes: 32 * kib, Workers: 3, Ops: 200},
-		{Op: opWrite, Type: dfs.WriteThrough, Callers: 4, Bytes: 128 * kib, Workers: 3, Ops: 80},
-		{Op: opWrite, Type: dfs.WriteCacheThrough, Callers: 4, Bytes: 256 * kib, Workers: 3, Ops: 60},
-		{Op: opWrite, Type: dfs.WriteCacheThrough, Callers: 2, Bytes: 2 * mib, Workers: 3, Ops: 20},
+// heldOut draws the workloads on which a model's predictions are tested: four for each operation,
+// with random callers, sizes and workers. None is used for calibration.
+func heldOut(seed uint64) (all []Workload) {
+	rng, taken := rand.New(rand.NewPCG(seed, 0xf1de)), map[string]bool{}
+	for _, w := range calibration() {
+		taken[w.Name()] = true
 	}
+	for _, op := range []string{opStatus, opMkdir, opCreate, opList, opWarm, opCold, opWrite} {
+		for want := len(all) + 4; len(all) < want; {
+			w := drawWorkload(rng, op)
+			onOne := w // Idle workers would not make a calibration workload a new one.
+			if onOne.Workers = 1; !taken[onOne.Name()] {
+				all, taken[onOne.Name()] = append(all, w), true
+			}
+		}
+	}
+	return all
+}
+
+// logUniform draws a whole number from low to high whose logarithm is uniform.
+func logUniform(rng *rand.Rand, low, high float64) int {
+	return int(math.Round(low * math.Pow(high/low, rng.Float64())))
+}
+
+// drawWorkload draws a workload with enough operations for about 0.1 s.
+func drawWorkload(rng *rand.Rand, op string) Workload {
+	w := Workload{Op: op, Callers: logUniform(rng, 1, 48), Workers: 1 + 2*rng.IntN(2)}
+	if ops, ok := map[string]float64{opStatus: 1500, opMkdir: 250, opCreate: 150}[op]; ok {
+		w.Ops = int(ops * math.Pow(float64(w.Callers), 0.75))
+		return w
+	}
+	if w.Callers = logUniform(rng, 1, 16); op == opList {
+		w.Entries = logUniform(rng, 10, 1000)
+		w.Ops = max(60_000/(40+w.Entries), 4*w.Callers)
+		return w
+	}
+	w.Bytes = 16 * kib << rng.IntN(9)
+	// A file costs about as much as 256 KiB of its data.
+	w.Ops = max(map[string]int{opWarm: 256, opCold: 64, opWrite: 32}[op]*mib/(256*kib+w.Bytes), 2*w.Callers)
+	if op == opWrite {
+		w.Type = []dfs.WriteType{
+			dfs.WriteMustCache, dfs.WriteThrough, dfs.WriteCacheThrough, dfs.WriteAsyncThrough,
+		}[rng.IntN(4)]
+	}
+	return w
 }

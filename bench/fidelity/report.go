@@ -15,6 +15,8 @@ import (
 type Report struct {
 	Model       *model.Model `json:"model"`
 	Calibration []Sample     `json:"calibration,omitempty"` // set if the run also calibrated the model
+	Seed        uint64       `json:"seed"`
+	Behaviors   []Behavior   `json:"behaviors"`
 	Rows        []Row        `json:"rows"`
 	// This and the next two fields are medians, over all rows, of the absolute relative error.
 	ThroughputError  float64 `json:"throughputErrorMedian"`
@@ -130,8 +132,8 @@ func (r *Report) Table() string {
 	var b strings.Builder
 	m := r.Model
 	fmt.Fprintf(&b, "# Simulator fidelity\n\nModel calibrated on %s at commit %s: %s, %d cores, Linux %s, %s. These "+
-		"workloads were not used for calibration.\n\n",
-		m.Time.Format("2006-01-02 15:04"), m.Commit, m.Machine.CPU, m.Cores, m.Machine.Kernel, m.Machine.Go)
+		"workloads were drawn from seed %d, and not used for calibration.\n\n",
+		m.Time.Format("2006-01-02 15:04"), m.Commit, m.Machine.CPU, m.Cores, m.Machine.Kernel, m.Machine.Go, r.Seed)
 	b.WriteString("| workload | op/s measured | op/s simulated | error | median measured | median simulated | error " +
 		"| p99 measured | p99 simulated | error | background load |\n|---|---|---|---|---|---|---|---|---|---|---|\n")
 	ms := func(d time.Duration) string { return fmt.Sprintf("%.3f ms", float64(d)/1e6) }
@@ -150,6 +152,11 @@ func (r *Report) Table() string {
 	b.WriteString("\nLargest errors, with the quantities that differ (simulated relative to measured):\n\n")
 	for _, c := range r.Worst {
 		fmt.Fprintf(&b, "- %s: %+.0f%%: %s\n", c.Name, 100*c.Error, c.Why)
+	}
+	b.WriteString("\n| quantity | configuration | measured | simulated | error | note |\n|---|---|---|---|---|---|\n")
+	for _, x := range r.Behaviors {
+		fmt.Fprintf(&b, "| %s | %s | %.1f | %.1f | %s | %s |\n",
+			x.Quantity, x.Configuration, x.Measured, x.Simulated, x.errorText(), x.Note)
 	}
 	fmt.Fprintf(&b, "\nmedian error over %d workloads: throughput %.1f%%, median latency %.1f%%, p99 %.1f%%; other "+
 		"processes used %.0f%% of the machine\n",

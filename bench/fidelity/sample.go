@@ -133,7 +133,7 @@ func summarize(w Workload, all []sliceResult, q Quiet) Sample {
 
 func micros(d time.Duration) float64 { return float64(d) / 1e3 }
 
-// medianOf returns the median, or the lower of the two middle values.
+// medianOf returns the median, which for an even count is the mean of the two middle values.
 func medianOf[T any](all []T, of func(T) float64) float64 {
 	var values []float64
 	for _, x := range all {
@@ -143,7 +143,7 @@ func medianOf[T any](all []T, of func(T) float64) float64 {
 	if len(values) == 0 {
 		return 0
 	}
-	return values[(len(values)-1)/2]
+	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
 }
 
 // simulate runs the workload in the simulator once per seed and summarizes the runs. others is the

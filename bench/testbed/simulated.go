@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/sim/cluster"
+	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
@@ -34,15 +36,16 @@ func simulatedModel(m remotestore.Model) store.Model {
 // simulate runs a trial in the simulator, with the run's number as the seed. The workload runs on
 // one client machine, and the masters and workers each have their own.
 func (b *Testbed) simulate(ctx context.Context, t Trial, run int) error {
-	if t.System.Eviction != "" {
-		return errors.New("the simulator supports only the default eviction policy")
-	}
+	settings := cluster.DefaultSettings()
+	settings.Worker.Eviction, settings.Client.Prefetch = t.System.Eviction, !t.System.NoPrefetch
+	settings.Master.Root.Sync = syncInterval.String()
 	w := world.New(uint64(run))
 	w.CPU = world.DefaultCPU
 	workers := max(t.System.Workers, 1)
 	c := cluster.New(w, cluster.Config{
 		Masters: max(t.System.Masters, 1), Workers: workers, Store: simulatedModel(b.cfg.Store),
-		WorkerBytes: t.System.cacheBytes(t.Workload) / int64(workers),
+		WorkerBytes: t.System.cacheBytes(t.Workload) / int64(workers), Settings: settings,
+		Model: cmp.Or(t.System.Machine, model.Default()), OneMachine: t.System.Machine != nil,
 	})
 	defer c.Close()
 	for f := range t.Workload.DataSet() {

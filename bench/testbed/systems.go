@@ -15,6 +15,7 @@ import (
 
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/remotestore"
+	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
@@ -59,6 +60,10 @@ type System struct {
 	Eviction         string
 	WriteType        dfs.WriteType
 	NoShortCircuit   bool // read over gRPC, as a client on another machine does
+	NoPrefetch       bool // see client.Config.DisableTreePrefetch
+	// Machine, if not nil, makes all nodes of a Simulated system share one machine with these
+	// costs, as the processes of an embedded cluster do.
+	Machine *model.Model
 
 	location *location // for External
 }
@@ -178,6 +183,9 @@ func (in *Instance) watchServers(ctx context.Context, fail func(error)) {
 // DataPath is the path at which an embedded cluster mounts the bucket.
 const DataPath = "/" + Bucket
 
+// syncInterval is the metadata sync interval of that mount.
+const syncInterval = time.Minute
+
 // startTimeout limits the time that a system may take to start.
 const startTimeout = time.Minute
 
@@ -232,7 +240,8 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 		Binary: b.cfg.Binary, Dir: dir, Masters: max(s.Masters, 1), Workers: workers,
 		Capacity: fmt.Sprintf("%dB", s.cacheBytes(w)/int64(workers)), RootURI: filepath.Join(dir, "root"),
 		Env: []string{"FOREBAY_CLIENT_WRITETYPE=" + s.WriteType.String(),
-			fmt.Sprint("FOREBAY_CLIENT_LOCAL=", !s.NoShortCircuit)},
+			fmt.Sprint("FOREBAY_CLIENT_LOCAL=", !s.NoShortCircuit),
+			fmt.Sprint("FOREBAY_CLIENT_PREFETCH=", !s.NoPrefetch)},
 	}
 	if s.Eviction != "" {
 		cfg.Env = append(cfg.Env, "FOREBAY_WORKER_EVICTION="+s.Eviction)
@@ -253,13 +262,14 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 	in.Client, err = in.Cluster.Client(func(c *client.Config) {
 		// A FUSE mount acts as the current user, so that user must own what the client creates.
 		c.Identity, c.DisableShortCircuit, c.Timeout = client.CurrentUser(), s.NoShortCircuit, 5*time.Minute
+		c.DisableTreePrefetch = s.NoPrefetch
 	})
 	if err != nil {
 		return err
 	}
 	in.stops = append(in.stops, in.Client.Close)
 	err = admin.For(in.Client).Mount(ctx, admin.Mount{
-		Path: DataPath, URI: "s3://" + Bucket, SyncInterval: time.Minute, Options: map[string]string{
+		Path: DataPath, URI: "s3://" + Bucket, SyncInterval: syncInterval, Options: map[string]string{
 			"endpoint": b.store.Endpoint, "access_key": remotestore.AccessKey, "secret_key": remotestore.SecretKey,
 			"path_style": "true", "region": remotestore.Region,
 		},

@@ -19,14 +19,15 @@ func fidelityCommand() *cobra.Command {
 		Short: "Compare the simulator's predictions with real processes",
 		Long: `Measure how accurately the simulator predicts the performance of real processes. The command runs
 the same workloads on real processes and in the simulator. It prints the throughput and the median
-and 99th percentile latency of both, with the simulator's relative error.
+and 99th percentile latency of both, with the simulator's relative error. It also compares the time
+of a failover, and hit ratios and cold epochs against a remote store. --seed draws the workloads.
 
 The simulator needs a cost model, which holds the cost of each operation on this machine (see
 'calibrate'). Without --model, the command measures one itself, using different workloads. That
 is more accurate than an older model, because machine speed varies over time.
 
 To save the data and a plot, use 'bench run fidelity' instead.`,
-		Example: `  forebay-lab fidelity
+		Example: `  forebay-lab fidelity --seed 42
   forebay-lab fidelity --model model.json --json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -53,7 +54,7 @@ To save the data and a plot, use 'bench run fidelity' instead.`,
 	fidelityFlags(cmd, &cfg)
 	f := cmd.Flags()
 	f.StringVar(&from, "model", "", "cost model `file` written by calibrate (default: calibrate first)")
-	f.Uint64Var(&cfg.Seed, "seed", 1, "random seed for the simulator")
+	f.Uint64Var(&cfg.Seed, "seed", 1, "random seed that selects the workloads to compare")
 	f.BoolVar(&asJSON, "json", false, "print the report as JSON")
 	return cmd
 }

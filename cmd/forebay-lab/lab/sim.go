@@ -33,7 +33,7 @@ all random choices, so the same scenario and seed always produce the same run.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	sim.AddCommand(simRunCommand(), simSweepCommand(), simReplayCommand(), simShrinkCommand(), simScenariosCommand(),
-		simResultsCommand())
+		simResultsCommand(), simExperimentCommand(), simMergeCommand())
 	return sim
 }
 
@@ -47,6 +47,7 @@ type overrides struct {
 	duration                 time.Duration
 	rate                     float64
 	faults, model            string
+	set                      []string
 }
 
 // apply applies the numeric overrides to s and returns them as command-line flags.
@@ -77,6 +78,19 @@ func (o overrides) load(s *scenario.Scenario, seed uint64) (flagText string, err
 	text, err := m.Encode()
 	s.Model = string(text)
 	return flagText + " --model " + o.model, err
+}
+
+// withSettings returns s with --set applied, and those flags as text.
+func (o overrides) withSettings(s *scenario.Scenario) (_ *scenario.Scenario, flagText string, err error) {
+	settings, err := scenario.ParseSettings(o.set)
+	if err != nil || len(settings) == 0 {
+		return s, "", err
+	}
+	for _, arg := range o.set {
+		flagText += fmt.Sprintf(" --set %q", arg)
+	}
+	s, err = s.With(settings...)
+	return s, flagText, err
 }
 
 // override sets *key to value unless value is zero, and returns the corresponding flag text.
@@ -111,6 +125,7 @@ To record the run, use --timeline for a text log, --trace for a file that Perfet
 'sim replay' can open, or --trace-scheduler for every scheduling step. Recording does not
 change the run.`,
 		Example: `  forebay-lab sim run --scenario mixed --seed 7
+  forebay-lab sim run --scenario cache-pressure --set worker.eviction=lru --set store.latency=100ms
   forebay-lab sim run --scenario my.yaml --workers 300 --clients 3000 --json
   forebay-lab sim run --scenario leader-death --seed 3 --timeline - --from 19s --to 25s --node c3
   forebay-lab sim run --scenario mixed --seed 7 --quiet --trace mixed-7.json`,
@@ -125,6 +140,10 @@ change the run.`,
 				return err
 			}
 			flagText += over.apply(s)
+			s, setText, err := over.withSettings(s)
+			if flagText += setText; err != nil {
+				return fmt.Errorf("sim run: %w", err)
+			}
 			if o.Record, err = record.recorder(asJSON); err != nil {
 				return fmt.Errorf("sim run: %w", err)
 			}
@@ -163,6 +182,7 @@ change the run.`,
 	f := cmd.Flags()
 	f.StringVar(&name, "scenario", "mixed", "scenario `file`, or the name of a built-in scenario (see 'sim scenarios')")
 	f.Uint64Var(&o.Seed, "seed", 1, "random seed")
+	setFlag(cmd, &over.set)
 	f.IntVar(&over.workers, "workers", 0, "override the number of workers")
 	f.IntVar(&over.clients, "clients", 0, "override the number of clients")
 	f.IntVar(&over.blocks, "blocks", 0,
