@@ -45,6 +45,7 @@ var layers = [][]string{
 	{"linearizability"},
 	{"bench"},
 	{"cmd", "paper"},
+	{"docs/examples"},
 }
 
 // researchDirs are the top-level directories that production code must not import.

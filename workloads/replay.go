@@ -1,6 +1,7 @@
 package workloads
 
 import (
+	"bufio"
 	"context"
 	"encoding/csv"
 	"errors"
@@ -30,10 +31,11 @@ type replay struct {
 	Speed   float64 `yaml:"speed"` // 2 replays twice as fast; 0 ignores the times
 	Threads int     `yaml:"threads"`
 
-	ops    []traceOp
-	files  map[string]*traceFile
-	dirs   map[string]bool
-	writes bool // some operation changes a file
+	comments []string
+	ops      []traceOp
+	files    map[string]*traceFile
+	dirs     map[string]bool
+	writes   bool // some operation changes a file
 }
 
 // traceOp is one line of a trace.
@@ -95,7 +97,15 @@ func (g *replay) prepare(scale float64) (err error) {
 // parse reads a whole trace and checks that it can be replayed.
 func (g *replay) parse(in io.Reader) error {
 	g.files, g.dirs = map[string]*traceFile{}, map[string]bool{}
-	rows := csv.NewReader(&shortLines{Reader: in})
+	buffered := bufio.NewReader(in)
+	start, _ := buffered.Peek(1024) // The CSV reader reports any error.
+	for line := range strings.Lines(string(start)) {
+		if line[0] != '#' {
+			break
+		}
+		g.comments = append(g.comments, strings.TrimSpace(line[1:]))
+	}
+	rows := csv.NewReader(&shortLines{Reader: buffered})
 	rows.Comment, rows.FieldsPerRecord, rows.TrimLeadingSpace = '#', len(traceHeader), true
 	head, err := rows.Read()
 	if len(head) > 0 {

@@ -23,6 +23,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"time"
 
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/workloads/content"
@@ -122,13 +123,21 @@ func (w *Workload) Size() (files int, bytes, writtenBytes int64) {
 	return files, bytes, w.gen.writtenBytes()
 }
 
-// TraceLength returns the number of operations that a replay holds in memory, or 0 for any other
-// kind of workload.
-func (w *Workload) TraceLength() int {
+// Trace describes the trace of a replay.
+type Trace struct {
+	Operations int
+	Duration   time.Duration // until the last operation is due
+	Comments   []string      // the lines before the header, such as the rate at which it was sampled
+}
+
+// Trace describes the workload's trace. It returns the zero Trace unless the workload is a replay.
+func (w *Workload) Trace() (t Trace) {
 	if g, ok := w.gen.(*replay); ok {
-		return len(g.ops)
+		if t.Operations, t.Comments = len(g.ops), g.comments; g.Speed > 0 {
+			t.Duration = time.Duration(float64(g.ops[len(g.ops)-1].at-g.ops[0].at) / g.Speed)
+		}
 	}
-	return 0
+	return t
 }
 
 // ChangesDataSet reports whether a run may modify or remove files of the data set. If so, the

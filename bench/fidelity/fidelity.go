@@ -163,7 +163,7 @@ func Run(ctx context.Context, cfg Config, m *model.Model) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	return compareAll(ctx, cfg, m, real)
+	return validate(ctx, cfg, m, real)
 }
 
 // compareAll simulates each real sample's workload, with the same background load, and builds the
@@ -185,8 +185,15 @@ func compareAll(ctx context.Context, cfg Config, m *model.Model, real []Sample) 
 		r.Rows = append(r.Rows, compare(s, p))
 	}
 	r.aggregate()
-	var err error
-	r.Behaviors, err = compareBehaviors(ctx, cfg, m)
+	return r, nil
+}
+
+// validate is like compareAll, and also measures and compares the end-to-end metrics.
+func validate(ctx context.Context, cfg Config, m *model.Model, real []Sample) (*Report, error) {
+	r, err := compareAll(ctx, cfg, m, real)
+	if err == nil {
+		r.Behaviors, err = compareBehaviors(ctx, cfg, m)
+	}
 	return r, err
 }
 
@@ -207,7 +214,7 @@ func CalibrateAndRun(ctx context.Context, cfg Config, m *model.Model) (*Report, 
 	if m, err = modelOf(made, cfg); err != nil {
 		return nil, err
 	}
-	r, err := compareAll(ctx, cfg, m, real)
+	r, err := validate(ctx, cfg, m, real)
 	if r != nil {
 		r.Calibration = made
 	}

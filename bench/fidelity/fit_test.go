@@ -106,7 +106,7 @@ func TestTableHasEverything(t *testing.T) {
 		"| mkdir, 2 callers, 1 workers | 200 | 100 | -50% |",
 		"| status | 1 | 10.0% | 50.0% |", "| mkdir | 1 | 50.0% | 50.0% |",
 		"- mkdir, 2 callers, 1 workers: -50%:",
-		"median error over 2 workloads: throughput 10.0%, median latency 50.0%, p99 25.0%; other processes used 3% " +
+		"median error over 2 workloads: throughput 30.0%, median latency 50.0%, p99 25.0%; other processes used 3% " +
 			"of the machine\n",
 	} {
 		if !strings.Contains(text, want) {

@@ -93,7 +93,7 @@ func TestAggregateProperties(t *testing.T) {
 		if n := within(minimum, Row.worst); n < len(r.Rows)-len(r.Worst)+1 {
 			t.Errorf("seed %d: %d rows are within %.2f, the smallest error in Worst", seed, n, minimum)
 		}
-		if lines := strings.Count(r.withModel().Table(), "\n| "); lines != 2+len(r.Rows)+len(r.ByOperation) {
+		if lines := strings.Count(r.withModel().Table(), "\n| "); lines != 3+len(r.Rows)+len(r.ByOperation) {
 			t.Errorf("seed %d: the table has %d lines", seed, lines)
 		}
 	}

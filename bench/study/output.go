@@ -150,7 +150,10 @@ func (s *Study) Figures(r *harness.Result) (figures []plot.Figure, err error) {
 // the metric, because the median of the others would be biased.
 func (s *Study) figure(r *harness.Result, p Plot) plot.Figure {
 	xs, unit := s.Axes[0].numbers()
-	y, title := scenario.Metrics[slices.Index(metricNames(), p.Metric)].Label, cmp.Or(p.Title, s.Description, s.Name)
+	y, title := scenario.Metrics[slices.Index(metricNames(), p.Metric)].Label, cmp.Or(p.Title, s.Description)
+	if title == "" {
+		title = fmt.Sprintf("%s: phase %q, %s (simulated)", s.Name, p.Phase, plot.Count(s.Seeds, "seed"))
+	}
 	lines := &plot.Lines{
 		Name: p.Name, Title: title, X: cmp.Or(p.XLabel, s.Axes[0].Name+unit), Y: y, LogX: p.LogX, LogY: p.LogY,
 	}
@@ -200,11 +203,7 @@ func (s *Study) seriesLabel(c Cell, where map[string]string, firstIsX bool) (lab
 
 // CSV returns the contents of CSVFile. It depends only on the deterministic part of the outcomes.
 func (s *Study) CSV(outcomes []*Outcome) []byte {
-	var header []string
-	for _, a := range s.Axes {
-		header = append(header, a.Name)
-	}
-	rows := [][]string{append(header, columnsAfterAxes()...)}
+	rows := [][]string{append(s.axisNames(), columnsAfterAxes()...)}
 	for i, run := range s.Runs(Shard{}) {
 		for _, p := range outcomes[i].Phases {
 			row := append(slices.Clone(run.Labels), strconv.Itoa(run.Seed), p.Name)
@@ -223,6 +222,39 @@ func (s *Study) CSV(outcomes []*Outcome) []byte {
 	return b.Bytes()
 }
 
+// table returns a Markdown table for each phase, with the medians and intervals of its metrics.
+func (s *Study) table(r *harness.Result) []byte {
+	var b bytes.Buffer
+	fmt.Fprintf(&b, "# %s\n\nSimulated medians of %s. Brackets hold a 95%% confidence interval, or with fewer "+
+		"than six seeds the range.\n", s.Name, plot.Count(s.Seeds, "seed"))
+	printRow := func(cells []string) { fmt.Fprintf(&b, "| %s |\n", strings.Join(cells, " | ")) }
+	for _, phase := range r.Cases() {
+		fmt.Fprintf(&b, "\n## Phase %s\n\n", phase)
+		metrics := r.Metrics(phase)
+		printRow(append(s.axisNames(), metrics...))
+		printRow(slices.Repeat([]string{"---"}, len(s.Axes)+len(metrics)))
+		for _, c := range s.Cells {
+			row, at := slices.Clone(c.Labels), s.Point(&c, phase)
+			for _, metric := range metrics {
+				text := ""
+				if x := harness.Summarize(r.Values(at, metric)); x.Runs == s.Seeds {
+					text = fmt.Sprintf("%s [%s, %s]", plot.Number(x.Median), plot.Number(x.Low), plot.Number(x.High))
+				}
+				row = append(row, text)
+			}
+			printRow(row)
+		}
+	}
+	return b.Bytes()
+}
+
+func (s *Study) axisNames() (names []string) {
+	for _, a := range s.Axes {
+		names = append(names, a.Name)
+	}
+	return names
+}
+
 // Write writes CSVFile, a table of medians, the plots and a manifest to dir, and returns the names
 // of the files. If a plot cannot be drawn, it still writes the rest.
 func (s *Study) Write(dir string, outcomes []*Outcome) ([]string, error) {
@@ -235,6 +267,6 @@ func (s *Study) Write(dir string, outcomes []*Outcome) ([]string, error) {
 		out.Manifest.Seconds += o.WallSeconds
 	}
 	err = errors.Join(out.Write(dir, figures,
-		map[string][]byte{CSVFile: s.CSV(outcomes), "table.md": []byte(data.Table(false))}), err)
+		map[string][]byte{CSVFile: s.CSV(outcomes), "table.md": s.table(data)}), err)
 	return out.Manifest.Files, err
 }

@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -103,6 +104,9 @@ func (s *Study) Execute(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
+	for _, note := range s.notes {
+		fmt.Fprintln(o.Progress, note)
+	}
 	progress := newProgress(o.Progress, len(runs), len(s.Runs(o.Shard)))
 	memory, errs := semaphore.NewWeighted(o.MemoryBytes), make([]error, len(runs))
 	var running sync.WaitGroup
@@ -126,23 +130,27 @@ func (s *Study) Execute(ctx context.Context, o Options) error {
 		return fmt.Errorf("the finished runs are saved in %s, so repeat the command to resume: %w", o.Dir, ctx.Err())
 	} else if errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil }); len(errs) > 0 {
 		return fmt.Errorf("%d of %d runs failed, and the others are saved. The first failure: %w",
-			len(errs), len(runs), errs[0])
+			len(errs), len(s.Runs(o.Shard)), errs[0])
 	}
 	return nil
 }
 
 // claim marks dir as this study's output directory. It fails if dir holds anything else.
-func (s *Study) claim(dir string) error {
-	var err error
-	if _, missing := os.Stat(filepath.Join(dir, harness.ManifestFile)); missing == nil {
-		err = harness.CheckDir(dir, s.Name)
-	} else {
-		err = harness.New(s.Name, nil, nil).Write(dir, nil, nil)
+func (s *Study) claim(dir string) (err error) {
+	// A shard on another machine may be claiming dir too, and not all shared file systems have
+	// locks. dir then briefly has a temporary file and no manifest.
+	for range 10 {
+		if _, missing := os.Stat(filepath.Join(dir, harness.ManifestFile)); missing == nil {
+			err = harness.CheckDir(dir, s.Name)
+		} else {
+			err = harness.New(s.Name, nil, nil).Write(dir, nil, nil)
+		}
+		if err == nil {
+			return os.MkdirAll(filepath.Join(dir, "runs"), 0o755)
+		}
+		time.Sleep(200 * time.Millisecond)
 	}
-	if err != nil {
-		return err
-	}
-	return os.MkdirAll(filepath.Join(dir, "runs"), 0o755)
+	return err
 }
 
 // execute performs the run in a child process and saves its outcome. If the run fails, it saves the
@@ -153,7 +161,9 @@ func (r Run) execute(ctx context.Context, dir string, memoryBytes int64) (*Outco
 		return nil, err
 	}
 	outcome, err := runChild(ctx, request{text, uint64(r.Seed), memoryBytes})
-	if err != nil && ctx.Err() != nil {
+	if now, _ := r.Scenario.Digest(); now != r.digest {
+		return nil, fmt.Errorf("%v: its trace or cost model changed during the experiment: repeat the command", r)
+	} else if err != nil && ctx.Err() != nil {
 		return nil, err
 	} else if err != nil {
 		return nil, errors.Join(fmt.Errorf("%v: %w\nreproduce it with: sim run --scenario %s --seed %d",
@@ -172,6 +182,11 @@ func (r Run) execute(ctx context.Context, dir string, memoryBytes int64) (*Outco
 // Collect returns the outcomes of all runs, in the order of Runs, from the output directories of
 // one or more shards. It fails if a run is missing, or if the outcomes come from different builds.
 func (s *Study) Collect(dirs ...string) ([]*Outcome, error) {
+	for _, dir := range dirs {
+		if _, err := os.Stat(dir); err != nil {
+			return nil, fmt.Errorf("read the runs of a shard: %w", err)
+		}
+	}
 	var all []*Outcome
 	var missing []Run
 	for _, r := range s.Runs(Shard{}) {
@@ -193,8 +208,8 @@ func (s *Study) Collect(dirs ...string) ([]*Outcome, error) {
 		}
 	}
 	if len(missing) > 0 {
-		return nil, fmt.Errorf("%d of %d runs are missing from %v, the first with %v: finish all shards, with the "+
-			"same file and --set flags", len(missing), len(missing)+len(all), dirs, missing[0])
+		return nil, fmt.Errorf("%d of %d runs are missing or damaged in %v, the first with %v: finish all "+
+			"shards, with the same file and --set flags", len(missing), len(missing)+len(all), dirs, missing[0])
 	}
 	return all, nil
 }

@@ -34,7 +34,8 @@ type Study struct {
 	Plots       []Plot
 	Cells       []Cell // every combination of the axes' values; the last axis varies fastest
 
-	text []byte
+	text  []byte
+	notes []string // see Scenario.Notes
 }
 
 // Axis is a parameter that varies.
@@ -237,7 +238,9 @@ func (s *Study) expand(base *scenario.Scenario, common []scenario.Setting) error
 			return fmt.Errorf("(%s) and (%s) are the same scenario: remove one of the values", twin, c.name)
 		}
 		c.MemoryBytes, seen[c.digest] = c.Scenario.EstimateMemory(), c.name
-		s.Cells = append(s.Cells, c)
+		s.Cells, s.notes = append(s.Cells, c), append(s.notes, c.Scenario.Notes()...)
+		slices.Sort(s.notes)
+		s.notes = slices.Compact(s.notes)
 	}
 	return nil
 }

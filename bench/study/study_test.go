@@ -86,6 +86,26 @@ func TestFailedRun(t *testing.T) {
 	}
 }
 
+// TestChangedTrace checks that an outcome is not saved under the digest of another trace, and that
+// a trace's comments and length are noticed before the start.
+func TestChangedTrace(t *testing.T) {
+	trace, progress := filepath.Join(t.TempDir(), "t.csv"), new(bytes.Buffer)
+	write := func(line string) {
+		must(0, os.WriteFile(trace, []byte("# incomplete\ntime_s,op,path,offset,length\n0,read,a,0,1\n"+line), 0o600))
+	}
+	write("60,read,a,0,1")
+	text := "scenario: trace-replay\nseeds: 1\naxes: {workload.trace: [" + trace + "]}"
+	if _, err := Parse("x", []byte(text+"\nset: {duration: 10s}")); err == nil {
+		t.Error("a trace that is longer than the duration was accepted")
+	}
+	s, o := must(Parse("x", []byte(text))), Options{Dir: t.TempDir(), Progress: progress}
+	write("1,read,b,0,1")
+	err := s.Execute(t.Context(), o)
+	if err == nil || len(must(s.Pending(o))) != 1 || !strings.Contains(progress.String(), "incomplete") {
+		t.Errorf("got %v, with the output %q", err, progress)
+	}
+}
+
 var refused = map[string]string{
 	"axes: {wokers: [1]}":                                         "unknown key",
 	"axes: {worker.eviction: [lru, mine]}":                        `"mine" is not one of`,

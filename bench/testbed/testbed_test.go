@@ -30,6 +30,7 @@ var small = map[string]string{
 	"log-append":           "initialSize=10KB records=3",
 	"mdtest-easy":          "files=12 threads=4",
 	"mdtest-hard":          "files=12",
+	"zipf":                 "scale=0.02",
 	"mixed":                "scale=0.04 rate=2000 mix.scan=5",
 	"mlperf-cosmoflow":     "scale=0.00001",
 	"mlperf-resnet50":      "scale=0.003 samplesPerFile=10",

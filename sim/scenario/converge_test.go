@@ -71,7 +71,7 @@ func TestIneffectiveSettingsAreRejected(t *testing.T) {
 		"racks: 2\nfaults: [{kind: cut-zone, zone: z2}]": "want z0, z1, or more racks",
 		"faults: [{kind: drift, every: 1ns}]":            "want 1ms or more",
 		"workerCache: 4KiB":                              "workerCache is 4096",
-		"model: model.json":                              "model: invalid JSON",
+		"model: model.json":                              "model: read model",
 	} {
 		if _, err := Parse([]byte(fewReaders + text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)

@@ -43,13 +43,29 @@ func (s *Scenario) checkGenerator() error {
 		return errors.New("rate, batch, order, hot, zipf, mix, groups, files, fileSize, largeSize and writeTypes " +
 			"cannot be combined with workload: use its own keys, such as workload.files")
 	}
-	_, err := s.generatorSize()
+	size, err := s.generatorSize()
+	if err == nil && size.trace.Duration+warmUp >= s.Duration {
+		return fmt.Errorf("the workload needs more than %v: raise duration", size.trace.Duration+warmUp)
+	}
 	return err
 }
 
-// workloadSize describes a workload for EstimateMemory.
+// Notes returns what the user should know before a run: the comments at the start of its trace,
+// which say whether the trace is sampled or incomplete.
+func (s *Scenario) Notes() (notes []string) {
+	if s.Workload != nil {
+		size, _ := s.generatorSize() // Check reports any error.
+		for _, comment := range size.trace.Comments {
+			notes = append(notes, fmt.Sprintf("note from the trace: %q", comment))
+		}
+	}
+	return notes
+}
+
+// workloadSize describes a workload without holding it in memory.
 type workloadSize struct {
-	files, traceLength  int
+	files               int
+	trace               workloads.Trace
 	bytes, writtenBytes int64
 }
 
@@ -71,7 +87,7 @@ func (s *Scenario) generatorSize() (workloadSize, error) {
 			return workloadSize{}, err
 		}
 		lastSize.files, lastSize.bytes, lastSize.writtenBytes = w.Size()
-		lastSize.keys, lastSize.traceLength = keys, w.TraceLength()
+		lastSize.keys, lastSize.trace = keys, w.Trace()
 	}
 	return lastSize.workloadSize, nil
 }

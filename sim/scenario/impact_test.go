@@ -4,12 +4,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/sim/cluster"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// newImpactRun returns a run without a cluster, and a function that advances it to a given time.
+// newImpactRun returns a run without nodes, and a function that advances it to a given time.
 func newImpactRun(t *testing.T) (r *run, at func(time.Duration)) {
-	r = &run{w: newWorld(t), report: &Report{}, sampler: &sampler{series: Series{Step: time.Second}}}
+	r = &run{w: newWorld(t), report: &Report{}, cluster: &cluster.Cluster{}}
 	return r, func(to time.Duration) {
 		t.Helper()
 		r.w.Sched.After(to-r.w.Sched.Elapsed(), func() {})
@@ -39,7 +40,7 @@ func TestFaultImpacts(t *testing.T) {
 	if got, want := *r.report.Impacts[0],
 		(FaultImpact{
 			Kind: "cut-zone", At: 5 * time.Second, For: 10 * time.Second, Failed: 2, LastFailure: 70 * time.Second,
-			Worst: 8 * time.Second,
+			Worst: 8 * time.Second, deposed: -1,
 		}); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}
@@ -57,27 +58,15 @@ func TestFaultImpacts(t *testing.T) {
 	}
 }
 
-// TestNextStep checks that nextStep returns the next sampling time, capped at the limit, except
-// that it takes short steps while the cluster recovers from a leader fault.
-func TestNextStep(t *testing.T) {
+// TestImpactLastsUntilRecovery checks that a leader fault is measured for as long as its recovery
+// takes. TestFailureDetection checks the measurement.
+func TestImpactLastsUntilRecovery(t *testing.T) {
 	r, at := newImpactRun(t)
-	for _, tt := range []struct{ from, limit, want time.Duration }{
-		{0, time.Minute, time.Second}, {time.Second, time.Minute, 2 * time.Second},
-		{1500 * time.Millisecond, time.Minute, 2 * time.Second},
-		{3 * time.Second, 3500 * time.Millisecond, 3500 * time.Millisecond},
-	} {
-		if got := r.nextStep(tt.from, tt.limit); got != tt.want {
-			t.Errorf("from %v: to %v, want %v", tt.from, got, tt.want)
-		}
-	}
-	at(time.Second)
 	r.beginImpact(Fault{Kind: kindKillLeader, For: time.Second})
-	at(time.Hour)
-	if got := r.nextStep(time.Hour, 2*time.Hour); got != time.Hour+recoveryStep {
-		t.Errorf("during recovery, the next step is at %v", got)
+	if at(time.Hour); r.currentImpact() == nil {
+		t.Error("the measurement ended during the recovery")
 	}
-	r.report.Impacts[0].recovered = true
-	if got := r.nextStep(time.Hour, 2*time.Hour); got != time.Hour+time.Second || r.currentImpact() != nil {
-		t.Errorf("after recovery, the next step is at %v", got)
+	if r.report.Impacts[0].recovered = true; r.currentImpact() != nil {
+		t.Error("the measurement continues after the recovery")
 	}
 }

@@ -21,7 +21,7 @@ func (s *Scenario) EstimateMemory() int64 {
 	if s.Workload != nil {
 		w, _ := s.generatorSize()
 		files, readBytes, writtenBytes = float64(w.files), float64(w.bytes), float64(w.writtenBytes)
-		operations, traceLength = max(10*files, float64(w.traceLength)), float64(w.traceLength)
+		operations, traceLength = max(10*files, float64(w.trace.Operations)), float64(w.trace.Operations)
 	} else {
 		var writes float64
 		for _, g := range s.groups() {
@@ -43,7 +43,9 @@ func (s *Scenario) EstimateMemory() int64 {
 		copies = max(copies, float64(p.Replicas))
 	}
 	cached := min(copies*(readBytes+writtenBytes), workers*float64(cacheBytes(c)))
-	live := baseBytes + workers*workerBytes + clients*clientBytes + min(operations, workers*clients)*connectionBytes +
+	buffers := min(8*readBytes, float64(c.Client.ReadBuffers)) // for data in flight
+	live := baseBytes + buffers +
+		workers*workerBytes + clients*clientBytes + min(operations, workers*clients)*connectionBytes +
 		copies*files*fileBytes + traceLength*traceLineBytes + float64(s.Blocks)*blockBytes + cached + writtenBytes
 	return int64(min(collectorFactor*live, 1<<62))
 }

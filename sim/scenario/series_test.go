@@ -42,7 +42,7 @@ faults: [{at: 8s, kind: kill-leader, for: 5s}]
 	if f.Kind != kindKillLeader || f.At != 8*time.Second || f.Blocks < 20_000 {
 		t.Errorf("%+v", f)
 	}
-	if f.Serving < 100*time.Millisecond || f.Serving > 2*time.Second || f.Complete <= f.Serving ||
+	if f.Serving < time.Millisecond || f.Serving > 200*time.Millisecond || f.Complete <= f.Serving ||
 		f.Complete > 5*time.Second {
 		t.Errorf("serving after %v, block map complete after %v", f.Serving, f.Complete)
 	}
@@ -167,8 +167,11 @@ func TestAllScenariosRun(t *testing.T) {
 			for i := range s.Groups {
 				s.Groups[i].Rate, s.Groups[i].From = 4, 0
 			}
-			r := mustRun(t, s, 1)
-			if r.ViolationCount > 0 || r.Operations() < 200 || r.Faults < len(s.Faults) || len(r.Impacts) != r.Faults {
+			r, few := mustRun(t, s, 1), 200
+			if s.Name == "trace-replay" {
+				few = 16 // the length of the example trace
+			}
+			if r.ViolationCount > 0 || r.Operations() < few || r.Faults < len(s.Faults) || len(r.Impacts) != r.Faults {
 				t.Errorf("%d operations, %d faults, violations %q", r.Operations(), r.Faults, r.Violations)
 			}
 			for _, g := range s.groups() {

@@ -11,7 +11,7 @@ func smallWith(args string) (*Scenario, error) {
 	if err != nil {
 		return nil, err
 	}
-	settings, err := ParseSettings(strings.Fields("workerCache=1MiB workload.scale=0.15 workload.threads=4 " + args))
+	settings, err := ParseSettings(strings.Fields("workerCache=1MiB workload.scale=0.3 workload.threads=4 " + args))
 	if err != nil {
 		return nil, err
 	}

@@ -48,7 +48,7 @@ func (u UnderStore) model() (m store.Model, err error) {
 		}
 	}
 	if u.Latency < 0 || u.LatencyP99 != 0 && (u.Latency == 0 || u.LatencyP99 < u.Latency) {
-		return m, errors.New("store.latencyP99 needs a store.latency above 0, and must not be lower than that")
+		return m, errors.New("store.latency must be positive, and store.latencyP99 needs a store.latency below it")
 	}
 	for i := 0; i < len(m.Latency) && u.Latency > 0; i++ {
 		m.Latency[i] = store.Latency{Median: u.Latency, P99: u.LatencyP99}

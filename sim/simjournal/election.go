@@ -121,7 +121,7 @@ func (m *Member) vote(pre bool, term uint64, candidate string, last, lastTerm ui
 	upToDate := lastTerm > myTerm || lastTerm == myTerm && last >= mine
 	upToDate = upToDate && (!m.s.learner || last == 0) // a learner votes only in the bootstrap election
 	if pre {
-		leaderless := m.leaderID == "" && m.now()-m.lastContact >= m.q.timing.Heartbeat*9/10
+		leaderless := m.role != leader && m.leaderID == "" && m.now()-m.lastContact >= m.q.timing.Heartbeat*9/10
 		return upToDate && (leaderless || m.suspectsLeader()), m.s.term
 	}
 	if term > m.s.term {

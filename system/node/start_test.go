@@ -23,6 +23,7 @@ import (
 	"github.com/forebay/forebay/system/security/pki"
 	"github.com/forebay/forebay/system/security/transport"
 	"github.com/forebay/forebay/system/ufs/drivers"
+	"github.com/forebay/forebay/system/worker"
 )
 
 var quiet = slog.New(slog.DiscardHandler)
@@ -521,7 +522,7 @@ func TestWorkerSettings(t *testing.T) {
 		t.Errorf("the rates are %+v", s)
 	}
 	c.Tiers = []config.Tier{{Name: "MEM", Dir: "/m", Capacity: 1 << 20}, {Name: "HDD", Dir: "/h", Capacity: 2 << 20}}
-	got := tiers(&c)
+	got := ConfigureWorker(&c, worker.Config{}).Tiers
 	if len(got) != 2 || got[1].Name != "HDD" || got[1].Dir != "/h" || got[1].CapacityBytes != 2<<20 ||
 		got[1].High != c.Watermark.High || got[0].Low != c.Watermark.Low {
 		t.Errorf("tiers %+v", got)

@@ -23,6 +23,7 @@ import (
 	"github.com/forebay/forebay/system/ufs/drivers"
 	"github.com/forebay/forebay/system/worker"
 	"github.com/forebay/forebay/system/worker/blockstore"
+	"github.com/forebay/forebay/system/worker/tier"
 )
 
 // Worker is a running worker process: the gRPC and HTTP servers, the worker itself, a job executor,
@@ -104,11 +105,7 @@ func (w *Worker) open(c *config.Worker, stores *storeOpener, reg *metrics.Regist
 			return stores.open(ctx, m.Uri, m.Options)
 		},
 	})
-	for i, t := range settings.Tiers {
-		if dir, err := filepath.Abs(t.Dir); err == nil { // A relative path disables short-circuit reads.
-			settings.Tiers[i].Dir = dir
-		}
-	}
+	makeAbsolute(settings.Tiers)
 	if w.worker, err = worker.New(context.Background(), settings); err != nil {
 		return err
 	}
@@ -130,6 +127,15 @@ func storeRate(rate config.Size) int64 {
 		return -1
 	}
 	return int64(rate)
+}
+
+// makeAbsolute makes the paths of the tiers absolute, as short-circuit reads require.
+func makeAbsolute(tiers []tier.Config) {
+	for i, t := range tiers {
+		if dir, err := filepath.Abs(t.Dir); err == nil { // Otherwise short-circuit reads are disabled.
+			tiers[i].Dir = dir
+		}
+	}
 }
 
 // Address returns the worker's advertised address.

@@ -25,7 +25,7 @@ func TestRankIsASort(t *testing.T) {
 				all[at] = at
 			}
 			slices.SortFunc(all, func(x, y int) int {
-				return cmp.Or(cmp.Compare(live.score(y, blockSeed(b)), live.score(x, blockSeed(b))),
+				return cmp.Or(cmp.Compare(live.score(y, b, blockSeed(b)), live.score(x, b, blockSeed(b))),
 					cmp.Compare(live.workers[x].ID, live.workers[y].ID))
 			})
 			for n := range len(all) + 2 {

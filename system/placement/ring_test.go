@@ -99,7 +99,7 @@ func TestRankCache(t *testing.T) {
 	for range 2 {
 		for i := range 3 * rankCacheSlots / 2 {
 			b, n := testBlock(i), 3+i%2
-			if got, want := r.Rank(b, n), r.computeRank(blockSeed(b), n); !slices.Equal(got, want) {
+			if got, want := r.Rank(b, n), r.computeRank(b, n); !slices.Equal(got, want) {
 				t.Fatalf("%v: cached %v, recomputed %v", b, got, want)
 			}
 		}

@@ -155,6 +155,9 @@ func decodeField(value any, field reflect.Value) error {
 	if f, ok := value.(float64); ok && (field.CanInt() || field.CanUint()) && f != float64(int64(f)) {
 		return errors.New("want " + describe(field.Type()))
 	}
+	if nested, ok := value.(map[string]any); ok && field.Kind() == reflect.Struct {
+		return Decode(nested, field.Addr().Interface()) // so that an error names the nested key
+	}
 	text, err := yaml.Marshal(value)
 	if err != nil {
 		return err

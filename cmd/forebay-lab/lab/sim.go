@@ -147,6 +147,9 @@ change the run.`,
 			if o.Record, err = record.recorder(asJSON); err != nil {
 				return fmt.Errorf("sim run: %w", err)
 			}
+			for _, note := range s.Notes() {
+				fmt.Fprintln(cmd.ErrOrStderr(), note)
+			}
 			if !quiet {
 				o.Progress = cmd.ErrOrStderr()
 			}

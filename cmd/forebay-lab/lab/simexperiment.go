@@ -15,7 +15,7 @@ import (
 
 func setFlag(cmd *cobra.Command, to *[]string) {
 	cmd.Flags().StringArrayVar(to, "set", nil,
-		"set a key of the scenario or of Forebay's configuration, as `KEY=VALUE`; may be repeated")
+		"set a key of the scenario or of Forebay's configuration, as `KEY=VALUE`; repeatable, and applied last")
 }
 
 // studyFlags holds the flags that sim experiment and sim merge share.

@@ -113,8 +113,8 @@ func (c *Client) curveDuring(
 	return after, nil
 }
 
-// onWorkers calls do for all live workers at once, and describes each failure. It returns an error
-// only if there is no worker for which do succeeded.
+// onWorkers calls do for all live workers at once, and describes each failure and each lost
+// worker. It returns an error only if there is no worker for which do succeeded.
 func (c *Client) onWorkers(
 	ctx context.Context, op string, do func(*Worker, pb.DataClient) error,
 ) (problems []string, err error) {
@@ -122,12 +122,18 @@ func (c *Client) onWorkers(
 	if err != nil {
 		return nil, err
 	}
-	if workers = slices.DeleteFunc(workers, func(w Worker) bool { return !w.Live }); len(workers) == 0 {
+	workers = slices.DeleteFunc(workers, func(w Worker) bool { return !w.Live && w.Decommissioning })
+	live := slices.IndexFunc(workers, func(w Worker) bool { return w.Live })
+	if live < 0 {
 		return nil, dfs.Errorf(dfs.Unavailable, op, "", "the cluster has no live worker: see `forebay admin report`")
 	}
 	h, errs := c.view.Conn.Host, make([]error, len(workers))
 	group := host.NewGroup(h, 0)
 	for i := range workers {
+		if !workers[i].Live {
+			errs[i] = dfs.Errorf(dfs.Unavailable, op, "", "the worker is lost")
+			continue
+		}
 		_ = group.Go(context.WithoutCancel(ctx), "call-worker", func() error { // The group has no limit.
 			conn, err := h.Dial(workers[i].Address)
 			if errs[i] = err; err == nil {
@@ -145,7 +151,7 @@ func (c *Client) onWorkers(
 		}
 	}
 	if len(problems) == len(workers) {
-		return nil, dfs.Wrap(errs[0], op, workers[0].Address)
+		return nil, dfs.Wrap(errs[live], op, workers[live].Address)
 	}
 	return problems, nil
 }
@@ -193,6 +199,8 @@ func (c *Client) TraceReads(ctx context.Context, duration time.Duration, sample 
 	})
 	if t.Problems = problems; err != nil && len(t.Reads) == 0 {
 		return nil, err
+	} else if ctx.Err() != nil {
+		t.Problems = []string{"the trace was interrupted"}
 	} else if err != nil {
 		t.Problems = []string{"the trace ended early: " + dfs.DetailOf(err)}
 	}
@@ -207,7 +215,9 @@ func (c *Client) TraceReads(ctx context.Context, duration time.Duration, sample 
 // after its inode number, so the output reveals no paths.
 func (t *Trace) WriteCSV(w io.Writer) error {
 	out := bufio.NewWriter(w) // Flush reports any error.
-	fmt.Fprintf(out, "# sample %v: multiply cache capacities by this when you replay the trace\n", t.Sample)
+	if t.Sample < 1 {
+		fmt.Fprintf(out, "# sample %v: multiply cache capacities by this when you replay the trace\n", t.Sample)
+	}
 	for _, p := range t.Problems {
 		fmt.Fprintf(out, "# incomplete: %q\n", p)
 	}

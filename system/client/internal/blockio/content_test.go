@@ -178,7 +178,7 @@ func TestBlockAt(t *testing.T) {
 		{1000, 2500, 0, 0, 1000}, {1000, 2500, 999, 0, 1000}, {1000, 2500, 1000, 1, 2000}, {1000, 2500, 2499, 2, 2500},
 		{1000, 1000, 999, 0, 1000}, {0, 10, 5, 0, 10}, {0, 1 << 40, 64 << 20, 1, 128 << 20},
 	} {
-		file := newContent(nil, &dfs.FileStatus{BlockSize: tt.size, Length: tt.length})
+		file := &content{status: &dfs.FileStatus{BlockSize: tt.size, Length: tt.length}}
 		if index, end := file.blockAt(tt.offset); index != tt.index || end != tt.end {
 			t.Errorf("%+v: blockAt = %d, %d", tt, index, end)
 		}
