@@ -103,7 +103,7 @@ func (x Experiment) Report(dir string) error {
 	}
 	files := map[string][]byte{}
 	for _, name := range r.Manifest.Files { // Keep the extra files that the experiment saved.
-		if filepath.Ext(name) == ".json" || strings.HasPrefix(name, "seed-") {
+		if filepath.Ext(name) == ".json" {
 			if files[name], err = os.ReadFile(filepath.Join(dir, name)); err != nil {
 				return err
 			}
