@@ -85,15 +85,18 @@ func (w *World) costsRand() *rand.Rand {
 	return w.costsRng
 }
 
-// spend is like Compute, but cannot be canceled. If the goroutine has charged time with
-// sched.Spend, it first sleeps until that time has passed. Otherwise it would reserve a core for a
-// future time and block other work until then.
+// spend is like Compute, but cannot be canceled.
 func (n *Node) spend(d time.Duration) {
-	ctx := context.Background() // never canceled
+	n.catchUp()
+	_ = n.Compute(context.Background(), d) // never canceled
+}
+
+// catchUp sleeps until the time that the goroutine has charged with sched.Spend has passed. Without
+// that, the goroutine would reserve a core for a future time and block other work until then.
+func (n *Node) catchUp() {
 	if n.w.Sched.Elapsed() > n.w.Sched.EventTime() {
-		_ = n.Sleep(ctx, 0)
+		_ = n.Sleep(context.Background(), 0) // never canceled
 	}
-	_ = n.Compute(ctx, d)
 }
 
 // delayed wraps task so that it starts after the modeled start delay.

@@ -217,6 +217,7 @@ func (n *Node) Compute(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()
 	}
+	n.catchUp()
 	return n.Sleep(ctx, n.core(n.w.Sched.Elapsed(), d))
 }
 
