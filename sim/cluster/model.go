@@ -51,9 +51,15 @@ func (c *Cluster) timing() simjournal.Timing {
 	t.Snapshot = c.cfg.SnapshotEntries
 	if m := c.cfg.Model; m != nil {
 		t.Sync, t.Entry, t.Spread = time.Duration(m.Journal.SyncNs), time.Duration(m.Journal.EntryNs), m.Disk.SyncSpread
+		t.Election = electionOverhead
 	}
 	return t
 }
+
+// electionOverhead stands for the work of a real election that the simulated journal omits, such as
+// opening connections and syncing the term and the vote separately. In the logs of nine failovers
+// on two cores, the median time from the leader's exit until its successor served was 11 ms.
+const electionOverhead = 10 * time.Millisecond
 
 // Committed returns the number of committed journal entries, including the journal's internal ones.
 func (c *Cluster) Committed() uint64 { return c.quorum.Committed() }

@@ -63,6 +63,8 @@ type Timing struct {
 	// Spread is the random variation of sync times around the median Sync; see world.LogNormal.
 	Spread float64
 	Entry  time.Duration // CPU time per entry written
+	// Election is the time that a candidate needs in addition to its messages and syncs.
+	Election time.Duration
 }
 
 func (t Timing) snapshot() int {
