@@ -19,14 +19,16 @@ import (
 // bugs, and the replay of cache traces.
 
 type fidelityScenario struct {
-	SmokeTest bool `yaml:"smokeTest"` // two operations per caller
-	Slices    int  `yaml:"slices"`    // short runs per workload
+	SmokeTest bool     `yaml:"smokeTest"` // two operations per caller
+	Slices    int      `yaml:"slices"`    // short runs per workload
+	Seeds     []uint64 `yaml:"seeds"`     // each gets its own calibration and workloads
 }
 
 func simulatorFidelity() Experiment {
 	return define(Experiment{
 		Name: "fidelity", Suite: SuiteMain, Question: "How well does the simulator predict real processes?",
-	}, fidelityScenario{Slices: fidelity.DefaultQuiet.Slices}, fidelityScenario{true, 1}, runFidelity,
+	}, fidelityScenario{false, fidelity.DefaultQuiet.Slices, []uint64{1828, 4590, 4523}},
+		fidelityScenario{true, 1, []uint64{1}}, runFidelity,
 		func(r *harness.Result) []plot.Figure {
 			chart := &plot.Lines{
 				Name: "errors", Title: "The simulator's error on workloads that were not used to calibrate it",
@@ -40,34 +42,43 @@ func simulatorFidelity() Experiment {
 }
 
 func runFidelity(ctx context.Context, e *env, s fidelityScenario) error {
-	report, err := fidelity.CalibrateAndRun(ctx, fidelity.Config{
-		Binary: e.Binary, Quick: s.SmokeTest, Quiet: fidelity.Quiet{Slices: s.Slices}, Seed: 1, Progress: e.Progress,
-	}, nil)
-	if err != nil {
-		return err
-	}
-	metrics := func(s fidelity.Sample) harness.Metrics {
-		return harness.Metrics{
-			"operations_per_s": s.Throughput, "p50_ms": harness.Milliseconds(s.Median),
-			"p99_ms": harness.Milliseconds(s.P99),
+	for _, seed := range s.Seeds {
+		report, err := fidelity.CalibrateAndRun(ctx, fidelity.Config{
+			Binary: e.Binary, Quick: s.SmokeTest, Quiet: fidelity.Quiet{Slices: s.Slices}, Seed: seed,
+			Progress: e.Progress,
+		}, nil)
+		if err != nil {
+			return err
+		}
+		e.result.Quietly(func() { recordFidelity(e.result, report) })
+		e.extra[fmt.Sprintf("seed-%d.md", seed)] = []byte(report.Table())
+		if e.extra["model.json"], err = report.Model.Encode(); err != nil {
+			return err
 		}
 	}
-	e.result.Quietly(func() {
-		for i, row := range report.Rows {
-			// Each workload counts as one run of the case "error".
-			for what, relative := range sorted(map[string]float64{
-				"throughput": row.Throughput, "median latency": row.Latency, "p99 latency": row.P99,
-			}) {
-				e.result.AddSimulated(harness.Point{Case: "error", System: what}, i+1,
-					harness.Metrics{"error_pct": 100 * math.Abs(relative)})
-			}
-			name := row.Measured.Workload.Name()
-			e.result.Add(harness.Point{Case: name, System: "real"}, 1, metrics(row.Measured))
-			e.result.AddSimulated(harness.Point{Case: name, System: "simulated"}, 1, metrics(row.Simulated))
+	return nil
+}
+
+// recordFidelity adds a report to r. Each of its comparisons counts as another run.
+func recordFidelity(r *harness.Result, report *fidelity.Report) {
+	add := func(record func(harness.Point, int, harness.Metrics), name, system, metric string, value float64) {
+		at := harness.Point{Case: name, System: system}
+		record(at, len(r.Values(at, metric))+1, harness.Metrics{metric: value})
+	}
+	for _, row := range report.Rows {
+		for what, relative := range sorted(map[string]float64{
+			"throughput": row.Throughput, "median latency": row.Latency, "p99 latency": row.P99,
+		}) {
+			add(r.AddSimulated, "error", what, "error_pct", 100*math.Abs(relative))
 		}
-	})
-	e.extra["model.json"], err = report.Model.Encode()
-	return err
+	}
+	for _, b := range report.Behaviors {
+		add(r.AddSimulated, "behavior", b.Quantity, "error_pct", math.Abs(b.ErrorPercent()))
+		if method, _, _ := strings.Cut(b.Configuration, ","); b.Quantity == fidelity.FailoverTime {
+			add(r.Add, method, "real", "stall_ms", b.Measured)
+			add(r.AddSimulated, method, "simulated", "stall_ms", b.Simulated)
+		}
+	}
 }
 
 type mutantsScenario struct {
