@@ -103,7 +103,7 @@ func (x Experiment) Report(dir string) error {
 	}
 	files := map[string][]byte{}
 	for _, name := range r.Manifest.Files { // Keep the extra files that the experiment saved.
-		if filepath.Ext(name) == ".json" {
+		if !isGenerated(name) {
 			if files[name], err = os.ReadFile(filepath.Join(dir, name)); err != nil {
 				return err
 			}
@@ -113,6 +113,12 @@ func (x Experiment) Report(dir string) error {
 	readme, readmeErr := x.readme(r, figures)
 	files[readmeFile] = readme
 	return errors.Join(r.Write(dir, figures, files), readmeErr)
+}
+
+// isGenerated reports whether Report writes the named file itself.
+func isGenerated(name string) bool {
+	ext := filepath.Ext(name)
+	return name == readmeFile || name == harness.RawFile || name == harness.TableFile || ext == ".png" || ext == ".pdf"
 }
 
 // figuresOf returns the experiment's figures, or none if nothing could be measured.

@@ -25,7 +25,7 @@ import (
 const (
 	ManifestFile = "manifest.json"
 	RawFile      = "raw.csv"
-	tableFile    = "table.md"
+	TableFile    = "table.md"
 )
 
 // rawHeader names the columns of raw.csv. Each row has a value in exactly one of the last two.
@@ -71,7 +71,7 @@ func (r *Result) Write(dir string, figures []plot.Figure, extra map[string][]byt
 		if err != nil {
 			return err
 		}
-		files[RawFile], files[tableFile] = raw, []byte("# "+r.Manifest.Experiment+"\n\n"+r.Table(true))
+		files[RawFile], files[TableFile] = raw, []byte("# "+r.Manifest.Experiment+"\n\n"+r.Table(true))
 	}
 	maps.Copy(files, extra)
 	var drawErr error
