@@ -115,7 +115,7 @@ func (x Experiment) Report(dir string) error {
 	return errors.Join(r.Write(dir, figures, files), readmeErr)
 }
 
-// isGenerated reports whether Report writes the named file itself.
+// isGenerated reports whether Report recreates the named file from the raw data.
 func isGenerated(name string) bool {
 	ext := filepath.Ext(name)
 	return name == readmeFile || name == harness.RawFile || name == harness.TableFile || ext == ".png" || ext == ".pdf"

@@ -51,7 +51,7 @@ func (c *Cluster) timing() simjournal.Timing {
 	t.Snapshot = c.cfg.SnapshotEntries
 	if m := c.cfg.Model; m != nil {
 		t.Sync, t.Entry, t.Spread = time.Duration(m.Journal.SyncNs), time.Duration(m.Journal.EntryNs), m.Disk.SyncSpread
-		t.Election = electionOverhead
+		t.ElectionOverhead = electionOverhead
 	}
 	return t
 }

@@ -66,7 +66,7 @@ func (m *Member) requestVotes(pre bool, term uint64) {
 		m.note("requests votes in term %d", term)
 		m.notify()
 		m.sync()
-		if d := m.q.timing.Election; d > 0 {
+		if d := m.q.timing.ElectionOverhead; d > 0 {
 			_ = m.node.Sleep(m.ctx, d) // The check below handles a stop.
 		}
 		if m.stopped() || m.s.term != term || m.role != candidate {

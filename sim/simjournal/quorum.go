@@ -63,8 +63,9 @@ type Timing struct {
 	// Spread is the random variation of sync times around the median Sync; see world.LogNormal.
 	Spread float64
 	Entry  time.Duration // CPU time per entry written
-	// Election is the time that a candidate needs in addition to its messages and syncs.
-	Election time.Duration
+	// ElectionOverhead is a fixed delay before a candidate sends its vote requests. It models costs
+	// of a real election that are not simulated.
+	ElectionOverhead time.Duration
 }
 
 func (t Timing) snapshot() int {

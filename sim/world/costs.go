@@ -87,12 +87,13 @@ func (w *World) costsRand() *rand.Rand {
 
 // spend is like Compute, but cannot be canceled.
 func (n *Node) spend(d time.Duration) {
-	n.catchUp()
+	n.catchUp()                            // Compute skips this if d is 0.
 	_ = n.Compute(context.Background(), d) // never canceled
 }
 
-// catchUp sleeps until the time that the goroutine has charged with sched.Spend has passed. Without
-// that, the goroutine would reserve a core for a future time and block other work until then.
+// catchUp sleeps until the simulation's clock reaches the goroutine's local clock, which runs ahead
+// after sched.Spend. Call it before reserving a core: a reservation that starts in the future makes
+// the core unavailable to other goroutines in the meantime.
 func (n *Node) catchUp() {
 	if n.w.Sched.Elapsed() > n.w.Sched.EventTime() {
 		_ = n.Sleep(context.Background(), 0) // never canceled
