@@ -27,7 +27,7 @@ type fidelityScenario struct {
 func simulatorFidelity() Experiment {
 	return define(Experiment{
 		Name: "fidelity", Suite: SuiteMain, Question: "How well does the simulator predict real processes?",
-	}, fidelityScenario{false, fidelity.DefaultQuiet.Slices, []uint64{1828, 4590, 4523}},
+	}, fidelityScenario{false, fidelity.DefaultQuiet.Slices, []uint64{6288, 3201, 4338}},
 		fidelityScenario{true, 1, []uint64{1}}, runFidelity,
 		func(r *harness.Result) []plot.Figure {
 			chart := &plot.Lines{

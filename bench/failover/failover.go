@@ -8,8 +8,9 @@
 // After each failure the old leader is restarted, and must catch up before the next failure. A
 // clean failover takes one election; more indicate failed or unnecessary elections.
 //
-// All processes run on one machine, so the kernel closes a killed leader's connections at once. The
-// Pause method models a dead machine or network, which the followers can detect only by timeout.
+// All processes run on one machine, so the kernel closes a killed leader's connections as soon as
+// it has freed the process's memory. The Pause method models a dead machine or network, which the
+// followers can detect only by timeout.
 package failover
 
 import (
@@ -51,6 +52,7 @@ type Event struct {
 	At     time.Duration // time since the load started
 	Leader string
 	Next   string
+	Exit   time.Duration // time from the signal until the process had exited; about 0 for Pause
 	Gap    time.Duration // longest time without an acknowledgement to any writer
 	Worst  time.Duration // longest wait of a single writer
 	Terms  uint64        // increase in the Raft term, one per election
@@ -160,6 +162,7 @@ func (b *injector) next(ctx context.Context) (Event, error) {
 	term := b.c.Term(ctx, leader)
 	d := Event{At: time.Since(b.l.startTime), Leader: leader.Name}
 	restore := b.fail(leader)
+	d.Exit = time.Since(b.l.startTime) - d.At
 	next, err := b.successor(ctx, leader)
 	if err != nil {
 		return d, err

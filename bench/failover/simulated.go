@@ -16,7 +16,10 @@ import (
 
 // Simulate is like Run in the simulator, on one machine with the costs m. It supports the methods
 // Kill and Pause, and measures only the fields At, Gap and Worst of each event.
-func Simulate(cfg Config, m *model.Model) ([]Event, error) {
+//
+// A killed leader stops at once, but its connections stay open for the time exit, during which a
+// real kernel frees the process's memory. See Event.Exit.
+func Simulate(cfg Config, m *model.Model, exit time.Duration) ([]Event, error) {
 	const settle = 2 * time.Second // for the cluster to start, and for a master to rejoin
 	w := world.New(cfg.Seed)
 	c := cluster.New(w, cluster.Config{Masters: 3, Workers: 1, Model: m, OneMachine: true})
@@ -41,11 +44,13 @@ func Simulate(cfg Config, m *model.Model) ([]Event, error) {
 		if i < 0 {
 			return nil, errors.New("the simulated cluster has no leader")
 		}
-		if events = append(events, Event{At: w.Sched.Elapsed()}); cfg.Method == Pause {
-			c.Masters[i].Pause()
+		events = append(events, Event{At: w.Sched.Elapsed()})
+		c.Masters[i].Pause()
+		if cfg.Method == Pause {
 			advance(pauseDuration)
 			c.Masters[i].Resume()
 		} else {
+			advance(exit)
 			c.CrashMaster(i)
 			advance(time.Second)
 			c.Masters[i].Restart()

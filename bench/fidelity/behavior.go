@@ -1,11 +1,13 @@
 package fidelity
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/bench/failover"
@@ -70,7 +72,7 @@ func compareBehaviors(ctx context.Context, cfg Config, m *model.Model) (all []Be
 	}
 	defer func() { err = errors.Join(err, c.bed.Close()) }()
 	steps := []func(context.Context) (Behavior, error){
-		c.failover(failover.Kill, 9), c.failover(failover.Pause, 3), c.hitRatio, c.hitRatio, c.coldEpoch, c.coldEpoch,
+		c.failover(failover.Kill, 21), c.failover(failover.Pause, 3), c.hitRatio, c.hitRatio, c.coldEpoch, c.coldEpoch,
 	}
 	if cfg.Quick {
 		steps = append(steps[:0], c.failover(failover.Kill, 1), c.hitRatio, c.coldEpoch)
@@ -97,9 +99,18 @@ func (c *comparison) failover(method failover.Method, n int) func(context.Contex
 		if err != nil {
 			return b, err
 		}
-		simulated, err := failover.Simulate(cfg, c.model)
+		// The time that the kernel takes to end a process is an input, as background load is.
+		exit := medianOf(real.Events, func(e failover.Event) float64 { return float64(e.Exit) })
+		simulated, err := failover.Simulate(cfg, c.model, time.Duration(exit))
 		gap := func(e failover.Event) float64 { return harness.Milliseconds(e.Gap) }
 		b.Measured, b.Simulated = medianOf(real.Events, gap), medianOf(simulated, gap)
+		byGap := func(x, y failover.Event) int { return cmp.Compare(x.Gap, y.Gap) }
+		b.Note = fmt.Sprintf("real stalls ranged from %.0f to %.0f ms",
+			gap(slices.MinFunc(real.Events, byGap)), gap(slices.MaxFunc(real.Events, byGap)))
+		if method == failover.Kill {
+			b.Note += fmt.Sprintf("; both values include the %.0f ms that the real process took to exit",
+				harness.Milliseconds(time.Duration(exit)))
+		}
 		return b, err
 	}
 }
