@@ -208,7 +208,7 @@ func (m *Mounted) resume() error {
 }
 
 func (m *Mounted) serve() error {
-	return m.conn.Serve(m.options.Log, func() {
+	return m.conn.Serve(m.options.Log, m.options.Requests, func() {
 		m.fs.Close()
 		close(m.done)
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/metrics"
 )
 
 // Profile selects the semantics of a mount.
@@ -50,6 +51,7 @@ type Options struct {
 	ACL        bool     // support and enforce POSIX access control lists
 	LocalLocks bool     // keep file locks in the kernel, invisible to other mounts; implied by Dataset
 	Log        *slog.Logger
+	Requests   *metrics.Requests // optional; see RegisterMetrics
 
 	// StagingDir holds the files that are being written. The default is a per-user directory under
 	// os.TempDir. StagingBytes limits their total size.
@@ -134,4 +136,9 @@ func (o Options) kernelOptions() fuse.MountOptions {
 		}
 	}
 	return k
+}
+
+// RegisterMetrics adds the metrics of a mount to reg, and returns the value for Options.Requests.
+func RegisterMetrics(reg *metrics.Registry) *metrics.Requests {
+	return reg.Part("fuse").Requests("Requests from the kernel", "ok or an errno, such as ENOENT")
 }

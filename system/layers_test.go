@@ -16,7 +16,7 @@ const module = "github.com/forebay/forebay/"
 // under its own entry. The longest matching prefix selects the entry.
 var layers = [][]string{
 	{"system/dfs", "system/host", "system/registry"},
-	{"system/metrics", "system/proto", "system/worker/eviction", "system/worker/admission"},
+	{"system/metrics", "system/tracing", "system/proto", "system/worker/eviction", "system/worker/admission"},
 	{"system/rpc", "system/placement", "system/access"},
 	{"system/config"},
 	{"system/security"},
@@ -30,7 +30,7 @@ var layers = [][]string{
 	{"system/ufs/s3", "system/ufs/gcs", "system/ufs/azure", "system/ufs/swift", "system/ufs/ufstest"},
 	{"system/ufs/drivers", "system/ufs/probe", "system/worker/blockstore", "system/master/metasync"},
 	// The components of a leading master.
-	{"system/master/leadership", "system/master/authority"},
+	{"system/master/leadership", "system/master/activity", "system/master/authority"},
 	{"system/master/blockmanager", "system/master/understore", "system/master/sessions", "system/master/accesstime"},
 	{"system/master/coherence", "system/master/persister", "system/master/jobmaster"},
 	{"system/master/replication"},

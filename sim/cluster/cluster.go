@@ -255,7 +255,9 @@ func (c *Cluster) startMaster(i int) error {
 	}
 	m, err := master.New(node.ConfigureMaster(&c.cfg.Settings.Master, master.Config{
 		Host: n, ID: n.Name(), Address: server.Addr(), Store: state,
-		OpenStore: func(context.Context, string, map[string]string) (ufs.Store, error) { return c.openStore(n), nil },
+		OpenStore: func(context.Context, dfs.Path, string, map[string]string) (ufs.Store, error) {
+			return c.openStore(n), nil
+		},
 		Superuser: superuser, Group: superuser, Log: c.log(n), RootURI: storeURI, Security: c.security(n),
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) { return c.quorum.Open(n, n.Name(), sm) },
 	}))

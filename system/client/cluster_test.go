@@ -111,7 +111,7 @@ func (c *cluster) startMaster(space *mem.Space, lostAfter time.Duration) (addres
 		Host: c.h, ID: memjournal.MemberID, Address: server.Addr(), Store: store, Superuser: "root", Group: "root",
 		RootURI: "mem://root", BlockSizeBytes: blockBytes, SafeStart: time.Millisecond, WorkerLostAfter: lostAfter,
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) { return memjournal.Open(c.h, sm), nil },
-		OpenStore: func(_ context.Context, uri string, _ map[string]string) (ufs.Store, error) {
+		OpenStore: func(_ context.Context, _ dfs.Path, uri string, _ map[string]string) (ufs.Store, error) {
 			return space.Open(c.h, strings.TrimPrefix(uri, "mem://")), nil
 		},
 	})

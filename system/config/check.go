@@ -26,6 +26,10 @@ func (l *Loaded) check() error {
 	problems := []problem{
 		oneOf("log.level", c.Log.Level, "debug", "info", "warn", "error"),
 		oneOf("log.format", c.Log.Format, "text", "json"),
+		problemIf("tracing.endpoint", c.Tracing.Endpoint != "" && !strings.HasPrefix(c.Tracing.Endpoint, "http://") &&
+			!strings.HasPrefix(c.Tracing.Endpoint, "https://"), "want a URL such as http://localhost:4318"),
+		problemIf("tracing.sample", !(c.Tracing.Sample >= 0 && c.Tracing.Sample <= 1), "want a fraction from 0 to 1"),
+		optionalAddress("executor.http.address", c.Executor.HTTP.Address),
 		within("security.rate", c.Security.Rate, 0, math.MaxInt32),
 		problemIf("security.tokenfile", c.Security.TokenFile != "" && c.Security.Token != "",
 			"want either a token or a token file, not both"),

@@ -37,6 +37,7 @@ import (
 // all processes on a machine.
 type Config struct {
 	Log      Log      `yaml:"log"`
+	Tracing  Tracing  `yaml:"tracing"`
 	Security Security `yaml:"security"`
 	Master   Master   `yaml:"master"`
 	Worker   Worker   `yaml:"worker"`
@@ -49,6 +50,12 @@ type Config struct {
 type Log struct {
 	Level  string `yaml:"level" doc:"minimum log level: debug, info, warn or error"`
 	Format string `yaml:"format" doc:"log format: text or json"`
+}
+
+// Tracing configures the export of OpenTelemetry traces.
+type Tracing struct {
+	Endpoint string  `yaml:"endpoint" doc:"URL of a collector that accepts OTLP over HTTP, such as http://localhost:4318; empty disables tracing"`
+	Sample   float64 `yaml:"sample" doc:"fraction of commands and gateway requests to trace, unless the caller has decided"`
 }
 
 // Security configures credentials, which all processes use, and what servers accept.
@@ -116,8 +123,9 @@ type MasterJobs struct {
 
 // Executor configures the task executor in each worker and each forebay job-worker process.
 type Executor struct {
-	Tasks int `yaml:"tasks" doc:"number of job tasks to run concurrently; 0 disables a worker's executor"`
-	Files int `yaml:"files" doc:"number of files that a task processes concurrently; eight times as many when loading small files"`
+	Tasks int  `yaml:"tasks" doc:"number of job tasks to run concurrently; 0 disables a worker's executor"`
+	Files int  `yaml:"files" doc:"number of files that a task processes concurrently; eight times as many when loading small files"`
+	HTTP  HTTP `yaml:"http"` // only for a job-worker
 }
 
 // Journal configures the replicated log. Every mutation waits until a majority of the masters have
@@ -284,7 +292,7 @@ type Replication struct {
 // directory, which suits a trial; a deployment should set absolute paths.
 func Default() *Config {
 	return &Config{
-		Log: Log{Level: "info", Format: "text"},
+		Log: Log{Level: "info", Format: "text"}, Tracing: Tracing{Sample: 0.01},
 		Security: Security{
 			Rate: 50_000, OIDC: OIDC{Audience: "forebay", User: "sub", Groups: "groups", Prefix: "oidc-"},
 		},

@@ -19,6 +19,7 @@ import (
 	"strings"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/net/netutil"
 
 	"github.com/forebay/forebay/system/client"
@@ -29,6 +30,7 @@ import (
 	"github.com/forebay/forebay/system/gateway/internal/rest"
 	"github.com/forebay/forebay/system/gateway/internal/s3api"
 	"github.com/forebay/forebay/system/gateway/internal/webhdfs"
+	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/security/transport"
 )
@@ -41,8 +43,10 @@ type Config struct {
 	WriteType dfs.WriteType // the default of Client
 	Version   string
 	Log       *slog.Logger
-	Audit     *security.Audit // records the requests that the gateway refuses by itself
-	Insecure  bool            // allow plain HTTP beyond loopback
+	Audit     *security.Audit   // records the requests that the gateway refuses by itself
+	Metrics   *metrics.Registry // optional
+	Tracer    trace.Tracer      // optional
+	Insecure  bool              // allow plain HTTP beyond loopback
 }
 
 // Limits on each of a server's two listeners.
@@ -67,6 +71,9 @@ func Start(cfg Config) (*Server, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "start gateway", "",
 			"set gateway.s3.address or gateway.rest.address")
 	}
+	if cfg.Metrics == nil {
+		cfg.Metrics = metrics.New()
+	}
 	s := &Server{cfg: cfg, auth: auth.NewAuthenticator(auth.NewStore(cfg.Client), cfg.Masters, cfg.Audit)}
 	if err := errors.Join(s.startS3(), s.startREST()); err != nil {
 		return nil, errors.Join(err, s.Stop(context.Background()))
@@ -86,6 +93,8 @@ func (s *Server) startS3() (err error) {
 		Client: s.cfg.Client, Auth: s.auth, WriteType: s.cfg.WriteType, Region: s.cfg.S3.Region,
 		Domain:       s.cfg.S3.Domain,
 		UploadExpiry: s.cfg.S3.Expiry, MaxConnections: maxConnections, MaxRequests: s.cfg.Requests, Log: s.cfg.Log,
+		Tracer: s.cfg.Tracer, Requests: s.cfg.Metrics.Part("gateway_s3").Requests(
+			"S3 requests, excluding the time to send a download's body", "the HTTP status code"),
 	})
 	if err != nil {
 		_ = l.Close() // Report the first error.
@@ -106,8 +115,7 @@ func (s *Server) startREST() (err error) {
 	s.http = &http.Server{
 		ReadHeaderTimeout: s.cfg.Timeout, IdleTimeout: s.cfg.Timeout, MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog: slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelDebug),
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			r = limitBodyStalls(w, r, s.cfg.Timeout)
+		Handler: s.observe(func(w http.ResponseWriter, r *http.Request) {
 			serve, fail := api.ServeHTTP, rest.Fail
 			if strings.HasPrefix(r.URL.Path, webhdfs.Prefix) {
 				serve, fail = hdfs.ServeHTTP, webhdfs.Fail

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path"
+	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal"
@@ -53,6 +55,30 @@ func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.R
 			"no leader is known: check that a majority of the masters are running and reachable")
 	}
 	return out, nil
+}
+
+// GetActivity implements proto.AdminServer.
+func (m *Master) GetActivity(context.Context, *proto.GetActivityRequest) (*proto.Activity, error) {
+	l := m.leader.Load()
+	if l == nil {
+		return nil, rpc.ToStatus(m.notLeader("get activity"))
+	}
+	live := slices.DeleteFunc(m.workers.List(), func(w *proto.WorkerInfo) bool { return !w.Live })
+	mounts := m.state.Mounts()
+	return l.activity.Activity(m.h.Now(), live, func(f *proto.Traffic_File) string {
+		if mount := mounts.ByID(dfs.MountID(f.MountId)); mount != nil && f.UfsPath != "" {
+			return path.Join(string(mount.Path), f.UfsPath)
+		}
+		return fmt.Sprint("inode ", f.Inode)
+	}), nil
+}
+
+// GetDiagnostics implements proto.AdminServer.
+func (m *Master) GetDiagnostics(_ context.Context, q *proto.GetDiagnosticsRequest) (*proto.Diagnostics, error) {
+	if m.cfg.Diagnostics == nil {
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.UnsupportedFeature, "get diagnostics", "", "this master keeps none"))
+	}
+	return m.cfg.Diagnostics(q), nil
 }
 
 // leaderAddress returns the leader's client address. It returns "" if there is no leader, or if

@@ -242,11 +242,11 @@ func TestRootMountIsRetried(t *testing.T) {
 	}, func(c *Config) {
 		open := c.OpenStore
 		c.RootURI = "mem://a"
-		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
+		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
 			if attempts++; attempts < 3 {
 				return nil, dfs.Errorf(dfs.Unavailable, "open", uri, "not yet")
 			}
-			return open(ctx, uri, o)
+			return open(ctx, at, uri, o)
 		}
 	})
 }
@@ -286,8 +286,8 @@ func TestTTLOfReadOnlyMount(t *testing.T) {
 func TestFailingTTLDoesNotBlockOthers(t *testing.T) {
 	refuse := func(c *Config) {
 		open := c.OpenStore
-		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
-			s, err := open(ctx, uri, o)
+		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
+			s, err := open(ctx, at, uri, o)
 			return &faultyStore{Store: s, op: "remove", path: "stuck"}, err
 		}
 	}

@@ -49,8 +49,8 @@ func (s *blockingStore) Remove(ctx context.Context, p string) error {
 func (r *rig) withBlockingStore(s *blockingStore) func(*Config) {
 	return func(c *Config) {
 		open := c.OpenStore
-		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
-			inner, err := open(ctx, uri, o)
+		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
+			inner, err := open(ctx, at, uri, o)
 			return &blockingStore{inner, s.on, s.reached, s.pass}, err
 		}
 	}

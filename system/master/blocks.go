@@ -109,6 +109,7 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 		return nil, rpc.ToStatus(err)
 	}
 	l.hotFiles.Report(req.HotFiles)
+	l.activity.AddTraffic(m.h.Now(), req.Worker, req.Traffic)
 	response.AccessesTaken = int32(l.accesses.Report(req.Accessed, req.AccessesLost))
 	response.Position = m.historyPosition()
 	response.KeysVersion, response.Now = m.authority.KeysVersion(), m.h.Now().UnixNano()

@@ -10,6 +10,8 @@ import (
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/understore"
+	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
 )
 
@@ -24,6 +26,10 @@ type Config struct {
 	Store       inodestore.Store
 	OpenJournal func(journal.StateMachine) (journal.Journal, error)
 	OpenStore   understore.OpenFunc
+	// Requests, if not nil, records each metadata operation.
+	Requests *metrics.Requests
+	// Diagnostics, if not nil, implements the GetDiagnostics RPC.
+	Diagnostics func(*proto.GetDiagnosticsRequest) *proto.Diagnostics
 	Superuser   string // bypasses permission checks and owns the root directory
 	Group       string // the group that owns the root directory
 	Version     string

@@ -79,8 +79,8 @@ func (s *faultyStore) SetAttr(
 func withStore(wrap func(ufs.Store) ufs.Store) func(*Config) {
 	return func(c *Config) {
 		open := c.OpenStore
-		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
-			s, err := open(ctx, uri, o)
+		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
+			s, err := open(ctx, at, uri, o)
 			if err != nil {
 				return nil, err
 			}

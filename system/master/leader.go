@@ -7,6 +7,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/accesstime"
+	"github.com/forebay/forebay/system/master/activity"
 	"github.com/forebay/forebay/system/master/blockmanager"
 	"github.com/forebay/forebay/system/master/cachelease"
 	"github.com/forebay/forebay/system/master/coherence"
@@ -51,6 +52,7 @@ type leader struct {
 	persister      *persister.Persister
 	jobs           *jobmaster.Service
 	hotFiles       *replication.HotFiles
+	activity       *activity.Recorder
 	repairer       *replication.Repairer
 	decommissioner *replication.Decommissioner
 	executor       *ops.Executor
@@ -87,6 +89,7 @@ func (m *Master) newLeader(term uint64, onFatal func(error)) (*leader, error) {
 		Superuser: m.cfg.Superuser, Began: m.h.Now(), Goroutines: m.goroutines, NotLeader: m.notLeader,
 	}
 	l.Ctx, l.cancel = m.h.WithCancel(m.ctx)
+	l.activity = activity.New(l.Began)
 	if err = m.assemble(l); err == nil {
 		err = l.executor.Recover(ctx)
 	}
@@ -190,6 +193,7 @@ func (l *leader) workerCheck() func() {
 func (l *leader) expireWorkers() {
 	for _, id := range l.blocks.ExpireWorkers() {
 		l.persister.Requeue(id, "the worker that was writing it was lost")
+		l.activity.Forget(string(id))
 	}
 }
 

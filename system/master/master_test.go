@@ -104,7 +104,7 @@ func (l panicOnFatal) Fatalf(format string, args ...any) { panic(fmt.Sprintf(for
 
 func (r *rig) sleep(d time.Duration) { _ = r.h.Sleep(context.Background(), d) }
 
-func (r *rig) open(_ context.Context, uri string, _ map[string]string) (ufs.Store, error) {
+func (r *rig) open(_ context.Context, _ dfs.Path, uri string, _ map[string]string) (ufs.Store, error) {
 	if r.down.Load() {
 		return nil, dfs.Errorf(dfs.Unavailable, "open under store", uri, "connection refused: is it running?")
 	}

@@ -1,13 +1,16 @@
 package master
 
 import (
+	"cmp"
 	"context"
 	"io"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/coherence"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/ops"
+	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -88,11 +91,35 @@ func (m *Master) execute(ctx context.Context, b *proto.OperationBatch) *proto.Re
 	if err := m.checkCluster(rpc.ClusterFromProto(b.Cluster)); err != nil {
 		return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}
 	}
+	began := m.h.Now()
 	res := m.executeChecked(ctx, b)
+	m.countOperations(b, res, began)
 	if res.Error == nil {
 		res.Cluster = rpc.ClusterToProto(m.state.Cluster())
 	}
 	return res
+}
+
+// countOperations records the operations of a finished batch. Each has the latency of the whole
+// batch, because that is how long its caller waited.
+func (m *Master) countOperations(b *proto.OperationBatch, res *proto.ResultBatch, began time.Time) {
+	now := m.h.Now()
+	if l := m.leader.Load(); l != nil {
+		l.activity.AddOperations(now, len(res.Results))
+	}
+	if m.cfg.Requests == nil {
+		return
+	}
+	for i, op := range b.Operations[:min(len(b.Operations), maxOperationsInBatch)] {
+		result, failure := metrics.OK, res.Error
+		if i < len(res.Results) {
+			failure = cmp.Or(failure, res.Results[i].GetError())
+		}
+		if failure != nil {
+			result = metrics.KindLabel(dfs.Kind(failure.Kind))
+		}
+		m.cfg.Requests.Observe(rpc.OperationName(op), result, now.Sub(began))
+	}
 }
 
 // executeChecked is like execute, but assumes that the batch's cluster ID has been checked.

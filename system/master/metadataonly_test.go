@@ -40,8 +40,8 @@ func TestNewFilesNeedNoStore(t *testing.T) {
 	var lose bool
 	counted := func(c *Config) {
 		open := c.OpenStore
-		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
-			inner, err := open(ctx, uri, o)
+		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
+			inner, err := open(ctx, at, uri, o)
 			return &lossyStore{inner, &changes, &lose}, err
 		}
 	}

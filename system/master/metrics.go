@@ -1,6 +1,8 @@
 package master
 
 import (
+	"time"
+
 	"github.com/forebay/forebay/system/master/namespace"
 )
 
@@ -33,6 +35,13 @@ func (m *Master) Metrics() []Metric {
 		m.leaderMetric("serving", "1 if this master is the leader and accepts requests, otherwise 0.",
 			func(*leader) int { return 1 }),
 		metric("term", "Current Raft term.", func() uint64 { return m.journal.Status().Term }),
+		metric("voters", "Voting members of the Raft group, as far as this master knows.", m.voters),
+		metric("has_leader", "1 if this master knows the leader, otherwise 0.",
+			func() int { return oneIf(m.journal.Leader() != "") }),
+		metric("journal_failed", "1 if this master cannot write its journal, otherwise 0.", func() int {
+			status := m.journal.Status()
+			return oneIf(status.Fault != nil || status.Failure != nil)
+		}),
 		metric("commit_index", "Index of the last committed journal entry.", m.journal.CommitIndex),
 		metric("applied_index", "Index of the last journal entry applied to the inode store.", store.AppliedIndex),
 		metric("flushed_index", "Index up to which the inode store is durable.", store.FlushedIndex),
@@ -57,6 +66,11 @@ func (m *Master) Metrics() []Metric {
 			func(l *leader) int { return int(l.Evaluator.PurgedInodes()) }),
 		m.leaderMetric("persisting_files", "Queued files that the leader is trying to persist.",
 			func(l *leader) int { return l.persister.Len() }),
+		m.leaderMetric("persisting_bytes", "Size of the files that the leader is trying to persist.",
+			func(l *leader) int { bytes, _ := l.persister.Backlog(); return int(bytes) }),
+		m.leaderMetric("persisting_age_seconds",
+			"Time for which the oldest of those files has waited. A new leader starts again from 0.",
+			func(l *leader) int { _, age := l.persister.Backlog(); return int(age.Seconds()) }),
 		metric("unmappable_entries", "Under-store entries whose names are not valid in a path.", m.unmappableEntries),
 		metric("unfinished_renames", "Directory renames in object stores that are in progress or stuck.",
 			func() int { all, _ := m.state.Renames(); return len(all) }),
@@ -64,6 +78,10 @@ func (m *Master) Metrics() []Metric {
 		metric("blocks", "Distinct cached blocks.", m.blockMap.Len),
 		metric("block_replicas", "Cached blocks, counting each replica.", m.blockMap.Replicas),
 		metric("workers", "Known workers, including recently lost ones.", func() int { return len(m.workers.List()) }),
+		m.leaderMetric("workers_live", "Workers that are sending heartbeats.",
+			func(*leader) int { live, _ := m.countWorkers(); return live }),
+		m.leaderMetric("workers_lost", "Workers that stopped sending heartbeats without being decommissioned.",
+			func(*leader) int { _, lost := m.countWorkers(); return lost }),
 		metric("registrations_running", "Workers that are sending their block lists.", m.registering.Held),
 		m.leaderMetric("workers_decommissioning", "Live workers that are being decommissioned.",
 			func(l *leader) int { return len(l.decommissioner.Workers()) }),
@@ -109,4 +127,30 @@ func (l *leader) workersReadyToStop() (n int) {
 		}
 	}
 	return n
+}
+
+func oneIf(condition bool) int {
+	if condition {
+		return 1
+	}
+	return 0
+}
+
+// voters returns the number of voting members, or 0 if it is unknown.
+func (m *Master) voters() (n int) {
+	ctx, cancel := m.h.WithTimeout(m.ctx, time.Second)
+	defer cancel()
+	members, _ := m.journal.Members(ctx)
+	for _, member := range members {
+		n += oneIf(member.Voter)
+	}
+	return n
+}
+
+func (m *Master) countWorkers() (live, lost int) {
+	for _, w := range m.workers.List() {
+		live += oneIf(w.Live)
+		lost += oneIf(!w.Live && !w.Decommissioning)
+	}
+	return live, lost
 }

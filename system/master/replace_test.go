@@ -29,8 +29,8 @@ func TestFailedRenameKeepsItsTarget(t *testing.T) {
 		t.Run(lost, func(t *testing.T) {
 			r := newRig(t, func(c *Config) {
 				open := c.OpenStore
-				c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
-					inner, err := open(ctx, uri, o)
+				c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
+					inner, err := open(ctx, at, uri, o)
 					return lossyRemover{inner, lost}, err
 				}
 			})
@@ -66,8 +66,8 @@ func (s lossyRenamer) Rename(ctx context.Context, from, to string, o ufs.RenameO
 func TestAppliedDirectoryRenameSucceeds(t *testing.T) {
 	r := newRig(t, func(c *Config) {
 		open := c.OpenStore
-		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
-			inner, err := open(ctx, uri, o)
+		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
+			inner, err := open(ctx, at, uri, o)
 			return lossyRenamer{inner}, err
 		}
 	})

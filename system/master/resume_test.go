@@ -59,8 +59,8 @@ func (unreachableRemover) Remove(context.Context, string) error {
 func TestFailedMutationLosesItsRedoRecord(t *testing.T) {
 	r := newRig(t, func(c *Config) {
 		open := c.OpenStore
-		c.OpenStore = func(ctx context.Context, uri string, o map[string]string) (ufs.Store, error) {
-			inner, err := open(ctx, uri, o)
+		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
+			inner, err := open(ctx, at, uri, o)
 			return unreachableRemover{inner}, err
 		}
 	})

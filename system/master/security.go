@@ -80,12 +80,14 @@ func (c *Config) openOptions(options map[string]string) (_ map[string]string, er
 }
 
 // openSealedStore is like c.OpenStore, for options with encrypted secrets.
-func (c Config) openSealedStore(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
+func (c Config) openSealedStore(
+	ctx context.Context, mount dfs.Path, uri string, options map[string]string,
+) (ufs.Store, error) {
 	options, err := c.openOptions(options)
 	if err != nil {
 		return nil, err
 	}
-	return c.OpenStore(ctx, uri, options)
+	return c.OpenStore(ctx, mount, uri, options)
 }
 
 // securityServer implements the Security service.

@@ -31,8 +31,8 @@ func get(t *testing.T, url string) (int, string) {
 func TestHandler(t *testing.T) {
 	r := New()
 	part := r.Part("worker")
-	part.CounterFunc("scrubbed_bytes_total", "Bytes verified.", func() float64 { return 7 })
-	part.GaugeFunc("used_bytes", "Bytes used.", func() float64 { return 9 })
+	part.Value("scrubbed_bytes_total", "Bytes verified.", func() float64 { return 7 })
+	part.Value("used_bytes", "Bytes used.", func() float64 { return 9 })
 	var notReady error
 	server := httptest.NewServer(r.Handler(nil, func() error { return notReady }))
 	defer server.Close()

@@ -14,8 +14,8 @@ import (
 // metric types.
 func TestDuplicateNamesPanic(t *testing.T) {
 	makers := map[string]func(*Registry){
-		"CounterFunc": func(r *Registry) { r.CounterFunc("x_total", "help", func() float64 { return 1 }) },
-		"GaugeFunc":   func(r *Registry) { r.GaugeFunc("x_total", "help", func() float64 { return 1 }) },
+		"Count": func(r *Registry) { r.Count("x_total", "help", func() int64 { return 1 }) },
+		"Value": func(r *Registry) { r.Value("x_total", "help", func() float64 { return 1 }) },
 	}
 	for first, make1 := range makers {
 		for second, make2 := range makers {

@@ -336,7 +336,7 @@ func TestProbes(t *testing.T) {
 	}
 	body, _ := io.ReadAll(res.Body)
 	_ = res.Body.Close()
-	if !strings.Contains(string(body), "forebay_worker_tier0_ssd_capacity_bytes") {
+	if !strings.Contains(string(body), "forebay_worker_tier_capacity_bytes") {
 		t.Error("the worker exports no tier metrics")
 	}
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/forebay/forebay/system/gateway"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/security"
 )
 
@@ -27,7 +26,7 @@ type Gateway struct {
 	*gateway.Server
 	client  *client.Client
 	masters *admin.Masters
-	http    *httpServer
+	monitor *Monitor
 	audit   *auditFile
 }
 
@@ -46,7 +45,13 @@ func RunGateway(ctx context.Context, h host.Host, cfg *config.Config, log *slog.
 // StartGateway starts a gateway without waiting for the cluster. It needs a certificate with the
 // role gateway, or on loopback must run as root or as the masters' user.
 func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway, err error) {
-	c, log := cfg.Client, metrics.RateLimited(log)
+	monitor, err := NewMonitor(cfg, "gateway", log)
+	if err != nil {
+		return nil, err
+	}
+	defer monitor.closeOnError(&err)
+	log = monitor.Log
+	c := cfg.Client
 	t, err := openServiceTransport(cfg.Security, security.Gateway)
 	if err != nil {
 		return nil, err
@@ -61,7 +66,7 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 		return nil, err
 	}
 	machine, _ := os.Hostname() // The name only labels sessions.
-	g := &Gateway{masters: admin.NewMasters(h, c.Masters, c.Timeout), audit: auditFile}
+	g := &Gateway{masters: admin.NewMasters(h, c.Masters, c.Timeout), audit: auditFile, monitor: monitor}
 	settings := ConfigureClient(&cfg.Client, client.Config{
 		Host: h, Masters: c.Masters, Identity: dfs.Identity{User: cmp.Or(c.User, own)},
 		Name: "forebay gateway on " + machine,
@@ -69,12 +74,13 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 	if g.client, err = client.New(settings); err == nil {
 		g.Server, err = gateway.Start(gateway.Config{
 			Gateway: cfg.Gateway, Client: g.client, Masters: g.masters, WriteType: settings.WriteType,
-			Version: Version, Log: log, Insecure: cfg.Security.Insecure,
+			Version: Version, Log: log, Insecure: cfg.Security.Insecure, Metrics: monitor.Metrics, Tracer: monitor.Tracer,
 			Audit: security.NewAudit(h, security.Config{AuditLog: auditLog}, log),
 		})
 	}
 	if err == nil {
-		g.http, err = startHTTP(cfg.Gateway.HTTP, t, metrics.New(), func() error { return nil }, g.Ready)
+		monitor.AddClient(g.client)
+		err = monitor.Serve(cfg.Gateway.HTTP, t, nil, g.Ready)
 	}
 	if err != nil {
 		return nil, errors.Join(err, g.Stop(context.Background()))
@@ -85,7 +91,8 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 // Stop stops serving. ctx bounds the wait for running requests.
 func (g *Gateway) Stop(ctx context.Context) (err error) {
 	defer g.audit.Flush()
-	if g.http.close(); g.Server != nil {
+	defer g.monitor.Close()
+	if g.monitor.http.close(); g.Server != nil {
 		err = g.Server.Stop(ctx)
 	}
 	if g.client != nil {

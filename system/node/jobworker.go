@@ -15,10 +15,11 @@ import (
 )
 
 // JobWorker is a process that runs job tasks but caches no data, which keeps copy traffic off the
-// workers. It has no listener and no persistent state.
+// workers. It has no persistent state, and listens only at executor.http.address.
 type JobWorker struct {
-	client *client.Client
-	jobs   *executor.Executor
+	client  *client.Client
+	jobs    *executor.Executor
+	monitor *Monitor
 }
 
 // RunJobWorker runs a job-worker until ctx ends.
@@ -34,7 +35,7 @@ func RunJobWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slo
 }
 
 // StartJobWorker starts a job-worker for the masters in client.masters, without waiting for them.
-func StartJobWorker(h host.Host, cfg *config.Config, log *slog.Logger) (*JobWorker, error) {
+func StartJobWorker(h host.Host, cfg *config.Config, log *slog.Logger) (_ *JobWorker, err error) {
 	if cfg.Executor.Tasks == 0 {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "start job-worker", "",
 			"executor.tasks is 0, so it would run nothing: add --set executor.tasks=4")
@@ -43,6 +44,11 @@ func StartJobWorker(h host.Host, cfg *config.Config, log *slog.Logger) (*JobWork
 	if err != nil {
 		return nil, err
 	}
+	monitor, err := NewMonitor(cfg, "job-worker", log)
+	if err != nil {
+		return nil, err
+	}
+	defer monitor.closeOnError(&err)
 	h = t.Host(h)
 	machine, _ := os.Hostname() // The name is used only in logs.
 	name := "job-worker " + machine
@@ -50,11 +56,16 @@ func StartJobWorker(h host.Host, cfg *config.Config, log *slog.Logger) (*JobWork
 	if err != nil {
 		return nil, err
 	}
-	return &JobWorker{client: c, jobs: startExecutor(h, cfg.Executor, c, name, log)}, nil
+	monitor.AddClient(c)
+	if err := monitor.Serve(cfg.Executor.HTTP, t, nil, nil); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return &JobWorker{client: c, jobs: startExecutor(h, cfg.Executor, c, name, monitor.Log), monitor: monitor}, nil
 }
 
 // Stop stops the job-worker. It is idempotent.
 func (w *JobWorker) Stop(ctx context.Context) error {
+	defer w.monitor.Close()
 	return errors.Join(w.jobs.Stop(ctx), w.client.Close())
 }
 

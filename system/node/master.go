@@ -18,7 +18,6 @@ import (
 	"github.com/forebay/forebay/system/journal/raftjournal"
 	"github.com/forebay/forebay/system/master"
 	"github.com/forebay/forebay/system/master/inodestore"
-	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
@@ -30,7 +29,7 @@ type Master struct {
 	master   *master.Master // nil if its state could not be opened
 	server   host.Server
 	address  string // the advertised address
-	http     *httpServer
+	monitor  *Monitor
 	security *serverSecurity
 	stop     once
 
@@ -63,7 +62,7 @@ func runMaster(ctx context.Context, h host.Host, cfg *config.Config, log *slog.L
 		if err != nil {
 			return nil, err
 		}
-		log.Info("master is up", "id", cfg.Master.ID, "address", m.Address(), "http", m.http.Addr())
+		log.Info("master is up", "id", cfg.Master.ID, "address", m.Address(), "http", m.monitor.http.Addr())
 		return m, nil
 	})
 }
@@ -76,13 +75,18 @@ func StartMaster(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 
 func startMaster(
 	h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Drivers, open inodeStoreOpener,
-) (*Master, error) {
+) (_ *Master, err error) {
 	c := &cfg.Master
 	peers, err := parsePeers(c)
 	if err != nil {
 		return nil, err
 	}
-	log = metrics.RateLimited(log)
+	monitor, err := NewMonitor(cfg, "master", log)
+	if err != nil {
+		return nil, err
+	}
+	defer monitor.closeOnError(&err)
+	log = monitor.Log
 	secure, err := openSecurity(h, cfg.Security, security.Master, "master-"+c.ID, log,
 		[2]string{"master.address", c.Address}, [2]string{"master.journal.address", c.Journal.Address})
 	if err != nil {
@@ -93,7 +97,7 @@ func startMaster(
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start master", c.Address, "%v", err)
 	}
-	m := &Master{h: h, server: server, security: secure, openInodeStore: open}
+	m := &Master{h: h, server: server, security: secure, monitor: monitor, openInodeStore: open}
 	if err := m.open(cfg, peers, d, log); err != nil {
 		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
@@ -108,7 +112,7 @@ func startMaster(
 // health probes never succeed for a master with damaged state. After an error, the caller must call
 // Stop.
 func (m *Master) open(cfg *config.Config, peers []journal.Member, d drivers.Drivers, log *slog.Logger) error {
-	c, reg := &cfg.Master, metrics.New()
+	c, reg := &cfg.Master, m.monitor.Metrics
 	stores := newStoreOpener(m.h, d, reg)
 	stores.allowed = allowedStores(cfg)
 	var err error
@@ -119,11 +123,14 @@ func (m *Master) open(cfg *config.Config, peers []journal.Member, d drivers.Driv
 	if m.master, err = m.openMaster(c, peers, stores, log); err != nil {
 		return err
 	}
-	exportMaster(reg.Part("master"), m.master)
-	if m.http, err = startHTTP(c.HTTP, m.security.Transport, reg, m.master.Healthy, m.master.Ready); err != nil {
+	for _, metric := range m.master.Metrics() {
+		reg.Part("master").Value(metric.Name, metric.Help, metric.Read)
+	}
+	m.master.RegisterServices(m.monitor.observe(m.server,
+		reg.Part("master_rpc").Requests("RPCs other than metadata operations, such as heartbeats", kindResults)))
+	if err = m.monitor.Serve(c.HTTP, m.security.Transport, m.master.Healthy, m.master.Ready); err != nil {
 		return err
 	}
-	m.master.RegisterServices(m.server)
 	return m.master.Start()
 }
 
@@ -172,7 +179,8 @@ func (m *Master) Serving() bool { return m.master.Serving() }
 func (m *Master) Stop(ctx context.Context) error {
 	return m.stop.do(ctx, m.h, func() error {
 		defer m.security.file.Flush()
-		m.http.close()
+		defer m.monitor.Close()
+		m.monitor.http.close()
 		if m.master != nil {
 			// Give up leadership before stopping the server, so that clients can be redirected to
 			// the new leader.
@@ -208,7 +216,8 @@ func (m *Master) openMaster(
 	opened, err := master.New(ConfigureMaster(c, master.Config{
 		Host: h, ID: c.ID, Address: m.address, Store: store, OpenStore: stores.open, Superuser: name, Group: group,
 		Version: Version, Log: log, RootURI: rootURI(c), RootOptions: rootOptions(rootURI(c)),
-		Security: m.security.config,
+		Security: m.security.config, Diagnostics: m.monitor.diagnostics,
+		Requests: m.monitor.Metrics.Part("master").Requests("Metadata operations", kindResults),
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) {
 			return raftjournal.Open(raftjournal.Config{
 				Host: h, ID: c.ID, Dir: c.Journal.Dir, BindAddr: c.Journal.Address,
@@ -282,17 +291,6 @@ func processUser() (name, group string) {
 		group = g.Name
 	}
 	return u.Username, group
-}
-
-// exportMaster registers the master's metrics, which are read at each scrape.
-func exportMaster(reg *metrics.Registry, m *master.Master) {
-	for _, metric := range m.Metrics() {
-		if strings.HasSuffix(metric.Name, "_total") {
-			reg.CounterFunc(metric.Name, metric.Help, metric.Read)
-		} else {
-			reg.GaugeFunc(metric.Name, metric.Help, metric.Read)
-		}
-	}
 }
 
 // rootSyncInterval returns the configured metadata sync interval of the root under-store mount, or

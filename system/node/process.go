@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
-	"strings"
 	"sync"
 	"time"
 
@@ -142,5 +141,3 @@ func stopServer(ctx context.Context, h host.Host, s host.Server) {
 	defer cancel()
 	s.Stop(inner)
 }
-
-func lower(s string) string { return strings.ToLower(s) }

@@ -18,21 +18,23 @@ import (
 type storeOpener struct {
 	h        host.Host
 	drivers  drivers.Drivers
-	counters *ufs.Counters
+	counters storeCounters
 	allowed  drivers.AllowList
 }
 
-// newStoreOpener returns a storeOpener. All under stores of a process share one set of counters.
+// newStoreOpener returns a storeOpener, and adds its metrics to reg.
 func newStoreOpener(h host.Host, d drivers.Drivers, reg *metrics.Registry) *storeOpener {
-	o := &storeOpener{h: h, drivers: d, counters: &ufs.Counters{}}
-	exportStores(reg.Part("ufs"), o.counters)
+	o := &storeOpener{h: h, drivers: d}
+	o.counters.register(reg.Part("store"))
 	return o
 }
 
 // open opens an under store and adds metrics, throttling and retries. All errors, including those
 // from opening, are marked with ufs.FinalError so that callers do not add retries of their own. The
 // caller must close the store.
-func (o *storeOpener) open(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
+func (o *storeOpener) open(
+	ctx context.Context, mount dfs.Path, uri string, options map[string]string,
+) (ufs.Store, error) {
 	if err := o.allowed.Check(uri, options); err != nil {
 		return nil, err
 	}
@@ -42,26 +44,31 @@ func (o *storeOpener) open(ctx context.Context, uri string, options map[string]s
 			"give them as options, or add --option %s=true to use those of the masters and workers",
 			ufs.OptionServerAuth)
 	}
-	return o.openUnchecked(ctx, uri, options)
+	return o.openUnchecked(ctx, mount, uri, options)
 }
 
 // openUnchecked is like open, but applies no policy.
-func (o *storeOpener) openUnchecked(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
+func (o *storeOpener) openUnchecked(
+	ctx context.Context, mount dfs.Path, uri string, options map[string]string,
+) (ufs.Store, error) {
 	limits, options, err := splitLimits(options)
 	if err != nil {
 		return nil, err
 	}
+	began, counters := o.h.Now(), o.counters.of(mount)
 	s, err := o.drivers.Open(ctx, o.h, uri, options)
 	if err != nil {
+		// Count the failure, or a store that is down when the process starts would raise no alert.
+		counters.Count(ufs.OpStat, o.h.Now().Sub(began), dfs.Errorf(dfs.Unavailable, "", "", "%v", err))
 		return nil, ufs.FinalError(err)
 	}
-	return wrapStore(o.h, s, o.counters, limits), nil
+	return wrapStore(o.h, s, counters, limits), nil
 }
 
 // OpenStore opens an under store as masters and workers do, for commands that run without a
 // cluster. The caller must close it.
 func OpenStore(ctx context.Context, h host.Host, uri string, options map[string]string) (ufs.Store, error) {
-	return (&storeOpener{h: h, counters: &ufs.Counters{}}).openUnchecked(ctx, uri, options)
+	return (&storeOpener{h: h}).openUnchecked(ctx, "", uri, options)
 }
 
 // splitLimits separates the rate limits in a mount's options from the driver's options, without
@@ -109,20 +116,4 @@ func wrapStore(h host.Host, s ufs.Store, c *ufs.Counters, limits ufs.ThrottleOpt
 		s = ufs.Throttle(h, s, limits)
 	}
 	return ufs.Final(ufs.Retry(h, s, ufs.RetryOptions{}))
-}
-
-// exportStores registers a request counter and an error counter for each under-store operation.
-func exportStores(reg *metrics.Registry, c *ufs.Counters) {
-	for i, op := range c.Snapshot() {
-		reg.CounterFunc(op.Op.String()+"_total", "Under-store requests of this operation, including retries.",
-			func() float64 { return float64(c.Snapshot()[i].Calls) })
-		reg.CounterFunc(op.Op.String()+"_errors_total", "Under-store requests of this operation that failed.",
-			func() float64 {
-				total := int64(0)
-				for _, n := range c.Snapshot()[i].Errors {
-					total += n
-				}
-				return float64(total)
-			})
-	}
 }

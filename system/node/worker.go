@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -16,7 +15,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job/executor"
-	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
@@ -33,7 +31,7 @@ type Worker struct {
 	worker   *worker.Worker // nil if the tiers could not be opened
 	server   host.Server
 	address  string // advertised address
-	http     *httpServer
+	monitor  *Monitor
 	security *serverSecurity
 	client   *client.Client // for jobs and for reading from other workers
 	jobs     *executor.Executor
@@ -47,7 +45,7 @@ func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.L
 		if err != nil {
 			return nil, err
 		}
-		log.Info("worker is up", "worker", w.worker.ID(), "address", w.address, "http", w.http.Addr())
+		log.Info("worker is up", "worker", w.worker.ID(), "address", w.address, "http", w.monitor.http.Addr())
 		return w, nil
 	})
 }
@@ -55,8 +53,14 @@ func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.L
 // StartWorker recovers a worker's tiers and starts serving. It needs no master, and registers with
 // one in the background. Recovery has no timeout; clients that connect wait until it is done. On
 // error, all ports and files are released.
-func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Drivers) (*Worker, error) {
-	c, log := &cfg.Worker, metrics.RateLimited(log)
+func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Drivers) (_ *Worker, err error) {
+	monitor, err := NewMonitor(cfg, "worker", log)
+	if err != nil {
+		return nil, err
+	}
+	defer monitor.closeOnError(&err)
+	log = monitor.Log
+	c := &cfg.Worker
 	_, port, _ := net.SplitHostPort(c.Address)
 	secure, err := openSecurity(h, cfg.Security, security.Worker, "worker-"+port, log,
 		[2]string{"worker.address", c.Address})
@@ -68,15 +72,15 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start worker", c.Address, "%v", err)
 	}
-	w := &Worker{h: h, server: server, security: secure}
-	reg := metrics.New()
-	if err := w.open(c, newStoreOpener(h, d, reg), reg, log); err != nil {
+	w := &Worker{h: h, server: server, security: secure, monitor: monitor}
+	requests := monitor.Metrics.Part("worker").Requests("RPCs, each of which may be a whole stream", kindResults)
+	if err := w.open(c, newStoreOpener(h, d, monitor.Metrics), log); err != nil {
 		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
 		_ = w.Stop(ctx) // The error from open is the relevant one.
 		return nil, err
 	}
-	w.worker.Register(server)
+	w.worker.Register(monitor.observe(server, requests))
 	server.Serve()
 	w.worker.Start()
 	if cfg.Executor.Tasks > 0 {
@@ -87,7 +91,7 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 
 // open creates the client, recovers the tiers and starts the HTTP server. The HTTP server starts
 // last, so a health check succeeds only after recovery. On error, the caller must call Stop.
-func (w *Worker) open(c *config.Worker, stores *storeOpener, reg *metrics.Registry, log *slog.Logger) error {
+func (w *Worker) open(c *config.Worker, stores *storeOpener, log *slog.Logger) error {
 	var err error
 	if w.address, err = advertisedAddress(c.Advertise, c.Address, w.server.Addr(), ""); err != nil {
 		return err
@@ -102,16 +106,16 @@ func (w *Worker) open(c *config.Worker, stores *storeOpener, reg *metrics.Regist
 		Host: w.h, Dir: c.Dir, Address: w.address, Masters: c.Masters, Version: Version, Logger: log,
 		Security: w.security.config, ReadRemote: ReadRemote(w.client), Pin: fuseclient.For(w.client).ClusterPin(),
 		OpenUFS: func(ctx context.Context, m *proto.Mount) (ufs.Store, error) {
-			return stores.open(ctx, m.Uri, m.Options)
+			return stores.open(ctx, dfs.Path(m.Path), m.Uri, m.Options)
 		},
+		Diagnostics: w.monitor.diagnostics,
 	})
 	makeAbsolute(settings.Tiers)
 	if w.worker, err = worker.New(context.Background(), settings); err != nil {
 		return err
 	}
-	exportWorker(reg.Part("worker"), w.worker)
-	w.http, err = startHTTP(c.HTTP, w.security.Transport, reg, nil, w.worker.Rejection)
-	return err
+	w.worker.RegisterMetrics(w.monitor.Metrics.Part("worker"))
+	return w.monitor.Serve(c.HTTP, w.security.Transport, nil, w.worker.Rejection)
 }
 
 // storeConfig returns the block store's configuration.
@@ -146,7 +150,8 @@ func (w *Worker) Address() string { return w.address }
 func (w *Worker) Stop(ctx context.Context) error {
 	return w.stop.do(ctx, w.h, func() error {
 		defer w.security.file.Flush()
-		w.http.close()
+		defer w.monitor.Close()
+		w.monitor.http.close()
 		var err error
 		if w.jobs != nil {
 			// Stop the job executor first, while it can still hand its unfinished tasks back to the
@@ -187,25 +192,5 @@ func ReadRemote(
 			io.Reader
 			io.Closer
 		}{io.NewSectionReader(f, offset, length), f}, nil
-	}
-}
-
-// exportWorker registers a worker's metrics. Their names include the tier's index, because two
-// tiers may have the same name.
-func exportWorker(reg *metrics.Registry, w *worker.Worker) {
-	for i, t := range w.Store().Tiers() {
-		tier := reg.Part(fmt.Sprintf("worker_tier%d_%s", i, lower(t.Name)))
-		tier.GaugeFunc("capacity_bytes", "Capacity of the tier in bytes.", func() float64 {
-			return float64(w.Store().Tiers()[i].CapacityBytes)
-		})
-		tier.GaugeFunc("used_bytes", "Bytes in use on the tier.", func() float64 {
-			return float64(w.Store().Tiers()[i].UsedBytes)
-		})
-		tier.GaugeFunc("failed", "1 if the tier has failed or is read-only, otherwise 0.", func() float64 {
-			if w.Store().Tiers()[i].Failed {
-				return 1
-			}
-			return 0
-		})
 	}
 }

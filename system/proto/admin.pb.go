@@ -943,6 +943,299 @@ func (x *BackupChunk) GetData() []byte {
 	return nil
 }
 
+type GetActivityRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetActivityRequest) Reset() {
+	*x = GetActivityRequest{}
+	mi := &file_admin_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetActivityRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetActivityRequest) ProtoMessage() {}
+
+func (x *GetActivityRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetActivityRequest.ProtoReflect.Descriptor instead.
+func (*GetActivityRequest) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{14}
+}
+
+type Activity struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Now           *Rates                 `protobuf:"bytes,1,opt,name=now,proto3" json:"now,omitempty"`
+	History       []*Rates               `protobuf:"bytes,2,rep,name=history,proto3" json:"history,omitempty"` // oldest first
+	Workers       []*WorkerActivity      `protobuf:"bytes,3,rep,name=workers,proto3" json:"workers,omitempty"`
+	Files         []*BusyFile            `protobuf:"bytes,4,rep,name=files,proto3" json:"files,omitempty"` // by descending rate
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Activity) Reset() {
+	*x = Activity{}
+	mi := &file_admin_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Activity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Activity) ProtoMessage() {}
+
+func (x *Activity) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Activity.ProtoReflect.Descriptor instead.
+func (*Activity) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *Activity) GetNow() *Rates {
+	if x != nil {
+		return x.Now
+	}
+	return nil
+}
+
+func (x *Activity) GetHistory() []*Rates {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+func (x *Activity) GetWorkers() []*WorkerActivity {
+	if x != nil {
+		return x.Workers
+	}
+	return nil
+}
+
+func (x *Activity) GetFiles() []*BusyFile {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+// Rates are averages per second over an interval.
+type Rates struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Time          int64                  `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`                                // the end of the interval, in Unix nanoseconds
+	CacheBytes    float64                `protobuf:"fixed64,2,opt,name=cache_bytes,json=cacheBytes,proto3" json:"cache_bytes,omitempty"` // read by clients from the cache
+	StoreBytes    float64                `protobuf:"fixed64,3,opt,name=store_bytes,json=storeBytes,proto3" json:"store_bytes,omitempty"` // read by clients, and not cached at the time
+	WriteBytes    float64                `protobuf:"fixed64,4,opt,name=write_bytes,json=writeBytes,proto3" json:"write_bytes,omitempty"`
+	Operations    float64                `protobuf:"fixed64,5,opt,name=operations,proto3" json:"operations,omitempty"` // metadata operations served by the leader
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Rates) Reset() {
+	*x = Rates{}
+	mi := &file_admin_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Rates) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Rates) ProtoMessage() {}
+
+func (x *Rates) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Rates.ProtoReflect.Descriptor instead.
+func (*Rates) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *Rates) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *Rates) GetCacheBytes() float64 {
+	if x != nil {
+		return x.CacheBytes
+	}
+	return 0
+}
+
+func (x *Rates) GetStoreBytes() float64 {
+	if x != nil {
+		return x.StoreBytes
+	}
+	return 0
+}
+
+func (x *Rates) GetWriteBytes() float64 {
+	if x != nil {
+		return x.WriteBytes
+	}
+	return 0
+}
+
+func (x *Rates) GetOperations() float64 {
+	if x != nil {
+		return x.Operations
+	}
+	return 0
+}
+
+type WorkerActivity struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Rates         *Rates                 `protobuf:"bytes,3,opt,name=rates,proto3" json:"rates,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkerActivity) Reset() {
+	*x = WorkerActivity{}
+	mi := &file_admin_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkerActivity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkerActivity) ProtoMessage() {}
+
+func (x *WorkerActivity) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkerActivity.ProtoReflect.Descriptor instead.
+func (*WorkerActivity) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *WorkerActivity) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *WorkerActivity) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *WorkerActivity) GetRates() *Rates {
+	if x != nil {
+		return x.Rates
+	}
+	return nil
+}
+
+type BusyFile struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Path           string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	BytesPerSecond float64                `protobuf:"fixed64,2,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *BusyFile) Reset() {
+	*x = BusyFile{}
+	mi := &file_admin_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BusyFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BusyFile) ProtoMessage() {}
+
+func (x *BusyFile) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BusyFile.ProtoReflect.Descriptor instead.
+func (*BusyFile) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *BusyFile) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *BusyFile) GetBytesPerSecond() float64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
 var File_admin_proto protoreflect.FileDescriptor
 
 const file_admin_proto_rawDesc = "" +
@@ -1019,7 +1312,31 @@ const file_admin_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x03R\n" +
 	"totalBytes\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data2\x8f\x04\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\"\x14\n" +
+	"\x12GetActivityRequest\"\xbe\x01\n" +
+	"\bActivity\x12#\n" +
+	"\x03now\x18\x01 \x01(\v2\x11.forebay.v1.RatesR\x03now\x12+\n" +
+	"\ahistory\x18\x02 \x03(\v2\x11.forebay.v1.RatesR\ahistory\x124\n" +
+	"\aworkers\x18\x03 \x03(\v2\x1a.forebay.v1.WorkerActivityR\aworkers\x12*\n" +
+	"\x05files\x18\x04 \x03(\v2\x14.forebay.v1.BusyFileR\x05files\"\x9e\x01\n" +
+	"\x05Rates\x12\x12\n" +
+	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x1f\n" +
+	"\vcache_bytes\x18\x02 \x01(\x01R\n" +
+	"cacheBytes\x12\x1f\n" +
+	"\vstore_bytes\x18\x03 \x01(\x01R\n" +
+	"storeBytes\x12\x1f\n" +
+	"\vwrite_bytes\x18\x04 \x01(\x01R\n" +
+	"writeBytes\x12\x1e\n" +
+	"\n" +
+	"operations\x18\x05 \x01(\x01R\n" +
+	"operations\"c\n" +
+	"\x0eWorkerActivity\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12'\n" +
+	"\x05rates\x18\x03 \x01(\v2\x11.forebay.v1.RatesR\x05rates\"H\n" +
+	"\bBusyFile\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12(\n" +
+	"\x10bytes_per_second\x18\x02 \x01(\x01R\x0ebytesPerSecond2\xa2\x05\n" +
 	"\x05Admin\x12?\n" +
 	"\x06Report\x12\x19.forebay.v1.ReportRequest\x1a\x1a.forebay.v1.ReportResponse\x12N\n" +
 	"\vCheckStores\x12\x1e.forebay.v1.CheckStoresRequest\x1a\x1f.forebay.v1.CheckStoresResponse\x12K\n" +
@@ -1029,7 +1346,9 @@ const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"Checkpoint\x12\x1d.forebay.v1.CheckpointRequest\x1a\x1e.forebay.v1.CheckpointResponse\x12>\n" +
 	"\x06Backup\x12\x19.forebay.v1.BackupRequest\x1a\x17.forebay.v1.BackupChunk0\x01\x12B\n" +
-	"\aUpgrade\x12\x1a.forebay.v1.UpgradeRequest\x1a\x1b.forebay.v1.UpgradeResponseB=\n" +
+	"\aUpgrade\x12\x1a.forebay.v1.UpgradeRequest\x1a\x1b.forebay.v1.UpgradeResponse\x12C\n" +
+	"\vGetActivity\x12\x1e.forebay.v1.GetActivityRequest\x1a\x14.forebay.v1.Activity\x12L\n" +
+	"\x0eGetDiagnostics\x12!.forebay.v1.GetDiagnosticsRequest\x1a\x17.forebay.v1.DiagnosticsB=\n" +
 	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
@@ -1044,7 +1363,7 @@ func file_admin_proto_rawDescGZIP() []byte {
 	return file_admin_proto_rawDescData
 }
 
-var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_admin_proto_goTypes = []any{
 	(*ReportRequest)(nil),           // 0: forebay.v1.ReportRequest
 	(*ReportResponse)(nil),          // 1: forebay.v1.ReportResponse
@@ -1060,39 +1379,55 @@ var file_admin_proto_goTypes = []any{
 	(*CheckpointResponse)(nil),      // 11: forebay.v1.CheckpointResponse
 	(*BackupRequest)(nil),           // 12: forebay.v1.BackupRequest
 	(*BackupChunk)(nil),             // 13: forebay.v1.BackupChunk
-	nil,                             // 14: forebay.v1.UpgradeRequest.LatestVersionsEntry
-	(*WorkerInfo)(nil),              // 15: forebay.v1.WorkerInfo
-	(*Mount)(nil),                   // 16: forebay.v1.Mount
-	(*Principal)(nil),               // 17: forebay.v1.Principal
-	(*Cluster)(nil),                 // 18: forebay.v1.Cluster
+	(*GetActivityRequest)(nil),      // 14: forebay.v1.GetActivityRequest
+	(*Activity)(nil),                // 15: forebay.v1.Activity
+	(*Rates)(nil),                   // 16: forebay.v1.Rates
+	(*WorkerActivity)(nil),          // 17: forebay.v1.WorkerActivity
+	(*BusyFile)(nil),                // 18: forebay.v1.BusyFile
+	nil,                             // 19: forebay.v1.UpgradeRequest.LatestVersionsEntry
+	(*WorkerInfo)(nil),              // 20: forebay.v1.WorkerInfo
+	(*Mount)(nil),                   // 21: forebay.v1.Mount
+	(*Principal)(nil),               // 22: forebay.v1.Principal
+	(*Cluster)(nil),                 // 23: forebay.v1.Cluster
+	(*GetDiagnosticsRequest)(nil),   // 24: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),             // 25: forebay.v1.Diagnostics
 }
 var file_admin_proto_depIdxs = []int32{
-	15, // 0: forebay.v1.ReportResponse.workers:type_name -> forebay.v1.WorkerInfo
-	16, // 1: forebay.v1.ReportResponse.mounts:type_name -> forebay.v1.Mount
-	17, // 2: forebay.v1.ReportResponse.certificate:type_name -> forebay.v1.Principal
-	18, // 3: forebay.v1.ReportResponse.cluster:type_name -> forebay.v1.Cluster
-	14, // 4: forebay.v1.UpgradeRequest.latest_versions:type_name -> forebay.v1.UpgradeRequest.LatestVersionsEntry
+	20, // 0: forebay.v1.ReportResponse.workers:type_name -> forebay.v1.WorkerInfo
+	21, // 1: forebay.v1.ReportResponse.mounts:type_name -> forebay.v1.Mount
+	22, // 2: forebay.v1.ReportResponse.certificate:type_name -> forebay.v1.Principal
+	23, // 3: forebay.v1.ReportResponse.cluster:type_name -> forebay.v1.Cluster
+	19, // 4: forebay.v1.UpgradeRequest.latest_versions:type_name -> forebay.v1.UpgradeRequest.LatestVersionsEntry
 	7,  // 5: forebay.v1.MembershipResponse.members:type_name -> forebay.v1.Member
 	7,  // 6: forebay.v1.ChangeMembershipRequest.add:type_name -> forebay.v1.Member
-	0,  // 7: forebay.v1.Admin.Report:input_type -> forebay.v1.ReportRequest
-	2,  // 8: forebay.v1.Admin.CheckStores:input_type -> forebay.v1.CheckStoresRequest
-	6,  // 9: forebay.v1.Admin.Membership:input_type -> forebay.v1.MembershipRequest
-	9,  // 10: forebay.v1.Admin.ChangeMembership:input_type -> forebay.v1.ChangeMembershipRequest
-	10, // 11: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
-	12, // 12: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
-	4,  // 13: forebay.v1.Admin.Upgrade:input_type -> forebay.v1.UpgradeRequest
-	1,  // 14: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
-	3,  // 15: forebay.v1.Admin.CheckStores:output_type -> forebay.v1.CheckStoresResponse
-	8,  // 16: forebay.v1.Admin.Membership:output_type -> forebay.v1.MembershipResponse
-	8,  // 17: forebay.v1.Admin.ChangeMembership:output_type -> forebay.v1.MembershipResponse
-	11, // 18: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
-	13, // 19: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
-	5,  // 20: forebay.v1.Admin.Upgrade:output_type -> forebay.v1.UpgradeResponse
-	14, // [14:21] is the sub-list for method output_type
-	7,  // [7:14] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	16, // 7: forebay.v1.Activity.now:type_name -> forebay.v1.Rates
+	16, // 8: forebay.v1.Activity.history:type_name -> forebay.v1.Rates
+	17, // 9: forebay.v1.Activity.workers:type_name -> forebay.v1.WorkerActivity
+	18, // 10: forebay.v1.Activity.files:type_name -> forebay.v1.BusyFile
+	16, // 11: forebay.v1.WorkerActivity.rates:type_name -> forebay.v1.Rates
+	0,  // 12: forebay.v1.Admin.Report:input_type -> forebay.v1.ReportRequest
+	2,  // 13: forebay.v1.Admin.CheckStores:input_type -> forebay.v1.CheckStoresRequest
+	6,  // 14: forebay.v1.Admin.Membership:input_type -> forebay.v1.MembershipRequest
+	9,  // 15: forebay.v1.Admin.ChangeMembership:input_type -> forebay.v1.ChangeMembershipRequest
+	10, // 16: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
+	12, // 17: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
+	4,  // 18: forebay.v1.Admin.Upgrade:input_type -> forebay.v1.UpgradeRequest
+	14, // 19: forebay.v1.Admin.GetActivity:input_type -> forebay.v1.GetActivityRequest
+	24, // 20: forebay.v1.Admin.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	1,  // 21: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
+	3,  // 22: forebay.v1.Admin.CheckStores:output_type -> forebay.v1.CheckStoresResponse
+	8,  // 23: forebay.v1.Admin.Membership:output_type -> forebay.v1.MembershipResponse
+	8,  // 24: forebay.v1.Admin.ChangeMembership:output_type -> forebay.v1.MembershipResponse
+	11, // 25: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
+	13, // 26: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
+	5,  // 27: forebay.v1.Admin.Upgrade:output_type -> forebay.v1.UpgradeResponse
+	15, // 28: forebay.v1.Admin.GetActivity:output_type -> forebay.v1.Activity
+	25, // 29: forebay.v1.Admin.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	21, // [21:30] is the sub-list for method output_type
+	12, // [12:21] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_admin_proto_init() }
@@ -1113,7 +1448,7 @@ func file_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_proto_rawDesc), len(file_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,8 @@ const (
 	Admin_Checkpoint_FullMethodName       = "/forebay.v1.Admin/Checkpoint"
 	Admin_Backup_FullMethodName           = "/forebay.v1.Admin/Backup"
 	Admin_Upgrade_FullMethodName          = "/forebay.v1.Admin/Upgrade"
+	Admin_GetActivity_FullMethodName      = "/forebay.v1.Admin/GetActivity"
+	Admin_GetDiagnostics_FullMethodName   = "/forebay.v1.Admin/GetDiagnostics"
 )
 
 // AdminClient is the client API for Admin service.
@@ -45,6 +47,9 @@ type AdminClient interface {
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupChunk], error)
 	// Upgrade raises the cluster version to the latest that every member supports.
 	Upgrade(ctx context.Context, in *UpgradeRequest, opts ...grpc.CallOption) (*UpgradeResponse, error)
+	// GetActivity returns the recent throughput of the cluster. It needs the leader.
+	GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*Activity, error)
+	GetDiagnostics(ctx context.Context, in *GetDiagnosticsRequest, opts ...grpc.CallOption) (*Diagnostics, error)
 }
 
 type adminClient struct {
@@ -134,6 +139,26 @@ func (c *adminClient) Upgrade(ctx context.Context, in *UpgradeRequest, opts ...g
 	return out, nil
 }
 
+func (c *adminClient) GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*Activity, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Activity)
+	err := c.cc.Invoke(ctx, Admin_GetActivity_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) GetDiagnostics(ctx context.Context, in *GetDiagnosticsRequest, opts ...grpc.CallOption) (*Diagnostics, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Diagnostics)
+	err := c.cc.Invoke(ctx, Admin_GetDiagnostics_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AdminServer is the server API for Admin service.
 // All implementations must embed UnimplementedAdminServer
 // for forward compatibility.
@@ -151,6 +176,9 @@ type AdminServer interface {
 	Backup(*BackupRequest, grpc.ServerStreamingServer[BackupChunk]) error
 	// Upgrade raises the cluster version to the latest that every member supports.
 	Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error)
+	// GetActivity returns the recent throughput of the cluster. It needs the leader.
+	GetActivity(context.Context, *GetActivityRequest) (*Activity, error)
+	GetDiagnostics(context.Context, *GetDiagnosticsRequest) (*Diagnostics, error)
 	mustEmbedUnimplementedAdminServer()
 }
 
@@ -181,6 +209,12 @@ func (UnimplementedAdminServer) Backup(*BackupRequest, grpc.ServerStreamingServe
 }
 func (UnimplementedAdminServer) Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Upgrade not implemented")
+}
+func (UnimplementedAdminServer) GetActivity(context.Context, *GetActivityRequest) (*Activity, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetActivity not implemented")
+}
+func (UnimplementedAdminServer) GetDiagnostics(context.Context, *GetDiagnosticsRequest) (*Diagnostics, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetDiagnostics not implemented")
 }
 func (UnimplementedAdminServer) mustEmbedUnimplementedAdminServer() {}
 func (UnimplementedAdminServer) testEmbeddedByValue()               {}
@@ -322,6 +356,42 @@ func _Admin_Upgrade_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_GetActivity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetActivityRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).GetActivity(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_GetActivity_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).GetActivity(ctx, req.(*GetActivityRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_GetDiagnostics_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetDiagnosticsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).GetDiagnostics(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_GetDiagnostics_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).GetDiagnostics(ctx, req.(*GetDiagnosticsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Admin_ServiceDesc is the grpc.ServiceDesc for Admin service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -352,6 +422,14 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Upgrade",
 			Handler:    _Admin_Upgrade_Handler,
+		},
+		{
+			MethodName: "GetActivity",
+			Handler:    _Admin_GetActivity_Handler,
+		},
+		{
+			MethodName: "GetDiagnostics",
+			Handler:    _Admin_GetDiagnostics_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -82,7 +82,7 @@ func (x WorkerCommand_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorkerCommand_Action.Descriptor instead.
 func (WorkerCommand_Action) EnumDescriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{9, 0}
+	return file_blocks_proto_rawDescGZIP(), []int{10, 0}
 }
 
 // HistoryPosition is a point in the history of the masters' state. Workers remember the latest one,
@@ -513,7 +513,8 @@ type HeartbeatRequest struct {
 	// stands for all files.
 	AccessesLost []uint64 `protobuf:"varint,11,rep,packed,name=accesses_lost,json=accessesLost,proto3" json:"accesses_lost,omitempty"`
 	// The worker's start time, which distinguishes two processes with the same worker ID.
-	Started       int64 `protobuf:"varint,12,opt,name=started,proto3" json:"started,omitempty"`
+	Started       int64    `protobuf:"varint,12,opt,name=started,proto3" json:"started,omitempty"`
+	Traffic       *Traffic `protobuf:"bytes,13,opt,name=traffic,proto3" json:"traffic,omitempty"` // absent if the worker was idle
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -632,6 +633,90 @@ func (x *HeartbeatRequest) GetStarted() int64 {
 	return 0
 }
 
+func (x *HeartbeatRequest) GetTraffic() *Traffic {
+	if x != nil {
+		return x.Traffic
+	}
+	return nil
+}
+
+// Traffic is what a worker has served since its previous heartbeat.
+type Traffic struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	IntervalNs    int64                  `protobuf:"varint,1,opt,name=interval_ns,json=intervalNs,proto3" json:"interval_ns,omitempty"`
+	CacheBytes    int64                  `protobuf:"varint,2,opt,name=cache_bytes,json=cacheBytes,proto3" json:"cache_bytes,omitempty"`
+	StoreBytes    int64                  `protobuf:"varint,3,opt,name=store_bytes,json=storeBytes,proto3" json:"store_bytes,omitempty"`
+	WriteBytes    int64                  `protobuf:"varint,4,opt,name=write_bytes,json=writeBytes,proto3" json:"write_bytes,omitempty"`
+	Files         []*Traffic_File        `protobuf:"bytes,5,rep,name=files,proto3" json:"files,omitempty"` // those with the most bytes read
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Traffic) Reset() {
+	*x = Traffic{}
+	mi := &file_blocks_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Traffic) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Traffic) ProtoMessage() {}
+
+func (x *Traffic) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
+func (*Traffic) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Traffic) GetIntervalNs() int64 {
+	if x != nil {
+		return x.IntervalNs
+	}
+	return 0
+}
+
+func (x *Traffic) GetCacheBytes() int64 {
+	if x != nil {
+		return x.CacheBytes
+	}
+	return 0
+}
+
+func (x *Traffic) GetStoreBytes() int64 {
+	if x != nil {
+		return x.StoreBytes
+	}
+	return 0
+}
+
+func (x *Traffic) GetWriteBytes() int64 {
+	if x != nil {
+		return x.WriteBytes
+	}
+	return 0
+}
+
+func (x *Traffic) GetFiles() []*Traffic_File {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
 // FileReads counts the reads of a file.
 type FileReads struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -645,7 +730,7 @@ type FileReads struct {
 
 func (x *FileReads) Reset() {
 	*x = FileReads{}
-	mi := &file_blocks_proto_msgTypes[7]
+	mi := &file_blocks_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -657,7 +742,7 @@ func (x *FileReads) String() string {
 func (*FileReads) ProtoMessage() {}
 
 func (x *FileReads) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[7]
+	mi := &file_blocks_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -670,7 +755,7 @@ func (x *FileReads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileReads.ProtoReflect.Descriptor instead.
 func (*FileReads) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{7}
+	return file_blocks_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *FileReads) GetInode() uint64 {
@@ -724,7 +809,7 @@ type HeartbeatResponse struct {
 
 func (x *HeartbeatResponse) Reset() {
 	*x = HeartbeatResponse{}
-	mi := &file_blocks_proto_msgTypes[8]
+	mi := &file_blocks_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -736,7 +821,7 @@ func (x *HeartbeatResponse) String() string {
 func (*HeartbeatResponse) ProtoMessage() {}
 
 func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[8]
+	mi := &file_blocks_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -749,7 +834,7 @@ func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResponse.ProtoReflect.Descriptor instead.
 func (*HeartbeatResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{8}
+	return file_blocks_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HeartbeatResponse) GetRegister() bool {
@@ -839,7 +924,7 @@ type WorkerCommand struct {
 
 func (x *WorkerCommand) Reset() {
 	*x = WorkerCommand{}
-	mi := &file_blocks_proto_msgTypes[9]
+	mi := &file_blocks_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -851,7 +936,7 @@ func (x *WorkerCommand) String() string {
 func (*WorkerCommand) ProtoMessage() {}
 
 func (x *WorkerCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[9]
+	mi := &file_blocks_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -864,7 +949,7 @@ func (x *WorkerCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerCommand.ProtoReflect.Descriptor instead.
 func (*WorkerCommand) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{9}
+	return file_blocks_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WorkerCommand) GetAction() WorkerCommand_Action {
@@ -965,7 +1050,7 @@ type PersistResult struct {
 
 func (x *PersistResult) Reset() {
 	*x = PersistResult{}
-	mi := &file_blocks_proto_msgTypes[10]
+	mi := &file_blocks_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -977,7 +1062,7 @@ func (x *PersistResult) String() string {
 func (*PersistResult) ProtoMessage() {}
 
 func (x *PersistResult) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[10]
+	mi := &file_blocks_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -990,7 +1075,7 @@ func (x *PersistResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistResult.ProtoReflect.Descriptor instead.
 func (*PersistResult) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{10}
+	return file_blocks_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PersistResult) GetInode() uint64 {
@@ -1044,7 +1129,7 @@ type MountsRequest struct {
 
 func (x *MountsRequest) Reset() {
 	*x = MountsRequest{}
-	mi := &file_blocks_proto_msgTypes[11]
+	mi := &file_blocks_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1056,7 +1141,7 @@ func (x *MountsRequest) String() string {
 func (*MountsRequest) ProtoMessage() {}
 
 func (x *MountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[11]
+	mi := &file_blocks_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1069,7 +1154,7 @@ func (x *MountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountsRequest.ProtoReflect.Descriptor instead.
 func (*MountsRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{11}
+	return file_blocks_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *MountsRequest) GetId() uint64 {
@@ -1088,7 +1173,7 @@ type MountsResponse struct {
 
 func (x *MountsResponse) Reset() {
 	*x = MountsResponse{}
-	mi := &file_blocks_proto_msgTypes[12]
+	mi := &file_blocks_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1100,7 +1185,7 @@ func (x *MountsResponse) String() string {
 func (*MountsResponse) ProtoMessage() {}
 
 func (x *MountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[12]
+	mi := &file_blocks_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1113,7 +1198,7 @@ func (x *MountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountsResponse.ProtoReflect.Descriptor instead.
 func (*MountsResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{12}
+	return file_blocks_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MountsResponse) GetMounts() []*Mount {
@@ -1121,6 +1206,74 @@ func (x *MountsResponse) GetMounts() []*Mount {
 		return x.Mounts
 	}
 	return nil
+}
+
+type Traffic_File struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	MountId       uint64                 `protobuf:"varint,2,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
+	UfsPath       string                 `protobuf:"bytes,3,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
+	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"` // a lower bound
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Traffic_File) Reset() {
+	*x = Traffic_File{}
+	mi := &file_blocks_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Traffic_File) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Traffic_File) ProtoMessage() {}
+
+func (x *Traffic_File) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Traffic_File.ProtoReflect.Descriptor instead.
+func (*Traffic_File) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{7, 0}
+}
+
+func (x *Traffic_File) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *Traffic_File) GetMountId() uint64 {
+	if x != nil {
+		return x.MountId
+	}
+	return 0
+}
+
+func (x *Traffic_File) GetUfsPath() string {
+	if x != nil {
+		return x.UfsPath
+	}
+	return ""
+}
+
+func (x *Traffic_File) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
 }
 
 var File_blocks_proto protoreflect.FileDescriptor
@@ -1159,7 +1312,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x04R\x05lease\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12(\n" +
-	"\x0fdecommissioning\x18\x03 \x01(\bR\x0fdecommissioning\"\xfa\x03\n" +
+	"\x0fdecommissioning\x18\x03 \x01(\bR\x0fdecommissioning\"\xa9\x04\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x04R\x05lease\x12*\n" +
@@ -1173,7 +1326,23 @@ const file_blocks_proto_rawDesc = "" +
 	"\baccessed\x18\n" +
 	" \x03(\v2\x16.forebay.v1.FileAccessR\baccessed\x12#\n" +
 	"\raccesses_lost\x18\v \x03(\x04R\faccessesLost\x12\x18\n" +
-	"\astarted\x18\f \x01(\x03R\astarted\"m\n" +
+	"\astarted\x18\f \x01(\x03R\astarted\x12-\n" +
+	"\atraffic\x18\r \x01(\v2\x13.forebay.v1.TrafficR\atraffic\"\xa7\x02\n" +
+	"\aTraffic\x12\x1f\n" +
+	"\vinterval_ns\x18\x01 \x01(\x03R\n" +
+	"intervalNs\x12\x1f\n" +
+	"\vcache_bytes\x18\x02 \x01(\x03R\n" +
+	"cacheBytes\x12\x1f\n" +
+	"\vstore_bytes\x18\x03 \x01(\x03R\n" +
+	"storeBytes\x12\x1f\n" +
+	"\vwrite_bytes\x18\x04 \x01(\x03R\n" +
+	"writeBytes\x12.\n" +
+	"\x05files\x18\x05 \x03(\v2\x18.forebay.v1.Traffic.FileR\x05files\x1ah\n" +
+	"\x04File\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
+	"\bmount_id\x18\x02 \x01(\x04R\amountId\x12\x19\n" +
+	"\bufs_path\x18\x03 \x01(\tR\aufsPath\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"m\n" +
 	"\tFileReads\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
 	"\bmount_id\x18\x02 \x01(\x04R\amountId\x12\x19\n" +
@@ -1244,7 +1413,7 @@ func file_blocks_proto_rawDescGZIP() []byte {
 }
 
 var file_blocks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_blocks_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_blocks_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_blocks_proto_goTypes = []any{
 	(WorkerCommand_Action)(0), // 0: forebay.v1.WorkerCommand.Action
 	(*HistoryPosition)(nil),   // 1: forebay.v1.HistoryPosition
@@ -1254,53 +1423,57 @@ var file_blocks_proto_goTypes = []any{
 	(*RegisterRequest)(nil),   // 5: forebay.v1.RegisterRequest
 	(*RegisterResponse)(nil),  // 6: forebay.v1.RegisterResponse
 	(*HeartbeatRequest)(nil),  // 7: forebay.v1.HeartbeatRequest
-	(*FileReads)(nil),         // 8: forebay.v1.FileReads
-	(*HeartbeatResponse)(nil), // 9: forebay.v1.HeartbeatResponse
-	(*WorkerCommand)(nil),     // 10: forebay.v1.WorkerCommand
-	(*PersistResult)(nil),     // 11: forebay.v1.PersistResult
-	(*MountsRequest)(nil),     // 12: forebay.v1.MountsRequest
-	(*MountsResponse)(nil),    // 13: forebay.v1.MountsResponse
-	(*WorkerInfo)(nil),        // 14: forebay.v1.WorkerInfo
-	(*Cluster)(nil),           // 15: forebay.v1.Cluster
-	(*Error)(nil),             // 16: forebay.v1.Error
-	(*TierInfo)(nil),          // 17: forebay.v1.TierInfo
-	(*FileAccess)(nil),        // 18: forebay.v1.FileAccess
-	(*Mount)(nil),             // 19: forebay.v1.Mount
+	(*Traffic)(nil),           // 8: forebay.v1.Traffic
+	(*FileReads)(nil),         // 9: forebay.v1.FileReads
+	(*HeartbeatResponse)(nil), // 10: forebay.v1.HeartbeatResponse
+	(*WorkerCommand)(nil),     // 11: forebay.v1.WorkerCommand
+	(*PersistResult)(nil),     // 12: forebay.v1.PersistResult
+	(*MountsRequest)(nil),     // 13: forebay.v1.MountsRequest
+	(*MountsResponse)(nil),    // 14: forebay.v1.MountsResponse
+	(*Traffic_File)(nil),      // 15: forebay.v1.Traffic.File
+	(*WorkerInfo)(nil),        // 16: forebay.v1.WorkerInfo
+	(*Cluster)(nil),           // 17: forebay.v1.Cluster
+	(*Error)(nil),             // 18: forebay.v1.Error
+	(*TierInfo)(nil),          // 19: forebay.v1.TierInfo
+	(*FileAccess)(nil),        // 20: forebay.v1.FileAccess
+	(*Mount)(nil),             // 21: forebay.v1.Mount
 }
 var file_blocks_proto_depIdxs = []int32{
-	14, // 0: forebay.v1.IdentifyRequest.worker:type_name -> forebay.v1.WorkerInfo
-	15, // 1: forebay.v1.IdentifyRequest.cluster:type_name -> forebay.v1.Cluster
+	16, // 0: forebay.v1.IdentifyRequest.worker:type_name -> forebay.v1.WorkerInfo
+	17, // 1: forebay.v1.IdentifyRequest.cluster:type_name -> forebay.v1.Cluster
 	1,  // 2: forebay.v1.IdentifyRequest.seen:type_name -> forebay.v1.HistoryPosition
-	16, // 3: forebay.v1.IdentifyResponse.refusal:type_name -> forebay.v1.Error
-	15, // 4: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
+	18, // 3: forebay.v1.IdentifyResponse.refusal:type_name -> forebay.v1.Error
+	17, // 4: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
 	1,  // 5: forebay.v1.IdentifyResponse.position:type_name -> forebay.v1.HistoryPosition
-	14, // 6: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
+	16, // 6: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
 	4,  // 7: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.CachedFile
-	10, // 8: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
-	17, // 9: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
+	11, // 8: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
+	19, // 9: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
 	4,  // 10: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
 	4,  // 11: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
-	11, // 12: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
-	8,  // 13: forebay.v1.HeartbeatRequest.hot_files:type_name -> forebay.v1.FileReads
-	18, // 14: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
-	10, // 15: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
-	1,  // 16: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
-	0,  // 17: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
-	16, // 18: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
-	19, // 19: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
-	2,  // 20: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
-	5,  // 21: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
-	7,  // 22: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
-	12, // 23: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
-	3,  // 24: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
-	6,  // 25: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
-	9,  // 26: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
-	13, // 27: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
-	24, // [24:28] is the sub-list for method output_type
-	20, // [20:24] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	12, // 12: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
+	9,  // 13: forebay.v1.HeartbeatRequest.hot_files:type_name -> forebay.v1.FileReads
+	20, // 14: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
+	8,  // 15: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
+	15, // 16: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
+	11, // 17: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
+	1,  // 18: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
+	0,  // 19: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
+	18, // 20: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
+	21, // 21: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
+	2,  // 22: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
+	5,  // 23: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
+	7,  // 24: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
+	13, // 25: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
+	3,  // 26: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
+	6,  // 27: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
+	10, // 28: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
+	14, // 29: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
+	26, // [26:30] is the sub-list for method output_type
+	22, // [22:26] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_blocks_proto_init() }
@@ -1315,7 +1488,7 @@ func file_blocks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_blocks_proto_rawDesc), len(file_blocks_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1328,6 +1328,187 @@ func (x *Cluster) GetGeneration() uint64 {
 	return 0
 }
 
+type GetDiagnosticsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SettingsOnly  bool                   `protobuf:"varint,1,opt,name=settings_only,json=settingsOnly,proto3" json:"settings_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetDiagnosticsRequest) Reset() {
+	*x = GetDiagnosticsRequest{}
+	mi := &file_common_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetDiagnosticsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetDiagnosticsRequest) ProtoMessage() {}
+
+func (x *GetDiagnosticsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetDiagnosticsRequest.ProtoReflect.Descriptor instead.
+func (*GetDiagnosticsRequest) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *GetDiagnosticsRequest) GetSettingsOnly() bool {
+	if x != nil {
+		return x.SettingsOnly
+	}
+	return false
+}
+
+// Diagnostics describes one server process. Secrets are masked.
+type Diagnostics struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Settings      []*Diagnostics_Setting `protobuf:"bytes,1,rep,name=settings,proto3" json:"settings,omitempty"`
+	Metrics       []byte                 `protobuf:"bytes,2,opt,name=metrics,proto3" json:"metrics,omitempty"`       // in the Prometheus text format
+	Log           []byte                 `protobuf:"bytes,3,opt,name=log,proto3" json:"log,omitempty"`               // the latest lines
+	Goroutines    []byte                 `protobuf:"bytes,4,opt,name=goroutines,proto3" json:"goroutines,omitempty"` // a goroutine profile, as text
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Diagnostics) Reset() {
+	*x = Diagnostics{}
+	mi := &file_common_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Diagnostics) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Diagnostics) ProtoMessage() {}
+
+func (x *Diagnostics) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Diagnostics.ProtoReflect.Descriptor instead.
+func (*Diagnostics) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Diagnostics) GetSettings() []*Diagnostics_Setting {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *Diagnostics) GetMetrics() []byte {
+	if x != nil {
+		return x.Metrics
+	}
+	return nil
+}
+
+func (x *Diagnostics) GetLog() []byte {
+	if x != nil {
+		return x.Log
+	}
+	return nil
+}
+
+func (x *Diagnostics) GetGoroutines() []byte {
+	if x != nil {
+		return x.Goroutines
+	}
+	return nil
+}
+
+type Diagnostics_Setting struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	DefaultValue  string                 `protobuf:"bytes,3,opt,name=default_value,json=defaultValue,proto3" json:"default_value,omitempty"`
+	Doc           string                 `protobuf:"bytes,4,opt,name=doc,proto3" json:"doc,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Diagnostics_Setting) Reset() {
+	*x = Diagnostics_Setting{}
+	mi := &file_common_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Diagnostics_Setting) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Diagnostics_Setting) ProtoMessage() {}
+
+func (x *Diagnostics_Setting) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Diagnostics_Setting.ProtoReflect.Descriptor instead.
+func (*Diagnostics_Setting) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{11, 0}
+}
+
+func (x *Diagnostics_Setting) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *Diagnostics_Setting) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *Diagnostics_Setting) GetDefaultValue() string {
+	if x != nil {
+		return x.DefaultValue
+	}
+	return ""
+}
+
+func (x *Diagnostics_Setting) GetDoc() string {
+	if x != nil {
+		return x.Doc
+	}
+	return ""
+}
+
 var File_common_proto protoreflect.FileDescriptor
 
 const file_common_proto_rawDesc = "" +
@@ -1438,7 +1619,21 @@ const file_common_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x06R\n" +
-	"generation*e\n" +
+	"generation\"<\n" +
+	"\x15GetDiagnosticsRequest\x12#\n" +
+	"\rsettings_only\x18\x01 \x01(\bR\fsettingsOnly\"\x80\x02\n" +
+	"\vDiagnostics\x12;\n" +
+	"\bsettings\x18\x01 \x03(\v2\x1f.forebay.v1.Diagnostics.SettingR\bsettings\x12\x18\n" +
+	"\ametrics\x18\x02 \x01(\fR\ametrics\x12\x10\n" +
+	"\x03log\x18\x03 \x01(\fR\x03log\x12\x1e\n" +
+	"\n" +
+	"goroutines\x18\x04 \x01(\fR\n" +
+	"goroutines\x1ah\n" +
+	"\aSetting\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\x12#\n" +
+	"\rdefault_value\x18\x03 \x01(\tR\fdefaultValue\x12\x10\n" +
+	"\x03doc\x18\x04 \x01(\tR\x03doc*e\n" +
 	"\bFileType\x12\x12\n" +
 	"\x0eFILE_TYPE_FILE\x10\x00\x12\x17\n" +
 	"\x13FILE_TYPE_DIRECTORY\x10\x01\x12\x15\n" +
@@ -1504,41 +1699,45 @@ func file_common_proto_rawDescGZIP() []byte {
 }
 
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_common_proto_goTypes = []any{
-	(FileType)(0),           // 0: forebay.v1.FileType
-	(ReadType)(0),           // 1: forebay.v1.ReadType
-	(WriteType)(0),          // 2: forebay.v1.WriteType
-	(PersistState)(0),       // 3: forebay.v1.PersistState
-	(TTLAction)(0),          // 4: forebay.v1.TTLAction
-	(ErrorKind)(0),          // 5: forebay.v1.ErrorKind
-	(*Error)(nil),           // 6: forebay.v1.Error
-	(*Identity)(nil),        // 7: forebay.v1.Identity
-	(*FileStatus)(nil),      // 8: forebay.v1.FileStatus
-	(*Unmappable)(nil),      // 9: forebay.v1.Unmappable
-	(*UnmappableEntry)(nil), // 10: forebay.v1.UnmappableEntry
-	(*FileAccess)(nil),      // 11: forebay.v1.FileAccess
-	(*Mount)(nil),           // 12: forebay.v1.Mount
-	(*WorkerInfo)(nil),      // 13: forebay.v1.WorkerInfo
-	(*TierInfo)(nil),        // 14: forebay.v1.TierInfo
-	(*Cluster)(nil),         // 15: forebay.v1.Cluster
-	nil,                     // 16: forebay.v1.FileStatus.XattrEntry
-	nil,                     // 17: forebay.v1.Mount.OptionsEntry
+	(FileType)(0),                 // 0: forebay.v1.FileType
+	(ReadType)(0),                 // 1: forebay.v1.ReadType
+	(WriteType)(0),                // 2: forebay.v1.WriteType
+	(PersistState)(0),             // 3: forebay.v1.PersistState
+	(TTLAction)(0),                // 4: forebay.v1.TTLAction
+	(ErrorKind)(0),                // 5: forebay.v1.ErrorKind
+	(*Error)(nil),                 // 6: forebay.v1.Error
+	(*Identity)(nil),              // 7: forebay.v1.Identity
+	(*FileStatus)(nil),            // 8: forebay.v1.FileStatus
+	(*Unmappable)(nil),            // 9: forebay.v1.Unmappable
+	(*UnmappableEntry)(nil),       // 10: forebay.v1.UnmappableEntry
+	(*FileAccess)(nil),            // 11: forebay.v1.FileAccess
+	(*Mount)(nil),                 // 12: forebay.v1.Mount
+	(*WorkerInfo)(nil),            // 13: forebay.v1.WorkerInfo
+	(*TierInfo)(nil),              // 14: forebay.v1.TierInfo
+	(*Cluster)(nil),               // 15: forebay.v1.Cluster
+	(*GetDiagnosticsRequest)(nil), // 16: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),           // 17: forebay.v1.Diagnostics
+	nil,                           // 18: forebay.v1.FileStatus.XattrEntry
+	nil,                           // 19: forebay.v1.Mount.OptionsEntry
+	(*Diagnostics_Setting)(nil),   // 20: forebay.v1.Diagnostics.Setting
 }
 var file_common_proto_depIdxs = []int32{
 	5,  // 0: forebay.v1.Error.kind:type_name -> forebay.v1.ErrorKind
 	0,  // 1: forebay.v1.FileStatus.type:type_name -> forebay.v1.FileType
 	3,  // 2: forebay.v1.FileStatus.persist:type_name -> forebay.v1.PersistState
 	4,  // 3: forebay.v1.FileStatus.ttl_action:type_name -> forebay.v1.TTLAction
-	16, // 4: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
+	18, // 4: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
 	10, // 5: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
-	17, // 6: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
+	19, // 6: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
 	14, // 7: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
-	8,  // [8:8] is the sub-list for method output_type
-	8,  // [8:8] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	20, // 8: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_common_proto_init() }
@@ -1552,7 +1751,7 @@ func file_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   12,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

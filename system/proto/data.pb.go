@@ -2653,7 +2653,7 @@ const file_data_proto_rawDesc = "" +
 	"\x0ePrefetchReason\x12\x11\n" +
 	"\rPREFETCH_LOAD\x10\x00\x12\x16\n" +
 	"\x12PREFETCH_READAHEAD\x10\x01\x12\x18\n" +
-	"\x14PREFETCH_SPECULATIVE\x10\x022\x88\a\n" +
+	"\x14PREFETCH_SPECULATIVE\x10\x022\xd6\a\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12H\n" +
 	"\tReadFiles\x12\x1c.forebay.v1.ReadFilesRequest\x1a\x1d.forebay.v1.ReadFilesResponse\x12>\n" +
@@ -2668,7 +2668,8 @@ const file_data_proto_rawDesc = "" +
 	"\x05Probe\x12\x18.forebay.v1.ProbeRequest\x1a\x19.forebay.v1.ProbeResponse\x12U\n" +
 	"\x11GetMissRatioCurve\x12$.forebay.v1.GetMissRatioCurveRequest\x1a\x1a.forebay.v1.MissRatioCurve\x12M\n" +
 	"\n" +
-	"TraceReads\x12\x1d.forebay.v1.TraceReadsRequest\x1a\x1e.forebay.v1.TraceReadsResponse0\x01B=\n" +
+	"TraceReads\x12\x1d.forebay.v1.TraceReadsRequest\x1a\x1e.forebay.v1.TraceReadsResponse0\x01\x12L\n" +
+	"\x0eGetDiagnostics\x12!.forebay.v1.GetDiagnosticsRequest\x1a\x17.forebay.v1.DiagnosticsB=\n" +
 	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
@@ -2730,6 +2731,8 @@ var file_data_proto_goTypes = []any{
 	(*Error)(nil),                     // 41: forebay.v1.Error
 	(WriteType)(0),                    // 42: forebay.v1.WriteType
 	(*TierInfo)(nil),                  // 43: forebay.v1.TierInfo
+	(*GetDiagnosticsRequest)(nil),     // 44: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),               // 45: forebay.v1.Diagnostics
 }
 var file_data_proto_depIdxs = []int32{
 	4,  // 0: forebay.v1.MissRatioCurve.points:type_name -> forebay.v1.MissRatioPoint
@@ -2775,20 +2778,22 @@ var file_data_proto_depIdxs = []int32{
 	8,  // 40: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
 	2,  // 41: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
 	5,  // 42: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
-	13, // 43: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	15, // 44: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	20, // 45: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	22, // 46: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	37, // 47: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	25, // 48: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	28, // 49: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	31, // 50: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	35, // 51: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	9,  // 52: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	3,  // 53: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
-	6,  // 54: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
-	43, // [43:55] is the sub-list for method output_type
-	31, // [31:43] is the sub-list for method input_type
+	44, // 43: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	13, // 44: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	15, // 45: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	20, // 46: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	22, // 47: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	37, // 48: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	25, // 49: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	28, // 50: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	31, // 51: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	35, // 52: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	9,  // 53: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	3,  // 54: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
+	6,  // 55: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
+	45, // 56: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	44, // [44:57] is the sub-list for method output_type
+	31, // [31:44] is the sub-list for method input_type
 	31, // [31:31] is the sub-list for extension type_name
 	31, // [31:31] is the sub-list for extension extendee
 	0,  // [0:31] is the sub-list for field type_name

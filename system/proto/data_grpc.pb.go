@@ -31,6 +31,7 @@ const (
 	Data_Probe_FullMethodName             = "/forebay.v1.Data/Probe"
 	Data_GetMissRatioCurve_FullMethodName = "/forebay.v1.Data/GetMissRatioCurve"
 	Data_TraceReads_FullMethodName        = "/forebay.v1.Data/TraceReads"
+	Data_GetDiagnostics_FullMethodName    = "/forebay.v1.Data/GetDiagnostics"
 )
 
 // DataClient is the client API for Data service.
@@ -68,6 +69,7 @@ type DataClient interface {
 	GetMissRatioCurve(ctx context.Context, in *GetMissRatioCurveRequest, opts ...grpc.CallOption) (*MissRatioCurve, error)
 	// TraceReads streams the reads that the worker serves for a sample of the files.
 	TraceReads(ctx context.Context, in *TraceReadsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceReadsResponse], error)
+	GetDiagnostics(ctx context.Context, in *GetDiagnosticsRequest, opts ...grpc.CallOption) (*Diagnostics, error)
 }
 
 type dataClient struct {
@@ -219,6 +221,16 @@ func (c *dataClient) TraceReads(ctx context.Context, in *TraceReadsRequest, opts
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Data_TraceReadsClient = grpc.ServerStreamingClient[TraceReadsResponse]
 
+func (c *dataClient) GetDiagnostics(ctx context.Context, in *GetDiagnosticsRequest, opts ...grpc.CallOption) (*Diagnostics, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Diagnostics)
+	err := c.cc.Invoke(ctx, Data_GetDiagnostics_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // DataServer is the server API for Data service.
 // All implementations must embed UnimplementedDataServer
 // for forward compatibility.
@@ -254,6 +266,7 @@ type DataServer interface {
 	GetMissRatioCurve(context.Context, *GetMissRatioCurveRequest) (*MissRatioCurve, error)
 	// TraceReads streams the reads that the worker serves for a sample of the files.
 	TraceReads(*TraceReadsRequest, grpc.ServerStreamingServer[TraceReadsResponse]) error
+	GetDiagnostics(context.Context, *GetDiagnosticsRequest) (*Diagnostics, error)
 	mustEmbedUnimplementedDataServer()
 }
 
@@ -299,6 +312,9 @@ func (UnimplementedDataServer) GetMissRatioCurve(context.Context, *GetMissRatioC
 }
 func (UnimplementedDataServer) TraceReads(*TraceReadsRequest, grpc.ServerStreamingServer[TraceReadsResponse]) error {
 	return status.Error(codes.Unimplemented, "method TraceReads not implemented")
+}
+func (UnimplementedDataServer) GetDiagnostics(context.Context, *GetDiagnosticsRequest) (*Diagnostics, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetDiagnostics not implemented")
 }
 func (UnimplementedDataServer) mustEmbedUnimplementedDataServer() {}
 func (UnimplementedDataServer) testEmbeddedByValue()              {}
@@ -512,6 +528,24 @@ func _Data_TraceReads_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Data_TraceReadsServer = grpc.ServerStreamingServer[TraceReadsResponse]
 
+func _Data_GetDiagnostics_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetDiagnosticsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).GetDiagnostics(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_GetDiagnostics_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).GetDiagnostics(ctx, req.(*GetDiagnosticsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Data_ServiceDesc is the grpc.ServiceDesc for Data service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -554,6 +588,10 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetMissRatioCurve",
 			Handler:    _Data_GetMissRatioCurve_Handler,
+		},
+		{
+			MethodName: "GetDiagnostics",
+			Handler:    _Data_GetDiagnostics_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

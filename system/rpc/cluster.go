@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/tracing"
 )
 
 // clusterHeader is the gRPC header that names the caller's cluster.
@@ -136,8 +137,8 @@ func NewPinnedPool(h host.Host, pin *ClusterPin) *Pool {
 	return p
 }
 
-// pinnedConn adds the pinned cluster to calls. Metadata batches carry it in a field instead of the
-// header, because their stream is opened before the cluster is known.
+// pinnedConn adds the pinned cluster and the caller's span to calls. Metadata batches carry the
+// cluster in a field instead of the header, because their stream is opened before it is known.
 type pinnedConn struct {
 	host.Conn
 	pin *ClusterPin
@@ -148,7 +149,7 @@ func (c pinnedConn) Invoke(ctx context.Context, method string, args, reply any, 
 	if !c.pin.stamp(args) {
 		ctx = c.pin.outgoing(ctx)
 	}
-	if err := c.Conn.Invoke(ctx, method, args, reply, opts...); err != nil {
+	if err := c.Conn.Invoke(tracing.Outgoing(ctx), method, args, reply, opts...); err != nil {
 		return err
 	}
 	return c.pin.observeReply(reply)
@@ -158,7 +159,7 @@ func (c pinnedConn) Invoke(ctx context.Context, method string, args, reply any, 
 func (c pinnedConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string,
 	opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	if method != pb.Metadata_Stream_FullMethodName {
-		return c.Conn.NewStream(c.pin.outgoing(ctx), desc, method, opts...)
+		return c.Conn.NewStream(tracing.Outgoing(c.pin.outgoing(ctx)), desc, method, opts...)
 	}
 	stream, err := c.Conn.NewStream(ctx, desc, method, opts...)
 	if err != nil {

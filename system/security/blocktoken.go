@@ -142,7 +142,7 @@ func (r *Keyring) Knows(request any) bool {
 func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 	switch m := request.(type) {
 	case *proto.ProbeRequest, *proto.ListUnderStoreRequest, *proto.GetMissRatioCurveRequest,
-		*proto.TraceReadsRequest: // These name no file, and are limited to trusted roles.
+		*proto.TraceReadsRequest, *proto.GetDiagnosticsRequest: // These name no file, and need a trusted role.
 		return nil
 	case *rpc.WritePage:
 		return r.checkWrite(p, now, m.WriteRequest)

@@ -27,6 +27,8 @@ var rules = map[string]rule{
 	proto.Blocks_Mounts_FullMethodName:    {roles: Worker},
 
 	proto.Admin_Report_FullMethodName:           {roles: Admin | Gateway},
+	proto.Admin_GetActivity_FullMethodName:      {roles: Admin | Gateway},
+	proto.Admin_GetDiagnostics_FullMethodName:   {roles: Admin | Gateway},
 	proto.Admin_CheckStores_FullMethodName:      {roles: Admin | Gateway},
 	proto.Admin_Membership_FullMethodName:       {roles: Admin | Gateway},
 	proto.Admin_ChangeMembership_FullMethodName: {roles: Admin, audited: true},
@@ -61,6 +63,7 @@ var rules = map[string]rule{
 
 	proto.Data_ListUnderStore_FullMethodName:    {roles: Worker | Admin | Gateway},
 	proto.Data_GetMissRatioCurve_FullMethodName: {roles: Admin | Gateway},
+	proto.Data_GetDiagnostics_FullMethodName:    {roles: Admin | Gateway},
 	proto.Data_TraceReads_FullMethodName:        {roles: Admin},
 	proto.Data_Probe_FullMethodName:             {roles: Admin | Gateway},
 }

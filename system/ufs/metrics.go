@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/tracing"
 )
 
 // Op identifies a Store operation in Counters.
@@ -45,19 +46,20 @@ type Counters struct{ ops [opCount]opCounters }
 
 // opCounters holds the statistics of one operation.
 type opCounters struct {
-	calls, nanos, bytes atomic.Int64
-	errors              [kindCount]atomic.Int64
-	latency             [LatencyBuckets]atomic.Int64
+	successes, nanos, bytes atomic.Int64
+	errors                  [kindCount]atomic.Int64
+	latency                 [LatencyBuckets]atomic.Int64
 }
 
 // OpSnapshot is a copy of one operation's counters.
 type OpSnapshot struct {
-	Op      Op
-	Calls   int64
-	Bytes   int64
-	Total   time.Duration         // total duration of all calls
-	Errors  map[dfs.Kind]int64    // nonzero counts only
-	Latency [LatencyBuckets]int64 // see LatencyBuckets
+	Op        Op
+	Calls     int64
+	Successes int64
+	Bytes     int64
+	Total     time.Duration         // total duration of all calls
+	Errors    map[dfs.Kind]int64    // nonzero counts only
+	Latency   [LatencyBuckets]int64 // see LatencyBuckets
 }
 
 // Snapshot returns the counters of every operation, indexed by Op. The counters are not read
@@ -66,11 +68,13 @@ func (c *Counters) Snapshot() []OpSnapshot {
 	all := make([]OpSnapshot, opCount)
 	for op := range all {
 		from, to := &c.ops[op], &all[op]
-		*to = OpSnapshot{Op: Op(op), Calls: from.calls.Load(), Bytes: from.bytes.Load(),
+		*to = OpSnapshot{Op: Op(op), Successes: from.successes.Load(), Bytes: from.bytes.Load(),
 			Total: time.Duration(from.nanos.Load()), Errors: map[dfs.Kind]int64{}}
+		to.Calls = to.Successes
 		for kind := range from.errors {
 			if n := from.errors[kind].Load(); n > 0 {
 				to.Errors[dfs.Kind(kind)] = n
+				to.Calls += n
 			}
 		}
 		for i := range from.latency {
@@ -80,21 +84,22 @@ func (c *Counters) Snapshot() []OpSnapshot {
 	return all
 }
 
-// count records one call. A negative duration counts as zero, and an error kind beyond the table
+// Count records one call. A negative duration counts as zero, and an error kind beyond the table
 // counts as the last kind.
-func (c *Counters) count(op Op, took time.Duration, err error) {
+func (c *Counters) Count(op Op, took time.Duration, err error) {
 	o := &c.ops[op]
-	o.calls.Add(1)
 	took = max(took, 0)
 	o.nanos.Add(int64(took))
 	o.latency[min(bits.Len64(uint64(took/time.Microsecond)), LatencyBuckets-1)].Add(1)
 	if err != nil {
 		o.errors[min(int(dfs.KindOf(err)), kindCount-1)].Add(1)
+	} else {
+		o.successes.Add(1)
 	}
 }
 
-// Metrics wraps s to record its calls in c. If Retry wraps the result, every attempt is counted; if
-// s is itself a Retry wrapper, a retried call is counted once.
+// Metrics wraps s to record its calls in c and in their callers' traces. If Retry wraps the result,
+// every attempt is counted; if s is itself a Retry wrapper, a retried call is counted once.
 func Metrics(h host.Host, s Store, c *Counters) Store { return &metered{Store: s, h: h, c: c} }
 
 // metered implements Metrics.
@@ -107,17 +112,40 @@ type metered struct {
 // Unwrap returns the wrapped store, for As.
 func (m *metered) Unwrap() Store { return m.Store }
 
-// time calls f and records its latency and error kind under op.
-func (m *metered) time(op Op, f func() error) error {
-	start := m.h.Now()
+// meteredCall is a call in progress.
+type meteredCall struct {
+	m     *metered
+	op    Op
+	start time.Time
+	span  tracing.Span
+	ended bool
+}
+
+func (m *metered) begin(ctx context.Context, op Op, path string) meteredCall {
+	_, span := tracing.Start(ctx, "store", op.String(), path)
+	return meteredCall{m: m, op: op, start: m.h.Now(), span: span}
+}
+
+// end records the call's latency and error kind. Only the first call of end has an effect.
+func (c *meteredCall) end(err error) {
+	if !c.ended {
+		c.ended = true
+		c.m.c.Count(c.op, c.m.h.Now().Sub(c.start), err)
+		c.span.End(err)
+	}
+}
+
+// time calls f and records it under op.
+func (m *metered) time(ctx context.Context, op Op, path string, f func() error) error {
+	call := m.begin(ctx, op, path)
 	err := f()
-	m.c.count(op, m.h.Now().Sub(start), err)
+	call.end(err)
 	return err
 }
 
 // Stat counts NotFound as an error, although it is routine during metadata sync.
 func (m *metered) Stat(ctx context.Context, path string) (e Entry, err error) {
-	err = m.time(OpStat, func() error { e, err = m.Store.Stat(ctx, path); return err })
+	err = m.time(ctx, OpStat, path, func() error { e, err = m.Store.Stat(ctx, path); return err })
 	return e, err
 }
 
@@ -125,7 +153,7 @@ func (m *metered) Stat(ctx context.Context, path string) (e Entry, err error) {
 // entries.
 func (m *metered) List(ctx context.Context, dir, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
-		_ = m.time(OpList, func() error {
+		_ = m.time(ctx, OpList, dir, func() error {
 			for e, err := range m.Store.List(ctx, dir, after) {
 				if !yield(e, err) || err != nil {
 					return err
@@ -138,23 +166,21 @@ func (m *metered) List(ctx context.Context, dir, after string) iter.Seq2[Entry, 
 
 // Open counts a failure immediately, and a success when the reader is closed.
 func (m *metered) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
-	start := m.h.Now()
+	call := m.begin(ctx, OpRead, path)
 	r, err := m.Store.Open(ctx, path, offset, length)
 	if err != nil {
-		m.c.count(OpRead, m.h.Now().Sub(start), err)
+		call.end(err)
 		return nil, err
 	}
-	return &meteredReader{ReadCloser: r, m: m, start: start}, nil
+	return &meteredReader{ReadCloser: r, meteredCall: call}, nil
 }
 
 // meteredReader counts bytes as they are read, and counts one call on Close, with the last error
 // from Read.
 type meteredReader struct {
 	io.ReadCloser
-	m     *metered
-	start time.Time
-	err   error
-	ended bool
+	meteredCall
+	err error
 }
 
 func (r *meteredReader) Read(p []byte) (int, error) {
@@ -172,32 +198,27 @@ func (r *meteredReader) Fingerprint() string { return FingerprintOf(r.ReadCloser
 // Close counts the stream once. Its latency is the time since Open.
 func (r *meteredReader) Close() error {
 	err := r.ReadCloser.Close()
-	if !r.ended {
-		r.ended = true
-		r.m.c.count(OpRead, r.m.h.Now().Sub(r.start), r.err)
-	}
+	r.end(r.err)
 	return err
 }
 
 // Create counts a failure immediately, and a success when the writer is committed or aborted.
 func (m *metered) Create(ctx context.Context, path string, o CreateOptions) (Writer, error) {
-	start := m.h.Now()
+	call := m.begin(ctx, OpWrite, path)
 	w, err := m.Store.Create(ctx, path, o)
 	if err != nil {
-		m.c.count(OpWrite, m.h.Now().Sub(start), err)
+		call.end(err)
 		return nil, err
 	}
-	return &meteredWriter{Writer: w, m: m, start: start}, nil
+	return &meteredWriter{Writer: w, meteredCall: call}, nil
 }
 
 // meteredWriter counts bytes as they are written. It counts one call on a successful Commit, or on
 // Abort with the last error, if any.
 type meteredWriter struct {
 	Writer
-	m     *metered
-	start time.Time
-	err   error
-	ended bool
+	meteredCall
+	err error
 }
 
 func (w *meteredWriter) Write(p []byte) (int, error) {
@@ -224,28 +245,23 @@ func (w *meteredWriter) Abort() {
 	w.end(w.err)
 }
 
-// end records the write in the counters. Only the first call has an effect.
-func (w *meteredWriter) end(err error) {
-	if !w.ended {
-		w.ended = true
-		w.m.c.count(OpWrite, w.m.h.Now().Sub(w.start), err)
-	}
-}
-
 func (m *metered) Remove(ctx context.Context, path string) error {
-	return m.time(OpRemove, func() error { return m.Store.Remove(ctx, path) })
+	return m.time(ctx, OpRemove, path, func() error { return m.Store.Remove(ctx, path) })
 }
 
 func (m *metered) Rename(ctx context.Context, from, to string, o RenameOptions) error {
-	return m.time(OpRename, func() error { return m.Store.Rename(ctx, from, to, o) })
+	return m.time(ctx, OpRename, from, func() error { return m.Store.Rename(ctx, from, to, o) })
 }
 
 func (m *metered) Mkdir(ctx context.Context, path string, a Attributes) error {
-	return m.time(OpMkdir, func() error { return m.Store.Mkdir(ctx, path, a) })
+	return m.time(ctx, OpMkdir, path, func() error { return m.Store.Mkdir(ctx, path, a) })
 }
 
 // ListKeys implements KeyLister.
 func (m *metered) ListKeys(ctx context.Context, dir, after, before string) (page []Entry, more bool, err error) {
-	err = m.time(OpList, func() error { page, more, err = ListKeys(ctx, m.Store, dir, after, before); return err })
+	err = m.time(ctx, OpList, dir, func() error {
+		page, more, err = ListKeys(ctx, m.Store, dir, after, before)
+		return err
+	})
 	return page, more, err
 }

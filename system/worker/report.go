@@ -193,8 +193,8 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	request := &proto.HeartbeatRequest{
 		Worker: string(w.id), Lease: lease, Tiers: w.store.Tiers(), Persisted: unsent.results,
 		AckedSequence: unsent.ackedSequence,
-		HotFiles:      w.data.TakeHotFiles(),
-	} // HotFiles is only a hint, so it is not resent after a failure.
+		HotFiles:      w.data.TakeHotFiles(), Traffic: w.data.TakeTraffic(),
+	} // HotFiles and Traffic are only hints, so they are not resent after a failure.
 	request.Started = w.started.UnixNano()
 	request.Accessed, request.AccessesLost = w.data.Accesses().Next(maxAccessed)
 	var restAdded, restRemoved []*proto.CachedFile

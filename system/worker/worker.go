@@ -57,6 +57,8 @@ type Config struct {
 	Address string        // "host:port" at which clients reach the Data service
 	Tiers   []tier.Config // fastest first
 	Masters []string      // addresses, in any order
+	// Diagnostics, if not nil, implements the GetDiagnostics RPC.
+	Diagnostics func(*proto.GetDiagnosticsRequest) *proto.Diagnostics
 	// OpenUFS opens a mount's under store. The worker closes it.
 	OpenUFS func(ctx context.Context, mount *proto.Mount) (ufs.Store, error)
 

@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/flow"
+	"github.com/forebay/forebay/system/node"
 )
 
 const fuseMountHelp = `Make Forebay's files available to ordinary programs, by mounting a directory of the
@@ -54,7 +55,7 @@ const fuseMountExample = `  forebay mount /mnt/forebay
 // --restart=false. The last process is the FUSE daemon.
 func fuseMountCommand(a *app) *cobra.Command {
 	var o fuse.Options
-	var stagingSize, passthroughMinSize string
+	var stagingSize, passthroughMinSize, httpAddress string
 	root, profile, passthrough, restart, background := "/", string(fuse.General), "auto", true, false
 	cmd := &cobra.Command{
 		Use: "mount POINT", Short: "Mount the namespace as a local file system (FUSE)", Args: cobra.ExactArgs(1),
@@ -78,7 +79,7 @@ func fuseMountCommand(a *app) *cobra.Command {
 			}
 			o.Profile, o.NoPassthrough = fuse.Profile(profile), passthrough == "off"
 			if !background && !restart {
-				return serveFUSE(cmd.Context(), a, args[0], o)
+				return serveFUSE(cmd.Context(), a, args[0], httpAddress, o)
 			}
 			child := supervisor.Daemon{MountPoint: args[0], Env: a.environ, Stdout: a.Out, Stderr: a.Err}
 			if child.Path, err = os.Executable(); err != nil {
@@ -109,6 +110,7 @@ func fuseMountCommand(a *app) *cobra.Command {
 		"let the kernel read a local worker's cache files directly: auto or off")
 	f.StringVar(&passthroughMinSize, "passthrough-min-size", "",
 		"minimum `size` of files that the kernel reads directly, at least 1 (default 4MiB)")
+	f.StringVar(&httpAddress, "http", "", "serve /metrics, /healthz and /readyz at this `address`")
 	f.BoolVar(&background, "background", false, "return once mounted, and log to mount.log in the staging directory")
 	f.BoolVar(&restart, "restart", restart, "restart the FUSE daemon if it dies")
 	for flag, values := range map[string][]string{
@@ -148,7 +150,7 @@ var unmountBackoff = flow.Backoff{Base: 200 * time.Millisecond, Max: 5 * time.Se
 
 // serveFUSE runs the daemon until the file system is unmounted. When ctx ends, it unmounts as soon
 // as the mount is no longer in use, because exiting earlier would lose unflushed writes.
-func serveFUSE(ctx context.Context, a *app, point string, o fuse.Options) error {
+func serveFUSE(ctx context.Context, a *app, point, httpAddress string, o fuse.Options) error {
 	a.servesFUSE, a.dataset = true, o.Profile == fuse.Dataset
 	c, err := a.connect()
 	if err != nil {
@@ -159,6 +161,21 @@ func serveFUSE(ctx context.Context, a *app, point string, o fuse.Options) error 
 	}
 	if o.Supervisor, err = supervisor.Inherit(a.environ); err != nil {
 		return err
+	}
+	monitor, err := node.NewMonitor(a.config.Config, "mount", o.Log)
+	if err != nil {
+		return err
+	}
+	defer monitor.Close()
+	if o.Log = monitor.Log; httpAddress != "" {
+		o.Requests = fuse.RegisterMetrics(monitor.Metrics)
+		monitor.AddClient(c)
+		err := monitor.Serve(config.HTTP{Address: httpAddress}, a.transport, nil, nil)
+		if err != nil && !o.Supervisor.Resuming() {
+			return dfs.Wrap(err, "serve --http", httpAddress)
+		} else if err != nil { // Applications are waiting for this daemon.
+			o.Log.Warn("cannot serve metrics", "error", err)
+		}
 	}
 	if !o.Supervisor.Resuming() {
 		// Skip this check when resuming after a crash. Applications are blocked until the daemon

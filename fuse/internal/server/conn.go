@@ -17,6 +17,7 @@ import (
 
 	"github.com/forebay/forebay/fuse/internal/mountpoint"
 	"github.com/forebay/forebay/fuse/internal/recovery"
+	"github.com/forebay/forebay/system/metrics"
 )
 
 // MaxTransferBytes is the size of the largest READ or WRITE, and of the kernel's readahead window.
@@ -117,7 +118,7 @@ func (c *Conn) Resend() error { return c.notify(fuse.NOTIFY_RESEND, nil) }
 
 // Serve starts serving requests in the background. It calls done after the connection has ended and
 // all handlers have returned.
-func (c *Conn) Serve(log *slog.Logger, done func()) error {
+func (c *Conn) Serve(log *slog.Logger, requests *metrics.Requests, done func()) error {
 	raw, err := c.device.SyscallConn()
 	if err != nil {
 		return fmt.Errorf("find go-fuse's descriptor for /dev/fuse: %w", err)
@@ -128,7 +129,9 @@ func (c *Conn) Serve(log *slog.Logger, done func()) error {
 	init := initRequest(*c.server.KernelSettings())
 	protocol.HandleRequest([][]byte{init.message()}, [][]byte{make([]byte, shortBytes)})
 	go func() {
-		newLoop(raw, protocol.HandleRequest, log, func() { close(c.disconnected) }).serve()
+		l := newLoop(raw, protocol.HandleRequest, log, func() { close(c.disconnected) })
+		l.requests = requests
+		l.serve()
 		_ = c.device.Close()
 		done()
 	}()

@@ -14,6 +14,8 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/metrics"
 )
 
 // Tuning of the request loop. These values affect only performance.
@@ -68,8 +70,9 @@ type loop struct {
 	handle       handler
 	log          *slog.Logger
 	onDisconnect func()
-	busyReaders  int // how many goroutines wait for requests during a streak of fast replies
-	maxReaders   int // the most goroutines that wait for requests at other times
+	requests     *metrics.Requests // may be nil
+	busyReaders  int               // how many goroutines wait for requests during a streak of fast replies
+	maxReaders   int               // the most goroutines that wait for requests at other times
 
 	goroutines sync.WaitGroup
 	wake       chan struct{} // turns a parked goroutine into a reader
@@ -146,7 +149,7 @@ func (l *loop) read(r *reader) bool {
 			r.streak = 0
 		}
 		l.begin(opcode)
-		done = l.reply(r, opcode, request)
+		done = l.reply(r, opcode, request, start)
 		if keepReading, park := l.finish(r, opcode, done.Sub(start) < fastReply, buffer); !keepReading {
 			return park
 		}
@@ -311,7 +314,7 @@ func (l *loop) disconnect(err error) {
 // reply handles a request and sends the reply. It returns the time at which the handler finished.
 // That excludes the send, which may wake an application that preempts this thread and would make a
 // fast handler appear slow.
-func (l *loop) reply(r *reader, opcode uint32, request []byte) (finished time.Time) {
+func (l *loop) reply(r *reader, opcode uint32, request []byte, start time.Time) (finished time.Time) {
 	reply := r.reply[:]
 	if size := payloadBytes(opcode, request); size > 0 {
 		buffer, pool := payloadBuffer(size)
@@ -331,6 +334,7 @@ func (l *loop) reply(r *reader, opcode uint32, request []byte) (finished time.Ti
 			l.log.Warn("the kernel rejected a FUSE reply", "opcode", opcode, "error", err)
 		}
 	}
+	l.observe(opcode, reply[:n], finished.Sub(start))
 	r.in[0], r.out[0] = nil, nil
 	return finished
 }

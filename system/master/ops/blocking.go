@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/tracing"
 )
 
 type runKey struct {
@@ -103,7 +104,7 @@ func (x *Executor) start(ctx context.Context, r namespace.Request, s *spec, op *
 		return
 	}
 	x.Go("under-store-operation", func() {
-		ctx, cancel := x.Host.WithTimeout(x.Ctx, timeoutOf(op))
+		ctx, cancel := x.Host.WithTimeout(tracing.Continue(x.Ctx, ctx), timeoutOf(op))
 		defer cancel()
 		work(ctx)
 	})

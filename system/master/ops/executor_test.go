@@ -35,7 +35,7 @@ type fixture struct {
 func withFixture(t *testing.T, body func(*fixture)) {
 	leadershiptest.Run(t, func(e *leadership.Epoch) {
 		store := mem.New(e.Host)
-		open := func(context.Context, string, map[string]string) (ufs.Store, error) { return store, nil }
+		open := func(context.Context, dfs.Path, string, map[string]string) (ufs.Store, error) { return store, nil }
 		leases := cachelease.New(e.Host, coherence.StreamLease, new(cachelease.Counters))
 		cfg := Config{Sessions: sessions.New(e, time.Minute, leases), Accesses: accesstime.New(e)}
 		cfg.Blocks = blockmanager.New(e,

@@ -57,6 +57,7 @@ type Persister struct {
 // attempt is the state of persisting one file version.
 type attempt struct {
 	version   uint32
+	length    int64
 	worker    dfs.WorkerID // the worker that is writing the file, or "" between attempts
 	until     time.Time    // when the outstanding command times out, or the backoff ends
 	failures  int
@@ -78,6 +79,18 @@ func (p *Persister) Len() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.attempts)
+}
+
+// Backlog returns the size of the files that Len counts, and how long the oldest of them has been
+// known to this Persister.
+func (p *Persister) Backlog() (bytes int64, age time.Duration) {
+	now := p.Host.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, state := range p.attempts {
+		bytes, age = bytes+state.length, max(age, now.Sub(state.firstSeen))
+	}
+	return bytes, age
 }
 
 // Schedule issues commands for the next page of the queue, wrapping around at the end. It must not
@@ -148,6 +161,7 @@ func (p *Persister) assign(file namespace.File) bool {
 		state = &attempt{version: file.Inode.Version, round: p.round, firstSeen: now}
 		p.attempts[file.Inode.ID] = state
 	}
+	state.length = file.Inode.Length
 	if tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay ||
 		file.Inode.Writing && understore.AwaitsContent(file.Inode) {
 		return false

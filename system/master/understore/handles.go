@@ -12,8 +12,8 @@ import (
 )
 
 // OpenFunc opens an under store, including any wrappers for retries and metrics. It may block until
-// ctx ends. The caller closes the store.
-type OpenFunc func(ctx context.Context, uri string, options map[string]string) (ufs.Store, error)
+// ctx ends. mount is where the store is mounted, or "" if it is not. The caller closes the store.
+type OpenFunc func(ctx context.Context, mount dfs.Path, uri string, options map[string]string) (ufs.Store, error)
 
 // Handles keeps one open store per under-store mount, and reopens it when the mount's options
 // change. It is safe for concurrent use, and outlives leadership epochs.
@@ -66,7 +66,7 @@ func (s *Handles) Get(ctx context.Context, m *mounttable.Mount) (ufs.Store, erro
 	if _, store := s.lookup(m); store != nil {
 		return store, nil
 	}
-	store, err := s.open(ctx, m.URI, m.Options)
+	store, err := s.open(ctx, m.Path, m.URI, m.Options)
 	if err != nil {
 		return nil, dfs.Wrap(err, "open the under store of mount", string(m.Path))
 	}

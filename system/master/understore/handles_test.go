@@ -24,7 +24,7 @@ func TestStoresAgainstModel(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		var open atomic.Int64
 		fails := false
-		s := NewHandles(h, func(_ context.Context, uri string, _ map[string]string) (ufs.Store, error) {
+		s := NewHandles(h, func(_ context.Context, _ dfs.Path, uri string, _ map[string]string) (ufs.Store, error) {
 			if fails {
 				return nil, dfs.Errorf(dfs.Unavailable, "open", uri, "refused")
 			}
@@ -81,7 +81,7 @@ func TestStoresAreOpenedOnce(t *testing.T) {
 	h := host.NewReal()
 	var opened, closed atomic.Int64
 	fail, pass := true, make(chan struct{})
-	s := NewHandles(h, func(context.Context, string, map[string]string) (ufs.Store, error) {
+	s := NewHandles(h, func(context.Context, dfs.Path, string, map[string]string) (ufs.Store, error) {
 		<-pass
 		if opened.Add(1); fail {
 			return nil, dfs.Errorf(dfs.Unavailable, "open", "", "not yet")

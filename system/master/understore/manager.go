@@ -56,7 +56,7 @@ func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed)
 
 // Open opens a store outside any mount. The caller must close it.
 func (m *Manager) Open(ctx context.Context, uri string, options map[string]string) (ufs.Store, error) {
-	return m.handles.open(ctx, uri, options)
+	return m.handles.open(ctx, "", uri, options)
 }
 
 // ListMounts returns the under-store mounts that req's user may see, ordered by path: all of them

@@ -59,6 +59,10 @@ type Server struct {
 	accesses access.Tracker
 	planner  *plan.Planner
 	traces   traces
+	traffic  traffic
+
+	// Counters may be read at any time.
+	Counters Counters
 
 	decommissioning atomic.Bool
 }
@@ -84,7 +88,7 @@ func New(h host.Host, c Config) *Server {
 	}
 	return &Server{
 		h: h, c: c, reads: host.NewSemaphore(h, c.MaxReads), writes: host.NewSemaphore(h, c.MaxWrites),
-		planner: plan.New(h, c.Store, c.Fetcher.Prefetch),
+		planner: plan.New(h, c.Store, c.Fetcher.Prefetch), traffic: traffic{taken: h.Now()},
 	}
 }
 

@@ -64,6 +64,7 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 		if read.Offset%ref.BlockSize != 0 {
 			length = min(length, dfs.PageSizeBytes)
 		}
+		s.countRead(&s.Counters.LocalBytes, read.File, length)
 		s.recordRead(fetch.Request{File: read.File, Offset: cached.Offset, Length: length, ReadType: readType}, length)
 	}
 	extent := &proto.LocalExtent{
@@ -90,6 +91,7 @@ func (s *Server) UpdateBackingFile(
 		if ok {
 			s.accesses.Add(s.h.Now(), q.File)
 			s.planner.Read(q.File, 0)
+			s.countRead(&s.Counters.LocalBytes, q.File, q.File.Length)
 		}
 		return &proto.UpdateBackingFileResponse{Accepted: ok, Path: path}, nil
 	case proto.BackingFileAction_BACKING_FILE_ADOPT:

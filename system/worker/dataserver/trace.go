@@ -45,6 +45,8 @@ func (s *Server) serve(ctx context.Context, r fetch.Request, consume func(fetch.
 	})
 	if err == nil || !r.CachedOnly { // The caller repeats a failed CachedOnly read.
 		r.Length = length
+		s.countRead(&s.Counters.CacheBytes, r.File, cached)
+		s.countRead(&s.Counters.StoreBytes, r.File, length-cached)
 		s.recordRead(r, cached)
 	}
 	return err

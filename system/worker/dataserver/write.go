@@ -59,6 +59,7 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		if err := stream.RecvMsg(page); err != nil {
 			return nil, recvError(err, u.name)
 		}
+		received := u.received
 		if page.Source != nil {
 			err = u.writeSource(ctx, page.WriteRequest)
 		} else if len(page.Data) > 0 {
@@ -67,6 +68,7 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		if err != nil {
 			return nil, err
 		}
+		s.Counters.WriteBytes.Add(u.received - received)
 	}
 	return u.commit(ctx)
 }

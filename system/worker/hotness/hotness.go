@@ -36,14 +36,17 @@ type counter struct {
 }
 
 // Add counts one read. The caller must not modify file afterwards.
-func (s *Sketch) Add(file *proto.FileRef) {
+func (s *Sketch) Add(file *proto.FileRef) { s.AddN(file, 1) }
+
+// AddN is like Add for n reads.
+func (s *Sketch) AddN(file *proto.FileRef, n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	lowest := 0
 	for i := range s.counts {
 		c := &s.counts[i]
 		if c.file.Inode == file.Inode {
-			c.count++
+			c.count += n
 			return
 		}
 		if c.count < s.counts[lowest].count {
@@ -51,11 +54,11 @@ func (s *Sketch) Add(file *proto.FileRef) {
 		}
 	}
 	if len(s.counts) < Counters {
-		s.counts = append(s.counts, counter{file: file, count: 1})
+		s.counts = append(s.counts, counter{file: file, count: n})
 		return
 	}
 	c := &s.counts[lowest]
-	*c = counter{file: file, count: c.count + 1, inherited: c.count}
+	*c = counter{file: file, count: c.count + n, inherited: c.count}
 }
 
 // Take returns the most frequently read files in descending order, and resets the sketch. The count

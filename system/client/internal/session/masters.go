@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/tracing"
 )
 
 // A follower read gives up after followerTimeout. Reads then go to the leader for followerRest, and
@@ -198,11 +199,12 @@ const (
 	numRoutes
 )
 
-// do executes operation once at this master. timeoutNs applies only to the Unary route.
+// do executes operation once at this master. timeoutNs applies only to the Unary route. A
+// traced operation always takes that route, because an RPC can belong to only one trace.
 func (m *Master) do(
 	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, route Route, timeoutNs int64,
 ) (*pb.Result, error) {
-	if route == Batched {
+	if route == Batched && !tracing.Active(ctx) {
 		return m.Stream.Do(ctx, caller, operation)
 	}
 	batch := &pb.OperationBatch{

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/host/flow"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/tracing"
 )
 
 var buggifyLostResponse = host.NewBuggify("a master response is lost")
@@ -103,6 +104,11 @@ func mayHaveApplied(err error) bool {
 func (c *Conn) Execute(
 	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, route Route,
 ) (result *pb.Result, indeterminate bool, err error) {
+	if tracing.Active(ctx) {
+		var span tracing.Span
+		ctx, span = tracing.Start(ctx, "client", rpc.OperationName(operation), "")
+		defer func() { span.End(err) }()
+	}
 	ctx, cancel := c.WithDefaultTimeout(ctx)
 	defer cancel()
 	retry := c.NewRetrier(ctx)

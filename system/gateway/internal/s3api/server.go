@@ -27,15 +27,17 @@ import (
 	"github.com/versity/versitygw/s3api/middlewares"
 	"github.com/versity/versitygw/s3api/utils"
 	"github.com/versity/versitygw/s3err"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/proto"
 )
 
-// Config configures a Server. Only Domain is optional.
+// Config configures a Server. Only Domain, Requests and Tracer are optional.
 type Config struct {
 	Client                      *client.Client // must be the superuser's
 	Auth                        *auth.Authenticator
@@ -44,6 +46,8 @@ type Config struct {
 	UploadExpiry                time.Duration
 	MaxConnections, MaxRequests int
 	Log                         *slog.Logger
+	Requests                    *metrics.Requests
+	Tracer                      trace.Tracer
 }
 
 // Server is a running S3 endpoint.
@@ -61,14 +65,15 @@ func Start(l net.Listener, cfg Config) (*Server, error) {
 	b := &store{Config: cfg, ctx: ctx, uploads: admin.For(cfg.Client).Records(proto.RecordKind_RECORD_KIND_UPLOAD)}
 	options := []s3api.Option{
 		s3api.WithQuiet(), s3api.WithKeepAlive(), s3api.WithMpMaxParts(maxParts),
-		s3api.WithMiddleware("/", b.auditRefusals), s3api.WithMiddleware("/", b.screen),
+		s3api.WithMiddleware("/", b.observe), s3api.WithMiddleware("/", b.auditRefusals),
+		s3api.WithMiddleware("/", b.screen),
 		s3api.WithConcurrencyLimiter(cfg.MaxConnections, cfg.MaxRequests),
 	}
 	if cfg.Domain != "" {
 		options = append(options, s3api.WithHostStyle(cfg.Domain))
 	}
 	root := middlewares.RootUserConfig{Access: rand.Text(), Secret: rand.Text()} // required, but never used
-	server, err := s3api.New(b, root, cfg.Region, accounts{store: b}, nil, nil, nil, nil, options...)
+	server, err := s3api.New(b, root, cfg.Region, accounts{store: b}, nil, nil, nil, actionNamer{}, options...)
 	if err != nil {
 		cancel()
 		return nil, err

@@ -34,6 +34,7 @@ type store struct {
 // request is one S3 request, with its caller and its bucket.
 type request struct {
 	*store
+	ctx    context.Context // the store's context, with the span of the request
 	c      auth.Caller
 	bucket dfs.Path
 }
@@ -42,7 +43,7 @@ type request struct {
 func serve[T any](
 	ctx context.Context, b *store, bucket *string, handle func(*request) (T, error),
 ) (result T, err error) {
-	r := &request{store: b}
+	r := &request{store: b, ctx: b.requestContext(ctx)}
 	if account, signed := ctx.Value(string(utils.ContextKeyAccount)).(vauth.Account); signed && account.Access != "" &&
 		ctx.Value(string(utils.ContextKeyPublicBucket)) == nil {
 		_, r.c, err = b.Auth.Lookup(b.ctx, auth.Key, account.Access)

@@ -92,6 +92,17 @@ var operations = map[string]func(*request) (fields, error){
 // Operations returns the method and name of each operation, such as "GET OPEN", in sorted order.
 func Operations() []string { return slices.Sorted(maps.Keys(operations)) }
 
+// OperationOf returns the name of the operation that r asks for, such as "OPEN", or "" if there is
+// no such operation.
+func OperationOf(r *http.Request) string {
+	for key, values := range r.URL.Query() {
+		if name := strings.ToUpper(values[0]); strings.EqualFold(key, "op") && operations[r.Method+" "+name] != nil {
+			return name
+		}
+	}
+	return ""
+}
+
 // New returns the handler for the URLs below Prefix.
 func New(a *auth.Authenticator) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -7,6 +7,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/tracing"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
@@ -116,10 +117,12 @@ func (f *Fetcher) unregister(pf *pageFetch) {
 }
 
 // start fetches a run of contiguous pages in a new goroutine, and then calls after. The goroutine
-// does not use the reader's context, so canceling one reader does not affect others that wait for
-// the same pages. Every fetch of the run is completed, with a page or an error.
-func (f *Fetcher) start(name string, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, after func()) {
-	own := *ref
+// takes only the span from the context request, so canceling one reader does not affect others that
+// wait for the same pages. Every fetch of the run is completed, with a page or an error.
+func (f *Fetcher) start(
+	request context.Context, name string, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, after func(),
+) {
+	own, traced := *ref, tracing.Continue(f.ctx, request)
 	err := f.group.Go(f.ctx, name, func() error {
 		defer after()
 		if err := f.fetchSlots.Acquire(f.ctx, 1); err != nil {
@@ -127,7 +130,7 @@ func (f *Fetcher) start(name string, m *proto.FileRef, ref *blockstore.Ref, run 
 			return nil
 		}
 		defer f.fetchSlots.Release(1)
-		ctx, cancel := f.h.WithTimeout(f.ctx, f.c.Timeout)
+		ctx, cancel := f.h.WithTimeout(traced, f.c.Timeout)
 		defer cancel()
 		f.fetch(ctx, m, &own, run)
 		return nil

@@ -121,7 +121,7 @@ func (f *Fetcher) prefetchMissing(
 			f.failRun(run, err)
 			return fetched, err
 		}
-		f.start("keep", file, ref, run, func() {})
+		f.start(f.ctx, "keep", file, ref, run, func() {})
 		for _, pf := range run {
 			if err := pf.ready.Wait(ctx); err != nil {
 				return fetched, err

@@ -173,7 +173,7 @@ func (r *reader) join(at, limit int64) {
 	}
 	r.f.mu.Unlock()
 	for _, run := range runs {
-		r.f.start("fetch", r.q.File, r.ref, run, func() {})
+		r.f.start(r.ctx, "fetch", r.q.File, r.ref, run, func() {})
 	}
 }
 

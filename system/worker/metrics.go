@@ -1,0 +1,62 @@
+package worker
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// RegisterMetrics adds the worker's metrics to reg. They are read at each scrape.
+func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
+	served, store := &w.data.Counters, &w.store.Counters
+	reg.Values("read_bytes_total", "Bytes that clients read, by source: cache, store (after a miss) or local. "+
+		"The last is an estimate of short-circuit and passthrough reads, which bypass the worker.",
+		[]string{"source"}, func(emit metrics.Emit) {
+			emit(float64(served.CacheBytes.Load()), "cache")
+			emit(float64(served.StoreBytes.Load()), "store")
+			emit(float64(served.LocalBytes.Load()), "local")
+		})
+	reg.Count("written_bytes_total", "Bytes that clients wrote.", served.WriteBytes.Load)
+	reg.Count("fetched_bytes_total", "Bytes fetched from under stores, including prefetches and loads.",
+		w.fetcher.Counters.BytesFetched.Load)
+	reg.Count("stale_reads_total", "Reads that failed because the file had changed in its under store.",
+		w.fetcher.Counters.StaleReads.Load)
+	reg.Count("evicted_blocks_total", "Blocks evicted from the cache.", store.EvictedBlocks.Load)
+	reg.Count("evicted_bytes_total", "Bytes evicted from the cache.", store.EvictedBytes.Load)
+	reg.Count("demoted_blocks_total", "Blocks moved to a slower tier.", store.DemotedBlocks.Load)
+	reg.Count("promoted_blocks_total", "Blocks moved to the fastest tier.", store.PromotedBlocks.Load)
+	reg.Count("uncached_pages_total", "Fetched pages that could not be cached.", store.FillsRefused.Load)
+	reg.Count("scrubbed_pages_total", "Pages whose checksums were verified in the background.",
+		store.ScrubbedPages.Load)
+	reg.Count("corrupt_pages_total", "Cached pages that failed their checksums.", store.BadPages.Load)
+	reg.Count("lost_pages_total", "Corrupt pages that had not been persisted.", store.LostPages.Load)
+
+	perTier := func(name, help string, read func(*proto.TierInfo) int64) {
+		// Two tiers may have the same medium, so the label "tier" is the position.
+		reg.Values(name, help, []string{"tier", "medium"}, func(emit metrics.Emit) {
+			for i, t := range w.store.Tiers() {
+				emit(float64(read(t)), strconv.Itoa(i), t.Name)
+			}
+		})
+	}
+	perTier("tier_capacity_bytes", "Capacity of the tier. Tier 0 is the fastest.", (*proto.TierInfo).GetCapacityBytes)
+	perTier("tier_used_bytes", "Bytes in use on the tier.", (*proto.TierInfo).GetUsedBytes)
+	perTier("tier_failed", "1 if the tier has failed or is read-only, otherwise 0.", func(t *proto.TierInfo) int64 {
+		if t.Failed {
+			return 1
+		}
+		return 0
+	})
+}
+
+// GetDiagnostics implements proto.DataServer.
+func (s dataService) GetDiagnostics(_ context.Context, q *proto.GetDiagnosticsRequest) (*proto.Diagnostics, error) {
+	if s.w.c.Diagnostics == nil {
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.UnsupportedFeature, "get diagnostics", "", "this worker keeps none"))
+	}
+	return s.w.c.Diagnostics(q), nil
+}
