@@ -21,7 +21,7 @@ func adminCommand(a *app) *cobra.Command {
 		quorumCommand(a), checkpointCommand(a))
 	return group(&cobra.Command{Use: "admin", Short: "Operate a cluster"},
 		reportCommand(a), doctorCommand(a), backupCommand(a), restoreCommand(a), recoverCommand(a),
-		upgradeCommand(a), cacheAdviceCommand(a), traceCommand(a), journal)
+		upgradeCommand(a), collectCommand(a), cacheAdviceCommand(a), traceCommand(a), journal)
 }
 
 // onMasters returns a RunE function that calls do with the configured masters.
@@ -33,7 +33,7 @@ func (a *app) onMasters(do func(ctx context.Context, m *admin.Masters, args []st
 		}
 		m := admin.NewMasters(h, a.config.Config.Client.Masters, a.config.Config.Client.Timeout)
 		defer m.Close()
-		return do(cmd.Context(), m, args)
+		return a.withCluster(cmd, func(ctx context.Context) error { return do(ctx, m, args) })
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -47,6 +48,8 @@ type app struct {
 	servesFUSE bool // the client serves a FUSE mount
 	dataset    bool // the FUSE mount uses the read-only dataset profile
 	started    bool // set once the command line is parsed; any earlier error is a usage error
+	// unreachable is set when the command has been canceled because no master is running.
+	unreachable atomic.Bool
 }
 
 // globalFlags are the flags that every command accepts.
@@ -130,7 +133,7 @@ the under stores are mounted. Workers cache file data in memory or on local disk
 	f.DurationVar(&a.flags.timeout, "timeout", 0,
 		"time limit for each metadata operation, as a `duration` (default client.timeout)")
 	root.AddCommand(fsCommand(a), ufsCommand(a), jobCommand(a), policyCommand(a), authCommand(a),
-		adminCommand(a), configCommand(a),
+		adminCommand(a), topCommand(a), configCommand(a),
 		versionCommand(a), fuseMountCommand(a), exitCodesTopic())
 	root.AddCommand(nodeCommands(a)...)
 	return root
@@ -259,7 +262,7 @@ func (a *app) run(do func(ctx context.Context, c *client.Client, args []string) 
 		if err != nil {
 			return err
 		}
-		return do(cmd.Context(), c, args)
+		return a.withCluster(cmd, func(ctx context.Context) error { return do(ctx, c, args) })
 	}
 }
 
@@ -301,7 +304,7 @@ func (f *failures) add(a *app, err error) {
 	if f.first == nil {
 		f.first = err
 	}
-	if wasPrinted(err) {
+	if wasPrinted(err) || a.unreachable.Load() { // The method withCluster reports the latter.
 		return
 	}
 	_ = a.out.Flush() // Keep standard output and standard error in order.

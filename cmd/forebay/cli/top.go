@@ -1,0 +1,149 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+)
+
+const minTopInterval = 100 * time.Millisecond
+
+func topCommand(a *app) *cobra.Command {
+	var interval time.Duration
+	var count int
+	cmd := &cobra.Command{
+		Use: "top", Short: "Show live throughput, hit ratio and hot files", Args: cobra.NoArgs,
+		Long: `Show what the cluster is serving: reads from the cache and from under stores, writes, metadata
+operations, the busiest workers, and the files that are read most. Press Ctrl-C to quit.
+
+The figures come from the workers' heartbeats, so they change once a second. Short-circuit and
+passthrough reads bypass the workers, and are estimated from what clients open. Reads that a
+client's page cache serves are not counted.
+
+If the output is not a terminal, each update is appended. With --json, each is one line.`,
+		Example: "  forebay top\n  forebay top -n 1 --json | jq .hotFiles",
+		RunE: a.onMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
+			if interval < minTopInterval || count < 0 {
+				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "",
+					"want an --interval of at least %v, and a --count of at least 0", minTopInterval)
+			}
+			return runTop(ctx, a, m, interval, count)
+		}),
+	}
+	cmd.Flags().DurationVarP(&interval, "interval", "d", time.Second, "`time` between updates")
+	cmd.Flags().IntVarP(&count, "count", "n", 0, "exit after this `number` of updates; 0 runs until Ctrl-C")
+	return cmd
+}
+
+// runTop prints count updates, or continues until ctx ends if count is 0. After the first update,
+// it outlasts failovers and outages.
+func runTop(ctx context.Context, a *app, m *admin.Masters, interval time.Duration, count int) error {
+	redraw := isTerminal(a.Out) && !a.asJSON() && count != 1
+	for shown := 0; ; {
+		activity, err := m.Activity(ctx)
+		switch {
+		case shown > 0 && ctx.Err() != nil:
+			return nil
+		case err != nil && (shown == 0 || exitCode(err) != exitUnavailable):
+			return err
+		case redraw:
+			a.printf("\x1b[H\x1b[2J") // Move to the top left, and clear the screen.
+		case shown > 0 && !a.asJSON():
+			a.printf("\n")
+		}
+		if err != nil {
+			_ = a.out.Flush() // The Flush below reports the error.
+			a.printError(err)
+			err = nil
+		} else if a.asJSON() {
+			activity.History = activity.History[:0]
+			err = json.NewEncoder(a.out).Encode(activity)
+		} else {
+			err = printActivity(a, activity, topRows(a))
+		}
+		if shown++; cmp.Or(err, a.out.Flush()) != nil || shown == count {
+			return cmp.Or(err, a.out.Flush())
+		}
+		if a.h.Sleep(ctx, interval) != nil {
+			return nil
+		}
+	}
+}
+
+// topRows returns how many workers, and how many files, fit on the screen.
+func topRows(a *app) int {
+	const otherLines = 12
+	if f, ok := a.Out.(*os.File); ok {
+		if _, height, err := term.GetSize(int(f.Fd())); err == nil && height > 0 {
+			return max((height-otherLines)/2, 1)
+		}
+	}
+	return 20
+}
+
+func printActivity(a *app, activity *admin.Activity, rows int) error {
+	now := activity.Now
+	a.printf("%s   %d workers   %.0f metadata operations/s\n", now.Time.Local().Format(time.TimeOnly),
+		len(activity.Workers), now.OperationsPerSecond)
+	a.printf("read %s (cache %s, store %s)   hit ratio %s   write %s\n", rateText(readRate(now)),
+		rateText(now.CacheBytesPerSecond), rateText(now.StoreBytesPerSecond), hitRatioText(now),
+		rateText(now.WriteBytesPerSecond))
+	if len(activity.History) > 1 {
+		a.printf("%s\n", readHistory(activity.History))
+	}
+	a.printf("\n")
+	slices.SortStableFunc(activity.Workers, func(x, y admin.WorkerActivity) int {
+		return cmp.Compare(readRate(y.Rates)+y.Rates.WriteBytesPerSecond, readRate(x.Rates)+x.Rates.WriteBytesPerSecond)
+	})
+	err := a.table("WORKER\tCACHE\tSTORE\tHIT RATIO\tWRITE", func(row func(...any)) {
+		for _, w := range activity.Workers[:min(len(activity.Workers), rows)] {
+			row(w.Address, rateText(w.Rates.CacheBytesPerSecond), rateText(w.Rates.StoreBytesPerSecond),
+				hitRatioText(w.Rates), rateText(w.Rates.WriteBytesPerSecond))
+		}
+	})
+	if err != nil || len(activity.HotFiles) == 0 {
+		return err
+	}
+	a.printf("\n")
+	return a.table("READ\tFILE", func(row func(...any)) {
+		for _, f := range activity.HotFiles[:min(len(activity.HotFiles), rows)] {
+			row(rateText(f.BytesPerSecond), f.Path)
+		}
+	})
+}
+
+func readRate(r admin.Rates) float64 { return r.CacheBytesPerSecond + r.StoreBytesPerSecond }
+
+func rateText(bytesPerSecond float64) string { return bytesText(int64(bytesPerSecond), true) + "/s" }
+
+func hitRatioText(r admin.Rates) string {
+	if readRate(r) == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.1f%%", 100*r.CacheBytesPerSecond/readRate(r))
+}
+
+// readHistory draws the read throughput of the last three minutes as a line of bars.
+func readHistory(history []admin.Rates) string {
+	history = history[max(len(history)-36, 0):]
+	bars, peak := []rune("▁▂▃▄▅▆▇█"), 0.0
+	for _, r := range history {
+		peak = max(peak, readRate(r))
+	}
+	var line []rune
+	for _, r := range history {
+		line = append(line, bars[int(readRate(r)/max(peak, 1)*float64(len(bars)-1))])
+	}
+	return fmt.Sprintf("%s  reads since %s, peak %s", string(line), history[0].Time.Local().Format(time.TimeOnly),
+		rateText(peak))
+}
