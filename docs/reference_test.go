@@ -7,7 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"net/http"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -18,7 +18,11 @@ import (
 
 	"github.com/forebay/forebay/cmd/forebay-lab/lab"
 	"github.com/forebay/forebay/cmd/forebay/cli"
+	"github.com/forebay/forebay/fuse"
 	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/node"
 	"github.com/forebay/forebay/system/node/nodetest"
 )
 
@@ -115,28 +119,37 @@ func configurationPage(_ *testing.T, page io.Writer) {
 	}
 }
 
-var metricHeader = regexp.MustCompile(`# HELP (forebay_\S+) (.*)\n# TYPE \S+ (\S+)`)
-
-// metricsPage lists the metrics that a running master and worker export.
+// metricsPage lists the metrics of a running master, worker and gateway, and of a FUSE mount.
 func metricsPage(t *testing.T, page io.Writer) {
 	fmt.Fprint(page, "# Metrics\n\n",
 		"Each process serves these Prometheus metrics at `/metrics`, along with those of the Go runtime.\n",
-		"A worker has one set of tier metrics for each tier, named after its position and name.\n")
+		"[Monitoring](../guide/monitoring.md) shows how to scrape them.\n")
 	cluster, _ := nodetest.Cluster(t)
-	master, worker := cluster.MetricsURLs()
-	for _, process := range [][2]string{{"Master", master}, {"Worker", worker}} {
-		resp, err := http.Get(process[1])
-		if err != nil {
-			t.Fatal(err)
-		}
-		text, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if err != nil {
-			t.Fatal(err)
-		}
-		fmt.Fprintf(page, "\n## %s\n\n| metric | type | description |\n|---|---|---|\n", process[0])
-		for _, m := range metricHeader.FindAllStringSubmatch(string(text), -1) {
-			fmt.Fprintf(page, "| `%s` | %s | %s |\n", m[1], m[3], m[2])
+	master, worker := cluster.Monitors()
+	cfg := config.Default()
+	cfg.Client.Masters, cfg.Gateway.HTTP.Address = cluster.Masters(), ""
+	cfg.Gateway.S3.Address, cfg.Gateway.REST.Address = "127.0.0.1:0", "127.0.0.1:0"
+	gateway, err := node.StartGateway(host.NewReal(), cfg, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = gateway.Stop(t.Context()) }()
+	mount := metrics.New()
+	fuse.RegisterMetrics(mount)
+	for _, section := range []struct {
+		title, prefix string
+		reg           *metrics.Registry
+	}{
+		{"All processes", "build", master.Metrics}, {"Masters", "master", master.Metrics},
+		{"Workers", "worker", worker.Metrics}, {"Under stores, from masters and workers", "store", worker.Metrics},
+		{"Gateways", "gateway", gateway.Monitor().Metrics}, {"FUSE mounts", "fuse", mount},
+		{"The client in gateways, FUSE mounts and job-workers", "client", gateway.Monitor().Metrics},
+	} {
+		fmt.Fprintf(page, "\n## %s\n\n| metric | type | labels | description |\n|---|---|---|---|\n", section.title)
+		for _, f := range section.reg.Families() {
+			if strings.HasPrefix(f.Name, "forebay_"+section.prefix) {
+				fmt.Fprintf(page, "| `%s` | %s | %s | %s |\n", f.Name, f.Type, strings.Join(f.Labels, ", "), f.Help)
+			}
 		}
 	}
 }

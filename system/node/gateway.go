@@ -88,6 +88,9 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 	return g, nil
 }
 
+// Monitor returns the gateway's monitor.
+func (g *Gateway) Monitor() *Monitor { return g.monitor }
+
 // Stop stops serving. ctx bounds the wait for running requests.
 func (g *Gateway) Stop(ctx context.Context) (err error) {
 	defer g.audit.Flush()

@@ -300,10 +300,9 @@ func (c *Cluster) workerConfig(i int) (*config.Config, error) {
 // Masters returns the masters' addresses, for clients.
 func (c *Cluster) Masters() []string { return c.layout.masterAddresses() }
 
-// MetricsURLs returns the URLs of the first master's and the first worker's metrics.
-func (c *Cluster) MetricsURLs() (master, worker string) {
-	return "http://" + c.layout.address(httpMasterPort) + "/metrics",
-		"http://" + c.layout.address(httpWorkerPort) + "/metrics"
+// Monitors returns the monitors of the first master and the first worker.
+func (c *Cluster) Monitors() (master, worker *Monitor) {
+	return c.masters[0].monitor, c.workers[0].monitor
 }
 
 // Ready waits up to upReadyTimeout until there is a leader with which every worker has registered.

@@ -43,6 +43,8 @@ type Config struct {
 	// TLS gives each process a certificate from a new CA, and an audit log in Dir/audit. The
 	// masters may mount directories in Dir.
 	TLS bool
+	// Metrics gives each master and worker an HTTP server, at Node.HTTP.
+	Metrics bool
 	// WorkerHosts gives each worker a loopback address of its own, from 127.0.0.2 on, so that
 	// schedulers take them for different machines.
 	WorkerHosts bool
@@ -183,6 +185,14 @@ func (c *Cluster) Join() (*Node, error) {
 func (c *Cluster) add(name, role, address string, config map[string]any) error {
 	n := &Node{Name: name, Role: role, Address: address, cluster: c,
 		config: filepath.Join(c.cfg.Dir, name+".yaml"), log: filepath.Join(c.cfg.Dir, name+".log")}
+	if c.cfg.Metrics {
+		ports, err := freePorts(1)
+		if err != nil {
+			return err
+		}
+		n.HTTP = ports[0]
+		config[role].(map[string]any)["http"] = map[string]any{"address": n.HTTP}
+	}
 	text, err := yaml.Marshal(config)
 	if err != nil {
 		return err
