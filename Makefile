@@ -121,12 +121,9 @@ test-security: ## Attack real clusters, and run the security guide. Parts need r
 	$(GO) test -count=1 -v ./system/security/integration $(if $(UPDATE),-update)
 	$(GO) test -count=1 -v ./system/gateway -run TestSecurityMatrix
 
-PROMETHEUS := $(BIN)/prometheus
-test-metrics: ## Check the metrics, alerts and dashboard with a real Prometheus, and the traces. Needs micromamba.
-	@test -x $(PROMETHEUS)/bin/promtool || command -v micromamba >/dev/null || { \
-	  echo "test-metrics: skipped: install micromamba, with which this target installs Prometheus"; exit 0; }; \
-	  { test -x $(PROMETHEUS)/bin/promtool || micromamba create -q -y -p $(PROMETHEUS) -c conda-forge prometheus; } && \
-	  FOREBAY_PROMETHEUS=$(PROMETHEUS)/bin $(GO) test -count=1 -v ./deploy/monitoring
+test-metrics: ## Check the metrics, alerts and dashboard with a real Prometheus, and the traces. Needs apt-get or Prometheus.
+	deploy/monitoring/testdata/install $(BIN)/prometheus || exit $$(($$? != 3)); \
+	  FOREBAY_PROMETHEUS=$(BIN)/prometheus/usr/bin $(GO) test -count=1 -v ./deploy/monitoring
 
 vulncheck: ## Check the dependencies for known vulnerabilities. Needs access to vuln.go.dev.
 	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...

@@ -36,7 +36,7 @@ func sample(f field) (text, shown string) {
 		return "text", "***"
 	case "security.mounts":
 		return "/data, s3://b", "/data,s3://b"
-	case "security.oidc.issuer":
+	case "security.oidc.issuer", "tracing.endpoint":
 		return "https://h", "https://h"
 	case "master.peers":
 		return "m1=h:1/h:2", "m1=h:1/h:2"
@@ -44,7 +44,7 @@ func sample(f field) (text, shown string) {
 		return "false", "false"
 	case "worker.watermark.high":
 		return "0.96", "0.96"
-	case "worker.watermark.low":
+	case "worker.watermark.low", "tracing.sample":
 		return "0.5", "0.5"
 	}
 	switch {
@@ -283,7 +283,7 @@ func TestDefaultsAreValidAndFresh(t *testing.T) {
 		t.Error(err)
 	}
 	for _, s := range Keys() {
-		if strings.HasSuffix(s.Key, "address") && !strings.HasPrefix(s.Value, "127.0.0.1:") {
+		if strings.HasSuffix(s.Key, "address") && s.Value != "" && !strings.HasPrefix(s.Value, "127.0.0.1:") {
 			t.Errorf("%s is %s, want a loopback address", s.Key, s.Value)
 		}
 	}
