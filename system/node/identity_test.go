@@ -510,7 +510,7 @@ func TestFullDiskFailsReadiness(t *testing.T) {
 	s.awaitWorkers(m, 0)
 	for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
 		full.Store(want != http.StatusOK)
-		response, err := http.Get("http://" + m.http.Addr() + "/readyz")
+		response, err := http.Get("http://" + m.monitor.http.Addr() + "/readyz")
 		s.must(err)
 		_ = response.Body.Close()
 		if response.StatusCode != want {

@@ -234,7 +234,8 @@ func TestStopTwice(t *testing.T) {
 		t.Error(err)
 	}
 	ports := []string{
-		c.masters[0].Address(), c.workers[0].Address(), c.masters[0].http.Addr(), c.workers[0].http.Addr(),
+		c.masters[0].Address(), c.workers[0].Address(),
+		c.masters[0].monitor.http.Addr(), c.workers[0].monitor.http.Addr(),
 	}
 	var wg sync.WaitGroup
 	for range 4 {
