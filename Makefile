@@ -91,7 +91,7 @@ test-ufs: ## Test each driver against a server: HDFS, Swift, MinIO, Azurite and 
 	system/ufs/ufstest/storeserver/install $(BIN)/stores
 	FOREBAY_STORES=$(BIN)/stores $(GO) test -count=1 -timeout 30m -v ./system/ufs/drivers -run TestServers
 
-# The gateway tests below skip, and say so, if Python, Java or Maven is missing.
+# The gateway tests below skip, and say so, if Python, Java, Maven, Node.js or Chromium is missing.
 WITH_CLIENTS = system/gateway/testdata/install $(BIN)/clients $(@:test-%=%) || exit $$(($$? != 3)); \
   FOREBAY_CLIENTS=$(BIN)/clients FOREBAY_VERSITYGW=$(VERSITYGW) $(GO) test -count=1 -v ./system/gateway -run
 
@@ -103,6 +103,9 @@ test-webhdfs: ## Test WebHDFS with Hadoop and fsspec. Needs Python, Java 11 or l
 
 test-rest: ## Check the REST API against its description with schemathesis. Needs Python.
 	$(WITH_CLIENTS) 'TestREST|TestSchemathesis'
+
+test-web: ## Click through the web console in Chromium. Needs Node.js. UPDATE=1 rewrites the screenshots in docs/images.
+	$(if $(UPDATE),export FOREBAY_SCREENSHOTS=$(CURDIR)/docs/images;) $(WITH_CLIENTS) TestConsole
 
 # So do the tests of the Java and Python clients.
 WITH_SDK = system/sdk/testdata/install $(BIN)/sdk $(@:test-%=%) || exit $$(($$? != 3)); \

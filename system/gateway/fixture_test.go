@@ -73,16 +73,21 @@ const bucket = "data"
 // start returns a fixture whose gateway has the given settings.
 func start(t *testing.T, masters int, settings ...string) *fixture {
 	t.Helper()
+	return startCluster(t, testcluster.Config{Masters: masters, Workers: 1, Capacity: "512MiB"}, settings...)
+}
+
+// startCluster is like start, for a cluster of the size that cfg gives.
+func startCluster(t *testing.T, cfg testcluster.Config, settings ...string) *fixture {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	t.Cleanup(cancel)
 	dir := t.TempDir()
 	f := &fixture{T: t, ctx: ctx, under: filepath.Join(dir, "under")}
 	f.ok(os.Mkdir(f.under, 0o755))
 	var err error
-	f.cluster, err = testcluster.Start(testcluster.Config{
-		Binary: binary, Dir: dir, Masters: masters, Workers: 1, Capacity: "512MiB", RootURI: f.under,
-		TLS: true, Env: []string{"FOREBAY_SECURITY_MOUNTS=" + os.TempDir() + ",s3://,http://"},
-	})
+	cfg.Binary, cfg.Dir, cfg.RootURI, cfg.TLS = binary, dir, f.under, true
+	cfg.Env = append(cfg.Env, "FOREBAY_SECURITY_MOUNTS="+os.TempDir()+",s3://,http://,synthetic://")
+	f.cluster, err = testcluster.Start(cfg)
 	f.ok(err)
 	t.Cleanup(func() {
 		for _, n := range f.cluster.Nodes("") {

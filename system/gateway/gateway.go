@@ -6,7 +6,8 @@
 // request may go to any of them.
 //
 // The protocols are in internal/s3api, internal/rest and internal/webhdfs. They share the rules for
-// writing a whole file, which are in internal/object.
+// writing a whole file, which are in internal/object. The web console, which is a client of the
+// REST API, is in internal/console.
 package gateway
 
 import (
@@ -27,6 +28,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/gateway/internal/console"
 	"github.com/forebay/forebay/system/gateway/internal/rest"
 	"github.com/forebay/forebay/system/gateway/internal/s3api"
 	"github.com/forebay/forebay/system/gateway/internal/webhdfs"
@@ -129,6 +131,7 @@ func (s *Server) startREST() (err error) {
 			}
 		}),
 	}
+	s.http.Handler = console.Wrap(s.http.Handler)
 	go func() { _ = s.http.Serve(l) }() // Serve returns when Stop is called.
 	return nil
 }
@@ -168,6 +171,12 @@ func (s *Server) S3URL() string { return s.s3URL }
 
 // RESTURL returns the base URL of the REST API and of WebHDFS, or "" if they are disabled.
 func (s *Server) RESTURL() string { return s.restURL }
+
+// ConsoleURL returns the address of the web console that signs in with token. The token is in the
+// fragment, which a browser does not send to any server. The REST API must be enabled.
+func (s *Server) ConsoleURL(token string) string {
+	return s.restURL + console.Prefix + "#token=" + token
+}
 
 // Ready returns the reason why the gateway cannot serve requests, or nil.
 func (s *Server) Ready() error {

@@ -18,11 +18,13 @@ import (
 var restAccess = map[string][]string{
 	"anyone": {"get-status", "get-usage", "head-file", "list", "read-file"},
 	"users": {
-		"control-job", "get-blocks", "get-job", "list-jobs", "list-mounts", "list-policies", "mkdir", "notify",
-		"remove", "remove-xattr", "rename", "set-attributes", "set-xattr", "submit-job", "write-file",
+		"control-job", "get-blocks", "get-job", "get-summary", "list-jobs", "list-mounts", "list-policies", "mkdir",
+		"notify", "remove", "remove-xattr", "rename", "set-attributes", "set-xattr", "submit-job", "whoami",
+		"write-file",
 	},
 	"superuser": {
-		"doctor", "get-masters", "get-report", "mount", "put-policy", "remove-policy", "unmount", "update-mount",
+		"doctor", "get-activity", "get-cache-advice", "get-master-statuses", "get-masters", "get-report",
+		"get-settings", "list-workers", "mount", "put-policy", "remove-policy", "unmount", "update-mount",
 	},
 }
 

@@ -132,6 +132,47 @@ func TestRESTAdministration(t *testing.T) {
 	)
 }
 
+// TestRESTState checks the operations that the console displays.
+func TestRESTState(t *testing.T) {
+	f := start(t, 1)
+	root, master, worker := f.newUser("root"), f.cluster.Masters()[0], f.cluster.Nodes("worker")[0].Address
+	f.ok(os.MkdirAll(filepath.Join(f.under, "data/unlisted/below"), 0o755))
+	f.run(f.alice, "/api/v1",
+		step{"GET /whoami", "", 200, `{"name":"alice","groups":["alice"],"superuser":false}`},
+		step{"PUT /files?path=/data/d/f&parents=true", "12345", 204, ""},
+		step{"GET /summary?path=/data/d", "", 200, `"files":1,"directories":0,"bytes":5`},
+		step{"GET /summary?path=/data/d", "", 200, `"cachedBytes":5`},
+		step{"GET /status?path=/data/unlisted", "", 200, ""},
+		step{"GET /summary?path=/data/unlisted", "", 200, `"directories":0,`},
+		step{"GET /summary?path=/data/unlisted", "", 200, `"complete":false`},
+		step{"POST /jobs", `{"kind":"setattr","paths":["/data/d"]}`, 422, "needs attributes"},
+		step{"POST /jobs", `{"kind":"setattr","paths":["/data/d"],"attributes":{"pinned":true}}`, 201, ""},
+	)
+	f.eventually("the job has pinned the file", func() bool {
+		return strings.Contains(f.call(f.alice, "GET /api/v1/status?path=/data/d/f", nil).body, `"pinned":true`)
+	})
+	f.run(root, "/api/v1",
+		step{"GET /whoami", "", 200, `"superuser":true`},
+		step{"GET /cluster/activity", "", 200, `"history":[`},
+		step{"GET /cluster/masters/status", "", 200, `"node":"m1","serving":true`},
+		step{"GET /cluster/workers", "", 200, `"tiers":[{"name":"SSD","capacityBytes":536870912,`},
+		step{"GET /cluster/cache-advice", "", 200, `"workers":1`},
+		step{"GET /cluster/settings?node=" + master, "", 200, `"key":"master.id","value":"m1"`},
+		step{"GET /cluster/settings?node=" + worker, "", 200, `"key":"worker.address","value":"` + worker},
+		step{"GET /cluster/settings?node=" + f.gateway.S3, "", 404, "no master or worker"},
+	)
+
+	// Neither API lets a browser run a user's file in the console's origin.
+	for _, path := range []string{"/api/v1/files?path=/data/d/f", "/webhdfs/v1/data/d/f?op=OPEN"} {
+		h := f.expect(f.call(f.alice, "GET "+path, nil), 200, "12345").Header
+		if !strings.HasPrefix(h.Get("Content-Security-Policy"), "sandbox;") ||
+			h.Get("Content-Type") != "application/octet-stream" || h.Get("X-Content-Type-Options") != "nosniff" {
+			t.Errorf("%s has the headers %v", path, h)
+		}
+	}
+	f.expect(f.call(user{}, "GET /", nil), 200, "<title>Forebay</title>")
+}
+
 // TestWebHDFS checks the operations and exceptions without Hadoop. TestHadoop uses its real client.
 func TestWebHDFS(t *testing.T) {
 	f := start(t, 1)

@@ -125,8 +125,10 @@ With REST or WebHDFS:
   export FOREBAY_URL=%s TOKEN=%s
   curl -H "Authorization: Bearer $TOKEN" "$FOREBAY_URL/api/v1/entries?path=/"
   curl -H "Authorization: Bearer $TOKEN" "$FOREBAY_URL/webhdfs/v1/?op=LISTSTATUS"
+In a browser, the web console:
+  %s
 `, c.gateway.S3URL(), g.S3.Region, own[auth.Key].ID, own[auth.Key].Secret, c.gateway.RESTURL(),
-		own[auth.Token].Secret), nil
+		own[auth.Token].Secret, c.gateway.ConsoleURL(own[auth.Token].Secret)), nil
 }
 
 // ownCredentials returns an access key and a token for the user of this process. They are kept in

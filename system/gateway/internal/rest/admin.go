@@ -148,7 +148,7 @@ func listJobs(ctx context.Context, c auth.Caller, in *listJobsInput) (*body[Page
 
 // NewJob describes a job to submit. The fields are the flags of forebay job submit.
 type NewJob struct {
-	Kind           string   `json:"kind" enum:"load,free,persist,replicate,balance,copy,move,check,remove"`
+	Kind           string   `json:"kind" enum:"load,free,persist,replicate,balance,copy,move,check,remove,setattr"`
 	Paths          []string `json:"paths" minItems:"1" maxItems:"1000" nullable:"false"`
 	Target         string   `json:"target,omitempty" doc:"For copy and move, the new path of the source."`
 	Replicas       int32    `json:"replicas,omitempty" minimum:"0" maximum:"1000"`
@@ -165,16 +165,26 @@ type NewJob struct {
 	Repair         bool     `json:"repair,omitempty"`
 	Data           bool     `json:"data,omitempty"`
 	SkipUnmappable bool     `json:"skipUnmappable,omitempty"`
+
+	Attributes *Attributes `json:"attributes,omitempty" doc:"For setattr, the changes to everything in the trees."`
 }
 
 func submitJob(ctx context.Context, c auth.Caller, in *body[NewJob]) (*body[admin.JobInfo], error) {
 	j := in.Body
+	var attributes *proto.SetAttribute
+	if j.Attributes != nil {
+		a, err := j.Attributes.parse()
+		if a.Recursive = true; err != nil {
+			return nil, err
+		}
+		attributes = a.Message()
+	}
 	return replyJob(admin.For(c.Client).SubmitJob(ctx, &proto.JobSpec{
 		Kind: j.Kind, Paths: j.Paths, Target: j.Target, Replicas: j.Replicas, Priority: j.Priority,
 		After:   uint64(j.After),
 		MaxRate: j.MaxRate, MaxRequests: j.MaxRequests, Inventory: j.Inventory, MetadataOnly: j.MetadataOnly,
 		DryRun: j.DryRun, Force: j.Force, Delete: j.Delete, Verify: j.Verify, Repair: j.Repair, Data: j.Data,
-		SkipUnmappable: j.SkipUnmappable,
+		SkipUnmappable: j.SkipUnmappable, Attributes: attributes,
 	}))
 }
 
@@ -229,20 +239,4 @@ func putPolicy(ctx context.Context, c auth.Caller, in *policyInput) (*body[[]adm
 		return nil, err
 	}
 	return replyPolicies(admin.For(c.Client).PutPolicy(ctx, p, in.Before))
-}
-
-func (s *server) registerCluster() {
-	register(s,
-		route{"GET", "/cluster", "get-report", "Get a summary of the cluster and its workers", superuser, 0, nil},
-		func(ctx context.Context, _ auth.Caller, _ *none) (*body[*admin.Report], error) {
-			return reply(s.masters.Report(ctx))
-		})
-	register(s, route{"GET", "/cluster/masters", "get-masters", "List the masters", superuser, 0, nil},
-		func(ctx context.Context, _ auth.Caller, _ *none) (*body[*admin.Membership], error) {
-			return reply(s.masters.Membership(ctx))
-		})
-	register(s, route{"GET", "/cluster/doctor", "doctor", "Check every node and under store", superuser, 0, nil},
-		func(ctx context.Context, _ auth.Caller, _ *none) (*body[*admin.Diagnosis], error) {
-			return reply(s.masters.Doctor(ctx))
-		})
 }

@@ -98,6 +98,7 @@ func readFile(ctx context.Context, c auth.Caller, p dfs.Path, _ readInput) (*hum
 		r, w := humago.Unwrap(ctx)
 		w.Header().Set("ETag", object.ETag(f.Status()))
 		w.Header().Set("Content-Type", "application/octet-stream") // A browser must not run a user's file.
+		w.Header().Set("Content-Disposition", "attachment")
 		held, content := &heldResponse{ResponseWriter: w}, &watchedFile{ReadSeeker: f}
 		if http.ServeContent(held, r, "", f.Status().ModTime, content); !held.sent && content.err != nil {
 			Fail(w, content.err)

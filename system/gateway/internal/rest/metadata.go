@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/gateway/internal/object"
+	"github.com/forebay/forebay/system/proto"
 )
 
 func (s *server) registerMetadata() {
@@ -17,6 +18,8 @@ func (s *server) registerMetadata() {
 	register(s, route{"PATCH", "/status", "set-attributes", "Change attributes", users, 0, nil}, onPath(setAttributes))
 	register(s, route{"GET", "/entries", "list", "List a directory by name", anonymous, 0, nil}, onPath(list))
 	register(s, route{"GET", "/usage", "get-usage", "Get the totals of a tree", anonymous, 0, nil}, onPath(getUsage))
+	register(s, route{"GET", "/summary", "get-summary", "Get a tree's known totals and cached bytes", users, 0, nil},
+		onPath(getSummary))
 	register(s, route{"GET", "/blocks", "get-blocks", "Get the workers that cache a file", users, 0, nil},
 		onPath(getBlocks))
 	register(s,
@@ -116,9 +119,42 @@ type Usage struct {
 
 func getUsage(ctx context.Context, c auth.Caller, p dfs.Path, _ PathParam) (*body[Usage], error) {
 	u, err := object.Usage(ctx, c, p)
-	return reply(Usage{
+	return reply(usageOf(u), err)
+}
+
+func usageOf(u *proto.Usage) Usage {
+	return Usage{
 		u.GetFiles(), u.GetDirectories(), u.GetBytes(), dfs.Quota{Inodes: u.GetQuotaInodes(), Bytes: u.GetQuotaBytes()},
-	}, err)
+	}
+}
+
+// maxSummaryEntries is the size of the largest tree whose cached bytes a summary includes. Counting
+// them takes a walk of the tree.
+const maxSummaryEntries = 10_000
+
+// Summary describes the part of a tree that the namespace knows. Unlike Usage, it never makes the
+// leader list an under store, so it is cheap for a tree of any size.
+type Summary struct {
+	Usage
+	Complete    bool   `json:"complete" doc:"All directories of the tree have been listed, so the totals are final."`
+	CachedBytes *int64 `json:"cachedBytes,omitempty" doc:"Omitted above 10,000 entries, or if a part cannot be listed."`
+}
+
+func getSummary(ctx context.Context, c auth.Caller, p dfs.Path, _ PathParam) (*body[Summary], error) {
+	u, err := admin.For(c.Client).KnownUsage(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	summary := Summary{Usage: usageOf(u), Complete: u.Unloaded == 0}
+	if u.Files+u.Directories <= maxSummaryEntries {
+		cached, err := admin.CachedBytes(ctx, c.Client, p)
+		if err == nil {
+			summary.CachedBytes = &cached
+		} else if !dfs.IsKind(err, dfs.PermissionDenied) && !object.IsAbsent(err) {
+			return nil, err
+		}
+	}
+	return reply(summary, nil)
 }
 
 func getBlocks(ctx context.Context, c auth.Caller, p dfs.Path, _ PathParam) (*body[[]object.Block], error) {

@@ -230,6 +230,7 @@ func Fail(w http.ResponseWriter, err error) {
 		w.Header()[name] = values
 	}
 	w.Header().Del("Content-Length")
+	w.Header().Del("Content-Disposition")
 	w.Header().Set("Content-Type", problemType)
 	w.WriteHeader(p.Status)
 	_ = json.NewEncoder(w).Encode(p) // It fails only if the client is gone.
