@@ -18,7 +18,7 @@ export default {
       optional(view.get("/cluster/activity", {}, { timeoutMs: 8000 })),
     ]);
     workers.sort((a, b) => a.address.localeCompare(b.address, "en", { numeric: true }));
-    return { workers, rates: new Map(activity?.workers?.map((w) => [w.id, w.rates ?? w])) };
+    return { workers, rates: new Map(activity?.workers.map((w) => [w.id, w.rates])) };
   },
 
   render({ workers, rates }, view) {
