@@ -91,7 +91,7 @@ var (
 	// word splits text and camel-case identifiers into words.
 	word = regexp.MustCompile(`[A-Z]?[a-z]+|[A-Z]+\b`)
 	// properName matches external names that contain a retired word and are allowed anyway.
-	properName = regexp.MustCompile("ZooKeeper|SessionTicketsDisabled|[\"`]nobody[\"`]")
+	properName = regexp.MustCompile("ZooKeeper|SessionTicketsDisabled|[\"`]nobody[\"`]|Promise(\\(|\\.all)")
 )
 
 // check returns the problems of one file. It checks the file's name too, and reports that as line
