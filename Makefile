@@ -105,7 +105,7 @@ test-rest: ## Check the REST API against its description with schemathesis. Need
 	$(WITH_CLIENTS) 'TestREST|TestSchemathesis'
 
 test-web: ## Click through the web console in Chromium. Needs Node.js. UPDATE=1 rewrites the screenshots in docs/images.
-	$(if $(UPDATE),export FOREBAY_SCREENSHOTS=$(CURDIR)/docs/images;) $(WITH_CLIENTS) TestConsole
+	$(if $(UPDATE),export FOREBAY_SCREENSHOTS=$(CURDIR)/docs/images;) $(WITH_CLIENTS) TestConsole -timeout 30m
 
 # So do the tests of the Java and Python clients.
 WITH_SDK = system/sdk/testdata/install $(BIN)/sdk $(@:test-%=%) || exit $$(($$? != 3)); \

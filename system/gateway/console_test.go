@@ -52,7 +52,7 @@ const (
 // load. The script injects faults by calling back into this test.
 func TestConsole(t *testing.T) {
 	dir := tools(t, "test-web")
-	f := startCluster(t, testcluster.Config{
+	f := startCluster(t, 25*time.Minute, testcluster.Config{
 		Masters: 3, Workers: 3, Capacity: "256MiB", Env: []string{"FOREBAY_MASTER_BLOCK_SIZE=4MiB"},
 	})
 	f.populate()
@@ -67,10 +67,11 @@ func TestConsole(t *testing.T) {
 	f.ok(err)
 	f.ok(admin.For(f.root).Mount(f.ctx,
 		admin.Mount{Path: "/million", URI: "synthetic://" + spec, ReadOnly: true, SyncInterval: -1}))
-	began := time.Now()
-	_, err = f.root.LoadMetadata(f.ctx, "/million", true)
-	f.ok(err)
-	t.Logf("imported a million entries in %v", time.Since(began).Round(time.Second))
+	load.Go(func() { // The script's first tests do not need the import.
+		if _, err := f.root.LoadMetadata(ctx, "/million", true); err != nil {
+			t.Error(err)
+		}
+	})
 	names := map[int64]string{}
 	for _, i := range []int64{0, 100, 200, 777_777, 999_990, 999_999} {
 		names[i] = million.File(i).Name
@@ -118,6 +119,7 @@ func (f *fixture) populate() {
 	for _, name := range hostileNames {
 		f.ok(f.root.WriteFile(f.ctx, "/data/hostile/"+name[0]+"/"+name[0], []byte("x"), client.WithParents()))
 	}
+	f.ok(f.root.WriteFile(f.ctx, "/data/weights.bin", random(2, 18<<20), client.WithWriteType(dfs.WriteThrough)))
 	f.ok(f.root.Mkdir(f.ctx, "/data/empty"))
 	f.ok(f.root.Mkdir(f.ctx, "/data/private", client.WithMode(0o700)))
 	f.ok(f.root.Symlink(f.ctx, "../datasets/coco", "/data/link"))
@@ -147,7 +149,8 @@ func (f *fixture) train(ctx context.Context) {
 			return
 		case <-tick:
 		}
-		if file, err := f.root.Open(ctx, fmt.Sprintf("/datasets/imagenet/train-%05d.tar", popular.Uint64())); err == nil {
+		shard := fmt.Sprintf("/datasets/imagenet/train-%05d.tar", popular.Uint64())
+		if file, err := f.root.Open(ctx, shard); err == nil {
 			_, _ = file.WriteTo(io.Discard)
 			_ = file.Close()
 		}
@@ -159,13 +162,14 @@ func (f *fixture) train(ctx context.Context) {
 }
 
 // faults returns the handler through which the script changes the cluster. It responds with the
-// name of the node that it has killed, if any.
+// name of the node that it has killed or paused, if any.
 func (f *fixture) faults() http.Handler {
+	errNoLeader := errors.New("there is no leader")
 	var mu sync.Mutex
 	var killed []*testcluster.Node
 	kill := func(w io.Writer, n *testcluster.Node) error {
 		if n == nil {
-			return errors.New("there is no leader")
+			return errNoLeader
 		}
 		n.Kill()
 		killed = append(killed, n)
@@ -179,6 +183,13 @@ func (f *fixture) faults() http.Handler {
 		switch r.URL.Path {
 		case "/kill-leader":
 			err = kill(w, f.cluster.Leader(f.ctx))
+		case "/pause-leader":
+			if n := f.cluster.Leader(f.ctx); n != nil {
+				n.Pause()
+				_, err = io.WriteString(w, n.Name)
+			} else {
+				err = errNoLeader
+			}
 		case "/kill-gateway":
 			err = kill(w, f.gateway.Node)
 		case "/restart":

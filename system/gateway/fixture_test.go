@@ -73,13 +73,14 @@ const bucket = "data"
 // start returns a fixture whose gateway has the given settings.
 func start(t *testing.T, masters int, settings ...string) *fixture {
 	t.Helper()
-	return startCluster(t, testcluster.Config{Masters: masters, Workers: 1, Capacity: "512MiB"}, settings...)
+	size := testcluster.Config{Masters: masters, Workers: 1, Capacity: "512MiB"}
+	return startCluster(t, 10*time.Minute, size, settings...)
 }
 
 // startCluster is like start, for a cluster of the size that cfg gives.
-func startCluster(t *testing.T, cfg testcluster.Config, settings ...string) *fixture {
+func startCluster(t *testing.T, timeout time.Duration, cfg testcluster.Config, settings ...string) *fixture {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	t.Cleanup(cancel)
 	dir := t.TempDir()
 	f := &fixture{T: t, ctx: ctx, under: filepath.Join(dir, "under")}

@@ -189,7 +189,7 @@ scenario("signing in and out", null, {}, async (tab, page) => {
 });
 
 scenario("loading, pinning and freeing", cluster.root, {}, async (tab, page) => {
-  const path = "/datasets/embeddings.npy";
+  const path = "/data/weights.bin";
   await tab.browse(path);
   await tab.shows(tab.stat("Cached"), "0%");
   assert.equal(await tab.row("Not cached").count(), 5);
@@ -207,12 +207,12 @@ scenario("loading, pinning and freeing", cluster.root, {}, async (tab, page) => 
   await tab.button("Free").click();
   await tab.shows(tab.stat("Cached"), "0%");
 
-  await tab.link("datasets").click();
+  await tab.browse("/datasets");
   await tab.shows(tab.row("coco"), /15 MiB0%/);
   for (const [verb, want] of [["Pin", /Pinned/], ["Load", /100%/]]) {
     await tab.button(`${verb} coco`).click();
     if (verb === "Load") await tab.inspect("confirmation");
-    await tab.button(verb).last().click();
+    await page.locator("dialog .primary", { hasText: verb }).click();
     await tab.shows(tab.row("coco"), want);
   }
   const last = await status("/datasets/coco/part-00004.parquet");
@@ -260,7 +260,7 @@ scenario("hostile names", cluster.root, {}, async (tab, page) => {
     await entries.nth(1).waitFor();
   }
   await tab.visit("Jobs");
-  for (const [, shown] of cluster.hostile.filter(([name]) => !name.startsWith(" "))) {
+  for (const [, shown] of cluster.hostile) {
     await tab.shows(page.locator("td .name"), `/data/hostile/${shown}/${shown}`);
   }
   await tab.inspect("hostile jobs");
@@ -268,12 +268,13 @@ scenario("hostile names", cluster.root, {}, async (tab, page) => {
 
 scenario("a directory of a million entries", cluster.root, {}, async (tab, page) => {
   const first = page.locator(".entry a").first();
+  await until("the import is complete", async () => (await api("/summary?path=/million")).complete, 10 * timeoutMs);
   await tab.browse("/million");
   await tab.shows(tab.stat("Files"), "1,000,000");
   assert.equal(await page.locator("tbody tr").count(), 100);
   await tab.inspect("million");
   for (const [button, index] of [["Next", 100], ["Next", 200], ["Previous", 100], ["First", 0]]) {
-    await tab.button(button).click();
+    await page.getByText(button, { exact: true }).first().click();
     await tab.shows(first, cluster.million[index]);
   }
   for (const index of [777_777, 999_990]) {
@@ -281,7 +282,7 @@ scenario("a directory of a million entries", cluster.root, {}, async (tab, page)
     await tab.shows(first, cluster.million[index]);
   }
   await tab.shows(page.locator(".entry a").nth(9), cluster.million[999_999]);
-  assert.ok(await tab.button("Next").isDisabled());
+  assert.ok(await tab.button("Next").last().isDisabled());
   await page.goBack();
   await tab.shows(first, cluster.million[777_777]);
 });
@@ -403,20 +404,21 @@ scenario("an ordinary user", cluster.alice, {}, async (tab, page) => {
 });
 
 scenario("screenshots", cluster.root, { skip: !process.env.FOREBAY_SCREENSHOTS }, async (tab, page) => {
-  const save = async (name) => {
+  const save = async (name, height) => {
+    await page.setViewportSize({ width: 1280, height });
     await page.mouse.move(0, 0);
     await page.screenshot({ path: `${process.env.FOREBAY_SCREENSHOTS}/console-${name}.png` });
   };
   await until("the charts cover three minutes", async () => (await api("/cluster/activity")).history.length > 36, 2e5);
   await page.reload();
   await tab.says(pages.Overview);
-  await save("overview");
+  await save("overview", 850);
   await page.emulateMedia({ colorScheme: "dark" });
-  await save("overview-dark");
+  await save("overview-dark", 850);
   await page.emulateMedia({ colorScheme: "light" });
   await tab.browse("/datasets");
   await tab.shows(tab.row("wikipedia"), /%/);
-  await save("files");
+  await save("files", 680);
 });
 
 scenario("a leader failover", cluster.root, {}, async (tab, page) => {
@@ -436,7 +438,7 @@ scenario("a leader failover", cluster.root, {}, async (tab, page) => {
   await tab.shows(page.locator(".findings li"), new RegExp(old));
   await tab.inspect("failover Doctor");
   await tab.browse("/million");
-  await tab.button("Next").click();
+  await page.locator("footer").getByText("Next").click();
   await tab.shows(page.locator(".entry a").first(), cluster.million[100]);
   await tab.browse("/datasets/labels.csv");
   await tab.button("Load").click();
@@ -454,4 +456,13 @@ scenario("a leader failover", cluster.root, {}, async (tab, page) => {
   await fault("restart");
   await tab.shows(page.locator(".content"), /^Healthy3 of 3 masters/);
   assert.ok(await page.evaluate(() => window.notReloaded));
+});
+
+scenario("a leader that hangs", cluster.root, {}, async (tab) => {
+  await tab.visit("Masters");
+  tab.expected = failed(503);
+  const old = await fault("pause-leader");
+  await tab.shows(tab.stat("Leader"), new RegExp(`^(?!${old})m\\d$`));
+  await tab.visit("Overview");
+  await tab.says(/Needs attention2 of 3 masters.*Reads[\d.]+ \w+\/s/);
 });

@@ -63,8 +63,7 @@ export async function request(method, path, { query = {}, body, signal, timeoutM
   return result;
 }
 
-// optional returns the result of a request, or null if it fails temporarily. Pages use it for the
-// parts that need a leader, so that they still show the rest during an election.
+// optional returns the result of a request, or null if it fails temporarily.
 export async function optional(pending) {
   try {
     return await pending;

@@ -64,10 +64,11 @@ function setAttribute(element, name, value) {
 
 // name returns an element for text that a user has chosen, such as a file name. It marks the escape
 // sequences, so that they differ from the same characters in another name, and keeps right-to-left
-// text from reordering its neighbors.
+// text from reordering its neighbors or the components of a path.
 export function name(text) {
-  const parts = text.split(hiddenInName).map((part, i) => (i % 2 ? h("span.escape", escape(part)) : part));
-  return h("bdi.name", { dir: "ltr" }, parts);
+  const marked = (component) =>
+    component.split(hiddenInName).map((part, i) => (i % 2 ? h("span.escape", escape(part)) : part));
+  return h("span.name", text.split("/").map((c, i) => [i > 0 && "/", h("bdi", { dir: "ltr" }, marked(c))]));
 }
 
 // patch makes the children of parent equal to the given new ones. It changes existing elements

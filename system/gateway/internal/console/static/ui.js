@@ -22,7 +22,7 @@ const icons = {
   warn: "M12 4l9.5 16h-19zM12 10v4M12 17h.01",
   bad: `${circle}M12 7.5v5.5M12 16.5h.01`,
   lock: "M5 11h14v9H5zM8 11V8a4 4 0 0 1 8 0v3",
-  load: "M12 4v11M7.5 10.5L12 15l4.5-4.5M5 20h14",
+  load: "M13 3L5 13.5h6L10.5 21 19 10.5h-6z",
   pin: "M8 4h8M9.5 4v6L6 15h12l-3.5-5V4M12 15v6",
   free: `${circle}M8 12h8`,
   refresh: "M20 12a8 8 0 1 1-2.5-5.8L20 9M20 4v5h-5",

@@ -1,11 +1,12 @@
 // This module keeps one page up to date.
 
-import { APIError, request } from "./api.js";
+import { APIError, optional, request } from "./api.js";
 import { h, patch } from "./dom.js";
 import { clock } from "./format.js";
 import { button, empty, message, notice } from "./ui.js";
 
-const slowMs = 4000;
+const optionalTimeoutMs = 5000;
+const slowMs = 6000;
 const maxRetryMs = 8000;
 
 // A View is one visit to a page. It loads the page's data, reloads it at the page's interval while
@@ -52,6 +53,12 @@ export class View {
   // get calls an operation of the API. The request is aborted if the view is closed or refreshed.
   get(path, query, options) {
     return this.getter()(path, query, options);
+  }
+
+  // getIfAvailable is like get, but resolves to null if the operation is slow or fails temporarily.
+  // Pages use it for the parts that need a leader, so that they show the rest during an election.
+  getIfAvailable(path) {
+    return optional(this.get(path, {}, { timeoutMs: optionalTimeoutMs }));
   }
 
   // getter returns a function like get for work that outlasts the current load. All of its calls

@@ -44,8 +44,8 @@ export default {
           ["Hit ratio", (p) => percent(p.hitRatio, 1), "number"],
           ["Read from stores", (p) => bytes(p.storeBytes), "number"],
         ]))),
-      h("p.muted", "The predictions count the first read of any data as a miss, even if a write, a load or a ",
-        "prefetch had cached it. They can therefore be below the measured ratio."),
+      h("p.muted", "The predictions come from a sample of the reads. They count every first read as a miss, ",
+        "even of data that was loaded in advance."),
     ];
   },
 };

@@ -1,4 +1,3 @@
-import { optional } from "../api.js";
 import { h, name } from "../dom.js";
 import { badge, card, empty, filter, href, matches, table } from "../ui.js";
 
@@ -13,7 +12,7 @@ export default {
   async load(view) {
     const [masters, workers] = await Promise.all([
       view.get("/cluster/masters/status"),
-      optional(view.get("/cluster/workers", {}, { timeoutMs: 8000 })),
+      view.getIfAvailable("/cluster/workers"),
     ]);
     const preferred = masters.find((m) => m.serving) ?? masters.find((m) => !m.error) ?? masters[0];
     const node = view.parameters.get("node") ?? preferred.address;

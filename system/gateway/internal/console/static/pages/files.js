@@ -40,7 +40,7 @@ export default {
     }
     const from = view.parameters.get("from");
     const after = from ? justBefore(from) : view.parameters.get("after");
-    const page = await view.get("/entries", { path, after, limit: pageEntries, locations: true }, { timeoutMs: 600_000 });
+    const page = await view.get("/entries", { path, after, limit: pageEntries, locations: true });
     summarize(view, [entry, ...page.items.filter(isDirectory)]);
     return { entry, page };
   },
@@ -116,11 +116,17 @@ function directory(view, entry, page) {
     return Number.isFinite(share) && e.type !== "symlink" ? meter(share) : h("span.muted", none);
   };
   const label = "Jump to a name, or go to a /path";
+  // The buttons are both above and below the table, so that the keyboard need not pass all rows.
+  const pager = () => (page.next || after || from) && h("div.actions",
+    button("First", () => (location.hash = href("files", { path })), { disabled: !after && !from }),
+    button("Previous", () => (location.hash = previous), { disabled: !previous }),
+    button("Next", next, { disabled: !page.next }));
   return [
     totals(summaries.get(path)),
     card("Entries",
-      h("form", { onsubmit },
+      h("div.actions", h("form", { onsubmit },
         h("input", { type: "search", name: "name", placeholder: label, "aria-label": label, autocomplete: "off" })),
+      pager()),
       page.items.length === 0
         ? empty("directory", after || from ? "No entries follow this name" : "This directory is empty")
         : table("Entries", page.items, (e) => e.name, [
@@ -131,11 +137,7 @@ function directory(view, entry, page) {
           ["Modified", (e) => dateTime(e.modTime), "muted"],
           ["Actions", (e) => h("div.actions", actions(view, e, true)), "row-actions"],
         ]),
-      (page.next || after || from) && h("footer",
-        h("span", `${plural(page.items.length, "entry", "entries")} on this page`),
-        button("First", () => (location.hash = href("files", { path })), { disabled: !after && !from }),
-        button("Previous", () => (location.hash = previous), { disabled: !previous }),
-        button("Next", next, { disabled: !page.next }))),
+      pager() && h("footer", h("span", `${plural(page.items.length, "entry", "entries")} on this page`), pager())),
   ];
 }
 
@@ -150,7 +152,7 @@ function totals(summary) {
   const atLeast = complete ? "" : "≥ ";
   return stats(
     ["Files", atLeast + count(files), complete
-      ? `and ${plural(directories, "directory", "directories")}, at all depths`
+      ? directories > 0 && `including those in ${plural(directories, "subdirectory", "subdirectories")}`
       : "Some directories have not been listed yet"],
     ["Size", atLeast + bytes(summary.bytes), quota.bytes ? `of a quota of ${bytes(quota.bytes)}` : "No quota"],
     ["Cached", percent(share), cachedBytes === undefined
@@ -228,7 +230,7 @@ function actions(view, entry, inRow) {
 // operations has the job of each action, and the question to ask before applying it to a tree.
 const operations = {
   Load: [{ kind: "load" }, "will be read into the cache. If the cache is full, that evicts other data."],
-  Free: [{ kind: "free" }, "will be dropped from the cache, except for those that are pinned or not yet persisted."],
+  Free: [{ kind: "free" }, "will be dropped from the cache, unless they are pinned or not yet persisted."],
   Pin: [{ kind: "setattr", attributes: { pinned: true } }, "will be protected from eviction. Pinning loads nothing."],
   Unpin: [{ kind: "setattr", attributes: { pinned: false } }, "may be evicted again."],
 };
@@ -236,11 +238,9 @@ const operations = {
 async function act(view, entry, verb) {
   const { path } = entry;
   const [job, consequence] = operations[verb];
-  const subject = h("strong", name(entry.name || "/"));
-  if (isDirectory(entry) &&
-    !(await confirm(`${verb} this directory?`, ["All files below ", h("strong", name(path)), " ", consequence], verb))) {
-    return;
-  }
+  const subject = h("strong.clip", name(entry.name || "/"));
+  const question = ["All files below ", h("strong", name(path)), " ", consequence];
+  if (isDirectory(entry) && !(await confirm(`${verb} this directory?`, question, verb))) return;
   if (verb === "Free" && !isDirectory(entry) && (entry.pinned || entry.persist !== "PERSISTED")) {
     toast("warn", subject, entry.pinned ? " is pinned. Unpin it first." : " has no copy in an under store yet.");
     return;

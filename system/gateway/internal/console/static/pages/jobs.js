@@ -61,8 +61,8 @@ function list(view, which, page, placeholder) {
       ["State", state, "job-state"],
       ["Progress", (job) => [meter(share(job), tones[job.state] ?? "plain"),
         h("div.detail", files(job), job.failed > 0 && `, ${count(job.failed)} failed`)], "progress"],
-      ["Data", (job) => bytes(job.bytes), "number"],
-      ["Time", elapsed, "number"],
+      ["Data", (job) => bytes(job.bytes), "number measure"],
+      ["Time", elapsed, "number measure"],
       ["User", (job) => h("span.clip.short", name(job.user || "system")), "muted"],
       which === "active"
         ? ["Actions", (job) => controls(view, job), "row-actions last"]

@@ -1,4 +1,3 @@
-import { optional } from "../api.js";
 import { h } from "../dom.js";
 import { age, bytes, count, none } from "../format.js";
 import { badge, card, empty, href, message, notice, stats, table } from "../ui.js";
@@ -13,7 +12,7 @@ export default {
   async load(view) {
     const [masters, membership] = await Promise.all([
       view.get("/cluster/masters/status"),
-      optional(view.get("/cluster/masters", {}, { timeoutMs: 8000 })),
+      view.getIfAvailable("/cluster/masters"),
     ]);
     return { masters, membership };
   },
@@ -56,7 +55,7 @@ export default {
         ? table("Members", membership.members, (m) => m.id, [
           ["ID", (m) => m.id],
           ["Journal address", (m) => m.journalAddress],
-          ["Votes", (m) => (m.voter ? "Yes" : "No"), "grow"],
+          ["Votes", (m) => (m.voter ? "Yes" : "No"), "half"],
         ])
         : empty("warn", "No leader is responding", "Only the leader reports the membership.")),
     ];

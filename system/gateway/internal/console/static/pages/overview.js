@@ -1,11 +1,10 @@
-import { optional } from "../api.js";
 import { ceiling, chart } from "../chart.js";
 import { h } from "../dom.js";
 import { bytes, clock, count, none, percent, plural, rate, sum } from "../format.js";
 import { bar, card, empty, facts, href, message, meter, notice, pathLink, stats, table } from "../ui.js";
 
 const maxProblems = 3;
-const maxHotFiles = 6;
+const maxHotFiles = 5;
 
 const read = (rates) => rates.cacheBytesPerSecond + rates.storeBytesPerSecond;
 const hitRatio = (rates) => rates.cacheBytesPerSecond / read(rates); // NaN without reads
@@ -21,7 +20,7 @@ export default {
     const [report, masters, activity] = await Promise.all([
       view.get("/cluster"),
       view.get("/cluster/masters/status"),
-      optional(view.get("/cluster/activity", {}, { timeoutMs: 8000 })),
+      view.getIfAvailable("/cluster/activity"),
     ]);
     return { report, masters, activity };
   },
@@ -30,18 +29,18 @@ export default {
     // Only the leader knows the workers.
     const workers = report.workers.filter((w) => w.state !== "lost" && w.state !== "stopped");
     const [used, capacity] = [sum(workers, (w) => w.usedBytes), sum(workers, (w) => w.capacityBytes)];
-    const now = activity?.now;
+    const now = activity?.history.at(-1) ?? activity?.now; // The figures agree with the end of the charts.
     const ofLeader = (value) => (report.serving ? value : none);
     return [
       health(report, masters, workers),
       stats(
         ["Cache used", ofLeader(bytes(used)),
-          ofLeader([bar(used / capacity), `${percent(used / (capacity || 1))} of ${bytes(capacity)}`])],
+          report.serving && [bar(used / capacity), `${percent(used / (capacity || 1))} of ${bytes(capacity)}`]],
         ["Hit ratio", now ? percent(hitRatio(now), 1) : none,
           now && read(now) === 0 ? "Nothing is being read" : "of the bytes being read"],
         ["Reads", now ? rate(read(now)) : none, now && `${rate(now.storeBytesPerSecond)} from under stores`],
         ["Writes", now ? rate(now.writeBytesPerSecond) : none,
-          ofLeader(`${plural(report.filesToPersist, "file")} waiting to persist`)]),
+          report.serving && `${plural(report.filesToPersist, "file")} waiting to persist`]),
       h("div.columns", { key: "charts" }, charts(activity, view)),
       h("div.columns", { key: "details" },
         card("Hot files", null, hotFiles(activity?.hotFiles ?? [])),
@@ -61,6 +60,9 @@ function health(report, masters, workers) {
   const problems = [...down.map((m) => `The master at ${m.address} does not respond.`), ...report.problems];
   const summary = `${masters.length - down.length} of ${plural(masters.length, "master")}` +
     (report.serving ? ` and ${count(workers.length)} of ${plural(report.workers.length, "worker")}` : "") + " are up.";
+  if (report.serving && report.workers.length === 0 && problems.length === 0) {
+    problems.push("No worker has registered, so nothing can be cached. Start one with `forebay worker`.");
+  }
   if (report.serving && problems.length === 0) {
     return notice("good", "Healthy", h("span", summary));
   }

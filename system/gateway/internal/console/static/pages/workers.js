@@ -1,4 +1,3 @@
-import { optional } from "../api.js";
 import { h, name } from "../dom.js";
 import { age, bytes, capitalize, count, none, percent, plural, rate, sum } from "../format.js";
 import { badge, bar, card, empty, filter, href, matches, meter, pagedTable, stats } from "../ui.js";
@@ -15,7 +14,7 @@ export default {
   async load(view) {
     const [workers, activity] = await Promise.all([
       view.get("/cluster/workers"),
-      optional(view.get("/cluster/activity", {}, { timeoutMs: 8000 })),
+      view.getIfAvailable("/cluster/activity"),
     ]);
     workers.sort((a, b) => a.address.localeCompare(b.address, "en", { numeric: true }));
     return { workers, rates: new Map(activity?.workers.map((w) => [w.id, w.rates])) };
