@@ -136,15 +136,11 @@ func TestRESTAdministration(t *testing.T) {
 func TestRESTState(t *testing.T) {
 	f := start(t, 1)
 	root, master, worker := f.newUser("root"), f.cluster.Masters()[0], f.cluster.Nodes("worker")[0].Address
-	f.ok(os.MkdirAll(filepath.Join(f.under, "data/unlisted/below"), 0o755))
 	f.run(f.alice, "/api/v1",
 		step{"GET /whoami", "", 200, `{"name":"alice","groups":["alice"],"superuser":false}`},
 		step{"PUT /files?path=/data/d/f&parents=true", "12345", 204, ""},
 		step{"GET /summary?path=/data/d", "", 200, `"files":1,"directories":0,"bytes":5`},
 		step{"GET /summary?path=/data/d", "", 200, `"cachedBytes":5`},
-		step{"GET /status?path=/data/unlisted", "", 200, ""},
-		step{"GET /summary?path=/data/unlisted", "", 200, `"directories":0,`},
-		step{"GET /summary?path=/data/unlisted", "", 200, `"complete":false`},
 		step{"POST /jobs", `{"kind":"setattr","paths":["/data/d"]}`, 422, "needs attributes"},
 		step{"POST /jobs", `{"kind":"setattr","paths":["/data/d"],"attributes":{"pinned":true}}`, 201, ""},
 	)
@@ -153,6 +149,9 @@ func TestRESTState(t *testing.T) {
 	})
 	f.run(root, "/api/v1",
 		step{"GET /whoami", "", 200, `"superuser":true`},
+		step{"POST /mounts?path=/m", `{"uri":"synthetic://100","readOnly":true}`, 201, ""},
+		step{"GET /summary?path=/m", "", 200, `"complete":false`},
+		step{"GET /summary?path=/m", "", 200, `"files":0,`}, // The first summary has imported nothing.
 		step{"GET /cluster/activity", "", 200, `"history":[`},
 		step{"GET /cluster/masters/status", "", 200, `"node":"m1","serving":true`},
 		step{"GET /cluster/workers", "", 200, `"tiers":[{"name":"SSD","capacityBytes":536870912,`},
