@@ -137,7 +137,7 @@ const maxSummaryEntries = 10_000
 type Summary struct {
 	Usage
 	Complete    bool   `json:"complete" doc:"All directories of the tree have been listed, so the totals are final."`
-	CachedBytes *int64 `json:"cachedBytes,omitempty" doc:"Omitted above 10,000 entries, or if a part cannot be listed."`
+	CachedBytes *int64 `json:"cachedBytes,omitempty" doc:"Only for a complete, readable tree of up to 10,000 entries."`
 }
 
 func getSummary(ctx context.Context, c auth.Caller, p dfs.Path, _ PathParam) (*body[Summary], error) {
@@ -146,7 +146,8 @@ func getSummary(ctx context.Context, c auth.Caller, p dfs.Path, _ PathParam) (*b
 		return nil, err
 	}
 	summary := Summary{Usage: usageOf(u), Complete: u.Unloaded == 0}
-	if u.Files+u.Directories <= maxSummaryEntries {
+	// A walk would import the directories that were never listed, and so could take hours.
+	if summary.Complete && u.Files+u.Directories <= maxSummaryEntries {
 		cached, err := admin.CachedBytes(ctx, c.Client, p)
 		if err == nil {
 			summary.CachedBytes = &cached

@@ -156,7 +156,7 @@ function totals(summary) {
       : "Some directories have not been listed yet"],
     ["Size", atLeast + bytes(summary.bytes), quota.bytes ? `of a quota of ${bytes(quota.bytes)}` : "No quota"],
     ["Cached", percent(share), cachedBytes === undefined
-      ? "Not counted for large or partly private trees"
+      ? `Not counted ${complete ? "for large or partly private trees" : "until the whole tree has been listed"}`
       : [bar(share), bytes(cachedBytes)]]);
 }
 
