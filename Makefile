@@ -12,6 +12,7 @@ GOTEST  := $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg
 # These tools have too many dependencies to share .ci/tools/go.mod, so their versions are pinned here.
 GOLANGCI  := $(BIN)/golangci-lint-v2.15.0
 VERSITYGW := $(BIN)/versitygw-v1.8.0
+CSI_SANITY := $(BIN)/csi-sanity-v5.6.0
 RCLONE    := v1.76.0
 PROTOGEN  := $(addprefix $(BIN)/,protogen protoc-gen-go protoc-gen-go-grpc protoc-gen-go-vtproto)
 
@@ -127,6 +128,26 @@ test-security: ## Attack real clusters, and run the security guide. Parts need r
 test-metrics: ## Check the metrics, alerts and dashboard with a real Prometheus, and the traces. Needs apt-get or Prometheus.
 	deploy/monitoring/testdata/install $(BIN)/prometheus || exit $$(($$? != 3)); \
 	  FOREBAY_PROMETHEUS=$(BIN)/prometheus/usr/bin $(GO) test -count=1 -v ./deploy/monitoring
+
+# The Kubernetes tests run in namespaces of their own, so no process, mount or interface outlives them.
+UNSHARE := unshare --mount --net --pid --fork --kill-child --mount-proc
+ISOLATED = $(UNSHARE) true 2>/dev/null && test -c /dev/fuse || { echo "$@: skipped: it needs root and /dev/fuse"; exit 0; }; \
+  command -v ip >/dev/null || { apt-get update -qq && apt-get install -y -qq iproute2; } >/dev/null
+
+test-csi: ## Run csi-sanity on real FUSE mounts, and kill the CSI plugin and the mounter under open files. Needs root.
+	@$(ISOLATED); $(MAKE) -s $(CSI_SANITY) && \
+	  FOREBAY_CSI_SANITY=$(CSI_SANITY) $(GO) test -count=1 -v -exec '$(UNSHARE)' ./fuse/csi $(TESTFLAGS)
+
+KUBERNETES := kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16
+FOREBAY_KUBERNETES ?= $(BIN)/kubernetes/bin
+test-chart: ## Install the Helm chart on a real API server, and run its pods in network namespaces. Needs root and micromamba.
+	@$(ISOLATED); test -x $(FOREBAY_KUBERNETES)/helm || command -v micromamba >/dev/null || { \
+	  echo "$@: skipped: install micromamba, or set FOREBAY_KUBERNETES to a directory with helm, kubectl, kube-apiserver and etcd"; \
+	  exit 0; }; \
+	  { test -x $(FOREBAY_KUBERNETES)/helm || micromamba create -q -y -p $(BIN)/kubernetes -c conda-forge $(KUBERNETES); } && \
+	  FOREBAY_KUBERNETES=$(FOREBAY_KUBERNETES) $(GO) test -count=1 -v -exec '$(UNSHARE)' ./deploy/helm $(TESTFLAGS)
+
+test-deploy: test-chart test-packages ## Run test-chart and test-packages.
 
 vulncheck: ## Check the dependencies for known vulnerabilities. Needs access to vuln.go.dev.
 	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
@@ -275,6 +296,9 @@ $(BIN)/gotestsum: $(TOOLS)/go.mod
 $(BIN)/golangci-lint-%:
 	GOBIN=$(BIN) $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$*
 	mv $(BIN)/golangci-lint $@
+$(BIN)/csi-sanity-%:
+	GOBIN=$(BIN) $(GO) install github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity@$*
+	mv $(BIN)/csi-sanity $@
 $(BIN)/rclone:
 	GOBIN=$(BIN) $(GO) install github.com/rclone/rclone@$(RCLONE) || echo "cannot install rclone"
 $(BIN)/versitygw-%:

@@ -40,6 +40,8 @@
 //	mountpoint   detects and unmounts stale mounts
 //	recovery     the records from which a restarted daemon resumes
 //
+// Package csi, the Kubernetes driver, runs such mounts as child processes.
+//
 // # Permissions
 //
 // The kernel checks all permissions against the modes, owners and ACLs that it is given. The master

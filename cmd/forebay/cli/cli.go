@@ -136,6 +136,7 @@ the under stores are mounted. Workers cache file data in memory or on local disk
 		adminCommand(a), topCommand(a), configCommand(a),
 		versionCommand(a), fuseMountCommand(a), exitCodesTopic())
 	root.AddCommand(nodeCommands(a)...)
+	root.AddCommand(csiCommand(a))
 	return root
 }
 

@@ -1,0 +1,192 @@
+package csi
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func capability(options ...string) *spec.VolumeCapability {
+	return &spec.VolumeCapability{
+		AccessType: &spec.VolumeCapability_Mount{Mount: &spec.VolumeCapability_MountVolume{MountFlags: options}},
+		AccessMode: &spec.VolumeCapability_AccessMode{Mode: spec.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER},
+	}
+}
+
+func createRequest(name string, bytes int64, parameters map[string]string) *spec.CreateVolumeRequest {
+	return &spec.CreateVolumeRequest{
+		Name: name, Parameters: parameters, CapacityRange: &spec.CapacityRange{RequiredBytes: bytes},
+		VolumeCapabilities: []*spec.VolumeCapability{capability()},
+	}
+}
+
+// TestController checks that the controller changes and removes only what it has created.
+func TestController(t *testing.T) {
+	c, under := nodetest.Embedded(t)
+	ctx, controller := t.Context(), NewController(c)
+	create := func(t *testing.T, name string) string {
+		t.Helper()
+		r, err := controller.CreateVolume(ctx, createRequest(name, 1<<20, nil))
+		must(t, err)
+		return r.Volume.VolumeId
+	}
+	remove := func(id string) error {
+		_, err := controller.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: id})
+		return err
+	}
+	expand := func(id string, bytes int64) (int64, error) {
+		r, err := controller.ControllerExpandVolume(ctx, &spec.ControllerExpandVolumeRequest{
+			VolumeId: id, CapacityRange: &spec.CapacityRange{RequiredBytes: bytes},
+		})
+		return r.GetCapacityBytes(), err
+	}
+	// survives checks that deleting the volume id fails, and leaves the local file in place.
+	survives := func(t *testing.T, id, file string) {
+		t.Helper()
+		if err := remove(id); err == nil {
+			t.Errorf("deleting %s succeeded", id)
+		}
+		_, err := os.Stat(file)
+		must(t, err)
+	}
+	writeBehind := func(t *testing.T, path string) string {
+		t.Helper()
+		file := filepath.Join(under, path)
+		must(t, os.MkdirAll(filepath.Dir(file), 0o755))
+		must(t, os.WriteFile(file, []byte("another program's"), 0o644))
+		return file
+	}
+
+	t.Run("life cycle", func(t *testing.T) {
+		id := create(t, "a")
+		must(t, c.WriteFile(ctx, id+"/dir/file", []byte("data"), client.WithParents()))
+		for _, bytes := range []int64{3 << 20, 2 << 20} {
+			if got, err := expand(id, bytes); err != nil || got != 3<<20 {
+				t.Errorf("expanding to %d gave %d, %v", bytes, got, err)
+			}
+		}
+		must(t, remove(id))
+		must(t, remove(id))
+		if left, err := os.ReadDir(filepath.Join(under, "volumes")); err != nil || len(left) > 0 {
+			t.Errorf("the under store has %v, %v", left, err)
+		}
+	})
+	t.Run("parameters, after an interrupted attempt", func(t *testing.T) {
+		must(t, c.Mkdir(ctx, "/team/"+pendingPrefix+"b", client.WithParents()))
+		parameters := map[string]string{
+			"parent": "/team", "mode": "2770", "owner": "4321", "group": "8765", "inodes": "9",
+		}
+		for range 2 {
+			_, err := controller.CreateVolume(ctx, createRequest("b", 5, parameters))
+			must(t, err)
+		}
+		s, err := c.Stat(ctx, "/team/b", client.WithSyncInterval(0))
+		must(t, err)
+		u, err := admin.For(c).KnownUsage(ctx, "/team/b")
+		must(t, err)
+		if s.Mode != 0o2770 || s.Owner != "4321" || s.Group != "8765" || u.QuotaInodes != 9 || u.QuotaBytes != 5 {
+			t.Errorf("the volume has mode %o, owner %s:%s and usage %v", s.Mode, s.Owner, s.Group, u)
+		}
+		parameters["mode"] = "777"
+		if _, err := controller.CreateVolume(ctx, createRequest("b", 5, parameters)); !dfs.IsKind(err, dfs.AlreadyExists) {
+			t.Errorf("creating it with another mode gave %v", err)
+		}
+	})
+	t.Run("hostile requests", func(t *testing.T) {
+		for _, name := range []string{"..", "../x", "a/b", pendingPrefix + "a"} {
+			if id := dfs.MustPath(create(t, name)); id.Parent() != "/volumes" || id.Name() == name {
+				t.Errorf("the name %q became %s", name, id)
+			}
+		}
+		for _, p := range []map[string]string{
+			{"parent": "/volumes/../etc"}, {"parent": "relative"}, {"parent": "/unmounted/volumes"}, {"mode": "17777"},
+			{"inodes": "-1"}, {"typo": "1"},
+		} {
+			if _, err := controller.CreateVolume(ctx, createRequest("c", 1, p)); err == nil {
+				t.Errorf("the parameters %v were accepted", p)
+			}
+		}
+	})
+	t.Run("another program's directory", func(t *testing.T) {
+		file := writeBehind(t, "/volumes/theirs/file")
+		if _, err := controller.CreateVolume(ctx, createRequest("theirs", 1, nil)); !dfs.IsKind(err, dfs.AlreadyExists) {
+			t.Errorf("creating a volume there gave %v", err)
+		}
+		if _, err := expand("/volumes/theirs", 1); err == nil {
+			t.Error("expanding it succeeded")
+		}
+		for _, id := range []string{"/volumes/theirs", "/volumes/theirs/file", "/volumes", "/"} {
+			survives(t, id, file)
+		}
+		must(t, remove(create(t, "d")+"/../theirs")) // No volume has this ID.
+		survives(t, "/volumes/theirs", file)
+	})
+	t.Run("another program's file in a volume", func(t *testing.T) {
+		id := create(t, "e")
+		file := writeBehind(t, id+"/theirs")
+		survives(t, id, file)
+		survives(t, id, file) // The first attempt must not have made the file part of the volume.
+	})
+	t.Run("a moved volume, and a link to it", func(t *testing.T) {
+		id := create(t, "f")
+		must(t, c.WriteFile(ctx, id+"/file", []byte("data")))
+		must(t, c.Rename(ctx, id, "/kept"))
+		must(t, c.Symlink(ctx, "/kept", id))
+		survives(t, "/kept", filepath.Join(under, "kept/file"))
+		survives(t, id, filepath.Join(under, "kept/file"))
+	})
+	t.Run("an under store in a volume", func(t *testing.T) {
+		id, store := create(t, "g"), t.TempDir()
+		must(t, os.WriteFile(filepath.Join(store, "file"), nil, 0o644))
+		must(t, admin.For(c).Mount(ctx, admin.Mount{Path: dfs.MustPath(id + "/store"), URI: store}))
+		survives(t, id, filepath.Join(store, "file"))
+	})
+}
+
+// TestVolumeOf checks how the node service reads a volume's handle, attributes and mount options.
+func TestVolumeOf(t *testing.T) {
+	for _, c := range []struct {
+		id         string
+		attributes map[string]string
+		options    []string
+		want       dfs.Path // empty if the request is invalid
+	}{
+		{"/data//set/", nil, []string{"ro,noexec", "profile=dataset", "metadata_ttl=1h"}, "/data/set"},
+		{"../any name", map[string]string{"path": "/data", "csi.storage.k8s.io/pod.name": "p"}, nil, "/data"},
+		{"name", nil, nil, ""},
+		{"/data/../etc", nil, nil, ""},
+		{"name", map[string]string{"path": "/data/../etc"}, nil, ""},
+		{"name", map[string]string{"path": "--root=/"}, nil, ""},
+		{"/data", map[string]string{"path": ""}, nil, ""},
+		{"/data", map[string]string{"Path": "/other"}, nil, ""},
+		{"/data", nil, []string{"root=/"}, ""},
+		{"/data", nil, []string{"ro,staging-dir=/etc"}, ""},
+		{"/data", nil, []string{"suid"}, ""},
+		{"/data", nil, []string{"ro=false"}, ""},
+		{"/data", nil, []string{"profile"}, ""},
+		{"/data", nil, []string{"profile=dataset --user=root"}, ""},
+	} {
+		v, err := volumeOf(&spec.NodeStageVolumeRequest{
+			VolumeId: c.id, StagingTargetPath: "/staging", VolumeContext: c.attributes,
+			VolumeCapability: capability(c.options...),
+		})
+		if (err == nil) != (c.want != "") || err == nil && (v.Directory != c.want || !slices.Equal(v.Options, c.options)) {
+			t.Errorf("%+v: got %+v, %v", c, v, err)
+		}
+	}
+}
