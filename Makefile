@@ -129,23 +129,27 @@ test-metrics: ## Check the metrics, alerts and dashboard with a real Prometheus,
 	deploy/monitoring/testdata/install $(BIN)/prometheus || exit $$(($$? != 3)); \
 	  FOREBAY_PROMETHEUS=$(BIN)/prometheus/usr/bin $(GO) test -count=1 -v ./deploy/monitoring
 
-# The Kubernetes tests run in namespaces of their own, so no process, mount or interface outlives them.
-UNSHARE := unshare --mount --net --pid --fork --kill-child --mount-proc
-ISOLATED = $(UNSHARE) true 2>/dev/null && test -c /dev/fuse || { echo "$@: skipped: it needs root and /dev/fuse"; exit 0; }; \
+# The Kubernetes tests run in namespaces of their own.
+ISOLATE := $(CURDIR)/.ci/isolate
+CAN_ISOLATE = unshare --mount --net true 2>/dev/null && test -c /dev/fuse || \
+  { echo "$@: skipped: it needs root and /dev/fuse"; exit 0; }; \
   command -v ip >/dev/null || { apt-get update -qq && apt-get install -y -qq iproute2; } >/dev/null
 
 test-csi: ## Run csi-sanity on real FUSE mounts, and kill the CSI plugin and the mounter under open files. Needs root.
-	@$(ISOLATED); $(MAKE) -s $(CSI_SANITY) && \
-	  FOREBAY_CSI_SANITY=$(CSI_SANITY) $(GO) test -count=1 -v -exec '$(UNSHARE)' ./fuse/csi $(TESTFLAGS)
+	@$(CAN_ISOLATE); $(MAKE) -s $(CSI_SANITY) && \
+	  FOREBAY_CSI_SANITY=$(CSI_SANITY) $(GO) test -count=1 -v -exec $(ISOLATE) ./fuse/csi $(TESTFLAGS)
 
 KUBERNETES := kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16
+PROMETHEUS_OPERATOR := github.com/prometheus-operator/prometheus-operator@v0.85.0
 FOREBAY_KUBERNETES ?= $(BIN)/kubernetes/bin
 test-chart: ## Install the Helm chart on a real API server, and run its pods in network namespaces. Needs root and micromamba.
-	@$(ISOLATED); test -x $(FOREBAY_KUBERNETES)/helm || command -v micromamba >/dev/null || { \
+	@$(CAN_ISOLATE); test -x $(FOREBAY_KUBERNETES)/helm || command -v micromamba >/dev/null || { \
 	  echo "$@: skipped: install micromamba, or set FOREBAY_KUBERNETES to a directory with helm, kubectl, kube-apiserver and etcd"; \
 	  exit 0; }; \
 	  { test -x $(FOREBAY_KUBERNETES)/helm || micromamba create -q -y -p $(BIN)/kubernetes -c conda-forge $(KUBERNETES); } && \
-	  FOREBAY_KUBERNETES=$(FOREBAY_KUBERNETES) $(GO) test -count=1 -v -exec '$(UNSHARE)' ./deploy/helm $(TESTFLAGS)
+	  $(GO) mod download $(PROMETHEUS_OPERATOR) && \
+	  FOREBAY_PROMETHEUS_OPERATOR=$$($(GO) list -m -f '{{.Dir}}' $(PROMETHEUS_OPERATOR)) \
+	  FOREBAY_KUBERNETES=$(FOREBAY_KUBERNETES) $(GO) test -count=1 -v -exec $(ISOLATE) ./deploy/helm $(TESTFLAGS)
 
 test-deploy: test-chart test-packages ## Run test-chart and test-packages.
 

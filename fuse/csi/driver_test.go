@@ -73,7 +73,6 @@ func startDriver(t *testing.T) *driver {
 		t.Skip("needs root and csi-sanity: run make test-csi")
 	}
 	d := &driver{binary: nodetest.Binary(t), dir: t.TempDir(), processes: map[string]*exec.Cmd{}}
-	must(t, exec.Command("ip", "link", "set", "lo", "up").Run())
 	must(t, os.Chmod(filepath.Dir(d.dir), 0o755))
 	d.kubelet = d.path("kubelet")
 	must(t, errors.Join(os.Mkdir(d.kubelet, 0o755), os.Mkdir(d.path("under"), 0o755)))

@@ -1,0 +1,477 @@
+//go:build linux
+
+// Package helm has no code. Its tests install the chart on a real API server, and run its pods as
+// processes in network namespaces.
+package helm
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	csi "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/forebay/forebay/system/security/pki"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func eventually(t *testing.T, what string, try func() error) {
+	t.Helper()
+	deadline := time.Now().Add(90 * time.Second)
+	for err := try(); err != nil; err = try() {
+		if time.Now().After(deadline) {
+			t.Fatalf("waiting for %s: %v", what, err)
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+}
+
+// output returns the standard output of cmd. An error includes both of its streams.
+func output(cmd *exec.Cmd) (string, error) {
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("%w\n%s%s", err, out, &stderr)
+	}
+	return string(out), err
+}
+
+// fetch returns the body of a successful HTTP response.
+func fetch(config *tls.Config, method, url, token, body string) (string, error) {
+	request, err := http.NewRequest(method, url, strings.NewReader(body))
+	if err != nil {
+		return "", err
+	}
+	request.Header.Set("Authorization", "Bearer "+token)
+	client := http.Client{
+		Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}, Timeout: 30 * time.Second,
+	}
+	response, err := client.Do(request)
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if response.StatusCode/100 != 2 {
+		err = fmt.Errorf("%s %s: %s: %s", method, url, response.Status, text)
+	}
+	return string(text), err
+}
+
+// kubernetes is a real API server without nodes.
+type kubernetes struct {
+	dir, binary, chart string
+	addresses          int // the number of IP addresses that pods have had
+}
+
+func (k *kubernetes) path(name string) string { return filepath.Join(k.dir, name) }
+
+func (k *kubernetes) try(argv ...string) (string, error) {
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Dir = k.dir
+	return output(cmd)
+}
+
+func (k *kubernetes) run(t *testing.T, argv ...string) string {
+	t.Helper()
+	out, err := k.try(argv...)
+	if err != nil {
+		t.Fatalf("%s: %v", strings.Join(argv, " "), err)
+	}
+	return out
+}
+
+func startKubernetes(t *testing.T) *kubernetes {
+	tools := os.Getenv("FOREBAY_KUBERNETES")
+	if tools == "" {
+		t.Skip("needs root and the programs of Kubernetes: run make test-chart")
+	}
+	k := &kubernetes{dir: t.TempDir()}
+	k.binary = k.path("bin/forebay")
+	must(t, errors.Join(os.Mkdir(k.path("bin"), 0o755), os.Mkdir(k.path("root"), 0o755)))
+	// This is nodetest.Binary, whose package would make the test link the whole system.
+	_, err := output(exec.Command("go", "run", "-exec", "cp", "github.com/forebay/forebay/cmd/forebay", k.binary))
+	must(t, err)
+	k.chart, err = filepath.Abs("forebay")
+	must(t, err)
+	t.Setenv("PATH", k.path("bin")+":"+os.Getenv("PATH"))
+	for _, name := range []string{"helm", "kubectl", "kube-apiserver", "etcd"} {
+		must(t, os.Symlink(filepath.Join(tools, name), k.path("bin/"+name)))
+	}
+	t.Setenv("HOME", k.dir)
+	t.Setenv("KUBECONFIG", k.path("kubeconfig"))
+	k.run(t, "sh", "-ec", `ip link add br0 type bridge; ip address add 10.77.0.1/24 dev br0
+		ip link set br0 address 02:00:00:00:00:01 up; echo secret,admin,1,system:masters >tokens.csv`)
+	_, err = pki.Init(k.path("accounts"), "") // Its key signs the tokens of service accounts.
+	must(t, errors.Join(err, os.WriteFile(k.path("kubeconfig"), []byte(`
+clusters: [{name: c, cluster: {server: "https://127.0.0.1:6443", insecure-skip-tls-verify: true}}]
+users: [{name: u, user: {token: secret}}]
+contexts: [{name: c, context: {cluster: c, user: u}}]
+current-context: c`), 0o600)))
+	for _, line := range []string{
+		"etcd --data-dir etcd",
+		"kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir apiserver --advertise-address 10.77.0.1 " +
+			"--token-auth-file tokens.csv --authorization-mode RBAC --allow-privileged " +
+			"--service-cluster-ip-range 10.96.0.0/24 --service-account-issuer https://kubernetes " +
+			"--service-account-key-file accounts/ca.crt --service-account-signing-key-file accounts/ca.key " +
+			"--disable-admission-plugins ServiceAccount",
+	} {
+		name, _, _ := strings.Cut(line, " ")
+		cmd := exec.Command("sh", "-c", "exec "+line+" >"+name+".log 2>&1")
+		cmd.Dir = k.dir
+		must(t, cmd.Start())
+		t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
+	}
+	eventually(t, "the API server", func() error {
+		_, err := fetch(&tls.Config{InsecureSkipVerify: true}, "GET", "https://127.0.0.1:6443/readyz", "secret", "")
+		if log, _ := os.ReadFile(k.path("kube-apiserver.log")); err != nil {
+			return fmt.Errorf("%w\n%s", err, log[max(0, len(log)-2000):])
+		}
+		return nil
+	})
+	crds := os.Getenv("FOREBAY_PROMETHEUS_OPERATOR") + "/example/prometheus-operator-crd/monitoring.coreos.com_"
+	k.run(t, "kubectl", "create", "-f", crds+"servicemonitors.yaml", "-f", crds+"prometheusrules.yaml")
+	k.run(t, "kubectl", "wait", "--for=condition=Established", "crd", "--all")
+	return k
+}
+
+// install installs or upgrades a release with the values in testdata/NAMESPACE.yaml, and returns
+// its notes. Helm applies the objects on the server, which rejects unknown fields.
+func (k *kubernetes) install(name, namespace string, args ...string) (string, error) {
+	return k.try(append([]string{"helm", "upgrade", "--install", name, k.chart, "-n", namespace, "--create-namespace",
+		"-f", k.chart + "/../testdata/" + namespace + ".yaml"}, args...)...)
+}
+
+func TestChart(t *testing.T) {
+	k := startKubernetes(t)
+	t.Run("values", k.testValues)
+	t.Run("guide", k.testGuide)
+	t.Run("TLS", k.testTLS)
+	t.Run("insecure", k.testInsecure)
+}
+
+// testValues checks that the API server accepts the defaults and all options, and that the schema
+// rejects mistakes.
+func (k *kubernetes) testValues(t *testing.T) {
+	k.run(t, "helm", "lint", "--strict", k.chart)
+	k.run(t, "helm", "package", k.chart)
+	k.run(t, "helm", "install", "forebay", "forebay-0.1.0.tgz", "--set", "monitoring.dashboard.enabled=true")
+	var dashboard struct{ Panels []any }
+	must(t, json.Unmarshal(k.release(t, "default").files("ConfigMap/forebay-dashboard")["forebay.json"], &dashboard))
+	if len(dashboard.Panels) == 0 {
+		t.Error("the dashboard has no panels")
+	}
+	k.run(t, "helm", "uninstall", "forebay")
+
+	name := strings.Repeat("long-", 10) + "end" // the longest that Helm allows
+	_, err := k.install(name, "options")
+	must(t, err)
+	for key, o := range k.release(t, "options").objects {
+		// The StatefulSet controller adds 11 characters to get the value of a label.
+		if o.Kind == "StatefulSet" && len(o.Metadata.Name) > 63-11 {
+			t.Errorf("the name of %s is too long", key)
+		}
+	}
+	for _, mistake := range []string{
+		"master.replicas=2", "worker.tier=x", "worker.tiers[0].capacity=10Gi", "csi.kubeletDir=relative",
+	} {
+		if _, err := k.try("helm", "template", k.chart, "--set", mistake); !strings.Contains(fmt.Sprint(err), "schema") {
+			t.Errorf("--set %s gave %v", mistake, err)
+		}
+	}
+}
+
+// testGuide checks that the API server accepts the guide's objects, and the chart its values.
+func (k *kubernetes) testGuide(t *testing.T) {
+	guide, err := os.ReadFile("../../docs/guide/kubernetes.md")
+	must(t, err)
+	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllSubmatch(guide, -1)
+	if len(blocks) < 3 {
+		t.Fatalf("the guide has only %d examples", len(blocks))
+	}
+	for _, block := range blocks {
+		must(t, os.WriteFile(k.path("example.yaml"), block[1], 0o644))
+		if !bytes.HasPrefix(block[1], []byte("apiVersion")) {
+			rendered := k.run(t, "helm", "template", "guide", k.chart, "-f", "example.yaml")
+			must(t, os.WriteFile(k.path("example.yaml"), []byte(rendered), 0o644))
+		}
+		k.run(t, "kubectl", "create", "--dry-run=server", "--validate=strict", "-f", "example.yaml")
+	}
+}
+
+// testTLS runs three masters, two workers, a gateway and the CSI driver.
+func (k *kubernetes) testTLS(t *testing.T) {
+	notes, err := k.install("forebay", "tls")
+	must(t, err)
+	commands := regexp.MustCompile(`(?m)^  (forebay auth|kubectl .* create secret).*`).FindAllString(notes, -1)
+	k.run(t, "sh", "-ec", strings.Join(commands, "\n"))
+	r := k.release(t, "tls")
+	share := r.onNode("", "/nfs")
+	must(t, errors.Join(os.MkdirAll(share, 0o755), os.Chown(share, 10001, 10001)))
+
+	// Pods start in any order, before the names of the others resolve.
+	const masters = "StatefulSet/forebay-master"
+	r.start("DaemonSet/forebay-worker", "worker-a", "a")
+	gateway := r.start("Deployment/forebay-gateway", "gateway", "a")
+	first := r.start(masters, "forebay-master-0", "a")
+	eventually(t, "the first master", func() error {
+		return first.probe(first.main().StartupProbe, first.main().LivenessProbe)
+	})
+	if first.probe(first.main().ReadinessProbe) == nil {
+		t.Fatal("one of three masters is ready by itself")
+	} else if r.objects[masters].Spec.PodManagementPolicy != "Parallel" {
+		t.Fatal("Kubernetes would wait for the first master forever")
+	}
+	r.start(masters, "forebay-master-1", "b")
+	r.start(masters, "forebay-master-2", "c")
+	r.start("DaemonSet/forebay-worker", "worker-b", "b")
+	admin := r.start("Deployment/forebay-admin", "admin", "b")
+	r.waitReady()
+	admin.waitHealthy(2)
+	admin.roundTrip("/first")
+	if text, err := os.ReadFile(share + "/first"); string(text) != "/first\n" {
+		t.Errorf("the under store has %q, %v", text, err)
+	}
+
+	token, err := admin.exec("forebay", "auth", "token", "create", "root")
+	must(t, err)
+	token = strings.TrimSpace(token)
+	https := r.verifying("forebay-gateway-tls", "ca.crt", "forebay-gateway.tls.svc")
+	files := "https://" + gateway.address("rest") + "/api/v1/files?path="
+	throughGateway := func(path string) {
+		t.Helper()
+		eventually(t, "the gateway", func() error {
+			_, err := fetch(https, "PUT", files+path, token, path)
+			return err
+		})
+		if text, err := admin.exec("forebay", "fs", "cat", path); text != path {
+			t.Errorf("a file from the gateway has %q, %v", text, err)
+		}
+	}
+	throughGateway("/rest")
+	r.checkServices()
+	r.checkCSI()
+
+	// All masters fail at once, and come back with other addresses.
+	for i := range 3 {
+		r.pods[fmt.Sprint("forebay-master-", i)].replace(syscall.SIGKILL)
+	}
+	r.pods["worker-b"].replace(syscall.SIGTERM)
+	r.waitReady()
+	admin.waitHealthy(2)
+	throughGateway("/after-failure")
+	// One master is replaced, and the others must find it.
+	r.pods["forebay-master-1"].replace(syscall.SIGTERM)
+	r.waitReady()
+	admin.waitHealthy(2)
+	if text, err := fetch(https, "GET", files+"/first", token, ""); text != "/first\n" {
+		t.Errorf("after the restarts, the first file has %q, %v", text, err)
+	}
+}
+
+// testInsecure runs one master without TLS, and then follows the guide to grow to three.
+func (k *kubernetes) testInsecure(t *testing.T) {
+	_, err := k.install("small", "insecure")
+	must(t, err)
+	r := k.release(t, "insecure")
+	const masters = "StatefulSet/small-forebay-master"
+	first := r.start(masters, "small-forebay-master-0", "a")
+	r.start("DaemonSet/small-forebay-worker", "worker", "a")
+	admin := r.start("Deployment/small-forebay-admin", "admin", "a")
+	r.waitReady()
+	admin.waitHealthy(1)
+	admin.roundTrip("/file")
+
+	if _, err := k.install("small", "insecure", "--set", "master.replicas=3"); !strings.Contains(fmt.Sprint(err),
+		"master.replicas differs") {
+		t.Fatalf("adding masters without master.join gave %v", err)
+	}
+	_, err = k.install("small", "insecure", "--set", "master.replicas=3,master.join=true")
+	must(t, err)
+	r.refresh()
+	for _, id := range []string{"small-forebay-master-1", "small-forebay-master-2"} {
+		r.start(masters, id, "b")
+		eventually(t, "a new master", func() error {
+			_, err := admin.exec("forebay", "admin", "journal", "quorum", "add", id,
+				id+".small-forebay-master.insecure.svc.cluster.local:19997")
+			return err
+		})
+	}
+	r.waitReady()
+	admin = admin.replace(syscall.SIGKILL)
+	first.replace(syscall.SIGTERM)
+	r.waitReady()
+	admin.waitHealthy(1)
+	if text, err := admin.exec("forebay", "fs", "cat", "/file"); text != "/file\n" {
+		t.Errorf("with three masters, the file has %q, %v", text, err)
+	}
+}
+
+// waitHealthy waits until the cluster has the given number of workers, and doctor finds no problem.
+func (p *pod) waitHealthy(workers int) {
+	p.t.Helper()
+	eventually(p.t, "a healthy cluster", func() error {
+		var list []any
+		text, err := p.exec("sh", "-ec", "forebay --timeout 5s admin doctor >&2; forebay worker ls --json")
+		if err == nil && (json.Unmarshal([]byte(text), &list) != nil || len(list) != workers) {
+			err = fmt.Errorf("want %d workers, got %s", workers, text)
+		}
+		return err
+	})
+}
+
+// roundTrip writes a file that contains its path, and reads it back.
+func (p *pod) roundTrip(path string) {
+	p.t.Helper()
+	if text, err := p.exec("sh", "-ec", `echo $0 | forebay fs put - $0; forebay fs cat $0`, path); text != path+"\n" {
+		p.t.Fatalf("writing and reading %s gave %q, %v", path, text, err)
+	}
+}
+
+// verifying returns a TLS configuration that trusts the CA in a secret, and expects a host name.
+func (r *release) verifying(secret, key, host string) *tls.Config {
+	config := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: host}
+	config.RootCAs.AppendCertsFromPEM(r.files("Secret/" + secret)[key])
+	return config
+}
+
+// checkServices checks that each service leads to ports of running pods, and scrapes those pods as
+// the ServiceMonitors tell Prometheus to.
+func (r *release) checkServices() {
+	scraped := 0
+	for key, service := range r.objects {
+		if service.Kind != "Service" {
+			continue
+		} else if len(r.behind(service)) == 0 {
+			r.t.Errorf("%s selects no pod", key)
+		}
+		for _, p := range r.behind(service) {
+			for _, port := range service.Spec.Ports {
+				scraped += r.scrape(service, port.Name, p.address(port.TargetPort))
+			}
+		}
+	}
+	if scraped != 6 {
+		r.t.Errorf("Prometheus would have %d targets, want 3 masters, 2 workers and a gateway", scraped)
+	}
+}
+
+// scrape returns the number of ServiceMonitor endpoints that select a service's port, and checks
+// that each gets metrics from address.
+func (r *release) scrape(service object, port, address string) (n int) {
+	for _, monitor := range r.objects {
+		var selector struct{ MatchLabels map[string]string }
+		json.Unmarshal(monitor.Spec.Selector, &selector)
+		for _, e := range monitor.Spec.Endpoints {
+			if e.Port != port || !selects(selector.MatchLabels, service.Metadata.Labels) {
+				continue
+			}
+			ca := e.TLSConfig.CA.Secret
+			text, err := fetch(r.verifying(ca.Name, ca.Key, e.TLSConfig.ServerName), "GET",
+				e.Scheme+"://"+address+"/metrics", "", "")
+			if n++; !strings.Contains(text, "forebay_build_info") {
+				r.t.Errorf("scraping %s gave no metrics: %v", service.Metadata.Name, err)
+			}
+		}
+	}
+	return n
+}
+
+// checkCSI runs the pods of the CSI driver on the node "a", and makes the calls that the sidecars
+// and the kubelet would make for a claim of the chart's storage class.
+func (r *release) checkCSI() {
+	t, ctx := r.t, r.t.Context()
+	const kubelet = "/var/lib/kubelet"
+	local := r.onNode("a", kubelet)
+	must(t, errors.Join(os.MkdirAll(local+"/plugins_registry", 0o755), os.MkdirAll(local+"/staging", 0o755)))
+	must(t, errors.Join(syscall.Mount(local, local, "", syscall.MS_BIND, ""),
+		syscall.Mount("", local, "", syscall.MS_SHARED, "")))
+	t.Cleanup(func() { syscall.Unmount(local, syscall.MNT_DETACH) })
+	controllerPod := r.start("Deployment/forebay-csi-controller", "csi-controller", "b")
+	nodePod := r.start("DaemonSet/forebay-csi-node", "csi-node", "a")
+	mounter := r.start("DaemonSet/forebay-csi-mounter", "csi-mounter", "a")
+	r.waitReady()
+	dial := func(socket string) *grpc.ClientConn {
+		link := r.path(fmt.Sprint(len(socket), ".sock")) // The path of a socket has at most 107 bytes.
+		must(t, os.Symlink(socket, link))
+		eventually(t, "a CSI socket", func() error { _, err := os.Stat(link); return err })
+		conn, err := grpc.NewClient("unix://"+link, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		must(t, err)
+		t.Cleanup(func() { conn.Close() })
+		return conn
+	}
+	_, registered, _ := strings.Cut(nodePod.owner.Spec.Template.Spec.Containers[1].Args[1], "-registration-path=")
+	nodeConn := dial(r.onNode("a", registered))
+	controller, node := csi.NewControllerClient(dial(controllerPod.volumes["socket"]+"/csi.sock")),
+		csi.NewNodeClient(nodeConn)
+
+	var class struct {
+		Provisioner  string
+		Parameters   map[string]string
+		MountOptions []string
+	}
+	must(t, json.Unmarshal([]byte(r.run(t, "kubectl", "get", "storageclass/forebay", "-o", "json")), &class))
+	plugin, pluginErr := csi.NewIdentityClient(nodeConn).GetPluginInfo(ctx, &csi.GetPluginInfoRequest{})
+	info, infoErr := node.NodeGetInfo(ctx, &csi.NodeGetInfoRequest{})
+	if must(t, errors.Join(pluginErr, infoErr)); plugin.Name != class.Provisioner || info.NodeId != "a" {
+		t.Errorf("the node plugin is %s on %s", plugin.Name, info.NodeId)
+	}
+	capability := &csi.VolumeCapability{
+		AccessType: &csi.VolumeCapability_Mount{Mount: &csi.VolumeCapability_MountVolume{MountFlags: class.MountOptions}},
+		AccessMode: &csi.VolumeCapability_AccessMode{Mode: csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER},
+	}
+	created, err := controller.CreateVolume(ctx, &csi.CreateVolumeRequest{
+		Name: "pvc-1", Parameters: class.Parameters, VolumeCapabilities: []*csi.VolumeCapability{capability},
+		CapacityRange: &csi.CapacityRange{RequiredBytes: 1 << 30},
+	})
+	must(t, err)
+	id, staging, target := created.Volume.VolumeId, kubelet+"/staging", kubelet+"/pod"
+	_, err = node.NodeStageVolume(ctx,
+		&csi.NodeStageVolumeRequest{VolumeId: id, StagingTargetPath: staging, VolumeCapability: capability})
+	must(t, err)
+	_, err = node.NodePublishVolume(ctx, &csi.NodePublishVolumeRequest{
+		VolumeId: id, StagingTargetPath: staging, TargetPath: target, VolumeCapability: capability,
+	})
+	must(t, err)
+	r.run(t, "sh", "-ec", `cd $0; setpriv --reuid 1000 --regid 1000 --clear-groups sh -ec "echo from a pod >file"`,
+		local+"/pod")
+	if text, err := r.pods["admin"].exec("forebay", "fs", "cat", id+"/file"); text != "from a pod\n" {
+		t.Errorf("a file from a volume has %q, %v", text, err)
+	}
+	text, err := mounter.exec("forebay", "csi", "volumes", "--socket", "/csi/mounter.sock")
+	must(t, err)
+	t.Logf("the mounter's volumes:\n%s", text)
+	_, err = node.NodeUnpublishVolume(ctx, &csi.NodeUnpublishVolumeRequest{VolumeId: id, TargetPath: target})
+	must(t, err)
+	_, err = node.NodeUnstageVolume(ctx, &csi.NodeUnstageVolumeRequest{VolumeId: id, StagingTargetPath: staging})
+	must(t, err)
+	_, err = controller.DeleteVolume(ctx, &csi.DeleteVolumeRequest{VolumeId: id})
+	must(t, err)
+	for _, p := range []*pod{controllerPod, nodePod, mounter} {
+		if !p.stop(syscall.SIGTERM) {
+			t.Errorf("%s did not exit cleanly", p.name)
+		}
+	}
+}
