@@ -164,6 +164,7 @@ func (k *kubernetes) install(name, namespace string, args ...string) (string, er
 		"-f", k.chart + "/../testdata/" + namespace + ".yaml"}, args...)...)
 }
 
+// TestChart runs all cases on one API server, which is slow to start.
 func TestChart(t *testing.T) {
 	k := startKubernetes(t)
 	t.Run("values", k.testValues)
@@ -176,14 +177,15 @@ func TestChart(t *testing.T) {
 // rejects mistakes.
 func (k *kubernetes) testValues(t *testing.T) {
 	k.run(t, "helm", "lint", "--strict", k.chart)
-	k.run(t, "helm", "package", k.chart)
-	k.run(t, "helm", "install", "forebay", "forebay-0.1.0.tgz", "--set", "monitoring.dashboard.enabled=true")
+	k.run(t, "sh", "-ec", `helm package "$0"; mv forebay-*.tgz forebay.tgz`, k.chart)
+	k.run(t, "helm", "install", "forebay", "forebay.tgz", "-n", "plain", "--create-namespace",
+		"--set", "monitoring.dashboard.enabled=true")
 	var dashboard struct{ Panels []any }
-	must(t, json.Unmarshal(k.release(t, "default").files("ConfigMap/forebay-dashboard")["forebay.json"], &dashboard))
+	must(t, json.Unmarshal(k.release(t, "plain").files("ConfigMap/forebay-dashboard")["forebay.json"], &dashboard))
 	if len(dashboard.Panels) == 0 {
 		t.Error("the dashboard has no panels")
 	}
-	k.run(t, "helm", "uninstall", "forebay")
+	k.run(t, "helm", "uninstall", "forebay", "-n", "plain")
 
 	name := strings.Repeat("long-", 10) + "end" // the longest that Helm allows
 	_, err := k.install(name, "options")
@@ -448,6 +450,9 @@ func (r *release) checkCSI() {
 	})
 	must(t, err)
 	id, staging, target := created.Volume.VolumeId, kubelet+"/staging", kubelet+"/pod"
+	// The servers cannot give the directory to its group in the share. A sync must not take it away.
+	_, err = r.pods["admin"].exec("forebay", "fs", "ls", "-R", "--sync", "0s", "/")
+	must(t, err)
 	_, err = node.NodeStageVolume(ctx,
 		&csi.NodeStageVolumeRequest{VolumeId: id, StagingTargetPath: staging, VolumeCapability: capability})
 	must(t, err)

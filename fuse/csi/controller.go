@@ -25,7 +25,7 @@ const (
 	// markXattr holds the settings of a directory that the controller has created. A FUSE mount
 	// offers only the prefixes "user." and "trusted.", so pods cannot change it.
 	markXattr = "forebay.csi.volume"
-	// pendingPrefix starts the name of a volume that is still being created.
+	// pendingPrefix starts the name of the directory in which a volume is prepared.
 	pendingPrefix = ".csi-pending-"
 )
 
@@ -51,8 +51,8 @@ func NewController(c *client.Client) *Controller {
 type settings struct {
 	Path   dfs.Path `json:"path"`
 	Mode   uint32   `json:"mode"`
-	Owner  string   `json:"owner,omitempty"`
-	Group  string   `json:"group,omitempty"`
+	Owner  string   `json:"owner"`
+	Group  string   `json:"group"`
 	Inodes int64    `json:"inodes,omitempty"`
 }
 
@@ -62,7 +62,7 @@ var plainName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.-]{0,127}$`)
 
 // parseParameters returns the settings of a new volume from the parameters of its storage class.
 func parseParameters(name string, parameters map[string]string) (settings, error) {
-	s, parent := settings{Mode: 0o777}, dfs.Path("/volumes")
+	s, parent := settings{Mode: 0o777, Owner: "root", Group: "root"}, dfs.Path("/volumes")
 	for _, key := range slices.Sorted(maps.Keys(parameters)) {
 		var err error
 		var n uint64
@@ -78,9 +78,9 @@ func parseParameters(name string, parameters map[string]string) (settings, error
 			n, err = strconv.ParseUint(value, 10, 63)
 			s.Inodes, want = int64(n), "a number of files and directories"
 		case "owner":
-			s.Owner = value
+			s.Owner = cmp.Or(value, s.Owner)
 		case "group":
-			s.Group = value
+			s.Group = cmp.Or(value, s.Group)
 		default:
 			if !addedByKubernetes(key) {
 				return s, dfs.Errorf(dfs.InvalidArgument, "read the storage class parameter", key,
@@ -169,6 +169,9 @@ func (c *Controller) CreateVolume(
 		return nil, err
 	}
 	defer unlock()
+	if err := c.removePending(ctx, want.Path); err != nil {
+		return nil, err
+	}
 	dir, err := c.client.Stat(ctx, string(want.Path))
 	if dfs.IsKind(err, dfs.NotFound) {
 		err = c.create(ctx, want, quota)
@@ -199,8 +202,7 @@ func (c *Controller) checkExisting(
 	return usage.GetQuotaBytes(), err
 }
 
-// create creates a volume. After an error it leaves at most an empty directory, which the next
-// attempt removes.
+// create creates a volume. After an error it leaves only directories that removePending removes.
 func (c *Controller) create(ctx context.Context, s settings, quota int64) error {
 	// Do not create the parent's ancestors. A missing one is probably an under store that is not
 	// mounted yet, and the volume would end up in another store.
@@ -215,35 +217,49 @@ func (c *Controller) create(ctx context.Context, s settings, quota int64) error 
 	} else if err != nil && !dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
-	pending := parent.Join(pendingPrefix + s.Path.Name())
-	err = c.client.Remove(ctx, string(pending), client.RemoveOptions{DirectoryOnly: true})
-	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
+	// The owner creates the directory, because a change of owner fails in a directory store unless
+	// the servers run as root. So it needs a parent to which anyone may write.
+	dir, owner := pendingPath(s.Path), dfs.Identity{User: s.Owner, Groups: []string{s.Group}}
+	if err := c.client.Mkdir(ctx, string(dir.Parent()), client.WithMode(0o700)); err != nil {
 		return err
 	}
-	if err := c.client.Mkdir(ctx, string(pending), client.WithMode(0o700)); err != nil {
+	// This also clears an inherited setgid bit, which would override the group.
+	if err := c.client.SetAttr(ctx, string(dir.Parent()), client.Attributes{Mode: new(uint32(0o1733))}); err != nil {
+		return err
+	}
+	if err := c.client.As(owner).Mkdir(ctx, string(dir), client.WithMode(s.Mode)); err != nil {
 		return err
 	}
 	mark, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
-	if err := c.client.SetXattr(ctx, string(pending), markXattr, mark, client.XattrAny); err != nil {
+	if err := c.client.SetXattr(ctx, string(dir), markXattr, mark, client.XattrAny); err != nil {
 		return err
 	}
-	if err := admin.For(c.client).SetQuota(ctx, pending, &s.Inodes, &quota); err != nil {
+	if err := admin.For(c.client).SetQuota(ctx, dir, &s.Inodes, &quota); err != nil {
 		return err
 	}
-	attributes := client.Attributes{Mode: &s.Mode}
-	if s.Owner != "" {
-		attributes.Owner = &s.Owner
-	}
-	if s.Group != "" {
-		attributes.Group = &s.Group
-	}
-	if err := c.client.SetAttr(ctx, string(pending), attributes); err != nil {
+	if err := c.client.Rename(ctx, string(dir), string(s.Path), client.WithNoReplace()); err != nil {
 		return err
 	}
-	return c.client.Rename(ctx, string(pending), string(s.Path), client.WithNoReplace())
+	return c.removePending(ctx, s.Path)
+}
+
+// pendingPath returns the path at which the volume at path is prepared.
+func pendingPath(path dfs.Path) dfs.Path {
+	return path.Parent().Join(pendingPrefix + path.Name()).Join("volume")
+}
+
+// removePending removes the directories in which a volume was prepared, which must be empty.
+func (c *Controller) removePending(ctx context.Context, path dfs.Path) error {
+	for _, dir := range []dfs.Path{pendingPath(path), pendingPath(path).Parent()} {
+		err := c.client.Remove(ctx, string(dir), client.RemoveOptions{DirectoryOnly: true})
+		if err != nil && !dfs.IsKind(err, dfs.NotFound) {
+			return err
+		}
+	}
+	return nil
 }
 
 // find returns the directory of a dynamic volume, and locks the volume. It returns NotFound if

@@ -87,7 +87,8 @@ func TestController(t *testing.T) {
 		}
 	})
 	t.Run("parameters, after an interrupted attempt", func(t *testing.T) {
-		must(t, c.Mkdir(ctx, "/team/"+pendingPrefix+"b", client.WithParents()))
+		must(t, c.Mkdir(ctx, string(pendingPath("/team/b")), client.WithParents()))
+		must(t, c.SetAttr(ctx, "/team", client.Attributes{Mode: new(uint32(0o2755))}))
 		parameters := map[string]string{
 			"parent": "/team", "mode": "2770", "owner": "4321", "group": "8765", "inodes": "9",
 		}
