@@ -199,7 +199,8 @@ func (k *kubernetes) testValues(t *testing.T) {
 	for _, mistake := range []string{
 		"master.replicas=2", "worker.tier=x", "worker.tiers[0].capacity=10Gi", "csi.kubeletDir=relative",
 	} {
-		if _, err := k.try("helm", "template", k.chart, "--set", mistake); !strings.Contains(fmt.Sprint(err), "schema") {
+		_, err := k.try("helm", "template", k.chart, "--set", mistake)
+		if !strings.Contains(fmt.Sprint(err), "schema") {
 			t.Errorf("--set %s gave %v", mistake, err)
 		}
 	}
@@ -441,7 +442,9 @@ func (r *release) checkCSI() {
 		t.Errorf("the node plugin is %s on %s", plugin.Name, info.NodeId)
 	}
 	capability := &csi.VolumeCapability{
-		AccessType: &csi.VolumeCapability_Mount{Mount: &csi.VolumeCapability_MountVolume{MountFlags: class.MountOptions}},
+		AccessType: &csi.VolumeCapability_Mount{
+			Mount: &csi.VolumeCapability_MountVolume{MountFlags: class.MountOptions},
+		},
 		AccessMode: &csi.VolumeCapability_AccessMode{Mode: csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER},
 	}
 	created, err := controller.CreateVolume(ctx, &csi.CreateVolumeRequest{
@@ -450,7 +453,7 @@ func (r *release) checkCSI() {
 	})
 	must(t, err)
 	id, staging, target := created.Volume.VolumeId, kubelet+"/staging", kubelet+"/pod"
-	// The servers cannot give the directory to its group in the share. A sync must not take it away.
+	// The directory has its group only in the namespace, and must keep it after a sync.
 	_, err = r.pods["admin"].exec("forebay", "fs", "ls", "-R", "--sync", "0s", "/")
 	must(t, err)
 	_, err = node.NodeStageVolume(ctx,

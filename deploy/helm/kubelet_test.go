@@ -262,13 +262,14 @@ func (r *release) behind(service object) (pods []*pod) {
 	return pods
 }
 
-// publishNames writes the hosts file of all pods. It has the names that the cluster's DNS would give
-// to pods that are not ready yet.
+// publishNames writes the hosts file of all pods. It has the names that the cluster's DNS would
+// give to pods that are not ready yet.
 func (r *release) publishNames() {
 	text := "127.0.0.1 localhost\n"
 	for _, s := range r.objects {
 		for _, p := range r.behind(s) {
-			if s.Spec.ClusterIP == "None" && s.Spec.PublishNotReadyAddresses && p.owner.Spec.ServiceName == s.Metadata.Name {
+			if s.Spec.ClusterIP == "None" && s.Spec.PublishNotReadyAddresses &&
+				p.owner.Spec.ServiceName == s.Metadata.Name {
 				text += fmt.Sprintf("%s %s.%s.%s.svc.cluster.local\n", p.ip, p.name, s.Metadata.Name, r.namespace)
 			}
 		}
@@ -394,7 +395,7 @@ func (p *pod) address(port string) string {
 	return ""
 }
 
-// probe runs probes of the pod's first container. Like the kubelet, it does not verify certificates.
+// probe runs probes of the first container. Like the kubelet, it does not verify certificates.
 func (p *pod) probe(probes ...*probe) error {
 	for _, probe := range probes {
 		var err error
@@ -417,6 +418,8 @@ func (r *release) waitReady() {
 	r.t.Helper()
 	for _, p := range r.pods {
 		c := p.main()
-		eventually(r.t, "the probes", func() error { return p.probe(c.StartupProbe, c.LivenessProbe, c.ReadinessProbe) })
+		eventually(r.t, "the probes", func() error {
+			return p.probe(c.StartupProbe, c.LivenessProbe, c.ReadinessProbe)
+		})
 	}
 }

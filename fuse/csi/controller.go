@@ -293,7 +293,7 @@ func (c *Controller) DeleteVolume(
 	dir, unlock, err := c.find(ctx, "delete volume", r.VolumeId)
 	if err == nil {
 		defer unlock()
-		// Without Force, the removal fails if the under store has entries that Forebay has not seen.
+		// Without Force, this fails if the under store has entries that Forebay has not seen.
 		err = c.client.Remove(ctx, r.VolumeId, client.RemoveOptions{Recursive: true, Only: dir.File()})
 	}
 	if err != nil && !dfs.IsKind(err, dfs.NotFound) {

@@ -104,7 +104,8 @@ func TestController(t *testing.T) {
 			t.Errorf("the volume has mode %o, owner %s:%s and usage %v", s.Mode, s.Owner, s.Group, u)
 		}
 		parameters["mode"] = "777"
-		if _, err := controller.CreateVolume(ctx, createRequest("b", 5, parameters)); !dfs.IsKind(err, dfs.AlreadyExists) {
+		_, err = controller.CreateVolume(ctx, createRequest("b", 5, parameters))
+		if !dfs.IsKind(err, dfs.AlreadyExists) {
 			t.Errorf("creating it with another mode gave %v", err)
 		}
 	})
@@ -125,7 +126,8 @@ func TestController(t *testing.T) {
 	})
 	t.Run("another program's directory", func(t *testing.T) {
 		file := writeBehind(t, "/volumes/theirs/file")
-		if _, err := controller.CreateVolume(ctx, createRequest("theirs", 1, nil)); !dfs.IsKind(err, dfs.AlreadyExists) {
+		_, err := controller.CreateVolume(ctx, createRequest("theirs", 1, nil))
+		if !dfs.IsKind(err, dfs.AlreadyExists) {
 			t.Errorf("creating a volume there gave %v", err)
 		}
 		if _, err := expand("/volumes/theirs", 1); err == nil {
@@ -186,7 +188,8 @@ func TestVolumeOf(t *testing.T) {
 			VolumeId: c.id, StagingTargetPath: "/staging", VolumeContext: c.attributes,
 			VolumeCapability: capability(c.options...),
 		})
-		if (err == nil) != (c.want != "") || err == nil && (v.Directory != c.want || !slices.Equal(v.Options, c.options)) {
+		if (err == nil) != (c.want != "") ||
+			err == nil && (v.Directory != c.want || !slices.Equal(v.Options, c.options)) {
 			t.Errorf("%+v: got %+v, %v", c, v, err)
 		}
 	}

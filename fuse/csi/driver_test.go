@@ -100,7 +100,8 @@ func startDriver(t *testing.T) *driver {
 	dial := func(name string) *grpc.ClientConn {
 		d.start(t, name)
 		conn, err := grpc.NewClient("unix://"+d.path(name+".sock"),
-			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
+			grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
 		must(t, err)
 		t.Cleanup(func() { conn.Close() })
 		return conn
@@ -190,7 +191,9 @@ type volume struct {
 func (d *driver) static(t *testing.T, id, path string, options ...string) volume {
 	staging, err := os.MkdirTemp(d.kubelet, "staging")
 	must(t, err)
-	r := &spec.NodeStageVolumeRequest{VolumeId: id, StagingTargetPath: staging, VolumeCapability: capability(options...)}
+	r := &spec.NodeStageVolumeRequest{
+		VolumeId: id, StagingTargetPath: staging, VolumeCapability: capability(options...),
+	}
 	if path != "" {
 		r.VolumeContext = map[string]string{"path": path}
 	}
@@ -265,7 +268,8 @@ func (v volume) stored(name string, want []byte) {
 	v.t.Helper()
 	got, err := os.ReadFile(filepath.Join(v.path("under"), v.request.VolumeId, name))
 	if err != nil || !bytes.Equal(got, want) {
-		v.t.Errorf("the under store has %d bytes of %s (%v), want the %d that were written", len(got), name, err, len(want))
+		v.t.Errorf("the under store has %d bytes of %s (%v), want the %d that were written",
+			len(got), name, err, len(want))
 	}
 }
 

@@ -10,7 +10,7 @@
 //   - It never kills a FUSE daemon that has mounted. The daemon exits by itself once the kernel has
 //     released the mount and its uploads have ended.
 //   - It never removes data. It removes only empty directories and empty staging files.
-//   - It mounts and unmounts only below the kubelet's directory, and unmounts only Forebay's mounts.
+//   - It mounts volumes only below the kubelet's directory, and unmounts only Forebay's mounts.
 package mounter
 
 import (
@@ -304,7 +304,7 @@ func (m *Mounter) ensureDaemon(ctx context.Context, v *volume, want Volume) erro
 	}
 	if v.daemon.running() && !v.daemon.wait(ctx, checkInterval) {
 		// Either the supervisor is recreating the mount, or another program has unmounted it and
-		// the daemon still serves the bind mounts. In that case the daemon exits when they are gone.
+		// the daemon still serves the bind mounts. It then exits when they are gone.
 		if table, err = readMounts(); err != nil || table.device(want.Point) != "" {
 			return err
 		}
