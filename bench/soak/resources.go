@@ -1,0 +1,153 @@
+package soak
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/bench/harness"
+	"github.com/forebay/forebay/system/node/testcluster"
+)
+
+// The resources that are sampled.
+const (
+	Memory      = "memory_mb" // resident memory, without mapped files
+	Descriptors = "descriptors"
+	Disk        = "disk_mb"
+	// Logs is the size of the servers' output and audit logs. It is not judged: the output grows
+	// with each restart, and an audit log is rotated only after 100 MiB.
+	Logs = "logs_mb"
+	// CPU is the total CPU time of a process. It is not judged.
+	CPU = "cpu_seconds"
+)
+
+// MinDuration is the length of the shortest run whose resources are judged. In a shorter one, the
+// caches are still filling after the first quarter.
+const MinDuration = 30 * time.Minute
+
+// samples is the number of times that a run samples each resource.
+const samples = 360
+
+// noise is the growth of each judged resource that is always tolerated.
+var noise = map[string]float64{Memory: 8, Descriptors: 8, Disk: 16}
+
+// Sample is the use of one resource by one process or directory.
+type Sample struct {
+	Elapsed         time.Duration
+	Resource, Owner string
+	Value           float64
+}
+
+// Trend holds the median use of a resource in each quarter of a run. The first quarter is the
+// warm-up. Growth is sustained if the last quarter exceeds the second by more than the tolerance,
+// and the third by more than a quarter of the tolerance. The tolerance is a tenth of the second
+// quarter's use, but at least 8 MB of memory, 8 descriptors or 16 MB of disk.
+type Trend struct {
+	Resource, Owner string
+	Quarters        [4]float64
+}
+
+// check returns an error if growth is sustained.
+func (t Trend) check() error {
+	q := t.Quarters
+	if tolerance := max(q[1]/10, noise[t.Resource]); q[3]-q[1] > tolerance && q[3]-q[2] > tolerance/4 {
+		return fmt.Errorf("%s of %s does not level off: its medians by quarter are %.1f", t.Resource, t.Owner, q)
+	}
+	return nil
+}
+
+// trends returns the trend of each judged resource of each owner.
+func trends(all []Sample, duration time.Duration) (result []Trend) {
+	values := map[Trend]*[4][]float64{}
+	for _, s := range all {
+		if _, judged := noise[s.Resource]; !judged {
+			continue
+		}
+		t := Trend{Resource: s.Resource, Owner: s.Owner}
+		if values[t] == nil {
+			values[t], result = new([4][]float64), append(result, t)
+		}
+		quarter := min(3, 4*s.Elapsed/duration)
+		values[t][quarter] = append(values[t][quarter], s.Value)
+	}
+	for i, t := range result {
+		for quarter, v := range values[t] {
+			result[i].Quarters[quarter] = harness.Summarize(v).Median
+		}
+	}
+	return result
+}
+
+// process is a process that is never killed.
+type process struct {
+	name string
+	pid  int
+}
+
+func (r *run) processes() ([]process, error) {
+	all := []process{
+		{"master", r.cluster.Nodes("master")[0].PID()}, {"worker", r.cluster.Nodes("worker")[0].PID()},
+		{"gateway", r.gateways[0].PID()},
+	}
+	if len(r.mounts) == 0 {
+		return all, nil
+	}
+	daemon, err := r.mounts[0].DaemonPID()
+	// The second supervisor is the one that restarts its daemon.
+	return append(all, process{"FUSE daemon", daemon}, process{"FUSE supervisor", r.mounts[1].PID()}), err
+}
+
+// use returns the memory and the number of descriptors of a process. It fails if the process has
+// exited.
+func (p process) use() (memoryMB, descriptors float64, err error) {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.pid))
+	for line := range strings.Lines(string(status)) {
+		if f := strings.Fields(line); len(f) == 3 && (f[0] == "RssAnon:" || f[0] == "RssShmem:") {
+			kib, _ := strconv.ParseFloat(f[1], 64)
+			memoryMB += kib * 1024 / 1e6
+		}
+	}
+	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.pid))
+	if err != nil || memoryMB == 0 {
+		return 0, 0, fmt.Errorf("the %s, process %d, has exited although it was not killed", p.name, p.pid)
+	}
+	return memoryMB, float64(len(open)), nil
+}
+
+// sample measures all resources once. It also appends them to samples.csv, so that a run can be
+// watched.
+func (r *run) sample(processes []process, elapsed time.Duration) error {
+	var taken []Sample
+	add := func(resource, owner string, value float64) { taken = append(taken, Sample{elapsed, resource, owner, value}) }
+	for _, p := range processes {
+		memory, descriptors, err := p.use()
+		if err != nil {
+			return err
+		}
+		add(Memory, p.name, memory)
+		add(Descriptors, p.name, descriptors)
+		add(CPU, p.name, testcluster.ProcessCPU(p.pid).Seconds())
+	}
+	megabytes := func(path string) float64 { return float64(harness.DiskUsage(path)) / 1e6 }
+	logs := megabytes(filepath.Join(r.dir, "audit"))
+	for _, n := range r.cluster.Nodes("") {
+		logs += megabytes(n.Dir() + ".log")
+		switch n.Role {
+		case "master", "worker":
+			add(Disk, n.Role+" "+n.Name[1:], megabytes(n.Dir()))
+		case "mount":
+			add(Disk, "staging "+n.Name[1:], megabytes(filepath.Join(n.Dir(), "staging")))
+		}
+	}
+	add(Disk, "under store", megabytes(r.underStore()))
+	add(Logs, "all", logs)
+	r.update(func(report *Report) { report.Samples = append(report.Samples, taken...) })
+	var text strings.Builder
+	for _, s := range taken {
+		fmt.Fprintf(&text, "%.0f,%s,%s,%.2f\n", s.Elapsed.Seconds(), s.Resource, s.Owner, s.Value)
+	}
+	return appendFile(filepath.Join(r.dir, "samples.csv"), text.String())
+}

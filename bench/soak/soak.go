@@ -1,0 +1,433 @@
+// Package soak runs a mixed load through all interfaces of a real, secured cluster for a long time,
+// while it kills masters, workers, gateways and FUSE daemons. It checks that nothing acknowledged
+// is lost, and that memory, file descriptors and disk use level off.
+//
+// # Load
+//
+// Each of several users of the cluster, called writers, owns a fixed number of paths. It writes,
+// reads, renames, copies and removes them one at a time, through an interface that is chosen at
+// random for each operation, and so always knows what each path must hold. It reads every
+// acknowledged change back through another interface, and compares some with the under store. At the
+// end it compares all paths with both the cluster and the under store.
+//
+// A failed operation may or may not have taken effect, so either state is accepted. It may also take
+// effect later, so its paths are then removed and replaced by new ones.
+//
+// # Resources
+//
+// A restart hides a leak, so the first process of each role is never killed, and neither are the
+// supervisors of the FUSE mounts. Memory and descriptors are judged for those processes, and disk
+// use for all. See [Trend] for the rule.
+//
+// # Limitations
+//
+// SIGKILL loses nothing that reached the kernel, only one process is down at a time, and no two
+// operations on one path overlap. Packages crash, sim and linearizability cover the rest.
+package soak
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/security/pki"
+)
+
+// Config configures a run.
+type Config struct {
+	Binary   string
+	Duration time.Duration
+	Rate     int           // operations started per second, not counting the reads that verify them
+	Files    int           // paths in the working set
+	Pause    time.Duration // mean time between kills
+	Seed     uint64
+	Out      io.Writer
+}
+
+// Report holds the statistics of a run.
+type Report struct {
+	// Dir has the logs and data of a run that failed.
+	Dir        string
+	Interfaces map[string]Counts
+	Kills      map[string]int // by kind of process
+	// StoreChecks counts the comparisons with the under store.
+	StoreChecks int
+	// NoFUSE is the reason why the run had no FUSE mounts, or nil.
+	NoFUSE  error
+	Samples []Sample
+	Trends  []Trend // empty if the run was shorter than MinDuration
+}
+
+// Counts holds the numbers of operations of one interface.
+type Counts struct {
+	Changes int // acknowledged writes, renames, copies and removals
+	Reads   int // reads whose result was verified
+	Failed  int
+}
+
+const (
+	writers = 4
+	// opTimeout is longer than the reassignment of a killed worker's tasks.
+	opTimeout = time.Minute
+	// recoveryTimeout limits the wait for the cluster to serve, and for a file to be readable or
+	// persisted.
+	recoveryTimeout = 3 * time.Minute
+	pollInterval    = 100 * time.Millisecond
+	// checkpointInterval replaces the masters' own trigger of 100,000 journal entries, which this
+	// load reaches too rarely to show that the journal is trimmed.
+	checkpointInterval = 2 * time.Minute
+	// maxFailedShare is the share of an interface's operations that may fail.
+	maxFailedShare = 0.1
+)
+
+// run is the state of one call of Run.
+type run struct {
+	Config
+	dir      string
+	cluster  *testcluster.Cluster
+	masters  *admin.Masters
+	gateways []*testcluster.Gateway
+	mounts   []*testcluster.Node
+
+	mu     sync.Mutex
+	report Report
+}
+
+// Run runs the soak test. The report covers the run up to the first failure. The error then names
+// the directory of logs and data, which is otherwise removed.
+func Run(ctx context.Context, cfg Config) (*Report, error) {
+	if cfg.Files < 2*writers || cfg.Rate <= 0 || cfg.Pause <= 0 {
+		return &Report{}, fmt.Errorf("soak: want at least %d files, and a positive rate and pause", 2*writers)
+	}
+	dir, err := os.MkdirTemp("", "forebay-soak-")
+	if err != nil {
+		return &Report{}, err
+	}
+	r := &run{Config: cfg, dir: dir, report: Report{Interfaces: map[string]Counts{}, Kills: map[string]int{}}}
+	fmt.Fprintf(cfg.Out, "soak: running for %v; logs and data are in %s\n", cfg.Duration, dir)
+	if err = r.start(ctx); err == nil {
+		err = r.load(ctx)
+	}
+	if err = errors.Join(err, r.stop()); err != nil {
+		r.report.Dir = dir
+		return &r.report, fmt.Errorf("%w\nseed %d; logs and data are kept in %s", err, cfg.Seed, dir)
+	}
+	return &r.report, os.RemoveAll(dir)
+}
+
+func (r *run) underStore() string { return filepath.Join(r.dir, "under") }
+
+// start starts three masters, three workers, two gateways and two FUSE mounts. All caches are
+// small, so that they fill during the warm-up.
+func (r *run) start(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
+	defer cancel()
+	if err := errors.Join(os.Mkdir(r.underStore(), 0o700), os.Chmod(r.underStore(), 0o777)); err != nil {
+		return err
+	}
+	r.cluster, err = testcluster.Start(testcluster.Config{
+		Binary: r.Binary, Dir: r.dir, Masters: 3, Workers: 3, Capacity: "24MiB", RootURI: r.underStore(), TLS: true,
+		Env: []string{
+			"FOREBAY_MASTER_BLOCK_SIZE=2MiB", "FOREBAY_MASTER_JOBS_HISTORY=50",
+			"FOREBAY_MASTER_METADATA_CACHE_SIZE=8MiB", "FOREBAY_MASTER_METADATA_CACHE_BLOCKS=8MiB",
+		},
+	})
+	if err != nil {
+		return err
+	}
+	r.masters = admin.NewMasters(r.cluster.Host(), r.cluster.Masters(), opTimeout)
+	if err := r.cluster.Ready(ctx); err != nil {
+		return err
+	}
+	https := filepath.Join(r.dir, "certs", "https")
+	if _, err := r.cluster.CA().Issue(https, pki.Request{
+		Principal: "gateway/https", Hosts: []string{"127.0.0.1"}, Expires: time.Now().Add(r.Duration + 24*time.Hour),
+	}); err != nil {
+		return err
+	}
+	for _, name := range []string{"g1", "g2"} {
+		g, err := r.cluster.Gateway(ctx, name,
+			"gateway.tls.cert="+filepath.Join(https, "tls.crt"), "gateway.tls.key="+filepath.Join(https, "tls.key"))
+		if err != nil {
+			return err
+		}
+		r.gateways = append(r.gateways, g)
+	}
+	device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
+	if err != nil {
+		r.report.NoFUSE = err
+		fmt.Fprintf(r.Out, "soak: skipping the FUSE mounts: %v\n", err)
+		return nil
+	}
+	_ = device.Close() // Nothing was written.
+	certs, err := r.cluster.Certs("user/" + user)
+	if err != nil {
+		return err
+	}
+	for _, name := range []string{"f1", "f2"} {
+		m, err := r.cluster.Mount(ctx, name, "--restart", "--certs", certs)
+		if err != nil {
+			return err
+		}
+		r.mounts = append(r.mounts, m)
+	}
+	return nil
+}
+
+// stop stops whatever start has started.
+func (r *run) stop() error {
+	if r.cluster == nil {
+		return nil
+	}
+	for _, m := range r.mounts {
+		m.Unmount()
+	}
+	return errors.Join(r.masters.Close(), r.cluster.Close())
+}
+
+// load runs the writers, the faults and the sampling for the duration, and then the final checks.
+func (r *run) load(ctx context.Context) error {
+	interfaces, closeAll, err := r.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer closeAll()
+	processes, err := r.processes()
+	if err != nil {
+		return err
+	}
+	var all []*writer
+	for i := range writers {
+		w := newWriter(r, i, interfaces)
+		if err := w.prepare(ctx); err != nil {
+			return err
+		}
+		all = append(all, w)
+	}
+	began := time.Now()
+	g, running := errgroup.WithContext(ctx)
+	// every repeats a step until the duration is over. It does not interrupt a step at that time.
+	every := func(interval func() time.Duration, step func(context.Context) error) {
+		g.Go(func() error {
+			for last := began; ; {
+				next := last.Add(interval())
+				if max(next.Sub(began), time.Since(began)) >= r.Duration {
+					return nil
+				}
+				if err := sleep(running, time.Until(next)); err != nil {
+					return err
+				}
+				last = time.Now()
+				if err := step(running); err != nil {
+					return fmt.Errorf("after %v: %w", time.Since(began).Round(time.Second), err)
+				}
+			}
+		})
+	}
+	fixed := func(d time.Duration) func() time.Duration { return func() time.Duration { return d } }
+	for _, w := range all {
+		every(fixed(writers*time.Second/time.Duration(r.Rate)), w.step)
+	}
+	rng := rand.New(rand.NewPCG(r.Seed, 1))
+	every(func() time.Duration { return r.Pause/2 + time.Duration(rng.Int64N(int64(r.Pause))) }, r.faults(rng))
+	every(fixed(max(r.Duration/samples, time.Second)), func(context.Context) error {
+		return r.sample(processes, time.Since(began))
+	})
+	every(fixed(checkpointInterval), r.checkpoint)
+	every(fixed(time.Minute), func(context.Context) error { r.printProgress(time.Since(began)); return nil })
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	for _, w := range all {
+		if err := w.verifyAll(ctx); err != nil {
+			return fmt.Errorf("at the end: %w", err)
+		}
+	}
+	r.printProgress(time.Since(began))
+	return r.judge(interfaces)
+}
+
+// judge returns an error if an interface did too little to count as tested, or a resource grew.
+func (r *run) judge(interfaces []*access) (err error) {
+	for _, a := range interfaces {
+		n := r.report.Interfaces[a.name]
+		if n.Changes == 0 || float64(n.Failed) > maxFailedShare*float64(n.Changes+n.Reads+n.Failed) {
+			err = errors.Join(err, fmt.Errorf("%s made %d changes and %d reads, and %d of its operations failed",
+				a.name, n.Changes, n.Reads, n.Failed))
+		}
+	}
+	if r.Duration < MinDuration {
+		fmt.Fprintf(r.Out, "soak: the growth of resources is not judged in a run shorter than %v\n", MinDuration)
+		return err
+	}
+	r.report.Trends = trends(r.report.Samples, r.Duration)
+	for _, t := range r.report.Trends {
+		err = errors.Join(err, t.check())
+	}
+	return err
+}
+
+// faults returns a function that kills one process and waits for the cluster to recover. It takes
+// the kinds of process in turn.
+func (r *run) faults(rng *rand.Rand) func(context.Context) error {
+	kinds := []string{"leader", "worker", "gateway", "follower", "worker"}
+	if len(r.mounts) > 0 {
+		kinds = append(kinds, "FUSE daemon")
+	}
+	turn := 0
+	return func(ctx context.Context) error {
+		kind := kinds[turn%len(kinds)]
+		turn++
+		ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
+		defer cancel()
+		if err := r.kill(ctx, kind, rng); err != nil {
+			return fmt.Errorf("kill a %s: %w", kind, err)
+		}
+		r.update(func(report *Report) { report.Kills[kind]++ })
+		return r.cluster.Ready(ctx)
+	}
+}
+
+// kill kills a process of the given kind, and restarts it up to three seconds later.
+func (r *run) kill(ctx context.Context, kind string, rng *rand.Rand) error {
+	masters := r.cluster.Nodes("master")
+	n := masters[1+rng.IntN(2)]
+	switch kind {
+	case "FUSE daemon":
+		return r.killDaemon(ctx, r.mounts[1])
+	case "gateway":
+		n = r.gateways[1].Node
+	case "worker":
+		n = r.cluster.Nodes("worker")[1+rng.IntN(2)]
+	case "leader":
+		if err := r.lead(ctx, n); err != nil {
+			return err
+		}
+	}
+	r.logf("killing %s (%s)", n.Name, kind)
+	n.Kill()
+	if err := errors.Join(sleep(ctx, time.Duration(rng.IntN(3000))*time.Millisecond), n.Start()); err != nil {
+		return err
+	}
+	switch n.Role {
+	case "gateway":
+		return r.gateways[1].Ready(ctx)
+	case "master":
+		// The master that is never killed leads for most of the run, so that a leader's leaks show.
+		return errors.Join(poll(ctx, func() error {
+			if !r.cluster.CaughtUp(ctx, n) {
+				return fmt.Errorf("%s has not caught up; its log:\n%s", n.Name, n.Log(15))
+			}
+			return nil
+		}), r.lead(ctx, masters[0]))
+	}
+	return nil
+}
+
+// lead makes n the leader.
+func (r *run) lead(ctx context.Context, n *testcluster.Node) error {
+	return poll(ctx, func() (err error) {
+		if !r.cluster.Serves(ctx, n) {
+			_, err = r.masters.TransferLeadership(ctx, n.Name)
+		}
+		return err
+	})
+}
+
+// killDaemon kills the daemon of a FUSE mount, and waits until the supervisor has started another.
+func (r *run) killDaemon(ctx context.Context, mount *testcluster.Node) error {
+	old, err := mount.DaemonPID()
+	if err != nil {
+		return err
+	}
+	r.logf("killing %s (FUSE daemon)", mount.Name)
+	if err := syscall.Kill(old, syscall.SIGKILL); err != nil {
+		return err
+	}
+	return poll(ctx, func() error {
+		if pid, err := mount.DaemonPID(); err != nil || pid == old {
+			return fmt.Errorf("%s has no new daemon; its log:\n%s", mount.Name, mount.Log(15))
+		}
+		return nil
+	})
+}
+
+// checkpoint makes each master take a snapshot and trim its journal.
+func (r *run) checkpoint(ctx context.Context) error {
+	for _, address := range r.cluster.Masters() {
+		if err := poll(ctx, func() error { _, err := r.masters.Checkpoint(ctx, address); return err }); err != nil {
+			return fmt.Errorf("checkpoint %s: %w", address, err)
+		}
+	}
+	return nil
+}
+
+func (r *run) update(change func(*Report)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	change(&r.report)
+}
+
+// logf appends a line to events.log, which helps to read the servers' logs after a failure.
+func (r *run) logf(format string, args ...any) {
+	line := time.Now().UTC().Format("15:04:05.000 ") + fmt.Sprintf(format, args...) + "\n"
+	if err := appendFile(filepath.Join(r.dir, "events.log"), line); err != nil {
+		fmt.Fprintln(r.Out, "soak:", err)
+	}
+}
+
+func (r *run) printProgress(elapsed time.Duration) {
+	r.update(func(report *Report) {
+		var total Counts
+		for _, n := range report.Interfaces {
+			total = Counts{total.Changes + n.Changes, total.Reads + n.Reads, total.Failed + n.Failed}
+		}
+		kills := 0
+		for _, n := range report.Kills {
+			kills += n
+		}
+		fmt.Fprintf(r.Out, "soak: %v: %d kills, %d changes acknowledged, %d reads verified, %d operations failed\n",
+			elapsed.Round(time.Second), kills, total.Changes, total.Reads, total.Failed)
+	})
+}
+
+func appendFile(name, text string) error {
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(text)
+	return errors.Join(err, f.Close())
+}
+
+// poll calls try until it succeeds. After recoveryTimeout, or when ctx is done, it returns the last
+// error.
+func poll(ctx context.Context, try func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
+	defer cancel()
+	for {
+		if err := try(); err == nil || sleep(ctx, pollInterval) != nil {
+			return err
+		}
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(d):
+		return ctx.Err()
+	}
+}
