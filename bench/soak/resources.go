@@ -16,7 +16,11 @@ import (
 const (
 	Memory      = "memory_mb" // resident memory, without mapped files
 	Descriptors = "descriptors"
-	Disk        = "disk_mb"
+	// Disk is the disk use of a role, without the journals' logs. For the under store, it is the use
+	// beyond the size of the files that should exist, because that size varies at random.
+	Disk = "disk_mb"
+	// Journal is the disk use of a master's log.
+	Journal = "journal_mb"
 	// Logs is the size of the servers' output and audit logs. It is not judged: the output grows
 	// with each restart, and an audit log is rotated only after 100 MiB.
 	Logs = "logs_mb"
@@ -31,8 +35,10 @@ const MinDuration = 30 * time.Minute
 // samples is the number of times that a run samples each resource.
 const samples = 360
 
-// noise is the growth of each judged resource that is always tolerated.
-var noise = map[string]float64{Memory: 8, Descriptors: 8, Disk: 16}
+// noise is the growth of each judged resource that is always tolerated. A log consists of
+// preallocated segments of 64 MiB. A master starts a new one whenever it discards uncommitted
+// entries, as a killed leader often does, so the number of segments varies between two trims.
+var noise = map[string]float64{Memory: 8, Descriptors: 8, Disk: 16, Journal: 140}
 
 // Sample is the use of one resource by one process or directory.
 type Sample struct {
@@ -44,7 +50,7 @@ type Sample struct {
 // Trend holds the median use of a resource in each quarter of a run. The first quarter is the
 // warm-up. Growth is sustained if the last quarter exceeds the second by more than the tolerance,
 // and the third by more than a quarter of the tolerance. The tolerance is a tenth of the second
-// quarter's use, but at least 8 MB of memory, 8 descriptors or 16 MB of disk.
+// quarter's use, but at least 8 MB of memory, 8 descriptors, 16 MB of disk or two segments of a log.
 type Trend struct {
 	Resource, Owner string
 	Quarters        [4]float64
@@ -121,7 +127,9 @@ func (p process) use() (memoryMB, descriptors float64, err error) {
 // watched.
 func (r *run) sample(processes []process, elapsed time.Duration) error {
 	var taken []Sample
-	add := func(resource, owner string, value float64) { taken = append(taken, Sample{elapsed, resource, owner, value}) }
+	add := func(resource, owner string, value float64) {
+		taken = append(taken, Sample{elapsed, resource, owner, value})
+	}
 	for _, p := range processes {
 		memory, descriptors, err := p.use()
 		if err != nil {
@@ -133,16 +141,24 @@ func (r *run) sample(processes []process, elapsed time.Duration) error {
 	}
 	megabytes := func(path string) float64 { return float64(harness.DiskUsage(path)) / 1e6 }
 	logs := megabytes(filepath.Join(r.dir, "audit"))
+	var masters, workers, staging float64
 	for _, n := range r.cluster.Nodes("") {
 		logs += megabytes(n.Dir() + ".log")
 		switch n.Role {
-		case "master", "worker":
-			add(Disk, n.Role+" "+n.Name[1:], megabytes(n.Dir()))
+		case "master":
+			journal := megabytes(filepath.Join(n.Dir(), "journal", "log"))
+			add(Journal, "master "+n.Name, journal)
+			masters += max(0, megabytes(n.Dir())-journal)
+		case "worker":
+			workers += megabytes(n.Dir())
 		case "mount":
-			add(Disk, "staging "+n.Name[1:], megabytes(filepath.Join(n.Dir(), "staging")))
+			staging += megabytes(filepath.Join(n.Dir(), "staging"))
 		}
 	}
-	add(Disk, "under store", megabytes(r.underStore()))
+	add(Disk, "metadata", masters)
+	add(Disk, "caches", workers)
+	add(Disk, "staging", staging)
+	add(Disk, "store overhead", max(0, megabytes(r.underStore())-float64(r.liveBytes.Load())/1e6))
 	add(Logs, "all", logs)
 	r.update(func(report *Report) { report.Samples = append(report.Samples, taken...) })
 	var text strings.Builder

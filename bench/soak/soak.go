@@ -34,6 +34,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -99,6 +100,8 @@ type run struct {
 	masters  *admin.Masters
 	gateways []*testcluster.Gateway
 	mounts   []*testcluster.Node
+
+	liveBytes atomic.Int64 // total size of the files that should exist
 
 	mu     sync.Mutex
 	report Report
@@ -288,10 +291,11 @@ func (r *run) faults(rng *rand.Rand) func(context.Context) error {
 	turn := 0
 	return func(ctx context.Context) error {
 		kind := kinds[turn%len(kinds)]
+		victim := 1 + (turn/len(kinds)+turn%len(kinds))%2
 		turn++
 		ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 		defer cancel()
-		if err := r.kill(ctx, kind, rng); err != nil {
+		if err := r.kill(ctx, kind, victim, time.Duration(rng.IntN(3000))*time.Millisecond); err != nil {
 			return fmt.Errorf("kill a %s: %w", kind, err)
 		}
 		r.update(func(report *Report) { report.Kills[kind]++ })
@@ -299,17 +303,18 @@ func (r *run) faults(rng *rand.Rand) func(context.Context) error {
 	}
 }
 
-// kill kills a process of the given kind, and restarts it up to three seconds later.
-func (r *run) kill(ctx context.Context, kind string, rng *rand.Rand) error {
+// kill kills a process of the given kind, and restarts it after downtime. victim is the index of a
+// master or worker.
+func (r *run) kill(ctx context.Context, kind string, victim int, downtime time.Duration) error {
 	masters := r.cluster.Nodes("master")
-	n := masters[1+rng.IntN(2)]
+	n := masters[victim]
 	switch kind {
 	case "FUSE daemon":
 		return r.killDaemon(ctx, r.mounts[1])
 	case "gateway":
 		n = r.gateways[1].Node
 	case "worker":
-		n = r.cluster.Nodes("worker")[1+rng.IntN(2)]
+		n = r.cluster.Nodes("worker")[victim]
 	case "leader":
 		if err := r.lead(ctx, n); err != nil {
 			return err
@@ -317,7 +322,7 @@ func (r *run) kill(ctx context.Context, kind string, rng *rand.Rand) error {
 	}
 	r.logf("killing %s (%s)", n.Name, kind)
 	n.Kill()
-	if err := errors.Join(sleep(ctx, time.Duration(rng.IntN(3000))*time.Millisecond), n.Start()); err != nil {
+	if err := errors.Join(sleep(ctx, downtime), n.Start()); err != nil {
 		return err
 	}
 	switch n.Role {

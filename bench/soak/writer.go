@@ -200,6 +200,7 @@ func (w *writer) apply(ctx context.Context, c change) error {
 	}
 	w.count(c.via, func(n *Counts) { n.Changes++ })
 	for i, f := range c.files {
+		w.run.liveBytes.Add(int64(c.result[i].size - f.holds.size))
 		f.holds = c.result[i]
 		if err := w.verify(ctx, f, c.via); err != nil {
 			return err
@@ -243,6 +244,7 @@ func (w *writer) resolve(ctx context.Context, c change) error {
 		}); err != nil {
 			return fmt.Errorf("%v cannot be removed: %w", f, err)
 		}
+		w.run.liveBytes.Add(-int64(f.holds.size))
 		*f = file{path: w.newPath()}
 	}
 	return nil

@@ -1,0 +1,139 @@
+package soak
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestTrends checks that sustained growth fails, and that use which levels off does not.
+func TestTrends(t *testing.T) {
+	for _, tt := range []struct {
+		name, resource string
+		use            func(minute float64) float64
+		grows          bool
+	}{
+		{"constant", Memory, func(float64) float64 { return 100 }, false},
+		{"warm-up", Memory, func(m float64) float64 { return 10 * min(m, 15) }, false},
+		{"one step", Disk, func(m float64) float64 { return 64 + 64*float64(min(1, int(m)/32)) }, false},
+		{"sawtooth", Disk, func(m float64) float64 { return 64 + 30*float64(int(m)%4) }, false},
+		{"steady leak", Memory, func(m float64) float64 { return 100 + m/2 }, true},
+		{"late leak", Disk, func(m float64) float64 { return 100 + 5*max(0, m-45) }, true},
+		{"one for each third minute", Descriptors, func(m float64) float64 { return 20 + m/3 }, true},
+	} {
+		var all []Sample
+		for i := range samples {
+			elapsed := time.Duration(i+1) * time.Hour / samples
+			all = append(all, Sample{elapsed, tt.resource, "master", tt.use(elapsed.Minutes())})
+		}
+		r := &run{Config: Config{Duration: time.Hour}, report: Report{Samples: all}}
+		if err := r.judge(nil); (err != nil) != tt.grows {
+			t.Errorf("%s: %v, want an error: %v", tt.name, err, tt.grows)
+		}
+	}
+}
+
+// TestUse checks that leaked descriptors and memory are measured, and that an exit is an error.
+func TestUse(t *testing.T) {
+	self := process{"test", os.Getpid()}
+	memory, descriptors, err := self.use()
+	for range 20 {
+		f, err := os.Open(os.DevNull)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.Close()
+	}
+	leak := strings.Repeat("x", 64<<20)
+	moreMemory, moreDescriptors, err2 := self.use()
+	if err := errors.Join(err, err2); err != nil || moreMemory-memory < float64(len(leak))/2e6 ||
+		moreDescriptors-descriptors < 20 || leak[len(leak)-1] != 'x' {
+		t.Errorf("from %v MB and %v descriptors to %v and %v: %v", memory, descriptors, moreMemory, moreDescriptors, err)
+	}
+	child := exec.Command("true")
+	if err := child.Run(); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := (process{"child", child.Process.Pid}).use(); err == nil {
+		t.Error("a process that has exited was measured")
+	}
+}
+
+// TestWriterFindsBugs runs a writer on a local directory, through interfaces with planted bugs.
+func TestWriterFindsBugs(t *testing.T) {
+	errLost := errors.New("the reply was lost")
+	type write = func(context.Context, string, []byte) error
+	onWrite := func(bug func(ctx context.Context, correct write, path string, data []byte) error) func(*access, string) {
+		return func(a *access, _ string) {
+			correct := a.write
+			a.write = func(ctx context.Context, path string, data []byte) error { return bug(ctx, correct, path, data) }
+		}
+	}
+	for _, tt := range []struct {
+		name  string
+		plant func(a *access, dir string)
+		want  string // in the error; empty if the behavior is correct
+	}{
+		{"no bug", func(*access, string) {}, ""},
+		{"unknown outcomes", onWrite(func(ctx context.Context, w write, path string, data []byte) error {
+			if len(data)%2 == 0 {
+				return errLost
+			}
+			return errors.Join(w(ctx, path, data), errLost)
+		}), ""},
+		{"lost write", onWrite(func(context.Context, write, string, []byte) error { return nil }), "through good"},
+		{"flipped bit", onWrite(func(ctx context.Context, w write, path string, data []byte) error {
+			if len(data) > 8 {
+				data[len(data)-1] ^= 1
+			}
+			return w(ctx, path, data)
+		}), "corrupted data"},
+		{"torn write", onWrite(func(ctx context.Context, w write, path string, data []byte) error {
+			return errors.Join(w(ctx, path, data[:len(data)/2]), errLost)
+		}), "after a failed write"},
+		{"lost removal", func(a *access, _ string) {
+			a.remove = func(context.Context, string) error { return nil }
+		}, "want no file"},
+		{"rename that loses the file", func(a *access, _ string) {
+			a.rename = func(ctx context.Context, source, _ string) error { return errors.Join(a.remove(ctx, source), errLost) }
+		}, "after a failed rename"},
+		{"not persisted", func(_ *access, dir string) { _ = os.Remove(filepath.Join(dir, "under")) }, "under store"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			files := filepath.Join(dir, "files")
+			if err := errors.Join(os.MkdirAll(filepath.Join(files, bucket, "0"), 0o755),
+				os.Symlink(files, filepath.Join(dir, "under"))); err != nil {
+				t.Fatal(err)
+			}
+			good, bad := fuseAccess(files), fuseAccess(files)
+			good.name, bad.name, bad.partialWrites = "good", "bad", false
+			good.copy = func(ctx context.Context, source, target string) error {
+				data, err := good.read(ctx, source)
+				return errors.Join(err, good.write(ctx, target, data))
+			}
+			tt.plant(bad, dir)
+			w := newWriter(&run{
+				Config: Config{Files: 4 * writers, Seed: 1, Out: io.Discard}, dir: dir,
+				report: Report{Interfaces: map[string]Counts{}},
+			}, 0, []*access{good, bad})
+			// The directory needs no time to recover, so every check gets one attempt.
+			ctx, cancel := context.WithCancel(t.Context())
+			cancel()
+			var err error
+			for i := 0; i < 200 && err == nil; i++ {
+				err = w.step(ctx)
+			}
+			if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+				t.Errorf("got %v, want %q", err, tt.want)
+			}
+		})
+	}
+}
