@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
 )
 
 // configCommand groups commands that show the configuration. They do not need a cluster.
@@ -101,4 +102,13 @@ func commit() string {
 		return fmt.Sprintf("%.12s, modified", revision)
 	}
 	return fmt.Sprintf("%.12s", revision)
+}
+
+// optionalSize parses a size flag. It returns 0 if the flag is not set.
+func optionalSize(flag, value string) (int64, error) {
+	if value == "" {
+		return 0, nil
+	}
+	size, err := config.ParseSize(value)
+	return int64(size), dfs.Wrap(err, "parse flags", flag)
 }

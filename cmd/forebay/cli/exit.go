@@ -9,7 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forebay/forebay/fuse/supervisor"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -76,9 +75,8 @@ func (a *app) exit(err error) int {
 	case errors.Is(err, errFalse):
 		return exitError
 	}
-	var child supervisor.ExitError
-	if errors.As(err, &child) {
-		return int(child)
+	if code, ok := childExitCode(err); ok {
+		return code
 	}
 	if !a.started && !isDFS(err) {
 		err = dfs.Errorf(dfs.InvalidArgument, "parse command line", "", "%v; see `forebay help`", err)

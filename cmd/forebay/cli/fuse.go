@@ -1,7 +1,10 @@
+//go:build linux
+
 package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"runtime"
@@ -13,7 +16,6 @@ import (
 
 	"github.com/forebay/forebay/fuse"
 	"github.com/forebay/forebay/fuse/supervisor"
-	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/node"
@@ -121,13 +123,10 @@ func fuseMountCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-// optionalSize parses a size flag. It returns 0 if the flag is not set.
-func optionalSize(flag, value string) (int64, error) {
-	if value == "" {
-		return 0, nil
-	}
-	size, err := config.ParseSize(value)
-	return int64(size), dfs.Wrap(err, "parse flags", flag)
+// childExitCode returns the exit code of a child process, if err reports its exit.
+func childExitCode(err error) (int, bool) {
+	child, ok := errors.AsType[supervisor.ExitError](err)
+	return int(child), ok
 }
 
 // withFlag returns a copy of args with flag added last, but before any "--". The added flag
