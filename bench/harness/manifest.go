@@ -71,7 +71,7 @@ func commandLine(args []string) string {
 // Commit returns the commit from which this program was built, or "unknown". It does not depend on
 // the working directory.
 func Commit() string {
-	if node.Version != "dev" { // set by the Makefile
+	if node.Version != "dev" { // The linker or the go command has recorded a version.
 		return node.Version
 	}
 	commit, dirty := "unknown", ""

@@ -11,6 +11,3 @@
 //
 // The simulator does not use this package, which may therefore use the operating system directly.
 package node
-
-// Version names the build. It is set by the linker.
-var Version = "dev"

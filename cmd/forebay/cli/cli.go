@@ -24,7 +24,7 @@ import (
 	"github.com/forebay/forebay/system/security/transport"
 )
 
-// Version names this build. The linker sets it in package node.
+// Version names this build.
 var Version = node.Version
 
 // Streams are a process's standard streams.
