@@ -153,6 +153,10 @@ test-chart: ## Install the Helm chart on a real API server, and run its pods in 
 
 test-deploy: test-chart test-packages ## Run test-chart and test-packages.
 
+test-packages: ## Check the release configuration, systemd units and Compose file, and install the deb. Needs micromamba and root.
+	@deploy/packages/testdata/install $(BIN)/release || exit $$(($$? != 3)); \
+	  FOREBAY_RELEASE_TOOLS=$(BIN)/release/bin $(GO) test -count=1 -v ./deploy/packages
+
 vulncheck: ## Check the dependencies for known vulnerabilities. Needs access to vuln.go.dev.
 	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
 
@@ -199,7 +203,11 @@ lincheck-mutants: ## Check that lincheck detects each bug in linearizability/mut
 sim-cover: $(BIN)/simcover ## Check that simulations cover 70% of the master, worker, job and client code.
 	$(BIN)/simcover $(SIMCOVER)
 
-soak: build ## Check for ten minutes that acknowledged writes survive the loss of workers' disks.
+DURATION ?= 1h
+soak: build ## Kill processes under a load through all interfaces for DURATION. Check for lost data and leaks.
+	$(LAB) bench run soak --out $(BIN)/results $(if $(filter-out 1h,$(DURATION)),--set duration=$(DURATION))
+
+test-lost-disks: build ## Check for ten minutes that acknowledged writes survive the loss of workers' disks.
 	$(LAB) crash --forebay $(BIN)/forebay --lose-disks --duration 10m --kills 1
 
 FUZZTIME ?= 20s
@@ -262,6 +270,9 @@ results-java: build ## Compare the reads of the Java client with those of Alluxi
 
 results-import-failover: build ## Import 100 million files into three masters, and kill the leader.
 	$(BENCH) import-failover
+
+results-soak: build ## Run make soak for an hour, and record it in results/soak.
+	$(BENCH) soak
 
 results-mutants: build mutants ## Run make mutants, and record its outcome in results/mutants.
 	$(LAB) bench run --out results mutants

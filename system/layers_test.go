@@ -45,7 +45,7 @@ var layers = [][]string{
 	{"linearizability"},
 	{"bench"},
 	{"cmd", "paper"},
-	{"docs/examples"},
+	{"docs/examples", "deploy/packages"},
 }
 
 // researchDirs are the top-level directories that production code must not import.

@@ -1,0 +1,171 @@
+// Package packages has the scripts of the deb and rpm packages. Its tests check the release's
+// configuration, and the files in deploy/systemd and deploy/docker. Most of them need the tools
+// that make test-packages installs.
+package packages
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+)
+
+const root = "../.."
+
+// run runs a command in the root of the repository, and returns its standard output.
+func run(t *testing.T, env []string, command ...string) []byte {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
+	cmd.Dir, cmd.Env, cmd.Stderr = root, append(os.Environ(), env...), &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", strings.Join(command, " "), err, out, &stderr)
+	}
+	return out
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func read(t *testing.T, path ...string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(filepath.Join(path...))
+	check(t, err)
+	return data
+}
+
+// TestGoInstall checks that go.mod has no directive that makes go install refuse the module.
+func TestGoInstall(t *testing.T) {
+	if found := regexp.MustCompile(`(?m)^(replace|exclude)\b.*`).Find(read(t, root, "go.mod")); found != nil {
+		t.Errorf("go.mod has %q, so go install refuses the module", found)
+	}
+}
+
+// TestDependencies checks that the build for macOS leaves out the FUSE packages, which compile only
+// for Linux, and that the Dockerfile copies every directory that the build for Linux needs.
+func TestDependencies(t *testing.T) {
+	dockerfile := string(read(t, root, "deploy/docker/Dockerfile"))
+	for _, system := range []string{"darwin", "linux"} {
+		out := run(t, []string{"GOOS=" + system, "CGO_ENABLED=0"}, "go", "list", "-deps", "./cmd/forebay")
+		for name := range strings.FieldsSeq(string(out)) {
+			path, ours := strings.CutPrefix(name, "github.com/forebay/forebay/")
+			top, _, _ := strings.Cut(path, "/")
+			if ours && system == "darwin" && top == "fuse" {
+				t.Fatalf("the build for macOS imports %s: give the importing file a build constraint for Linux", path)
+			} else if ours && !strings.Contains(dockerfile, "\nCOPY "+top+" "+top+"\n") {
+				t.Fatalf("the Dockerfile does not copy %s", path)
+			}
+		}
+	}
+}
+
+// TestRelease builds the packages for this machine, and uses them.
+func TestRelease(t *testing.T) {
+	tools := os.Getenv("FOREBAY_RELEASE_TOOLS")
+	if tools == "" {
+		t.Skip("run make test-packages")
+	}
+	dir := t.TempDir()
+	snapshot(t, filepath.Join(tools, "goreleaser"), dir)
+	t.Run("contents", func(t *testing.T) {
+		for _, pattern := range []string{"*.deb", "*.rpm", "*.tar.gz", "checksums.txt"} {
+			if found, _ := filepath.Glob(filepath.Join(dir, "dist", pattern)); len(found) != 1 {
+				t.Errorf("the release has %q, want one %s", found, pattern)
+			}
+		}
+	})
+	t.Run("deb", func(t *testing.T) { sandbox(t, dir, "testdata/deb.sh") })
+	t.Run("compose", func(t *testing.T) {
+		config := run(t, nil, filepath.Join(tools, "docker-compose"), "-f", "deploy/docker/compose.yaml",
+			"--profile", "cli", "config", "--format", "json")
+		writeServices(t, dir, config)
+		sandbox(t, dir, "testdata/compose.sh")
+	})
+}
+
+// snapshot checks .goreleaser.yaml, and builds its artifacts for this machine in dir/dist. It
+// leaves out the compiler's settings, with which every dependency would be compiled again.
+func snapshot(t *testing.T, goreleaser, dir string) {
+	run(t, nil, goreleaser, "check")
+	var config map[string]any
+	check(t, yaml.Unmarshal(read(t, root, ".goreleaser.yaml"), &config))
+	build := config["builds"].([]any)[0].(map[string]any)
+	delete(build, "env")
+	delete(build, "flags")
+	build["goos"], build["goarch"] = []string{runtime.GOOS}, []string{runtime.GOARCH}
+	config["dist"] = filepath.Join(dir, "dist")
+	text, err := yaml.Marshal(config)
+	check(t, errors.Join(err, os.WriteFile(filepath.Join(dir, "goreleaser.yaml"), text, 0o644)))
+	run(t, nil, goreleaser, "release", "--snapshot", "--config", filepath.Join(dir, "goreleaser.yaml"))
+	var metadata struct{ Version string }
+	check(t, json.Unmarshal(read(t, dir, "dist", "metadata.json"), &metadata))
+	check(t, os.WriteFile(filepath.Join(dir, "version"), []byte("v"+metadata.Version), 0o644))
+}
+
+// writeServices writes two scripts to dir. image.sh has the Dockerfile's commands that create the
+// user and directories. services.sh has a function that runs each service of a Compose file.
+func writeServices(t *testing.T, dir string, config []byte) {
+	dockerfile := string(read(t, root, "deploy/docker/Dockerfile"))
+	var image, services strings.Builder
+	for _, m := range regexp.MustCompile(`(?m)^ && ((?:groupadd|useradd|install) .*) \\$`).FindAllStringSubmatch(dockerfile, -1) {
+		fmt.Fprintln(&image, m[1])
+	}
+	final := regexp.MustCompile(`(?s)\nUSER (\d+):(\d+)\n.*\nWORKDIR (\S+)\nENTRYPOINT \["(\w+)"\]`).FindStringSubmatch(dockerfile)
+	if final == nil {
+		t.Fatal("the Dockerfile does not end with USER, WORKDIR and ENTRYPOINT")
+	}
+	var compose struct {
+		Services map[string]struct {
+			Entrypoint, Command []string
+			Environment         map[string]string
+		}
+	}
+	check(t, json.Unmarshal(config, &compose))
+	for name, s := range compose.Services {
+		words := []string{"setpriv", "--reuid", final[1], "--regid", final[2], "--clear-groups", "env", "-C", final[3]}
+		for key, value := range s.Environment {
+			words = append(words, key+"="+value)
+		}
+		if s.Entrypoint == nil {
+			s.Entrypoint = []string{final[4]}
+		}
+		fmt.Fprintf(&services, "service_%s() {", name)
+		for _, word := range slices.Concat(words, s.Entrypoint, s.Command) {
+			fmt.Fprintf(&services, " '%s'", strings.ReplaceAll(word, "'", `'\''`))
+		}
+		fmt.Fprintln(&services, ` "$@"; }`)
+	}
+	check(t, os.WriteFile(filepath.Join(dir, "image.sh"), []byte(image.String()), 0o644))
+	check(t, os.WriteFile(filepath.Join(dir, "services.sh"), []byte(services.String()), 0o644))
+}
+
+// sandbox runs a script with testdata/sandbox, which leaves this machine unchanged.
+func sandbox(t *testing.T, dir, script string) {
+	const unsupported = 3
+	out, err := exec.CommandContext(t.Context(), "timeout", "-s", "KILL", "3m", "testdata/sandbox", dir, script).
+		CombinedOutput()
+	started := bytes.Contains(out, []byte("+ ")) // The script traces its commands.
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == unsupported && !started {
+		t.Skipf("this needs root, namespaces and overlayfs: %s", out)
+	} else if err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	for _, line := range regexp.MustCompile(`(?m)^(SKIPPED|.*Overall exposure).*`).FindAll(out, -1) {
+		t.Logf("%s", line)
+	}
+}
