@@ -16,6 +16,7 @@ import (
 
 	"github.com/forebay/forebay/fuse"
 	"github.com/forebay/forebay/fuse/supervisor"
+	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/node"
