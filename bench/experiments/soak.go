@@ -65,6 +65,7 @@ func recordSoak(r *harness.Result, report *soak.Report, duration time.Duration) 
 	}
 	add("kills", "all", harness.Metrics{"kills": float64(kills)})
 	for _, t := range report.Trends {
+		add("tolerance", t.Owner, harness.Metrics{t.Resource: t.Tolerance})
 		for i, median := range t.Quarters {
 			r.Add(harness.Point{Case: "by quarter", System: t.Owner, X: float64(i + 1)}, 1,
 				harness.Metrics{t.Resource: median})

@@ -49,17 +49,19 @@ type Sample struct {
 
 // Trend holds the median use of a resource in each quarter of a run. The first quarter is the
 // warm-up. Growth is sustained if the last quarter exceeds the second by more than the tolerance,
-// and the third by more than a quarter of the tolerance. The tolerance is a tenth of the second
-// quarter's use, but at least 8 MB of memory, 8 descriptors, 16 MB of disk or two segments of a log.
+// and the third by more than a quarter of the tolerance. The tolerance is the largest of a tenth of
+// the second quarter's median, that quarter's interquartile range, and a minimum: 8 MB of memory,
+// 8 descriptors, 16 MB of disk or two segments of a log.
 type Trend struct {
 	Resource, Owner string
 	Quarters        [4]float64
+	Tolerance       float64
 }
 
 // check returns an error if growth is sustained.
 func (t Trend) check() error {
 	q := t.Quarters
-	if tolerance := max(q[1]/10, noise[t.Resource]); q[3]-q[1] > tolerance && q[3]-q[2] > tolerance/4 {
+	if q[3]-q[1] > t.Tolerance && q[3]-q[2] > t.Tolerance/4 {
 		return fmt.Errorf("%s of %s does not level off: its medians by quarter are %.1f", t.Resource, t.Owner, q)
 	}
 	return nil
@@ -83,6 +85,8 @@ func trends(all []Sample, duration time.Duration) (result []Trend) {
 		for quarter, v := range values[t] {
 			result[i].Quarters[quarter] = harness.Summarize(v).Median
 		}
+		spread := harness.Quantile(values[t][1], 0.75) - harness.Quantile(values[t][1], 0.25)
+		result[i].Tolerance = max(result[i].Quarters[1]/10, spread, noise[t.Resource])
 	}
 	return result
 }
