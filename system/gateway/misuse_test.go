@@ -1,6 +1,8 @@
 package gateway_test
 
 import (
+	"io"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -90,5 +92,18 @@ func TestUnseenChanges(t *testing.T) {
 	f.expect(f.signed("DELETE /data/unseen"), 204)
 	if got := strings.Join(f.stored(bucket), " "); got != "copy source" {
 		t.Errorf("the under store has %s", got)
+	}
+}
+
+// TestUnusedConnection checks that the S3 gateway ends a connection without any request with the
+// status 408, and not with an internal error.
+func TestUnusedConnection(t *testing.T) {
+	f := start(t, 1, "gateway.timeout=1s")
+	conn, err := net.Dial("tcp", f.gateway.S3)
+	f.ok(err)
+	defer conn.Close()
+	f.ok(conn.SetDeadline(time.Now().Add(time.Minute)))
+	if reply, err := io.ReadAll(conn); err != nil || !strings.HasPrefix(string(reply), "HTTP/1.1 408") {
+		t.Errorf("got %q, %v", reply, err)
 	}
 }

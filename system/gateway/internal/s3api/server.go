@@ -14,6 +14,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -85,9 +86,23 @@ func Start(l net.Listener, cfg Config) (*Server, error) {
 		listener: l, cancel: cancel,
 	}
 	s.app.Server().DisablePreParseMultipartForm, s.app.Server().Name = true, "Forebay"
+	s.app.Server().ErrorHandler = reportTimeouts(s.app.Server().ErrorHandler)
 	s.running.Go(func() { _ = s.app.Listener(l, fiber.ListenConfig{DisableStartupMessage: true}) })
 	s.running.Go(b.expireUploads)
 	return s, nil
+}
+
+// reportTimeouts wraps the handler for requests that cannot be read, which would answer a timeout
+// with an internal error. Clients open spare connections that they may never use. They recognize
+// the status 408 on such a connection, and open another.
+func reportTimeouts(next func(*fasthttp.RequestCtx, error)) func(*fasthttp.RequestCtx, error) {
+	return func(ctx *fasthttp.RequestCtx, err error) {
+		if errors.Is(err, os.ErrDeadlineExceeded) && len(ctx.Request.Header.Host()) == 0 {
+			ctx.SetStatusCode(fasthttp.StatusRequestTimeout)
+		} else {
+			next(ctx, err)
+		}
+	}
 }
 
 // Stop waits for running requests until ctx ends, and then cancels them.
