@@ -23,8 +23,8 @@ func soakTest() Experiment {
 	return define(Experiment{
 		Name: "soak", Suite: SuiteLong,
 		Question: "Does a cluster keep its data and bound its resources through an hour of crashes?",
-	}, soakScenario{time.Hour, 15, 1024, 12 * time.Second, 1}, soakScenario{45 * time.Second, 40, 64, 4 * time.Second, 1},
-		runSoak, soakFigures)
+	}, soakScenario{time.Hour, 15, 1024, 12 * time.Second, 1},
+		soakScenario{45 * time.Second, 40, 64, 4 * time.Second, 1}, runSoak, soakFigures)
 }
 
 func runSoak(ctx context.Context, e *env, s soakScenario) error {
@@ -85,7 +85,8 @@ func soakFigures(r *harness.Result) []plot.Figure {
 	}
 	return []plot.Figure{
 		chart("memory", "Memory of the processes that are never killed", "resident memory (MB)", soak.Memory),
-		chart("descriptors", "File descriptors of the processes that are never killed", "descriptors", soak.Descriptors),
+		chart("descriptors", "Open files of the processes that are never killed",
+			"file descriptors", soak.Descriptors),
 		chart("disk", "Disk use, without the journals", "disk use (MB)", soak.Disk),
 		chart("journals", "Disk use of the journals", "disk use (MB)", soak.Journal),
 	}

@@ -69,7 +69,8 @@ func (r *run) connect(ctx context.Context) (all []*access, closeAll func(), err 
 		return nil, nil, err
 	}
 	onlyCA := filepath.Join(r.dir, "certs", "token")
-	if err := errors.Join(os.Mkdir(onlyCA, 0o700), os.WriteFile(filepath.Join(onlyCA, "ca.crt"), ca, 0o600)); err != nil {
+	err = errors.Join(os.Mkdir(onlyCA, 0o700), os.WriteFile(filepath.Join(onlyCA, "ca.crt"), ca, 0o600))
+	if err != nil {
 		return nil, nil, err
 	}
 	roots := x509.NewCertPool()
@@ -184,8 +185,10 @@ func (c command) jobs() *access {
 func fuseAccess(point string) *access {
 	return &access{
 		name: "FUSE", weight: 20, partialWrites: true,
-		read:   func(_ context.Context, path string) ([]byte, error) { return os.ReadFile(point + path) },
-		write:  func(_ context.Context, path string, data []byte) error { return os.WriteFile(point+path, data, 0o644) },
+		read: func(_ context.Context, path string) ([]byte, error) { return os.ReadFile(point + path) },
+		write: func(_ context.Context, path string, data []byte) error {
+			return os.WriteFile(point+path, data, 0o644)
+		},
 		remove: func(_ context.Context, path string) error { return os.Remove(point + path) },
 		rename: func(_ context.Context, source, target string) error { return os.Rename(point+source, point+target) },
 	}

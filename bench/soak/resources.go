@@ -16,8 +16,8 @@ import (
 const (
 	Memory      = "memory_mb" // resident memory, without mapped files
 	Descriptors = "descriptors"
-	// Disk is the disk use of a role, without the journals' logs. For the under store, it is the use
-	// beyond the size of the files that should exist, because that size varies at random.
+	// Disk is the disk use of a role, without the journals' logs. For the under store, it is the
+	// use beyond the size of the files that should exist, because that size varies at random.
 	Disk = "disk_mb"
 	// Journal is the disk use of a master's log.
 	Journal = "journal_mb"

@@ -7,11 +7,11 @@
 // Each of several users of the cluster, called writers, owns a fixed number of paths. It writes,
 // reads, renames, copies and removes them one at a time, through an interface that is chosen at
 // random for each operation, and so always knows what each path must hold. It reads every
-// acknowledged change back through another interface, and compares some with the under store. At the
-// end it compares all paths with both the cluster and the under store.
+// acknowledged change back through another interface, and compares some with the under store. At
+// the end it compares all paths with both the cluster and the under store.
 //
-// A failed operation may or may not have taken effect, so either state is accepted. It may also take
-// effect later, so its paths are then removed and replaced by new ones.
+// A failed operation may or may not have taken effect, so either state is accepted. It may also
+// take effect later, so its paths are then removed and replaced by new ones.
 //
 // # Resources
 //

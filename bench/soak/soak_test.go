@@ -54,7 +54,8 @@ func TestUse(t *testing.T) {
 	moreMemory, moreDescriptors, err2 := self.use()
 	if err := errors.Join(err, err2); err != nil || moreMemory-memory < float64(len(leak))/2e6 ||
 		moreDescriptors-descriptors < 20 || leak[len(leak)-1] != 'x' {
-		t.Errorf("from %v MB and %v descriptors to %v and %v: %v", memory, descriptors, moreMemory, moreDescriptors, err)
+		t.Errorf("from %v MB and %v descriptors to %v and %v: %v",
+			memory, descriptors, moreMemory, moreDescriptors, err)
 	}
 	child := exec.Command("true")
 	if err := child.Run(); err != nil {
@@ -69,7 +70,7 @@ func TestUse(t *testing.T) {
 func TestWriterFindsBugs(t *testing.T) {
 	errLost := errors.New("the reply was lost")
 	type write = func(context.Context, string, []byte) error
-	onWrite := func(bug func(ctx context.Context, correct write, path string, data []byte) error) func(*access, string) {
+	onWrite := func(bug func(context.Context, write, string, []byte) error) func(*access, string) {
 		return func(a *access, _ string) {
 			correct := a.write
 			a.write = func(ctx context.Context, path string, data []byte) error { return bug(ctx, correct, path, data) }
@@ -101,7 +102,9 @@ func TestWriterFindsBugs(t *testing.T) {
 			a.remove = func(context.Context, string) error { return nil }
 		}, "want no file"},
 		{"rename that loses the file", func(a *access, _ string) {
-			a.rename = func(ctx context.Context, source, _ string) error { return errors.Join(a.remove(ctx, source), errLost) }
+			a.rename = func(ctx context.Context, source, _ string) error {
+				return errors.Join(a.remove(ctx, source), errLost)
+			}
 		}, "after a failed rename"},
 		{"not persisted", func(_ *access, dir string) { _ = os.Remove(filepath.Join(dir, "under")) }, "under store"},
 	} {

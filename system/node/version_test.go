@@ -16,7 +16,7 @@ func TestModuleVersion(t *testing.T) {
 		{debug.BuildInfo{Main: debug.Module{Path: forebay, Version: "v0.1.0"}}, "v0.1.0"},
 		{debug.BuildInfo{Main: debug.Module{Path: forebay, Version: "(devel)"}}, "dev"},
 		{debug.BuildInfo{Main: other, Deps: []*debug.Module{{Path: forebay, Version: "v0.1.1"}}}, "v0.1.1"},
-		{debug.BuildInfo{Main: other, Deps: []*debug.Module{{Path: forebay, Version: "v0.0.0", Replace: &other}}}, "dev"},
+		{debug.BuildInfo{Main: other, Deps: []*debug.Module{{Path: forebay, Version: "v0", Replace: &other}}}, "dev"},
 	} {
 		if got := moduleVersion(&tt.info); got != tt.want {
 			t.Errorf("moduleVersion(%v) = %q, want %q", &tt.info, got, tt.want)
