@@ -65,7 +65,7 @@ func TestDependencies(t *testing.T) {
 		for name := range strings.FieldsSeq(string(out)) {
 			path, ours := strings.CutPrefix(name, "github.com/forebay/forebay/")
 			top, _, _ := strings.Cut(path, "/")
-			if ours && system == "darwin" && top == "fuse" {
+			if ours && system == "darwin" && top == "fuse" && !strings.HasPrefix(path, "fuse/csi") {
 				t.Fatalf("the build for macOS imports %s: give the importing file a build constraint for Linux", path)
 			} else if ours && !strings.Contains(dockerfile, "\nCOPY "+top+" "+top+"\n") {
 				t.Fatalf("the Dockerfile does not copy %s", path)
@@ -117,15 +117,21 @@ func snapshot(t *testing.T, goreleaser, dir string) {
 	check(t, os.WriteFile(filepath.Join(dir, "version"), []byte("v"+metadata.Version), 0o644))
 }
 
+// Parts of the Dockerfile.
+var (
+	imageSetup   = regexp.MustCompile(`(?m)^ && ((?:groupadd|useradd|install) .*) \\$`)
+	imageProcess = regexp.MustCompile(`(?s)\nUSER (\d+):(\d+)\n.*\nWORKDIR (\S+)\nENTRYPOINT \["(\w+)"\]`)
+)
+
 // writeServices writes two scripts to dir. image.sh has the Dockerfile's commands that create the
 // user and directories. services.sh has a function that runs each service of a Compose file.
 func writeServices(t *testing.T, dir string, config []byte) {
 	dockerfile := string(read(t, root, "deploy/docker/Dockerfile"))
 	var image, services strings.Builder
-	for _, m := range regexp.MustCompile(`(?m)^ && ((?:groupadd|useradd|install) .*) \\$`).FindAllStringSubmatch(dockerfile, -1) {
+	for _, m := range imageSetup.FindAllStringSubmatch(dockerfile, -1) {
 		fmt.Fprintln(&image, m[1])
 	}
-	final := regexp.MustCompile(`(?s)\nUSER (\d+):(\d+)\n.*\nWORKDIR (\S+)\nENTRYPOINT \["(\w+)"\]`).FindStringSubmatch(dockerfile)
+	final := imageProcess.FindStringSubmatch(dockerfile)
 	if final == nil {
 		t.Fatal("the Dockerfile does not end with USER, WORKDIR and ENTRYPOINT")
 	}

@@ -3,6 +3,7 @@
 # systemd is not process 1 here. start imitates it for the settings that select a unit's command,
 # user, environment and directories. It does not apply the settings that restrict the process.
 setting() {
+	{ set +x; } 2>/dev/null # This always runs in a subshell.
 	local file=/usr/lib/systemd/system/${1/@*/@}.service
 	sed -n "s/^$2=//p" "$file" | sed "s/%i/${1#*@}/g; s/%%/%/g"
 }
@@ -15,10 +16,11 @@ start() {
 	(
 		export $(setting "$1" Environment)
 		dir=$(setting "$1" WorkingDirectory) && cd "${dir:-/}"
-		eval "$(setting "$1" ExecStartPre | sed 's/^-//')"
 		ulimit -c 0
-		eval exec setpriv --reuid "${user:-root}" --regid "${user:-root}" --init-groups --no-new-privs \
-			"$(setting "$1" ExecStart)"
+		as="setpriv --reuid ${user:-root} --regid ${user:-root} --init-groups --no-new-privs"
+		before=$(setting "$1" ExecStartPre | sed 's/^-//')
+		eval "$as ${before:-true}"
+		eval "exec $as $(setting "$1" ExecStart)"
 	) &
 	pids[$1]=$!
 	(export MAINPID=$! $(setting "$1" Environment) && eval "$(setting "$1" ExecStartPost | sed 's/\$\$/$/g')")
@@ -60,16 +62,24 @@ curl -fsS -H "Authorization: Bearer $(forebay auth token create root)" 'http://1
 forebay admin doctor
 
 : An ordinary user can use the cluster, but cannot read the state of the servers.
-as_nobody=(setpriv --reuid nobody --regid nogroup --clear-groups)
+as_user=(setpriv --reuid daemon --regid daemon --clear-groups)
 forebay fs mkdir /scratch
 forebay fs chmod 1777 /scratch
-"${as_nobody[@]}" forebay fs put /run/data /scratch/mine
-"${as_nobody[@]}" forebay fs cat /scratch/mine | cmp - /run/data
-"${as_nobody[@]}" test ! -r /var/lib/forebay/under/data
+"${as_user[@]}" forebay fs put /run/data /scratch/mine
+"${as_user[@]}" forebay fs cat /scratch/mine | cmp - /run/data
+"${as_user[@]}" test ! -r /var/lib/forebay/under/data
+
+: The packaged configuration does not disturb forebay up.
+install -d -o daemon /run/up
+"${as_user[@]}" forebay up --dir /run/up --port 21000 &
+pids[up]=$!
+until "${as_user[@]}" forebay --master 127.0.0.1:21000 fs put -f /run/data /up; do kill -0 $! && sleep 0.1 || exit 1; done
+cmp /run/up/under/up /run/data
+stop up
 
 if [ -w /dev/fuse ]; then
 	start forebay-mount@data
-	"${as_nobody[@]}" cmp /mnt/data/scratch/mine /run/data
+	"${as_user[@]}" cmp /mnt/data/scratch/mine /run/data
 	echo hello >/mnt/data/greeting
 	stop forebay-mount@data
 	test ! -e /mnt/data/greeting
