@@ -58,6 +58,10 @@ nfpms:
 checksum:
   name_template: checksums.txt
 
+changelog:
+  disable: true
+
 release:
+  header: See the [release notes](https://github.com/forebay/forebay/blob/{{ .Tag }}/docs/releases/{{ .Version }}.md).
   github: {owner: forebay, name: forebay}
   draft: true
