@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // The resources that are sampled.
@@ -27,6 +28,9 @@ const (
 	// CPU is the total CPU time of a process. It is not judged.
 	CPU = "cpu_seconds"
 )
+
+// storeOverhead is the owner of the under store's Disk samples.
+const storeOverhead = "store overhead"
 
 // MinDuration is the length of the shortest run whose resources are judged. In a shorter one, the
 // caches are still filling after the first quarter.
@@ -89,6 +93,21 @@ func trends(all []Sample, duration time.Duration) (result []Trend) {
 		result[i].Tolerance = max(result[i].Quarters[1]/10, spread, noise[t.Resource])
 	}
 	return result
+}
+
+// recentStagedMB returns the size of the staged objects that killed writers have left in the under
+// store, and that are not yet due for removal. The store's driver removes them after a day, so they
+// accumulate in any shorter run.
+func (r *run) recentStagedMB() (total float64) {
+	const removedAfter = 26 * time.Hour // a day, and time for the next sweep
+	entries, _ := os.ReadDir(r.underStore())
+	for _, e := range entries {
+		info, err := e.Info()
+		if err == nil && strings.HasPrefix(e.Name(), ufs.TempPrefix) && time.Since(info.ModTime()) < removedAfter {
+			total += float64(info.Size()) / 1e6
+		}
+	}
+	return total
 }
 
 // process is a process that is never killed.
@@ -162,7 +181,7 @@ func (r *run) sample(processes []process, elapsed time.Duration) error {
 	add(Disk, "metadata", masters)
 	add(Disk, "caches", workers)
 	add(Disk, "staging", staging)
-	add(Disk, "store overhead", max(0, megabytes(r.underStore())-float64(r.liveBytes.Load())/1e6))
+	add(Disk, storeOverhead, max(0, megabytes(r.underStore())-float64(r.liveBytes.Load())/1e6))
 	add(Logs, "all", logs)
 	r.update(func(report *Report) { report.Samples = append(report.Samples, taken...) })
 	var text strings.Builder

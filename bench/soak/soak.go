@@ -275,7 +275,11 @@ func (r *run) judge(interfaces []*access) (err error) {
 		return err
 	}
 	r.report.Trends = trends(r.report.Samples, r.Duration)
-	for _, t := range r.report.Trends {
+	for i := range r.report.Trends {
+		t := &r.report.Trends[i]
+		if t.Owner == storeOverhead {
+			t.Tolerance += r.recentStagedMB()
+		}
 		err = errors.Join(err, t.check())
 	}
 	return err
