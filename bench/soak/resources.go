@@ -99,7 +99,7 @@ func trends(all []Sample, duration time.Duration) (result []Trend) {
 // store, and that are not yet due for removal. The store's driver removes them after a day, so they
 // accumulate in any shorter run.
 func (r *run) recentStagedMB() (total float64) {
-	const removedAfter = 26 * time.Hour // a day, and time for the next sweep
+	const removedAfter = 26 * time.Hour // a day, and time for the next listing
 	entries, _ := os.ReadDir(r.underStore())
 	for _, e := range entries {
 		info, err := e.Info()
