@@ -202,7 +202,7 @@ func (c *Controller) checkExisting(
 	return usage.GetQuotaBytes(), err
 }
 
-// create creates a volume. After an error it leaves only directories that removePending removes.
+// create creates a volume. After an error, the caller's retry must call removePending first.
 func (c *Controller) create(ctx context.Context, s settings, quota int64) error {
 	// Do not create the parent's ancestors. A missing one is probably an under store that is not
 	// mounted yet, and the volume would end up in another store.
@@ -218,7 +218,7 @@ func (c *Controller) create(ctx context.Context, s settings, quota int64) error 
 		return err
 	}
 	// The owner creates the directory, because a change of owner fails in a directory store unless
-	// the servers run as root. So it needs a parent to which anyone may write.
+	// the servers run as root. The parent must therefore be writable by every user.
 	dir, owner := pendingPath(s.Path), dfs.Identity{User: s.Owner, Groups: []string{s.Group}}
 	if err := c.client.Mkdir(ctx, string(dir.Parent()), client.WithMode(0o700)); err != nil {
 		return err

@@ -10,7 +10,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// maxCountedMounts bounds the number of series. Further mounts share the label "other".
+// maxCountedMounts bounds the number of series. Further mounts share the label "other". Unmounting
+// a store does not free its label.
 const maxCountedMounts = 256
 
 // storeCounters holds the counters of each under-store mount that a process has used. The zero

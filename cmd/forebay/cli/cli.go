@@ -305,7 +305,7 @@ func (f *failures) add(a *app, err error) {
 	if f.first == nil {
 		f.first = err
 	}
-	if wasPrinted(err) || a.unreachable.Load() { // The method withCluster reports the latter.
+	if wasPrinted(err) || a.unreachable.Load() { // withCluster reports unreachable masters.
 		return
 	}
 	_ = a.out.Flush() // Keep standard output and standard error in order.

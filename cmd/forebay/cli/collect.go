@@ -92,7 +92,7 @@ type bundle struct {
 	problems []string
 }
 
-// collect adds all files. It fails only if no master reports at all, or if ctx ends.
+// collect adds all files to the bundle. It fails only if no master responds, or if ctx ends.
 func (b *bundle) collect(ctx context.Context, maxWorkers int) error {
 	m := b.masters
 	report, err := within(ctx, b, m.Report)

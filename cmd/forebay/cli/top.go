@@ -46,7 +46,7 @@ If the output is not a terminal, each update is appended. With --json, each is o
 }
 
 // runTop prints count updates, or continues until ctx ends if count is 0. After the first update,
-// it outlasts failovers and outages.
+// it prints errors that mean the cluster is unavailable, and keeps running.
 func runTop(ctx context.Context, a *app, m *admin.Masters, interval time.Duration, count int) error {
 	redraw := isTerminal(a.Out) && !a.asJSON() && count != 1
 	for shown := 0; ; {

@@ -68,13 +68,14 @@ type Mounter struct {
 
 // volume is the state of one volume. Its Point is empty until it has been mounted.
 type volume struct {
-	// turn holds a token while a request or a repair is changing the volume. Only the holder may
-	// use daemon and retry, or write status.
+	// turn is a lock that callers can stop waiting for: sending acquires it, and receiving releases
+	// it. A request or a repair holds it while changing the volume. Only the holder may use daemon
+	// and retry, or write status.
 	turn   chan struct{}
 	daemon *daemon
 	retry  time.Time // the earliest time of the next repair
 
-	mu     sync.Mutex // for writing status, and for reading it without the turn
+	mu     sync.Mutex // held to write status, and to read it without holding turn
 	status Status
 }
 
@@ -167,8 +168,8 @@ func (m *Mounter) all() (list []*volume) {
 	return list
 }
 
-// acquire waits for the turn of a volume, which it creates if necessary. The caller must call
-// release.
+// acquire locks the volume with the given ID, and creates the volume if necessary. The caller must
+// call release.
 func (m *Mounter) acquire(ctx context.Context, id string) (*volume, error) {
 	for {
 		m.mu.Lock()
@@ -193,7 +194,7 @@ func (m *Mounter) acquire(ctx context.Context, id string) (*volume, error) {
 	}
 }
 
-// release ends the caller's turn, and deletes the volume if it is not mounted.
+// release unlocks v, and forgets v if it is not mounted.
 func (m *Mounter) release(v *volume) {
 	m.mu.Lock()
 	if v.status.Point == "" && m.volumes[v.status.ID] == v {
@@ -222,7 +223,8 @@ func (m *Mounter) resolve(path string) (string, error) {
 		"not a symbolic link: if the kubelet uses another directory, set --kubelet-dir", m.cfg.KubeletDir)
 }
 
-// admit returns an error if the mounter cannot take another volume.
+// admit returns an error if the mounter cannot accept another volume. m.volumes must already
+// contain the new volume.
 func (m *Mounter) admit(id string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -431,8 +433,8 @@ func (m *Mounter) check() {
 	}
 }
 
-// repair restores the mounts of v, and ends the caller's turn. It leaves alone a target that is not
-// mounted at all, because the kubelet may be removing it.
+// repair restores the mounts of v, which the caller has locked, and then releases v. It skips a
+// target that is not mounted at all, because the kubelet may be removing that target.
 func (m *Mounter) repair(v *volume) {
 	defer m.release(v)
 	s := v.status

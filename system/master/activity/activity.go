@@ -1,6 +1,6 @@
 // Package activity keeps the recent throughput of a cluster, for `forebay top` and the web console.
-// The leader feeds it with its own operations and with the traffic in workers' heartbeats. Nothing
-// is logged, so a new leader starts with an empty history. Prometheus keeps the long-term one.
+// The leader records its own operations and the traffic in workers' heartbeats. None of this is
+// written to the journal, so a new leader starts with an empty history.
 package activity
 
 import (
@@ -87,7 +87,7 @@ func (r *Recorder) AddTraffic(now time.Time, worker string, t *proto.Traffic) {
 func (r *Recorder) Forget(worker string) { r.AddTraffic(time.Time{}, worker, nil) }
 
 // Activity returns the history, and the current rates of the given live workers and of the files
-// that they serve most. pathOf names a file.
+// that they serve most. pathOf returns the name to show for a file.
 func (r *Recorder) Activity(
 	now time.Time, workers []*proto.WorkerInfo, pathOf func(*proto.Traffic_File) string,
 ) *proto.Activity {

@@ -82,7 +82,7 @@ func (p *Persister) Len() int {
 }
 
 // Backlog returns the size of the files that Len counts, and how long the oldest of them has been
-// known to this Persister.
+// known to this Persister. It excludes queued files that Schedule has not reached yet.
 func (p *Persister) Backlog() (bytes int64, age time.Duration) {
 	now := p.Host.Now()
 	p.mu.Lock()

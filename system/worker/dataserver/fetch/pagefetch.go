@@ -117,8 +117,9 @@ func (f *Fetcher) unregister(pf *pageFetch) {
 }
 
 // start fetches a run of contiguous pages in a new goroutine, and then calls after. The goroutine
-// takes only the span from the context request, so canceling one reader does not affect others that
-// wait for the same pages. Every fetch of the run is completed, with a page or an error.
+// uses the trace span of request but ignores its cancellation, so canceling one reader does not
+// affect others that wait for the same pages. Every fetch of the run is completed, with a page or
+// an error.
 func (f *Fetcher) start(
 	request context.Context, name string, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, after func(),
 ) {
