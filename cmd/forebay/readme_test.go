@@ -280,6 +280,7 @@ func TestQuickStart(t *testing.T) {
 		"forebay job history":                  contains("/go/src/fmt -> /fmt", "load"),
 		"forebay admin report":                 contains("leader, serving", "live"),
 		"forebay admin doctor":                 contains("no problems"),
+		"forebay top -n 1":                     contains("3 workers", "hit ratio"),
 		"forebay config show --origin":         contains("ORIGIN", "master.address", "environment FOREBAY_MASTERS"),
 	}
 	for _, line := range quickStart(t) {

@@ -241,6 +241,7 @@ func (c *Controller) create(ctx context.Context, s settings, quota int64) error 
 		return err
 	}
 	if err := c.client.Rename(ctx, string(dir), string(s.Path), client.WithNoReplace()); err != nil {
+		_ = c.removePending(ctx, s.Path) // Report the first error.
 		return err
 	}
 	return c.removePending(ctx, s.Path)

@@ -28,6 +28,8 @@ func (l *Loaded) check() error {
 		oneOf("log.format", c.Log.Format, "text", "json"),
 		problemIf("tracing.endpoint", c.Tracing.Endpoint != "" && !strings.HasPrefix(c.Tracing.Endpoint, "http://") &&
 			!strings.HasPrefix(c.Tracing.Endpoint, "https://"), "want a URL such as http://localhost:4318"),
+		problemIf("tracing.endpoint", strings.ContainsAny(c.Tracing.Endpoint, "@?"),
+			"want a URL without credentials or a query: put them in OTEL_EXPORTER_OTLP_HEADERS"),
 		problemIf("tracing.sample", !(c.Tracing.Sample >= 0 && c.Tracing.Sample <= 1), "want a fraction from 0 to 1"),
 		optionalAddress("executor.http.address", c.Executor.HTTP.Address),
 		within("security.rate", c.Security.Rate, 0, math.MaxInt32),

@@ -11,8 +11,7 @@ const masked = "***"
 // secretWords mark a parameter name as secret. A driver's secret options must contain one of them.
 var secretWords = []string{
 	"secret", "password", "passwd", "token", "access_key", "accesskey", "credential", "account_key",
-	"connection_string",
-	"keytab",
+	"connection_string", "keytab", "api_key", "apikey",
 }
 
 // IsSecret reports whether name contains one of secretWords, ignoring case.

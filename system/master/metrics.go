@@ -79,9 +79,9 @@ func (m *Master) Metrics() []Metric {
 		metric("block_replicas", "Cached blocks, counting each replica.", m.blockMap.Replicas),
 		metric("workers", "Known workers, including recently lost ones.", func() int { return len(m.workers.List()) }),
 		m.leaderMetric("workers_live", "Workers that are sending heartbeats.",
-			func(*leader) int { live, _ := m.countWorkers(); return live }),
+			func(l *leader) int { live, _ := l.blocks.CountWorkers(); return live }),
 		m.leaderMetric("workers_lost", "Workers that stopped sending heartbeats without being decommissioned.",
-			func(*leader) int { _, lost := m.countWorkers(); return lost }),
+			func(l *leader) int { _, lost := l.blocks.CountWorkers(); return lost }),
 		metric("registrations_running", "Workers that are sending their block lists.", m.registering.Held),
 		m.leaderMetric("workers_decommissioning", "Live workers that are being decommissioned.",
 			func(l *leader) int { return len(l.decommissioner.Workers()) }),
@@ -145,12 +145,4 @@ func (m *Master) voters() (n int) {
 		n += oneIf(member.Voter)
 	}
 	return n
-}
-
-func (m *Master) countWorkers() (live, lost int) {
-	for _, w := range m.workers.List() {
-		live += oneIf(w.Live)
-		lost += oneIf(!w.Live && !w.Decommissioning)
-	}
-	return live, lost
 }

@@ -353,7 +353,8 @@ func (c *Cluster) printUsage(out io.Writer, gateway string) {
 	fmt.Fprintf(out, "  under store    %s, mounted at /\n", filepath.Join(c.Dir, "under"))
 	fmt.Fprintf(out, "  audit log      %s\n", filepath.Join(c.Dir, "audit"))
 	fmt.Fprintf(out, "  masters        %s\n", masters)
-	fmt.Fprintf(out, "  metrics        http://%s/metrics\n", c.layout.address(httpMasterPort))
+	fmt.Fprintf(out, "  metrics        http://%s/metrics (first master), http://%s/metrics (first worker)\n",
+		c.layout.address(httpMasterPort), c.layout.address(httpWorkerPort))
 	fmt.Fprintln(out, "In another terminal:")
 	if masters != fmt.Sprintf("127.0.0.1:%d", DefaultPort) {
 		fmt.Fprintf(out, "  export FOREBAY_MASTERS=%s\n", masters)

@@ -33,7 +33,7 @@ Passwords, keys and tokens are masked. Host names, user names and paths are not,
 bundle before you publish it.
 
 The command also works on a cluster that is partly down. Whatever it cannot get is listed in
-errors.txt, and the exit code is then 1.`
+errors.txt, and the exit code is then 1. At least one master must respond.`
 
 // Limits of a support bundle's requests.
 const (
@@ -54,6 +54,9 @@ func collectCommand(a *app) *cobra.Command {
 			b := &bundle{a: a, masters: m, created: a.h.Now()}
 			b.dir = "forebay-support-" + b.created.UTC().Format("20060102-150405")
 			name := append(args, b.dir+".tar.gz")[0]
+			if name == "-" {
+				return dfs.Errorf(dfs.InvalidArgument, op, name, "it cannot be written to standard output: name a file")
+			}
 			file, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 			if errors.Is(err, os.ErrExist) {
 				return dfs.Errorf(dfs.AlreadyExists, op, name, "remove the file, or choose another name")

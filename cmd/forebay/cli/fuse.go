@@ -84,6 +84,14 @@ func fuseMountCommand(a *app) *cobra.Command {
 			if !background && !restart {
 				return serveFUSE(cmd.Context(), a, args[0], httpAddress, o)
 			}
+			// Check only here: a daemon that is restarted later must wait for the masters.
+			if loaded, err := a.load(nil); err != nil {
+				return err
+			} else if a.flags.timeout == 0 {
+				if err := reachMasters(cmd.Context(), loaded.Config.Client.Masters); err != nil {
+					return err
+				}
+			}
 			child := supervisor.Daemon{MountPoint: args[0], Env: a.environ, Stdout: a.Out, Stderr: a.Err}
 			if child.Path, err = os.Executable(); err != nil {
 				return err
@@ -168,6 +176,10 @@ func serveFUSE(ctx context.Context, a *app, point, httpAddress string, o fuse.Op
 	}
 	defer monitor.Close()
 	if o.Log = monitor.Log; httpAddress != "" {
+		if a.transport.CheckListen("--http", httpAddress) != nil {
+			return dfs.Errorf(dfs.InvalidArgument, "serve metrics at", httpAddress,
+				"that is not a loopback address: give --certs for HTTPS, or set security.insecure")
+		}
 		o.Requests = fuse.RegisterMetrics(monitor.Metrics)
 		monitor.AddClient(c)
 		err := monitor.Serve(config.HTTP{Address: httpAddress}, a.transport, nil, nil)

@@ -96,7 +96,9 @@ func TestRedact(t *testing.T) {
 // and prints one line that says so.
 func TestNoCluster(t *testing.T) {
 	environ := []string{"FOREBAY_MASTERS=127.0.0.1:1,127.0.0.1:2", "FOREBAY_CLIENT_TIMEOUT=1h"}
-	for _, args := range [][]string{{"fs", "ls", "/a", "/b"}, {"job", "ls"}, {"admin", "report"}, {"top"}} {
+	for _, args := range [][]string{
+		{"fs", "ls", "/a", "/b"}, {"job", "ls"}, {"admin", "report"}, {"top"}, {"mount", "none"},
+	} {
 		t.Run(strings.Join(args, " "), func(t *testing.T) {
 			t.Parallel()
 			code, _, errs := forebay(t, environ, args...)

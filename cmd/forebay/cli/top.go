@@ -51,6 +51,9 @@ func runTop(ctx context.Context, a *app, m *admin.Masters, interval time.Duratio
 	redraw := isTerminal(a.Out) && !a.asJSON() && count != 1
 	for shown := 0; ; {
 		activity, err := m.Activity(ctx)
+		if err != nil && exitCode(err) == exitUnavailable {
+			err = dfs.Errorf(dfs.Unavailable, "get activity", "", "no leader responds: run 'forebay admin doctor'")
+		}
 		switch {
 		case shown > 0 && ctx.Err() != nil:
 			return nil

@@ -101,6 +101,31 @@ func (m *Manager) absentWorkers(registered []*proto.WorkerInfo) (absent []namesp
 	return absent, err
 }
 
+// isLost reports whether an absent worker is lost, rather than about to register.
+func (m *Manager) isLost(absent namespace.RosterEntry) bool {
+	return !absent.LostAt.IsZero() || m.workersOverdue(m.Host.Now())
+}
+
+// CountWorkers returns the numbers of live and of lost workers. The latter includes workers that
+// were lost under an earlier leader, and excludes decommissioned ones.
+func (m *Manager) CountWorkers() (live, lost int) {
+	registered := m.Workers.List()
+	for _, w := range registered {
+		if w.Live {
+			live++
+		} else if !w.Decommissioning {
+			lost++
+		}
+	}
+	absent, _ := m.absentWorkers(registered) // Problems reports the error.
+	for _, e := range absent {
+		if m.isLost(e) {
+			lost++
+		}
+	}
+	return live, lost
+}
+
 // rosterProblems describes the workers that were lost before this leadership epoch began.
 func (m *Manager) rosterProblems(registered []*proto.WorkerInfo) (out []string) {
 	absent, err := m.absentWorkers(registered)
@@ -108,7 +133,7 @@ func (m *Manager) rosterProblems(registered []*proto.WorkerInfo) (out []string) 
 		return []string{"the list of workers cannot be read: " + err.Error()}
 	}
 	for _, e := range absent {
-		if !e.LostAt.IsZero() || m.workersOverdue(m.Host.Now()) {
+		if m.isLost(e) {
 			out = append(out,
 				fmt.Sprintf("worker %s at %s has not registered with this leader: start it again, or run "+
 					"'forebay worker decommission %s' if it was removed on purpose", e.ID, e.Address, e.ID))
