@@ -193,7 +193,7 @@ func (b *store) AbortMultipartUpload(ctx context.Context, in *s3.AbortMultipartU
 
 // expireUploads removes old uploads periodically, until the server stops. Every gateway does so.
 func (b *store) expireUploads() {
-	r := &request{store: b, c: auth.Caller{Client: b.Client}}
+	r := &request{store: b, ctx: b.ctx, c: auth.Caller{Client: b.Client}}
 	for tick := time.Tick(min(b.UploadExpiry/2, 10*time.Minute)); ; {
 		select {
 		case <-b.ctx.Done():
