@@ -141,10 +141,10 @@ func (k *fakeKernel) find(n *Node) dfs.Path {
 // any hard link. When a second mount changes names too, the table may fail to find the file, but
 // must never return another file's path.
 func TestOpenFilesAreFound(t *testing.T) {
+	found := 0 // over all seeds, because the order of map iteration varies the count of each
 	for seed := range uint64(200) {
 		c := &fakeNamespace{t: t, rnd: rand.New(rand.NewPCG(seed, 5)), files: map[dfs.Path]dfs.InodeID{}, last: 100}
 		kernels := []*fakeKernel{newFakeKernel(c, "one"), newFakeKernel(c, "two")}[:1+seed%2]
-		found := 0
 		for range 300 {
 			k := kernels[c.rnd.IntN(len(kernels))]
 			k.step()
@@ -165,8 +165,8 @@ func TestOpenFilesAreFound(t *testing.T) {
 				}
 			}
 		}
-		if found < 100 {
-			t.Errorf("seed %d: open files were found only %d times", seed, found)
-		}
+	}
+	if found < 20_000 {
+		t.Errorf("open files were found only %d times", found)
 	}
 }
