@@ -44,7 +44,8 @@ func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		for _, scope := range process.ScopeSpans {
 			for _, s := range scope.Spans {
-				c.spans[hex.EncodeToString(s.SpanId)] = span{service + ": " + s.Name, hex.EncodeToString(s.ParentSpanId)}
+				id, parent := hex.EncodeToString(s.SpanId), hex.EncodeToString(s.ParentSpanId)
+				c.spans[id] = span{service + ": " + s.Name, parent}
 			}
 		}
 	}

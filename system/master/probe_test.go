@@ -76,7 +76,9 @@ func TestFullTarget(t *testing.T) {
 			}
 		}, func(c *Config) {
 			open := c.OpenStore
-			c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, options map[string]string) (ufs.Store, error) {
+			c.OpenStore = func(
+				ctx context.Context, at dfs.Path, uri string, options map[string]string,
+			) (ufs.Store, error) {
 				s, err := open(ctx, at, uri, options)
 				return fullStore{s, test.store, &begun}, err
 			}

@@ -29,7 +29,9 @@ func TestFailedRenameKeepsItsTarget(t *testing.T) {
 		t.Run(lost, func(t *testing.T) {
 			r := newRig(t, func(c *Config) {
 				open := c.OpenStore
-				c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
+				c.OpenStore = func(
+					ctx context.Context, at dfs.Path, uri string, o map[string]string,
+				) (ufs.Store, error) {
 					inner, err := open(ctx, at, uri, o)
 					return lossyRemover{inner, lost}, err
 				}

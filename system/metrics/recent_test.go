@@ -16,7 +16,8 @@ func TestRecentLog(t *testing.T) {
 	log.Debug("omitted")
 	log.Warn(strings.Repeat("x", 10*recentLineBytes))
 	lines := strings.Split(strings.TrimSuffix(string(recent.Text()), "\n"), "\n")
-	if len(lines) != recentLines || !strings.HasSuffix(lines[0], "n=6") || len(lines[recentLines-1]) != recentLineBytes {
+	if len(lines) != recentLines || !strings.HasSuffix(lines[0], "n=6") ||
+		len(lines[recentLines-1]) != recentLineBytes {
 		t.Errorf("%d lines, from %q", len(lines), lines[0])
 	}
 }

@@ -74,7 +74,8 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 	if g.client, err = client.New(settings); err == nil {
 		g.Server, err = gateway.Start(gateway.Config{
 			Gateway: cfg.Gateway, Client: g.client, Masters: g.masters, WriteType: settings.WriteType,
-			Version: Version, Log: log, Insecure: cfg.Security.Insecure, Metrics: monitor.Metrics, Tracer: monitor.Tracer,
+			Version: Version, Log: log, Insecure: cfg.Security.Insecure,
+			Metrics: monitor.Metrics, Tracer: monitor.Tracer,
 			Audit: security.NewAudit(h, security.Config{AuditLog: auditLog}, log),
 		})
 	}
