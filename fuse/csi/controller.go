@@ -100,7 +100,8 @@ func parseParameters(name string, parameters map[string]string) (settings, error
 }
 
 // markOf returns the settings of the directory at path, and whether the controller created it
-// there. A copy of a volume, or a volume that was moved, has a mark with another path.
+// there. The controller records the path in an extended attribute, so a directory that was copied
+// or renamed from a volume is not taken for one.
 func markOf(path dfs.Path, dir *dfs.FileStatus) (s settings, ok bool) {
 	ok = dir.IsDir() && !dir.MountPoint && json.Unmarshal(dir.Xattr[markXattr], &s) == nil && s.Path == path
 	return s, ok
@@ -202,7 +203,8 @@ func (c *Controller) checkExisting(
 	return usage.GetQuotaBytes(), err
 }
 
-// create creates a volume. After an error, the caller's retry must call removePending first.
+// create prepares a volume's directory under a temporary name, and then renames it into place. An
+// error can leave the temporary directory behind, so call removePending before a retry.
 func (c *Controller) create(ctx context.Context, s settings, quota int64) error {
 	// Do not create the parent's ancestors. A missing one is probably an under store that is not
 	// mounted yet, and the volume would end up in another store.

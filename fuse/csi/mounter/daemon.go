@@ -24,8 +24,8 @@ const (
 // exitKinds maps the exit codes of 'forebay help exit-codes' to kinds of errors.
 var exitKinds = map[int]dfs.Kind{2: dfs.InvalidArgument, 3: dfs.NotFound, 5: dfs.PermissionDenied, 8: dfs.NotDirectory}
 
-// daemon is a 'forebay mount' process, which supervises the FUSE daemon proper. A nil daemon is one
-// that has exited.
+// daemon is a 'forebay mount' process, which starts the process that serves FUSE requests and
+// restarts it after a crash. A nil *daemon stands for a process that has exited.
 type daemon struct {
 	mounted, exited chan struct{}
 	lastLine        string // of its output; valid once exited is closed
