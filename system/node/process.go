@@ -66,7 +66,7 @@ func startHTTP(
 	l, err := net.Listen("tcp", c.Address)
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start the HTTP server", c.Address,
-			"%v: choose a free port for the metrics, or leave their address empty", err)
+			"%v: set http.address (or --http) to a free port, or leave it empty", err)
 	}
 	if t.UsesTLS() && !transport.IsLoopback(c.Address) {
 		l = tls.NewListener(l, t.HTTPSConfig())
