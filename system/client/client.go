@@ -166,7 +166,10 @@ func New(cfg Config) (*Client, error) {
 // Close closes the client and all clients derived from it by As and WithConsistency. Current and
 // future operations fail with Canceled. With Config.SharedTransport, operations in progress run to
 // completion instead. Close may be called more than once.
-func (c *Client) Close() error { return c.p.View.Conn.Close() }
+func (c *Client) Close() error {
+	c.p.Data.FlushLocalReads()
+	return c.p.View.Conn.Close()
+}
 
 // Identity returns the identity on whose behalf c acts.
 func (c *Client) Identity() dfs.Identity { return c.p.View.Identity() }

@@ -1796,6 +1796,162 @@ func (x *LocalExtent) GetDescriptorToken() []byte {
 	return nil
 }
 
+type ReportLocalReadsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Bytes         int64                  `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"` // of all reads since the last report, including those of unlisted files
+	Files         []*LocalFileReads      `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"`  // with at most 1,024 ranges in total
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportLocalReadsRequest) Reset() {
+	*x = ReportLocalReadsRequest{}
+	mi := &file_data_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportLocalReadsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportLocalReadsRequest) ProtoMessage() {}
+
+func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportLocalReadsRequest.ProtoReflect.Descriptor instead.
+func (*ReportLocalReadsRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *ReportLocalReadsRequest) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *ReportLocalReadsRequest) GetFiles() []*LocalFileReads {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+type LocalFileReads struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	ReadType      ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
+	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"` // of all reads of the file, including those of unlisted ranges
+	Ranges        []*Range               `protobuf:"bytes,4,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LocalFileReads) Reset() {
+	*x = LocalFileReads{}
+	mi := &file_data_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LocalFileReads) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LocalFileReads) ProtoMessage() {}
+
+func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LocalFileReads.ProtoReflect.Descriptor instead.
+func (*LocalFileReads) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *LocalFileReads) GetFile() *FileRef {
+	if x != nil {
+		return x.File
+	}
+	return nil
+}
+
+func (x *LocalFileReads) GetReadType() ReadType {
+	if x != nil {
+		return x.ReadType
+	}
+	return ReadType_READ_TYPE_CACHE
+}
+
+func (x *LocalFileReads) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *LocalFileReads) GetRanges() []*Range {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
+type ReportLocalReadsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportLocalReadsResponse) Reset() {
+	*x = ReportLocalReadsResponse{}
+	mi := &file_data_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportLocalReadsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportLocalReadsResponse) ProtoMessage() {}
+
+func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportLocalReadsResponse.ProtoReflect.Descriptor instead.
+func (*ReportLocalReadsResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{27}
+}
+
 type UpdateBackingFileRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
@@ -1806,7 +1962,7 @@ type UpdateBackingFileRequest struct {
 
 func (x *UpdateBackingFileRequest) Reset() {
 	*x = UpdateBackingFileRequest{}
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1818,7 +1974,7 @@ func (x *UpdateBackingFileRequest) String() string {
 func (*UpdateBackingFileRequest) ProtoMessage() {}
 
 func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1831,7 +1987,7 @@ func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{25}
+	return file_data_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *UpdateBackingFileRequest) GetFile() *FileRef {
@@ -1858,7 +2014,7 @@ type UpdateBackingFileResponse struct {
 
 func (x *UpdateBackingFileResponse) Reset() {
 	*x = UpdateBackingFileResponse{}
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1870,7 +2026,7 @@ func (x *UpdateBackingFileResponse) String() string {
 func (*UpdateBackingFileResponse) ProtoMessage() {}
 
 func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1883,7 +2039,7 @@ func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{26}
+	return file_data_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UpdateBackingFileResponse) GetAccepted() bool {
@@ -1910,7 +2066,7 @@ type PrefetchRequest struct {
 
 func (x *PrefetchRequest) Reset() {
 	*x = PrefetchRequest{}
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1922,7 +2078,7 @@ func (x *PrefetchRequest) String() string {
 func (*PrefetchRequest) ProtoMessage() {}
 
 func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1935,7 +2091,7 @@ func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
 func (*PrefetchRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{27}
+	return file_data_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
@@ -1963,7 +2119,7 @@ type PrefetchRange struct {
 
 func (x *PrefetchRange) Reset() {
 	*x = PrefetchRange{}
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1975,7 +2131,7 @@ func (x *PrefetchRange) String() string {
 func (*PrefetchRange) ProtoMessage() {}
 
 func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1988,7 +2144,7 @@ func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
 func (*PrefetchRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{28}
+	return file_data_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PrefetchRange) GetFile() *FileRef {
@@ -2021,7 +2177,7 @@ type PrefetchResponse struct {
 
 func (x *PrefetchResponse) Reset() {
 	*x = PrefetchResponse{}
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2033,7 +2189,7 @@ func (x *PrefetchResponse) String() string {
 func (*PrefetchResponse) ProtoMessage() {}
 
 func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2046,7 +2202,7 @@ func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
 func (*PrefetchResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{29}
+	return file_data_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PrefetchResponse) GetResults() []*PrefetchResult {
@@ -2066,7 +2222,7 @@ type PrefetchResult struct {
 
 func (x *PrefetchResult) Reset() {
 	*x = PrefetchResult{}
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2078,7 +2234,7 @@ func (x *PrefetchResult) String() string {
 func (*PrefetchResult) ProtoMessage() {}
 
 func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2091,7 +2247,7 @@ func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
 func (*PrefetchResult) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{30}
+	return file_data_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PrefetchResult) GetFetchedBytes() int64 {
@@ -2122,7 +2278,7 @@ type UpdatePlanRequest struct {
 
 func (x *UpdatePlanRequest) Reset() {
 	*x = UpdatePlanRequest{}
-	mi := &file_data_proto_msgTypes[31]
+	mi := &file_data_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2134,7 +2290,7 @@ func (x *UpdatePlanRequest) String() string {
 func (*UpdatePlanRequest) ProtoMessage() {}
 
 func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[31]
+	mi := &file_data_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2147,7 +2303,7 @@ func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanRequest.ProtoReflect.Descriptor instead.
 func (*UpdatePlanRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{31}
+	return file_data_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UpdatePlanRequest) GetPlan() uint64 {
@@ -2188,7 +2344,7 @@ type PlannedBlock struct {
 
 func (x *PlannedBlock) Reset() {
 	*x = PlannedBlock{}
-	mi := &file_data_proto_msgTypes[32]
+	mi := &file_data_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2200,7 +2356,7 @@ func (x *PlannedBlock) String() string {
 func (*PlannedBlock) ProtoMessage() {}
 
 func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[32]
+	mi := &file_data_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2213,7 +2369,7 @@ func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedBlock.ProtoReflect.Descriptor instead.
 func (*PlannedBlock) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{32}
+	return file_data_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PlannedBlock) GetFile() *FileRef {
@@ -2239,7 +2395,7 @@ type UpdatePlanResponse struct {
 
 func (x *UpdatePlanResponse) Reset() {
 	*x = UpdatePlanResponse{}
-	mi := &file_data_proto_msgTypes[33]
+	mi := &file_data_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2251,7 +2407,7 @@ func (x *UpdatePlanResponse) String() string {
 func (*UpdatePlanResponse) ProtoMessage() {}
 
 func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[33]
+	mi := &file_data_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2264,7 +2420,7 @@ func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanResponse.ProtoReflect.Descriptor instead.
 func (*UpdatePlanResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{33}
+	return file_data_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UpdatePlanResponse) GetExisted() bool {
@@ -2286,7 +2442,7 @@ type ListUnderStoreRequest struct {
 
 func (x *ListUnderStoreRequest) Reset() {
 	*x = ListUnderStoreRequest{}
-	mi := &file_data_proto_msgTypes[34]
+	mi := &file_data_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2298,7 +2454,7 @@ func (x *ListUnderStoreRequest) String() string {
 func (*ListUnderStoreRequest) ProtoMessage() {}
 
 func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[34]
+	mi := &file_data_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2311,7 +2467,7 @@ func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{34}
+	return file_data_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListUnderStoreRequest) GetMountId() uint64 {
@@ -2352,7 +2508,7 @@ type ListUnderStoreResponse struct {
 
 func (x *ListUnderStoreResponse) Reset() {
 	*x = ListUnderStoreResponse{}
-	mi := &file_data_proto_msgTypes[35]
+	mi := &file_data_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2364,7 +2520,7 @@ func (x *ListUnderStoreResponse) String() string {
 func (*ListUnderStoreResponse) ProtoMessage() {}
 
 func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[35]
+	mi := &file_data_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2377,7 +2533,7 @@ func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{35}
+	return file_data_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
@@ -2407,7 +2563,7 @@ type UnderStoreEntry struct {
 
 func (x *UnderStoreEntry) Reset() {
 	*x = UnderStoreEntry{}
-	mi := &file_data_proto_msgTypes[36]
+	mi := &file_data_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2419,7 +2575,7 @@ func (x *UnderStoreEntry) String() string {
 func (*UnderStoreEntry) ProtoMessage() {}
 
 func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[36]
+	mi := &file_data_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2432,7 +2588,7 @@ func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
 func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{36}
+	return file_data_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *UnderStoreEntry) GetName() string {
@@ -2601,7 +2757,16 @@ const file_data_proto_rawDesc = "" +
 	"\vchunk_bytes\x18\x04 \x01(\x03R\n" +
 	"chunkBytes\x12\x1c\n" +
 	"\tchecksums\x18\x05 \x03(\aR\tchecksums\x12)\n" +
-	"\x10descriptor_token\x18\x06 \x01(\fR\x0fdescriptorToken\"z\n" +
+	"\x10descriptor_token\x18\x06 \x01(\fR\x0fdescriptorToken\"a\n" +
+	"\x17ReportLocalReadsRequest\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x120\n" +
+	"\x05files\x18\x02 \x03(\v2\x1a.forebay.v1.LocalFileReadsR\x05files\"\xad\x01\n" +
+	"\x0eLocalFileReads\x12'\n" +
+	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x121\n" +
+	"\tread_type\x18\x02 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12)\n" +
+	"\x06ranges\x18\x04 \x03(\v2\x11.forebay.v1.RangeR\x06ranges\"\x1a\n" +
+	"\x18ReportLocalReadsResponse\"z\n" +
 	"\x18UpdateBackingFileRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x125\n" +
 	"\x06action\x18\x02 \x01(\x0e2\x1d.forebay.v1.BackingFileActionR\x06action\"K\n" +
@@ -2653,14 +2818,15 @@ const file_data_proto_rawDesc = "" +
 	"\x0ePrefetchReason\x12\x11\n" +
 	"\rPREFETCH_LOAD\x10\x00\x12\x16\n" +
 	"\x12PREFETCH_READAHEAD\x10\x01\x12\x18\n" +
-	"\x14PREFETCH_SPECULATIVE\x10\x022\xd6\a\n" +
+	"\x14PREFETCH_SPECULATIVE\x10\x022\xb5\b\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12H\n" +
 	"\tReadFiles\x12\x1c.forebay.v1.ReadFilesRequest\x1a\x1d.forebay.v1.ReadFilesResponse\x12>\n" +
 	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12<\n" +
 	"\x05Check\x12\x18.forebay.v1.CheckRequest\x1a\x19.forebay.v1.CheckResponse\x12W\n" +
 	"\x0eListUnderStore\x12!.forebay.v1.ListUnderStoreRequest\x1a\".forebay.v1.ListUnderStoreResponse\x12H\n" +
-	"\tOpenLocal\x12\x1c.forebay.v1.OpenLocalRequest\x1a\x1d.forebay.v1.OpenLocalResponse\x12`\n" +
+	"\tOpenLocal\x12\x1c.forebay.v1.OpenLocalRequest\x1a\x1d.forebay.v1.OpenLocalResponse\x12]\n" +
+	"\x10ReportLocalReads\x12#.forebay.v1.ReportLocalReadsRequest\x1a$.forebay.v1.ReportLocalReadsResponse\x12`\n" +
 	"\x11UpdateBackingFile\x12$.forebay.v1.UpdateBackingFileRequest\x1a%.forebay.v1.UpdateBackingFileResponse\x12E\n" +
 	"\bPrefetch\x12\x1b.forebay.v1.PrefetchRequest\x1a\x1c.forebay.v1.PrefetchResponse\x12K\n" +
 	"\n" +
@@ -2685,7 +2851,7 @@ func file_data_proto_rawDescGZIP() []byte {
 }
 
 var file_data_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_data_proto_goTypes = []any{
 	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
 	(PrefetchReason)(0),               // 1: forebay.v1.PrefetchReason
@@ -2714,89 +2880,98 @@ var file_data_proto_goTypes = []any{
 	(*LocalRead)(nil),                 // 24: forebay.v1.LocalRead
 	(*OpenLocalResponse)(nil),         // 25: forebay.v1.OpenLocalResponse
 	(*LocalExtent)(nil),               // 26: forebay.v1.LocalExtent
-	(*UpdateBackingFileRequest)(nil),  // 27: forebay.v1.UpdateBackingFileRequest
-	(*UpdateBackingFileResponse)(nil), // 28: forebay.v1.UpdateBackingFileResponse
-	(*PrefetchRequest)(nil),           // 29: forebay.v1.PrefetchRequest
-	(*PrefetchRange)(nil),             // 30: forebay.v1.PrefetchRange
-	(*PrefetchResponse)(nil),          // 31: forebay.v1.PrefetchResponse
-	(*PrefetchResult)(nil),            // 32: forebay.v1.PrefetchResult
-	(*UpdatePlanRequest)(nil),         // 33: forebay.v1.UpdatePlanRequest
-	(*PlannedBlock)(nil),              // 34: forebay.v1.PlannedBlock
-	(*UpdatePlanResponse)(nil),        // 35: forebay.v1.UpdatePlanResponse
-	(*ListUnderStoreRequest)(nil),     // 36: forebay.v1.ListUnderStoreRequest
-	(*ListUnderStoreResponse)(nil),    // 37: forebay.v1.ListUnderStoreResponse
-	(*UnderStoreEntry)(nil),           // 38: forebay.v1.UnderStoreEntry
-	(*Cluster)(nil),                   // 39: forebay.v1.Cluster
-	(ReadType)(0),                     // 40: forebay.v1.ReadType
-	(*Error)(nil),                     // 41: forebay.v1.Error
-	(WriteType)(0),                    // 42: forebay.v1.WriteType
-	(*TierInfo)(nil),                  // 43: forebay.v1.TierInfo
-	(*GetDiagnosticsRequest)(nil),     // 44: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),               // 45: forebay.v1.Diagnostics
+	(*ReportLocalReadsRequest)(nil),   // 27: forebay.v1.ReportLocalReadsRequest
+	(*LocalFileReads)(nil),            // 28: forebay.v1.LocalFileReads
+	(*ReportLocalReadsResponse)(nil),  // 29: forebay.v1.ReportLocalReadsResponse
+	(*UpdateBackingFileRequest)(nil),  // 30: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 31: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 32: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 33: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 34: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 35: forebay.v1.PrefetchResult
+	(*UpdatePlanRequest)(nil),         // 36: forebay.v1.UpdatePlanRequest
+	(*PlannedBlock)(nil),              // 37: forebay.v1.PlannedBlock
+	(*UpdatePlanResponse)(nil),        // 38: forebay.v1.UpdatePlanResponse
+	(*ListUnderStoreRequest)(nil),     // 39: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 40: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 41: forebay.v1.UnderStoreEntry
+	(*Cluster)(nil),                   // 42: forebay.v1.Cluster
+	(ReadType)(0),                     // 43: forebay.v1.ReadType
+	(*Error)(nil),                     // 44: forebay.v1.Error
+	(WriteType)(0),                    // 45: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 46: forebay.v1.TierInfo
+	(*GetDiagnosticsRequest)(nil),     // 47: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),               // 48: forebay.v1.Diagnostics
 }
 var file_data_proto_depIdxs = []int32{
 	4,  // 0: forebay.v1.MissRatioCurve.points:type_name -> forebay.v1.MissRatioPoint
 	7,  // 1: forebay.v1.TraceReadsResponse.reads:type_name -> forebay.v1.TracedRead
-	39, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	42, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
 	10, // 3: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	40, // 4: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	43, // 4: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
 	12, // 5: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
 	10, // 6: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
-	40, // 7: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
+	43, // 7: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
 	16, // 8: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
-	41, // 9: forebay.v1.FileData.error:type_name -> forebay.v1.Error
+	44, // 9: forebay.v1.FileData.error:type_name -> forebay.v1.Error
 	18, // 10: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
 	19, // 11: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
 	10, // 12: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	42, // 13: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	45, // 13: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
 	10, // 14: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
 	10, // 15: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	43, // 16: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	46, // 16: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
 	24, // 17: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
-	40, // 18: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	43, // 18: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
 	10, // 19: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
 	26, // 20: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
-	10, // 21: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 22: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	30, // 23: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	1,  // 24: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
-	10, // 25: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	32, // 26: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	41, // 27: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	34, // 28: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
-	10, // 29: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
-	38, // 30: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	11, // 31: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	14, // 32: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
-	17, // 33: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	21, // 34: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	36, // 35: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	23, // 36: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	27, // 37: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	29, // 38: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	33, // 39: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
-	8,  // 40: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	2,  // 41: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
-	5,  // 42: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
-	44, // 43: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
-	13, // 44: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	15, // 45: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	20, // 46: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	22, // 47: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	37, // 48: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	25, // 49: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	28, // 50: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	31, // 51: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	35, // 52: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	9,  // 53: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	3,  // 54: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
-	6,  // 55: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
-	45, // 56: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
-	44, // [44:57] is the sub-list for method output_type
-	31, // [31:44] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	28, // 21: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
+	10, // 22: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
+	43, // 23: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
+	12, // 24: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
+	10, // 25: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 26: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	33, // 27: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	1,  // 28: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
+	10, // 29: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	35, // 30: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	44, // 31: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	37, // 32: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	10, // 33: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
+	41, // 34: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	11, // 35: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	14, // 36: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
+	17, // 37: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	21, // 38: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	39, // 39: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	23, // 40: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	27, // 41: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
+	30, // 42: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	32, // 43: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	36, // 44: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	8,  // 45: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	2,  // 46: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
+	5,  // 47: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
+	47, // 48: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	13, // 49: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	15, // 50: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	20, // 51: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	22, // 52: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	40, // 53: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	25, // 54: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	29, // 55: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
+	31, // 56: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	34, // 57: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	38, // 58: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	9,  // 59: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	3,  // 60: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
+	6,  // 61: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
+	48, // 62: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	49, // [49:63] is the sub-list for method output_type
+	35, // [35:49] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }
@@ -2811,7 +2986,7 @@ func file_data_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_data_proto_rawDesc), len(file_data_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   37,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -25,6 +25,7 @@ const (
 	Data_Check_FullMethodName             = "/forebay.v1.Data/Check"
 	Data_ListUnderStore_FullMethodName    = "/forebay.v1.Data/ListUnderStore"
 	Data_OpenLocal_FullMethodName         = "/forebay.v1.Data/OpenLocal"
+	Data_ReportLocalReads_FullMethodName  = "/forebay.v1.Data/ReportLocalReads"
 	Data_UpdateBackingFile_FullMethodName = "/forebay.v1.Data/UpdateBackingFile"
 	Data_Prefetch_FullMethodName          = "/forebay.v1.Data/Prefetch"
 	Data_UpdatePlan_FullMethodName        = "/forebay.v1.Data/UpdatePlan"
@@ -56,6 +57,9 @@ type DataClient interface {
 	// OpenLocal returns the locations of cached data on the worker's disks, so that a client on the
 	// same machine can read it directly (a short-circuit read).
 	OpenLocal(ctx context.Context, in *OpenLocalRequest, opts ...grpc.CallOption) (*OpenLocalResponse, error)
+	// ReportLocalReads tells the worker about short-circuit reads, which it cannot observe. The
+	// worker uses them only for statistics.
+	ReportLocalReads(ctx context.Context, in *ReportLocalReadsRequest, opts ...grpc.CallOption) (*ReportLocalReadsResponse, error)
 	// UpdateBackingFile coordinates a FUSE mount's use of a cache file for passthrough.
 	UpdateBackingFile(ctx context.Context, in *UpdateBackingFileRequest, opts ...grpc.CallOption) (*UpdateBackingFileResponse, error)
 	// Prefetch loads ranges of persisted files into the cache and returns when they are there.
@@ -146,6 +150,16 @@ func (c *dataClient) OpenLocal(ctx context.Context, in *OpenLocalRequest, opts .
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(OpenLocalResponse)
 	err := c.cc.Invoke(ctx, Data_OpenLocal_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *dataClient) ReportLocalReads(ctx context.Context, in *ReportLocalReadsRequest, opts ...grpc.CallOption) (*ReportLocalReadsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportLocalReadsResponse)
+	err := c.cc.Invoke(ctx, Data_ReportLocalReads_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -253,6 +267,9 @@ type DataServer interface {
 	// OpenLocal returns the locations of cached data on the worker's disks, so that a client on the
 	// same machine can read it directly (a short-circuit read).
 	OpenLocal(context.Context, *OpenLocalRequest) (*OpenLocalResponse, error)
+	// ReportLocalReads tells the worker about short-circuit reads, which it cannot observe. The
+	// worker uses them only for statistics.
+	ReportLocalReads(context.Context, *ReportLocalReadsRequest) (*ReportLocalReadsResponse, error)
 	// UpdateBackingFile coordinates a FUSE mount's use of a cache file for passthrough.
 	UpdateBackingFile(context.Context, *UpdateBackingFileRequest) (*UpdateBackingFileResponse, error)
 	// Prefetch loads ranges of persisted files into the cache and returns when they are there.
@@ -294,6 +311,9 @@ func (UnimplementedDataServer) ListUnderStore(context.Context, *ListUnderStoreRe
 }
 func (UnimplementedDataServer) OpenLocal(context.Context, *OpenLocalRequest) (*OpenLocalResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method OpenLocal not implemented")
+}
+func (UnimplementedDataServer) ReportLocalReads(context.Context, *ReportLocalReadsRequest) (*ReportLocalReadsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportLocalReads not implemented")
 }
 func (UnimplementedDataServer) UpdateBackingFile(context.Context, *UpdateBackingFileRequest) (*UpdateBackingFileResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateBackingFile not implemented")
@@ -423,6 +443,24 @@ func _Data_OpenLocal_Handler(srv interface{}, ctx context.Context, dec func(inte
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(DataServer).OpenLocal(ctx, req.(*OpenLocalRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Data_ReportLocalReads_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportLocalReadsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).ReportLocalReads(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_ReportLocalReads_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).ReportLocalReads(ctx, req.(*ReportLocalReadsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -568,6 +606,10 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "OpenLocal",
 			Handler:    _Data_OpenLocal_Handler,
+		},
+		{
+			MethodName: "ReportLocalReads",
+			Handler:    _Data_ReportLocalReads_Handler,
 		},
 		{
 			MethodName: "UpdateBackingFile",

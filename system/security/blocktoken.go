@@ -214,6 +214,8 @@ func FileRefs(request any) []*proto.FileRef {
 		return append([]*proto.FileRef{}, m.Files...)
 	case *proto.OpenLocalRequest:
 		return refsOf(m.Reads)
+	case *proto.ReportLocalReadsRequest:
+		return refsOf(m.Files)
 	case *proto.PrefetchRequest:
 		return refsOf(m.Ranges)
 	case *proto.UpdatePlanRequest:

@@ -57,6 +57,7 @@ var rules = map[string]rule{
 	proto.Data_Write_FullMethodName:             {roles: Clients, survivesRevocation: true},
 	proto.Data_Check_FullMethodName:             {roles: Clients},
 	proto.Data_OpenLocal_FullMethodName:         {roles: Clients},
+	proto.Data_ReportLocalReads_FullMethodName:  {roles: Clients},
 	proto.Data_UpdateBackingFile_FullMethodName: {roles: Clients},
 	proto.Data_Prefetch_FullMethodName:          {roles: Clients},
 	proto.Data_UpdatePlan_FullMethodName:        {roles: Clients},

@@ -13,12 +13,13 @@ import (
 // RegisterMetrics adds the worker's metrics to reg. They are read at each scrape.
 func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 	served, store := &w.data.Counters, &w.store.Counters
-	reg.Values("read_bytes_total", "Bytes that clients read, by source: cache, store (after a miss) or local. "+
-		"The last is an estimate of short-circuit and passthrough reads, which bypass the worker.",
+	reg.Values("read_bytes_total", "Bytes that clients read, by source: cache, store (after a miss), "+
+		"local (short-circuit reads) or passthrough (estimated as the size of the opened files).",
 		[]string{"source"}, func(emit metrics.Emit) {
 			emit(float64(served.CacheBytes.Load()), "cache")
 			emit(float64(served.StoreBytes.Load()), "store")
 			emit(float64(served.LocalBytes.Load()), "local")
+			emit(float64(served.PassthroughBytes.Load()), "passthrough")
 		})
 	reg.Count("written_bytes_total", "Bytes that clients wrote.", served.WriteBytes.Load)
 	reg.Count("fetched_bytes_total", "Bytes fetched from under stores, including prefetches and loads.",
@@ -45,6 +46,13 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 	}
 	perTier("tier_capacity_bytes", "Capacity of the tier. Tier 0 is the fastest.", (*proto.TierInfo).GetCapacityBytes)
 	perTier("tier_used_bytes", "Bytes in use on the tier.", (*proto.TierInfo).GetUsedBytes)
+	reg.Values("tier_unevictable_bytes", "Bytes of pinned and unpersisted files on the tier.",
+		[]string{"tier", "medium"}, func(emit metrics.Emit) {
+			bytes := w.store.UnevictableBytes()
+			for i, t := range w.store.Tiers() {
+				emit(float64(bytes[i]), strconv.Itoa(i), t.Name)
+			}
+		})
 	perTier("tier_failed", "1 if the tier has failed or is read-only, otherwise 0.", func(t *proto.TierInfo) int64 {
 		if t.Failed {
 			return 1

@@ -26,9 +26,9 @@ func topCommand(a *app) *cobra.Command {
 		Long: `Show what the cluster is serving: reads from the cache and from under stores, writes, metadata
 operations, the busiest workers, and the files that are read most. Press Ctrl-C to quit.
 
-The figures come from the workers' heartbeats, so they change once a second. Short-circuit and
-passthrough reads bypass the workers, and are estimated from what clients open. Reads that a
-client's page cache serves are not counted.
+The figures come from the workers' heartbeats, so they change once a second. A file that a FUSE
+mount opens for passthrough counts as read in full. Reads that the kernel's page cache serves are
+not counted.
 
 If the output is not a terminal, each update is appended. With --json, each is one line.`,
 		Example: "  forebay top\n  forebay top -n 1 --json | jq .hotFiles",

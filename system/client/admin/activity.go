@@ -21,7 +21,7 @@ type Activity struct {
 // Rates are averages over an interval that ended at Time.
 type Rates struct {
 	Time time.Time `json:"time"`
-	// CacheBytesPerSecond includes an estimate of short-circuit and passthrough reads.
+	// CacheBytesPerSecond includes short-circuit reads, and an estimate of passthrough reads.
 	CacheBytesPerSecond float64 `json:"cacheBytesPerSecond"`
 	StoreBytesPerSecond float64 `json:"storeBytesPerSecond"` // read by clients after a miss
 	WriteBytesPerSecond float64 `json:"writeBytesPerSecond"`

@@ -247,6 +247,33 @@ func (s *Store) Tiers() []*proto.TierInfo {
 	return infos
 }
 
+// UnevictableBytes returns, for each tier, the space that pinned and unpersisted files use. It
+// visits every cached file, in batches so that it does not delay reads.
+func (s *Store) UnevictableBytes() []int64 {
+	const filesPerBatch = 1024
+	bytes := make([]int64, len(s.tiers))
+	for next, more := (dfs.FileVersion{}), true; more; {
+		visited := 0
+		s.index.mu.Lock()
+		s.index.files.ascend(next, func(f *file) bool {
+			if visited++; visited > filesPerBatch {
+				next = f.id
+				return false
+			}
+			if f.pinned || !f.persisted {
+				for _, index := range f.indexes() {
+					b := f.blocks.get(index)
+					bytes[b.tier] += b.used
+				}
+			}
+			return true
+		})
+		s.index.mu.Unlock()
+		more = visited > filesPerBatch
+	}
+	return bytes
+}
+
 // Promote moves the block at offset to the fastest tier and reports whether it did. It does nothing
 // if the block is in use or unpersisted, the rate limit is reached, or no space is freed in time.
 // It copies the whole block synchronously, so callers on the read path should use a goroutine.

@@ -58,14 +58,6 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 		// periodically to keep the file's access time current.
 		s.accesses.Add(s.h.Now(), read.File)
 		s.planner.Read(read.File, read.Offset)
-		// Assume that a client that starts at the beginning of a block reads the whole extent, and
-		// that any other reads one page.
-		length := cached.Length
-		if read.Offset%ref.BlockSize != 0 {
-			length = min(length, dfs.PageSizeBytes)
-		}
-		s.countRead(&s.Counters.LocalBytes, read.File, length)
-		s.recordRead(fetch.Request{File: read.File, Offset: cached.Offset, Length: length, ReadType: readType}, length)
 	}
 	extent := &proto.LocalExtent{
 		Path: cached.Path, Offset: cached.Offset, Length: cached.Length,
@@ -75,6 +67,53 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 		extent.DescriptorToken = s.c.FDServer.Token(cached.Path)
 	}
 	return extent
+}
+
+// Bounds of one ReportLocalReads call. They limit the work that a false report can cause.
+const (
+	maxReportedRanges = 1024
+	maxReportedBytes  = 64 << 30
+)
+
+// ReportLocalReads implements proto.DataServer. It counts nothing of a report that is invalid.
+func (s *Server) ReportLocalReads(
+	_ context.Context, q *proto.ReportLocalReadsRequest,
+) (*proto.ReportLocalReadsResponse, error) {
+	if !validReport(q) {
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "report local reads", "",
+			"want at most %d bytes in at most %d ranges that lie within their files",
+			int64(maxReportedBytes), maxReportedRanges))
+	}
+	s.Counters.LocalBytes.Add(q.Bytes)
+	for _, f := range q.Files {
+		s.traffic.files.AddN(f.File, f.Bytes)
+		for _, r := range f.Ranges {
+			read := fetch.Request{File: f.File, Offset: r.Offset, Length: r.Length, ReadType: dfs.ReadType(f.ReadType)}
+			s.recordRead(read, r.Length)
+		}
+	}
+	return &proto.ReportLocalReadsResponse{}, nil
+}
+
+// validReport reports whether q is within its bounds, its ranges lie within their files, and no
+// byte count is less than the sum of its parts.
+func validReport(q *proto.ReportLocalReadsRequest) bool {
+	reportBytesLeft, ranges := q.Bytes, 0
+	for _, f := range q.Files {
+		if _, err := fetch.Ref(f.File); err != nil || len(f.Ranges) == 0 || f.Bytes > reportBytesLeft {
+			return false
+		}
+		fileBytesLeft := f.Bytes
+		for _, r := range f.Ranges {
+			if r.Offset < 0 || r.Length <= 0 || r.Length > min(fileBytesLeft, f.File.Length-r.Offset) {
+				return false
+			}
+			fileBytesLeft -= r.Length
+		}
+		reportBytesLeft -= f.Bytes
+		ranges += len(f.Ranges)
+	}
+	return 0 <= q.Bytes && q.Bytes <= maxReportedBytes && ranges <= maxReportedRanges
 }
 
 // UpdateBackingFile implements proto.DataServer.
@@ -91,7 +130,7 @@ func (s *Server) UpdateBackingFile(
 		if ok {
 			s.accesses.Add(s.h.Now(), q.File)
 			s.planner.Read(q.File, 0)
-			s.countRead(&s.Counters.LocalBytes, q.File, q.File.Length)
+			s.countRead(&s.Counters.PassthroughBytes, q.File, q.File.Length)
 		}
 		return &proto.UpdateBackingFileResponse{Accepted: ok, Path: path}, nil
 	case proto.BackingFileAction_BACKING_FILE_ADOPT:

@@ -66,3 +66,33 @@ func TestMessagesAreFlat(t *testing.T) {
 		visit(all.Get(i), nil)
 	}
 }
+
+// TestInvalidLocalReports checks that a report cannot lower a counter or name bytes beyond a file.
+func TestInvalidLocalReports(t *testing.T) {
+	c := start(t, 100*mib)
+	report := func(total, ofFile int64, ranges ...*proto.Range) error {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		_, err := c.client.Stub.ReportLocalReads(ctx, &proto.ReportLocalReadsRequest{
+			Bytes: total, Files: []*proto.LocalFileReads{{File: file(1, 100), Bytes: ofFile, Ranges: ranges}},
+		})
+		return rpc.FromStatus(err)
+	}
+	ten := &proto.Range{Offset: 90, Length: 10}
+	if err := report(30, 20, ten); err != nil {
+		t.Errorf("a valid report: %v", err)
+	}
+	for name, err := range map[string]error{
+		"a negative total":     report(-10, -10, ten),
+		"a huge total":         report(1<<62, 10, ten),
+		"a total below a part": report(5, 10, ten),
+		"no range":             report(10, 10),
+		"a negative offset":    report(10, 10, &proto.Range{Offset: -1, Length: 10}),
+		"a range past the end": report(10, 10, &proto.Range{Offset: 91, Length: 10}),
+		"too many ranges":      report(mib, mib, slices.Repeat([]*proto.Range{ten}, 1025)...),
+	} {
+		if !dfs.IsKind(err, dfs.InvalidArgument) {
+			t.Errorf("%s: got %v, want InvalidArgument", name, err)
+		}
+	}
+}

@@ -12,10 +12,11 @@ import (
 type Counters struct {
 	CacheBytes atomic.Int64 // sent from the cache
 	StoreBytes atomic.Int64 // sent after a miss
-	// LocalBytes estimates short-circuit and passthrough reads from what clients open, because the
-	// worker does not see those reads.
-	LocalBytes atomic.Int64
-	WriteBytes atomic.Int64
+	LocalBytes atomic.Int64 // short-circuit reads, as clients report them
+	// PassthroughBytes is the size of the files that were opened for passthrough. Only the kernel
+	// knows how much of them was read.
+	PassthroughBytes atomic.Int64
+	WriteBytes       atomic.Int64
 }
 
 // maxBusyFiles limits the files in one proto.Traffic.
@@ -42,7 +43,7 @@ func (s *Server) countRead(counter *atomic.Int64, file *proto.FileRef, bytes int
 // heartbeat loop should call it.
 func (s *Server) TakeTraffic() *proto.Traffic {
 	last, now := &s.traffic, s.h.Now()
-	cache := s.Counters.CacheBytes.Load() + s.Counters.LocalBytes.Load()
+	cache := s.Counters.CacheBytes.Load() + s.Counters.LocalBytes.Load() + s.Counters.PassthroughBytes.Load()
 	store, write := s.Counters.StoreBytes.Load(), s.Counters.WriteBytes.Load()
 	t := &proto.Traffic{
 		IntervalNs: int64(now.Sub(last.taken)),

@@ -44,6 +44,7 @@ type engine struct {
 	replay         *host.Semaphore // limits the bytes that uploads keep for resending
 	readahead      readaheadBudget
 	accessed       accessReporter
+	localReads     localReporter
 	abandonRetries *host.Semaphore
 }
 
@@ -56,6 +57,7 @@ func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, tr
 		Conn: conn, following: following, shortCircuit: newShortCircuit(conn.Host, conn.Config.DisableShortCircuit),
 		prefetches: newPrefetchBatcher(conn.Context, conn.Host), replay: host.NewSemaphore(conn.Host, maxReplayBytes),
 		abandonRetries: host.NewSemaphore(conn.Host, maxAbandonRetries),
+		localReads:     localReporter{conn: conn, sending: host.NewMutex(conn.Host)},
 		prefetcher: prefetch.New(conn.Context, conn.Host, conn.Config.ReadaheadBytes,
 			!conn.Config.DisableTreePrefetch),
 	}

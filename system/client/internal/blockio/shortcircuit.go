@@ -137,11 +137,8 @@ func (t *content) readLocal(ctx context.Context, readType dfs.ReadType, p []byte
 		t.c.core.shortCircuit.record(part.address, false)
 		return 0
 	}
-	t.c.noteRead(t.status, readType, offset, int64(n), true)
+	t.c.noteLocalRead(part.address, t.status, readType, offset, int64(n))
 	t.verified.add(part, offset, int64(n))
-	t.c.core.Counters.BytesRead.Add(int64(n))
-	t.c.core.Counters.BytesFromCache.Add(int64(n))
-	t.c.core.Counters.BytesLocal.Add(int64(n))
 	return n
 }
 

@@ -46,6 +46,7 @@ type location struct {
 	started time.Time
 	done    host.Event      // shared by the batch; extent is valid once it is set
 	extent  *pb.LocalExtent // nil if the file is not cached whole on this machine
+	address string          // the worker that has extent
 }
 
 // ReadSmallFile implements fuseclient.Client.ReadSmallFile.
@@ -84,7 +85,7 @@ func (c *Client) ReadSmallFile(
 		return false
 	}
 	c.NoteAccess(file)
-	c.noteRead(file, c.core.Config.ReadType, 0, file.Length, true)
+	c.noteLocalRead(l.address, file, c.core.Config.ReadType, 0, file.Length)
 	return true
 }
 
@@ -136,10 +137,10 @@ func (c *locationCache) begin(
 	return c.entries[files[0].File()], batch
 }
 
-func (c *locationCache) complete(l *location, extent *pb.LocalExtent) {
+func (c *locationCache) complete(l *location, address string, extent *pb.LocalExtent) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l.extent = extent
+	l.address, l.extent = address, extent
 }
 
 func (c *locationCache) remove(version dfs.FileVersion) {
@@ -190,7 +191,7 @@ func (c *Client) lookUpAt(ctx context.Context, address string, batch []pendingLo
 	}
 	for i, e := range response.Extents {
 		if e.Path != "" && e.Offset == 0 && e.Length == batch[i].file.Length && plausible(e) {
-			c.core.shortCircuit.locations.complete(batch[i].location, e)
+			c.core.shortCircuit.locations.complete(batch[i].location, address, e)
 			found = true
 		}
 	}
@@ -206,13 +207,7 @@ func plausible(e *pb.LocalExtent) bool {
 // readExtent fills p with a whole file and verifies it.
 func (c *engine) readExtent(e *pb.LocalExtent, p []byte) error {
 	part := localExtent{file: extentFile{c, e}, to: e.Length, chunkBytes: e.ChunkBytes, checksums: e.Checksums}
-	if err := part.readVerified(p, 0); err != nil {
-		return err
-	}
-	c.Counters.BytesRead.Add(e.Length)
-	c.Counters.BytesFromCache.Add(e.Length)
-	c.Counters.BytesLocal.Add(e.Length)
-	return nil
+	return part.readVerified(p, 0)
 }
 
 // extentFile is a worker's cache file that is opened for each read.

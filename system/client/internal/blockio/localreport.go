@@ -1,0 +1,118 @@
+package blockio
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
+)
+
+// Limits on reporting short-circuit reads to workers.
+const (
+	localReportDelay   = 100 * time.Millisecond // from a read to its report
+	localReportTimeout = time.Second
+	maxReportedRanges  = 1024 // per report; further reads only add to its byte counts
+)
+
+// localReporter reports short-circuit reads to the workers, which cannot observe them. Workers use
+// the reports only for statistics, so a report that fails is dropped. A localReporter is safe for
+// concurrent use.
+type localReporter struct {
+	conn    *session.Conn
+	sending *host.Mutex // held during flush
+
+	mu      sync.Mutex
+	pending map[string]*localReport // by the worker's address; nil if no flush is scheduled
+}
+
+// localReport holds the unreported reads of one worker's files.
+type localReport struct {
+	request pb.ReportLocalReadsRequest
+	files   map[dfs.FileVersion]*pb.LocalFileReads // indexes request.Files
+	ranges  int
+}
+
+// add records a read from the worker at address. It does not block.
+func (r *localReporter) add(address string, s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.pending == nil {
+		r.pending = map[string]*localReport{}
+		r.conn.Host.Go("report-local-reads", func() {
+			if r.conn.Host.Sleep(r.conn.Context, localReportDelay) == nil {
+				r.flush()
+			}
+		})
+	}
+	report := r.pending[address]
+	if report == nil {
+		report = &localReport{files: map[dfs.FileVersion]*pb.LocalFileReads{}}
+		r.pending[address] = report
+	}
+	report.add(s, readType, offset, length)
+}
+
+func (r *localReport) add(s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) {
+	r.request.Bytes += length
+	f, full := r.files[s.File()], r.ranges == maxReportedRanges
+	if f == nil || f.ReadType != pb.ReadType(readType) {
+		if full {
+			return
+		}
+		f = &pb.LocalFileReads{File: refOf(s), ReadType: pb.ReadType(readType)}
+		r.files[s.File()], r.request.Files = f, append(r.request.Files, f)
+	}
+	f.Bytes += length
+	if last := len(f.Ranges) - 1; last >= 0 && f.Ranges[last].Offset+f.Ranges[last].Length == offset {
+		f.Ranges[last].Length += length
+	} else if !full {
+		f.Ranges = append(f.Ranges, &pb.Range{Offset: offset, Length: length})
+		r.ranges++
+	}
+}
+
+// flush waits for a flush that is in progress, and then sends the pending reports.
+func (r *localReporter) flush() {
+	if r.sending.Lock(r.conn.Context) != nil {
+		return
+	}
+	defer r.sending.Unlock()
+	r.mu.Lock()
+	pending := r.pending
+	r.pending = nil
+	r.mu.Unlock()
+	for _, address := range slices.Sorted(maps.Keys(pending)) {
+		r.send(r.conn.Context, address, &pending[address].request)
+	}
+}
+
+func (r *localReporter) send(ctx context.Context, address string, request *pb.ReportLocalReadsRequest) {
+	ctx, cancel := r.conn.Host.WithTimeout(ctx, localReportTimeout)
+	defer cancel()
+	if stub, err := r.conn.DataClient(address); err == nil {
+		_, _ = stub.ReportLocalReads(ctx, request)
+	}
+}
+
+// noteLocalRead accounts for a successful short-circuit read from the worker at address.
+func (c *Client) noteLocalRead(address string, s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) {
+	c.noteRead(s, readType, offset, length, true)
+	c.core.localReads.add(address, s, readType, offset, length)
+	c.core.Counters.BytesRead.Add(length)
+	c.core.Counters.BytesFromCache.Add(length)
+	c.core.Counters.BytesLocal.Add(length)
+}
+
+// FlushLocalReads reports the remaining short-circuit reads. Call it before closing the connection,
+// so that the reads of short-lived programs are counted.
+func (c *Client) FlushLocalReads() {
+	if c.core.Counters.BytesLocal.Load() > 0 {
+		c.core.localReads.flush()
+	}
+}
