@@ -17,7 +17,7 @@ groups:
           runbook_url: https://github.com/forebay/forebay/blob/main/docs/guide/runbooks.md#forebaynoleader
       - alert: ForebayMasterDown
         expr: |
-          max by (cluster, namespace) (forebay_master_voters) - count by (cluster, namespace) (forebay_master_voters > 0) > 0
+          max by (cluster, namespace) (forebay_master_voters) - sum by (cluster, namespace) (forebay_master_is_voter) > 0
         for: 30s
         labels:
           severity: warning
@@ -72,12 +72,12 @@ groups:
           runbook_url: https://github.com/forebay/forebay/blob/main/docs/guide/runbooks.md#forebaystorefailing
       - alert: ForebayTierFull
         expr: |
-          forebay_worker_tier_used_bytes / forebay_worker_tier_capacity_bytes > 0.95
+          forebay_worker_tier_unevictable_bytes / forebay_worker_tier_capacity_bytes > 0.8
         for: 30s
         labels:
           severity: warning
         annotations:
-          summary: "Tier {{ $labels.tier }} ({{ $labels.medium }}) of worker {{ $labels.instance }} is full of data that it cannot evict."
+          summary: "Tier {{ $labels.tier }} ({{ $labels.medium }}) of worker {{ $labels.instance }} is {{ $value | humanizePercentage }} full of data that it cannot evict."
           runbook_url: https://github.com/forebay/forebay/blob/main/docs/guide/runbooks.md#forebaytierfull
       - alert: ForebayTierFailed
         expr: |

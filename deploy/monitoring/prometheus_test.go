@@ -90,6 +90,7 @@ func TestPrometheus(t *testing.T) {
 	stopLoad()
 
 	promtool(t, tools, nil, "check", "rules", "alerts.yaml")
+	promtool(t, tools, nil, "test", "rules", "testdata/alerts_test.yaml")
 	var exported []byte
 	for _, target := range targets {
 		text, err := get(t.Context(), "http://"+target+"/metrics")

@@ -1,6 +1,7 @@
 package master
 
 import (
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/master/namespace"
@@ -35,7 +36,10 @@ func (m *Master) Metrics() []Metric {
 		m.leaderMetric("serving", "1 if this master is the leader and accepts requests, otherwise 0.",
 			func(*leader) int { return 1 }),
 		metric("term", "Current Raft term.", func() uint64 { return m.journal.Status().Term }),
-		metric("voters", "Voting members of the Raft group, as far as this master knows.", m.voters),
+		metric("voters", "Voting members of the Raft group, as far as this master knows.",
+			func() int { return len(m.voters()) }),
+		metric("is_voter", "1 if this master is a voting member of the Raft group, otherwise 0.",
+			func() int { return oneIf(slices.Contains(m.voters(), m.cfg.ID)) }),
 		metric("has_leader", "1 if this master knows the leader, otherwise 0.",
 			func() int { return oneIf(m.journal.Leader() != "") }),
 		metric("journal_failed", "1 if this master cannot write its journal, otherwise 0.", func() int {
@@ -136,13 +140,15 @@ func oneIf(condition bool) int {
 	return 0
 }
 
-// voters returns the number of voting members, or 0 if it is unknown.
-func (m *Master) voters() (n int) {
+// voters returns the IDs of the voting members, or nil if they are unknown.
+func (m *Master) voters() (ids []string) {
 	ctx, cancel := m.h.WithTimeout(m.ctx, time.Second)
 	defer cancel()
 	members, _ := m.journal.Members(ctx)
 	for _, member := range members {
-		n += oneIf(member.Voter)
+		if member.Voter {
+			ids = append(ids, member.ID)
+		}
 	}
-	return n
+	return ids
 }
