@@ -3,6 +3,7 @@ package scenario
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -55,6 +56,45 @@ func (u *user) cacheAdvice(ctx context.Context) error {
 		return p.HitRatio > 1 || p.StoreBytes < 0
 	}) {
 		u.r.violations.Report("cache-advice", "the advice is impossible: %+v", advice)
+	}
+	return nil
+}
+
+// activity reads a shared file, and then fetches the leader's throughput history. Without faults,
+// the history must include that read. That takes 11 seconds, so only the first client does this.
+func (u *user) activity(ctx context.Context) error {
+	const step, settle = 5 * time.Second, 3 * time.Second
+	i, ok := u.pickShared()
+	if !ok || u.id != 0 {
+		return nil
+	}
+	// The leader spreads a heartbeat's bytes over the time since the previous heartbeat.
+	from := u.node.Now().Add(-settle)
+	data, err := u.c.ReadFile(ctx, string(sharedPath(i)))
+	if err == nil {
+		err = u.node.Sleep(ctx, step+2*settle)
+	}
+	if err != nil {
+		return err
+	}
+	masters := admin.NewMasters(u.node, u.r.cluster.Addresses(), operationTimeout)
+	defer masters.Close()
+	a, err := masters.Activity(ctx)
+	if err != nil {
+		return err
+	}
+	var bytes float64
+	for _, r := range a.History {
+		if !(min(r.CacheBytesPerSecond, r.StoreBytesPerSecond, r.WriteBytesPerSecond) >= 0) {
+			u.r.violations.Report("activity", "the rates are impossible: %+v", r)
+		}
+		if r.Time.After(from) {
+			bytes += (r.CacheBytesPerSecond + r.StoreBytesPerSecond) * step.Seconds()
+		}
+	}
+	covered := len(a.History) > 0 && a.History[0].Time.Add(-step).Before(from)
+	if covered && u.r.faultFree() && math.Round(bytes) < float64(len(data)) {
+		u.r.violations.Report("activity", "the history has %.0f bytes since a read of %d", bytes, len(data))
 	}
 	return nil
 }

@@ -70,3 +70,14 @@ func TestRunStepsStops(t *testing.T) {
 		}
 	}
 }
+
+// TestActivity checks the throughput history where no other reads can make up for a missing one.
+func TestActivity(t *testing.T) {
+	report := mustRun(t, &Scenario{
+		Name: "activity", Masters: 3, Workers: 2, Clients: 1, Racks: 1, Duration: time.Minute, Rate: 1,
+		Files: 3, FileSize: 5000, Mix: map[string]int{"activity": 1},
+	}, 1)
+	if k := report.Kinds["activity"]; k == nil || k.Failed > 0 || len(report.Violations) > 0 {
+		t.Errorf("%+v, %v", k, report.Violations)
+	}
+}

@@ -124,7 +124,7 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 var longOperations = []string{
 	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount",
 	"persist-status",
-	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice",
+	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity",
 }
 
 // swarmLongOperations enables a random subset of longOperations and, in half of the cases, the

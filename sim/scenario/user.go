@@ -77,6 +77,7 @@ var operationTable = []struct {
 	{"token", (*user).useToken},
 	{"route", (*user).readByRoute},
 	{"cache-advice", (*user).cacheAdvice},
+	{"activity", (*user).activity},
 }
 
 // operations indexes operationTable by name.
