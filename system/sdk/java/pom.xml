@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.forebay</groupId>
   <artifactId>forebay-client</artifactId>
-  <version>0.1.0-SNAPSHOT</version>
+  <version>0.1.0</version>
   <description>The Java client and the Hadoop file system of Forebay.</description>
 
   <properties>
