@@ -54,7 +54,7 @@ type Options struct {
 	Requests   *metrics.Requests // optional; see RegisterMetrics
 
 	// StagingDir holds the files that are being written. The default is a per-user directory under
-	// os.TempDir. StagingBytes limits their total size.
+	// os.TempDir. StagingBytes limits their total size, including files whose upload failed.
 	StagingDir   string
 	StagingBytes int64
 

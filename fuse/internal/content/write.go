@@ -345,6 +345,11 @@ func (f *File) trackChanges() {
 // has overwritten the open version, so that it can no longer be fetched, stageLatest copies the
 // current version instead. mu is held.
 func (f *File) stageLatest(keep int64) error {
+	if !f.state.unflushed() {
+		if err := f.env.Staging.Admit(); err != nil {
+			return err
+		}
+	}
 	for round := 1; ; round++ {
 		f.trackChanges()
 		err := f.stage(keep)
@@ -411,7 +416,7 @@ func (f *File) stage(keep int64) error {
 // storing them. An unpersisted file is stored if it fits, because each flush has to read all of it.
 // mu is held.
 func (f *File) leavesRemote(s *dfs.FileStatus, bytes int64) bool {
-	free := f.env.Staging.Limit - f.env.Staging.Used()
+	free := f.env.Staging.Free()
 	return f.backingState == NoBacking && !s.Unreadable && bytes > 0 &&
 		(bytes >= minRemoteBytes && s.Persist == dfs.Persisted || bytes > free/2)
 }

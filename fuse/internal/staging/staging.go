@@ -1,7 +1,8 @@
 // Package staging manages the local directory that holds copies of files while they are written.
 //
 // It allocates staging files, limits their total size, and preserves the ones that could not be
-// flushed. It never contacts the cluster.
+// flushed. It never removes those unsent files, and refuses new writes when they reach a bound. It
+// never contacts the cluster.
 package staging
 
 import (
@@ -31,14 +32,15 @@ const (
 	filePattern           = "forebay-*.staged"
 )
 
-// Dir is a staging directory. Several FUSE mounts may share one. Limit applies only to the files of
-// this Dir. It is safe for concurrent use.
+// Dir is a staging directory. Several FUSE mounts may share one. Limit applies to the files of this
+// Dir together with all unsent files in the directory. It is safe for concurrent use.
 type Dir struct {
 	Path  string
 	Limit int64 // in bytes
 
-	state *recovery.State
-	used  atomic.Int64 // the bytes that the copies store
+	state  *recovery.State
+	used   atomic.Int64 // the bytes that the copies store
+	unsent unsentFiles
 
 	mu        sync.Mutex
 	spare     []*os.File
@@ -94,9 +96,21 @@ func Prepare(path string) (string, error) {
 
 // New returns the staging directory at path, which must exist. state may be nil.
 func New(path string, limitBytes int64, state *recovery.State) *Dir {
-	return &Dir{
+	d := &Dir{
 		Path: path, Limit: limitBytes, state: state, records: make(map[*os.File]*record), lastID: state.Sequence(),
 	}
+	d.unsent.recount(path)
+	return d
+}
+
+// Admit returns NoSpace if the directory has no room for another unsent file. Call it before a file
+// gets its first unflushed change.
+func (d *Dir) Admit() error {
+	if d.unsent.check(d.Path, d.Limit) == nil {
+		return nil
+	}
+	d.unsent.recount(d.Path)
+	return d.unsent.check(d.Path, d.Limit)
 }
 
 // Create returns an empty file that only this user can read. The caller must pass it to Discard or
@@ -115,6 +129,7 @@ func (d *Dir) Create() (*os.File, error) {
 	if err != nil {
 		return nil, dfs.Errorf(dfs.NoSpace, "stage", d.Path, "%v: choose another --staging-dir", err)
 	}
+	markInUse(file)
 	d.assignID(file)
 	return file, nil
 }
@@ -168,12 +183,16 @@ func (d *Dir) Resize(from, to int64) error {
 	if to > MaxFileBytes {
 		return syscall.EFBIG
 	}
+	if to > from && to-from > d.Free() && d.unsent.bytes.Load() > 0 {
+		d.unsent.recount(d.Path)
+	}
 	for {
-		used := d.used.Load()
-		if to > from && to-from > d.Limit-used {
+		used, unsent := d.used.Load(), d.unsent.bytes.Load()
+		if to > from && to-from > d.Limit-used-unsent {
 			return dfs.Errorf(dfs.NoSpace, "stage", d.Path,
-				"open files use %d of %d staging bytes and %d more are needed: close files or raise --staging-size",
-				used, d.Limit, to-from)
+				"open files use %d and unsent files %d of %d staging bytes, and %d more are needed: "+
+					"close files, remove unsent files or raise --staging-size",
+				used, unsent, d.Limit, to-from)
 		}
 		if d.used.CompareAndSwap(used, used+to-from) {
 			return nil
@@ -184,15 +203,20 @@ func (d *Dir) Resize(from, to int64) error {
 // Adjust changes the bytes in use by delta, regardless of the limit.
 func (d *Dir) Adjust(delta int64) { d.used.Add(delta) }
 
-// Used returns the bytes in use.
+// Free returns the bytes that neither copies nor unsent files use. It can be negative.
+func (d *Dir) Free() int64 { return d.Limit - d.used.Load() - d.unsent.bytes.Load() }
+
+// Used returns the bytes in use, without those of unsent files.
 func (d *Dir) Used() int64 { return d.used.Load() }
 
 // Preserve renames a copy that could not be flushed to unsent-INODE-NAME.RANDOM, so that an
-// operator can find it. It returns the file's path, which is unchanged after an error.
-func (d *Dir) Preserve(file *os.File, inode dfs.InodeID, name string) (string, error) {
+// operator can find it. It returns the file's path, which is unchanged after an error. The file now
+// counts as unsent, and the caller must release its reservation.
+func (d *Dir) Preserve(file *os.File, inode dfs.InodeID, name string) (path string, err error) {
+	defer func() { d.unsent.add(path) }()
 	d.dropRecord(file)
 	name = strings.ToValidUTF8(name[:min(len(name), maxPreservedNameBytes)], "")
-	target, err := os.CreateTemp(d.Path, fmt.Sprintf("unsent-%d-%s.*", inode, name))
+	target, err := os.CreateTemp(d.Path, fmt.Sprintf("%s%d-%s.*", unsentPrefix, inode, name))
 	if err != nil {
 		return file.Name(), err
 	}
@@ -281,6 +305,7 @@ func (d *Dir) Claim(id uint64) (*os.File, error) {
 		d.state.Drop(&r.slot)
 		return nil, err
 	}
+	markInUse(file)
 	d.records[file] = r
 	return file, nil
 }
@@ -293,4 +318,5 @@ func (d *Dir) RemoveUnclaimed() {
 		d.state.Drop(&r.slot)
 	}
 	d.unclaimed = nil
+	d.unsent.recount(d.Path) // New counted the crashed daemon's files as unsent.
 }

@@ -1,6 +1,8 @@
 package staging
 
 import (
+	"crypto/rand"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -100,6 +102,63 @@ func TestPreserveFails(t *testing.T) {
 	}
 	if _, err := s.Create(); !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), "--staging") {
 		t.Errorf("a missing directory: %v", err)
+	}
+}
+
+// TestUnsentBytes checks that preserved copies and the files of a dead daemon use staging space
+// until they are removed, and that holes and the files of a running daemon do not.
+func TestUnsentBytes(t *testing.T) {
+	const each, limit = 1 << 20, 4 << 20
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantFree := func(d *Dir, free int64) {
+		t.Helper()
+		if err := d.Resize(0, free+each/2); !dfs.IsKind(err, dfs.NoSpace) {
+			t.Fatalf("reserving more than %d bytes: %v", free, err)
+		}
+		must(d.Resize(0, free-each/2))
+		must(d.Resize(free-each/2, 0))
+	}
+	first, data := New(t.TempDir(), limit, nil), make([]byte, each)
+	rand.Read(data)
+	var files []*os.File
+	for range 3 {
+		file, err := first.Create()
+		must(err)
+		defer file.Close()
+		_, err = file.WriteAt(data, 1<<30)
+		must(err)
+		files = append(files, file)
+	}
+	kept, err := first.Preserve(files[0], 1, "f")
+	must(err)
+	wantFree(first, limit-each)
+	must(files[1].Close())
+	second := New(first.Path, limit, nil)
+	wantFree(second, limit-2*each)
+	must(os.Remove(kept))
+	wantFree(second, limit-each)
+}
+
+// TestUnsentCount checks that the number of unsent files is bounded even if they are empty.
+func TestUnsentCount(t *testing.T) {
+	dir := t.TempDir()
+	for i := range maxUnsentFiles {
+		if err := os.WriteFile(fmt.Sprintf("%s/unsent-%d", dir, i), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s := New(dir, 1<<30, nil)
+	if err := s.Admit(); !dfs.IsKind(err, dfs.NoSpace) {
+		t.Errorf("at the bound: %v", err)
+	}
+	_ = os.Remove(dir + "/unsent-0")
+	if err := s.Admit(); err != nil {
+		t.Errorf("below the bound: %v", err)
 	}
 }
 
