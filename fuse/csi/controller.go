@@ -30,7 +30,7 @@ const (
 )
 
 // Controller implements the CSI controller service. A dynamic volume is a directory with a quota,
-// and its ID is its path.
+// and its ID contains its path; see volumeID.
 //
 // The controller expands and deletes only a directory whose mark names that directory's own path.
 // It never marks a directory that already exists. To make creation atomic, it prepares the
@@ -170,6 +170,10 @@ func (c *Controller) CreateVolume(
 		return nil, err
 	}
 	defer unlock()
+	mount, err := c.mountOf(ctx, want.Path)
+	if err != nil {
+		return nil, err
+	}
 	if err := c.removePending(ctx, want.Path); err != nil {
 		return nil, err
 	}
@@ -182,7 +186,32 @@ func (c *Controller) CreateVolume(
 	if err != nil {
 		return nil, err
 	}
-	return &spec.CreateVolumeResponse{Volume: &spec.Volume{VolumeId: string(want.Path), CapacityBytes: quota}}, nil
+	if err := c.checkSameMount(ctx, want.Path, mount); err != nil {
+		return nil, err
+	}
+	id := volumeID(mount, want.Path)
+	return &spec.CreateVolumeResponse{Volume: &spec.Volume{VolumeId: id, CapacityBytes: quota}}, nil
+}
+
+// mountOf returns the under-store mount that contains path, which need not exist.
+func (c *Controller) mountOf(ctx context.Context, path dfs.Path) (admin.Mount, error) {
+	mounts, err := admin.For(c.client).Mounts(ctx)
+	deepest := admin.Mount{Path: dfs.Root}
+	for _, m := range mounts {
+		if m.Path.Contains(path) && deepest.Path.Contains(m.Path) {
+			deepest = m
+		}
+	}
+	return deepest, err
+}
+
+// checkSameMount returns Aborted, which callers retry, if path is no longer in the given mount.
+func (c *Controller) checkSameMount(ctx context.Context, path dfs.Path, before admin.Mount) error {
+	now, err := c.mountOf(ctx, path)
+	if err == nil && now.ID != before.ID {
+		return status.Errorf(codes.Aborted, "the under store of volume %s has changed: try again", path)
+	}
+	return err
 }
 
 // checkExisting returns the quota of dir if an earlier attempt of the same request created it, and
@@ -268,7 +297,7 @@ func (c *Controller) removePending(ctx context.Context, path dfs.Path) error {
 // find returns the directory of a dynamic volume, and locks the volume. It returns NotFound if
 // nothing has that ID, and Conflict for a path that the controller did not create.
 func (c *Controller) find(ctx context.Context, op, id string) (dir *dfs.FileStatus, unlock func(), err error) {
-	path, err := dfs.ParsePath(id)
+	path, err := dfs.ParsePath(withoutHash(id))
 	if err != nil {
 		return nil, nil, dfs.Errorf(dfs.NotFound, op, id, "the ID is not that of a dynamic volume")
 	}
@@ -286,7 +315,8 @@ func (c *Controller) find(ctx context.Context, op, id string) (dir *dfs.FileStat
 	return nil, nil, err
 }
 
-// DeleteVolume removes a dynamic volume with its contents, also from the under store.
+// DeleteVolume removes a dynamic volume with its contents, also from the under store. It also
+// succeeds for an unknown ID, and if the volume's under store shows that the directory is gone.
 func (c *Controller) DeleteVolume(
 	ctx context.Context, r *spec.DeleteVolumeRequest,
 ) (*spec.DeleteVolumeResponse, error) {
@@ -297,12 +327,37 @@ func (c *Controller) DeleteVolume(
 	if err == nil {
 		defer unlock()
 		// Without Force, this fails if the under store has entries that Forebay has not seen.
-		err = c.client.Remove(ctx, r.VolumeId, client.RemoveOptions{Recursive: true, Only: dir.File()})
+		err = c.client.Remove(ctx, withoutHash(r.VolumeId), client.RemoveOptions{Recursive: true, Only: dir.File()})
 	}
-	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
+	if dfs.IsKind(err, dfs.NotFound) {
+		err = c.checkGone(ctx, r.VolumeId)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return &spec.DeleteVolumeResponse{}, nil
+}
+
+// checkGone returns nil only if a volume that is missing from the namespace is also missing from
+// the under store in which it was created.
+func (c *Controller) checkGone(ctx context.Context, id string) error {
+	path, invalid := dfs.ParsePath(withoutHash(id))
+	if invalid != nil {
+		return nil // No volume has ever had this ID.
+	}
+	mount, err := c.mountOf(ctx, path)
+	if err != nil {
+		return err
+	}
+	if hashPrefix.MatchString(id) && id != volumeID(mount, path) {
+		return dfs.Errorf(dfs.Conflict, "delete volume", id, "its under store is not mounted, and may still hold "+
+			"its files: mount the store at its former path, or give the PersistentVolume the reclaim policy Retain")
+	}
+	if _, err := c.client.Stat(ctx, string(path), client.WithSyncInterval(0)); !dfs.IsKind(err, dfs.NotFound) {
+		return cmp.Or[error](err, dfs.Errorf(dfs.Conflict, "delete volume", id,
+			"its directory is still in the under store: remove it with 'forebay fs rm -r'"))
+	}
+	return c.checkSameMount(ctx, path, mount)
 }
 
 // ControllerExpandVolume raises the quota of a dynamic volume. It never lowers it.

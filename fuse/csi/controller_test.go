@@ -153,6 +153,35 @@ func TestController(t *testing.T) {
 		survives(t, "/kept", filepath.Join(under, "kept/file"))
 		survives(t, id, filepath.Join(under, "kept/file"))
 	})
+	t.Run("an unmounted under store", func(t *testing.T) {
+		a, store := admin.For(c), admin.Mount{Path: "/store", URI: t.TempDir(), SyncInterval: -1}
+		must(t, a.Mount(ctx, store))
+		var ids []string
+		for _, name := range []string{"deleted", "h"} {
+			r, err := controller.CreateVolume(ctx, createRequest(name, 9, map[string]string{"parent": "/store/v"}))
+			must(t, err)
+			ids = append(ids, r.Volume.VolumeId)
+		}
+		must(t, remove(ids[0]))
+		must(t, remove(ids[0]))
+		id, file := ids[1], filepath.Join(store.URI, "v/h/file")
+		dir, err := directoryOf(id, nil)
+		must(t, err)
+		must(t, c.WriteFile(ctx, string(dir.Join("file")), []byte("data")))
+
+		must(t, a.Unmount(ctx, store.Path))
+		survives(t, id, file)
+		must(t, remove("/unknown/volume"))
+		must(t, a.Mount(ctx, admin.Mount{Path: store.Path, URI: t.TempDir()}))
+		must(t, c.Mkdir(ctx, "/store/v"))
+		survives(t, id, file) // Another store at the same path proves nothing.
+		must(t, a.Unmount(ctx, store.Path))
+
+		must(t, a.Mount(ctx, store))
+		survives(t, id, file) // The mark was lost.
+		must(t, c.Remove(ctx, string(dir), client.RemoveOptions{Recursive: true, Force: true}))
+		must(t, remove(id))
+	})
 	t.Run("an under store in a volume", func(t *testing.T) {
 		id, store := create(t, "g"), t.TempDir()
 		must(t, os.WriteFile(filepath.Join(store, "file"), nil, 0o644))

@@ -282,6 +282,7 @@ func TestDriver(t *testing.T) {
 	}{
 		{"sanity", d.testSanity}, {"quota", d.testQuota}, {"static", d.testStatic}, {"identity", d.testIdentity},
 		{"mount points", d.testMountPoints}, {"plugin killed", d.testPluginKilled}, {"pod killed", d.testPodKilled},
+		{"unsent files", d.testUnsent}, {"small disk", d.testSmallDisk},
 		{"mounter killed", d.testMounterKilled}, {"mounter stopped", d.testMounterStopped},
 	} {
 		if !t.Run(c.name, c.run) {
@@ -328,6 +329,73 @@ func (d *driver) testQuota(t *testing.T) {
 	if _, err := os.Stat(d.path("under") + v.request.VolumeId); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("after the deletion, the under store gives %v", err)
 	}
+}
+
+// exceedQuota writes files of 1 MiB that exceed the volume's quota, until one fails with ENOSPC. It
+// returns the number of files before that one.
+func (v volume) exceedQuota(target string) int {
+	v.t.Helper()
+	for n := range 20 {
+		err := os.WriteFile(target+"/"+rand.Text(), random(1<<20), 0o644)
+		if errors.Is(err, syscall.ENOSPC) {
+			return n
+		} else if !errors.Is(err, syscall.EDQUOT) {
+			v.t.Fatalf("exceeding the quota gave %v", err)
+		}
+	}
+	v.t.Fatal("the volume still accepts writes that it cannot upload")
+	return 0
+}
+
+// removeUnsent removes the unsent files of all volumes, and returns their total length.
+func (d *driver) removeUnsent(t *testing.T) (total int64) {
+	t.Helper()
+	files, _ := filepath.Glob(d.path("state/staging/*/unsent-*"))
+	for _, file := range files {
+		s, err := os.Stat(file)
+		must(t, errors.Join(err, os.Remove(file)))
+		total += s.Size()
+	}
+	return total
+}
+
+// testUnsent checks that failed uploads count against a volume's staging space, also after the
+// volume has been mounted again, until they are removed.
+func (d *driver) testUnsent(t *testing.T) {
+	d.removeUnsent(t)
+	v := d.dynamic(t, 10, nil, "staging-size=3MiB")
+	target := v.publish(false)
+	v.exceedQuota(target)
+	v.remove(target)
+	target = v.publish(false)
+	v.exceedQuota(target)
+	if total := d.removeUnsent(t); total != 3<<20 {
+		t.Errorf("the unsent files have %d bytes, want 3 MiB", total)
+	}
+	must(t, os.WriteFile(target+"/file", []byte("fits"), 0o644))
+	v.remove(target)
+}
+
+// testSmallDisk checks that failed uploads cannot fill a disk that is smaller than the staging
+// space, either through one volume or through a series of them.
+func (d *driver) testSmallDisk(t *testing.T) {
+	inMounter := func(args ...string) {
+		pid := strconv.Itoa(d.processes["mounter"].Process.Pid)
+		must(t, exec.Command("nsenter", append([]string{"--mount", "--target", pid}, args...)...).Run())
+	}
+	inMounter("mount", "-t", "tmpfs", "-o", "size=16m", "tmpfs", d.path("state/staging"))
+	defer inMounter("umount", "-l", d.path("state/staging"))
+	v := d.dynamic(t, 10, nil)
+	target := v.publish(false)
+	// The kernel sends RELEASE asynchronously, so the last files may be counted late.
+	if n := v.exceedQuota(target); n < 8 || n > 13 {
+		t.Errorf("%d MiB were accepted, want about half of the disk", n)
+	}
+	v.remove(target)
+	wantCode(t, "staging a writable volume", d.static(t, "/volumes", "").stage(), codes.ResourceExhausted)
+	v = d.static(t, "/volumes", "", "ro")
+	must(t, v.stage())
+	v.remove()
 }
 
 // testStatic checks a volume for an existing directory, with a read-only and a writable target.

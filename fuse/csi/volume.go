@@ -1,21 +1,40 @@
 package csi
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 
 	"github.com/forebay/forebay/fuse/csi/mounter"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 )
 
 // pathAttribute is the volume attribute that names the directory of a static volume.
 const pathAttribute = "path"
 
-// directoryOf returns the directory of a volume: its path attribute, or else its ID. The ID of a
-// dynamic volume is its path.
+// volumeID returns the ID of the dynamic volume at path, which is in the under-store mount m. In
+// the root mount, the ID is the path. Other stores can be unmounted, which leaves no trace of their
+// volumes in the namespace, so there the ID starts with a hash of the directory's URI.
+func volumeID(m admin.Mount, path dfs.Path) string {
+	if m.Path.IsRoot() {
+		return string(path)
+	}
+	sum := sha256.Sum256([]byte(strings.TrimRight(m.URI, "/") + "/" + m.Path.Relative(path)))
+	return fmt.Sprintf("%x:%s", sum[:8], path)
+}
+
+var hashPrefix = regexp.MustCompile(`^[0-9a-f]{16}:`)
+
+// withoutHash returns id without the hash that volumeID may have added.
+func withoutHash(id string) string { return hashPrefix.ReplaceAllString(id, "") }
+
+// directoryOf returns the directory of a volume: its path attribute, or else the path in its ID.
 func directoryOf(id string, attributes map[string]string) (dfs.Path, error) {
 	for _, key := range slices.Sorted(maps.Keys(attributes)) {
 		if key != pathAttribute && !addedByKubernetes(key) {
@@ -27,11 +46,11 @@ func directoryOf(id string, attributes map[string]string) (dfs.Path, error) {
 	if path, ok := attributes[pathAttribute]; ok {
 		return dfs.ParsePath(path)
 	}
-	if !strings.HasPrefix(id, "/") {
+	if !strings.HasPrefix(withoutHash(id), "/") {
 		return "", dfs.Errorf(dfs.NotFound, "find volume", id,
 			"its handle is not an absolute path: set the volume attribute %q to its directory", pathAttribute)
 	}
-	return dfs.ParsePath(id)
+	return dfs.ParsePath(withoutHash(id))
 }
 
 // addedByKubernetes reports whether Kubernetes, and not the user, sets a parameter or attribute.

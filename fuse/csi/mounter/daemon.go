@@ -62,13 +62,13 @@ func (m *Mounter) startDaemon(v Volume) (*daemon, error) {
 	if err != nil {
 		return nil, err
 	}
-	staging, err := m.store.newStagingDir(v.ID)
+	staging, err := m.store.acquireStagingDir(v.ID)
 	if err != nil {
 		return nil, err
 	}
 	output, input, err := os.Pipe()
 	if err != nil {
-		m.store.cleanStagingDir(staging)
+		m.store.releaseStagingDir(staging)
 		return nil, err
 	}
 	cmd := exec.Command(m.cfg.Command[0], slices.Concat(m.cfg.Command[1:], flags,
@@ -88,7 +88,7 @@ func (m *Mounter) startDaemon(v Volume) (*daemon, error) {
 		// If only the supervisor was killed, its child still serves the bind mounts. That child
 		// holds the pipe open, and needs the staging directory.
 		<-logged
-		m.store.cleanStagingDir(staging)
+		m.store.releaseStagingDir(staging)
 		close(d.exited)
 	})
 	go func() {

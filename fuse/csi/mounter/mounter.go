@@ -225,7 +225,12 @@ func (m *Mounter) resolve(path string) (string, error) {
 
 // admit returns an error if the mounter cannot accept another volume. m.volumes must already
 // contain the new volume.
-func (m *Mounter) admit(id string) error {
+func (m *Mounter) admit(id string, options []string) error {
+	if !isReadOnly(options) {
+		if err := m.store.checkUnsent(); err != nil {
+			return err
+		}
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
@@ -253,7 +258,7 @@ func (m *Mounter) mount(ctx context.Context, want Volume, target *Target) (err e
 	defer m.release(v)
 	s := v.status
 	if s.Point == "" {
-		s.Volume, err = want, cmp.Or(m.admit(want.ID), m.checkUnclaimed(v, want.Point))
+		s.Volume, err = want, cmp.Or(m.admit(want.ID, want.Options), m.checkUnclaimed(v, want.Point))
 	} else if s.Point != want.Point || s.Directory != want.Directory || !slices.Equal(s.Options, want.Options) {
 		err = dfs.Errorf(dfs.AlreadyExists, "mount volume", want.ID, "it is mounted from %s with the options %q: "+
 			"stop the pods on this node that use it, or give each PersistentVolume its own handle",

@@ -53,6 +53,12 @@ func CheckOptions(list []string) error {
 	return err
 }
 
+// isReadOnly reports whether the mount options are valid and include "ro".
+func isReadOnly(list []string) bool {
+	flags, _, _ := translate(list)
+	return slices.Contains(flags, options["ro"].flag)
+}
+
 // translate returns the flags and the environment variables for mount options.
 func translate(list []string) (flags, environ []string, err error) {
 	for text := range strings.SplitSeq(strings.Join(list, ","), ",") {

@@ -9,8 +9,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 
+	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -18,7 +20,7 @@ import (
 //
 //	lock              held by the running mounter
 //	volumes/KEY.json  the Status of a volume
-//	staging/KEY-*     the staging directory of one FUSE daemon
+//	staging/KEY       the staging directory of a volume
 //	bind/*            temporary mount points
 //
 // Records are not synced to the disk, because they are useless after a reboot.
@@ -26,6 +28,9 @@ type store struct {
 	dir  string
 	lock *os.File
 	log  *slog.Logger
+
+	mu      sync.Mutex
+	daemons map[string]int // the number of FUSE daemons that use each staging directory
 }
 
 // openStore locks dir, and cleans up after the previous mounter.
@@ -33,7 +38,7 @@ func openStore(dir string, log *slog.Logger) (s *store, err error) {
 	for _, name := range []string{"volumes", "staging", "bind"} {
 		err = errors.Join(err, os.MkdirAll(filepath.Join(dir, name), 0o700))
 	}
-	s = &store{log: log}
+	s = &store{log: log, daemons: make(map[string]int)}
 	if err == nil {
 		s.dir, err = filepath.Abs(dir)
 	}
@@ -120,20 +125,48 @@ func (s *store) remove(id string) error {
 // volumeFile is the file in a staging directory that tells an operator the ID of its volume.
 const volumeFile = "volume"
 
-// newStagingDir creates the staging directory for one FUSE daemon.
-func (s *store) newStagingDir(id string) (string, error) {
-	dir, err := os.MkdirTemp(filepath.Join(s.dir, "staging"), key(id)+"-")
-	if err != nil {
-		return "", err
+// acquireStagingDir returns the staging directory for a FUSE daemon, which the caller must pass to
+// releaseStagingDir. All daemons of a volume get the same one, so that the unsent files of earlier
+// daemons count against the volume's staging space.
+func (s *store) acquireStagingDir(id string) (string, error) {
+	dir := filepath.Join(s.dir, "staging", key(id))
+	s.mu.Lock()
+	s.daemons[dir]++
+	s.mu.Unlock()
+	err := os.MkdirAll(dir, 0o700)
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, volumeFile), []byte(id+"\n"), 0o600)
 	}
-	if err := os.WriteFile(filepath.Join(dir, volumeFile), []byte(id+"\n"), 0o600); err != nil {
-		s.cleanStagingDir(dir)
+	if err != nil {
+		s.releaseStagingDir(dir)
 		return "", err
 	}
 	return dir, nil
 }
 
-// cleanStagingDir removes the staging directory of a daemon that has exited, unless it holds data.
+// releaseStagingDir cleans dir unless another daemon uses it. A volume can be mounted again while
+// its previous daemon is still uploading.
+func (s *store) releaseStagingDir(dir string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.daemons[dir]--; s.daemons[dir] == 0 {
+		delete(s.daemons, dir)
+		s.cleanStagingDir(dir)
+	}
+}
+
+// checkUnsent returns NoSpace if the unsent files of all volumes use too much of the disk. They
+// outlive their volumes, so the limit of each volume does not bound their total.
+func (s *store) checkUnsent() error {
+	var total int64
+	for _, dir := range s.list("staging") {
+		_, bytes := staging.CountUnsent(dir)
+		total += bytes
+	}
+	return staging.CheckDisk(filepath.Join(s.dir, "staging"), total)
+}
+
+// cleanStagingDir removes a staging directory that no daemon uses, unless it holds data.
 func (s *store) cleanStagingDir(dir string) {
 	entries, _ := os.ReadDir(dir) // After an error, the directory stays.
 	kept := 0
