@@ -103,7 +103,7 @@ func commandSections(page io.Writer, path []string, run func(args []string) stri
 
 func configurationPage(_ *testing.T, page io.Writer) {
 	fmt.Fprint(page, "# Configuration\n\n",
-		"Set a key in the YAML file, in the environment, or with `--set key=value`. Later sources take precedence.\n",
+		"Set a key in the YAML file, in the environment, or with a server's `--set key=value`. Later sources win.\n",
 		"The variable for `master.journal.dir` is `FOREBAY_MASTER_JOURNAL_DIR`. Sizes and durations need units,\n",
 		"as in `64MiB` and `500ms`.\n")
 	section := ""

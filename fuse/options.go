@@ -44,6 +44,7 @@ const maxMetadataTTL = access.Interval
 // Options configure a mount. The zero value selects the defaults.
 type Options struct {
 	Root       dfs.Path // the directory to mount; the default is the whole namespace
+	Source     string   // the name in the mount table; the default is "forebay:" and Root
 	Profile    Profile  // the default is General
 	ReadOnly   bool     // implied by Dataset
 	NoExec     bool     // forbid executing files
@@ -109,7 +110,8 @@ func (o Options) withDefaults() (Options, error) {
 // kernelOptions returns the options for go-fuse.
 func (o Options) kernelOptions() fuse.MountOptions {
 	k := fuse.MountOptions{
-		FsName: "forebay:" + string(o.Root), Name: "forebay", AllowOther: o.AllowOther, DirectMount: os.Geteuid() == 0,
+		FsName: cmp.Or(o.Source, "forebay:"+string(o.Root)), Name: "forebay",
+		AllowOther: o.AllowOther, DirectMount: os.Geteuid() == 0,
 		Options:  []string{"default_permissions"}, // the kernel checks permissions without a request
 		MaxWrite: server.MaxTransferBytes, MaxReadAhead: server.MaxTransferBytes,
 		MaxBackground: 64, // concurrent asynchronous requests, mostly readahead

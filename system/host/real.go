@@ -166,7 +166,7 @@ func ListenForMetadata(h Host, addr string) (Server, error) {
 func (*Real) Listen(addr string, options ...grpc.ServerOption) (Server, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
-		return nil, fmt.Errorf("listen on %s: %w; choose a free port, or 0 for any", addr, err)
+		return nil, fmt.Errorf("listen on %s: %w; stop any process that uses the port, or choose another", addr, err)
 	}
 	s := &realServer{listener: l}
 	s.Server = grpc.NewServer(append([]grpc.ServerOption{

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -206,7 +207,7 @@ func printMembership(a *app, q *admin.Membership) error {
 	if a.asJSON() {
 		return a.printJSON(q)
 	}
-	a.printf("term %d, leader for clients %s\n", q.Term, q.Leader)
+	a.printf("term %d, leader for clients %s\n", q.Term, cmp.Or(q.Leader, "not yet known"))
 	return a.table("ID\tJOURNAL ADDRESS\tVOTER\tLEADER", func(row func(...any)) {
 		for _, m := range q.Members {
 			row(m.ID, m.JournalAddress, m.Voter, m.Leader)

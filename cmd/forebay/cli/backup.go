@@ -71,7 +71,7 @@ func backupToFile(target string, write func(io.Writer) error) error {
 	}
 	part, err := os.CreateTemp(filepath.Dir(target), ".forebay-*.part")
 	if err != nil {
-		return dfs.Errorf(dfs.Unavailable, op, target, "%v", err)
+		return localError(op, target, err)
 	}
 	defer func() {
 		_ = part.Close()

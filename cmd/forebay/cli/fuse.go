@@ -106,6 +106,7 @@ func fuseMountCommand(a *app) *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&root, "root", root, "`directory` of the namespace to mount")
+	f.StringVar(&o.Source, "fsname", "", "`name` of the source in the mount table (default forebay:ROOT)")
 	f.StringVar(&profile, "profile", profile,
 		"mount behavior: general (read-write) or dataset (read-only, cached for longer)")
 	f.DurationVar(&o.MetadataTTL, "metadata-ttl", 0,
@@ -255,7 +256,8 @@ func MountHelper(args []string) []string {
 	if masters != "" {
 		out = append(out, "--master="+masters)
 	}
-	return append(append(out, "--root=/"+root, "--"), operands[1:]...)
+	// "mount -a" skips a mounted entry only if the mount table has the entry's source.
+	return append(append(out, "--root=/"+root, "--fsname="+operands[0], "--"), operands[1:]...)
 }
 
 // ignoredMountOptions are generic options of mount(8). The atime options have no effect, because

@@ -128,6 +128,8 @@ func TestMountHelper(t *testing.T) {
 			"--root=/ -- /mnt",
 		"": "mount --background",
 	} {
+		source, _, _ := strings.Cut(line, " ")
+		want = strings.Replace(want, " -- ", " --fsname="+source+" -- ", 1)
 		if got := MountHelper(strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%q: %q", line, got)
 		}

@@ -91,7 +91,7 @@ func (e *Evaluator) CheckMakeDirectory(r Request, p dfs.Path, op *proto.MakeDire
 	}
 	if f.missing > 1 && !op.Recursive {
 		return false, dfs.Errorf(dfs.NotFound, "mkdir", string(p),
-			"directory %q does not exist: create it first, or request parents", ancestor(p, f.missing-1))
+			"directory %q does not exist: create it first", ancestor(p, f.missing-1))
 	}
 	return false, cmp.Or(checkAccess(&r, f.deepest, permWrite|permExecute, "mkdir", p),
 		e.checkQuota(&r, f.deepest.ID, 0, dfs.Quota{Inodes: int64(f.missing)}, "mkdir", p))
@@ -104,7 +104,7 @@ func (t *txn) parents(
 ) (*inodestore.Inode, error) {
 	if f.missing > 1 && !recursive {
 		return nil, dfs.Errorf(dfs.NotFound, op, string(p),
-			"directory %q does not exist: create it first, or request parents", ancestor(p, f.missing-1))
+			"directory %q does not exist: create it first", ancestor(p, f.missing-1))
 	}
 	if err := checkAccess(r, f.deepest, permWrite|permExecute, op, p); err != nil {
 		return nil, err

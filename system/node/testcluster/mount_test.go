@@ -232,6 +232,13 @@ func TestMountHelper(t *testing.T) {
 	if got, err := connect(t, c).ReadFile(t.Context(), "/f"); err != nil || string(got) != "x" {
 		t.Errorf("the cluster has %q: %v", got, err)
 	}
+	fstab := filepath.Join(dir, "fstab")
+	if err := os.WriteFile(fstab, []byte(masters+"/ "+point+" fuse.forebay _netdev 0 0\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.Command("mount", "-a", "-T", fstab).CombinedOutput(); err != nil {
+		t.Errorf("mount -a does not recognize the mount: %v: %s", err, out)
+	}
 	if out, err := mount(masters+"/", "rw"); err == nil || !strings.Contains(out, "umount") {
 		t.Errorf("mounted twice: %v: %s", err, out)
 	}
