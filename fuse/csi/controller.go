@@ -295,7 +295,8 @@ func (c *Controller) removePending(ctx context.Context, path dfs.Path) error {
 }
 
 // find returns the directory of a dynamic volume, and locks the volume. It returns NotFound if
-// nothing has that ID, and Conflict for a path that the controller did not create.
+// nothing has that ID, and Conflict for a path that the controller did not create or that is now in
+// another under store.
 func (c *Controller) find(ctx context.Context, op, id string) (dir *dfs.FileStatus, unlock func(), err error) {
 	path, err := dfs.ParsePath(withoutHash(id))
 	if err != nil {
@@ -305,6 +306,9 @@ func (c *Controller) find(ctx context.Context, op, id string) (dir *dfs.FileStat
 		return nil, nil, err
 	}
 	if dir, err = c.client.Stat(ctx, string(path)); err == nil {
+		_, err = c.checkStore(ctx, op, id, path)
+	}
+	if err == nil {
 		if _, ok := markOf(path, dir); ok {
 			return dir, unlock, nil
 		}
@@ -341,23 +345,34 @@ func (c *Controller) DeleteVolume(
 // checkGone returns nil only if a volume that is missing from the namespace is also missing from
 // the under store in which it was created.
 func (c *Controller) checkGone(ctx context.Context, id string) error {
-	path, invalid := dfs.ParsePath(withoutHash(id))
-	if invalid != nil {
+	const op = "delete volume"
+	path, err := dfs.ParsePath(withoutHash(id))
+	if err != nil {
 		return nil // No volume has ever had this ID.
 	}
-	mount, err := c.mountOf(ctx, path)
+	mount, err := c.checkStore(ctx, op, id, path)
 	if err != nil {
 		return err
 	}
-	if hashPrefix.MatchString(id) && id != volumeID(mount, path) {
-		return dfs.Errorf(dfs.Conflict, "delete volume", id, "its under store is not mounted, and may still hold "+
-			"its files: mount the store at its former path, or give the PersistentVolume the reclaim policy Retain")
-	}
-	if _, err := c.client.Stat(ctx, string(path), client.WithSyncInterval(0)); !dfs.IsKind(err, dfs.NotFound) {
-		return cmp.Or[error](err, dfs.Errorf(dfs.Conflict, "delete volume", id,
-			"its directory is still in the under store: remove it with 'forebay fs rm -r'"))
+	switch _, err := c.client.Stat(ctx, string(path), client.WithSyncInterval(0)); {
+	case err == nil:
+		return dfs.Errorf(dfs.Conflict, op, id,
+			"its directory is still in the under store: remove it with 'forebay fs rm -r'")
+	case !dfs.IsKind(err, dfs.NotFound):
+		return err
 	}
 	return c.checkSameMount(ctx, path, mount)
+}
+
+// checkStore returns the under-store mount that contains a volume's path. It returns Conflict if
+// the volume's ID names another store.
+func (c *Controller) checkStore(ctx context.Context, op, id string, path dfs.Path) (admin.Mount, error) {
+	mount, err := c.mountOf(ctx, path)
+	if err == nil && hashPrefix.MatchString(id) && id != volumeID(mount, path) {
+		err = dfs.Errorf(dfs.Conflict, op, id, "its under store is not mounted, and may still hold its files: "+
+			"mount the store at its former path, or give the PersistentVolume the reclaim policy Retain")
+	}
+	return mount, err
 }
 
 // ControllerExpandVolume raises the quota of a dynamic volume. It never lowers it.

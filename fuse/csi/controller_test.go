@@ -175,6 +175,9 @@ func TestController(t *testing.T) {
 		must(t, a.Mount(ctx, admin.Mount{Path: store.Path, URI: t.TempDir()}))
 		must(t, c.Mkdir(ctx, "/store/v"))
 		survives(t, id, file) // Another store at the same path proves nothing.
+		_, err = controller.CreateVolume(ctx, createRequest("h", 9, map[string]string{"parent": "/store/v"}))
+		must(t, err)
+		survives(t, id, file) // The ID must not delete that store's volume of the same name.
 		must(t, a.Unmount(ctx, store.Path))
 
 		must(t, a.Mount(ctx, store))

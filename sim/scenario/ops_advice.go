@@ -85,7 +85,7 @@ func (u *user) activity(ctx context.Context) error {
 	}
 	var bytes float64
 	for _, r := range a.History {
-		if !(min(r.CacheBytesPerSecond, r.StoreBytesPerSecond, r.WriteBytesPerSecond) >= 0) {
+		if !(min(r.CacheBytesPerSecond, r.StoreBytesPerSecond, r.WriteBytesPerSecond) >= 0) { // or NaN
 			u.r.violations.Report("activity", "the rates are impossible: %+v", r)
 		}
 		if r.Time.After(from) {

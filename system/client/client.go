@@ -165,7 +165,8 @@ func New(cfg Config) (*Client, error) {
 
 // Close closes the client and all clients derived from it by As and WithConsistency. Current and
 // future operations fail with Canceled. With Config.SharedTransport, operations in progress run to
-// completion instead. Close may be called more than once.
+// completion instead. Close first spends up to a second on reporting short-circuit reads to
+// workers. It may be called more than once.
 func (c *Client) Close() error {
 	c.p.Data.FlushLocalReads()
 	return c.p.View.Conn.Close()

@@ -33,7 +33,8 @@ const (
 )
 
 // Dir is a staging directory. Several FUSE mounts may share one. Limit applies to the files of this
-// Dir together with all unsent files in the directory. It is safe for concurrent use.
+// Dir together with its unsent files, and those that other mounts had left at the last count. It
+// is safe for concurrent use.
 type Dir struct {
 	Path  string
 	Limit int64 // in bytes
@@ -234,6 +235,7 @@ func (d *Dir) PreserveCopy(file *os.File, inode dfs.InodeID, name string) (strin
 	if err != nil {
 		return "", err
 	}
+	markInUse(copied)
 	_, err = io.Copy(copied, io.NewSectionReader(file, 0, MaxFileBytes))
 	if err := errors.Join(err, copied.Close()); err != nil {
 		_ = os.Remove(copied.Name())

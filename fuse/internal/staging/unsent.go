@@ -36,8 +36,8 @@ func CountUnsent(dir string) (files, bytes int64) {
 	return files, bytes
 }
 
-// CheckDisk returns NoSpace if unsentBytes exceed the free space of the disk that holds dir. Unsent
-// files have then taken half of the space that was available to them.
+// CheckDisk returns NoSpace if unsentBytes exceed the free space of the disk that holds dir. This
+// limits unsent files to half of the space that would be free without them.
 func CheckDisk(dir string, unsentBytes int64) error {
 	var s syscall.Statfs_t
 	if unsentBytes > 0 && syscall.Statfs(dir, &s) == nil && uint64(unsentBytes) > s.Bavail*uint64(s.Bsize) {

@@ -248,28 +248,30 @@ func (s *Store) Tiers() []*proto.TierInfo {
 }
 
 // UnevictableBytes returns, for each tier, the space that pinned and unpersisted files use. It
-// visits every cached file, in batches so that it does not delay reads.
+// visits every cached file, and releases the index lock between batches.
 func (s *Store) UnevictableBytes() []int64 {
-	const filesPerBatch = 1024
+	const batchSize = 1024 // files and blocks
 	bytes := make([]int64, len(s.tiers))
 	for next, more := (dfs.FileVersion{}), true; more; {
 		visited := 0
+		more = false
 		s.index.mu.Lock()
 		s.index.files.ascend(next, func(f *file) bool {
-			if visited++; visited > filesPerBatch {
-				next = f.id
+			if visited >= batchSize {
+				next, more = f.id, true
 				return false
 			}
+			visited++
 			if f.pinned || !f.persisted {
 				for _, index := range f.indexes() {
 					b := f.blocks.get(index)
 					bytes[b.tier] += b.used
+					visited++
 				}
 			}
 			return true
 		})
 		s.index.mu.Unlock()
-		more = visited > filesPerBatch
 	}
 	return bytes
 }

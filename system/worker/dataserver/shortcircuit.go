@@ -54,8 +54,8 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 	// a large file. Those blocks therefore stay together on one tier, which passthrough requires.
 	s.c.Fetcher.RecordHit(ref, readType, read.Offset, min(cached.Length, dfs.PageSizeBytes))
 	if !speculative {
-		// The worker does not see the short-circuit reads themselves, so clients repeat OpenLocal
-		// periodically to keep the file's access time current.
+		// ReportLocalReads updates only statistics, so clients repeat OpenLocal periodically to
+		// keep the file's access time current.
 		s.accesses.Add(s.h.Now(), read.File)
 		s.planner.Read(read.File, read.Offset)
 	}
@@ -72,6 +72,7 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 // Bounds of one ReportLocalReads call. They limit the work that a false report can cause.
 const (
 	maxReportedRanges = 1024
+	maxReportedBlocks = 1 << 16
 	maxReportedBytes  = 64 << 30
 )
 
@@ -81,8 +82,8 @@ func (s *Server) ReportLocalReads(
 ) (*proto.ReportLocalReadsResponse, error) {
 	if !validReport(q) {
 		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "report local reads", "",
-			"want at most %d bytes in at most %d ranges that lie within their files",
-			int64(maxReportedBytes), maxReportedRanges))
+			"want at most %d bytes, %d blocks and %d ranges, all within their files",
+			int64(maxReportedBytes), maxReportedBlocks, maxReportedRanges))
 	}
 	s.Counters.LocalBytes.Add(q.Bytes)
 	for _, f := range q.Files {
@@ -98,7 +99,10 @@ func (s *Server) ReportLocalReads(
 // validReport reports whether q is within its bounds, its ranges lie within their files, and no
 // byte count is less than the sum of its parts.
 func validReport(q *proto.ReportLocalReadsRequest) bool {
-	reportBytesLeft, ranges := q.Bytes, 0
+	if q.Bytes < 0 || q.Bytes > maxReportedBytes {
+		return false
+	}
+	reportBytesLeft, ranges, blocks := q.Bytes, 0, int64(0)
 	for _, f := range q.Files {
 		if _, err := fetch.Ref(f.File); err != nil || len(f.Ranges) == 0 || f.Bytes > reportBytesLeft {
 			return false
@@ -109,11 +113,12 @@ func validReport(q *proto.ReportLocalReadsRequest) bool {
 				return false
 			}
 			fileBytesLeft -= r.Length
+			blocks += r.Length/f.File.BlockSize + 1
 		}
 		reportBytesLeft -= f.Bytes
 		ranges += len(f.Ranges)
 	}
-	return 0 <= q.Bytes && q.Bytes <= maxReportedBytes && ranges <= maxReportedRanges
+	return ranges <= maxReportedRanges && blocks <= maxReportedBlocks
 }
 
 // UpdateBackingFile implements proto.DataServer.

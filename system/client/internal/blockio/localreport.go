@@ -1,7 +1,6 @@
 package blockio
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"sync"
@@ -38,7 +37,7 @@ type localReport struct {
 	ranges  int
 }
 
-// add records a read from the worker at address. It does not block.
+// add records a read from the worker at address. It performs no I/O.
 func (r *localReporter) add(address string, s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -77,26 +76,22 @@ func (r *localReport) add(s *dfs.FileStatus, readType dfs.ReadType, offset, leng
 	}
 }
 
-// flush waits for a flush that is in progress, and then sends the pending reports.
+// flush waits for a flush that is in progress, and then sends the pending reports. It drops
+// those that it has not sent within localReportTimeout.
 func (r *localReporter) flush() {
-	if r.sending.Lock(r.conn.Context) != nil {
-		return
+	ctx, cancel := r.conn.Host.WithTimeout(r.conn.Context, localReportTimeout)
+	defer cancel()
+	if r.sending.Lock(ctx) == nil {
+		defer r.sending.Unlock()
 	}
-	defer r.sending.Unlock()
 	r.mu.Lock()
 	pending := r.pending
 	r.pending = nil
 	r.mu.Unlock()
 	for _, address := range slices.Sorted(maps.Keys(pending)) {
-		r.send(r.conn.Context, address, &pending[address].request)
-	}
-}
-
-func (r *localReporter) send(ctx context.Context, address string, request *pb.ReportLocalReadsRequest) {
-	ctx, cancel := r.conn.Host.WithTimeout(ctx, localReportTimeout)
-	defer cancel()
-	if stub, err := r.conn.DataClient(address); err == nil {
-		_, _ = stub.ReportLocalReads(ctx, request)
+		if stub, err := r.conn.DataClient(address); err == nil {
+			_, _ = stub.ReportLocalReads(ctx, &pending[address].request)
+		}
 	}
 }
 
