@@ -40,6 +40,9 @@ func archiving(ctx context.Context, c *client.Client) *proto.ReportTaskRequest {
 // TestArchive checks that archived content is readable at its old path, keeps its owner, mode and
 // time, and is skipped by a second run.
 func TestArchive(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("changing owners in a directory store requires root")
+	}
 	c := connect(t)
 	ctx := t.Context()
 	hot, cold := mount(t, c, "/hot"), mount(t, c, "/cold")

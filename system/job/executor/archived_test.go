@@ -288,6 +288,9 @@ func TestArchivedFiles(t *testing.T) {
 // TestMarksNeedSuperuser checks that ordinary users cannot forge or remove the xattrs that tie an
 // archived file's symbolic link to its content.
 func TestMarksNeedSuperuser(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("changing owners in a directory store requires root")
+	}
 	s := newStores(t)
 	const link, content = "/hot/d/log", "/cold/hot/d/log"
 	ctx, owner, other := t.Context(), s.c.As(dfs.Identity{User: "daemon"}), s.c.As(dfs.Identity{User: "nobody"})

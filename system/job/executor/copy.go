@@ -165,13 +165,13 @@ func (t *attempt) unmark(ctx context.Context, p dfs.Path) error {
 // ownerWrites are the mode bits that let the owner create entries in a directory.
 const ownerWrites = 0o300
 
-// copyDirectory creates or updates a directory. Unless the job is the superuser's, the copy is
-// writable by its owner.
+// copyDirectory creates or updates a directory. The copy is always writable by its owner. Even
+// the superuser's jobs need that, because the servers may lack privileges in the under store.
 func (t *attempt) copyDirectory(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
 	if t.job.Spec.DryRun {
 		return nil
 	}
-	if t.job.Owner.GetUser() != "root" && s.Mode&ownerWrites != ownerWrites {
+	if s.Mode&ownerWrites != ownerWrites {
 		// Add the owner's write and search bits, or nothing could be copied into the directory.
 		open := *s
 		open.Mode |= ownerWrites

@@ -72,6 +72,7 @@ func TestReadOnlyDirectoriesAreCopied(t *testing.T) {
 	ctx := t.Context()
 	write(t, root, "/a/closed/deep/file", "/mine/x")
 	for p, mode := range map[dfs.Path]uint32{"/a/closed": 0o555, "/a/closed/deep": 0o555, "/a": 0o555, "/mine": 0o777} {
+		defer root.SetAttr(ctx, string(p), client.Attributes{Mode: new(uint32(0o755))}) // for the cleanup
 		if err := root.SetAttr(ctx, string(p), client.Attributes{Mode: &mode}); err != nil {
 			t.Fatal(err)
 		}
@@ -91,8 +92,8 @@ func TestReadOnlyDirectoriesAreCopied(t *testing.T) {
 			t.Errorf("%s: %v; %q, %v", user, r, got, err)
 		}
 	}
-	if s := stat(t, root, "/mine/root/closed"); s.Mode&0o777 != 0o555 {
-		t.Errorf("mode of the superuser's copy = %o, want 555", s.Mode)
+	if s := stat(t, root, "/mine/root/closed"); s.Mode&0o777 != 0o755 {
+		t.Errorf("mode of the superuser's copy = %o, want 755", s.Mode)
 	}
 }
 

@@ -124,6 +124,7 @@ func TestCheckCannotConfirm(t *testing.T) {
 	dir := mount(t, root, "/m")
 	write(t, root, "/m/way/d/f")
 	changeStore(t, dir, nil, "way/d/new")
+	defer os.Chmod(filepath.Join(dir, "way"), 0o755) // for the cleanup
 	c := root.As(dfs.Identity{User: "daemon", Groups: []string{"daemon"}})
 	looks := 0
 	for closed := range 6 {
