@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/fuse/internal/mountpoint"
+	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -139,4 +140,15 @@ func statfs(point string) (Usage, error) {
 		Bytes:  Amount{int64(s.Blocks) * block, int64(s.Blocks-s.Bfree) * block, int64(s.Bavail) * block},
 		Inodes: Amount{int64(s.Files), int64(s.Files - s.Ffree), int64(s.Ffree)},
 	}, nil
+}
+
+// checkUnsent returns NoSpace if the unsent files of all volumes use too much of the disk. They
+// outlive their volumes, so the limit of each volume does not bound their total.
+func (s *store) checkUnsent() error {
+	var total int64
+	for _, dir := range s.list("staging") {
+		_, bytes := staging.CountUnsent(dir)
+		total += bytes
+	}
+	return staging.CheckDisk(filepath.Join(s.dir, "staging"), total)
 }

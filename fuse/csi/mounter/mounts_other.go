@@ -15,3 +15,4 @@ func readMounts() (mountTable, error)             { return nil, errNotLinux }
 func (*Mounter) ensureBound(string, Target) error { return errNotLinux }
 func unmountAll(string, bool) error               { return errNotLinux }
 func statfs(string) (Usage, error)                { return Usage{}, errNotLinux }
+func (*store) checkUnsent() error                 { return errNotLinux }

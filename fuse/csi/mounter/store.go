@@ -12,7 +12,6 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -153,17 +152,6 @@ func (s *store) releaseStagingDir(dir string) {
 		delete(s.daemons, dir)
 		s.cleanStagingDir(dir)
 	}
-}
-
-// checkUnsent returns NoSpace if the unsent files of all volumes use too much of the disk. They
-// outlive their volumes, so the limit of each volume does not bound their total.
-func (s *store) checkUnsent() error {
-	var total int64
-	for _, dir := range s.list("staging") {
-		_, bytes := staging.CountUnsent(dir)
-		total += bytes
-	}
-	return staging.CheckDisk(filepath.Join(s.dir, "staging"), total)
 }
 
 // cleanStagingDir removes a staging directory that no daemon uses, unless it holds data.
