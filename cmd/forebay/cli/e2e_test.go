@@ -237,11 +237,16 @@ func TestChanging(t *testing.T) {
 	s.ok("fs", "mv", "/a/g", "/a/b")
 	s.ok("fs", "test", "-z", "/a/b/g")
 	s.ok("fs", "chmod", "-R", "750", "/a")
-	s.ok("fs", "chown", "daemon:daemon", "/a/b/g")
-	s.ok("fs", "chgrp", "daemon", "/a/b")
+	if os.Geteuid() == 0 {
+		s.ok("fs", "chown", "daemon:daemon", "/a/b/g")
+		s.ok("fs", "chgrp", "daemon", "/a/b")
+		s.prints([]string{"daemon"}, "fs", "stat", "/a/b/g")
+	} else { // The under store refuses.
+		s.fails(exitPermission, "fs", "chown", "daemon:daemon", "/a/b/g")
+	}
 	s.ok("fs", "setTtl", "--action", "free", "72h", "/a/b/g")
 	s.ok("fs", "pin", "/a/b/g")
-	s.prints([]string{"0750", "daemon", "72h0m0s", "FREE", "true"}, "fs", "stat", "/a/b/g")
+	s.prints([]string{"0750", "72h0m0s", "FREE", "true"}, "fs", "stat", "/a/b/g")
 	s.ok("fs", "unpin", "/a/b/g")
 	s.ok("fs", "setfattr", "-n", "user.k", "-v", "v\n", "/a/b/g")
 	s.prints([]string{`user.k="v\n"`}, "fs", "getfattr", "/a/b/g")

@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"hash/crc32"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -88,6 +89,9 @@ func TestPredicates(t *testing.T) {
 // TestAttributesTable checks the commands that set attributes, with and without -R, and their
 // errors.
 func TestAttributesTable(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("changing owners in a directory store requires root")
+	}
 	s, at := shared(t)
 	s.ok("fs", "mkdir", "-p", at+"/d/e")
 	s.ok("fs", "touch", at+"/d/f", at+"/d/e/g")

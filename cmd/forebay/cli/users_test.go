@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"os"
 	"strings"
 	"testing"
 )
@@ -8,6 +9,9 @@ import (
 // TestPermissions runs each command as the owner, a group member and another user. A denied command
 // must exit with 5, name the path and change nothing.
 func TestPermissions(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("changing owners in a directory store requires root")
+	}
 	s, at := shared(t)
 	tree := at + "/t"
 	s.ok("fs", "chmod", "755", at)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
+	"sync"
 )
 
 // Test ports are below the kernel's ephemeral range, so that an outgoing connection cannot take one
@@ -12,14 +14,28 @@ const (
 	lowestPort   = 10_000
 	highestPort  = 32_000
 	portAttempts = 200
+	maxRecent    = 256
 )
 
+// recent holds the last maxRecent ports that FreePorts returned, which may not be bound yet.
+var recent struct {
+	sync.Mutex
+	ports []int
+}
+
 // FreePorts returns the first of n adjacent loopback TCP ports that are currently free. They are
-// not reserved, so bind them promptly.
+// not reserved against other processes, so bind them promptly.
 func FreePorts(n int) (int, error) {
+	recent.Lock()
+	defer recent.Unlock()
 	for range portAttempts {
 		base := lowestPort + rand.IntN(highestPort-lowestPort-n)
-		if allFree(base, n) {
+		taken := slices.ContainsFunc(recent.ports, func(port int) bool { return base <= port && port < base+n })
+		if !taken && allFree(base, n) {
+			for i := range n {
+				recent.ports = append(recent.ports, base+i)
+			}
+			recent.ports = recent.ports[max(len(recent.ports)-maxRecent, 0):]
 			return base, nil
 		}
 	}

@@ -3,13 +3,13 @@ package raftjournal
 import (
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/journaltest"
 )
@@ -34,12 +34,11 @@ func newCluster(t testing.TB, quorum int, tune func(*Config)) *cluster {
 }
 
 func freeAddress(t testing.TB) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	port, err := hosttest.FreePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close()
-	return l.Addr().String()
+	return fmt.Sprint("127.0.0.1:", port)
 }
 
 func testLogger() *slog.Logger {

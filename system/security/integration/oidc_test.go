@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/rsa"
 	"encoding/json"
@@ -10,6 +11,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strconv"
 	"testing"
 	"time"
 
@@ -22,6 +24,7 @@ import (
 // TestOIDC uses a Kubernetes-style token with the client and with the REST API, and replaces it
 // while the client runs.
 func TestOIDC(t *testing.T) {
+	group := strconv.Itoa(cmp.Or(os.Getegid(), 4242)) // Only root can give a directory to any group.
 	key, _ := rsa.GenerateKey(rand.Reader, 2048)
 	otherKey, _ := rsa.GenerateKey(rand.Reader, 2048)
 	handler := &oidctest.Server{PublicKeys: []oidctest.PublicKey{{
@@ -41,7 +44,7 @@ func TestOIDC(t *testing.T) {
 	sign := func(key *rsa.PrivateKey, name string, value any) string {
 		claims := map[string]any{
 			"iss": issuer.URL, "aud": "forebay", "sub": subject, "exp": time.Now().Add(time.Hour).Unix(),
-			"groups": []string{"4242"},
+			"groups": []string{group},
 		}
 		claims[name] = value
 		text, _ := json.Marshal(claims)
@@ -59,7 +62,7 @@ func TestOIDC(t *testing.T) {
 	}
 
 	f.ok(f.root.Mkdir(f.ctx, "/ml"))
-	f.ok(f.root.SetAttr(f.ctx, "/ml", client.Attributes{Group: new("4242"), Mode: new(uint32(0o770))}))
+	f.ok(f.root.SetAttr(f.ctx, "/ml", client.Attributes{Group: &group, Mode: new(uint32(0o770))}))
 	expiry := time.Now().Add(5 * time.Second)
 	f.ok(os.WriteFile(file, []byte(sign(key, "exp", expiry.Unix())), 0o600))
 	c, err := client.Dial(f.ctx, f.masters, func(c *client.Config) {

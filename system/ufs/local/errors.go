@@ -21,7 +21,7 @@ var kinds = []struct {
 	{syscall.EISDIR, dfs.IsDirectory, "it is a directory"},
 	{syscall.ENOTEMPTY, dfs.NotEmpty, "remove its entries first"},
 	{syscall.EACCES, dfs.PermissionDenied, "let the user that runs this process read and write it"},
-	{syscall.EPERM, dfs.PermissionDenied, "let the user that runs this process read and write it"},
+	{syscall.EPERM, dfs.PermissionDenied, "the server's user must own it, and must be root to change its owner"},
 	{syscall.EROFS, dfs.ReadOnly, "the disk is mounted read-only"},
 	{syscall.ENOSPC, dfs.NoSpace, "free space or inodes on the disk"},
 	{syscall.EDQUOT, dfs.NoSpace, "the user's disk quota is used up"},

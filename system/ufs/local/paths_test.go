@@ -40,7 +40,7 @@ func everyOperation(ctx context.Context, s ufs.Store, path string) map[string]er
 	errs["rename from"] = s.Rename(ctx, path, "x", ufs.RenameOptions{})
 	errs["rename to"] = s.Rename(ctx, "x", path, ufs.RenameOptions{})
 	setter, _ := ufs.As[ufs.AttrSetter](s)
-	mode := uint32(0o600)
+	mode := uint32(0o700)
 	errs["set"] = setter.SetAttr(ctx, path, &mode, nil, nil, nil)
 	return errs
 }
