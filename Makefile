@@ -226,7 +226,7 @@ test-pjdfstest: build ## Run pjdfstest on a FUSE mount. Needs cargo and root. Se
 RESULTS ?= $(if $(QUICK),results/quick,results)
 BENCH    = $(LAB) bench run --out $(RESULTS) $(if $(QUICK),--quick)
 
-results: build $(BIN)/rclone ## Remake results/, except the comparisons with peers. Takes an hour; see QUICK=1 and ONLY=NAME.
+results: build $(BIN)/rclone ## Remake results/, except the comparisons with peers. Takes 100 minutes; see QUICK=1 and ONLY=NAME.
 	env $(if $(filter frameworks main,$(or $(ONLY),main)),$$(workloads/ml/install $(BIN)/ml)) $(BENCH) $(or $(ONLY),main)
 
 # Alluxio listens on all interfaces, so the peers run in a network namespace that has only loopback.
