@@ -18,9 +18,9 @@ import (
 // pathAttribute is the volume attribute that names the directory of a static volume.
 const pathAttribute = "path"
 
-// volumeID returns the ID of the dynamic volume at path, which is in the under-store mount m. In
-// the root mount, the ID is the path. Other stores can be unmounted, which leaves no trace of their
-// volumes in the namespace, so there the ID starts with a hash of the directory's URI.
+// volumeID returns the ID of the dynamic volume at path, which is in the under-store mount m. The
+// ID is PATH in the root under store, and HASH:PATH in any other. HASH identifies the directory's
+// URI, so that DeleteVolume can tell a deleted volume from one whose store is only unmounted.
 func volumeID(m admin.Mount, path dfs.Path) string {
 	if m.Path.IsRoot() {
 		return string(path)

@@ -142,8 +142,8 @@ func statfs(point string) (Usage, error) {
 	}, nil
 }
 
-// checkUnsent returns NoSpace if the unsent files of all volumes use too much of the disk. They
-// outlive their volumes, so the limit of each volume does not bound their total.
+// checkUnsent returns NoSpace if the files that failed uploads have left on this node use more
+// space than the disk has free. They outlive their volumes, so per-volume limits do not bound them.
 func (s *store) checkUnsent() error {
 	var total int64
 	for _, dir := range s.list("staging") {

@@ -81,6 +81,7 @@ func (r *localReport) add(s *dfs.FileStatus, readType dfs.ReadType, offset, leng
 func (r *localReporter) flush() {
 	ctx, cancel := r.conn.Host.WithTimeout(r.conn.Context, localReportTimeout)
 	defer cancel()
+	// After a timeout, still clear pending, so that the next read schedules a flush.
 	if r.sending.Lock(ctx) == nil {
 		defer r.sending.Unlock()
 	}
