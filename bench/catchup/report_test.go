@@ -39,12 +39,27 @@ func TestSamplesOfPhases(t *testing.T) {
 		for at < len(phases) && phases[at] != one.phase {
 			at++
 		}
-		if at == len(phases) || one.at < 0 && one.phase != Before {
+		if at == len(phases) {
 			t.Fatalf("operation %d in phase %q at %v follows operations of later phases", i, one.phase, one.at)
 		}
 	}
 	if at != len(phases)-1 {
 		t.Errorf("the last operation is in phase %q", phases[at])
+	}
+}
+
+// TestSampleBelongsToFinalPhase checks that an operation counts in the phase in which it finishes,
+// even if it started before the first phase.
+func TestSampleBelongsToFinalPhase(t *testing.T) {
+	s := newSamples()
+	s.add(time.Now(), time.Second) // ignored, because no phase has begun
+	s.beginPhase(Before)
+	start := s.start.Add(-time.Second)
+	s.beginPhase(Behind)
+	s.add(start, time.Minute)
+	want := sample{phase: Behind, at: -time.Second, took: time.Minute}
+	if len(s.all) != 1 || s.all[0] != want {
+		t.Errorf("samples are %+v, want only %+v", s.all, want)
 	}
 }
 
