@@ -332,18 +332,28 @@ func TestZeroCopyMessages(t *testing.T) {
 	}
 }
 
-// TestMetadataCacheConsistency checks that the clients' metadata cache causes no violation under
-// faults. The two seeds were chosen because they fail if the master acknowledges a mutation before
-// clients have invalidated their caches. `forebay-lab sim sweep --metadata-cache` runs more seeds.
+// TestMetadataCacheConsistency checks that a client that is cut off, and so receives no
+// invalidations, never reads a stale value from its metadata cache. That requires the master to
+// delay other clients' mutations until the lease has expired.
 func TestMetadataCacheConsistency(t *testing.T) {
-	told := func(o Outcome) {
-		if o.Failure != (Failure{}) {
-			t.Errorf("seed %d: %s", o.Seed, o.Failure.Message)
-		}
+	s, err := Parse([]byte(`
+workers: 1
+clients: 4
+duration: 60s
+rate: 20
+registers: 2
+metadataCache: true
+mix: {register-read: 30, register-write: 1}
+faults:
+  - {at: 5s, every: 3s, kind: cut-client, for: 1s}
+`))
+	if err != nil {
+		t.Fatal(err)
 	}
-	if _, err := RunSweep(t.Context(), SweepOptions{First: 80, Count: 2, Jobs: 2, MetadataCache: true},
-		told); err != nil {
-		t.Error(err)
+	for seed := range uint64(2) {
+		if r := mustRun(t, s, seed+1); r.ViolationCount > 0 {
+			t.Errorf("seed %d: %d violations, first %s", seed+1, r.ViolationCount, r.Violations[0])
+		}
 	}
 }
 
