@@ -58,7 +58,8 @@ const fuseMountExample = `  forebay mount /mnt/forebay
 // --restart=false. The last process is the FUSE daemon.
 func fuseMountCommand(a *app) *cobra.Command {
 	var o fuse.Options
-	var stagingSize, passthroughMinSize, httpAddress string
+	var stagingSize, passthroughMinSize string
+	var endpoint config.HTTP
 	root, profile, passthrough, restart, background := "/", string(fuse.General), "auto", true, false
 	cmd := &cobra.Command{
 		Use: "mount POINT", Short: "Mount the namespace as a local file system (FUSE)", Args: cobra.ExactArgs(1),
@@ -82,7 +83,7 @@ func fuseMountCommand(a *app) *cobra.Command {
 			}
 			o.Profile, o.NoPassthrough = fuse.Profile(profile), passthrough == "off"
 			if !background && !restart {
-				return serveFUSE(cmd.Context(), a, args[0], httpAddress, o)
+				return serveFUSE(cmd.Context(), a, args[0], endpoint, o)
 			}
 			// Check only here: a daemon that is restarted later must wait for the masters.
 			if loaded, err := a.load(nil); err != nil {
@@ -122,7 +123,8 @@ func fuseMountCommand(a *app) *cobra.Command {
 		"let the kernel read a local worker's cache files directly: auto or off")
 	f.StringVar(&passthroughMinSize, "passthrough-min-size", "",
 		"minimum `size` of files that the kernel reads directly, at least 1 (default 4MiB)")
-	f.StringVar(&httpAddress, "http", "", "serve /metrics, /healthz and /readyz at this `address`")
+	f.StringVar(&endpoint.Address, "http", "", "serve /metrics, /healthz and /readyz at this `address`")
+	f.BoolVar(&endpoint.Profiles, "http-profiles", false, "with --http, also serve Go profiles at /debug/pprof")
 	f.BoolVar(&background, "background", false, "return once mounted, and log to mount.log in the staging directory")
 	f.BoolVar(&restart, "restart", restart, "restart the FUSE daemon if it dies")
 	for flag, values := range map[string][]string{
@@ -159,7 +161,10 @@ var unmountBackoff = flow.Backoff{Base: 200 * time.Millisecond, Max: 5 * time.Se
 
 // serveFUSE runs the daemon until the file system is unmounted. When ctx ends, it unmounts as soon
 // as the mount is no longer in use, because exiting earlier would lose unflushed writes.
-func serveFUSE(ctx context.Context, a *app, point, httpAddress string, o fuse.Options) error {
+func serveFUSE(ctx context.Context, a *app, point string, endpoint config.HTTP, o fuse.Options) error {
+	if endpoint.Profiles && endpoint.Address == "" {
+		return dfs.Errorf(dfs.InvalidArgument, "mount", point, "--http-profiles needs an address: add --http")
+	}
 	a.servesFUSE, a.dataset = true, o.Profile == fuse.Dataset
 	c, err := a.connect()
 	if err != nil {
@@ -176,16 +181,16 @@ func serveFUSE(ctx context.Context, a *app, point, httpAddress string, o fuse.Op
 		return err
 	}
 	defer monitor.Close()
-	if o.Log = monitor.Log; httpAddress != "" {
-		if a.transport.CheckListen("--http", httpAddress) != nil {
-			return dfs.Errorf(dfs.InvalidArgument, "serve metrics at", httpAddress,
+	if o.Log = monitor.Log; endpoint.Address != "" {
+		if a.transport.CheckListen("--http", endpoint.Address) != nil {
+			return dfs.Errorf(dfs.InvalidArgument, "serve metrics at", endpoint.Address,
 				"that is not a loopback address: give --certs for HTTPS, or set security.insecure")
 		}
 		o.Requests = fuse.RegisterMetrics(monitor.Metrics)
 		monitor.AddClient(c)
-		err := monitor.Serve(config.HTTP{Address: httpAddress}, a.transport, nil, nil)
+		err := monitor.Serve(endpoint, a.transport, nil, nil)
 		if err != nil && !o.Supervisor.Resuming() {
-			return dfs.Wrap(err, "serve --http", httpAddress)
+			return dfs.Wrap(err, "serve --http", endpoint.Address)
 		} else if err != nil { // Applications are waiting for this daemon.
 			o.Log.Warn("cannot serve metrics", "error", err)
 		}
