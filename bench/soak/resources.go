@@ -1,7 +1,11 @@
 package soak
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -16,6 +20,7 @@ import (
 // The resources that are sampled.
 const (
 	Memory      = "memory_mb" // resident memory, without mapped files
+	Heap        = "heap_mb"   // the live Go heap, without pooled buffers
 	Descriptors = "descriptors"
 	// Disk is the disk use of a role, without the journals' logs. For the under store, it is the
 	// use beyond the size of the files that should exist, because that size varies at random.
@@ -42,7 +47,7 @@ const samples = 360
 // noise is the growth of each judged resource that is always tolerated. A log consists of
 // preallocated segments of 64 MiB. A master starts a new one whenever it discards uncommitted
 // entries, as a killed leader often does, so the number of segments varies between two trims.
-var noise = map[string]float64{Memory: 8, Descriptors: 8, Disk: 16, Journal: 140}
+var noise = map[string]float64{Memory: 8, Heap: 3, Descriptors: 8, Disk: 16, Journal: 140}
 
 // Sample is the use of one resource by one process or directory.
 type Sample struct {
@@ -55,7 +60,7 @@ type Sample struct {
 // warm-up. Growth is sustained if the last quarter exceeds the second by more than the tolerance,
 // and the third by more than a quarter of the tolerance. The tolerance is the largest of a tenth of
 // the second quarter's median, that quarter's interquartile range, and a minimum: 8 MB of memory,
-// 8 descriptors, 16 MB of disk or two segments of a log.
+// 3 MB of heap, 8 descriptors, 16 MB of disk or two segments of a log.
 type Trend struct {
 	Resource, Owner string
 	Quarters        [4]float64
@@ -114,19 +119,22 @@ func (r *run) recentStagedMB() (total float64) {
 type process struct {
 	name string
 	pid  int
+	http string // serves /debug/pprof; empty if the process has no HTTP server
 }
 
 func (r *run) processes() ([]process, error) {
+	master, worker, gateway := r.cluster.Nodes("master")[0], r.cluster.Nodes("worker")[0], r.gateways[0]
 	all := []process{
-		{"master", r.cluster.Nodes("master")[0].PID()}, {"worker", r.cluster.Nodes("worker")[0].PID()},
-		{"gateway", r.gateways[0].PID()},
+		{"master", master.PID(), master.HTTP}, {"worker", worker.PID(), worker.HTTP},
+		{"gateway", gateway.PID(), gateway.Address},
 	}
 	if len(r.mounts) == 0 {
 		return all, nil
 	}
 	daemon, err := r.mounts[0].DaemonPID()
 	// The second supervisor is the one that restarts its daemon.
-	return append(all, process{"FUSE daemon", daemon}, process{"FUSE supervisor", r.mounts[1].PID()}), err
+	return append(all,
+		process{"FUSE daemon", daemon, r.mounts[0].HTTP}, process{"FUSE supervisor", r.mounts[1].PID(), ""}), err
 }
 
 // use returns the memory and the number of descriptors of a process. It fails if the process has
@@ -146,14 +154,49 @@ func (p process) use() (memoryMB, descriptors float64, err error) {
 	return memoryMB, float64(len(open)), nil
 }
 
+// liveHeapMB makes the process collect its garbage, and returns the size of the remaining heap.
+func (p process) liveHeapMB(ctx context.Context) (float64, error) {
+	ctx, cancel := context.WithTimeout(ctx, opTimeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet,
+		"http://"+p.http+"/debug/pprof/heap?gc=1&debug=1", nil)
+	if err != nil {
+		return 0, err
+	}
+	var profile []byte
+	for range 2 { // A sync.Pool keeps its buffers through one collection.
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			return 0, err
+		}
+		profile, err = io.ReadAll(response.Body)
+		if err := errors.Join(err, response.Body.Close()); err != nil {
+			return 0, err
+		}
+	}
+	var size float64
+	_, rest, _ := strings.Cut(string(profile), "\n# HeapAlloc = ")
+	if _, err := fmt.Sscan(rest, &size); err != nil {
+		return 0, fmt.Errorf("%s returned %.80q instead of a heap profile", request.URL, profile)
+	}
+	return size / 1e6, nil
+}
+
 // sample measures all resources once. It also appends them to samples.csv, so that a run can be
 // watched.
-func (r *run) sample(processes []process, elapsed time.Duration) error {
+func (r *run) sample(ctx context.Context, processes []process, elapsed time.Duration) error {
 	var taken []Sample
 	add := func(resource, owner string, value float64) {
 		taken = append(taken, Sample{elapsed, resource, owner, value})
 	}
 	for _, p := range processes {
+		if p.http != "" {
+			heap, err := p.liveHeapMB(ctx)
+			if err != nil {
+				return fmt.Errorf("measure the heap of the %s, process %d: %w", p.name, p.pid, err)
+			}
+			add(Heap, p.name, heap)
+		}
 		memory, descriptors, err := p.use()
 		if err != nil {
 			return err

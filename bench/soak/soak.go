@@ -19,6 +19,9 @@
 // supervisors of the FUSE mounts. Memory and descriptors are judged for those processes, and disk
 // use for all. See [Trend] for the rule.
 //
+// Each sample first makes the servers collect their garbage. An almost idle process otherwise keeps
+// the pooled buffers of a burst for minutes, which can both hide a leak and look like one.
+//
 // # Limitations
 //
 // SIGKILL loses nothing that reached the kernel, only one process is down at a time, and no two
@@ -141,7 +144,10 @@ func (r *run) start(ctx context.Context) (err error) {
 	}
 	r.cluster, err = testcluster.Start(testcluster.Config{
 		Binary: r.Binary, Dir: r.dir, Masters: 3, Workers: 3, Capacity: "24MiB", RootURI: r.underStore(), TLS: true,
+		Metrics: true,
 		Env: []string{
+			"FOREBAY_MASTER_HTTP_PROFILES=true", "FOREBAY_WORKER_HTTP_PROFILES=true",
+			"FOREBAY_GATEWAY_HTTP_PROFILES=true",
 			"FOREBAY_MASTER_BLOCK_SIZE=2MiB", "FOREBAY_MASTER_JOBS_HISTORY=50",
 			"FOREBAY_MASTER_METADATA_CACHE_SIZE=8MiB", "FOREBAY_MASTER_METADATA_CACHE_BLOCKS=8MiB",
 		},
@@ -179,7 +185,7 @@ func (r *run) start(ctx context.Context) (err error) {
 		return err
 	}
 	for _, name := range []string{"f1", "f2"} {
-		m, err := r.cluster.Mount(ctx, name, "--restart", "--certs", certs)
+		m, err := r.cluster.Mount(ctx, name, "--restart", "--certs", certs, "--http-profiles")
 		if err != nil {
 			return err
 		}
@@ -244,8 +250,8 @@ func (r *run) load(ctx context.Context) error {
 	}
 	rng := rand.New(rand.NewPCG(r.Seed, 1))
 	every(func() time.Duration { return r.Pause/2 + time.Duration(rng.Int64N(int64(r.Pause))) }, r.faults(rng))
-	every(fixed(max(r.Duration/samples, time.Second)), func(context.Context) error {
-		return r.sample(processes, time.Since(began))
+	every(fixed(max(r.Duration/samples, time.Second)), func(ctx context.Context) error {
+		return r.sample(ctx, processes, time.Since(began))
 	})
 	every(fixed(checkpointInterval), r.checkpoint)
 	every(fixed(time.Minute), func(context.Context) error { r.printProgress(time.Since(began)); return nil })

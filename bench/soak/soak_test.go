@@ -4,10 +4,14 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http/httptest"
+	"net/http/pprof"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -24,6 +28,7 @@ func TestTrends(t *testing.T) {
 		{"one step", Disk, func(m float64) float64 { return 64 + 64*float64(min(1, int(m)/32)) }, false},
 		{"sawtooth", Disk, func(m float64) float64 { return 64 + 30*float64(int(m)%4) }, false},
 		{"steady leak", Memory, func(m float64) float64 { return 100 + m/2 }, true},
+		{"slow leak", Heap, func(m float64) float64 { return 15 + m/8 }, true},
 		{"late leak", Disk, func(m float64) float64 { return 100 + 5*max(0, m-45) }, true},
 		{"one for each third minute", Descriptors, func(m float64) float64 { return 20 + m/3 }, true},
 	} {
@@ -41,7 +46,7 @@ func TestTrends(t *testing.T) {
 
 // TestUse checks that leaked descriptors and memory are measured, and that an exit is an error.
 func TestUse(t *testing.T) {
-	self := process{"test", os.Getpid()}
+	self := process{name: "test", pid: os.Getpid()}
 	memory, descriptors, err := self.use()
 	for range 20 {
 		f, err := os.Open(os.DevNull)
@@ -61,9 +66,25 @@ func TestUse(t *testing.T) {
 	if err := child.Run(); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := (process{"child", child.Process.Pid}).use(); err == nil {
+	if _, _, err := (process{name: "child", pid: child.Process.Pid}).use(); err == nil {
 		t.Error("a process that has exited was measured")
 	}
+}
+
+// TestLiveHeap checks that the heap includes retained memory, but not pooled buffers.
+func TestLiveHeap(t *testing.T) {
+	server := httptest.NewServer(pprof.Handler("heap"))
+	defer server.Close()
+	self := process{http: server.Listener.Addr().String()}
+	before, err := self.liveHeapMB(t.Context())
+	retained := make([]byte, 20e6)
+	var pool sync.Pool
+	pool.Put(new([40e6]byte))
+	after, err2 := self.liveHeapMB(t.Context())
+	if err := errors.Join(err, err2); err != nil || after-before < 10 || after-before > 30 {
+		t.Errorf("the heap grew from %v to %v MB, want by 20 MB: %v", before, after, err)
+	}
+	runtime.KeepAlive(retained)
 }
 
 // TestWriterFindsBugs runs a writer on a local directory, through interfaces with planted bugs.

@@ -59,15 +59,15 @@ func TestPrometheus(t *testing.T) {
 	for _, n := range append(c.Nodes("master"), c.Nodes("worker")...) {
 		targets = append(targets, n.HTTP)
 	}
-	point, mountHTTP := "", freeAddress(t)
+	point := ""
 	if device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil {
 		t.Logf("SKIPPED the metrics of FUSE mounts: %v", err)
 	} else {
 		must(t, device.Close())
-		mount, err := c.Mount(t.Context(), "mount", "--http", mountHTTP)
+		mount, err := c.Mount(t.Context(), "mount")
 		must(t, err)
 		t.Cleanup(mount.Stop)
-		point, targets = mount.Point(), append(targets, mountHTTP)
+		point, targets = mount.Point(), append(targets, mount.HTTP)
 	}
 	jobWorkerHTTP := freeAddress(t)
 	start(t, c.binary, "job-worker", "-m", strings.Join(c.Masters(), ","), "--set",

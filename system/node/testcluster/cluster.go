@@ -43,7 +43,7 @@ type Config struct {
 	// TLS gives each process a certificate from a new CA, and an audit log in Dir/audit. The
 	// masters may mount directories in Dir.
 	TLS bool
-	// Metrics gives each master and worker an HTTP server, at Node.HTTP.
+	// Metrics gives each master, worker and mount an HTTP server, at Node.HTTP.
 	Metrics bool
 	// WorkerHosts gives each worker a loopback address of its own, from 127.0.0.2 on, so that
 	// schedulers take them for different machines.

@@ -31,6 +31,13 @@ func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Node
 	n.args = append([]string{
 		"mount", n.Point(), "--master", strings.Join(c.Masters(), ","), "--staging-dir", n.staging(), "--restart=false",
 	}, args...)
+	if c.cfg.Metrics {
+		ports, err := freePorts(1)
+		if err != nil {
+			return nil, err
+		}
+		n.HTTP, n.args = ports[0], append(n.args, "--http", ports[0])
+	}
 	if err := n.Start(); err != nil {
 		return nil, err
 	}

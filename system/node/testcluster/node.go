@@ -18,7 +18,7 @@ type Node struct {
 	Role    string // "master", "worker", "mount" or "gateway"
 	Address string // RPC address
 	Journal string // a master's journal address, as other masters dial it
-	HTTP    string // address of the metrics of a master or worker, if Config.Metrics is set
+	HTTP    string // address of the metrics of a master, worker or mount, if Config.Metrics is set
 	config  string
 	log     string
 	cluster *Cluster
