@@ -237,7 +237,7 @@ WITH_PEERS = export FOREBAY_ALLUXIO=$(BIN)/alluxio; isolated() { \
 results-peers: build peers ## Compare Forebay with Alluxio, rclone and s3fs. Takes 20 minutes, and needs root.
 	$(WITH_PEERS) $(BENCH) $(or $(ONLY),peers)
 
-billion: build ## Measure one master with up to a billion files, into results/namespace. Takes 90 minutes, and 25 GB in $TMPDIR.
+billion: build ## Measure one master with up to a billion files, into results/namespace. Takes 60 to 90 minutes, and 25 GB in $TMPDIR.
 	$(WITH_PEERS) $(BENCH) namespace
 
 results-namespace: peers billion ## Install Alluxio, and then run make billion, which compares with it.
