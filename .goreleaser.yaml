@@ -13,7 +13,7 @@ builds:
     goarch: [amd64, arm64]
     env: [CGO_ENABLED=0]
     flags: [-trimpath]
-    ldflags: ["-s -w -X github.com/forebay/forebay/system/node.Version=v{{ .Version }}"]
+    ldflags: ["-s -w -X github.com/forebay/forebay/system/version.Version=v{{ .Version }}"]
     mod_timestamp: "{{ .CommitTimestamp }}"
 
 archives:

@@ -6,7 +6,7 @@ TOOLS   := $(CURDIR)/.ci/tools
 PYTHON_SDK := system/sdk/python/src/forebay
 LAB     := $(BIN)/forebay-lab
 VERSION := $(shell git describe --always --dirty 2>/dev/null || echo unknown)
-LDFLAGS := -X github.com/forebay/forebay/system/node.Version=$(VERSION)
+LDFLAGS := -X github.com/forebay/forebay/system/version.Version=$(VERSION)
 GOTEST  := $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg
 
 # These tools have too many dependencies to share .ci/tools/go.mod, so their versions are pinned here.

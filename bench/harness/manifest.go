@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/version"
 )
 
 // Manifest records how and where results were produced.
@@ -71,8 +71,8 @@ func commandLine(args []string) string {
 // Commit returns the commit from which this program was built, or "unknown". It does not depend on
 // the working directory.
 func Commit() string {
-	if node.Version != "dev" { // The linker or the go command has recorded a version.
-		return node.Version
+	if version.Version != "dev" { // The linker or the go command has recorded a version.
+		return version.Version
 	}
 	commit, dirty := "unknown", ""
 	if info, ok := debug.ReadBuildInfo(); ok {

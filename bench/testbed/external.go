@@ -23,6 +23,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/workloads"
 	"github.com/forebay/forebay/workloads/target"
+	"github.com/forebay/forebay/workloads/target/s3target"
 )
 
 // location is a directory in a system that the user provides. Exactly one of dir, masters and
@@ -32,7 +33,7 @@ type location struct {
 	dir     string
 	masters []string
 	root    string // the directory in the cluster
-	s3      target.S3Config
+	s3      s3target.Config
 }
 
 // parseLocation parses one of these forms:
@@ -83,7 +84,7 @@ func parseBucket(text string) (*location, error) {
 	if strings.ContainsAny(endpoint, "@?") {
 		return nil, errors.New("the S3 endpoint must not hold credentials or parameters: want http://HOST:PORT")
 	}
-	return &location{name: "s3://" + u.Host + u.Path, s3: target.S3Config{
+	return &location{name: "s3://" + u.Host + u.Path, s3: s3target.Config{
 		Endpoint: endpoint, Bucket: u.Host, Prefix: u.Path,
 		Region: cmp.Or(query.Get("region"), os.Getenv("AWS_REGION")),
 		Credentials: credentials.NewChainCredentials(
@@ -123,7 +124,7 @@ func (c connection) targetFor(dir string, writeType dfs.WriteType) (workloads.Ta
 	}
 	cfg := c.s3
 	cfg.Prefix = path.Join(cfg.Prefix, dir)
-	return target.NewS3(cfg)
+	return s3target.New(cfg)
 }
 
 // newName returns a name that no other run uses.

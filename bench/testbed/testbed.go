@@ -29,7 +29,7 @@ import (
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/workloads"
-	"github.com/forebay/forebay/workloads/target"
+	"github.com/forebay/forebay/workloads/target/s3target"
 )
 
 // Config configures a testbed.
@@ -109,8 +109,8 @@ func storeCredentials() *credentials.Credentials {
 }
 
 // Direct returns the embedded store's bucket. The store must have been started.
-func (b *Testbed) Direct() (*target.S3, error) {
-	return target.NewS3(target.S3Config{
+func (b *Testbed) Direct() (*s3target.Bucket, error) {
+	return s3target.New(s3target.Config{
 		Endpoint: b.store.Endpoint, Bucket: Bucket, Region: remotestore.Region, Credentials: storeCredentials(),
 		Attempts: 100, // A request-rate limit must slow a workload down, not end it.
 	})
@@ -155,7 +155,7 @@ func (b *Testbed) FillBucket(ctx context.Context, w *workloads.Workload) error {
 		b.workload = nil
 		err := b.removeObjects(ctx, keep)
 		if err == nil && !same {
-			var direct *target.S3
+			var direct *s3target.Bucket
 			if direct, err = b.Direct(); err == nil {
 				err = w.Populate(ctx, host.NewReal(), direct, b.showProgress("the store"))
 			}

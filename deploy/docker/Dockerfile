@@ -12,7 +12,7 @@ COPY system system
 ARG TARGETARCH
 ARG VERSION=dev
 RUN CGO_ENABLED=0 GOARCH=$TARGETARCH go build -trimpath -o /forebay \
-      -ldflags "-s -w -X github.com/forebay/forebay/system/node.Version=$VERSION" ./cmd/forebay
+      -ldflags "-s -w -X github.com/forebay/forebay/system/version.Version=$VERSION" ./cmd/forebay
 
 FROM debian:trixie-slim
 # A new volume gets the owner of the directory on which it is mounted.

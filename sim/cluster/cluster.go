@@ -47,7 +47,7 @@ import (
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master"
 	"github.com/forebay/forebay/system/master/inodestore"
-	"github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
@@ -216,7 +216,7 @@ func (c *Cluster) mustStart(name string, err error) {
 
 // openStore returns the under store as seen from n, with the production wrappers applied.
 func (c *Cluster) openStore(n *world.Node) ufs.Store {
-	return node.WrapStore(n, c.withLocalCosts(n, c.Store.On(n)), &ufs.Counters{})
+	return wiring.WrapStore(n, c.withLocalCosts(n, c.Store.On(n)), &ufs.Counters{}, ufs.ThrottleOptions{})
 }
 
 // StartMaster starts the i-th master on its existing disk and journal. The node must be alive and
@@ -253,7 +253,7 @@ func (c *Cluster) startMaster(i int) error {
 	if err != nil {
 		return err
 	}
-	m, err := master.New(node.ConfigureMaster(&c.cfg.Settings.Master, master.Config{
+	m, err := master.New(wiring.ConfigureMaster(&c.cfg.Settings.Master, master.Config{
 		Host: n, ID: n.Name(), Address: server.Addr(), Store: state,
 		OpenStore: func(context.Context, dfs.Path, string, map[string]string) (ufs.Store, error) {
 			return c.openStore(n), nil
@@ -312,12 +312,12 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 	if err != nil {
 		return err
 	}
-	w, err := worker.New(context.Background(), node.ConfigureWorker(&c.cfg.Settings.Worker, worker.Config{
+	w, err := worker.New(context.Background(), wiring.ConfigureWorker(&c.cfg.Settings.Worker, worker.Config{
 		Host: n, Dir: "worker", Address: server.Addr(), Masters: c.Addresses(), Logger: c.log(n),
 		OpenUFS:    func(context.Context, *proto.Mount) (ufs.Store, error) { return c.openStore(n), nil },
 		Inventory:  c.inventory(i),
 		Security:   c.security(n),
-		ReadRemote: node.ReadRemote(peers),
+		ReadRemote: wiring.ReadRemote(peers),
 		Pin:        fuseclient.For(peers).ClusterPin(),
 	}))
 	if err != nil {
@@ -349,7 +349,7 @@ func (c *Cluster) Client(n *world.Node) (*client.Client, error) { return c.Clien
 
 // ClientOn is like Client, but first calls change, if it is not nil, to adjust the configuration.
 func (c *Cluster) ClientOn(n *world.Node, change func(*client.Config)) (*client.Client, error) {
-	cfg := node.ConfigureClient(&c.cfg.Settings.Client,
+	cfg := wiring.ConfigureClient(&c.cfg.Settings.Client,
 		client.Config{Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), Pin: &c.pin})
 	if change != nil {
 		change(&cfg)

@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/rpc"
 )
 
@@ -196,7 +196,7 @@ func (u *user) connect() bool {
 	}
 	if err != nil {
 		u.r.violations.Report("workload", "cannot create client %d: %v", u.id, err)
-	} else if level, ok := node.Consistency(&u.r.settings.Client); ok {
+	} else if level, ok := wiring.Consistency(&u.r.settings.Client); ok {
 		u.c = u.c.WithConsistency(level)
 	} else if u.r.s.FollowerReads && u.id%2 == 1 {
 		u.c = u.c.WithConsistency(client.Followers)

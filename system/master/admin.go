@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/master/understore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
-	"github.com/forebay/forebay/system/ufs/drivers"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // maxProblems limits the number of files that a report names.
@@ -117,7 +117,7 @@ func (m *Master) rootProblems() []string {
 			fmt.Sprintf("the configured under store of / (%s) is not mounted: see the leader's log", configured),
 		}
 	}
-	if root != nil && configured != "" && understore.AddressWithoutEndpoint(root) != drivers.Location(configured, nil) {
+	if root != nil && configured != "" && understore.AddressWithoutEndpoint(root) != ufs.Location(configured, nil) {
 		return []string{fmt.Sprintf("master.root.uri is %s, but %s is mounted at /: the setting "+
 			"applies only to a new cluster, so change it back", configured, root.URI)}
 	}

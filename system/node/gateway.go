@@ -18,7 +18,9 @@ import (
 	"github.com/forebay/forebay/system/gateway"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/version"
 )
 
 // Gateway is a running gateway with its client.
@@ -67,14 +69,14 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 	}
 	machine, _ := os.Hostname() // The name only labels sessions.
 	g := &Gateway{masters: admin.NewMasters(h, c.Masters, c.Timeout), audit: auditFile, monitor: monitor}
-	settings := ConfigureClient(&cfg.Client, client.Config{
+	settings := wiring.ConfigureClient(&cfg.Client, client.Config{
 		Host: h, Masters: c.Masters, Identity: dfs.Identity{User: cmp.Or(c.User, own)},
 		Name: "forebay gateway on " + machine,
 	})
 	if g.client, err = client.New(settings); err == nil {
 		g.Server, err = gateway.Start(gateway.Config{
 			Gateway: cfg.Gateway, Client: g.client, Masters: g.masters, WriteType: settings.WriteType,
-			Version: Version, Log: log, Insecure: cfg.Security.Insecure,
+			Version: version.Version, Log: log, Insecure: cfg.Security.Insecure,
 			Metrics: monitor.Metrics, Tracer: monitor.Tracer,
 			Audit: security.NewAudit(h, security.Config{AuditLog: auditLog}, log),
 		})

@@ -9,7 +9,6 @@ import (
 	"os/user"
 	"runtime"
 	"strings"
-	"time"
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
@@ -18,8 +17,10 @@ import (
 	"github.com/forebay/forebay/system/journal/raftjournal"
 	"github.com/forebay/forebay/system/master"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs/drivers"
+	"github.com/forebay/forebay/system/version"
 )
 
 // Master is a running master with its gRPC and HTTP servers. Its fields are immutable once it has
@@ -213,9 +214,9 @@ func (m *Master) openMaster(
 	}
 	name, group := m.security.superuser()
 	members := &raftAuthenticator{serverSecurity: m.security}
-	opened, err := master.New(ConfigureMaster(c, master.Config{
+	opened, err := master.New(wiring.ConfigureMaster(c, master.Config{
 		Host: h, ID: c.ID, Address: m.address, Store: store, OpenStore: stores.open, Superuser: name, Group: group,
-		Version: Version, Log: log, RootURI: rootURI(c), RootOptions: rootOptions(rootURI(c)),
+		Version: version.Version, Log: log, RootURI: rootURI(c), RootOptions: rootOptions(rootURI(c)),
 		Security: m.security.config, Diagnostics: m.monitor.diagnostics,
 		Requests: m.monitor.Metrics.Part("master").Requests("Metadata operations", kindResults),
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) {
@@ -291,15 +292,6 @@ func processUser() (name, group string) {
 		group = g.Name
 	}
 	return u.Username, group
-}
-
-// rootSyncInterval returns the configured metadata sync interval of the root under-store mount, or
-// nil to select the default.
-func rootSyncInterval(c *config.Master) *time.Duration {
-	if d, err := dfs.ParseSyncInterval(c.Root.Sync); err == nil {
-		return &d
-	}
-	return nil
 }
 
 // minMasterProcs is the lowest GOMAXPROCS of a master, unless the environment sets one. While all

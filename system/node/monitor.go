@@ -26,6 +26,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security/transport"
 	"github.com/forebay/forebay/system/tracing"
+	"github.com/forebay/forebay/system/version"
 )
 
 // Monitor holds what a process reports about itself: its metrics, traces, recent log and
@@ -47,7 +48,8 @@ func NewMonitor(cfg *config.Config, role string, log *slog.Logger) (*Monitor, er
 	m := &Monitor{Metrics: metrics.New(), cfg: cfg}
 	m.Log = metrics.RateLimited(m.recent.Tee(log))
 	m.Metrics.Values("build_info", "Always 1. The labels describe the process.",
-		[]string{"role", "version", "goversion"}, func(emit metrics.Emit) { emit(1, role, Version, runtime.Version()) })
+		[]string{"role", "version", "goversion"},
+		func(emit metrics.Emit) { emit(1, role, version.Version, runtime.Version()) })
 	if cfg.Tracing.Endpoint == "" {
 		return m, nil
 	}
@@ -71,7 +73,7 @@ func NewMonitor(cfg *config.Config, role string, log *slog.Logger) (*Monitor, er
 		sdktrace.WithBatcher(exporter), // It drops spans when its queue of 2,048 is full.
 		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(cfg.Tracing.Sample))),
 		sdktrace.WithResource(resource.NewSchemaless(attribute.String("service.name", "forebay-"+role),
-			attribute.String("service.version", Version), attribute.String("host.name", machine))))
+			attribute.String("service.version", version.Version), attribute.String("host.name", machine))))
 	m.Tracer = m.provider.Tracer(tracing.Scope)
 	return m, nil
 }

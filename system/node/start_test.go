@@ -20,6 +20,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/security/pki"
 	"github.com/forebay/forebay/system/security/transport"
 	"github.com/forebay/forebay/system/ufs/drivers"
@@ -515,15 +516,17 @@ func TestPortsAreDistinct(t *testing.T) {
 func TestWorkerSettings(t *testing.T) {
 	c := config.Default().Worker
 	c.Scrub.Rate, c.Promote.Rate, c.Demote.Rate = 0, 0, 0
-	if s := storeConfig(&c); max(s.ScrubBytesPerSecond, s.PromoteBytesPerSecond, s.DemoteBytesPerSecond) >= 0 {
+	s := wiring.ConfigureWorker(&c, worker.Config{}).Store
+	if max(s.ScrubBytesPerSecond, s.PromoteBytesPerSecond, s.DemoteBytesPerSecond) >= 0 {
 		t.Errorf("rates of 0 are %+v", s)
 	}
 	c.Scrub.Rate, c.Promote.Rate, c.Demote.Rate = 7, 8, 9
-	if s := storeConfig(&c); s.ScrubBytesPerSecond != 7 || s.PromoteBytesPerSecond != 8 || s.DemoteBytesPerSecond != 9 {
+	s = wiring.ConfigureWorker(&c, worker.Config{}).Store
+	if s.ScrubBytesPerSecond != 7 || s.PromoteBytesPerSecond != 8 || s.DemoteBytesPerSecond != 9 {
 		t.Errorf("the rates are %+v", s)
 	}
 	c.Tiers = []config.Tier{{Name: "MEM", Dir: "/m", Capacity: 1 << 20}, {Name: "HDD", Dir: "/h", Capacity: 2 << 20}}
-	got := ConfigureWorker(&c, worker.Config{}).Tiers
+	got := wiring.ConfigureWorker(&c, worker.Config{}).Tiers
 	if len(got) != 2 || got[1].Name != "HDD" || got[1].Dir != "/h" || got[1].CapacityBytes != 2<<20 ||
 		got[1].High != c.Watermark.High || got[0].Low != c.Watermark.Low {
 		t.Errorf("tiers %+v", got)

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
@@ -62,7 +63,7 @@ func (o *storeOpener) openUnchecked(
 		counters.Count(ufs.OpStat, o.h.Now().Sub(began), dfs.Errorf(dfs.Unavailable, "", "", "%v", err))
 		return nil, ufs.FinalError(err)
 	}
-	return wrapStore(o.h, s, counters, limits), nil
+	return wiring.WrapStore(o.h, s, counters, limits), nil
 }
 
 // OpenStore opens an under store as masters and workers do, for commands that run without a
@@ -100,20 +101,4 @@ func splitLimits(options map[string]string) (limits ufs.ThrottleOptions, others 
 		delete(others, name)
 	}
 	return limits, others, nil
-}
-
-// WrapStore adds the metrics and retry wrappers that production uses to an under-store driver. The
-// simulator calls it for its simulated under stores.
-func WrapStore(h host.Host, s ufs.Store, c *ufs.Counters) ufs.Store {
-	return wrapStore(h, s, c, ufs.ThrottleOptions{})
-}
-
-// wrapStore adds metrics, throttling and retries to s. The throttle is inside the retry wrapper, so
-// that retries count against the rate limit too.
-func wrapStore(h host.Host, s ufs.Store, c *ufs.Counters, limits ufs.ThrottleOptions) ufs.Store {
-	s = ufs.Metrics(h, s, c)
-	if limits != (ufs.ThrottleOptions{}) {
-		s = ufs.Throttle(h, s, limits)
-	}
-	return ufs.Final(ufs.Retry(h, s, ufs.RetryOptions{}))
 }

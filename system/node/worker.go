@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -15,12 +14,13 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job/executor"
+	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
+	"github.com/forebay/forebay/system/version"
 	"github.com/forebay/forebay/system/worker"
-	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
@@ -102,9 +102,9 @@ func (w *Worker) open(c *config.Worker, stores *storeOpener, log *slog.Logger) e
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return dfs.Errorf(dfs.Unavailable, "start worker", c.Dir, "%v: set worker.dir to a writable directory", err)
 	}
-	settings := ConfigureWorker(c, worker.Config{
-		Host: w.h, Dir: c.Dir, Address: w.address, Masters: c.Masters, Version: Version, Logger: log,
-		Security: w.security.config, ReadRemote: ReadRemote(w.client), Pin: fuseclient.For(w.client).ClusterPin(),
+	settings := wiring.ConfigureWorker(c, worker.Config{
+		Host: w.h, Dir: c.Dir, Address: w.address, Masters: c.Masters, Version: version.Version, Logger: log,
+		Security: w.security.config, ReadRemote: wiring.ReadRemote(w.client), Pin: fuseclient.For(w.client).ClusterPin(),
 		OpenUFS: func(ctx context.Context, m *proto.Mount) (ufs.Store, error) {
 			return stores.open(ctx, dfs.Path(m.Path), m.Uri, m.Options)
 		},
@@ -116,21 +116,6 @@ func (w *Worker) open(c *config.Worker, stores *storeOpener, log *slog.Logger) e
 	}
 	w.worker.RegisterMetrics(w.monitor.Metrics.Part("worker"))
 	return w.monitor.Serve(c.HTTP, w.security.Transport, nil, w.worker.Rejection)
-}
-
-// storeConfig returns the block store's configuration.
-func storeConfig(c *config.Worker) blockstore.Config {
-	return blockstore.Config{Policy: c.Eviction, ScrubBytesPerSecond: storeRate(c.Scrub.Rate),
-		PromoteBytesPerSecond: storeRate(c.Promote.Rate), DemoteBytesPerSecond: storeRate(c.Demote.Rate)}
-}
-
-// storeRate converts a configured rate to the block store's convention. In the configuration, 0
-// disables the activity. In the block store, 0 selects the default and -1 disables it.
-func storeRate(rate config.Size) int64 {
-	if rate == 0 {
-		return -1
-	}
-	return int64(rate)
 }
 
 // makeAbsolute makes the paths of the tiers absolute, as short-circuit reads require.
@@ -167,30 +152,4 @@ func (w *Worker) Stop(ctx context.Context) error {
 		}
 		return err
 	})
-}
-
-// ReadRemote returns an implementation of worker.Config.ReadRemote that reads through c. The
-// function passes c a made-up file path, which appears only in errors, because blocks are located
-// by inode and version. c should use ReadNoCache, so that these reads do not affect other workers'
-// caches.
-func ReadRemote(
-	c *client.Client,
-) func(ctx context.Context, ref *proto.FileRef, offset, length int64) (io.ReadCloser, error) {
-	return func(ctx context.Context, ref *proto.FileRef, offset, length int64) (io.ReadCloser, error) {
-		status := &dfs.FileStatus{
-			ID: dfs.InodeID(ref.Inode), Version: ref.Version, Length: ref.Length,
-			BlockSize: ref.BlockSize, Completed: true,
-			Persist: dfs.NotPersisted, MountID: dfs.MountID(ref.MountId), UfsPath: ref.UfsPath,
-			Path: dfs.Path("/" + ref.UfsPath),
-		}
-		// WithThisVersion keeps the client from looking up the made-up path.
-		f, err := c.OpenStatus(ctx, status, client.WithThisVersion())
-		if err != nil {
-			return nil, err
-		}
-		return struct {
-			io.Reader
-			io.Closer
-		}{io.NewSectionReader(f, offset, length), f}, nil
-	}
 }

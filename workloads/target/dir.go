@@ -1,4 +1,4 @@
-// Package target implements workloads.Target for a directory, an S3 bucket and a Forebay cluster.
+// Package target implements workloads.Target for a directory and a Forebay cluster.
 // Each uses its storage system as a careful application would, with no caching of its own.
 package target
 

@@ -20,12 +20,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security/transport"
+	"github.com/forebay/forebay/system/version"
 )
 
 // Version names this build.
-var Version = node.Version
+var Version = version.Version
 
 // Streams are a process's standard streams.
 type Streams struct {
@@ -213,7 +215,7 @@ func (a *app) connect() (*client.Client, error) {
 		return nil, err
 	}
 	hostname, _ := os.Hostname() // The name only labels sessions and locks, so it may be empty.
-	other, relaxed := node.Consistency(&c)
+	other, relaxed := wiring.Consistency(&c)
 	// A FUSE mount with the general profile ignores client.consistency. It caches metadata under
 	// leases, which only the leader grants.
 	relaxed = relaxed && (!a.servesFUSE || a.dataset)
@@ -221,7 +223,7 @@ func (a *app) connect() (*client.Client, error) {
 	if a.servesFUSE {
 		what, linger = "mount", rpc.DefaultLinger
 	}
-	a.client, err = client.New(node.ConfigureClient(&c, client.Config{
+	a.client, err = client.New(wiring.ConfigureClient(&c, client.Config{
 		Host: h, Masters: c.Masters, Identity: who, Name: "forebay " + what + " on " + hostname,
 		MetadataCache: a.servesFUSE && !relaxed, Coalescer: rpc.CoalescerConfig{Linger: linger},
 	}))

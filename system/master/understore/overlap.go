@@ -6,7 +6,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/mounttable"
-	"github.com/forebay/forebay/system/ufs/drivers"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Overlap returns a path in the tree at a and one in the tree at b that share files in an under
@@ -25,11 +25,11 @@ func Overlap(mounts *mounttable.Table, a, b dfs.Path, where func(*mounttable.Mou
 }
 
 // Address returns the canonical location of a mount's under store.
-func Address(m *mounttable.Mount) string { return drivers.Location(m.URI, m.Options) }
+func Address(m *mounttable.Mount) string { return ufs.Location(m.URI, m.Options) }
 
 // AddressWithoutEndpoint is like Address, but omits the endpoint. Different endpoints can lead to
 // the same server, so mounts that are equal by this function may be the same store.
-func AddressWithoutEndpoint(m *mounttable.Mount) string { return drivers.Location(m.URI, nil) }
+func AddressWithoutEndpoint(m *mounttable.Mount) string { return ufs.Location(m.URI, nil) }
 
 // treeAddresses yields the under-store address of p and of each mount point below it.
 func treeAddresses(

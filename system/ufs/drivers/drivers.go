@@ -9,8 +9,8 @@
 //	synthetic://FILES     a generated, read-only tree for scale tests; see package synthetic
 //	mem://name            for tests and the simulator
 //
-// To add a driver, add it to the table remote and to Location. The returned stores are not wrapped;
-// see package ufs for the wrappers and their order.
+// To add a driver, add it to remoteDrivers, ufs.Location and ufs.PathForKey. The returned stores
+// are not wrapped; see package ufs for the wrappers and their order.
 package drivers
 
 import (
@@ -39,9 +39,6 @@ var remoteDrivers = map[string]func(context.Context, host.Host, string, string, 
 	"s3": s3.Open, "gs": gcs.Open, "az": azure.Open, "swift": swift.Open, "hdfs": hdfs.Open,
 }
 
-// aliases maps other schemes to the canonical ones.
-var aliases = map[string]string{"s3a": "s3", "s3n": "s3", "gcs": "gs", "local": "file"}
-
 // Drivers is a set of drivers. The zero value has the production drivers.
 type Drivers struct {
 	// Mem holds the stores of mem:// URIs. If it is nil, those URIs are rejected.
@@ -56,7 +53,7 @@ func Open(ctx context.Context, h host.Host, uri string, options map[string]strin
 // Open opens the under store at uri. It returns InvalidArgument for an unknown scheme or option,
 // and otherwise the driver's error.
 func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[string]string) (ufs.Store, error) {
-	scheme, rest, isURI := split(uri)
+	scheme, rest, isURI := ufs.SplitURI(uri)
 	if remoteDrivers[scheme] != nil {
 		return openRemote(ctx, h, scheme, rest, options)
 	}

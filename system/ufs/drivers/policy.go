@@ -62,7 +62,7 @@ func endpoints(options map[string]string) (all []string) {
 
 // allowKey returns a canonical form of uri that ends with a slash.
 func allowKey(uri string) string {
-	scheme, rest, isURI := split(uri)
+	scheme, rest, isURI := ufs.SplitURI(uri)
 	if scheme == "file" {
 		if decoded, err := url.PathUnescape(strings.TrimPrefix(rest, "localhost")); isURI && err == nil {
 			rest = decoded
@@ -90,7 +90,7 @@ var ownCredentialOptions = map[string][]string{
 
 // UsesServerCredentials reports whether opening a store would use the credentials of the process.
 func UsesServerCredentials(uri string, options map[string]string) bool {
-	scheme, _, _ := split(uri)
+	scheme, _, _ := ufs.SplitURI(uri)
 	names := ownCredentialOptions[scheme]
 	if anonymous, _ := strconv.ParseBool(options["anonymous"]); anonymous && scheme != "swift" {
 		return false

@@ -13,7 +13,6 @@ import (
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/gateway/internal/object"
 	"github.com/forebay/forebay/system/ufs"
-	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
 // Notification is an event message of S3. Only the bucket and the key of each record are used.
@@ -53,7 +52,7 @@ func (s *server) registerNotifications() {
 			for _, record := range in.Body.Records {
 				key, _ := url.QueryUnescape(record.S3.Object.Key) // A malformed key names no object.
 				for _, m := range mounts {
-					if rest, inside := drivers.PathForKey(m.URI, record.S3.Bucket.Name, key); inside {
+					if rest, inside := ufs.PathForKey(m.URI, record.S3.Bucket.Name, key); inside {
 						syncs.Go(func() error { return s.sync(ctx, m.Path, rest) })
 					}
 				}

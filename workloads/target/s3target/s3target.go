@@ -1,4 +1,6 @@
-package target
+// Package s3target implements workloads.Target for an S3 bucket. It is separate from package target
+// so that the simulator does not link an S3 client.
+package s3target
 
 import (
 	"context"
@@ -15,16 +17,16 @@ import (
 	"github.com/forebay/forebay/workloads"
 )
 
-// S3 is a prefix in an S3 bucket. A sequential read is one GET request, and so is each ranged read.
-// Objects above 16 MiB use a multipart upload, with four parts in flight. Directories exist only as
-// prefixes.
-type S3 struct {
+// Bucket is a prefix in an S3 bucket. A sequential read is one GET request, and so is each ranged
+// read. Objects above 16 MiB use a multipart upload, with four parts in flight. Directories exist
+// only as prefixes.
+type Bucket struct {
 	core           *minio.Core
 	bucket, prefix string
 }
 
-// S3Config locates a bucket.
-type S3Config struct {
+// Config locates a bucket.
+type Config struct {
 	Endpoint       string // such as https://s3.amazonaws.com
 	Bucket, Prefix string
 	Region         string // if empty, the server is asked for the bucket's region
@@ -32,8 +34,8 @@ type S3Config struct {
 	Attempts       int // for a request that fails or is throttled; 0 means 10
 }
 
-// NewS3 returns a target without contacting the server.
-func NewS3(cfg S3Config) (*S3, error) {
+// New returns a target without contacting the server.
+func New(cfg Config) (*Bucket, error) {
 	u, err := url.Parse(cfg.Endpoint)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" {
 		return nil, fmt.Errorf("the S3 endpoint is %q: want http://HOST:PORT or https://HOST", cfg.Endpoint)
@@ -51,20 +53,22 @@ func NewS3(cfg S3Config) (*S3, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &S3{core, cfg.Bucket, strings.Trim(cfg.Prefix, "/")}, nil
+	return &Bucket{core, cfg.Bucket, strings.Trim(cfg.Prefix, "/")}, nil
 }
 
-func (s *S3) key(name string) string { return strings.TrimPrefix(path.Join("/", s.prefix, name), "/") }
+func (s *Bucket) key(name string) string {
+	return strings.TrimPrefix(path.Join("/", s.prefix, name), "/")
+}
 
 // Open implements workloads.Target. It sends no request.
-func (s *S3) Open(ctx context.Context, name string) (workloads.Reader, error) {
+func (s *Bucket) Open(ctx context.Context, name string) (workloads.Reader, error) {
 	return &object{ctx: ctx, s: s, key: s.key(name)}, nil
 }
 
 // object is an open object.
 type object struct {
 	ctx  context.Context
-	s    *S3
+	s    *Bucket
 	key  string
 	body io.ReadCloser // the response for sequential reads; nil before the first one
 }
@@ -116,20 +120,20 @@ func (o *object) Close() error {
 }
 
 // Write implements workloads.Target.
-func (s *S3) Write(ctx context.Context, name string, data *io.SectionReader) error {
+func (s *Bucket) Write(ctx context.Context, name string, data *io.SectionReader) error {
 	_, err := s.core.Client.PutObject(ctx, s.bucket, s.key(name), data, data.Size(),
 		minio.PutObjectOptions{DisableContentSha256: true})
 	return err
 }
 
 // Stat implements workloads.Target.
-func (s *S3) Stat(ctx context.Context, name string) (int64, error) {
+func (s *Bucket) Stat(ctx context.Context, name string) (int64, error) {
 	info, err := s.core.StatObject(ctx, s.bucket, s.key(name), minio.StatObjectOptions{})
 	return info.Size, err
 }
 
 // List implements workloads.Target.
-func (s *S3) List(ctx context.Context, dir string) (names []string, err error) {
+func (s *Bucket) List(ctx context.Context, dir string) (names []string, err error) {
 	prefix := strings.TrimPrefix(s.key(dir)+"/", "/")
 	for o := range s.core.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: prefix}) {
 		if o.Err != nil {
@@ -143,9 +147,9 @@ func (s *S3) List(ctx context.Context, dir string) (names []string, err error) {
 }
 
 // Mkdir implements workloads.Target. It does nothing.
-func (s *S3) Mkdir(context.Context, string) error { return nil }
+func (s *Bucket) Mkdir(context.Context, string) error { return nil }
 
 // Remove implements workloads.Target. As in S3, removing a name that does not exist succeeds.
-func (s *S3) Remove(ctx context.Context, name string) error {
+func (s *Bucket) Remove(ctx context.Context, name string) error {
 	return s.core.RemoveObject(ctx, s.bucket, s.key(name), minio.RemoveObjectOptions{})
 }

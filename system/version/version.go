@@ -1,4 +1,5 @@
-package node
+// Package version identifies the build of the running program.
+package version
 
 import "runtime/debug"
 
