@@ -43,7 +43,7 @@ func (c *Client) LoadMetadata(ctx context.Context, name string, recursive bool) 
 		if err != nil {
 			return files, err
 		}
-		if files += result.Count; skipped == nil && len(result.Skipped) > 0 {
+		if files += result.FilesListed; skipped == nil && len(result.Skipped) > 0 {
 			skipped = rpc.ErrorFromProto(result.Skipped[0])
 		}
 		if len(result.Cursor) == 0 {
@@ -61,7 +61,7 @@ func (c *Client) counted(ctx context.Context, op string, name string, operation 
 	if err != nil {
 		return 0, err
 	}
-	return result.Count, nil
+	return result.FilesAffected, nil
 }
 
 // Cache makes workers cache the whole file with the given number of replicas, and returns the

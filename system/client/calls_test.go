@@ -219,7 +219,7 @@ func TestCallsSendOperations(t *testing.T) {
 			if refused {
 				return clienttest.Respond(nil, dfs.Errorf(dfs.PermissionDenied, "execute", "", "not for you"))
 			}
-			return clienttest.Respond(&pb.Result{Count: 7, Status: &pb.FileStatus{Path: "/a"}}, nil)
+			return clienttest.Respond(&pb.Result{FilesAffected: 7, FilesListed: 7, Status: &pb.FileStatus{Path: "/a"}}, nil)
 		})
 		client.InVirtualTime(t, client.Config{}, clienttest.Scripts{script}, func(
 			_ host.Host, c *client.Client, masters []*clienttest.FakeMaster,
@@ -279,7 +279,7 @@ func TestRemainingLinks(t *testing.T) {
 		got                    *pb.Result
 		linked, unlinked, over dfs.Path // the expected paths; "" for no status
 	}{
-		{"no status", &pb.Result{Count: 1}, "", "", ""},
+		{"no status", &pb.Result{FilesAffected: 1}, "", "", ""},
 		{"status at the requested path", &pb.Result{Status: status("/a")}, "/a", "", ""},
 		{"status at another hard link", &pb.Result{Status: status("/d/c")}, "/d/c", "/d/c", ""},
 		{"statuses of the moved and the replaced file",

@@ -40,7 +40,7 @@ func TestAccesses(t *testing.T) {
 	}
 	if got := r.must(&proto.Operation{
 		Kind: &proto.Operation_NoteAccess{NoteAccess: &proto.NoteAccess{Files: notes[1:2]}},
-	}).Count; got != 1 {
+	}).AccessesAccepted; got != 1 {
 		t.Errorf("%d accesses from a client were accepted, want 1", got)
 	}
 	list := func(asked bool) []*proto.FileStatus {

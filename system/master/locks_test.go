@@ -32,7 +32,8 @@ func TestDelegationIsReturned(t *testing.T) {
 		a, b := r.openStream(0), r.openStream(0)
 		f := r.useSession(a).must(opCreate("/f", dfs.WriteMustCache)).Status
 		r.must(opComplete(f, dfs.WriteMustCache, 0, "", ""))
-		if got := r.must(opLock(f, true, 1)); got.Count != 1 || time.Duration(got.LeaseNs) != sessions.MaxLockLease {
+		if got := r.must(opLock(f, true, 1)); !got.LockDelegated ||
+			time.Duration(got.LeaseNs) != sessions.MaxLockLease {
 			t.Errorf("the first lock: %v", got)
 		}
 		list := func() []*proto.HeldLock {
@@ -61,7 +62,7 @@ func TestDelegationIsReturned(t *testing.T) {
 		}
 		r.useSession(a).must(opLock(f, false, 0))
 		b.receive()
-		if got := r.useSession(b).must(opLock(f, true, 1)); got.Count != 1 {
+		if got := r.useSession(b).must(opLock(f, true, 1)); !got.LockDelegated {
 			t.Errorf("after the release: %v", got)
 		}
 	})
@@ -109,7 +110,7 @@ func TestRetriedLock(t *testing.T) {
 		lock := opLock(f, true, 1)
 		first := r.must(lock)
 		r.must(opLock(f, false, 0))
-		if again := r.must(lock); again.Count != first.Count {
+		if again := r.must(lock); again.LockDelegated != first.LockDelegated {
 			t.Errorf("answered %v, then %v", first, again)
 		}
 		if all := r.must(&proto.Operation{

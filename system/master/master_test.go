@@ -365,8 +365,11 @@ func (r *rig) mutate(verb string, a []string) (string, error) {
 		return "", fmt.Errorf("unknown verb %q", verb)
 	}
 	res, err := r.do(op)
-	if err == nil && res.Count > 0 && (verb == "load" || verb == "persist" || verb == "free" || verb == "chmod") {
-		return fmt.Sprintf("%d", res.Count), nil
+	if err == nil && res.FilesListed > 0 {
+		return fmt.Sprintf("%d", res.FilesListed), nil
+	}
+	if err == nil && res.FilesAffected > 0 && (verb == "persist" || verb == "free" || verb == "chmod") {
+		return fmt.Sprintf("%d", res.FilesAffected), nil
 	}
 	return "", err
 }

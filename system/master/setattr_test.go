@@ -93,8 +93,8 @@ func TestAttributesSentToStore(t *testing.T) {
 			if !slices.Equal(a.paths, c.want) {
 				t.Errorf("the store was asked for %q, want %q", a.paths, c.want)
 			}
-			if want := int64(max(1, len(c.want))); res.Count != want {
-				t.Errorf("%d were changed, want %d", res.Count, want)
+			if want := int64(max(1, len(c.want))); res.FilesAffected != want {
+				t.Errorf("%d were changed, want %d", res.FilesAffected, want)
 			}
 			s := r.must(opStat(c.path)).Status
 			if c.op.Mode != nil && s.Mode != *c.op.Mode || c.op.Owner != nil && s.Owner != *c.op.Owner ||
@@ -182,8 +182,8 @@ func TestRecursiveChangeResumes(t *testing.T) {
 				t.Errorf("%d were changed before %s failed, want %d", changed, at, i)
 			}
 			broken.off = true
-			if res := r.must(op); res.Count != int64(len(order)) {
-				t.Errorf("the retry changed %d, want %d", res.Count, len(order))
+			if res := r.must(op); res.FilesAffected != int64(len(order)) {
+				t.Errorf("the retry changed %d, want %d", res.FilesAffected, len(order))
 			}
 			for _, p := range order {
 				here := r.must(opStat("/m/" + p)).Status.Mode
@@ -215,8 +215,8 @@ func TestRecursiveChangeSkipsRemoved(t *testing.T) {
 	op := opMode("/m/d", 0o700, true)
 	op.Sequence = 1 << 20 // The concurrent removals get lower sequence numbers.
 	res := r.must(op)
-	if res.Count != 4 { // The count covers /m/d and its files 0, 1 and 3.
-		t.Errorf("%d were changed, want 4", res.Count)
+	if res.FilesAffected != 4 { // The count covers /m/d and its files 0, 1 and 3.
+		t.Errorf("%d were changed, want 4", res.FilesAffected)
 	}
 	if want := []string{"d/0", "d/1", "d/3", "d"}; !slices.Equal(a.paths, want) {
 		t.Errorf("the store was asked for %q, want %q", a.paths, want)

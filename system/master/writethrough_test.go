@@ -404,8 +404,8 @@ func TestRecursiveAttributes(t *testing.T) {
 					SetAttribute: &proto.SetAttribute{Path: "/m/d", Mode: &mode, Recursive: true},
 				},
 			})
-			if res.Count != 3 {
-				t.Errorf("%d were changed, want 3", res.Count)
+			if res.FilesAffected != 3 {
+				t.Errorf("%d were changed, want 3", res.FilesAffected)
 			}
 			for _, p := range []string{"/m/d", "/m/d/there", "/m/d/here"} {
 				if s := r.must(opStat(p)).Status; s.Mode != mode {
@@ -463,13 +463,14 @@ func TestBulkOperations(t *testing.T) {
 		"load all":                   {load("/m"), 0, 2},
 	} {
 		res, err := r.do(c.op)
-		if got := dfs.KindOf(err); err != nil && got != c.want || err == nil && (c.want != 0 || res.Count != c.count) {
-			t.Errorf("%s: %d, %v; want %d, kind %v", name, res.GetCount(), err, c.count, c.want)
+		if got := dfs.KindOf(err); err != nil && got != c.want ||
+			err == nil && (c.want != 0 || res.FilesAffected+res.FilesListed != c.count) {
+			t.Errorf("%s: %d, %v; want %d, kind %v", name, res.GetFilesAffected(), err, c.count, c.want)
 		}
 	}
-	if res := r.must(persist("/m", true)); res.Count != 1 {
+	if res := r.must(persist("/m", true)); res.FilesAffected != 1 {
 		// This persist request comes last, because it would change the counts of the cases above.
-		t.Errorf("recursive persist queued %d files, want 1", res.Count)
+		t.Errorf("recursive persist queued %d files, want 1", res.FilesAffected)
 	}
 }
 
@@ -496,7 +497,7 @@ func TestRetryOfEveryMutation(t *testing.T) {
 		first := r.must(op)
 		before := r.tree("/")
 		again, err := r.do(op) // The operation keeps its sequence number.
-		if err != nil || again.Status.GetId() != first.Status.GetId() || again.Count != first.Count {
+		if err != nil || again.Status.GetId() != first.Status.GetId() || again.FilesAffected != first.FilesAffected {
 			t.Errorf("%s: %v, %v; the first result was %v", name, again, err, first)
 		}
 		if after := r.tree("/"); after != before {

@@ -1214,7 +1214,8 @@ type Result struct {
 	Mounts    []*Mount               `protobuf:"bytes,6,rep,name=mounts,proto3" json:"mounts,omitempty"`
 	Workers   []*WorkerInfo          `protobuf:"bytes,7,rep,name=workers,proto3" json:"workers,omitempty"`
 	Session   uint64                 `protobuf:"varint,8,opt,name=session,proto3" json:"session,omitempty"`
-	Count     int64                  `protobuf:"varint,9,opt,name=count,proto3" json:"count,omitempty"` // usually the number of files affected
+	// The number of files and directories that Free, Persist, Remove or SetAttribute acted on.
+	FilesAffected int64 `protobuf:"varint,9,opt,name=files_affected,json=filesAffected,proto3" json:"files_affected,omitempty"`
 	// A non-zero hash of the Placement. If it equals ListWorkers.known_version, placement is omitted.
 	WorkersVersion uint64 `protobuf:"varint,10,opt,name=workers_version,json=workersVersion,proto3" json:"workers_version,omitempty"`
 	Placement      []byte `protobuf:"bytes,11,opt,name=placement,proto3" json:"placement,omitempty"` // an encoded Placement, which the leader encodes once for all clients
@@ -1238,15 +1239,20 @@ type Result struct {
 	Unmappable *Unmappable `protobuf:"bytes,18,opt,name=unmappable,proto3" json:"unmappable,omitempty"`
 	// Load and a recursive SetAttribute work for a few seconds per request. Unless the cursor is
 	// empty, the client repeats the request with it.
-	Cursor        []byte    `protobuf:"bytes,19,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	Usage         []*Usage  `protobuf:"bytes,20,rep,name=usage,proto3" json:"usage,omitempty"`
-	Skipped       []*Error  `protobuf:"bytes,21,rep,name=skipped,proto3" json:"skipped,omitempty"` // why Load skipped directories; only the first few, if there are many
-	SkippedCount  int64     `protobuf:"varint,22,opt,name=skipped_count,json=skippedCount,proto3" json:"skipped_count,omitempty"`
-	Records       []*Record `protobuf:"bytes,23,rep,name=records,proto3" json:"records,omitempty"`
-	Tokens        [][]byte  `protobuf:"bytes,24,rep,name=tokens,proto3" json:"tokens,omitempty"` // for RenewTokens, in request order
-	Route         *Route    `protobuf:"bytes,25,opt,name=route,proto3" json:"route,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Cursor           []byte    `protobuf:"bytes,19,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Usage            []*Usage  `protobuf:"bytes,20,rep,name=usage,proto3" json:"usage,omitempty"`
+	Skipped          []*Error  `protobuf:"bytes,21,rep,name=skipped,proto3" json:"skipped,omitempty"` // why Load skipped directories; only the first few, if there are many
+	SkippedCount     int64     `protobuf:"varint,22,opt,name=skipped_count,json=skippedCount,proto3" json:"skipped_count,omitempty"`
+	Records          []*Record `protobuf:"bytes,23,rep,name=records,proto3" json:"records,omitempty"`
+	Tokens           [][]byte  `protobuf:"bytes,24,rep,name=tokens,proto3" json:"tokens,omitempty"` // for RenewTokens, in request order
+	Route            *Route    `protobuf:"bytes,25,opt,name=route,proto3" json:"route,omitempty"`
+	FilesListed      int64     `protobuf:"varint,26,opt,name=files_listed,json=filesListed,proto3" json:"files_listed,omitempty"`                // for Load
+	AccessesAccepted int64     `protobuf:"varint,27,opt,name=accesses_accepted,json=accessesAccepted,proto3" json:"accesses_accepted,omitempty"` // for NoteAccess
+	LockDelegated    bool      `protobuf:"varint,28,opt,name=lock_delegated,json=lockDelegated,proto3" json:"lock_delegated,omitempty"`          // for LockFile
+	MoreRecords      bool      `protobuf:"varint,29,opt,name=more_records,json=moreRecords,proto3" json:"more_records,omitempty"`                // another page of records follows
+	NextQuotaInode   uint64    `protobuf:"varint,30,opt,name=next_quota_inode,json=nextQuotaInode,proto3" json:"next_quota_inode,omitempty"`     // where the next page of quotas starts; 0 after the last
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Result) Reset() {
@@ -1335,9 +1341,9 @@ func (x *Result) GetSession() uint64 {
 	return 0
 }
 
-func (x *Result) GetCount() int64 {
+func (x *Result) GetFilesAffected() int64 {
 	if x != nil {
-		return x.Count
+		return x.FilesAffected
 	}
 	return 0
 }
@@ -1452,6 +1458,41 @@ func (x *Result) GetRoute() *Route {
 		return x.Route
 	}
 	return nil
+}
+
+func (x *Result) GetFilesListed() int64 {
+	if x != nil {
+		return x.FilesListed
+	}
+	return 0
+}
+
+func (x *Result) GetAccessesAccepted() int64 {
+	if x != nil {
+		return x.AccessesAccepted
+	}
+	return 0
+}
+
+func (x *Result) GetLockDelegated() bool {
+	if x != nil {
+		return x.LockDelegated
+	}
+	return false
+}
+
+func (x *Result) GetMoreRecords() bool {
+	if x != nil {
+		return x.MoreRecords
+	}
+	return false
+}
+
+func (x *Result) GetNextQuotaInode() uint64 {
+	if x != nil {
+		return x.NextQuotaInode
+	}
+	return 0
 }
 
 // Route tells a client which requests to send to which workers. It lets the Java and Python clients
@@ -1897,7 +1938,7 @@ func (x *PutRecord) GetRemove() bool {
 }
 
 // ListRecords returns the first records whose keys have the prefix and are not less than from, in
-// ascending order. Result.count is 1 if there are more.
+// ascending order. Result.more_records is set if there are more.
 type ListRecords struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          RecordKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=forebay.v1.RecordKind" json:"kind,omitempty"`
@@ -2140,7 +2181,7 @@ func (x *GetUsage) GetPath() string {
 }
 
 // ListQuotas returns one page of the directories that have a quota and that the caller may list.
-// Result.count is the value of from for the next page, or 0 after the last.
+// Result.next_quota_inode is the value of from for the next page, or 0 after the last.
 type ListQuotas struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          uint64                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
@@ -2578,9 +2619,9 @@ func (x *ListStatus) GetAccess() bool {
 	return false
 }
 
-// NoteAccess reports reads that no worker saw, such as FUSE passthrough reads. Result.count is the
-// number of entries, from the start of files, that the leader accepted. The client may resend the
-// rest.
+// NoteAccess reports reads that no worker saw, such as FUSE passthrough reads.
+// Result.accesses_accepted is the number of entries, from the start of files, that the leader
+// accepted. The client may resend the rest.
 type NoteAccess struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Files []*FileAccess          `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
@@ -4390,8 +4431,8 @@ func (x *Persist) GetRecursive() bool {
 	return false
 }
 
-// Load syncs a path and its children or descendants with the under stores. Result.count is the
-// number of files that this request listed.
+// Load syncs a path and its children or descendants with the under stores. Result.files_listed is
+// the number of files that this request listed.
 type Load struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -4486,7 +4527,7 @@ type LockFile struct {
 	Inode uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"` // 0 releases all of the session's locks on all files
 	Locks []*FileLock            `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
 	// If no other session has locks on the file, request a delegation, which lets the client grant
-	// locks locally. Result.count is 1 if it was granted.
+	// locks locally. Result.lock_delegated is set if it was granted.
 	Delegate      bool `protobuf:"varint,4,opt,name=delegate,proto3" json:"delegate,omitempty"`
 	Notify        bool `protobuf:"varint,5,opt,name=notify,proto3" json:"notify,omitempty"` // after a failure, notify the callback stream when the file's locks change
 	unknownFields protoimpl.UnknownFields
@@ -4847,7 +4888,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\tset_quota\x18. \x01(\v2\x14.forebay.v1.SetQuotaH\x00R\bsetQuota\x126\n" +
 	"\n" +
 	"put_record\x18/ \x01(\v2\x15.forebay.v1.PutRecordH\x00R\tputRecordB\x06\n" +
-	"\x04kind\"\xda\a\n" +
+	"\x04kind\"\xaf\t\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -4857,8 +4898,8 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06blocks\x18\x05 \x03(\v2\x1a.forebay.v1.BlockLocationsR\x06blocks\x12)\n" +
 	"\x06mounts\x18\x06 \x03(\v2\x11.forebay.v1.MountR\x06mounts\x120\n" +
 	"\aworkers\x18\a \x03(\v2\x16.forebay.v1.WorkerInfoR\aworkers\x12\x18\n" +
-	"\asession\x18\b \x01(\x04R\asession\x12\x14\n" +
-	"\x05count\x18\t \x01(\x03R\x05count\x12'\n" +
+	"\asession\x18\b \x01(\x04R\asession\x12%\n" +
+	"\x0efiles_affected\x18\t \x01(\x03R\rfilesAffected\x12'\n" +
 	"\x0fworkers_version\x18\n" +
 	" \x01(\x04R\x0eworkersVersion\x12\x1c\n" +
 	"\tplacement\x18\v \x01(\fR\tplacement\x12'\n" +
@@ -4877,7 +4918,12 @@ const file_metadata_proto_rawDesc = "" +
 	"\rskipped_count\x18\x16 \x01(\x03R\fskippedCount\x12,\n" +
 	"\arecords\x18\x17 \x03(\v2\x12.forebay.v1.RecordR\arecords\x12\x16\n" +
 	"\x06tokens\x18\x18 \x03(\fR\x06tokens\x12'\n" +
-	"\x05route\x18\x19 \x01(\v2\x11.forebay.v1.RouteR\x05route\"\xc5\x01\n" +
+	"\x05route\x18\x19 \x01(\v2\x11.forebay.v1.RouteR\x05route\x12!\n" +
+	"\ffiles_listed\x18\x1a \x01(\x03R\vfilesListed\x12+\n" +
+	"\x11accesses_accepted\x18\x1b \x01(\x03R\x10accessesAccepted\x12%\n" +
+	"\x0elock_delegated\x18\x1c \x01(\bR\rlockDelegated\x12!\n" +
+	"\fmore_records\x18\x1d \x01(\bR\vmoreRecords\x12(\n" +
+	"\x10next_quota_inode\x18\x1e \x01(\x04R\x0enextQuotaInode\"\xc5\x01\n" +
 	"\x05Route\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12.\n" +
 	"\x06blocks\x18\x02 \x03(\v2\x16.forebay.v1.BlockRouteR\x06blocks\x12/\n" +

@@ -1409,6 +1409,51 @@ func (m *Result) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.NextQuotaInode != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.NextQuotaInode))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xf0
+	}
+	if m.MoreRecords {
+		i--
+		if m.MoreRecords {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xe8
+	}
+	if m.LockDelegated {
+		i--
+		if m.LockDelegated {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xe0
+	}
+	if m.AccessesAccepted != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.AccessesAccepted))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xd8
+	}
+	if m.FilesListed != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.FilesListed))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xd0
+	}
 	if m.Route != nil {
 		size, err := m.Route.MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
@@ -1569,8 +1614,8 @@ func (m *Result) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x50
 	}
-	if m.Count != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Count))
+	if m.FilesAffected != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.FilesAffected))
 		i--
 		dAtA[i] = 0x48
 	}
@@ -5325,8 +5370,8 @@ func (m *Result) SizeVT() (n int) {
 	if m.Session != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Session))
 	}
-	if m.Count != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Count))
+	if m.FilesAffected != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.FilesAffected))
 	}
 	if m.WorkersVersion != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.WorkersVersion))
@@ -5398,6 +5443,21 @@ func (m *Result) SizeVT() (n int) {
 	if m.Route != nil {
 		l = m.Route.SizeVT()
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.FilesListed != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.FilesListed))
+	}
+	if m.AccessesAccepted != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.AccessesAccepted))
+	}
+	if m.LockDelegated {
+		n += 3
+	}
+	if m.MoreRecords {
+		n += 3
+	}
+	if m.NextQuotaInode != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.NextQuotaInode))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -9438,9 +9498,9 @@ func (m *Result) UnmarshalVT(dAtA []byte) error {
 			}
 		case 9:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Count", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field FilesAffected", wireType)
 			}
-			m.Count = 0
+			m.FilesAffected = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -9450,7 +9510,7 @@ func (m *Result) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Count |= int64(b&0x7F) << shift
+				m.FilesAffected |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -9927,6 +9987,103 @@ func (m *Result) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 26:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field FilesListed", wireType)
+			}
+			m.FilesListed = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.FilesListed |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 27:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field AccessesAccepted", wireType)
+			}
+			m.AccessesAccepted = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.AccessesAccepted |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 28:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field LockDelegated", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.LockDelegated = bool(v != 0)
+		case 29:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field MoreRecords", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.MoreRecords = bool(v != 0)
+		case 30:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field NextQuotaInode", wireType)
+			}
+			m.NextQuotaInode = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.NextQuotaInode |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -64,7 +64,7 @@ func (r Records) List(ctx context.Context, prefix, from string) iter.Seq2[*pb.Re
 					return
 				}
 			}
-			if result.Count == 0 {
+			if !result.MoreRecords {
 				return
 			}
 		}

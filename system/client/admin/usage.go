@@ -63,7 +63,7 @@ func (c *Client) Quotas(ctx context.Context) iter.Seq2[*pb.Usage, error] {
 					return
 				}
 			}
-			if from = uint64(result.Count); from == 0 {
+			if from = result.NextQuotaInode; from == 0 {
 				return
 			}
 		}
@@ -89,7 +89,7 @@ func (c *Client) LoadStep(ctx context.Context, op *pb.Load) (LoadStep, error) {
 	if err != nil {
 		return LoadStep{}, err
 	}
-	step := LoadStep{Files: result.Count, Cursor: result.Cursor, SkippedCount: result.SkippedCount}
+	step := LoadStep{Files: result.FilesListed, Cursor: result.Cursor, SkippedCount: result.SkippedCount}
 	if result.Unmappable != nil {
 		dir, _ := dfs.ParsePath(op.Path) // The leader has accepted it.
 		step.Unmappable = rpc.UnmappableFromProto(dir, result.Unmappable)

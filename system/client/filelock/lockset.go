@@ -241,7 +241,7 @@ func (m *manager) applyResponse(
 	if m.expireLocked() { // The response arrived so late that its lease has already expired.
 		return false, nil
 	}
-	f.delegated = result.Count == 1
+	f.delegated = result.LockDelegated
 	if !m.renewing {
 		m.renewing = true
 		m.c.Host.Go("renew-lock-lease", m.keepAlive)

@@ -50,7 +50,7 @@ func TestExpiredGrantIsIgnored(t *testing.T) {
 		if got = append(got, fmt.Sprint(l.Inode, len(l.Locks))); len(got) == 1 {
 			_ = h.Sleep(context.Background(), 40*time.Second)
 		}
-		return &pb.Result{Count: 1, LeaseNs: int64(30 * time.Second)}, nil
+		return &pb.Result{LockDelegated: true, LeaseNs: int64(30 * time.Second)}, nil
 	}, func(_ host.Host, c *Client) {
 		r := exclusive(1, true)
 		if viaMaster, err := c.Lock(context.Background(), r); !viaMaster || err != nil || c.Lost(r.By) {
@@ -96,7 +96,7 @@ func withLeader(t *testing.T, body func(h host.Host, c *Client, l *delegatingMas
 		op, r := b.Operations[0].GetLockFile(), &pb.Result{LeaseNs: int64(30 * time.Second)}
 		how := "listed"
 		if op.Delegate {
-			how, r.Count = "delegated", 1
+			how, r.LockDelegated = "delegated", true
 		}
 		l.updates = append(l.updates, fmt.Sprint(how, " ", len(op.Locks)))
 		return clienttest.Respond(r, nil)
@@ -331,7 +331,7 @@ func TestUnlinkDuringDelegationReturn(t *testing.T) {
 		if l.Path == "" {
 			return nil, dfs.Errorf(dfs.InvalidArgument, "lock", "", "no path")
 		}
-		return &pb.Result{Count: 1, LeaseNs: int64(30 * time.Second)}, nil
+		return &pb.Result{LockDelegated: true, LeaseNs: int64(30 * time.Second)}, nil
 	}, func(h host.Host, c *Client) {
 		ctx := context.Background()
 		r := exclusive(1, false)
@@ -430,7 +430,7 @@ func TestLossIsNoticed(t *testing.T) {
 		case clienttest.IsOpenSession(b.Operations[0]):
 			return clienttest.Respond(&pb.Result{Session: 1}, nil)
 		case b.Operations[0].GetLockFile() != nil:
-			return clienttest.Respond(&pb.Result{Count: 1, LeaseNs: int64(30 * time.Second)}, nil)
+			return clienttest.Respond(&pb.Result{LockDelegated: true, LeaseNs: int64(30 * time.Second)}, nil)
 		}
 		return nil, dfs.Errorf(dfs.Unavailable, "execute", "", "scripted")
 	}

@@ -103,5 +103,5 @@ func (c *Client) OpenStored(ctx context.Context, s *dfs.FileStatus, opts ...clie
 func (c *Client) SetAttributeStep(ctx context.Context, op *pb.SetAttribute) (changed int64, cursor []byte, err error) {
 	result, err := c.view.Mutate(ctx, "set attributes of", op.Path,
 		&pb.Operation{Kind: &pb.Operation_SetAttribute{SetAttribute: op}}, session.Unary)
-	return result.GetCount(), result.GetCursor(), err
+	return result.GetFilesAffected(), result.GetCursor(), err
 }

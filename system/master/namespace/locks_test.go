@@ -36,8 +36,7 @@ func (l *leader) lock(r Request, op *proto.LockFile) (delegated bool, err error)
 	if err != nil {
 		return false, err
 	}
-	_, _, count := out.Proposal.Result()
-	return count == 1, nil
+	return out.Proposal.LockDelegated(), nil
 }
 
 func fileLock(exclusive bool, start, end uint64) *proto.FileLock {

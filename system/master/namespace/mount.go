@@ -13,7 +13,7 @@ import (
 )
 
 // Mount adds an under-store mount at an empty or missing directory. The caller must have verified
-// the store. The result's count is the mount's ID, which is never reused.
+// the store. The mount's ID is never reused.
 //
 // It returns PermissionDenied unless r is the superuser, AlreadyExists at a mount point, NotEmpty,
 // or NotDirectory.
@@ -58,7 +58,7 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 		t.putRecord(inodestore.TableMount, idKey(uint64(m.ID)), m.Encode())
 		// Earlier reads of the mount's files are unknown, so treat all of them as read now.
 		t.putRecord(inodestore.TableAccess, idKey(uint64(m.ID)), accessValue(e.now()))
-		t.result.inode, t.result.count = point.ID, int64(m.ID)
+		t.result.inode = point.ID
 		out.Inode = &point
 		return nil
 	})
@@ -112,7 +112,6 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 		if err := t.unmountPoint(f.inode); err != nil {
 			return err
 		}
-		t.result.count = int64(m.ID)
 		return nil
 	})
 	return out, err
@@ -154,7 +153,6 @@ func (e *Evaluator) ChangeMount(
 			t.putRecord(inodestore.TableMount, idKey(uint64(moved.ID)), moved.Encode())
 		}
 		t.putRecord(inodestore.TableMount, idKey(uint64(changed.ID)), changed.Encode())
-		t.result.count = int64(changed.ID)
 		return nil
 	})
 	return out, err
@@ -176,7 +174,6 @@ func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mo
 				"it was changed or removed at the same time: try again")
 		}
 		t.putRecord(inodestore.TableMount, idKey(uint64(old.ID)), updated.Encode())
-		t.result.count = int64(old.ID)
 		return nil
 	})
 	return out, err

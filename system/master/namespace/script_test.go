@@ -444,12 +444,11 @@ func (s *script) xattr(p dfs.Path, args []string, opts map[string]string) (strin
 
 func (s *script) mount(p dfs.Path, args []string, opts map[string]string) (string, error) {
 	m := mounttable.Mount{Path: p, URI: opts["uri"], ReadOnly: flag(args, "ro"), SyncInterval: -1}
-	out, err := s.wait(s.e.Mount(s.ctx(), s.request(), m))
+	_, err := s.wait(s.e.Mount(s.ctx(), s.request(), m))
 	if err != nil {
 		return "", err
 	}
-	_, _, id := out.Proposal.Result()
-	return fmt.Sprintf("mount %d", id), nil
+	return fmt.Sprintf("mount %d", s.m.Mounts().At(p).ID), nil
 }
 
 func (s *script) unmount(p dfs.Path, _ []string, _ map[string]string) (string, error) {

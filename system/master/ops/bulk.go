@@ -44,7 +44,7 @@ func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 		c.Blocks.FreeVersion(n)
 		return nil
 	})
-	return &proto.Result{Count: count}, err
+	return &proto.Result{FilesAffected: count}, err
 }
 
 // requestPersist queues cache-only files for persistence and returns how many it queued. Each file
@@ -71,7 +71,7 @@ func requestPersist(
 		_, err := c.reply(ctx, string(at))(c.Evaluator.RequestPersist(ctx, below, at))
 		return err
 	})
-	return &proto.Result{Count: count}, err
+	return &proto.Result{FilesAffected: count}, err
 }
 
 // maxStepTime is how long an operation on a whole tree works before it returns a cursor.
@@ -100,7 +100,9 @@ func load(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 	if err != nil {
 		return nil, err
 	}
-	res := &proto.Result{Count: progress.Files, Cursor: []byte(progress.Cursor), SkippedCount: progress.SkippedCount}
+	res := &proto.Result{
+		FilesListed: progress.Files, Cursor: []byte(progress.Cursor), SkippedCount: progress.SkippedCount,
+	}
 	if u := progress.Unmappable.Message(); u.Count > 0 {
 		res.Unmappable = u
 	}

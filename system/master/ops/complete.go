@@ -35,7 +35,7 @@ func abandonFile(ctx context.Context, c *call, r namespace.Request, op *proto.Ab
 		return nil, err
 	}
 	c.Stores.Writes.End(dfs.FileVersion{Inode: dfs.InodeID(op.Inode), Version: op.Version})
-	return c.await(ctx, out.Proposal, countReply)
+	return c.await(ctx, out.Proposal, emptyReply)
 }
 
 // completeThrough publishes a version that a worker has written to the under store, after checking

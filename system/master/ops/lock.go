@@ -26,9 +26,7 @@ func lockFile(ctx context.Context, c *call, r namespace.Request, op *proto.LockF
 	}
 	return c.await(ctx, out.Proposal, func(p *namespace.Proposal) *proto.Result {
 		c.Sessions.WakeWaiters(id, r.Session)
-		res := countReply(p)
-		res.LeaseNs = int64(c.Sessions.LockLease())
-		return res
+		return &proto.Result{LockDelegated: p.LockDelegated(), LeaseNs: int64(c.Sessions.LockLease())}
 	})
 }
 

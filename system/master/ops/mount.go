@@ -189,7 +189,7 @@ func updateMount(
 				&proto.WorkerCommand{Action: proto.WorkerCommand_REFRESH_MOUNTS})
 		}
 	}
-	return countReply(out.Proposal), nil
+	return &proto.Result{}, nil
 }
 
 // unmount removes an under-store mount. It fails while files below p wait to be persisted and,
@@ -223,7 +223,7 @@ func unmountLocked(ctx context.Context, c *call, r namespace.Request, p dfs.Path
 	if err := out.Proposal.Wait(ctx); err != nil {
 		return nil, err
 	}
-	return countReply(out.Proposal), nil
+	return &proto.Result{}, nil
 }
 
 // changeMount updates an under-store mount, makes it read-only or writable, or exchanges its path

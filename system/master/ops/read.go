@@ -166,7 +166,7 @@ func listWorkers(v *view, op *proto.ListWorkers) (*proto.Result, error) {
 // noteAccess queues access reports. It is handled as a read rather than as a mutation, because it
 // needs no session.
 func noteAccess(v *view, op *proto.NoteAccess) (*proto.Result, error) {
-	return &proto.Result{Count: int64(v.leader.Accesses.Report(op.Files, op.Lost))}, nil
+	return &proto.Result{AccessesAccepted: int64(v.leader.Accesses.Report(op.Files, op.Lost))}, nil
 }
 
 // addAccessTime sets the access time in the status of a file.

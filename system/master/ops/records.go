@@ -20,7 +20,7 @@ func putRecord(ctx context.Context, c *call, r namespace.Request, op *proto.PutR
 	if err != nil {
 		return nil, err
 	}
-	return c.await(ctx, proposal, countReply)
+	return c.await(ctx, proposal, emptyReply)
 }
 
 // listRecords returns one page of the gateways' records.
@@ -28,7 +28,7 @@ func listRecords(v *view, op *proto.ListRecords) (*proto.Result, error) {
 	page, more, err := namespace.ListRecords(v.reader, v.req, op)
 	res := &proto.Result{Records: page}
 	if more {
-		res.Count = 1
+		res.MoreRecords = true
 	}
 	for _, record := range page {
 		if op.Kind == proto.RecordKind_RECORD_KIND_CREDENTIAL && err == nil {

@@ -15,11 +15,8 @@ func errorResult(err error) *proto.Result { return &proto.Result{Error: rpc.Erro
 
 var buggifyNoWait = host.NewBuggify("a call is abandoned before its entry is applied")
 
-// countReply is the reply builder for mutations that return no status.
-func countReply(t *namespace.Proposal) *proto.Result {
-	_, _, count := t.Result()
-	return &proto.Result{Count: count}
-}
+// emptyReply is the reply builder for mutations that return no status.
+func emptyReply(*namespace.Proposal) *proto.Result { return &proto.Result{} }
 
 // statusReply returns a reply builder for a mutation that returns the status of its inode, as the
 // mutation proposed it. For a retry that got its recorded result, the builder looks the inode up by
@@ -28,7 +25,7 @@ func countReply(t *namespace.Proposal) *proto.Result {
 func (c *call) statusReply(out namespace.Outcome, text string) replyBuilder {
 	return func(t *namespace.Proposal) *proto.Result {
 		id, version, count := t.Result()
-		res := &proto.Result{Count: count, DirectoryTimes: t.DirectoryTimes()}
+		res := &proto.Result{FilesAffected: count, DirectoryTimes: t.DirectoryTimes()}
 		if out.Path != "" {
 			res.Status = namespace.ToProto(out.Inode, out.Path, c.State.Mounts())
 		} else if out.Inode != nil {

@@ -44,14 +44,14 @@ func setAttributeThrough(
 	if op.Recursive {
 		t.r.Sequence, t.r.Session = 0, 0
 		if err := t.run(ctx, p); errors.Is(err, errEnough) {
-			return &proto.Result{Count: t.count, Cursor: []byte(t.last)}, nil
+			return &proto.Result{FilesAffected: t.count, Cursor: []byte(t.last)}, nil
 		} else if err != nil {
 			return nil, err
 		}
 	}
 	res, err := setOne(ctx, c, r, p, op)
 	if err == nil {
-		res.Count = t.count + 1
+		res.FilesAffected = t.count + 1
 	}
 	return res, err
 }

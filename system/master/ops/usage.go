@@ -28,7 +28,7 @@ func listQuotas(v *view, op *proto.ListQuotas) (*proto.Result, error) {
 	dirs, err := namespace.Quotas(v.reader, dfs.InodeID(op.From), quotaPage)
 	res := &proto.Result{}
 	if len(dirs) == quotaPage {
-		res.Count = int64(dirs[quotaPage-1].Inode.ID + 1)
+		res.NextQuotaInode = uint64(dirs[quotaPage-1].Inode.ID + 1)
 	}
 	for _, dir := range dirs {
 		if usage, err := v.usage(dir.Path); err == nil {
@@ -97,7 +97,7 @@ func (x *Executor) ExceededQuotas(limit int) (problems []string) {
 						"quota ls', and remove files or raise the limit")
 			}
 		}
-		if from = uint64(page.Count); from == 0 || len(problems) == limit {
+		if from = page.NextQuotaInode; from == 0 || len(problems) == limit {
 			return problems
 		}
 	}

@@ -48,7 +48,7 @@ func (c *Client) reportAccesses() {
 		files, lost := a.notes.Next(accessesPerReport)
 		note := &pb.Operation{Kind: &pb.Operation_NoteAccess{NoteAccess: &pb.NoteAccess{Files: files, Lost: lost}}}
 		if result, err := c.Read(c.core.Context, note, session.Unary); err == nil {
-			more = a.notes.Ack(int(result.Count), lost)
+			more = a.notes.Ack(int(result.AccessesAccepted), lost)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func TestNoteAccess(t *testing.T) {
 		for _, f := range note.Files[:reserved] {
 			got[f.Inode]++
 		}
-		return clienttest.Respond(&pb.Result{Count: int64(reserved)}, nil)
+		return clienttest.Respond(&pb.Result{AccessesAccepted: int64(reserved)}, nil)
 	})
 	inVirtualTime(t, session.Config{}, clienttest.Scripts{script}, func(
 		h host.Host, c *Client, _ []*clienttest.FakeMaster,
