@@ -22,6 +22,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/identity"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -63,10 +64,12 @@ func clusterOf(t testing.TB, masters, clients int) (all []*client.Client, addres
 		t.Fatal(err)
 	}
 	for range clients {
-		cl, err := client.New(client.Config{
-			Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
-			Timeout: 20 * time.Second, MetadataCache: true,
-			Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger},
+		cl, err := hostclient.New(hostclient.Config{
+			Host: h, Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger},
+			Config: client.Config{
+				Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+				Timeout: 20 * time.Second, MetadataCache: true,
+			},
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -386,7 +389,7 @@ func dropPages(t *testing.T, path string) {
 
 // unconnected returns a client for tests that never reach a cluster.
 func unconnected(t testing.TB) *client.Client {
-	c, err := client.New(client.Config{Host: host.NewReal(), Masters: []string{"127.0.0.1:1"}})
+	c, err := hostclient.On(host.NewReal(), client.Config{Masters: []string{"127.0.0.1:1"}})
 	if err != nil {
 		t.Fatal(err)
 	}

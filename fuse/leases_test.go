@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -193,8 +194,8 @@ func TestNoLongTimeout(t *testing.T) {
 	}
 	wantStatus(t, fuse.OK, f.Rename(nil, &fuse.RenameIn{InHeader: root, Newdir: rootNode}, "plain", "moved"))
 	waitFor(t, "the new name is expired", func() bool { return len(kernel) > 0 && <-kernel == "moved" })
-	uncached, err := client.New(client.Config{
-		Host: host.NewReal(), Masters: masters, Identity: dfs.Identity{User: "root"},
+	uncached, err := hostclient.On(host.NewReal(), client.Config{
+		Masters: masters, Identity: dfs.Identity{User: "root"},
 	})
 	ok(t, err)
 	defer uncached.Close()

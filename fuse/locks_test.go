@@ -16,6 +16,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/filelock"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -332,8 +333,8 @@ func (j *jumpingClock) Now() time.Time { return j.Host.Now().Add(time.Duration(j
 func TestLostLocks(t *testing.T) {
 	_, masters := clusterOf(t, 1, 0)
 	h := &jumpingClock{Host: host.NewReal()}
-	c, err := client.New(client.Config{
-		Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+	c, err := hostclient.On(h, client.Config{
+		Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
 	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
@@ -377,8 +378,8 @@ func TestLostLocks(t *testing.T) {
 func TestReadsUnderLostLocks(t *testing.T) {
 	_, masters := clusterOf(t, 1, 0)
 	h := &jumpingClock{Host: host.NewReal()}
-	c, err := client.New(client.Config{
-		Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+	c, err := hostclient.On(h, client.Config{
+		Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
 	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })
@@ -479,8 +480,8 @@ func TestLocalLocks(t *testing.T) {
 func TestUnflushedUnderLostLocks(t *testing.T) {
 	good, masters := clusterOf(t, 1, 1)
 	h := &jumpingClock{Host: host.NewReal()}
-	c, err := client.New(client.Config{
-		Host: h, Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+	c, err := hostclient.On(h, client.Config{
+		Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
 	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })

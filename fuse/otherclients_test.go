@@ -24,7 +24,7 @@ import (
 func TestFilesOfOtherWriters(t *testing.T) {
 	c := cluster(t)
 	point := mount(t, c, Options{})
-	write := func(o ...client.Option) *client.Writer {
+	write := func(o ...client.CreateOption) *client.Writer {
 		w, err := c.Create(t.Context(), "/f", o...)
 		ok(t, err)
 		_, err = w.Write([]byte("written by a client"))

@@ -20,6 +20,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -444,8 +445,8 @@ func TestPassthroughWithoutCluster(t *testing.T) {
 		processes.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "512MiB"})
 	ok(t, err)
 	ok(t, cl.Ready(t.Context()))
-	c, err := client.New(client.Config{
-		Host: host.NewReal(), Masters: cl.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: time.Second,
+	c, err := hostclient.On(host.NewReal(), client.Config{
+		Masters: cl.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: time.Second,
 	})
 	ok(t, err)
 	t.Cleanup(func() { _ = c.Close() })

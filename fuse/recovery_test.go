@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/host"
 )
 
@@ -146,7 +147,7 @@ func directoryIsForgotten(t *testing.T, f *testFS, file *fuse.CreateOut) {
 func TestRestartKeepsCluster(t *testing.T) {
 	c := cluster(t)
 	f := isolated(t, c)
-	fresh, err := client.New(client.Config{Host: host.NewReal(), Masters: []string{"127.0.0.1:1"}})
+	fresh, err := hostclient.On(host.NewReal(), client.Config{Masters: []string{"127.0.0.1:1"}})
 	ok(t, err)
 	defer fresh.Close()
 	o := f.m.options

@@ -25,6 +25,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/server"
 	"github.com/forebay/forebay/fuse/supervisor"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -84,8 +85,8 @@ func supervise() (err error) {
 // serve runs the daemon. It mounts the file system, prints its PID (or 0 if the kernel is too old),
 // and then executes commands from stdin.
 func (p daemonConfig) serve(link *supervisor.Link) error {
-	c, err := client.New(client.Config{
-		Host: host.NewReal(), Masters: p.Masters, Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+	c, err := hostclient.On(host.NewReal(), client.Config{
+		Masters: p.Masters, Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
 		MetadataCache: p.Profile != Dataset,
 		Timeout:       p.Timeout,
 	})

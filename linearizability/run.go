@@ -30,6 +30,7 @@ import (
 	"github.com/forebay/forebay/linearizability/load"
 	"github.com/forebay/forebay/linearizability/nemesis"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/testcluster"
 )
@@ -141,8 +142,8 @@ func run(
 // preferMaster returns an option that sets which master a client contacts first. The argument first
 // is the index of that master. After half of timeout without a response, the client checks whether
 // the master is alive.
-func preferMaster(first int, timeout time.Duration) func(*client.Config) {
-	return func(c *client.Config) {
+func preferMaster(first int, timeout time.Duration) func(*hostclient.Config) {
+	return func(c *hostclient.Config) {
 		first %= len(c.Masters)
 		c.Masters = append(slices.Clone(c.Masters[first:]), c.Masters[:first]...)
 		c.Timeout = timeout

@@ -7,8 +7,8 @@
 //
 // A process has limited file descriptors and about 28,000 ports per address, so clients can share
 // connections like the threads of one application. Clients on one connection also share its two
-// streams to the master through client.Config.SharedTransport, unless DedicatedStreams is set. Each
-// always has its own session and streams to the worker.
+// streams to the master through hostclient.Config.SharedTransport, unless DedicatedStreams is set.
+// Each always has its own session and streams to the worker.
 //
 // # Phases
 //
@@ -34,6 +34,7 @@ import (
 
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -261,14 +262,14 @@ func forEach(n, concurrency int, fn func(i int) error) error {
 // createClients creates the clients without contacting the servers.
 func (f *fleet) createClients() error {
 	for i := 0; i < f.cfg.Connections && !f.cfg.DedicatedStreams; i++ {
-		c, err := f.c.Client(func(cfg *client.Config) { cfg.Host, cfg.Timeout = f.shared.host(i), opTimeout })
+		c, err := f.c.Client(func(cfg *hostclient.Config) { cfg.Host, cfg.Timeout = f.shared.host(i), opTimeout })
 		if err != nil {
 			return err
 		}
 		f.carriers = append(f.carriers, c)
 	}
 	for i := range f.cfg.Clients {
-		c, err := f.c.Client(func(cfg *client.Config) {
+		c, err := f.c.Client(func(cfg *hostclient.Config) {
 			cfg.Host, cfg.Name, cfg.Timeout = f.shared.host(i), fmt.Sprintf("client %d", i), opTimeout
 			if cfg.MetadataCache = i < f.cfg.CachingClients; f.carriers != nil {
 				cfg.SharedTransport = f.carriers[i%len(f.carriers)]

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -67,7 +68,7 @@ func (f *fleet) runWithStragglers() (Phase, error) {
 // resource: a session, a cache lease on a file that another client will change, an unfinished write
 // and an unfinished read.
 func (f *fleet) straggler(ctx context.Context, h host.Host, i int) (*client.Client, *client.File, error) {
-	c, err := f.c.Client(func(cfg *client.Config) { cfg.Host, cfg.Timeout, cfg.MetadataCache = h, opTimeout, true })
+	c, err := f.c.Client(func(cfg *hostclient.Config) { cfg.Host, cfg.Timeout, cfg.MetadataCache = h, opTimeout, true })
 	if err != nil {
 		return nil, nil, err
 	}

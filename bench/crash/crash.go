@@ -44,6 +44,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/testcluster"
 )
@@ -154,7 +155,7 @@ func (l *load) run(ctx context.Context) error {
 		return err
 	}
 	var err error
-	if l.client, err = l.c.Client(func(c *client.Config) { c.Timeout = opTimeout }); err != nil {
+	if l.client, err = l.c.Client(func(c *hostclient.Config) { c.Timeout = opTimeout }); err != nil {
 		return err
 	}
 	defer l.client.Close()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/testcluster"
 )
@@ -41,7 +42,7 @@ type writer struct {
 func startLoad(ctx context.Context, c *testcluster.Cluster, n int) (*load, error) {
 	l := &load{startTime: time.Now()}
 	for i := range n {
-		cl, err := c.Client(func(cfg *client.Config) { cfg.Timeout = opTimeout })
+		cl, err := c.Client(func(cfg *hostclient.Config) { cfg.Timeout = opTimeout })
 		if err != nil {
 			return nil, errors.Join(err, l.close())
 		}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/forebay/forebay/sim/cluster"
 	"github.com/forebay/forebay/sim/world"
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
@@ -34,7 +34,7 @@ func inSimulator(t *testing.T, f func(ctx context.Context, s *simulation)) {
 		ctx := context.Background()
 		_ = n.Sleep(ctx, simWarmUp)
 		var err error
-		if s.c, err = c.ClientOn(n, func(cfg *client.Config) {
+		if s.c, err = c.ClientOn(n, func(cfg *hostclient.Config) {
 			cfg.Host = counting{host.Host(n), s.counts}
 		}); err != nil {
 			t.Error(err)

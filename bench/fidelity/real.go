@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/testcluster"
 )
@@ -45,7 +45,7 @@ func startRig(ctx context.Context, binary, dir string, workers int) (*rig, error
 	defer cancel()
 	err = r.cluster.Ready(ready)
 	if err == nil {
-		r.c, err = r.cluster.Client(func(c *client.Config) {
+		r.c, err = r.cluster.Client(func(c *hostclient.Config) {
 			// A workload measures the cost of one kind of operation, which prefetching would hide.
 			c.Host, c.DisableTreePrefetch = counting{c.Host, r.counts}, true
 		})

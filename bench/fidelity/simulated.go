@@ -8,7 +8,7 @@ import (
 	"github.com/forebay/forebay/sim/cluster"
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/world"
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/workloads/content"
 )
@@ -115,7 +115,7 @@ func (s *simulation) work(w Workload) error {
 		return err
 	}
 	var err error
-	s.c, err = s.cluster.ClientOn(s.node, func(c *client.Config) {
+	s.c, err = s.cluster.ClientOn(s.node, func(c *hostclient.Config) {
 		c.Host, c.DisableTreePrefetch = counting{host.Host(s.node), s.counts}, true
 	})
 	if err != nil {

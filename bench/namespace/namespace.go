@@ -21,6 +21,7 @@ import (
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
@@ -85,9 +86,9 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 }
 
 // newClient returns a client that writes only to the cache. shared may be nil; see
-// client.Config.SharedTransport.
+// hostclient.Config.SharedTransport.
 func (c *Cluster) newClient(shared *client.Client) (*client.Client, error) {
-	return c.Client(func(cfg *client.Config) {
+	return c.Client(func(cfg *hostclient.Config) {
 		cfg.Identity, cfg.WriteType, cfg.SharedTransport = client.CurrentUser(), dfs.WriteMustCache, shared
 		cfg.Timeout = 2 * time.Minute
 	})

@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/world"
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/workloads"
 	"github.com/forebay/forebay/workloads/target"
 )
@@ -75,7 +75,7 @@ func (b *Testbed) simulate(ctx context.Context, t Trial, run int) error {
 	node.Go("workload", func() {
 		defer func() { done = true }()
 		_ = node.Sleep(context.Background(), simulatedStart)
-		cl, err := c.ClientOn(node, func(cfg *client.Config) { cfg.Timeout = 5 * time.Minute })
+		cl, err := c.ClientOn(node, func(cfg *hostclient.Config) { cfg.Timeout = 5 * time.Minute })
 		if runErr = err; err == nil {
 			_, runErr = t.Workload.Run(context.Background(), node,
 				target.Forebay{Client: cl, Root: "/", WriteType: t.System.WriteType}, watch)

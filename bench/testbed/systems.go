@@ -18,6 +18,7 @@ import (
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/testcluster"
@@ -259,7 +260,7 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 	if err := in.Cluster.Ready(ctx); err != nil {
 		return err
 	}
-	in.Client, err = in.Cluster.Client(func(c *client.Config) {
+	in.Client, err = in.Cluster.Client(func(c *hostclient.Config) {
 		// A FUSE mount acts as the current user, so that user must own what the client creates.
 		c.Identity, c.DisableShortCircuit, c.Timeout = client.CurrentUser(), s.NoShortCircuit, 5*time.Minute
 		c.DisableTreePrefetch = s.NoPrefetch

@@ -18,6 +18,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/node/nodetest"
@@ -57,7 +58,7 @@ func startCluster(t *testing.T, masters int, env ...string) *cluster {
 	must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	must(t, c.Ready(ctx))
-	c.client, err = c.Client(func(cfg *client.Config) { cfg.Timeout = 10 * time.Second })
+	c.client, err = c.Client(func(cfg *hostclient.Config) { cfg.Timeout = 10 * time.Second })
 	must(t, err)
 	t.Cleanup(func() { _ = c.client.Close() })
 	c.gateway, err = c.Gateway(ctx, "gateway")

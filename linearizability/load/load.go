@@ -32,6 +32,7 @@ import (
 
 	"github.com/forebay/forebay/linearizability/history"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -192,7 +193,7 @@ func Run(ctx context.Context, cfg Config) error {
 // run performs operations until ctx is done. If the directory to work on cannot be created, run
 // tries again. This does not spin, because group.subject sleeps after a failure.
 func (w *worker) run(ctx context.Context) {
-	ctx = client.WithJournalPosition(ctx, &w.position)
+	ctx = hostclient.WithJournalPosition(ctx, &w.position)
 	for ctx.Err() == nil {
 		s := w.subject(ctx, w.c)
 		if s == nil {

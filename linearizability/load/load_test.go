@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/linearizability/checker"
 	"github.com/forebay/forebay/linearizability/history"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/nodetest"
@@ -24,8 +25,8 @@ import (
 func clientsOf(masters []string, made *atomic.Int64) func(int, time.Duration) (*client.Client, error) {
 	return func(_ int, masterTimeout time.Duration) (*client.Client, error) {
 		made.Add(1)
-		return client.New(client.Config{
-			Host: host.NewReal(), Masters: masters, Timeout: masterTimeout,
+		return hostclient.On(host.NewReal(), client.Config{
+			Masters: masters, Timeout: masterTimeout,
 			Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
 		})
 	}
@@ -205,7 +206,7 @@ func TestBehaviors(t *testing.T) {
 			if connects++; timeout != tt.masterTimeout {
 				t.Errorf("behavior %d: master timeout is %v, want %v", tt.behavior, timeout, tt.masterTimeout)
 			}
-			return client.New(client.Config{Host: host.NewReal(), Masters: []string{"127.0.0.1:1"}})
+			return hostclient.On(host.NewReal(), client.Config{Masters: []string{"127.0.0.1:1"}})
 		}}
 		w := &worker{group: &group{cfg: cfg}, behavior: tt.behavior, rng: rand.New(rand.NewPCG(1, 1))}
 		if err := w.connect(0); err != nil {

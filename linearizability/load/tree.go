@@ -99,7 +99,7 @@ func entry(s *dfs.FileStatus) string {
 // WithNoReplace.
 func (w *worker) rename(ctx context.Context, s *subject, o *history.Op) {
 	o.Kind, o.To = history.Rename, w.path()
-	var opts []client.Option
+	var opts []client.RenameOption
 	if w.rng.IntN(4) == 0 {
 		o.Only, opts = history.OnlyNew, append(opts, client.WithNoReplace())
 	}

@@ -40,6 +40,7 @@ import (
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -305,8 +306,8 @@ func (c *Cluster) StartWorker(i int) {
 // again.
 func (c *Cluster) startWorker(i int, server host.Server) error {
 	n := c.Workers[i]
-	peers, err := client.New(client.Config{
-		Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), ReadType: dfs.ReadNoCache,
+	peers, err := hostclient.On(n, client.Config{
+		Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), ReadType: dfs.ReadNoCache,
 		KeepAlive: c.cfg.Settings.Client.KeepAlive,
 	})
 	if err != nil {
@@ -348,13 +349,14 @@ func (c *Cluster) root() dfs.Identity {
 func (c *Cluster) Client(n *world.Node) (*client.Client, error) { return c.ClientOn(n, nil) }
 
 // ClientOn is like Client, but first calls change, if it is not nil, to adjust the configuration.
-func (c *Cluster) ClientOn(n *world.Node, change func(*client.Config)) (*client.Client, error) {
-	cfg := wiring.ConfigureClient(&c.cfg.Settings.Client,
-		client.Config{Host: n, Masters: c.Addresses(), Name: n.Name(), Identity: c.root(), Pin: &c.pin})
+func (c *Cluster) ClientOn(n *world.Node, change func(*hostclient.Config)) (*client.Client, error) {
+	cfg := hostclient.Config{Host: n, Pin: &c.pin}
+	cfg.Config = wiring.ConfigureClient(&c.cfg.Settings.Client,
+		client.Config{Masters: c.Addresses(), Name: n.Name(), Identity: c.root()})
 	if change != nil {
 		change(&cfg)
 	}
-	return client.New(cfg)
+	return hostclient.New(cfg)
 }
 
 // Master returns the i-th master, or nil while it is down.

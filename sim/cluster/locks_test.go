@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/filelock"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -38,7 +39,7 @@ func TestExclusiveLockUnderFaults(t *testing.T) {
 		for i := range 3 {
 			n := b.w.NewNode(fmt.Sprint("l", i), world.NodeConfig{Rack: fmt.Sprint("r", i), Zone: "z0"})
 			nodes = append(nodes, n)
-			cl, err := b.c.ClientOn(n, func(cfg *client.Config) { cfg.MetadataCache = i > 0 })
+			cl, err := b.c.ClientOn(n, func(cfg *hostclient.Config) { cfg.MetadataCache = i > 0 })
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/world"
-	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -36,7 +36,7 @@ func TestCalibratedCluster(t *testing.T) {
 		n.Go("load", func() {
 			ctx := context.Background()
 			_ = n.Sleep(ctx, 5*time.Second)
-			cl, err := c.ClientOn(n, func(cfg *client.Config) { cfg.WriteType = dfs.WriteThrough })
+			cl, err := c.ClientOn(n, func(cfg *hostclient.Config) { cfg.WriteType = dfs.WriteThrough })
 			if err != nil {
 				t.Error(err)
 				return

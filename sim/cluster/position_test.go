@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -25,7 +26,7 @@ func TestPositionsOverFailovers(t *testing.T) {
 	}
 	for range 3 {
 		b.step("change", func(ctx context.Context) error {
-			ctx = client.WithJournalPosition(ctx, &reported)
+			ctx = hostclient.WithJournalPosition(ctx, &reported)
 			grown("mkdir", b.client.Mkdir(ctx, "/a"))
 			grown("chmod", b.client.SetAttr(ctx, "/a", client.Attributes{Mode: new(uint32(0o700))}))
 			grown("setxattr", b.client.SetXattr(ctx, "/a", "user.a", []byte("1"), client.XattrAny))

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -128,7 +129,7 @@ func wipeMasters(r *run, _ Fault, _ int) func() {
 // readOtherCluster reads shared files with a client that is not bound to the original cluster,
 // until its node is stopped. Reads may fail, but must not return wrong bytes.
 func (u *user) readOtherCluster() {
-	c, err := u.r.cluster.ClientOn(u.node, func(cfg *client.Config) { cfg.Pin = nil })
+	c, err := u.r.cluster.ClientOn(u.node, func(cfg *hostclient.Config) { cfg.Pin = nil })
 	if err != nil {
 		panic(err) // the configuration is known to be valid
 	}

@@ -28,11 +28,11 @@ type appendLog [sharedLogs][]string
 func (u *user) appendRecord(ctx context.Context) error {
 	i := u.rng.IntN(sharedLogs)
 	p, acknowledged := dfs.Path(fmt.Sprintf("/logs/%d", i)), u.r.appends[i]
-	var how []client.Option
+	var sync []client.StatOption
 	if u.rng.IntN(2) == 0 {
-		how = append(how, client.WithSyncInterval(0))
+		sync = append(sync, client.WithSyncInterval(0))
 	}
-	s, err := u.c.Stat(ctx, string(p), how...)
+	s, err := u.c.Stat(ctx, string(p), sync...)
 	if dfs.IsKind(err, dfs.NotFound) {
 		if len(acknowledged) > 0 {
 			u.r.violations.Report("acknowledged", "client %d: %s is missing after %d appends",
@@ -62,7 +62,7 @@ func (u *user) appendRecord(ctx context.Context) error {
 
 	u.seq++
 	record := fmt.Sprintf("%d-%d", u.id, u.seq)
-	how = []client.Option{client.WithIfVersion(s.File()), client.WithWriteType(dfs.WriteCacheThrough)}
+	how := []client.CreateOption{client.WithIfVersion(s.File()), client.WithWriteType(dfs.WriteCacheThrough)}
 	if u.rng.IntN(2) == 0 {
 		how = append(how, client.WithoutTakeover())
 	}

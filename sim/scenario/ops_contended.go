@@ -68,7 +68,7 @@ func (u *user) contendedStep(ctx context.Context) error {
 // store. It syncs the namespace first only if a mutation had an unknown outcome, because the under
 // store may then be ahead.
 func (j *checker) checkContendedDir(ctx context.Context) error {
-	var opts []client.Option
+	var opts []client.ListOption
 	if j.r.contendedIndeterminate {
 		opts = append(opts, client.WithSyncInterval(0))
 	}

@@ -277,16 +277,17 @@ func (u *user) externalChange(ctx context.Context) error {
 			u.id, old.Name)
 	}
 
-	var opts []client.Option
+	var sync []client.SyncOption
 	wait := u.r.s.SyncInterval * 5 / 4 // Allow 25% extra, because the master's clock may run slow.
 	if wait == 0 || wait > 5*time.Second {
-		wait, opts = 0, []client.Option{client.WithSyncInterval(0)}
+		wait = 0
+		sync = append(sync, client.WithSyncInterval(0))
 	}
 	began := u.r.w.Sched.Elapsed()
 	if err := u.node.Sleep(ctx, delay+wait+time.Millisecond); err != nil {
 		return err
 	}
-	stale, err := u.staleness(ctx, dir, []*oracle.File{created, replaced}, removed.Name, opts)
+	stale, err := u.staleness(ctx, dir, []*oracle.File{created, replaced}, removed.Name, sync)
 	if stale != "" && u.r.storeHealthySince(began) && !activeAt(u.r.jumpUntil, began) {
 		u.r.violations.Report("foreign", "client %d: after the sync interval, %s", u.id, stale)
 	}
@@ -297,10 +298,19 @@ func (u *user) externalChange(ctx context.Context) error {
 // if it matches. Half of the calls skip the listing, so that lookups are also tested without a
 // listing that has already synced the directory.
 func (u *user) staleness(
-	ctx context.Context, dir dfs.Path, files []*oracle.File, removed dfs.Path, opts []client.Option,
+	ctx context.Context, dir dfs.Path, files []*oracle.File, removed dfs.Path, sync []client.SyncOption,
 ) (string, error) {
+	var list []client.ListOption
+	var stat []client.StatOption
+	var open []client.OpenOption
+	for _, o := range sync {
+		list = append(list, o)
+		stat = append(stat, o)
+		open = append(open, o)
+	}
+
 	if u.rng.IntN(2) == 0 {
-		names, err := u.listNames(ctx, dir, opts...)
+		names, err := u.listNames(ctx, dir, list...)
 		if err != nil {
 			return "", err
 		}
@@ -308,11 +318,11 @@ func (u *user) staleness(
 			return fmt.Sprintf("%s lists %v", dir, names), nil
 		}
 	}
-	if _, err := u.c.Stat(ctx, string(removed), opts...); err == nil {
+	if _, err := u.c.Stat(ctx, string(removed), stat...); err == nil {
 		return fmt.Sprintf("%s still exists", removed), nil
 	}
 	for _, f := range files {
-		got, err := u.c.ReadFile(ctx, string(f.Name), opts...)
+		got, err := u.c.ReadFile(ctx, string(f.Name), open...)
 		if dfs.IsKind(err, dfs.NotFound) || err == nil && f.FirstMismatch(got, 0, f.Size) >= 0 {
 			return fmt.Sprintf("%s does not have the other program's content: %v", f.Name, err), nil
 		} else if err != nil {
@@ -323,7 +333,7 @@ func (u *user) staleness(
 }
 
 // listNames returns the names in a directory.
-func (u *user) listNames(ctx context.Context, dir dfs.Path, opts ...client.Option) (names []string, err error) {
+func (u *user) listNames(ctx context.Context, dir dfs.Path, opts ...client.ListOption) (names []string, err error) {
 	for s, err := range u.c.List(ctx, string(dir), opts...) {
 		if err != nil {
 			return nil, err

@@ -37,8 +37,9 @@ func (u *user) writeType() dfs.WriteType {
 
 // put writes f to p. Unless the options in more include WithOverwrite, the create is exclusive, so
 // that it fails if the cluster executes it twice.
-func (u *user) put(ctx context.Context, p dfs.Path, f *oracle.File, more ...client.Option) error {
-	opts := append([]client.Option{client.WithWriteType(f.WriteType), client.WithBlockSize(int64(u.r.s.BlockSize))},
+func (u *user) put(ctx context.Context, p dfs.Path, f *oracle.File, more ...client.CreateOption) error {
+	opts := append([]client.CreateOption{client.WithWriteType(f.WriteType),
+		client.WithBlockSize(int64(u.r.s.BlockSize))},
 		more...)
 	if f.WriteType == dfs.WriteAsyncThrough {
 		opts = append(opts, client.WithDurableReplicas(int32(f.Replicas)))
@@ -52,14 +53,16 @@ func (u *user) put(ctx context.Context, p dfs.Path, f *oracle.File, more ...clie
 
 // createExclusive is like Client.WriteFile, but fails if p exists. Users never reuse names, so for
 // their own files that failure indicates a duplicate execution.
-func (u *user) createExclusive(ctx context.Context, p dfs.Path, data []byte, opts ...client.Option) error {
+func (u *user) createExclusive(ctx context.Context, p dfs.Path, data []byte, opts ...client.CreateOption) error {
 	_, err := u.create(ctx, p, data, opts...)
 	return err
 }
 
 // create writes a whole file and creates its parent directories. It returns the closed writer,
 // which has the file's status.
-func (u *user) create(ctx context.Context, p dfs.Path, data []byte, opts ...client.Option) (*client.Writer, error) {
+func (u *user) create(
+	ctx context.Context, p dfs.Path, data []byte, opts ...client.CreateOption,
+) (*client.Writer, error) {
 	w, err := u.c.Create(ctx, string(p), append(opts, client.WithParents())...)
 	if err == nil {
 		_, err = w.Write(data)
@@ -96,7 +99,7 @@ func (u *user) checkExactlyOnce(what string, p dfs.Path, err error) {
 func (u *user) write(ctx context.Context) error {
 	p := u.newPath("")
 	f := u.newFile(p, int64(u.r.s.FileSize))
-	var more []client.Option
+	var more []client.CreateOption
 	if u.rng.IntN(8) == 0 {
 		// With TTLFree, the file still exists after its TTL expires. If the file is persisted by
 		// then, its cached data is evicted.
@@ -146,7 +149,7 @@ func (u *user) rename(ctx context.Context) error {
 		return nil
 	}
 	to := u.newPath("r")
-	var opts []client.Option
+	var opts []client.RenameOption
 	if u.rng.IntN(2) == 0 {
 		opts = append(opts, client.WithNoReplace())
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
@@ -32,7 +33,7 @@ func (u *user) useToken(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	guest, err := u.r.cluster.ClientOn(u.node, func(c *client.Config) {
+	guest, err := u.r.cluster.ClientOn(u.node, func(c *hostclient.Config) {
 		c.Host, c.Identity = cluster.WithToken(u.node, token), dfs.Identity{}
 	})
 	if err != nil {

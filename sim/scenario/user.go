@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/rpc"
@@ -184,13 +185,13 @@ func (u *user) work() {
 // With the metadata cache enabled, every third client shares another client's transport.
 func (u *user) connect() bool {
 	var err error
-	u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) {
+	u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *hostclient.Config) {
 		if cfg.MetadataCache = u.r.s.MetadataCache; cfg.MetadataCache { // configured like a FUSE mount
 			cfg.Coalescer.Linger = rpc.DefaultLinger
 		}
 	})
 	if err == nil && u.r.s.MetadataCache && u.id%3 == 2 {
-		u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *client.Config) {
+		u.c, err = u.r.cluster.ClientOn(u.node, func(cfg *hostclient.Config) {
 			cfg.MetadataCache, cfg.SharedTransport = true, u.c
 		})
 	}
@@ -374,7 +375,7 @@ func (u *user) list(ctx context.Context) error {
 		}
 		dir = sharedPath(i).Parent()
 	}
-	var opts []client.Option
+	var opts []client.ListOption
 	if u.rng.IntN(3) == 0 {
 		// Force a metadata sync, to verify that it does not drop unpersisted files from the
 		// listing.

@@ -25,6 +25,42 @@ func TestAPIIsSmall(t *testing.T) {
 	}
 }
 
+// TestConfigIsStable checks that no field of Config exposes the unstable packages host and rpc.
+func TestConfigIsStable(t *testing.T) {
+	for f := range reflect.TypeFor[client.Config]().Fields() {
+		if s := f.Type.String(); strings.Contains(s, "host.") || strings.Contains(s, "rpc.") {
+			t.Errorf("Config.%s has the type %s: put it in hostclient.Config", f.Name, s)
+		}
+	}
+}
+
+// TestOptionsAreTypedByCall checks which calls the compiler allows for an option of each type.
+func TestOptionsAreTypedByCall(t *testing.T) {
+	for want, constructor := range map[string]any{
+		"Copy Create CreateEmpty WriteFile":               client.WithTTL,
+		"Copy Create CreateEmpty Mkdir WriteFile":         client.WithMode,
+		"Copy Create CreateEmpty Mkdir Symlink WriteFile": client.WithParents,
+		"Copy Create CreateEmpty Rename WriteFile":        client.WithIfVersion,
+		"List Open ReadFile Resolve Stat WalkDir":         client.WithSyncInterval,
+		"List Resolve Stat WalkDir":                       client.WithLocations,
+		"List WalkDir":                                    client.WithStartAfter,
+		"Open OpenStatus ReadFile ReadFiles":              client.WithReadType,
+		"Rename":                                          client.WithNoReplace,
+	} {
+		result := reflect.TypeOf(constructor).Out(0)
+		var calls []string
+		for m := range reflect.TypeFor[*client.Client]().Methods() {
+			if m.Type.IsVariadic() && result.AssignableTo(m.Type.In(m.Type.NumIn()-1).Elem()) {
+				calls = append(calls, m.Name)
+			}
+		}
+
+		if got := strings.Join(calls, " "); got != want {
+			t.Errorf("a %v is accepted by %s, want %s", result, got, want)
+		}
+	}
+}
+
 // TestDialWithoutCluster checks that Dial fails if no master responds.
 func TestDialWithoutCluster(t *testing.T) {
 	_, err := client.Dial(t.Context(), []string{"127.0.0.1:1"}, func(c *client.Config) {

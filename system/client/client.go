@@ -13,7 +13,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security/transport"
 )
 
@@ -66,23 +65,11 @@ type Config struct {
 	// has acknowledged the invalidation.
 	MetadataCache bool
 
-	// SharedTransport, if set, is a client whose connections this one shares, for processes with
-	// hundreds of clients. Sessions, locks and caches stay separate. Host, Masters, Pin, Coalescer
-	// and WorkerListAge come from that client, and closing it also closes this one.
-	SharedTransport *Client
 	// KeepAlive is the interval at which sessions are renewed. The default is 30 s.
 	KeepAlive time.Duration
 	// WorkerListAge is how long the list of workers is used without revalidation. The default is 2
 	// s.
 	WorkerListAge time.Duration
-	// Pin records the ID of the first cluster that responds. The client then refuses any other
-	// cluster, where the inode IDs that it has cached would name different files. If Pin is nil,
-	// the client creates its own.
-	Pin *rpc.ClusterPin
-	// Coalescer tunes the batching of metadata operations.
-	Coalescer rpc.CoalescerConfig
-	// Host replaces the machine's clock and network in tests and simulations.
-	Host host.Host
 }
 
 // Credentials names a client's certificate directory, its token, or both.
@@ -94,7 +81,10 @@ type Client struct {
 	defaults *options
 }
 
-func init() { parts.Of = func(c any) *parts.Parts { return &c.(*Client).p } }
+func init() {
+	parts.Of = func(c any) *parts.Parts { return &c.(*Client).p }
+	parts.NewClient = func(cfg any, env parts.Environment) (any, error) { return newClient(cfg.(Config), env) }
+}
 
 // Dial connects to the cluster with the given masters, as the owner of
 // Config.Credentials or else as the current user. It returns an error if
@@ -128,25 +118,27 @@ func CurrentUser() dfs.Identity {
 
 // New returns a Client without contacting the cluster, so it succeeds while the cluster is down.
 // Most programs use Dial instead.
-func New(cfg Config) (*Client, error) {
+func New(cfg Config) (*Client, error) { return newClient(cfg, parts.Environment{}) }
+
+func newClient(cfg Config, env parts.Environment) (*Client, error) {
 	var shared parts.Parts
 	var transportConn *session.Conn
-	if cfg.SharedTransport != nil {
-		shared = cfg.SharedTransport.p
+	if env.SharedTransport != nil {
+		shared = *env.SharedTransport
 		transportConn = shared.View.Conn
-	} else if cfg.Host == nil || cfg.Credentials != (Credentials{}) {
+	} else if env.Host == nil || cfg.Credentials != (Credentials{}) {
 		t, err := transport.Open(cfg.Credentials)
 		if err != nil {
 			return nil, err
 		}
-		cfg.Host = t.Host(cmp.Or[host.Host](cfg.Host, host.NewReal()))
+		env.Host = t.Host(cmp.Or[host.Host](env.Host, host.NewReal()))
 	}
 	conn, err := session.NewConn(session.Config{
-		Host: cfg.Host, Masters: cfg.Masters, Identity: cfg.Identity, Name: cfg.Name, Timeout: cfg.Timeout,
+		Host: env.Host, Masters: cfg.Masters, Identity: cfg.Identity, Name: cfg.Name, Timeout: cfg.Timeout,
 		KeepAlive: cfg.KeepAlive, WorkerListAge: cfg.WorkerListAge, ReadType: cfg.ReadType,
 		ReadaheadBytes: cfg.ReadaheadBytes, ReadBufferBytes: cfg.ReadBufferBytes,
-		DisableShortCircuit: cfg.DisableShortCircuit, MetadataCache: cfg.MetadataCache, Pin: cfg.Pin,
-		Coalescer: cfg.Coalescer, DisableTreePrefetch: cfg.DisableTreePrefetch,
+		DisableShortCircuit: cfg.DisableShortCircuit, MetadataCache: cfg.MetadataCache, Pin: env.Pin,
+		Coalescer: env.Coalescer, DisableTreePrefetch: cfg.DisableTreePrefetch,
 	}, transportConn)
 	if err != nil {
 		return nil, err
@@ -164,9 +156,8 @@ func New(cfg Config) (*Client, error) {
 }
 
 // Close closes the client and all clients derived from it by As and WithConsistency. Current and
-// future operations fail with Canceled. With Config.SharedTransport, operations in progress run to
-// completion instead. Close first spends up to a second on reporting short-circuit reads to
-// workers. It may be called more than once.
+// future operations fail with Canceled. Close first spends up to a second on reporting
+// short-circuit reads to workers. It may be called more than once.
 func (c *Client) Close() error {
 	c.p.Data.FlushLocalReads()
 	return c.p.View.Conn.Close()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -468,9 +469,12 @@ func withRealWorkers(t *testing.T, workers int) *cluster {
 	})
 	c.ok(nodes.Ready(c.ctx))
 	c.address = nodes.Masters()[0]
-	c.client = c.newClientFor(client.Config{
-		Host: c.h, Masters: nodes.Masters(), Identity: dfs.Identity{User: "root"}, BlockSizeBytes: blockBytes,
-		DisableShortCircuit: true,
+	c.client = c.newClientFor(hostclient.Config{
+		Host: c.h,
+		Config: client.Config{
+			Masters: nodes.Masters(), Identity: dfs.Identity{User: "root"}, BlockSizeBytes: blockBytes,
+			DisableShortCircuit: true,
+		},
 	})
 	return c
 }

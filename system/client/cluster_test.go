@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/journal"
@@ -162,14 +163,17 @@ func (o only) RegisterService(d *grpc.ServiceDesc, s any) {
 func (c *cluster) newClient(address string) *client.Client { return c.newClientOn(c.h, address) }
 
 func (c *cluster) newClientOn(h host.Host, address string) *client.Client {
-	return c.newClientFor(client.Config{
-		Host: h, Masters: []string{address}, Identity: dfs.Identity{User: "root"}, Timeout: 20 * time.Second,
-		WriteType: dfs.WriteMustCache, WorkerListAge: 50 * time.Millisecond,
+	return c.newClientFor(hostclient.Config{
+		Host: h,
+		Config: client.Config{
+			Masters: []string{address}, Identity: dfs.Identity{User: "root"}, Timeout: 20 * time.Second,
+			WriteType: dfs.WriteMustCache, WorkerListAge: 50 * time.Millisecond,
+		},
 	})
 }
 
-func (c *cluster) newClientFor(cfg client.Config) *client.Client {
-	fs, err := client.New(cfg)
+func (c *cluster) newClientFor(cfg hostclient.Config) *client.Client {
+	fs, err := hostclient.New(cfg)
 	if err != nil {
 		c.t.Fatal(err)
 	}

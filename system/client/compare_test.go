@@ -217,7 +217,7 @@ func TestCacheListedFile(t *testing.T) {
 		}
 		return nil
 	}
-	listed := func(opts ...client.Option) (all []*dfs.FileStatus) {
+	listed := func(opts ...client.ListOption) (all []*dfs.FileStatus) {
 		for s, err := range c.client.List(c.ctx, "/d", opts...) {
 			c.ok(err)
 			all = append(all, s)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -145,7 +146,7 @@ func TestLeaderKilled(t *testing.T) {
 	q := startQuorum(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
 	defer cancel()
-	fs, err := client.New(client.Config{Host: host.NewReal(), Masters: q.clients, Identity: dfs.Identity{User: "root"}})
+	fs, err := hostclient.On(host.NewReal(), client.Config{Masters: q.clients, Identity: dfs.Identity{User: "root"}})
 	if err != nil {
 		t.Fatal(err)
 	}

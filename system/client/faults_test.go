@@ -14,6 +14,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
@@ -314,8 +315,8 @@ func TestStaleForManyReaders(t *testing.T) {
 
 // withTimeout returns a client with the given timeout.
 func (c *cluster) withTimeout(timeout time.Duration, masters ...string) *client.Client {
-	fs, err := client.New(client.Config{
-		Host: c.h, Masters: masters, Identity: dfs.Identity{User: "root"}, Timeout: timeout,
+	fs, err := hostclient.On(c.h, client.Config{
+		Masters: masters, Identity: dfs.Identity{User: "root"}, Timeout: timeout,
 		WriteType:     dfs.WriteMustCache,
 		WorkerListAge: 20 * time.Millisecond,
 	})

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client/internal/blockio"
+	"github.com/forebay/forebay/system/client/internal/option"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -21,18 +22,22 @@ type File struct{ f *blockio.File }
 // file is still being written. Reads of the File end when ctx does. The caller must close it.
 //
 // Options: WithReadType, WithSyncInterval, WithThisVersion.
-func (c *Client) Open(ctx context.Context, name string, opts ...Option) (*File, error) {
-	status, err := c.p.View.Follow(ctx, clean(name), c.statOptions(opts))
+func (c *Client) Open(ctx context.Context, name string, opts ...OpenOption) (*File, error) {
+	status, err := c.p.View.Follow(ctx, clean(name), statOptions(opts))
 	if err != nil {
 		return nil, dfs.Wrap(err, "open", name)
 	}
-	return c.OpenStatus(ctx, status, opts...)
+	return c.open(ctx, status, option.Apply(*c.defaults, opts))
 }
 
 // OpenStatus is like Open for a status returned by Stat or List, which saves a request to the
 // master. Read permission is taken from the status.
-func (c *Client) OpenStatus(ctx context.Context, status *dfs.FileStatus, opts ...Option) (*File, error) {
-	f, err := c.p.Data.Open(ctx, status, c.options(opts))
+func (c *Client) OpenStatus(ctx context.Context, status *dfs.FileStatus, opts ...ReadOption) (*File, error) {
+	return c.open(ctx, status, option.Apply(*c.defaults, opts))
+}
+
+func (c *Client) open(ctx context.Context, status *dfs.FileStatus, o options) (*File, error) {
+	f, err := c.p.Data.Open(ctx, status, o)
 	if err != nil {
 		return nil, err
 	}
@@ -104,8 +109,8 @@ type Writer struct{ w *blockio.Writer }
 //
 // Options: WithBlockSize, WithDurableReplicas, WithIfVersion, WithMode, WithModTime, WithOverwrite,
 // WithParents, WithReplication, WithTTL, WithWriteType, WithoutTakeover.
-func (c *Client) Create(ctx context.Context, name string, opts ...Option) (*Writer, error) {
-	w, err := c.p.Data.Create(ctx, clean(name), c.options(append([]Option{WithMode(0o644)}, opts...)))
+func (c *Client) Create(ctx context.Context, name string, opts ...CreateOption) (*Writer, error) {
+	w, err := c.p.Data.Create(ctx, clean(name), option.Apply(c.withMode(0o644), opts))
 	if err != nil {
 		return nil, err
 	}
@@ -174,12 +179,12 @@ func (w *Writer) CloseWithError(err error) error {
 
 // ReadFile returns the content of the named file, all of one version. It returns Stale if the file
 // is replaced during the read. It accepts the options of Open.
-func (c *Client) ReadFile(ctx context.Context, name string, opts ...Option) ([]byte, error) {
-	status, err := c.p.View.Follow(ctx, clean(name), c.statOptions(opts))
+func (c *Client) ReadFile(ctx context.Context, name string, opts ...OpenOption) ([]byte, error) {
+	status, err := c.p.View.Follow(ctx, clean(name), statOptions(opts))
 	if err != nil {
 		return nil, dfs.Wrap(err, "open", name)
 	}
-	return c.p.Data.ReadWhole(ctx, status, c.options(opts))
+	return c.p.Data.ReadWhole(ctx, status, option.Apply(*c.defaults, opts))
 }
 
 // FileData is the content of a file, or the error of reading it.
@@ -190,14 +195,14 @@ type FileData = blockio.FileData
 // Each file succeeds or fails as in ReadFile. All contents are held in memory at once.
 //
 // Options: WithReadType, WithThisVersion.
-func (c *Client) ReadFiles(ctx context.Context, files []*dfs.FileStatus, opts ...Option) []FileData {
-	return c.p.Data.ReadFiles(ctx, files, c.options(opts))
+func (c *Client) ReadFiles(ctx context.Context, files []*dfs.FileStatus, opts ...ReadOption) []FileData {
+	return c.p.Data.ReadFiles(ctx, files, option.Apply(*c.defaults, opts))
 }
 
 // WriteFile atomically creates or replaces the named file. If it fails, the old content remains,
 // unless the outcome is unknown (see the package documentation). It accepts the options of Create.
-func (c *Client) WriteFile(ctx context.Context, name string, data []byte, opts ...Option) error {
-	w, err := c.Create(ctx, name, append([]Option{WithOverwrite()}, opts...)...)
+func (c *Client) WriteFile(ctx context.Context, name string, data []byte, opts ...CreateOption) error {
+	w, err := c.Create(ctx, name, append([]CreateOption{WithOverwrite()}, opts...)...)
 	if err != nil {
 		return err
 	}
@@ -208,13 +213,13 @@ func (c *Client) WriteFile(ctx context.Context, name string, data []byte, opts .
 // Copy copies the content and mode of source to a new file, through this process. Other attributes
 // are not copied. It accepts the options of Create, and fails if target exists unless WithOverwrite
 // is given.
-func (c *Client) Copy(ctx context.Context, source, target string, opts ...Option) error {
+func (c *Client) Copy(ctx context.Context, source, target string, opts ...CreateOption) error {
 	f, err := c.Open(ctx, source)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	w, err := c.Create(ctx, target, append([]Option{WithMode(f.Status().PlainMode())}, opts...)...)
+	w, err := c.Create(ctx, target, append([]CreateOption{WithMode(f.Status().PlainMode())}, opts...)...)
 	if err != nil {
 		return err
 	}

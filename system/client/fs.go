@@ -176,7 +176,7 @@ func (d *fsDirectory) next() (*dfs.FileStatus, error) {
 		if d.listed {
 			return nil, io.EOF
 		}
-		o := d.t.c.options(nil)
+		o := *d.t.c.defaults
 		page, token, err := d.t.c.p.Data.ListPage(d.t.ctx, d.status.Path, d.token, &o)
 		if err != nil {
 			return nil, err

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client/internal/clienttest"
+	"github.com/forebay/forebay/system/client/internal/option"
+	"github.com/forebay/forebay/system/client/internal/parts"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -202,8 +204,8 @@ func TestListErrors(t *testing.T) {
 
 // TestConfigDefaults checks required fields, defaults, and that options override the Config.
 func TestConfigDefaults(t *testing.T) {
-	for _, cfg := range []Config{{}, {Host: host.NewReal()}} {
-		_, err := New(cfg)
+	for _, env := range []parts.Environment{{}, {Host: host.NewReal()}} {
+		_, err := newClient(Config{}, env)
 		clienttest.WantKind(t, err, dfs.InvalidArgument)
 	}
 	inVirtualTime(t, Config{WriteType: dfs.WriteThrough, Replication: 2, BlockSizeBytes: 1 << 20, Timeout: -1},
@@ -215,14 +217,14 @@ func TestConfigDefaults(t *testing.T) {
 				cfg.Coalescer.CallTimeout != DefaultTimeout || cfg.Name == "" {
 				t.Errorf("unexpected defaults: %+v", cfg)
 			}
-			o := c.options(nil)
+			o := *c.defaults
 			if o.WriteType != dfs.WriteThrough || o.DurableReplicas != 2 || o.BlockSize != 1<<20 {
 				t.Errorf("without options: %+v", o)
 			}
 			if _, override := o.SyncFields(); override {
 				t.Error("the sync interval is overridden without an option")
 			}
-			o = c.options([]Option{
+			o = option.Apply(o, []option.Any{
 				WithWriteType(dfs.WriteMustCache), WithReadType(dfs.ReadNoCache), WithBlockSize(7),
 				WithDurableReplicas(3), WithReplication(1, 4),
 				WithMode(0o600), WithOverwrite(), WithParents(), WithTTL(time.Hour, dfs.TTLFree),

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/client/internal/clienttest"
+	"github.com/forebay/forebay/system/client/internal/parts"
 	"github.com/forebay/forebay/system/host"
 )
 
@@ -12,9 +13,19 @@ func inVirtualTime(
 	t *testing.T, cfg Config, scripts clienttest.Scripts, body func(host.Host, *Client, []*clienttest.FakeMaster),
 ) {
 	t.Helper()
+	inEnvironment(t, cfg, parts.Environment{}, scripts, body)
+}
+
+// inEnvironment is like inVirtualTime, with the settings of env.
+func inEnvironment(
+	t *testing.T, cfg Config, env parts.Environment, scripts clienttest.Scripts,
+	body func(host.Host, *Client, []*clienttest.FakeMaster),
+) {
+	t.Helper()
 	clienttest.Run(t, scripts, func(h host.Host, addresses []string, masters []*clienttest.FakeMaster) {
-		cfg.Host, cfg.Masters = h, addresses
-		c, err := New(cfg)
+		env.Host = h
+		cfg.Masters = addresses
+		c, err := newClient(cfg, env)
 		if err != nil {
 			t.Error(err)
 			return

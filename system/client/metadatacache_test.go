@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -26,9 +27,11 @@ func TestCachingClientsSeeEveryChange(t *testing.T) {
 func seeEveryChange(t *testing.T, c *cluster, transport *client.Client) {
 	clients := make([]*client.Client, 3)
 	for i := range clients {
-		clients[i] = c.newClientFor(client.Config{
-			Host: c.h, Masters: []string{c.address}, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
-			SharedTransport: transport,
+		clients[i] = c.newClientFor(hostclient.Config{
+			Host: c.h, SharedTransport: transport,
+			Config: client.Config{
+				Masters: []string{c.address}, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+			},
 		})
 	}
 	const files = 4

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"io/fs"
 	"iter"
-	"slices"
 	"time"
 
+	"github.com/forebay/forebay/system/client/internal/option"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
@@ -16,21 +16,21 @@ import (
 // Stat returns the status of the named file or directory. It does not follow symbolic links.
 //
 // Options: WithSyncInterval, WithLocations, WithAccess.
-func (c *Client) Stat(ctx context.Context, name string, opts ...Option) (*dfs.FileStatus, error) {
-	return c.p.View.Stat(ctx, clean(name), c.statOptions(opts))
+func (c *Client) Stat(ctx context.Context, name string, opts ...StatOption) (*dfs.FileStatus, error) {
+	return c.p.View.Stat(ctx, clean(name), statOptions(opts))
 }
 
 // Resolve is like Stat, but follows symbolic links in the last component of name.
-func (c *Client) Resolve(ctx context.Context, name string, opts ...Option) (*dfs.FileStatus, error) {
-	return c.p.View.Follow(ctx, clean(name), c.statOptions(opts))
+func (c *Client) Resolve(ctx context.Context, name string, opts ...StatOption) (*dfs.FileStatus, error) {
+	return c.p.View.Follow(ctx, clean(name), statOptions(opts))
 }
 
 // Rename moves a file or directory from source to target. It replaces a file at target,
 // or an empty directory if source is a directory.
 //
 // Options: WithNoReplace, WithIfVersion.
-func (c *Client) Rename(ctx context.Context, source, target string, opts ...Option) error {
-	o := c.options(opts)
+func (c *Client) Rename(ctx context.Context, source, target string, opts ...RenameOption) error {
+	o := option.Apply(*c.defaults, opts)
 	_, err := c.p.View.Rename(ctx, &pb.Rename{
 		Source: source, Target: target, NoReplace: o.NoReplace, Inode: uint64(o.IfVersion.Inode),
 		Version: o.IfVersion.Version,
@@ -47,8 +47,8 @@ type WalkFunc func(path string, status *dfs.FileStatus, err error) error
 // accepts the options of List.
 //
 // The walk is not a snapshot. A directory that disappears before it is listed is treated as empty.
-func (c *Client) WalkDir(ctx context.Context, root string, visit WalkFunc, opts ...Option) error {
-	status, err := c.Stat(ctx, root, opts...)
+func (c *Client) WalkDir(ctx context.Context, root string, visit WalkFunc, opts ...ListOption) error {
+	status, err := c.p.View.Stat(ctx, clean(root), statOptions(opts))
 	if err != nil {
 		err = visit(root, nil, err)
 	} else {
@@ -61,7 +61,7 @@ func (c *Client) WalkDir(ctx context.Context, root string, visit WalkFunc, opts 
 }
 
 // walk visits at and its descendants. It holds one page of entries per level.
-func (c *Client) walk(ctx context.Context, at *dfs.FileStatus, visit WalkFunc, opts []Option) error {
+func (c *Client) walk(ctx context.Context, at *dfs.FileStatus, visit WalkFunc, opts []ListOption) error {
 	err := visit(string(at.Path), at, nil)
 	if err != nil || !at.IsDir() {
 		if errors.Is(err, fs.SkipDir) && at.IsDir() {
@@ -104,29 +104,33 @@ func (c *Client) Exists(ctx context.Context, name string) (bool, error) {
 // the sequence.
 //
 // Options: WithSyncInterval, WithLocations, WithAccess, WithStartAfter, WithUnmappable.
-func (c *Client) List(ctx context.Context, dir string, opts ...Option) iter.Seq2[*dfs.FileStatus, error] {
-	return c.p.Data.List(ctx, clean(dir), c.options(opts))
+func (c *Client) List(ctx context.Context, dir string, opts ...ListOption) iter.Seq2[*dfs.FileStatus, error] {
+	return c.p.Data.List(ctx, clean(dir), option.Apply(*c.defaults, opts))
 }
 
 // Symlink creates name as a symbolic link to target. The link is also created in the under store,
 // if that supports links and the write type is not MUST_CACHE.
 //
 // Options: WithParents, WithWriteType.
-func (c *Client) Symlink(ctx context.Context, target, name string, opts ...Option) error {
+func (c *Client) Symlink(ctx context.Context, target, name string, opts ...SymlinkOption) error {
 	if target == "" {
 		return dfs.Errorf(dfs.InvalidArgument, "symlink", name, "the target is empty")
 	}
-	_, err := c.CreateEmpty(ctx, name, append(slices.Clip(opts), WithMode(0o777), func(o *options) {
-		o.Symlink = target
-	})...)
+
+	o := option.Apply(c.withMode(0o777), opts)
+	o.Symlink = target
+	_, err := c.createEmpty(ctx, name, o)
 	return err
 }
 
 // CreateEmpty creates an empty file in a single operation, without a worker. Unless the write type
 // is MUST_CACHE, the file reaches the under store shortly afterwards. It accepts the options of
 // Create, except WithOverwrite.
-func (c *Client) CreateEmpty(ctx context.Context, name string, opts ...Option) (*dfs.FileStatus, error) {
-	o := c.options(append([]Option{WithMode(0o644)}, opts...))
+func (c *Client) CreateEmpty(ctx context.Context, name string, opts ...CreateOption) (*dfs.FileStatus, error) {
+	return c.createEmpty(ctx, name, option.Apply(c.withMode(0o644), opts))
+}
+
+func (c *Client) createEmpty(ctx context.Context, name string, o options) (*dfs.FileStatus, error) {
 	result, err := c.p.View.Mutate(ctx, "create", name, o.CreateOperation(clean(name), true), session.Batched)
 	if err != nil {
 		return nil, err
@@ -137,8 +141,8 @@ func (c *Client) CreateEmpty(ctx context.Context, name string, opts ...Option) (
 // Mkdir creates a directory. With the write type MUST_CACHE, it is not created in the under store.
 //
 // Options: WithMode, WithParents, WithWriteType.
-func (c *Client) Mkdir(ctx context.Context, name string, opts ...Option) error {
-	o := c.options(append([]Option{WithMode(0o755)}, opts...))
+func (c *Client) Mkdir(ctx context.Context, name string, opts ...MkdirOption) error {
+	o := option.Apply(c.withMode(0o755), opts)
 	_, err := c.p.View.Mutate(ctx, "mkdir", name, &pb.Operation{Kind: &pb.Operation_MakeDirectory{
 		MakeDirectory: &pb.MakeDirectory{
 			Path: name, Mode: o.Mode, Recursive: o.Parents, MustCache: o.WriteType == dfs.WriteMustCache,
@@ -201,24 +205,6 @@ type Attributes struct {
 	Only dfs.InodeID
 }
 
-// Message returns the changes in the form that a setattr job takes.
-func (a Attributes) Message() *pb.SetAttribute {
-	set := &pb.SetAttribute{
-		Recursive: a.Recursive, Mode: a.Mode, Owner: a.Owner, Group: a.Group, Pinned: a.Pinned,
-		ReplicationMin: a.ReplicationMin, ReplicationMax: a.ReplicationMax, IfInode: uint64(a.Only),
-	}
-	if a.ModTime != nil {
-		set.ModTime = new(dfs.UnixNanos(*a.ModTime))
-	}
-	if a.TTL != nil {
-		set.Ttl = new(int64(*a.TTL))
-	}
-	if a.TTLAction != nil {
-		set.TtlAction = new(pb.TTLAction(*a.TTLAction))
-	}
-	return set
-}
-
 // SetAttr changes attributes of the named file or directory atomically. A recursive change is not
 // atomic, but can safely be repeated after an error. On a large tree it takes several requests, and
 // stops within seconds if ctx ends.
@@ -228,7 +214,7 @@ func (c *Client) SetAttr(ctx context.Context, name string, a Attributes) error {
 		route = session.Unary
 	}
 	for cursor := []byte(nil); ; {
-		set := a.Message()
+		set := session.Attributes(a).Message()
 		set.Path, set.Cursor = name, cursor
 		result, err := c.p.View.Mutate(ctx, "set attributes of", name,
 			&pb.Operation{Kind: &pb.Operation_SetAttribute{SetAttribute: set}}, route)

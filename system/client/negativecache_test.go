@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
@@ -15,9 +16,11 @@ import (
 
 // asMount returns a client that is configured like a FUSE mount's.
 func (c *cluster) asMount(user string) *client.Client {
-	cl := c.newClientFor(client.Config{
-		Host: c.h, Masters: []string{c.address}, Identity: dfs.Identity{User: user}, MetadataCache: true,
-		Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger},
+	cl := c.newClientFor(hostclient.Config{
+		Host: c.h, Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger},
+		Config: client.Config{
+			Masters: []string{c.address}, Identity: dfs.Identity{User: user}, MetadataCache: true,
+		},
 	})
 	fuseclient.For(cl).OnInvalidate(func(dfs.Path, bool) {})
 	for cl.Stats().MetadataCacheHits == 0 { // Wait for a lease.

@@ -1,59 +1,118 @@
 package client
 
 import (
-	"context"
-	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/client/internal/blockio"
+	"github.com/forebay/forebay/system/client/internal/option"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 )
 
+// A ListOption is an option of List and WalkDir.
+type ListOption interface{ option.List }
+
+// A StatOption is an option of Stat and Resolve. Each is also a ListOption.
+type StatOption interface {
+	option.Stat
+	ListOption
+}
+
+// An OpenOption is an option of Open and ReadFile.
+type OpenOption interface{ option.Open }
+
+// A ReadOption is an option of OpenStatus and ReadFiles. Each is also an OpenOption.
+type ReadOption interface {
+	option.ReadFiles
+	OpenOption
+}
+
+// A SyncOption is an option of all calls that look up a path in order to read it.
+type SyncOption interface {
+	StatOption
+	OpenOption
+}
+
+// A CreateOption is an option of Create, CreateEmpty, WriteFile and Copy.
+type CreateOption interface{ option.Create }
+
+// A MkdirOption is an option of Mkdir. Each is also a CreateOption.
+type MkdirOption interface {
+	option.Mkdir
+	CreateOption
+}
+
+// A SymlinkOption is an option of Symlink. Each is also a MkdirOption and a CreateOption.
+type SymlinkOption interface {
+	option.Symlink
+	MkdirOption
+}
+
+// A RenameOption is an option of Rename.
+type RenameOption interface{ option.Rename }
+
+// A VersionOption is both a CreateOption and a RenameOption.
+type VersionOption interface {
+	CreateOption
+	RenameOption
+}
+
 // WithoutSync prevents comparing metadata with the under store. A directory that was never listed
 // is still loaded.
-func WithoutSync() Option { return WithSyncInterval(-1) }
-
-// An Option changes a setting of one call. Each method lists the options that it accepts, and
-// ignores others. Later options override earlier ones.
-type Option func(*options)
+func WithoutSync() SyncOption { return WithSyncInterval(-1) }
 
 // WithUnmappable makes List and WalkDir call f for each directory that has under-store entries
 // whose names are not valid in a Forebay path. f is called before the directory's first entry is
 // returned. Listings omit such entries, so a caller that must account for everything in the under
 // store needs this option.
-func WithUnmappable(f func(dfs.Unmappable)) Option { return func(o *options) { o.Unmappable = f } }
+func WithUnmappable(f func(dfs.Unmappable)) ListOption {
+	return option.Func(func(o *options) { o.Unmappable = f })
+}
 
 // WithReadType sets how reads affect the cache.
-func WithReadType(t dfs.ReadType) Option { return func(o *options) { o.ReadType = t } }
+func WithReadType(t dfs.ReadType) ReadOption {
+	return option.Func(func(o *options) { o.ReadType = t })
+}
 
 // WithWriteType sets where data must be stored before Writer.Close returns. MUST_CACHE data is lost
 // if its workers are, and so is ASYNC_THROUGH data until it is persisted.
-func WithWriteType(t dfs.WriteType) Option { return func(o *options) { o.WriteType = t } }
+func WithWriteType(t dfs.WriteType) SymlinkOption {
+	return option.Func(func(o *options) { o.WriteType = t })
+}
 
 // WithBlockSize sets the block size of a new file in bytes. Zero selects the master's default.
-func WithBlockSize(bytes int64) Option { return func(o *options) { o.BlockSize = bytes } }
+func WithBlockSize(bytes int64) CreateOption {
+	return option.Func(func(o *options) { o.BlockSize = bytes })
+}
 
 // WithDurableReplicas sets how many workers must acknowledge each block of an ASYNC_THROUGH write.
 // If there are too few live workers, the write waits for more and eventually fails.
-func WithDurableReplicas(n int32) Option { return func(o *options) { o.DurableReplicas = n } }
+func WithDurableReplicas(n int32) CreateOption {
+	return option.Func(func(o *options) { o.DurableReplicas = n })
+}
 
 // WithReplication sets the minimum and maximum number of cached replicas of a new file. A maximum
 // of 0 means no limit.
-func WithReplication(minimum, maximum int32) Option {
-	return func(o *options) { o.MinReplicas, o.MaxReplicas = minimum, maximum }
+func WithReplication(minimum, maximum int32) CreateOption {
+	return option.Func(func(o *options) { o.MinReplicas, o.MaxReplicas = minimum, maximum })
 }
 
 // WithMode sets the permission bits of a new file or directory. The defaults are 0o644 and 0o755.
-func WithMode(mode uint32) Option { return func(o *options) { o.Mode = mode } }
+func WithMode(mode uint32) MkdirOption {
+	return option.Func(func(o *options) { o.Mode = mode })
+}
 
 // WithModTime sets the modification time of a written file. The default is the master's time at
 // Close.
-func WithModTime(t time.Time) Option { return func(o *options) { o.ModTime = t } }
+func WithModTime(t time.Time) CreateOption {
+	return option.Func(func(o *options) { o.ModTime = t })
+}
 
 // WithOverwrite lets Create replace an existing file. The old content stays readable until Close,
 // and is kept if the write fails.
-func WithOverwrite() Option { return func(o *options) { o.Overwrite = true } }
+func WithOverwrite() CreateOption {
+	return option.Func(func(o *options) { o.Overwrite = true })
+}
 
 // WithIfVersion makes Create or Rename replace only this version of this file, and return Stale
 // otherwise. For Create, version 0 matches any version of the file.
@@ -61,13 +120,15 @@ func WithOverwrite() Option { return func(o *options) { o.Overwrite = true } }
 // Writer.Close also returns Stale if another client has removed the file or taken over the write,
 // or if another program has changed it in the under store. Nothing is replaced in either case: Stat
 // the file WithSyncInterval(0), read it again and retry.
-func WithIfVersion(v dfs.FileVersion) Option {
-	return func(o *options) { o.Overwrite, o.IfVersion = true, v }
+func WithIfVersion(v dfs.FileVersion) VersionOption {
+	return option.Func(func(o *options) { o.Overwrite, o.IfVersion = true, v })
 }
 
 // WithoutTakeover makes Create return Incomplete while another Writer has the file open. By
 // default, an overwrite supersedes the other Writer, whose Close then fails.
-func WithoutTakeover() Option { return func(o *options) { o.NoTakeover = true } }
+func WithoutTakeover() CreateOption {
+	return option.Func(func(o *options) { o.NoTakeover = true })
+}
 
 // Source is a range of one version of a file: Length bytes of File, from Offset.
 type Source = blockio.Source
@@ -79,60 +140,67 @@ type Source = blockio.Source
 // If all sources are persisted and the write type is not MUST_CACHE, their data does not pass
 // through the client. A worker or the under store itself copies it, and the file is written as with
 // THROUGH.
-func WithSources(sources ...Source) Option { return func(o *options) { o.Sources = sources } }
+func WithSources(sources ...Source) CreateOption {
+	return option.Func(func(o *options) { o.Sources = sources })
+}
 
 // WithParents creates missing parent directories, and lets Mkdir succeed if the directory exists.
-func WithParents() Option { return func(o *options) { o.Parents = true } }
+func WithParents() SymlinkOption {
+	return option.Func(func(o *options) { o.Parents = true })
+}
 
 // WithTTL sets the time to live of a new file, and the action taken when it expires.
-func WithTTL(ttl time.Duration, action dfs.TTLAction) Option {
-	return func(o *options) { o.TTL, o.TTLAction = ttl, action }
+func WithTTL(ttl time.Duration, action dfs.TTLAction) CreateOption {
+	return option.Func(func(o *options) { o.TTL, o.TTLAction = ttl, action })
 }
 
 // WithSyncInterval overrides the sync interval of the under-store mount: metadata older than d is
 // first compared with the under store. Zero always compares, and a negative d never does.
-func WithSyncInterval(d time.Duration) Option { return func(o *options) { o.SyncInterval = &d } }
+func WithSyncInterval(d time.Duration) SyncOption {
+	return option.Func(func(o *options) { o.SyncInterval = &d })
+}
 
 // WithThisVersion makes reads return Stale, instead of switching to the current version, if the
 // opened version is gone.
-func WithThisVersion() Option { return func(o *options) { o.ThisVersion = true } }
+func WithThisVersion() ReadOption {
+	return option.Func(func(o *options) { o.ThisVersion = true })
+}
 
 // WithLocations makes Stat and List fill in FileStatus.CachedBytes.
-func WithLocations() Option { return func(o *options) { o.Locations = true } }
+func WithLocations() StatOption {
+	return option.Func(func(o *options) { o.Locations = true })
+}
 
 // WithAccess makes Stat and List fill in FileStatus.AccessTime.
-func WithAccess() Option { return func(o *options) { o.Access = true } }
+func WithAccess() StatOption {
+	return option.Func(func(o *options) { o.Access = true })
+}
 
 // WithStartAfter makes List start after the given name, which need not exist.
-func WithStartAfter(name string) Option { return func(o *options) { o.StartAfter = name } }
+func WithStartAfter(name string) ListOption {
+	return option.Func(func(o *options) { o.StartAfter = name })
+}
 
 // WithNoReplace makes Rename return AlreadyExists if the target exists.
-func WithNoReplace() Option { return func(o *options) { o.NoReplace = true } }
+func WithNoReplace() RenameOption {
+	return option.Func(func(o *options) { o.NoReplace = true })
+}
 
 type options = blockio.Options
 
-// options applies opts to the client's defaults.
-func (c *Client) options(opts []Option) options {
+// withMode returns the client's defaults for a new file or directory with the given mode.
+func (c *Client) withMode(mode uint32) options {
 	o := *c.defaults
-	for _, set := range opts {
-		set(&o)
-	}
+	o.Mode = mode
 	return o
 }
 
 // statOptions converts opts to options for Stat. It returns nil if opts is empty, because only a
 // Stat with nil options may use the metadata cache.
-func (c *Client) statOptions(opts []Option) *session.StatOptions {
+func statOptions[T option.Any](opts []T) *session.StatOptions {
 	if len(opts) == 0 {
 		return nil
 	}
-	o := c.options(opts)
+	o := option.Apply(options{}, opts)
 	return &o.StatOptions
-}
-
-// WithJournalPosition returns a context that records journal positions. A mutation that uses the
-// context stores its position in *last, or 0 if the master does not report one. Consistency
-// checkers use the positions to order mutations.
-func WithJournalPosition(ctx context.Context, last *atomic.Uint64) context.Context {
-	return session.WithJournalPosition(ctx, last)
 }

@@ -51,7 +51,7 @@ func (c *cluster) served() (requests, bytes, workers int) {
 }
 
 // opens opens /f, and closes it when the test ends.
-func (c *cluster) opens(cl *client.Client, opts ...client.Option) *client.File {
+func (c *cluster) opens(cl *client.Client, opts ...client.OpenOption) *client.File {
 	f, err := cl.Open(c.ctx, "/f", opts...)
 	c.ok(err)
 	c.t.Cleanup(func() { _ = f.Close() })

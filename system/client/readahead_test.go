@@ -7,12 +7,16 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
 func (c *cluster) withBuffers(bytes int64) *client.Client {
-	return c.newClientFor(client.Config{
-		Host: c.h, Masters: []string{c.address}, Identity: dfs.Identity{User: "root"}, ReadBufferBytes: bytes,
+	return c.newClientFor(hostclient.Config{
+		Host: c.h,
+		Config: client.Config{
+			Masters: []string{c.address}, Identity: dfs.Identity{User: "root"}, ReadBufferBytes: bytes,
+		},
 	})
 }
 

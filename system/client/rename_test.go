@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client/internal/clienttest"
+	"github.com/forebay/forebay/system/client/internal/parts"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -33,8 +34,8 @@ func TestRenamesShareBatches(t *testing.T) {
 		}
 		return clienttest.Respond(&pb.Result{}, nil)
 	}
-	cfg := Config{Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger, IdleStream: time.Hour}}
-	inVirtualTime(t, cfg, clienttest.Scripts{clienttest.SessionsThen(script)}, func(
+	env := parts.Environment{Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger, IdleStream: time.Hour}}
+	inEnvironment(t, Config{}, env, clienttest.Scripts{clienttest.SessionsThen(script)}, func(
 		v host.Host, c *Client, _ []*clienttest.FakeMaster,
 	) {
 		h = v

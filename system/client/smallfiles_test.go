@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 )
@@ -27,8 +28,11 @@ const smallFileBytes = 1000
 
 func newSmallFiles(t *testing.T) *smallFiles {
 	s := &smallFiles{cluster: newCluster(t, 1), dir: t.TempDir()}
-	s.reader = s.newClientFor(client.Config{
-		Host: s.h, Masters: []string{s.address}, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+	s.reader = s.newClientFor(hostclient.Config{
+		Host: s.h,
+		Config: client.Config{
+			Masters: []string{s.address}, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+		},
 	})
 	for i := range 8 {
 		path := dfs.Path(fmt.Sprintf("/f%d", i))

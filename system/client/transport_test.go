@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -12,8 +13,12 @@ import (
 func TestSharedTransport(t *testing.T) {
 	c := newCluster(t, 1)
 	transport := c.newClient(c.address)
-	root := c.newClientFor(client.Config{SharedTransport: transport, Identity: dfs.Identity{User: "root"}})
-	guest := c.newClientFor(client.Config{SharedTransport: transport, Identity: dfs.Identity{User: "guest"}})
+	root := c.newClientFor(hostclient.Config{
+		SharedTransport: transport, Config: client.Config{Identity: dfs.Identity{User: "root"}},
+	})
+	guest := c.newClientFor(hostclient.Config{
+		SharedTransport: transport, Config: client.Config{Identity: dfs.Identity{User: "guest"}},
+	})
 	c.ok(root.WriteFile(c.ctx, "/secret", []byte("x"), client.WithMode(0o600)))
 	_, err := guest.ReadFile(c.ctx, "/secret")
 	c.wants(dfs.PermissionDenied, err)

@@ -256,7 +256,7 @@ func TestFailureBeyondReplayBuffer(t *testing.T) {
 func TestCopiesNeedWorkers(t *testing.T) {
 	c := newCluster(t, 1)
 	fs := c.withTimeout(300*time.Millisecond, c.address)
-	twice := []client.Option{client.WithWriteType(dfs.WriteAsyncThrough), client.WithDurableReplicas(2)}
+	twice := []client.CreateOption{client.WithWriteType(dfs.WriteAsyncThrough), client.WithDurableReplicas(2)}
 	err := fs.WriteFile(context.Background(), "/f", []byte("x"), twice...)
 	c.wants(dfs.Unavailable, err)
 	if !strings.Contains(err.Error(), "too few live workers") {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -43,8 +44,8 @@ func up(t testing.TB, cfg UpConfig) (*Cluster, *client.Client) {
 	if err := c.Ready(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	cl, err := client.New(client.Config{
-		Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+	cl, err := hostclient.On(h, client.Config{
+		Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
 		Timeout: 20 * time.Second,
 	})
 	if err != nil {
@@ -470,8 +471,8 @@ func TestQuorumGrows(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	second, err := client.New(client.Config{
-		Host: c.h, Masters: []string{joiner.Address()}, Identity: dfs.Identity{User: "root"},
+	second, err := hostclient.On(c.h, client.Config{
+		Masters: []string{joiner.Address()}, Identity: dfs.Identity{User: "root"},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -27,8 +28,8 @@ func TestPassedDescriptors(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	c, owner := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
 	t.Cleanup(func() { down(t, c, owner) })
-	cl, err := client.New(client.Config{
-		Host: sandboxedHost{host.NewReal()}, Masters: c.Masters(), Identity: dfs.Identity{User: "ann"},
+	cl, err := hostclient.On(sandboxedHost{host.NewReal()}, client.Config{
+		Masters: c.Masters(), Identity: dfs.Identity{User: "ann"},
 	})
 	if err != nil {
 		t.Fatal(err)

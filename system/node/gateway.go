@@ -13,6 +13,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway"
@@ -70,10 +71,10 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 	machine, _ := os.Hostname() // The name only labels sessions.
 	g := &Gateway{masters: admin.NewMasters(h, c.Masters, c.Timeout), audit: auditFile, monitor: monitor}
 	settings := wiring.ConfigureClient(&cfg.Client, client.Config{
-		Host: h, Masters: c.Masters, Identity: dfs.Identity{User: cmp.Or(c.User, own)},
+		Masters: c.Masters, Identity: dfs.Identity{User: cmp.Or(c.User, own)},
 		Name: "forebay gateway on " + machine,
 	})
-	if g.client, err = client.New(settings); err == nil {
+	if g.client, err = hostclient.On(h, settings); err == nil {
 		g.Server, err = gateway.Start(gateway.Config{
 			Gateway: cfg.Gateway, Client: g.client, Masters: g.masters, WriteType: settings.WriteType,
 			Version: version.Version, Log: log, Insecure: cfg.Security.Insecure,

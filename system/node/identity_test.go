@@ -19,6 +19,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -99,7 +100,7 @@ func (s site) worker(i int) *Worker {
 }
 
 func (s site) client() *client.Client {
-	c, err := client.New(client.Config{Host: s.h, Masters: s.Masters(), Identity: dfs.Identity{User: "root"}})
+	c, err := hostclient.On(s.h, client.Config{Masters: s.Masters(), Identity: dfs.Identity{User: "root"}})
 	s.must(err)
 	s.Cleanup(func() { _ = c.Close() })
 	return c

@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -71,8 +72,8 @@ func (w *JobWorker) Stop(ctx context.Context) error {
 
 // ownClient returns a client that acts as the superuser and reads without filling the cache.
 func ownClient(h host.Host, masters []string, name string) (*client.Client, error) {
-	return client.New(client.Config{
-		Host: h, Masters: masters, Name: name, Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+	return hostclient.On(h, client.Config{
+		Masters: masters, Name: name, Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
 		ReadType: dfs.ReadNoCache,
 	})
 }

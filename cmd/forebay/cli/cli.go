@@ -16,6 +16,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -223,10 +224,13 @@ func (a *app) connect() (*client.Client, error) {
 	if a.servesFUSE {
 		what, linger = "mount", rpc.DefaultLinger
 	}
-	a.client, err = client.New(wiring.ConfigureClient(&c, client.Config{
-		Host: h, Masters: c.Masters, Identity: who, Name: "forebay " + what + " on " + hostname,
-		MetadataCache: a.servesFUSE && !relaxed, Coalescer: rpc.CoalescerConfig{Linger: linger},
-	}))
+	cfg := wiring.ConfigureClient(&c, client.Config{
+		Masters: c.Masters, Identity: who, Name: "forebay " + what + " on " + hostname,
+		MetadataCache: a.servesFUSE && !relaxed,
+	})
+	a.client, err = hostclient.New(hostclient.Config{
+		Config: cfg, Host: h, Coalescer: rpc.CoalescerConfig{Linger: linger},
+	})
 	if relaxed && err == nil {
 		a.client = a.client.WithConsistency(other)
 	}

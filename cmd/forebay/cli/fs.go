@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -60,7 +59,7 @@ reported as an error.`,
 	f.Var((*syncFlag)(&sync), "sync", syncUsage+" (default: the under-store mount's interval)")
 	f.Lookup("sync").DefValue = ""
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		opts := []client.Option{client.WithLocations()}
+		opts := []client.StatOption{client.WithLocations()}
 		if cmd.Flags().Changed("sync") {
 			opts = append(opts, client.WithSyncInterval(sync))
 		}
@@ -70,10 +69,20 @@ reported as an error.`,
 			return out.add(admin.DescribeFile(s), func(w io.Writer) { printLong(w, s, human) })
 		}
 		return a.onPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
+			if directory {
+				s, err := c.Stat(ctx, string(path), opts...)
+				if err != nil {
+					return err
+				}
+				return show(s)
+			}
+
 			var unmappable failures
-			report := reportUnmappable(func(err error) { unmappable.add(a, err) })
-			return cmp.Or(list(ctx, c, path, recursive, directory, append(slices.Clip(opts), report), show),
-				unmappable.result())
+			listOpts := []client.ListOption{reportUnmappable(func(err error) { unmappable.add(a, err) })}
+			for _, o := range opts {
+				listOpts = append(listOpts, o)
+			}
+			return cmp.Or(list(ctx, c, path, recursive, listOpts, show), unmappable.result())
 		})(cmd, args)
 	}
 	return cmd
@@ -81,7 +90,7 @@ reported as an error.`,
 
 // reportUnmappable returns an option that calls fail for each under-store entry that a listing
 // omits because it has no valid path.
-func reportUnmappable(fail func(error)) client.Option {
+func reportUnmappable(fail func(error)) client.ListOption {
 	return client.WithUnmappable(func(u dfs.Unmappable) {
 		for _, err := range u.Errors() {
 			fail(err)
@@ -90,19 +99,11 @@ func reportUnmappable(fail func(error)) client.Option {
 }
 
 // list calls the function show for each entry of the directory at path. If recursive is set, it
-// does so for all descendants. If self is set, it does so only for path itself. It stops at the
-// first error.
+// does so for all descendants. It stops at the first error.
 func list(
-	ctx context.Context, c *client.Client, path dfs.Path, recursive, self bool, opts []client.Option,
+	ctx context.Context, c *client.Client, path dfs.Path, recursive bool, opts []client.ListOption,
 	show func(*dfs.FileStatus) error,
 ) error {
-	if self {
-		s, err := c.Stat(ctx, string(path), opts...)
-		if err != nil {
-			return err
-		}
-		return show(s)
-	}
 	if recursive {
 		return c.WalkDir(ctx, string(path), func(visited string, s *dfs.FileStatus, err error) error {
 			at := dfs.Path(visited)

@@ -71,7 +71,7 @@ func (j *treeJob) setAttributes(ctx context.Context, c *client.Client, path dfs.
 	} else if !set.Recursive {
 		return direct()
 	}
-	return j.run(ctx, c, path, &pb.JobSpec{Kind: job.SetAttributes, Attributes: set.Message()}, direct)
+	return j.run(ctx, c, path, &pb.JobSpec{Kind: job.SetAttributes, Attributes: admin.JobAttributes(set)}, direct)
 }
 
 // remove removes path, as a job if that involves an under store and run chooses so.

@@ -67,7 +67,7 @@ func cpCommand(a *app) *cobra.Command {
 // copyTree copies a file or a directory tree, merging into existing directories. Symbolic links are
 // copied as links. The exception is a link that a policy left behind when it archived a file: the
 // file's content is copied instead.
-func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool, opts []client.Option) error {
+func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool, opts []client.CreateOption) error {
 	return c.WalkDir(t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
 		path := dfs.Path(visited)
 		if err != nil {
@@ -130,14 +130,14 @@ func copyLink(ctx context.Context, c *client.Client, link string, at dfs.Path, f
 
 // copyOne copies the version described by s. If the file is replaced meanwhile, it copies the old
 // version or fails with Stale.
-func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, opts []client.Option) error {
+func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, opts []client.CreateOption) error {
 	f, err := c.OpenStatus(t.ctx, s)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
 	w, err := c.Create(t.ctx, string(target),
-		append([]client.Option{client.WithMode(s.PlainMode() &^ dfs.ModeSetID)}, opts...)...)
+		append([]client.CreateOption{client.WithMode(s.PlainMode() &^ dfs.ModeSetID)}, opts...)...)
 	if err != nil {
 		return err
 	}
@@ -246,7 +246,7 @@ func mkdirCommand(a *app) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		opts := []client.Option{client.WithMode(bits)}
+		opts := []client.MkdirOption{client.WithMode(bits)}
 		if parents {
 			opts = append(opts, client.WithParents())
 		}

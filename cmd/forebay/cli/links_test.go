@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -23,8 +24,8 @@ func (s *shell) client() *client.Client {
 			masters = value
 		}
 	}
-	c, err := client.New(client.Config{
-		Host: host.NewReal(), Masters: []string{masters}, Identity: dfs.Identity{User: "root"},
+	c, err := hostclient.On(host.NewReal(), client.Config{
+		Masters: []string{masters}, Identity: dfs.Identity{User: "root"},
 		Timeout: 20 * time.Second,
 	})
 	if err != nil {

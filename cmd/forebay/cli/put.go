@@ -39,8 +39,8 @@ func (f *copyFlags) register(cmd *cobra.Command, writes bool) {
 }
 
 // options converts the flags to client options. Unset flags use the client's configuration.
-func (f *copyFlags) options() ([]client.Option, error) {
-	var opts []client.Option
+func (f *copyFlags) options() ([]client.CreateOption, error) {
+	var opts []client.CreateOption
 	if f.writeType != "" {
 		t, err := dfs.ParseWriteType(f.writeType)
 		if err != nil {
@@ -140,7 +140,7 @@ func putTarget(target dfs.Path, into bool, source string) (dfs.Path, error) {
 type putter struct {
 	t         *transfer
 	c         *client.Client
-	opts      []client.Option
+	opts      []client.CreateOption
 	recursive bool
 }
 
@@ -202,7 +202,7 @@ func (p *putter) file(source string, target dfs.Path, info fs.FileInfo) error {
 
 // write copies r to target, and discards the new file on any error.
 func (p *putter) write(r io.Reader, target dfs.Path, mode uint32) error {
-	w, err := p.c.Create(p.t.ctx, string(target), append([]client.Option{client.WithMode(mode)}, p.opts...)...)
+	w, err := p.c.Create(p.t.ctx, string(target), append([]client.CreateOption{client.WithMode(mode)}, p.opts...)...)
 	if err != nil {
 		return err
 	}

@@ -79,7 +79,7 @@ func (e *Env) nameOf(n *inode.Node) string {
 }
 
 // statQuickly returns the status at n's path, or nil if it is not available within StatTimeout.
-func (e *Env) statQuickly(n *inode.Node, o ...client.Option) *dfs.FileStatus {
+func (e *Env) statQuickly(n *inode.Node, o ...client.StatOption) *dfs.FileStatus {
 	path, err := e.Inodes.Path(n)
 	if err != nil {
 		return nil

@@ -187,7 +187,7 @@ func (fl *flush) create(ctx context.Context, path dfs.Path, wait bool) (w *clien
 	if fl.behind {
 		base.Version = 0 // any version of this inode
 	}
-	o := []client.Option{client.WithIfVersion(base)}
+	o := []client.CreateOption{client.WithIfVersion(base)}
 	if wait {
 		o = append(o, client.WithoutTakeover())
 	}
@@ -418,7 +418,7 @@ func (f *File) mergeEarly(s *dfs.FileStatus) bool {
 
 // Publish uploads an O_TMPFILE file as a new file at path, acting as the user of c. After an error
 // the file remains unlinked, and Publish can be called again.
-func (f *File) Publish(c *client.Client, path dfs.Path, o ...client.Option) error {
+func (f *File) Publish(c *client.Client, path dfs.Path, o ...client.CreateOption) error {
 	ctx := context.Background()
 	f.lock()
 	defer f.unlock()

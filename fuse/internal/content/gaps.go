@@ -113,7 +113,7 @@ func (f *File) openReaderLocked() (err error) {
 	if f.reader != nil || !f.needsReader() {
 		return nil
 	}
-	ctx, s, o := context.Background(), f.status, []client.Option{client.WithThisVersion()}
+	ctx, s, o := context.Background(), f.status, []client.ReadOption{client.WithThisVersion()}
 	if f.state == Remote {
 		o = append(o, fuseclient.WithVerifiedSet(f.env.Passthrough.Verification(s)))
 	} else {

@@ -14,6 +14,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -158,7 +159,7 @@ func TestOnlyClearsSetID(t *testing.T) {
 
 // TestClientCache checks that each user gets one client and that the cache is bounded.
 func TestClientCache(t *testing.T) {
-	c, err := client.New(client.Config{Host: host.NewReal(), Masters: []string{"127.0.0.1:1"}})
+	c, err := hostclient.On(host.NewReal(), client.Config{Masters: []string{"127.0.0.1:1"}})
 	ok(t, err)
 	defer c.Close()
 	v := &clientCache{}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 
+	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
@@ -126,3 +127,6 @@ func (c *Client) PersistStatus(ctx context.Context, path dfs.Path) iter.Seq2[*pb
 		}
 	}
 }
+
+// JobAttributes returns the changes in the form that a setattr job takes.
+func JobAttributes(a client.Attributes) *pb.SetAttribute { return session.Attributes(a).Message() }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/client/internal/clienttest"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
@@ -20,8 +21,8 @@ func inVirtualTime(
 ) {
 	t.Helper()
 	clienttest.Run(t, scripts, func(h host.Host, addresses []string, masters []*clienttest.FakeMaster) {
-		cfg.Host, cfg.Masters = h, addresses
-		c, err := client.New(cfg)
+		cfg.Masters = addresses
+		c, err := hostclient.On(h, cfg)
 		if err != nil {
 			t.Error(err)
 			return

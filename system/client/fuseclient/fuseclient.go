@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/internal/blockio"
 	"github.com/forebay/forebay/system/client/internal/metacache"
+	"github.com/forebay/forebay/system/client/internal/option"
 	"github.com/forebay/forebay/system/client/internal/parts"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
@@ -68,8 +69,8 @@ func (c *Client) ReadSmallFile(
 type VerifiedSet = blockio.VerifiedSet
 
 // WithVerifiedSet makes a File record its short-circuit reads in set.
-func WithVerifiedSet(set *VerifiedSet) client.Option {
-	return func(o *blockio.Options) { o.Verified = set }
+func WithVerifiedSet(set *VerifiedSet) client.ReadOption {
+	return option.Func(func(o *blockio.Options) { o.Verified = set })
 }
 
 // HeldBy returns a VerifiedSet that records only the address of the worker that owns a cache file.

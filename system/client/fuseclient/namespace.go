@@ -5,6 +5,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/internal/blockio"
+	"github.com/forebay/forebay/system/client/internal/option"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
@@ -57,12 +58,13 @@ func (c *Client) StatInode(ctx context.Context, id dfs.InodeID) (*dfs.FileStatus
 
 // Special creates a FIFO, socket or device. The argument what describes it in the format of
 // dfs.FileStatus.Special. The only option is client.WithMode.
-func (c *Client) Special(ctx context.Context, path dfs.Path, what string, opts ...client.Option) error {
+func (c *Client) Special(ctx context.Context, path dfs.Path, what string, opts ...client.CreateOption) error {
 	if what == "" {
 		return dfs.Errorf(dfs.InvalidArgument, "make a special file", string(path),
 			"the type is missing: want fifo, socket, char MAJOR:MINOR or block MAJOR:MINOR")
 	}
-	opts = append([]client.Option{client.WithWriteType(dfs.WriteMustCache)}, opts...)
-	_, err := c.client.CreateEmpty(ctx, string(path), append(opts, func(o *blockio.Options) { o.Special = what })...)
+	opts = append([]client.CreateOption{client.WithWriteType(dfs.WriteMustCache)}, opts...)
+	opts = append(opts, option.Func(func(o *blockio.Options) { o.Special = what }))
+	_, err := c.client.CreateEmpty(ctx, string(path), opts...)
 	return err
 }

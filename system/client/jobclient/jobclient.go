@@ -88,7 +88,7 @@ func (c *Client) StoreEntry(ctx context.Context, s *dfs.FileStatus) (*pb.UnderSt
 // OpenStored is like OpenStatus, but reads a persisted file from the under store, bypassing the
 // cache. Reads return Stale if the under store's content differs from s. The client needs the role
 // worker or admin.
-func (c *Client) OpenStored(ctx context.Context, s *dfs.FileStatus, opts ...client.Option) (*client.File, error) {
+func (c *Client) OpenStored(ctx context.Context, s *dfs.FileStatus, opts ...client.ReadOption) (*client.File, error) {
 	uncached := *s
 	if s.Persist == dfs.Persisted {
 		uncached.Version = dfs.UncachedVersion

@@ -14,7 +14,7 @@ import (
 //
 // It follows no other symbolic links, because a user could create one to make a job that runs as
 // the superuser copy a file that the user may not read.
-func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.Option) (*dfs.FileStatus, error) {
+func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.StatOption) (*dfs.FileStatus, error) {
 	const op = "find the moved content of"
 	link := s.Path
 	for range session.MaxLinks {
@@ -44,7 +44,7 @@ func (c *Client) Content(ctx context.Context, s *dfs.FileStatus, opts ...client.
 // set, so the caller may safely act on these files as the superuser. The chain is empty if s is not
 // a stub, or if its target's under store was unmounted.
 func (c *Client) Archived(
-	ctx context.Context, s *dfs.FileStatus, opts ...client.Option,
+	ctx context.Context, s *dfs.FileStatus, opts ...client.StatOption,
 ) (chain []*dfs.FileStatus, err error) {
 	for s.Moved() && len(chain) < session.MaxLinks {
 		to, err := dfs.ParsePath(s.Symlink())

@@ -69,7 +69,7 @@ func (t *attempt) copyAside(ctx context.Context, s *dfs.FileStatus, target dfs.P
 	if err != nil || have != nil && have.CopyOf(s) {
 		return target, outcome{}, err
 	}
-	var how []client.Option
+	var how []client.CreateOption
 	if have != nil {
 		how = append(how, client.WithOverwrite())
 	}

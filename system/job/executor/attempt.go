@@ -162,12 +162,12 @@ func (t *attempt) concurrency() int {
 }
 
 // statOptions returns the options for reading the status of the task's files.
-func (t *attempt) statOptions() []client.Option {
+func (t *attempt) statOptions() []client.StatOption {
 	if kind := t.job.Spec.Kind; kind == job.Consistency || kind == job.Remove {
-		return noSync // See syncsWhileListing.
+		return []client.StatOption{noSync()} // See syncsWhileListing.
 	}
 	if slices.ContainsFunc(t.policies, job.NeedsAccessTime) {
-		return []client.Option{client.WithAccess()}
+		return []client.StatOption{client.WithAccess()}
 	}
 	return nil
 }
@@ -183,7 +183,7 @@ func (t *attempt) each(ctx context.Context, visit func(*dfs.FileStatus) error) e
 		if k := t.job.Spec.Kind; k == job.Load || k == job.Replicate {
 			// Fetch block locations with the listing, so that workers need not be queried about
 			// files that are not cached.
-			w.opts = []client.Option{client.WithLocations()}
+			w.opts = []client.StatOption{client.WithLocations()}
 		}
 		return w.run(dfs.Path(t.task.Range.After))
 	}

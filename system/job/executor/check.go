@@ -22,7 +22,7 @@ import (
 // noSync makes a client call read the namespace without syncing metadata from the under store. A
 // check job must use it for every read, except when repairing, or the sync would hide the
 // difference.
-var noSync = []client.Option{client.WithoutSync()}
+var noSync = client.WithoutSync
 
 const (
 	// suspectsAtOnce is how many apparent differences are collected before they are rechecked.
@@ -174,7 +174,7 @@ func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *
 		suspects = nil
 		return t.confirm(ctx, all, f)
 	}
-	for s, err := range t.c.List(ctx, string(dir.Path), noSync...) {
+	for s, err := range t.c.List(ctx, string(dir.Path), noSync()) {
 		if dfs.IsKind(err, dfs.NotFound) {
 			return nil // removed concurrently
 		}
@@ -228,7 +228,7 @@ func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) 
 		return err
 	}
 	for _, s := range suspects {
-		known, err := t.c.Stat(ctx, string(s.path), noSync...)
+		known, err := t.c.Stat(ctx, string(s.path), noSync())
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			known = nil
 		} else if err != nil {
@@ -241,7 +241,7 @@ func (t *attempt) confirm(ctx context.Context, suspects []suspect, f *findings) 
 		if at == nil {
 			// The path is not in the namespace, so derive its under-store path from its parent
 			// directory.
-			dir, err := t.c.Stat(ctx, string(s.path.Parent()), noSync...)
+			dir, err := t.c.Stat(ctx, string(s.path.Parent()), noSync())
 			if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 				continue // Its parent was removed.
 			} else if err != nil {
@@ -314,7 +314,7 @@ func (t *attempt) dataAtRisk(ctx context.Context, known *dfs.FileStatus, there *
 		return "", nil
 	}
 	if known.IsDir() {
-		for s, err := range t.c.List(ctx, string(known.Path), noSync...) {
+		for s, err := range t.c.List(ctx, string(known.Path), noSync()) {
 			if err != nil {
 				return "", err
 			}

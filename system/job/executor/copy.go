@@ -52,7 +52,7 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 	target := job.TargetOf(t.job.Spec, name)
 	// No sync is needed, because the job's listing task has already synced the destination
 	// directory.
-	var look []client.Option
+	var look []client.StatOption
 	if t.job.Spec.Kind == job.Move {
 		// A move removes the source, so sync the target's metadata to be sure that the under store
 		// still has the copy.
@@ -104,7 +104,7 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 // isCopy compares length and modification time as rsync does, and for a move also the bytes. The
 // symbolic link of an archived file does not count as a copy of its own content.
 func (t *attempt) isCopy(
-	ctx context.Context, name dfs.Path, s, have *dfs.FileStatus, look []client.Option,
+	ctx context.Context, name dfs.Path, s, have *dfs.FileStatus, look []client.StatOption,
 ) (bool, error) {
 	if !have.Moved() {
 		return have.ID == s.ID && name != s.Path ||
@@ -326,7 +326,7 @@ func (t *attempt) copyContent(ctx context.Context, s *dfs.FileStatus, target dfs
 
 // createCopy creates the target file for copyContent.
 func (t *attempt) createCopy(
-	ctx context.Context, s *dfs.FileStatus, target dfs.Path, how ...client.Option,
+	ctx context.Context, s *dfs.FileStatus, target dfs.Path, how ...client.CreateOption,
 ) (*client.Writer, error) {
 	if err := t.limiter.take(ctx, 0, 2*requestsFor(s.Length)+1); err != nil {
 		// Charge for reading the source, writing the copy and one rename.

@@ -26,7 +26,7 @@ func write(t *testing.T, c *client.Client, paths ...dfs.Path) {
 }
 
 // stat returns the status of a path that must exist.
-func stat(t *testing.T, c *client.Client, p dfs.Path, opts ...client.Option) *dfs.FileStatus {
+func stat(t *testing.T, c *client.Client, p dfs.Path, opts ...client.StatOption) *dfs.FileStatus {
 	t.Helper()
 	s, err := c.Stat(t.Context(), string(p), opts...)
 	if err != nil {

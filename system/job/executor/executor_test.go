@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -33,8 +34,8 @@ func connect(t *testing.T) *client.Client {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cl, err := client.New(client.Config{
-		Host: h, Masters: c.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: 20 * time.Second,
+	cl, err := hostclient.On(h, client.Config{
+		Masters: c.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: 20 * time.Second,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -131,7 +131,12 @@ func Check(
 	}
 	if looks != nil {
 		var mu sync.Mutex // The walk runs concurrently with the comparison.
-		noSync = []client.Option{before(func() { mu.Lock(); defer mu.Unlock(); looks() }, known[0])}
+		noSync = func() client.SyncOption {
+			mu.Lock()
+			defer mu.Unlock()
+			looks()
+			return known()
+		}
 	}
 	t := &attempt{
 		h: noSleepHost{host.NewReal()}, c: c, files: 1, executor: "test",
@@ -139,8 +144,4 @@ func Check(
 		task: &proto.JobTask{Job: 1, Id: 1, Action: proto.JobAction_JOB_WORK, Range: &proto.JobRange{}},
 	}
 	return t.run(ctx)
-}
-
-func before[T any](f func(), option func(T)) func(T) {
-	return func(o T) { f(); option(o) }
 }

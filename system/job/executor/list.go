@@ -87,8 +87,8 @@ func (t *attempt) syncsWhileListing() bool {
 // add. It returns errEnough as soon as add returns true. It warns if the root matches nothing.
 func (t *attempt) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs.FileStatus) (enough bool)) error {
 	ctx, root, met := w.ctx, w.root, after != ""
-	if w.opts = []client.Option{fresh}; !t.syncsWhileListing() {
-		w.opts = noSync
+	if w.opts = []client.StatOption{fresh}; !t.syncsWhileListing() {
+		w.opts = []client.StatOption{noSync()}
 	}
 	w.beforePage = func() error { return t.limiter.take(ctx, 0, 1) }
 	w.denied = func(dir dfs.Path, err error) { t.record(&dfs.FileStatus{Path: dir}, outcome{}, err) }

@@ -155,7 +155,7 @@ func (t *attempt) removeEmpty(ctx context.Context, dir dfs.Path) error {
 	if err != nil {
 		return err
 	}
-	for s, err := range t.c.List(ctx, string(dir), t.statOptions()...) {
+	for s, err := range t.c.List(ctx, string(dir), listOptions(t.statOptions())...) {
 		if err != nil {
 			return err
 		}

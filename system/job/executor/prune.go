@@ -38,7 +38,7 @@ func (t *attempt) sameBytes(ctx context.Context, s *dfs.FileStatus, copied dfs.P
 // Store fingerprints cannot be used, because they are not comparable between stores.
 func (t *attempt) checksum(
 	ctx context.Context, s *dfs.FileStatus,
-	open func(context.Context, *dfs.FileStatus, ...client.Option) (*client.File, error),
+	open func(context.Context, *dfs.FileStatus, ...client.ReadOption) (*client.File, error),
 ) ([]byte, error) {
 	if err := t.limiter.take(ctx, 0, requestsFor(s.Length)); err != nil {
 		return nil, err

@@ -42,14 +42,16 @@ func (t *attempt) runSteps(ctx context.Context, r *proto.ReportTaskRequest, unti
 		err = work()
 	}
 	if err == nil {
-		w := &walk{ctx: ctx, c: t.c, root: root, opts: []client.Option{fresh}, visit: func(s *dfs.FileStatus) error {
+		w := &walk{ctx: ctx, c: t.c, root: root, opts: []client.StatOption{fresh}, visit: func(
+			s *dfs.FileStatus,
+		) error {
 			at.After = string(s.Path)
 			return work()
 		}}
 		w.skip = func(dir dfs.Path) (bool, error) { return job.Includes(root, dir), nil }
 		w.denied = func(dir dfs.Path, err error) { t.record(&dfs.FileStatus{Path: dir}, outcome{}, err) }
 		if root.Pattern == "" || root.Pattern == root.Path {
-			w.opts = noSync // The leader syncs the root.
+			w.opts = []client.StatOption{noSync()} // The leader syncs the root.
 		}
 		err = w.run(dfs.Path(at.After))
 	}

@@ -21,7 +21,7 @@ type walk struct {
 	ctx   context.Context
 	c     *client.Client
 	root  *proto.JobRoot
-	opts  []client.Option
+	opts  []client.StatOption
 	last  dfs.Path // the last path to visit, or "" for all
 	visit func(*dfs.FileStatus) error
 	// denied, if not nil, is called for directories that the job's owner may not list. The walk
@@ -92,11 +92,11 @@ func (w *walk) below(dir, after dfs.Path) error {
 	}
 	met, opts := 0, w.opts
 	if w.prefetcher.take(w.ctx, dir) {
-		opts = noSync
+		opts = []client.StatOption{noSync()}
 	}
 	for s, err := range w.prefetcher.through(w,
 		w.c.List(w.ctx, string(dir),
-			append([]client.Option{client.WithStartAfter(start), client.WithUnmappable(w.unmappable)}, opts...)...)) {
+			append(listOptions(opts), client.WithStartAfter(start), client.WithUnmappable(w.unmappable))...)) {
 		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 			return nil
 		}
@@ -142,4 +142,12 @@ func (w *walk) resume(entry, after dfs.Path) error {
 		return nil
 	}
 	return w.below(entry, after)
+}
+
+// listOptions converts options of Stat for a call of List.
+func listOptions(opts []client.StatOption) (converted []client.ListOption) {
+	for _, o := range opts {
+		converted = append(converted, o)
+	}
+	return converted
 }

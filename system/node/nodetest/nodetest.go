@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -72,8 +73,8 @@ const ports = 81
 func Embedded(t testing.TB) (c *client.Client, under string) {
 	t.Helper()
 	cluster, under := Cluster(t)
-	c, err := client.New(client.Config{
-		Host: host.NewReal(), Masters: cluster.Masters(),
+	c, err := hostclient.On(host.NewReal(), client.Config{
+		Masters:  cluster.Masters(),
 		Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
 	})
 	if err != nil {

@@ -22,6 +22,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -226,14 +227,17 @@ func (c *Cluster) Masters() []string {
 
 // Client returns a client for the user root. change, if not nil, may modify its configuration. The
 // caller must close the client.
-func (c *Cluster) Client(change func(*client.Config)) (*client.Client, error) {
-	cfg := client.Config{
-		Host: c.h, Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+func (c *Cluster) Client(change func(*hostclient.Config)) (*client.Client, error) {
+	cfg := hostclient.Config{
+		Host: c.h,
+		Config: client.Config{
+			Masters: c.Masters(), Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
+		},
 	}
 	if change != nil {
 		change(&cfg)
 	}
-	return client.New(cfg)
+	return hostclient.New(cfg)
 }
 
 // Leader returns the master that is serving, or nil. It queries the masters in turn, each for up to

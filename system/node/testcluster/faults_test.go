@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/testcluster"
 )
@@ -77,7 +78,7 @@ func ready(t *testing.T, c *testcluster.Cluster) {
 
 func connect(t *testing.T, c *testcluster.Cluster) *client.Client {
 	t.Helper()
-	cl, err := c.Client(func(cfg *client.Config) { cfg.Timeout = 20 * time.Second })
+	cl, err := c.Client(func(cfg *hostclient.Config) { cfg.Timeout = 20 * time.Second })
 	if err != nil {
 		t.Fatal(err)
 	}

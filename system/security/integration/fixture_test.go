@@ -23,6 +23,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -182,7 +183,7 @@ func (f *fixture) attacker() (host.Host, string) {
 
 // client returns a client that acts as the owner of h's credential.
 func (f *fixture) client(h host.Host) *client.Client {
-	c, err := client.New(client.Config{Host: h, Masters: f.masters})
+	c, err := hostclient.On(h, client.Config{Masters: f.masters})
 	f.ok(err)
 	f.Cleanup(func() { _ = c.Close() })
 	return c

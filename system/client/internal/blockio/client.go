@@ -91,7 +91,7 @@ func (c *Client) Buffers() Buffers {
 	return b
 }
 
-// Options holds the settings of one call, as set by the functions that return a client.Option.
+// Options holds the settings of one call, as set by the options of package client.
 type Options struct {
 	session.StatOptions
 	StartAfter string

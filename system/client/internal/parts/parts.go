@@ -1,5 +1,5 @@
-// Package parts gives the packages admin, filelock, fuseclient and jobclient access to the
-// components of a client.Client, without adding those components to its public API.
+// Package parts gives the packages admin, filelock, fuseclient, hostclient and jobclient access to
+// the components of a client.Client, without adding those components to its public API.
 package parts
 
 import (
@@ -8,6 +8,8 @@ import (
 	"github.com/forebay/forebay/system/client/internal/blockio"
 	"github.com/forebay/forebay/system/client/internal/metacache"
 	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // Parts are the components of a client.Client.
@@ -21,6 +23,18 @@ type Parts struct {
 
 // Of returns the parts of a *client.Client. Package client sets it during initialization.
 var Of func(client any) *Parts
+
+// Environment holds the settings that hostclient.Config adds to client.Config.
+type Environment struct {
+	Host            host.Host
+	Pin             *rpc.ClusterPin
+	Coalescer       rpc.CoalescerConfig
+	SharedTransport *Parts
+}
+
+// NewClient returns a *client.Client for a client.Config. Package client sets it during
+// initialization.
+var NewClient func(config any, env Environment) (any, error)
 
 // Lazy is a value that is created on first use.
 type Lazy struct {

@@ -76,7 +76,7 @@ type Put struct {
 	Sources []client.Source
 	// Xattrs, if not nil, is called at the end of Body; see client.Writer.SetContentXattrs.
 	Xattrs  func() map[string][]byte
-	Options []client.Option
+	Options []client.CreateOption
 	// Mode, if not nil, is the mode of a new file. An existing file loses the permissions that Mode
 	// lacks before it gets the new content.
 	Mode *uint32
@@ -186,15 +186,15 @@ func (p Put) create(ctx context.Context, c *client.Client) (*client.Writer, erro
 }
 
 // conditions returns the options that tie the write to the file that Prepare has accepted.
-func (p Put) conditions(ctx context.Context, c *client.Client) ([]client.Option, error) {
+func (p Put) conditions(ctx context.Context, c *client.Client) ([]client.CreateOption, error) {
 	if p.Prepare == nil {
-		return []client.Option{client.WithOverwrite(), client.WithSources(p.Sources...)}, nil
+		return []client.CreateOption{client.WithOverwrite(), client.WithSources(p.Sources...)}, nil
 	}
 	current, err := c.Stat(ctx, string(p.Path))
 	switch {
 	case IsAbsent(err) || err == nil && !current.IsDir() && !current.Completed:
 		sources, err := p.Prepare(nil)
-		return []client.Option{client.WithSources(sources...)}, err
+		return []client.CreateOption{client.WithSources(sources...)}, err
 	case err != nil:
 		return nil, err
 	case current.IsDir():
@@ -204,7 +204,7 @@ func (p Put) conditions(ctx context.Context, c *client.Client) ([]client.Option,
 	if err == nil && current.Type != dfs.TypeFile {
 		err = dfs.Errorf(dfs.AlreadyExists, "write", string(p.Path), "it is not a regular file: remove it first")
 	}
-	return []client.Option{client.WithIfVersion(current.File()), client.WithSources(sources...)}, err
+	return []client.CreateOption{client.WithIfVersion(current.File()), client.WithSources(sources...)}, err
 }
 
 // Whole returns a file as a source.

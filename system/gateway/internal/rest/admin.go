@@ -177,7 +177,7 @@ func submitJob(ctx context.Context, c auth.Caller, in *body[NewJob]) (*body[admi
 		if a.Recursive = true; err != nil {
 			return nil, err
 		}
-		attributes = a.Message()
+		attributes = admin.JobAttributes(a)
 	}
 	return replyJob(admin.For(c.Client).SubmitJob(ctx, &proto.JobSpec{
 		Kind: j.Kind, Paths: j.Paths, Target: j.Target, Replicas: j.Replicas, Priority: j.Priority,

@@ -134,7 +134,7 @@ func parseMode(text string) uint32 {
 	return uint32(mode)
 }
 
-func (p CreateParams) options() (opts []client.Option) {
+func (p CreateParams) options() (opts []client.MkdirOption) {
 	if p.Mode != "" {
 		opts = append(opts, client.WithMode(parseMode(p.Mode)))
 	}
@@ -162,7 +162,10 @@ func writeFile(ctx context.Context, c auth.Caller, p dfs.Path, in writeInput) (*
 			return nil, newProblem(http.StatusBadRequest, "a PUT does not support the header "+name+": remove it")
 		}
 	}
-	put := object.Put{Path: p, Body: object.RequestBody(r.Body, r.ContentLength), Options: in.options()}
+	put := object.Put{Path: p, Body: object.RequestBody(r.Body, r.ContentLength)}
+	for _, o := range in.options() {
+		put.Options = append(put.Options, o)
+	}
 	if in.Mode != "" {
 		put.Mode = new(parseMode(in.Mode))
 	}

@@ -50,9 +50,9 @@ type StatusParams struct {
 	Locations bool `query:"locations" doc:"Fill in cachedBytes."`
 }
 
-func (p StatusParams) options() []client.Option {
+func (p StatusParams) options() []client.StatOption {
 	if p.Locations {
-		return []client.Option{client.WithLocations()}
+		return []client.StatOption{client.WithLocations()}
 	}
 	return nil
 }
@@ -101,7 +101,12 @@ func list(ctx context.Context, c auth.Caller, p dfs.Path, in listInput) (*body[P
 		return nil, err
 	}
 	page := Page[Entry]{Items: []Entry{}}
-	for s, err := range c.List(ctx, string(p), append(in.options(), client.WithStartAfter(in.After))...) {
+	opts := []client.ListOption{client.WithStartAfter(in.After)}
+	for _, o := range in.options() {
+		opts = append(opts, o)
+	}
+
+	for s, err := range c.List(ctx, string(p), opts...) {
 		if err != nil || !page.add(entryOf(s), s.Name, in.Limit) {
 			return reply(page, err)
 		}

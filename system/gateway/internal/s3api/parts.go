@@ -45,7 +45,7 @@ func (r *request) writePart(u upload, number int32, body io.Reader, want checksu
 		return xattrsOf(d.etag(), metadata{Checksum: d.checksum()}, nil)
 	}}
 	if r.WriteType != dfs.WriteMustCache {
-		put.Options = []client.Option{client.WithWriteType(dfs.WriteThrough)}
+		put.Options = []client.CreateOption{client.WithWriteType(dfs.WriteThrough)}
 	}
 	if _, err = put.Do(r.ctx, r.c.Client); object.IsAbsent(err) {
 		err = s3err.GetNoSuchUploadErr(u.ID)

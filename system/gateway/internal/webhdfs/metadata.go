@@ -171,7 +171,7 @@ func (r *request) mkdirs() (fields, error) {
 }
 
 func (r *request) symlink() (fields, error) {
-	var opts []client.Option
+	var opts []client.SymlinkOption
 	if r.flag("createparent", false) {
 		opts = append(opts, client.WithParents())
 	}
