@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/admincmd"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 )
@@ -101,7 +102,7 @@ func TestBackupSyncFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = part.Close() // so that Sync fails
-	if err := commitFile(part, filepath.Join(dir, "backup")); err == nil {
+	if err := admincmd.CommitFile(part, filepath.Join(dir, "backup")); err == nil {
 		t.Error("commitFile succeeded although Sync failed")
 	}
 	if got := contents(t, dir); len(got) != 1 {

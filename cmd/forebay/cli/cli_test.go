@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/exitcode"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -25,8 +27,8 @@ func forebay(t *testing.T, environ []string, args ...string) (code int, out, err
 // and that the documented codes do not change.
 func TestExitCodes(t *testing.T) {
 	seen := make(map[dfs.Kind]bool)
-	for _, m := range exitMeanings {
-		for _, k := range m.kinds {
+	for _, m := range exitcode.Meanings {
+		for _, k := range m.Kinds {
 			if seen[k] {
 				t.Errorf("%v has two codes", k)
 			}
@@ -44,11 +46,12 @@ func TestExitCodes(t *testing.T) {
 		dfs.UnsupportedFeature: 11,
 		dfs.Canceled:           130, 999: 1,
 	} {
-		if got := exitCode(fmt.Errorf("outer: %w", printed{dfs.Errorf(kind, "x", "/", "")})); got != want {
+		if got := exitcode.Of(fmt.Errorf("outer: %w",
+			console.MarkPrinted(dfs.Errorf(kind, "x", "/", "")))); got != want {
 			t.Errorf("%v: code %d, want %d", kind, got, want)
 		}
 	}
-	if got := exitCode(errors.New("plain")); got != 1 {
+	if got := exitcode.Of(errors.New("plain")); got != 1 {
 		t.Errorf("an error without a kind: code %d, want 1", got)
 	}
 }
@@ -93,16 +96,16 @@ func TestUnavailable(t *testing.T) {
 // TestHelp checks that every fs command has a summary and an example, and that the exit-codes topic
 // and shell completion work.
 func TestHelp(t *testing.T) {
-	a := &app{}
-	for _, cmd := range fsCommand(a).Commands() {
+	fs, _, _ := Commands().Find([]string{"fs"})
+	for _, cmd := range fs.Commands() {
 		if cmd.Short == "" || cmd.Example == "" || !cmd.Runnable() {
 			t.Errorf("%s: summary %q, example %q", cmd.Name(), cmd.Short, cmd.Example)
 		}
 	}
 	code, out, _ := forebay(t, nil, "help", "exit-codes")
-	for _, m := range exitMeanings {
-		if !strings.Contains(out, m.meaning) {
-			t.Errorf("help exit-codes (code %d) does not say %q", code, m.meaning)
+	for _, m := range exitcode.Meanings {
+		if !strings.Contains(out, m.Meaning) {
+			t.Errorf("help exit-codes (code %d) does not say %q", code, m.Meaning)
 		}
 	}
 	if code, out, _ := forebay(t, nil, "completion", "bash"); code != 0 || !strings.Contains(out, "forebay") {
@@ -143,7 +146,7 @@ func TestEscape(t *testing.T) {
 		"plain name": "plain name", "日本 é": "日本 é", "a\nb": `a\nb`, "\x1b[31mred": `\x1b[31mred`, "tab\t": `tab\t`,
 		"bad\xff": `bad\ufffd`,
 	} {
-		if got := escape(text); got != want {
+		if got := console.Escape(text); got != want {
 			t.Errorf("%q: got %q, want %q", text, got, want)
 		}
 	}
@@ -151,14 +154,14 @@ func TestEscape(t *testing.T) {
 
 func TestSizesAndModes(t *testing.T) {
 	for n, want := range map[int64]string{0: "0B", 1023: "1023B", 1536: "1.5KiB", 1 << 40: "1.0TiB"} {
-		if got := bytesText(n, true); got != want {
+		if got := console.BytesText(n, true); got != want {
 			t.Errorf("%d: got %s, want %s", n, got, want)
 		}
 	}
-	if got := modeText(&dfs.FileStatus{Type: dfs.TypeDirectory, Mode: 0o1755}); got != "drwxr-xr-t" {
+	if got := console.ModeText(&dfs.FileStatus{Type: dfs.TypeDirectory, Mode: 0o1755}); got != "drwxr-xr-t" {
 		t.Errorf("got %s", got)
 	}
-	if got := modeText(&dfs.FileStatus{Mode: 0o640}); got != "-rw-r-----" {
+	if got := console.ModeText(&dfs.FileStatus{Mode: 0o640}); got != "-rw-r-----" {
 		t.Errorf("got %s", got)
 	}
 }

@@ -13,7 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/fscmd"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // TestPutTrees checks that put -r copies regular files, empty directories and permissions, and
@@ -305,25 +308,25 @@ func TestInterruptedGet(t *testing.T) {
 // an interrupt.
 func TestTransferHelpers(t *testing.T) {
 	var out strings.Builder
-	a := testApp(&out)
-	tr := a.newTransfer(t.Context(), "x", 0)
-	if err := tr.directory(nil); err != nil {
+	con := testConsole(&out)
+	tr := fscmd.NewTransfer(t.Context(), con, host.NewReal(), "x", 0)
+	if err := tr.Directory(nil); err != nil {
 		t.Error(err)
 	}
 	boom := dfs.Errorf(dfs.AlreadyExists, "mkdir", "/x", "it is there")
-	if err := tr.directory(boom); !errors.Is(err, filepath.SkipDir) || !strings.Contains(out.String(), "it is there") {
+	if err := tr.Directory(boom); !errors.Is(err, filepath.SkipDir) || !strings.Contains(out.String(), "it is there") {
 		t.Errorf("%v, %q", err, out.String())
 	}
-	if err := tr.wait(); !errors.Is(err, boom) || !wasPrinted(err) {
+	if err := tr.Wait(); !errors.Is(err, boom) || !console.WasPrinted(err) {
 		t.Errorf("%v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	tr = a.newTransfer(ctx, "x", 4)
-	if err := tr.directory(boom); !errors.Is(err, boom) {
+	tr = fscmd.NewTransfer(ctx, con, host.NewReal(), "x", 4)
+	if err := tr.Directory(boom); !errors.Is(err, boom) {
 		t.Errorf("after an interrupt: %v", err)
 	}
-	if err := tr.start(func() error { t.Error("it was started"); return nil }); err == nil {
+	if err := tr.Start(func() error { t.Error("it was started"); return nil }); err == nil {
 		t.Error("a copy begins after an interrupt")
 	}
 }

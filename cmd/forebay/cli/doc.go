@@ -2,10 +2,14 @@
 // client, admin or node, and prints the result. It keeps no global state and never exits the
 // process, so tests can run it in-process.
 //
+// Each group of commands is a package under internal, such as fscmd or admincmd. Main creates a
+// console.Console for output, a settings.Loader for the configuration and a connection.Dialer for
+// the cluster. Each command takes those that it uses.
+//
 // # Errors
 //
 // A failed command prints one line starting with "forebay: " to standard error, and exits with the
-// code that exitMeanings assigns to the error's kind. A command with several paths, or one that
+// code that package exitcode assigns to the error's kind. A command with several paths, or one that
 // copies a tree, prints each error and continues; it exits with the code of the first. Listings and
 // sums stop at the first directory that they cannot read, because incomplete output would look
 // complete.
@@ -20,7 +24,7 @@
 // # Copies
 //
 // put, get, cp and load walk a tree in one goroutine and copy a bounded number of files
-// concurrently (see transfer). They guarantee the following:
+// concurrently (see fscmd). They guarantee the following:
 //
 //   - A file appears under its name only when it is complete.
 //   - Without -f, nothing is overwritten, even if it is created during the copy.
@@ -35,7 +39,8 @@
 //
 // # Adding a command
 //
-// Write a function that returns a cobra.Command and add it to its group. Use onPaths to iterate
-// over path arguments, and listing, table or printJSON for output. Put logic that another front end
-// could need in package client or admin. Run "make docs" to update the reference.
+// Write a function that returns a cobra.Command and add it to its group. Use Dialer.OnPaths to
+// iterate over path arguments, and Console.NewListing, Table or PrintJSON for output. Put logic
+// that another front end could need in package client or admin. Run "make docs" to update the
+// reference.
 package cli

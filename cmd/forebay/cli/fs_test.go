@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/fscmd"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -195,7 +196,7 @@ func TestLocksTable(t *testing.T) {
 	} {
 		before := h
 		change()
-		if got := lockLine("/f", h); got != want {
+		if got := fscmd.LockLine("/f", h); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 		h = before
@@ -207,7 +208,7 @@ func TestLocksTable(t *testing.T) {
 	} {
 		h := h
 		change(&h)
-		if got := describeLock("/f", h); got.Kind != kind || got.Client != "db1" || got.Session != 9 ||
+		if got := fscmd.DescribeLock("/f", h); got.Kind != kind || got.Client != "db1" || got.Session != 9 ||
 			(got.Start != nil) != (kind == "fcntl") {
 			t.Errorf("%s in JSON: %+v", kind, got)
 		}

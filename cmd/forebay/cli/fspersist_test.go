@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/fscmd"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -41,14 +42,14 @@ func TestPersistStatusCodes(t *testing.T) {
 		{exitDataLost, "", "/c: gone\n/: 1 waiting, 1 failing, 1 lost\n"},
 	} {
 		var out strings.Builder
-		a := testApp(io.Discard)
-		a.out, a.flags.output = bufio.NewWriter(&out), want.output
-		code := a.exit(printPending(a, "/", func(yield func(*pb.PendingFile, error) bool) {
+		con := testConsole(io.Discard)
+		con.Buffered, con.Format = bufio.NewWriter(&out), want.output
+		code := exit(con, fscmd.PrintPending(con, "/", func(yield func(*pb.PendingFile, error) bool) {
 			for _, f := range files[:n] {
 				yield(f, nil)
 			}
 		}))
-		if err := a.out.Flush(); err != nil || code != want.code || !strings.Contains(out.String(), want.has) {
+		if err := con.Buffered.Flush(); err != nil || code != want.code || !strings.Contains(out.String(), want.has) {
 			t.Errorf("%d files: code %d, %q, %v; want %+v", n, code, out.String(), err, want)
 		}
 	}

@@ -15,6 +15,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/localfile"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -109,7 +111,7 @@ func TestEveryFlagIsDocumented(t *testing.T) {
 			visit(sub)
 		}
 	}
-	visit((&app{}).root())
+	visit(Commands())
 }
 
 // with runs a command with the given context and standard input.
@@ -380,11 +382,11 @@ func TestNoProgressBar(t *testing.T) {
 		t.Errorf("load: %q", errs)
 	}
 	// Without a bar, progress does not wrap writers.
-	p := &progress{}
-	p.expect(5)
-	p.advance(5)
-	p.end()
-	if w := (io.Writer)(&bytes.Buffer{}); p.writer(w) != w {
+	p := &console.Progress{}
+	p.Expect(5)
+	p.Advance(5)
+	p.End()
+	if w := (io.Writer)(&bytes.Buffer{}); p.Writer(w) != w {
 		t.Error("the writer was wrapped although there is no bar")
 	}
 }
@@ -396,13 +398,13 @@ func TestLocalErrors(t *testing.T) {
 		want dfs.Kind
 	}{{os.ErrNotExist, dfs.NotFound}, {os.ErrExist, dfs.AlreadyExists}, {os.ErrPermission, dfs.PermissionDenied},
 		{io.ErrUnexpectedEOF, dfs.Unknown}} {
-		got := localError("get", "x", &os.PathError{Op: "open", Path: "x", Err: tt.err})
+		got := localfile.Error("get", "x", &os.PathError{Op: "open", Path: "x", Err: tt.err})
 		if !dfs.IsKind(got, tt.want) || !strings.Contains(got.Error(), "local file") {
 			t.Errorf("%v: got %v", tt.err, got)
 		}
 	}
 	known := dfs.Errorf(dfs.Stale, "read", "/x", "changed")
-	if got := localError("get", "x", known); got != error(known) || localError("get", "x", nil) != nil {
+	if got := localfile.Error("get", "x", known); got != error(known) || localfile.Error("get", "x", nil) != nil {
 		t.Errorf("got %v", got)
 	}
 }

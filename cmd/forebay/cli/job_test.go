@@ -3,6 +3,8 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
 )
 
 // TestJobs submits, watches, lists and controls jobs, and checks that invalid jobs are rejected at
@@ -80,7 +82,8 @@ func TestSyncAndLists(t *testing.T) {
 			has: "out/a b\n  done"},
 		{line: "job submit load --from-file - -w", in: strings.Repeat("/none\n", 1000) + dir + "/out/a b",
 			code: exitNotFound, errs: "/none", has: "out/a b\n  done"},
-		{line: "job submit load --from-file -", in: strings.Repeat("/abcdefg\n", maxListBytes/8), code: exitUsage,
+		{line: "job submit load --from-file -", in: strings.Repeat("/abcdefg\n", jobcmd.MaxListBytes/8),
+			code: exitUsage,
 			errs: "split it"},
 		{line: "job submit load --from-file LOCAL/none", code: exitNotFound, errs: "LOCAL/none"},
 		{line: "job submit load", code: exitUsage, errs: "at least 1"},

@@ -11,6 +11,9 @@ import (
 
 	gproto "google.golang.org/protobuf/proto"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/settings"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -260,16 +263,15 @@ func TestWatchInterrupted(t *testing.T) {
 		},
 	}
 	var errs strings.Builder
-	a := testApp(&errs)
-	a.environ = f.serve(t)
-	c, err := a.connect()
+	con := testConsole(&errs)
+	c, err := connection.NewDialer(con, &settings.Loader{Environ: f.serve(t)}, host.NewReal()).Connect()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
 	ctx, cancel := context.WithCancel(t.Context())
-	a.h = interruptingHost{a.h, cancel}
-	code := a.exit(watchJob(ctx, a, c, 1))
+	h := interruptingHost{host.NewReal(), cancel}
+	code := exit(con, jobcmd.Watch(ctx, con, h, c, 1))
 	if code != exitInterrupted || !strings.Contains(errs.String(), "job 1 is still running") ||
 		!strings.Contains(errs.String(), "forebay job cancel 1") {
 		t.Errorf("code %d: %s", code, errs.String())

@@ -7,8 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -20,7 +22,7 @@ func TestAgeFlag(t *testing.T) {
 		"d": -1, "-1d": -1, "-5h": -1, "1.5d": -1, "100001d": -1, "3x": -1, "30": -1, "30D": -1, "1d12h": -1,
 		"99999999999999999999d": -1,
 	} {
-		got, err := ageFlag("older-than", text)
+		got, err := jobcmd.AgeFlag("older-than", text)
 		if want < 0 && (!dfs.IsKind(err, dfs.InvalidArgument) || !strings.Contains(err.Error(), "--older-than")) ||
 			want >= 0 && (err != nil || got != int64(want)) {
 			t.Errorf("%q: %v, %v", text, time.Duration(got), err)
@@ -75,10 +77,10 @@ func TestPrintJob(t *testing.T) {
 				`  problem: /a\n/b: no` + "\n"},
 	} {
 		var out strings.Builder
-		a := testApp(&out)
-		a.out = bufio.NewWriter(&out)
-		err := printJob(a, test.job)
-		_ = a.out.Flush()
+		con := testConsole(&out)
+		con.Buffered = bufio.NewWriter(&out)
+		err := jobcmd.PrintJob(con, host.NewReal(), test.job)
+		_ = con.Buffered.Flush()
 		if err != nil || out.String() != test.want {
 			t.Errorf("%v\n%q\nwant\n%q", err, out.String(), test.want)
 		}
@@ -108,7 +110,7 @@ func TestConditionsText(t *testing.T) {
 		"younger than 1s, larger than 1.0KiB": {YoungerNs: int64(time.Second), LargerBytes: 1024},
 		"smaller than 1.0MiB":                 {SmallerBytes: 1 << 20},
 	} {
-		if got := conditionsText(p); got != want {
+		if got := jobcmd.ConditionsText(p); got != want {
 			t.Errorf("%v: %q, want %q", p, got, want)
 		}
 	}

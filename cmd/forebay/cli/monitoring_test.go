@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/admincmd"
 	"github.com/forebay/forebay/system/client/admin"
 )
 
@@ -29,7 +30,7 @@ func TestTop(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if len(a.HotFiles) != 1 || a.HotFiles[0].Path != "/m/hot" || readRate(a.Now) == 0 {
+	if len(a.HotFiles) != 1 || a.HotFiles[0].Path != "/m/hot" || admincmd.ReadRate(a.Now) == 0 {
 		t.Errorf("got %+v", a)
 	}
 }
@@ -86,7 +87,7 @@ func TestRedact(t *testing.T) {
 		`Authorization: Bearer 0123456789abcdef0123 sent`:        `Authorization: Bearer *** sent`,
 		`invalid eyJhbGc.eyJzdWI.c2ln`:                           `invalid ***`,
 	} {
-		if got := string(redact([]byte(text))); got != want {
+		if got := string(admincmd.Redact([]byte(text))); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}

@@ -9,6 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/cmdline"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/fscmd"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/mountcmd"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
@@ -16,15 +20,15 @@ import (
 
 // TestStoreOptions checks that values may contain any character and never appear in errors.
 func TestStoreOptions(t *testing.T) {
-	got, err := storeOptions("/m", []string{"a=1", "b=x=y", "c=", "a=2", "d= e "})
+	got, err := cmdline.StoreOptions("/m", []string{"a=1", "b=x=y", "c=", "a=2", "d= e "})
 	if want := map[string]string{"a": "2", "b": "x=y", "c": "", "d": " e "}; err != nil || !maps.Equal(got, want) {
 		t.Errorf("%v, %v, want %v", got, err, want)
 	}
-	if got, err := storeOptions("/m", nil); err != nil || len(got) != 0 {
+	if got, err := cmdline.StoreOptions("/m", nil); err != nil || len(got) != 0 {
 		t.Errorf("no options: %v, %v", got, err)
 	}
 	for _, bad := range []string{"", "=secret", "key"} {
-		if _, err := storeOptions("/m", []string{"a=secret", bad}); !dfs.IsKind(err, dfs.InvalidArgument) ||
+		if _, err := cmdline.StoreOptions("/m", []string{"a=secret", bad}); !dfs.IsKind(err, dfs.InvalidArgument) ||
 			strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: %v", bad, err)
 		}
@@ -40,12 +44,12 @@ func TestWithFlag(t *testing.T) {
 		"mount --root=/a -- --odd -- ": "mount --root=/a --x -- --odd --",
 		"":                             "--x",
 	} {
-		a := &app{args: strings.Fields(typed)}
-		args := withFlag(a.args, "--x")
+		original := strings.Fields(typed)
+		args := mountcmd.WithFlag(original, "--x")
 		if got := strings.Join(args, " "); got != want {
 			t.Errorf("%q: %q, want %q", typed, got, want)
 		}
-		if got := strings.Join(a.args, " "); got != strings.Join(strings.Fields(typed), " ") {
+		if got := strings.Join(original, " "); got != strings.Join(strings.Fields(typed), " ") {
 			t.Errorf("%q became %q", typed, got)
 		}
 	}
@@ -60,7 +64,7 @@ func TestFlagOf(t *testing.T) {
 		"rw":               "", "": "", "_netdev": "", "nofail": "", "x-systemd.automount": "", "comment=some": "",
 		"alow_other": "--alow-other",
 	} {
-		if got := strings.Join(flagOf(option), " "); got != want {
+		if got := strings.Join(mountcmd.FlagOf(option), " "); got != want {
 			t.Errorf("%q: %q, want %q", option, got, want)
 		}
 	}
@@ -87,7 +91,7 @@ func TestStatForms(t *testing.T) {
 		t.Errorf("the object is %s", text)
 	}
 	others := []string{"xattrs"} // only the text output has this field; JSON has the map "xattr" instead
-	statRows(info, func(cells ...any) {
+	fscmd.StatRows(info, func(cells ...any) {
 		key := cells[0].(string)
 		if _, known := object[key]; !known && !slices.Contains(others, key) {
 			t.Errorf("JSON has no %q", key)
@@ -97,18 +101,18 @@ func TestStatForms(t *testing.T) {
 
 func TestPrintAffected(t *testing.T) {
 	for _, test := range []struct {
-		done affected
+		done fscmd.Affected
 		form string
 		want string
 	}{
-		{affected{Path: "/a\n", Files: 3}, "table", `/a\n: 3 files freed` + "\n"},
-		{affected{Path: "/a", Files: 1, Bytes: 1536}, "table", "/a: 1 files freed, 1.5KiB\n"},
-		{affected{Path: "/a"}, "json", "{\n  \"path\": \"/a\",\n  \"files\": 0\n}\n"},
+		{fscmd.Affected{Path: "/a\n", Files: 3}, "table", `/a\n: 3 files freed` + "\n"},
+		{fscmd.Affected{Path: "/a", Files: 1, Bytes: 1536}, "table", "/a: 1 files freed, 1.5KiB\n"},
+		{fscmd.Affected{Path: "/a"}, "json", "{\n  \"path\": \"/a\",\n  \"files\": 0\n}\n"},
 	} {
 		var out strings.Builder
-		a := testApp(&out)
-		a.out, a.flags.output = bufio.NewWriter(&out), test.form
-		if err := printAffected(a, test.done, "freed"); err != nil || a.out.Flush() != nil ||
+		con := testConsole(&out)
+		con.Buffered, con.Format = bufio.NewWriter(&out), test.form
+		if err := fscmd.PrintAffected(con, test.done, "freed"); err != nil || con.Buffered.Flush() != nil ||
 			out.String() != test.want {
 			t.Errorf("%+v: %q, %v, want %q", test.done, out.String(), err, test.want)
 		}
@@ -120,7 +124,7 @@ func TestBarText(t *testing.T) {
 		pb.JobState_JOB_RUNNING: "load 2.0KiB", pb.JobState_JOB_QUEUED: "load 2.0KiB (queued)",
 		pb.JobState_JOB_PAUSED: "load 2.0KiB (paused)",
 	} {
-		if got := barText(&pb.Job{
+		if got := jobcmd.BarText(&pb.Job{
 			State: state, Spec: &pb.JobSpec{Kind: "load"}, Counts: &pb.JobCounts{Bytes: 2048},
 		}); got != want {
 			t.Errorf("%v: %q, want %q", state, got, want)

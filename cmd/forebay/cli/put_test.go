@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/fscmd"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -25,7 +26,7 @@ func TestPutTarget(t *testing.T) {
 		{".", filepath.Base(here), 0}, {"..", filepath.Base(filepath.Dir(here)), 0},
 		{"-", "", dfs.IsDirectory}, {"/", "", dfs.InvalidArgument}, {"a/\xff", "", dfs.InvalidArgument},
 	} {
-		got, err := putTarget("/d", true, tt.source)
+		got, err := fscmd.PutTarget("/d", true, tt.source)
 		if tt.want == "" {
 			if !dfs.IsKind(err, tt.kind) {
 				t.Errorf("%q lands at %q, %v; want %v", tt.source, got, err, tt.kind)
@@ -33,7 +34,7 @@ func TestPutTarget(t *testing.T) {
 		} else if err != nil || got != dfs.Path("/d").Join(tt.want) {
 			t.Errorf("%q lands at %q, %v; want /d/%s", tt.source, got, err, tt.want)
 		}
-		if got, err := putTarget("/d", false, tt.source); got != "/d" || err != nil {
+		if got, err := fscmd.PutTarget("/d", false, tt.source); got != "/d" || err != nil {
 			t.Errorf("%q becomes %q, %v; want the target", tt.source, got, err)
 		}
 	}
@@ -51,7 +52,7 @@ func TestRebase(t *testing.T) {
 		{"/t", "rel/s", "rel/s/x", "/t/x"}, {"/t", "/s", "/s/..a", "/t/..a"},
 		{"/t", "/s", "/s/\xfe", ""}, {"/t", "/s", "/other", ""}, {"/t", "/s", "rel", ""},
 	} {
-		got, err := rebase(tt.target, tt.source, tt.path)
+		got, err := fscmd.Rebase(tt.target, tt.source, tt.path)
 		if got != tt.want || (err == nil) != (tt.want != "") {
 			t.Errorf("%q of %q under %s: %q, %v; want %q", tt.path, tt.source, tt.target, got, err, tt.want)
 		}
@@ -61,14 +62,16 @@ func TestRebase(t *testing.T) {
 // TestCopyOptions checks that unset flags produce no options and that invalid values are rejected.
 func TestCopyOptions(t *testing.T) {
 	for _, tt := range []struct {
-		flags   copyFlags
+		flags   fscmd.CopyFlags
 		options int // -1 for an error
 	}{
-		{copyFlags{}, 0}, {copyFlags{force: true}, 1},
-		{copyFlags{writeType: "must_cache", blockSize: "4MiB", force: true}, 3}, {copyFlags{blockSize: "0"}, 0},
-		{copyFlags{writeType: "SOMEHOW"}, -1}, {copyFlags{blockSize: "-1"}, -1}, {copyFlags{blockSize: "many"}, -1},
+		{fscmd.CopyFlags{}, 0}, {fscmd.CopyFlags{Force: true}, 1},
+		{fscmd.CopyFlags{WriteType: "must_cache", BlockSize: "4MiB", Force: true}, 3},
+		{fscmd.CopyFlags{BlockSize: "0"}, 0},
+		{fscmd.CopyFlags{WriteType: "SOMEHOW"}, -1}, {fscmd.CopyFlags{BlockSize: "-1"}, -1},
+		{fscmd.CopyFlags{BlockSize: "many"}, -1},
 	} {
-		opts, err := tt.flags.options()
+		opts, err := tt.flags.Options()
 		if (err != nil) != (tt.options < 0) || err == nil && len(opts) != tt.options {
 			t.Errorf("%+v: %d options, %v; want %d", tt.flags, len(opts), err, tt.options)
 		}

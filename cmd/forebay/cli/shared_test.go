@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
@@ -14,7 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 )
 
 // sharedCluster is used by many tests, because starting a cluster takes half a second. Each test
@@ -172,10 +171,7 @@ func (w *limitedWriter) Write(p []byte) (int, error) {
 	return w.Buffer.Write(p)
 }
 
-// testApp returns an app that discards its output and writes errors to errs.
-func testApp(errs io.Writer) *app {
-	return &app{
-		Streams: Streams{In: strings.NewReader(""), Out: io.Discard, Err: errs}, out: bufio.NewWriter(io.Discard),
-		h: host.NewReal(),
-	}
+// testConsole returns a console that discards its output and writes errors to errs.
+func testConsole(errs io.Writer) *console.Console {
+	return console.New(Streams{In: strings.NewReader(""), Out: io.Discard, Err: errs})
 }

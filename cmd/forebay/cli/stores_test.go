@@ -14,6 +14,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"golang.org/x/sys/unix"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/exitcode"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
@@ -489,7 +490,7 @@ func TestDelayedOverwriteSparesLaterWrite(t *testing.T) {
 	}
 	local(t, dir, map[string]string{"persisted": "theirs", "moved": "theirs", "removed": "theirs"})
 	s.play("/m", dir, []step{
-		{line: "fs unmount AT", code: exitCode(dfs.Errorf(dfs.Conflict, "", "", "any")), errs: "--force"},
+		{line: "fs unmount AT", code: exitcode.Of(dfs.Errorf(dfs.Conflict, "", "", "any")), errs: "--force"},
 		{line: "fs mv AT/moved AT/away"},
 		{line: "fs rm AT/removed"},
 	})

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 )
 
 // terminal is a pseudo-terminal that records what is written to Tty.
@@ -132,7 +134,7 @@ func TestErrorsOnATerminal(t *testing.T) {
 
 func TestIsTerminal(t *testing.T) {
 	term := newTerminal(t)
-	if !isTerminal(term.Tty) {
+	if !console.IsTerminal(term.Tty) {
 		t.Error("a terminal was not recognized")
 	}
 	r, w, err := os.Pipe()
@@ -149,7 +151,7 @@ func TestIsTerminal(t *testing.T) {
 	for name, stream := range map[string]any{
 		"a pipe": w, "a buffer": &bytes.Buffer{}, "a closed file": file, "nothing": nil,
 	} {
-		if isTerminal(stream) {
+		if console.IsTerminal(stream) {
 			t.Errorf("%s is a terminal", name)
 		}
 	}
@@ -159,37 +161,37 @@ func TestIsTerminal(t *testing.T) {
 // are passed on.
 func TestProgressCounts(t *testing.T) {
 	term := newTerminal(t)
-	a := testApp(term.Tty)
-	p := a.newProgress("test")
-	if p.bar == nil {
+	con := testConsole(term.Tty)
+	p := con.NewProgress("test")
+	if p.Bar == nil {
 		t.Fatal("no bar on a terminal")
 	}
-	p.expect(1000)
-	p.expect(500)
-	p.expect(-1) // an unknown length
-	if got := p.bar.GetMax64(); got != 1500 {
+	p.Expect(1000)
+	p.Expect(500)
+	p.Expect(-1) // an unknown length
+	if got := p.Bar.GetMax64(); got != 1500 {
 		t.Errorf("%d bytes are expected, want 1500", got)
 	}
 	var wg sync.WaitGroup
 	for range 10 {
 		wg.Go(func() {
 			var b bytes.Buffer
-			n, err := io.Copy(p.writer(&b), p.reader(strings.NewReader(strings.Repeat("x", 50))))
+			n, err := io.Copy(p.Writer(&b), p.Reader(strings.NewReader(strings.Repeat("x", 50))))
 			if err != nil || n != 50 || b.Len() != 50 {
 				t.Errorf("%d bytes, %v", n, err)
 			}
 		})
 	}
 	wg.Wait()
-	if got := p.bar.State().CurrentNum; got != 1000 {
+	if got := p.Bar.State().CurrentNum; got != 1000 {
 		// 500 bytes, counted once when read and once when written.
 		t.Errorf("%d bytes are counted, want 1000", got)
 	}
-	if _, err := p.writer(&limitedWriter{}).Write([]byte("x")); err == nil {
+	if _, err := p.Writer(&limitedWriter{}).Write([]byte("x")); err == nil {
 		t.Error("an error of a writer is swallowed")
 	}
-	if _, err := p.reader(&failing{}).Read(make([]byte, 1)); err == nil {
+	if _, err := p.Reader(&failing{}).Read(make([]byte, 1)); err == nil {
 		t.Error("an error of a reader is swallowed")
 	}
-	p.end()
+	p.End()
 }

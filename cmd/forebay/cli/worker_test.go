@@ -8,6 +8,7 @@ import (
 
 	gproto "google.golang.org/protobuf/proto"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/servercmd"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
@@ -104,10 +105,10 @@ func TestWorkerStates(t *testing.T) {
 			"decommissioning", "no room"},
 		{admin.Worker{Live: true}, &pb.DecommissioningWorker{Ready: true, Problem: "of before"}, "decommissioned", ""},
 	} {
-		info := describeWorker(&test.worker, test.decommission)
-		if string(info.State) != test.state || info.Decommission.waitsFor() != test.waits {
+		info := servercmd.DescribeWorker(&test.worker, test.decommission)
+		if string(info.State) != test.state || info.Decommission.WaitsFor() != test.waits {
 			t.Errorf("%+v, %v: %q waits for %q",
-				test.worker, test.decommission, info.State, info.Decommission.waitsFor())
+				test.worker, test.decommission, info.State, info.Decommission.WaitsFor())
 		}
 	}
 }

@@ -1,0 +1,230 @@
+package fscmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/cmdline"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+)
+
+// mountCommand returns the fs mount command. It does not validate -O options; the under-store
+// driver does.
+func mountCommand(dialer *connection.Dialer) *cobra.Command {
+	var m admin.Mount
+	var options []string
+	cmd := &cobra.Command{
+		Use: "mount PATH URI", Short: "Mount an under store in the namespace", Args: cobra.ExactArgs(2),
+		Long: `Make the contents of external storage (an "under store") available at PATH in Forebay's namespace.
+URI begins with s3://, gs://, az://, swift:// or hdfs://, or is a directory that every master and worker
+sees at the same path. docs/guide/stores lists the options of each store, and 'forebay ufs test' tries
+them. An option NAME_file or NAME_env takes its value from a file or variable on each server.
+
+Changes that other programs make in the under store become visible within the --sync interval.
+To access Forebay as a local file system, use 'forebay mount' instead.`,
+		Example: `  forebay fs mount /nfs file:///mnt/nfs
+  forebay fs mount /bucket s3://bucket/prefix -O access_key=K -O secret_key_file=/etc/forebay/secret
+  forebay fs mount /warehouse hdfs://prod/warehouse -O conf_dir=/etc/hadoop/conf
+
+  # An immutable data set that consists of symbolic links
+  forebay fs mount --read-only --sync never -O follow_symlinks=true /imagenet /data/imagenet
+
+  # Limit the requests and bytes per second of each master and worker
+  forebay fs mount -O max_requests=500 -O max_rate=100MiB /busy /mnt/busy`,
+	}
+	f := cmd.Flags()
+	f.BoolVar(&m.ReadOnly, "read-only", false, "reject all changes below the mount point")
+	f.BoolVar(&m.Shared, "shared", false, "let all users, not only the superuser, see it in 'fs mounts'")
+	f.StringArrayVarP(&options, "option", "O", nil, "under-store option, as `key=value`; may be repeated")
+	m.SyncInterval = dfs.DefaultSyncInterval
+	f.Var((*syncFlag)(&m.SyncInterval), "sync", syncUsage)
+	cmd.AddCommand(mountUpdateCommand(dialer))
+	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
+		if m.Path, err = dfs.ParsePath(args[0]); err != nil {
+			return err
+		}
+		m.URI = args[1]
+		if err := cmdline.CheckStoreURI(args[1]); err != nil {
+			return err
+		} else if m.Options, err = cmdline.StoreOptions(m.Path, options); err != nil {
+			return err
+		}
+		return admin.For(c).Mount(ctx, m)
+	})
+	return cmd
+}
+
+const syncUsage = "re-read cached metadata from the under store once it is older than this `interval`: a " +
+	"duration, 0s for " +
+	"every access, or never"
+
+// syncFlag is a sync interval as a flag value.
+type syncFlag time.Duration
+
+func (f *syncFlag) String() string { return admin.SyncText(time.Duration(*f)) }
+func (f *syncFlag) Type() string   { return "interval" }
+
+func (f *syncFlag) Set(text string) error {
+	d, err := dfs.ParseSyncInterval(text)
+	if err != nil {
+		return errors.New(dfs.DetailOf(err))
+	}
+	*f = syncFlag(d)
+	return nil
+}
+
+func mountUpdateCommand(dialer *connection.Dialer) *cobra.Command {
+	var u admin.MountUpdate
+	var options []string
+	var sync time.Duration
+	cmd := &cobra.Command{
+		Use: "update PATH", Short: "Change an under-store mount's credentials, options or sync interval",
+		Args: cobra.ExactArgs(1),
+		Long: `Change the settings of an under store that was mounted with 'forebay fs mount', without losing its
+cached metadata and data. Settings that you do not specify stay as they are. New options are first
+tested against the under store; if they do not work, nothing changes.`,
+		Example: "  forebay fs mount update -O access_key=K2 -O secret_key=S2 /bucket   # rotate credentials\n" +
+			"  forebay fs mount update --sync never /imagenet\n" +
+			"  forebay fs mount update --accept-store /nfs   # the share was replaced on purpose",
+	}
+	f := cmd.Flags()
+	f.StringArrayVarP(&options, "option", "O", nil, "set the under store's option `key=value`; may be repeated")
+	f.StringArrayVar(&u.UnsetOptions, "unset", nil, "remove the option `key`; may be repeated")
+	f.Var((*syncFlag)(&sync), "sync", syncUsage)
+	f.Lookup("sync").DefValue = ""
+	readOnly := f.Bool("read-only", false,
+		"reject all changes below the mount point; --read-only=false makes it writable")
+	shared := f.Bool("shared", false, "let all users see it in 'fs mounts'; --shared=false hides it")
+	f.BoolVar(&u.AcceptStore, "accept-store", false,
+		"confirm that the store's directory or endpoint was replaced; files missing from the new one disappear")
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if f.Changed("sync") {
+			u.SyncInterval = &sync
+		}
+		if f.Changed("read-only") {
+			u.ReadOnly = readOnly
+		}
+		if f.Changed("shared") {
+			u.Shared = shared
+		}
+		if len(options)+len(u.UnsetOptions) == 0 && u.SyncInterval == nil && u.ReadOnly == nil &&
+			u.Shared == nil && !u.AcceptStore {
+			return dfs.Errorf(dfs.InvalidArgument, "update mount", "",
+				"give at least one setting to change: see --help")
+		}
+		return nil
+	}
+	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) (err error) {
+		if u.SetOptions, err = cmdline.StoreOptions(path, options); err != nil {
+			return err
+		}
+		return admin.For(c).UpdateMount(ctx, path, u)
+	})
+	return cmd
+}
+
+func unmountCommand(dialer *connection.Dialer) *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use: "unmount PATH...", Aliases: []string{"umount"}, Short: "Unmount under stores from the namespace",
+		Args: cobra.MinimumNArgs(1),
+		Long: `Remove under stores that were mounted with 'forebay fs mount' from the namespace. The data in the
+under store is not changed. The command fails if a file below PATH has not been written to the
+under store yet, because that file would be lost.`,
+		Example: "  forebay fs unmount /bucket",
+		RunE: dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
+			if force {
+				return admin.For(c).ForceUnmount(ctx, path)
+			}
+			return admin.For(c).Unmount(ctx, path)
+		}),
+	}
+	cmd.Flags().BoolVarP(&force, "force", "f", false,
+		"discard files that were written only to the cache (write type MUST_CACHE)")
+	return cmd
+}
+
+// mountsCommand returns the fs mounts command. It can print the mounts' options, because the master
+// has already masked the secrets in them.
+func mountsCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
+	return &cobra.Command{
+		Use: "mounts", Short: "List under-store mounts", Args: cobra.NoArgs, Example: "  forebay fs mounts --json",
+		RunE: dialer.Run(func(ctx context.Context, c *client.Client, _ []string) error {
+			mounts, err := admin.For(c).Mounts(ctx)
+			if err != nil {
+				return err
+			}
+			infos := make([]admin.MountInfo, len(mounts))
+			for i, m := range mounts {
+				infos[i] = admin.DescribeMount(m)
+			}
+			if con.AsJSON() {
+				return con.PrintJSON(infos)
+			}
+			return con.Table("PATH\tUNDER STORE\tID\tREAD-ONLY\tSHARED\tSYNC", func(row func(...any)) {
+				for _, m := range infos {
+					row(m.Path, m.URI, m.ID, m.ReadOnly, m.Shared, m.SyncInterval)
+				}
+			})
+		}),
+	}
+}
+
+func migrateCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
+	var options []string
+	var readOnly bool
+	m := admin.Migration{Warnf: func(format string, args ...any) { fmt.Fprintf(con.Err, format+"\n", args...) }}
+	cmd := &cobra.Command{
+		Use: "migrate PATH URI", Short: "Move a mount to another under store while it is in use",
+		Args: cobra.ExactArgs(2),
+		Long: `Move the data of the under store that is mounted at PATH to another under store, for example from
+NFS to S3, while applications keep reading it.
+
+All files are copied to URI, which must be empty. PATH then becomes read-only while a second pass
+copies what has changed, and finally the new store replaces the old one atomically. Paths do not
+change, and open files stay open.
+
+The old store is left untouched and mounted read-only at PATH.migration. Unmount it once none
+of its files are open. If the command is interrupted, run it again to resume.`,
+		Example: `  forebay fs migrate /data s3://bucket/data -O access_key=K -O secret_key=S
+  forebay fs unmount /data.migration`,
+	}
+	cmd.Flags().StringArrayVarP(&options, "option", "O", nil,
+		"option for the new under store, as `key=value`; may be repeated")
+	cmd.Flags().BoolVar(&m.Verify, "verify", false, "compare checksums in both stores before switching")
+	cmd.Flags().BoolVar(&m.SkipUnmappable, "skip-unmappable", false, cmdline.SkipUnmappableUsage)
+	cmd.Flags().BoolVar(&readOnly, "read-only", false,
+		"make the mount read-only afterwards (default: keep the current setting)")
+	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
+		if m.Path, err = dfs.ParsePath(args[0]); err != nil {
+			return err
+		}
+		if err := cmdline.CheckStoreURI(args[1]); err != nil {
+			return err
+		} else if m.Options, err = cmdline.StoreOptions(m.Path, options); err != nil {
+			return err
+		}
+		if cmd.Flags().Changed("read-only") {
+			m.ReadOnly = &readOnly
+		}
+		m.URI = args[1]
+		m.WaitForJob = func(ctx context.Context, id uint64) error { return jobcmd.Watch(ctx, con, h, c, id) }
+		if err := m.Run(ctx, h, c); err != nil {
+			return err
+		}
+		con.Printf("%s is now stored in %s. The old store is at %s until you unmount it.\n",
+			m.Path, m.URI, m.Path+admin.MigrationSuffix)
+		return nil
+	})
+	return cmd
+}

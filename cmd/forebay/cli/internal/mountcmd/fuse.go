@@ -1,0 +1,299 @@
+//go:build linux
+
+package mountcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/cmdline"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/settings"
+	"github.com/forebay/forebay/fuse"
+	"github.com/forebay/forebay/fuse/supervisor"
+	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
+	"github.com/forebay/forebay/system/node"
+)
+
+const fuseMountHelp = `Make Forebay's files available to ordinary programs, by mounting a directory of the
+namespace at POINT, an empty local directory. Mounting requires root or fusermount3
+(package fuse3). The command runs until SIGINT, SIGTERM or "fusermount3 -u POINT". After a
+signal, it keeps serving until applications have closed their files.
+
+Writes go to a local staging directory. They are in the cluster when close() or fsync()
+returns, and usually within 25 seconds even if the file stays open. Other mounts see them
+when they next open the file.
+
+File locks (flock, fcntl) apply across all mounts and cost about 20 µs each. If only this
+mount uses a database, --local-locks leaves locking to the kernel, which is faster.
+
+If the process that serves the mount (the FUSE daemon) dies, a parent process restarts it.
+Open files stay valid, but locks are lost. Before Linux 6.9, applications must reopen their
+files and lose unflushed writes.
+
+--profile selects how the mount behaves:
+  general   read and write, as on a local disk
+  dataset   read-only, for files that rarely change. The kernel reopens and rereads files
+            without contacting the cluster. Changes become visible within --metadata-ttl,
+            which should be longer than a training epoch.`
+
+const fuseMountExample = `  forebay mount /mnt/forebay
+  forebay mount /mnt/imagenet --root /datasets/imagenet --profile dataset --metadata-ttl 6h
+  forebay mount /mnt/forebay --allow-other --staging-dir /ssd/staging --staging-size 200GiB
+
+  # To use mount(8), install the helper and add a line like the second to /etc/fstab:
+  ln -s $(command -v forebay) /sbin/mount.fuse.forebay
+  m1:19998,m2:19998/datasets /mnt/data fuse.forebay _netdev,allow_other,profile=dataset 0 0`
+
+// Command returns the mount command. The command can run as a chain of up to three
+// processes. With --background, the first re-executes itself detached, adding --background=false.
+// With --restart, that process becomes the supervisor and re-executes itself, adding
+// --restart=false. The last process is the FUSE daemon.
+func Command(
+	con *console.Console, conf *settings.Loader, dialer *connection.Dialer, h host.Host, commandLine []string,
+) *cobra.Command {
+	var o fuse.Options
+	var stagingSize, passthroughMinSize string
+	var endpoint config.HTTP
+	root, profile, passthrough, restart, background := "/", string(fuse.General), "auto", true, false
+	cmd := &cobra.Command{
+		Use: "mount POINT", Short: "Mount the namespace as a local file system (FUSE)", Args: cobra.ExactArgs(1),
+		Long: fuseMountHelp, Example: fuseMountExample,
+		ValidArgsFunction: func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+			return nil, cobra.ShellCompDirectiveFilterDirs
+		},
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if o.Root, err = dfs.ParsePath(root); err != nil {
+				return err
+			}
+			if o.StagingBytes, err = cmdline.OptionalSize("--staging-size", stagingSize); err != nil {
+				return err
+			}
+			if o.PassthroughMinBytes,
+				err = cmdline.OptionalSize("--passthrough-min-size", passthroughMinSize); err != nil {
+				return err
+			}
+			if passthrough != "auto" && passthrough != "off" {
+				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--passthrough", "want auto or off, not %q",
+					passthrough)
+			}
+			o.Profile, o.NoPassthrough = fuse.Profile(profile), passthrough == "off"
+			if !background && !restart {
+				return serveFUSE(cmd.Context(), con, conf, dialer, h, args[0], endpoint, o)
+			}
+			// Check only here: a daemon that is restarted later must wait for the masters.
+			if loaded, err := conf.Load(nil); err != nil {
+				return err
+			} else if conf.Flags.Timeout == 0 {
+				if err := connection.ReachMasters(cmd.Context(), loaded.Config.Client.Masters); err != nil {
+					return err
+				}
+			}
+			child := supervisor.Daemon{MountPoint: args[0], Env: conf.Environ, Stdout: con.Out, Stderr: con.Err}
+			if child.Path, err = os.Executable(); err != nil {
+				return err
+			}
+			if background {
+				child.Args = WithFlag(commandLine, "--background=false")
+				return supervisor.Background(cmd.Context(), child, o.StagingDir)
+			}
+			child.Args = WithFlag(commandLine, "--restart=false")
+			return supervisor.Run(cmd.Context(), h, child)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&root, "root", root, "`directory` of the namespace to mount")
+	f.StringVar(&o.Source, "fsname", "", "`name` of the source in the mount table (default forebay:ROOT)")
+	f.StringVar(&profile, "profile", profile,
+		"mount behavior: general (read-write) or dataset (read-only, cached for longer)")
+	f.DurationVar(&o.MetadataTTL, "metadata-ttl", 0,
+		"`time` for which the dataset profile caches names and attributes, 1s to 6h (default 1m)")
+	f.BoolVar(&o.ReadOnly, "read-only", false, "reject all changes")
+	f.BoolVar(&o.ACL, "acl", false, "support and enforce POSIX access control lists (getfacl, setfacl)")
+	f.BoolVar(&o.NoExec, "noexec", false, "forbid executing files from the mount")
+	f.BoolVar(&o.AllowOther, "allow-other", false, "let other users access the mount with their own permissions")
+	f.BoolVar(&o.LocalLocks, "local-locks", false, "keep file locks local to this mount, which is faster")
+	f.StringVar(&o.StagingDir, "staging-dir", "", "`directory` for files being written (default under $TMPDIR)")
+	f.StringVar(&stagingSize, "staging-size", "", "maximum `size` of the staging directory (default 64GiB)")
+	f.StringVar(&passthrough, "passthrough", passthrough,
+		"let the kernel read a local worker's cache files directly: auto or off")
+	f.StringVar(&passthroughMinSize, "passthrough-min-size", "",
+		"minimum `size` of files that the kernel reads directly, at least 1 (default 4MiB)")
+	f.StringVar(&endpoint.Address, "http", "", "serve /metrics, /healthz and /readyz at this `address`")
+	f.BoolVar(&endpoint.Profiles, "http-profiles", false, "with --http, also serve Go profiles at /debug/pprof")
+	f.BoolVar(&background, "background", false, "return once mounted, and log to mount.log in the staging directory")
+	f.BoolVar(&restart, "restart", restart, "restart the FUSE daemon if it dies")
+	for flag, values := range map[string][]string{
+		"passthrough": {"auto", "off"}, "profile": {string(fuse.General), string(fuse.Dataset)},
+	} {
+		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
+	}
+	return cmd
+}
+
+// ChildExitCode returns the exit code of a child process, if err reports its exit.
+func ChildExitCode(err error) (int, bool) {
+	child, ok := errors.AsType[supervisor.ExitError](err)
+	return int(child), ok
+}
+
+// WithFlag returns a copy of args with flag added last, but before any "--". The added flag
+// overrides an earlier flag of the same name.
+func WithFlag(args []string, flag string) []string {
+	end := slices.Index(args, "--")
+	if end < 0 {
+		end = len(args)
+	}
+	return slices.Insert(slices.Clone(args), end, flag)
+}
+
+// blockedThreads is added to GOMAXPROCS. A thread that is blocked reading /dev/fuse keeps its
+// scheduler slot until the Go runtime notices the block. Without extra slots, other goroutines
+// would stall meanwhile.
+const blockedThreads = 6
+
+// unmountBackoff spaces the attempts to unmount a busy mount, which can stay busy for days.
+var unmountBackoff = flow.Backoff{Base: 200 * time.Millisecond, Max: 5 * time.Second}
+
+// serveFUSE runs the daemon until the file system is unmounted. When ctx ends, it unmounts as soon
+// as the mount is no longer in use, because exiting earlier would lose unflushed writes.
+func serveFUSE(
+	ctx context.Context, con *console.Console, conf *settings.Loader, dialer *connection.Dialer, h host.Host,
+	point string, endpoint config.HTTP, o fuse.Options,
+) error {
+	if endpoint.Profiles && endpoint.Address == "" {
+		return dfs.Errorf(dfs.InvalidArgument, "mount", point, "--http-profiles needs an address: add --http")
+	}
+	dialer.ForFUSE(o.Profile == fuse.Dataset)
+	c, err := dialer.Connect()
+	if err != nil {
+		return err
+	}
+	if o.Log, err = con.Logger(conf.Loaded.Config); err != nil {
+		return err
+	}
+	if o.Supervisor, err = supervisor.Inherit(conf.Environ); err != nil {
+		return err
+	}
+	monitor, err := node.NewMonitor(conf.Loaded.Config, "mount", o.Log)
+	if err != nil {
+		return err
+	}
+	defer monitor.Close()
+	if o.Log = monitor.Log; endpoint.Address != "" {
+		if dialer.Transport.CheckListen("--http", endpoint.Address) != nil {
+			return dfs.Errorf(dfs.InvalidArgument, "serve metrics at", endpoint.Address,
+				"that is not a loopback address: give --certs for HTTPS, or set security.insecure")
+		}
+		o.Requests = fuse.RegisterMetrics(monitor.Metrics)
+		monitor.AddClient(c)
+		err := monitor.Serve(endpoint, dialer.Transport, nil, nil)
+		if err != nil && !o.Supervisor.Resuming() {
+			return dfs.Wrap(err, "serve --http", endpoint.Address)
+		} else if err != nil { // Applications are waiting for this daemon.
+			o.Log.Warn("cannot serve metrics", "error", err)
+		}
+	}
+	if !o.Supervisor.Resuming() {
+		// Skip this check when resuming after a crash. Applications are blocked until the daemon
+		// serves again, and their requests may not need the cluster.
+		if s, err := c.Stat(ctx, string(o.Root)); err != nil {
+			return err
+		} else if !s.IsDir() {
+			return dfs.Errorf(dfs.NotDirectory, "mount", string(o.Root), "only directories can be mounted")
+		}
+	}
+	m, err := fuse.Mount(c, point, o)
+	if err != nil {
+		return err
+	}
+	if os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(runtime.NumCPU() + blockedThreads)
+	}
+	fmt.Fprintf(con.Buffered, "%s is mounted at %s\n", o.Root, point) // scripts wait for this line
+	if reason := m.Passthrough(); reason == nil {
+		fmt.Fprintln(con.Buffered, "Passthrough is enabled for files cached on this machine.")
+	} else if o.Profile != fuse.Dataset {
+		fmt.Fprintf(con.Buffered, "Passthrough is disabled: %v.\n", reason)
+	}
+	if err := con.Buffered.Flush(); err != nil {
+		return err
+	}
+	mounted, unmounted := h.WithCancel(context.WithoutCancel(ctx))
+	h.Go("wait-for-unmount", func() { m.Wait(); unmounted() })
+	select {
+	case <-mounted.Done():
+		return nil
+	case <-ctx.Done():
+	}
+	if err = m.Unmount(); err != nil {
+		fmt.Fprintf(con.Err, "forebay: the FUSE mount is in use, and will be unmounted when it is free: %v\n", err)
+	}
+	for attempt := 1; err != nil && unmountBackoff.Wait(mounted, h, attempt) == nil; attempt++ {
+		err = m.Unmount()
+	}
+	return nil
+}
+
+// MountHelper translates the arguments that mount(8) passes to mount.fuse.forebay into a command
+// line for `forebay mount`, which does all validation. The arguments are SOURCE POINT [-o OPTIONS],
+// where SOURCE is a directory of the namespace, optionally preceded by the masters' addresses.
+func MountHelper(args []string) []string {
+	out := []string{"mount", "--background"}
+	var operands []string
+	for i := 0; i < len(args); i++ {
+		switch {
+		case args[i] == "-o" && i+1 < len(args):
+			i++
+			for option := range strings.SplitSeq(args[i], ",") {
+				out = append(out, FlagOf(option)...)
+			}
+		case strings.HasPrefix(args[i], "-"): // Ignore -n, -s, -v and -f, which concern mount(8) itself.
+		default:
+			operands = append(operands, args[i])
+		}
+	}
+	if len(operands) == 0 {
+		return out
+	}
+	masters, root, _ := strings.Cut(operands[0], "/")
+	if masters != "" {
+		out = append(out, "--master="+masters)
+	}
+	// "mount -a" skips a mounted entry only if the mount table has the entry's source.
+	return append(append(out, "--root=/"+root, "--fsname="+operands[0], "--"), operands[1:]...)
+}
+
+// ignoredMountOptions are generic options of mount(8). The atime options have no effect, because
+// reads never update the atime.
+var ignoredMountOptions = []string{
+	"", "rw", "defaults", "auto", "noauto", "user", "nouser", "users", "nofail", "_netdev",
+	"dev", "nodev", "suid", "nosuid", "noatime", "nodiratime", "relatime",
+}
+
+// FlagOf returns the flag for a mount option, if it needs one. An unknown option becomes an unknown
+// flag, so that a typo in /etc/fstab is reported.
+func FlagOf(option string) []string {
+	name, _, _ := strings.Cut(option, "=")
+	switch {
+	case name == "ro":
+		return []string{"--read-only"}
+	case name == "exec": // overrides an earlier noexec
+		return []string{"--noexec=false"}
+	case slices.Contains(ignoredMountOptions, name), strings.HasPrefix(name, "x-"), strings.HasPrefix(name, "comment"):
+		return nil
+	}
+	return []string{"--" + strings.ReplaceAll(name, "_", "-") + option[len(name):]}
+}
