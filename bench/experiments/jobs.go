@@ -10,7 +10,7 @@ import (
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/bench/testbed"
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -260,12 +260,12 @@ func repair() Experiment {
 
 func runRepair(ctx context.Context, e *env, s repairScenario) error {
 	return harness.Repeat(ctx, s.Runs, false, func(seed int) error {
-		sc, err := scenario.Load("zone-repair")
+		sc, err := spec.Load("zone-repair")
 		if err != nil {
 			return err
 		}
 		sc.Workers, sc.Files, sc.Duration, sc.Settle = s.Workers, s.Files, repairUntil, 0
-		sc.Model, sc.WorkerLostAfter = scenario.RoughModel, 30*time.Second
+		sc.Model, sc.WorkerLostAfter = spec.RoughModel, 30*time.Second
 		sc.Faults[0].At, sc.Faults[0].For = zoneLostAt, repairUntil
 		report, err := simulate(ctx, sc, seed)
 		if err != nil {

@@ -11,10 +11,12 @@ import (
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/measure"
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // simulate runs a scenario, and fails if any oracle reports a violation.
-func simulate(ctx context.Context, s *scenario.Scenario, seed int) (*scenario.Report, error) {
+func simulate(ctx context.Context, s *spec.Scenario, seed int) (*measure.Report, error) {
 	// The simulator runs one goroutine at a time, and is faster if that stays on one core.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	defer debug.SetGCPercent(debug.SetGCPercent(250))
@@ -117,12 +119,12 @@ func (s scalingScenario) real(ctx context.Context, e *env, system string, n, con
 
 // simulated runs the scenario training-epoch with n workers.
 func (s scalingScenario) simulated(ctx context.Context, e *env, n, seed int) error {
-	sc, err := scenario.Load("training-epoch")
+	sc, err := spec.Load("training-epoch")
 	if err != nil {
 		return err
 	}
 	sc.Workers, sc.Clients, sc.Duration, sc.Rate = n, 10*n, s.Duration, 1/s.Interval.Seconds()
-	sc.Mix, sc.Model = map[string]int{"stat": 1, "read": 3}, scenario.RoughModel
+	sc.Mix, sc.Model = map[string]int{"stat": 1, "read": 3}, spec.RoughModel
 	report, err := simulate(ctx, sc, seed)
 	if err != nil {
 		return err

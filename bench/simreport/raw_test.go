@@ -10,15 +10,15 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/bench/harness"
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/measure"
 )
 
 // TestRawNumbers checks that column names are unique and that numbers have full precision and no
 // exponents.
 func TestRawNumbers(t *testing.T) {
-	r := &scenario.Report{
-		Series: scenario.Series{
-			Samples: []scenario.Sample{
+	r := &measure.Report{
+		Series: measure.Series{
+			Samples: []measure.Sample{
 				{At: 1500 * time.Millisecond, NetworkBytes: 1 << 52, MasterCores: 1e-7, Leader: -1, Median: 1},
 			},
 		},
@@ -49,9 +49,9 @@ func TestRawNumbers(t *testing.T) {
 
 // TestOperationsInOrder checks that operation rows are sorted by name.
 func TestOperationsInOrder(t *testing.T) {
-	r := &scenario.Report{Kinds: map[string]*scenario.OperationStats{}}
+	r := &measure.Report{Kinds: map[string]*measure.OperationStats{}}
 	for _, name := range []string{"write", "append", "read", "list"} {
-		r.Kinds[name] = &scenario.OperationStats{Count: len(name)}
+		r.Kinds[name] = &measure.OperationStats{Count: len(name)}
 	}
 	var names []string
 	for _, row := range operationRows(r)[1:] {
@@ -70,7 +70,7 @@ func TestReportIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(filepath.Join(dir, "report.json"))
-	var back scenario.Report
+	var back measure.Report
 	if err != nil || json.Unmarshal(text, &back) != nil || len(back.Series.Samples) != 0 ||
 		back.Series.Step != time.Second || back.Kinds["write"].Count != 7 {
 		t.Errorf("%v: %+v", err, back)

@@ -14,12 +14,12 @@ import (
 
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/plot"
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/measure"
 )
 
 // Write writes report.json, series.csv, operations.csv and the plots that are not empty to dir,
 // together with the manifest of result.
-func Write(dir string, r *scenario.Report, result *harness.Result) error {
+func Write(dir string, r *measure.Report, result *harness.Result) error {
 	text, err := json.MarshalIndent(compact(r), "", "  ")
 	if err != nil {
 		return err
@@ -42,7 +42,7 @@ func Write(dir string, r *scenario.Report, result *harness.Result) error {
 }
 
 // compact returns a shallow copy of r without its samples, which go to series.csv.
-func compact(r *scenario.Report) *scenario.Report {
+func compact(r *measure.Report) *measure.Report {
 	short := *r
 	short.Series.Samples = nil
 	return &short
@@ -51,41 +51,41 @@ func compact(r *scenario.Report) *scenario.Report {
 // column is one column of series.csv.
 type column struct {
 	name string
-	of   func(*scenario.Sample) float64
+	of   func(*measure.Sample) float64
 }
 
 // columns defines the columns of series.csv. Scripts depend on their names and order, so add new
 // columns only at the end. Counts cover one sampling interval. Cumulative counts would be reset by
 // process restarts.
 var columns = []column{
-	{"time_s", func(s *scenario.Sample) float64 { return s.At.Seconds() }},
-	{"operations", func(s *scenario.Sample) float64 { return float64(s.Operations) }},
-	{"failed", func(s *scenario.Sample) float64 { return float64(s.Failed) }},
-	{"median_ms", func(s *scenario.Sample) float64 { return milliseconds(s.Median) }},
-	{"p99_ms", func(s *scenario.Sample) float64 { return milliseconds(s.P99) }},
-	{"max_ms", func(s *scenario.Sample) float64 { return milliseconds(s.Max) }},
-	{"hit_pages", func(s *scenario.Sample) float64 { return float64(s.Hits) }},
-	{"missed_pages", func(s *scenario.Sample) float64 { return float64(s.Misses) }},
-	{"master_cores", func(s *scenario.Sample) float64 { return s.MasterCores }},
-	{"master_queue_ms", func(s *scenario.Sample) float64 { return milliseconds(s.MasterQueue) }},
-	{"network_bytes", func(s *scenario.Sample) float64 { return float64(s.NetworkBytes) }},
-	{"store_read_bytes", func(s *scenario.Sample) float64 { return float64(s.StoreReadBytes) }},
-	{"store_written_bytes", func(s *scenario.Sample) float64 { return float64(s.StoreWriteBytes) }},
-	{"store_requests", func(s *scenario.Sample) float64 { return float64(s.StoreRequests) }},
-	{"store_refused", func(s *scenario.Sample) float64 { return float64(s.StoreFailed) }},
-	{"leader", func(s *scenario.Sample) float64 { return float64(s.Leader) }},
-	{"registered_workers", func(s *scenario.Sample) float64 { return float64(s.Registered) }},
-	{"blocks", func(s *scenario.Sample) float64 { return float64(s.Blocks) }},
-	{"block_replicas", func(s *scenario.Sample) float64 { return float64(s.BlockReplicas) }},
-	{"copies", func(s *scenario.Sample) float64 { return float64(s.HotFileReplicas) }},
-	{"moved", func(s *scenario.Sample) float64 { return float64(s.Moved) }},
+	{"time_s", func(s *measure.Sample) float64 { return s.At.Seconds() }},
+	{"operations", func(s *measure.Sample) float64 { return float64(s.Operations) }},
+	{"failed", func(s *measure.Sample) float64 { return float64(s.Failed) }},
+	{"median_ms", func(s *measure.Sample) float64 { return milliseconds(s.Median) }},
+	{"p99_ms", func(s *measure.Sample) float64 { return milliseconds(s.P99) }},
+	{"max_ms", func(s *measure.Sample) float64 { return milliseconds(s.Max) }},
+	{"hit_pages", func(s *measure.Sample) float64 { return float64(s.Hits) }},
+	{"missed_pages", func(s *measure.Sample) float64 { return float64(s.Misses) }},
+	{"master_cores", func(s *measure.Sample) float64 { return s.MasterCores }},
+	{"master_queue_ms", func(s *measure.Sample) float64 { return milliseconds(s.MasterQueue) }},
+	{"network_bytes", func(s *measure.Sample) float64 { return float64(s.NetworkBytes) }},
+	{"store_read_bytes", func(s *measure.Sample) float64 { return float64(s.StoreReadBytes) }},
+	{"store_written_bytes", func(s *measure.Sample) float64 { return float64(s.StoreWriteBytes) }},
+	{"store_requests", func(s *measure.Sample) float64 { return float64(s.StoreRequests) }},
+	{"store_refused", func(s *measure.Sample) float64 { return float64(s.StoreFailed) }},
+	{"leader", func(s *measure.Sample) float64 { return float64(s.Leader) }},
+	{"registered_workers", func(s *measure.Sample) float64 { return float64(s.Registered) }},
+	{"blocks", func(s *measure.Sample) float64 { return float64(s.Blocks) }},
+	{"block_replicas", func(s *measure.Sample) float64 { return float64(s.BlockReplicas) }},
+	{"copies", func(s *measure.Sample) float64 { return float64(s.HotFileReplicas) }},
+	{"moved", func(s *measure.Sample) float64 { return float64(s.Moved) }},
 }
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
 // seriesRows returns a header and one row per sampling interval. Numbers have no exponents, because
 // some spreadsheets treat such numbers as text.
-func seriesRows(r *scenario.Report) [][]string {
+func seriesRows(r *measure.Report) [][]string {
 	head := make([]string, len(columns))
 	for i, c := range columns {
 		head[i] = c.name
@@ -103,7 +103,7 @@ func seriesRows(r *scenario.Report) [][]string {
 
 // operationRows returns a header and one row per operation kind, sorted so that runs can be
 // compared with diff.
-func operationRows(r *scenario.Report) [][]string {
+func operationRows(r *measure.Report) [][]string {
 	rows := [][]string{{"operation", "count", "failed", "median_ms", "p99_ms", "max_ms"}}
 	for _, name := range sortedKinds(r) {
 		k := r.Kinds[name]

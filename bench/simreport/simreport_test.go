@@ -10,19 +10,19 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/bench/harness"
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/measure"
 )
 
 // report returns a one-minute run with one fault and no cache hits.
-func report() *scenario.Report {
-	r := &scenario.Report{Scenario: "test", Workers: 2, Clients: 3, Kinds: map[string]*scenario.OperationStats{
+func report() *measure.Report {
+	r := &measure.Report{Scenario: "test", Workers: 2, Clients: 3, Kinds: map[string]*measure.OperationStats{
 		"write": {Count: 7, Failed: 2, Median: time.Millisecond, P99: 20 * time.Millisecond, Max: time.Second},
 		"read":  {Count: 5}},
-		Impacts: []*scenario.FaultImpact{{Kind: "outage", At: 30 * time.Second, For: 10 * time.Second}}}
+		Impacts: []*measure.FaultImpact{{Kind: "outage", At: 30 * time.Second, For: 10 * time.Second}}}
 	r.Series.Step = time.Second
 	for i := range 60 {
 		r.Series.Samples = append(r.Series.Samples,
-			scenario.Sample{At: time.Duration(i+1) * time.Second, Operations: 100 + i, Failed: 3,
+			measure.Sample{At: time.Duration(i+1) * time.Second, Operations: 100 + i, Failed: 3,
 				Median: time.Millisecond, P99: 30 * time.Millisecond, Max: 2500 * time.Millisecond, MasterCores: 1.5,
 				MasterQueue:  12 * time.Millisecond,
 				NetworkBytes: 5_000_000, Leader: 1, Registered: 2, Blocks: 42})
@@ -85,7 +85,7 @@ func rows(t *testing.T, path string) [][]string {
 // TestNothingToDraw checks that an empty report produces data files but no plots.
 func TestNothingToDraw(t *testing.T) {
 	dir := t.TempDir()
-	if err := Write(dir, &scenario.Report{}, harness.New("test", nil, nil)); err != nil {
+	if err := Write(dir, &measure.Report{}, harness.New("test", nil, nil)); err != nil {
 		t.Fatal(err)
 	}
 	if entries, _ := os.ReadDir(dir); len(entries) != 4 {

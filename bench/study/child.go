@@ -21,6 +21,8 @@ import (
 
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/measure"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/system/host"
 )
 
@@ -100,7 +102,7 @@ func simulate(in io.Reader) ([]byte, error) {
 	if err := json.NewDecoder(in).Decode(&q); err != nil {
 		return nil, err
 	}
-	s, err := scenario.Parse([]byte(q.Scenario))
+	s, err := spec.Parse([]byte(q.Scenario))
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +118,7 @@ func simulate(in io.Reader) ([]byte, error) {
 	report, err := scenario.Run(context.Background(), s, scenario.Options{Seed: q.Seed})
 	if failure := scenario.FailureOf(report, err); failure != (scenario.Failure{}) {
 		return nil, errors.New(failure.Message)
-	} else if n := len(report.Phases); n == 0 || report.Phases[n-1].Name != scenario.WholeRun {
+	} else if n := len(report.Phases); n == 0 || report.Phases[n-1].Name != measure.WholeRun {
 		return nil, errors.New("the load ended before the measurement began: lower measureFrom, or lengthen the run")
 	}
 	return json.Marshal(Outcome{

@@ -16,7 +16,7 @@ import (
 
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/plot"
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/measure"
 	"github.com/forebay/forebay/system/config"
 )
 
@@ -24,7 +24,7 @@ import (
 // combination of the other axes is a line. Otherwise each cell is a bar.
 type Plot struct {
 	Metric string            `yaml:"metric"`
-	Phase  string            `yaml:"phase"` // defaults to scenario.WholeRun
+	Phase  string            `yaml:"phase"` // defaults to measure.WholeRun
 	Where  map[string]string `yaml:"where"` // keeps only the cells with these values
 	Name   string            `yaml:"name"`  // of the files; defaults to Metric
 	Title  string            `yaml:"title"`
@@ -39,7 +39,7 @@ type Plot struct {
 const CSVFile = "results.csv"
 
 func metricNames() (names []string) {
-	for _, m := range scenario.Metrics {
+	for _, m := range measure.Metrics {
 		names = append(names, m.Name)
 	}
 	return names
@@ -61,7 +61,7 @@ func (s *Study) checkPlots() error {
 	xs, _ := s.Axes[0].numbers()
 	for i := range s.Plots {
 		p := &s.Plots[i]
-		p.Name, p.Phase = cmp.Or(p.Name, p.Metric), cmp.Or(p.Phase, scenario.WholeRun)
+		p.Name, p.Phase = cmp.Or(p.Name, p.Metric), cmp.Or(p.Phase, measure.WholeRun)
 		switch {
 		case !slices.Contains(metricNames(), p.Metric):
 			return fmt.Errorf("plot %d: the metric is %q: want one of %s",
@@ -150,7 +150,7 @@ func (s *Study) Figures(r *harness.Result) (figures []plot.Figure, err error) {
 // the metric, because the median of the others would be biased.
 func (s *Study) figure(r *harness.Result, p Plot) plot.Figure {
 	xs, unit := s.Axes[0].numbers()
-	y, title := scenario.Metrics[slices.Index(metricNames(), p.Metric)].Label, cmp.Or(p.Title, s.Description)
+	y, title := measure.Metrics[slices.Index(metricNames(), p.Metric)].Label, cmp.Or(p.Title, s.Description)
 	if title == "" {
 		title = fmt.Sprintf("%s: phase %q, %s (simulated)", s.Name, p.Phase, plot.Count(s.Seeds, "seed"))
 	}
@@ -207,7 +207,7 @@ func (s *Study) CSV(outcomes []*Outcome) []byte {
 	for i, run := range s.Runs(Shard{}) {
 		for _, p := range outcomes[i].Phases {
 			row := append(slices.Clone(run.Labels), strconv.Itoa(run.Seed), p.Name)
-			for _, m := range scenario.Metrics {
+			for _, m := range measure.Metrics {
 				text := ""
 				if value, ok := p.Metrics[m.Name]; ok {
 					text = strconv.FormatFloat(math.Round(value*1e6)/1e6, 'f', -1, 64)

@@ -18,7 +18,7 @@ import (
 
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/plot"
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/measure"
 )
 
 // Options configures Execute.
@@ -40,9 +40,9 @@ func (o Options) withDefaults() Options {
 
 // Outcome is the result of a successful run.
 type Outcome struct {
-	Program string           `json:"program"` // a hash of the executable
-	History string           `json:"history"`
-	Phases  []scenario.Phase `json:"phases"`
+	Program string          `json:"program"` // a hash of the executable
+	History string          `json:"history"`
+	Phases  []measure.Phase `json:"phases"`
 
 	// The remaining fields describe the cost of the run. WallSeconds and PeakBytes are not
 	// deterministic.

@@ -21,7 +21,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/workloads/keys"
 )
 
@@ -41,14 +41,14 @@ type Study struct {
 // Axis is a parameter that varies.
 type Axis struct {
 	Name     string
-	Labels   []string             // its values, as written in the file
-	settings [][]scenario.Setting // for each label
+	Labels   []string         // its values, as written in the file
+	settings [][]spec.Setting // for each label
 }
 
 // Cell is one combination of values.
 type Cell struct {
 	Labels      []string // one for each axis
-	Scenario    *scenario.Scenario
+	Scenario    *spec.Scenario
 	MemoryBytes int64 // estimated for one run
 
 	name   string // for messages
@@ -73,7 +73,7 @@ const (
 
 // Load reads an experiment file and validates all of its scenarios. overrides apply after the key
 // "set" of the file. Relative paths in the file start at the working directory.
-func Load(path string, overrides ...scenario.Setting) (*Study, error) {
+func Load(path string, overrides ...spec.Setting) (*Study, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read the experiment: %w", err)
@@ -82,7 +82,7 @@ func Load(path string, overrides ...scenario.Setting) (*Study, error) {
 }
 
 // Parse is like Load for the text of a file.
-func Parse(name string, text []byte, overrides ...scenario.Setting) (*Study, error) {
+func Parse(name string, text []byte, overrides ...spec.Setting) (*Study, error) {
 	s := &Study{Name: name, text: text}
 	if err := s.parse(overrides); err != nil {
 		return nil, fmt.Errorf("experiment %s: %w", name, err)
@@ -90,7 +90,7 @@ func Parse(name string, text []byte, overrides ...scenario.Setting) (*Study, err
 	return s, nil
 }
 
-func (s *Study) parse(overrides []scenario.Setting) error {
+func (s *Study) parse(overrides []spec.Setting) error {
 	if _, err := keys.Parse(bytes.NewReader(s.text)); err != nil { // This detects duplicate keys.
 		return err
 	}
@@ -117,12 +117,12 @@ func (s *Study) parse(overrides []scenario.Setting) error {
 
 // baseOf returns the scenario that f names, and the settings that all cells share. A scenario that
 // is written out in f is returned as settings, because it may be incomplete without the axes.
-func baseOf(f *file) (base *scenario.Scenario, settings []scenario.Setting, err error) {
+func baseOf(f *file) (base *spec.Scenario, settings []spec.Setting, err error) {
 	switch f.Scenario.Kind {
 	case yaml.ScalarNode:
-		base, err = scenario.Load(f.Scenario.Value)
+		base, err = spec.Load(f.Scenario.Value)
 	case yaml.MappingNode:
-		base = &scenario.Scenario{}
+		base = &spec.Scenario{}
 		settings, err = settingsOf(&f.Scenario)
 	default:
 		err = errors.New("scenario: want a file, the name of a built-in scenario, or the keys of a scenario")
@@ -135,12 +135,12 @@ func baseOf(f *file) (base *scenario.Scenario, settings []scenario.Setting, err 
 }
 
 // settingsOf returns the entries of a mapping in order.
-func settingsOf(n *yaml.Node) (settings []scenario.Setting, err error) {
+func settingsOf(n *yaml.Node) (settings []spec.Setting, err error) {
 	if n = cmp.Or(n.Alias, n); n.Kind != yaml.MappingNode {
 		return nil, fmt.Errorf("line %d: want keys with their values, such as {workers: 3}", n.Line)
 	}
 	for pair := range slices.Chunk(n.Content, 2) {
-		s := scenario.Setting{Key: pair[0].Value}
+		s := spec.Setting{Key: pair[0].Value}
 		if err := pair[1].Decode(&s.Value); err != nil {
 			return nil, err
 		}
@@ -151,7 +151,7 @@ func settingsOf(n *yaml.Node) (settings []scenario.Setting, err error) {
 
 // parseAxes reads the axes. It refuses a key that a later axis would overwrite, whether an earlier
 // axis or one of overrides sets it.
-func (s *Study) parseAxes(n *yaml.Node, overrides []scenario.Setting) error {
+func (s *Study) parseAxes(n *yaml.Node, overrides []spec.Setting) error {
 	if n.Kind != yaml.MappingNode || len(n.Content) == 0 {
 		return errors.New("axes: want at least one key with a list of values, such as {workers: [3, 10]}")
 	}
@@ -163,7 +163,7 @@ func (s *Study) parseAxes(n *yaml.Node, overrides []scenario.Setting) error {
 		}
 		own := slices.Concat(a.settings...)
 		for _, e := range earlier {
-			if slices.ContainsFunc(own, func(o scenario.Setting) bool { return overwrites(o.Key, e.Key) }) {
+			if slices.ContainsFunc(own, func(o spec.Setting) bool { return overwrites(o.Key, e.Key) }) {
 				return fmt.Errorf("axis %s would overwrite %s, which --set or an earlier axis sets", a.Name, e.Key)
 			}
 		}
@@ -196,17 +196,17 @@ func parseAxis(name string, n *yaml.Node) (Axis, error) {
 		return a, nil
 	}
 	for _, item := range n.Content {
-		s := scenario.Setting{Key: name}
+		s := spec.Setting{Key: name}
 		if item.Kind != yaml.ScalarNode || item.Decode(&s.Value) != nil {
 			return a, fmt.Errorf("line %d: a compound value needs a label: write {LABEL: {%s: VALUE}}", item.Line, name)
 		}
-		a.Labels, a.settings = append(a.Labels, item.Value), append(a.settings, []scenario.Setting{s})
+		a.Labels, a.settings = append(a.Labels, item.Value), append(a.settings, []spec.Setting{s})
 	}
 	return a, nil
 }
 
 // expand builds and validates the cells.
-func (s *Study) expand(base *scenario.Scenario, common []scenario.Setting) error {
+func (s *Study) expand(base *spec.Scenario, common []spec.Setting) error {
 	cells := 1
 	for _, a := range s.Axes {
 		if cells *= len(a.Labels); cells > maxCells {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/sim/saved"
 	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // Save returns everything needed to replay a run. If ctx is done, the run was interrupted, so the
@@ -30,8 +31,8 @@ func Save(ctx context.Context, o scenario.Outcome) (saved.Run, error) {
 }
 
 // Scenario parses the scenario of a saved run.
-func Scenario(r saved.Run) (*scenario.Scenario, error) {
-	s, err := scenario.Parse([]byte(r.Scenario))
+func Scenario(r saved.Run) (*spec.Scenario, error) {
+	s, err := spec.Parse([]byte(r.Scenario))
 	if err != nil {
 		return nil, fmt.Errorf("parse the scenario of the saved run: %w", err)
 	}

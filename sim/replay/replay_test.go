@@ -8,6 +8,8 @@ import (
 
 	"github.com/forebay/forebay/sim/saved"
 	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/measure"
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 const text = "workers: 1\nclients: 2\nmasters: 1\nduration: 8s\nrate: 3\nfiles: 3\nfileSize: 1KB\nmix: {read: 1, " +
@@ -16,7 +18,7 @@ const text = "workers: 1\nclients: 2\nmasters: 1\nduration: 8s\nrate: 3\nfiles: 
 // run runs the small scenario and saves it.
 func run(t *testing.T, seed uint64) saved.Run {
 	t.Helper()
-	s, err := scenario.Parse([]byte(text))
+	s, err := spec.Parse([]byte(text))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +90,7 @@ func TestInterrupted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r, err := Save(ctx, scenario.Outcome{Scenario: s, Report: &scenario.Report{History: "1"}}); err != nil ||
+	if r, err := Save(ctx, scenario.Outcome{Scenario: s, Report: &measure.Report{History: "1"}}); err != nil ||
 		r.History != "" {
 		t.Errorf("%v, %+v", err, r)
 	}

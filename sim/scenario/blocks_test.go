@@ -8,6 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/sim/scenario/internal/checks"
+	"github.com/forebay/forebay/sim/scenario/internal/ops"
+	"github.com/forebay/forebay/sim/scenario/internal/user"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -15,42 +19,44 @@ import (
 // TestCheckBlocks checks that checkBlocks passes on a healthy cluster. It must report blocks of
 // deleted files that workers still hold, and blocks that the block map lists for a dead worker.
 func TestCheckBlocks(t *testing.T) {
-	s := &Scenario{
-		Name: "blocks", Masters: 1, Workers: 2, Clients: 1, Racks: 1, Duration: time.Minute, Rate: 1, FileSize: 5000,
-		Mix: map[string]int{"write": 1}, WorkerLostAfter: time.Hour,
+	s := &spec.Scenario{
+		Name: "blocks", Masters: 1, Workers: 2, Clients: 1, Racks: 1, Duration: time.Minute,
+		Traffic: spec.Traffic{Rate: 1, Mix: map[string]int{"write": 1}},
+		Data:    spec.Data{FileSize: 5000},
+		Tuning:  spec.Tuning{WorkerLostAfter: time.Hour},
 	}
 	r := newRun(s, newWorld(t), Options{})
-	u := newUser(r, 0, r.w.NewNode("c1", r.cluster.NodeConfig(0)))
-	u.node.Go("user", func() {
-		if u.node.Sleep(context.Background(), warmUp) == nil && u.connect() {
+	u := user.New(r.State, 0, r.World.NewNode("c1", r.Cluster.NodeConfig(0)))
+	u.Node.Go("user", func() {
+		if u.Node.Sleep(context.Background(), spec.WarmUp) == nil && u.Connect() {
 			for range 10 {
-				ok(t, u.write(context.Background()))
+				ok(t, ops.ByName["write"](context.Background(), u))
 			}
 		}
 	})
 	judged := func(there map[dfs.InodeID]uint32, want string) {
 		t.Helper()
-		r.violations.Recorded, r.violations.Count = nil, 0
-		ok(t, r.checkBlocks(t.Context(), there))
-		if told := len(r.violations.Recorded) > 0; told != (want != "") ||
-			told && !strings.Contains(r.violations.Recorded[0].What, want) {
-			t.Errorf("%v, want %q", r.violations.Recorded, want)
+		r.Violations.Recorded, r.Violations.Count = nil, 0
+		ok(t, r.checker.CheckBlocks(t.Context(), there))
+		if told := len(r.Violations.Recorded) > 0; told != (want != "") ||
+			told && !strings.Contains(r.Violations.Recorded[0].What, want) {
+			t.Errorf("%v, want %q", r.Violations.Recorded, want)
 		}
 	}
-	ok(t, r.step(t.Context(), 10*time.Second))
-	n := len(r.heldBlocks())
+	ok(t, r.checker.Step(t.Context(), 10*time.Second))
+	n := len(r.checker.HeldBlocks())
 	if n < 5 || n > 10 { // Some files have a TTL that has already evicted their blocks.
 		t.Fatalf("workers hold %d blocks for 10 files", n)
 	}
 	judged(nil, "")
 	judged(map[dfs.InodeID]uint32{}, fmt.Sprintf("workers hold blocks of %d deleted files", n))
-	r.cluster.Workers[0].Crash()
+	r.Cluster.Workers[0].Crash()
 	judged(nil, fmt.Sprintf("the block map has %d blocks, but workers hold ", n))
 }
 
 // TestSessionProbeExists checks that sessionEnds names a registered probe.
 func TestSessionProbeExists(t *testing.T) {
-	if !slices.Contains(host.Probes(), sessionEnds) {
-		t.Errorf("no probe %q", sessionEnds)
+	if !slices.Contains(host.Probes(), checks.SessionEnds) {
+		t.Errorf("no probe %q", checks.SessionEnds)
 	}
 }

@@ -6,6 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/sim/scenario/internal/checks"
+	"github.com/forebay/forebay/sim/scenario/internal/faults"
+	"github.com/forebay/forebay/sim/scenario/internal/state"
+	"github.com/forebay/forebay/sim/scenario/internal/user"
+	"github.com/forebay/forebay/sim/scenario/measure"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/sim/world"
 )
 
@@ -21,7 +27,7 @@ func TestConvergenceIsChecked(t *testing.T) {
 			"19s, kind: wipe-worker, for: 1s}]", ""},
 		"a job that cannot start": {"jobs: [{kind: load, path: /nothing}]", "job load /nothing is not submitted"},
 	} {
-		s, err := Parse([]byte(fewReaders + "masters: 1\nsettle: 1s\n" + test.text))
+		s, err := spec.Parse([]byte(fewReaders + "masters: 1\nsettle: 1s\n" + test.text))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -42,22 +48,22 @@ func TestCheckCopies(t *testing.T) {
 		{"done", "failed"}: "",
 		{"failed", "done"}: "",
 	} {
-		s, err := Parse(
+		s, err := spec.Parse(
 			[]byte(fewReaders + "jobs: [{kind: copy, path: /shared, target: /a}, {kind: move, path: /a, target: /b}]"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		w := world.New(1)
 		r := newRun(s, w, Options{})
-		r.report.Jobs = []JobOutcome{{State: states[0]}, {State: states[1]}}
-		j := &checker{user: newUser(r, -1, w.NewNode("judge", world.NodeConfig{}))}
-		j.node.Go("judge", j.checkCopies)
+		jobs := []measure.JobOutcome{{State: states[0]}, {State: states[1]}}
+		j := &checks.Final{User: user.New(r.State, -1, w.NewNode("judge", world.NodeConfig{})), Jobs: jobs}
+		j.Node.Go("judge", j.CheckCopies)
 		if err := w.Sched.Run(time.Second); err != nil {
 			t.Error(err)
 		}
-		if (r.violations.Count == 0) != (want == "") ||
-			want != "" && !strings.Contains(r.violations.Recorded[0].String(), want) {
-			t.Errorf("%v: %v, want %q", states, r.violations.Recorded, want)
+		if (r.Violations.Count == 0) != (want == "") ||
+			want != "" && !strings.Contains(r.Violations.Recorded[0].String(), want) {
+			t.Errorf("%v: %v, want %q", states, r.Violations.Recorded, want)
 		}
 		w.Close()
 	}
@@ -73,7 +79,7 @@ func TestIneffectiveSettingsAreRejected(t *testing.T) {
 		"workerCache: 4KiB":                              "workerCache is 4096",
 		"model: model.json":                              "model: read model",
 	} {
-		if _, err := Parse([]byte(fewReaders + text)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := spec.Parse([]byte(fewReaders + text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
 	}
@@ -86,7 +92,7 @@ func TestSetFaults(t *testing.T) {
 	for seed := range uint64(10) {
 		a.SetFaults(seed, nil)
 		b.SetFaults(seed, nil)
-		if err := a.Check(); err != nil || len(a.Faults) != len(faultKinds) || !slices.Equal(a.Faults, b.Faults) {
+		if err := a.Check(); err != nil || len(a.Faults) != len(faults.ByKind) || !slices.Equal(a.Faults, b.Faults) {
 			t.Errorf("seed %d: %v: %v and %v", seed, err, a.Faults, b.Faults)
 		}
 	}
@@ -98,19 +104,23 @@ func TestSetFaults(t *testing.T) {
 // TestNetworkAndClockFaults checks that each fault takes effect and is fully undone, even when it
 // overlaps itself.
 func TestNetworkAndClockFaults(t *testing.T) {
-	for kind, lasts := range map[string]func(r *run) bool{
-		"lossy-network":       func(r *run) bool { return r.w.Net.Loss > 0 },
-		"deny-leader-inbound": func(r *run) bool { return r.w.Net.IsCut("m2", "m1") && !r.w.Net.IsCut("m1", "m2") },
-		"clock-jump":          func(r *run) bool { return r.cluster.Masters[0].Skew() != 0 },
+	for kind, lasts := range map[string]func(r *state.State) bool{
+		"lossy-network": func(r *state.State) bool { return r.World.Net.Loss > 0 },
+		"deny-leader-inbound": func(r *state.State) bool {
+			return r.World.Net.IsCut("m2", "m1") &&
+				!r.World.Net.IsCut("m1", "m2")
+		},
+		"clock-jump": func(r *state.State) bool { return r.Cluster.Masters[0].Skew() != 0 },
 	} {
 		w := world.New(1)
 		r := newRun(small(t), w, Options{})
-		first, second := faultKinds[kind](r, Fault{}, 0), faultKinds[kind](r, Fault{}, 0)
-		during := lasts(r)
+		first, second := faults.ByKind[kind](r.injector, spec.Fault{}, 0),
+			faults.ByKind[kind](r.injector, spec.Fault{}, 0)
+		during := lasts(r.State)
 		first()
 		second()
-		if !during || lasts(r) {
-			t.Errorf("%s: in effect during the fault: %v, afterwards: %v", kind, during, lasts(r))
+		if !during || lasts(r.State) {
+			t.Errorf("%s: in effect during the fault: %v, afterwards: %v", kind, during, lasts(r.State))
 		}
 		w.Close()
 	}

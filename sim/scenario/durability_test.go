@@ -7,6 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/sim/scenario/internal/faults"
+	"github.com/forebay/forebay/sim/scenario/internal/ops"
+	"github.com/forebay/forebay/sim/scenario/internal/state"
+	"github.com/forebay/forebay/sim/scenario/internal/user"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -14,38 +19,50 @@ import (
 // checks that the loss is reported as a violation unless an injected fault destroyed that very
 // replica.
 func TestLossIsExcusedOnlyByHits(t *testing.T) {
-	drop := func(r *run, holder int, f dfs.FileVersion) { r.cluster.Worker(holder).Store().Free(f.Inode, 0) }
-	fault := func(r *run, kind string, worker int) {
-		r.w.Sched.After(0, func() { r.w.Sched.After(time.Millisecond, faultKinds[kind](r, Fault{}, worker)) })
+	drop := func(r *state.State, holder int, f dfs.FileVersion) { r.Cluster.Worker(holder).Store().Free(f.Inode, 0) }
+	fault := func(r *state.State, kind string, worker int) {
+		r.World.Sched.After(0, func() {
+			r.World.Sched.After(time.Millisecond,
+				faults.ByKind[kind](faults.NewInjector(r, nil, nil), spec.Fault{}, worker))
+		})
 	}
 	for name, tt := range map[string]struct {
-		harm func(r *run, holder int, f dfs.FileVersion)
+		harm func(r *state.State, holder int, f dfs.FileVersion)
 		want string
 	}{
-		"its disk is wiped": {harm: func(r *run, holder int, _ dfs.FileVersion) { fault(r, "wipe-worker", holder) }},
-		"dropped, and its disk rots for 1 ms": {want: "has dropped", harm: func(r *run, holder int, f dfs.FileVersion) {
+		"its disk is wiped": {harm: func(r *state.State, holder int,
+			_ dfs.FileVersion) {
+			fault(r, "wipe-worker", holder)
+		}},
+		"dropped, and its disk rots for 1 ms": {want: "has dropped", harm: func(
+			r *state.State, holder int, f dfs.FileVersion,
+		) {
 			drop(r, holder, f)
 			fault(r, "silent-corruption", holder)
 		}},
-		"dropped, and another disk is wiped": {want: "has dropped", harm: func(r *run, holder int, f dfs.FileVersion) {
+		"dropped, and another disk is wiped": {want: "has dropped", harm: func(
+			r *state.State, holder int, f dfs.FileVersion,
+		) {
 			drop(r, holder, f)
 			fault(r, "wipe-worker", 1-holder)
 		}},
-		"dropped, and then its disk is wiped": {want: "data lost", harm: func(r *run, holder int, f dfs.FileVersion) {
+		"dropped, and then its disk is wiped": {want: "data lost", harm: func(
+			r *state.State, holder int, f dfs.FileVersion,
+		) {
 			drop(r, holder, f)
 			fault(r, "wipe-worker", holder)
 		}},
-		"made evictable": {want: "may evict", harm: func(r *run, holder int, f dfs.FileVersion) {
-			ok(t, r.cluster.Worker(holder).Store().SetPersisted(context.Background(), f.Inode, 0))
+		"made evictable": {want: "may evict", harm: func(r *state.State, holder int, f dfs.FileVersion) {
+			ok(t, r.Cluster.Worker(holder).Store().SetPersisted(context.Background(), f.Inode, 0))
 		}},
 	} {
-		report := runWithFinalCheck(t, func(ctx context.Context, u *user) {
+		report := runWithFinalCheck(t, func(ctx context.Context, u *user.User) {
 			// Settle long enough for the leader to stop waiting for a missing worker.
-			u.r.s.Settle = swarmSettle
-			u.r.writeTypes = []dfs.WriteType{dfs.WriteMustCache}
-			ok(t, u.write(ctx))
-			f := u.tree.File(u.tree.Files()[0]).Layout.File
-			tt.harm(u.r, u.r.workerWith(u.r.durable.Holders(dfs.BlockID{File: f})[0]), f)
+			u.Run.Spec.Settle = spec.SwarmSettle
+			u.Run.WriteTypes = []dfs.WriteType{dfs.WriteMustCache}
+			ok(t, ops.ByName["write"](ctx, u))
+			f := u.Tree.File(u.Tree.Files()[0]).Layout.File
+			tt.harm(u.Run, u.Run.Disks.WorkerWith(u.Run.Durable.Holders(dfs.BlockID{File: f})[0]), f)
 		})
 		found := slices.ContainsFunc(report.Violations, func(v string) bool { return strings.Contains(v, tt.want) })
 		if found != (tt.want != "") {
@@ -58,7 +75,7 @@ func TestLossIsExcusedOnlyByHits(t *testing.T) {
 // are restored from snapshots, has the same history every time.
 func TestPebbleIsDeterministic(t *testing.T) {
 	s := small(t)
-	s.InodeStore, s.SnapshotEntries, s.Settle = inodeStorePebble, 10, 10*time.Second
+	s.InodeStore, s.SnapshotEntries, s.Settle = spec.InodeStorePebble, 10, 10*time.Second
 	first := mustRun(t, s, 7)
 	if first.ViolationCount > 0 || first.Probes["a follower gets a snapshot"] == 0 {
 		t.Errorf("violations %q, probes %v", first.Violations, first.Probes)
@@ -68,21 +85,8 @@ func TestPebbleIsDeterministic(t *testing.T) {
 	}
 }
 
-// TestProfiles checks that profiles name only operations and faults that exist, and that an unknown
-// profile is an error.
-func TestProfiles(t *testing.T) {
-	for _, p := range profiles {
-		for _, name := range slices.Concat(p.operations, p.moreOperations) {
-			if operations[name] == nil {
-				t.Errorf("profile %s: no operation %q", p.name, name)
-			}
-		}
-		for _, kind := range slices.Concat(p.faults, p.oneOf, p.moreFaults) {
-			if faultKinds[kind] == nil {
-				t.Errorf("profile %s: no fault %q", p.name, kind)
-			}
-		}
-	}
+// TestUnknownProfile checks that a sweep refuses a profile that does not exist.
+func TestUnknownProfile(t *testing.T) {
 	if _, err := RunSweep(t.Context(), SweepOptions{Count: 1, Profile: "none"}, nil); err == nil {
 		t.Error("an unknown profile is accepted")
 	}

@@ -6,13 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"reflect"
-	"sync"
-	"time"
 
-	"go.yaml.in/yaml/v3"
-
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/workloads"
@@ -21,126 +16,37 @@ import (
 
 // This file runs a generator from package workloads on the simulated clients.
 
-// generator returns the workload that Scenario.Workload describes, or nil if there is none. It has
-// the run's seed, unless it sets its own.
-func (s *Scenario) generator(seed uint64) (*workloads.Workload, error) {
-	if s.Workload == nil {
-		return nil, nil
-	}
-	values := map[string]any{"seed": seed}
-	maps.Copy(values, s.Workload)
-	text, err := yaml.Marshal(values)
-	if err != nil {
-		return nil, err
-	}
-	return workloads.Parse("of the scenario", text)
-}
-
-// checkGenerator validates Scenario.Workload, and refuses the keys that it makes meaningless.
-func (s *Scenario) checkGenerator() error {
-	if !reflect.ValueOf(s.workload()).IsZero() || len(s.Groups)+len(s.WriteTypes) > 0 || s.Files != 0 ||
-		s.FileSize != 0 || s.LargeSize != 0 {
-		return errors.New("rate, batch, order, hot, zipf, mix, groups, files, fileSize, largeSize and writeTypes " +
-			"cannot be combined with workload: use its own keys, such as workload.files")
-	}
-	size, err := s.generatorSize()
-	if err == nil && size.trace.Duration+warmUp >= s.Duration {
-		return fmt.Errorf("the workload needs more than %v: raise duration", size.trace.Duration+warmUp)
-	}
-	return err
-}
-
-// Notes returns what the user should know before a run: the comments at the start of its trace,
-// which say whether the trace is sampled or incomplete.
-func (s *Scenario) Notes() (notes []string) {
-	if s.Workload != nil {
-		size, _ := s.generatorSize() // Check reports any error.
-		for _, comment := range size.trace.Comments {
-			notes = append(notes, fmt.Sprintf("note from the trace: %q", comment))
-		}
-	}
-	return notes
-}
-
-// workloadSize describes a workload without holding it in memory.
-type workloadSize struct {
-	files               int
-	trace               workloads.Trace
-	bytes, writtenBytes int64
-}
-
-// lastSize caches one result of generatorSize. An experiment checks many scenarios with the same
-// workload, and parsing a long trace takes seconds.
-var lastSize struct {
-	sync.Mutex
-	keys string
-	workloadSize
-}
-
-// generatorSize validates Scenario.Workload and returns its size.
-func (s *Scenario) generatorSize() (workloadSize, error) {
-	lastSize.Lock()
-	defer lastSize.Unlock()
-	if keys := fmt.Sprintf("%#v", s.Workload); keys != lastSize.keys {
-		w, err := s.generator(1)
-		if err != nil {
-			return workloadSize{}, err
-		}
-		lastSize.files, lastSize.bytes, lastSize.writtenBytes = w.Size()
-		lastSize.keys, lastSize.trace = keys, w.Trace()
-	}
-	return lastSize.workloadSize, nil
-}
-
 // startGenerator puts the workload's data set in the under store, and starts the workload.
 func (r *run) startGenerator(seed uint64) error {
-	w, err := r.s.generator(seed)
+	w, err := r.Spec.Generator(seed)
 	if err != nil {
 		return err
 	}
 	for f := range w.DataSet() {
-		if err := r.cluster.Store.Put(f.Name, f.Content(), f.Size); err != nil {
+		if err := r.Cluster.Store.Put(f.Name, f.Content(), f.Size); err != nil {
 			return fmt.Errorf("add %s to the under store: %w", f.Name, err)
 		}
 	}
 	// The generator's own machine must not be the bottleneck.
-	n := r.w.NewNode("generator", world.NodeConfig{Cores: 16})
-	r.working++
-	r.generatorErr = fmt.Errorf("the workload did not finish within %v: raise duration", r.s.Duration)
+	n := r.World.NewNode("generator", world.NodeConfig{Cores: 16})
+	r.Working++
+	r.generatorErr = fmt.Errorf("the workload did not finish within %v: raise duration", r.Spec.Duration)
 	n.Go("workload", func() {
 		ctx := context.Background()
-		_ = n.Sleep(ctx, warmUp)
-		for _, u := range r.users {
-			u.connect()
+		_ = n.Sleep(ctx, spec.WarmUp)
+		for _, u := range r.users.All {
+			u.Connect()
 		}
-		_, err := w.Run(ctx, n, &roundRobin{r: r}, r.watchPhase)
+		_, err := w.Run(ctx, n, &roundRobin{r: r}, r.meter.WatchPhase)
 		if r.generatorErr = nil; errors.Is(err, workloads.ErrWrongData) {
-			r.violations.Report("contents", "%v", err)
+			r.Violations.Report("contents", "%v", err)
 		} else if err != nil {
 			r.generatorErr = fmt.Errorf("the workload stopped at its first failed operation: %w", err)
 		}
-		r.endMeasurement()
-		r.working--
+		r.meter.End()
+		r.Working--
 	})
 	return nil
-}
-
-// watchPhase implements workloads.Watcher. It reports the generator's own rate and latencies, which
-// include the time that an operation waited for a free thread.
-func (r *run) watchPhase(p *workloads.Phase) (end func(ok bool)) {
-	before := r.readCounters()
-	return func(ok bool) {
-		if !ok {
-			return
-		}
-		m := r.readCounters().since(before, p.Items, 0, func(q float64) time.Duration {
-			return time.Duration(p.Latency().ValueAtQuantile(100 * q))
-		})
-		if p.Utilization > 0 {
-			m["utilization_pct"] = 100 * p.Utilization
-		}
-		r.report.Phases = append(r.report.Phases, Phase{p.Label(), m})
-	}
 }
 
 // roundRobin is a workloads.Target that gives each operation to the next client.
@@ -151,13 +57,13 @@ type roundRobin struct {
 
 // begin starts an operation. end records its outcome and returns its argument.
 func (t *roundRobin) begin(name string) (_ target.Forebay, end func(error) error) {
-	u := t.r.users[t.next%len(t.r.users)]
+	u := t.r.users.All[t.next%len(t.r.users.All)]
 	t.next++
-	before, span := t.r.w.Sched.Elapsed(), u.traceOperation(name)
-	writeType, _ := dfs.ParseWriteType(t.r.settings.Client.WriteType) // The settings are valid.
-	return target.Forebay{Client: u.c, Root: "/", WriteType: writeType}, func(err error) error {
-		span.End(t.r.w.Sched.Elapsed(), errorText(err))
-		t.r.recordOperation(name, before, err)
+	before, span := t.r.World.Sched.Elapsed(), u.TraceOperation(name)
+	writeType, _ := dfs.ParseWriteType(t.r.Settings.Client.WriteType) // The settings are valid.
+	return target.Forebay{Client: u.Client, Root: "/", WriteType: writeType}, func(err error) error {
+		span.End(t.r.World.Sched.Elapsed(), errorText(err))
+		t.r.meter.RecordOperation(name, before, err)
 		return err
 	}
 }

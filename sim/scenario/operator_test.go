@@ -4,12 +4,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // TestHotFilePolicy checks that a hot file gains replicas up to the policy's limit and returns to
 // one when it cools, and that a group is active only between From and Until.
 func TestHotFilePolicy(t *testing.T) {
-	s, err := Parse([]byte(`
+	s, err := spec.Parse([]byte(`
 workers: 6
 clients: 24
 duration: 85s
@@ -44,7 +46,7 @@ groups:
 // TestJobs checks that a scenario's job runs and appears in the report, and that a policy restores
 // replicas after a zone is lost.
 func TestJobs(t *testing.T) {
-	s, err := Parse([]byte(`
+	s, err := spec.Parse([]byte(`
 workers: 6
 clients: 2
 racks: 6
@@ -99,7 +101,7 @@ func TestPoliciesAreChecked(t *testing.T) {
 		if !strings.Contains(text, "groups") {
 			text += "\nrate: 1\nmix: {stat: 1}"
 		}
-		if _, err := Parse([]byte("workers: 1\nclients: 1\nduration: 10s\n" + text)); err == nil ||
+		if _, err := spec.Parse([]byte("workers: 1\nclients: 1\nduration: 10s\n" + text)); err == nil ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
@@ -121,7 +123,7 @@ func TestColdDataMoves(t *testing.T) {
 // TestPersistBrownout runs the persist-brownout scenario with few writers, and checks that all
 // acknowledged data reaches the under store.
 func TestPersistBrownout(t *testing.T) {
-	s, err := Load("persist-brownout")
+	s, err := spec.Load("persist-brownout")
 	ok(t, err)
 	s.Workers, s.Clients = 4, 8
 	r := mustRun(t, s, 1)

@@ -6,6 +6,9 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/sim/oracle"
+	"github.com/forebay/forebay/sim/scenario/internal/ops"
+	"github.com/forebay/forebay/sim/scenario/internal/user"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -15,16 +18,17 @@ func TestLongOperationsFinish(t *testing.T) {
 	for _, kind := range []dfs.WriteType{
 		dfs.WriteMustCache, dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough,
 	} {
-		s := &Scenario{
-			Name: "stories", Masters: 1, Workers: 2, Clients: 4, Racks: 1, Duration: 40 * time.Second, Rate: 2,
-			Files: 3, FileSize: 5000,
-			MetadataCache: true, WriteTypes: map[string]int{kind.String(): 1}, Mix: map[string]int{"write": 1},
+		s := &spec.Scenario{
+			Name: "stories", Masters: 1, Workers: 2, Clients: 4, Racks: 1, Duration: 40 * time.Second,
+			Traffic: spec.Traffic{Rate: 2, Mix: map[string]int{"write": 1}},
+			Data:    spec.Data{Files: 3, FileSize: 5000, WriteTypes: map[string]int{kind.String(): 1}},
+			Tuning:  spec.Tuning{MetadataCache: true},
 		}
-		for _, name := range longOperations {
+		for _, name := range spec.LongOperations {
 			s.Mix[name] = 1
 		}
 		report := mustRun(t, s, 1)
-		for _, name := range longOperations {
+		for _, name := range spec.LongOperations {
 			if k := report.Kinds[name]; k == nil || k.Failed > 0 {
 				t.Errorf("%v: %s: %+v", kind, name, k)
 			}
@@ -38,14 +42,14 @@ func TestLongOperationsFinish(t *testing.T) {
 // TestReadersDetectWrongContent checks that readRanges and walk detect a file with another write's
 // content.
 func TestReadersDetectWrongContent(t *testing.T) {
-	inCluster(t, 0, func(ctx context.Context, u *user) {
-		ok(t, u.write(ctx))
-		p, _ := u.pickOwn()
-		ok(t, u.c.WriteFile(ctx, string(p), oracle.Content{Name: p, Write: 77, Size: 5000}.Bytes()))
+	inCluster(t, 0, func(ctx context.Context, u *user.User) {
+		ok(t, ops.ByName["write"](ctx, u))
+		p, _ := u.PickOwn()
+		ok(t, u.Client.WriteFile(ctx, string(p), oracle.Content{Name: p, Write: 77, Size: 5000}.Bytes()))
 		for _, name := range []string{"read-ranges", "walk"} {
 			for range 10 {
-				before := u.r.violations.Count
-				if ok(t, operations[name](u, ctx)); u.r.violations.Count == before {
+				before := u.Run.Violations.Count
+				if ok(t, ops.ByName[name](ctx, u)); u.Run.Violations.Count == before {
 					t.Errorf("%s did not detect the wrong content", name)
 				}
 			}
@@ -57,8 +61,8 @@ func TestReadersDetectWrongContent(t *testing.T) {
 // contradicts an earlier step.
 func TestRunStepsStops(t *testing.T) {
 	for kind, want := range map[dfs.Kind]int{dfs.Unavailable: 0, dfs.NotFound: 1} {
-		report := inCluster(t, 0, func(_ context.Context, u *user) {
-			err := u.runSteps("test", "/f",
+		report := inCluster(t, 0, func(_ context.Context, u *user.User) {
+			err := u.RunSteps("test", "/f",
 				func() error { return dfs.Errorf(kind, "step", "/f", "no") },
 				func() error { t.Error("a step ran after an error"); return nil })
 			if !dfs.IsKind(err, kind) {
@@ -73,9 +77,10 @@ func TestRunStepsStops(t *testing.T) {
 
 // TestActivity checks the throughput history where no other reads can make up for a missing one.
 func TestActivity(t *testing.T) {
-	report := mustRun(t, &Scenario{
-		Name: "activity", Masters: 3, Workers: 2, Clients: 1, Racks: 1, Duration: time.Minute, Rate: 1,
-		Files: 3, FileSize: 5000, Mix: map[string]int{"activity": 1},
+	report := mustRun(t, &spec.Scenario{
+		Name: "activity", Masters: 3, Workers: 2, Clients: 1, Racks: 1, Duration: time.Minute,
+		Traffic: spec.Traffic{Rate: 1, Mix: map[string]int{"activity": 1}},
+		Data:    spec.Data{Files: 3, FileSize: 5000},
 	}, 1)
 	if k := report.Kinds["activity"]; k == nil || k.Failed > 0 || len(report.Violations) > 0 {
 		t.Errorf("%+v, %v", k, report.Violations)

@@ -3,48 +3,80 @@ package scenario
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/sim/oracle"
+	"github.com/forebay/forebay/sim/scenario/internal/faults"
+	"github.com/forebay/forebay/sim/scenario/internal/ops"
+	"github.com/forebay/forebay/sim/scenario/internal/state"
+	"github.com/forebay/forebay/sim/scenario/internal/user"
+	"github.com/forebay/forebay/sim/scenario/measure"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
 
 // inCluster runs do as a user of a healthy, started cluster with the given number of shared files.
-func inCluster(t *testing.T, files int, do func(ctx context.Context, u *user)) *Report {
+func inCluster(t *testing.T, files int, do func(ctx context.Context, u *user.User)) *measure.Report {
 	t.Helper()
-	s := &Scenario{
-		Name: "quiet", Masters: 3, Workers: 2, Clients: 1, Racks: 3, Duration: 30 * time.Second, Rate: 0.001,
-		Files: files, FileSize: 5000,
-		Mix: map[string]int{"stat": 1}, Faults: []Fault{{At: 5 * time.Second, Kind: "test"}},
+	s := &spec.Scenario{
+		Name: "quiet", Masters: 3, Workers: 2, Clients: 1, Racks: 3, Duration: 30 * time.Second,
+		Faults:  []spec.Fault{{At: 5 * time.Second, Kind: "test"}},
+		Traffic: spec.Traffic{Rate: 0.001, Mix: map[string]int{"stat": 1}},
+		Data:    spec.Data{Files: files, FileSize: 5000},
 	}
 	ended := false
-	faultKinds["test"] = func(r *run, _ Fault, _ int) func() {
-		u := newUser(r, 99, r.w.NewNode("tester", r.cluster.NodeConfig(0)))
-		u.node.Go("test", func() {
-			ctx, cancel := u.node.WithTimeout(context.Background(), 20*time.Second)
+	remove := addTestFault(func(r *faults.Injector, _ spec.Fault, _ int) func() {
+		u := user.New(r.State, 99, r.World.NewNode("tester", r.Cluster.NodeConfig(0)))
+		u.Node.Go("test", func() {
+			ctx, cancel := u.Node.WithTimeout(context.Background(), 20*time.Second)
 			defer cancel()
-			c, err := r.cluster.Client(u.node)
+			c, err := r.Cluster.Client(u.Node)
 			if err != nil {
 				t.Error(err)
 				return
 			}
-			u.c = c
+			u.Client = c
 			do(ctx, u)
 			ended = true
 		})
 		return func() {}
-	}
-	defer delete(faultKinds, "test")
+	})
+	defer remove()
 	report := mustRun(t, s, 1)
 	if !ended {
 		t.Error("the test goroutine did not finish")
 	}
 	return report
+}
+
+// addTestFault adds the fault kind "test", and returns a function that removes it.
+func addTestFault(inject func(*faults.Injector, spec.Fault, int) func()) (remove func()) {
+	known := spec.FaultKinds
+	spec.FaultKinds = append(slices.Clip(known), "test")
+	faults.ByKind["test"] = inject
+
+	return func() {
+		spec.FaultKinds = known
+		delete(faults.ByKind, "test")
+	}
+}
+
+// TestEverythingIsImplemented checks that a scenario can name exactly the operations and faults
+// that exist.
+func TestEverythingIsImplemented(t *testing.T) {
+	names := slices.Sorted(slices.Values(spec.OperationNames()))
+	if got := slices.Sorted(maps.Keys(ops.ByName)); !slices.Equal(got, names) {
+		t.Errorf("the operations are %v, want %v", got, names)
+	}
+
+	if got := slices.Sorted(maps.Keys(faults.ByKind)); !slices.Equal(got, spec.FaultNames()) {
+		t.Errorf("the faults are %v, want %v", got, spec.FaultNames())
+	}
 }
 
 func ok(t *testing.T, err error) {
@@ -59,49 +91,50 @@ func ok(t *testing.T, err error) {
 func TestOracles(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		harm func(t *testing.T, ctx context.Context, u *user, p dfs.Path)
-		look func(ctx context.Context, u *user) error
+		harm func(t *testing.T, ctx context.Context, u *user.User, p dfs.Path)
+		look func(ctx context.Context, u *user.User) error
 		want string
 	}{
-		{"an own file is missing", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
-			ok(t, u.c.Remove(ctx, string(p), client.RemoveOptions{}))
+		{"an own file is missing", func(t *testing.T, ctx context.Context, u *user.User, p dfs.Path) {
+			ok(t, u.Client.Remove(ctx, string(p), client.RemoveOptions{}))
 		}, checkFirst, "is lost"},
-		{"another write's bytes", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
-			ok(t, u.c.Remove(ctx, string(p), client.RemoveOptions{}))
-			ok(t, u.c.WriteFile(ctx, string(p), oracle.Content{Name: p, Write: 77, Size: 5000}.Bytes()))
+		{"another write's bytes", func(t *testing.T, ctx context.Context, u *user.User, p dfs.Path) {
+			ok(t, u.Client.Remove(ctx, string(p), client.RemoveOptions{}))
+			ok(t, u.Client.WriteFile(ctx, string(p), oracle.Content{Name: p, Write: 77, Size: 5000}.Bytes()))
 		}, checkFirst, "wrong bytes"},
-		{"a shorter file", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
-			ok(t, u.c.Remove(ctx, string(p), client.RemoveOptions{}))
-			ok(t, u.c.WriteFile(ctx, string(p), u.tree.File(p).Bytes()[:4999]))
+		{"a shorter file", func(t *testing.T, ctx context.Context, u *user.User, p dfs.Path) {
+			ok(t, u.Client.Remove(ctx, string(p), client.RemoveOptions{}))
+			ok(t, u.Client.WriteFile(ctx, string(p), u.Tree.File(p).Bytes()[:4999]))
 		}, checkFirst, "wrong bytes"},
-		{"one entry too few", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
-			ok(t, u.write(ctx))
-			ok(t, u.c.Remove(ctx, string(p), client.RemoveOptions{}))
-		}, func(ctx context.Context, u *user) error { return u.list(ctx) }, "lacks"},
-		{"rename of a missing file", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
-			ok(t, u.c.Remove(ctx, string(p), client.RemoveOptions{}))
-		}, func(ctx context.Context, u *user) error { return u.rename(ctx) }, "applied twice"},
-		{"removal of a missing file", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
-			ok(t, u.c.Remove(ctx, string(p), client.RemoveOptions{}))
-		}, func(ctx context.Context, u *user) error { return u.remove(ctx) }, "applied twice"},
-		{"a world-writable directory", func(t *testing.T, ctx context.Context, u *user, p dfs.Path) {
+		{"one entry too few", func(t *testing.T, ctx context.Context, u *user.User, p dfs.Path) {
+			ok(t, ops.ByName["write"](ctx, u))
+			ok(t, u.Client.Remove(ctx, string(p), client.RemoveOptions{}))
+		}, func(ctx context.Context, u *user.User) error { return ops.ByName["list"](ctx, u) }, "lacks"},
+		{"rename of a missing file", func(t *testing.T, ctx context.Context, u *user.User, p dfs.Path) {
+			ok(t, u.Client.Remove(ctx, string(p), client.RemoveOptions{}))
+		}, func(ctx context.Context, u *user.User) error { return ops.ByName["rename"](ctx, u) }, "applied twice"},
+		{"removal of a missing file", func(t *testing.T, ctx context.Context, u *user.User, p dfs.Path) {
+			ok(t, u.Client.Remove(ctx, string(p), client.RemoveOptions{}))
+		}, func(ctx context.Context, u *user.User) error { return ops.ByName["remove"](ctx, u) }, "applied twice"},
+		{"a world-writable directory", func(t *testing.T, ctx context.Context, u *user.User, p dfs.Path) {
 			mode := uint32(0o777)
-			ok(t, u.c.SetAttr(ctx, string(p.Parent()), client.Attributes{Mode: &mode}))
-		}, func(ctx context.Context, u *user) error { return u.deniedAccess(ctx) }, "was removed without permission"},
-		{"a shared file is missing", func(t *testing.T, ctx context.Context, u *user, _ dfs.Path) {
-			ok(t, u.c.Remove(ctx, string(sharedPath(0)), client.RemoveOptions{}))
+			ok(t, u.Client.SetAttr(ctx, string(p.Parent()), client.Attributes{Mode: &mode}))
+		}, func(ctx context.Context, u *user.User) error { return ops.ByName["denied-access"](ctx, u) },
+			"was removed without permission"},
+		{"a shared file is missing", func(t *testing.T, ctx context.Context, u *user.User, _ dfs.Path) {
+			ok(t, u.Client.Remove(ctx, string(spec.SharedPath(0)), client.RemoveOptions{}))
 		}, statShared, "status of"},
-		{"a shared file has another length", func(t *testing.T, ctx context.Context, u *user, _ dfs.Path) {
-			ok(t, u.c.Remove(ctx, string(sharedPath(0)), client.RemoveOptions{}))
-			ok(t, u.c.WriteFile(ctx, string(sharedPath(0)), []byte("short")))
+		{"a shared file has another length", func(t *testing.T, ctx context.Context, u *user.User, _ dfs.Path) {
+			ok(t, u.Client.Remove(ctx, string(spec.SharedPath(0)), client.RemoveOptions{}))
+			ok(t, u.Client.WriteFile(ctx, string(spec.SharedPath(0)), []byte("short")))
 		}, statShared, "status of"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for _, harm := range []bool{true, false} {
-				r := inCluster(t, 1, func(ctx context.Context, u *user) {
-					ok(t, u.write(ctx))
+				r := inCluster(t, 1, func(ctx context.Context, u *user.User) {
+					ok(t, ops.ByName["write"](ctx, u))
 					if harm {
-						c.harm(t, ctx, u, u.tree.Files()[0])
+						c.harm(t, ctx, u, u.Tree.Files()[0])
 					}
 					_ = c.look(ctx, u)
 				})
@@ -119,54 +152,54 @@ func TestOracles(t *testing.T) {
 }
 
 // checkFirst reads and verifies the user's first file.
-func checkFirst(ctx context.Context, u *user) error {
-	p := u.tree.Files()[0]
-	got, err := u.c.ReadFile(ctx, string(p))
+func checkFirst(ctx context.Context, u *user.User) error {
+	p := u.Tree.Files()[0]
+	got, err := u.Client.ReadFile(ctx, string(p))
 	if dfs.IsKind(err, dfs.NotFound) {
-		u.tree.ReportLost(p, err)
+		u.Tree.ReportLost(p, err)
 	}
 	if err == nil {
-		oracle.Contents{Log: u.r.violations}.CheckRead(u.id, p, u.tree.File(p).Content, got, 0, u.tree.File(p).Size)
+		oracle.Contents{Log: u.Run.Violations}.CheckRead(u.ID, p, u.Tree.File(p).Content, got, 0, u.Tree.File(p).Size)
 	}
 	return err
 }
 
 // statShared clears the user's model, so that stat picks a shared file.
-func statShared(ctx context.Context, u *user) error {
-	u.tree = oracle.Tree{Log: u.r.violations, Client: u.id}
-	return u.stat(ctx)
+func statShared(ctx context.Context, u *user.User) error {
+	u.Tree = oracle.Tree{Log: u.Run.Violations, Client: u.ID}
+	return ops.ByName["stat"](ctx, u)
 }
 
 // TestModelTracksOperations checks that the user's model matches the cluster after every kind of
 // operation, and that no outcome is indeterminate without faults.
 func TestModelTracksOperations(t *testing.T) {
-	r := inCluster(t, 2, func(ctx context.Context, u *user) {
-		ok(t, u.write(ctx))
-		if f := u.tree.File("/own/99/1"); f == nil || f.Size != 5000 || f.Name != "/own/99/1" {
-			t.Fatalf("after a write: %v", u.tree.Files())
+	r := inCluster(t, 2, func(ctx context.Context, u *user.User) {
+		ok(t, ops.ByName["write"](ctx, u))
+		if f := u.Tree.File("/own/99/1"); f == nil || f.Size != 5000 || f.Name != "/own/99/1" {
+			t.Fatalf("after a write: %v", u.Tree.Files())
 		}
-		for _, name := range operationNames() {
+		for _, name := range spec.OperationNames() {
 			if name == "job" || name == "mirror" || name == "external-symlink" || name == "import" {
 				// These operations need job executors, which this cluster lacks.
 				// TestLongOperationsFinish covers them.
 				continue
 			}
 			for range 6 {
-				if err := operations[name](u, ctx); err != nil && name != "contended-create" &&
+				if err := ops.ByName[name](ctx, u); err != nil && name != "contended-create" &&
 					name != "register-read" && name != "ttl" {
 					t.Errorf("%s: %v", name, err)
 				}
 			}
-			if u.tree.Len() == 0 {
-				ok(t, u.write(ctx))
+			if u.Tree.Len() == 0 {
+				ok(t, ops.ByName["write"](ctx, u))
 			}
 		}
-		for _, p := range u.tree.Files() {
-			ok(t, u.statOwn(ctx, p))
-			ok(t, u.readAndCheck(ctx, p, u.tree.File(p)))
+		for _, p := range u.Tree.Files() {
+			ok(t, u.StatOwn(ctx, p))
+			ok(t, u.ReadAndCheck(ctx, p, u.Tree.File(p)))
 		}
-		if len(u.tree.Indeterminates()) > 0 {
-			t.Errorf("indeterminate operations without a fault: %+v", u.tree.Indeterminates())
+		if len(u.Tree.Indeterminates()) > 0 {
+			t.Errorf("indeterminate operations without a fault: %+v", u.Tree.Indeterminates())
 		}
 	})
 	if r.ViolationCount > 0 {
@@ -181,24 +214,24 @@ func TestFailuresAreIndeterminate(t *testing.T) {
 		"write", "write-large", "overwrite", "rename", "replace", "remove", "mkdir", "movedir",
 		"rmtree", "chmod", "xattr",
 	} {
-		r := inCluster(t, 1, func(ctx context.Context, u *user) {
+		r := inCluster(t, 1, func(ctx context.Context, u *user.User) {
 			for range 3 {
-				ok(t, u.write(ctx))
+				ok(t, ops.ByName["write"](ctx, u))
 			}
-			ok(t, u.mkdir(ctx))
-			late, cancel := u.node.WithTimeout(ctx, time.Nanosecond)
+			ok(t, ops.ByName["mkdir"](ctx, u))
+			late, cancel := u.Node.WithTimeout(ctx, time.Nanosecond)
 			defer cancel()
-			ok(t, u.node.Sleep(ctx, time.Second))
-			for len(u.tree.Indeterminates()) == 0 {
+			ok(t, u.Node.Sleep(ctx, time.Second))
+			for len(u.Tree.Indeterminates()) == 0 {
 				// Loop, because replace does nothing if it picks the same file twice.
-				_ = operations[name](u, late)
+				_ = ops.ByName[name](late, u)
 			}
-			for p := range u.tree.Indeterminates()[0].States[0] {
-				if u.tree.File(p) != nil || !u.tree.IsIndeterminate(p) {
+			for p := range u.Tree.Indeterminates()[0].States[0] {
+				if u.Tree.File(p) != nil || !u.Tree.IsIndeterminate(p) {
 					t.Errorf("%s: %s is still in the model, or is not indeterminate", name, p)
 				}
 			}
-			ok(t, u.list(ctx))
+			ok(t, ops.ByName["list"](ctx, u))
 		})
 		if r.ViolationCount > 0 {
 			t.Errorf("%s: %q", name, r.Violations)
@@ -208,9 +241,9 @@ func TestFailuresAreIndeterminate(t *testing.T) {
 
 // TestNothingToDo checks that operations succeed when there is no file to work on.
 func TestNothingToDo(t *testing.T) {
-	r := inCluster(t, 0, func(ctx context.Context, u *user) {
+	r := inCluster(t, 0, func(ctx context.Context, u *user.User) {
 		for _, name := range []string{"stat", "read", "rename", "remove", "list"} {
-			if err := operations[name](u, ctx); err != nil {
+			if err := ops.ByName[name](ctx, u); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
@@ -223,8 +256,8 @@ func TestNothingToDo(t *testing.T) {
 // TestFaultEffects checks that each fault takes effect, rotates through its targets, and is fully
 // undone when it ends.
 func TestFaultEffects(t *testing.T) {
-	alive := func(r *run) (dead []string) {
-		for _, n := range r.w.Nodes() {
+	alive := func(r *state.State) (dead []string) {
+		for _, n := range r.World.Nodes() {
 			if !n.Alive() {
 				dead = append(dead, n.Name())
 			}
@@ -233,28 +266,28 @@ func TestFaultEffects(t *testing.T) {
 	}
 	for _, c := range []struct {
 		kind  string
-		check func(r *run, n int) string // describes what is wrong during the fault, or returns ""
+		check func(r *state.State, n int) string // describes what is wrong during the fault, or returns ""
 	}{
-		{"restart-worker", func(r *run, n int) string {
+		{"restart-worker", func(r *state.State, n int) string {
 			if dead := alive(r); !slices.Equal(dead, []string{fmt.Sprint("w", n%3+1)}) {
 				return fmt.Sprint("dead: ", dead)
 			}
 			return ""
 		}},
-		{"kill-leader", func(r *run, _ int) string {
+		{"kill-leader", func(r *state.State, _ int) string {
 			if dead := alive(r); len(dead) != 1 || !strings.HasPrefix(dead[0], "m") {
 				return fmt.Sprint("dead: ", dead)
 			}
 			return ""
 		}},
-		{"cut-zone", func(r *run, _ int) string {
+		{"cut-zone", func(r *state.State, _ int) string {
 			return reach(r, "w2", "w1", false) + reach(r, "w2", "m2", false) + reach(r, "w1", "m2", true)
 		}},
-		{"cut-client", func(r *run, n int) string {
+		{"cut-client", func(r *state.State, n int) string {
 			c := fmt.Sprint("c", 2-n%2)
 			return oneWay(r, "m1", c, false) + oneWay(r, c, "m1", true) + reach(r, c, "w1", true)
 		}},
-		{"cut-leader", func(r *run, _ int) string {
+		{"cut-leader", func(r *state.State, _ int) string {
 			cut := 0
 			for _, m := range []string{"m1", "m2", "m3"} {
 				if reach(r, m, map[string]string{"m1": "m2", "m2": "m3", "m3": "m1"}[m], true) != "" {
@@ -268,31 +301,32 @@ func TestFaultEffects(t *testing.T) {
 		}},
 	} {
 		t.Run(c.kind, func(t *testing.T) {
-			begin, times := faultKinds[c.kind], 0
-			defer func() { faultKinds[c.kind] = begin }()
-			faultKinds[c.kind] = func(r *run, f Fault, n int) func() {
+			begin, times := faults.ByKind[c.kind], 0
+			defer func() { faults.ByKind[c.kind] = begin }()
+			faults.ByKind[c.kind] = func(r *faults.Injector, f spec.Fault, n int) func() {
 				end := begin(r, f, n)
 				if n != times {
 					t.Errorf("occurrence number %d, want %d", n, times)
 				}
 				times++
-				if wrong := c.check(r, n); wrong != "" {
+				if wrong := c.check(r.State, n); wrong != "" {
 					t.Errorf("time %d: %s", n, wrong)
 				}
 				return func() {
 					end()
-					if dead := alive(r); len(dead) > 0 || reach(r, "w2", "m2", true) != "" ||
-						oneWay(r, "m1", "c1", true) != "" || oneWay(r, "m1", "c2", true) != "" {
+					if dead := alive(r.State); len(dead) > 0 || reach(r.State, "w2", "m2", true) != "" ||
+						oneWay(r.State, "m1", "c1", true) != "" || oneWay(r.State, "m1", "c2", true) != "" {
 						t.Errorf("after occurrence %d: nodes %v are down, or a link is still cut", n, dead)
 					}
 				}
 			}
-			s := &Scenario{
-				Name: "f", Masters: 3, Workers: 3, Clients: 2, Racks: 3, Duration: 30 * time.Second, Rate: 1,
-				Files: 5, FileSize: 100,
-				Mix: map[string]int{"stat": 1, "write": 1}, Faults: []Fault{
+			s := &spec.Scenario{
+				Name: "f", Masters: 3, Workers: 3, Clients: 2, Racks: 3, Duration: 30 * time.Second,
+				Faults: []spec.Fault{
 					{At: 5 * time.Second, Every: 6 * time.Second, For: time.Second, Kind: c.kind, Zone: "z1"},
 				},
+				Traffic: spec.Traffic{Rate: 1, Mix: map[string]int{"stat": 1, "write": 1}},
+				Data:    spec.Data{Files: 5, FileSize: 100},
 			}
 			r := mustRun(t, s, 3)
 			if r.Faults != 5 || times != 5 || r.ViolationCount > 0 {
@@ -305,18 +339,18 @@ func TestFaultEffects(t *testing.T) {
 // TestFaultsHealIndependently checks that ending one fault leaves the partitions of another in
 // place.
 func TestFaultsHealIndependently(t *testing.T) {
-	inCluster(t, 0, func(_ context.Context, u *user) {
+	inCluster(t, 0, func(_ context.Context, u *user.User) {
 		ends := map[string]func(){}
 		for _, kind := range []string{"cut-zone", "cut-leader"} {
-			ends[kind] = faultKinds[kind](u.r, Fault{Kind: kind, Zone: "z1"}, 0)
+			ends[kind] = faults.ByKind[kind](faults.NewInjector(u.Run, nil, nil), spec.Fault{Kind: kind, Zone: "z1"}, 0)
 		}
-		u.r.w.Net.Cut("c1", "store")
+		u.Run.World.Net.Cut("c1", "store")
 		ends["cut-leader"]()
-		if wrong := reach(u.r, "w2", "m1", false) + oneWay(u.r, "c1", "store", false); wrong != "" {
+		if wrong := reach(u.Run, "w2", "m1", false) + oneWay(u.Run, "c1", "store", false); wrong != "" {
 			t.Error(wrong)
 		}
 		ends["cut-zone"]()
-		if wrong := reach(u.r, "w2", "m1", true) + oneWay(u.r, "c1", "store", false); wrong != "" {
+		if wrong := reach(u.Run, "w2", "m1", true) + oneWay(u.Run, "c1", "store", false); wrong != "" {
 			t.Error(wrong)
 		}
 	})
@@ -324,89 +358,25 @@ func TestFaultsHealIndependently(t *testing.T) {
 
 // oneWay checks whether node from can send messages to node to. It returns "" if the result equals
 // want, and otherwise a description of the mismatch.
-func oneWay(r *run, from, to string, want bool) string {
-	if got := !r.w.Net.IsCut(from, to); got != want {
+func oneWay(r *state.State, from, to string, want bool) string {
+	if got := !r.World.Net.IsCut(from, to); got != want {
 		return fmt.Sprintf("%s reaches %s: %v; ", from, to, got)
 	}
 	return ""
 }
 
-func reach(r *run, a, b string, want bool) string {
+func reach(r *state.State, a, b string, want bool) string {
 	return oneWay(r, a, b, want) + oneWay(r, b, a, want)
-}
-
-// TestHistogram checks that quantiles overestimate by at most 1/64, never underestimate, and use
-// bounded memory.
-func TestHistogram(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 2))
-	for _, n := range []int{1, 2, 3, 100, 10_000} {
-		var h histogram
-		var all []time.Duration
-		for range n {
-			d := time.Duration(rng.ExpFloat64() * float64(time.Duration(1)<<rng.IntN(36)))
-			all = append(all, d)
-			h.add(d)
-		}
-		slices.Sort(all)
-		for _, q := range []float64{0, 0.1, 0.5, 0.9, 0.99, 1} {
-			exact := all[min(int(q*float64(n)), n-1)]
-			if got := h.quantile(q); got < exact || float64(got) > float64(exact)*(1+1.0/subBuckets)+1 {
-				t.Errorf("%d samples: quantile %v = %v, want %v", n, q, got, exact)
-			}
-		}
-		if h.max != all[n-1] || h.total != uint64(n) || len(h.counts) > 2368 {
-			t.Errorf("%d samples: %d counted, max %v, %d buckets", n, h.total, h.max, len(h.counts))
-		}
-	}
-	var h histogram
-	h.add(-time.Second)
-	h.add(100 * time.Hour)
-	if h.quantile(0) != 0 || h.max != 100*time.Hour || len(h.counts) > 2368 || (&histogram{}).quantile(0.5) != 0 {
-		t.Errorf("%v, %v, %d buckets", h.quantile(0), h.max, len(h.counts))
-	}
-	for d, want := range map[time.Duration]time.Duration{
-		1234567: 1235 * time.Microsecond, 1234567890: 1230 * time.Millisecond,
-	} {
-		if got := roundDuration(d); got != want {
-			t.Errorf("%v is rounded to %v", d, got)
-		}
-	}
 }
 
 // TestViolationsAreBounded checks that the report counts all violations and lists the first twenty.
 func TestViolationsAreBounded(t *testing.T) {
-	r := inCluster(t, 0, func(_ context.Context, u *user) {
+	r := inCluster(t, 0, func(_ context.Context, u *user.User) {
 		for i := range 50 {
-			u.r.violations.Report("test", "number %d", i)
+			u.Run.Violations.Report("test", "number %d", i)
 		}
 	})
 	if r.ViolationCount != 50 || len(r.Violations) != 20 || !strings.Contains(r.Violations[19], "number 19") {
 		t.Errorf("%d, told %d: %q", r.ViolationCount, len(r.Violations), r.Violations)
-	}
-}
-
-// TestSwarmIsValid checks that every swarm scenario is valid and deterministic, and that no fault
-// overlaps itself.
-func TestSwarmIsValid(t *testing.T) {
-	kinds := map[string]int{}
-	for seed := range uint64(500) {
-		s := Swarm(seed, nil)
-		if err := s.Check(); err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
-		}
-		if again := Swarm(seed, nil); fmt.Sprintf("%+v", again) != fmt.Sprintf("%+v", s) {
-			t.Fatalf("seed %d has two scenarios", seed)
-		}
-		for _, f := range s.Faults {
-			kinds[f.Kind]++
-			if f.Every > 0 && f.Every <= f.For {
-				t.Errorf("seed %d: %+v overlaps itself", seed, f)
-			}
-		}
-	}
-	for _, kind := range swarmFaults() {
-		if kinds[kind] < 5 || kinds[kind] > 250 {
-			t.Errorf("%s is in %d swarms of 500", kind, kinds[kind])
-		}
 	}
 }

@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/sim/scenario/internal/faults"
+	"github.com/forebay/forebay/sim/scenario/measure"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/sim/sched"
 	"github.com/forebay/forebay/sim/trace"
 )
@@ -18,14 +21,14 @@ import (
 // operations, faults and violations in order.
 func TestRecord(t *testing.T) {
 	s := small(t)
-	s.Faults = []Fault{
+	s.Faults = []spec.Fault{
 		{Kind: "kill-leader", At: 8 * time.Second, For: 2 * time.Second}, {Kind: "test", At: 9 * time.Second},
 	}
-	faultKinds["test"] = func(r *run, _ Fault, _ int) func() {
-		r.violations.Report("test", "planted")
+	remove := addTestFault(func(r *faults.Injector, _ spec.Fault, _ int) func() {
+		r.Violations.Report("test", "planted")
 		return func() {}
-	}
-	defer delete(faultKinds, "test")
+	})
+	defer remove()
 	recorder := trace.New(0, trace.Filter{})
 	with, err := Run(t.Context(), s, Options{Seed: 7, Record: recorder})
 	if err != nil {
@@ -70,12 +73,12 @@ func TestRecord(t *testing.T) {
 
 // TestText checks that generated and built-in scenarios survive a round trip through YAML.
 func TestText(t *testing.T) {
-	scenarios := []*Scenario{small(t)}
+	scenarios := []*spec.Scenario{small(t)}
 	for seed := range uint64(200) {
-		scenarios = append(scenarios, Swarm(seed, nil))
+		scenarios = append(scenarios, spec.Swarm(seed, nil))
 	}
-	for _, name := range Names() {
-		s, err := Load(name)
+	for _, name := range spec.Names() {
+		s, err := spec.Load(name)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -86,7 +89,7 @@ func TestText(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		back, err := Parse([]byte(text))
+		back, err := spec.Parse([]byte(text))
 		if err != nil {
 			t.Fatalf("%v:\n%s", err, text)
 		}
@@ -103,9 +106,10 @@ func TestText(t *testing.T) {
 // TestFailureOf checks the failure kind of violations and aborted simulations, and that an
 // interrupted run is not a failure.
 func TestFailureOf(t *testing.T) {
-	held, broken := &Report{}, &Report{Oracle: "contents", Violations: []string{"first", "second"}, ViolationCount: 2}
+	held, broken := &measure.Report{},
+		&measure.Report{Oracle: "contents", Violations: []string{"first", "second"}, ViolationCount: 2}
 	for _, test := range []struct {
-		r    *Report
+		r    *measure.Report
 		err  error
 		want Failure
 	}{

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/sim/saved"
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // TestRegressions runs the saved seeds that once found a bug. None may fail.
@@ -20,7 +21,7 @@ func TestRegressions(t *testing.T) {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			run, err := saved.Load(file)
 			ok(t, err)
-			s, err := Parse([]byte(run.Scenario))
+			s, err := spec.Parse([]byte(run.Scenario))
 			ok(t, err)
 			if r := mustRun(t, s, run.Seed); r.ViolationCount > 0 {
 				t.Errorf("%q", r.Violations)

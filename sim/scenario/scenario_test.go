@@ -3,7 +3,6 @@ package scenario
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -14,15 +13,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/sim/scenario/internal/faults"
+	"github.com/forebay/forebay/sim/scenario/internal/state"
+	"github.com/forebay/forebay/sim/scenario/measure"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/sim/store"
-	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/workloads/content"
 )
 
 // small returns a scenario with many operations and faults that runs in a fraction of a second.
-func small(t *testing.T) *Scenario {
+func small(t *testing.T) *spec.Scenario {
 	t.Helper()
-	s, err := Parse([]byte(`
+	s, err := spec.Parse([]byte(`
 workers: 3
 clients: 8
 racks: 3
@@ -45,7 +47,7 @@ faults:
 	return s
 }
 
-func mustRun(t *testing.T, s *Scenario, seed uint64) *Report {
+func mustRun(t *testing.T, s *spec.Scenario, seed uint64) *measure.Report {
 	t.Helper()
 	r, err := Run(context.Background(), s, Options{Seed: seed})
 	if err != nil {
@@ -76,26 +78,26 @@ func TestSameSeedSameHistory(t *testing.T) {
 // TestViolationsAreDetected checks that users report violations when files are changed or removed
 // directly in the under store.
 func TestViolationsAreDetected(t *testing.T) {
-	for name, harm := range map[string]func(r *run) error{
-		"wrong bytes": func(r *run) error {
+	for name, harm := range map[string]func(r *state.State) error{
+		"wrong bytes": func(r *state.State) error {
 			return each(r, func(store *store.Store, p string) error {
-				return store.Put(p, content.Of("/x", 9), int64(r.s.FileSize))
+				return store.Put(p, content.Of("/x", 9), int64(r.Spec.FileSize))
 			})
 		},
-		"lost files": func(r *run) error {
-			return each(r, func(_ *store.Store, p string) error { return r.store.Remove(context.Background(), p) })
+		"lost files": func(r *state.State) error {
+			return each(r, func(_ *store.Store, p string) error { return r.Store.Remove(context.Background(), p) })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := small(t)
-			s.Faults = []Fault{{At: time.Millisecond, Kind: "test"}}
-			faultKinds["test"] = func(r *run, _ Fault, _ int) func() {
-				if err := harm(r); err != nil {
+			s.Faults = []spec.Fault{{At: time.Millisecond, Kind: "test"}}
+			remove := addTestFault(func(r *faults.Injector, _ spec.Fault, _ int) func() {
+				if err := harm(r.State); err != nil {
 					t.Error(err)
 				}
 				return func() {}
-			}
-			defer delete(faultKinds, "test")
+			})
+			defer remove()
 			if r := mustRun(t, s, 1); r.ViolationCount == 0 || len(r.Violations) > 20 {
 				t.Errorf("%d violations, %d listed", r.ViolationCount, len(r.Violations))
 			}
@@ -103,10 +105,10 @@ func TestViolationsAreDetected(t *testing.T) {
 	}
 }
 
-func each(r *run, do func(*store.Store, string) error) error {
+func each(r *state.State, do func(*store.Store, string) error) error {
 	var errs []error
-	for i := range r.s.Files {
-		errs = append(errs, do(r.cluster.Store, string(sharedPath(i)[1:])))
+	for i := range r.Spec.Files {
+		errs = append(errs, do(r.Cluster.Store, string(spec.SharedPath(i)[1:])))
 	}
 	return errors.Join(errs...)
 }
@@ -114,7 +116,7 @@ func each(r *run, do func(*store.Store, string) error) error {
 // TestBadScenarios checks that invalid scenarios are rejected with an error that names the key.
 func TestBadScenarios(t *testing.T) {
 	const good = "workers: 1\nclients: 1\nduration: 1s\nrate: 1\nmix: {stat: 1}\n"
-	if _, err := Parse([]byte(good)); err != nil {
+	if _, err := spec.Parse([]byte(good)); err != nil {
 		t.Fatal(err)
 	}
 	for text, want := range map[string]string{
@@ -147,7 +149,7 @@ func TestBadScenarios(t *testing.T) {
 		good + "faults: [{at: -1s, kind: restart-worker}]\n":           "fault 1",
 		good + "faults: [{at: 1s, kind: restart-worker, how: hard}]\n": "how",
 	} {
-		if _, err := Parse([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := spec.Parse([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want an error with %q", text, err, want)
 		}
 	}
@@ -156,11 +158,11 @@ func TestBadScenarios(t *testing.T) {
 // TestLoad checks loading by name and by path, and that every built-in scenario is valid and has a
 // description.
 func TestLoad(t *testing.T) {
-	if len(Names()) < 4 {
-		t.Errorf("scenarios %v", Names())
+	if len(spec.Names()) < 4 {
+		t.Errorf("scenarios %v", spec.Names())
 	}
-	for _, name := range Names() {
-		s, err := Load(name)
+	for _, name := range spec.Names() {
+		s, err := spec.Load(name)
 		if err != nil || s.Name != name || s.Description == "" {
 			t.Errorf("%s: %+v, %v", name, s, err)
 		}
@@ -170,46 +172,17 @@ func TestLoad(t *testing.T) {
 		0o600); err != nil {
 		t.Fatal(err)
 	}
-	if s, err := Load(file); err != nil || s.Name != "mine" {
+	if s, err := spec.Load(file); err != nil || s.Name != "mine" {
 		t.Errorf("%+v, %v", s, err)
 	}
-	if _, err := Load("none"); err == nil || !strings.Contains(err.Error(), "mixed") {
+	if _, err := spec.Load("none"); err == nil || !strings.Contains(err.Error(), "mixed") {
 		t.Errorf("an unknown name: %v", err)
 	}
-	if _, err := Load(filepath.Join(t.TempDir(), "none.yaml")); !errors.Is(err, os.ErrNotExist) {
+	if _, err := spec.Load(filepath.Join(t.TempDir(), "none.yaml")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a missing file: %v", err)
 	}
-	if _, err := Run(context.Background(), &Scenario{}, Options{}); err == nil {
+	if _, err := Run(context.Background(), &spec.Scenario{}, Options{}); err == nil {
 		t.Error("an empty scenario ran")
-	}
-}
-
-// TestReport checks the operation counts, error kinds, and the text and JSON output.
-func TestReport(t *testing.T) {
-	r := newReport(&Scenario{Name: "x"}, 5)
-	for i := range 100 {
-		r.add("read", time.Duration(100-i)*time.Millisecond, nil)
-	}
-	r.add("read", time.Second, dfs.Errorf(dfs.Unavailable, "read", "/x", "away"))
-	r.Violations, r.ViolationCount = []string{"at 3s: wrong"}, 1
-	k := r.Kinds["read"]
-	if k.Count != 101 || k.Failed != 1 || k.Errors["unavailable"] != 1 {
-		t.Errorf("%+v", k)
-	}
-	var out bytes.Buffer
-	if err := r.Print(&out); err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{
-		"read    101       1", "read failed with unavailable: 1", "VIOLATION at 3s: wrong", "violations 1", "seed 5",
-	} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("the report does not contain %q:\n%s", want, &out)
-		}
-	}
-	text, err := json.Marshal(r)
-	if err != nil || !bytes.Contains(text, []byte(`"violationCount":1`)) {
-		t.Errorf("%s, %v", text, err)
 	}
 }
 
@@ -258,8 +231,8 @@ func TestSweep(t *testing.T) {
 		t.Errorf("%v, outcomes %d, failed %v (%s)", err, told, w.Failed, w.First)
 	}
 	missed := w.Missed(o)
-	for _, name := range swarmOperations() {
-		if slices.Contains(missed, "operation "+name) && !slices.Contains(longOperations, name) {
+	for _, name := range spec.SwarmOperations() {
+		if slices.Contains(missed, "operation "+name) && !slices.Contains(spec.LongOperations, name) {
 			// TestLongOperationsFinish covers the long operations.
 			t.Errorf("no %s ever succeeded", name)
 		}
@@ -277,13 +250,13 @@ func TestSweep(t *testing.T) {
 	if err != nil || err2 != nil || !reflect.DeepEqual(alone, together) {
 		t.Errorf("one at a time %+v, %v; three at a time %+v, %v", alone, err, together, err2)
 	}
-	faultKinds["test"] = func(r *run, _ Fault, _ int) func() {
-		r.violations.Report("test", "planted")
+	remove := addTestFault(func(r *faults.Injector, _ spec.Fault, _ int) func() {
+		r.Violations.Report("test", "planted")
 		return func() {}
-	}
-	defer delete(faultKinds, "test")
+	})
+	defer remove()
 	seed, planted := uint64(1), []string{"test"}
-	for len(Swarm(seed, planted).Faults) == 0 { // Not every seed draws a fault.
+	for len(spec.Swarm(seed, planted).Faults) == 0 { // Not every seed draws a fault.
 		seed++
 	}
 	w, err = RunSweep(t.Context(), SweepOptions{First: seed, Count: 1, Kinds: planted}, nil)
@@ -292,31 +265,12 @@ func TestSweep(t *testing.T) {
 	}
 }
 
-// TestParseFaults checks valid lists, and that errors list the valid kinds.
-func TestParseFaults(t *testing.T) {
-	for text, want := range map[string][]string{
-		"all": nil, "none": {}, "drift": {"drift"}, "kill-all,drift,drift": {"drift", "kill-all"},
-	} {
-		if got, err := ParseFaults(text); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%q: %v, %v", text, got, err)
-		}
-	}
-	for _, text := range []string{"", "drift,", "kill"} {
-		if _, err := ParseFaults(text); err == nil || !strings.Contains(err.Error(), "kill-all") {
-			t.Errorf("%q: %v", text, err)
-		}
-	}
-	if s := Swarm(5, []string{}); len(s.Faults) != 0 {
-		t.Errorf("none: %v", s.Faults)
-	}
-}
-
 // TestZeroCopyMessages checks that passing large responses by reference, instead of copying them,
 // does not change the history.
 func TestZeroCopyMessages(t *testing.T) {
 	var histories []string
 	for _, copies := range []bool{false, true} {
-		s, err := Load("training-epoch")
+		s, err := spec.Load("training-epoch")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -336,7 +290,7 @@ func TestZeroCopyMessages(t *testing.T) {
 // invalidations, never reads a stale value from its metadata cache. That requires the master to
 // delay other clients' mutations until the lease has expired.
 func TestMetadataCacheConsistency(t *testing.T) {
-	s, err := Parse([]byte(`
+	s, err := spec.Parse([]byte(`
 workers: 1
 clients: 4
 duration: 60s
@@ -364,7 +318,7 @@ func TestFailoverGap(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	s, err := Load("leader-death")
+	s, err := spec.Load("leader-death")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,12 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/sim/scenario/measure"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/sim/world"
 )
 
-func parsed(t *testing.T, text string) *Scenario {
+func parsed(t *testing.T, text string) *spec.Scenario {
 	t.Helper()
-	s, err := Parse([]byte(text))
+	s, err := spec.Parse([]byte(text))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +41,7 @@ faults: [{at: 8s, kind: kill-leader, for: 5s}]
 		t.Fatalf("%d impacts, violations %q", len(r.Impacts), r.Violations)
 	}
 	f := r.Impacts[0]
-	if f.Kind != kindKillLeader || f.At != 8*time.Second || f.Blocks < 20_000 {
+	if f.Kind != spec.KindKillLeader || f.At != 8*time.Second || f.Blocks < 20_000 {
 		t.Errorf("%+v", f)
 	}
 	if f.Serving < time.Millisecond || f.Serving > 200*time.Millisecond || f.Complete <= f.Serving ||
@@ -117,7 +119,7 @@ mix: {read: 20, scan: 1}
 	if at < 10 || at > 15 || down.Totals.StoreFailed < refused || refused == 0 {
 		t.Errorf("the peak of %d failed requests was in second %d", refused, at)
 	}
-	for _, r := range []*Report{calm, slow, down} {
+	for _, r := range []*measure.Report{calm, slow, down} {
 		if r.ViolationCount > 0 {
 			t.Errorf("violations %q", r.Violations)
 		}
@@ -127,9 +129,9 @@ mix: {read: 20, scan: 1}
 // TestSeriesIsBounded checks that long runs use longer steps instead of more samples.
 func TestSeriesIsBounded(t *testing.T) {
 	for duration, want := range map[time.Duration]time.Duration{time.Second: time.Second, 30 * time.Minute: time.Second,
-		30*time.Minute + 1: 2 * time.Second, maxDuration: 48 * time.Second} {
-		r := newRun(&Scenario{Masters: 1, Workers: 1, Duration: duration}, newWorld(t), Options{})
-		if got := r.sampler.series.Step; got != want {
+		30*time.Minute + 1: 2 * time.Second, spec.MaxDuration: 48 * time.Second} {
+		r := newRun(&spec.Scenario{Masters: 1, Workers: 1, Duration: duration}, newWorld(t), Options{})
+		if got := r.meter.SampleInterval(); got != want {
 			t.Errorf("a run of %v has steps of %v, want %v", duration, got, want)
 		}
 	}
@@ -147,9 +149,9 @@ func TestAllScenariosRun(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	for _, name := range Names() {
+	for _, name := range spec.Names() {
 		t.Run(name, func(t *testing.T) {
-			s, err := Load(name)
+			s, err := spec.Load(name)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -174,7 +176,7 @@ func TestAllScenariosRun(t *testing.T) {
 			if r.ViolationCount > 0 || r.Operations() < few || r.Faults < len(s.Faults) || len(r.Impacts) != r.Faults {
 				t.Errorf("%d operations, %d faults, violations %q", r.Operations(), r.Faults, r.Violations)
 			}
-			for _, g := range s.groups() {
+			for _, g := range s.ClientGroups() {
 				for name := range g.Mix {
 					if k := r.Kinds[name]; k == nil || k.Count == k.Failed {
 						t.Errorf("no %s succeeded", name)

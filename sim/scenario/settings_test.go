@@ -3,15 +3,18 @@ package scenario
 import (
 	"strings"
 	"testing"
+
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // smallWith returns a small scenario under cache pressure, with the settings in args.
-func smallWith(args string) (*Scenario, error) {
-	s, err := Load("cache-pressure")
+func smallWith(args string) (*spec.Scenario, error) {
+	s, err := spec.Load("cache-pressure")
 	if err != nil {
 		return nil, err
 	}
-	settings, err := ParseSettings(strings.Fields("workerCache=1MiB workload.scale=0.3 workload.threads=4 " + args))
+	args = "workerCache=1MiB workload.scale=0.3 workload.threads=4 " + args
+	settings, err := spec.ParseSettings(strings.Fields(args))
 	if err != nil {
 		return nil, err
 	}
@@ -81,8 +84,8 @@ func TestUnfinishedWorkload(t *testing.T) {
 // TestFailureDetection checks that a killed leader is replaced without waiting for a timeout, and a
 // partitioned one only after it.
 func TestFailureDetection(t *testing.T) {
-	for kind, ms := range map[string][2]float64{kindKillLeader: {1, 100}, kindCutLeader: {225, 600}} {
-		s, err := Parse([]byte("{workers: 1, clients: 2, duration: 8s, rate: 5, mix: {mkdir: 1}, " +
+	for kind, ms := range map[string][2]float64{spec.KindKillLeader: {1, 100}, spec.KindCutLeader: {225, 600}} {
+		s, err := spec.Parse([]byte("{workers: 1, clients: 2, duration: 8s, rate: 5, mix: {mkdir: 1}, " +
 			"faults: [{at: 5s, for: 2s, kind: " + kind + "}]}"))
 		if err != nil {
 			t.Fatal(err)

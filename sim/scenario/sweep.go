@@ -8,6 +8,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/system/host"
 )
 
@@ -47,8 +48,9 @@ type SweepOptions struct {
 // diffed. If ctx is done, it returns the results so far and ctx.Err().
 func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, error) {
 	sweep := &Sweep{Coverage: map[string]int{}, Failed: []uint64{}}
-	if _, ok := profileNamed(o.Profile); !ok && o.Profile != "" {
-		return sweep, fmt.Errorf("unknown profile %q: want one of %s", o.Profile, strings.Join(ProfileNames(), ", "))
+	if _, ok := spec.ProfileNamed(o.Profile); !ok && o.Profile != "" {
+		return sweep, fmt.Errorf("unknown profile %q: want one of %s", o.Profile,
+			strings.Join(spec.ProfileNames(), ", "))
 	}
 	for _, name := range o.coverageTargets() {
 		sweep.Coverage[name] = 0
@@ -81,9 +83,9 @@ func RunSweep(ctx context.Context, o SweepOptions, told func(Outcome)) (*Sweep, 
 
 // run runs one seed in its own world.
 func (o SweepOptions) run(ctx context.Context, seed uint64) Outcome {
-	s := Swarm(seed, o.Kinds)
-	if p, ok := profileNamed(o.Profile); ok {
-		s = swarm(seed, o.Kinds, p)
+	s := spec.Swarm(seed, o.Kinds)
+	if p, ok := spec.ProfileNamed(o.Profile); ok {
+		s = spec.SwarmOf(seed, o.Kinds, p)
 	}
 	s.MetadataCache = s.MetadataCache || o.MetadataCache
 	report, err := Run(ctx, s, Options{Seed: seed})
@@ -124,8 +126,8 @@ func (o Outcome) covered() map[string]bool {
 	for _, f := range o.Scenario.Faults {
 		all["fault "+f.Kind] = f.At < o.Scenario.Duration
 	}
-	for state := range o.Report.Probes {
-		all["probe "+state] = true
+	for probe := range o.Report.Probes {
+		all["probe "+probe] = true
 	}
 	for path := range o.Report.Buggify {
 		all["buggify "+path] = true
@@ -149,7 +151,7 @@ func (o SweepOptions) coverageTargets() []string {
 			all = append(all, kind+" "+name)
 		}
 	}
-	add("operation", swarmOperations())
+	add("operation", spec.SwarmOperations())
 	add("fault", o.faults())
 	add("probe", host.Probes())
 	add("buggify", host.BuggifyPoints())
@@ -159,7 +161,7 @@ func (o SweepOptions) coverageTargets() []string {
 // faults returns the fault kinds that seeds draw from.
 func (o SweepOptions) faults() []string {
 	if o.Kinds == nil {
-		return swarmFaults()
+		return spec.SwarmFaults()
 	}
 	return o.Kinds
 }

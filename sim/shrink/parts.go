@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // rounds shrinks each part of the scenario in turn, and repeats until nothing changes. It returns
@@ -16,15 +16,15 @@ func (x *search) rounds() bool {
 		before := x.best
 		x.faults()
 		x.groups()
-		x.keys("operations", func(s *scenario.Scenario) *map[string]int { return &s.Mix })
-		x.keys("write types", func(s *scenario.Scenario) *map[string]int { return &s.WriteTypes })
-		x.list("buggify points", len(x.best.Scenario.Buggify), func(s *scenario.Scenario, from, to int) {
+		x.keys("operations", func(s *spec.Scenario) *map[string]int { return &s.Mix })
+		x.keys("write types", func(s *spec.Scenario) *map[string]int { return &s.WriteTypes })
+		x.list("buggify points", len(x.best.Scenario.Buggify), func(s *spec.Scenario, from, to int) {
 			s.Buggify = slices.Delete(s.Buggify, from, to)
 		})
-		x.list("jobs", len(x.best.Scenario.Jobs), func(s *scenario.Scenario, from, to int) {
+		x.list("jobs", len(x.best.Scenario.Jobs), func(s *spec.Scenario, from, to int) {
 			s.Jobs = slices.Delete(s.Jobs, from, to)
 		})
-		x.list("policies", len(x.best.Scenario.Policies), func(s *scenario.Scenario, from, to int) {
+		x.list("policies", len(x.best.Scenario.Policies), func(s *spec.Scenario, from, to int) {
 			s.Policies = slices.Delete(s.Policies, from, to)
 		})
 		x.times()
@@ -41,17 +41,17 @@ func (x *search) rounds() bool {
 
 // faults removes faults, and makes the remaining ones shorter and nonrepeating.
 func (x *search) faults() {
-	x.list("faults", len(x.best.Scenario.Faults), func(s *scenario.Scenario, from, to int) {
+	x.list("faults", len(x.best.Scenario.Faults), func(s *spec.Scenario, from, to int) {
 		s.Faults = slices.Delete(s.Faults, from, to)
 	})
 	for i := range x.best.Scenario.Faults {
 		what := fmt.Sprintf("fault %d (%s)", i+1, x.best.Scenario.Faults[i].Kind)
-		if x.try(func(s *scenario.Scenario) { s.Faults[i].Every = 0 }) {
+		if x.try(func(s *spec.Scenario) { s.Faults[i].Every = 0 }) {
 			x.logf("%s happens once", what)
 		}
-		x.number(what+" duration in ms", 0, 100, func(s *scenario.Scenario) int {
+		x.number(what+" duration in ms", 0, 100, func(s *spec.Scenario) int {
 			return int(s.Faults[i].For.Milliseconds())
-		}, func(s *scenario.Scenario, ms int) {
+		}, func(s *spec.Scenario, ms int) {
 			s.Faults[i].For = time.Duration(ms) * time.Millisecond
 		})
 	}
@@ -59,16 +59,16 @@ func (x *search) faults() {
 
 // groups removes client groups and simplifies the remaining ones.
 func (x *search) groups() {
-	x.list("groups", len(x.best.Scenario.Groups), func(s *scenario.Scenario, from, to int) {
+	x.list("groups", len(x.best.Scenario.Groups), func(s *spec.Scenario, from, to int) {
 		s.Groups = slices.Delete(s.Groups, from, to)
 	})
 	for i := range x.best.Scenario.Groups {
-		if x.try(func(s *scenario.Scenario) {
-			s.Groups[i].Batch, s.Groups[i].Order, s.Groups[i].Hot = 0, "", scenario.Hot{}
+		if x.try(func(s *spec.Scenario) {
+			s.Groups[i].Batch, s.Groups[i].Order, s.Groups[i].Hot = 0, "", spec.Hot{}
 		}) {
 			x.logf("group %s reads single files, at random", x.best.Scenario.Groups[i].Name)
 		}
-		x.keys("operations of group "+x.best.Scenario.Groups[i].Name, func(s *scenario.Scenario) *map[string]int {
+		x.keys("operations of group "+x.best.Scenario.Groups[i].Name, func(s *spec.Scenario) *map[string]int {
 			return &s.Groups[i].Mix
 		})
 	}
@@ -76,14 +76,14 @@ func (x *search) groups() {
 
 // keys shrinks a map of weights, such as the operation mix. It removes the entries that the failure
 // does not need, and tries to set the remaining weights to 1.
-func (x *search) keys(what string, of func(*scenario.Scenario) *map[string]int) {
-	names := func(s *scenario.Scenario) []string { return slices.Sorted(maps.Keys(*of(s))) }
-	x.list(what, len(names(x.best.Scenario)), func(s *scenario.Scenario, from, to int) {
+func (x *search) keys(what string, of func(*spec.Scenario) *map[string]int) {
+	names := func(s *spec.Scenario) []string { return slices.Sorted(maps.Keys(*of(s))) }
+	x.list(what, len(names(x.best.Scenario)), func(s *spec.Scenario, from, to int) {
 		for _, name := range names(s)[from:to] {
 			delete(*of(s), name)
 		}
 	})
-	alike := func(s *scenario.Scenario) {
+	alike := func(s *spec.Scenario) {
 		for _, name := range names(s) {
 			(*of(s))[name] = 1
 		}
@@ -96,18 +96,18 @@ func (x *search) keys(what string, of func(*scenario.Scenario) *map[string]int) 
 // times shortens the run. It first tries to remove the settle time and with it the final check,
 // which makes all later trial runs faster.
 func (x *search) times() {
-	if x.try(func(s *scenario.Scenario) { s.Settle = 0 }) {
+	if x.try(func(s *spec.Scenario) { s.Settle = 0 }) {
 		x.logf("without settling")
 	}
 	seconds := func(d time.Duration) int { return int((d + time.Second - 1) / time.Second) }
-	x.number("settle, in s", 0, 1, func(s *scenario.Scenario) int {
+	x.number("settle, in s", 0, 1, func(s *spec.Scenario) int {
 		return seconds(s.Settle)
-	}, func(s *scenario.Scenario, n int) {
+	}, func(s *spec.Scenario, n int) {
 		s.Settle = time.Duration(n) * time.Second
 	})
-	x.number("duration, in s", 1, 1, func(s *scenario.Scenario) int {
+	x.number("duration, in s", 1, 1, func(s *spec.Scenario) int {
 		return seconds(s.Duration)
-	}, func(s *scenario.Scenario, n int) {
+	}, func(s *spec.Scenario, n int) {
 		s.Duration = time.Duration(n) * time.Second
 	})
 }
@@ -117,62 +117,62 @@ func (x *search) times() {
 func (x *search) sizes() {
 	for _, key := range []struct {
 		name  string
-		clear func(s *scenario.Scenario)
+		clear func(s *spec.Scenario)
 	}{
-		{"replicas", func(s *scenario.Scenario) { s.Replicas = 0 }},
-		{"config", func(s *scenario.Scenario) { s.Config = nil }},
-		{"racks", func(s *scenario.Scenario) { s.Racks = 0 }},
-		{"workerCache", func(s *scenario.Scenario) { s.WorkerCache = 0 }},
-		{"largeSize", func(s *scenario.Scenario) { s.LargeSize = 0 }},
-		{"blockSize", func(s *scenario.Scenario) { s.BlockSize = 0 }},
-		{"hot", func(s *scenario.Scenario) { s.Hot = scenario.Hot{} }},
-		{"batch", func(s *scenario.Scenario) { s.Batch = 0 }},
-		{"order", func(s *scenario.Scenario) { s.Order = "" }},
-		{"tables", func(s *scenario.Scenario) { s.Tables = scenario.Tables{} }},
-		{"blocks", func(s *scenario.Scenario) { s.Blocks = 0 }},
-		{"store", func(s *scenario.Scenario) { s.Store = scenario.UnderStore{} }},
-		{"sessionTimeout", func(s *scenario.Scenario) { s.SessionTimeout = 0 }},
-		{"workerLostAfter", func(s *scenario.Scenario) { s.WorkerLostAfter = 0 }},
-		{"syncInterval", func(s *scenario.Scenario) { s.SyncInterval = 0 }},
-		{"inodeStore", func(s *scenario.Scenario) { s.InodeStore = "" }},
-		{"snapshotEntries", func(s *scenario.Scenario) { s.SnapshotEntries = 0 }},
+		{"replicas", func(s *spec.Scenario) { s.Replicas = 0 }},
+		{"config", func(s *spec.Scenario) { s.Config = nil }},
+		{"racks", func(s *spec.Scenario) { s.Racks = 0 }},
+		{"workerCache", func(s *spec.Scenario) { s.WorkerCache = 0 }},
+		{"largeSize", func(s *spec.Scenario) { s.LargeSize = 0 }},
+		{"blockSize", func(s *spec.Scenario) { s.BlockSize = 0 }},
+		{"hot", func(s *spec.Scenario) { s.Hot = spec.Hot{} }},
+		{"batch", func(s *spec.Scenario) { s.Batch = 0 }},
+		{"order", func(s *spec.Scenario) { s.Order = "" }},
+		{"tables", func(s *spec.Scenario) { s.Tables = spec.Tables{} }},
+		{"blocks", func(s *spec.Scenario) { s.Blocks = 0 }},
+		{"store", func(s *spec.Scenario) { s.Store = spec.UnderStore{} }},
+		{"sessionTimeout", func(s *spec.Scenario) { s.SessionTimeout = 0 }},
+		{"workerLostAfter", func(s *spec.Scenario) { s.WorkerLostAfter = 0 }},
+		{"syncInterval", func(s *spec.Scenario) { s.SyncInterval = 0 }},
+		{"inodeStore", func(s *spec.Scenario) { s.InodeStore = "" }},
+		{"snapshotEntries", func(s *spec.Scenario) { s.SnapshotEntries = 0 }},
 	} {
 		if x.try(key.clear) {
 			x.logf("%s is the default", key.name)
 		}
 	}
-	x.number("clients", 1, 1, func(s *scenario.Scenario) int { return s.Clients }, func(s *scenario.Scenario, n int) {
+	x.number("clients", 1, 1, func(s *spec.Scenario) int { return s.Clients }, func(s *spec.Scenario, n int) {
 		s.Clients = n
 	})
-	x.number("workers", 1, 1, func(s *scenario.Scenario) int { return s.Workers }, func(s *scenario.Scenario, n int) {
+	x.number("workers", 1, 1, func(s *spec.Scenario) int { return s.Workers }, func(s *spec.Scenario, n int) {
 		s.Workers = n
 	})
 	for _, masters := range []int{1, 3} {
-		if x.best.Scenario.Masters > masters && x.try(func(s *scenario.Scenario) { s.Masters = masters }) {
+		if x.best.Scenario.Masters > masters && x.try(func(s *spec.Scenario) { s.Masters = masters }) {
 			x.logf("masters: %d", masters)
 		}
 	}
-	x.number("files", 0, 1, func(s *scenario.Scenario) int { return s.Files }, func(s *scenario.Scenario, n int) {
+	x.number("files", 0, 1, func(s *spec.Scenario) int { return s.Files }, func(s *spec.Scenario, n int) {
 		s.Files = n
 	})
-	x.number("registers", 0, 1, func(s *scenario.Scenario) int {
+	x.number("registers", 0, 1, func(s *spec.Scenario) int {
 		return s.Registers
-	}, func(s *scenario.Scenario, n int) {
+	}, func(s *spec.Scenario, n int) {
 		s.Registers = n
 	})
-	x.number("fileSize", 0, 100, func(s *scenario.Scenario) int {
+	x.number("fileSize", 0, 100, func(s *spec.Scenario) int {
 		return int(s.FileSize)
-	}, func(s *scenario.Scenario, n int) { s.FileSize = scenario.Size(n) })
+	}, func(s *spec.Scenario, n int) { s.FileSize = spec.Size(n) })
 }
 
 // list removes the elements that the failure does not need from a list of n elements. cut must
 // remove the range [from, to) from a scenario. list tries long ranges first and halves their length
 // down to one, which removes most irrelevant elements in a few runs.
-func (x *search) list(what string, n int, cut func(s *scenario.Scenario, from, to int)) {
+func (x *search) list(what string, n int, cut func(s *spec.Scenario, from, to int)) {
 	for size := n; size >= 1; size /= 2 {
 		for at := 0; at < n; {
 			to := min(at+size, n)
-			if x.try(func(s *scenario.Scenario) { cut(s, at, to) }) {
+			if x.try(func(s *spec.Scenario) { cut(s, at, to) }) {
 				n -= to - at
 				x.logf("%d %s are left", n, what)
 			} else {
@@ -186,12 +186,12 @@ func (x *search) list(what string, n int, cut func(s *scenario.Scenario, from, t
 // current value for the smallest value at which the scenario still fails, to a precision of step.
 // To save runs, it assumes that all larger values fail too.
 func (x *search) number(
-	what string, least, step int, get func(*scenario.Scenario) int, set func(*scenario.Scenario, int),
+	what string, least, step int, get func(*spec.Scenario) int, set func(*spec.Scenario, int),
 ) {
 	high := get(x.best.Scenario)
 	low, next := least-1, least // try the minimum first
 	for high-low > max(step, 1) && next < high {
-		if x.try(func(s *scenario.Scenario) { set(s, next) }) {
+		if x.try(func(s *spec.Scenario) { set(s, next) }) {
 			high = next
 			x.logf("%s: %d", what, high)
 		} else {

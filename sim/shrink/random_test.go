@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // TestAnyFailure shrinks a scenario under randomly chosen conditions for failure. It checks that
@@ -21,12 +21,12 @@ func TestAnyFailure(t *testing.T) {
 		operation := operations[rnd.IntN(len(operations))]
 		clients, workers, files := 1+rnd.IntN(9), 1+rnd.IntN(5), rnd.IntN(51)
 		length := time.Duration(1+rnd.IntN(30)) * time.Second
-		needs := func(s *scenario.Scenario) bool {
+		needs := func(s *spec.Scenario) bool {
 			return has(s, fault) && s.Mix[operation] > 0 && s.Clients >= clients && s.Workers >= workers &&
 				s.Files >= files && s.Duration >= length
 		}
 		runs, seen := 0, map[string]bool{}
-		o := failing(func(s *scenario.Scenario, seed uint64) string {
+		o := failing(func(s *spec.Scenario, seed uint64) string {
 			text, err := s.Text()
 			if runs++; err != nil || seen[fmt.Sprint(seed, text)] {
 				t.Errorf("run %d repeats an earlier run: %v", runs, err)
@@ -57,7 +57,7 @@ func TestAnyFailure(t *testing.T) {
 func TestRunLimit(t *testing.T) {
 	for limit := 1; limit < 40; limit += 3 {
 		runs := 0
-		o := failing(func(s *scenario.Scenario, _ uint64) string {
+		o := failing(func(s *spec.Scenario, _ uint64) string {
 			if runs++; has(s, "cut-leader") {
 				return "this"
 			}

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // Defaults of Options.
@@ -37,7 +38,7 @@ type Options struct {
 	Seeds    int       // Seeds is the number of seeds to try on each reduced scenario.
 	Progress io.Writer // if not nil, receives a line for each reduction
 	// Run runs a scenario and must not modify it. The default uses scenario.Run.
-	Run func(ctx context.Context, s *scenario.Scenario, seed uint64) scenario.Outcome
+	Run func(ctx context.Context, s *spec.Scenario, seed uint64) scenario.Outcome
 }
 
 // Result is the result of a search.
@@ -52,7 +53,7 @@ var ErrNoFailure = errors.New("the run does not fail")
 
 // Shrink minimizes a failing run. It returns ErrNoFailure if the run passes. If ctx is done, it
 // returns ctx.Err() and the best result so far, which may be nil.
-func Shrink(ctx context.Context, s *scenario.Scenario, seed uint64, o Options) (*Result, error) {
+func Shrink(ctx context.Context, s *spec.Scenario, seed uint64, o Options) (*Result, error) {
 	if o.Runs <= 0 {
 		o.Runs = DefaultRuns
 	}
@@ -76,7 +77,7 @@ func Shrink(ctx context.Context, s *scenario.Scenario, seed uint64, o Options) (
 }
 
 // run is the default for Options.Run.
-func run(ctx context.Context, s *scenario.Scenario, seed uint64) scenario.Outcome {
+func run(ctx context.Context, s *spec.Scenario, seed uint64) scenario.Outcome {
 	report, err := scenario.Run(ctx, s, scenario.Options{Seed: seed})
 	return scenario.Outcome{Seed: seed, Scenario: s, Report: report, Failure: scenario.FailureOf(report, err)}
 }
@@ -97,7 +98,7 @@ func (x *search) exhausted() bool { return x.runs >= x.o.Runs || x.ctx.Err() != 
 
 // try applies change to a copy of the best scenario, and keeps the copy if it fails in the same
 // way. Invalid and previously tried candidates are not run.
-func (x *search) try(change func(s *scenario.Scenario)) bool {
+func (x *search) try(change func(s *spec.Scenario)) bool {
 	s := clone(x.best.Scenario)
 	change(s)
 	if s.Check() != nil || !x.isNew(s) {
@@ -122,7 +123,7 @@ func (x *search) try(change func(s *scenario.Scenario)) bool {
 
 // isNew reports whether s differs from the best scenario and from all earlier candidates, and marks
 // it as seen. It compares YAML, which omits default values.
-func (x *search) isNew(s *scenario.Scenario) bool {
+func (x *search) isNew(s *spec.Scenario) bool {
 	text, err := s.Text()
 	best, bestErr := x.best.Scenario.Text()
 	if err != nil || bestErr != nil || text == best || x.seen[text] {
@@ -140,12 +141,12 @@ func (x *search) logf(format string, args ...any) {
 }
 
 // clone returns a deep copy of s, made by a round trip through YAML so that it covers all keys.
-func clone(s *scenario.Scenario) *scenario.Scenario {
+func clone(s *spec.Scenario) *spec.Scenario {
 	text, err := s.Text()
 	if err != nil {
 		panic(fmt.Sprintf("shrink: a scenario that was run cannot be written: %v", err))
 	}
-	c, err := scenario.Parse([]byte(text))
+	c, err := spec.Parse([]byte(text))
 	if err != nil {
 		panic(fmt.Sprintf("shrink: a scenario that was run cannot be read: %v", err))
 	}

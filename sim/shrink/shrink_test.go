@@ -12,21 +12,26 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // large returns a scenario with many removable parts.
-func large() *scenario.Scenario {
-	s := &scenario.Scenario{
+func large() *spec.Scenario {
+	s := &spec.Scenario{
 		Name: "large", Masters: 5, Workers: 5, Clients: 9, Racks: 3, Duration: 30 * time.Second,
-		Settle: 20 * time.Second, Rate: 2, Files: 50,
-		FileSize: 10_000, Registers: 3, Replicas: 2, WorkerCache: 8 << 20, BlockSize: 1 << 20, LargeSize: 1 << 20,
-		Mix:        map[string]int{"read": 5, "write": 9, "rename": 2, "stat": 7, "list": 3},
-		WriteTypes: map[string]int{"MUST_CACHE": 2, "THROUGH": 1},
+		Settle: 20 * time.Second,
+		Traffic: spec.Traffic{
+			Rate: 2, Mix: map[string]int{"read": 5, "write": 9, "rename": 2, "stat": 7, "list": 3},
+		},
+		Data: spec.Data{
+			Files: 50, FileSize: 10_000, Registers: 3, Replicas: 2, WorkerCache: 8 << 20, BlockSize: 1 << 20,
+			LargeSize: 1 << 20, WriteTypes: map[string]int{"MUST_CACHE": 2, "THROUGH": 1},
+		},
 	}
 	for i, kind := range []string{
 		"kill-leader", "cut-client", "restart-worker", "kill-leader", "cut-leader", "cut-zone", "cut-client",
 	} {
-		s.Faults = append(s.Faults, scenario.Fault{
+		s.Faults = append(s.Faults, spec.Fault{
 			Kind: kind, Zone: "z0", At: time.Duration(4+i) * time.Second, For: 3 * time.Second, Every: 9 * time.Second,
 		})
 	}
@@ -35,8 +40,8 @@ func large() *scenario.Scenario {
 
 // failing returns options with a fake runner. rule returns the failure kind of a run, or "" if it
 // passes.
-func failing(rule func(s *scenario.Scenario, seed uint64) string) Options {
-	return Options{Run: func(_ context.Context, s *scenario.Scenario, seed uint64) scenario.Outcome {
+func failing(rule func(s *spec.Scenario, seed uint64) string) Options {
+	return Options{Run: func(_ context.Context, s *spec.Scenario, seed uint64) scenario.Outcome {
 		o := scenario.Outcome{Seed: seed, Scenario: s}
 		if sort := rule(s, seed); sort != "" {
 			o.Failure = scenario.Failure{Kind: sort, Message: "because"}
@@ -45,15 +50,15 @@ func failing(rule func(s *scenario.Scenario, seed uint64) string) Options {
 	}}
 }
 
-func has(s *scenario.Scenario, kind string) bool {
-	return slices.ContainsFunc(s.Faults, func(f scenario.Fault) bool { return f.Kind == kind })
+func has(s *spec.Scenario, kind string) bool {
+	return slices.ContainsFunc(s.Faults, func(f spec.Fault) bool { return f.Kind == kind })
 }
 
 // TestMinimum checks that the result has exactly the parts that the failure needs, and a seed that
 // reproduces it.
 func TestMinimum(t *testing.T) {
-	rule := func(s *scenario.Scenario, seed uint64) string {
-		long := slices.ContainsFunc(s.Faults, func(f scenario.Fault) bool {
+	rule := func(s *spec.Scenario, seed uint64) string {
+		long := slices.ContainsFunc(s.Faults, func(f spec.Fault) bool {
 			return f.Kind == "cut-leader" && f.For >= 1200*time.Millisecond
 		})
 		switch {
@@ -73,11 +78,11 @@ func TestMinimum(t *testing.T) {
 		t.Fatalf("%v, %+v", err, r)
 	}
 	s := r.Last.Scenario
-	want := &scenario.Scenario{
+	want := &spec.Scenario{
 		Name: "large", Masters: 3, Workers: 2, Clients: 3, Duration: 11 * time.Second, Settle: 4 * time.Second,
-		Rate: 2, Files: 17,
-		LargeSize: 1 << 20, Mix: map[string]int{"rename": 1},
-		WriteTypes: map[string]int{"MUST_CACHE": 1}, Faults: s.Faults,
+		Faults:  s.Faults,
+		Traffic: spec.Traffic{Rate: 2, Mix: map[string]int{"rename": 1}},
+		Data:    spec.Data{Files: 17, LargeSize: 1 << 20, WriteTypes: map[string]int{"MUST_CACHE": 1}},
 	}
 	if !reflect.DeepEqual(s, want) {
 		t.Errorf("got\n%+v\nwant\n%+v", s, want)
@@ -104,7 +109,7 @@ func TestMinimum(t *testing.T) {
 // TestAllKeys checks that every scenario key is removed when the failure does not need it, and kept
 // when it does.
 func TestAllKeys(t *testing.T) {
-	s, err := scenario.Parse([]byte(`
+	s, err := spec.Parse([]byte(`
 masters: 3
 workers: 4
 clients: 8
@@ -135,8 +140,8 @@ faults:
 	if err != nil {
 		t.Fatal(err)
 	}
-	left := func(rule func(s *scenario.Scenario) bool) string {
-		r, err := Shrink(t.Context(), s, 1, failing(func(s *scenario.Scenario, _ uint64) string {
+	left := func(rule func(s *spec.Scenario) bool) string {
+		r, err := Shrink(t.Context(), s, 1, failing(func(s *spec.Scenario, _ uint64) string {
 			if rule(s) {
 				return "this"
 			}
@@ -151,7 +156,7 @@ faults:
 		}
 		return text
 	}
-	got := left(func(s *scenario.Scenario) bool {
+	got := left(func(s *spec.Scenario) bool {
 		return len(s.Groups) > 0 && s.Groups[len(s.Groups)-1].Mix["write"] > 0
 	})
 	const want = "masters: 1\nworkers: 1\nclients: 1\nduration: 1s\ngroups:\n    - name: two\n      weight: 1\n     " +
@@ -159,7 +164,7 @@ faults:
 	if got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	if again := left(func(s *scenario.Scenario) bool {
+	if again := left(func(s *spec.Scenario) bool {
 		return s.Store.Model == "object" && s.Tables.Count == 3 && s.Blocks == 100
 	}); !strings.Contains(again, "model: object") || !strings.Contains(again, "count: 3") ||
 		!strings.Contains(again, "blocks: 100") {
@@ -173,7 +178,7 @@ func TestDeterminism(t *testing.T) {
 	var progress [2]bytes.Buffer
 	var results [2]*Result
 	for i := range progress {
-		o := failing(func(s *scenario.Scenario, _ uint64) string {
+		o := failing(func(s *spec.Scenario, _ uint64) string {
 			if has(s, "kill-leader") && s.Clients%2 == 1 && len(s.Mix) > 1 {
 				return "this"
 			}
@@ -197,7 +202,7 @@ func TestDeterminism(t *testing.T) {
 // TestBounds checks that a search respects its run limit, reports when it was cut short, and
 // repeats no run.
 func TestBounds(t *testing.T) {
-	always := func(*scenario.Scenario, uint64) string { return "this" }
+	always := func(*spec.Scenario, uint64) string { return "this" }
 	full, err := Shrink(t.Context(), large(), 1, failing(always))
 	if err != nil || !full.Done || full.Runs > 60 {
 		t.Fatalf("%v, %+v", err, full)
@@ -207,7 +212,7 @@ func TestBounds(t *testing.T) {
 		o.Runs = bound
 		runs := 0
 		inner := o.Run
-		o.Run = func(ctx context.Context, s *scenario.Scenario, seed uint64) scenario.Outcome {
+		o.Run = func(ctx context.Context, s *spec.Scenario, seed uint64) scenario.Outcome {
 			runs++
 			return inner(ctx, s, seed)
 		}
@@ -217,7 +222,7 @@ func TestBounds(t *testing.T) {
 		}
 	}
 	seen := map[string]int{}
-	o := failing(func(s *scenario.Scenario, seed uint64) string {
+	o := failing(func(s *spec.Scenario, seed uint64) string {
 		text, _ := s.Text()
 		seen[fmt.Sprint(seed, text)]++
 		if len(s.Faults) < 3 {
@@ -238,14 +243,14 @@ func TestBounds(t *testing.T) {
 // TestNothingToShrink checks that Shrink returns ErrNoFailure for a passing run, and that an
 // interrupted search returns the smallest scenario found so far.
 func TestNothingToShrink(t *testing.T) {
-	if r, err := Shrink(t.Context(), large(), 1, failing(func(*scenario.Scenario, uint64) string {
+	if r, err := Shrink(t.Context(), large(), 1, failing(func(*spec.Scenario, uint64) string {
 		return ""
 	})); !errors.Is(err, ErrNoFailure) || r != nil || !strings.Contains(err.Error(), `"large" with seed 1`) {
 		t.Errorf("%v, %+v", err, r)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	runs := 0
-	r, err := Shrink(ctx, large(), 1, failing(func(*scenario.Scenario, uint64) string {
+	r, err := Shrink(ctx, large(), 1, failing(func(*spec.Scenario, uint64) string {
 		if runs++; runs == 4 {
 			cancel()
 		}
@@ -255,7 +260,7 @@ func TestNothingToShrink(t *testing.T) {
 		len(r.Last.Scenario.Faults) == len(large().Faults) {
 		t.Errorf("%v, %+v", err, r)
 	}
-	if r, err := Shrink(ctx, large(), 1, failing(func(*scenario.Scenario, uint64) string {
+	if r, err := Shrink(ctx, large(), 1, failing(func(*spec.Scenario, uint64) string {
 		return "this"
 	})); !errors.Is(err, context.Canceled) || r != nil {
 		t.Errorf("%v, %+v", err, r)
@@ -265,7 +270,7 @@ func TestNothingToShrink(t *testing.T) {
 // TestRealRuns shrinks real simulations with an artificial failure that needs a leader crash and a
 // write, and checks that the result is minimal and reproducible.
 func TestRealRuns(t *testing.T) {
-	planted := func(ctx context.Context, s *scenario.Scenario, seed uint64) scenario.Outcome {
+	planted := func(ctx context.Context, s *spec.Scenario, seed uint64) scenario.Outcome {
 		o := run(ctx, s, seed)
 		if k := o.Report.Kinds["write"]; k != nil && k.Count > 0 && has(s, "kill-leader") && o.Report.Faults > 0 &&
 			o.Failure == (scenario.Failure{}) {

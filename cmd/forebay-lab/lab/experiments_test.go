@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // TestProfiles checks that an unwritable profile fails before the experiment starts, that only one
@@ -63,7 +63,7 @@ func TestTuneRuntime(t *testing.T) {
 		t.Setenv("GOGC", c.gc)
 		runtime.GOMAXPROCS(3)
 		debug.SetGCPercent(100)
-		tuneRuntime(&scenario.Scenario{Blocks: c.blocks})
+		tuneRuntime(&spec.Scenario{Blocks: c.blocks})
 		if p, gc := runtime.GOMAXPROCS(0), debug.SetGCPercent(100); p != c.wantProcs || gc != c.wantGC {
 			t.Errorf("%+v: %d processors, GC at %d", c, p, gc)
 		}
@@ -107,7 +107,7 @@ func TestGCSettings(t *testing.T) {
 	for name, want := range map[string]bool{
 		"load-million": true, "zone-repair-large": true, "load-job": false, "training-epoch": false,
 	} {
-		s, err := scenario.Load(name)
+		s, err := spec.Load(name)
 		if err != nil {
 			t.Fatal(err)
 		}

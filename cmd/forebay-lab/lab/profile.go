@@ -9,7 +9,7 @@ import (
 	"runtime/pprof"
 	"sync"
 
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/system/host"
 )
 
@@ -45,7 +45,7 @@ var hugeHeap sync.Once
 //
 // The sim sweep command does not call tuneRuntime, because it runs one small simulation on each
 // core.
-func tuneRuntime(s *scenario.Scenario) {
+func tuneRuntime(s *spec.Scenario) {
 	if os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(1)
 	}
@@ -64,7 +64,7 @@ func tuneRuntime(s *scenario.Scenario) {
 }
 
 // gcSettings returns the GOGC and GOMEMLIMIT values for a run of s.
-func gcSettings(s *scenario.Scenario) (percent int, limitBytes int64) {
+func gcSettings(s *spec.Scenario) (percent int, limitBytes int64) {
 	switch {
 	case s.Blocks >= manyBlocks:
 		return 100, math.MaxInt64

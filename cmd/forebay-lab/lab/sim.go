@@ -17,6 +17,7 @@ import (
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/replay"
 	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // simCommand returns the sim command group.
@@ -51,7 +52,7 @@ type overrides struct {
 }
 
 // apply applies the numeric overrides to s and returns them as command-line flags.
-func (o overrides) apply(s *scenario.Scenario) (flagText string) {
+func (o overrides) apply(s *spec.Scenario) (flagText string) {
 	return override(&s.Workers, "workers", o.workers) + override(&s.Clients, "clients", o.clients) +
 		override(&s.Blocks, "blocks", o.blocks) + override(&s.Duration, "duration", o.duration) +
 		override(&s.Rate, "rate", o.rate)
@@ -59,9 +60,9 @@ func (o overrides) apply(s *scenario.Scenario) (flagText string) {
 
 // load applies --faults and --model to s, and returns them as command-line flags. It fails if a
 // fault kind is unknown or the model cannot be read.
-func (o overrides) load(s *scenario.Scenario, seed uint64) (flagText string, err error) {
+func (o overrides) load(s *spec.Scenario, seed uint64) (flagText string, err error) {
 	if o.faults != "" {
-		kinds, err := scenario.ParseFaults(o.faults)
+		kinds, err := spec.ParseFaults(o.faults)
 		if err != nil {
 			return "", err
 		}
@@ -81,8 +82,8 @@ func (o overrides) load(s *scenario.Scenario, seed uint64) (flagText string, err
 }
 
 // withSettings returns s with --set applied, and those flags as text.
-func (o overrides) withSettings(s *scenario.Scenario) (_ *scenario.Scenario, flagText string, err error) {
-	settings, err := scenario.ParseSettings(o.set)
+func (o overrides) withSettings(s *spec.Scenario) (_ *spec.Scenario, flagText string, err error) {
+	settings, err := spec.ParseSettings(o.set)
 	if err != nil || len(settings) == 0 {
 		return s, "", err
 	}
@@ -131,7 +132,7 @@ change the run.`,
   forebay-lab sim run --scenario mixed --seed 7 --quiet --trace mixed-7.json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := scenario.Load(name)
+			s, err := spec.Load(name)
 			if err != nil {
 				return err
 			}
@@ -226,8 +227,8 @@ faults. To run one, pass its name to 'sim run --scenario'.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var all []map[string]any
-			for _, name := range scenario.Names() {
-				s, err := scenario.Load(name)
+			for _, name := range spec.Names() {
+				s, err := spec.Load(name)
 				if err != nil {
 					return err
 				}
@@ -278,7 +279,7 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			out := cmd.OutOrStdout()
-			kinds, err := scenario.ParseFaults(faults)
+			kinds, err := spec.ParseFaults(faults)
 			if err != nil {
 				return err
 			}
@@ -337,7 +338,7 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 	f.Lookup("jobs").DefValue = "one per core"
 	f.StringVar(&faults, "faults", "all", "faults to inject: all, none, or comma-separated `kinds`")
 	f.StringVar(&opts.Profile, "profile", "",
-		"focus all seeds on one `area`: "+strings.Join(scenario.ProfileNames(), ", "))
+		"focus all seeds on one `area`: "+strings.Join(spec.ProfileNames(), ", "))
 	f.StringVar(&profile, "cpuprofile", "", "write a CPU profile to `file`")
 	f.BoolVar(&allowUnreached, "allow-unreached", false,
 		"do not fail if an operation, fault or probe is never reached (for short sweeps)")

@@ -12,6 +12,8 @@ import (
 
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/measure"
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // runSplit executes a command line and returns standard output and standard error separately.
@@ -57,7 +59,7 @@ func TestSimRunOutput(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var r scenario.Report
+		var r measure.Report
 		if err := json.Unmarshal([]byte(out), &r); err != nil || r.Scenario != "tiny" || r.Workers != 1 ||
 			r.Clients != 2 || r.ViolationCount != 0 || r.Operations() == 0 {
 			t.Fatalf("report %+v, %v:\n%s", r, err, out)
@@ -90,7 +92,7 @@ func TestSimOverrides(t *testing.T) {
 	file := scenarioFile(t, tinyScenario)
 	out, _, err := runSplit(t.Context(), "sim", "run", "--scenario", file, "--workers", "2", "--clients", "3",
 		"--duration", "2s", "--rate", "5", "--quiet", "--json")
-	var r scenario.Report
+	var r measure.Report
 	if err != nil || json.Unmarshal([]byte(out), &r) != nil || r.Workers != 2 || r.Clients != 3 ||
 		r.Simulated < 2*time.Second || r.Simulated > 4*time.Second {
 		t.Errorf("%v, %+v", err, r)
@@ -117,7 +119,10 @@ func TestOverrideText(t *testing.T) {
 		{overrides{workers: 1, clients: 2, duration: 90 * time.Second, rate: 7},
 			" --workers 1 --clients 2 --duration 1m30s --rate 7"},
 	} {
-		s := scenario.Scenario{Workers: 10, Clients: 20, Duration: time.Hour, Rate: 30}
+		s := spec.Scenario{
+			Workers: 10, Clients: 20, Duration: time.Hour,
+			Traffic: spec.Traffic{Rate: 30},
+		}
 		before := s
 		if got := tt.o.apply(&s); got != tt.want {
 			t.Errorf("%+v: %q, want %q", tt.o, got, tt.want)
@@ -167,10 +172,10 @@ func TestSimScenarios(t *testing.T) {
 		t.Fatal(err, errs)
 	}
 	lines := strings.Split(strings.TrimSpace(out), "\n")
-	if len(lines) != len(scenario.Names()) {
-		t.Fatalf("%d lines for %d scenarios:\n%s", len(lines), len(scenario.Names()), out)
+	if len(lines) != len(spec.Names()) {
+		t.Fatalf("%d lines for %d scenarios:\n%s", len(lines), len(spec.Names()), out)
 	}
-	for i, name := range scenario.Names() {
+	for i, name := range spec.Names() {
 		if fields := strings.Fields(lines[i]); len(fields) < 3 || fields[0] != name {
 			t.Errorf("line %q, want %s and a description", lines[i], name)
 		}
@@ -215,7 +220,7 @@ func TestSimRunFaultsAndModel(t *testing.T) {
 	}
 	run := []string{"sim", "run", "--scenario", scenarioFile(t, tinyScenario), "--json", "--quiet", "--duration", "16s"}
 	out, _, err := runSplit(t.Context(), append(run, "--model", scenarioFile(t, string(text)), "--faults", "drift")...)
-	var r scenario.Report
+	var r measure.Report
 	if err != nil || json.Unmarshal([]byte(out), &r) != nil {
 		t.Fatalf("%v:\n%s", err, out)
 	}
@@ -237,7 +242,7 @@ func TestSimScenariosAsJSON(t *testing.T) {
 		Name    string
 		Workers int
 	}
-	if err != nil || json.Unmarshal([]byte(out), &all) != nil || len(all) != len(scenario.Names()) ||
+	if err != nil || json.Unmarshal([]byte(out), &all) != nil || len(all) != len(spec.Names()) ||
 		all[0].Name == "" || all[0].Workers == 0 {
 		t.Errorf("%v:\n%s", err, out)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/bench/study"
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/workloads/keys"
 )
 
@@ -33,7 +33,7 @@ func (f *studyFlags) add(cmd *cobra.Command) {
 
 // load reads an experiment file, and fills in the default output directory.
 func (f *studyFlags) load(path string) (*study.Study, error) {
-	settings, err := scenario.ParseSettings(f.set)
+	settings, err := spec.ParseSettings(f.set)
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/sim/saved"
 	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
 // historyOf extracts from a printed report the hash that identifies the simulated run.
@@ -143,7 +144,7 @@ func TestSaveFailure(t *testing.T) {
 		t.Skip("slow")
 	}
 	dir := filepath.Join(t.TempDir(), "failures")
-	s := scenario.Swarm(5, nil)
+	s := spec.Swarm(5, nil)
 	report, err := scenario.Run(t.Context(), s, scenario.Options{Seed: 5})
 	if err != nil {
 		t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/simreport"
 	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/workloads/keys"
 )
 
@@ -34,7 +35,7 @@ traffic. With --blocks, the directory is named sim-NAME-BLOCKS.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if len(names) == 0 {
-				names = scenario.Names()
+				names = spec.Names()
 			}
 			var err error
 			for _, name := range names {
@@ -58,7 +59,7 @@ traffic. With --blocks, the directory is named sim-NAME-BLOCKS.`,
 
 // simResult runs one scenario and, if it passes, writes its results over any earlier ones.
 func simResult(cmd *cobra.Command, out, name string, blocks int, seed uint64) error {
-	s, err := scenario.Load(name)
+	s, err := spec.Load(name)
 	if err != nil {
 		return err
 	}

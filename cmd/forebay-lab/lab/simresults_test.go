@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/bench/harness"
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/measure"
 )
 
 // TestSimResults checks the name and contents of a scenario's results directory, and that an
@@ -21,7 +21,7 @@ func TestSimResults(t *testing.T) {
 		t.Fatalf("%v, %q", err, out)
 	}
 	resultDir := filepath.Join(dir, "sim-tiny-50")
-	var r scenario.Report
+	var r measure.Report
 	var m harness.Manifest
 	for name, into := range map[string]any{"report.json": &r, "manifest.json": &m} {
 		text, err := os.ReadFile(filepath.Join(resultDir, name))

@@ -9,7 +9,7 @@ import (
 
 	"github.com/forebay/forebay/sim/replay"
 	"github.com/forebay/forebay/sim/saved"
-	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/sim/shrink"
 )
 
@@ -23,7 +23,7 @@ type shrinkTarget struct {
 
 // load returns the scenario to minimize and sets the default output file. Given only a seed, it
 // returns the random scenario that 'sim sweep --faults all' generates for that seed.
-func (s *shrinkTarget) load(args []string) (*scenario.Scenario, error) {
+func (s *shrinkTarget) load(args []string) (*spec.Scenario, error) {
 	switch {
 	case len(args) == 1 && (s.seedSet || s.name != ""):
 		return nil,
@@ -41,9 +41,9 @@ func (s *shrinkTarget) load(args []string) (*scenario.Scenario, error) {
 			"no run specified: pass a file from 'sim sweep --save', a sweep's --seed, or --scenario and --seed")
 	case s.name == "":
 		s.defaultOut(fmt.Sprintf("seed-%d", s.seed))
-		return scenario.Swarm(s.seed, nil), nil
+		return spec.Swarm(s.seed, nil), nil
 	}
-	sc, err := scenario.Load(s.name)
+	sc, err := spec.Load(s.name)
 	if err == nil {
 		s.defaultOut(fmt.Sprintf("%s-%d", sc.Name, s.seed))
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/sim/saved"
 	"github.com/forebay/forebay/sim/scenario"
+	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/sim/shrink"
 )
 
@@ -64,7 +65,7 @@ func TestSimShrinkTargets(t *testing.T) {
 // TestWriteShrunk checks that the minimized run can be replayed and that its header summarizes the
 // reduction.
 func TestWriteShrunk(t *testing.T) {
-	s, err := scenario.Parse([]byte(tinyScenario))
+	s, err := spec.Parse([]byte(tinyScenario))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,68 @@
+// Package ops implements the operations that a scenario's mix may name. Each acts as one user, and
+// checks the responses that it gets.
+package ops
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/sim/scenario/internal/user"
+)
+
+// Operation performs one step of a client's workload. It must work on files whose expected state is
+// known: the read-only shared files, the user's own files, or files that all users modify and an
+// oracle tracks.
+type Operation func(ctx context.Context, u *user.User) error
+
+// ByName implements each of spec.OperationNames.
+var ByName = map[string]Operation{
+	"activity":         activity,
+	"append":           appendRecord,
+	"cache-advice":     cacheAdvice,
+	"chmod":            chmod,
+	"compose":          compose,
+	"contended-create": contendedCreate,
+	"contended-rename": contendedRename,
+	"denied-access":    deniedAccess,
+	"dirtimes":         directoryTimes,
+	"drain":            drain,
+	"external-change":  externalChange,
+	"external-create":  externalCreate,
+	"external-symlink": externalSymlink,
+	"flush":            flush,
+	"free":             free,
+	"import":           importTree,
+	"job":              submitJob,
+	"link":             link,
+	"list":             list,
+	"load-metadata":    loadMetadata,
+	"locate":           locate,
+	"lock":             lock,
+	"mirror":           mirror,
+	"mkdir":            mkdir,
+	"mount":            mount,
+	"movedir":          moveDir,
+	"overwrite":        overwrite,
+	"persist":          persist,
+	"persist-status":   persistStatus,
+	"pin":              pin,
+	"quota":            quota,
+	"read":             read,
+	"read-in-order":    readInOrder,
+	"read-ranges":      readRanges,
+	"record":           record,
+	"register-read":    readRegister,
+	"register-write":   writeRegister,
+	"remove":           remove,
+	"rename":           rename,
+	"replace":          replace,
+	"rmtree":           removeTree,
+	"route":            readByRoute,
+	"scan":             scan,
+	"stat":             stat,
+	"token":            useToken,
+	"ttl":              expire,
+	"walk":             walk,
+	"write":            write,
+	"write-large":      writeLarge,
+	"xattr":            xattr,
+}

@@ -1,0 +1,82 @@
+package ops
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+
+	"github.com/forebay/forebay/sim/cluster"
+	"github.com/forebay/forebay/sim/oracle"
+	"github.com/forebay/forebay/sim/scenario/internal/user"
+	"github.com/forebay/forebay/sim/scenario/spec"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/hostclient"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
+)
+
+// useToken follows the life of a bearer token. Its owner reads a shared file while the keys of
+// block tokens are replaced, and tries what only an admin may do. The owner is then revoked, and
+// must be refused from then on.
+func useToken(ctx context.Context, u *user.User) error {
+	u.Seq++
+	name := fmt.Sprintf("guest-%d-%d", u.ID, u.Seq)
+	token := name + ".secret"
+	record, err := json.Marshal(
+		security.Credential{Kind: security.BearerToken, ID: name, User: name, Secret: security.HashToken(token)})
+	if err != nil {
+		return err
+	}
+	err = admin.For(u.Client).Records(proto.RecordKind_RECORD_KIND_CREDENTIAL).
+		Put(ctx, security.CredentialKey(security.BearerToken, name), record)
+	if err != nil {
+		return err
+	}
+	guest, err := u.Run.Cluster.ClientOn(u.Node, func(c *hostclient.Config) {
+		c.Host, c.Identity = cluster.WithToken(u.Node, token), dfs.Identity{}
+	})
+	if err != nil {
+		return err
+	}
+	defer guest.Close()
+	u.Run.Guests++
+	if err := readAcrossRotation(ctx, u, guest); err != nil {
+		return err
+	}
+	check := oracle.Credentials{Log: u.Run.Violations, Client: u.ID}
+	_, err = guest.As(dfs.Identity{User: "root"}).Stat(ctx, "/", client.WithoutSync())
+	check.Refused("acted as root with a user's token", err)
+	revocations := proto.RecordKind_RECORD_KIND_REVOCATION
+	check.Refused("revoked an admin with a user's token",
+		admin.For(guest).Records(revocations).Put(ctx, "admin/x", nil))
+
+	if err := admin.For(u.Client).Records(revocations).Put(ctx, "user/"+name, nil); err != nil {
+		return err
+	}
+	_, err = guest.Stat(ctx, "/", client.WithoutSync())
+	check.Refused("used a revoked token", err)
+	return nil
+}
+
+// readAcrossRotation opens a shared file, invalidates all block tokens, and then reads the file.
+func readAcrossRotation(ctx context.Context, u *user.User, c *client.Client) error {
+	i, ok := u.PickShared()
+	if !ok {
+		return nil
+	}
+	check := oracle.Credentials{Log: u.Run.Violations, Client: u.ID}
+	f, err := c.Open(ctx, string(spec.SharedPath(i)))
+	if check.Accepted("open a shared file", err); err != nil {
+		return err
+	}
+	defer f.Close()
+	masters := admin.NewMasters(u.Node, u.Run.Cluster.Addresses(), user.OperationTimeout)
+	defer masters.Close()
+	_, _ = masters.RotateKeys(ctx, true) // It does not retry, so it fails during an election.
+	_, err = io.Copy(io.Discard, f)
+	check.Accepted("read a shared file after a key rotation", err)
+	return err
+}

@@ -1,0 +1,103 @@
+package spec
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Fault kinds that validation or measurement treats specially.
+const (
+	KindCutZone    = "cut-zone"
+	KindKillLeader = "kill-leader"
+	KindCutLeader  = "cut-leader"
+)
+
+// countedFaults lists the kinds that support Fault.Count.
+var countedFaults = []string{"restart-worker", "wipe-worker", "pause-worker", "slow-disk", "slow-connection"}
+
+// ParseFaults parses a --faults flag: "all", "none", or a comma-separated list of fault kinds. It
+// returns nil for "all". The result is sorted and deduplicated, because the order determines which
+// scenario a seed generates.
+func ParseFaults(text string) ([]string, error) {
+	switch text {
+	case "all":
+		return nil, nil
+	case "none":
+		return []string{}, nil
+	}
+	kinds := strings.Split(text, ",")
+	for _, kind := range kinds {
+		if !slices.Contains(FaultNames(), kind) {
+			return nil, fmt.Errorf("faults: unknown kind %q: want all, none, or some of %s",
+				kind, strings.Join(FaultNames(), ", "))
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(kinds))), nil
+}
+
+// KindRetireWorker is the only fault that needs jobs.
+const KindRetireWorker = "retire-worker"
+
+// Fault schedules a fault that starts at At and lasts for For. If Every is set, the fault starts
+// again at that interval, and overlaps itself if For is longer. Zone applies only to the cut-zone
+// fault.
+type Fault struct {
+	At    time.Duration `yaml:"at"`
+	Every time.Duration `yaml:"every,omitempty"` // 0 means once
+	For   time.Duration `yaml:"for,omitempty"`
+	Kind  string        `yaml:"kind"`
+	Zone  string        `yaml:"zone,omitempty"`
+	// Count is the number of workers that the fault affects at once (see countedFaults); 0 means 1.
+	Count int `yaml:"count,omitempty"`
+	// Slow, Errors and Capacity apply only to a brownout of the under store. Slow multiplies its
+	// latencies, Errors is the additional fraction of requests that fail, and Capacity scales down
+	// its request limits.
+	Slow     float64 `yaml:"slow,omitempty"`
+	Errors   float64 `yaml:"errors,omitempty"`
+	Capacity float64 `yaml:"capacity,omitempty"`
+}
+
+// checkFaults validates the faults, numbering them from 1 in errors. A fault may last beyond the
+// scenario's duration; it is then ended early, before the final check.
+func (s *Scenario) checkFaults() (err error) {
+	for i, f := range s.Faults {
+		if !slices.Contains(FaultKinds, f.Kind) {
+			err = errors.Join(err,
+				fmt.Errorf("fault %d has kind %q: want %s", i+1, f.Kind, strings.Join(FaultNames(), ", ")))
+		}
+		if f.At < 0 || f.Every < 0 || f.For < 0 {
+			err = errors.Join(err, fmt.Errorf("fault %d: times must not be negative", i+1))
+		}
+		if f.Every > 0 && f.Every < time.Millisecond {
+			err = errors.Join(err, fmt.Errorf("fault %d: every is %v: want 1ms or more, or 0 for once", i+1, f.Every))
+		}
+		if f.Kind == KindCutZone && !slices.Contains(s.zones(), f.Zone) {
+			err = errors.Join(err, fmt.Errorf("fault %d: zone %q has no machines: want %s, or more racks",
+				i+1, f.Zone, strings.Join(s.zones(), ", ")))
+		}
+		if f.Count != 0 && (f.Count < 0 || f.Count > s.Workers || !slices.Contains(countedFaults, f.Kind)) {
+			err = errors.Join(err, fmt.Errorf("fault %d: count is %d: want 1 to the number of workers, and one of "+
+				"the kinds %s", i+1, f.Count, strings.Join(countedFaults, ", ")))
+		}
+		if bad := f.checkStore(); bad != nil {
+			err = errors.Join(err, fmt.Errorf("fault %d: %w", i+1, bad))
+		}
+	}
+	return err
+}
+
+// FaultKinds lists the values of Fault.Kind.
+var FaultKinds = []string{
+	"restart-worker", KindCutZone, "lossy-network", "deny-leader-inbound", KindBrownout, KindOutage,
+	KindLostReplies, "isolate-client", "cut-client", KindKillLeader, KindCutLeader, "kill-all", "wipe-worker",
+	"pause-leader", "pause-worker", "cut-worker", "drift", "clock-jump", "slow-connection", "slow-disk",
+	"full-disk", "failing-disk", "wipe-master", "wipe-majority", "lose-majority", "wipe-masters", "swap-workers",
+	"swap-tiers", "clone-worker", "lossy-fsync", KindRetireWorker, "silent-corruption",
+}
+
+// FaultNames returns the sorted fault kinds. Random scenarios are generated from this list, so a
+// rename that changes the order also changes the scenario of every seed.
+func FaultNames() []string { return slices.Sorted(slices.Values(FaultKinds)) }

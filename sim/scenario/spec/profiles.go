@@ -1,0 +1,248 @@
+package spec
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+)
+
+// A Profile restricts a randomly generated scenario to one area of the system, such as locks or
+// failover. It runs a few kinds of operations at a high rate, under a few kinds of faults.
+//
+// Profiles are needed because an unrestricted scenario spreads a few hundred operations over dozens
+// of kinds, and overlapping faults block most of them. Such a scenario rarely triggers a bug that
+// needs two particular operations close together.
+type Profile struct {
+	name string
+	// The operations and faults that every seed of the profile has.
+	operations, faults []string
+	// Each seed adds a random subset of these operations and faults.
+	moreOperations, moreFaults []string
+	// Each seed also has one of these faults.
+	oneOf []string
+	// configure adjusts sizes and settings. It is nil in the general profile.
+	configure func(s *Scenario, rng *rand.Rand)
+}
+
+var general = Profile{name: "general"}
+
+var leaderFaults = []string{KindKillLeader, KindCutLeader, "pause-leader", "deny-leader-inbound"}
+
+// profiles lists the profiles. Seed n uses profiles[n%len(profiles)], so that even a short range of
+// seeds runs each of them.
+var profiles = []Profile{
+	general,
+	{
+		name:           "cache-pressure",
+		operations:     []string{"write", "overwrite", "read", "remove"},
+		moreOperations: []string{"pin", "free", "persist", "replace", "rename", "read-ranges", "write-large"},
+		moreFaults: []string{
+			"restart-worker", "slow-disk", "full-disk", "cut-worker", KindOutage, KindKillLeader, "pause-leader",
+		},
+		configure: func(s *Scenario, rng *rand.Rand) {
+			s.Workers, s.Clients = 1+rng.IntN(3), 2+rng.IntN(3)
+			s.Files, s.FileSize, s.LargeSize = 100, Size(30_000+rng.IntN(30_000)), 300<<10
+			s.WorkerCache = Size(1+rng.IntN(2)) * dfs.PageSizeBytes
+			s.WriteTypes = weights(rng, dfs.WriteAsyncThrough, dfs.WriteCacheThrough, dfs.WriteMustCache)
+		},
+	},
+	{
+		name:           "locks",
+		operations:     []string{"lock", "register-write", "register-read"},
+		moreOperations: []string{"contended-create", "stat"},
+		// Inject only one of these two faults. A failover renews all lock leases, so killing the
+		// leader would keep an isolated client's lease from expiring.
+		oneOf:      []string{KindKillLeader, "isolate-client"},
+		moreFaults: append([]string{"cut-client", "isolate-client", "lossy-network", KindCutZone}, leaderFaults...),
+		configure: func(s *Scenario, rng *rand.Rand) {
+			s.Masters, s.Workers, s.Clients = 3, 1+rng.IntN(2), 4+rng.IntN(4)
+			s.Mix["lock"] *= 3
+			// Use short leases, so that they can expire during a fault.
+			s.SessionTimeout = time.Duration(3+rng.IntN(2)) * time.Second
+		},
+	},
+	general,
+	{
+		name:       "store-errors",
+		operations: []string{"write", "overwrite", "rename", "remove", "read", "mkdir"},
+		moreOperations: []string{
+			"replace", "movedir", "rmtree", "list", "contended-rename", "persist", "link", "job", "mirror",
+			"contended-create",
+			"chmod", "append",
+		},
+		faults:     []string{KindLostReplies},
+		moreFaults: []string{KindBrownout, KindOutage, KindKillLeader, "restart-worker"},
+		configure: func(s *Scenario, rng *rand.Rand) {
+			if rng.IntN(2) == 0 {
+				s.Store.Model = storeObject
+			}
+		},
+	},
+	{
+		name:           "decommission",
+		operations:     []string{"write", "overwrite", "read"},
+		moreOperations: []string{"rename", "replace", "remove", "write-large", "mkdir", "movedir", "persist"},
+		faults:         []string{KindRetireWorker},
+		moreFaults: []string{
+			KindKillLeader, "restart-worker", "cut-worker", "slow-connection", "cut-client", KindOutage,
+		},
+		configure: func(s *Scenario, rng *rand.Rand) {
+			s.Workers, s.Clients, s.Replicas = 3+rng.IntN(2), 2+rng.IntN(3), 1+rng.IntN(2)
+			s.WriteTypes = weights(rng, dfs.WriteMustCache, dfs.WriteAsyncThrough)
+			s.Rate /= 2
+		},
+	},
+	general,
+	{
+		name:           "disks",
+		operations:     []string{"write", "overwrite", "read"},
+		moreOperations: []string{"write-large", "persist", "pin", "remove", "read-ranges"},
+		faults:         []string{"lossy-fsync"},
+		moreFaults: []string{
+			"kill-all", "restart-worker", "failing-disk", "silent-corruption", "wipe-worker", KindOutage,
+		},
+		configure: func(s *Scenario, rng *rand.Rand) {
+			s.Workers, s.Clients = 1+rng.IntN(3), 2+rng.IntN(2)
+			s.WriteTypes = weights(rng, dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteCacheThrough)
+			if rng.IntN(2) == 0 { // files of several blocks
+				s.BlockSize, s.LargeSize = dfs.PageSizeBytes, 3*dfs.PageSizeBytes
+				s.Mix["write-large"], s.Rate = 1, s.Rate/3
+			}
+		},
+	},
+	{
+		name:       "failover",
+		operations: []string{"write", "rename", "remove", "stat", "mkdir"},
+		moreOperations: []string{
+			"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "contended-rename",
+			"register-write", "register-read",
+			"contended-create", "link", "ttl",
+			"append", "dirtimes",
+		},
+		faults:     []string{KindKillLeader},
+		moreFaults: append([]string{"cut-client", "isolate-client", "lossy-network", "kill-all"}, leaderFaults[1:]...),
+		configure:  func(s *Scenario, _ *rand.Rand) { s.Masters = max(s.Masters, 3) },
+	},
+	{
+		name:           "external-writer",
+		operations:     []string{"external-create"},
+		moreOperations: []string{"external-change", "external-symlink"},
+		moreFaults:     []string{KindLostReplies, KindBrownout, KindKillLeader, "restart-worker", "cut-client"},
+		configure: func(s *Scenario, _ *rand.Rand) {
+			s.Mix["external-change"]++
+			s.Rate /= 2
+		},
+	},
+	{
+		name:       "multi-step",
+		operations: []string{"write", "job", "link"},
+		moreOperations: []string{
+			"mirror", "mount", "walk", "read-ranges", "persist-status", "drain", "mkdir",
+			"denied-access", "load-metadata",
+		},
+		moreFaults: []string{KindKillLeader, "restart-worker", KindBrownout, "cut-worker", "pause-worker"},
+		configure: func(s *Scenario, rng *rand.Rand) {
+			s.swarmJobs(rng)
+		},
+	},
+	{
+		name:           "operator-errors",
+		operations:     []string{"write", "overwrite", "read", "stat"},
+		moreOperations: []string{"rename", "remove", "register-write", "register-read", "list", "pin"},
+		oneOf: []string{
+			"wipe-master", "wipe-majority", "lose-majority", "wipe-masters", "swap-workers",
+			"swap-tiers", "clone-worker",
+		},
+		moreFaults: []string{KindKillLeader, "restart-worker", "wipe-master"},
+		configure: func(s *Scenario, rng *rand.Rand) {
+			s.Workers, s.Rate = 2+rng.IntN(2), s.Rate/2
+			s.WriteTypes = weights(rng, dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteCacheThrough)
+		},
+	},
+	{
+		name:       "trees",
+		operations: []string{"import", "quota"},
+		moreOperations: []string{
+			"write", "mkdir", "movedir", "rmtree", "link", "ttl", "load-metadata", "contended-rename",
+		},
+		moreFaults: append([]string{"restart-worker", KindBrownout, KindLostReplies, "kill-all", "wipe-master"},
+			leaderFaults...),
+		oneOf: []string{KindKillLeader, KindCutLeader, KindBrownout},
+		configure: func(s *Scenario, rng *rand.Rand) {
+			s.Rate /= 4
+			// The trees are small, so make the code treat them as large ones.
+			for _, path := range host.BuggifyPoints() {
+				if slices.ContainsFunc([]string{"sorted table", "listing is merged", "its cursor"}, func(
+					part string,
+				) bool {
+					return strings.Contains(path, part)
+				}) && rng.IntN(4) > 0 && !slices.Contains(s.Buggify, path) {
+					s.Buggify = append(s.Buggify, path)
+				}
+			}
+		},
+	},
+}
+
+// ProfileNames lists the profiles of a sweep.
+func ProfileNames() (names []string) {
+	for _, p := range profiles {
+		if !slices.Contains(names, p.name) {
+			names = append(names, p.name)
+		}
+	}
+	return names
+}
+
+// ProfileNamed returns the profile with the given name, if there is one.
+func ProfileNamed(name string) (Profile, bool) {
+	i := slices.IndexFunc(profiles, func(p Profile) bool { return p.name == name })
+	return profiles[max(i, 0)], i >= 0
+}
+
+// focus replaces the load and the faults of a general scenario with those of a profile. Only faults
+// of the given kinds are used.
+func (s *Scenario) focus(rng *rand.Rand, p Profile, kinds []string) {
+	s.Duration, s.Rate, s.Clients = 20*time.Second, 15+25*rng.Float64(), 3+rng.IntN(3)
+	s.FileSize, s.LargeSize, s.WorkerCache = Size(1+rng.IntN(8000)), 100<<10, 0
+	s.Jobs, s.Policies, s.Faults, s.Mix = nil, nil, nil, map[string]int{}
+	s.MetadataCache = rng.IntN(3) == 0
+	for _, name := range p.operations {
+		s.Mix[name] = 10 + rng.IntN(20)
+	}
+	for _, name := range p.moreOperations {
+		if rng.IntN(2) == 0 {
+			s.Mix[name] = 1 + rng.IntN(10)
+		}
+	}
+	p.configure(s, rng)
+	s.Replicas = min(s.Replicas, s.Workers)
+	if len(p.oneOf) > 0 {
+		p.faults = append(slices.Clone(p.faults), p.oneOf[rng.IntN(len(p.oneOf))])
+	}
+	for i, kind := range slices.Concat(p.faults, p.moreFaults) {
+		always := i < len(p.faults)
+		if !always && (rng.IntN(4) > 0 || slices.Contains(p.faults, kind)) || !slices.Contains(kinds, kind) {
+			continue
+		}
+		f := s.swarmFault(rng, kind)
+		if always { // The profile's main faults start early and repeat.
+			f.At, f.For = WarmUp+f.At/5, min(f.For+time.Second, 6*time.Second)
+			f.Every = f.For + time.Second + time.Duration(rng.Int64N(int64(3*time.Second)))
+		}
+		s.Faults = append(s.Faults, f)
+	}
+}
+
+// weights gives each write type a random weight.
+func weights(rng *rand.Rand, types ...dfs.WriteType) map[string]int {
+	all := map[string]int{}
+	for _, t := range types {
+		all[t.String()] = 1 + rng.IntN(4)
+	}
+	return all
+}
