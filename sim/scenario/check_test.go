@@ -77,7 +77,7 @@ func TestFinalCheck(t *testing.T) {
 			return u.Client.Mkdir(ctx, string(u.Home().Join("unexpected")))
 		}, []string{"unexpected"}},
 		{"a file outlives its TTL briefly", func(_ context.Context, u *user.User) error {
-			u.TTLs = append(u.TTLs, user.ExpiringFile{first(u), 0})
+			u.TTLs = append(u.TTLs, user.ExpiringFile{Path: first(u), Expiry: 0})
 			return nil
 		}, nil}, // the master has 30 seconds to delete it
 		{"never persisted", func(ctx context.Context, u *user.User) error {
@@ -130,12 +130,12 @@ func TestExpired(t *testing.T) {
 	r := inCluster(t, 1, func(ctx context.Context, u *user.User) {
 		j := &checks.Final{User: u}
 		now := u.Run.World.Sched.Elapsed()
-		j.CheckExpired(u, user.ExpiringFile{spec.SharedPath(0), now - 29*time.Second})
+		j.CheckExpired(u, user.ExpiringFile{Path: spec.SharedPath(0), Expiry: now - 29*time.Second})
 		if u.Run.Violations.Count > 0 {
 			t.Errorf("too early: %v", u.Run.Violations.Count)
 		}
-		j.CheckExpired(u, user.ExpiringFile{"/mortal/gone", now - time.Minute})
-		j.CheckExpired(u, user.ExpiringFile{spec.SharedPath(0), now - 31*time.Second})
+		j.CheckExpired(u, user.ExpiringFile{Path: "/mortal/gone", Expiry: now - time.Minute})
+		j.CheckExpired(u, user.ExpiringFile{Path: spec.SharedPath(0), Expiry: now - 31*time.Second})
 	})
 	if r.ViolationCount != 1 || !strings.Contains(r.Violations[0], "expired at") {
 		t.Errorf("%q", r.Violations)

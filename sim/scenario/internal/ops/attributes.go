@@ -247,7 +247,7 @@ func pin(ctx context.Context, u *user.User) error {
 	err = u.ReadAndCheck(ctx, c.Name,
 		&oracle.File{Content: c, WriteType: dfs.WriteThrough, Layout: oracle.Layout{File: s.File()}})
 	if err == nil {
-		u.Pins = append(u.Pins, user.PinnedFile{c.Name, s})
+		u.Pins = append(u.Pins, user.PinnedFile{Path: c.Name, Status: s})
 		u.Run.Pins.Track(s)
 	}
 	return err

@@ -197,7 +197,7 @@ func expire(ctx context.Context, u *user.User) error {
 		client.WithTTL(ttl, dfs.TTLDelete))
 	u.CheckExactlyOnce("write", p, err)
 	if err == nil {
-		u.TTLs = append(u.TTLs, user.ExpiringFile{p, began + ttl})
+		u.TTLs = append(u.TTLs, user.ExpiringFile{Path: p, Expiry: began + ttl})
 	}
 	return err
 }
