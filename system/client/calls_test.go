@@ -219,7 +219,8 @@ func TestCallsSendOperations(t *testing.T) {
 			if refused {
 				return clienttest.Respond(nil, dfs.Errorf(dfs.PermissionDenied, "execute", "", "not for you"))
 			}
-			return clienttest.Respond(&pb.Result{FilesAffected: 7, FilesListed: 7, Status: &pb.FileStatus{Path: "/a"}}, nil)
+			result := &pb.Result{FilesAffected: 7, FilesListed: 7, Status: &pb.FileStatus{Path: "/a"}}
+			return clienttest.Respond(result, nil)
 		})
 		client.InVirtualTime(t, client.Config{}, clienttest.Scripts{script}, func(
 			_ host.Host, c *client.Client, masters []*clienttest.FakeMaster,
