@@ -110,8 +110,13 @@ func openRemote(ctx context.Context, h host.Host, scheme, rest string, options m
 	if err != nil {
 		return nil, err
 	}
+	if UsesServerCredentials(scheme+"://"+rest, options) {
+		r.serverFiles = serverCredentialFiles(scheme)
+		r.serverContents = readServerFiles(r.serverFiles)
+	}
+
 	s, err := r.open(ctx, resolved)
-	if err != nil || !hasFiles {
+	if err != nil || (!hasFiles && len(r.serverFiles) == 0) {
 		return s, err
 	}
 	r.resolved = resolved

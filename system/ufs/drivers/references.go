@@ -89,22 +89,24 @@ func readReference(path string) (string, error) {
 	return string(content), nil
 }
 
-// reloadInterval is how often a store in use reads the files that its options refer to.
+// reloadInterval is how often a store in use reads the files with its credentials.
 const reloadInterval = time.Second
 
-// reloadingStore is a store that is opened again whenever a file that its options refer to has
-// changed, so that credentials can be rotated. While the new values do not work, it keeps using the
-// old ones.
+// reloadingStore is a store that is opened again whenever a file that its options refer to, or one
+// with the server's own credentials, has changed, so that credentials can be rotated. While the new
+// values do not work, it keeps using the old ones.
 type reloadingStore struct {
-	h       host.Host
-	options map[string]string
-	open    func(context.Context, map[string]string) (ufs.Store, error)
-	current atomic.Pointer[ufs.Store]
+	h           host.Host
+	options     map[string]string
+	serverFiles []string
+	open        func(context.Context, map[string]string) (ufs.Store, error)
+	current     atomic.Pointer[ufs.Store]
 
-	mu       sync.Mutex // held during a check
-	resolved map[string]string
-	checked  time.Time
-	closed   bool
+	mu             sync.Mutex // held during a check
+	resolved       map[string]string
+	serverContents []string // of serverFiles, just before the current store was opened
+	checked        time.Time
+	closed         bool
 }
 
 // get returns the current store. It first rereads the files if that is due and not in progress.
@@ -116,14 +118,31 @@ func (r *reloadingStore) get(ctx context.Context) ufs.Store {
 	if r.closed || r.h.Now().Sub(r.checked) < reloadInterval {
 		return r.Unwrap()
 	}
-	if resolved, _, err := resolve(r.options); err == nil && !maps.Equal(resolved, r.resolved) {
-		if s, err := r.open(ctx, resolved); err == nil {
-			r.resolved = resolved
-			_ = (*r.current.Swap(&s)).Close() // A remote store lets calls in progress finish.
-		}
-	}
+
+	r.reopenIfChanged(ctx)
 	r.checked = r.h.Now()
 	return r.Unwrap()
+}
+
+// reopenIfChanged replaces the current store if the files have new values that work. The caller
+// must hold mu.
+func (r *reloadingStore) reopenIfChanged(ctx context.Context) {
+	resolved, _, err := resolve(r.options)
+	if err != nil {
+		return
+	}
+	contents := readServerFiles(r.serverFiles)
+	if maps.Equal(resolved, r.resolved) && slices.Equal(contents, r.serverContents) {
+		return
+	}
+
+	s, err := r.open(ctx, resolved)
+	if err != nil {
+		return
+	}
+	r.resolved = resolved
+	r.serverContents = contents
+	_ = (*r.current.Swap(&s)).Close() // A remote store lets calls in progress finish.
 }
 
 // Unwrap returns the current store, for ufs.As.

@@ -39,6 +39,39 @@ func TestRotation(t *testing.T) {
 	eventually(t, "the new token is used", func() bool { _, err := s.Stat(t.Context(), ""); return err == nil })
 }
 
+// TestServerCredentialsRotation checks that a store picks up a new key from each of AWS's files.
+func TestServerCredentialsRotation(t *testing.T) {
+	for _, variable := range []string{"AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE"} {
+		t.Run(variable, func(t *testing.T) {
+			server := s3fake.Start(t)
+			file := writeFile(t, "")
+			t.Setenv("AWS_SHARED_CREDENTIALS_FILE", file+".missing")
+			t.Setenv(variable, file)
+			rotate := func(key string) {
+				must(t, os.WriteFile(file, []byte("[default]\naws_secret_access_key=s\naws_access_key_id="+key), 0o600))
+				server.Fail(func(r *http.Request) *s3fake.Failure {
+					if !strings.Contains(r.Header.Get("Authorization"), "Credential="+key) {
+						return &s3fake.Failure{Status: http.StatusForbidden, Code: "InvalidAccessKeyId"}
+					}
+					return nil
+				})
+			}
+
+			rotate("first")
+			options := map[string]string{"endpoint": server.URL, "path_style": "true", "profile": "default"}
+			s, err := drivers.Open(t.Context(), host.NewReal(), "s3://bucket", options)
+			must(t, err)
+			defer s.Close()
+
+			rotate("second")
+			eventually(t, "the new key is used", func() bool {
+				_, err := s.Stat(t.Context(), "")
+				return err == nil
+			})
+		})
+	}
+}
+
 // TestBadReferences checks that a reference without a value is refused, and that the error does not
 // repeat it.
 func TestBadReferences(t *testing.T) {
