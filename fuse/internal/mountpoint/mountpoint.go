@@ -28,11 +28,19 @@ func IsServed(path string) bool {
 // ClearStale detaches the mount at path if it is stale. The unmount is lazy, because a stale mount
 // is usually still some process's working directory.
 func ClearStale(path string) error {
-	if !IsStale(path) || syscall.Unmount(path, syscall.MNT_DETACH) == nil {
+	if !IsStale(path) {
+		return nil
+	}
+	return Detach(path)
+}
+
+// Detach unmounts path lazily: it does not wait for the processes that use the mount.
+func Detach(path string) error {
+	if syscall.Unmount(path, syscall.MNT_DETACH) == nil {
 		return nil
 	}
 	if out, err := exec.Command(fusermount(), "-uz", path).CombinedOutput(); err != nil {
-		return dfs.Errorf(dfs.Unavailable, "unmount", path, "cannot detach the stale FUSE mount: %v: %s",
+		return dfs.Errorf(dfs.Unavailable, "unmount", path, "cannot detach the FUSE mount: %v: %s",
 			err, bytes.TrimSpace(out))
 	}
 	return nil

@@ -54,28 +54,46 @@ func (c *Conn) Mount(fs fuse.RawFileSystem, point string, options fuse.MountOpti
 // then detaches the stale one. That needs root and Linux 6.5. Otherwise ReplaceStale unmounts and
 // mounts again, which exposes the directory briefly.
 func (c *Conn) ReplaceStale(fs fuse.RawFileSystem, point, tempDir string, options fuse.MountOptions) error {
-	const moveMountBeneath = 0x200
+	c.moved = c.mountBeneath(fs, point, tempDir, options) == nil
+	if err := mountpoint.ClearStale(point); err != nil || c.moved {
+		return err
+	}
+	return c.Mount(fs, point, options)
+}
+
+// mountBeneath mounts fs beneath the mount at point. After an error, c is not attached.
+func (c *Conn) mountBeneath(fs fuse.RawFileSystem, point, tempDir string, options fuse.MountOptions) error {
 	temp, err := os.MkdirTemp(tempDir, "mount-")
 	if err != nil {
 		return err
 	}
-	defer os.Remove(temp)
+	defer func() { _ = unix.Rmdir(temp) }()
+
 	if err := c.Mount(fs, temp, options); err != nil {
 		return err
 	}
-	tree, err := unix.OpenTree(unix.AT_FDCWD, temp, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
-	if err == nil {
-		defer unix.Close(tree)
-		err = unix.MoveMount(tree, "", unix.AT_FDCWD, point, unix.MOVE_MOUNT_F_EMPTY_PATH|moveMountBeneath)
-	}
-	if c.moved = err == nil; c.moved {
-		return errors.Join(mountpoint.ClearStale(point), unix.Unmount(temp, unix.MNT_DETACH))
-	}
-	go c.server.Serve() // returns after the unmount
-	if err := errors.Join(c.server.Unmount(), mountpoint.ClearStale(point)); err != nil {
+	defer func() { _ = mountpoint.Detach(temp) }() // A leftover must not keep point from being mounted.
+
+	if err := cloneBeneath(temp, point); err != nil {
+		// Closing the device ends the connection at once. An unmount would end it only when the
+		// last reference is gone, and any process or mount namespace may hold one.
+		_ = c.device.Close()
+		c.server, c.device = nil, nil
 		return err
 	}
-	return c.Mount(fs, point, options)
+	return nil
+}
+
+// cloneBeneath attaches a clone of the mount at source beneath the mount at target.
+func cloneBeneath(source, target string) error {
+	const moveMountBeneath = 0x200
+	tree, err := unix.OpenTree(unix.AT_FDCWD, source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(tree)
+
+	return unix.MoveMount(tree, "", unix.AT_FDCWD, target, unix.MOVE_MOUNT_F_EMPTY_PATH|moveMountBeneath)
 }
 
 // Resume attaches to a crashed daemon's connection. The caller restores the file system, and then
