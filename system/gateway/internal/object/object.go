@@ -215,22 +215,30 @@ var ErrBody = errors.New("the request's body ended early or could not be read")
 
 // RequestBody returns a reader whose errors can be told from those of the cluster. Unless length is
 // negative, it fails if r does not have exactly that many bytes.
-func RequestBody(r io.Reader, length int64) io.Reader { return &requestBody{r, length, length >= 0} }
+func RequestBody(r io.Reader, length int64) io.Reader {
+	return &requestBody{r: r, left: length, exact: length >= 0}
+}
 
 type requestBody struct {
 	r     io.Reader
 	left  int64
 	exact bool
+	err   error // the first error, including io.EOF, which all later reads return
 }
 
 func (b *requestBody) Read(p []byte) (int, error) {
+	if b.err != nil {
+		return 0, b.err
+	}
+
 	n, err := b.r.Read(p)
 	b.left -= int64(n)
 	if err != nil && err != io.EOF {
-		return n, fmt.Errorf("%w: %w", ErrBody, err)
-	} else if b.exact && (b.left < 0 || b.left > 0 && err == io.EOF) {
-		return n, ErrBody
+		err = fmt.Errorf("%w: %w", ErrBody, err)
+	} else if b.exact && (b.left < 0 || (b.left > 0 && err == io.EOF)) {
+		err = ErrBody
 	}
+	b.err = err
 	return n, err
 }
 

@@ -64,7 +64,7 @@ func (b *store) UploadPart(ctx context.Context, in *s3.UploadPartInput) (*s3.Upl
 		if c := u.Metadata.Checksum; want.Algorithm == "" && c.Type == types.ChecksumTypeComposite {
 			return nil, s3err.GetChecksumTypeMismatchErr(c.Algorithm, "null")
 		}
-		d, err := r.writePart(u, *in.PartNumber, object.RequestBody(in.Body, *in.ContentLength), want)
+		d, err := r.writePart(u, *in.PartNumber, uploadedData(in.Body, *in.ContentLength), want)
 		if err != nil {
 			return nil, err
 		}

@@ -67,7 +67,7 @@ func Start(l net.Listener, cfg Config) (*Server, error) {
 	options := []s3api.Option{
 		s3api.WithQuiet(), s3api.WithKeepAlive(), s3api.WithMpMaxParts(maxParts),
 		s3api.WithMiddleware("/", b.observe), s3api.WithMiddleware("/", b.auditRefusals),
-		s3api.WithMiddleware("/", b.screen),
+		s3api.WithMiddleware("/", b.screen), s3api.WithMiddleware("/", preparePayload),
 		s3api.WithConcurrencyLimiter(cfg.MaxConnections, cfg.MaxRequests),
 	}
 	if cfg.Domain != "" {
