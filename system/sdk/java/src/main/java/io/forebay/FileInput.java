@@ -19,6 +19,7 @@ import java.io.Closeable;
 import java.io.EOFException;
 import java.io.IOException;
 import java.io.InputStream;
+import java.lang.ref.Cleaner;
 import java.nio.ByteBuffer;
 import java.util.Collections;
 import java.util.Iterator;
@@ -180,6 +181,7 @@ public final class FileInput extends InputStream {
     private Iterator<PlacedWorker> workers = Collections.emptyIterator();
     private String address;
     private BlockingClientCall<?, ReadResponse> call;
+    private Cleaner.Cleanable cleanup; // of call
 
     Range(long offset, long maxBytes) {
       block = (int) (offset / status.getBlockSize());
@@ -235,6 +237,7 @@ public final class FileInput extends InputStream {
         if (call == null) {
           address = workers.next().getAddress();
           call = transport.worker(address).read(ReadRequest.newBuilder().setFile(ref()).setOffset(next).setLength(end - next).build());
+          cleanup = transport.track(this, call);
         }
         ReadResponse response = call.read();
         if (response == null || response.getOffset() != next || response.getData().size() > end - next
@@ -258,14 +261,15 @@ public final class FileInput extends InputStream {
     /** Receives the end of the stream, which is cheaper than canceling it. */
     private void finish() {
       try {
-        call.read();
+        if (call.read() == null) {
+          transport.finished(call);
+        }
       } catch (InterruptedException e) {
         Thread.currentThread().interrupt();
-        close();
       } catch (StatusException e) {
         // All data has arrived.
       }
-      call = null;
+      close();
     }
 
     /** Has the workers fetch a range in parallel. This is only a hint, so nothing waits for it. */
@@ -286,7 +290,7 @@ public final class FileInput extends InputStream {
     @Override
     public void close() {
       if (call != null) {
-        call.cancel("the reader has moved on", null);
+        cleanup.clean();
       }
       call = null;
     }

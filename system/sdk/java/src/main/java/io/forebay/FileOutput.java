@@ -21,6 +21,7 @@ import io.grpc.StatusException;
 import io.grpc.stub.BlockingClientCall;
 import java.io.IOException;
 import java.io.OutputStream;
+import java.lang.ref.Cleaner;
 import java.util.Arrays;
 import java.util.HashSet;
 import java.util.Objects;
@@ -282,6 +283,7 @@ public final class FileOutput extends OutputStream {
     final PlacedWorker worker;
     private final WriteHeader header;
     private BlockingClientCall<WriteRequest, WriteResponse> call;
+    private Cleaner.Cleanable cleanup; // of call
     private long offset = segmentStart;
 
     Upload(PlacedWorker worker, WriteHeader header) {
@@ -291,6 +293,7 @@ public final class FileOutput extends OutputStream {
 
     void start() throws IOException {
       call = masters.transport.worker(worker.getAddress()).write();
+      cleanup = masters.transport.track(this, call);
       send(WriteRequest.newBuilder().setHeader(header));
       if (source != null) {
         send(WriteRequest.newBuilder().setSource(SourceRange.newBuilder().setFile(source).setLength(source.getLength())));
@@ -321,7 +324,10 @@ public final class FileOutput extends OutputStream {
       try {
         call.halfClose();
         response = call.read();
-        call.read(); // Receive the end of the stream.
+        if (call.read() == null) {
+          masters.transport.finished(call);
+        }
+        cleanup.clean();
       } catch (StatusException | InterruptedException e) {
         throw masters.transport.failed(e, worker.getAddress());
       }
@@ -333,7 +339,7 @@ public final class FileOutput extends OutputStream {
 
     void cancel() {
       if (call != null) {
-        call.cancel("the write has failed", null);
+        cleanup.clean();
       }
     }
   }

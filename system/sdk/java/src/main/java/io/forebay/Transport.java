@@ -10,13 +10,16 @@ import io.grpc.ClientInterceptors;
 import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
+import io.grpc.StatusException;
 import io.grpc.TlsChannelCredentials;
 import io.grpc.netty.shaded.io.grpc.netty.NettyChannelBuilder;
 import io.grpc.netty.shaded.io.netty.channel.ChannelOption;
+import io.grpc.stub.BlockingClientCall;
 import io.grpc.stub.MetadataUtils;
 import java.io.ByteArrayInputStream;
 import java.io.Closeable;
 import java.io.IOException;
+import java.lang.ref.Cleaner;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
@@ -25,8 +28,10 @@ import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 
 /** Keeps one connection to each server. It is safe for concurrent use. */
 final class Transport implements Closeable {
@@ -35,10 +40,14 @@ final class Transport implements Closeable {
   private static final int CONNECT_MILLIS = 3000;
   /** How long a worker that has failed is tried last. */
   private static final long AVOID_NANOS = TimeUnit.SECONDS.toNanos(10);
+  /** Limits the wait for a canceled call to end, which does not depend on the server. */
+  private static final long DRAIN_NANOS = TimeUnit.SECONDS.toNanos(5);
+  private static final Cleaner CLEANER = Cleaner.create();
 
   private final Options options;
   private final Map<String, ManagedChannel> channels = new HashMap<>();
   private final Map<String, Long> failedAt = new ConcurrentHashMap<>();
+  private final Set<BlockingClientCall<?, ?>> calls = ConcurrentHashMap.newKeySet();
   /** The contents of ca.crt, tls.crt and tls.key, and the token. */
   private byte[][] credentials;
   private long replacedAt = System.nanoTime() - AVOID_NANOS;
@@ -65,6 +74,53 @@ final class Transport implements Closeable {
 
   DataGrpc.DataBlockingV2Stub worker(String address) throws IOException {
     return DataGrpc.newBlockingV2Stub(channel(address, "worker"));
+  }
+
+  /**
+   * Returns the action that ends a streaming call and frees its buffers. The owner must run it,
+   * however the call ends. Otherwise it runs once the owner is unreachable.
+   */
+  Cleaner.Cleanable track(Object owner, BlockingClientCall<?, ?> call) {
+    calls.add(call);
+    return CLEANER.register(owner, () -> {
+      cancel(call);
+      drain(call);
+    });
+  }
+
+  /** Cancels a tracked call, unless it has finished or was canceled before. */
+  private void cancel(BlockingClientCall<?, ?> call) {
+    if (calls.remove(call)) {
+      call.cancel("the client has ended the call", null);
+    }
+  }
+
+  /**
+   * Reads a canceled call to its end, even if the thread is interrupted. gRPC frees the direct
+   * buffers of received messages in callbacks, which a blocking call runs only while it is read.
+   */
+  private static void drain(BlockingClientCall<?, ?> call) {
+    long deadline = System.nanoTime() + DRAIN_NANOS;
+    boolean interrupted = false;
+    boolean ended = false;
+    while (!ended) {
+      try {
+        ended = call.read(deadline - System.nanoTime(), TimeUnit.NANOSECONDS) == null;
+      } catch (InterruptedException e) {
+        interrupted = true;
+      } catch (StatusException | TimeoutException e) {
+        ended = true;
+      }
+    }
+
+    if (interrupted) {
+      Thread.currentThread().interrupt();
+    }
+  }
+
+  /** Records that a tracked call has been read to its end, so that it needs no cancellation. */
+  void finished(BlockingClientCall<?, ?> call) {
+    calls.remove(call);
   }
 
   synchronized Channel channel(String address, String role) throws IOException {
@@ -163,6 +219,7 @@ final class Transport implements Closeable {
   @Override
   public synchronized void close() {
     closed = true;
+    calls.forEach(this::cancel); // A shutdown misses calls whose responses have arrived but are unread.
     channels.values().forEach(ManagedChannel::shutdownNow);
   }
 }

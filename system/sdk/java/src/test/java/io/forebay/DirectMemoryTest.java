@@ -1,0 +1,103 @@
+package io.forebay;
+
+import static org.junit.Assert.assertThrows;
+import static org.junit.Assert.assertTrue;
+
+import java.io.IOException;
+import java.lang.management.BufferPoolMXBean;
+import java.lang.management.ManagementFactory;
+import java.nio.ByteBuffer;
+import java.util.UUID;
+import org.junit.After;
+import org.junit.Before;
+import org.junit.Test;
+
+/** Checks that calls which end early free their direct buffers. */
+public class DirectMemoryTest {
+  private static final int MIB = 1 << 20;
+  private static final int ROUNDS = 40;
+
+  private final String path = "/" + UUID.randomUUID();
+  private ForebayClient client;
+
+  private interface Step {
+    void run() throws IOException;
+  }
+
+  @Before
+  public void createFile() throws IOException {
+    client = new ForebayClient(new Options());
+    try (FileOutput out = client.create(path, 0644)) {
+      out.write(new byte[6 * MIB]);
+    }
+  }
+
+  @After
+  public void closeClient() throws IOException {
+    client.close();
+  }
+
+  private static long directBytes() {
+    long ofNetty = io.grpc.netty.shaded.io.netty.util.internal.PlatformDependent.usedDirectMemory();
+    return Math.max(ofNetty, 0) + ManagementFactory.getPlatformMXBeans(BufferPoolMXBean.class).stream()
+        .mapToLong(BufferPoolMXBean::getMemoryUsed).sum();
+  }
+
+  private static void assertNoLeak(Step step) throws IOException {
+    step.run(); // Fill the pools.
+    long before = directBytes();
+    for (int i = 0; i < ROUNDS; i++) {
+      step.run();
+    }
+
+    long grown = directBytes() - before;
+    assertTrue("direct memory has grown by " + grown / MIB + " MiB", grown < ROUNDS * MIB / 2);
+  }
+
+  /** Returns a stream that has received data beyond its position. */
+  private FileInput openWithReadahead() throws IOException {
+    FileInput in = client.open(path);
+    in.readNBytes(3 * MIB / 2);
+    in.read(0, ByteBuffer.allocate(2 * MIB)); // The readahead arrives meanwhile.
+    return in;
+  }
+
+  @Test
+  public void close() throws IOException {
+    assertNoLeak(() -> openWithReadahead().close());
+  }
+
+  @Test
+  public void seek() throws IOException {
+    assertNoLeak(() -> openWithReadahead().seek(0));
+  }
+
+  @Test
+  public void interrupt() throws IOException {
+    assertNoLeak(() -> {
+      try (FileInput in = openWithReadahead()) {
+        Thread.currentThread().interrupt();
+        assertThrows(IOException.class, () -> in.read(0, ByteBuffer.allocate(4 * MIB)));
+        assertThrows(IOException.class, in::readAllBytes);
+      }
+      assertTrue("the interrupt was lost", Thread.interrupted());
+    });
+  }
+
+  @Test
+  public void forget() throws IOException {
+    assertNoLeak(() -> {
+      openWithReadahead();
+      System.gc();
+    });
+  }
+
+  @Test
+  public void abortWrite() throws IOException {
+    assertNoLeak(() -> {
+      FileOutput out = client.create(path + ".aborted", 0644);
+      out.write(new byte[2 * MIB]);
+      out.abort();
+    });
+  }
+}
