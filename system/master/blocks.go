@@ -66,12 +66,16 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 		if err := l.blocks.AddRegistered(id, lease, msg); err != nil {
 			return err
 		}
+		corrections, err := l.blocks.ReconcilePins(msg.Files)
+		if err != nil {
+			return err
+		}
 		if msg.Last && !m.workers.Complete(id, lease, m.h.Now()) {
 			return dfs.Errorf(dfs.Conflict, "register worker", first.Worker.Id,
 				"another registration of this worker has started: check that no second process uses its directory")
 		}
 		if err := stream.Send(&proto.RegisterResponse{
-			Lease: lease, Decommissioning: m.workers.IsDecommissioning(id),
+			Lease: lease, Commands: corrections, Decommissioning: m.workers.IsDecommissioning(id),
 		}); err != nil || msg.Last {
 			return err
 		}
@@ -102,6 +106,11 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 	if err := l.blocks.AddReported(id, req.Added); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
+	corrections, err := l.blocks.ReconcilePins(req.Added)
+	if err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	response.Commands = append(response.Commands, corrections...)
 	for _, f := range req.Removed {
 		m.blockMap.Remove(id, dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}, f.Blocks)
 	}

@@ -120,6 +120,7 @@ func (m *Master) assemble(l *leader) error {
 	})
 	// This must precede any registration, or a decommissioning worker could accept writes.
 	l.blocks.SetDecommissioning(decommissioning)
+	l.Evaluator.OnPinChange(l.blocks.SendPinChange)
 	l.Evaluator.OnUnfinished(l.blocks.FreeUnfinished)
 	l.stores = understore.New(l.Epoch, m.handles, l.blocks.FreeFile)
 	l.sessions = sessions.New(l.Epoch, m.cfg.SessionTimeout, l.leases)

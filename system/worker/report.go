@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/worker/blockstore"
@@ -24,7 +25,7 @@ const (
 	maxResults        = 1000 // persist results per heartbeat
 	maxPendingResults = 10_000
 	maxAccessed       = 4096 // file accesses per heartbeat
-	fullCommandBatch  = 2000 // the most commands that a master puts in one response
+	fullCommandBatch  = 2000 // the most commands that a master takes from its queue for one response
 )
 
 // Inventory lists the blocks that a worker reports to the masters. *blockstore.Store implements it
@@ -143,6 +144,10 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 	// Discard the pending changes, which the full listing below covers. Later changes go in the
 	// first heartbeat.
 	w.inventory.TakeChanges()
+	if err := w.registerPartial(ctx, stream); err != nil {
+		return 0, err
+	}
+
 	var cursor blockstore.Cursor
 	for {
 		batch, next, more := w.inventory.ListBlocks(cursor, buggifySmallReport.Bound(w.h, batchBlocks, 1))
@@ -154,6 +159,23 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 			return response.Lease, nil
 		}
 		cursor = next
+	}
+}
+
+// registerPartial reports the partly cached files, so that the master can check their pins.
+func (w *Worker) registerPartial(ctx context.Context, stream proto.Blocks_RegisterClient) error {
+	var from dfs.FileVersion
+	for {
+		batch, next, more := w.store.ListPartial(from, batchBlocks)
+		if len(batch) > 0 {
+			if _, err := w.exchange(ctx, stream, &proto.RegisterRequest{Files: filesToProto(batch)}); err != nil {
+				return err
+			}
+		}
+		if !more {
+			return nil
+		}
+		from = next
 	}
 }
 
@@ -238,7 +260,8 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 func splitFiles(files []*proto.CachedFile, limit int) (front, rest []*proto.CachedFile) {
 	blocks := 0
 	for i, f := range files {
-		if blocks += len(f.Blocks); blocks > limit && i > 0 {
+		blocks += max(len(f.Blocks), 1)
+		if blocks > limit && i > 0 {
 			return files[:i], files[i:]
 		}
 	}
@@ -249,6 +272,10 @@ func splitFiles(files []*proto.CachedFile, limit int) (front, rest []*proto.Cach
 func filesToProto(held []blockstore.CachedFile) []*proto.CachedFile {
 	var files []*proto.CachedFile
 	for _, f := range held {
+		if len(f.Blocks) == 0 {
+			files = append(files,
+				&proto.CachedFile{Inode: uint64(f.File.Inode), Version: f.File.Version, Pinned: f.Pinned})
+		}
 		for blocks := f.Blocks; len(blocks) > 0; {
 			n := min(len(blocks), batchBlocks)
 			files = append(files, &proto.CachedFile{

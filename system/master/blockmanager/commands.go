@@ -40,21 +40,6 @@ func (m *Manager) OnComplete(op *proto.CompleteFile) func(before, after *inodest
 	}
 }
 
-// OnSetAttribute returns the callback for an applied SetAttribute, which forwards a change of the
-// pin to the file's workers. It returns nil if op does not change the pin.
-func (m *Manager) OnSetAttribute(op *proto.SetAttribute) func(*inodestore.Inode) {
-	if op.Pinned == nil {
-		return nil
-	}
-	action := proto.WorkerCommand_UNPIN
-	if *op.Pinned {
-		action = proto.WorkerCommand_PIN
-	}
-	return func(n *inodestore.Inode) {
-		m.Send(n, n.Version, &proto.WorkerCommand{Action: action, Inode: uint64(n.ID), Version: n.Version})
-	}
-}
-
 // backlogPoll is the interval for checking the command backlog of workers.
 const backlogPoll = 20 * time.Millisecond
 
@@ -68,6 +53,9 @@ func (m *Manager) waitWhile(ctx context.Context, behind func() bool) error {
 
 // AwaitHolders blocks while a worker that holds n has a full command backlog.
 func (m *Manager) AwaitHolders(ctx context.Context, n *inodestore.Inode) error {
+	if n.Pinned {
+		return m.AwaitBacklog(ctx) // See sendFree.
+	}
 	return m.waitWhile(ctx, func() bool {
 		return slices.ContainsFunc(m.Map.Holders(FileVersion(n, n.Version), BlockCount(n)), m.Workers.Backlogged)
 	})
@@ -76,14 +64,23 @@ func (m *Manager) AwaitHolders(ctx context.Context, n *inodestore.Inode) error {
 // FreeFile frees all versions of a removed file on its workers. Losing a FREE command wastes cache
 // space but cannot cause a stale read, because version numbers are never reused.
 func (m *Manager) FreeFile(n *inodestore.Inode) {
-	m.Send(n, n.Version, &proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(n.ID)})
+	m.sendFree(n, &proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(n.ID)})
 }
 
 // FreeVersion frees n's current version on its workers. The command names the version because, by
 // the time it arrives, a worker may hold the only copy of a newer one.
 func (m *Manager) FreeVersion(n *inodestore.Inode) {
-	m.Send(n, n.Version,
-		&proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(n.ID), Version: n.Version})
+	m.sendFree(n, &proto.WorkerCommand{Action: proto.WorkerCommand_FREE, Inode: uint64(n.ID), Version: n.Version})
+}
+
+// sendFree queues a FREE command for n's workers. For a pinned file it tells all workers, because
+// pages that the block map does not list would never be evicted.
+func (m *Manager) sendFree(n *inodestore.Inode, c *proto.WorkerCommand) {
+	if n.Pinned && !n.IsDir() {
+		m.Workers.Broadcast(c)
+		return
+	}
+	m.Send(n, n.Version, c)
 }
 
 // maxUnreportedBlocks is the number of consecutive blocks without a location after which

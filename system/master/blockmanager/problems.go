@@ -43,7 +43,7 @@ func (m *Manager) Problems() []string {
 	out = append(out, m.Workers.Refusals(m.Host.Now())...)
 	if n := m.untracked.Load(); n > 0 {
 		out = append(out,
-			fmt.Sprintf("the block map reached its limit of %d replicas and has ignored %d, so free, pin and "+
+			fmt.Sprintf("the block map reached its limit of %d replicas and has ignored %d, so free and "+
 				"replication miss them: raise master.block.limit and restart the masters", m.MaxReplicas, n))
 	}
 	if live == 0 {

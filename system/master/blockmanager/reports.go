@@ -16,8 +16,8 @@ func (m *Manager) AddRegistered(id dfs.WorkerID, lease uint64, msg *proto.Regist
 	return m.AddReported(id, msg.Files)
 }
 
-// AddReported adds a worker's blocks to the block map. If the worker still holds a file as pinned
-// or unpersisted although that is no longer true, AddReported sends the command that makes the file
+// AddReported adds a worker's blocks to the block map. If the worker still holds a file as
+// unpersisted although that is no longer true, AddReported sends the command that makes the file
 // evictable. Outdated copies that are already evictable need no command, because no reader requests
 // their version.
 func (m *Manager) AddReported(id dfs.WorkerID, files []*proto.CachedFile) error {
@@ -26,10 +26,6 @@ func (m *Manager) AddReported(id dfs.WorkerID, files []*proto.CachedFile) error 
 			"this leader has seen more than 65,535 workers: transfer leadership to reset its worker table")
 	}
 	for _, f := range files {
-		if f.Pinned && m.pinEnded(fileVersion(f)) {
-			m.Workers.Enqueue(id,
-				&proto.WorkerCommand{Action: proto.WorkerCommand_UNPIN, Inode: f.Inode, Version: f.Version})
-		}
 		if !f.Unpersisted {
 			continue
 		}
@@ -58,18 +54,6 @@ func (m *Manager) trackable(files []*proto.CachedFile) []*proto.CachedFile {
 		}
 	}
 	return needed
-}
-
-// pinEnded reports whether a version that a worker keeps pinned has been unpinned, replaced or
-// removed. A worker misses the UNPIN command if it is disconnected at the time, or has not reported
-// the file yet.
-func (m *Manager) pinEnded(f dfs.FileVersion) bool {
-	_, n, err := m.State.PathOf(f.Inode)
-	if err != nil {
-		// PathOf finds every pinned file, so this file is no longer pinned.
-		return dfs.IsKind(err, dfs.NotFound)
-	}
-	return !n.Pinned || f.Version != n.Version && !(n.Writing && f.Version == n.LastVersion)
 }
 
 // blockIDs flattens files into a list of blocks.

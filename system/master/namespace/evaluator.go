@@ -43,6 +43,7 @@ type Evaluator struct {
 	slots        *host.Semaphore
 	onFatal      func(error)
 	onUnfinished func(dfs.FileVersion) // see OnUnfinished; may be nil
+	onPinChange  func(PinChange)       // see OnPinChange; may be nil
 	onReplicated func(dfs.InodeID)     // see OnReplicated; may be nil
 	stopped      host.Event            // set when nothing more will be proposed
 	leases       *cachelease.Table     // see SetLeaseTable; may be nil

@@ -631,6 +631,7 @@ func checkRecords(t *testing.T, m *StateMachine) {
 	for table, fits := range map[inodestore.Table]func(n *inodestore.Inode, key []byte) bool{
 		inodestore.TableLocation: func(n *inodestore.Inode, _ []byte) bool { return needsLocation(n) },
 		inodestore.TablePersist:  func(n *inodestore.Inode, _ []byte) bool { return n.Persist == dfs.ToBePersisted },
+		inodestore.TablePin:      func(n *inodestore.Inode, _ []byte) bool { return pinnedVersion(n) != 0 },
 		inodestore.TableReplicas: func(n *inodestore.Inode, _ []byte) bool { return replicated(n) },
 		inodestore.TableOpenWrite: func(n *inodestore.Inode, key []byte) bool {
 			open, found, err := openWriteOf(m.store.Record, n.ID)

@@ -131,9 +131,10 @@ func (t *txn) putLocation(n *inodestore.Inode) {
 	t.putRecord(inodestore.TableLocation, idKey(uint64(n.ID)), location{n.Parent, n.Name}.encode())
 }
 
-// reindex updates a file's records in TableLocation, TablePersist, TableReplicas and TableTTL when
-// its inode changes from before to n. It does not handle renames, which use relocate.
+// reindex updates a file's records in TableLocation, TablePersist, TableReplicas, TablePin and
+// TableTTL when its inode changes from before to n. It does not handle renames, which use relocate.
 func (t *txn) reindex(before, n *inodestore.Inode) {
+	t.reindexPin(before, n)
 	switch {
 	case n.Persist == dfs.ToBePersisted:
 		t.putRecord(inodestore.TablePersist, idKey(uint64(n.ID)), []byte{})

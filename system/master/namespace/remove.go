@@ -157,6 +157,9 @@ func (t *txn) drop(n *inodestore.Inode) {
 	if when := expiry(n); !when.IsZero() && n.Completed() {
 		t.deleteRecord(inodestore.TableTTL, ttlKey(when, n.ID))
 	}
+	if pinnedVersion(n) != 0 {
+		t.deleteRecord(inodestore.TablePin, key)
+	}
 	if replicated(n) {
 		t.deleteRecord(inodestore.TableReplicas, key)
 	}

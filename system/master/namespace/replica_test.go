@@ -100,7 +100,7 @@ func dump(t testing.TB, m *StateMachine) string {
 		inodestore.TablePersist, inodestore.TableOpenWrite, inodestore.TablePurgeQueue, inodestore.TableIntent,
 		inodestore.TableReplicas, inodestore.TableJob, inodestore.TableLock, inodestore.TableAccess,
 		inodestore.TableHardLink, inodestore.TablePrimarySwap, inodestore.TableDirs, inodestore.TableUsage,
-		inodestore.TableQuota, inodestore.TableListing,
+		inodestore.TableQuota, inodestore.TableListing, inodestore.TablePin,
 	} {
 		if err := m.store.Records(table, nil, nil, func(k, v []byte) bool {
 			fmt.Fprintf(&b, "%c %x=%x\n", table, k, v)

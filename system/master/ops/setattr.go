@@ -20,7 +20,7 @@ func setAttribute(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.SetAttribute,
 ) (*proto.Result, error) {
 	if !op.Recursive && c.Stores.OutsideMounts(p) {
-		return c.reply(ctx, op.Path)(c.Evaluator.SetAttribute(ctx, r, p, op, c.Blocks.OnSetAttribute(op)))
+		return c.reply(ctx, op.Path)(c.Evaluator.SetAttribute(ctx, r, p, op, nil))
 	}
 	if err := c.mayBlock(); err != nil {
 		return nil, err
@@ -104,8 +104,8 @@ func (t *treeChange) run(ctx context.Context, root dfs.Path) error {
 // change changes one inode. If only the namespace changes, it does not wait for the journal.
 func (t *treeChange) change(ctx context.Context, p dfs.Path, n *inodestore.Inode) error {
 	c, op := t.c, t.op
-	if op.Pinned != nil && !n.IsDir() {
-		if err := c.Blocks.AwaitHolders(ctx, n); err != nil {
+	if op.Pinned != nil && *op.Pinned != n.Pinned && !n.IsDir() {
+		if err := c.Blocks.AwaitBacklog(ctx); err != nil {
 			return dfs.Wrap(err, "wait for workers to pin or unpin", string(p))
 		}
 	}
@@ -114,7 +114,7 @@ func (t *treeChange) change(ctx context.Context, p dfs.Path, n *inodestore.Inode
 	if op.ModTime == nil && (!inStore || err == nil && (at.Store == nil || !ufs.Supports[ufs.AttrSetter](at.Store))) {
 		r := t.r
 		r.More = 1
-		_, err := c.Evaluator.SetAttribute(ctx, r, p, op, c.Blocks.OnSetAttribute(op))
+		_, err := c.Evaluator.SetAttribute(ctx, r, p, op, nil)
 		if t.pending = true; !errors.Is(err, namespace.ErrPrimaryMoved) {
 			return err
 		}
@@ -193,7 +193,7 @@ func setPrimary(
 				return nil, err
 			}
 		}
-		return c.reply(ctx, string(p))(c.Evaluator.SetAttribute(ctx, r, p, op, c.Blocks.OnSetAttribute(op)))
+		return c.reply(ctx, string(p))(c.Evaluator.SetAttribute(ctx, r, p, op, nil))
 	}, p)
 }
 

@@ -64,7 +64,20 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 func (r *Registry) Enqueue(id dfs.WorkerID, c *proto.WorkerCommand) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	w := r.workers[id]
+	r.workers[id].enqueue(c)
+}
+
+// Broadcast is like Enqueue for all live workers.
+func (r *Registry) Broadcast(c *proto.WorkerCommand) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, w := range r.workers {
+		w.enqueue(c)
+	}
+}
+
+// enqueue does nothing if w is nil or lost. The caller must hold r.mu.
+func (w *worker) enqueue(c *proto.WorkerCommand) {
 	if w == nil || !w.live || w.overflow {
 		return
 	}
@@ -76,8 +89,8 @@ func (r *Registry) Enqueue(id dfs.WorkerID, c *proto.WorkerCommand) {
 }
 
 // Backlogged reports whether a worker's command queue is at least half full. Bulk operations should
-// then wait. If the queue overflowed, its FREE and PIN commands would be lost, and registering
-// again does not restore those.
+// then wait. If the queue overflowed, its FREE commands would be lost, and registering again
+// does not restore those.
 func (r *Registry) Backlogged(id dfs.WorkerID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -121,6 +121,7 @@ func (ix *memIndex) acquireFile(ref *Ref, create bool) *file {
 			pairs: make([]*filePair, len(ix.tiers)),
 		}
 		ix.files.put(f)
+		ix.recordPin(f)
 	}
 	if f.geometry.blockSize != ref.BlockSize {
 		return nil
@@ -133,6 +134,7 @@ func (ix *memIndex) acquireFile(ref *Ref, create bool) *file {
 		f.pinned = true
 		// If ref.Pinned is out of date, the master sees the pin in the block report and sends
 		// UNPIN.
+		ix.recordPin(f)
 		ix.recordAllBlocks(f)
 	}
 	if ref.Persisted && !f.persisted {
@@ -200,6 +202,7 @@ func (ix *memIndex) removeIfUnused(f *file) {
 		panic("blockstore: a file was removed from the index while in use")
 	}
 	ix.files.remove(f)
+	delete(ix.changes.pins, f.id)
 }
 
 // fileLock is a per-file mutex. It is allocated on demand, because only a few of millions of files
@@ -434,10 +437,25 @@ func (ix *memIndex) clearPage(f *file, b *block, page int) {
 // report. Beyond Config.MaxChanges it discards them and sets overflow.
 type changeSet struct {
 	blocks   map[dfs.BlockID]bool
+	pins     map[dfs.FileVersion]*file // files whose pinned flag the master must check
 	overflow bool
 }
 
-func (c *changeSet) reset() { *c = changeSet{blocks: map[dfs.BlockID]bool{}} }
+func (c *changeSet) reset() {
+	*c = changeSet{blocks: map[dfs.BlockID]bool{}, pins: map[dfs.FileVersion]*file{}}
+}
+
+// recordPin adds f's pinned flag to the next report, even if f has no complete block. The caller
+// must hold mu.
+func (ix *memIndex) recordPin(f *file) {
+	if ix.changes.overflow {
+		return
+	}
+	ix.changes.pins[f.id] = f
+	if len(ix.changes.pins) > ix.config.MaxChanges {
+		ix.changes = changeSet{overflow: true}
+	}
+}
 
 // recordChange records a block's new state for the next report, replacing any earlier change. The
 // caller must hold mu.

@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -10,7 +11,7 @@ import (
 // CachedFile is the entry for one file version in a block report.
 type CachedFile struct {
 	File        dfs.FileVersion
-	Blocks      []uint32 // indexes of complete blocks, ascending
+	Blocks      []uint32 // indexes of complete blocks, ascending; empty if the entry only reports Pinned
 	Unpersisted bool
 	Pinned      bool
 }
@@ -18,6 +19,9 @@ type CachedFile struct {
 // TakeChanges returns the blocks added and removed since the last call, sorted by file and index,
 // and clears them. The caller must retain changes that it cannot deliver. If overflow is true,
 // changes were discarded and the caller must send a full report.
+//
+// added ends with an entry without blocks for each other file that is new, or whose pinned flag has
+// changed.
 func (s *Store) TakeChanges() (added, removed []CachedFile, overflow bool) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
@@ -39,17 +43,26 @@ func (s *Store) TakeChanges() (added, removed []CachedFile, overflow bool) {
 		last := &(*list)[len(*list)-1]
 		last.Blocks = append(last.Blocks, id.Index)
 	}
+
+	pins := s.index.changes.pins
+	for _, f := range added {
+		delete(pins, f.File)
+	}
+	for _, id := range slices.SortedFunc(maps.Keys(pins), compareFiles) {
+		added = append(added, CachedFile{File: id, Pinned: pins[id].pinned})
+	}
+
 	s.index.changes.reset()
 	return added, removed, overflow
 }
 
 // compareBlocks orders blocks by inode, version and index.
 func compareBlocks(a, b dfs.BlockID) int {
-	return cmp.Or(
-		cmp.Compare(a.File.Inode, b.File.Inode),
-		cmp.Compare(a.File.Version, b.File.Version),
-		cmp.Compare(a.Index, b.Index),
-	)
+	return cmp.Or(compareFiles(a.File, b.File), cmp.Compare(a.Index, b.Index))
+}
+
+func compareFiles(a, b dfs.FileVersion) int {
+	return cmp.Or(cmp.Compare(a.Inode, b.Inode), cmp.Compare(a.Version, b.Version))
 }
 
 // Cursor is a position for ListBlocks. The zero value is the beginning.
@@ -82,6 +95,29 @@ func (s *Store) ListBlocks(from Cursor, limit int) (batch []CachedFile, next Cur
 			batch = append(batch, CachedFile{File: f.id, Blocks: indexes, Unpersisted: !f.persisted, Pinned: f.pinned})
 		}
 		return !more
+	})
+	return batch, next, more
+}
+
+// ListPartial returns entries without blocks for the files that ListBlocks may omit: those that have
+// a partly cached block, or no block yet. It visits up to limit files starting at from, and reports
+// whether more follow.
+func (s *Store) ListPartial(from dfs.FileVersion, limit int) (batch []CachedFile, next dfs.FileVersion, more bool) {
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+
+	s.index.files.ascend(from, func(f *file) bool {
+		if limit == 0 {
+			next, more = f.id, true
+			return false
+		}
+		limit--
+
+		isPartial := func(index uint32) bool { return !s.index.isComplete(f, f.blocks.get(index)) }
+		if f.blocks.empty() || slices.ContainsFunc(f.indexes(), isPartial) {
+			batch = append(batch, CachedFile{File: f.id, Pinned: f.pinned})
+		}
+		return true
 	})
 	return batch, next, more
 }

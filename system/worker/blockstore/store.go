@@ -306,7 +306,12 @@ func (s *Store) Free(inode dfs.InodeID, version uint32) {
 // SetPinned pins or unpins a cached file version, or all versions if version is 0. An error means
 // that a header could not be written; the flag then lasts only until restart.
 func (s *Store) SetPinned(ctx context.Context, inode dfs.InodeID, version uint32, pinned bool) error {
-	return s.updateFlags(ctx, inode, version, func(f *file) { f.pinned = pinned })
+	return s.updateFlags(ctx, inode, version, func(f *file) {
+		if f.pinned != pinned {
+			f.pinned = pinned
+			s.index.recordPin(f) // The command may be out of date.
+		}
+	})
 }
 
 // SetPersisted marks a file version as present in the under store, which makes its blocks

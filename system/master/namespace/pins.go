@@ -1,0 +1,83 @@
+package namespace
+
+import (
+	"slices"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+)
+
+// PinChange says which version of a file was pinned before a mutation, and which is pinned after
+// it. The version 0 stands for none.
+type PinChange struct {
+	Inode         dfs.InodeID
+	Before, After uint32
+}
+
+// OnPinChange sets a callback for files that are pinned or unpinned, or that get a new version while
+// they are pinned. It must be called before the first mutation.
+func (e *Evaluator) OnPinChange(f func(PinChange)) { e.onPinChange = f }
+
+// pinnedVersion returns the version of n that workers must not evict, or 0.
+func pinnedVersion(n *inodestore.Inode) uint32 {
+	if !n.Pinned || n.IsDir() {
+		return 0
+	}
+	return n.Version
+}
+
+// reindexPin is the part of reindex for TablePin.
+func (t *txn) reindexPin(before, n *inodestore.Inode) {
+	change := PinChange{Inode: n.ID, Before: pinnedVersion(before), After: pinnedVersion(n)}
+	if change.After != 0 {
+		t.putRecord(inodestore.TablePin, idKey(uint64(n.ID)), []byte{})
+	} else if change.Before != 0 {
+		t.deleteRecord(inodestore.TablePin, idKey(uint64(n.ID)))
+	}
+
+	if f := t.e.onPinChange; f != nil && change.Before != change.After {
+		t.then(func() { f(change) })
+	}
+}
+
+// Scanning TablePin answers a large block report much faster than one lookup per file, unless the
+// table has many more entries than the report.
+const (
+	minFilesForPinScan = 256
+	maxScannedPerFile  = 8
+)
+
+// PinnedAmong returns those of the files that are pinned. It sorts ids. It does not block Apply, so
+// it may or may not see a concurrent change.
+func (m *StateMachine) PinnedAmong(ids []dfs.InodeID) (map[dfs.InodeID]bool, error) {
+	slices.Sort(ids)
+	pinned := map[dfs.InodeID]bool{}
+
+	if len(ids) >= minFilesForPinScan {
+		budget := maxScannedPerFile * len(ids)
+		err := m.store.Records(inodestore.TablePin, nil, idKey(uint64(ids[0])), func(key, _ []byte) bool {
+			id := dfs.InodeID(keyID(key))
+			i, found := slices.BinarySearch(ids, id)
+			if found {
+				pinned[id] = true
+			}
+			ids = ids[i:]
+			budget--
+			return len(ids) > 0 && budget > 0
+		})
+		if err != nil || budget > 0 {
+			return pinned, err
+		}
+	}
+
+	for _, id := range ids {
+		value, err := m.store.Record(inodestore.TablePin, idKey(uint64(id)))
+		if err != nil {
+			return nil, err
+		}
+		if value != nil {
+			pinned[id] = true
+		}
+	}
+	return pinned, nil
+}
