@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/trust"
 )
 
 // An audit log takes at most auditFiles times maxAuditFileBytes of disk space.
@@ -99,7 +100,11 @@ func (f *auditFile) append(records []byte) error {
 			return err
 		}
 	} else if err != nil {
-		_ = os.MkdirAll(filepath.Dir(f.path), 0o700) // OpenFile reports the error.
+		_ = trust.MakeDir(filepath.Dir(f.path), 0o700) // The calls below report the error.
+	}
+	// The directory may be shared with other programs, and may be removed while the server runs.
+	if err := trust.CheckPath(f.path); err != nil {
+		return err
 	}
 	file, err := os.OpenFile(f.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {

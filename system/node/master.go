@@ -13,6 +13,8 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/host/trust"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/raftjournal"
 	"github.com/forebay/forebay/system/master"
@@ -147,6 +149,9 @@ func RestoreMaster(h host.Host, cfg *config.Config, backup io.Reader) (uint64, e
 	if err != nil {
 		return 0, err
 	}
+	if err := trust.CheckDir(c.Journal.Dir); err != nil {
+		return 0, dirError(err, "restore master", c.Journal.Dir, "master.journal.dir")
+	}
 	if names, err := os.ReadDir(c.Metadata.Dir); err == nil && len(names) > 0 {
 		return 0, dfs.Errorf(dfs.AlreadyExists, "restore master", c.Metadata.Dir,
 			"the directory already holds a master's state: move it away first")
@@ -238,9 +243,8 @@ func (m *Master) openMaster(
 // openInodeStore opens the inode store, creating its directory if necessary. The caller must close
 // it.
 func openInodeStore(h host.Host, c *config.Master, log *slog.Logger) (inodestore.Store, error) {
-	if err := os.MkdirAll(c.Metadata.Dir, 0o700); err != nil {
-		return nil, dfs.Errorf(dfs.Unavailable, "open the inode store", c.Metadata.Dir,
-			"%v: set master.metadata.dir to a writable directory", err)
+	if err := disk.MakePrivateDir(disk.Real, c.Metadata.Dir); err != nil {
+		return nil, dirError(err, "open the inode store", c.Metadata.Dir, "master.metadata.dir")
 	}
 	return inodestore.OpenPebble(h, c.Metadata.Dir, inodestore.Options{
 		InodeCacheBytes: int64(c.Metadata.Cache.Size), BlockCacheBytes: int64(c.Metadata.Cache.Blocks), Logger: log,

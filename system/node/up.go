@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/trust"
 	"github.com/forebay/forebay/system/security/pki"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
@@ -97,7 +98,8 @@ func Up(ctx context.Context, h host.Host, cfg UpConfig) error {
 //
 // It returns InvalidArgument if the configuration is invalid or conflicts with cfg.Dir, and
 // Corrupted if the saved layout is unreadable. It returns Unavailable if the directory is not
-// writable, a port is in use or no leader is elected.
+// writable, a port is in use or no leader is elected, and PermissionDenied if another user controls
+// the directory.
 func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -124,10 +126,13 @@ func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 // journal. The number of workers can be reduced, but data held only by the omitted workers is
 // unavailable until they run again.
 func resolveLayout(dir string, cfg UpConfig) (layout, error) {
-	if err := os.MkdirAll(filepath.Join(dir, "under"), 0o755); err != nil {
-		return layout{}, dfs.Errorf(dfs.Unavailable, "start cluster", dir, "%v: pass a writable directory to --dir",
-			err)
+	if err := trust.MakeDir(dir, 0o755); err != nil {
+		return layout{}, dirError(err, "start cluster", dir, "--dir")
 	}
+	if err := os.MkdirAll(filepath.Join(dir, "under"), 0o755); err != nil {
+		return layout{}, dirError(err, "start cluster", dir, "--dir")
+	}
+
 	l := layout{Masters: 1, Workers: 1, Port: DefaultPort, Capacity: "4GiB"}
 	path := filepath.Join(dir, "cluster.json")
 	saved, err := os.ReadFile(path)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"net"
-	"os"
 	"path/filepath"
 
 	"github.com/forebay/forebay/system/client"
@@ -13,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/proto"
@@ -99,8 +99,8 @@ func (w *Worker) open(c *config.Worker, stores *storeOpener, log *slog.Logger) e
 	if w.client, err = ownClient(w.h, c.Masters, "worker "+w.address); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
-		return dfs.Errorf(dfs.Unavailable, "start worker", c.Dir, "%v: set worker.dir to a writable directory", err)
+	if err := disk.MakePrivateDir(disk.Real, c.Dir); err != nil {
+		return dirError(err, "start worker", c.Dir, "worker.dir")
 	}
 	settings := wiring.ConfigureWorker(c, worker.Config{
 		Host: w.h, Dir: c.Dir, Address: w.address, Masters: c.Masters, Version: version.Version, Logger: log,

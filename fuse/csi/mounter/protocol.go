@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/trust"
 )
 
 // The protocol is JSON over HTTP: each call posts a request to /v1/METHOD and gets a response. A
@@ -77,6 +78,10 @@ type failure struct {
 // Listen listens on a Unix socket that only this user can connect to. It replaces the socket of a
 // process that has died, but not a socket in use or any other file.
 func Listen(path string) (net.Listener, error) {
+	if err := trust.CheckPath(path); err != nil {
+		return nil, dfs.Errorf(dfs.Unavailable, "listen on", path, "%v", err)
+	}
+
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() == os.ModeSocket {
 		conn, err := net.DialTimeout("unix", path, time.Second)
 		if err == nil {
@@ -148,6 +153,9 @@ func NewClient(socket string) *Client {
 	return &Client{socket: socket, http: http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			if err := trust.CheckPath(socket); err != nil {
+				return nil, err
+			}
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
 		},
 	}}}

@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/trust"
 )
 
 // store is the mounter's state directory, which has these entries:
@@ -34,8 +35,10 @@ type store struct {
 
 // openStore locks dir, and cleans up after the previous mounter.
 func openStore(dir string, log *slog.Logger) (s *store, err error) {
-	for _, name := range []string{"volumes", "staging", "bind"} {
-		err = errors.Join(err, os.MkdirAll(filepath.Join(dir, name), 0o700))
+	for _, name := range []string{".", "volumes", "staging", "bind"} {
+		if err == nil {
+			err = trust.MakeDir(filepath.Join(dir, name), 0o700)
+		}
 	}
 	s = &store{log: log, daemons: make(map[string]int)}
 	if err == nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/host/trust"
 )
 
 const (
@@ -69,28 +70,18 @@ func (r *record) code(c *recovery.Codec) {
 // Prepare creates the directory if necessary and returns its path. An empty path selects a per-user
 // directory under os.TempDir.
 //
-// A user who can rename files in the directory could remove unflushed data. Prepare therefore
-// rejects a directory that belongs to another user except root, or that others can write to without
-// the sticky bit.
+// Another user could remove unflushed data, or plant files for the mount to write to. Prepare
+// therefore rejects a directory that another user controls.
 func Prepare(path string) (string, error) {
 	if path == "" {
 		path = filepath.Join(os.TempDir(), fmt.Sprintf("forebay-staging-%d", os.Getuid()))
 	}
-	if err := os.MkdirAll(path, 0o700); err != nil {
+
+	err := disk.MakePrivateDir(disk.Real, path)
+	if errors.Is(err, trust.ErrUntrusted) {
+		return "", dfs.Errorf(dfs.PermissionDenied, "mount", path, "%v with --staging-dir", err)
+	} else if err != nil {
 		return "", dfs.Errorf(dfs.Unavailable, "mount", path, "create the staging directory: %v", err)
-	}
-	s, err := os.Stat(path)
-	if err != nil {
-		return "", dfs.Errorf(dfs.Unavailable, "mount", path, "stat the staging directory: %v", err)
-	}
-	owner := int(s.Sys().(*syscall.Stat_t).Uid)
-	if owner != os.Geteuid() && owner != 0 || s.Mode().Perm()&0o022 != 0 && s.Mode()&os.ModeSticky == 0 {
-		return "", dfs.Errorf(dfs.PermissionDenied, "mount", path,
-			"other users can rename files in the staging directory (owner %d, mode %v): choose another --staging-dir",
-			owner, s.Mode())
-	}
-	if err := disk.MakePrivateDir(disk.Real, path); err != nil {
-		return "", dfs.Errorf(dfs.Unavailable, "mount", path, "make the staging directory private: %v", err)
 	}
 	return path, nil
 }

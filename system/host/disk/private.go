@@ -9,6 +9,8 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/system/host/trust"
 )
 
 // Everything that is written to a host's disk is private: the journal and the inode store hold
@@ -22,16 +24,29 @@ const (
 // it also removes the permissions of group and others. A directory that has entries keeps its mode,
 // because other programs may be using it, for example after a mistake in the configuration.
 //
-// A sticky directory such as /tmp or /dev/shm also keeps its mode, as does one that the process may
-// not change, such as a volume that belongs to root. Files and directories created inside are
-// private in any case.
+// A sticky directory also keeps its mode, as does one that the process may not change, such as a
+// volume that belongs to root. Files and directories created inside are private in any case.
+//
+// It refuses a directory that another user controls; see trust.CheckDir.
 func MakePrivateDir(files vfs.FS, dir string) error {
+	if _, real := files.(diskFS); !real {
+		return files.MkdirAll(dir, privateDirMode)
+	}
+
+	if err := trust.CheckPath(dir); err != nil {
+		return err
+	}
 	if err := files.MkdirAll(dir, privateDirMode); err != nil {
 		return err
 	}
-	if _, real := files.(diskFS); !real {
-		return nil
+	if err := restrictIfEmpty(files, dir); err != nil {
+		return err
 	}
+	return trust.CheckDir(dir)
+}
+
+// restrictIfEmpty changes the mode of dir as MakePrivateDir describes.
+func restrictIfEmpty(files vfs.FS, dir string) error {
 	info, err := os.Stat(dir)
 	if err != nil || info.Mode().Perm()&^privateDirMode == 0 || info.Mode()&fs.ModeSticky != 0 {
 		return err

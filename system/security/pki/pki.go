@@ -29,6 +29,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/trust"
 	"github.com/forebay/forebay/system/security"
 )
 
@@ -112,6 +113,9 @@ func Init(dir, cluster string) (*CA, error) {
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, dir,
 			"the cluster ID %q must consist of up to 63 lowercase letters, digits, dots and hyphens", cluster)
 	}
+	if err := trust.MakeDir(dir, 0o700); err != nil {
+		return nil, fileError(op, dir, err)
+	}
 	for _, name := range []string{CAKeyFile, CAFile} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			return nil, dfs.Errorf(dfs.AlreadyExists, op, dir,
@@ -148,6 +152,10 @@ func CreateSecretsKey(path string) error {
 
 // Open reads the CA that Init created in dir.
 func Open(dir string) (*CA, error) {
+	if err := trust.CheckDir(dir); err != nil {
+		return nil, fileError("read the CA", dir, err)
+	}
+
 	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, CAFile), filepath.Join(dir, CAKeyFile))
 	if err != nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "read the CA", dir,

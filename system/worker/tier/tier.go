@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/host/trust"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -240,6 +241,8 @@ func Convert(err error, op, path string) error {
 		return err
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded): // not a disk fault
 		return dfs.Wrap(err, op, path)
+	case errors.Is(err, trust.ErrUntrusted):
+		return &dfs.Error{Kind: dfs.PermissionDenied, Op: op, Path: path, Err: err, Detail: err.Error()}
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return &dfs.Error{Kind: dfs.NoSpace, Op: op, Path: path, Err: err,
 			Detail: "the disk filled up before the tier reached its capacity: lower the capacity or free space " +

@@ -1,0 +1,55 @@
+package trust
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"syscall"
+	"testing"
+)
+
+// TestMakeDir checks in which surroundings the directory a/b is accepted.
+func TestMakeDir(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("it needs root")
+	}
+	t.Setenv("SUDO_UID", "4001")
+	const volume = "mkdir a; mount --bind a a || exit 77; chmod 777 a; "
+	for _, c := range []struct {
+		name, script string
+		want         error
+	}{
+		{"missing", "", nil},
+		{"own link", "mkdir c; ln -s c a", nil},
+		{"sticky parent", "mkdir -m 1777 a", nil},
+		{"fsGroup", "mkdir -m 2775 a a/b", nil},
+		{"volume", volume, nil},
+		{"home of sudo's caller", "mkdir a; chown 4001 a", nil},
+		{"link loop", "ln -s a a", syscall.ELOOP},
+		{"foreign", "mkdir -p a/b; chown 4000 a/b", ErrUntrusted},
+		{"foreign parent", "mkdir -p a/b; chown 4000 a", ErrUntrusted},
+		{"foreign link", "mkdir c; ln -s c a; chown -h 4000 a", ErrUntrusted},
+		{"link through foreign directory", "mkdir -p c/d; chown 4000 c; ln -s $PWD/c/d a", ErrUntrusted},
+		{"foreign entry", "mkdir -p a/b; ln -s x a/b/f; chown -h 4000 a/b/f", ErrUntrusted},
+		{"foreign entry in volume", volume + "mkdir a/b; chown 4000 a/b", ErrUntrusted},
+		{"foreign group", "mkdir -m 775 a; chgrp 4000 a", ErrUntrusted},
+		{"writable parent", "mkdir -m 777 a", ErrUntrusted},
+		{"sticky", "mkdir -m 1777 a a/b", ErrUntrusted},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			defer func() { _ = syscall.Unmount("a", 0) }()
+			cmd := exec.Command("sh", "-ec", c.script)
+			out, err := cmd.CombinedOutput()
+			if cmd.ProcessState.ExitCode() == 77 {
+				t.Skipf("it needs to mount: %s", out)
+			} else if err != nil {
+				t.Fatalf("%v: %s", err, out)
+			}
+
+			if err := MakeDir("a/b", 0o700); !errors.Is(err, c.want) {
+				t.Errorf("got %v, want %v", err, c.want)
+			}
+		})
+	}
+}
