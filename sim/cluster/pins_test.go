@@ -14,8 +14,8 @@ import (
 )
 
 // wantPinsConverged checks that, of all the versions on the workers, exactly the current versions
-// of the pinned files are pinned.
-func (b *testCluster) wantPinsConverged(after string) {
+// of the pinned files are pinned. It returns the number of partly cached files.
+func (b *testCluster) wantPinsConverged(after string) (partlyCached int) {
 	b.t.Helper()
 	b.advance(6 * time.Second)
 	pinned := map[dfs.FileVersion]bool{}
@@ -31,12 +31,14 @@ func (b *testCluster) wantPinsConverged(after string) {
 	for i := range b.c.Workers {
 		complete, _, _ := b.c.Worker(i).Store().ListBlocks(blockstore.Cursor{}, 1<<30)
 		partial, _, _ := b.c.Worker(i).Store().ListPartial(dfs.FileVersion{}, 1<<30)
+		partlyCached += len(partial)
 		for _, f := range append(complete, partial...) {
 			if f.Pinned != pinned[f.File] {
 				b.t.Fatalf("after %s: worker %d has %+v", after, i, f)
 			}
 		}
 	}
+	return partlyCached
 }
 
 // pinWorkload changes and reads one file in the directory /d.
@@ -99,12 +101,16 @@ func (w *pinWorkload) toggleAndFailOver() {
 	w.restart(leader)
 }
 
-// toggleWhileWorkerIsLost changes the pin while the leader queues no commands for a worker.
-func (w *pinWorkload) toggleWhileWorkerIsLost() {
-	w.c.Workers[0].Pause()
+// toggleWhileWorkersAreLost changes the pin while the leader queues no commands for the workers.
+func (w *pinWorkload) toggleWhileWorkersAreLost() {
+	for _, n := range w.c.Workers {
+		n.Pause()
+	}
 	w.advance(8 * time.Second)
 	w.step("toggle", w.togglePin)
-	w.c.Workers[0].Resume()
+	for _, n := range w.c.Workers {
+		n.Resume()
+	}
 }
 
 func (w *pinWorkload) toggleAndRestartWorker() {
@@ -128,11 +134,19 @@ func TestPinsConverge(t *testing.T) {
 			path:        "/d/f",
 		}
 		w.step("create", w.overwrite)
+		w.step("read", w.readLastPage)
+		if partial := w.wantPinsConverged("the first read"); partial != int(seed%2) {
+			t.Fatalf("seed %d: %d files are partly cached", seed, partial)
+		}
+		for range 2 { // Pin, and then unpin.
+			w.toggleWhileWorkersAreLost()
+			w.wantPinsConverged("the workers have returned")
+		}
 
 		do := func(f func(context.Context) error) func() { return func() { w.step("act", f) } }
 		actions := []func(){
 			do(w.readLastPage), do(w.readLastPage), do(w.readLastPage), do(w.togglePin), do(w.togglePin),
-			do(w.overwrite), do(w.rename), do(w.recreate), w.toggleAndFailOver, w.toggleWhileWorkerIsLost,
+			do(w.overwrite), do(w.rename), do(w.recreate), w.toggleAndFailOver, w.toggleWhileWorkersAreLost,
 			w.toggleAndRestartWorker,
 		}
 		rng := rand.New(rand.NewPCG(seed, 0))
