@@ -77,7 +77,10 @@ func Prepare(path string) (string, error) {
 		path = filepath.Join(os.TempDir(), fmt.Sprintf("forebay-staging-%d", os.Getuid()))
 	}
 
-	err := disk.MakePrivateDir(disk.Real, path)
+	err := trust.CheckDir(path) // Do not take a shared directory away from its other users.
+	if err == nil {
+		err = disk.MakePrivateDir(disk.Real, path)
+	}
 	if errors.Is(err, trust.ErrUntrusted) {
 		return "", dfs.Errorf(dfs.PermissionDenied, "mount", path, "%v with --staging-dir", err)
 	} else if err != nil {
