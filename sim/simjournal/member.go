@@ -16,7 +16,6 @@ import (
 const (
 	maxInFlight      = 3
 	maxBatch         = 64 // entries per message and per call of Apply
-	maxEntryBytes    = 4 << 20
 	snapshotEntries  = 100_000
 	beatsInHeartbeat = 10
 	smallMessage     = 64 // size of a message without entries

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/journal"
 )
@@ -125,7 +124,7 @@ func (m *Member) sendEntries(id string, p *progress, term uint64) {
 	prevTerm, _ := m.s.termAt(prev)
 	var entries []entry
 	bytes := smallMessage
-	for i := p.next; i <= m.s.last() && len(entries) < maxBatch && bytes < maxEntryBytes; i++ {
+	for i := p.next; i <= m.s.last() && len(entries) < maxBatch && bytes < journal.MaxEntryBytes; i++ {
 		e := m.s.at(i)
 		entries = append(entries, *e)
 		bytes += e.size()
@@ -316,11 +315,8 @@ func (p *pending) Wait(ctx context.Context) (uint64, error) {
 // progress, and stops waiting when ctx is done. It takes ownership of data.
 func (m *Member) Propose(ctx context.Context, data []byte) journal.Pending {
 	p := &pending{m: m, done: m.node.NewEvent()}
-	if len(data) > maxEntryBytes {
-		p.resolve(0,
-			dfs.Errorf(dfs.InvalidArgument, "propose", "",
-				"the entry has %d bytes, but the limit is %d: propose smaller batches",
-				len(data), maxEntryBytes))
+	if err := journal.CheckEntry(data); err != nil {
+		p.resolve(0, err)
 		return p
 	}
 	if err := m.slots.Acquire(ctx, 1); err != nil {

@@ -528,7 +528,7 @@ func TestBounds(t *testing.T) {
 	l := f.leader()
 	m := f.live[l]
 	f.runOn(l, func() {
-		if _, err := m.Propose(background, make([]byte, maxEntryBytes+1)).Wait(background); !dfs.IsKind(err,
+		if _, err := m.Propose(background, make([]byte, journal.MaxEntryBytes+1)).Wait(background); !dfs.IsKind(err,
 			dfs.InvalidArgument) {
 			t.Errorf("%v", err)
 		}

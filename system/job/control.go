@@ -54,7 +54,7 @@ func ErrUnknown(op string, id uint64) error {
 // Changes that the caller has already queued in s.changes are journaled in the same entry as this
 // job's record, which keeps the job's counts consistent with its tasks.
 func (s *Scheduler) end(now time.Time, e *entry, state proto.JobState, reason string) {
-	e.job.State, e.job.Reason, e.job.Finished = state, reason, now.UnixNano()
+	e.job.State, e.job.Reason, e.job.Finished = state, truncate(reason), now.UnixNano()
 	own := s.changes
 	s.changes = nil
 	s.releaseDependents(now, e.job)

@@ -48,7 +48,8 @@ func (s *Scheduler) Decommission(now time.Time, workers []*proto.Decommissioning
 		one.Since = all[at].Since
 		all[at] = one
 	}
-	if len(all) > maxDecommissioning {
+	list := &proto.DecommissioningWorkers{Workers: all}
+	if len(all) > maxDecommissioning || list.SizeVT() > maxDecommissioningBytes {
 		return dfs.Errorf(dfs.ResourceExhausted, "decommission", "",
 			"%d workers are already listed: remove stopped ones with `forebay worker decommission --cancel`",
 			len(s.decommissioning))

@@ -131,6 +131,9 @@ func Check(spec *proto.JobSpec) error {
 	case !k.HasTarget && spec.Target != "":
 		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "this kind of job takes no target")
 	}
+	if err := checkSpecSize(spec); err != nil {
+		return dfs.Wrap(err, op, "")
+	}
 	for _, text := range spec.Paths {
 		if _, err := dfs.ParsePath(text); err != nil {
 			return dfs.Wrap(err, op, text)

@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -30,7 +31,7 @@ func (s *Scheduler) Policies() *proto.PolicySet { return gproto.Clone(s.policies
 // It returns InvalidArgument for an invalid policy or a cycle, NotFound if before does not exist,
 // and ResourceExhausted beyond MaxPolicies.
 func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, owner *proto.Identity) error {
-	if err := CheckPolicy(p); err != nil {
+	if err := cmp.Or(CheckPolicy(p), checkOwner(owner)); err != nil {
 		return err
 	}
 	all := slices.Clone(s.policies.Policies)
@@ -55,6 +56,10 @@ func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, own
 	if len(all) > MaxPolicies {
 		return dfs.Errorf(dfs.ResourceExhausted, "add policy", p.Name,
 			"there are already %d policies: remove or combine some", MaxPolicies)
+	}
+	set := &proto.PolicySet{Policies: all}
+	if err := dfs.CheckSize("the list of policies", set.SizeVT(), maxPoliciesBytes); err != nil {
+		return dfs.Wrap(err, "add policy", p.Name)
 	}
 	if err := checkCycles(all); err != nil {
 		return err

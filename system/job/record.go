@@ -30,7 +30,7 @@ func jobKey(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
 func taskKey(t *task) []byte { return binary.BigEndian.AppendUint64(jobKey(t.Job), t.Id) }
 
 // batchBytes is the size at which Changes starts a new batch. A batch can be larger, because the
-// changes of one job update are never split; those take less than four times this size.
+// changes of one job update are never split; limits.go bounds those.
 const batchBytes = 256 << 10
 
 // Changes returns the changes since the last call, in batches. The caller must journal each batch

@@ -140,6 +140,9 @@ func (s *Scheduler) Submit(
 	if former := s.Submitted(owner, nonce); former != nil {
 		return former, nil
 	}
+	if err := checkOwner(owner); err != nil {
+		return nil, err
+	}
 	if s.active >= MaxJobs {
 		return nil, dfs.Errorf(dfs.ResourceExhausted, "submit job", "",
 			"there are %d unfinished jobs: wait for some, or cancel them", s.active)

@@ -12,6 +12,18 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
+// MaxEntryBytes is the maximum size of a proposal in every Journal.
+const MaxEntryBytes = 4 << 20
+
+// CheckEntry returns InvalidArgument if data exceeds MaxEntryBytes.
+func CheckEntry(data []byte) error {
+	if len(data) <= MaxEntryBytes {
+		return nil
+	}
+	return dfs.Errorf(dfs.InvalidArgument, "propose", "",
+		"the entry has %d bytes, but the limit is %d: propose smaller batches", len(data), MaxEntryBytes)
+}
+
 // Entry is a committed log record. Data must not be modified after it is proposed, because
 // journals, caches and state machines share it.
 type Entry struct {
@@ -91,7 +103,8 @@ type Status struct {
 
 // Journal is one member's interface to the replicated log.
 type Journal interface {
-	// Propose appends data to the log if this member is the leader. The journal retains data.
+	// Propose appends data to the log if this member is the leader. The journal retains data. It
+	// refuses data that fails CheckEntry, and remains usable.
 	//
 	// Sequential proposals keep their order: if one takes effect, all of this member's earlier
 	// proposals in the same term were committed before it.

@@ -39,6 +39,10 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 		return dfs.Errorf(dfs.InvalidArgument, "register worker", "",
 			"the first message must carry the worker's id and address")
 	}
+	longest := max(len(first.Worker.Id), len(first.Worker.Address))
+	if err := dfs.CheckSize("the worker's ID or address", longest, dfs.MaxWorkerNameBytes); err != nil {
+		return err
+	}
 	if err := m.checkWorkerCall(stream.Context()); err != nil {
 		return err
 	}

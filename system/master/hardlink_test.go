@@ -10,7 +10,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/memjournal"
-	"github.com/forebay/forebay/system/journal/raftjournal"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -191,7 +190,7 @@ type rejectedEntry struct{ error }
 func (r rejectedEntry) Wait(context.Context) (uint64, error) { return 0, r.error }
 
 func (b sizeLimitedJournal) Propose(ctx context.Context, data []byte) journal.Pending {
-	if len(data) > raftjournal.MaxEntryBytes {
+	if len(data) > journal.MaxEntryBytes {
 		b.refused.Add(1)
 		return rejectedEntry{dfs.Errorf(dfs.InvalidArgument, "propose", "", "%d bytes", len(data))}
 	}

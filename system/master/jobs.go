@@ -207,6 +207,10 @@ func (s *jobsServer) Report(ctx context.Context, r *proto.ReportTaskRequest) (*p
 	if err != nil {
 		return nil, err
 	}
+	if err := job.CheckReport(r); err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+
 	res := &proto.ReportTaskResponse{}
 	err = l.jobs.With(ctx, func(now time.Time, all *job.Scheduler) error {
 		res.Revoked = all.Report(now, r)

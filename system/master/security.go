@@ -42,6 +42,9 @@ func (m *Master) admitBatch(ctx context.Context, b *proto.OperationBatch) (names
 	if req.Identity, err = m.authority.ActAs(p, rpc.IdentityFromProto(b.Identity)); err == nil {
 		err = m.authority.CheckSession(ctx, p, req.Session)
 	}
+	if err == nil {
+		err = req.Identity.Check()
+	}
 	cost := len(b.Operations)
 	for _, op := range b.Operations {
 		if op.GetListStatus() != nil {

@@ -216,3 +216,16 @@ func testClosed(t *testing.T, e *env) {
 		t.Errorf("a second close: %v", err)
 	}
 }
+
+// testEntryLimit checks that an entry beyond the limit is refused, and that the next one commits.
+func testEntryLimit(t *testing.T, e *env) {
+	j := e.journals[e.leader()]
+	_, err := j.Propose(e.ctx(), make([]byte, journal.MaxEntryBytes+1)).Wait(e.ctx())
+	if !dfs.IsKind(err, dfs.InvalidArgument) {
+		t.Errorf("an entry beyond the limit: %v, want InvalidArgument", err)
+	}
+
+	if _, err := j.Propose(e.ctx(), []byte("next")).Wait(e.ctx()); err != nil {
+		t.Errorf("the next entry: %v", err)
+	}
+}

@@ -72,6 +72,7 @@ func Run(t *testing.T, d Driver) {
 		}
 	}
 	run("order and results", true, testOrder)
+	run("EntryLimit", true, testEntryLimit)
 	run("refusal", true, testRefusal)
 	run("back-pressure", true, testBackPressure)
 	run("barrier", true, testBarrier)

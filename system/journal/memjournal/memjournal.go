@@ -87,6 +87,10 @@ func (j *Journal) Propose(ctx context.Context, data []byte) journal.Pending {
 
 // enqueue assigns the next index to p and queues it.
 func (j *Journal) enqueue(ctx context.Context, p *pending, data []byte) error {
+	if err := journal.CheckEntry(data); err != nil {
+		return err
+	}
+
 	if err := j.order.Lock(ctx); err != nil {
 		return err
 	}

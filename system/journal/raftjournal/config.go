@@ -82,9 +82,6 @@ type Timing struct {
 }
 
 const (
-	// MaxEntryBytes is the maximum size of a proposal. Together with maxAppendEntries, it bounds
-	// the memory used for replication.
-	MaxEntryBytes = 4 << 20
 	// MaxInFlight is the maximum number of proposals in Raft at a time. Three keep the disk busy:
 	// one being prepared, one being synced and one being applied. Meanwhile, further operations
 	// accumulate into larger batches. The measured rate was 296,000 operations per second with this

@@ -538,10 +538,10 @@ func TestEntryTooLarge(t *testing.T) {
 	c := singleMemberConfig(vfs.NewMem())
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
 	awaitLeadership(t, j)
-	if err := propose(t, j, strings.Repeat("x", MaxEntryBytes+1)); !dfs.IsKind(err, dfs.InvalidArgument) {
+	if err := propose(t, j, strings.Repeat("x", journal.MaxEntryBytes+1)); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("too large: %v", err)
 	}
-	if err := propose(t, j, strings.Repeat("x", MaxEntryBytes)); err != nil {
+	if err := propose(t, j, strings.Repeat("x", journal.MaxEntryBytes)); err != nil {
 		t.Errorf("at the size limit: %v", err)
 	}
 }

@@ -147,18 +147,15 @@ func (j *Journal) stoppedError(op string) error {
 	return nil
 }
 
-// Propose implements journal.Journal. data must not exceed MaxEntryBytes. ctx bounds the wait until
+// Propose implements journal.Journal. data must pass journal.CheckEntry. ctx bounds the wait until
 // fewer than MaxInFlight proposals are in flight, but not the subsequent wait for Raft's queue.
 func (j *Journal) Propose(ctx context.Context, data []byte) journal.Pending {
 	p := j.newPending()
 	if p.done.IsSet() {
 		return p
 	}
-	if len(data) > MaxEntryBytes {
-		p.resolve(0,
-			dfs.Errorf(dfs.InvalidArgument, "propose", "",
-				"the entry has %d bytes, but the limit is %d: propose smaller batches",
-				len(data), MaxEntryBytes))
+	if err := journal.CheckEntry(data); err != nil {
+		p.resolve(0, err)
 		return p
 	}
 	if err := j.slots.Acquire(ctx, 1); err != nil {

@@ -63,6 +63,9 @@ func (j *Service) With(ctx context.Context, f func(now time.Time, s *job.Schedul
 			// caller gives up.
 			proposal, failed := j.Evaluator.PutJobs(j.Ctx, changes)
 			if failed != nil {
+				// The scheduler is now ahead of the journal, so the next call must load it again.
+				j.scheduler = nil
+				j.ended = nil
 				j.lock.Unlock()
 				return failed
 			}
@@ -93,6 +96,12 @@ func (j *Service) load() error {
 	if j.scheduler != nil {
 		return nil
 	}
+	if j.logged != nil { // The records must include all that an earlier scheduler proposed.
+		if err := j.logged(j.Ctx); err != nil {
+			return err
+		}
+	}
+
 	records, err := j.State.Jobs()
 	if err != nil {
 		return err

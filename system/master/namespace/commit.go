@@ -16,7 +16,7 @@ import (
 // batch collects the effects of one journal entry.
 type batch struct {
 	sequence uint64
-	bytes    int // the approximate encoded size of effects
+	bytes    int // an upper bound of the encoded size of effects, usage records and results
 	effects  []effect
 	results  map[dfs.SessionID]*sessionResults
 	nonces   []uint64

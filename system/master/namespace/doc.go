@@ -49,6 +49,8 @@
 //
 // # Failures
 //
+// A mutation that is too large for a journal entry fails by itself, before it joins a batch.
+//
 // If the journal rejects a proposal, the epoch ends. Callers get Unavailable or NotLeader and retry
 // with the same sequence number. A failed read of the inode store fails the operation without
 // effects. A failed write stops the replica.

@@ -40,11 +40,26 @@ type effect struct {
 	results *sessionResults
 }
 
-// size returns the approximate encoded size of e.
+// Upper bounds of encoded sizes.
+const (
+	effectOverheadBytes = 64  // an effect without its name, key and value
+	inodeOverheadBytes  = 160 // an inode without its strings and extended attributes
+	xattrOverheadBytes  = 8   // the lengths of an extended attribute's name and value
+	resultBytes         = 64  // a result, even if it is the only one of its session
+)
+
+// size returns an upper bound of the encoded size of e, which must not be of kind effectResults.
 func (e *effect) size() int {
-	size := 64 + len(e.name) + len(e.key) + len(e.value)
-	if e.inode != nil {
-		size += listBytes(e.inode)
+	size := effectOverheadBytes + len(e.name) + len(e.key) + len(e.value)
+	n := e.inode
+	if n == nil {
+		return size
+	}
+
+	size += inodeOverheadBytes + len(n.Name) + len(n.Target) + len(n.Owner) + len(n.Group) +
+		len(n.Fingerprint) + len(n.StoredAttributes) + len(n.Replaces)
+	for name, value := range n.Xattr {
+		size += xattrOverheadBytes + len(name) + len(value)
 	}
 	return size
 }

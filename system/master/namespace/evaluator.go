@@ -3,6 +3,7 @@ package namespace
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -20,13 +21,18 @@ import (
 // Limits of the group commit.
 const (
 	maxBatchEffects = 16384 // a batch is full at this many effects
-	// maxBatchBytes is the size at which a batch is full. It leaves space for the last operation to
-	// add maxOperationBytes, within the journal's limit of 4 MiB per entry.
-	maxBatchBytes      = 5 << 19
-	maxOperationBytes  = 1 << 20
-	maxInFlight        = 3 // entries proposed but not yet applied
-	idReservation      = 100_000
-	initialEntryBuffer = 64 << 10
+	// maxBatchBytes is the size at which a batch is full. It leaves space for one more step.
+	maxBatchBytes = 5 << 19
+	// stepBytes is the size at which work of unlimited size ends one transaction and starts the next.
+	stepBytes = 1 << 20
+	// maxEntryBytes limits a batch, and leaves space for the entry's header and a no-op effect.
+	maxEntryBytes = journal.MaxEntryBytes - 1024
+	// maxTransactionBytes is the size beyond which a transaction is refused. It is less than
+	// maxEntryBytes, so that a large transaction need not wait for an empty batch.
+	maxTransactionBytes = 15 << 18
+	maxInFlight         = 3 // entries proposed but not yet applied
+	idReservation       = 100_000
+	initialEntryBuffer  = 64 << 10
 )
 
 // Evaluator checks and proposes mutations for one leadership epoch. It evaluates one request at a
@@ -218,7 +224,7 @@ type Request struct {
 	OnlyIf func(*inodestore.Inode) bool
 
 	watch *Watch // the Watch of the listing that makes this request, which ignores the request's effects
-	bytes int    // the size of the effects, if it may exceed maxOperationBytes
+	bytes int    // the space that the transaction needs in the batch, if that is known
 }
 
 // onlyIf checks r.OnlyIf.
@@ -238,13 +244,22 @@ func (r *Request) super() bool { return r.Identity.Superuser(r.Superuser) }
 //
 // If f fails, its effects are discarded. The error may depend on changes that are not committed
 // yet, so call AwaitApplied before returning it to a client.
+//
+// Everything reaches the journal through do, which keeps each entry within the journal's limit. It
+// refuses a transaction that is too large for any batch with errTooLarge. If a transaction is too
+// large only for the open batch, do discards it and calls f again for a later batch.
 func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(t *txn) error) (*Proposal, error) {
 	for {
 		e.mu.Lock()
 		wait := e.obstacle(r, paths)
 		if wait == nil {
-			break
+			proposal, err := e.evaluateAndUnlock(&r, paths, f)
+			if err == errEvaluateAgain {
+				continue
+			}
+			return proposal, err
 		}
+
 		if !e.open.empty() {
 			e.open.due.Set() // Do not hold back the batch while waiting.
 		}
@@ -256,15 +271,25 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 			return nil, err
 		}
 	}
+}
+
+var (
+	errEvaluateAgain = errors.New("the operation must be evaluated again")
+	errTooLarge      = errors.New("the transaction is too large for a journal entry")
+)
+
+// evaluateAndUnlock calls f once, and releases e.mu, which the caller holds. It returns
+// errEvaluateAgain if the transaction needs a later batch or was only one step of the operation.
+func (e *Evaluator) evaluateAndUnlock(r *Request, paths []dfs.Path, f func(t *txn) error) (*Proposal, error) {
 	defer e.mu.Unlock()
 	if e.failed != nil {
 		return nil, e.failed
 	}
-	if t, err := e.replay(r); t != nil || err != nil {
+	if t, err := e.replay(*r); t != nil || err != nil {
 		r.Lock.track(t)
 		return t, err
 	}
-	if e.triedInStore(&r) {
+	if e.triedInStore(r) {
 		return nil, ErrNeedsStore
 	}
 	t := &e.txn
@@ -281,6 +306,10 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 	if err == nil && len(t.dirs) > 0 {
 		err = t.countSubdirs()
 	}
+	if err == nil {
+		r.bytes = t.size()
+		err = e.checkSpace(r.bytes, paths)
+	}
 	if err != nil {
 		e.usages.rollBack()
 		if e.reserved != reserved {
@@ -292,12 +321,34 @@ func (e *Evaluator) do(ctx context.Context, r Request, paths []dfs.Path, f func(
 		}
 		return nil, err
 	}
+	if t.partial {
+		t.commit(Request{}) // Only the last step records the result.
+		return nil, errEvaluateAgain
+	}
 	if r.Lock != nil && (r.HasIntent || r.Stored != nil) && len(e.usages.undo) > 0 {
 		r.Lock.reserved = reservation{} // The totals now include it.
 	}
-	proposal := t.commit(r)
+	proposal := t.commit(*r)
 	r.Lock.track(proposal)
 	return proposal, nil
+}
+
+// checkSpace checks that the open batch can take a transaction of the given size. The caller holds
+// e.mu.
+func (e *Evaluator) checkSpace(bytes int, paths []dfs.Path) error {
+	switch {
+	case bytes > maxTransactionBytes:
+		err := dfs.Errorf(dfs.InvalidArgument, "log a change", "",
+			"it needs %d bytes in the journal, the limit is %d: change less at a time", bytes, maxTransactionBytes)
+		err.Err = errTooLarge
+		if len(paths) > 0 {
+			err.Path = string(paths[0])
+		}
+		return err
+	case e.open.bytes+bytes > maxEntryBytes:
+		return errEvaluateAgain
+	}
+	return nil
 }
 
 // obstacle returns the event to wait for if the batch is full or a path lock conflicts. Otherwise,
@@ -307,7 +358,7 @@ func (e *Evaluator) obstacle(r Request, paths []dfs.Path) host.Event {
 		return nil
 	}
 	if len(e.open.effects) >= maxBatchEffects || len(e.open.effects) > 0 && buggifySmallBatch.Taken(e.h) ||
-		e.open.bytes >= maxBatchBytes || e.open.bytes > 0 && e.open.bytes+r.bytes > maxBatchBytes+maxOperationBytes {
+		e.open.bytes >= maxBatchBytes || (e.open.bytes > 0 && e.open.bytes+r.bytes > maxEntryBytes) {
 		return e.open.done
 	}
 	return e.pathLocks.conflict(e.h, r.Lock, paths)
@@ -325,6 +376,31 @@ type txn struct {
 	dirs    map[dfs.InodeID]int               // changes to subdirectory counts
 	touched []*proto.DirectoryTime            // directories whose entries change
 	readErr error                             // a failed read, which aborts the operation
+
+	partial      bool // see endStep
+	bytes, sized int  // the size of the first sized effects
+}
+
+// effectBytes returns an upper bound of the encoded size of the effects so far.
+func (t *txn) effectBytes() int {
+	for ; t.sized < len(t.effects); t.sized++ {
+		t.bytes += t.effects[t.sized].size()
+	}
+	return t.bytes
+}
+
+// size returns an upper bound of what commit adds to the entry: the effects, the usage records, the
+// result, and the deletion of an intent.
+func (t *txn) size() int {
+	return t.effectBytes() + t.e.usages.changedBytes() + resultBytes + 2*effectOverheadBytes
+}
+
+// endStep reports whether the transaction has reached stepBytes. If so, the operation must return
+// nil without further effects. Evaluator.do then logs the effects so far and evaluates the
+// operation again, which must skip what it has done.
+func (t *txn) endStep() bool {
+	t.partial = t.effectBytes() >= stepBytes
+	return t.partial
 }
 
 // putInode writes n, which must not be modified afterwards.
@@ -391,8 +467,8 @@ func (t *txn) commit(r Request) *Proposal {
 		if t.effects[i].table == inodestore.TableLock {
 			e.locks.note(&t.effects[i])
 		}
-		b.bytes += t.effects[i].size()
 	}
+	b.bytes += t.effectBytes()
 	if first+len(t.effects) > cap(b.effects) {
 		// Double the capacity; append would grow a long slice by only a quarter.
 		b.effects = slices.Grow(b.effects, 2*first)
@@ -412,6 +488,7 @@ func (t *txn) commit(r Request) *Proposal {
 		// store.
 		s.ackedBelow = max(s.ackedBelow, min(r.AckedBelow, r.Sequence))
 		s.results = append(s.results, t.result)
+		b.bytes += resultBytes
 		e.pending[pendingKey{r.Session, r.Sequence}] = pendingResult{t.result, b}
 	}
 	if b.empty() {

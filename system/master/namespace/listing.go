@@ -3,6 +3,7 @@ package namespace
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -68,7 +69,7 @@ type ListingSync struct {
 	OnRemoved Removed
 }
 
-// Apply applies differences in one journal entry, as SyncChildren does, and waits until that is
+// Apply applies differences to the namespace, as SyncChildren does, and waits until that is
 // applied. The Known inodes must have been read after the Watch began. Unless there is a Lock, it
 // returns the names of entries that others have changed since then, which the caller must sync one
 // by one. Apply attaches or discards each Staged tree, unless it fails.
@@ -94,9 +95,13 @@ func (s ListingSync) Apply(
 		if err != nil || f.inode == nil || f.inode.ID != s.ID || s.Lock == nil && s.Watch.outdated(s.Dir) {
 			return ErrListingOutdated
 		}
+		recheck = nil
 		firstNew := e.nextID
 		for i := range differences {
 			d := &differences[i]
+			if d.Staged != nil {
+				d.Staged.attached = false // A discarded evaluation may have set it.
+			}
 			applied, err := s.applyOne(t, f.inode, d)
 			if err != nil {
 				return err
@@ -120,6 +125,9 @@ func (s ListingSync) Apply(
 				d.Staged.attached = false
 			}
 		}
+		if errors.Is(err, errTooLarge) && len(differences) > 1 {
+			return s.applyHalves(ctx, differences, finished)
+		}
 		return nil, err
 	}
 	for _, d := range differences {
@@ -128,6 +136,21 @@ func (s ListingSync) Apply(
 		}
 	}
 	return recheck, proposal.Wait(ctx)
+}
+
+// applyHalves is Apply for differences that do not fit into one journal entry.
+func (s ListingSync) applyHalves(ctx context.Context, differences []Difference, finished *Listing) ([]string, error) {
+	half := len(differences) / 2
+	recheck, err := s.Apply(ctx, differences[:half], nil)
+	if err != nil {
+		return nil, err
+	}
+	if len(recheck) > 0 {
+		finished = nil
+	}
+
+	more, err := s.Apply(ctx, differences[half:], finished)
+	return append(recheck, more...), err
 }
 
 // applyOne applies d, unless the listing may be outdated for that entry.
@@ -339,7 +362,7 @@ func (s *staging) logTable() {
 // log adds effects to the next proposal, and makes that proposal if it is large enough.
 func (s *staging) log(effects ...effect) {
 	for _, e := range effects {
-		if s.bytes+e.size() > maxOperationBytes {
+		if s.bytes+e.size() > stepBytes {
 			s.flush()
 		}
 		s.effects, s.bytes = append(s.effects, e), s.bytes+e.size()

@@ -275,10 +275,13 @@ func (t *txn) putLockSets(id dfs.InodeID, sets []lockSet) {
 	}
 }
 
-// unlockAll releases all of a session's locks.
+// unlockAll releases a session's locks, as far as they fit into this step (see endStep).
 func (t *txn) unlockAll(session dfs.SessionID) {
 	// Sorted, to keep entries deterministic.
 	for _, id := range slices.Sorted(maps.Keys(t.e.locks.sessions[session])) {
+		if t.endStep() {
+			return
+		}
 		t.putLockSets(id, slices.DeleteFunc(slices.Clone(t.e.locks.files[id]), func(s lockSet) bool {
 			return s.session == session
 		}))

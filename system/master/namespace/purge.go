@@ -73,9 +73,9 @@ func (e *Evaluator) Purge(ctx context.Context, limit int, onRemoved Removed) (in
 	if err != nil || len(pages) == 0 {
 		return 0, err
 	}
-	p := &purge{limit: limit, position: e.purged}
+	var p *purge
 	proposal, err := e.do(ctx, Request{}, nil, func(t *txn) (err error) {
-		p.t = t
+		p = &purge{t: t, limit: limit, position: e.purged}
 		for i := 0; i < len(pages) && err == nil && !p.full(); i++ {
 			err = p.page(pages[i])
 		}
@@ -151,17 +151,13 @@ type purge struct {
 	t              *txn
 	limit, removed int
 	inodes         int // the part of removed that are directory entries
-	bytes, sized   int // the size of the first sized effects
 	files          []*inodestore.Inode
 	position       purgePosition
 }
 
 // full reports whether the transaction must end. Files with many hard links can make it large.
 func (p *purge) full() bool {
-	for ; p.sized < len(p.t.effects); p.sized++ {
-		p.bytes += p.t.effects[p.sized].size()
-	}
-	return p.removed >= p.limit || p.bytes > maxOperationBytes
+	return p.removed >= p.limit || p.t.effectBytes() > stepBytes
 }
 
 // page deletes the entries of page, and after the last one takes its directory out of the queue.

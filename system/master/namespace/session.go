@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -265,40 +266,28 @@ func (m *StateMachine) OpenWriteOf(
 }
 
 // CloseSession deletes a session with its results, intents and locks, abandons its open writes, and
-// waits until that is applied. The session's mutations are rejected as soon as the close is
-// proposed. Closing an unknown session succeeds. CloseSession scans the open writes of all
-// sessions.
+// waits until that is applied. A session that holds much is closed in several steps, and its
+// mutations are rejected as soon as the last one is proposed. Closing an unknown session succeeds.
+// CloseSession scans the open writes of all sessions.
 func (e *Evaluator) CloseSession(ctx context.Context, id dfs.SessionID) error {
 	probeSessionEnds.Reached(e.h)
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
-		writes := e.view.openWrites(id)
-		err := e.m.store.Records(inodestore.TableOpenWrite, nil, nil, func(key, value []byte) bool {
-			if w, err := decodeOpenWrite(value); err == nil && w.session == id {
-				writes = append(writes, dfs.InodeID(keyID(key)))
-			}
-			return true
-		})
-		if err != nil {
+		if err := t.abandonWrites(id); err != nil {
 			return err
 		}
-		intents, err := e.intents(id)
-		if err != nil {
+		if err := t.dropIntents(id); err != nil {
 			return err
-		}
-		for _, sequence := range intents {
-			t.deleteRecord(inodestore.TableIntent, intentKey(id, sequence))
 		}
 		t.unlockAll(id)
+		if t.endStep() {
+			return nil
+		}
+
 		t.deleteRecord(inodestore.TableSession, idKey(uint64(id)))
 		if watched, err := e.view.record(inodestore.TableMeta, cachingKey(id)); err != nil {
 			return err
 		} else if watched != nil {
 			t.deleteRecord(inodestore.TableMeta, cachingKey(id))
-		}
-		for _, inode := range writes {
-			if err := t.abandonOf(id, inode); err != nil {
-				return err
-			}
 		}
 		return nil
 	})
@@ -306,6 +295,45 @@ func (e *Evaluator) CloseSession(ctx context.Context, id dfs.SessionID) error {
 		return err
 	}
 	return t.Wait(ctx)
+}
+
+// abandonWrites abandons a session's open writes, as far as they fit into this step.
+func (t *txn) abandonWrites(session dfs.SessionID) error {
+	for _, inode := range t.e.view.openWrites(session) {
+		if err := t.abandonOf(session, inode); err != nil || t.endStep() {
+			return err
+		}
+	}
+
+	var fault error
+	err := t.e.m.store.Records(inodestore.TableOpenWrite, nil, nil, func(key, value []byte) bool {
+		_, proposed := t.e.view.records[recordKey{inodestore.TableOpenWrite, string(key)}]
+		if w, err := decodeOpenWrite(value); err == nil && w.session == session && !proposed {
+			fault = t.abandonOf(session, dfs.InodeID(keyID(key)))
+		}
+		return fault == nil && !t.endStep()
+	})
+	return cmp.Or(err, fault)
+}
+
+// dropIntents deletes a session's intents, as far as they fit into this step.
+func (t *txn) dropIntents(session dfs.SessionID) error {
+	sequences, err := t.e.intents(session)
+	if err != nil {
+		return err
+	}
+
+	for _, sequence := range sequences {
+		key := intentKey(session, sequence)
+		value, err := t.e.view.record(inodestore.TableIntent, key)
+		if err != nil || t.endStep() {
+			return err
+		}
+		if value != nil {
+			t.deleteRecord(inodestore.TableIntent, key)
+		}
+	}
+	return nil
 }
 
 // abandonOf abandons the open write of an inode if it still belongs to session.

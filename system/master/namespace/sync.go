@@ -3,6 +3,7 @@ package namespace
 import (
 	"bytes"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -21,7 +22,7 @@ type SyncEntry struct {
 	Gone bool
 }
 
-// SyncChildren updates the children of dir from the under store's entries in one journal entry,
+// SyncChildren updates the children of dir from the under store's entries, atomically if they fit,
 // waits until that is applied, and returns the number of changed inodes. loaded marks dir as
 // completely listed. The caller holds lock. onRemoved may be nil.
 //
@@ -39,6 +40,7 @@ func (e *Evaluator) SyncChildren(
 		paths = lock.paths
 	}
 	t, err := e.do(ctx, r, paths, func(t *txn) error {
+		changed = 0
 		f, err := lookup(e.view, &r, dir)
 		if err != nil {
 			return err
@@ -71,6 +73,15 @@ func (e *Evaluator) SyncChildren(
 		}
 		return nil
 	})
+	if errors.Is(err, errTooLarge) && len(entries) > 1 {
+		half := len(entries) / 2
+		first, err := e.SyncChildren(ctx, lock, dir, entries[:half], false, onRemoved)
+		if err != nil {
+			return first, err
+		}
+		second, err := e.SyncChildren(ctx, lock, dir, entries[half:], loaded, onRemoved)
+		return first + second, err
+	}
 	if err != nil {
 		return 0, err
 	}

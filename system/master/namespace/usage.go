@@ -73,6 +73,9 @@ func (u *Usage) fields() [12]*int64 {
 // usageRecordBytes is the typical size of the effect that writes a Usage.
 const usageRecordBytes = 64
 
+// maxUsageRecordBytes is the largest size of that effect.
+const maxUsageRecordBytes = 16 + 13*binary.MaxVarintLen64
+
 func (u *Usage) encode() []byte {
 	b := binary.AppendUvarint(make([]byte, 0, usageRecordBytes), uint64(u.parent))
 	for _, f := range u.fields() {
@@ -311,6 +314,21 @@ func (t *txn) propagate(change *Usage, now int64) {
 	}
 }
 
+// changedBytes returns an upper bound of the size of the records that the current transaction has
+// changed.
+func (c *usageCache) changedBytes() int {
+	const few = 1024 // Up to this number, counting a directory several times does no harm.
+	if len(c.undo) <= few {
+		return len(c.undo) * maxUsageRecordBytes
+	}
+
+	distinct := map[dfs.InodeID]bool{}
+	for _, u := range c.undo {
+		distinct[u.id] = true
+	}
+	return len(distinct) * maxUsageRecordBytes
+}
+
 // rollBack undoes the changes of a transaction that has failed.
 func (c *usageCache) rollBack() {
 	for _, u := range slices.Backward(c.undo) {
@@ -324,7 +342,7 @@ func (c *usageCache) commit(b *batch) {
 	for _, u := range c.undo {
 		if u.at.sequence != b.sequence {
 			u.at.sequence, c.dirty = b.sequence, append(c.dirty, u.id)
-			b.bytes += 2 * usageRecordBytes
+			b.bytes += maxUsageRecordBytes
 		}
 	}
 	c.undo = c.undo[:0]

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -91,7 +92,7 @@ func (b *batch) dispatch(i int) {
 			"operation %d of the batch is empty or unknown to this master", i))
 		return
 	}
-	if err := s.authorize(&b.req); err != nil {
+	if err := cmp.Or(s.authorize(&b.req), checkFields(op)); err != nil {
 		b.fail(i, err)
 		return
 	}

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"time"
 
+	protobuf "google.golang.org/protobuf/proto"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/namespace"
@@ -29,12 +31,25 @@ type redoRecord struct {
 	Began     time.Time
 }
 
+// maxRedoBytes limits the operation in a redo record. A larger one is refused.
+const maxRedoBytes = 512 << 10
+
 // redoRecordOf encodes the redo record of r. The leader's own requests have none.
 func (c *call) redoRecordOf(r *namespace.Request) ([]byte, error) {
 	if r.Operation == nil {
 		return nil, nil
 	}
-	op, err := r.Operation.MarshalVT()
+
+	logged := r.Operation
+	if logged.GetCompleteFile().SizeVT() > maxRedoBytes/2 {
+		logged = protobuf.CloneOf(logged)
+		logged.GetCompleteFile().Blocks = nil // The workers report them to a new leader anyway.
+	}
+	if err := dfs.CheckSize("the operation", logged.SizeVT(), maxRedoBytes); err != nil {
+		return nil, err
+	}
+
+	op, err := logged.MarshalVT()
 	if err != nil {
 		return nil, err
 	}

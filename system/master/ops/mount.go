@@ -145,6 +145,9 @@ func updateMount(
 		delete(m.Options, ufs.OptionStoreID)
 	}
 	maps.Copy(m.Options, c.seal(u.SetOptions))
+	if err := dfs.CheckSize("the mount", len(m.Encode()), max(dfs.MaxMountBytes, len(old.Encode()))); err != nil {
+		return nil, dfs.Wrap(err, op, string(p))
+	}
 	if !maps.Equal(m.Options, old.Options) {
 		if err := checkServerOptions(&r, m.Options); err != nil {
 			return nil, err

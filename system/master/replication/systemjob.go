@@ -71,7 +71,14 @@ func (c *systemJob) busy(now time.Time) bool {
 // because the next scan finds the same files.
 func (c *systemJob) submit(files []namespace.File) {
 	var tasks []*proto.JobTask
-	for _, f := range files {
+	bytes := 0
+	for _, f := range files[:min(len(files), 2*maxJobFiles)] {
+		// A scan can overshoot its limits. The next one finds the files that are left out.
+		bytes += len(f.Path)
+		if bytes > 2*maxJobPathBytes && len(tasks) > 0 {
+			break
+		}
+
 		if n := len(tasks); n == 0 || tasks[n-1].Files >= maxTaskFiles || tasks[n-1].Bytes >= job.TaskBytes {
 			tasks = append(tasks, &proto.JobTask{})
 		}

@@ -82,7 +82,11 @@ func (t *Tracker) ExpireSessions() {
 	t.mu.Unlock()
 	for _, id := range expired {
 		if err := t.Evaluator.CloseSession(t.Ctx, id); err != nil {
-			return
+			if t.Ctx.Err() != nil {
+				return
+			}
+			t.Log.Warn("cannot close an expired session; will retry", "session", uint64(id), "error", err)
+			continue
 		}
 		t.Log.Info("session expired", "session", uint64(id))
 	}

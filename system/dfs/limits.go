@@ -1,0 +1,37 @@
+package dfs
+
+import (
+	"cmp"
+)
+
+// Limits on the fields of requests that the masters store. Larger values are refused.
+const (
+	MaxUserBytes        = 256       // the name of a user or group
+	MaxGroupsBytes      = 128 << 10 // all groups of a user, with a separator after each
+	MaxFingerprintBytes = 4 << 10
+	MaxWorkerNameBytes  = 512       // a worker's ID or address
+	MaxMountBytes       = 256 << 10 // an under-store mount with its URI and options
+)
+
+// CheckSize returns InvalidArgument if the named field of a request has more than limit bytes.
+func CheckSize(field string, bytes, limit int) error {
+	if bytes <= limit {
+		return nil
+	}
+	return Errorf(InvalidArgument, "check request", "", "%s has %d bytes, the limit is %d: shorten it",
+		field, bytes, limit)
+}
+
+// Check returns InvalidArgument if the identity exceeds MaxUserBytes or MaxGroupsBytes.
+func (id Identity) Check() error {
+	var longest, total int
+	for _, group := range id.Groups {
+		longest = max(longest, len(group))
+		total += len(group) + 1
+	}
+
+	return cmp.Or(
+		CheckSize("the user's name", len(id.User), MaxUserBytes),
+		CheckSize("a group's name", longest, MaxUserBytes),
+		CheckSize("the list of groups", total, MaxGroupsBytes))
+}
