@@ -35,6 +35,7 @@ var layers = [][]string{
 	{"system/master/coherence", "system/master/persister", "system/master/jobmaster"},
 	{"system/master/replication"},
 	{"system/master/ops"},
+	{"system/master/restore"},
 	{"system/client", "system/worker/dataserver"},
 	{"system/client/admin", "system/client/filelock", "system/client/fuseclient", "system/client/jobclient",
 		"system/client/hostclient"},

@@ -147,6 +147,7 @@ type Cluster struct {
 	stores     inodestore.Heaps
 	pebbles    pebbleStores
 	recoveries uint64
+	releasing  bool                           // the orders that Recover has held are not all released yet
 	servers    map[string]*security.Principal // by node name
 	// pin records the ID of the cluster that first responded to a client. All clients share it,
 	// unless ClientOn overrides it.
@@ -271,6 +272,9 @@ func (c *Cluster) startMaster(i int) error {
 	}
 	server.Serve()
 	c.masters[i] = m
+	if c.releasing {
+		n.Go("release-held-orders", func() { c.releaseHeldOrders(n, m) })
+	}
 	return nil
 }
 
@@ -439,12 +443,14 @@ func (c *Cluster) Identity() dfs.Cluster { return c.pin.Cluster() }
 
 // Recover simulates disaster recovery after the loss of a quorum. It crashes all masters, keeps the
 // directories of the master with the most recent journal, empties those of the others, and
-// increments the cluster's generation number. The caller restarts the masters.
+// increments the cluster's generation number. The caller restarts the masters. No committed entry
+// is lost, so a simulated operator then releases all held orders.
 func (c *Cluster) Recover() {
 	for i := range c.Masters {
 		c.CrashMaster(i)
 	}
 	c.recoveries++
+	c.releasing = true
 	survivor := c.quorum.Recover(dfs.Cluster{ID: c.Identity().ID, Generation: 1 + c.recoveries})
 	for i, n := range c.Masters {
 		if n.Name() != survivor {
@@ -453,5 +459,36 @@ func (c *Cluster) Recover() {
 	}
 }
 
-// Recovered reports whether Recover has been called.
+// Recovered reports whether Recover or Restore has been called.
 func (c *Cluster) Recovered() bool { return c.recoveries > 0 }
+
+// releaseHeldOrders releases all held orders once m is the leader, unless another master has.
+func (c *Cluster) releaseHeldOrders(n *world.Node, m *master.Master) {
+	ctx := context.Background()
+	request := &proto.HeldOrdersRequest{Action: proto.HeldOrdersRequest_RELEASE}
+	for c.releasing {
+		page, err := m.HeldOrders(ctx, request)
+		if err != nil || slices.ContainsFunc(page.Orders, func(o *proto.HeldOrder) bool { return o.Error != nil }) {
+			_ = n.Sleep(ctx, 10*time.Millisecond) // ctx never ends.
+			continue
+		}
+
+		request.Cursor = page.Cursor
+		c.releasing = len(page.Cursor) > 0
+	}
+}
+
+// Backup returns a copy of the leader's state. There must be a leader.
+func (c *Cluster) Backup() simjournal.Disk { return c.quorum.Backup(c.Masters[c.Leader()].Name()) }
+
+// Restore crashes all masters, replaces their state with a backup, and increments the cluster's
+// generation number. The caller restarts the masters.
+func (c *Cluster) Restore(backup simjournal.Disk) {
+	c.recoveries++
+	c.releasing = false
+	identity := dfs.Cluster{ID: c.Identity().ID, Generation: 1 + c.recoveries}
+	for i := range c.Masters {
+		c.CrashMaster(i)
+		c.SwapMasterDirs(i, MasterDirs{journal: backup.Restored(identity)})
+	}
+}

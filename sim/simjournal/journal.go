@@ -215,7 +215,7 @@ func (m *Member) Transfer(ctx context.Context, id string) error {
 func (m *Member) Status() journal.Status {
 	st := journal.Status{
 		Term: m.s.term, CommitIndex: m.commit, AppliedIndex: m.sm.AppliedIndex(), FirstLogIndex: m.s.first(),
-		LastLogIndex: m.s.last(), LeaderID: m.leaderID, Cluster: m.s.recovered, Restored: m.s.recovered.Known(),
+		LastLogIndex: m.s.last(), LeaderID: m.leaderID, Cluster: m.s.recovered, Restored: m.s.restored,
 	}
 	if m.s.snap != nil {
 		st.SnapshotIndex = m.s.snap.index

@@ -137,6 +137,7 @@ type store struct {
 	// recovered is the cluster identity assigned by Quorum.Recover. If it is zero, the identity in
 	// the state machine applies.
 	recovered dfs.Cluster
+	restored  bool // that identity began with a backup
 	// learner is set while a member that started with an empty disk has neither caught up with a
 	// leader nor voted in the cluster's first election.
 	learner bool
@@ -258,12 +259,29 @@ func (q *Quorum) Recover(c dfs.Cluster) (survivor string) {
 		return cmp.Or(cmp.Compare(lastTerm(x), lastTerm(y)), cmp.Compare(x.last(), y.last()))
 	}).ID
 	q.stores[survivor].recovered = c
+	q.stores[survivor].restored = false
 	for _, m := range q.initial {
 		s := *q.stores[survivor]
 		s.log = slices.Clone(s.log)
 		q.stores[m.ID] = &s
 	}
 	return survivor
+}
+
+// Backup returns a copy of a member's disk.
+func (q *Quorum) Backup(id string) Disk {
+	s := *q.stores[id]
+	s.log = slices.Clone(s.log)
+	return Disk{&s}
+}
+
+// Restored returns a new disk with the contents of the backup d and the cluster identity c.
+func (d Disk) Restored(c dfs.Cluster) Disk {
+	s := *d.s
+	s.log = slices.Clone(s.log)
+	s.recovered = c
+	s.restored = true
+	return Disk{&s}
 }
 
 // HasLearner reports whether some initial member has an empty disk, or started with one and has not

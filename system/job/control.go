@@ -29,6 +29,8 @@ func (s *Scheduler) Control(now time.Time, id uint64, action proto.ControlJobReq
 	case action == proto.ControlJobRequest_PAUSE:
 		e.job.State = proto.JobState_JOB_PAUSED
 		s.put(e)
+	case action == proto.ControlJobRequest_RESUME && e.job.Held:
+		return nil, dfs.Errorf(dfs.Conflict, op, "", "job %d cannot be resumed, because %s", id, heldReason)
 	case action == proto.ControlJobRequest_RESUME:
 		if e.job.State == proto.JobState_JOB_PAUSED {
 			e.job.State = proto.JobState_JOB_QUEUED
@@ -55,6 +57,7 @@ func ErrUnknown(op string, id uint64) error {
 // job's record, which keeps the job's counts consistent with its tasks.
 func (s *Scheduler) end(now time.Time, e *entry, state proto.JobState, reason string) {
 	e.job.State, e.job.Reason, e.job.Finished = state, truncate(reason), now.UnixNano()
+	e.job.Held = false
 	own := s.changes
 	s.changes = nil
 	s.releaseDependents(now, e.job)

@@ -44,7 +44,7 @@ func (s *Scheduler) Lease(now time.Time, executor string) *proto.LeaseTaskRespon
 			Task: task, Job: clone(e.job), LeaseNs: int64(LeaseTime), Quota: uint32(t.quota),
 		}
 		if e.job.Spec.Kind == Enforce {
-			given.Policies = s.policies.Policies // Policies are never modified in place.
+			given.Policies = s.policiesInForce() // Policies are never modified in place.
 		}
 		return given
 	}
@@ -118,7 +118,7 @@ func (s *Scheduler) makeReady(t *task) {
 func (s *Scheduler) Report(now time.Time, r *proto.ReportTaskRequest) (revoked bool) {
 	t := s.find(r.Job, r.Task)
 	switch {
-	case t == nil:
+	case t == nil || t.owner.job.Held:
 		return true
 	// A success is valid no matter which executor sent it.
 	case succeeded(r):

@@ -52,7 +52,7 @@ func (s *Scheduler) checkOverlap(spec *proto.JobSpec) (err error) {
 		for awaited > id {
 			awaited = s.dependencyOf(awaited)
 		}
-		if id == awaited || spec.Kind == Copy && e.job.Spec.Kind == Copy {
+		if id == awaited || e.job.Held || (spec.Kind == Copy && e.job.Spec.Kind == Copy) {
 			return true
 		}
 		if p := mine.overlap(e.trees); p != "" {

@@ -193,6 +193,9 @@ func DescribeActions(p *proto.Policy) string {
 	if p.MoveTo != "" {
 		out = append(out, "move to "+p.MoveTo)
 	}
+	if p.Held {
+		out = append(out, "held for review")
+	}
 	return strings.Join(out, ", ")
 }
 

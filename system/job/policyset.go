@@ -34,6 +34,11 @@ func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, own
 	if err := cmp.Or(CheckPolicy(p), checkOwner(owner)); err != nil {
 		return err
 	}
+	if p.Held { // Putting a policy is a new order.
+		p = gproto.CloneOf(p)
+		p.Held = false
+	}
+
 	all := slices.Clone(s.policies.Policies)
 	at := s.policyAt(p.Name)
 	if before == p.Name && at >= 0 {
@@ -66,6 +71,7 @@ func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, own
 	}
 	s.policies.Policies, s.policies.Owner = all, owner
 	s.RunPolicies(now)
+	s.markBoundary()
 	return nil
 }
 
@@ -79,6 +85,7 @@ func (s *Scheduler) RemovePolicy(name string) error {
 	// A later policy may now apply to files that have not changed.
 	s.policies.Enforced, s.policies.Thorough = 0, true
 	s.log(policyKey, s.policies)
+	s.markBoundary()
 	return nil
 }
 

@@ -116,7 +116,8 @@ func hasEnded(s proto.JobState) bool {
 
 // runnable reports whether the job's tasks may be leased.
 func (e *entry) runnable() bool {
-	return !e.blocked && (e.job.State == proto.JobState_JOB_QUEUED || e.job.State == proto.JobState_JOB_RUNNING)
+	return !e.blocked && !e.job.Held &&
+		(e.job.State == proto.JobState_JOB_QUEUED || e.job.State == proto.JobState_JOB_RUNNING)
 }
 
 // Submitted returns the job that owner created with this nonce, or nil.
@@ -238,6 +239,10 @@ func (s *Scheduler) find(job, id uint64) *task {
 // view returns a copy of the job that includes the progress of running tasks.
 func (e *entry) view() *proto.Job {
 	j := clone(e.job)
+	if j.Held {
+		j.State = proto.JobState_JOB_PAUSED
+		j.Reason = heldReason
+	}
 	j.Tasks, j.Running = int32(len(e.tasks)), int32(e.running)
 	if e.running > 0 {
 		for _, t := range e.tasks {

@@ -87,8 +87,8 @@ type Status struct {
 	SnapshotIndex uint64
 	LeaderID      string
 	LogBytes      int64
-	// Restored reports that the cluster was restored or recovered, so previously applied entries
-	// may be missing.
+	// Restored reports that the cluster's generation began with a backup, and not with a recovery.
+	// It is reliable only until a leader has served in that generation.
 	Restored bool
 	Fault    error // Fault is the reason why this member's disk rejects writes, such as dfs.NoSpace, or nil.
 

@@ -187,6 +187,8 @@ func (m *Master) CheckStores(ctx context.Context, _ *proto.CheckStoresRequest) (
 	}
 	out := l.stores.Check(ctx)
 	out.Problems = append(out.Problems, m.rootProblems()...)
+	out.Problems = append(out.Problems, l.review.Problems(ctx)...)
+	out.Problems = append(out.Problems, l.verifier.Problems()...)
 	out.Problems = append(out.Problems, l.executor.RenameProblems()...)
 	out.Problems = append(out.Problems, l.blocks.LostFiles(ctx)...)
 	out.Problems = append(out.Problems, m.unmappableProblems()...)
@@ -253,4 +255,15 @@ func (m *Master) Upgrade(ctx context.Context, req *proto.UpgradeRequest) (*proto
 		}
 	}
 	return answer, rpc.ToStatus(dfs.Wrap(l.Evaluator.Upgrade(ctx), op, ""))
+}
+
+// HeldOrders implements proto.AdminServer.
+func (m *Master) HeldOrders(ctx context.Context, req *proto.HeldOrdersRequest) (*proto.HeldOrdersResponse, error) {
+	l := m.leader.Load()
+	if l == nil {
+		return nil, rpc.ToStatus(m.notLeader("review held orders"))
+	}
+
+	page, err := l.review.Page(ctx, req)
+	return page, rpc.ToStatus(err)
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/restore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -28,6 +29,11 @@ func (m *Master) establishIdentity(ctx context.Context, e *namespace.Evaluator) 
 			"inode store to cluster %v: empty both directories, and start this master again", want.ID, have.ID)
 	case have.Known():
 		if err := e.Renumber(ctx); err != nil {
+			return err
+		}
+		// This precedes Identify, so that the next leader repeats it after a failure. It keeps its
+		// progress if ctx ends.
+		if err := restore.Hold(ctx, m.state, e, m.h.Now(), m.journal.Status().Restored); err != nil {
 			return err
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/forebay/forebay/system/master/ops"
 	"github.com/forebay/forebay/system/master/persister"
 	"github.com/forebay/forebay/system/master/replication"
+	"github.com/forebay/forebay/system/master/restore"
 	"github.com/forebay/forebay/system/master/sessions"
 	"github.com/forebay/forebay/system/master/understore"
 )
@@ -57,6 +58,8 @@ type leader struct {
 	decommissioner *replication.Decommissioner
 	executor       *ops.Executor
 	validator      *jobmaster.Validator
+	review         *restore.Review
+	verifier       *restore.Verifier
 }
 
 // newLeader starts an epoch. The journal's Barrier comes first, so that the applied state includes
@@ -135,17 +138,13 @@ func (m *Master) assemble(l *leader) error {
 	l.decommissioner = replication.NewDecommissioner(l.Epoch, l.blocks, l.jobs)
 	l.executor = ops.New(l.Epoch, ops.Config{
 		Stores: l.stores, Blocks: l.blocks, Sessions: l.sessions, Coherence: l.coherence, HotFiles: l.hotFiles,
-		Accesses: l.accesses, BlockSizeBytes: m.cfg.BlockSizeBytes, FromBackup: m.fromBackup,
+		Accesses: l.accesses, BlockSizeBytes: m.cfg.BlockSizeBytes,
 		Secrets: m.cfg.Security.Secrets, HasReceipt: m.authority.HasReceipt,
 	})
 	l.validator = jobmaster.NewValidator(l.Epoch, l.stores, l.executor.Stat)
+	l.review = restore.NewReview(l.Epoch, l.jobs, l.stores)
+	l.verifier = restore.NewVerifier(l.Epoch, l.stores)
 	return nil
-}
-
-// fromBackup reports whether a record that was logged at the given time came from a restored
-// backup.
-func (m *Master) fromBackup(logged time.Time) bool {
-	return m.journal.Status().Restored && !logged.After(m.started)
 }
 
 // startBackgroundWork starts the leader's periodic work. Each kind has its own goroutine, so that
@@ -171,6 +170,7 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Every("rotate-keys", rotationInterval, func() {
 		_ = m.authority.RotateIfDue(l.Ctx, l.Evaluator) // It fails only if the epoch is ending.
 	})
+	l.verifier.Start()
 	l.Go("reseal-secrets", l.executor.ResealSecrets)
 	l.Every("close-stores", scanInterval, func() { m.handles.Retain(m.state.Mounts()) })
 }

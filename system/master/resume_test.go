@@ -4,10 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -72,29 +70,6 @@ func TestFailedMutationLosesItsRedoRecord(t *testing.T) {
 	}
 	if planned, err := r.m.state.ResumableIntents(); err != nil || len(planned) != 0 || r.intents() != 1 {
 		t.Errorf("%d of %d intents have redo records: %v", len(planned), r.intents(), err)
-	}
-}
-
-// restoredJournal is a journal that reports only whether it was restored from a backup.
-type restoredJournal struct {
-	journal.Journal
-	restored bool
-}
-
-func (o restoredJournal) Status() journal.Status { return journal.Status{Restored: o.restored} }
-
-// TestFromBackup checks which journal records count as coming from a restored backup, for a master
-// that started a minute ago.
-func TestFromBackup(t *testing.T) {
-	now := time.Unix(1e9, 0)
-	for _, c := range []struct {
-		age            time.Duration
-		restored, want bool
-	}{{2 * time.Minute, false, false}, {2 * time.Minute, true, true}, {time.Second, true, false}} {
-		m := &Master{started: now.Add(-time.Minute), journal: restoredJournal{restored: c.restored}}
-		if got := m.fromBackup(now.Add(-c.age)); got != c.want {
-			t.Errorf("%+v: fromBackup returned %v", c, got)
-		}
 	}
 }
 

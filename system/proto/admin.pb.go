@@ -21,6 +21,55 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type HeldOrdersRequest_Action int32
+
+const (
+	HeldOrdersRequest_LIST    HeldOrdersRequest_Action = 0
+	HeldOrdersRequest_RELEASE HeldOrdersRequest_Action = 1
+	HeldOrdersRequest_DISCARD HeldOrdersRequest_Action = 2
+)
+
+// Enum value maps for HeldOrdersRequest_Action.
+var (
+	HeldOrdersRequest_Action_name = map[int32]string{
+		0: "LIST",
+		1: "RELEASE",
+		2: "DISCARD",
+	}
+	HeldOrdersRequest_Action_value = map[string]int32{
+		"LIST":    0,
+		"RELEASE": 1,
+		"DISCARD": 2,
+	}
+)
+
+func (x HeldOrdersRequest_Action) Enum() *HeldOrdersRequest_Action {
+	p := new(HeldOrdersRequest_Action)
+	*p = x
+	return p
+}
+
+func (x HeldOrdersRequest_Action) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (HeldOrdersRequest_Action) Descriptor() protoreflect.EnumDescriptor {
+	return file_admin_proto_enumTypes[0].Descriptor()
+}
+
+func (HeldOrdersRequest_Action) Type() protoreflect.EnumType {
+	return &file_admin_proto_enumTypes[0]
+}
+
+func (x HeldOrdersRequest_Action) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use HeldOrdersRequest_Action.Descriptor instead.
+func (HeldOrdersRequest_Action) EnumDescriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{19, 0}
+}
+
 type ReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Probe         bool                   `protobuf:"varint,1,opt,name=probe,proto3" json:"probe,omitempty"` // also contact the other members and report their problems
@@ -1236,6 +1285,195 @@ func (x *BusyFile) GetBytesPerSecond() float64 {
 	return 0
 }
 
+type HeldOrdersRequest struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Action        HeldOrdersRequest_Action `protobuf:"varint,1,opt,name=action,proto3,enum=forebay.v1.HeldOrdersRequest_Action" json:"action,omitempty"`
+	Kind          string                   `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`     // empty selects all kinds
+	Name          string                   `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`     // an order's name, or a directory above it; empty selects all of the kind
+	Cursor        []byte                   `protobuf:"bytes,4,opt,name=cursor,proto3" json:"cursor,omitempty"` // from the previous response
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldOrdersRequest) Reset() {
+	*x = HeldOrdersRequest{}
+	mi := &file_admin_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldOrdersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldOrdersRequest) ProtoMessage() {}
+
+func (x *HeldOrdersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldOrdersRequest.ProtoReflect.Descriptor instead.
+func (*HeldOrdersRequest) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *HeldOrdersRequest) GetAction() HeldOrdersRequest_Action {
+	if x != nil {
+		return x.Action
+	}
+	return HeldOrdersRequest_LIST
+}
+
+func (x *HeldOrdersRequest) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *HeldOrdersRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *HeldOrdersRequest) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+type HeldOrdersResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Orders        []*HeldOrder           `protobuf:"bytes,1,rep,name=orders,proto3" json:"orders,omitempty"` // may be empty even if more pages follow
+	Cursor        []byte                 `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"` // empty after the last page
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldOrdersResponse) Reset() {
+	*x = HeldOrdersResponse{}
+	mi := &file_admin_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldOrdersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldOrdersResponse) ProtoMessage() {}
+
+func (x *HeldOrdersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldOrdersResponse.ProtoReflect.Descriptor instead.
+func (*HeldOrdersResponse) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *HeldOrdersResponse) GetOrders() []*HeldOrder {
+	if x != nil {
+		return x.Orders
+	}
+	return nil
+}
+
+func (x *HeldOrdersResponse) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+// HeldOrder is work from before a restore or recovery that waits for an operator's review.
+type HeldOrder struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`     // job, policy, persist, ttl or interrupted
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`     // a job's ID, a policy's name, or a path
+	Detail        string                 `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"` // what the order would do
+	Error         *Error                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`   // why it could not be released or discarded
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldOrder) Reset() {
+	*x = HeldOrder{}
+	mi := &file_admin_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldOrder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldOrder) ProtoMessage() {}
+
+func (x *HeldOrder) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
+func (*HeldOrder) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *HeldOrder) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *HeldOrder) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *HeldOrder) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *HeldOrder) GetError() *Error {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
 var File_admin_proto protoreflect.FileDescriptor
 
 const file_admin_proto_rawDesc = "" +
@@ -1336,7 +1574,24 @@ const file_admin_proto_rawDesc = "" +
 	"\x05rates\x18\x03 \x01(\v2\x11.forebay.v1.RatesR\x05rates\"H\n" +
 	"\bBusyFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12(\n" +
-	"\x10bytes_per_second\x18\x02 \x01(\x01R\x0ebytesPerSecond2\xa2\x05\n" +
+	"\x10bytes_per_second\x18\x02 \x01(\x01R\x0ebytesPerSecond\"\xbf\x01\n" +
+	"\x11HeldOrdersRequest\x12<\n" +
+	"\x06action\x18\x01 \x01(\x0e2$.forebay.v1.HeldOrdersRequest.ActionR\x06action\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x16\n" +
+	"\x06cursor\x18\x04 \x01(\fR\x06cursor\",\n" +
+	"\x06Action\x12\b\n" +
+	"\x04LIST\x10\x00\x12\v\n" +
+	"\aRELEASE\x10\x01\x12\v\n" +
+	"\aDISCARD\x10\x02\"[\n" +
+	"\x12HeldOrdersResponse\x12-\n" +
+	"\x06orders\x18\x01 \x03(\v2\x15.forebay.v1.HeldOrderR\x06orders\x12\x16\n" +
+	"\x06cursor\x18\x02 \x01(\fR\x06cursor\"t\n" +
+	"\tHeldOrder\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\x12'\n" +
+	"\x05error\x18\x04 \x01(\v2\x11.forebay.v1.ErrorR\x05error2\xef\x05\n" +
 	"\x05Admin\x12?\n" +
 	"\x06Report\x12\x19.forebay.v1.ReportRequest\x1a\x1a.forebay.v1.ReportResponse\x12N\n" +
 	"\vCheckStores\x12\x1e.forebay.v1.CheckStoresRequest\x1a\x1f.forebay.v1.CheckStoresResponse\x12K\n" +
@@ -1346,7 +1601,9 @@ const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"Checkpoint\x12\x1d.forebay.v1.CheckpointRequest\x1a\x1e.forebay.v1.CheckpointResponse\x12>\n" +
 	"\x06Backup\x12\x19.forebay.v1.BackupRequest\x1a\x17.forebay.v1.BackupChunk0\x01\x12B\n" +
-	"\aUpgrade\x12\x1a.forebay.v1.UpgradeRequest\x1a\x1b.forebay.v1.UpgradeResponse\x12C\n" +
+	"\aUpgrade\x12\x1a.forebay.v1.UpgradeRequest\x1a\x1b.forebay.v1.UpgradeResponse\x12K\n" +
+	"\n" +
+	"HeldOrders\x12\x1d.forebay.v1.HeldOrdersRequest\x1a\x1e.forebay.v1.HeldOrdersResponse\x12C\n" +
 	"\vGetActivity\x12\x1e.forebay.v1.GetActivityRequest\x1a\x14.forebay.v1.Activity\x12L\n" +
 	"\x0eGetDiagnostics\x12!.forebay.v1.GetDiagnosticsRequest\x1a\x17.forebay.v1.DiagnosticsB=\n" +
 	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
@@ -1363,71 +1620,82 @@ func file_admin_proto_rawDescGZIP() []byte {
 	return file_admin_proto_rawDescData
 }
 
-var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_admin_proto_goTypes = []any{
-	(*ReportRequest)(nil),           // 0: forebay.v1.ReportRequest
-	(*ReportResponse)(nil),          // 1: forebay.v1.ReportResponse
-	(*CheckStoresRequest)(nil),      // 2: forebay.v1.CheckStoresRequest
-	(*CheckStoresResponse)(nil),     // 3: forebay.v1.CheckStoresResponse
-	(*UpgradeRequest)(nil),          // 4: forebay.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),         // 5: forebay.v1.UpgradeResponse
-	(*MembershipRequest)(nil),       // 6: forebay.v1.MembershipRequest
-	(*Member)(nil),                  // 7: forebay.v1.Member
-	(*MembershipResponse)(nil),      // 8: forebay.v1.MembershipResponse
-	(*ChangeMembershipRequest)(nil), // 9: forebay.v1.ChangeMembershipRequest
-	(*CheckpointRequest)(nil),       // 10: forebay.v1.CheckpointRequest
-	(*CheckpointResponse)(nil),      // 11: forebay.v1.CheckpointResponse
-	(*BackupRequest)(nil),           // 12: forebay.v1.BackupRequest
-	(*BackupChunk)(nil),             // 13: forebay.v1.BackupChunk
-	(*GetActivityRequest)(nil),      // 14: forebay.v1.GetActivityRequest
-	(*Activity)(nil),                // 15: forebay.v1.Activity
-	(*Rates)(nil),                   // 16: forebay.v1.Rates
-	(*WorkerActivity)(nil),          // 17: forebay.v1.WorkerActivity
-	(*BusyFile)(nil),                // 18: forebay.v1.BusyFile
-	nil,                             // 19: forebay.v1.UpgradeRequest.LatestVersionsEntry
-	(*WorkerInfo)(nil),              // 20: forebay.v1.WorkerInfo
-	(*Mount)(nil),                   // 21: forebay.v1.Mount
-	(*Principal)(nil),               // 22: forebay.v1.Principal
-	(*Cluster)(nil),                 // 23: forebay.v1.Cluster
-	(*GetDiagnosticsRequest)(nil),   // 24: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),             // 25: forebay.v1.Diagnostics
+	(HeldOrdersRequest_Action)(0),   // 0: forebay.v1.HeldOrdersRequest.Action
+	(*ReportRequest)(nil),           // 1: forebay.v1.ReportRequest
+	(*ReportResponse)(nil),          // 2: forebay.v1.ReportResponse
+	(*CheckStoresRequest)(nil),      // 3: forebay.v1.CheckStoresRequest
+	(*CheckStoresResponse)(nil),     // 4: forebay.v1.CheckStoresResponse
+	(*UpgradeRequest)(nil),          // 5: forebay.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),         // 6: forebay.v1.UpgradeResponse
+	(*MembershipRequest)(nil),       // 7: forebay.v1.MembershipRequest
+	(*Member)(nil),                  // 8: forebay.v1.Member
+	(*MembershipResponse)(nil),      // 9: forebay.v1.MembershipResponse
+	(*ChangeMembershipRequest)(nil), // 10: forebay.v1.ChangeMembershipRequest
+	(*CheckpointRequest)(nil),       // 11: forebay.v1.CheckpointRequest
+	(*CheckpointResponse)(nil),      // 12: forebay.v1.CheckpointResponse
+	(*BackupRequest)(nil),           // 13: forebay.v1.BackupRequest
+	(*BackupChunk)(nil),             // 14: forebay.v1.BackupChunk
+	(*GetActivityRequest)(nil),      // 15: forebay.v1.GetActivityRequest
+	(*Activity)(nil),                // 16: forebay.v1.Activity
+	(*Rates)(nil),                   // 17: forebay.v1.Rates
+	(*WorkerActivity)(nil),          // 18: forebay.v1.WorkerActivity
+	(*BusyFile)(nil),                // 19: forebay.v1.BusyFile
+	(*HeldOrdersRequest)(nil),       // 20: forebay.v1.HeldOrdersRequest
+	(*HeldOrdersResponse)(nil),      // 21: forebay.v1.HeldOrdersResponse
+	(*HeldOrder)(nil),               // 22: forebay.v1.HeldOrder
+	nil,                             // 23: forebay.v1.UpgradeRequest.LatestVersionsEntry
+	(*WorkerInfo)(nil),              // 24: forebay.v1.WorkerInfo
+	(*Mount)(nil),                   // 25: forebay.v1.Mount
+	(*Principal)(nil),               // 26: forebay.v1.Principal
+	(*Cluster)(nil),                 // 27: forebay.v1.Cluster
+	(*Error)(nil),                   // 28: forebay.v1.Error
+	(*GetDiagnosticsRequest)(nil),   // 29: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),             // 30: forebay.v1.Diagnostics
 }
 var file_admin_proto_depIdxs = []int32{
-	20, // 0: forebay.v1.ReportResponse.workers:type_name -> forebay.v1.WorkerInfo
-	21, // 1: forebay.v1.ReportResponse.mounts:type_name -> forebay.v1.Mount
-	22, // 2: forebay.v1.ReportResponse.certificate:type_name -> forebay.v1.Principal
-	23, // 3: forebay.v1.ReportResponse.cluster:type_name -> forebay.v1.Cluster
-	19, // 4: forebay.v1.UpgradeRequest.latest_versions:type_name -> forebay.v1.UpgradeRequest.LatestVersionsEntry
-	7,  // 5: forebay.v1.MembershipResponse.members:type_name -> forebay.v1.Member
-	7,  // 6: forebay.v1.ChangeMembershipRequest.add:type_name -> forebay.v1.Member
-	16, // 7: forebay.v1.Activity.now:type_name -> forebay.v1.Rates
-	16, // 8: forebay.v1.Activity.history:type_name -> forebay.v1.Rates
-	17, // 9: forebay.v1.Activity.workers:type_name -> forebay.v1.WorkerActivity
-	18, // 10: forebay.v1.Activity.files:type_name -> forebay.v1.BusyFile
-	16, // 11: forebay.v1.WorkerActivity.rates:type_name -> forebay.v1.Rates
-	0,  // 12: forebay.v1.Admin.Report:input_type -> forebay.v1.ReportRequest
-	2,  // 13: forebay.v1.Admin.CheckStores:input_type -> forebay.v1.CheckStoresRequest
-	6,  // 14: forebay.v1.Admin.Membership:input_type -> forebay.v1.MembershipRequest
-	9,  // 15: forebay.v1.Admin.ChangeMembership:input_type -> forebay.v1.ChangeMembershipRequest
-	10, // 16: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
-	12, // 17: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
-	4,  // 18: forebay.v1.Admin.Upgrade:input_type -> forebay.v1.UpgradeRequest
-	14, // 19: forebay.v1.Admin.GetActivity:input_type -> forebay.v1.GetActivityRequest
-	24, // 20: forebay.v1.Admin.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
-	1,  // 21: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
-	3,  // 22: forebay.v1.Admin.CheckStores:output_type -> forebay.v1.CheckStoresResponse
-	8,  // 23: forebay.v1.Admin.Membership:output_type -> forebay.v1.MembershipResponse
-	8,  // 24: forebay.v1.Admin.ChangeMembership:output_type -> forebay.v1.MembershipResponse
-	11, // 25: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
-	13, // 26: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
-	5,  // 27: forebay.v1.Admin.Upgrade:output_type -> forebay.v1.UpgradeResponse
-	15, // 28: forebay.v1.Admin.GetActivity:output_type -> forebay.v1.Activity
-	25, // 29: forebay.v1.Admin.GetDiagnostics:output_type -> forebay.v1.Diagnostics
-	21, // [21:30] is the sub-list for method output_type
-	12, // [12:21] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	24, // 0: forebay.v1.ReportResponse.workers:type_name -> forebay.v1.WorkerInfo
+	25, // 1: forebay.v1.ReportResponse.mounts:type_name -> forebay.v1.Mount
+	26, // 2: forebay.v1.ReportResponse.certificate:type_name -> forebay.v1.Principal
+	27, // 3: forebay.v1.ReportResponse.cluster:type_name -> forebay.v1.Cluster
+	23, // 4: forebay.v1.UpgradeRequest.latest_versions:type_name -> forebay.v1.UpgradeRequest.LatestVersionsEntry
+	8,  // 5: forebay.v1.MembershipResponse.members:type_name -> forebay.v1.Member
+	8,  // 6: forebay.v1.ChangeMembershipRequest.add:type_name -> forebay.v1.Member
+	17, // 7: forebay.v1.Activity.now:type_name -> forebay.v1.Rates
+	17, // 8: forebay.v1.Activity.history:type_name -> forebay.v1.Rates
+	18, // 9: forebay.v1.Activity.workers:type_name -> forebay.v1.WorkerActivity
+	19, // 10: forebay.v1.Activity.files:type_name -> forebay.v1.BusyFile
+	17, // 11: forebay.v1.WorkerActivity.rates:type_name -> forebay.v1.Rates
+	0,  // 12: forebay.v1.HeldOrdersRequest.action:type_name -> forebay.v1.HeldOrdersRequest.Action
+	22, // 13: forebay.v1.HeldOrdersResponse.orders:type_name -> forebay.v1.HeldOrder
+	28, // 14: forebay.v1.HeldOrder.error:type_name -> forebay.v1.Error
+	1,  // 15: forebay.v1.Admin.Report:input_type -> forebay.v1.ReportRequest
+	3,  // 16: forebay.v1.Admin.CheckStores:input_type -> forebay.v1.CheckStoresRequest
+	7,  // 17: forebay.v1.Admin.Membership:input_type -> forebay.v1.MembershipRequest
+	10, // 18: forebay.v1.Admin.ChangeMembership:input_type -> forebay.v1.ChangeMembershipRequest
+	11, // 19: forebay.v1.Admin.Checkpoint:input_type -> forebay.v1.CheckpointRequest
+	13, // 20: forebay.v1.Admin.Backup:input_type -> forebay.v1.BackupRequest
+	5,  // 21: forebay.v1.Admin.Upgrade:input_type -> forebay.v1.UpgradeRequest
+	20, // 22: forebay.v1.Admin.HeldOrders:input_type -> forebay.v1.HeldOrdersRequest
+	15, // 23: forebay.v1.Admin.GetActivity:input_type -> forebay.v1.GetActivityRequest
+	29, // 24: forebay.v1.Admin.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	2,  // 25: forebay.v1.Admin.Report:output_type -> forebay.v1.ReportResponse
+	4,  // 26: forebay.v1.Admin.CheckStores:output_type -> forebay.v1.CheckStoresResponse
+	9,  // 27: forebay.v1.Admin.Membership:output_type -> forebay.v1.MembershipResponse
+	9,  // 28: forebay.v1.Admin.ChangeMembership:output_type -> forebay.v1.MembershipResponse
+	12, // 29: forebay.v1.Admin.Checkpoint:output_type -> forebay.v1.CheckpointResponse
+	14, // 30: forebay.v1.Admin.Backup:output_type -> forebay.v1.BackupChunk
+	6,  // 31: forebay.v1.Admin.Upgrade:output_type -> forebay.v1.UpgradeResponse
+	21, // 32: forebay.v1.Admin.HeldOrders:output_type -> forebay.v1.HeldOrdersResponse
+	16, // 33: forebay.v1.Admin.GetActivity:output_type -> forebay.v1.Activity
+	30, // 34: forebay.v1.Admin.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	25, // [25:35] is the sub-list for method output_type
+	15, // [15:25] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_admin_proto_init() }
@@ -1447,13 +1715,14 @@ func file_admin_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_proto_rawDesc), len(file_admin_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   20,
+			NumEnums:      1,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_admin_proto_goTypes,
 		DependencyIndexes: file_admin_proto_depIdxs,
+		EnumInfos:         file_admin_proto_enumTypes,
 		MessageInfos:      file_admin_proto_msgTypes,
 	}.Build()
 	File_admin_proto = out.File

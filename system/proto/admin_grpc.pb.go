@@ -26,6 +26,7 @@ const (
 	Admin_Checkpoint_FullMethodName       = "/forebay.v1.Admin/Checkpoint"
 	Admin_Backup_FullMethodName           = "/forebay.v1.Admin/Backup"
 	Admin_Upgrade_FullMethodName          = "/forebay.v1.Admin/Upgrade"
+	Admin_HeldOrders_FullMethodName       = "/forebay.v1.Admin/HeldOrders"
 	Admin_GetActivity_FullMethodName      = "/forebay.v1.Admin/GetActivity"
 	Admin_GetDiagnostics_FullMethodName   = "/forebay.v1.Admin/GetDiagnostics"
 )
@@ -47,6 +48,9 @@ type AdminClient interface {
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupChunk], error)
 	// Upgrade raises the cluster version to the latest that every member supports.
 	Upgrade(ctx context.Context, in *UpgradeRequest, opts ...grpc.CallOption) (*UpgradeResponse, error)
+	// HeldOrders lists, releases or discards one page of the orders that are held since a restore or
+	// recovery. It needs the leader.
+	HeldOrders(ctx context.Context, in *HeldOrdersRequest, opts ...grpc.CallOption) (*HeldOrdersResponse, error)
 	// GetActivity returns the recent throughput of the cluster. It needs the leader.
 	GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*Activity, error)
 	GetDiagnostics(ctx context.Context, in *GetDiagnosticsRequest, opts ...grpc.CallOption) (*Diagnostics, error)
@@ -139,6 +143,16 @@ func (c *adminClient) Upgrade(ctx context.Context, in *UpgradeRequest, opts ...g
 	return out, nil
 }
 
+func (c *adminClient) HeldOrders(ctx context.Context, in *HeldOrdersRequest, opts ...grpc.CallOption) (*HeldOrdersResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(HeldOrdersResponse)
+	err := c.cc.Invoke(ctx, Admin_HeldOrders_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*Activity, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Activity)
@@ -176,6 +190,9 @@ type AdminServer interface {
 	Backup(*BackupRequest, grpc.ServerStreamingServer[BackupChunk]) error
 	// Upgrade raises the cluster version to the latest that every member supports.
 	Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error)
+	// HeldOrders lists, releases or discards one page of the orders that are held since a restore or
+	// recovery. It needs the leader.
+	HeldOrders(context.Context, *HeldOrdersRequest) (*HeldOrdersResponse, error)
 	// GetActivity returns the recent throughput of the cluster. It needs the leader.
 	GetActivity(context.Context, *GetActivityRequest) (*Activity, error)
 	GetDiagnostics(context.Context, *GetDiagnosticsRequest) (*Diagnostics, error)
@@ -209,6 +226,9 @@ func (UnimplementedAdminServer) Backup(*BackupRequest, grpc.ServerStreamingServe
 }
 func (UnimplementedAdminServer) Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Upgrade not implemented")
+}
+func (UnimplementedAdminServer) HeldOrders(context.Context, *HeldOrdersRequest) (*HeldOrdersResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method HeldOrders not implemented")
 }
 func (UnimplementedAdminServer) GetActivity(context.Context, *GetActivityRequest) (*Activity, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetActivity not implemented")
@@ -356,6 +376,24 @@ func _Admin_Upgrade_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_HeldOrders_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(HeldOrdersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).HeldOrders(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_HeldOrders_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).HeldOrders(ctx, req.(*HeldOrdersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_GetActivity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetActivityRequest)
 	if err := dec(in); err != nil {
@@ -422,6 +460,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Upgrade",
 			Handler:    _Admin_Upgrade_Handler,
+		},
+		{
+			MethodName: "HeldOrders",
+			Handler:    _Admin_HeldOrders_Handler,
 		},
 		{
 			MethodName: "GetActivity",

@@ -816,7 +816,9 @@ type Policy struct {
 	// The reads per second that justify each replica of a hot file. 0 selects the default.
 	HotReads int32 `protobuf:"varint,16,opt,name=hot_reads,json=hotReads,proto3" json:"hot_reads,omitempty"`
 	// Move the file's content below this directory, and leave a symbolic link in its place.
-	MoveTo        string `protobuf:"bytes,17,opt,name=move_to,json=moveTo,proto3" json:"move_to,omitempty"`
+	MoveTo string `protobuf:"bytes,17,opt,name=move_to,json=moveTo,proto3" json:"move_to,omitempty"`
+	// The policy neither persists, moves nor expires files; see HeldOrder. Only the leader sets it.
+	Held          bool `protobuf:"varint,18,opt,name=held,proto3" json:"held,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -961,6 +963,13 @@ func (x *Policy) GetMoveTo() string {
 		return x.MoveTo
 	}
 	return ""
+}
+
+func (x *Policy) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
 }
 
 // PolicySet is the journaled list of policies.
@@ -1638,6 +1647,7 @@ type Job struct {
 	Running       int32    `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"`
 	Planned       []string `protobuf:"bytes,19,rep,name=planned,proto3" json:"planned,omitempty"`                      // the first actions of a dry run
 	LastRetry     string   `protobuf:"bytes,20,opt,name=last_retry,json=lastRetry,proto3" json:"last_retry,omitempty"` // the error behind the latest retry
+	Held          bool     `protobuf:"varint,21,opt,name=held,proto3" json:"held,omitempty"`                           // see HeldOrder; responses show such a job as paused
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1810,6 +1820,13 @@ func (x *Job) GetLastRetry() string {
 		return x.LastRetry
 	}
 	return ""
+}
+
+func (x *Job) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
 }
 
 // JobTask is a bounded, idempotent part of a job.
@@ -2601,7 +2618,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x16\n" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"S\n" +
 	"\x14DecommissionResponse\x12;\n" +
-	"\aworkers\x18\x01 \x03(\v2!.forebay.v1.DecommissioningWorkerR\aworkers\"\x9f\x04\n" +
+	"\aworkers\x18\x01 \x03(\v2!.forebay.v1.DecommissioningWorkerR\aworkers\"\xb3\x04\n" +
 	"\x06Policy\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x19\n" +
@@ -2620,7 +2637,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06expire\x18\x0e \x01(\bH\x04R\x06expire\x88\x01\x01\x12&\n" +
 	"\fhot_replicas\x18\x0f \x01(\x05H\x05R\vhotReplicas\x88\x01\x01\x12\x1b\n" +
 	"\thot_reads\x18\x10 \x01(\x05R\bhotReads\x12\x17\n" +
-	"\amove_to\x18\x11 \x01(\tR\x06moveToB\x06\n" +
+	"\amove_to\x18\x11 \x01(\tR\x06moveTo\x12\x12\n" +
+	"\x04held\x18\x12 \x01(\bR\x04heldB\x06\n" +
 	"\x04_pinB\v\n" +
 	"\t_replicasB\a\n" +
 	"\x05_freeB\n" +
@@ -2686,7 +2704,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x04root\x18\x01 \x01(\rR\x04root\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\tR\x04last\x12\x16\n" +
-	"\x06cursor\x18\x04 \x01(\fR\x06cursor\"\xf0\x04\n" +
+	"\x06cursor\x18\x04 \x01(\fR\x06cursor\"\x84\x05\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12'\n" +
 	"\x04spec\x18\x02 \x01(\v2\x13.forebay.v1.JobSpecR\x04spec\x12)\n" +
@@ -2709,7 +2727,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\arunning\x18\x12 \x01(\x05R\arunning\x12\x18\n" +
 	"\aplanned\x18\x13 \x03(\tR\aplanned\x12\x1d\n" +
 	"\n" +
-	"last_retry\x18\x14 \x01(\tR\tlastRetry\"\x96\x02\n" +
+	"last_retry\x18\x14 \x01(\tR\tlastRetry\x12\x12\n" +
+	"\x04held\x18\x15 \x01(\bR\x04held\"\x96\x02\n" +
 	"\aJobTask\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12-\n" +

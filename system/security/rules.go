@@ -34,6 +34,7 @@ var rules = map[string]rule{
 	proto.Admin_ChangeMembership_FullMethodName: {roles: Admin, audited: true},
 	proto.Admin_Checkpoint_FullMethodName:       {roles: Admin, audited: true},
 	proto.Admin_Backup_FullMethodName:           {roles: Admin, audited: true},
+	proto.Admin_HeldOrders_FullMethodName:       {roles: Admin, audited: true},
 	proto.Admin_Upgrade_FullMethodName:          {roles: Admin, audited: true},
 
 	proto.Security_WhoAmI_FullMethodName:     {roles: Owner},

@@ -241,7 +241,8 @@ func (j *Journal) Status() journal.Status {
 	st := journal.Status{Term: j.raft.CurrentTerm(), CommitIndex: j.CommitIndex(), AppliedIndex: j.sm.AppliedIndex(),
 		LeaderID: j.Leader(), LogBytes: j.log.sizeBytes(), Fault: j.fault()}
 	id := j.admission.identity()
-	st.Cluster, st.Restored = id.Cluster, id.Origin != origin{} || id.Backup != origin{} || id.Recovered
+	st.Cluster = id.Cluster
+	st.Restored = (id.Origin != origin{} || id.Backup != origin{}) && !id.Recovered
 	j.mu.Lock()
 	st.Failure = j.failure
 	j.mu.Unlock()

@@ -143,7 +143,7 @@ func (s *Service) Grant(r inodestore.Reader, op *proto.GetStatus, p dfs.Path, n 
 	}
 	rest := MaxLease
 	if mount, _ := s.State.Mounts().Resolve(p); mount != nil {
-		rest = min(rest, s.syncer.TimeUntilDue(p, false, mount.SyncInterval))
+		rest = min(rest, s.syncer.TimeUntilDue(p, false, mount.Interval()))
 	}
 	if rest <= 0 {
 		return 0
@@ -186,7 +186,7 @@ func (s *Service) GrantNames(
 	}
 	rest := MaxLease
 	if mount, _ := s.State.Mounts().Resolve(p); mount != nil {
-		if rest = min(rest, s.syncer.TimeUntilDue(parent, true, mount.SyncInterval)); rest <= 0 || !dir.Loaded {
+		if rest = min(rest, s.syncer.TimeUntilDue(parent, true, mount.Interval())); rest <= 0 || !dir.Loaded {
 			return
 		}
 	}

@@ -115,9 +115,9 @@ const (
 	TableSession Table = 's'
 	// TableMount maps mount ID -> under-store mount.
 	TableMount Table = 'M'
-	// TableTTL is the set of expiry time ‖ inode ID.
+	// TableTTL maps expiry time ‖ inode ID -> the stamp of the generation that set the TTL.
 	TableTTL Table = 't'
-	// TablePersist maps inode ID -> pending persist request.
+	// TablePersist maps inode ID -> the stamp of the generation that queued the file.
 	TablePersist Table = 'p'
 	// TableOpenWrite maps inode ID -> version, session, write type, parent ID, name.
 	TableOpenWrite Table = 'w'

@@ -117,7 +117,7 @@ func (s *Syncer) newLoad(
 ) (*treeSync, error) {
 	mount, rel := s.m.Mounts().Resolve(root)
 	n, usage, err := s.listable(r, root)
-	if mount == nil || err == nil && op.IfNeeded && mount.SyncInterval < 0 && n.Loaded && usage.Unloaded == 0 {
+	if mount == nil || err == nil && op.IfNeeded && mount.Interval() < 0 && n.Loaded && usage.Unloaded == 0 {
 		return nil, err
 	}
 	if after == "" && (err == nil || isAbsent(err)) {

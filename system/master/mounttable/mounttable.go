@@ -27,6 +27,24 @@ type Mount struct {
 	// Symlinks is set if it also has symbolic links. Both are determined when the store is mounted.
 	POSIX    bool `json:",omitempty"`
 	Symlinks bool `json:",omitempty"`
+	// Unverified is set from a restore or recovery until all that the namespace knew about the
+	// store has been compared with it.
+	Unverified bool `json:",omitempty"`
+}
+
+// unverifiedInterval replaces the sync interval "never" in an unverified mount. Its length hardly
+// matters, because every path is due once in each leadership epoch.
+const unverifiedInterval = 24 * time.Hour
+
+// Interval returns the sync interval that applies to the mount.
+func (m *Mount) Interval() time.Duration { return m.IntervalFor(m.SyncInterval) }
+
+// IntervalFor returns the sync interval that applies to a request for the given one.
+func (m *Mount) IntervalFor(requested time.Duration) time.Duration {
+	if requested < 0 && m.Unverified {
+		return unverifiedInterval
+	}
+	return requested
 }
 
 // Encode returns the mount's JSON encoding.

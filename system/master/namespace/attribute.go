@@ -28,6 +28,7 @@ func (e *Evaluator) SetAttribute(
 			return err
 		}
 		chmod(n, mode)
+		t.setsTTL = op.Ttl != nil || op.TtlAction != nil
 		if op.Mode != nil || op.Owner != nil || op.Group != nil || op.ModTime != nil {
 			t.attributesChanged(n, op.ModTime != nil)
 		}

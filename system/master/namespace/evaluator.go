@@ -23,7 +23,8 @@ const (
 	maxBatchEffects = 16384 // a batch is full at this many effects
 	// maxBatchBytes is the size at which a batch is full. It leaves space for one more step.
 	maxBatchBytes = 5 << 19
-	// stepBytes is the size at which work of unlimited size ends one transaction and starts the next.
+	// stepBytes is the size at which work of unlimited size ends one transaction and starts the
+	// next.
 	stepBytes = 1 << 20
 	// maxEntryBytes limits a batch, and leaves space for the entry's header and a no-op effect.
 	maxEntryBytes = journal.MaxEntryBytes - 1024
@@ -79,6 +80,7 @@ type Evaluator struct {
 
 	purged       purgePosition // used only by Purge
 	purgedInodes atomic.Int64
+	oldMoves     atomic.Int64 // see OldMoves
 }
 
 // pendingKey identifies a mutation that is not applied yet, so that a retry can share its result.
@@ -377,6 +379,7 @@ type txn struct {
 	touched []*proto.DirectoryTime            // directories whose entries change
 	readErr error                             // a failed read, which aborts the operation
 
+	setsTTL      bool // the request sets a TTL, which is then not held
 	partial      bool // see endStep
 	bytes, sized int  // the size of the first sized effects
 }

@@ -137,7 +137,7 @@ func (t *txn) reindex(before, n *inodestore.Inode) {
 	t.reindexPin(before, n)
 	switch {
 	case n.Persist == dfs.ToBePersisted:
-		t.putRecord(inodestore.TablePersist, idKey(uint64(n.ID)), []byte{})
+		t.putRecord(inodestore.TablePersist, idKey(uint64(n.ID)), t.persistStamp(before, n))
 	case before.Persist == dfs.ToBePersisted:
 		t.deleteRecord(inodestore.TablePersist, idKey(uint64(n.ID)))
 	}
@@ -157,14 +157,19 @@ func (t *txn) reindex(before, n *inodestore.Inode) {
 		t.deleteRecord(inodestore.TableReplicas, idKey(uint64(n.ID)))
 	}
 	was, is := expiry(before), expiry(n)
-	if was.Equal(is) && before.Completed() == n.Completed() {
+	renewed := t.setsTTL || before.Version != n.Version
+	if was.Equal(is) && !renewed {
 		return
 	}
 	if !was.IsZero() {
 		t.deleteRecord(inodestore.TableTTL, ttlKey(was, n.ID))
 	}
 	if !is.IsZero() && n.Completed() {
-		t.putRecord(inodestore.TableTTL, ttlKey(is, n.ID), []byte{})
+		stamp := orderStamp(t.e.versions)
+		if !renewed {
+			stamp = t.keptStamp(inodestore.TableTTL, ttlKey(was, n.ID))
+		}
+		t.putRecord(inodestore.TableTTL, ttlKey(is, n.ID), stamp)
 	}
 }
 
@@ -287,11 +292,11 @@ type Due struct {
 
 // DueTTLs returns the expired files among the next limit records of the TTL index, starting at the
 // key from. next is the key of the following page, or nil at the end. It takes no lock, so it can
-// miss a file that is being renamed.
+// miss a file that is being renamed. It omits held deletions.
 func (m *StateMachine) DueTTLs(now time.Time, from []byte, limit int) (due []Due, next []byte, err error) {
 	r, parents := m.store, map[dfs.InodeID]dfs.Path{}
 	var fault error
-	err = r.Records(inodestore.TableTTL, nil, from, func(key, _ []byte) bool {
+	err = r.Records(inodestore.TableTTL, nil, from, func(key, stamp []byte) bool {
 		if len(key) != 16 || keyID(key) > uint64(now.UnixNano()) {
 			return false
 		}
@@ -302,6 +307,9 @@ func (m *StateMachine) DueTTLs(now time.Time, from []byte, limit int) (due []Due
 		var n *inodestore.Inode
 		if n, fault = inodeByID(r, r.Record, dfs.InodeID(keyID(key[8:]))); n == nil {
 			return fault == nil
+		}
+		if n.TTLAction == dfs.TTLDelete && m.isHeld(stamp) {
+			return true
 		}
 		if _, known := parents[n.Parent]; !known {
 			var dir File

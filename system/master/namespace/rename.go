@@ -53,6 +53,9 @@ func (e *Evaluator) Rename(
 		} else {
 			e.m.moves.add(&moved)
 		}
+		if moved.IsDir() && moved.ID < e.m.Identity().FirstInode {
+			e.oldMoves.Add(1)
+		}
 		t.touch(plan.source.Parent)
 		t.touch(moved.Parent)
 		// A rename without NoReplace may replace whatever is at the target. So clear Unpublished,

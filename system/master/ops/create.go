@@ -87,7 +87,7 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 	if err != nil {
 		return plan
 	}
-	syncs := mount.SyncInterval >= 0
+	syncs := mount.Interval() >= 0
 	through := writesThrough(op)
 	// Sync an existing file first, because an overwrite that is persisted later must know which
 	// under-store object it will replace.

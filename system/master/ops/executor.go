@@ -64,9 +64,6 @@ type Config struct {
 	HasReceipt func(*security.Principal, security.Object, []byte) bool
 	// BlockSizeBytes is the default block size of new files.
 	BlockSizeBytes int64
-	// FromBackup reports whether a record that was logged at the given time came from a restored
-	// backup.
-	FromBackup func(logged time.Time) bool
 }
 
 // Executor executes operations during one leadership epoch. It is safe for concurrent use.

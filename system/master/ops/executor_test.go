@@ -171,16 +171,14 @@ func TestTTLChecksFileAgain(t *testing.T) {
 	})
 }
 
-// TestOldRedoRecordsAreSkipped checks that a redo record is not executed after a long outage or a
-// restore.
+// TestOldRedoRecordsAreSkipped checks that a redo record is not executed after a long outage.
 func TestOldRedoRecordsAreSkipped(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	for _, c := range []struct {
-		age            time.Duration
-		restored, want bool
-	}{{2 * time.Minute, false, true}, {time.Hour, false, false}, {2 * time.Minute, true, false}} {
+		age  time.Duration
+		want bool
+	}{{2 * time.Minute, true}, {time.Hour, false}} {
 		x := &Executor{Epoch: &leadership.Epoch{Began: now}}
-		x.FromBackup = func(time.Time) bool { return c.restored }
 		if got := x.current(redoRecord{Began: now.Add(-c.age)}); got != c.want {
 			t.Errorf("%+v: current returned %v", c, got)
 		}

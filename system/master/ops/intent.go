@@ -3,6 +3,7 @@ package ops
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"time"
 
 	protobuf "google.golang.org/protobuf/proto"
@@ -12,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/master/namespace"
 	"github.com/forebay/forebay/system/master/understore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 var probeResumed = host.NewProbe("a new leader resumes an under-store change")
@@ -72,10 +74,9 @@ func (x *Executor) resumeIntents(ctx context.Context) error {
 }
 
 // current reports whether the redo record p is recent enough to execute. After a long outage, other
-// programs may have changed the under store. A record from a restored backup was already executed
-// long ago, and repeating a removal could delete newer data.
+// programs may have changed the under store.
 func (x *Executor) current(p redoRecord) bool {
-	return x.Began.Sub(p.Began) < understore.OperationTimeout && !x.FromBackup(p.Began)
+	return x.Began.Sub(p.Began) < understore.OperationTimeout
 }
 
 // resume restarts the mutation in a redo record in a goroutine, and reports whether it did. It does
@@ -117,4 +118,16 @@ func (c *call) unlock(r namespace.Request) {
 		c.Evaluator.SuspendIntent(c.Ctx, r)
 	}
 	r.Lock.Unlock()
+}
+
+// DescribeIntent returns the first path of the mutation in a redo record, and what it does.
+func DescribeIntent(logged []byte) namespace.Interrupted {
+	var record redoRecord
+	op := &proto.Operation{}
+	if json.Unmarshal(logged, &record) != nil || op.UnmarshalVT(record.Operation) != nil || len(record.Paths) == 0 {
+		return namespace.Interrupted{Path: dfs.Root, Detail: "an unknown operation"}
+	}
+
+	detail := fmt.Sprintf("%s of %v by %s", rpc.OperationName(op), record.Paths, record.Identity.User)
+	return namespace.Interrupted{Path: record.Paths[0], Detail: detail}
 }

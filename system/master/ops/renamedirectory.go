@@ -131,9 +131,7 @@ func (x *Executor) resumeRenames(ctx context.Context) error {
 	}
 	for _, rename := range unfinished {
 		source, _, _, _ := x.State.Peek(rename.From)
-		// A rename from a backup ended long ago, and its paths may hold other data by now.
-		fromBackup := x.FromBackup(rename.Began)
-		if source == nil || source.ID != rename.Directory || fromBackup {
+		if source == nil || source.ID != rename.Directory {
 			if err := x.Evaluator.CancelRename(ctx, nil, rename); err != nil {
 				return err
 			}

@@ -79,7 +79,7 @@ func (t *treeChange) run(ctx context.Context, root dfs.Path) error {
 			if t.count > 0 && t.c.Host.Now().After(t.until) {
 				return errEnough
 			}
-			if n.IsDir() && !n.Loaded && !t.c.Stores.OutsideMounts(p) {
+			if n.IsDir() && (!n.Loaded || t.c.Stores.Unverified(p, true)) && !t.c.Stores.OutsideMounts(p) {
 				if err := cmp.Or(t.wait(ctx), t.c.Stores.Syncer.Children(ctx, p)); err != nil {
 					return err
 				}

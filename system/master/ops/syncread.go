@@ -36,7 +36,7 @@ func (x *Executor) readSynced(
 	if want.interval != nil {
 		every = *want.interval
 	} else if mount != nil {
-		every = mount.SyncInterval
+		every = mount.Interval()
 	}
 	sync := func(ctx context.Context) error { return x.Stores.SyncNow(ctx, p, want.children, every) }
 	if mount != nil && (want.interval == nil || every != 0) && x.mayServeStale(p, known, every) {
@@ -116,9 +116,9 @@ func (v *view) mustSync(p dfs.Path, n *inodestore.Inode, err error, override *ti
 	if mount == nil {
 		return false
 	}
-	every := mount.SyncInterval
+	every := mount.Interval()
 	if override != nil {
-		every = *override
+		every = mount.IntervalFor(*override)
 	}
 	if err != nil && !understore.IsAbsent(err) {
 		return dfs.IsKind(err, dfs.PermissionDenied) && mount.POSIX && v.due(p, false, every)

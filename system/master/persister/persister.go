@@ -147,6 +147,7 @@ func (p *Persister) startPage() (from dfs.InodeID, busy int) {
 // of the file resets the backoff. The destination is resolved without a path lock; if the file is
 // renamed meanwhile, the publish method discards the result.
 func (p *Persister) assign(file namespace.File) bool {
+	held := p.State.CheckPersistHold(file.Inode.ID)
 	now := p.Host.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -162,6 +163,9 @@ func (p *Persister) assign(file namespace.File) bool {
 		p.attempts[file.Inode.ID] = state
 	}
 	state.length = file.Inode.Length
+	if held != nil {
+		return false
+	}
 	if tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay ||
 		file.Inode.Writing && understore.AwaitsContent(file.Inode) {
 		return false

@@ -111,6 +111,9 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 	if err != nil {
 		return err
 	}
+	if err := p.State.CheckPersistHold(n.ID); err != nil { // The command is from before the restore.
+		return cmp.Or(understore.RemoveIfExists(p.Ctx, at.Store, staged), err)
+	}
 	if n.Writing && understore.AwaitsContent(n) {
 		// The open write may be a direct one, which would fail if the empty object took the path.
 		return cmp.Or(understore.RemoveIfExists(p.Ctx, at.Store, staged), errBeingWritten)
@@ -140,7 +143,7 @@ func (p *Persister) install(
 	switch {
 	case err == nil && n.Unpublished:
 		return before, ufs.ErrExists(op, at.Rel)
-	case err == nil && namespace.Superseded(n, at.Path(), before):
+	case err == nil && p.State.Outdated(n, at.Path(), before):
 		return before, cmp.Or(p.Evaluator.SetUnpublished(ctx, lock, at.Path(), n.ID, true), ufs.ErrExists(op, at.Rel))
 	case err != nil && !understore.IsAbsent(err):
 		return before, dfs.Wrap(err, op, at.Rel)

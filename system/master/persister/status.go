@@ -60,6 +60,12 @@ func (p *Persister) pending(file namespace.File, starting bool) *proto.PendingFi
 		out.Reason, out.Failures = state.problem, int32(state.failures)
 	}
 	p.mu.Unlock()
+	if err := p.State.CheckPersistHold(n.ID); err != nil {
+		out.State = proto.PendingFile_FAILING
+		out.Reason = dfs.DetailOf(err)
+		return out
+	}
+
 	mount, _ := p.State.Mounts().Resolve(file.Path)
 	switch away := n.Length - p.blocks.CachedBytes(n); {
 	case away > 0 && !starting:

@@ -64,7 +64,7 @@ func (b *bursts) stopListing(dir dfs.Path, now time.Time) {
 // that the namespace now shows what the under store has at p, or had at that listing.
 func (m *Manager) DiscoverNew(ctx context.Context, p dfs.Path) (checked bool, err error) {
 	mount, _ := m.State.Mounts().Resolve(p)
-	if mount != nil && !mount.POSIX && mount.SyncInterval > 0 && p != mount.Path &&
+	if mount != nil && !mount.POSIX && mount.Interval() > 0 && p != mount.Path &&
 		m.bursts.add(p.Parent(), m.Host.Now()) && m.listRecently(ctx, mount, p.Parent()) {
 		return true, nil
 	}
@@ -76,7 +76,7 @@ func (m *Manager) DiscoverNew(ctx context.Context, p dfs.Path) (checked bool, er
 func (m *Manager) listRecently(ctx context.Context, mount *mounttable.Mount, dir dfs.Path) bool {
 	recent := func() bool {
 		n, _, _, _ := m.State.Peek(dir)
-		return n != nil && n.Loaded && !m.Syncer.Due(dir, true, min(mount.SyncInterval, listingLifetime))
+		return n != nil && n.Loaded && !m.Syncer.Due(dir, true, min(mount.Interval(), listingLifetime))
 	}
 	if recent() {
 		return true

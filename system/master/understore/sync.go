@@ -23,7 +23,14 @@ func (m *Manager) Known(p dfs.Path) bool {
 		return true
 	}
 	n, deepest, _, err := m.State.Peek(p)
-	return err != nil || n != nil || deepest != nil && deepest.Loaded
+	return err != nil || n != nil || (deepest != nil && deepest.Loaded && !m.Unverified(p, false))
+}
+
+// Unverified reports whether p, or its children, may not have been compared with the under store
+// since a restore or recovery.
+func (m *Manager) Unverified(p dfs.Path, children bool) bool {
+	mount, _ := m.State.Mounts().Resolve(p)
+	return mount != nil && mount.Unverified && m.Syncer.Due(p, children, mount.IntervalFor(dfs.SyncNever))
 }
 
 // MayHideEntry reports whether the namespace has nothing at the path although another program may
@@ -31,7 +38,7 @@ func (m *Manager) Known(p dfs.Path) bool {
 // writers.
 func (m *Manager) MayHideEntry(p dfs.Path) bool {
 	mount, _ := m.State.Mounts().Resolve(p)
-	if mount == nil || mount.SyncInterval < 0 {
+	if mount == nil || mount.Interval() < 0 {
 		return false
 	}
 	n, _, _, err := m.State.Peek(p)
@@ -42,7 +49,7 @@ func (m *Manager) MayHideEntry(p dfs.Path) bool {
 // passed since that was confirmed.
 func (m *Manager) AbsenceIsStale(p dfs.Path) bool {
 	mount, _ := m.State.Mounts().Resolve(p)
-	return mount != nil && m.MayHideEntry(p) && m.Syncer.Due(p, false, mount.SyncInterval)
+	return mount != nil && m.MayHideEntry(p) && m.Syncer.Due(p, false, mount.Interval())
 }
 
 // Discover loads p from the under store before p is created, in case another program has created it
@@ -106,7 +113,7 @@ func (m *Manager) SyncNow(ctx context.Context, p dfs.Path, children bool, every 
 	// tree would sync them once per entry. Ignore errors: as during an outage, the owners and modes
 	// in the namespace then apply.
 	if mount, _ := m.State.Mounts().Resolve(p); mount != nil {
-		_ = m.Syncer.Ancestors(ctx, p, children, mount.SyncInterval)
+		_ = m.Syncer.Ancestors(ctx, p, children, mount.Interval())
 	}
 	if n, _, _, _ := m.State.Peek(p); every == 0 && (n != nil || !children) {
 		return m.Syncer.SyncNow(ctx, p, children)
@@ -155,11 +162,13 @@ func (m *Manager) RefreshBeforeUnlink(ctx context.Context, r *namespace.Request,
 	}
 	m.RefreshAncestors(ctx, r, p)
 	switch {
-	case n != nil && n.Replaces != "":
+	case n != nil && n.Replaces != "",
+		n != nil && !n.IsDir() && n.Persist != dfs.Persisted && !n.Unpublished && m.State.FromBackup(n):
 		return m.disownSuperseded(ctx, p)
 	case n == nil || n.Persist != dfs.Persisted:
 		return nil
-	case r.OnlyIf != nil || mount.POSIX && (mount.SyncInterval >= 0 || !r.Identity.Superuser(m.Superuser)):
+	case m.Unverified(p, false),
+		r.OnlyIf != nil || mount.POSIX && (mount.Interval() >= 0 || !r.Identity.Superuser(m.Superuser)):
 		return m.Syncer.SyncNow(ctx, p, false)
 	}
 	return nil
@@ -170,7 +179,7 @@ func (m *Manager) RefreshBeforeUnlink(ctx context.Context, r *namespace.Request,
 // the owners and modes in the namespace apply.
 func (m *Manager) RefreshAncestors(ctx context.Context, r *namespace.Request, p dfs.Path) {
 	mount, _ := m.State.Mounts().Resolve(p)
-	if mount != nil && mount.POSIX && mount.SyncInterval >= 0 && !r.Identity.Superuser(m.Superuser) {
+	if mount != nil && mount.POSIX && mount.Interval() >= 0 && !r.Identity.Superuser(m.Superuser) {
 		_ = m.Try(ctx, mount, StaleReadLimit, func(ctx context.Context) error {
 			return m.Syncer.Ancestors(ctx, p, false, 0)
 		})
@@ -196,7 +205,7 @@ func (m *Manager) disownSuperseded(ctx context.Context, p dfs.Path) error {
 	} else if err != nil {
 		return dfs.Wrap(err, "look up in the under store", string(p))
 	}
-	if n, _, _, _ := m.State.Peek(p); n != nil && namespace.Superseded(n, p, entry) {
+	if n, _, _, _ := m.State.Peek(p); n != nil && m.State.Outdated(n, p, entry) {
 		return m.Evaluator.SetUnpublished(ctx, lock, p, n.ID, true)
 	}
 	return nil

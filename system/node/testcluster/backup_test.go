@@ -45,6 +45,7 @@ func TestBackupAndRestore(t *testing.T) {
 	put("kept", "/a/file")
 	put("one1", "/a/changed")
 	run(0, "fs", "setfattr", "-n", "user.colour", "-v", "blue", "/a/file")
+	run(0, "policy", "add", "old", "/logs", "--expire")
 	file := filepath.Join(dir, "masters.backup")
 	run(0, "admin", "backup", file)
 	if _, errs := run(4, "admin", "backup", file); !strings.Contains(errs, "never replaces") {
@@ -99,6 +100,13 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	ready(t, c)
 	reads("kept", "/a/file")
+	if out, _ := run(0, "admin", "held", "ls", "--json"); !strings.Contains(out, `"kind":"policy","name":"old"`) {
+		t.Errorf("the held orders are %s", out)
+	}
+	run(0, "admin", "held", "discard", "policy", "old")
+	if out, _ := run(0, "admin", "held", "ls"); out != "" {
+		t.Errorf("still held: %s", out)
+	}
 	// Create files whose inode IDs could collide with those of the files written after the backup.
 	for i := range 5 {
 		if err := os.WriteFile(filepath.Join(dir, "under", "new-"+strconv.Itoa(i)), []byte("new"+strconv.Itoa(i)),

@@ -1,0 +1,213 @@
+package namespace
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// This file has the state of package restore.
+//
+// Each record of TablePersist and TableTTL has a stamp, which identifies the generation of the
+// cluster that gave the order. An order with another generation's stamp is held. A restore
+// therefore holds any number of them without rewriting one.
+
+// Keys of TableMeta.
+const (
+	metaBackup      = "backup"       // a ClusterIdentity with the first IDs and versions after the last backup
+	metaInterrupted = "interrupted/" // followed by a path; the value is Interrupted.Detail
+)
+
+// orderStamp returns the stamp of the generation with the given ClusterIdentity.BaseVersion.
+func orderStamp(baseVersion uint32) []byte {
+	if baseVersion == 0 {
+		return []byte{}
+	}
+	return idKey(uint64(baseVersion))
+}
+
+// isHeld reports whether a record has the stamp of an earlier generation.
+func (m *StateMachine) isHeld(stamp []byte) bool {
+	return keyID(stamp) != uint64(m.Identity().BaseVersion)
+}
+
+// keptStamp returns the stamp of a record, or the current one if there is no such record.
+func (t *txn) keptStamp(table inodestore.Table, key []byte) []byte {
+	if t.e.versions == 0 {
+		return orderStamp(0)
+	}
+
+	stamp, err := t.e.view.record(table, key)
+	t.readErr = cmp.Or(t.readErr, err)
+	if stamp == nil {
+		return orderStamp(t.e.versions)
+	}
+	return bytes.Clone(stamp)
+}
+
+// persistStamp returns the stamp for the queued file n. New content is a new order.
+func (t *txn) persistStamp(before, n *inodestore.Inode) []byte {
+	if before.Version != n.Version {
+		return orderStamp(t.e.versions)
+	}
+	return t.keptStamp(inodestore.TablePersist, idKey(uint64(n.ID)))
+}
+
+// CheckPersistHold returns Conflict if the file's place in the persist queue is held.
+func (m *StateMachine) CheckPersistHold(id dfs.InodeID) error {
+	if m.Identity().BaseVersion == 0 {
+		return nil
+	}
+
+	stamp, err := m.store.Record(inodestore.TablePersist, idKey(uint64(id)))
+	if err != nil || stamp == nil || !m.isHeld(stamp) {
+		return err
+	}
+	return dfs.Errorf(dfs.Conflict, "persist", "",
+		"it is held since the cluster was restored or recovered: see 'forebay admin held ls'")
+}
+
+// HeldFiles returns the files with a held order among limit records of TablePersist or TableTTL,
+// starting at the key from. next is the key of the following page, or nil at the end.
+func (m *StateMachine) HeldFiles(
+	table inodestore.Table, from []byte, limit int,
+) (files []File, next []byte, err error) {
+	var fault error
+	err = m.View(func(r inodestore.Reader) error {
+		return r.Records(table, nil, from, func(key, stamp []byte) bool {
+			if limit == 0 {
+				next = bytes.Clone(key)
+				return false
+			}
+			limit--
+			if !m.isHeld(stamp) {
+				return true
+			}
+
+			var f File
+			f, fault = fileByID(r, dfs.InodeID(keyID(key[max(len(key)-8, 0):])))
+			if f.Inode != nil && (table == inodestore.TablePersist || f.Inode.TTLAction == dfs.TTLDelete) {
+				files = append(files, f)
+			}
+			return fault == nil
+		})
+	})
+	return files, next, cmp.Or(err, fault)
+}
+
+// EndHold releases or discards a file's order in TablePersist or TableTTL, if it is still held.
+// Discarding makes the file cache-only, or clears its TTL.
+func (e *Evaluator) EndHold(
+	ctx context.Context, table inodestore.Table, id dfs.InodeID, release bool,
+) (*Proposal, error) {
+	return e.do(ctx, Request{}, nil, func(t *txn) error {
+		n, err := inodeByID(e.view, e.view.record, id)
+		if err != nil || n == nil {
+			return err
+		}
+
+		key := idKey(uint64(id))
+		discarded := *n
+		if table == inodestore.TableTTL {
+			key = ttlKey(expiry(n), id)
+			discarded.TTL = 0
+		} else {
+			discarded.Persist = dfs.NotPersisted
+		}
+
+		switch {
+		case !e.m.isHeld(t.keptStamp(table, key)):
+		case release:
+			t.putRecord(table, key, orderStamp(e.versions))
+		default:
+			t.putInode(&discarded)
+			t.reindex(n, &discarded)
+		}
+		return nil
+	})
+}
+
+// MarkBackup records that all existing content is known from a backup, and abandons all open
+// writes. They ended long ago, and would hide what the under stores have at their paths. The caller
+// has called Renumber, and serves no requests yet.
+func (e *Evaluator) MarkBackup(ctx context.Context) error {
+	return e.logOwn(ctx, nil, func(t *txn) {
+		err := e.m.store.Records(inodestore.TableOpenWrite, nil, nil, func(key, value []byte) bool {
+			w, err := decodeOpenWrite(value)
+			if err == nil {
+				err = t.abandonOf(w.session, dfs.InodeID(keyID(key)))
+			}
+			t.readErr = cmp.Or(t.readErr, err)
+			return t.readErr == nil && !t.endStep()
+		})
+		t.readErr = cmp.Or(t.readErr, err)
+
+		if !t.endStep() {
+			first := ClusterIdentity{FirstInode: dfs.InodeID(e.nextID), BaseVersion: e.versions}
+			t.putRecord(inodestore.TableMeta, []byte(metaBackup), first.encode())
+		}
+	})
+}
+
+// FromBackup reports whether the content of n is known from a backup. If that cannot be read, it
+// returns true, which makes the callers leave the under store alone.
+func (m *StateMachine) FromBackup(n *inodestore.Inode) bool {
+	if n.ID >= m.Identity().FirstInode {
+		return false
+	}
+
+	record, err := m.store.Record(inodestore.TableMeta, []byte(metaBackup))
+	if err != nil {
+		return true
+	}
+	first, err := decodeIdentity(record)
+	return err != nil || (n.ID < first.FirstInode && n.Version <= first.BaseVersion)
+}
+
+// Outdated is like Superseded, but also covers unpersisted content from a backup that does not say
+// which object it replaces. An object that is newer than such content was written after it.
+func (m *StateMachine) Outdated(n *inodestore.Inode, p dfs.Path, e ufs.Entry) bool {
+	if strings.HasPrefix(n.Replaces, string(p)+"\x00") {
+		return Superseded(n, p, e)
+	}
+	// Object stores round their times down to seconds.
+	return n.Persist != dfs.Persisted && !e.ModTime.Before(n.ModTime.Truncate(time.Second)) && m.FromBackup(n)
+}
+
+// OldMoves counts the renames, in this epoch, of directories from an earlier generation.
+func (e *Evaluator) OldMoves() int64 { return e.oldMoves.Load() }
+
+// Interrupted describes a change to an under store that was in progress in a restored or recovered
+// state. No leader continues it.
+type Interrupted struct {
+	Path   dfs.Path
+	Detail string
+}
+
+// PutInterrupted records a change, and waits until that is applied.
+func (e *Evaluator) PutInterrupted(ctx context.Context, c Interrupted) error {
+	return e.logOwn(ctx, nil, func(t *txn) {
+		t.putRecord(inodestore.TableMeta, []byte(metaInterrupted+c.Path), []byte(c.Detail))
+	})
+}
+
+// DropInterrupted deletes the record of the change at p, and waits until that is applied.
+func (e *Evaluator) DropInterrupted(ctx context.Context, p dfs.Path) error {
+	return e.logOwn(ctx, nil, func(t *txn) { t.deleteRecord(inodestore.TableMeta, []byte(metaInterrupted+p)) })
+}
+
+// InterruptedChanges returns up to limit recorded changes, starting at the path from.
+func (m *StateMachine) InterruptedChanges(from string, limit int) (all []Interrupted, err error) {
+	prefix := []byte(metaInterrupted)
+	err = m.store.Records(inodestore.TableMeta, prefix, []byte(metaInterrupted+from), func(key, value []byte) bool {
+		all = append(all, Interrupted{dfs.Path(key[len(prefix):]), string(value)})
+		return len(all) < limit
+	})
+	return all, err
+}
