@@ -48,20 +48,17 @@ func recordSoak(r *harness.Result, report *soak.Report, duration time.Duration) 
 	add := func(name, system string, m harness.Metrics) {
 		r.Add(harness.Point{Case: name, System: system}, 1, m)
 	}
-	var total soak.Counts
+	kills, total := report.Totals()
 	counts := func(n soak.Counts) harness.Metrics {
 		return harness.Metrics{"changes": float64(n.Changes), "reads": float64(n.Reads), "failed": float64(n.Failed)}
 	}
 	for name, n := range sorted(report.Interfaces) {
 		add("operations", name, counts(n))
-		total.Changes, total.Reads, total.Failed = total.Changes+n.Changes, total.Reads+n.Reads, total.Failed+n.Failed
 	}
 	add("operations", "all", counts(total))
 	add("operations", "under store", harness.Metrics{"reads": float64(report.StoreChecks)})
-	kills := 0
 	for kind, n := range sorted(report.Kills) {
 		add("kills", kind, harness.Metrics{"kills": float64(n)})
-		kills += n
 	}
 	add("kills", "all", harness.Metrics{"kills": float64(kills)})
 	for _, t := range report.Trends {

@@ -99,7 +99,7 @@ func (r *run) connect(ctx context.Context) (all []*access, closeAll func(), err 
 	if err != nil {
 		return nil, nil, err
 	}
-	return append([]*access{goAccess(c)}, all...), func() {
+	return append([]*access{goAccess(c, persistentTypes...)}, all...), func() {
 		transport.CloseIdleConnections()
 		_ = c.Close() // No write is in progress.
 	}, nil
@@ -107,8 +107,11 @@ func (r *run) connect(ctx context.Context) (all []*access, closeAll func(), err 
 
 func isIncomplete(err error) bool { return dfs.IsKind(err, dfs.Incomplete) }
 
-func goAccess(c *client.Client) *access {
-	types := []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough}
+// persistentTypes lists the write types that reach the under store.
+var persistentTypes = []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough}
+
+// goAccess returns the interface of the Go client, which writes with each of the types.
+func goAccess(c *client.Client, types ...dfs.WriteType) *access {
 	return &access{
 		name: "Go client", weight: 40,
 		read: func(ctx context.Context, path string) ([]byte, error) { return c.ReadFile(ctx, path) },

@@ -1,14 +1,18 @@
-// Package soak runs a mixed load through all interfaces of a real, secured cluster for a long time,
-// while it kills masters, workers, gateways and FUSE daemons. It checks that nothing acknowledged
-// is lost, and that memory, file descriptors and disk use level off.
+// Package soak kills the processes of a real, secured cluster under load, and checks that nothing
+// acknowledged is lost. It has two profiles, which share the load and its checks:
+//
+//   - [Run] uses all interfaces at a moderate rate for a long time, and kills masters, workers,
+//     gateways and FUSE daemons. It also checks that memory, descriptors and disk use level off.
+//   - [Crash] uses the Go client at full speed, with concurrent readers, and kills masters and
+//     workers in quick succession. It can also erase the disks of the workers.
 //
 // # Load
 //
 // Each of several users of the cluster, called writers, owns a fixed number of paths. It writes,
 // reads, renames, copies and removes them one at a time, through an interface that is chosen at
 // random for each operation, and so always knows what each path must hold. It reads every
-// acknowledged change back through another interface, and compares some with the under store. At
-// the end it compares all paths with both the cluster and the under store.
+// acknowledged change back through another interface, and again before the next change. At the end
+// it compares all paths with both the cluster and the under store.
 //
 // A failed operation may or may not have taken effect, so either state is accepted. It may also
 // take effect later, so its paths are then removed and replaced by new ones.
@@ -24,8 +28,8 @@
 //
 // # Limitations
 //
-// SIGKILL loses nothing that reached the kernel, only one process is down at a time, and no two
-// operations on one path overlap. Packages crash, sim and linearizability cover the rest.
+// SIGKILL loses nothing that reached the kernel, only one process is down at a time, and no
+// operation overlaps a change of its path. Packages sim and linearizability cover the rest.
 package soak
 
 import (
@@ -73,6 +77,19 @@ type Report struct {
 	Trends  []Trend // empty if the run was shorter than MinDuration
 }
 
+// Totals returns the number of kills, and the operations of all interfaces.
+func (r *Report) Totals() (kills int, total Counts) {
+	for _, n := range r.Kills {
+		kills += n
+	}
+	for _, n := range r.Interfaces {
+		total.Changes += n.Changes
+		total.Reads += n.Reads
+		total.Failed += n.Failed
+	}
+	return kills, total
+}
+
 // Counts holds the numbers of operations of one interface.
 type Counts struct {
 	Changes int // acknowledged writes, renames, copies and removals
@@ -95,7 +112,7 @@ const (
 	maxFailedShare = 0.1
 )
 
-// run is the state of one call of Run.
+// run is the state of one call of Run or Crash.
 type run struct {
 	Config
 	dir      string
@@ -116,34 +133,48 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if cfg.Files < 2*writers || cfg.Rate <= 0 || cfg.Pause <= 0 {
 		return &Report{}, fmt.Errorf("soak: want at least %d files, and a positive rate and pause", 2*writers)
 	}
+
+	return execute(cfg, func(r *run) error {
+		fmt.Fprintf(cfg.Out, "soak: running for %v; logs and data are in %s\n", cfg.Duration, r.dir)
+		if err := r.startCluster(ctx, "24MiB"); err != nil {
+			return err
+		}
+		if err := r.startFrontEnds(ctx); err != nil {
+			return err
+		}
+		return r.load(ctx)
+	})
+}
+
+// execute runs a profile in a new directory, and stops whatever it started. It keeps the directory
+// if the profile fails after starting a cluster.
+func execute(cfg Config, profile func(*run) error) (*Report, error) {
 	dir, err := os.MkdirTemp("", "forebay-soak-")
 	if err != nil {
 		return &Report{}, err
 	}
+
 	r := &run{Config: cfg, dir: dir, report: Report{Interfaces: map[string]Counts{}, Kills: map[string]int{}}}
-	fmt.Fprintf(cfg.Out, "soak: running for %v; logs and data are in %s\n", cfg.Duration, dir)
-	if err = r.start(ctx); err == nil {
-		err = r.load(ctx)
-	}
-	if err = errors.Join(err, r.stop()); err != nil {
+	err = errors.Join(profile(r), r.stop())
+	if err != nil && r.cluster != nil {
 		r.report.Dir = dir
 		return &r.report, fmt.Errorf("%w\nseed %d; logs and data are kept in %s", err, cfg.Seed, dir)
 	}
-	return &r.report, os.RemoveAll(dir)
+	return &r.report, errors.Join(err, os.RemoveAll(dir))
 }
 
 func (r *run) underStore() string { return filepath.Join(r.dir, "under") }
 
-// start starts three masters, three workers, two gateways and two FUSE mounts. All caches are
-// small, so that they fill during the warm-up.
-func (r *run) start(ctx context.Context) (err error) {
+// startCluster starts three masters, and three workers with the given capacity. The masters' caches
+// are small, so that they fill during the warm-up.
+func (r *run) startCluster(ctx context.Context, capacity string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
 	if err := errors.Join(os.Mkdir(r.underStore(), 0o700), os.Chmod(r.underStore(), 0o777)); err != nil {
 		return err
 	}
 	r.cluster, err = testcluster.Start(testcluster.Config{
-		Binary: r.Binary, Dir: r.dir, Masters: 3, Workers: 3, Capacity: "24MiB", RootURI: r.underStore(), TLS: true,
+		Binary: r.Binary, Dir: r.dir, Masters: 3, Workers: 3, Capacity: capacity, RootURI: r.underStore(), TLS: true,
 		Metrics: true,
 		Env: []string{
 			"FOREBAY_MASTER_HTTP_PROFILES=true", "FOREBAY_WORKER_HTTP_PROFILES=true",
@@ -156,9 +187,14 @@ func (r *run) start(ctx context.Context) (err error) {
 		return err
 	}
 	r.masters = admin.NewMasters(r.cluster.Host(), r.cluster.Masters(), opTimeout)
-	if err := r.cluster.Ready(ctx); err != nil {
-		return err
-	}
+	return r.cluster.Ready(ctx)
+}
+
+// startFrontEnds starts two gateways and two FUSE mounts.
+func (r *run) startFrontEnds(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
+	defer cancel()
+
 	https := filepath.Join(r.dir, "certs", "https")
 	if _, err := r.cluster.CA().Issue(https, pki.Request{
 		Principal: "gateway/https", Hosts: []string{"127.0.0.1"}, Expires: time.Now().Add(r.Duration + 24*time.Hour),
@@ -194,7 +230,7 @@ func (r *run) start(ctx context.Context) (err error) {
 	return nil
 }
 
-// stop stops whatever start has started.
+// stop stops all processes.
 func (r *run) stop() error {
 	if r.cluster == nil {
 		return nil
@@ -219,6 +255,7 @@ func (r *run) load(ctx context.Context) error {
 	var all []*writer
 	for i := range writers {
 		w := newWriter(r, i, interfaces)
+		w.sampleStore = true
 		if err := w.prepare(ctx); err != nil {
 			return err
 		}
@@ -264,11 +301,11 @@ func (r *run) load(ctx context.Context) error {
 		}
 	}
 	r.printProgress(time.Since(began))
-	return r.judge(interfaces)
+	return errors.Join(r.judgeInterfaces(interfaces), r.judgeResources())
 }
 
-// judge returns an error if an interface did too little to count as tested, or a resource grew.
-func (r *run) judge(interfaces []*access) (err error) {
+// judgeInterfaces returns an error if an interface did too little to count as tested.
+func (r *run) judgeInterfaces(interfaces []*access) (err error) {
 	for _, a := range interfaces {
 		n := r.report.Interfaces[a.name]
 		if n.Changes == 0 || float64(n.Failed) > maxFailedShare*float64(n.Changes+n.Reads+n.Failed) {
@@ -276,9 +313,14 @@ func (r *run) judge(interfaces []*access) (err error) {
 				a.name, n.Changes, n.Reads, n.Failed))
 		}
 	}
+	return err
+}
+
+// judgeResources returns an error if the use of a resource does not level off.
+func (r *run) judgeResources() (err error) {
 	if r.Duration < MinDuration {
 		fmt.Fprintf(r.Out, "soak: the growth of resources is not judged in a run shorter than %v\n", MinDuration)
-		return err
+		return nil
 	}
 	r.report.Trends = trends(r.report.Samples, r.Duration)
 	for i := range r.report.Trends {
@@ -404,15 +446,8 @@ func (r *run) logf(format string, args ...any) {
 
 func (r *run) printProgress(elapsed time.Duration) {
 	r.update(func(report *Report) {
-		var total Counts
-		for _, n := range report.Interfaces {
-			total = Counts{total.Changes + n.Changes, total.Reads + n.Reads, total.Failed + n.Failed}
-		}
-		kills := 0
-		for _, n := range report.Kills {
-			kills += n
-		}
-		fmt.Fprintf(r.Out, "soak: %v: %d kills, %d changes acknowledged, %d reads verified, %d operations failed\n",
+		kills, total := report.Totals()
+		fmt.Fprintf(r.Out, "%v: %d kills, %d changes acknowledged, %d reads verified, %d operations failed\n",
 			elapsed.Round(time.Second), kills, total.Changes, total.Reads, total.Failed)
 	})
 }

@@ -148,6 +148,7 @@ func TestWriterFindsBugs(t *testing.T) {
 				Config: Config{Files: 4 * writers, Seed: 1, Out: io.Discard}, dir: dir,
 				report: Report{Interfaces: map[string]Counts{}},
 			}, 0, []*access{good, bad})
+			w.sampleStore = true
 			// The directory needs no time to recover, so every check gets one attempt.
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
@@ -159,5 +160,49 @@ func TestWriterFindsBugs(t *testing.T) {
 				t.Errorf("got %v, want %q", err, tt.want)
 			}
 		})
+	}
+}
+
+// TestLaterDamageIsFound damages a file after its write was verified. A concurrent reader, the next
+// change and the final check must each report that.
+func TestLaterDamageIsFound(t *testing.T) {
+	for name, damage := range map[string]func(path string) error{
+		"removed":   os.Remove,
+		"truncated": func(path string) error { return os.Truncate(path, 50) },
+		"replaced":  func(path string) error { return os.WriteFile(path, version{3, 100}.content(), 0o644) },
+	} {
+		ctx := t.Context()
+		dir := t.TempDir()
+		local := fuseAccess(dir)
+		w := newWriter(&run{report: Report{Interfaces: map[string]Counts{}}}, 0, []*access{local})
+		w.cacheOnly = true
+		w.files = []*file{{path: "/f", holds: version{1, 100}}}
+
+		err := errors.Join(local.write(ctx, "/f", w.files[0].holds.content()), w.verifyAll(ctx), damage(dir+"/f"))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for check, err := range map[string]error{
+			"a reader":        w.verifyAny(ctx, w.files),
+			"the next change": w.apply(ctx, change{files: w.files}),
+			"the final check": w.verifyAll(ctx),
+		} {
+			if err == nil {
+				t.Errorf("%s did not notice that the file was %s", check, name)
+			}
+		}
+	}
+}
+
+// TestIdleInterfaceFails checks that a run cannot pass by acknowledging nothing or very little.
+func TestIdleInterfaceFails(t *testing.T) {
+	for counts, passes := range map[Counts]bool{
+		{Reads: 100}: false, {Changes: 10, Failed: 10}: false, {Changes: 100, Failed: 1}: true,
+	} {
+		r := &run{report: Report{Interfaces: map[string]Counts{"S3": counts}}}
+		if err := r.judgeInterfaces([]*access{{name: "S3"}}); (err == nil) != passes {
+			t.Errorf("%+v: %v", counts, err)
+		}
 	}
 }

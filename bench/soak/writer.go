@@ -75,6 +75,8 @@ func (o observation) String() string {
 
 // file is one path of the working set.
 type file struct {
+	// mu keeps concurrent readers out while the writer changes the file.
+	mu      sync.RWMutex
 	path    string
 	holds   version
 	history []string // the last few changes, for error messages
@@ -94,6 +96,9 @@ type writer struct {
 	dir        string
 	files      []*file
 	names      int // paths used so far
+
+	sampleStore bool // compare a quarter of the changes with the under store at once
+	cacheOnly   bool // the files never reach the under store
 }
 
 func newWriter(r *run, id int, interfaces []*access) *writer {
@@ -188,6 +193,16 @@ func (w *writer) step(ctx context.Context) error {
 
 // apply performs a change, and verifies its outcome.
 func (w *writer) apply(ctx context.Context, c change) error {
+	for _, f := range c.files {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+
+		// The change would hide the loss of the current version.
+		if err := w.verify(ctx, f, nil); err != nil {
+			return err
+		}
+	}
+
 	limited, cancel := context.WithTimeout(ctx, opTimeout)
 	err := c.do(limited)
 	cancel()
@@ -205,7 +220,7 @@ func (w *writer) apply(ctx context.Context, c change) error {
 		if err := w.verify(ctx, f, c.via); err != nil {
 			return err
 		}
-		if w.rng.IntN(4) == 0 {
+		if w.sampleStore && w.rng.IntN(4) == 0 {
 			if err := w.verifyStore(ctx, f); err != nil {
 				return err
 			}
@@ -245,7 +260,9 @@ func (w *writer) resolve(ctx context.Context, c change) error {
 			return fmt.Errorf("%v cannot be removed: %w", f, err)
 		}
 		w.run.liveBytes.Add(-int64(f.holds.size))
-		*f = file{path: w.newPath()}
+		f.path = w.newPath()
+		f.holds = absent
+		f.history = nil
 	}
 	return nil
 }
@@ -276,6 +293,10 @@ func (w *writer) verify(ctx context.Context, f *file, except *access) error {
 // verifyStore waits until the under store has what was acknowledged. It reads the store's directory
 // directly, so that a cached copy cannot hide a missing file.
 func (w *writer) verifyStore(ctx context.Context, f *file) error {
+	if w.cacheOnly {
+		return nil
+	}
+
 	return poll(ctx, func() error {
 		got, err := observe(os.ReadFile(filepath.Join(w.run.underStore(), f.path)))
 		if err != nil {
@@ -286,6 +307,14 @@ func (w *writer) verifyStore(ctx context.Context, f *file) error {
 		w.run.update(func(r *Report) { r.StoreChecks++ })
 		return nil
 	})
+}
+
+// verifyAny verifies a random one of files, which other writers may be changing.
+func (w *writer) verifyAny(ctx context.Context, files []*file) error {
+	f := files[w.rng.IntN(len(files))]
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return w.verify(ctx, f, nil)
 }
 
 // verifyAll compares every file with the cluster and the under store.

@@ -27,7 +27,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forebay/forebay/bench/crash"
+	"github.com/forebay/forebay/bench/soak"
 	"github.com/forebay/forebay/bench/demo"
 	"github.com/forebay/forebay/bench/harness"
 )
@@ -110,7 +110,7 @@ leading master during writes, and checks that no acknowledged write is lost.`,
 // crashCommand returns the crash command. It prints the seed first, so that a run that hangs can be
 // repeated. It prints the report even if a check fails, and the "0 lost" line only on success.
 func crashCommand() *cobra.Command {
-	cfg := crash.Config{}
+	cfg := soak.CrashConfig{}
 	cmd := &cobra.Command{
 		Use:   "crash",
 		Short: "Kill random servers under load and check that no acknowledged write is lost",
@@ -131,15 +131,14 @@ acknowledged file is lost or corrupted, or if the cluster does not recover withi
 			}
 			cfg.Out = cmd.OutOrStdout()
 			fmt.Fprintf(cfg.Out, "crash: seed %d\n", cfg.Seed)
-			report, err := crash.Run(cmd.Context(), cfg)
-			if report != nil {
-				if e := writeJSON(cfg.Out, report); err == nil {
-					err = e
-				}
-			}
+			report, err := soak.Crash(cmd.Context(), cfg)
+			kills, total := report.Totals()
+			err = errors.Join(err, writeJSON(cfg.Out, map[string]int{
+				"kills": kills, "acknowledged": total.Changes, "reads": total.Reads, "failed": total.Failed,
+			}))
 			if err == nil {
-				fmt.Fprintf(cfg.Out, "crash: %d kills, %d acknowledged files, 0 lost, 0 wrong\n",
-					report.Kills, report.Acknowledged)
+				fmt.Fprintf(cfg.Out, "crash: %d kills, %d acknowledged changes, 0 lost, 0 wrong\n",
+					kills, total.Changes)
 			}
 			return err
 		},
