@@ -169,7 +169,7 @@ func (x Experiment) Run(ctx context.Context, root string, o Options) (*harness.R
 	debug.FreeOSMemory() // An earlier experiment's memory must not count toward this one.
 	e := &env{Options: o, result: harness.New(x.Name, values, o.Progress), extra: map[string][]byte{}}
 	e.result.Manifest.Standard = !o.Quick && len(o.Overrides) == 0
-	e.result.RecordVersion(ctx, "forebay", o.Binary, "--version")
+	e.result.RecordForebay(ctx, o.Binary)
 	e.bed, err = testbed.New(
 		testbed.Config{Binary: o.Binary, Store: remotestore.Default, Progress: o.Progress}, e.result)
 	if err != nil {

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"context"
+	"debug/buildinfo"
 	"io"
 	"os"
 	"os/exec"
@@ -28,13 +29,16 @@ type Manifest struct {
 	Commit string `json:"commit"`
 	// Versions holds the versions of the other programs that ran, including the forebay binary.
 	Versions map[string]string `json:"versions,omitempty"`
-	Time     time.Time         `json:"time"`
-	Seconds  float64           `json:"seconds"` // duration of the experiment
-	Machine  Machine           `json:"machine"`
-	Missing  map[string]string `json:"missing,omitempty"` // why each missing system was not measured
-	Notes    []string          `json:"notes,omitempty"`
-	Rows     int               `json:"rows"`  // in raw.csv, without the header
-	Files    []string          `json:"files"` // the other files that belong to the results
+	// CGO holds the value of CGO_ENABLED with which each of Forebay's programs was built. Releases
+	// use "0". The setting selects Pebble's allocator and decompressor.
+	CGO     map[string]string `json:"cgo,omitempty"`
+	Time    time.Time         `json:"time"`
+	Seconds float64           `json:"seconds"` // duration of the experiment
+	Machine Machine           `json:"machine"`
+	Missing map[string]string `json:"missing,omitempty"` // why each missing system was not measured
+	Notes   []string          `json:"notes,omitempty"`
+	Rows    int               `json:"rows"`  // in raw.csv, without the header
+	Files   []string          `json:"files"` // the other files that belong to the results
 }
 
 // Machine describes the machine that ran an experiment.
@@ -48,9 +52,11 @@ type Machine struct {
 
 // New starts the result of an experiment. Progress lines go to progress, which may be nil.
 func New(experiment string, scenario any, progress io.Writer) *Result {
+	self, _ := debug.ReadBuildInfo()
 	return &Result{progress: progress, Manifest: Manifest{
 		Experiment: experiment, Command: commandLine(os.Args), Scenario: scenario, Commit: Commit(),
 		Time: time.Now().UTC().Truncate(time.Second), Machine: ThisMachine(),
+		CGO: map[string]string{"forebay-lab": cgoSetting(self)},
 	}}
 }
 
@@ -102,6 +108,29 @@ func (r *Result) RecordVersion(ctx context.Context, name string, command ...stri
 	if out, err := exec.CommandContext(ctx, command[0], command[1:]...).Output(); err == nil {
 		r.Manifest.Versions[name], _, _ = strings.Cut(string(out), "\n")
 	}
+}
+
+// RecordForebay stores the version and the cgo setting of a forebay binary in the manifest.
+func (r *Result) RecordForebay(ctx context.Context, binary string) {
+	r.RecordVersion(ctx, "forebay", binary, "--version")
+
+	var info *debug.BuildInfo
+	if path, err := exec.LookPath(binary); err == nil {
+		info, _ = buildinfo.ReadFile(path) // A wrapper script has no such information.
+	}
+	r.Manifest.CGO["forebay"] = cgoSetting(info)
+}
+
+// cgoSetting returns the value of CGO_ENABLED in a build, or "unknown". info may be nil.
+func cgoSetting(info *debug.BuildInfo) string {
+	if info != nil {
+		for _, s := range info.Settings {
+			if s.Key == "CGO_ENABLED" {
+				return s.Value
+			}
+		}
+	}
+	return "unknown"
 }
 
 // ThisMachine describes this machine, leaving unavailable fields empty.

@@ -235,7 +235,7 @@ func (b *Testbed) Start(ctx context.Context, s System, w *workloads.Workload) (_
 
 // startCluster starts an embedded cluster in dir that has the bucket as an under store.
 func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *workloads.Workload, dir string) error {
-	b.result.RecordVersion(ctx, "forebay", b.cfg.Binary, "--version")
+	b.result.RecordForebay(ctx, b.cfg.Binary)
 	workers := max(s.Workers, 1)
 	cfg := testcluster.Config{
 		Binary: b.cfg.Binary, Dir: dir, Masters: max(s.Masters, 1), Workers: workers,

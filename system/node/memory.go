@@ -12,12 +12,12 @@ import (
 // These constants tune a master's garbage collector. With the default GOGC, a master with a small
 // heap spends a tenth of its CPU on collections. So GOGC is adjusted to let garbageBytes of garbage
 // accumulate between collections. More may accumulate once the live heap exceeds twice
-// garbageBytes. The soft memory limit is twice the size of the inode cache, plus the size of the
-// block cache, plus masterRestBytes.
+// garbageBytes. The soft memory limit is twice the sizes of the inode cache and the block cache,
+// plus masterRestBytes. Without cgo, Pebble's block cache and memtables are on the Go heap too.
 const (
 	masterGCPercent  = 3000 // the maximum GOGC, used for tiny heaps
 	garbageBytes     = 128 << 20
-	masterRestBytes  = 256 << 20
+	masterRestBytes  = 384 << 20 // includes two memtables
 	defaultGCPercent = 100
 	minGCPercent     = 40
 )
@@ -31,7 +31,7 @@ func tuneMemory(c *config.Master) {
 		afterCollection(&gcSentinel{percent: masterGCPercent})
 	}
 	if debug.SetMemoryLimit(-1) == math.MaxInt64 {
-		debug.SetMemoryLimit(2*int64(c.Metadata.Cache.Size) + int64(c.Metadata.Cache.Blocks) + masterRestBytes)
+		debug.SetMemoryLimit(2*int64(c.Metadata.Cache.Size+c.Metadata.Cache.Blocks) + masterRestBytes)
 	}
 }
 
