@@ -93,6 +93,31 @@ func (n Numbers) Ratio(name, system, baseline string, x float64, metric string) 
 	return Number(ratio), errors.Join(errA, errB)
 }
 
+// Range holds the smallest and the largest of several numbers.
+type Range struct{ Low, High Number }
+
+// RatioRange returns the range of Ratio over all cases that measured the system, except the named
+// ones. Unlike two chosen cases, it cannot omit the worst by accident.
+func (n Numbers) RatioRange(system, baseline, metric string, except ...string) (Range, error) {
+	var ratios []Number
+	for _, s := range n.result.Samples {
+		if s.System != system || s.Metric != metric || slices.Contains(except, s.Case) {
+			continue
+		}
+
+		ratio, err := n.Ratio(s.Case, system, baseline, s.X, metric)
+		if err != nil {
+			return Range{}, err
+		}
+		ratios = append(ratios, ratio)
+	}
+
+	if len(ratios) == 0 {
+		return Range{}, fmt.Errorf("the results of %s have no %s for %s", n.result.Manifest.Experiment, metric, system)
+	}
+	return Range{slices.Min(ratios), slices.Max(ratios)}, nil
+}
+
 const readmeFile = "README.md"
 
 // Report computes the table, the figures and the README in dir from its raw data and manifest.
