@@ -1,7 +1,8 @@
 version: "2"
 
 run:
-  timeout: 15m
+  timeout: 30m
+  build-tags: [e2e, integration]
 
 linters:
   default: none

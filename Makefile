@@ -1,4 +1,4 @@
-# Run `make help` for the list of targets. Tools are installed in .bin through the Go module proxy.
+# Run `make help` for the list of targets. Tools are installed in .bin.
 
 GO      ?= go
 BIN     := $(CURDIR)/.bin
@@ -7,29 +7,37 @@ PYTHON_SDK := system/sdk/python/src/forebay
 LAB     := $(BIN)/forebay-lab
 VERSION := $(shell git describe --always --dirty 2>/dev/null || echo unknown)
 LDFLAGS := -X github.com/forebay/forebay/system/version.Version=$(VERSION)
-GOTEST  := $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg
+INSTALL := .ci/install
 
 # These tools have too many dependencies to share .ci/tools/go.mod, so their versions are pinned here.
-GOLANGCI  := $(BIN)/golangci-lint-v2.15.0
-VERSITYGW := $(BIN)/versitygw-v1.8.0
+GOLANGCI  := $(BIN)/golangci-lint-2.12.2
 CSI_SANITY := $(BIN)/csi-sanity-v5.6.0
 RCLONE    := v1.76.0
 PROTOGEN  := $(addprefix $(BIN)/,protogen protoc-gen-go protoc-gen-go-grpc protoc-gen-go-vtproto)
 
-# make lint runs go vet, so go test need not repeat it.
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -vet=off
+# Everything is built as a release is: see docs/decisions/2026-12-29-no-cgo.md. make lint runs go vet, so go test need not.
+export CGO_ENABLED := 0
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -vet=off
+
+# GOTEST runs go test, and records the time of each test for make test-times. Many tests mostly wait,
+# so WAITING runs more of them at once than a small machine has cores.
+GOTEST  = $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg --jsonfile $(BIN)/$@.json -- -timeout 30m
+WAITING := -p 3 -parallel 4
+
+# $(call tagged,TAG,DIRS) selects the tests in the files with a build tag.
+tagged = -run "$$(.ci/tagged $1 tests $2)" $$(.ci/tagged $1 packages $2)
 
 .DEFAULT_GOAL := build
-.PHONY: $(shell sed -n 's/^\([a-z-]*\):.* \#\# .*/\1/p' $(MAKEFILE_LIST))
+.PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.* \#\# .*/\1/p' $(MAKEFILE_LIST))
 
 ##@ Basics
 
 help: ## List the targets.
-	@awk -F ':.* ## ' '/^##@/ { printf "\n%s\n", substr($$0, 5) } /^[a-z-]+:.* ## / { printf "  %-18s%s\n", $$1, $$2 }' \
+	@awk -F ':.* ## ' '/^##@/ { printf "\n%s\n", substr($$0, 5) } /^[a-z0-9-]+:.* ## / { printf "  %-18s%s\n", $$1, $$2 }' \
 	  $(MAKEFILE_LIST)
 
-build: ## Build the binaries in .bin.
-	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/...
+build: ## Build forebay and forebay-lab in .bin.
+	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/forebay ./cmd/forebay-lab
 
 install: ## Install forebay and forebay-lab with go install.
 	$(GO) install -ldflags '$(LDFLAGS)' ./cmd/forebay ./cmd/forebay-lab
@@ -37,9 +45,8 @@ install: ## Install forebay and forebay-lab with go install.
 demo: build ## Train from a slow store with and without Forebay, and then kill the leading master.
 	$(LAB) demo --out $(BIN)/demo
 
-test: proto-check $(VERSITYGW) $(BIN)/gotestsum ## Run the tests of all packages, including those against an S3 server.
-	cd $(TOOLS) && $(GO) test -count=1 ./...
-	FOREBAY_VERSITYGW=$(VERSITYGW) FOREBAY_REQUIRE_S3=1 $(GOTEST) --packages ./... -- -timeout 20m -count=1
+test: $(BIN)/gotestsum ## Run the unit, simulator and in-process cluster tests, and a smoke test of the binary.
+	$(GOTEST) $(WAITING) -count=1 ./...
 
 clean: ## Remove the binaries and installed tools.
 	rm -rf $(BIN)
@@ -47,12 +54,20 @@ clean: ## Remove the binaries and installed tools.
 ##@ Development
 
 test-short: $(BIN)/gotestsum ## Run the fast tests of the packages that changed.
-	$(GOTEST) --packages ./... -- -short
+	$(GOTEST) $(WAITING) -short ./...
 
-lint: $(GOLANGCI) $(BIN)/prose ## Run golangci-lint, and check for retired words and long comments.
+OF ?= test
+test-times: $(BIN)/gotestsum ## List the slow tests of the last make test, or of another target with OF=test-e2e.
+	@$(BIN)/gotestsum tool slowest --jsonfile $(BIN)/$(OF).json --threshold 2s
+
+lint: proto-check $(GOLANGCI) $(BIN)/prose $(BIN)/style ## Run golangci-lint, and check words, layout and generated code.
 	$(BIN)/prose
+	$(BIN)/style
 	$(GOLANGCI) run ./...
-	cd $(TOOLS) && $(GOLANGCI) run ./...
+	cd $(TOOLS) && $(GOLANGCI) run ./... && $(GO) test ./...
+
+fmt: $(BIN)/style ## Fix the layout of the code as make lint wants it.
+	$(BIN)/style -fix
 
 docs: ## Regenerate docs/reference.
 	$(GO) test -count=1 ./docs -update
@@ -68,97 +83,10 @@ proto-check: $(PROTOGEN) ## Check that the generated protocol code is up to date
 	  { echo "$$(basename $$f) is out of date: run make proto"; exit 1; }; \
 	done
 
-##@ Integration tests
+##@ Tests that need only Go
 
-RACE ?= ./system/master/... ./system/worker/... ./system/client/... ./system/rpc ./system/host/... ./fuse/...
-test-race: $(VERSITYGW) $(BIN)/gotestsum ## Run the short tests of the servers, the client and FUSE under the race detector. Needs a C compiler.
-	@command -v cc >/dev/null || { echo "test-race: skipped: the race detector needs a C compiler"; exit 0; }; \
-	  FOREBAY_VERSITYGW=$(VERSITYGW) $(GOTEST) --packages '$(RACE)' -- -race -short -timeout 20m -count=1
-
-test-posix: ## Compare a FUSE mount with the local disk, and list the skipped cases. Needs root and /dev/fuse.
-	@mkdir -p $(BIN)
-	@$(GO) test -count=1 -v -run '^TestPosix' ./fuse >$(BIN)/posix.txt 2>&1; code=$$?; \
-	  grep -E '^ +[a-z]+_test\.go|^ *--- (SKIP|FAIL)|^(ok|FAIL|panic)' $(BIN)/posix.txt; \
-	  echo "$$(grep -c -- '--- PASS' $(BIN)/posix.txt) cases passed; see $(BIN)/posix.txt"; exit $$code
-
-FOREBAY_MINIO ?= $(BIN)/stores/minio/bin/minio
-test-minio: ## Test the S3 driver against MinIO. Needs micromamba, or a server binary in FOREBAY_MINIO.
-	@test -x $(FOREBAY_MINIO) || command -v micromamba >/dev/null || { \
-	  echo "test-minio: skipped: install micromamba, or set FOREBAY_MINIO to a MinIO server binary"; exit 0; }; \
-	  { test -x $(FOREBAY_MINIO) || micromamba create -q -y -p $(BIN)/stores/minio -c conda-forge minio-server; } && \
-	  FOREBAY_MINIO=$(FOREBAY_MINIO) $(GO) test -count=1 -run MinIO ./system/ufs/s3 ./cmd/forebay/cli
-
-test-ufs: ## Test each driver against a server: HDFS, Swift, MinIO, Azurite and fake-gcs-server. Needs root to install Swift.
-	system/ufs/ufstest/storeserver/install $(BIN)/stores
-	FOREBAY_STORES=$(BIN)/stores $(GO) test -count=1 -timeout 30m -v ./system/ufs/drivers -run TestServers
-
-# The gateway tests below skip, and say so, if Python, Java, Maven, Node.js or Chromium is missing.
-WITH_CLIENTS = system/gateway/testdata/install $(BIN)/clients $(@:test-%=%) || exit $$(($$? != 3)); \
-  FOREBAY_CLIENTS=$(BIN)/clients FOREBAY_VERSITYGW=$(VERSITYGW) $(GO) test -count=1 -v ./system/gateway -run
-
-test-s3: $(VERSITYGW) $(BIN)/rclone ## Test the S3 gateway with seven clients and versitygw's suite. Needs Python.
-	$(WITH_CLIENTS) TestS3
-
-test-webhdfs: ## Test WebHDFS with Hadoop and fsspec. Needs Python, Java 11 or later, and Maven.
-	$(WITH_CLIENTS) 'TestWebHDFS|TestHadoop'
-
-test-rest: ## Check the REST API against its description with schemathesis. Needs Python.
-	$(WITH_CLIENTS) 'TestREST|TestSchemathesis'
-
-test-web: ## Click through the web console in Chromium. Needs Node.js. UPDATE=1 rewrites the screenshots in docs/images.
-	$(if $(UPDATE),export FOREBAY_SCREENSHOTS=$(CURDIR)/docs/images;) $(WITH_CLIENTS) TestConsole -timeout 30m
-
-# So do the tests of the Java and Python clients.
-WITH_SDK = system/sdk/testdata/install $(BIN)/sdk $(@:test-%=%) || exit $$(($$? != 3)); \
-  FOREBAY_SDKS=$(BIN)/sdk $(GO) test -count=1 -timeout 20m -v ./system/sdk -run
-
-test-java: ## Test the Java client, and run Hadoop's file system contract tests. Needs Java 11 or later and Maven.
-	$(WITH_SDK) TestJava
-
-test-spark: ## Run queries with PySpark on forebay://. Needs Java 17, Maven and Python.
-	$(WITH_SDK) TestSpark
-
-test-python: ## Test the Python client with fsspec's suite, pandas, DuckDB, PyTorch and others. Needs Python.
-	$(WITH_SDK) TestPython
-
-test-security: ## Attack real clusters, and run the security guide. Parts need root. UPDATE=1 rewrites the permissions page.
-	$(GO) test -count=1 -v ./system/security/integration $(if $(UPDATE),-update)
-	$(GO) test -count=1 -v ./system/gateway -run TestSecurityMatrix
-
-test-metrics: ## Check the metrics, alerts and dashboard with a real Prometheus, and the traces. Needs apt-get or Prometheus.
-	deploy/monitoring/testdata/install $(BIN)/prometheus || exit $$(($$? != 3)); \
-	  FOREBAY_PROMETHEUS=$(BIN)/prometheus/usr/bin $(GO) test -count=1 -v ./deploy/monitoring
-
-# The Kubernetes tests run in namespaces of their own.
-ISOLATE := $(CURDIR)/.ci/isolate
-CAN_ISOLATE = unshare --mount --net true 2>/dev/null && test -c /dev/fuse || \
-  { echo "$@: skipped: it needs root and /dev/fuse"; exit 0; }; \
-  command -v ip >/dev/null || { apt-get update -qq && apt-get install -y -qq iproute2; } >/dev/null
-
-test-csi: ## Run csi-sanity on real FUSE mounts, and kill the CSI plugin and the mounter under open files. Needs root.
-	@$(CAN_ISOLATE); $(MAKE) -s $(CSI_SANITY) && \
-	  FOREBAY_CSI_SANITY=$(CSI_SANITY) $(GO) test -count=1 -v -exec $(ISOLATE) ./fuse/csi $(TESTFLAGS)
-
-KUBERNETES := kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16
-PROMETHEUS_OPERATOR := github.com/prometheus-operator/prometheus-operator@v0.85.0
-FOREBAY_KUBERNETES ?= $(BIN)/kubernetes/bin
-test-chart: ## Install the Helm chart on a real API server, and run its pods in network namespaces. Needs root and micromamba.
-	@$(CAN_ISOLATE); test -x $(FOREBAY_KUBERNETES)/helm || command -v micromamba >/dev/null || { \
-	  echo "$@: skipped: install micromamba, or set FOREBAY_KUBERNETES to a directory with helm, kubectl, kube-apiserver and etcd"; \
-	  exit 0; }; \
-	  { test -x $(FOREBAY_KUBERNETES)/helm || micromamba create -q -y -p $(BIN)/kubernetes -c conda-forge $(KUBERNETES); } && \
-	  $(GO) mod download $(PROMETHEUS_OPERATOR) && \
-	  FOREBAY_PROMETHEUS_OPERATOR=$$($(GO) list -m -f '{{.Dir}}' $(PROMETHEUS_OPERATOR)) \
-	  FOREBAY_KUBERNETES=$(FOREBAY_KUBERNETES) $(GO) test -count=1 -v -exec $(ISOLATE) ./deploy/helm $(TESTFLAGS)
-
-test-deploy: test-chart test-packages ## Run test-chart and test-packages.
-
-test-packages: ## Check the release configuration, systemd units and Compose file, and install the deb. Needs micromamba and root.
-	@deploy/packages/testdata/install $(BIN)/release || exit $$(($$? != 3)); \
-	  FOREBAY_RELEASE_TOOLS=$(BIN)/release/bin $(GO) test -count=1 -v ./deploy/packages
-
-vulncheck: ## Check the dependencies for known vulnerabilities. Needs access to vuln.go.dev.
-	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
+test-e2e: $(BIN)/gotestsum ## Run the tests with real processes, and the slowest others. Some need root and /dev/fuse.
+	$(GOTEST) $(WAITING) -count=1 -tags e2e $(call tagged,e2e)
 
 CRASHES ?= 200
 test-crash: build ## Kill random masters and workers under load, CRASHES times.
@@ -176,18 +104,120 @@ LINCHECK ?= --seed 1
 lincheck: build ## Check three real masters for linearizability under faults. Reports go to check-results.
 	$(LAB) check run --duration 65s --min-operations 20000 --witness=false $(LINCHECK)
 
-##@ Long tests, which CI does not run
-
-test-trino: ## Run Trino on the S3 gateway. Needs Python and micromamba, and downloads 1 GB.
-	$(WITH_CLIENTS) TestTrino
+test-posix: ## Compare a FUSE mount with the local disk, and list the skipped cases. Needs root and /dev/fuse.
+	@mkdir -p $(BIN)
+	@$(GO) test -tags e2e -count=1 -v -run '^TestPosix' ./fuse >$(BIN)/posix.txt 2>&1; code=$$?; \
+	  grep -E '^ +[a-z]+_test\.go|^ *--- (SKIP|FAIL)|^(ok|FAIL|panic)' $(BIN)/posix.txt; \
+	  echo "$$(grep -c -- '--- PASS' $(BIN)/posix.txt) cases passed; see $(BIN)/posix.txt"; exit $$code
 
 test-tutorial: ## Follow docs/guide/own-policy.md in a new module.
 	$(GO) test -count=1 -timeout 15m -v ./docs -run TestOwnPolicyTutorial -tutorial
 
-test-race-all: ## Run test-race on all of the system, and the long tests of FUSE and Raft too.
-	$(MAKE) test-race RACE='./system/... ./fuse/... ./cmd/forebay/... ./sim/sched'
-	$(GOTEST) --packages './fuse ./system/journal/raftjournal' -- -race -timeout 20m -count=1 \
-	  -skip '^(TestPosix|TestResumed|TestRealPrograms)'
+##@ Tests that need other programs
+
+# The gateways' tests run servers that have the race detector too. Every process writes its reports to RACES.
+RACE  ?= ./fuse/... $(addprefix ./system/,master/... worker/... client/... job/... journal/... gateway/... rpc host/... node)
+RACES := $(BIN)/races
+test-race: $(BIN)/gotestsum ## Run the servers, the client, the journal, the gateways and kernel mounts under the race detector. Needs a C compiler.
+	rm -rf $(RACES) && mkdir $(RACES)
+	CGO_ENABLED=1 GORACE='log_path=$(RACES)/race atexit_sleep_ms=0' \
+	  $(GOTEST) -count=1 -race -tags e2e,pebblegozstd -gcflags=all=-dwarf=false $(RACE) $(TESTFLAGS); \
+	  code=$$?; ! grep -rh '' $(RACES) && exit $$code
+
+INTEGRATION := $(addprefix test-,python s3 programs minio ufs webhdfs rest web java spark trino security metrics \
+  csi chart packages pjdfstest peers)
+
+test-integration: ## Run all suites below. Each installs what it can, and fails if something is missing.
+	$(MAKE) --keep-going $(INTEGRATION)
+
+SUITE = CI=true $(GO) test -count=1 -timeout 30m -v -tags e2e,integration $(TESTFLAGS)
+
+WITH_SDK = $(INSTALL)/sdk $(BIN)/sdk $(@:test-%=%) && FOREBAY_SDKS=$(BIN)/sdk $(SUITE) ./system/sdk -run
+
+test-python: ## Test the Python client with fsspec's suite, pandas, DuckDB, PyTorch and others. Needs Python.
+	$(WITH_SDK) TestPython
+
+test-java: ## Test the Java client, and run Hadoop's file system contract tests. Needs Java 11 or later and Maven.
+	$(WITH_SDK) TestJava
+
+test-spark: ## Run queries with PySpark on forebay://. Needs Java 17, Maven and Python.
+	$(WITH_SDK) TestSpark
+
+WITH_CLIENTS = $(INSTALL)/clients $(BIN)/clients $(@:test-%=%) && FOREBAY_CLIENTS=$(BIN)/clients $(SUITE) ./system/gateway -run
+
+test-s3: ## Test the S3 gateway with five clients and versitygw's suite. Needs Python and micromamba.
+	$(WITH_CLIENTS) 'TestS3Tools|TestS3Suite'
+
+test-webhdfs: ## Test WebHDFS with Hadoop and fsspec. Needs Python, Java 11 or later, and Maven.
+	$(WITH_CLIENTS) TestHadoop
+
+test-rest: ## Check the REST API against its description with schemathesis. Needs Python.
+	$(WITH_CLIENTS) TestSchemathesis
+
+test-web: ## Click through the web console in Chromium. Needs Node.js. UPDATE=1 rewrites the screenshots in docs/images.
+	$(if $(UPDATE),export FOREBAY_SCREENSHOTS=$(CURDIR)/docs/images;) $(WITH_CLIENTS) TestConsole
+
+test-trino: ## Run Trino on the S3 gateway. Needs Python and micromamba, and downloads 1 GB.
+	$(WITH_CLIENTS) TestTrino
+
+test-programs: ## Run git, SQLite, LMDB, fio and others on FUSE mounts. Needs root.
+	$(INSTALL)/debian fio sqlite3 python3-lmdb
+	$(SUITE) $(call tagged,integration,./fuse/*_test.go)
+
+test-pjdfstest: build ## Run pjdfstest on a FUSE mount. Needs cargo and root. Select with PJDFSTEST="rename link".
+	.ci/pjdfstest $(PJDFSTEST)
+
+test-minio: ## Test the S3 driver against MinIO. Needs micromamba, or a server binary in FOREBAY_MINIO.
+	$(if $(FOREBAY_MINIO),,$(INSTALL)/conda $(BIN)/stores/minio minio-server)
+	FOREBAY_MINIO=$(or $(FOREBAY_MINIO),$(BIN)/stores/minio/bin/minio) $(SUITE) -run MinIO ./system/ufs/s3 ./cmd/forebay/cli
+
+test-ufs: ## Test each driver against a server: HDFS, Swift, MinIO, Azurite and fake-gcs-server. Needs root to install Swift.
+	$(INSTALL)/stores $(BIN)/stores
+	FOREBAY_STORES=$(BIN)/stores $(SUITE) $(call tagged,integration,./system/ufs/drivers)
+
+test-security: ## Attack real clusters, and run the security guide. Needs root. UPDATE=1 rewrites the permissions page.
+	$(INSTALL)/debian iproute2
+	$(SUITE) ./system/security/integration $(if $(UPDATE),-update)
+	$(SUITE) ./system/gateway -run TestSecurityMatrix
+
+test-metrics: ## Check the metrics, alerts and dashboard with a real Prometheus. Needs apt-get or Prometheus.
+	$(INSTALL)/prometheus $(BIN)/prometheus
+	FOREBAY_PROMETHEUS=$(BIN)/prometheus/usr/bin $(SUITE) $(call tagged,integration,./deploy/monitoring)
+
+# These tests run in namespaces of their own, without a network. So they cannot download modules.
+ISOLATED_SUITE = $(SUITE) -exec $(CURDIR)/.ci/isolate
+PREPARE_ISOLATION = $(INSTALL)/debian iproute2 && $(GO) mod download
+
+test-csi: $(CSI_SANITY) ## Run csi-sanity on real FUSE mounts, and kill the CSI plugin and the mounter under open files. Needs root.
+	$(PREPARE_ISOLATION)
+	FOREBAY_CSI_SANITY=$(CSI_SANITY) $(ISOLATED_SUITE) ./fuse/csi
+
+KUBERNETES := kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16
+PROMETHEUS_OPERATOR := github.com/prometheus-operator/prometheus-operator@v0.85.0
+test-chart: ## Install the Helm chart on a real API server, and run its pods in network namespaces. Needs root and micromamba.
+	$(PREPARE_ISOLATION)
+	$(if $(FOREBAY_KUBERNETES),,$(INSTALL)/conda $(BIN)/kubernetes $(KUBERNETES))
+	$(GO) mod download $(PROMETHEUS_OPERATOR)
+	FOREBAY_PROMETHEUS_OPERATOR=$$($(GO) list -m -f '{{.Dir}}' $(PROMETHEUS_OPERATOR)) \
+	  FOREBAY_KUBERNETES=$(or $(FOREBAY_KUBERNETES),$(BIN)/kubernetes/bin) $(ISOLATED_SUITE) ./deploy/helm
+
+test-packages: ## Check the release configuration, systemd units and Compose file, and install the deb. Needs micromamba and root.
+	$(INSTALL)/release $(BIN)/release
+	FOREBAY_RELEASE_TOOLS=$(BIN)/release/bin $(SUITE) ./deploy/packages
+
+test-deploy: test-chart test-packages ## Run test-chart and test-packages.
+
+test-peers: ## Check that the benchmarks drive Alluxio, rclone and s3fs correctly. Needs root, Maven and micromamba.
+	$(PREPARE_ISOLATION)
+	$(INSTALL)/debian s3fs fuse3
+	$(INSTALL)/clients $(BIN)/clients rclone
+	$(INSTALL)/alluxio $(BIN)/alluxio
+	PATH="$(BIN)/clients/rclone/bin:$$PATH" FOREBAY_ALLUXIO=$(BIN)/alluxio $(ISOLATED_SUITE) $(call tagged,integration,./bench)
+
+suites: ## List the targets that the GitHub workflow runs.
+	@echo lint test test-e2e demo sim lincheck test-race test-crash test-namespace test-tutorial $(INTEGRATION)
+
+##@ Long tests, which CI does not run
 
 lincheck-long: build ## Run lincheck with five masters for 15 minutes.
 	$(LAB) check run --masters 5 --groups 8 --duration 15m --min-operations 1000000 --timeout 5m $(LINCHECK)
@@ -217,8 +247,8 @@ fuzz: ## Run each fuzz test for FUZZTIME.
 	    echo "fuzz $$pkg $$f"; $(GO) test -run '^$$' -fuzz "^$$f\$$" -fuzztime $(FUZZTIME) $$pkg; \
 	  done; done
 
-test-pjdfstest: build ## Run pjdfstest on a FUSE mount. Needs cargo and root. Select with PJDFSTEST="rename link".
-	.ci/pjdfstest $(PJDFSTEST)
+vulncheck: ## Check the dependencies for known vulnerabilities. Needs access to vuln.go.dev.
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
 
 ##@ Results and the paper
 
@@ -227,7 +257,7 @@ RESULTS ?= $(if $(QUICK),results/quick,results)
 BENCH    = $(LAB) bench run --out $(RESULTS) $(if $(QUICK),--quick)
 
 results: build $(BIN)/rclone ## Remake results/, except the comparisons with peers. Takes 100 minutes; see QUICK=1 and ONLY=NAME.
-	env $(if $(filter frameworks main,$(or $(ONLY),main)),$$(workloads/ml/install $(BIN)/ml)) $(BENCH) $(or $(ONLY),main)
+	env $(if $(filter frameworks main,$(or $(ONLY),main)),$$($(INSTALL)/ml $(BIN)/ml)) $(BENCH) $(or $(ONLY),main)
 
 # Alluxio listens on all interfaces, so the peers run in a network namespace that has only loopback.
 WITH_PEERS = export FOREBAY_ALLUXIO=$(BIN)/alluxio; isolated() { \
@@ -249,23 +279,23 @@ results-tree-removal: build ## Measure the removal of a tree with 50 million fil
 	$(BENCH) tree-removal
 
 results-stores: build $(BIN)/rclone ## Measure each under-store driver beside rclone. Installs the servers as test-ufs does.
-	system/ufs/ufstest/storeserver/install $(BIN)/stores
+	$(INSTALL)/stores $(BIN)/stores
 	FOREBAY_STORES=$(BIN)/stores $(BENCH) stores
 
 results-remote-data: build $(BIN)/rclone ## Measure cold reads and writes through a mount of a slow store. Takes 30 minutes, and needs root.
 	$(BENCH) remote-data
 
 results-olap: build ## Measure Spark's queries on a slow store, directly and through Forebay. Needs Java 17, Maven and Python.
-	system/sdk/testdata/install $(BIN)/sdk olap
+	$(INSTALL)/sdk $(BIN)/sdk olap
 	FOREBAY_SDKS=$(BIN)/sdk $(BENCH) olap
 
 results-training: build ## Measure PyTorch's epochs with and without ordered prefetch. Needs Python.
-	system/sdk/testdata/install $(BIN)/sdk python
+	$(INSTALL)/sdk $(BIN)/sdk python
 	FOREBAY_SDKS=$(BIN)/sdk $(BENCH) training
 
 results-java: build ## Compare the reads of the Java client with those of Alluxio's. Needs root, Maven and micromamba.
-	system/sdk/testdata/install $(BIN)/sdk java
-	bench/alluxio/install $(BIN)/alluxio
+	$(INSTALL)/sdk $(BIN)/sdk java
+	$(INSTALL)/alluxio $(BIN)/alluxio
 	export FOREBAY_SDKS=$(BIN)/sdk; $(WITH_PEERS) $(BENCH) java
 
 results-import-failover: build ## Import 100 million files into three masters, and kill the leader.
@@ -278,27 +308,21 @@ results-mutants: build mutants ## Run make mutants, and record its outcome in re
 	$(LAB) bench run --out results mutants
 
 peers: $(BIN)/rclone ## Install rclone, s3fs and Alluxio. A peer that cannot be installed is shown as missing.
-	@hash s3fs fusermount3 ip 2>/dev/null || \
-	  { apt-get update -qq && apt-get install -y -qq --no-install-recommends s3fs fuse3 iproute2; } >/dev/null 2>&1 || \
-	  echo "peers: cannot install s3fs, fuse3 and iproute2, which needs apt-get and root"
-	@bench/alluxio/install $(BIN)/alluxio || echo "peers: cannot install Alluxio"
+	-$(INSTALL)/debian s3fs fuse3 iproute2
+	@$(INSTALL)/alluxio $(BIN)/alluxio || echo "peers: cannot install Alluxio"
 
 TEX := texlive-latex-base texlive-latex-recommended texlive-fonts-recommended texlive-pictures latexmk
 paper: ## Build paper/forebay.pdf with the numbers and figures in results/. Installs TeX Live if it is missing.
-	@command -v latexmk >/dev/null || \
-	  { apt-get update -qq && apt-get install -y -qq --no-install-recommends $(TEX); } >/dev/null 2>&1 || \
-	  { echo "paper: TeX Live is missing, and cannot be installed without apt-get and root: install $(TEX)"; exit 1; }
+	@command -v latexmk >/dev/null || $(INSTALL)/debian $(TEX)
 	$(GO) run ./paper/numbers results paper
 	cd paper && latexmk -pdf -silent -halt-on-error -outdir=$(BIN)/paper paper.tex >/dev/null || \
 	  { grep -A3 '^!' $(BIN)/paper/paper.log; exit 1; }
 	@! grep -E 'undefined|multiply defined|Overfull .hbox' $(BIN)/paper/paper.log
 	cp $(BIN)/paper/paper.pdf paper/forebay.pdf
 
-versitygw: $(VERSITYGW) ## Install the S3 server that the tests use.
-
 # Tools.
 
-$(BIN)/protogen $(BIN)/prose $(BIN)/simcover: $(TOOLS)/go.mod $(wildcard $(TOOLS)/*/*.go)
+$(BIN)/protogen $(BIN)/prose $(BIN)/style $(BIN)/simcover: $(TOOLS)/go.mod $(wildcard $(TOOLS)/*/*.go)
 	cd $(TOOLS) && $(GO) build -o $@ ./$(@F)
 $(BIN)/protoc-gen-go: $(TOOLS)/go.mod
 	cd $(TOOLS) && $(GO) build -o $@ google.golang.org/protobuf/cmd/protoc-gen-go
@@ -309,13 +333,9 @@ $(BIN)/protoc-gen-go-vtproto: $(TOOLS)/go.mod
 $(BIN)/gotestsum: $(TOOLS)/go.mod
 	cd $(TOOLS) && $(GO) build -o $@ gotest.tools/gotestsum
 $(BIN)/golangci-lint-%:
-	GOBIN=$(BIN) $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$*
-	mv $(BIN)/golangci-lint $@
+	$(INSTALL)/golangci-lint $@ $*
 $(BIN)/csi-sanity-%:
 	GOBIN=$(BIN) $(GO) install github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity@$*
 	mv $(BIN)/csi-sanity $@
 $(BIN)/rclone:
 	GOBIN=$(BIN) $(GO) install github.com/rclone/rclone@$(RCLONE) || echo "cannot install rclone"
-$(BIN)/versitygw-%:
-	GOBIN=$(BIN) $(GO) install github.com/versity/versitygw/cmd/versitygw@$*
-	mv $(BIN)/versitygw $@

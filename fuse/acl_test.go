@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/identity"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // skipWithoutACLs skips the test if the local disk has no ACLs to compare with.
@@ -47,9 +48,7 @@ func TestPosixRandomACL(t *testing.T) {
 // TestACLsApplyToEveryMount checks that an ACL denies access even if the kernel has no ACL support
 // or has cached the file, and that an entry for an unknown user grants nothing to others.
 func TestACLsApplyToEveryMount(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("switching users requires root")
-	}
+	testenv.NeedRoot(t)
 	c, name := cluster(t), identity.NewNames().User(overflowID)
 	for p, entries := range map[dfs.Path]string{
 		"/open": "user:unknown-here:r--,other::r--", "/shut": "user:" + name + ":---,other::r--",

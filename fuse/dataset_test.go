@@ -23,6 +23,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // datasetFS is a dataset file system whose request handlers the test calls directly.
@@ -284,7 +285,7 @@ func TestDatasetWithWriters(t *testing.T) {
 func TestDatasetByIndex(t *testing.T) {
 	c, _ := clusterOf(t, 1, 2)
 	point, files := mount(t, c[0], Options{Profile: Dataset}), 0
-	waitFor(t, "a file is read with a batched lookup", func() bool {
+	testenv.Until(t, "a file is read with a batched lookup", func() bool {
 		files++
 		name, want := fmt.Sprint(files), patterned(files, 0, 30_000)
 		ok(t,

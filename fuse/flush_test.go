@@ -20,6 +20,7 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // writerPair is the fixture for tests in which two clients write one file. a and b are the file's
@@ -261,9 +262,7 @@ var twoWriterCases = map[string]func(writerPair){
 
 // TestTwoWriters checks that a flush never undoes another client's acknowledged change.
 func TestTwoWriters(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("changing owners requires root")
-	}
+	testenv.NeedRoot(t)
 	c, _ := clusterOf(t, 1, 3)
 	store, staging := t.TempDir(), t.TempDir()
 	ok(t, admin.For(c[2]).Mount(t.Context(), admin.Mount{Path: "/s", URI: "file://" + store, SyncInterval: -1}))

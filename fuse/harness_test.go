@@ -25,13 +25,11 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/host/hosttest"
 	processes "github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
-
-// clusterPorts is the number of consecutive ports to reserve for an embedded cluster.
-const clusterPorts = 62
 
 // cluster starts an embedded cluster and returns a client.
 func cluster(t testing.TB) *client.Client {
@@ -43,26 +41,8 @@ func cluster(t testing.TB) *client.Client {
 // clusterOf starts an embedded cluster and returns independent clients, as on separate machines.
 func clusterOf(t testing.TB, masters, clients int) (all []*client.Client, addresses []string) {
 	t.Helper()
-	port, err := hosttest.FreePorts(clusterPorts)
-	if err != nil {
-		t.Fatal(err)
-	}
 	h := host.NewReal()
-	c, err := processes.StartCluster(h,
-		processes.UpConfig{Dir: t.TempDir(), Masters: masters, Workers: 1, Port: port, Capacity: "512MiB"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-		defer cancel()
-		if err := c.Stop(ctx); err != nil {
-			t.Errorf("stop: %v", err)
-		}
-	})
-	if err := c.Ready(context.Background()); err != nil {
-		t.Fatal(err)
-	}
+	c := nodetest.Start(t, processes.UpConfig{Dir: t.TempDir(), Masters: masters, Workers: 1, Capacity: "512MiB"})
 	for range clients {
 		cl, err := hostclient.New(hostclient.Config{
 			Host: h, Coalescer: rpc.CoalescerConfig{Linger: rpc.DefaultLinger},
@@ -92,11 +72,7 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	if testing.Short() {
 		t.Skip("slow: mounts through the kernel")
 	}
-	if f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil {
-		t.Skipf("FUSE is unavailable: %v", err)
-	} else {
-		_ = f.Close()
-	}
+	testenv.NeedFUSE(t)
 	if o.StagingDir == "" {
 		o.StagingDir = t.TempDir()
 	}
@@ -107,7 +83,7 @@ func mounted(t testing.TB, c *client.Client, o Options) *Mounted {
 	point := t.TempDir()
 	m, err := Mount(c, point, o)
 	if errors.Is(err, syscall.EPERM) {
-		t.Skipf("mounting is not permitted: %v", err)
+		testenv.Missing(t, "mounting is not permitted: %v", err)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -217,16 +193,6 @@ func (f *testFS) withDeniedClient(do func()) {
 	f.Files.Client = f.c.As(dfs.Identity{User: "stranger", Groups: []string{"strangers"}})
 	defer func() { f.Files.Client = f.c }()
 	do()
-}
-
-// waitFor polls a condition for up to 20 seconds.
-func waitFor(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
 }
 
 func ok(t *testing.T, errs ...error) {

@@ -23,6 +23,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
@@ -145,9 +146,9 @@ func TestLargeRandomOperations(t *testing.T) {
 		}
 	}
 	for _, m := range []*Mounted{f.one, f.two} {
-		waitFor(t, "the staging space is free", func() bool { return testFSOf(m).Files.Staging.Used() == 0 })
+		testenv.Until(t, "the staging space is free", func() bool { return testFSOf(m).Files.Staging.Used() == 0 })
 	}
-	waitFor(t, "no upload is left", func() bool { return f.Uploads() == 0 })
+	testenv.Until(t, "no upload is left", func() bool { return f.Uploads() == 0 })
 }
 
 // TestChangesCostWhatChanged checks that appends and patches upload little of a large file, whether
@@ -227,7 +228,7 @@ func TestStreaming(t *testing.T) {
 		file, want := openRW(t, f.one.point+"/s3/model", os.O_TRUNC), randomBytes(3, 42*mib)
 		uploaded.Store(0)
 		writeAt(t, file, want, 0)
-		waitFor(t, "two parts are uploaded", func() bool { return uploaded.Load() >= 32*mib })
+		testenv.Until(t, "two parts are uploaded", func() bool { return uploaded.Load() >= 32*mib })
 		checkContent(t, f.two.point+"/s3/model", old)
 		if seeksBack {
 			writeAt(t, file, []byte("header"), 0)
@@ -238,28 +239,7 @@ func TestStreaming(t *testing.T) {
 		}
 		f.checkObject(t, "model", want)
 	}
-	waitFor(t, "the canceled upload is aborted", func() bool { return f.Uploads() == 0 })
-}
-
-func TestLargerThanStaging(t *testing.T) {
-	f := newBucketFixture(t, Options{StagingBytes: 12 * mib})
-	want := randomBytes(4, 48*mib)
-	ok(t, os.WriteFile(f.one.point+"/s3/large", want, 0o644))
-	f.checkObject(t, "large", want)
-	if _, err := exec.LookPath("python3"); err != nil {
-		t.Skip("the write through a mapping needs Python")
-	}
-	out, err := exec.CommandContext(t.Context(), "python3", "-c", `
-import mmap, sys
-with open(sys.argv[1], "w+b") as f:
-    f.truncate(30 << 20)
-    with mmap.mmap(f.fileno(), 0) as m:
-        m.write(b"x" * len(m))
-`, f.one.point+"/s3/mapped").CombinedOutput()
-	if err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	f.checkObject(t, "mapped", bytes.Repeat([]byte("x"), 30*mib))
+	testenv.Until(t, "the canceled upload is aborted", func() bool { return f.Uploads() == 0 })
 }
 
 // TestSparse checks that holes take no space in the staging directory or in a directory store.
@@ -284,31 +264,6 @@ func TestSparse(t *testing.T) {
 	}
 }
 
-// TestLMDB runs a database that writes through a mapping of a large, sparse file.
-func TestLMDB(t *testing.T) {
-	const python = "/usr/bin/python3"
-	if exec.Command(python, "-c", "import lmdb").Run() != nil {
-		t.Skip("it needs Debian's python3-lmdb")
-	}
-	f := newBucketFixture(t, Options{StagingBytes: 64 * mib})
-	for round, m := range []*Mounted{f.one, f.two, f.one} {
-		out, err := exec.CommandContext(t.Context(), python, "-c", `
-import lmdb, sys
-first = 1000 * int(sys.argv[2])
-with lmdb.open(sys.argv[1], map_size=100 << 30, writemap=True) as env:
-    with env.begin() as txn:
-        assert all(txn.get(b"%d" % i) == b"%d" % i * 500 for i in range(first))
-    for batch in range(first, first + 1000, 250):
-        with env.begin(write=True) as txn:
-            for i in range(batch, batch + 250):
-                txn.put(b"%d" % i, b"%d" % i * 500)
-`, m.point+"/dir/db", fmt.Sprint(round)).CombinedOutput()
-		if err != nil {
-			t.Fatalf("round %d: %v: %s", round, err, out)
-		}
-	}
-}
-
 // TestUploadBlocksNothing checks that a file can be listed and read during its upload, and that the
 // process that waits for the upload can be killed without losing the data.
 func TestUploadBlocksNothing(t *testing.T) {
@@ -326,7 +281,7 @@ func TestUploadBlocksNothing(t *testing.T) {
 	ok(t, writer.Process.Signal(syscall.SIGTERM))
 	_ = writer.Wait()
 	release()
-	waitFor(t, "the upload ends", func() bool { return testFSOf(f.one).Files.Staging.Used() == 0 })
+	testenv.Until(t, "the upload ends", func() bool { return testFSOf(f.one).Files.Staging.Used() == 0 })
 	f.checkObject(t, "slow", []byte("content"))
 }
 
@@ -358,13 +313,13 @@ func TestFollow(t *testing.T) {
 		for _, line := range lines {
 			writeString(t, log, line)
 			want += line
-			waitFor(t, "the line is flushed", func() bool {
+			testenv.Until(t, "the line is flushed", func() bool {
 				testFSOf(f.one).Files.FlushOverdue(time.Now().Add(30 * time.Second))
 				stored, _ := f.Get("log")
 				return stored == want
 			})
 		}
-		waitFor(t, "the reader has "+want, func() bool {
+		testenv.Until(t, "the reader has "+want, func() bool {
 			more, err := io.ReadAll(tail)
 			ok(t, err)
 			got += string(more)

@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // waitCached waits until the kernel answers stat(2) of name from its cache. With ShortTTL, the
@@ -23,7 +24,7 @@ import (
 func (m *supervisedMount) waitCached(name string) {
 	m.Helper()
 	before := -1
-	waitFor(m.T, name+" is cached", func() bool {
+	testenv.Until(m.T, name+" is cached", func() bool {
 		_, err := os.Stat(m.at(name))
 		ok(m.T, err)
 		asked := m.command("stat-calls")
@@ -35,7 +36,7 @@ func (m *supervisedMount) waitCached(name string) {
 
 func (m *supervisedMount) waitUntil(name string, is func(os.FileInfo) bool) {
 	m.Helper()
-	waitFor(m.T, name+" has changed", func() bool {
+	testenv.Until(m.T, name+" has changed", func() bool {
 		info, err := os.Stat(m.at(name))
 		return err == nil && is(info)
 	})
@@ -46,7 +47,7 @@ func (m *supervisedMount) waitUntil(name string, is func(os.FileInfo) bool) {
 // without an invalidation.
 func (m *supervisedMount) waitGone(name string) {
 	m.Helper()
-	waitFor(m.T, name+" is gone", func() bool {
+	testenv.Until(m.T, name+" is gone", func() bool {
 		return unix.Statx(unix.AT_FDCWD, m.at(name), unix.AT_STATX_DONT_SYNC, 0, &unix.Statx_t{}) == unix.ENOENT
 	})
 }
@@ -61,7 +62,7 @@ func TestInvalidations(t *testing.T) {
 			f := m.reader("d/f")
 			m.waitCached("d/f")
 			ok(m.T, c.WriteFile(m.Context(), string(file), []byte("longer"), client.WithOverwrite()))
-			waitFor(m.T, "fstat shows the change", func() bool {
+			testenv.Until(m.T, "fstat shows the change", func() bool {
 				info, err := f.Stat()
 				return err == nil && info.Size() == 6
 			})
@@ -91,7 +92,7 @@ func TestInvalidations(t *testing.T) {
 			//
 			// The rename of "later" below serves as a barrier. Once the kernel has received the
 			// invalidation of "later", it has also received the invalidation of the directory.
-			waitFor(m.T, "fstat shows the change", func() bool {
+			testenv.Until(m.T, "fstat shows the change", func() bool {
 				info, err := d.Stat()
 				return err == nil && info.Mode().Perm() == 0o700
 			})
@@ -188,12 +189,12 @@ func TestNoLongTimeout(t *testing.T) {
 	wantStatus(t, fuse.OK, f.write(f.create(t, "unsent", 0).Fh, 0, "x"))
 	wantStatus(t, fuse.OK,
 		f.Link(nil, &fuse.LinkIn{InHeader: root, Oldnodeid: f.create(t, "linked", 0).NodeId}, "too", &fuse.EntryOut{}))
-	waitFor(t, "a file gets a lease", func() bool { return long("plain") })
+	testenv.Until(t, "a file gets a lease", func() bool { return long("plain") })
 	if long("unsent") || long("linked") {
 		t.Error("a dirty or hard-linked file got a long timeout")
 	}
 	wantStatus(t, fuse.OK, f.Rename(nil, &fuse.RenameIn{InHeader: root, Newdir: rootNode}, "plain", "moved"))
-	waitFor(t, "the new name is expired", func() bool { return len(kernel) > 0 && <-kernel == "moved" })
+	testenv.Until(t, "the new name is expired", func() bool { return len(kernel) > 0 && <-kernel == "moved" })
 	uncached, err := hostclient.On(host.NewReal(), client.Config{
 		Masters: masters, Identity: dfs.Identity{User: "root"},
 	})

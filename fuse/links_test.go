@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // linkCount returns st_nlink.
@@ -102,9 +104,7 @@ func TestWritersOfLinks(t *testing.T) {
 // TestLinkFromElsewhere checks that a user can use a link even if the file's other links are in a
 // directory that the user cannot search.
 func TestLinkFromElsewhere(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("switching users requires root")
-	}
+	testenv.NeedRoot(t)
 	point := mount(t, cluster(t), Options{AllowOther: true})
 	ok(t, os.Chmod(filepath.Dir(point), 0o755), os.Chmod(point, 0o755), os.Mkdir(point+"/pub", 0o777),
 		os.Chmod(point+"/pub", 0o777), os.Mkdir(point+"/private", 0o700))

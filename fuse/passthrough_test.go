@@ -23,8 +23,8 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/host/hosttest"
-	processes "github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // alwaysPassthrough makes every eligible file use passthrough from its first open.
@@ -74,7 +74,7 @@ func (l *passthroughTest) write(name, pattern string) (data []byte, reader *os.F
 	data = bytes.Repeat([]byte(pattern), 3<<20/len(pattern))
 	ok(l.T, os.WriteFile(filepath.Join(l.here, name), data, 0o644))
 	// Retry, because passthrough is refused while the worker is still using the file.
-	waitFor(l.T, name+" uses passthrough", func() bool {
+	testenv.Until(l.T, name+" uses passthrough", func() bool {
 		reader = l.open(name, os.O_RDONLY)
 		if l.usesPassthrough(name) {
 			return true
@@ -129,7 +129,7 @@ func (l *passthroughTest) checkFile(path string, want []byte) {
 func (l *passthroughTest) waitClosed(name string) {
 	l.Helper()
 	n := l.node(name)
-	waitFor(l.T, name+" is closed", func() bool { return infoOf(n).Handles == 0 })
+	testenv.Until(l.T, name+" is closed", func() bool { return infoOf(n).Handles == 0 })
 }
 
 // tryRelease makes one attempt to release a closed file's backing file.
@@ -142,7 +142,7 @@ func (l *passthroughTest) tryRelease(name string) {
 // waitReleased waits until a closed file's backing file is released.
 func (l *passthroughTest) waitReleased(name string) {
 	l.Helper()
-	waitFor(l.T, "the backing file of "+name+" is released", func() bool {
+	testenv.Until(l.T, "the backing file of "+name+" is released", func() bool {
 		l.f.Files.Backed.ReleaseIfIdle(content.Of(l.node(name)), time.Now().Add(time.Hour))
 		return !l.usesPassthrough(name)
 	})
@@ -249,7 +249,7 @@ func writtenByMap(l *passthroughTest) {
 	copy(want[100:], "the last word")
 	ok(l.T, unix.Munmap(mapped))
 	l.checkFile(l.here+"/map", want)
-	waitFor(l.T, "other mounts see it", func() bool {
+	testenv.Until(l.T, "other mounts see it", func() bool {
 		got, err := os.ReadFile(l.there + "/map")
 		return err == nil && bytes.Equal(got, want)
 	})
@@ -410,7 +410,7 @@ func noLeakedDescriptors(l *passthroughTest) {
 	l.waitReleased("one")
 	l.waitReleased("two")
 	ok(l.T, os.Remove(l.here+"/one"), os.Remove(l.here+"/two"))
-	waitFor(l.T, "the descriptors are closed", func() bool { return open() <= before })
+	testenv.Until(l.T, "the descriptors are closed", func() bool { return open() <= before })
 	if used := l.f.Files.Staging.Used(); used != 0 && len(l.f.Files.Backed.All()) == 0 {
 		l.Errorf("%d staging bytes are leaked", used)
 	}
@@ -439,12 +439,7 @@ func reopenedThroughProc(l *passthroughTest) {
 // TestPassthroughWithoutCluster checks that passthrough reads continue after the cluster has
 // stopped, and that the backing file is still released.
 func TestPassthroughWithoutCluster(t *testing.T) {
-	port, err := hosttest.FreePorts(clusterPorts)
-	ok(t, err)
-	cl, err := processes.StartCluster(host.NewReal(),
-		processes.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "512MiB"})
-	ok(t, err)
-	ok(t, cl.Ready(t.Context()))
+	cl, _ := nodetest.Cluster(t)
 	c, err := hostclient.On(host.NewReal(), client.Config{
 		Masters: cl.Masters(), Identity: dfs.Identity{User: "root"}, Timeout: time.Second,
 	})
@@ -484,7 +479,7 @@ func TestPassthroughAllSizes(t *testing.T) {
 			}
 			continue
 		}
-		waitFor(l.T, name+" uses passthrough", read)
+		testenv.Until(l.T, name+" uses passthrough", read)
 		before := c.Stats().BytesRead
 		if read(); c.Stats().BytesRead != before {
 			t.Errorf("%s: the daemon read a passthrough file", name)
@@ -532,7 +527,7 @@ func TestAdopted(t *testing.T) {
 func TestMapsInMemory(t *testing.T) {
 	dir, err := os.MkdirTemp("/dev/shm", "forebay-test-")
 	if err != nil {
-		t.Skip("tmpfs is unavailable: ", err)
+		testenv.Missing(t, "tmpfs is unavailable: %v", err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	t.Setenv("TMPDIR", dir)
@@ -619,13 +614,13 @@ func supersededWithoutLookup(l *passthroughTest) {
 	_, reader := l.write("former", "0123456789abcdef")
 	n := l.node("former")
 	ok(l.T, os.WriteFile(l.there+"/former", []byte("newer"), 0))
-	waitFor(l.T, "the node is superseded", func() bool {
+	testenv.Until(l.T, "the node is superseded", func() bool {
 		_, err := reader.Stat()
 		ok(l.T, err)
 		return n.Superseded.Load()
 	})
 	ok(l.T, reader.Close())
-	waitFor(l.T, "the backing file is released", func() bool {
+	testenv.Until(l.T, "the backing file is released", func() bool {
 		l.f.Files.Backed.ReleaseIfIdle(content.Of(n), time.Now().Add(time.Hour))
 		return infoOf(n).Backing == content.NoBacking
 	})
@@ -653,7 +648,7 @@ func truncateThroughProc(l *passthroughTest) {
 // truncateWithoutSpace checks that O_TRUNC needs no staging space for the old content.
 func truncateWithoutSpace(l *passthroughTest) {
 	ok(l.T, os.WriteFile(l.there+"/large", make([]byte, 12<<20), 0o644))
-	waitFor(l.T, "it uses passthrough", func() bool {
+	testenv.Until(l.T, "it uses passthrough", func() bool {
 		l.f.Files.Passthrough.ClearRetryDelays()
 		ok(l.T, l.open("large", os.O_RDONLY).Close())
 		return l.usesPassthrough("large")

@@ -16,15 +16,14 @@ import (
 	"github.com/forebay/forebay/fuse/internal/identity"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestPermissionsFollowPOSIX checks that a file's permissions are enforced at open and not on later
 // I/O, and that search permission is needed only on the directories that the caller's path
 // traverses.
 func TestPermissionsFollowPOSIX(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("switching users requires root")
-	}
+	testenv.NeedRoot(t)
 	c, _ := clusterOf(t, 1, 2)
 	point := mount(t, c[0], Options{AllowOther: true})
 	ok(t, os.Chmod(filepath.Dir(point), 0o755), os.Chmod(point, 0o755), os.Mkdir(point+"/team", 0o700))
@@ -179,9 +178,7 @@ func runUnprivileged(t *testing.T, dir, line string) (string, error) {
 // TestOtherUsers checks that with AllowOther each user has its own permissions and owns the files
 // that it creates.
 func TestOtherUsers(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("switching users requires root")
-	}
+	testenv.NeedRoot(t)
 	c := cluster(t)
 	point := mount(t, c, Options{AllowOther: true})
 	ok(t, os.Chmod(filepath.Dir(point), 0o755), os.Chmod(point, 0o755), os.Mkdir(point+"/all", 0o777),

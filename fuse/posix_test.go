@@ -17,6 +17,8 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/posixtest"
 	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // skippedPosixTests are the go-fuse cases that no file system passes or that take too long.
@@ -288,9 +290,7 @@ func TestPosixTablePassthrough(t *testing.T) {
 }
 
 func tables(t *testing.T, o Options, pattern string) {
-	if os.Geteuid() != 0 {
-		t.Skip("switching users requires root")
-	}
+	testenv.NeedRoot(t)
 	native := newSide(t, "the local disk", t.TempDir())
 	mounted := newSide(t, "the mount", mount(t, cluster(t), o))
 	files, err := filepath.Glob(pattern)
@@ -310,9 +310,7 @@ func tables(t *testing.T, o Options, pattern string) {
 
 // TestPosixReadOnly compares a dataset mount with a read-only bind mount of the local disk.
 func TestPosixReadOnly(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("switching users and bind mounts require root")
-	}
+	testenv.NeedRoot(t)
 	c := cluster(t)
 	disk, writable := t.TempDir(), mount(t, c, Options{})
 	for _, dir := range []string{disk, writable} {
@@ -321,7 +319,7 @@ func TestPosixReadOnly(t *testing.T) {
 	}
 	view := t.TempDir()
 	if err := unix.Mount(disk, view, "", unix.MS_BIND, ""); err != nil {
-		t.Skipf("this machine does not let us mount: %v", err)
+		testenv.Missing(t, "this machine does not let us mount: %v", err)
 	}
 	t.Cleanup(func() { ok(t, unix.Unmount(view, 0)) })
 	ok(t, unix.Mount("", view, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY, ""))

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // randomCallTemplates are the calls of TestPosixRandom. NAME is a file, OPEN a descriptor, AT an
@@ -92,9 +94,7 @@ func TestPosixRandomPassthrough(t *testing.T) {
 }
 
 func randomCalls(t *testing.T, o Options, calls []string) {
-	if os.Geteuid() != 0 {
-		t.Skip("the helper processes require root")
-	}
+	testenv.NeedRoot(t)
 	native := newSide(t, "the local disk", t.TempDir())
 	mounted := newSide(t, "the mount", mount(t, cluster(t), o))
 	for seed := range uint64(seeds) {

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestPrograms checks common access patterns of applications. Each case works in dir and verifies
@@ -308,7 +310,7 @@ func saveAsEditors(t *testing.T, dir, elsewhere string) {
 func TestRunningPrograms(t *testing.T) {
 	sleep, err := exec.LookPath("sleep")
 	if err != nil {
-		t.Skip("there is no program to run")
+		testenv.Missing(t, "there is no program to run")
 	}
 	code, err := os.ReadFile(sleep)
 	ok(t, err)

@@ -1,11 +1,14 @@
+//go:build integration
+
 package fuse
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // script is a shell script. It starts in an empty directory of a mount, and $TMP is on the local
@@ -82,11 +85,7 @@ func TestRealPrograms(t *testing.T) {
 	point := mount(t, cluster(t), Options{})
 	for name, s := range scripts {
 		t.Run(name, func(t *testing.T) {
-			for _, program := range strings.Fields(s.needs) {
-				if _, err := exec.LookPath(program); err != nil {
-					t.Skipf("%s is not installed here", program)
-				}
-			}
+			testenv.NeedPrograms(t, strings.Fields(s.needs)...)
 			dir := filepath.Join(point, strings.ReplaceAll(name, " ", "-"))
 			ok(t, os.Mkdir(dir, 0o755))
 			cmd := shellIn(t.Context(), dir, "set -e\n"+s.lines)

@@ -28,6 +28,7 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // supervisorHelper is the environment variable that makes the test binary act as a supervisor or
@@ -163,7 +164,7 @@ func mountSupervised(t *testing.T, c *client.Client, plan daemonConfig) *supervi
 		t.Skip("slow: mounts through the kernel")
 	}
 	if os.Geteuid() != 0 || syscall.Access("/dev/fuse", 6) != nil {
-		t.Skip("requires root and /dev/fuse")
+		testenv.Missing(t, "requires root and /dev/fuse")
 	}
 	plan.Point, plan.Staging, plan.Root = t.TempDir(), t.TempDir(), dfs.Path("/"+t.Name())
 	text, err := json.Marshal(plan)
@@ -336,7 +337,7 @@ func killedInNotify(m *supervisedMount) {
 	go func() { removed <- unix.Unlink(m.at("f")) }()
 	m.command("notify")
 	waits := 0
-	waitFor(m.T, "a thread waits", func() bool {
+	testenv.Until(m.T, "a thread waits", func() bool {
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", m.pid))
 		for _, thread := range threads {
 			if text, _ := os.ReadFile(thread); bytes.Contains(text, []byte(") D ")) {
@@ -388,7 +389,7 @@ func passthroughSurvives(m *supervisedMount) {
 	t, want := m.T, strings.Repeat("data", 1<<10)
 	writeFile(t, m.at("f"), want)
 	var reader *os.File
-	waitFor(m.T, "it uses passthrough", func() bool {
+	testenv.Until(m.T, "it uses passthrough", func() bool {
 		reader = m.reader("f")
 		return m.command("backing-files") == 1 || reader.Close() != nil
 	})
@@ -447,7 +448,7 @@ func killedAtWork(m *supervisedMount) {
 	}
 	for range deaths {
 		before := turns.Load()
-		waitFor(m.T, "the applications make progress", func() bool { return turns.Load() > before+1 || stop.Load() })
+		testenv.Until(m.T, "the applications make progress", func() bool { return turns.Load() > before+1 || stop.Load() })
 		m.kill()
 	}
 	end()

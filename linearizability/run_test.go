@@ -9,30 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/linearizability/checker"
 	"github.com/forebay/forebay/linearizability/history"
-	"github.com/forebay/forebay/system/node/nodetest"
 )
-
-// TestShortRun checks a short history of three real masters with at least one fault.
-func TestShortRun(t *testing.T) {
-	var file bytes.Buffer
-	cfg := Config{
-		Binary: nodetest.Binary(t), Masters: 3, Groups: 2, Clients: 3, Duration: 3500 * time.Millisecond, Seed: 5,
-	}
-	if err := Run(t.Context(), cfg, &file); err != nil {
-		t.Fatal(err)
-	}
-	h, err := history.Read(&file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r := checker.Check(h, checker.Config{})
-	if r.Verdict != checker.Linearizable || r.Trees.OK == 0 || r.Keys.OK == 0 || r.CLI.All == r.CLI.Unknown ||
-		len(h.Faults) == 0 {
-		t.Errorf("%+v", r)
-	}
-}
 
 // TestDeadMasters checks that a run whose masters exit fails with the seed and the log directory,
 // and still writes a valid history.

@@ -9,13 +9,34 @@ permissions:
   contents: read
 
 jobs:
-  ci:
+  # The Makefile lists the suites, so that a new one cannot be forgotten here.
+  list:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: echo "suites=$(make -s suites | jq -Rc 'split(" ")')" >>"$GITHUB_OUTPUT"
+
+  suite:
+    name: make ${{ matrix.suite }}
+    needs: list
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: ${{ fromJSON(needs.list.outputs.suites) }}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
-      # The FUSE and ownership tests need root.
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 17
+      - uses: mamba-org/setup-micromamba@v2
+      # The FUSE and ownership tests need root. GitHub sets CI=true, so a missing tool is a failure.
+      - run: sudo --preserve-env env "PATH=$PATH" make ${{ matrix.suite }}

@@ -5,7 +5,7 @@
 // Alluxio's Raft port binds 0.0.0.0 whatever is configured, so the caller must run in a network
 // namespace that has only loopback:
 //
-//	bench/alluxio/install .bin/alluxio
+//	.ci/install/alluxio .bin/alluxio
 //	export FOREBAY_ALLUXIO=$PWD/.bin/alluxio
 //	unshare -n sh -c 'ip link set lo up; go test ./bench/alluxio'
 package alluxio
@@ -33,7 +33,7 @@ func Check(install string) error {
 	// The install script writes lib/pom.xml last.
 	for _, name := range []string{"jdk/bin/java", "jdk/bin/javac", "lib/pom.xml"} {
 		if _, err := os.Stat(filepath.Join(install, name)); err != nil {
-			return fmt.Errorf("alluxio is not installed in %q: run bench/alluxio/install: %w", install, err)
+			return fmt.Errorf("alluxio is not installed in %q: run .ci/install/alluxio: %w", install, err)
 		}
 	}
 	interfaces, err := net.Interfaces()

@@ -1,3 +1,5 @@
+//go:build integration
+
 package alluxio
 
 import (
@@ -21,6 +23,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 	"github.com/forebay/forebay/workloads/content"
 )
@@ -30,10 +33,10 @@ import (
 func TestCluster(t *testing.T) {
 	install := os.Getenv("FOREBAY_ALLUXIO")
 	if install == "" {
-		t.Skip("needs Alluxio: run bench/alluxio/install DIR, and set FOREBAY_ALLUXIO to DIR")
+		testenv.Missing(t, "needs Alluxio: run .ci/install/alluxio DIR, and set FOREBAY_ALLUXIO to DIR")
 	}
 	if err := Check(install); err != nil {
-		t.Skip(err)
+		testenv.Missing(t, "%v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()

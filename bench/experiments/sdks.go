@@ -23,7 +23,7 @@ import (
 	"github.com/forebay/forebay/workloads/olap"
 )
 
-// sdkFile returns the path of a file that system/sdk/testdata/install has installed.
+// sdkFile returns the path of a file that .ci/install/sdk has installed.
 func sdkFile(name string) (string, error) {
 	path := filepath.Join(os.Getenv("FOREBAY_SDKS"), name)
 	if _, err := os.Stat(path); err != nil {

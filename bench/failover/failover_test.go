@@ -3,7 +3,6 @@ package failover
 import (
 	"context"
 	"errors"
-	"io"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -130,20 +129,6 @@ func TestSleep(t *testing.T) {
 	}
 	if err := sleep(t.Context(), -time.Second); err != nil {
 		t.Errorf("negative duration: %v", err)
-	}
-}
-
-// TestRun kills one leader and checks that the report is consistent.
-func TestRun(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	r, err := Run(ctx, Config{Binary: nodetest.Binary(t), Kills: 1, Method: Kill, Writers: 2, Seed: 1, Out: io.Discard})
-	if err != nil {
-		t.Fatal(err)
-	}
-	d := r.Events[0]
-	if r.Acknowledged < 10 || d.Leader == d.Next || d.Terms == 0 || d.Gap <= 0 || d.Worst < d.Gap || d.Rejoin <= 0 {
-		t.Errorf("report %+v", r)
 	}
 }
 

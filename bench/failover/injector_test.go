@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestLongestGap checks the boundaries of the range, and ranges without any value.
@@ -65,7 +66,7 @@ func TestFailMethods(t *testing.T) {
 		if same := n.PID() == before; !n.Running() || same != (method == Pause) {
 			t.Errorf("%s: PID is %d, was %d", method, n.PID(), before)
 		}
-		if nodetest.Stopped(t, n.PID()) {
+		if testenv.Stopped(t, n.PID()) {
 			t.Errorf("%s: the process is still stopped", method)
 		}
 	}

@@ -38,7 +38,7 @@ func TestTrends(t *testing.T) {
 			all = append(all, Sample{elapsed, tt.resource, "master", tt.use(elapsed.Minutes())})
 		}
 		r := &run{Config: Config{Duration: time.Hour}, report: Report{Samples: all}}
-		if err := r.judge(nil); (err != nil) != tt.grows {
+		if err := r.judgeResources(); (err != nil) != tt.grows {
 			t.Errorf("%s: %v, want an error: %v", tt.name, err, tt.grows)
 		}
 	}

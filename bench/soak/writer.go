@@ -12,6 +12,7 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+	"sync"
 )
 
 // version identifies the content of a file. The zero value stands for a file that does not exist.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package testbed
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/workloads"
 )
 
@@ -56,7 +58,7 @@ func load(t *testing.T, name string) *workloads.Workload {
 // open returns a testbed, and checks at the end of the test that it leaves no files.
 func open(t *testing.T) (*Testbed, *harness.Result) {
 	r, dir := harness.New("test", nil, nil), t.TempDir()
-	b, err := New(Config{Binary: nodetest.Binary(t), Dir: dir}, r)
+	b, err := New(Config{Binary: testenv.Forebay(t), Dir: dir}, r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,15 +107,17 @@ func TestEveryWorkloadOnEveryTarget(t *testing.T) {
 }
 
 // TestEveryRunStartsCold checks the store's counts: in each run, a cache reads the whole data set
-// in the first epoch and nothing in the second. Peers that are not installed are skipped.
-func TestEveryRunStartsCold(t *testing.T) {
+// in the first epoch and nothing in the second.
+func TestEveryRunStartsCold(t *testing.T) { checkColdStarts(t, Direct, Forebay, FUSE, Simulated) }
+
+func checkColdStarts(t *testing.T, kinds ...Kind) {
 	b, r := open(t)
 	w := load(t, "tf-small-files")
 	_, bytes, _ := w.Size()
-	for _, kind := range []Kind{Direct, Forebay, FUSE, Rclone, S3FS, Simulated} {
+	for _, kind := range kinds {
 		t.Run(string(kind), func(t *testing.T) {
 			if err := b.Available(Of(kind)); err != nil {
-				t.Skip(err)
+				testenv.Missing(t, "%v", err)
 			}
 			if err := b.Run(t.Context(), 2, false, Trial{Workload: w, System: Of(kind)}); err != nil {
 				t.Fatal(err)
@@ -229,16 +233,4 @@ func TestMissingPeer(t *testing.T) {
 	if bars := r.Panel("", "create", 0, "files_per_s").Bars; len(bars) != 2 || !bars[1].Missing {
 		t.Errorf("the bars are %+v", bars)
 	}
-}
-
-// FuzzParse checks that no target makes Parse panic, and that every accepted target has a name.
-func FuzzParse(f *testing.F) {
-	for _, spec := range []string{"a=direct", "/a=b", "forebay://a:1,b:2/c", "x=s3://b/p?endpoint=http://h:1"} {
-		f.Add(spec)
-	}
-	f.Fuzz(func(t *testing.T, spec string) {
-		if s, err := Parse(spec); err == nil && s.Name == "" {
-			t.Errorf("%q has no name", spec)
-		}
-	})
 }

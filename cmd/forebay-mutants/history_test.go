@@ -1,3 +1,5 @@
+//go:build e2e
+
 package main
 
 import (
@@ -42,9 +44,6 @@ var changes = []struct{ name, file, find, replace string }{
 // to that code must alter the hash of a simulated run, and rebuilding the unchanged code must not.
 // Use -count=1, because the test cache does not notice changes to the production code.
 func TestProductionCodeRuns(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
 	root, err := filepath.Abs(filepath.Join("..", ".."))
 	if err != nil {
 		t.Fatal(err)

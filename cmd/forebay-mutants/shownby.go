@@ -56,7 +56,8 @@ func runTest(ctx context.Context, root, dir string, m *mutant) (verdict, error) 
 	binary := filepath.Join(dir, m.Name+".test")
 	defer removeBinary(binary)
 	run := func(m *mutant, s testRef) (verdict, error) {
-		if err := goWithOverlay(ctx, root, m, []string{"test", "-c", "-vet=off", "-o", binary}, s.Package); err != nil {
+		compile := []string{"test", "-c", "-vet=off", "-tags=e2e", "-o", binary}
+		if err := goWithOverlay(ctx, root, m, compile, s.Package); err != nil {
 			return verdict{}, err
 		}
 		return runTestBinary(ctx, binary, filepath.Join(root, filepath.FromSlash(s.Package)), s.Test, testLimit)

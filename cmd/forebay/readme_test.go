@@ -1,3 +1,5 @@
+//go:build e2e
+
 package main
 
 import (
@@ -212,9 +214,6 @@ func contains(parts ...string) func(r *readme, line string) {
 // TestQuickStart runs every command in the README's quick start and checks its effect. A command
 // for which the test has no check is a failure, so the README cannot change unnoticed.
 func TestQuickStart(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
 	r := newReadme(t)
 	defer r.interrupt()
 	const read = "for i in $(seq 25); do FOREBAY_CLIENT_LOCAL=false forebay fs cat $(yes /go/src/net/net.go | head) " +

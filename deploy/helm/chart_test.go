@@ -1,4 +1,4 @@
-//go:build linux
+//go:build integration && linux
 
 // Package helm has no code. Its tests install the chart on a real API server, and run its pods as
 // processes in network namespaces.
@@ -27,23 +27,13 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/forebay/forebay/system/security/pki"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-func eventually(t *testing.T, what string, try func() error) {
-	t.Helper()
-	deadline := time.Now().Add(90 * time.Second)
-	for err := try(); err != nil; err = try() {
-		if time.Now().After(deadline) {
-			t.Fatalf("waiting for %s: %v", what, err)
-		}
-		time.Sleep(200 * time.Millisecond)
 	}
 }
 
@@ -106,13 +96,12 @@ func (k *kubernetes) run(t *testing.T, argv ...string) string {
 func startKubernetes(t *testing.T) *kubernetes {
 	tools := os.Getenv("FOREBAY_KUBERNETES")
 	if tools == "" {
-		t.Skip("needs root and the programs of Kubernetes: run make test-chart")
+		testenv.Missing(t, "needs root and the programs of Kubernetes: run make test-chart")
 	}
 	k := &kubernetes{dir: t.TempDir()}
 	k.binary = k.path("bin/forebay")
 	must(t, errors.Join(os.Mkdir(k.path("bin"), 0o755), os.Mkdir(k.path("root"), 0o755)))
-	// This is nodetest.Binary, whose package would make the test link the whole system.
-	_, err := output(exec.Command("go", "run", "-exec", "cp", "github.com/forebay/forebay/cmd/forebay", k.binary))
+	_, err := output(exec.Command("cp", testenv.Forebay(t), k.binary))
 	must(t, err)
 	k.chart, err = filepath.Abs("forebay")
 	must(t, err)
@@ -144,7 +133,7 @@ current-context: c`), 0o600)))
 		must(t, cmd.Start())
 		t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
 	}
-	eventually(t, "the API server", func() error {
+	testenv.EventuallyWithin(t, 90*time.Second, "the API server", func() error {
 		_, err := fetch(&tls.Config{InsecureSkipVerify: true}, "GET", "https://127.0.0.1:6443/readyz", "secret", "")
 		if log, _ := os.ReadFile(k.path("kube-apiserver.log")); err != nil {
 			return fmt.Errorf("%w\n%s", err, log[max(0, len(log)-2000):])
@@ -239,7 +228,7 @@ func (k *kubernetes) testTLS(t *testing.T) {
 	r.start("DaemonSet/forebay-worker", "worker-a", "a")
 	gateway := r.start("Deployment/forebay-gateway", "gateway", "a")
 	first := r.start(masters, "forebay-master-0", "a")
-	eventually(t, "the first master", func() error {
+	testenv.EventuallyWithin(t, 90*time.Second, "the first master", func() error {
 		return first.probe(first.main().StartupProbe, first.main().LivenessProbe)
 	})
 	if first.probe(first.main().ReadinessProbe) == nil {
@@ -265,7 +254,7 @@ func (k *kubernetes) testTLS(t *testing.T) {
 	files := "https://" + gateway.address("rest") + "/api/v1/files?path="
 	throughGateway := func(path string) {
 		t.Helper()
-		eventually(t, "the gateway", func() error {
+		testenv.EventuallyWithin(t, 90*time.Second, "the gateway", func() error {
 			_, err := fetch(https, "PUT", files+path, token, path)
 			return err
 		})
@@ -316,7 +305,7 @@ func (k *kubernetes) testInsecure(t *testing.T) {
 	r.refresh()
 	for _, id := range []string{"small-forebay-master-1", "small-forebay-master-2"} {
 		r.start(masters, id, "b")
-		eventually(t, "a new master", func() error {
+		testenv.EventuallyWithin(t, 90*time.Second, "a new master", func() error {
 			_, err := admin.exec("forebay", "admin", "journal", "quorum", "add", id,
 				id+".small-forebay-master.insecure.svc.cluster.local:19997")
 			return err
@@ -335,7 +324,7 @@ func (k *kubernetes) testInsecure(t *testing.T) {
 // waitHealthy waits until the cluster has the given number of workers, and doctor finds no problem.
 func (p *pod) waitHealthy(workers int) {
 	p.t.Helper()
-	eventually(p.t, "a healthy cluster", func() error {
+	testenv.EventuallyWithin(p.t, 90*time.Second, "a healthy cluster", func() error {
 		var list []any
 		text, err := p.exec("sh", "-ec", "forebay --timeout 5s admin doctor >&2; forebay worker ls --json")
 		if err == nil && (json.Unmarshal([]byte(text), &list) != nil || len(list) != workers) {
@@ -419,7 +408,7 @@ func (r *release) checkCSI() {
 	dial := func(socket string) *grpc.ClientConn {
 		link := r.path(fmt.Sprint(len(socket), ".sock")) // The path of a socket has at most 107 bytes.
 		must(t, os.Symlink(socket, link))
-		eventually(t, "a CSI socket", func() error { _, err := os.Stat(link); return err })
+		testenv.EventuallyWithin(t, 90*time.Second, "a CSI socket", func() error { _, err := os.Stat(link); return err })
 		conn, err := grpc.NewClient("unix://"+link, grpc.WithTransportCredentials(insecure.NewCredentials()))
 		must(t, err)
 		t.Cleanup(func() { conn.Close() })

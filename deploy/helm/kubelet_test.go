@@ -1,4 +1,4 @@
-//go:build linux
+//go:build integration && linux
 
 package helm
 
@@ -17,6 +17,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // This file stands in for the kubelet, the container engine and the cluster's DNS. Each pod gets a
@@ -418,7 +420,7 @@ func (r *release) waitReady() {
 	r.t.Helper()
 	for _, p := range r.pods {
 		c := p.main()
-		eventually(r.t, "the probes", func() error {
+		testenv.EventuallyWithin(r.t, 90*time.Second, "the probes", func() error {
 			return p.probe(c.StartupProbe, c.LivenessProbe, c.ReadinessProbe)
 		})
 	}

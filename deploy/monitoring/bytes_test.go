@@ -1,3 +1,5 @@
+//go:build e2e
+
 package monitoring
 
 import (
@@ -9,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // workerMetric returns the sum of the worker's series that begin with prefix.
@@ -45,7 +48,7 @@ func TestWorkerBytes(t *testing.T) {
 		_, err := f.ReadAt(make([]byte, 10), 0)
 		must(t, err)
 	}
-	eventually(t, 30*time.Second, func() error {
+	testenv.EventuallyWithin(t, 30*time.Second, "short-circuit reads are counted", func() error {
 		if got := c.workerMetric(t, local) - size; got != 10*reads {
 			return fmt.Errorf("%d reads of 10 bytes count as %v bytes", reads, got)
 		}
@@ -57,7 +60,7 @@ func TestWorkerBytes(t *testing.T) {
 		must(t, c.client.WriteFile(ctx, fmt.Sprint("/", i), make([]byte, fileSize),
 			client.WithWriteType(dfs.WriteMustCache)))
 	}
-	eventually(t, 30*time.Second, func() error {
+	testenv.EventuallyWithin(t, 30*time.Second, "unevictable bytes are counted", func() error {
 		if got := c.workerMetric(t, "tier_unevictable_bytes"); got != files*fileSize {
 			return fmt.Errorf("%v bytes are unevictable, want %d", got, files*fileSize)
 		}

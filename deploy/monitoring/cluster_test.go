@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Package monitoring has no code. Its tests check the alerts, the dashboard and the traces against
 // real processes.
 package monitoring
@@ -21,8 +23,8 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/host/hosttest"
-	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // cluster is a real cluster with one worker and a gateway.
@@ -45,7 +47,7 @@ func must(t *testing.T, err error) {
 
 func startCluster(t *testing.T, masters int, env ...string) *cluster {
 	t.Helper()
-	c := &cluster{binary: nodetest.Binary(t), dir: t.TempDir(), env: env}
+	c := &cluster{binary: testenv.Forebay(t), dir: t.TempDir(), env: env}
 	c.under = filepath.Join(c.dir, "under")
 	must(t, os.MkdirAll(filepath.Join(c.under, "bucket"), 0o755))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -112,18 +114,4 @@ func freeAddress(t *testing.T) string {
 	port, err := hosttest.FreePorts(1)
 	must(t, err)
 	return fmt.Sprint("127.0.0.1:", port)
-}
-
-// eventually polls check until it returns nil.
-func eventually(t *testing.T, limit time.Duration, check func() error) {
-	t.Helper()
-	ticker := time.NewTicker(200 * time.Millisecond)
-	defer ticker.Stop()
-	for deadline := time.Now().Add(limit); ; <-ticker.C {
-		if err := check(); err == nil {
-			return
-		} else if time.Now().After(deadline) {
-			t.Fatalf("after %v: %v", limit, err)
-		}
-	}
 }

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package monitoring
 
 import (
@@ -16,6 +18,8 @@ import (
 	"github.com/minio/minio-go/v7"
 	otlp "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // collector receives spans by OTLP over HTTP.
@@ -92,7 +96,7 @@ func TestTraces(t *testing.T) {
 	_, err = io.Copy(io.Discard, object)
 	must(t, err)
 
-	eventually(t, 20*time.Second, func() error {
+	testenv.EventuallyWithin(t, 20*time.Second, "the spans arrive", func() error {
 		got := received.chains()
 		for _, want := range []string{
 			"cli: forebay fs cat > cli: client get_status > master: Execute > master: store stat",

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build integration && linux
 
 package csi
 
@@ -28,8 +28,8 @@ import (
 
 	"github.com/forebay/forebay/fuse/csi/mounter"
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // driver is a cluster with TLS and the three processes of the CSI driver. The test plays the
@@ -42,17 +42,6 @@ type driver struct {
 	processes            map[string]*exec.Cmd // by subcommand
 	spec.ControllerClient
 	spec.NodeClient
-}
-
-func eventually(t *testing.T, what string, try func() error) {
-	t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for err := try(); err != nil; err = try() {
-		if time.Now().After(deadline) {
-			t.Fatalf("waiting for %s: %v", what, err)
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
 }
 
 func wantCode(t *testing.T, what string, err error, want codes.Code) {
@@ -70,9 +59,9 @@ func random(n int) []byte {
 
 func startDriver(t *testing.T) *driver {
 	if os.Getenv("FOREBAY_CSI_SANITY") == "" {
-		t.Skip("needs root and csi-sanity: run make test-csi")
+		testenv.Missing(t, "needs root and csi-sanity: run make test-csi")
 	}
-	d := &driver{binary: nodetest.Binary(t), dir: t.TempDir(), processes: map[string]*exec.Cmd{}}
+	d := &driver{binary: testenv.Forebay(t), dir: t.TempDir(), processes: map[string]*exec.Cmd{}}
 	must(t, os.Chmod(filepath.Dir(d.dir), 0o755))
 	d.kubelet = d.path("kubelet")
 	must(t, errors.Join(os.Mkdir(d.kubelet, 0o755), os.Mkdir(d.path("under"), 0o755)))
@@ -146,7 +135,7 @@ func (d *driver) count(name, text string) int {
 // waitForLog waits until the log of a process contains text more than n times.
 func (d *driver) waitForLog(t *testing.T, name, text string, n int) {
 	t.Helper()
-	eventually(t, "the "+name, func() error {
+	testenv.EventuallyWithin(t, time.Minute, "the "+name, func() error {
 		if d.count(name, text) <= n {
 			return fmt.Errorf("its log lacks %q", text)
 		}
@@ -559,7 +548,7 @@ func (d *driver) testPodKilled(t *testing.T) {
 	must(t, v.unpublish(target))
 	unstaged := make(chan error, 1)
 	go func() { unstaged <- v.unstage() }()
-	eventually(t, "the unmount", func() error {
+	testenv.EventuallyWithin(t, time.Minute, "the unmount", func() error {
 		if mounts, _ := mountinfo.GetMounts(mountinfo.FSTypeFilter("fuse.forebay")); len(mounts) > 0 {
 			return errors.New("the volume is mounted")
 		}
@@ -594,7 +583,7 @@ func (d *driver) testMounterKilled(t *testing.T) {
 		wantCode(t, "staging without a mounter", v.stage(), codes.Unavailable)
 		d.start(t, "mounter")
 		for _, dir := range []string{writer, reader, inPod} {
-			eventually(t, "the restored mount", func() error {
+			testenv.EventuallyWithin(t, time.Minute, "the restored mount", func() error {
 				got, err := os.ReadFile(dir + "/file")
 				if string(got) != "flushed" {
 					return fmt.Errorf("%s has %q, %v", dir, got, err)

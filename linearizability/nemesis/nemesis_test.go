@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/linearizability/history"
-	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // fakeCluster returns a nemesis whose masters are processes that only sleep.
@@ -81,7 +81,7 @@ func TestEveryFaultIsHealed(t *testing.T) {
 		}
 		others := 0
 		for i, m := range masters {
-			if !m.Running() || nodetest.Stopped(t, m.PID()) {
+			if !m.Running() || testenv.Stopped(t, m.PID()) {
 				t.Errorf("%s leaves %s not running", fault, m.Name)
 			}
 			if m.PID() != before[i] {

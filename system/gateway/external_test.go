@@ -1,3 +1,5 @@
+//go:build integration
+
 package gateway_test
 
 import (
@@ -9,16 +11,18 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // The tests in this file run other projects' clients and test suites. make test-s3, test-webhdfs
-// and test-rest install those with testdata/install.
+// and test-rest install those with .ci/install/clients.
 
 // tools returns the directory of the installed clients, or skips the test.
 func tools(t *testing.T, target string) string {
 	dir := os.Getenv("FOREBAY_CLIENTS")
 	if dir == "" {
-		t.Skipf("it needs other projects' clients: run make %s", target)
+		testenv.Missing(t, "it needs other projects' clients: run make %s", target)
 	}
 	return dir
 }
@@ -92,7 +96,7 @@ func TestS3Suite(t *testing.T) {
 	tools(t, "test-s3")
 	f := start(t, 1)
 	root := f.newUser("root")
-	out, _ := f.command(root, os.Getenv("FOREBAY_VERSITYGW"), "test", "--access", root.key.ID,
+	out, _ := f.command(root, testenv.Versitygw(t), "test", "--access", root.key.ID,
 		"--secret", root.key.Secret,
 		"--endpoint", "http://"+f.gateway.S3, "full-flow").CombinedOutput() // It fails because of the exclusions.
 	lines := func(file string) []string {

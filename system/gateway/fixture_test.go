@@ -1,16 +1,15 @@
+//go:build e2e
+
 package gateway_test
 
 import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
-	"fmt"
 	"io"
 	"math/rand/v2"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -26,31 +25,14 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // The tests of this package run real processes, and talk to them with real clients.
 
-// binary is the path of the forebay binary.
-var binary string
-
 func TestMain(m *testing.M) {
 	remotestore.RunIfChild()
-	if flag.Parse(); testing.Short() {
-		return
-	}
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "forebay-bin-")
-		if err != nil {
-			panic(err)
-		}
-		defer os.RemoveAll(dir)
-		binary = filepath.Join(dir, "forebay")
-		if out, err := exec.Command("go", "run", "-exec", "cp", // See nodetest.Binary.
-			"github.com/forebay/forebay/cmd/forebay", binary).CombinedOutput(); err != nil {
-			panic(fmt.Sprintf("build forebay: %v\n%s", err, out))
-		}
-		return m.Run()
-	}())
+	os.Exit(m.Run())
 }
 
 // fixture is a cluster with a gateway, whose bucket "data" anyone may write to.
@@ -80,13 +62,14 @@ func start(t *testing.T, masters int, settings ...string) *fixture {
 // startCluster is like start, for a cluster of the size that cfg gives.
 func startCluster(t *testing.T, timeout time.Duration, cfg testcluster.Config, settings ...string) *fixture {
 	t.Helper()
+	cfg.Binary = testenv.Forebay(t)
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	t.Cleanup(cancel)
 	dir := t.TempDir()
 	f := &fixture{T: t, ctx: ctx, under: filepath.Join(dir, "under")}
 	f.ok(os.Mkdir(f.under, 0o755))
 	var err error
-	cfg.Binary, cfg.Dir, cfg.RootURI, cfg.TLS = binary, dir, f.under, true
+	cfg.Dir, cfg.RootURI, cfg.TLS = dir, f.under, true
 	cfg.Env = append(cfg.Env, "FOREBAY_SECURITY_MOUNTS="+os.TempDir()+",s3://,http://,synthetic://")
 	f.cluster, err = testcluster.Start(cfg)
 	f.ok(err)
@@ -252,18 +235,6 @@ func (f *fixture) expect(r response, status int, parts ...string) response {
 			r.Request.Method, r.Request.URL.RequestURI(), r.StatusCode, r.body, status, parts)
 	}
 	return r
-}
-
-// eventually waits until done reports true.
-func (f *fixture) eventually(what string, done func() bool) {
-	f.Helper()
-	for deadline, tick := time.After(time.Minute), time.Tick(20*time.Millisecond); !done(); {
-		select {
-		case <-deadline:
-			f.Fatalf("timed out waiting until %s", what)
-		case <-tick:
-		}
-	}
 }
 
 // stored returns the names in a directory of the root's under store.

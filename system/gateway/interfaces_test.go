@@ -1,3 +1,5 @@
+//go:build e2e
+
 package gateway_test
 
 import (
@@ -13,6 +15,8 @@ import (
 
 	"github.com/anishathalye/porcupine"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestEveryInterfaceReadsEveryOther writes one file through each interface in turn, and reads each
@@ -174,7 +178,7 @@ func TestConditionalPutsHaveOneWinner(t *testing.T) {
 		}
 		if kill {
 			f.ok(leader.Start())
-			f.eventually("the old leader has caught up", func() bool { return f.cluster.CaughtUp(f.ctx, leader) })
+			testenv.UntilWithin(f, time.Minute, "the old leader has caught up", func() bool { return f.cluster.CaughtUp(f.ctx, leader) })
 		}
 	}
 	if result := porcupine.CheckOperationsTimeout(objectModel, history, time.Minute); result != porcupine.Ok {

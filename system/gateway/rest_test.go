@@ -1,3 +1,5 @@
+//go:build e2e
+
 package gateway_test
 
 import (
@@ -9,6 +11,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // step is a request, and the status and text that its response must have.
@@ -115,7 +120,7 @@ func TestRESTAdministration(t *testing.T) {
 		step{"GET /mounts", "", 200, `"syncInterval":"5s"`},
 		step{"POST /jobs", `{"kind":"load","paths":["/m"]}`, 201, `"id":1`},
 	)
-	f.eventually("the job is done", func() bool {
+	testenv.UntilWithin(f, time.Minute, "the job is done", func() bool {
 		return strings.Contains(f.call(root, "GET /api/v1/jobs?finished=true", nil).body, `"state":"done"`)
 	})
 	f.run(root, "/api/v1",
@@ -144,7 +149,7 @@ func TestRESTState(t *testing.T) {
 		step{"POST /jobs", `{"kind":"setattr","paths":["/data/d"]}`, 422, "needs attributes"},
 		step{"POST /jobs", `{"kind":"setattr","paths":["/data/d"],"attributes":{"pinned":true}}`, 201, ""},
 	)
-	f.eventually("the job has pinned the file", func() bool {
+	testenv.UntilWithin(f, time.Minute, "the job has pinned the file", func() bool {
 		return strings.Contains(f.call(f.alice, "GET /api/v1/status?path=/data/d/f", nil).body, `"pinned":true`)
 	})
 	f.run(root, "/api/v1",

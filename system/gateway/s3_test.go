@@ -1,3 +1,5 @@
+//go:build e2e
+
 package gateway_test
 
 import (
@@ -30,6 +32,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestS3Objects checks the life of an object with aws-sdk-go-v2.
@@ -279,7 +282,7 @@ func TestS3UploadsExpire(t *testing.T) {
 	part := &s3.UploadPartInput{Bucket: u.Bucket, Key: u.Key, UploadId: u.UploadId, PartNumber: new(int32(1))}
 	f.ok(errorOf(c.UploadPart(f.ctx, part)))
 	f.addGateway("g2", "gateway.s3.expiry=1s")
-	f.eventually("the upload has expired", func() bool {
+	testenv.UntilWithin(f, time.Minute, "the upload has expired", func() bool {
 		out, err := c.ListMultipartUploads(f.ctx, &s3.ListMultipartUploadsInput{Bucket: u.Bucket})
 		return err == nil && len(out.Uploads) == 0
 	})
@@ -349,7 +352,7 @@ func TestS3Refusals(t *testing.T) {
 	f.expect(f.send("PUT", strings.Replace(presign("j", time.Hour), "/j?", "/k?", 1), []byte("x")), 403,
 		"SignatureDoesNotMatch")
 	brief := presign("k", time.Second)
-	f.eventually("the URL has expired", func() bool {
+	testenv.UntilWithin(f, time.Minute, "the URL has expired", func() bool {
 		return strings.Contains(f.send("PUT", brief, old).body, "expired")
 	})
 
@@ -364,7 +367,7 @@ func TestS3Refusals(t *testing.T) {
 		}
 	}
 	f.holds("/data/k", old)
-	f.eventually("the aborted writes are gone", func() bool {
+	testenv.UntilWithin(f, time.Minute, "the aborted writes are gone", func() bool {
 		_, err := f.root.Stat(f.ctx, "/data/new/k")
 		page, _ := c.ListObjectsV2(f.ctx, &s3.ListObjectsV2Input{Bucket: new(bucket), Prefix: new("new/k")})
 		return dfs.IsKind(err, dfs.NotFound) && len(page.Contents) == 0
@@ -421,7 +424,7 @@ func TestAccess(t *testing.T) {
 		t.Errorf("%d protocols serve anonymous requests by default", n)
 	}
 	f.ok(f.store.AddPublic(f.ctx, "/data/open"))
-	f.eventually("the path is public", func() bool { return readable(anonymous, "open/a") == 3 })
+	testenv.UntilWithin(f, time.Minute, "the path is public", func() bool { return readable(anonymous, "open/a") == 3 })
 	for _, key := range []string{"open/private", "open/link", "opened", "closed/a", "open/../closed/a"} {
 		if n := readable(anonymous, key); n != 0 {
 			t.Errorf("%d protocols serve %s to anyone", n, key)
@@ -437,7 +440,7 @@ func TestAccess(t *testing.T) {
 	}
 	f.ok(f.store.Revoke(f.ctx, bob.key.Kind, bob.key.ID))
 	f.ok(f.store.Revoke(f.ctx, bob.token.Kind, bob.token.ID))
-	f.eventually("the credentials are refused", func() bool { return readable(bob, "closed/a") == 0 })
+	testenv.UntilWithin(f, time.Minute, "the credentials are refused", func() bool { return readable(bob, "closed/a") == 0 })
 }
 
 // TestHTTPS checks both listeners with a certificate. Over HTTPS, the SDK sends its checksum as a

@@ -9,14 +9,13 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestModesAreTheSameInTheStore checks that the namespace and a POSIX under store agree on a file's
 // mode, including where the kernel clears the setuid and setgid bits.
 func TestModesAreTheSameInTheStore(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("chown requires root")
-	}
+	testenv.NeedRoot(t)
 	dir := t.TempDir()
 	cluster, root := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
 	defer func() { down(t, cluster, root) }()

@@ -1,3 +1,5 @@
+//go:build integration
+
 package sdk_test
 
 import (
@@ -19,15 +21,15 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
-	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // fixture is a cluster with TLS, of three masters and three workers. The clients under test are an
 // ordinary user, and control the cluster through an HTTP server.
 type fixture struct {
 	*testing.T
-	tools   string // the directory that testdata/install has filled
+	tools   string // the directory that .ci/install/sdk has filled
 	dir     string // the cluster's files
 	cluster *testcluster.Cluster
 	root    *client.Client
@@ -37,14 +39,14 @@ type fixture struct {
 func start(t *testing.T, target string) *fixture {
 	f := &fixture{T: t, tools: os.Getenv("FOREBAY_SDKS")}
 	if f.tools == "" {
-		t.Skipf("it needs other languages: run make %s", target)
+		testenv.Missing(t, "it needs other languages: run make %s", target)
 	}
 	f.dir = t.TempDir()
 	under := filepath.Join(f.dir, "under")
 	f.ok(errors.Join(os.Mkdir(under, 0o700), os.Chmod(under, 0o777)))
 	var err error
 	f.cluster, err = testcluster.Start(testcluster.Config{
-		Binary: nodetest.Binary(t), Dir: f.dir, Masters: 3, Workers: 3, Capacity: "1GiB", RootURI: under, TLS: true,
+		Binary: testenv.Forebay(t), Dir: f.dir, Masters: 3, Workers: 3, Capacity: "1GiB", RootURI: under, TLS: true,
 		WorkerHosts: true, Env: []string{"FOREBAY_SECURITY_MOUNTS=" + f.dir},
 	})
 	f.ok(err)

@@ -19,6 +19,7 @@ package lab
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -27,9 +28,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forebay/forebay/bench/soak"
 	"github.com/forebay/forebay/bench/demo"
 	"github.com/forebay/forebay/bench/harness"
+	"github.com/forebay/forebay/bench/soak"
 )
 
 // Command returns the root command. It does not print errors; the caller prints them and exits with

@@ -4,13 +4,13 @@ import (
 	"encoding/base64"
 	"fmt"
 	"hash/crc32"
-	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/fscmd"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestNamesTable checks the flags, exit codes and error messages of mkdir, touch, mv and rm.
@@ -90,9 +90,7 @@ func TestPredicates(t *testing.T) {
 // TestAttributesTable checks the commands that set attributes, with and without -R, and their
 // errors.
 func TestAttributesTable(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("changing owners in a directory store requires root")
-	}
+	testenv.NeedRoot(t)
 	s, at := shared(t)
 	s.ok("fs", "mkdir", "-p", at+"/d/e")
 	s.ok("fs", "touch", at+"/d/f", at+"/d/e/g")

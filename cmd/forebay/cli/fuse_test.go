@@ -8,16 +8,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // mounted runs the mount command on a new directory. It skips the test if FUSE is unavailable.
 func mounted(t *testing.T, s *shell, args ...string) (*role, string) {
 	t.Helper()
-	if f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0); err != nil {
-		t.Skipf("FUSE is unavailable: %v", err)
-	} else {
-		_ = f.Close()
-	}
+	testenv.NeedFUSE(t)
 	point := t.TempDir()
 	r := beginIn(t, s.environ,
 		append([]string{"mount", point, "--restart=false", "--staging-dir", t.TempDir()}, args...)...)

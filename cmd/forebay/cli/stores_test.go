@@ -11,14 +11,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/minio/minio-go/v7"
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/exitcode"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
-	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
 // check fails the test if any of errs is not nil.
@@ -183,9 +182,7 @@ func TestRecursiveRemovalSparesUnseenEntries(t *testing.T) {
 }
 
 func TestStorePermissions(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("chown needs root")
-	}
+	testenv.NeedRoot(t)
 	s, at, dir := mountDirectory(t,
 		map[string]string{"private/deep/f": "secret", "later/f": "open", "home/root/f": "x"}, "--sync", "0s")
 	check(t, os.Chmod(dir+"/private", 0o700), os.Chown(dir+"/home", 1234, 1234), os.Mkdir(dir+"/tmp", 0o777),
@@ -224,9 +221,7 @@ func TestStorePermissions(t *testing.T) {
 // current owner in the under store, not the cached owner. Another program replaces a user's file
 // with one owned by root, and the user must then be unable to remove or rename it.
 func TestStickyDirectoryUsesCurrentOwner(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("chown needs root")
-	}
+	testenv.NeedRoot(t)
 	s, at, dir := mountDirectory(t, nil)
 	check(t, os.Mkdir(dir+"/tmp", 0o777), os.Chmod(dir+"/tmp", 0o777|os.ModeSticky))
 	for _, name := range []string{"removed", "moved", "replaced", "own"} {
@@ -426,38 +421,6 @@ func TestListFileOnSyncingMount(t *testing.T) {
 	s.play(at, dir, []step{{line: "fs ls AT/f", has: "AT/f"}})
 }
 
-// TestMinIOAsSecondWriter checks that commands neither overwrite nor delete objects that another S3
-// client has added. It uses a versioned bucket on a real MinIO server.
-func TestMinIOAsSecondWriter(t *testing.T) {
-	server := s3server.StartMinIO(t)
-	bucket := server.Bucket(t)
-	put := func(key string) {
-		_, err := server.Client.PutObject(t.Context(), bucket, key, strings.NewReader(key), int64(len(key)),
-			minio.PutObjectOptions{})
-		check(t, err)
-	}
-	for _, key := range []string{"dir/a", "dir/sub/b", "deleted/x", "z"} {
-		put(key)
-	}
-	check(t, server.Client.RemoveObject(t.Context(), bucket, "deleted/x", minio.RemoveObjectOptions{}))
-	s, target := ownCluster(t), t.TempDir()
-	s.mountBucket("/b", "s3://"+bucket, server.Options())
-	if out := s.ok("fs", "ls", "-R", "/b"); strings.Contains(out, "deleted") || !strings.Contains(out, "/b/z") {
-		t.Errorf("listed:\n%s", out)
-	}
-	put("unseen")
-	put("dir/unseen")
-	s.play("/b", target, []step{
-		{line: "fs put - AT/unseen", in: "mine", code: 4, errs: "already exists"},
-		{line: "fs cat AT/unseen", out: "unseen"},
-		{line: "fs rm -r AT/dir", code: 8, errs: "dir/unseen"},
-		{line: "fs mv AT/dir AT/moved"},
-		{line: "fs migrate --verify AT LOCAL", has: "5 of 5"},
-		{line: "fs test AT/dir", code: 1},
-	})
-	wantFile(t, target+"/moved/unseen", "dir/unseen")
-}
-
 // TestUnwritableStoreRoot checks that overwrites and asynchronous writes work in a subdirectory of
 // an under store whose top directory is not writable.
 func TestUnwritableStoreRoot(t *testing.T) {
@@ -511,9 +474,7 @@ func TestDelayedOverwriteSparesLaterWrite(t *testing.T) {
 // closed. While a user is overwriting a file, another program replaces it with a file owned by
 // root, so Close must fail.
 func TestOverwriteRechecksPermissions(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("chown needs root")
-	}
+	testenv.NeedRoot(t)
 	s, at, dir := mountDirectory(t, map[string]string{"f": "mine"})
 	check(t, os.Chmod(dir, 0o755), os.Chown(dir+"/f", 1234, 1234))
 	id := s.object("fs", "stat", at+"/f")["id"]
@@ -536,9 +497,7 @@ func TestOverwriteRechecksPermissions(t *testing.T) {
 // original's owner does not exist on this machine. The copy belongs to root in the under store, so
 // it would otherwise be setuid root.
 func TestCopiesDropSetID(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("chown needs root")
-	}
+	testenv.NeedRoot(t)
 	s, at, dir := mountDirectory(t, nil)
 	check(t, os.Chmod(dir, 0o777))
 	s.play(at, dir, []step{

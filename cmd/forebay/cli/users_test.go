@@ -1,17 +1,16 @@
 package cli
 
 import (
-	"os"
 	"strings"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestPermissions runs each command as the owner, a group member and another user. A denied command
 // must exit with 5, name the path and change nothing.
 func TestPermissions(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("changing owners in a directory store requires root")
-	}
+	testenv.NeedRoot(t)
 	s, at := shared(t)
 	tree := at + "/t"
 	s.ok("fs", "chmod", "755", at)

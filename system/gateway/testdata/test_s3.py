@@ -84,7 +84,7 @@ def test_boto3(tree, tmp_path):
 
 def test_rclone(tree, tmp_path):
     def rclone(*args, **options):
-        return run(os.path.join(os.environ["FOREBAY_CLIENTS"], "..", "rclone"), "--config=", "--retries=1",
+        return run(os.path.join(os.environ["FOREBAY_CLIENTS"], "rclone/bin/rclone"), "--config=", "--retries=1",
                    "--s3-provider=Other", "--s3-env-auth", "--s3-endpoint=" + ENDPOINT, "--s3-upload-cutoff=5M",
                    *args, **options)
 

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"slices"
 	"sync"
 )
 
@@ -13,33 +12,56 @@ import (
 const (
 	lowestPort   = 10_000
 	highestPort  = 32_000
-	portAttempts = 200
-	maxRecent    = 256
+	blockPorts   = 200
+	portAttempts = 500
+	// maxBlocks limits the blocks that one process reserves. Beyond it, the oldest is released.
+	maxBlocks = 12
 )
 
-// recent holds the last maxRecent ports that FreePorts returned, which may not be bound yet.
-var recent struct {
+// reserved holds this process's blocks of ports. A process reserves a block by binding its first
+// port for UDP, which leaves the TCP ports free and ends with the process.
+var reserved struct {
 	sync.Mutex
-	ports []int
+	blocks    []net.PacketConn // oldest first
+	next, end int              // the unused part of the newest block
 }
 
-// FreePorts returns the first of n adjacent loopback TCP ports that are currently free. They are
-// not reserved against other processes, so bind them promptly.
+// FreePorts returns the first of n adjacent loopback TCP ports that are currently free. n must be
+// below 200. No other call, in this or another process, returns them until this process has taken
+// more than a thousand further ports.
 func FreePorts(n int) (int, error) {
-	recent.Lock()
-	defer recent.Unlock()
+	reserved.Lock()
+	defer reserved.Unlock()
+
 	for range portAttempts {
-		base := lowestPort + rand.IntN(highestPort-lowestPort-n)
-		taken := slices.ContainsFunc(recent.ports, func(port int) bool { return base <= port && port < base+n })
-		if !taken && allFree(base, n) {
-			for i := range n {
-				recent.ports = append(recent.ports, base+i)
-			}
-			recent.ports = recent.ports[max(len(recent.ports)-maxRecent, 0):]
+		if reserved.next+n > reserved.end {
+			reserveBlock()
+			continue
+		}
+
+		base := reserved.next
+		reserved.next += n
+		if allFree(base, n) {
 			return base, nil
 		}
 	}
 	return 0, fmt.Errorf("no %d adjacent free ports between %d and %d", n, lowestPort, highestPort)
+}
+
+// reserveBlock reserves a random block, unless that block is taken.
+func reserveBlock() {
+	first := lowestPort + blockPorts*rand.IntN((highestPort-lowestPort)/blockPorts)
+	block, err := net.ListenPacket("udp", fmt.Sprintf("127.0.0.1:%d", first))
+	if err != nil {
+		return
+	}
+
+	reserved.next, reserved.end = first+1, first+blockPorts
+	reserved.blocks = append(reserved.blocks, block)
+	if len(reserved.blocks) > maxBlocks {
+		_ = reserved.blocks[0].Close()
+		reserved.blocks = reserved.blocks[1:]
+	}
 }
 
 // allFree reports whether all n ports from base can be bound.

@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // mount mounts a new temporary directory at p and returns it.
@@ -40,9 +41,7 @@ func archiving(ctx context.Context, c *client.Client) *proto.ReportTaskRequest {
 // TestArchive checks that archived content is readable at its old path, keeps its owner, mode and
 // time, and is skipped by a second run.
 func TestArchive(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("changing owners in a directory store requires root")
-	}
+	testenv.NeedRoot(t)
 	c := connect(t)
 	ctx := t.Context()
 	hot, cold := mount(t, c, "/hot"), mount(t, c, "/cold")

@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // stores is a cluster with three local stores, in which /hot/d/log contains MONDAY and is archived
@@ -288,9 +289,7 @@ func TestArchivedFiles(t *testing.T) {
 // TestMarksNeedSuperuser checks that ordinary users cannot forge or remove the xattrs that tie an
 // archived file's symbolic link to its content.
 func TestMarksNeedSuperuser(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("changing owners in a directory store requires root")
-	}
+	testenv.NeedRoot(t)
 	s := newStores(t)
 	const link, content = "/hot/d/log", "/cold/hot/d/log"
 	ctx, owner, other := t.Context(), s.c.As(dfs.Identity{User: "daemon"}), s.c.As(dfs.Identity{User: "nobody"})

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // oneSecondTimeouts makes Raft's own failure detection much slower than the failure detector.
@@ -21,7 +23,10 @@ func TestFailureDetector(t *testing.T) {
 	old := c.running[leader]
 	term := old.raft.CurrentTerm()
 	other := c.running[(leader+1)%3]
-	waitUntil(t, func() bool { _, id := other.raft.LeaderWithID(); return id == raft.ServerID(old.config.ID) })
+	testenv.Until(t, "the leader is known", func() bool {
+		_, id := other.raft.LeaderWithID()
+		return id == raft.ServerID(old.config.ID)
+	})
 	other.detector.mu.Lock()
 	other.detector.exit = leaderExit{raft.ServerID(old.config.ID), term, time.Now().Add(time.Hour)}
 	other.detector.mu.Unlock()
@@ -47,22 +52,16 @@ func TestFailureDetector(t *testing.T) {
 	}
 }
 
-func waitUntil(t *testing.T, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !done(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out")
-		}
-	}
-}
-
 // TestGrantsPreVote checks that a member grants a pre-vote only if it suspects that the leader has
 // exited, and the candidate is a voter with an up-to-date log.
 func TestGrantsPreVote(t *testing.T) {
 	c, leader := startMembers(t, 3, oneSecondTimeouts)
 	j, candidate := c.running[(leader+1)%3], c.members[(leader+2)%3].ID
 	id := raft.ServerID(c.members[leader].ID)
-	waitUntil(t, func() bool { _, known := j.raft.LeaderWithID(); return known == id })
+	testenv.Until(t, "the leader is known", func() bool {
+		_, known := j.raft.LeaderWithID()
+		return known == id
+	})
 	index, last, ok := j.detector.lastEntry()
 	term := j.raft.CurrentTerm()
 	if !ok {

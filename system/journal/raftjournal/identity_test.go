@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/journaltest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // quiet discards logs and uses long timeouts, for tests that expect refusals.
@@ -42,14 +43,14 @@ func startWithEntry(t *testing.T, members int, tune func(*Config)) (*cluster, in
 		t.Fatal(err)
 	}
 	for _, sm := range sms {
-		until(t, "the entry is applied", func() bool { return len(sm.Entries()) == 1 })
+		testenv.Until(t, "the entry is applied", func() bool { return len(sm.Entries()) == 1 })
 	}
 	return c, at
 }
 
 func awaitWaiting(t *testing.T, j *Journal, text string) {
 	t.Helper()
-	until(t, "it waits because "+text, func() bool {
+	testenv.Until(t, "it waits because "+text, func() bool {
 		err := j.Status().Waiting
 		return err != nil && strings.Contains(err.Error(), text)
 	})
@@ -83,7 +84,7 @@ func TestBootstrapNeedsAllPeers(t *testing.T) {
 	c.running[1] = mustOpen(t, forced, &nullMachine{})
 	leader := c.running[waitLeader(t, c)]
 	c.start(t, 2)
-	until(t, "the last member joins", func() bool { return c.running[2].Status().Cluster == leader.Status().Cluster })
+	testenv.Until(t, "the last member joins", func() bool { return c.running[2].Status().Cluster == leader.Status().Cluster })
 }
 
 // TestRecoverFromLostMajority wipes two members of three. It checks that they do not bootstrap a
@@ -110,7 +111,7 @@ func TestRecoverFromLostMajority(t *testing.T) {
 		sms[i] = c.start(t, i)
 		awaitWaiting(t, c.running[i], "run 'forebay admin recover' on m2")
 	}
-	until(t, "the survivor has contacted the empty members", func() bool {
+	testenv.Until(t, "the survivor has contacted the empty members", func() bool {
 		return c.running[0].Status().Cluster == before && c.running[1].Status().Cluster == before
 	})
 	if conn, err := c.running[0].admission.dial(raft.ServerAddress(c.members[1].Address), probeTimeLimit); err == nil {
@@ -130,7 +131,7 @@ func TestRecoverFromLostMajority(t *testing.T) {
 		if err := c.running[2].Add(testContext(t), c.members[i]); err != nil {
 			t.Fatal(err)
 		}
-		until(t, "the entry is back", func() bool { return len(sm.Entries()) == 1 })
+		testenv.Until(t, "the entry is back", func() bool { return len(sm.Entries()) == 1 })
 	}
 }
 
@@ -151,7 +152,7 @@ func TestOldGenerationStops(t *testing.T) {
 	c.start(t, 0)
 	_, err := Open(c.config(2), &nullMachine{})
 	wantRefusal(t, err, "m2 is left over")
-	until(t, "the old member stops", func() bool { return c.running[1].Status().Failure != nil })
+	testenv.Until(t, "the old member stops", func() bool { return c.running[1].Status().Failure != nil })
 }
 
 // TestWrongDirectories checks that a member refuses to start on another member's directory, on a
@@ -207,7 +208,7 @@ func TestWipedFirstMemberRejoins(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	until(t, "all know the quorum", func() bool {
+	testenv.Until(t, "all know the quorum", func() bool {
 		return len(c.running[1].voters()) == 3 && len(c.running[2].voters()) == 3
 	})
 	c.Kill(0)
@@ -218,7 +219,7 @@ func TestWipedFirstMemberRejoins(t *testing.T) {
 	if got, want := c.running[0].Status().Cluster, c.running[1].Status().Cluster; got != want {
 		t.Fatalf("it belongs to cluster %v, the others to %v", got, want)
 	}
-	until(t, "the entry is back", func() bool { return len(sm.Entries()) == 1 })
+	testenv.Until(t, "the entry is back", func() bool { return len(sm.Entries()) == 1 })
 }
 
 // TestMembershipKeepsLiveMajority checks that while one member of three is dead, the leader refuses
@@ -263,7 +264,7 @@ func TestUnhealthyLeaderStepsDown(t *testing.T) {
 	})
 	next := (at + 2) % 3
 	healthy.Store(&c.members[next].ID)
-	until(t, "the healthy member leads", func() bool { return c.running[next].raft.State() == raft.Leader })
+	testenv.Until(t, "the healthy member leads", func() bool { return c.running[next].raft.State() == raft.Leader })
 	if problems := c.running[next].Problems(testContext(t)); len(problems) != 2 {
 		t.Errorf("problems: %q", problems)
 	}

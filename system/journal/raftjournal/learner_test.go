@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal/journaltest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // logCounter is a slog.Handler that counts messages containing a substring.
@@ -40,16 +41,6 @@ func (e logCounter) WithAttrs(a []slog.Attr) slog.Handler {
 	return logCounter{e.Handler.WithAttrs(a), e.text, e.count}
 }
 
-// until polls until done returns true, and fails the test after 30 seconds.
-func until(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(30 * time.Second); !done(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("never: %s", what)
-		}
-	}
-}
-
 // TestWipedMemberGivesNoVote checks that a member that lost its disk does not vote for a lagging
 // member. Electing that member would lose acknowledged entries that only the stopped leader has.
 func TestWipedMemberGivesNoVote(t *testing.T) {
@@ -71,7 +62,7 @@ func TestWipedMemberGivesNoVote(t *testing.T) {
 	leader := awaitLeader(t, c.running[:3])
 	behind, wiped := (leader+1)%3, (leader+2)%3
 	for i := range sms { // Wait until no member is a learner, so that only the wipe can prevent an election.
-		until(t, "the member is no longer a learner", func() bool {
+		testenv.Until(t, "the member is no longer a learner", func() bool {
 			mark, err := c.running[i].log.meta.GetStable(learnerKey)
 			return err == nil && string(mark) == string(make([]byte, 8))
 		})
@@ -89,7 +80,7 @@ func TestWipedMemberGivesNoVote(t *testing.T) {
 	refusals.Store(0) // Ignore refusals from the bootstrap.
 	open(behind)
 	open(wiped)
-	until(t, "the lagging member requests votes", func() bool { return refusals.Load() > 0 })
+	testenv.Until(t, "the lagging member requests votes", func() bool { return refusals.Load() > 0 })
 	for _, i := range []int{behind, wiped} {
 		if c.running[i].raft.State() == raft.Leader {
 			t.Fatal("a majority without the acknowledged entries elected a leader")
@@ -97,7 +88,7 @@ func TestWipedMemberGivesNoVote(t *testing.T) {
 	}
 	open(leader)
 	for i := range sms {
-		until(t, "all members have all entries", func() bool { return len(sms[i].Entries()) == 20 })
+		testenv.Until(t, "all members have all entries", func() bool { return len(sms[i].Entries()) == 20 })
 	}
 	for i := range sms {
 		c.Kill(i)

@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal/journaltest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // onSync returns a file system that calls f before each sync of a file's data, and fails if f does.
@@ -51,7 +52,7 @@ func stableLeader(t *testing.T, members []*Journal) int {
 	t.Helper()
 	awaitLeader(t, members)
 	for _, j := range members {
-		until(t, "every member votes", func() bool { h := j.admission.describe(true); return h.Voting && h.History })
+		testenv.Until(t, "every member votes", func() bool { h := j.admission.describe(true); return h.Voting && h.History })
 	}
 	return awaitLeader(t, members)
 }
@@ -182,7 +183,7 @@ func TestSnapshotOverDivergentLog(t *testing.T) {
 			behind, other := (at+1)%3, (at+2)%3
 			oldTerm := members[at].raft.CurrentTerm()
 			_ = members[behind].stop(nil)
-			until(t, "a transfer", func() bool {
+			testenv.Until(t, "a transfer", func() bool {
 				return members[at].Transfer(testContext(t), c.members[other].ID) == nil
 			})
 			pair := []*Journal{members[at], members[other]}
@@ -208,11 +209,11 @@ func TestSnapshotOverDivergentLog(t *testing.T) {
 			_ = log.close()
 			sm := journaltest.NewRecorder(host.NewReal())
 			mustOpen(t, config, sm)
-			until(t, "the snapshot is installed", func() bool { return sm.Restores() > 0 })
+			testenv.Until(t, "the snapshot is installed", func() bool { return sm.Restores() > 0 })
 			if err := propose(t, j, "e10"); err != nil {
 				t.Fatal(err)
 			}
-			until(t, "the follower catches up", func() bool { return len(sm.Entries()) == 11 })
+			testenv.Until(t, "the follower catches up", func() bool { return len(sm.Entries()) == 11 })
 			wantEntries(t, sm, "e", 11)
 			if n := sm.Restores(); n != 1 {
 				t.Errorf("the snapshot was installed %d times", n)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // filesMachine is a state machine whose checkpoint is a fixed set of files.
@@ -135,7 +136,7 @@ func TestSnapshotTransferResumes(t *testing.T) {
 	if err := c.running[leader].Add(testContext(t), journal.Member{ID: c.members[1].ID, Address: front}); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the snapshot is installed", m.restored.Load)
+	testenv.Until(t, "the snapshot is installed", m.restored.Load)
 	c.Kill(1) // Close the connections, so that the proxy counts all bytes.
 	for end := time.Now().Add(10 * time.Second); carried.Load() < whole &&
 		time.Now().Before(end); time.Sleep(time.Millisecond) {

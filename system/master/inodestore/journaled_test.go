@@ -18,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/journal/raftjournal"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // storeMachine is a minimal state machine over a store. Each entry is one inode in JSON.
@@ -89,7 +90,7 @@ func testJournaled(t *testing.T, open func(d inodestoretest.Disk) (inodestore.St
 		}
 	}
 	caughtUp := func(m *journaledMember) {
-		waitFor(t, func() bool {
+		testenv.Until(t, "the member has caught up", func() bool {
 			n, err := m.store.Child(1, fmt.Sprintf("f%05d", count-1))
 			return n != nil && err == nil
 		})
@@ -164,7 +165,7 @@ func newJournaled(t *testing.T) []*journaledMember {
 // proposeUntilAcknowledged retries an idempotent entry on the current leader until it succeeds.
 func proposeUntilAcknowledged(t *testing.T, members []*journaledMember, data []byte) {
 	t.Helper()
-	waitFor(t, func() bool {
+	testenv.Until(t, "a member leads", func() bool {
 		for _, m := range members {
 			if m.journal.Leader() != m.config.ID {
 				continue
@@ -176,13 +177,4 @@ func proposeUntilAcknowledged(t *testing.T, members []*journaledMember, data []b
 		}
 		return false
 	})
-}
-
-func waitFor(t *testing.T, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out")
-		}
-	}
 }

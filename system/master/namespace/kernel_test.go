@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // kernel runs system calls as other users in a local directory, on a dedicated thread. It is the
@@ -41,9 +42,7 @@ func (k *kernel) members(user string) []string {
 
 func newKernel(t *testing.T) *kernel {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("only root may act as other users")
-	}
+	testenv.NeedRoot(t)
 	k := &kernel{t: t, root: t.TempDir(), acts: make(chan func())}
 	if err := errors.Join(os.Chmod(filepath.Dir(k.root), 0o755), os.Chmod(k.root, 0o777)); err != nil {
 		t.Fatal(err)

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package testcluster_test
 
 import (
@@ -16,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // These tests run real processes on full and read-only disks.
@@ -30,7 +33,7 @@ func mountTmpfs(t *testing.T, dir string, megabytes int) {
 		if os.Getuid() == 0 && os.Getenv("CI") != "" {
 			t.Logf("root cannot mount a tmpfs here: %v", err)
 		}
-		t.Skipf("a full disk needs the right to mount a small file system: %v", err)
+		testenv.Missing(t, "a full disk needs the right to mount a small file system: %v", err)
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
 }
@@ -46,7 +49,7 @@ func TestFullDiskOfAWorker(t *testing.T) {
 		t.Fatal(err)
 	}
 	c, err := testcluster.Start(testcluster.Config{
-		Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "1GiB", RootURI: under, TierDir: tiers,
+		Binary: testenv.Forebay(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "1GiB", RootURI: under, TierDir: tiers,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -80,7 +83,7 @@ func TestFullDiskOfAWorker(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	eventually(t, "write after freeing space", func() error {
+	testenv.Eventually(t, "write after freeing space", func() error {
 		return cl.WriteFile(ctx, "/again", data, client.WithWriteType(dfs.WriteMustCache), client.WithOverwrite())
 	})
 	noPanics(t, c)
@@ -91,7 +94,7 @@ func TestFullDiskOfAWorker(t *testing.T) {
 func TestFullDiskOfAMaster(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "disk")
 	mountTmpfs(t, dir, 200)
-	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
+	c, err := testcluster.Start(testcluster.Config{Binary: testenv.Forebay(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -248,7 +251,7 @@ func TestReadOnlyDiskOfAWorker(t *testing.T) {
 		t.Fatal(err)
 	}
 	c, err := testcluster.Start(testcluster.Config{
-		Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "48MiB", RootURI: under, TierDir: tiers,
+		Binary: testenv.Forebay(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "48MiB", RootURI: under, TierDir: tiers,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -281,7 +284,7 @@ func TestReadOnlyDiskOfAWorker(t *testing.T) {
 	if err := worker.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "write to the repaired disk", func() error {
+	testenv.Eventually(t, "write to the repaired disk", func() error {
 		return cl.WriteFile(ctx, "/again", data, client.WithWriteType(dfs.WriteMustCache), client.WithOverwrite())
 	})
 	noPanics(t, c)
@@ -293,7 +296,7 @@ func TestReadOnlyDiskOfAMaster(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "m1")
 	fail, repair := mountImage(t, disk, 256)
-	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
+	c, err := testcluster.Start(testcluster.Config{Binary: testenv.Forebay(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -336,24 +339,8 @@ func TestReadOnlyDiskOfAMaster(t *testing.T) {
 			t.Errorf("acknowledged directory %d: %v", i, err)
 		}
 	}
-	eventually(t, "change on the repaired disk", func() error { return mkdir(60) })
+	testenv.Eventually(t, "change on the repaired disk", func() error { return mkdir(60) })
 	noPanics(t, c)
-}
-
-// eventually polls until f succeeds.
-func eventually(t *testing.T, what string, f func() error) {
-	t.Helper()
-	deadline := time.Now().Add(30 * time.Second)
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: %v", what, err)
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
 }
 
 // startExpectingFailure runs a node that must exit with an error, and returns its output.
@@ -361,7 +348,7 @@ func startExpectingFailure(t *testing.T, role, config string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, binary, role, "--config", config)
+	cmd := exec.CommandContext(ctx, testenv.Forebay(t), role, "--config", config)
 	cmd.Dir = t.TempDir()
 	out, err := cmd.CombinedOutput()
 	if err == nil || ctx.Err() != nil {
@@ -378,7 +365,7 @@ func TestReadOnlyDiskAtStart(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "disk")
 			mountTmpfs(t, dir, 200)
 			c, err := testcluster.Start(testcluster.Config{
-				Binary: binary, Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB",
+				Binary: testenv.Forebay(t), Dir: dir, Masters: 1, Workers: 1, Capacity: "16MiB",
 			})
 			if err != nil {
 				t.Fatal(err)

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package testcluster_test
 
 import (
@@ -8,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/workertest"
 )
 
@@ -57,7 +60,7 @@ func TestLeaderWithFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "m1", "metadata")
 	mountTmpfs(t, disk, 16)
-	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 3, Workers: 1, Capacity: "16MiB"})
+	c, err := testcluster.Start(testcluster.Config{Binary: testenv.Forebay(t), Dir: dir, Masters: 3, Workers: 1, Capacity: "16MiB"})
 	if err != nil {
 		t.Fatal(err)
 	}

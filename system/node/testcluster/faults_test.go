@@ -1,9 +1,10 @@
+//go:build e2e
+
 package testcluster_test
 
 import (
 	"bytes"
 	"context"
-	"flag"
 	"fmt"
 	"io/fs"
 	"net"
@@ -18,32 +19,11 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // The tests in this file inject faults into real processes. Each fault must produce a clear error
 // with a remedy, and no data loss, panic or hang.
-
-// binary is the path of the forebay binary.
-var binary string
-
-func TestMain(m *testing.M) {
-	if flag.Parse(); testing.Short() {
-		return // These tests all run real processes, which is slow.
-	}
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "forebay-bin-")
-		if err != nil {
-			panic(err)
-		}
-		defer os.RemoveAll(dir)
-		binary = filepath.Join(dir, "forebay")
-		if out, err := exec.Command("go", "run", "-exec", "cp", // See nodetest.Binary.
-			"github.com/forebay/forebay/cmd/forebay", binary).CombinedOutput(); err != nil {
-			panic(fmt.Sprintf("build forebay: %v\n%s", err, out))
-		}
-		return m.Run()
-	}())
-}
 
 func start(t *testing.T, masters, workers int) (*testcluster.Cluster, string) {
 	t.Helper()
@@ -53,7 +33,7 @@ func start(t *testing.T, masters, workers int) (*testcluster.Cluster, string) {
 		t.Fatal(err)
 	}
 	c, err := testcluster.Start(testcluster.Config{
-		Binary: binary, Dir: dir, Masters: masters, Workers: workers, Capacity: "256MiB", RootURI: under,
+		Binary: testenv.Forebay(t), Dir: dir, Masters: masters, Workers: workers, Capacity: "256MiB", RootURI: under,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -96,6 +76,7 @@ func forebay(t *testing.T, c *testcluster.Cluster, args ...string) (stdout, stde
 // forebayAlone is like forebay but does not set FOREBAY_MASTERS.
 func forebayAlone(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
+	binary := testenv.Forebay(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 45*time.Second)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, args...)
@@ -368,7 +349,7 @@ func TestStartErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 			defer cancel()
-			cmd := exec.CommandContext(ctx, binary, c.args...)
+			cmd := exec.CommandContext(ctx, testenv.Forebay(t), c.args...)
 			cmd.Dir = t.TempDir()
 			out, err := cmd.CombinedOutput()
 			if err == nil || ctx.Err() != nil {

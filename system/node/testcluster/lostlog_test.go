@@ -1,3 +1,5 @@
+//go:build e2e
+
 package testcluster_test
 
 import (
@@ -12,6 +14,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // These tests check the procedures in docs/guide/recovery.md for masters that have lost their
@@ -116,7 +119,7 @@ func TestDeletedDataDirectory(t *testing.T) {
 		}
 	}
 	const refusal = "has not caught up with a leader"
-	eventually(t, "the master that lost its log refuses its vote", func() error {
+	testenv.Eventually(t, "the master that lost its log refuses its vote", func() error {
 		if !strings.Contains(victim.Log(100), refusal) {
 			return fmt.Errorf("it says:\n%s", victim.Log(10))
 		}

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package testcluster_test
 
 import (
@@ -16,6 +18,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // requireFUSE skips the test if FUSE is not available.
@@ -23,7 +26,7 @@ func requireFUSE(t *testing.T) {
 	t.Helper()
 	f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	if err != nil {
-		t.Skipf("FUSE is not available: %v", err)
+		testenv.Missing(t, "FUSE is not available: %v", err)
 	}
 	_ = f.Close()
 }
@@ -132,7 +135,7 @@ func TestMountSurvives(t *testing.T) {
 	checkProgress := func(after string) {
 		t.Helper()
 		before := s.steps.Load()
-		eventually(t, "write files after "+after, func() error {
+		testenv.Eventually(t, "write files after "+after, func() error {
 			if t.Failed() {
 				t.Fatalf("the failure occurred after %s", after)
 			}
@@ -185,7 +188,7 @@ func TestMountCrashLoop(t *testing.T) {
 	}
 	t.Cleanup(m.Unmount)
 	for mounts := 1; ; mounts++ {
-		eventually(t, "serve", func() error {
+		testenv.Eventually(t, "serve", func() error {
 			if log := m.Log(100); strings.Count(log, "is mounted at") < mounts {
 				return errors.New(log)
 			}
@@ -210,7 +213,7 @@ func TestMountHelper(t *testing.T) {
 	c, dir := start(t, 1, 1)
 	ready(t, c)
 	helper, point := filepath.Join(dir, "mount.fuse.forebay"), filepath.Join(dir, "point")
-	if err := errors.Join(os.Symlink(binary, helper), os.Mkdir(point, 0o755)); err != nil {
+	if err := errors.Join(os.Symlink(testenv.Forebay(t), helper), os.Mkdir(point, 0o755)); err != nil {
 		t.Fatal(err)
 	}
 	mount := func(source, options string) (string, error) {
@@ -251,9 +254,7 @@ func TestMountHelper(t *testing.T) {
 // that it reports a mount that fails to start.
 func TestBackgroundMount(t *testing.T) {
 	requireFUSE(t)
-	if os.Geteuid() != 0 {
-		t.Skip("umount(2) requires root")
-	}
+	testenv.NeedRoot(t)
 	c, dir := start(t, 1, 1)
 	point := t.TempDir()
 	args := []string{"mount", point, "--background", "--staging-dir", t.TempDir()}
@@ -268,7 +269,7 @@ func TestBackgroundMount(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(point, "f"), []byte("hello"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the file reaches the under store", func() error {
+	testenv.Eventually(t, "the file reaches the under store", func() error {
 		_, err := os.Stat(filepath.Join(dir, "under", "f"))
 		return err
 	})

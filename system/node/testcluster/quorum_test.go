@@ -1,3 +1,5 @@
+//go:build e2e
+
 package testcluster_test
 
 import (
@@ -6,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // quorum runs forebay admin journal quorum with args.
@@ -36,7 +39,7 @@ func TestGrowAndShrink(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, n.Name+" joins", func() error {
+		testenv.Eventually(t, n.Name+" joins", func() error {
 			if _, errs, code := forebay(t, c, "admin", "journal", "quorum", "add", n.Name, n.Journal); code != 0 {
 				return fmt.Errorf("code %d, %s", code, errs)
 			}

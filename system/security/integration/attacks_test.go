@@ -1,3 +1,5 @@
+//go:build e2e
+
 package integration_test
 
 import (
@@ -28,6 +30,7 @@ import (
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/security/pki"
 	"github.com/forebay/forebay/system/security/transport"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func refOf(s *dfs.FileStatus) *pb.FileRef {
@@ -138,7 +141,7 @@ func TestUserAgainstMasters(t *testing.T) {
 			f.Errorf("after the Raft message, the membership is %+v (%v), and was %+v", after, err, before)
 		}
 		f.ok(f.root.Mkdir(ctx, "/still-works"))
-		f.eventually("the mutation is audited", func() bool {
+		testenv.UntilWithin(f, time.Minute, "the mutation is audited", func() bool {
 			return f.auditCount(security.Mutation, "make_directory") == 1
 		})
 	})
@@ -317,8 +320,8 @@ func TestRevocation(t *testing.T) {
 		ref := refOf(f.status(user, "/public"))
 		f.ok(f.read(worker, ref))
 		f.mustRun(append([]string{"auth"}, c.revoke...)...)
-		f.eventually("the master refuses", func() bool { return failure(user.Stat(f.ctx, "/public")) != nil })
-		f.eventually("the worker refuses", func() bool { return f.read(worker, ref) != nil })
+		testenv.UntilWithin(f, time.Minute, "the master refuses", func() bool { return failure(user.Stat(f.ctx, "/public")) != nil })
+		testenv.UntilWithin(f, time.Minute, "the worker refuses", func() bool { return f.read(worker, ref) != nil })
 		f.refused("stat after "+c.revoke[1], "Metadata/", func() error { return failure(user.Stat(f.ctx, "/public")) })
 		f.refused("read after "+c.revoke[1], "Data/Read", func() error { return f.read(worker, ref) })
 	}
@@ -345,7 +348,7 @@ func TestOpenFilesRenewTokens(t *testing.T) {
 	f.ok(f.root.SetAttr(ctx, "/lost", client.Attributes{Mode: new(uint32(0o600))}))
 	f.mustRun("auth", "rotate", "--drop-old")
 	worker := pb.NewDataClient(f.dial(f.hostOf("user/alice"), f.worker))
-	f.eventually("the worker refuses the old token", func() bool { return f.read(worker, refOf(kept.Status())) != nil })
+	testenv.UntilWithin(f, time.Minute, "the worker refuses the old token", func() bool { return f.read(worker, refOf(kept.Status())) != nil })
 
 	if got, err := io.ReadAll(kept); !bytes.Equal(got, data) {
 		f.Errorf("read %d bytes: %v", len(got), err)
@@ -365,7 +368,7 @@ func TestSafeDefaults(t *testing.T) {
 		"master --set master.journal.address=:1 --set master.journal.advertise=m:1",
 		"worker --set worker.address=:0", "gateway --set gateway.s3.address=:0 --set gateway.rest.address=",
 	} {
-		cmd := exec.CommandContext(f.ctx, binary, strings.Fields(args)...)
+		cmd := exec.CommandContext(f.ctx, testenv.Forebay(t), strings.Fields(args)...)
 		cmd.Dir = t.TempDir()
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "--insecure") {
 			t.Errorf("forebay %s: %v\n%s", args, err, out)

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package integration_test
 
 import (
@@ -12,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security/pki"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestClaimedObjects has a user claim a private object of another program, and write to a path that
@@ -107,7 +110,7 @@ func TestRemovedCA(t *testing.T) {
 	f.ok(err)
 	f.ok(failure(next.Issue(filepath.Join(f.dir, "certs/master/m1"),
 		pki.Request{Principal: "master/m1", Expires: time.Now().Add(time.Hour)})))
-	f.eventually("the master refuses", func() bool {
+	testenv.UntilWithin(f, time.Minute, "the master refuses", func() bool {
 		return dfs.IsKind(failure(f.root.Stat(f.ctx, "/")), dfs.Unauthenticated)
 	})
 }
@@ -121,7 +124,7 @@ func TestNewSecretsKey(t *testing.T) {
 	old, err := os.ReadFile(file)
 	f.ok(err)
 	key := strings.Repeat("A", 43) + "=\n"
-	f.eventually("the token works with only the new key", func() bool {
+	testenv.UntilWithin(f, time.Minute, "the token works with only the new key", func() bool {
 		for _, keys := range []string{key + string(old), key} {
 			f.ok(os.WriteFile(file, []byte(keys), 0o600))
 			master.Stop()

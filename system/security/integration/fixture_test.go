@@ -1,10 +1,11 @@
+//go:build e2e
+
 // Package integration_test attacks real Forebay processes. Run it with make test-security.
 package integration_test
 
 import (
 	"context"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -31,31 +32,8 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/security/transport"
+	"github.com/forebay/forebay/system/testenv"
 )
-
-// binary is the path of the forebay command.
-var binary = os.Getenv("TEST_FOREBAY_BINARY")
-
-func TestMain(m *testing.M) {
-	if flag.Parse(); testing.Short() {
-		return
-	} else if binary != "" {
-		os.Exit(m.Run())
-	}
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "forebay-bin-")
-		if err != nil {
-			panic(err)
-		}
-		defer os.RemoveAll(dir)
-		binary = filepath.Join(dir, "forebay")
-		if out, err := exec.Command("go", "run", "-exec", "cp", // See nodetest.Binary.
-			"github.com/forebay/forebay/cmd/forebay", binary).CombinedOutput(); err != nil {
-			panic(fmt.Sprintf("build forebay: %v\n%s", err, out))
-		}
-		return m.Run()
-	}())
-}
 
 // fixture is a running cluster, either with TLS or from 'forebay up'.
 type fixture struct {
@@ -84,7 +62,8 @@ func startTLS(t *testing.T, env ...string) *fixture {
 	under := filepath.Join(f.dir, "under")
 	f.ok(os.Mkdir(under, 0o755))
 	c, err := testcluster.Start(testcluster.Config{
-		Binary: binary, Dir: f.dir, Masters: 1, Workers: 1, Capacity: "512MiB", RootURI: under, TLS: true, Env: env,
+		Binary: testenv.Forebay(t), Dir: f.dir, Masters: 1, Workers: 1, Capacity: "512MiB", RootURI: under,
+		TLS: true, Env: env,
 	})
 	f.ok(err)
 	t.Cleanup(func() { f.ok(c.Close()) })
@@ -104,7 +83,7 @@ func startUp(t *testing.T) *fixture {
 	f.ok(err)
 	log, err := os.Create(filepath.Join(f.dir, "up.log"))
 	f.ok(err)
-	cmd := exec.Command(binary, "up", "--dir", f.dir, "--port", strconv.Itoa(port), "--log", "debug")
+	cmd := exec.Command(testenv.Forebay(t), "up", "--dir", f.dir, "--port", strconv.Itoa(port), "--log", "debug")
 	cmd.Stderr, cmd.SysProcAttr = log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.StdoutPipe()
 	f.ok(err)
@@ -115,7 +94,7 @@ func startUp(t *testing.T) *fixture {
 	at := func(offset int) string { return fmt.Sprintf("127.0.0.1:%d", port+offset) }
 	f.masters, f.journal, f.worker, f.masterPID = []string{at(0)}, at(1), at(20), cmd.Process.Pid
 	f.metrics = []string{"http://" + at(40) + "/metrics", "http://" + at(60) + "/metrics"}
-	f.cli, f.adminHost = []string{binary, "--master", at(0)}, f.hostWith(transport.Config{})
+	f.cli, f.adminHost = []string{testenv.Forebay(t), "--master", at(0)}, f.hostWith(transport.Config{})
 	f.root = f.client(f.adminHost)
 	return f
 }
@@ -175,7 +154,7 @@ func (f *fixture) attacker() (host.Host, string) {
 	if f.cluster != nil {
 		return f.hostOf("user/mallory"), "mallory"
 	} else if os.Geteuid() != 0 {
-		f.Skip("connecting as another local user needs root")
+		testenv.Missing(f, "connecting as another local user needs root")
 	}
 	name, _ := transport.Account(attackerUID)
 	return attackerHost{host.NewReal()}, name
@@ -217,18 +196,6 @@ func (f *fixture) mustRun(args ...string) string {
 	return out
 }
 
-// eventually polls until done returns true, for up to a minute.
-func (f *fixture) eventually(what string, done func() bool) {
-	f.Helper()
-	ctx, cancel := context.WithTimeout(f.ctx, time.Minute)
-	defer cancel()
-	for !done() {
-		if host.NewReal().Sleep(ctx, 20*time.Millisecond) != nil {
-			f.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 type auditRecord struct{ Msg, Principal, User, Peer, Op, Path, Detail, Error string }
 
 // auditCount returns the number of records of a kind, in all audit logs, whose operation begins
@@ -261,7 +228,7 @@ func (f *fixture) refused(what, op string, attempt func() error) {
 		f.Errorf("%s: got %v, want a denial", what, err)
 		return
 	}
-	f.eventually("the audit log has the attempt to "+what, func() bool {
+	testenv.UntilWithin(f, time.Minute, "the audit log has the attempt to "+what, func() bool {
 		return f.auditCount(security.Denial, op) > before
 	})
 }

@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -19,6 +21,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/security/transport"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // machines are the servers in the guide. The test itself is the admin's machine.
@@ -60,11 +63,11 @@ func TestGuide(t *testing.T) {
 	if os.Getenv("TEST_IN_NAMESPACE") == "" {
 		probe := "ip link add name br0 type bridge && ip link add name v0 type veth"
 		if out, err := exec.Command("unshare", "-nm", "sh", "-c", probe).CombinedOutput(); err != nil {
-			t.Skipf("network namespaces need root, unshare and ip: %v %s", err, out)
+			testenv.Missing(t, "network namespaces need root, unshare and ip: %v %s", err, out)
 		}
 		cmd := exec.Command("unshare", "-nmpf", "--kill-child", "--mount-proc", os.Args[0],
 			"-test.run=^TestGuide$", "-test.v")
-		cmd.Env = append(os.Environ(), "TEST_IN_NAMESPACE=1", "TEST_FOREBAY_BINARY="+binary)
+		cmd.Env = append(os.Environ(), "TEST_IN_NAMESPACE=1")
 		out, err := cmd.CombinedOutput()
 		if t.Logf("%s", out); err != nil {
 			t.Fatal(err)
@@ -72,7 +75,7 @@ func TestGuide(t *testing.T) {
 		return
 	}
 	f := newFixture(t)
-	t.Setenv("PATH", filepath.Join(f.dir, "bin")+":"+filepath.Dir(binary)+":"+os.Getenv("PATH"))
+	t.Setenv("PATH", filepath.Join(f.dir, "bin")+":"+filepath.Dir(testenv.Forebay(t))+":"+os.Getenv("PATH"))
 	shell := func(script string, args ...string) string {
 		cmd := exec.CommandContext(f.ctx, "bash", append([]string{"-ec", script, "bash"}, args...)...)
 		cmd.Dir = f.dir
@@ -102,9 +105,9 @@ func TestGuide(t *testing.T) {
 	}
 	f.masters = []string{"m1:19998", "m2:19998", "m3:19998"}
 	f.cli = []string{
-		binary, "--master", strings.Join(f.masters, ","), "--certs", filepath.Join(f.dir, "certs/admin/ops"),
+		testenv.Forebay(t), "--master", strings.Join(f.masters, ","), "--certs", filepath.Join(f.dir, "certs/admin/ops"),
 	}
-	f.eventually("the cluster is healthy", func() bool { return failure(f.run("admin", "doctor")) == nil })
+	testenv.UntilWithin(f, time.Minute, "the cluster is healthy", func() bool { return failure(f.run("admin", "doctor")) == nil })
 	environment, _, _ := strings.Cut(guideBlocks(f, "Add users")[0], "\n") // exports the admin's settings
 	t.Log(shell(strings.Join(guideBlocks(f, "Add users"), "")))
 
@@ -115,7 +118,7 @@ func TestGuide(t *testing.T) {
 	}
 	load.progress()
 	t.Logf("%d rounds of write, read and remove; none failed", load.stop())
-	f.eventually("the cluster is healthy", func() bool { return failure(f.run("admin", "doctor")) == nil })
+	testenv.UntilWithin(f, time.Minute, "the cluster is healthy", func() bool { return failure(f.run("admin", "doctor")) == nil })
 	if out, err := f.run("--certs", filepath.Join(f.dir, "old/admin/ops"), "auth", "whoami"); err == nil {
 		t.Errorf("the old certificate still works:\n%s", out)
 	}
@@ -180,7 +183,7 @@ func round(ctx context.Context, c *client.Client, path string, data []byte, open
 // progress waits for several hundred rounds, and for at least two heartbeats of the worker.
 func (l *load) progress() {
 	rounds, began := l.rounds.Load()+300, time.Now()
-	l.f.eventually("the load progresses", func() bool {
+	testenv.UntilWithin(l.f, time.Minute, "the load progresses", func() bool {
 		return l.rounds.Load() > rounds && time.Since(began) > 3*time.Second
 	})
 }

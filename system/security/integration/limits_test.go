@@ -1,3 +1,5 @@
+//go:build e2e
+
 package integration_test
 
 import (
@@ -19,6 +21,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // raw returns a message whose encoding is wire.
@@ -77,7 +80,7 @@ func TestHostileMessages(t *testing.T) {
 		t.Error("want at least 30 messages, and at most 400 MiB more")
 	}
 	f.ok(f.root.WriteFile(f.ctx, "/still-works", []byte("x")))
-	f.eventually("they are audited", func() bool { return f.auditCount(security.Denial, "") >= sent })
+	testenv.UntilWithin(f, time.Minute, "they are audited", func() bool { return f.auditCount(security.Denial, "") >= sent })
 }
 
 // TestResponsesAreBounded checks that a small batch cannot make the master build a huge response.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package integration_test
 
 import (
@@ -11,8 +13,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
@@ -70,7 +74,7 @@ func TestPlantedSecrets(t *testing.T) {
 			f.ok(response.Body.Close())
 		}
 		f.ok(os.WriteFile(filepath.Join(f.dir, "output"), []byte(said.String()), 0o600))
-		f.eventually("the backup is audited", func() bool { return f.auditCount("administration", "Admin/Backup") > 0 })
+		testenv.UntilWithin(f, time.Minute, "the backup is audited", func() bool { return f.auditCount("administration", "Admin/Backup") > 0 })
 
 		var withControl []string
 		f.ok(filepath.WalkDir(f.dir, func(path string, d fs.DirEntry, err error) error {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package drivers_test
 
 import (
@@ -17,8 +19,8 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/notification"
 
-	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 	"github.com/forebay/forebay/system/ufs/ufstest/storeserver"
 )
@@ -44,7 +46,7 @@ func (c cluster) forebay(t *testing.T, s *server, args ...string) string {
 // fuse returns the mount point of a new FUSE mount, or skips the test.
 func (c cluster) fuse(t *testing.T) string {
 	if _, err := os.Stat("/dev/fuse"); err != nil {
-		t.Skip("it needs /dev/fuse")
+		testenv.Missing(t, "it needs /dev/fuse")
 	}
 	mount, err := c.Mount(t.Context(), filepath.Base(t.Name()))
 	must(t, err)
@@ -54,7 +56,7 @@ func (c cluster) fuse(t *testing.T) string {
 
 // testCluster runs the tests that need a cluster, as far as their servers are there.
 func testCluster(t *testing.T, b *table, servers map[string]*server) {
-	c := cluster{binary: nodetest.Binary(t)}
+	c := cluster{binary: testenv.Forebay(t)}
 	var err error
 	c.Cluster, err = testcluster.Start(testcluster.Config{
 		Binary: c.binary, Dir: t.TempDir(), Masters: 1, Workers: 1, Capacity: "1GiB", RootURI: t.TempDir(),
@@ -101,7 +103,7 @@ func (c cluster) testMounted(t *testing.T, s *server) {
 	must(t, os.Rename(at+"/a/f", at+"/a/g"))
 	must(t, os.Rename(at+"/a", at+"/b"))
 	must(t, os.Remove(at+"/gone"))
-	eventually(t, "the file is persisted", func() bool {
+	testenv.UntilWithin(t, 3*time.Minute, "the file is persisted", func() bool {
 		return exec.Command(c.binary, "--master", c.Masters()[0], "fs", "persist", "--status", dir).Run() == nil
 	})
 	c.forebay(t, nil, "fs", "free", "-r", dir)
@@ -207,10 +209,10 @@ func (c cluster) testMigrate(t *testing.T, hdfs, s3 *server) {
 			}
 		})
 	}
-	eventually(t, "files are read", func() bool { return reads.Load() > 20 })
+	testenv.UntilWithin(t, 3*time.Minute, "files are read", func() bool { return reads.Load() > 20 })
 	c.forebay(t, s3, "fs", "migrate", "/warehouse", target, "--verify")
 	during := reads.Load()
-	eventually(t, "all files are read again", func() bool {
+	testenv.UntilWithin(t, 3*time.Minute, "all files are read again", func() bool {
 		return t.Failed() || reads.Load() > during+4*int64(len(want))
 	})
 	if t.Logf("%d reads", reads.Load()); !maps.Equal(readTree(t, s3.fetch(t, target)), want) {
@@ -235,7 +237,7 @@ func (c cluster) testNotifications(t *testing.T) {
 		notification.Configuration{}
 	queue.AddEvents(notification.ObjectCreatedAll, notification.ObjectRemovedAll)
 	all.AddQueue(queue)
-	eventually(t, "MinIO has loaded its webhook", func() bool {
+	testenv.UntilWithin(t, 3*time.Minute, "MinIO has loaded its webhook", func() bool {
 		return direct.SetBucketNotification(ctx, "bucket", all) == nil
 	})
 	c.forebay(t, s, "fs", "mount", "--sync", "never", "/pushed", "s3://bucket/data")
@@ -251,7 +253,7 @@ func (c cluster) testNotifications(t *testing.T) {
 			must(t, err)
 		}
 		changed := time.Now()
-		eventually(t, "the mount shows "+content, func() bool {
+		testenv.UntilWithin(t, 3*time.Minute, "the mount shows "+content, func() bool {
 			got, _ := os.ReadFile(dir + name)
 			entries, _ := os.ReadDir(dir)
 			return string(got) == content && len(entries) == min(len(content), 1)

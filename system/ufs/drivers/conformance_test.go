@@ -1,10 +1,11 @@
+//go:build integration
+
 package drivers_test
 
 import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
 	"github.com/forebay/forebay/system/ufs/mem"
@@ -78,7 +80,7 @@ func (b *table) print() {
 // outcomes.
 func TestServers(t *testing.T) {
 	if os.Getenv(storeserver.InstalledEnv) == "" {
-		t.Skip("it needs a server for each driver: run make test-ufs")
+		testenv.Missing(t, "it needs a server for each driver: run make test-ufs")
 	}
 	b, servers := &table{cells: map[[2]string]string{}}, map[string]*server{}
 	defer b.print()
@@ -91,10 +93,6 @@ func TestServers(t *testing.T) {
 			continue
 		}
 		s, err := start(t, storeserver.Config{Scheme: scheme})
-		if errors.Is(err, storeserver.ErrMissing) {
-			b.set("Server", scheme, "MISSING", err.Error())
-			continue
-		}
 		must(t, err)
 		servers[scheme] = s
 		t.Run(scheme, func(t *testing.T) {
@@ -211,11 +209,11 @@ func testOutage(t *testing.T, s *server) {
 	}
 	for range 2 {
 		before := written.Load() - failed.Load()
-		eventually(t, "files are written", func() bool { return written.Load()-failed.Load() > before+20 })
+		testenv.UntilWithin(t, 3*time.Minute, "files are written", func() bool { return written.Load()-failed.Load() > before+20 })
 		must(t, s.Outage(ctx))
 	}
 	before := written.Load() - failed.Load()
-	eventually(t, "writes succeed again", func() bool { return written.Load()-failed.Load() > before+20 })
+	testenv.UntilWithin(t, 3*time.Minute, "writes succeed again", func() bool { return written.Load()-failed.Load() > before+20 })
 	stop.Store(true)
 	writers.Wait()
 	for key, value := range acknowledged.Range {

@@ -5,9 +5,11 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
@@ -36,7 +38,7 @@ func TestRotation(t *testing.T) {
 		t.Errorf("with the expired token: %v", err)
 	}
 	must(t, os.WriteFile(token, []byte("second"), 0o600))
-	eventually(t, "the new token is used", func() bool { _, err := s.Stat(t.Context(), ""); return err == nil })
+	testenv.UntilWithin(t, 3*time.Minute, "the new token is used", func() bool { _, err := s.Stat(t.Context(), ""); return err == nil })
 }
 
 // TestServerCredentialsRotation checks that a store picks up a new key from each of AWS's files.

@@ -1,3 +1,5 @@
+//go:build integration
+
 package drivers_test
 
 import (
@@ -12,7 +14,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
@@ -20,22 +21,6 @@ import (
 	"github.com/forebay/forebay/system/ufs/objectstore"
 	"github.com/forebay/forebay/system/ufs/ufstest/storeserver"
 )
-
-func must(t *testing.T, err error) {
-	if t.Helper(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// eventually polls done until it returns true, and fails the test after three minutes.
-func eventually(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(3 * time.Minute); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
 
 // server is a running store.
 type server struct {

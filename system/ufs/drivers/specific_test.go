@@ -1,3 +1,5 @@
+//go:build integration
+
 package drivers_test
 
 import (
@@ -15,9 +17,6 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -33,6 +32,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/objectstore"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -65,12 +65,6 @@ func names(t *testing.T, s ufs.Store, dir string) string {
 		all = append(all, e.Key()+e.Unmappable)
 	}
 	return strings.Join(all, " ")
-}
-
-func writeFile(t *testing.T, content string) string {
-	path := filepath.Join(t.TempDir(), "file")
-	must(t, os.WriteFile(path, []byte(content), 0o600))
-	return path
 }
 
 // intercept returns a reverse proxy for the URL in an option. It forwards the requests for which
@@ -364,10 +358,7 @@ func testHDFS(t *testing.T, b *table, s *server) {
 	b.run(t, "Standby", s, "", func(t *testing.T) {
 		s.refuses(t, "hdfs://"+s.NameNodes()[0], nil, dfs.Unavailable, "no NameNode is active")
 	})
-	if _, err := exec.LookPath("krb5kdc"); err != nil {
-		b.set("Credentials", s.Name, "MISSING", "krb5kdc is not installed")
-		return
-	}
+	testenv.NeedPrograms(t, "krb5kdc")
 	b.run(t, "Credentials", s, "HDFS: Kerberos with a keytab, and encrypted RPC", testKerberos)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/local"
 	"github.com/forebay/forebay/system/ufs/mem"
@@ -136,7 +137,7 @@ func TestModes(t *testing.T) {
 func TestDiskFull(t *testing.T) {
 	root := t.TempDir()
 	if err := syscall.Mount("tmpfs", root, "tmpfs", 0, "size=64k"); err != nil {
-		t.Skipf("cannot mount a small tmpfs: %v", err)
+		testenv.Missing(t, "cannot mount a small tmpfs: %v", err)
 	}
 	defer func() { _ = syscall.Unmount(root, syscall.MNT_DETACH) }()
 	s := open(t, root)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/local"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -63,9 +64,7 @@ func TestSetIDNeedsTheRealOwner(t *testing.T) {
 // TestOwnership checks that new entries belong to their writer and that an overwrite keeps the
 // owner, mode and extended attributes of the file that it replaces.
 func TestOwnership(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("chown needs root")
-	}
+	testenv.NeedRoot(t)
 	root := t.TempDir()
 	s, file := open(t, root), filepath.Join(root, "file")
 	write(t, s, "file", ufs.CreateOptions{Mode: 0o640, Owner: "1234", Group: "1234"})
@@ -181,7 +180,7 @@ func TestStagedAcrossFileSystems(t *testing.T) {
 	nested := filepath.Join(root, "nested")
 	must(t, os.Mkdir(nested, 0o755))
 	if err := syscall.Mount("tmpfs", nested, "tmpfs", 0, "size=1m"); err != nil {
-		t.Skipf("cannot mount a tmpfs: %v", err)
+		testenv.Missing(t, "cannot mount a tmpfs: %v", err)
 	}
 	defer func() { _ = syscall.Unmount(nested, syscall.MNT_DETACH) }()
 	s := open(t, root)

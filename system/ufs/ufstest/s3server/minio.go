@@ -12,6 +12,8 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // MinIO is a running MinIO server with a built-in key for server-side encryption.
@@ -27,7 +29,7 @@ func StartMinIO(t testing.TB) *MinIO {
 	t.Helper()
 	binary := os.Getenv("FOREBAY_MINIO")
 	if binary == "" {
-		t.Skip("needs a MinIO server: run 'make test-minio', or set FOREBAY_MINIO to its binary")
+		testenv.Missing(t, "needs a MinIO server: run 'make test-minio', or set FOREBAY_MINIO to its binary")
 	}
 	address, err := freeAddress()
 	if err != nil {

@@ -1,19 +1,20 @@
-// Package s3server runs real S3 servers, versitygw or MinIO, for tests and benchmarks.
+// Package s3server runs real S3 servers, versitygw or MinIO, for tests.
 package s3server
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // The server's credentials.
@@ -30,20 +31,10 @@ type Server struct {
 	buckets atomic.Int64
 }
 
-// Start starts a server that stops when the test ends. If the binary is missing, it skips the test,
-// or fails it if CI is "true" or FOREBAY_REQUIRE_S3 is "1".
+// Start starts a server that stops when the test ends.
 func Start(t testing.TB) *Server {
 	t.Helper()
-	binary := Find()
-	if binary == "" {
-		const reason = "versitygw was not found: run `make test`, which installs it in .bin, or set " +
-			"FOREBAY_VERSITYGW to its path"
-		if os.Getenv("CI") == "true" || os.Getenv("FOREBAY_REQUIRE_S3") == "1" {
-			t.Fatal(reason)
-		}
-		t.Skip(reason)
-	}
-	s, stop, err := Run(binary, t.TempDir())
+	s, stop, err := run(testenv.Versitygw(t), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,13 +42,8 @@ func Start(t testing.TB) *Server {
 	return s
 }
 
-// KeepAlive is a flag for Run that keeps connections open between requests, as S3 does. Use it only
-// for read benchmarks: versitygw then misparses the bytes that follow an empty object's body as the
-// next request.
-const KeepAlive = "--keep-alive"
-
-// Run starts the server binary on dir and waits until it accepts connections. Call stop to kill it.
-func Run(binary, dir string, flags ...string) (s *Server, stop func(), err error) {
+// run starts the server binary on dir and waits until it accepts connections. Call stop to kill it.
+func run(binary, dir string) (s *Server, stop func(), err error) {
 	s = &Server{Dir: filepath.Join(dir, "buckets")}
 	if s.Address, err = freeAddress(); err != nil {
 		return nil, nil, err
@@ -70,8 +56,7 @@ func Run(binary, dir string, flags ...string) (s *Server, stop func(), err error
 		return nil, nil, err
 	}
 	cmd := exec.Command(binary,
-		slices.Concat([]string{"--port", s.Address, "--access", AccessKey, "--secret", SecretKey, "--quiet"}, flags,
-			[]string{"posix", s.Dir})...)
+		"--port", s.Address, "--access", AccessKey, "--secret", SecretKey, "--quiet", "posix", s.Dir)
 	cmd.Stdout, cmd.Stderr, cmd.Dir = log, log, dir
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // Do not outlive this process.
 	if err := cmd.Start(); err != nil {
@@ -119,30 +104,7 @@ func (s *Server) Options() map[string]string {
 	}
 }
 
-// Find returns the path of the versitygw binary, or "". It searches FOREBAY_VERSITYGW, PATH, and
-// .bin in the current directory and its parents.
-func Find() string {
-	if path := os.Getenv("FOREBAY_VERSITYGW"); path != "" {
-		return path
-	}
-	if path, err := exec.LookPath("versitygw"); err == nil {
-		return path
-	}
-	dir, err := os.Getwd()
-	for err == nil && dir != "/" {
-		if found, _ := filepath.Glob(filepath.Join(dir, ".bin", "versitygw*")); len(found) > 0 {
-			return found[len(found)-1] // the newest version
-		}
-		dir = filepath.Dir(dir)
-	}
-	return ""
-}
-
 func freeAddress() (string, error) {
-	var config net.ListenConfig
-	l, err := config.Listen(context.Background(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	return l.Addr().String(), l.Close()
+	port, err := hosttest.FreePorts(1)
+	return fmt.Sprintf("127.0.0.1:%d", port), err
 }

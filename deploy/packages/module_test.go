@@ -1,0 +1,65 @@
+package packages
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+const root = "../.."
+
+// TestGoInstall checks that go.mod has no directive that makes go install refuse the module.
+func TestGoInstall(t *testing.T) {
+	if found := regexp.MustCompile(`(?m)^(replace|exclude)\b.*`).Find(read(t, root, "go.mod")); found != nil {
+		t.Errorf("go.mod has %q, so go install refuses the module", found)
+	}
+}
+
+// TestDependencies checks that the build for macOS leaves out the FUSE packages, which compile only
+// for Linux, and that the Dockerfile copies every directory that the build for Linux needs.
+func TestDependencies(t *testing.T) {
+	dockerfile := string(read(t, root, "deploy/docker/Dockerfile"))
+	for _, system := range []string{"darwin", "linux"} {
+		out := run(t, []string{"GOOS=" + system, "CGO_ENABLED=0"}, "go", "list", "-deps", "./cmd/forebay")
+		for name := range strings.FieldsSeq(string(out)) {
+			path, ours := strings.CutPrefix(name, "github.com/forebay/forebay/")
+			top, _, _ := strings.Cut(path, "/")
+			if ours && system == "darwin" && top == "fuse" && !strings.HasPrefix(path, "fuse/csi") {
+				t.Fatalf("the build for macOS imports %s: give the importing file a build constraint for Linux", path)
+			} else if ours && !strings.Contains(dockerfile, "\nCOPY "+top+" "+top+"\n") {
+				t.Fatalf("the Dockerfile does not copy %s", path)
+			}
+		}
+	}
+}
+
+// run runs a command in the root of the repository, and returns its standard output.
+func run(t *testing.T, env []string, command ...string) []byte {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
+	cmd.Dir, cmd.Env, cmd.Stderr = root, append(os.Environ(), env...), &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", strings.Join(command, " "), err, out, &stderr)
+	}
+	return out
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func read(t *testing.T, path ...string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(filepath.Join(path...))
+	check(t, err)
+	return data
+}
