@@ -8,14 +8,13 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestPlantedLinks checks that a cluster does not follow another user's link, at any place where it
 // keeps state.
 func TestPlantedLinks(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("it needs root")
-	}
+	testenv.NeedRoot(t)
 	for _, name := range []string{
 		".", "cluster.json.new", "secrets.key", "under", "audit", "m1/journal", "m1/metadata", "w1/ssd",
 	} {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/fuse/internal/mountpoint"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // failSyscall makes a system call fail for the rest of the calling goroutine's life.
@@ -47,7 +48,7 @@ func TestReplaceStale(t *testing.T) {
 			options := fuse.MountOptions{DirectMountStrict: true}
 			dead := NewConn()
 			if err := dead.Mount(fs, point, options); err != nil {
-				t.Skipf("it needs root and /dev/fuse: %v", err)
+				testenv.Missing(t, "it needs root and /dev/fuse: %v", err)
 			}
 			t.Cleanup(func() { _ = mountpoint.Detach(point) })
 			_ = dead.Device().Close()

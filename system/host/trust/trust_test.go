@@ -2,17 +2,16 @@ package trust
 
 import (
 	"errors"
-	"os"
 	"os/exec"
 	"syscall"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestMakeDir checks in which surroundings the directory a/b is accepted.
 func TestMakeDir(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("it needs root")
-	}
+	testenv.NeedRoot(t)
 	t.Setenv("SUDO_UID", "4001")
 	const volume = "mkdir a; mount --bind a a || exit 77; chmod 777 a; "
 	for _, c := range []struct {
@@ -42,7 +41,7 @@ func TestMakeDir(t *testing.T) {
 			cmd := exec.Command("sh", "-ec", c.script)
 			out, err := cmd.CombinedOutput()
 			if cmd.ProcessState.ExitCode() == 77 {
-				t.Skipf("it needs to mount: %s", out)
+				testenv.Missing(t, "it needs to mount: %s", out)
 			} else if err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}

@@ -66,7 +66,7 @@ func TestServerCredentialsRotation(t *testing.T) {
 			defer s.Close()
 
 			rotate("second")
-			eventually(t, "the new key is used", func() bool {
+			testenv.UntilWithin(t, 3*time.Minute, "the new key is used", func() bool {
 				_, err := s.Stat(t.Context(), "")
 				return err == nil
 			})
