@@ -10,8 +10,8 @@ import (
 	"path"
 	"sync"
 
-	"github.com/forebay/forebay/bench/alluxio"
 	"github.com/forebay/forebay/bench/harness"
+	"github.com/forebay/forebay/bench/internal/alluxio"
 	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/bench/testbed"

@@ -12,10 +12,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forebay/forebay/bench/catchup"
-	"github.com/forebay/forebay/bench/failover"
 	"github.com/forebay/forebay/bench/harness"
-	"github.com/forebay/forebay/bench/metadata"
+	"github.com/forebay/forebay/bench/internal/catchup"
+	"github.com/forebay/forebay/bench/internal/failover"
+	"github.com/forebay/forebay/bench/internal/metadata"
 	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/linearizability"
 	"github.com/forebay/forebay/linearizability/checker"

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forebay/forebay/bench/alluxio"
 	"github.com/forebay/forebay/bench/harness"
+	"github.com/forebay/forebay/bench/internal/alluxio"
 	"github.com/forebay/forebay/bench/namespace"
 	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/bench/testbed"

@@ -7,8 +7,8 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/forebay/forebay/bench/clients"
 	"github.com/forebay/forebay/bench/harness"
+	"github.com/forebay/forebay/bench/internal/clients"
 	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/sim/scenario"
 	"github.com/forebay/forebay/sim/scenario/measure"

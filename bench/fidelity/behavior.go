@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forebay/forebay/bench/failover"
 	"github.com/forebay/forebay/bench/harness"
+	"github.com/forebay/forebay/bench/internal/failover"
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/bench/testbed"
 	"github.com/forebay/forebay/sim/model"

@@ -39,7 +39,7 @@ const suffix = ".mutant"
 //
 // If no seed can detect the bug, the file names a test and a reason instead of seeds:
 //
-//	shown-by: ./system/master/namespace TestPermissions
+//	shown-by: ./system/master/internal/namespace TestPermissions
 //	why: all simulated users are the superuser
 type mutant struct {
 	Name     string `json:"name"`

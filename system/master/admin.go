@@ -9,9 +9,9 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal"
-	"github.com/forebay/forebay/system/master/namespace"
-	"github.com/forebay/forebay/system/master/persister"
-	"github.com/forebay/forebay/system/master/understore"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/persister"
+	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"

@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/memjournal"
-	"github.com/forebay/forebay/system/master/blockmanager"
+	"github.com/forebay/forebay/system/master/internal/blockmanager"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/master/persister"
+	"github.com/forebay/forebay/system/master/internal/persister"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"

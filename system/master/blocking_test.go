@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/memjournal"
-	"github.com/forebay/forebay/system/master/persister"
+	"github.com/forebay/forebay/system/master/internal/persister"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"

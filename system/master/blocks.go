@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/master/understore"
+	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )

@@ -9,7 +9,7 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/inodestore"
-	"github.com/forebay/forebay/system/master/understore"
+	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"

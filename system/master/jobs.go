@@ -6,9 +6,9 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
-	"github.com/forebay/forebay/system/master/metasync"
-	"github.com/forebay/forebay/system/master/namespace"
-	"github.com/forebay/forebay/system/master/replication"
+	"github.com/forebay/forebay/system/master/internal/metasync"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/replication"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal"
-	"github.com/forebay/forebay/system/master/coherence"
+	"github.com/forebay/forebay/system/master/internal/coherence"
 	"github.com/forebay/forebay/system/proto"
 )
 

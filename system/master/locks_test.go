@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/master/sessions"
+	"github.com/forebay/forebay/system/master/internal/sessions"
 	"github.com/forebay/forebay/system/proto"
 )
 

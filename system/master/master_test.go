@@ -3,7 +3,7 @@ package master
 import (
 	"context"
 	"fmt"
-	metadataops "github.com/forebay/forebay/system/master/ops"
+	metadataops "github.com/forebay/forebay/system/master/internal/ops"
 	"io"
 	"strings"
 	"sync/atomic"

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forebay/forebay/system/master/namespace"
+	"github.com/forebay/forebay/system/master/internal/namespace"
 )
 
 // Metric is one value that a master exports. A name that ends in _total is a counter, which only

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/master/persister"
+	"github.com/forebay/forebay/system/master/internal/persister"
 	"github.com/forebay/forebay/system/proto"
 )
 

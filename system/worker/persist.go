@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
-	"github.com/forebay/forebay/system/worker/dataserver/fetch"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
 var buggifyRejectPersist = host.NewBuggify("a worker refuses to persist a file")

@@ -13,7 +13,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
-	"github.com/forebay/forebay/system/worker/dataserver"
+	"github.com/forebay/forebay/system/worker/internal/dataserver"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 

@@ -43,9 +43,9 @@ import (
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
-	"github.com/forebay/forebay/system/worker/dataserver"
-	"github.com/forebay/forebay/system/worker/dataserver/fetch"
-	"github.com/forebay/forebay/system/worker/missratio"
+	"github.com/forebay/forebay/system/worker/internal/dataserver"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
+	"github.com/forebay/forebay/system/worker/internal/missratio"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 

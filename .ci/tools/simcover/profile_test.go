@@ -10,8 +10,8 @@ import (
 const profile = `mode: set
 github.com/forebay/forebay/system/master/a.go:1.2,3.4 3 1
 github.com/forebay/forebay/system/master/a.go:5.2,6.4 1 0
-github.com/forebay/forebay/system/master/namespace/b.go:1.1,2.2 6 0
-github.com/forebay/forebay/system/master/namespace/b.go:1.1,2.2 6 9
+github.com/forebay/forebay/system/master/internal/namespace/b.go:1.1,2.2 6 0
+github.com/forebay/forebay/system/master/internal/namespace/b.go:1.1,2.2 6 9
 github.com/forebay/forebay/system/masterly/c.go:1.1,2.2 100 0
 github.com/forebay/forebay/system/proto/x.pb.go:1.1,2.2 1000 1
 github.com/forebay/forebay/cmd/forebay-lab/main.go:1.1,2.2 1000 1

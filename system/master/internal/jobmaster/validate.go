@@ -1,0 +1,245 @@
+package jobmaster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/master/internal/leadership"
+	"github.com/forebay/forebay/system/master/internal/metasync"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// StatFunc returns the status of a path, checking the permissions of the given user. It first syncs
+// the path with the under store if the last sync is older than interval.
+type StatFunc func(
+	ctx context.Context, path string, who *proto.Identity, interval time.Duration,
+) (*dfs.FileStatus, error)
+
+// Validator rejects jobs and policies that are certain to fail or to lose data.
+type Validator struct {
+	*leadership.Epoch
+	stores *understore.Manager
+	status StatFunc
+}
+
+// NewValidator returns a Validator that looks up paths with stat.
+func NewValidator(epoch *leadership.Epoch, stores *understore.Manager, stat StatFunc) *Validator {
+	return &Validator{Epoch: epoch, stores: stores, status: stat}
+}
+
+// CheckJob validates a job with its owner's permissions, and returns the paths at which the job
+// starts walking the tree. A path is treated as a glob pattern only if no file has that literal
+// name. Paths are synced first, so a job can name what was just added to the under store.
+func (v *Validator) CheckJob(
+	ctx context.Context, spec *proto.JobSpec, owner *proto.Identity,
+) ([]*proto.JobRoot, error) {
+	if err := job.Check(spec); err != nil {
+		return nil, err
+	}
+	op := "submit " + spec.Kind + " job"
+	var roots []*proto.JobRoot
+	for _, text := range spec.Paths {
+		root, err := v.rootOf(ctx, spec, text, owner)
+		if err != nil {
+			return nil, dfs.Wrap(err, op, text)
+		}
+		roots = append(roots, root)
+	}
+	if spec.Kind == job.Remove {
+		return roots, v.checkRemove(op, dfs.Path(roots[0].Path))
+	}
+	if roots = job.Distinct(roots); spec.Target == "" {
+		return roots, nil
+	}
+	if err := v.checkTarget(ctx, op, spec, owner); err != nil || spec.DryRun || spec.After != 0 {
+		// Skip the trial write for a job that waits for another job, which may free space first.
+		return roots, err
+	}
+	if !v.mayWrite(owner, dfs.MustPath(spec.Target)) { // The tasks will report the permission errors.
+		return roots, nil
+	}
+	if err := v.probe(ctx, dfs.MustPath(spec.Target)); dfs.IsKind(err, dfs.ReadOnly) ||
+		dfs.IsKind(err, dfs.NoSpace) && !spec.Delete {
+		// A full store does not cause a job with Delete to be rejected, because such a job may free
+		// space.
+		return nil, dfs.Errorf(dfs.KindOf(err), op, spec.Target,
+			"its under store rejects writes, so the job was not started: %s", dfs.DetailOf(err))
+	}
+	return roots, nil // Other errors may be temporary, and tasks are retried.
+}
+
+// checkRemove rejects the removal of a tree that contains a mount point or is read-only.
+func (v *Validator) checkRemove(op string, p dfs.Path) error {
+	mounts := v.State.Mounts()
+	if p.IsRoot() || mounts.At(p) != nil || len(mounts.Below(p)) > 0 {
+		return dfs.Errorf(dfs.InvalidArgument, op, string(p),
+			"it is the root, or is or contains a mount point: run 'forebay fs unmount' first")
+	}
+	if mount, _ := mounts.Resolve(p); mount != nil && mount.ReadOnly {
+		return dfs.Errorf(dfs.ReadOnly, op, string(p), "the mount at %s is read-only", mount.Path)
+	}
+	return nil
+}
+
+// rootOf returns the path at which a job starts walking the tree, for one of the job's paths or
+// patterns. The path need not exist yet if the job waits for another job.
+func (v *Validator) rootOf(
+	ctx context.Context, spec *proto.JobSpec, text string, owner *proto.Identity,
+) (*proto.JobRoot, error) {
+	interval := time.Duration(0)
+	if spec.Kind == job.Consistency { // A sync would repair the differences that the job looks for.
+		interval = metasync.Never
+	}
+	root := &proto.JobRoot{Path: text}
+	if p, err := dfs.ParsePath(text); err == nil {
+		root.Path = string(p)
+	}
+	_, err := v.status(ctx, text, owner, interval)
+	if dfs.IsKind(err, dfs.NotFound) && job.IsPattern(text) && spec.Target == "" && spec.Kind != job.Remove {
+		if root, err = job.RootOf(text); err == nil {
+			_, err = v.status(ctx, root.Path, owner, interval)
+		}
+	}
+	if dfs.IsKind(err, dfs.NotFound) && spec.After != 0 {
+		return root, nil
+	}
+	return root, err
+}
+
+// mayWrite reports whether who may write to p or, if p is unknown, to its deepest known ancestor.
+func (v *Validator) mayWrite(who *proto.Identity, p dfs.Path) bool {
+	n, above, _, err := v.State.Peek(p)
+	r := namespace.Request{Identity: rpc.IdentityFromProto(who), Superuser: v.Superuser}
+	return err == nil && namespace.CheckAccess(&r, cmp.Or(n, above), namespace.PermWrite, "probe", p) == nil
+}
+
+// The size and timeout of the trial write that tests an under store. The size exceeds what file
+// systems can store inside an inode, so the write needs free blocks.
+const (
+	probeBytes   = 64 << 10
+	probeTimeout = 2 * time.Second
+)
+
+// probe writes and removes a hidden object in the under store of target. That is the only way to
+// detect a full object store. Success does not guarantee space for the whole job.
+func (v *Validator) probe(ctx context.Context, target dfs.Path) error {
+	ctx, cancel := v.Host.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	at, err := v.stores.Locate(ctx, target)
+	if err != nil || at.Store == nil {
+		return err
+	}
+	name := ufs.Staged(fmt.Sprintf("probe-%x", v.Host.Rand().Uint64()))
+	w, name, err := ufs.CreateStaged(ctx, at.Store, name, ufs.Join(at.Rel, name), ufs.CreateOptions{Mode: 0o600})
+	if err != nil {
+		return err
+	}
+	defer w.Abort()
+	if _, err := w.Write(make([]byte, probeBytes)); err != nil {
+		return err
+	}
+	_, err = w.Commit(ctx)
+	tidying, done := v.Host.WithTimeout(v.Ctx, probeTimeout) // Clean up even if ctx has ended.
+	defer done()
+	return cmp.Or(err, understore.RemoveIfExists(tidying, at.Store, name))
+}
+
+// checkTarget rejects an unwritable target, a move out of a read-only under store, and a source and
+// target that are the same files seen through two under-store mounts.
+func (v *Validator) checkTarget(ctx context.Context, op string, spec *proto.JobSpec, owner *proto.Identity) error {
+	target, source := dfs.MustPath(spec.Target), dfs.MustPath(spec.Paths[0])
+	mounts := v.State.Mounts()
+	m, _ := mounts.Resolve(target)
+	if m == nil {
+		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target,
+			"no under store is mounted there to hold the copies: mount one first")
+	}
+	if m.ReadOnly && !spec.DryRun {
+		return dfs.Errorf(dfs.ReadOnly, op, spec.Target,
+			"the mount at %s is read-only: choose a target in another one", m.Path)
+	}
+	if spec.Kind != job.Copy && !spec.DryRun {
+		if m, _ := mounts.Resolve(source); m != nil && m.ReadOnly {
+			return dfs.Errorf(dfs.ReadOnly, op, string(source),
+				"the mount at %s is read-only, so files cannot be moved out of it: copy them instead", m.Path)
+		}
+		if spec.Kind == job.Move && (mounts.At(source) != nil || len(mounts.Below(source)) > 0) {
+			return dfs.Errorf(dfs.InvalidArgument, op, string(source),
+				"it is or contains a mount point: move its contents, or copy it")
+		}
+	}
+	if from, to := understore.Overlap(mounts, source, target, understore.Address); from != "" {
+		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "%s and %s are the same files in a shared under "+
+			"store, so a copy would overwrite its source: choose another target", from, to)
+	}
+	if from, to := understore.Overlap(mounts, source, target,
+		understore.AddressWithoutEndpoint); spec.Kind != job.Copy && from != "" {
+		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target,
+			"the buckets of %s and %s have the same name; if the two endpoints lead to one bucket, "+
+				"a move would lose its files: copy them, verify the copies, and then remove the source", from, to)
+	}
+	if spec.After != 0 { // The job that this one waits for may create or change the paths.
+		return nil
+	}
+	return v.checkTargetType(ctx, op, source, target, owner, spec.Kind == job.Enforce)
+}
+
+// checkTargetType rejects a target whose parent is missing or whose type does not match the
+// source's. If into is set, the target must be a directory.
+func (v *Validator) checkTargetType(
+	ctx context.Context, op string, source, target dfs.Path, owner *proto.Identity, into bool,
+) error {
+	parent, err := v.status(ctx, string(target.Parent()), owner, 0)
+	if err == nil && !parent.IsDir() {
+		err = dfs.Errorf(dfs.NotDirectory, "", "", "it is a file or a link: choose another target")
+	}
+	if err != nil {
+		return dfs.Wrap(err, op+": find the target's directory", string(target.Parent()))
+	}
+	to, err := v.status(ctx, string(target), owner, metasync.Never)
+	if err != nil {
+		return nil // The job will create it.
+	}
+	from, err := v.status(ctx, string(source), owner, metasync.Never)
+	switch dir := into || err == nil && from.IsDir(); {
+	case dir && !to.IsDir():
+		return dfs.Errorf(dfs.NotDirectory, op, string(target),
+			"the target must be a directory, but is a file or a link: remove it, or choose another target")
+	case !dir && err == nil && to.IsDir():
+		return dfs.Errorf(dfs.IsDirectory, op, string(target),
+			"the target is a directory, but the source is not: include the file name, as in %s",
+			target.Join(source.Name()))
+	}
+	return nil
+}
+
+// CheckPolicy rejects a policy that moves files to an unsuitable target or expires files in a
+// read-only under store. The paths that it matches need not exist yet.
+func (v *Validator) CheckPolicy(ctx context.Context, p *proto.Policy, owner *proto.Identity) error {
+	if err := job.CheckPolicy(p); err != nil {
+		return err
+	}
+	root, err := job.RootOf(p.Pattern)
+	if err != nil {
+		return err
+	}
+	mounts := v.State.Mounts()
+	if m, _ := mounts.Resolve(dfs.Path(root.Path)); p.GetExpire() && m != nil && m.ReadOnly &&
+		len(mounts.Below(dfs.Path(root.Path))) == 0 {
+		return dfs.Errorf(dfs.ReadOnly, "add policy", p.Name,
+			"the mount at %s is read-only, so its files cannot expire: free them instead", m.Path)
+	}
+	if p.MoveTo == "" {
+		return nil
+	}
+	return v.checkTarget(ctx, "add policy",
+		&proto.JobSpec{Kind: job.Enforce, Paths: []string{root.Path}, Target: p.MoveTo}, owner)
+}

@@ -1,0 +1,65 @@
+package leadership
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/journal"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// countingJournal is a journal that counts leadership checks, and fails them once cutOff is set.
+type countingJournal struct {
+	journal.Journal
+	cutOff bool
+	checks int
+}
+
+func (w *countingJournal) CommitIndex() uint64 { return 0 }
+
+func (w *countingJournal) VerifyLeader(context.Context) error {
+	w.checks++
+	if w.cutOff {
+		return dfs.Errorf(dfs.NotLeader, "verify leader", "", "another leads")
+	}
+	return nil
+}
+
+// TestConsistency checks that, on a leader that has lost its quorum, linearizable reads fail at
+// once, lease reads fail after leaseAge, and stale reads succeed.
+func TestConsistency(t *testing.T) {
+	h := hosttest.NewVirtual(1)
+	err := h.Run(func() {
+		store, _ := inodestore.OpenHeap(h, "")
+		state, _ := namespace.NewStateMachine(h, store)
+		w, ctx := &countingJournal{}, context.Background()
+		r := NewReadIndex(h, w, state)
+		read := func(when string, c proto.Consistency, refused bool) {
+			if err := r.Await(ctx, c); dfs.IsKind(err, dfs.NotLeader) != refused || !refused && err != nil {
+				t.Errorf("a %v read %s: %v", c, when, err)
+			}
+		}
+		read("before any check", proto.Consistency_LEASE, false)
+		read("after a check", proto.Consistency_LEASE, false)
+		read("after a check", proto.Consistency_STALE, false)
+		if w.checks != 1 {
+			t.Errorf("%d checks, want 1", w.checks)
+		}
+		w.cutOff = true
+		read("without a quorum", proto.Consistency_LINEARIZABLE, true)
+		read("without a quorum", proto.Consistency(9), true)
+		_ = h.Sleep(ctx, leaseAge-time.Millisecond)
+		read("at the end of the lease", proto.Consistency_LEASE, false)
+		_ = h.Sleep(ctx, time.Millisecond)
+		read("after the lease", proto.Consistency_LEASE, true)
+		read("after the lease", proto.Consistency_STALE, false)
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}

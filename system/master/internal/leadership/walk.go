@@ -1,0 +1,119 @@
+package leadership
+
+import (
+	"context"
+	"strings"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+)
+
+// walkPage is the number of entries that a walk reads at a time.
+const walkPage = 512
+
+// Walk calls visit for p and each of its descendants in the namespace, parents first. It does not
+// load anything from the under store. It stops at the first error.
+//
+// Walk holds no lock between pages, so visit may change the tree. Entries that are added or removed
+// concurrently may or may not be visited.
+func (e *Epoch) Walk(ctx context.Context, p dfs.Path, visit func(dfs.Path, *inodestore.Inode) error) error {
+	return e.WalkPart(ctx, p, Walk{}, visit)
+}
+
+// Walk selects a part of a tree. The zero value selects all of it.
+type Walk struct {
+	// After, if it is in the tree, resumes a walk that has visited this path. The path need not
+	// exist.
+	After dfs.Path
+	// Descend, if not nil, reports whether to visit the entries of a directory with the given
+	// usage.
+	Descend func(namespace.Usage) bool
+}
+
+// WalkPart is Walk for a part of the tree.
+func (e *Epoch) WalkPart(ctx context.Context, p dfs.Path, w Walk, visit func(dfs.Path, *inodestore.Inode) error) error {
+	n, _, _, err := e.State.Peek(p)
+	if err != nil {
+		return err
+	}
+	if n == nil {
+		return dfs.Errorf(dfs.NotFound, "walk", string(p), "no such file or directory")
+	}
+	return e.walkFrom(ctx, p, n, w, visit)
+}
+
+// walkFrom walks the tree of n, whose path was p when its parent was listed. A directory that has
+// been renamed or removed since is still walked under its old path.
+func (e *Epoch) walkFrom(
+	ctx context.Context, p dfs.Path, n *inodestore.Inode, w Walk, visit func(dfs.Path, *inodestore.Inode) error,
+) error {
+	if err := ctx.Err(); err != nil {
+		return dfs.Wrap(err, "walk", string(p))
+	}
+	store, after := e.State.Store(), ""
+	if w.After != "" && p.Contains(w.After) {
+		after, _, _ = strings.Cut(p.Relative(w.After), "/")
+	} else if err := visit(p, n); err != nil {
+		return err
+	}
+	if !n.IsDir() {
+		return nil
+	}
+	if w.Descend != nil {
+		if usage, err := namespace.UsageOf(store, n); err != nil || !w.Descend(usage) {
+			return err
+		}
+	}
+	var page []*inodestore.Inode
+	if after != "" {
+		if child, err := store.Child(n.ID, after); err != nil {
+			return err
+		} else if child != nil {
+			page = append(page, child)
+		}
+	}
+	for more := true; more; page = page[:0] {
+		err := store.List(n.ID, after, func(child *inodestore.Inode) bool {
+			page = append(page, child)
+			return len(page) < walkPage
+		})
+		if err != nil {
+			return err
+		}
+		more = len(page) == walkPage
+		for _, child := range page {
+			after = child.Name
+			if err := e.walkFrom(ctx, p.Join(child.Name), child, w, visit); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// WalkAs is Walk with permission checks: r must be able to list every directory, and must have the
+// given permissions on every file. The first denial ends the walk, so that a partial result is not
+// reported as success. A file with hard links is visited once per link, but always under the same
+// path: that of the link that holds its inode.
+func (e *Epoch) WalkAs(
+	ctx context.Context, r *namespace.Request, p dfs.Path, want uint32, op string,
+	visit func(dfs.Path, *inodestore.Inode) error,
+) error {
+	return e.Walk(ctx, p, func(at dfs.Path, n *inodestore.Inode) error {
+		if e.State.HasHardLinks() {
+			_ = e.State.View(func(r inodestore.Reader) error { n, at = e.State.Resolve(r, n, at); return nil })
+			if n == nil {
+				return nil // The link's file is gone.
+			}
+		}
+		need := want
+		if n.IsDir() {
+			need = namespace.PermRead | namespace.PermSearch
+		}
+		if err := namespace.CheckAccess(r, n, need, op, at); err != nil {
+			return err
+		}
+		return visit(at, n)
+	})
+}

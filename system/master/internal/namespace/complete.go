@@ -1,0 +1,275 @@
+package namespace
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// Complete publishes the version that the session was writing. If NeedsStore is true, the caller
+// must have verified op's fingerprint with the under store. onApplied, if not nil, is called on the
+// leader with the inode before and after.
+//
+// It returns Stale if the version is no longer being written, PermissionDenied for another session
+// or user, and NotFound if the file was removed.
+func (e *Evaluator) Complete(
+	ctx context.Context, r Request, op *proto.CompleteFile, onApplied func(before, after *inodestore.Inode),
+) (Outcome, error) {
+	var out Outcome
+	var err error
+	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
+		before, open, err := e.planComplete(&r, op)
+		if err != nil {
+			return err
+		}
+		n := *before
+		n.Version, n.Length, n.ModTime = op.Version, op.Length, e.now()
+		if op.ModTime != nil {
+			n.ModTime = time.Unix(0, *op.ModTime)
+		}
+		if op.WrittenTime != 0 && dfs.UnixNanos(before.ModTime) != op.BaseModTime &&
+			before.ChangeTime.After(time.Unix(0, op.WrittenTime)) {
+			// Another client set the modification time after this client's last buffered write, so
+			// keep it.
+			n.ModTime = before.ModTime
+		}
+		n.Fingerprint, n.Writing = op.Fingerprint, false
+		n.Xattr = withContentXattrs(n.Xattr, op.Xattrs)
+		n.Persist = persistAfter(open.writeType)
+		if n.Persist == dfs.Persisted {
+			n.Unpublished, n.Replaces = false, ""
+			recordOverwritten(before, &n, r.Stored)
+		} else if before.Persist == dfs.Persisted && before.Fingerprint != "" {
+			n.Replaces = replacement(e.m.Mounts(), op.Path, before.Fingerprint)
+		}
+		t.publish(before, &n)
+		if err := t.keepAccessTime(&n, e.now()); err != nil {
+			return err
+		}
+		if n.Persist == dfs.Persisted {
+			if err := t.persistParents(&n); err != nil {
+				return err
+			}
+		}
+		t.result.inode, t.result.version = n.ID, n.Version
+		if onApplied != nil {
+			t.then(func() { onApplied(before, &n) })
+		}
+		out.Inode = &n
+		return nil
+	})
+	return out, err
+}
+
+// CheckComplete returns the file that Complete would change, or the error that it would return.
+func (e *Evaluator) CheckComplete(r Request, op *proto.CompleteFile) (*inodestore.Inode, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	n, _, err := e.planComplete(&r, op)
+	return n, err
+}
+
+// planComplete checks a completion without effects. The caller holds e.mu.
+func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile) (*inodestore.Inode, openWrite, error) {
+	const what = "complete"
+	n, open, err := e.writing(r, cmp.Or(dfs.SessionID(op.CreateSession), r.Session), dfs.InodeID(op.Inode),
+		op.Version, what, op.Path)
+	if err == nil {
+		err = checkStillWritable(e.m.Mounts(), what, op.Path)
+	}
+	if err == nil {
+		err = checkLength(op.Length, n.BlockSize, what, op.Path)
+	}
+	if err == nil {
+		err = checkContentXattrs(op.Xattrs, what, op.Path)
+	}
+	if err == nil {
+		err = e.checkQuota(r, n.Parent, 0, dfs.Quota{Bytes: op.Length - n.Length}, "write", dfs.Path(op.Path))
+	}
+	return n, open, err
+}
+
+// checkStillWritable rejects a write if its under-store mount has become read-only since the write
+// began. A mount is made read-only while it is migrated, and the migration would miss a file that
+// was completed then. To avoid a lookup, checkStillWritable trusts the path that the writer sent.
+func checkStillWritable(mounts *mounttable.Table, op, path string) error {
+	p, err := dfs.ParsePath(path)
+	if err != nil {
+		return nil
+	}
+	if mount, _ := mounts.Resolve(p); mount != nil && mount.ReadOnly {
+		return dfs.Errorf(dfs.ReadOnly, op, path, "the mount at %s became read-only while the file was being written",
+			mount.Path)
+	}
+	return nil
+}
+
+// persistAfter returns the state of a file after a completed write of type w.
+func persistAfter(w dfs.WriteType) dfs.PersistState {
+	switch w {
+	case dfs.WriteMustCache:
+		return dfs.NotPersisted
+	case dfs.WriteAsyncThrough:
+		return dfs.ToBePersisted
+	}
+	return dfs.Persisted
+}
+
+// NeedsStore reports whether a version is being written through to an under store, so that its
+// completion must be verified there. It uses the write type from the create request, so that a
+// client cannot skip the verification by naming another type later.
+func (e *Evaluator) NeedsStore(id dfs.InodeID, version uint32) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	open, found, err := openWriteOf(e.view.record, id)
+	if err != nil || !found || open.version != version {
+		return false // Complete reports the error.
+	}
+	return persistAfter(open.writeType) == dfs.Persisted
+}
+
+// writing returns the inode and open write of a version that session is writing. Session IDs are
+// not secret, so r's user must also own the file or have write permission.
+func (e *Evaluator) writing(
+	r *Request, session dfs.SessionID, id dfs.InodeID, version uint32, op, path string,
+) (*inodestore.Inode, openWrite, error) {
+	n, open, err := e.view.openVersion(id, version, op, path)
+	if err != nil {
+		return n, open, err
+	}
+	if open.session != session {
+		return nil, open, dfs.Errorf(dfs.PermissionDenied, op, path,
+			"version %d of inode %d is being written by another session", version, id)
+	}
+	if r.Identity.User != n.Owner {
+		err = checkAccess(r, n, permWrite, op, dfs.Path(path))
+	}
+	return n, open, err
+}
+
+// CheckOldPath is for a file that was renamed while it was being written. The writer r claims to
+// have written the under-store object at p, the file's old path, and CheckOldPath checks that r may
+// have that object moved. It returns Conflict if another file now has the path p, and
+// PermissionDenied if r could not have written there.
+func (e *Evaluator) CheckOldPath(r Request, p dfs.Path, op string) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	f, err := lookup(e.view, &r, p)
+	switch {
+	case err != nil:
+		return dfs.Wrap(err, op, string(p))
+	case f.inode != nil:
+		return dfs.Errorf(dfs.Conflict, op, string(p),
+			"another file now has the path at which this one was written: write again")
+	case f.missing > 1 && f.deepest.Loaded:
+		return nil // The directory of p is gone, so only this writer can have put anything at p.
+	}
+	return checkAccess(&r, f.deepest, permWrite|permExecute, op, p)
+}
+
+// openVersion returns the inode and open write of a version, regardless of its session.
+func (o *overlay) openVersion(id dfs.InodeID, version uint32, op, path string) (*inodestore.Inode, openWrite, error) {
+	open, found, err := openWriteOf(o.record, id)
+	if err != nil {
+		return nil, openWrite{}, dfs.Wrap(err, op, path)
+	}
+	if !found || open.version != version {
+		return nil, openWrite{}, dfs.Errorf(dfs.Stale, op, path,
+			"version %d of inode %d is not being written: it was completed, removed, taken over by another writer, "+
+				"or its session expired", version, id)
+	}
+	n, err := open.find(o, id)
+	if err == nil && n == nil {
+		err = dfs.Errorf(dfs.NotFound, op, path, "the file was removed while it was being written")
+	}
+	return n, open, err
+}
+
+// publish replaces the inode before with the completed inode n, ends the open write, and updates
+// the file's index records.
+func (t *txn) publish(before, n *inodestore.Inode) {
+	t.putInode(n)
+	t.deleteRecord(inodestore.TableOpenWrite, idKey(uint64(n.ID)))
+	t.reindex(before, n)
+}
+
+// Abandon ends a write without publishing it, and removes the file if it has no other version. The
+// version number is not reused. The errors are those of Complete.
+func (e *Evaluator) Abandon(ctx context.Context, r Request, op *proto.AbandonFile) (Outcome, error) {
+	var out Outcome
+	var err error
+	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
+		n, _, err := e.writing(&r, r.Session, dfs.InodeID(op.Inode), op.Version, "abandon", "")
+		if err != nil {
+			return err
+		}
+		t.abandon(n)
+		return nil
+	})
+	return out, err
+}
+
+// abandon ends the open write of n.
+func (t *txn) abandon(n *inodestore.Inode) {
+	t.deleteRecord(inodestore.TableOpenWrite, idKey(uint64(n.ID)))
+	if n.Version == 0 {
+		t.drop(n)
+		// Update the parent's modification time only if the parent still exists. A removed
+		// directory must not get a new record.
+		if dir, err := inodeByID(t.e.view, t.e.view.record, n.Parent); err == nil && dir != nil ||
+			n.Parent == dfs.RootID {
+			t.touch(n.Parent)
+		}
+		return
+	}
+	t.unfinished(n)
+	after := *n
+	after.Writing = false
+	t.putInode(&after)
+	t.reindex(n, &after)
+}
+
+// unfinished reports n's open version to the OnUnfinished callback once the transaction is applied.
+func (t *txn) unfinished(n *inodestore.Inode) {
+	if f := t.e.onUnfinished; f != nil {
+		version := dfs.FileVersion{Inode: n.ID, Version: n.LastVersion}
+		t.then(func() { f(version) })
+	}
+}
+
+// checkContentXattrs checks the attributes that a writer sets on a new version.
+func checkContentXattrs(xattrs map[string][]byte, op, path string) error {
+	total, valid := 0, true
+	for name, value := range xattrs {
+		total += len(name) + len(value)
+		valid = valid && strings.HasPrefix(name, dfs.ContentXattrPrefix) && len(name) <= dfs.MaxNameBytes
+	}
+	if !valid || total > maxXattrBytes {
+		return dfs.Errorf(dfs.InvalidArgument, op, path,
+			"the attributes of a version must begin with %q, and have at most %d bytes in all",
+			dfs.ContentXattrPrefix, maxXattrBytes)
+	}
+	return nil
+}
+
+// withContentXattrs returns the attributes of a new version: those of old that do not describe the
+// content, and content.
+func withContentXattrs(old, content map[string][]byte) map[string][]byte {
+	if len(old)+len(content) == 0 {
+		return nil
+	}
+	all := make(map[string][]byte, len(content))
+	maps.Copy(all, old)
+	maps.DeleteFunc(all, func(name string, _ []byte) bool { return strings.HasPrefix(name, dfs.ContentXattrPrefix) })
+	if maps.Copy(all, content); len(all) == 0 {
+		return nil
+	}
+	return all
+}

@@ -1,0 +1,246 @@
+package namespace
+
+import (
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// tree looks up directory entries, either in the applied state or in the overlay that adds pending
+// changes to it.
+type tree interface {
+	Child(parent dfs.InodeID, name string) (*inodestore.Inode, error)
+}
+
+// found is the result of a lookup.
+type found struct {
+	parent *inodestore.Inode // nil for the root
+	inode  *inodestore.Inode // nil when it does not exist
+	// deepest is the last existing directory in the path, and missing counts the components below
+	// it.
+	deepest *inodestore.Inode
+	missing int
+}
+
+// lookup resolves p. A missing component is not an error, but a file in the middle of the path is.
+// As in path_resolution(7), r needs search permission on every existing ancestor. It allocates
+// nothing unless it fails.
+func lookup(t tree, r *Request, p dfs.Path) (found, error) {
+	root, err := t.Child(0, "")
+	if err != nil {
+		return found{}, err
+	}
+	if root == nil {
+		return found{}, dfs.Errorf(dfs.Unavailable, "look up", string(p),
+			"the namespace has no root yet: retry in a moment")
+	}
+	f := found{inode: root, deepest: root}
+	rest := string(p)
+	for rest != "" && rest != "/" {
+		rest = rest[1:]
+		name := rest
+		if i := strings.IndexByte(rest, '/'); i >= 0 {
+			name, rest = rest[:i], rest[i:]
+		} else {
+			rest = ""
+		}
+		if f.inode == nil {
+			f.missing++
+			f.parent = nil
+			continue
+		}
+		if !f.inode.IsDir() {
+			return f, dfs.Errorf(dfs.NotDirectory, "look up", string(p), "%q in the path is not a directory",
+				f.inode.Name)
+		}
+		if r.File == 0 && !allowed(r, f.inode, permExecute) {
+			// The permission check is skipped if r.File is set. In that case the client named
+			// another hard link to the file, and the caller has checked the permissions along that
+			// link's path.
+			return f, dfs.Errorf(dfs.PermissionDenied, "look up", string(p),
+				"user %q may not search directory %q (mode %04o, owner %s:%s)",
+				r.Identity.User, nameOf(f.inode), f.inode.Mode, f.inode.Owner, f.inode.Group)
+		}
+		f.parent, f.deepest = f.inode, f.inode
+		if f.inode, err = t.Child(f.parent.ID, name); err != nil {
+			return f, dfs.Wrap(err, "look up", string(p))
+		}
+		if f.inode == nil {
+			f.missing = 1
+		}
+	}
+	if r.File != 0 && (f.inode == nil || f.inode.ID != r.File) {
+		return f, ErrPrimaryMoved
+	}
+	return f, nil
+}
+
+// nameOf returns n's name for error messages.
+func nameOf(n *inodestore.Inode) string {
+	if n.ID == dfs.RootID {
+		return "/"
+	}
+	return n.Name
+}
+
+// mustExist returns NotFound, naming the first missing directory, if the lookup found no inode. The
+// lookup must have succeeded.
+func (f *found) mustExist(op string, p dfs.Path) error {
+	if f.inode != nil {
+		return nil
+	}
+	if f.missing > 1 {
+		return dfs.Errorf(dfs.NotFound, op, string(p), "directory %q does not exist", ancestor(p, f.missing-1))
+	}
+	return dfs.Errorf(dfs.NotFound, op, string(p), "no such file or directory")
+}
+
+// ancestor returns the path the given number of levels above p.
+func ancestor(p dfs.Path, levels int) dfs.Path {
+	for range levels {
+		p = p.Parent()
+	}
+	return p
+}
+
+// Limits on one page of a listing.
+const (
+	MaxListEntries     = 10_000
+	DefaultListEntries = 1_000
+	maxListBytes       = 4 << 20 // well below the message size limit
+)
+
+// listBytes returns the approximate encoded size of n's status.
+func listBytes(n *inodestore.Inode) int {
+	size := 128 + 2*len(n.Name) + len(n.Fingerprint) + len(n.Target)
+	for name, value := range n.Xattr {
+		size += len(name) + len(value)
+	}
+	return size
+}
+
+// Status returns the inode at p and the path that holds the inode, which differs from p if p is an
+// additional hard link. req needs search permission on the ancestors, and none on the entry itself.
+// Call it inside View.
+func (m *StateMachine) Status(r inodestore.Reader, req *Request, p dfs.Path) (*inodestore.Inode, dfs.Path, error) {
+	f, err := lookup(r, req, p)
+	if err == nil {
+		err = f.mustExist("status", p)
+	}
+	if err != nil {
+		return nil, p, dfs.Wrap(err, "status", string(p))
+	}
+	n, at, err := resolveLink(r, f.inode, p)
+	if err != nil {
+		return nil, p, dfs.Wrap(err, "status", string(p))
+	}
+	if n == nil {
+		return nil, p, dfs.Errorf(dfs.NotFound, "status", string(p),
+			"it is a hard link to a file that no longer exists: remove the link")
+	}
+	return n, at, nil
+}
+
+// Peek looks up p in the applied state without permission checks. n is nil if p does not exist.
+// known is the deepest existing directory in the path, and missing counts the components below it.
+func (m *StateMachine) Peek(p dfs.Path) (n, known *inodestore.Inode, missing int, err error) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.PeekLocked(p)
+}
+
+// PathOf returns the path and inode for an inode ID. Only directories, files being written and
+// files that are indexed in TableLocation can be found. It returns NotFound for other inodes, and
+// for inodes in removed directories.
+func (m *StateMachine) PathOf(id dfs.InodeID) (p dfs.Path, n *inodestore.Inode, err error) {
+	err = m.View(func(r inodestore.Reader) error {
+		if n, err = inodeByID(r, r.Record, id); err != nil {
+			return err
+		}
+		if n == nil {
+			return dfs.Errorf(dfs.NotFound, "find path", "", "inode %d has no location", id)
+		}
+		p, err = pathOf(r, r.Record, n)
+		return err
+	})
+	return p, n, err
+}
+
+// List returns one page of the directory at p, with the names greater than the argument after. next
+// is the value of after for the following page, or "" at the end. If p is a file, the page holds
+// only that file. Call it inside View.
+func (m *StateMachine) List(
+	r inodestore.Reader, req *Request, p dfs.Path, after string, limit int,
+) (entries []*inodestore.Inode, next string, err error) {
+	const what = "list"
+	f, err := lookup(r, req, p)
+	if err == nil {
+		err = f.mustExist(what, p)
+	}
+	if err != nil {
+		return nil, "", dfs.Wrap(err, what, string(p))
+	}
+	if !f.inode.IsDir() {
+		return []*inodestore.Inode{f.inode}, "", nil
+	}
+	if err := checkAccess(req, f.inode, permRead, what, p); err != nil {
+		return nil, "", err
+	}
+	if limit <= 0 {
+		limit = DefaultListEntries
+	}
+	limit = min(limit, MaxListEntries)
+	size := 0
+	err = r.List(f.inode.ID, after, func(n *inodestore.Inode) bool {
+		if len(entries) == limit || size > maxListBytes {
+			next = entries[len(entries)-1].Name
+			return false
+		}
+		size += listBytes(n)
+		entries = append(entries, n)
+		return true
+	})
+	return entries, next, dfs.Wrap(err, what, string(p))
+}
+
+// ToProto returns the status of n, which is at p.
+func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.FileStatus {
+	s := &proto.FileStatus{
+		Id: uint64(n.ID), Path: string(p), Type: proto.FileType(n.Type), Length: n.Length, BlockSize: n.BlockSize,
+		Version: n.Version, Completed: n.Completed(), Mode: n.Mode, Owner: n.Owner, Group: n.Group,
+		ModTime: unixNanos(n.ModTime), Persist: proto.PersistState(n.Persist),
+		MountPoint: n.MountID != 0, Pinned: n.Pinned,
+		ReplicationMin: n.ReplicationMin, ReplicationMax: n.ReplicationMax, ReplicationDurable: n.ReplicationDurable,
+		Ttl: int64(n.TTL), TtlAction: proto.TTLAction(n.TTLAction), Fingerprint: n.Fingerprint, Xattr: n.Xattr,
+		ChangeTime:  unixNanos(n.ChangeTime),
+		Unpublished: n.Unpublished,
+	}
+	if n.Target != "" {
+		s.Target = []byte(n.Target)
+	}
+	if everLinked(n) {
+		s.Links, s.Xattr = uint32(1+secondaryLinks(n)), withoutLinkCount(n.Xattr)
+	}
+	if mount, rel := mounts.Resolve(p); mount != nil {
+		s.MountId, s.UfsPath = uint64(mount.ID), rel
+	}
+	return s
+}
+
+// unixNanos converts a time for a protobuf message. An unknown (zero) time becomes 0.
+func unixNanos(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return dfs.UnixNanos(t)
+}
+
+// PeekLocked is Peek for a caller inside View, where locking again could deadlock.
+func (m *StateMachine) PeekLocked(p dfs.Path) (n, known *inodestore.Inode, missing int, err error) {
+	f, err := lookup(m.store, &Request{Identity: dfs.Identity{User: "root"}}, p)
+	return f.inode, f.deepest, f.missing, err
+}

@@ -1,0 +1,249 @@
+package namespace
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// Mount adds an under-store mount at an empty or missing directory. The caller must have verified
+// the store. The mount's ID is never reused.
+//
+// It returns PermissionDenied unless r is the superuser, AlreadyExists at a mount point, NotEmpty,
+// or NotDirectory.
+func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (Outcome, error) {
+	const what = "mount"
+	var out Outcome
+	var err error
+	out.Proposal, err = e.do(ctx, r, []dfs.Path{m.Path}, func(t *txn) error {
+		if !r.super() {
+			return dfs.Errorf(dfs.PermissionDenied, what, string(m.Path), "only the superuser may mount")
+		}
+		if other := e.m.Mounts().At(m.Path); other != nil {
+			return dfs.Errorf(dfs.AlreadyExists, what, string(m.Path), "%s is mounted here: unmount it first",
+				other.URI)
+		}
+		f, err := lookup(e.view, &r, m.Path)
+		if err != nil {
+			return dfs.Wrap(err, what, string(m.Path))
+		}
+		dir := f.inode
+		if dir == nil {
+			parent, err := t.parents(&r, f, m.Path, true, dfs.NotPersisted, what)
+			if err != nil {
+				return err
+			}
+			dir = t.newDirectory(&r, parent, m.Path.Name(), 0o755, dfs.Persisted, false)
+		} else if err := e.checkMountPoint(dir, m.Path); err != nil {
+			return err
+		}
+		point := *dir
+		m.ID = dfs.MountID(t.newID())
+		point.MountID, point.Loaded, point.Persist = m.ID, false, dfs.Persisted
+		if r.Stored != nil {
+			adoptAttributes(&point, *r.Stored)
+		}
+		point.Owner = cmp.Or(m.Options[ufs.OptionOwner], point.Owner)
+		point.Group = cmp.Or(m.Options[ufs.OptionGroup], point.Group)
+		if m.Options[ufs.OptionDirMode] != "" {
+			chmod(&point, ModesOf(&m).Dir)
+		}
+		t.putInode(&point)
+		t.putRecord(inodestore.TableMount, idKey(uint64(m.ID)), m.Encode())
+		// Earlier reads of the mount's files are unknown, so treat all of them as read now.
+		t.putRecord(inodestore.TableAccess, idKey(uint64(m.ID)), accessValue(e.now()))
+		t.result.inode = point.ID
+		out.Inode = &point
+		return nil
+	})
+	return out, err
+}
+
+// checkMountPoint checks that an existing entry can become a mount point. The caller holds e.mu.
+func (e *Evaluator) checkMountPoint(dir *inodestore.Inode, p dfs.Path) error {
+	if !dir.IsDir() {
+		return dfs.Errorf(dfs.NotDirectory, "mount", string(p), "a file has this name")
+	}
+	if dir.MountID != 0 { // A mount is proposed but not yet in the table.
+		return dfs.Errorf(dfs.AlreadyExists, "mount", string(p), "a store is being mounted here: unmount it first")
+	}
+	full, err := e.view.hasChildren(dir.ID)
+	if err == nil && full {
+		err = dfs.Errorf(dfs.NotEmpty, "mount", string(p),
+			"its entries would be hidden: choose a new path or an empty directory")
+	}
+	return err
+}
+
+// Unmount removes an under-store mount and queues its metadata for purging. The under store is not
+// changed. The caller must check for unpersisted files first. It returns NotFound if p is not a
+// mount point, and NotEmpty if another mount is below it.
+func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome, error) {
+	const what = "unmount"
+	var out Outcome
+	var err error
+	out.Proposal, err = e.do(ctx, r, []dfs.Path{p}, func(t *txn) error {
+		if !r.super() {
+			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may unmount")
+		}
+		m := e.m.Mounts().At(p)
+		if m == nil {
+			return dfs.Errorf(dfs.NotFound, what, string(p), "it is not a mount point: see 'forebay fs mounts'")
+		}
+		if below := e.m.Mounts().Below(p); len(below) > 0 {
+			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s is below it: unmount that first",
+				below[0].Path)
+		}
+		f, err := lookup(e.view, &r, p)
+		if err == nil {
+			err = f.mustExist(what, p)
+		}
+		if err != nil {
+			return err
+		}
+		t.deleteRecord(inodestore.TableMount, idKey(uint64(m.ID)))
+		t.deleteRecord(inodestore.TableAccess, idKey(uint64(m.ID)))
+		if err := t.unmountPoint(f.inode); err != nil {
+			return err
+		}
+		return nil
+	})
+	return out, err
+}
+
+// ChangeMount makes the under-store mount at p read-only or writable. If swap is not empty, the
+// mounts at p and swap also exchange their paths. Inodes keep their IDs, so open readers continue
+// in their original store. Neither mount may have another below it.
+func (e *Evaluator) ChangeMount(
+	ctx context.Context, r Request, p dfs.Path, readOnly bool, swap dfs.Path,
+) (Outcome, error) {
+	const what = "change mount"
+	paths := []dfs.Path{p}
+	if swap != "" {
+		paths = append(paths, swap)
+	}
+	var out Outcome
+	var err error
+	out.Proposal, err = e.do(ctx, r, paths, func(t *txn) error {
+		if !r.super() {
+			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may change a mount")
+		}
+		m := e.m.Mounts().At(p)
+		if m == nil {
+			return dfs.Errorf(dfs.NotFound, what, string(p), "it is not a mount point: see 'forebay fs mounts'")
+		}
+		changed := *m
+		changed.ReadOnly = readOnly
+		if swap != "" && swap != p {
+			other := e.m.Mounts().At(swap)
+			if other == nil {
+				return dfs.Errorf(dfs.NotFound, what, string(swap), "it is not a mount point: see 'forebay fs mounts'")
+			}
+			if err := t.swapMountPoints(&r, p, swap, what); err != nil {
+				return err
+			}
+			moved := *other
+			changed.Path, moved.Path = moved.Path, changed.Path
+			t.putRecord(inodestore.TableMount, idKey(uint64(moved.ID)), moved.Encode())
+		}
+		t.putRecord(inodestore.TableMount, idKey(uint64(changed.ID)), changed.Encode())
+		return nil
+	})
+	return out, err
+}
+
+// UpdateMount replaces the mount old with updated, which has the same ID and path. It returns
+// Conflict if the mount changed since the caller read old. It ignores path locks, because a lock
+// holder may be waiting for the credentials that this update brings.
+func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mounttable.Mount) (Outcome, error) {
+	var out Outcome
+	var err error
+	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
+		current, err := e.view.record(inodestore.TableMount, idKey(uint64(old.ID)))
+		if err != nil {
+			return err
+		}
+		if !bytes.Equal(current, old.Encode()) {
+			return dfs.Errorf(dfs.Conflict, "update mount", string(old.Path),
+				"it was changed or removed at the same time: try again")
+		}
+		t.putRecord(inodestore.TableMount, idKey(uint64(old.ID)), updated.Encode())
+		return nil
+	})
+	return out, err
+}
+
+// swapMountPoints exchanges two mount points. It deletes both inodes before it writes either,
+// because they take each other's keys.
+func (t *txn) swapMountPoints(r *Request, a, b dfs.Path, what string) error {
+	var points [2]inodestore.Inode
+	for i, p := range []dfs.Path{a, b} {
+		if p.IsRoot() {
+			return dfs.Errorf(dfs.InvalidArgument, what, "/", "the root mount cannot be swapped")
+		}
+		if below := t.e.m.Mounts().Below(p); len(below) > 0 {
+			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s is below it: unmount that first",
+				below[0].Path)
+		}
+		f, err := lookup(t.e.view, r, p)
+		if err == nil {
+			err = f.mustExist(what, p)
+		}
+		if err != nil {
+			return dfs.Wrap(err, what, string(p))
+		}
+		points[i] = *f.inode
+	}
+	x, y := points[0], points[1]
+	x.Parent, x.Name, y.Parent, y.Name = y.Parent, y.Name, x.Parent, x.Name
+	t.deleteInode(&points[0])
+	t.deleteInode(&points[1])
+	for _, moved := range []*inodestore.Inode{&x, &y} {
+		t.putInode(moved)
+		if err := t.relocate(moved); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// unmountPoint removes a mount point and its descendants from the namespace. The root directory
+// cannot be removed, so unmounting / requires it to be empty and only detaches it from its store.
+func (t *txn) unmountPoint(n *inodestore.Inode) error {
+	if n.ID != dfs.RootID {
+		t.drop(n)
+		return nil
+	}
+	full, err := t.e.view.hasChildren(n.ID)
+	if err != nil || full {
+		return errors.Join(err, dfs.Errorf(dfs.NotEmpty, "unmount", "/",
+			"remove its entries from the namespace first: 'forebay fs rm -r --cache-only' leaves the under "+
+				"store unchanged"))
+	}
+	root := *n
+	root.MountID, root.Loaded = 0, false
+	t.putInode(&root)
+	return nil
+}
+
+// ModesOf returns the modes for those entries of a mount's store that have none. m may be nil.
+func ModesOf(m *mounttable.Mount) ufs.Modes {
+	var options map[string]string
+	if m != nil {
+		options = m.Options
+	}
+	modes, _ := ufs.ParseModes(options) // They were checked when the store was mounted.
+	return modes
+}
+
+// modesAt returns ModesOf the mount that holds p.
+func (t *txn) modesAt(p dfs.Path) ufs.Modes {
+	m, _ := t.e.m.Mounts().Resolve(p)
+	return ModesOf(m)
+}

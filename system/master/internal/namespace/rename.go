@@ -1,0 +1,329 @@
+package namespace
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// Rename moves a file or directory in one journal entry, with the semantics of rename(2). An open
+// write continues at the new path. onReplaced, if not nil, is called for a replaced file.
+//
+// It returns NotFound, AlreadyExists, NotEmpty, IsDirectory, NotDirectory or CrossMount.
+func (e *Evaluator) Rename(
+	ctx context.Context, r Request, from, to dfs.Path, op *proto.Rename, onReplaced Removed,
+) (Outcome, error) {
+	var out Outcome
+	var err error
+	out.Proposal, err = e.do(ctx, r, []dfs.Path{from, to}, func(t *txn) error {
+		plan, err := e.planRename(&r, from, to, op.NoReplace)
+		if err != nil {
+			return err
+		}
+		if err := e.newFiles.checkMetadataOnly(&r, plan.source, plan.replaced); err != nil {
+			return err
+		}
+		t.result.inode, t.result.version = fileID(plan.source), plan.source.Version
+		if out.Inode = plan.source; plan.same {
+			return nil
+		}
+		if plan.replaced != nil {
+			t.drop(plan.replaced)
+			if id := linkedFile(plan.replaced); id != 0 {
+				if out.Left = t.files[id]; out.Left != nil {
+					if out.LeftPath, err = pathOf(e.view, e.view.record, out.Left); err != nil &&
+						!dfs.IsKind(err, dfs.NotFound) {
+						return err
+					}
+				}
+			} else if !plan.replaced.IsDir() && onReplaced != nil {
+				t.then(func() { onReplaced(plan.replaced) })
+			}
+		}
+		moved := *plan.source
+		moved.Parent, moved.Name = plan.parent.ID, to.Name()
+		if moved.IsDir() {
+			t.attributesChanged(&moved, false)
+		} else {
+			e.m.moves.add(&moved)
+		}
+		if moved.IsDir() && moved.ID < e.m.Identity().FirstInode {
+			e.oldMoves.Add(1)
+		}
+		t.touch(plan.source.Parent)
+		t.touch(moved.Parent)
+		// A rename without NoReplace may replace whatever is at the target. So clear Unpublished,
+		// which would keep the file from overwriting an under-store object there when the file is
+		// persisted.
+		moved.Unpublished = op.NoReplace && unpublishedAfterMove(&moved)
+		t.deleteInode(plan.source)
+		t.putInode(&moved)
+		if moved.IsDir() {
+			t.subdirs(plan.source.Parent, -1)
+			t.subdirs(moved.Parent, 1)
+			t.deleteRecord(inodestore.TableRename, idKey(uint64(moved.ID)))
+		}
+		if err := t.relocate(&moved); err != nil {
+			return err
+		}
+		if moved.Persist == dfs.Persisted {
+			if err := t.persistParents(&moved); err != nil {
+				return err
+			}
+		}
+		out.Inode = &moved
+		return nil
+	})
+	return out, err
+}
+
+// relocate updates the location and open-write records of a moved inode.
+func (t *txn) relocate(moved *inodestore.Inode) error {
+	if needsLocation(moved) {
+		t.putLocation(moved)
+	}
+	if !moved.Writing {
+		return nil
+	}
+	open, found, err := openWriteOf(t.e.view.record, moved.ID)
+	if err != nil || !found {
+		return err
+	}
+	open.location = location{moved.Parent, moved.Name}
+	t.putOpenWrite(moved.ID, open)
+	return nil
+}
+
+// renamePlan is a checked rename, valid while e.mu is held. replaced is the existing target, or
+// nil. same means that both paths are links to one file, so there is nothing to do.
+type renamePlan struct {
+	source, replaced, parent *inodestore.Inode
+	same                     bool
+}
+
+// CheckRename returns the inode that Rename would move, or the error that it would return. It
+// returns nil if both paths are links to one file. A path lock keeps the result valid, except that
+// an open write of the source may complete.
+func (e *Evaluator) CheckRename(r Request, from, to dfs.Path, noReplace bool) (source *inodestore.Inode, err error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	plan, err := e.planRename(&r, from, to, noReplace)
+	if plan.same {
+		return nil, err
+	}
+	return plan.source, err
+}
+
+// planRename checks a rename without effects, in the order of rename(2). r.OnlyIf applies to the
+// target. The caller holds e.mu.
+func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (renamePlan, error) {
+	const what = "rename"
+	var plan renamePlan
+	if err := checkRenamePaths(e.m.Mounts(), from, to); err != nil {
+		return plan, err
+	}
+	src, err := lookup(e.view, r, from)
+	if err == nil {
+		err = src.mustExist(what, from)
+	}
+	if err == nil {
+		_, err = e.view.resolveLink(src.inode)
+	}
+	if err == nil {
+		err = e.view.checkUnlinkName(r, src.parent, src.inode, what, from)
+	}
+	if err != nil {
+		return plan, dfs.Wrap(err, what, string(from))
+	}
+	plan.source = src.inode
+	dst, err := lookup(e.view, r, to)
+	if err != nil {
+		return plan, dfs.Wrap(err, what, string(to))
+	}
+	if dst.missing > 1 {
+		return plan, dst.mustExist(what, to)
+	}
+	plan.parent = dst.deepest
+	if dst.inode != nil {
+		plan.parent = dst.parent
+	}
+	// As in rename(2), two links to one file are left unchanged.
+	if plan.same = dst.inode != nil && fileID(dst.inode) == fileID(src.inode) && (from == to || !noReplace); plan.same {
+		return plan, nil
+	}
+	if r.OnlyIf != nil && dst.inode == nil {
+		return plan, dfs.Errorf(dfs.Stale, what, string(to), "the file to be replaced no longer exists")
+	}
+	if dst.inode == nil {
+		if err := checkAccess(r, plan.parent, permWrite|permExecute, what, to); err != nil {
+			return plan, err
+		}
+		if err := checkMove(r, &src, plan.parent, from); err != nil {
+			return plan, err
+		}
+		return plan, cmp.Or(e.checkRenameQuota(r, &plan, to), e.checkLastLink(src.inode, ""))
+	}
+	plan.replaced = dst.inode
+	if r.OnlyIf != nil {
+		file, err := e.view.resolveLinkOrSelf(dst.inode)
+		if err == nil {
+			err = r.onlyIf(file, what, to)
+		}
+		if err != nil {
+			return plan, err
+		}
+	}
+	if noReplace {
+		return plan, dfs.Errorf(dfs.AlreadyExists, what, string(to), "it exists, and replacing it was not requested")
+	}
+	if err := e.view.checkUnlinkName(r, plan.parent, dst.inode, what, to); err != nil {
+		return plan, err
+	}
+	if err := checkMove(r, &src, plan.parent, from); err != nil {
+		return plan, err
+	}
+	if err := e.checkReplace(src.inode, dst.inode, to); err != nil {
+		return plan, err
+	}
+	if err := e.checkLastLink(dst.inode, ""); err != nil {
+		return plan, err
+	}
+	return plan, cmp.Or(e.checkRenameQuota(r, &plan, to), e.checkLastLink(src.inode, ""))
+}
+
+// checkUnlinkName checks that r may remove or rename the entry n. If n is an additional hard link,
+// the sticky-bit check uses the owner of the file that n refers to.
+func (o *overlay) checkUnlinkName(r *Request, parent, n *inodestore.Inode, what string, p dfs.Path) error {
+	file, err := o.resolveLinkOrSelf(n)
+	if err != nil {
+		return err
+	}
+	return checkUnlink(r, parent, file, what, p)
+}
+
+// checkMove checks that r may give a directory another parent, which needs write permission on the
+// directory itself (see EACCES in rename(2)).
+func checkMove(r *Request, src *found, to *inodestore.Inode, p dfs.Path) error {
+	if !src.inode.IsDir() || src.parent.ID == to.ID {
+		return nil
+	}
+	return checkAccess(r, src.inode, permWrite, "rename", p)
+}
+
+// checkRenamePaths rejects a rename of the root, of a directory into itself, of a mount point or
+// its ancestors, between mounts, or in a read-only mount.
+func checkRenamePaths(mounts *mounttable.Table, from, to dfs.Path) error {
+	const what = "rename"
+	if from.IsRoot() || to.IsRoot() {
+		return dfs.Errorf(dfs.InvalidArgument, what, string(from), "the root cannot be renamed or replaced")
+	}
+	if from != to && from.Contains(to) {
+		return dfs.Errorf(dfs.InvalidArgument, what, string(from), "the target %q is inside it", to)
+	}
+	for _, p := range []dfs.Path{from, to} {
+		if mounts.At(p) != nil || len(mounts.Below(p)) > 0 {
+			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "it is or contains a mount point: unmount first")
+		}
+	}
+	a, _ := mounts.Resolve(from)
+	b, rel := mounts.Resolve(to)
+	if a != b {
+		return dfs.Errorf(dfs.CrossMount, what, string(from),
+			"%q is in another under-store mount: copy with 'forebay fs cp' and then remove the source", to)
+	}
+	if a != nil && a.ReadOnly {
+		return dfs.Errorf(dfs.ReadOnly, what, string(from), "the mount at %s is read-only", a.Path)
+	}
+	return checkName(what, to, rel)
+}
+
+// checkReplace checks that source may replace target. The caller holds e.mu.
+func (e *Evaluator) checkReplace(source, target *inodestore.Inode, to dfs.Path) error {
+	const what = "rename"
+	switch {
+	case target.IsDir() && !source.IsDir():
+		return dfs.Errorf(dfs.IsDirectory, what, string(to), "a directory cannot be replaced by a file")
+	case !target.IsDir() && source.IsDir():
+		return dfs.Errorf(dfs.NotDirectory, what, string(to), "a file cannot be replaced by a directory")
+	case !target.IsDir():
+		return nil
+	}
+	full, err := e.view.hasChildren(target.ID)
+	if err == nil && full {
+		err = dfs.Errorf(dfs.NotEmpty, what, string(to), "only an empty directory can be replaced")
+	}
+	return err
+}
+
+// unpublishedAfterMove returns the Unpublished flag for an inode that is renamed to an unused path.
+// The flag means that the under store has no version of the file at the file's path. The rename of
+// an unpersisted file sets the flag, because the file's older versions are not moved in the store.
+// The exception is a file that is being written, because the writer's object may still be moved to
+// the new path.
+func unpublishedAfterMove(n *inodestore.Inode) bool {
+	return n.Unpublished || !n.IsDir() && !n.Writing && n.Persist != dfs.Persisted
+}
+
+// Rename describes a directory rename that has begun in an object store and is not yet in the
+// namespace. The record outlives the client's session, and every new leader continues the rename.
+// The journal entry that finally renames the directory deletes the record.
+type Rename struct {
+	Directory dfs.InodeID
+	From, To  dfs.Path
+	NoReplace bool
+	Began     time.Time
+	// Session and Sequence identify the client's mutation, so that its retry gets the same result.
+	Session  dfs.SessionID
+	Sequence uint64
+}
+
+// BeginRename logs r and waits until it is applied. The caller holds a lock on both paths.
+func (e *Evaluator) BeginRename(ctx context.Context, lock *PathLock, r Rename) error {
+	value, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	return e.logOwn(ctx, lock, func(t *txn) { t.putRecord(inodestore.TableRename, idKey(uint64(r.Directory)), value) })
+}
+
+// CancelRename removes the record of a rename that left the store as it was.
+func (e *Evaluator) CancelRename(ctx context.Context, lock *PathLock, r Rename) error {
+	return e.logOwn(ctx, lock, func(t *txn) { t.deleteRecord(inodestore.TableRename, idKey(uint64(r.Directory))) })
+}
+
+// logOwn logs unconditional effects of the leader and waits until they are applied.
+func (e *Evaluator) logOwn(ctx context.Context, lock *PathLock, effects func(*txn)) error {
+	t, err := e.do(ctx, Request{Lock: lock}, nil, func(t *txn) error {
+		effects(t)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return t.Wait(ctx)
+}
+
+// Renames returns the unfinished directory renames. There cannot be many, because a leader limits
+// the number of under-store operations that run concurrently.
+func (m *StateMachine) Renames() (all []Rename, err error) {
+	var decodeErr error
+	err = m.View(func(r inodestore.Reader) error {
+		return r.Records(inodestore.TableRename, nil, nil, func(_, value []byte) bool {
+			var rename Rename
+			if decodeErr = json.Unmarshal(value, &rename); decodeErr == nil {
+				all = append(all, rename)
+			}
+			return decodeErr == nil
+		})
+	})
+	if err == nil && decodeErr != nil {
+		err = dfs.Errorf(dfs.Corrupted, "decode unfinished rename", "", "%v", decodeErr)
+	}
+	return all, err
+}

@@ -1,0 +1,82 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
+)
+
+// authorize returns PermissionDenied unless the sender of req has one of the roles in s.roles.
+func (s *spec) authorize(req *namespace.Request) error {
+	if p := req.Principal(); !p.Has(s.roles) {
+		return p.Require(s.roles, string(s.field.Name()))
+	}
+	return nil
+}
+
+// Audit records the operations of a batch that the table marks for it, and those that were denied.
+func Audit(
+	ctx context.Context, audit *security.Audit, req *namespace.Request, ops []*proto.Operation, results []*proto.Result,
+) {
+	for i, result := range results {
+		s := specOf(ops[i])
+		if s == nil {
+			continue
+		}
+		kind := s.audit
+		if result.GetError().GetKind() == proto.ErrorKind(dfs.PermissionDenied) {
+			kind = security.Denial
+		} else if ops[i].GetPutRecord().GetKind() == proto.RecordKind_RECORD_KIND_UPLOAD {
+			kind = security.Mutation
+		}
+		if kind == "" || kind == security.Mutation && !audit.RecordsMutations() {
+			continue
+		}
+		audit.Record(ctx, security.Event{
+			Kind: kind, Principal: req.Principal(), User: req.Identity.User, Op: string(s.field.Name()),
+			Path: s.path(ops[i]), Detail: describe(ops[i]), Err: rpc.ErrorFromProto(result.GetError()),
+		})
+	}
+}
+
+// describe returns what an auditor needs to know about op besides its path. It omits all values
+// that may be secret.
+func describe(op *proto.Operation) string {
+	switch m := specOf(op).message(op).(type) {
+	case interface{ GetSource() string }:
+		return "from " + m.GetSource()
+	case *proto.SetAttribute, *proto.SetQuota, *proto.AbandonFile:
+		return security.Describe(m)
+	case *proto.Remove:
+		if m.Recursive {
+			return "recursive"
+		}
+	case *proto.SetXattr:
+		if m.Name == dfs.ACLXattr || m.Name == dfs.DefaultACLXattr {
+			return m.Name + "=" + string(m.Value)
+		}
+		return m.Name
+	case *proto.MountUfs:
+		return fmt.Sprintf("%s with the options %v", config.MaskURI(m.Uri), slices.Sorted(maps.Keys(m.Options)))
+	case *proto.ChangeMount:
+		if u := m.Update; u != nil {
+			return fmt.Sprintf("set %v, unset %v", slices.Sorted(maps.Keys(u.SetOptions)), u.UnsetOptions)
+		}
+		return security.Describe(m)
+	case *proto.PutRecord:
+		verb := "put"
+		if m.Remove {
+			verb = "remove"
+		}
+		return fmt.Sprintf("%s %v %q", verb, m.Kind, m.Record.GetKey())
+	}
+	return ""
+}

@@ -1,0 +1,158 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/tracing"
+)
+
+type runKey struct {
+	session  dfs.SessionID
+	sequence uint64
+}
+
+// run is an attempt of a blocking mutation that is in progress. Retries of the mutation wait for
+// its result. res is valid once done is set.
+type run struct {
+	done host.Event
+	res  *proto.Result
+}
+
+// abandoned reports whether an attempt ended because its own caller gave up.
+func abandoned(res *proto.Result) bool {
+	k := dfs.Kind(res.GetError().GetKind())
+	return k == dfs.Canceled || k == dfs.DeadlineExceeded
+}
+
+// isRunning reports whether an earlier attempt of r is running, and so may still succeed.
+func (x *Executor) isRunning(r namespace.Request) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.running[runKey{r.Session, r.Sequence}] != nil
+}
+
+// enter returns the attempt of mutation r that is already running, if there is one. Otherwise it
+// registers a new attempt and returns mine = true; the caller must then run it and call leave.
+func (x *Executor) enter(r namespace.Request) (_ *run, mine bool) {
+	run := &run{done: x.Host.NewEvent()}
+	if r.Session == 0 || r.Sequence == 0 {
+		return run, true
+	}
+	key := runKey{r.Session, r.Sequence}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if first := x.running[key]; first != nil {
+		return first, false
+	}
+	x.running[key] = run
+	return run, true
+}
+
+// leave publishes the result of an attempt and unregisters it.
+func (x *Executor) leave(r namespace.Request, run *run, res *proto.Result) {
+	x.mu.Lock()
+	if key := (runKey{r.Session, r.Sequence}); x.running[key] == run {
+		delete(x.running, key)
+	}
+	x.mu.Unlock()
+	run.res = res
+	run.done.Set()
+}
+
+// runBlocking runs a mutation that may block, or joins a running attempt of it.
+func (x *Executor) runBlocking(ctx context.Context, r namespace.Request, s *spec, op *proto.Operation) *proto.Result {
+	if s.unqueued {
+		res, err := s.mutate(ctx, x.background(), r, op)
+		if err != nil {
+			return errorResult(err)
+		}
+		return res
+	}
+	for {
+		run, mine := x.enter(r)
+		if mine {
+			x.start(ctx, r, s, op, run)
+		}
+		if err := run.done.Wait(ctx); err != nil {
+			return errorResult(dfs.Wrap(err, "wait for the under store", s.path(op)))
+		}
+		if mine || !abandoned(run.res) {
+			return run.res
+		}
+	}
+}
+
+// start waits until fewer than maxBlocking operations are running, and then runs one attempt of a
+// mutation. A mutation that must continue after its caller gives up runs in its own goroutine.
+func (x *Executor) start(ctx context.Context, r namespace.Request, s *spec, op *proto.Operation, run *run) {
+	if err := x.slots.Acquire(ctx, 1); err != nil {
+		x.leave(r, run, errorResult(dfs.Wrap(err, "wait for other under-store operations", s.path(op))))
+		return
+	}
+	work := func(ctx context.Context) {
+		res := x.attempt(ctx, r, s, op)
+		x.slots.Release(1)
+		x.leave(r, run, res)
+	}
+	if s.detached == nil || !s.detached(op) {
+		work(ctx)
+		return
+	}
+	x.Go("under-store-operation", func() {
+		ctx, cancel := x.Host.WithTimeout(tracing.Continue(x.Ctx, ctx), timeoutOf(op))
+		defer cancel()
+		work(ctx)
+	})
+}
+
+// attempt runs a blocking mutation once and returns its result.
+func (x *Executor) attempt(ctx context.Context, r namespace.Request, s *spec, op *proto.Operation) *proto.Result {
+	res, err := x.replayOrRun(ctx, r, s, op)
+	if err == nil {
+		return res
+	}
+	if x.Ctx.Err() != nil { // The next leader continues the mutation.
+		return errorResult(x.NotLeader("execute operation"))
+	}
+	if k := dfs.KindOf(err); k == dfs.Canceled || k == dfs.DeadlineExceeded {
+		// Skip Barrier. It would fail too, and its error would hide err, which says how far the
+		// mutation got.
+		return errorResult(err)
+	}
+	return errorResult(cmp.Or(x.Barrier(ctx), err))
+}
+
+// replayOrRun returns a mutation's recorded result if there is one, and otherwise calls its
+// handler. Calling the handler for a retry would be wrong, because the handler would find the under
+// store already changed.
+func (x *Executor) replayOrRun(
+	ctx context.Context, r namespace.Request, s *spec, op *proto.Operation,
+) (*proto.Result, error) {
+	c := x.background()
+	if p, err := x.Evaluator.Replay(r); err != nil {
+		return nil, err
+	} else if p != nil {
+		if err := p.Wait(ctx); err != nil {
+			return nil, err
+		}
+		return c.statusReply(namespace.Outcome{}, s.path(op))(p), nil
+	}
+	return c.retryOnRelink(ctx, func() (*proto.Result, error) {
+		r := r
+		resolved, file := x.resolvePrimary(&r, s, op)
+		r.File, r.Operation = file, op
+		return s.mutate(ctx, c, r, resolved)
+	})
+}
+
+// Running returns the number of blocking client mutations in progress.
+func (x *Executor) Running() int {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return len(x.running)
+}

@@ -1,0 +1,233 @@
+package ops
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// createFile creates a file or opens a new version of one.
+func createFile(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
+) (*proto.Result, error) {
+	if op.BlockSize == 0 {
+		// Masters may have different defaults, so put the actual size in the journal entry.
+		op.BlockSize = c.BlockSizeBytes
+	}
+	if r.Lock == nil && c.Stores.Known(p) && planCreate(c, p, op) == (createPlan{}) {
+		return evaluateCreate(ctx, c, r, p, op)
+	}
+	if err := c.mayBlock(); err != nil {
+		return nil, err
+	}
+	return createThrough(ctx, c, r, p, op)
+}
+
+// evaluateCreate evaluates a create that needs nothing more from the under store.
+func evaluateCreate(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
+) (*proto.Result, error) {
+	write := c.Stores.Writes.Snapshot(p, c.State.Mounts())
+	out, err := c.Evaluator.Create(ctx, r, p, op)
+	if n := out.Inode; err == nil && n != nil && writesThrough(op) &&
+		(n.LastVersion == 1 || n.LastVersion == 2 && understore.AwaitsContent(n)) {
+		c.Stores.Writes.Add(dfs.FileVersion{Inode: n.ID, Version: n.LastVersion}, write)
+	}
+	if err != nil {
+		return nil, err
+	}
+	build, signer := c.statusReply(out, op.Path), r.Signer()
+	return c.await(ctx, out.Proposal, func(t *namespace.Proposal) *proto.Result {
+		res := build(t)
+		// A replayed result gets no token, because its write may have ended long ago.
+		if !t.Replayed && out.Inode != nil && out.Inode.Writing {
+			res.Status.Token = writeToken(signer, res.Status)
+		}
+		return res
+	})
+}
+
+// writesThrough reports whether a worker will write the content of op to the under store before the
+// file is completed.
+func writesThrough(op *proto.CreateFile) bool {
+	t := dfs.WriteType(op.WriteType)
+	return !op.Empty && t != dfs.WriteMustCache && t != dfs.WriteAsyncThrough
+}
+
+// createPlan lists what a create needs from the under store before it is evaluated.
+type createPlan struct {
+	discover   bool // look for an entry that another program has created at the path
+	refresh    bool // sync the existing file that is about to be overwritten
+	loadStored bool // look for an object that an earlier direct write has left, or failed to replace
+	parents    bool // create the ancestors in the store, with their owners and modes
+	symlink    bool // create a symbolic link in the store
+}
+
+// planCreate decides from the applied state which under-store steps the create needs. If op is a
+// symbolic link that the under store cannot hold, planCreate changes its write type to MUST_CACHE.
+func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
+	cacheOnly := dfs.WriteType(op.WriteType) == dfs.WriteMustCache
+	if cacheOnly && !op.Overwrite {
+		return plan
+	}
+	mount, _ := c.State.Mounts().Resolve(p)
+	if op.Symlink != "" && (mount == nil || !mount.Symlinks) {
+		op.WriteType = proto.WriteType(dfs.WriteMustCache)
+		return plan
+	}
+	if mount == nil || mount.ReadOnly {
+		return plan
+	}
+	n, deepest, missing, err := c.State.Peek(p)
+	if err != nil {
+		return plan
+	}
+	syncs := mount.Interval() >= 0
+	through := writesThrough(op)
+	// Sync an existing file first, because an overwrite that is persisted later must know which
+	// under-store object it will replace.
+	plan.refresh = n != nil && syncs && (mount.POSIX || !through) && op.Overwrite && n.Persist == dfs.Persisted
+	if cacheOnly {
+		return plan
+	}
+	// A write-through that may replace an object does not depend on whether there is one.
+	plan.discover = n == nil && syncs && (!through || !op.Overwrite || mount.POSIX || missing > 1)
+	plan.loadStored = n != nil && op.Overwrite && mayHaveStoredContent(n)
+	plan.parents = mount.POSIX && (through || op.Symlink != "") && (missing > 1 || deepest.Persist != dfs.Persisted)
+	plan.symlink = op.Symlink != ""
+	return plan
+}
+
+// createThrough creates a file after consulting the under store. A worker writes the content later.
+// For a new file, the worker's write fails if the path exists, so it cannot replace an entry that
+// another program creates after this point.
+func createThrough(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
+) (*proto.Result, error) {
+	if r.Lock != nil { // A new leader is resuming the creation of a symbolic link.
+		return symlinkLocked(ctx, c, r, p, op)
+	}
+	c.Stores.RefreshAncestors(ctx, &r, p)
+	var err error
+	switch plan := planCreate(c, p, op); {
+	case plan.discover:
+		_, err = c.Stores.DiscoverNew(ctx, p)
+	case plan.loadStored:
+		loadIfStored(ctx, c, p)
+	case plan.refresh:
+		c.Stores.SyncIfReachable(ctx, p, p)
+	default:
+		err = c.Stores.LoadIfUnknown(ctx, p)
+	}
+	if err != nil {
+		return nil, err
+	}
+	plan := planCreate(c, p, op) // The sync may have loaded the path or its ancestors.
+	if plan.parents && op.Recursive {
+		if err := makeMissingParents(ctx, c, r, p); err != nil {
+			return nil, err
+		}
+	}
+	if plan.symlink {
+		return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+			return symlinkLocked(ctx, c, r, p, op)
+		}, p)
+	}
+	if !plan.parents {
+		return evaluateCreate(ctx, c, r, p, op)
+	}
+	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+		at, err := c.Stores.Locate(ctx, p)
+		if err == nil && c.Evaluator.CheckCreate(r, p, op) == nil { // Otherwise Create returns the error.
+			err = c.Stores.PersistAncestors(ctx, r.Lock, at, p)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return evaluateCreate(ctx, c, r, p, op)
+	}, p)
+}
+
+// mayHaveStoredContent reports whether n is a new, empty file whose first overwrite has ended
+// without success.
+func mayHaveStoredContent(n *inodestore.Inode) bool {
+	return understore.AwaitsContent(n) && n.LastVersion > 1 && !n.Writing
+}
+
+// loadIfStored makes the object at p, if there is one, the content of the empty file at p. Without
+// that, every further write of the file would be refused. Errors are left for the write to report.
+func loadIfStored(ctx context.Context, c *call, p dfs.Path) {
+	mount, _ := c.State.Mounts().Resolve(p)
+	if mount == nil {
+		return
+	}
+	_ = c.Stores.Try(ctx, mount, understore.StaleReadLimit, func(ctx context.Context) error {
+		lock, err := c.Evaluator.LockPaths(ctx, p)
+		if err != nil {
+			return err
+		}
+		defer lock.Unlock()
+		if err := c.Barrier(ctx); err != nil {
+			return err
+		}
+		at, err := c.Stores.Locate(ctx, p)
+		if n, _, _, _ := c.State.Peek(p); err == nil && at.Store != nil && n != nil && mayHaveStoredContent(n) {
+			return c.Stores.LoadStoredContent(ctx, lock, at, n)
+		}
+		return err
+	})
+}
+
+// symlinkLocked creates a symbolic link in the under store and then in the namespace. The caller
+// holds the path lock.
+func symlinkLocked(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.CreateFile,
+) (*proto.Result, error) {
+	const what = "create symbolic link"
+	if err := c.Evaluator.FindIntent(&r); err != nil {
+		return nil, err
+	}
+	resumed := r.HasIntent
+	if n, _, _, _ := c.State.Peek(p); resumed && n != nil && n.Type == dfs.TypeSymlink && n.Target == op.Symlink {
+		// An earlier attempt created the link in the store, and a sync has already loaded it.
+		return c.reply(ctx, op.Path)(c.Evaluator.Acknowledge(ctx, r, p))
+	}
+	if err := c.Evaluator.CheckCreate(r, p, op); err != nil {
+		return nil, err
+	}
+	at, err := c.Stores.Locate(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	if at.Store == nil || !at.Mount.Symlinks {
+		return nil, dfs.Errorf(dfs.Conflict, what, string(p), "its under-store mount changed concurrently: try again")
+	}
+	err = c.changeStore(ctx, &r, func() error {
+		if err := c.Stores.PersistAncestors(ctx, r.Lock, at, p); err != nil {
+			return err
+		}
+		linker, ok := ufs.As[ufs.Symlinker](at.Store)
+		if !ok {
+			return dfs.Errorf(dfs.UnsupportedFeature, what, at.Rel, "the under store cannot hold symbolic links")
+		}
+		err := linker.Symlink(ctx, at.Rel, op.Symlink, c.newAttributes(&r, p, op.Mode))
+		if err != nil && !dfs.IsKind(err, dfs.Unavailable) && !(resumed && dfs.IsKind(err, dfs.AlreadyExists)) {
+			return err
+		}
+		entry, statErr := at.Store.Stat(ctx, at.Rel)
+		if err != nil && (statErr != nil || entry.Symlink != op.Symlink) {
+			return err
+		}
+		r.Stored = &entry
+		return nil
+	})
+	if err != nil {
+		return nil, dfs.Wrap(err, what, string(p))
+	}
+	return evaluateCreate(ctx, c, r, p, op)
+}

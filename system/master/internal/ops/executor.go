@@ -1,0 +1,158 @@
+// Package ops implements the operations of the Metadata service. table.go lists them all, and each
+// has one handler.
+//
+// # Reads
+//
+// The reads of a batch share one leadership check and are served from the applied state. A handler
+// that finds its path due for a sync says so, and is run again after the sync (syncread.go).
+//
+// # Mutations
+//
+// A mutation's handler is first called inline, in the batch's goroutine, so that all metadata-only
+// mutations of a batch commit in one journal entry. Before a handler waits for an under store or
+// walks a tree, it calls mayBlock. That ends an inline call, and the handler is called again in a
+// goroutine of its own (blocking.go). A hung under store therefore delays only the operations that
+// need it.
+//
+// # Writing through
+//
+// A write-through mutation locks its paths, checks that it is allowed, logs an intent, changes the
+// under store, and finally changes the namespace. This order gives the following guarantees:
+//
+//   - A file is marked persisted only with a fingerprint that the leader has read from the store.
+//   - A crash can leave the store ahead of the namespace, but never behind. The next leader
+//     finishes the mutation before it serves requests (intent.go).
+//   - Whatever a removal or rename takes away is gone from the store too, including older versions,
+//     so a sync cannot bring it back.
+package ops
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/internal/accesstime"
+	"github.com/forebay/forebay/system/master/internal/blockmanager"
+	"github.com/forebay/forebay/system/master/internal/coherence"
+	"github.com/forebay/forebay/system/master/internal/leadership"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/replication"
+	"github.com/forebay/forebay/system/master/internal/sessions"
+	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
+)
+
+// maxBlocking limits the operations that wait for under stores at a time.
+const maxBlocking = 256
+
+// Config holds the components that operations use. Secrets and HasReceipt are needed only if the
+// cluster authenticates its callers.
+type Config struct {
+	Stores    *understore.Manager
+	Blocks    *blockmanager.Manager
+	Sessions  *sessions.Tracker
+	Coherence *coherence.Service
+	HotFiles  *replication.HotFiles
+	Accesses  *accesstime.Recorder
+	Secrets   *security.Sealer
+	// HasReceipt reports whether a worker has written an object for a user.
+	HasReceipt func(*security.Principal, security.Object, []byte) bool
+	// BlockSizeBytes is the default block size of new files.
+	BlockSizeBytes int64
+}
+
+// Executor executes operations during one leadership epoch. It is safe for concurrent use.
+type Executor struct {
+	*leadership.Epoch
+	Config
+
+	slots   *host.Semaphore // enforces maxBlocking
+	pages   pageCache
+	renames renameErrors
+
+	mu      sync.Mutex
+	running map[runKey]*run
+}
+
+// New returns an Executor. Call Recover before Execute.
+func New(epoch *leadership.Epoch, cfg Config) *Executor {
+	return &Executor{
+		Epoch: epoch, Config: cfg, slots: host.NewSemaphore(epoch.Host, maxBlocking), running: map[runKey]*run{},
+	}
+}
+
+// Recover locks the paths of the under-store changes that an earlier leader left unfinished, and
+// continues those changes in the background.
+func (x *Executor) Recover(ctx context.Context) error {
+	if err := x.resumeSwaps(ctx); err != nil {
+		return err
+	}
+	if err := x.resumeRenames(ctx); err != nil {
+		return err
+	}
+	return x.resumeIntents(ctx)
+}
+
+// Stat returns the status of a path, checking the permissions of the given user. It first syncs the
+// path with the under store if the last sync is older than interval.
+func (x *Executor) Stat(
+	ctx context.Context, path string, who *proto.Identity, interval time.Duration,
+) (*dfs.FileStatus, error) {
+	get := &proto.GetStatus{Path: path, SyncOverride: true, SyncInterval: int64(interval)}
+	ops := []*proto.Operation{{Kind: &proto.Operation_GetStatus{GetStatus: get}}}
+	res := x.Execute(ctx, *x.RequestFor(who), proto.Consistency_LINEARIZABLE, ops)[0]
+	if err := rpc.ErrorFromProto(res.Error); err != nil {
+		return nil, err
+	}
+	return rpc.StatusFromProto(res.Status), nil
+}
+
+// call is the context in which a mutation's handler runs.
+type call struct {
+	*Executor
+	// inline is set while the handler runs in its batch's goroutine and must not block. The method
+	// await then saves its arguments in the fields proposal and build, and the batch waits for the
+	// proposal later.
+	inline   bool
+	proposal *namespace.Proposal
+	build    replyBuilder
+}
+
+// background returns a handler context in which blocking is allowed.
+func (x *Executor) background() *call { return &call{Executor: x} }
+
+// errMustBlock is returned by a handler that needs to block while running in its batch's goroutine.
+// The batch then calls the handler again in a separate goroutine.
+var errMustBlock = errors.New("the operation cannot run inline")
+
+// mayBlock returns errMustBlock if the handler is running in its batch's goroutine. The handler
+// must return that error without having changed anything, and is then called again in a goroutine
+// where it may block.
+func (c *call) mayBlock() error {
+	if c.inline {
+		return errMustBlock
+	}
+	return nil
+}
+
+// load loads p from the under store, unless the namespace already shows whether p exists.
+func (c *call) load(ctx context.Context, p dfs.Path) error {
+	if c.Stores.Known(p) {
+		return nil
+	}
+	if err := c.mayBlock(); err != nil {
+		return err
+	}
+	return c.Stores.LoadIfUnknown(ctx, p)
+}
+
+// needsStore reports whether the evaluator rejected a mutation because the under store must change
+// first.
+func needsStore(err error) bool {
+	return errors.Is(err, namespace.ErrNeedsStore) || errors.Is(err, namespace.ErrPrimaryLink)
+}

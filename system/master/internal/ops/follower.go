@@ -1,0 +1,123 @@
+package ops
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/leadership"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+// Follower serves GetStatus and ListStatus linearizably on a master that is not the leader
+// (Ongaro's dissertation, section 6.4). Concurrent reads share one ReadIndex call.
+//
+// A read waits until the follower has applied an index that the leader returned after the read
+// arrived. The reply also waits until the leader has returned an index at least as high as the
+// state that the read saw. Otherwise the follower could reveal a change that a caching client has
+// not yet invalidated, and a later read from that client's cache would go back in time.
+type Follower struct {
+	ctx    context.Context
+	host   host.Host
+	state  *namespace.StateMachine
+	conns  *rpc.Pool
+	pages  pageCache
+	rounds leadership.Rounds
+	leader atomic.Pointer[string] // the leader's address as of the last batch
+	served atomic.Int64
+}
+
+// NewFollower returns a Follower that works until ctx ends. The caller must close it.
+func NewFollower(ctx context.Context, h host.Host, state *namespace.StateMachine) *Follower {
+	return &Follower{ctx: ctx, host: h, state: state, conns: rpc.NewPool(h, 0)}
+}
+
+// Close closes the connections to the leader.
+func (f *Follower) Close() error { return f.conns.Close() }
+
+// Served returns the number of reads served so far.
+func (f *Follower) Served() int64 { return f.served.Load() }
+
+// Execute runs a batch, using the leader at the given address for the read index. Operations that
+// need the leader fail with NotLeader. The whole batch fails with Unavailable if the leader cannot
+// be reached, or if ctx ends before this master has caught up.
+func (f *Follower) Execute(
+	ctx context.Context, leader string, req namespace.Request, ops []*proto.Operation,
+) *proto.ResultBatch {
+	f.leader.Store(&leader)
+	index, err := f.rounds.Join(ctx, f.host, f.fetchReadIndex)
+	if err == nil {
+		err = f.state.WaitApplied(ctx, index)
+	}
+	if err != nil {
+		return unavailable(err)
+	}
+	results, seen := make([]*proto.Result, 0, len(ops)), index
+	for some := range slices.Chunk(ops, readsInView) {
+		err := f.state.View(func(r inodestore.Reader) error {
+			seen = f.state.AppliedIndex()
+			v := &view{state: f.state, reader: r, req: &req, pages: &f.pages}
+			for _, op := range some {
+				results = append(results, f.read(v, op))
+			}
+			// A snapshot from the leader may have brought a cluster version that this build does
+			// not support.
+			return namespace.CheckVersion(f.state.Version())
+		})
+		if err != nil {
+			return unavailable(err)
+		}
+	}
+	if seen > index {
+		// The reads saw entries beyond the read index, whose cache invalidations may still be
+		// pending. Get another read index. The leader returns it only after those invalidations are
+		// complete.
+		if _, err := f.rounds.Join(ctx, f.host, f.fetchReadIndex); err != nil {
+			return unavailable(err)
+		}
+	}
+	return &proto.ResultBatch{Results: results}
+}
+
+// unavailable rejects a batch with Unavailable, so that the client tries the leader.
+func unavailable(cause error) *proto.ResultBatch {
+	err := dfs.Errorf(dfs.Unavailable, "read at a follower", "", "%v; send the request to the leader", cause)
+	return &proto.ResultBatch{Error: rpc.ErrorToProto(err)}
+}
+
+// read serves op on the follower. It fails with NotLeader if op needs the leader, for example to
+// sync a path with the under store.
+func (f *Follower) read(v *view, op *proto.Operation) *proto.Result {
+	if rpc.ForAnyMaster(op) && specOf(op) != nil {
+		if err := specOf(op).authorize(v.req); err != nil {
+			return errorResult(err)
+		}
+		if res := v.read(op); v.sync == nil {
+			f.served.Add(1)
+			return res
+		}
+	}
+	return errorResult(dfs.Errorf(dfs.NotLeader, "read at a follower", "", "only the leader can serve this request"))
+}
+
+// fetchReadIndex calls ReadIndex on the leader.
+func (f *Follower) fetchReadIndex() (uint64, error) {
+	const op = "get the read index"
+	address := *f.leader.Load()
+	if address == "" {
+		return 0, dfs.Errorf(dfs.Unavailable, op, "", "no leader is known")
+	}
+	conn, err := f.conns.Get(address)
+	if err != nil {
+		return 0, err
+	}
+	ctx, cancel := f.host.WithTimeout(f.ctx, leadership.CheckTimeout)
+	defer cancel()
+	res, err := proto.NewFollowersClient(conn).ReadIndex(ctx, &proto.ReadIndexRequest{})
+	return res.GetIndex(), dfs.Wrap(rpc.FromStatus(err), op, address)
+}

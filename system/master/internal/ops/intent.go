@@ -1,0 +1,133 @@
+package ops
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	protobuf "google.golang.org/protobuf/proto"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+)
+
+var probeResumed = host.NewProbe("a new leader resumes an under-store change")
+
+// A leader that fails between changing the under store and logging the change leaves the store
+// ahead of the namespace. Waiting for the client's retry is not enough, because other clients could
+// meanwhile rename a half-removed directory or overwrite the target of a rename. So the intent,
+// which is logged before the store is changed, includes a redo record for as long as the mutation
+// holds its path lock. The next leader reacquires the lock before it serves requests, and finishes
+// the mutation.
+
+// redoRecord is what a new leader needs to finish a mutation. It is stored as JSON.
+type redoRecord struct {
+	Identity  dfs.Identity
+	Paths     []dfs.Path // the locked paths
+	Operation []byte     // an encoded proto.Operation
+	Began     time.Time
+}
+
+// maxRedoBytes limits the operation in a redo record. A larger one is refused.
+const maxRedoBytes = 512 << 10
+
+// redoRecordOf encodes the redo record of r. The leader's own requests have none.
+func (c *call) redoRecordOf(r *namespace.Request) ([]byte, error) {
+	if r.Operation == nil {
+		return nil, nil
+	}
+
+	logged := r.Operation
+	if logged.GetCompleteFile().SizeVT() > maxRedoBytes/2 {
+		logged = protobuf.CloneOf(logged)
+		logged.GetCompleteFile().Blocks = nil // The workers report them to a new leader anyway.
+	}
+	if err := dfs.CheckSize("the operation", logged.SizeVT(), maxRedoBytes); err != nil {
+		return nil, err
+	}
+
+	op, err := logged.MarshalVT()
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(redoRecord{
+		Identity: r.Identity, Paths: r.Lock.Paths(), Operation: op, Began: c.Host.Now().UTC(),
+	})
+}
+
+// resumeIntents finishes the mutations that an earlier leader left incomplete. A mutation whose
+// redo record is too old or unusable is left to its client's retry.
+func (x *Executor) resumeIntents(ctx context.Context) error {
+	planned, err := x.State.ResumableIntents()
+	for _, intent := range planned {
+		r := namespace.Request{Superuser: x.Superuser, Session: intent.Session, Sequence: intent.Sequence}
+		if !x.resume(r, intent.RedoRecord) {
+			x.Evaluator.SuspendIntent(ctx, r)
+		}
+	}
+	return err
+}
+
+// current reports whether the redo record p is recent enough to execute. After a long outage, other
+// programs may have changed the under store.
+func (x *Executor) current(p redoRecord) bool {
+	return x.Began.Sub(p.Began) < understore.OperationTimeout
+}
+
+// resume restarts the mutation in a redo record in a goroutine, and reports whether it did. It does
+// not wait for the path lock. No wait is needed, because the old leader held the locks of all redo
+// records at the same time, so they cannot conflict.
+func (x *Executor) resume(r namespace.Request, logged []byte) bool {
+	p, op := redoRecord{}, &proto.Operation{}
+	if json.Unmarshal(logged, &p) != nil || op.UnmarshalVT(p.Operation) != nil || !x.current(p) {
+		return false
+	}
+	s := specOf(op)
+	if s == nil {
+		return false
+	}
+	atOnce, cancel := x.Host.WithCancel(x.Ctx)
+	cancel()
+	lock, err := x.Evaluator.LockPaths(atOnce, p.Paths...)
+	if err != nil {
+		return false
+	}
+	probeResumed.Reached(x.Host)
+	r.Identity, r.Lock = p.Identity, lock
+	run, _ := x.enter(r)
+	x.Go("resume-intent", func() {
+		ctx, cancel := x.Host.WithTimeout(x.Ctx, timeoutOf(op))
+		defer cancel()
+		res := x.attempt(ctx, r, s, op)
+		x.background().unlock(r)
+		x.leave(r, run, res)
+	})
+	return true
+}
+
+// unlock releases r's path lock. If the mutation failed, unlock first clears its redo record, so
+// that a later leader does not resume it. The record is kept if the epoch has ended, because the
+// next leader must then finish the mutation.
+func (c *call) unlock(r namespace.Request) {
+	if c.Ctx.Err() == nil {
+		c.Evaluator.SuspendIntent(c.Ctx, r)
+	}
+	r.Lock.Unlock()
+}
+
+// DescribeIntent returns the first path of the mutation in a redo record, and what it does.
+func DescribeIntent(logged []byte) namespace.Interrupted {
+	var record redoRecord
+	op := &proto.Operation{}
+	if json.Unmarshal(logged, &record) != nil || op.UnmarshalVT(record.Operation) != nil || len(record.Paths) == 0 {
+		return namespace.Interrupted{Path: dfs.Root, Detail: "an unknown operation"}
+	}
+
+	detail := fmt.Sprintf("%s of %v by %s", rpc.OperationName(op), record.Paths, record.Identity.User)
+	return namespace.Interrupted{Path: record.Paths[0], Detail: detail}
+}

@@ -1,0 +1,103 @@
+package ops
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// makeDirectory creates a directory.
+func makeDirectory(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.MakeDirectory,
+) (*proto.Result, error) {
+	if op.MustCache && c.Stores.Known(p) || c.Stores.OutsideMounts(p) {
+		return c.reply(ctx, op.Path)(c.Evaluator.MakeDirectory(ctx, r, p, op, false))
+	}
+	if err := c.mayBlock(); err != nil {
+		return nil, err
+	}
+	return makeDirectoryThrough(ctx, c, r, p, op)
+}
+
+// newAttributes returns the under-store attributes of an entry that r creates at p.
+func (c *call) newAttributes(r *namespace.Request, p dfs.Path, mode uint32) ufs.Attributes {
+	_, parent, _, err := c.State.Peek(p)
+	if err != nil {
+		return ufs.Attributes{Mode: mode}
+	}
+	return namespace.NewAttributes(r, parent, mode)
+}
+
+// makeMissingParents creates the ancestors of p that do not exist, one mutation each, as r's user.
+func makeMissingParents(ctx context.Context, c *call, r namespace.Request, p dfs.Path) error {
+	_, deepest, missing, err := c.State.Peek(p)
+	if err != nil || missing <= 1 {
+		return nil // The caller's evaluation reports the error.
+	}
+	op := &proto.MakeDirectory{Path: string(p.Parent()), Mode: 0o755, Recursive: true}
+	if dfs.ACLIn(deepest.Xattr, dfs.DefaultACLXattr) != nil { // A default ACL replaces the umask.
+		op.Mode = 0o777
+	}
+	r.Session, r.Sequence, r.Operation, r.HasIntent = 0, 0, nil, false
+	_, err = makeDirectoryThrough(ctx, c, r, p.Parent(), op)
+	return err
+}
+
+// makeDirectoryThrough creates a directory in the under store and then in the namespace. With
+// MustCache it creates it only in the namespace.
+func makeDirectoryThrough(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.MakeDirectory,
+) (*proto.Result, error) {
+	at, err := c.Stores.Locate(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	checked := false
+	if r.Lock == nil && !op.MustCache {
+		// A mutation that a new leader resumes already has its lock, and its first attempt did
+		// these steps.
+		c.Stores.RefreshAncestors(ctx, &r, p)
+		if checked, err = c.Stores.DiscoverNew(ctx, p); err != nil {
+			return nil, err
+		}
+		if op.Recursive && at.Mount != nil && at.Mount.POSIX {
+			if err := makeMissingParents(ctx, c, r, p); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+		if err := c.Evaluator.FindIntent(&r); err != nil {
+			return nil, err
+		}
+		exists, err := c.Evaluator.CheckMakeDirectory(r, p, op)
+		if r.HasIntent && (exists || dfs.IsKind(err, dfs.AlreadyExists)) {
+			// An earlier attempt created the directory in the store, and a sync has already loaded
+			// it.
+			return c.reply(ctx, string(p))(c.Evaluator.AdoptDirectory(ctx, r, p, op))
+		}
+		if err != nil {
+			return nil, err
+		}
+		persist := at.Store != nil && !op.MustCache
+		if persist && !exists {
+			err := c.changeStore(ctx, &r, func() error {
+				if err := c.Stores.PersistAncestors(ctx, r.Lock, at, p); err != nil {
+					return err
+				}
+				a := c.newAttributes(&r, p, op.Mode)
+				a.Checked = checked
+				return at.Store.Mkdir(ctx, at.Rel, a)
+			})
+			if err != nil {
+				return nil, dfs.Wrap(err, "mkdir in the under store", string(p))
+			}
+			r.Stored = at.StoredEntry(ctx)
+			c.Stores.Syncer.MarkSynced(p, true, c.Host.Now())
+		}
+		return c.reply(ctx, string(p))(c.Evaluator.MakeDirectory(ctx, r, p, op, persist))
+	}, p)
+}

@@ -1,0 +1,321 @@
+package ops
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// mountStore checks that the under store is reachable and logs the mount. Its contents are loaded
+// on demand.
+func mountStore(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.MountUfs,
+) (*proto.Result, error) {
+	if !r.Identity.Superuser(c.Superuser) {
+		// Check the permission before opening the store, because the store's errors may be
+		// confidential.
+		return nil, dfs.Errorf(dfs.PermissionDenied, "mount", string(p), "only the superuser may mount")
+	}
+	m := mounttable.Mount{
+		Path: p, URI: op.Uri, ReadOnly: op.ReadOnly, Shared: op.Shared, Options: c.seal(op.Options),
+		SyncInterval: time.Duration(op.SyncInterval),
+	}
+	if err := checkServerOptions(&r, m.Options); err != nil {
+		return nil, err
+	}
+	root, err := inspectStore(ctx, c, &m)
+	if err != nil {
+		return nil, dfs.Wrap(err, "mount", config.MaskURI(op.Uri))
+	}
+	r.Stored = &root
+	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+		return c.reply(ctx, string(p))(c.Evaluator.Mount(ctx, r, m))
+	}, p)
+}
+
+// serverOptions are the options that give a mount access to the servers' own files or credentials,
+// besides those that refer to a file or variable.
+var serverOptions = []string{ufs.OptionServerAuth, ufs.OptionFollowSymlinks, "conf_dir", "krb5_conf"}
+
+// checkServerOptions returns PermissionDenied if a caller other than an admin uses one of
+// serverOptions, or an option that refers to a file or variable. A gateway could otherwise read a
+// master's key.
+func checkServerOptions(r *namespace.Request, options map[string]string) error {
+	for _, name := range slices.Sorted(maps.Keys(options)) {
+		if slices.Contains(serverOptions, name) || strings.HasSuffix(name, ufs.FileSuffix) ||
+			strings.HasSuffix(name, ufs.EnvSuffix) {
+			return r.Principal().Require(security.Admin, "use the option "+name)
+		}
+	}
+	return nil
+}
+
+// seal returns a copy of a mount's options in which the secrets are encrypted.
+func (c *call) seal(options map[string]string) map[string]string {
+	sealed := maps.Clone(options)
+	for name, value := range options {
+		if config.IsSecret(name) {
+			sealed[name] = c.Secrets.Seal(value)
+		}
+	}
+	return sealed
+}
+
+// inspectStore verifies that m's store can be opened with m's options, and returns the store's
+// root. It sets m.POSIX and m.Symlinks. If the store has an ID and m.Options has no
+// ufs.OptionStoreID yet, it adds that option.
+func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (ufs.Entry, error) {
+	const op = "inspect under store"
+	if follows, _ := strconv.ParseBool(m.Options[ufs.OptionFollowSymlinks]); follows && !m.ReadOnly {
+		return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, op, m.URI, "%s needs a read-only mount: add --read-only",
+			ufs.OptionFollowSymlinks)
+	}
+	store, err := c.Stores.Open(ctx, m.URI, m.Options)
+	if err != nil {
+		return ufs.Entry{}, dfs.Wrap(err, op, m.URI)
+	}
+	defer func() { _ = store.Close() }() // The mount opens its own handle on first use.
+	root, err := store.Stat(ctx, "")
+	if err != nil {
+		return root, dfs.Wrap(err, op, m.URI)
+	}
+	if !root.Dir {
+		return root, dfs.Errorf(dfs.NotDirectory, op, m.URI, "the under store's root is a file: mount its directory")
+	}
+	_, m.Symlinks = ufs.As[ufs.Symlinker](store)
+	m.POSIX = ufs.IsPOSIX(store)
+	for _, name := range []string{ufs.OptionOwner, ufs.OptionGroup, ufs.OptionFileMode, ufs.OptionDirMode} {
+		if _, set := m.Options[name]; set && m.POSIX {
+			return root, dfs.Errorf(dfs.InvalidArgument, op, m.URI,
+				"this store has its own owners and modes: remove the option %s", name)
+		}
+	}
+	if _, err := ufs.ParseModes(m.Options); err != nil {
+		return root, err
+	}
+	if identifier, ok := ufs.As[ufs.Identifier](store); ok && m.Options[ufs.OptionStoreID] == "" {
+		id, err := identifier.ID(ctx)
+		if err != nil {
+			return root, dfs.Wrap(ufs.FinalError(err), op, m.URI)
+		}
+		options := map[string]string{}
+		maps.Copy(options, m.Options)
+		options[ufs.OptionStoreID] = id
+		m.Options = options
+	}
+	return root, nil
+}
+
+// updateMount changes the settings of the mount at p in place, keeping its metadata and cached
+// data. If the update changes how the store is opened, the store must work with the new settings.
+func updateMount(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, u *proto.MountUpdate,
+) (*proto.Result, error) {
+	const op = "update mount"
+	if !r.Identity.Superuser(c.Superuser) {
+		return nil, dfs.Errorf(dfs.PermissionDenied, op, string(p), "only the superuser may change a mount")
+	}
+	old := c.State.Mounts().At(p)
+	if old == nil {
+		return nil, dfs.Errorf(dfs.NotFound, op, string(p), "it is not a mount point: see 'forebay fs mounts'")
+	}
+	m := *old
+	m.Options = map[string]string{}
+	maps.Copy(m.Options, old.Options)
+	for _, name := range u.UnsetOptions {
+		if _, set := m.Options[name]; !set || name == ufs.OptionStoreID {
+			return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
+				"option %q cannot be unset: see 'forebay fs mounts --json'", name)
+		}
+		delete(m.Options, name)
+	}
+	if u.AcceptStore {
+		delete(m.Options, ufs.OptionStoreID)
+	}
+	maps.Copy(m.Options, c.seal(u.SetOptions))
+	if err := dfs.CheckSize("the mount", len(m.Encode()), max(dfs.MaxMountBytes, len(old.Encode()))); err != nil {
+		return nil, dfs.Wrap(err, op, string(p))
+	}
+	if !maps.Equal(m.Options, old.Options) {
+		if err := checkServerOptions(&r, m.Options); err != nil {
+			return nil, err
+		}
+	}
+	if understore.Address(&m) != understore.Address(old) && !u.AcceptStore {
+		return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
+			"another endpoint may be another store, and files that it "+
+				"lacks would leave the namespace: add --accept-store if you are sure")
+	}
+	for _, name := range []string{ufs.OptionOwner, ufs.OptionGroup} {
+		if m.Options[name] != old.Options[name] {
+			return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
+				"the option %s applies only when mounting: use 'forebay fs chown -R'", name)
+		}
+	}
+	if u.SyncInterval != nil {
+		m.SyncInterval = time.Duration(*u.SyncInterval)
+	}
+	if u.ReadOnly != nil {
+		m.ReadOnly = *u.ReadOnly
+	}
+	if u.Shared != nil {
+		m.Shared = *u.Shared
+	}
+	if !maps.Equal(m.Options, old.Options) || old.ReadOnly && !m.ReadOnly {
+		if _, err := inspectStore(ctx, c, &m); err != nil {
+			return nil, dfs.Errorf(dfs.KindOf(err), op, string(p), "the mount is unchanged: %v", err)
+		}
+	}
+	out, err := c.Evaluator.UpdateMount(ctx, r, old, &m)
+	if err == nil {
+		err = out.Proposal.Wait(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.Stores.Syncer.Reset()
+	for _, w := range c.Blocks.Workers.List() {
+		if w.Live {
+			c.Blocks.Workers.Enqueue(dfs.WorkerID(w.Id),
+				&proto.WorkerCommand{Action: proto.WorkerCommand_REFRESH_MOUNTS})
+		}
+	}
+	return &proto.Result{}, nil
+}
+
+// unmount removes an under-store mount. It fails while files below p wait to be persisted and,
+// unless forced, while any exist only in the cache, because their only copy would be lost.
+func unmount(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.UnmountUfs,
+) (*proto.Result, error) {
+	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+		return unmountLocked(ctx, c, r, p, op.Force)
+	}, p)
+}
+
+// unmountLocked is unmount under the path lock, which keeps new files from joining the persist
+// queue.
+func unmountLocked(ctx context.Context, c *call, r namespace.Request, p dfs.Path, force bool) (*proto.Result, error) {
+	if err := checkNoPendingPersists(c, p, "unmount"); err != nil {
+		return nil, err
+	}
+	mounts := c.State.Mounts()
+	// Look for cache-only files only if the request is otherwise valid. Evaluator.Unmount reports
+	// the other errors.
+	if !force && r.Identity.Superuser(c.Superuser) && mounts.At(p) != nil && len(mounts.Below(p)) == 0 {
+		if err := checkPersisted(ctx, c, "unmount", p); err != nil {
+			return nil, err
+		}
+	}
+	out, err := c.Evaluator.Unmount(ctx, r, p)
+	if err != nil {
+		return nil, err
+	}
+	if err := out.Proposal.Wait(ctx); err != nil {
+		return nil, err
+	}
+	return &proto.Result{}, nil
+}
+
+// changeMount updates an under-store mount, makes it read-only or writable, or exchanges its path
+// with another mount's. An exchange fails while files in either mount wait to be persisted, because
+// workers may already have been given the under-store paths to write to.
+func changeMount(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.ChangeMount,
+) (*proto.Result, error) {
+	if op.Update != nil {
+		return updateMount(ctx, c, r, p, op.Update)
+	}
+	change := func(swap dfs.Path, paths ...dfs.Path) (*proto.Result, error) {
+		return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+			if swap != "" {
+				for _, p := range paths {
+					if err := checkNoPendingPersists(c, p, "change mount"); err != nil {
+						return nil, err
+					}
+				}
+			}
+			return c.reply(ctx, string(p))(c.Evaluator.ChangeMount(ctx, r, p, op.ReadOnly, swap))
+		}, paths...)
+	}
+	if op.Swap == "" {
+		return change("", p)
+	}
+	swap, err := dfs.ParsePath(op.Swap)
+	if err != nil {
+		return nil, err
+	}
+	if p == swap || p.Contains(swap) || swap.Contains(p) {
+		return nil, dfs.Errorf(dfs.InvalidArgument, "change mount", string(p),
+			"cannot swap with %q, because one path contains the other", swap)
+	}
+	return change(swap, p, swap)
+}
+
+// checkNoPendingPersists returns Conflict if a file below p waits to be persisted. It scans the
+// whole queue.
+func checkNoPendingPersists(c *call, p dfs.Path, what string) error {
+	const page = 512
+	for from, more := dfs.InodeID(0), true; more; {
+		waiting, err := c.State.PersistQueue(from, page)
+		if err != nil {
+			return err
+		}
+		for _, w := range waiting {
+			if p.Contains(w.Path) {
+				return dfs.Errorf(dfs.Conflict, what, string(p),
+					"%q is still waiting to be persisted: wait for it, or remove it", w.Path)
+			}
+			from = w.Inode.ID + 1
+		}
+		more = len(waiting) == page
+	}
+	return nil
+}
+
+// Timing of MountRoot.
+const (
+	mountRootRetry = 5 * time.Second
+	mountRootWait  = 2 * time.Second
+)
+
+// MountRoot mounts an under store at / if the cluster has no mounts. It waits up to mountRootWait
+// for the first attempt, so that the first write to a new cluster finds the mount, and retries in
+// the background until the leadership epoch ends. It leaves a non-empty root alone, because the
+// mount would hide its files.
+func (x *Executor) MountRoot(uri string, options map[string]string, syncInterval time.Duration) {
+	if len(x.State.Mounts().All()) > 0 {
+		return
+	}
+	op := &proto.MountUfs{Path: "/", Uri: uri, Options: options, SyncInterval: int64(syncInterval)}
+	attempted := x.Host.NewEvent()
+	x.Go("mount-root", func() {
+		defer attempted.Set()
+		for x.Ctx.Err() == nil && len(x.State.Mounts().All()) == 0 {
+			_, err := mountStore(x.Ctx, x.background(), x.SystemRequest(), dfs.Root, op)
+			if err == nil || dfs.IsKind(err, dfs.NotEmpty) {
+				return
+			}
+			attempted.Set()
+			x.Log.Warn("cannot mount the root's under store; will retry", "uri", uri, "error", err)
+			if x.Host.Sleep(x.Ctx, mountRootRetry) != nil {
+				return
+			}
+		}
+	})
+	ctx, cancel := x.Host.WithTimeout(x.Ctx, mountRootWait)
+	defer cancel()
+	_ = attempted.Wait(ctx) // After a timeout the master serves without the mount.
+}

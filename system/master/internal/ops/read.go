@@ -1,0 +1,235 @@
+package ops
+
+import (
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/coherence"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// view is the context in which read handlers run. It is valid only inside one call of
+// StateMachine.View, which holds a lock, so handlers must not block.
+type view struct {
+	state  *namespace.StateMachine
+	reader inodestore.Reader
+	req    *namespace.Request
+	pages  *pageCache
+	leader *Executor // nil on a follower, which serves only what rpc.ForAnyMaster allows
+
+	// A handler sets sync if its result is valid only after a sync with the under store.
+	sync *syncRequest
+	// A handler sets reveals if its result includes metadata that clients can cache.
+	reveals coherence.Read
+}
+
+func (x *Executor) newView(r inodestore.Reader, req *namespace.Request) *view {
+	return &view{state: x.State, reader: r, req: req, pages: &x.pages, leader: x}
+}
+
+// maxResponseBytes limits the size of a batch's results, so that a small request cannot make the
+// master build a huge response. Beyond it, the master refuses the batch's remaining reads, and
+// clients retry them.
+const maxResponseBytes = 8 << 20
+
+// read runs the handler of the read operation op.
+func (v *view) read(op *proto.Operation) *proto.Result {
+	v.sync, v.reveals = nil, coherence.Read{}
+	client := v.req.Client
+	if client != nil && client.Batched && client.ResponseBytes.Load() > maxResponseBytes {
+		return errorResult(dfs.Errorf(dfs.ResourceExhausted, "execute batch", "",
+			"the results of the batch are too large: send fewer operations at a time"))
+	}
+	res, err := specOf(op).read(v, op)
+	if err != nil {
+		return errorResult(err)
+	}
+	if client != nil && client.Batched {
+		client.ResponseBytes.Add(int64(res.SizeVT()))
+	}
+	return res
+}
+
+// getStatus returns the status of a path or inode, and grants a cache lease if one is requested.
+func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
+	if op.Inode != 0 {
+		return statusByID(v, dfs.InodeID(op.Inode))
+	}
+	p, err := dfs.ParsePath(op.Path)
+	if err != nil {
+		return nil, err
+	}
+	v.reveals = coherence.Read{Path: op.Path, Siblings: op.Filter != 0}
+	every := interval(op.SyncOverride, op.SyncInterval)
+	n, primary, err := v.state.Status(v.reader, v.req, p)
+	sync := v.mustSync(primary, n, err, every, false)
+	if op.Statahead && (sync || v.leader == nil || v.leader.Coherence.Table.Crowded()) {
+		return &proto.Result{}, nil
+	}
+	if sync {
+		v.sync = &syncRequest{path: p, interval: every}
+	}
+	wantsLease := op.StreamId != 0 && !sync
+	if wantsLease && op.Filter != 0 && dfs.IsKind(err, dfs.NotFound) {
+		res := errorResult(err)
+		v.leader.Coherence.GrantNames(v.reader, v.req, op, p, res)
+		return res, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	res := &proto.Result{}
+	if wantsLease && primary == p {
+		// A cache lease covers only the directory entries of p, so it cannot be granted through an
+		// additional hard link, whose inode is elsewhere.
+		res.LeaseNs = int64(v.leader.Coherence.Grant(v.reader, op, p, n))
+	}
+	s := statusFor(v.reader, v.req, n, primary, v.state.Mounts())
+	s.Path = string(p)
+	if v.leader != nil {
+		// Read the replica count after granting the lease, so that any later change to it
+		// invalidates the lease.
+		s.HotReplicas = v.leader.HotFiles.Replicas(n.ID)
+	}
+	if op.Locations && !n.IsDir() {
+		s.CachedBytes = v.leader.Blocks.CachedBytes(n)
+	}
+	if op.Access {
+		err = v.addAccessTime(n, s)
+	}
+	if op.Route > 0 && !n.IsDir() && s.Completed && !s.Unreadable && err == nil {
+		file := refOf(s)
+		file.Token = s.Token
+		res.Route, err = v.routeBlocks(file, 0, op.Route)
+	}
+	res.Status = s
+	return res, err
+}
+
+// statusByID returns the status of an inode without syncing it.
+func statusByID(v *view, id dfs.InodeID) (*proto.Result, error) {
+	p, err := v.state.Find(v.reader, v.req, id)
+	if err != nil {
+		return nil, err
+	}
+	res, err := getStatus(v, &proto.GetStatus{Path: string(p)})
+	v.sync = nil
+	return res, err
+}
+
+// listStatus returns the status of a directory and one page of its entries. A file lists as itself.
+// Only the first page can cause a sync.
+func listStatus(v *view, op *proto.ListStatus) (*proto.Result, error) {
+	p, err := dfs.ParsePath(op.Path)
+	if err != nil {
+		return nil, err
+	}
+	v.reveals = coherence.Read{Path: op.Path, Children: true}
+	every := interval(op.SyncOverride, op.SyncInterval)
+	dir, primary, err := v.state.Status(v.reader, v.req, p)
+	if v.mustSync(primary, dir, err, every, true) && op.StartAfter == "" {
+		v.sync = &syncRequest{path: p, children: true, interval: every}
+	}
+	if err != nil || v.sync != nil && dir.IsDir() && !dir.Loaded {
+		return &proto.Result{}, err
+	}
+	index, key := v.state.AppliedIndex(), keyOf(v.req, op)
+	listed, cached := v.pages.get(index, key)
+	if uncacheable := op.Locations || op.Access; !cached || uncacheable {
+		if listed, err = v.readPage(p, dir, op); err != nil {
+			v.sync = nil
+			return nil, err
+		}
+		if !uncacheable {
+			v.pages.put(index, key, listed)
+		}
+	}
+	s := statusFor(v.reader, v.req, dir, primary, v.state.Mounts())
+	s.Path = string(p)
+	res := &proto.Result{NextToken: listed.next, Status: s, Entries: listed.entries}
+	if dir.IsDir() && s.MountId != 0 && op.StartAfter == "" {
+		res.Unmappable, err = namespace.UnmappableIn(v.reader, dir.ID)
+	}
+	return res, err
+}
+
+func listMounts(v *view, _ *proto.ListMounts) (*proto.Result, error) {
+	return &proto.Result{Mounts: understore.ListMounts(v.state.Mounts(), v.req, false)}, nil
+}
+
+func listWorkers(v *view, op *proto.ListWorkers) (*proto.Result, error) {
+	return v.leader.Blocks.ListWorkers(op), nil
+}
+
+// noteAccess queues access reports. It is handled as a read rather than as a mutation, because it
+// needs no session.
+func noteAccess(v *view, op *proto.NoteAccess) (*proto.Result, error) {
+	return &proto.Result{AccessesAccepted: int64(v.leader.Accesses.Report(op.Files, op.Lost))}, nil
+}
+
+// addAccessTime sets the access time in the status of a file.
+func (v *view) addAccessTime(n *inodestore.Inode, s *proto.FileStatus) error {
+	if n.IsDir() {
+		return nil
+	}
+	at, err := namespace.LastAccess(v.reader, n, dfs.MountID(s.MountId))
+	s.AccessTime = dfs.UnixNanos(at)
+	return err
+}
+
+// statusFor returns the status of n as req may see it. The block token needs read permission, as do
+// extended attributes (see xattr(7)).
+func statusFor(
+	r inodestore.Reader, req *namespace.Request, n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table,
+) *proto.FileStatus {
+	s := namespace.ToProto(n, p, mounts)
+	if n.IsDir() {
+		s.Links = uint32(namespace.Links(r, n))
+		if at := namespace.EntriesChanged(r, n); !at.IsZero() {
+			s.ModTime, s.ChangeTime = at.UnixNano(), max(s.ChangeTime, at.UnixNano())
+		}
+	}
+	if s.Unreadable = !namespace.MayRead(req, n); s.Unreadable {
+		s.Xattr = namespace.PublicXattrs(n.Xattr)
+		hideFingerprint(req, s)
+	} else if !n.IsDir() && s.Completed && s.Length > 0 {
+		s.Token = req.Signer().Read(refOf(s))
+	}
+	return s
+}
+
+// readPage reads one page of the directory dir at p. It omits hard links whose file is gone, so a
+// short or empty page need not be the last.
+func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus) (page, error) {
+	r, req := v.reader, v.req
+	entries, next, err := v.state.List(r, req, p, op.StartAfter, int(op.Limit))
+	if err != nil {
+		return page{}, err
+	}
+	mounts := v.state.Mounts()
+	out := page{make([]*proto.FileStatus, 0, len(entries)), next}
+	for _, n := range entries {
+		name := p
+		if dir.IsDir() {
+			name = p.Join(n.Name)
+		}
+		n, at := v.state.Resolve(r, n, name)
+		if n == nil {
+			continue
+		}
+		s := statusFor(r, req, n, at, mounts)
+		s.Path = string(name)
+		if op.Locations && !n.IsDir() {
+			s.CachedBytes = v.leader.Blocks.CachedBytes(n)
+		}
+		if op.Access {
+			if err := v.addAccessTime(n, s); err != nil {
+				return page{}, err
+			}
+		}
+		out.entries = append(out.entries, s)
+	}
+	return out, nil
+}

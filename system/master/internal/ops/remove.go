@@ -1,0 +1,227 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/leadership"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
+)
+
+const (
+	// purgeStep is the number of entries that one step of Purge deletes.
+	purgeStep = 400
+	// After a step, Purge sleeps for purgePauseFactor times the step's duration, and at most for
+	// maxPurgePause. No client waits for a purge, and at full speed its deletions and the
+	// compactions that follow them delay other requests.
+	purgePauseFactor = 3
+	maxPurgePause    = 100 * time.Millisecond
+)
+
+// remove removes a file or directory.
+func remove(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Remove) (*proto.Result, error) {
+	onlyVersion(&r, op.Inode, op.Version)
+	if r.Lock == nil && !op.Recursive && !op.CacheOnly && c.Stores.Known(p) && !c.Stores.AbsenceIsStale(p) {
+		try := r
+		try.MetadataOnly = !c.Stores.OutsideMounts(p)
+		if out, err := c.Evaluator.Remove(ctx, try, p, op, c.Blocks.FreeFile); !needsStore(err) {
+			return c.reply(ctx, op.Path)(out, err)
+		}
+	}
+	if err := c.mayBlock(); err != nil {
+		return nil, err
+	}
+	return removeThrough(ctx, c, r, p, op)
+}
+
+// removeThrough removes p from the under store, unless op.CacheOnly is set, and then from the
+// namespace. The opposite order would let a sync restore the entry after a crash. All checks
+// precede the first deletion.
+func removeThrough(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Remove,
+) (*proto.Result, error) {
+	if !op.CacheOnly {
+		c.discoverSource(ctx, r, p)
+		if err := c.Stores.RefreshBeforeUnlink(ctx, &r, p); err != nil {
+			return nil, err
+		}
+	}
+	for {
+		res, err := withoutPrimaryLinks(ctx, c, r.Removing, func() (*proto.Result, error) {
+			return c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+				return removeLocked(ctx, c, r, p, op)
+			}, p)
+		}, p)
+		if !errors.Is(err, errLinkedOutside) {
+			return res, err
+		}
+		if err := moveLinksOut(ctx, c, p); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// discoverSource syncs p if the namespace lacks it and its sync interval has passed, as a lookup
+// would. A removal or rename then finds an entry that another program has created.
+func (c *call) discoverSource(ctx context.Context, r namespace.Request, p dfs.Path) {
+	if r.Lock == nil && c.Evaluator.FindIntent(&r) == nil && !r.HasIntent && c.Stores.AbsenceIsStale(p) {
+		c.Stores.SyncIfReachable(ctx, p, p)
+	}
+}
+
+// errLinkedOutside postpones a recursive removal until the files that have hard links outside the
+// tree have been moved to those links.
+var errLinkedOutside = errors.New("files in the tree have hard links outside it")
+
+// onlyVersion makes r conditional on an inode and version, unless inode is 0.
+func onlyVersion(r *namespace.Request, inode uint64, version uint32) {
+	if inode != 0 {
+		r.OnlyIf = func(n *inodestore.Inode) bool {
+			return uint64(n.ID) == inode && n.Version == version && !n.Writing
+		}
+	}
+}
+
+// removeLocked is removeThrough under the path lock, which covers the whole tree. Workers that are
+// persisting files hold no lock; TreeRemoval and the persister clean up what they write
+// concurrently.
+func removeLocked(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Remove,
+) (*proto.Result, error) {
+	if err := c.Evaluator.FindIntent(&r); err != nil {
+		return nil, err
+	}
+	n, err := c.Evaluator.CheckRemove(r, p, op)
+	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) {
+		// An earlier attempt deleted the entry from the store, and a sync has already removed it
+		// from the namespace.
+		return c.reply(ctx, string(p))(c.Evaluator.Acknowledge(ctx, r, p))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if op.Recursive && n.IsDir() && !r.Identity.Superuser(c.Superuser) {
+		if err := checkRemoveBelow(ctx, c, &r, p); err != nil {
+			return nil, err
+		}
+	}
+	if op.Recursive && n.IsDir() {
+		files, err := linkedOutside(ctx, c, p, 1)
+		switch {
+		case err != nil:
+			return nil, err
+		case len(files) > 0 && op.CacheOnly:
+			return nil, dfs.Errorf(dfs.InvalidArgument, "remove", string(p),
+				"%q has hard links outside the tree, which the under store does not have: remove those first", files[0])
+		case len(files) > 0:
+			return nil, errLinkedOutside
+		}
+	}
+	if op.CacheOnly && !op.Force {
+		if err := checkPersisted(ctx, c, "remove", p); err != nil {
+			return nil, err
+		}
+	}
+	if !op.CacheOnly && mayBeInStore(n) {
+		if err := removeInStore(ctx, c, &r, p, n, op); err != nil {
+			return nil, err
+		}
+	}
+	return c.reply(ctx, string(p))(c.Evaluator.Remove(ctx, r, p, op, c.Blocks.FreeFile))
+}
+
+// checkPersisted returns Conflict if a file at or below p has data that its under store lacks.
+func checkPersisted(ctx context.Context, c *call, op string, p dfs.Path) error {
+	w := leadership.Walk{Descend: func(u namespace.Usage) bool { return u.Unpersisted > 0 }}
+	return c.WalkPart(ctx, p, w, func(at dfs.Path, n *inodestore.Inode) error {
+		if n.IsDir() || n.Length == 0 || n.Persist == dfs.Persisted {
+			return nil
+		}
+		return dfs.Errorf(dfs.Conflict, op, string(p),
+			"%q is not in the under store: run 'forebay fs persist', or discard such files with --force", at)
+	})
+}
+
+// removeInStore removes the under store's counterpart of n, which is at p. It succeeds if the store
+// has nothing there, because an earlier attempt may have removed it. After any other error the
+// namespace keeps the entry, so the client can try again.
+func removeInStore(
+	ctx context.Context, c *call, r *namespace.Request, p dfs.Path, n *inodestore.Inode, op *proto.Remove,
+) error {
+	at, err := c.Stores.Locate(ctx, p)
+	if err != nil || at.Store == nil {
+		return err
+	}
+	remove := func() error { return at.Store.Remove(ctx, at.Rel) }
+	if n.IsDir() {
+		entry, err := at.Store.Stat(ctx, at.Rel)
+		if understore.IsAbsent(err) || err == nil && !entry.Dir {
+			// The directory is gone from the store. If a file or link has taken its path, that
+			// belongs to another program.
+			return nil
+		} else if err != nil {
+			return dfs.Wrap(err, "remove from the under store", string(p))
+		}
+		if op.Recursive {
+			t := &understore.TreeRemoval{
+				Host: c.Host, State: c.State, Request: r, Store: at.Store, Top: p, Force: op.Force,
+			}
+			if err := t.Check(ctx, at.Rel, n, entry); err != nil {
+				return err
+			}
+			remove = func() error { return t.Remove(ctx, at.Rel, n) }
+		}
+	}
+	err = c.changeStore(ctx, r, func() error {
+		if err := remove(); !understore.IsAbsent(err) {
+			return err
+		}
+		return nil
+	})
+	if dfs.IsKind(err, dfs.DeadlineExceeded) {
+		return dfs.Errorf(dfs.DeadlineExceeded, "remove from the under store", string(p),
+			"the removal is incomplete: run the same command again to continue")
+	}
+	return dfs.Wrap(err, "remove from the under store", string(p))
+}
+
+// checkRemoveBelow checks that r may remove entries from every non-empty directory in the tree at
+// p. It sees only what the namespace has loaded.
+func checkRemoveBelow(ctx context.Context, c *call, r *namespace.Request, p dfs.Path) error {
+	w := leadership.Walk{Descend: func(u namespace.Usage) bool { return u.Directories > 0 }}
+	return c.WalkPart(ctx, p, w, func(at dfs.Path, n *inodestore.Inode) error {
+		if !n.IsDir() {
+			return nil
+		}
+		empty := true
+		err := c.State.View(func(r inodestore.Reader) error {
+			return r.List(n.ID, "", func(*inodestore.Inode) bool { empty = false; return false })
+		})
+		if err != nil || empty {
+			return err
+		}
+		return namespace.CheckAccess(r, n, namespace.PermWrite|namespace.PermSearch, "remove", at)
+	})
+}
+
+var buggifySmallPurge = host.NewBuggify("removed directories are purged one inode at a time")
+
+// Purge deletes the contents of removed directories in steps, so that mutations can interleave. It
+// returns when none are left or after an error.
+func (x *Executor) Purge() {
+	for x.Blocks.AwaitBacklog(x.Ctx) == nil {
+		began := x.Host.Now()
+		n, err := x.Evaluator.Purge(x.Ctx, buggifySmallPurge.Bound(x.Host, purgeStep, 1), x.Blocks.FreeFile)
+		if err != nil || n == 0 {
+			return
+		}
+		pause := min(purgePauseFactor*x.Host.Now().Sub(began), maxPurgePause)
+		_ = x.Host.Sleep(x.Ctx, pause) // The loop's condition notices the epoch's end.
+	}
+}

@@ -1,0 +1,303 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// rename moves a file or directory within one under-store mount.
+func rename(ctx context.Context, c *call, r namespace.Request, op *proto.Rename) (*proto.Result, error) {
+	from, to, err := parsePaths(op.Source, op.Target)
+	if err != nil {
+		return nil, err
+	}
+	if overlapInStore(c, from, to) {
+		// Do not return CrossMount here. The mv command would fall back to copying the file onto
+		// itself, and would then remove it.
+		return nil, dfs.Errorf(dfs.InvalidArgument, "rename", string(from),
+			"%q overlaps the source in the under store, through another mount: choose another target", to)
+	}
+	c.Stores.Writes.RecordMove()
+	defer c.Stores.Writes.RecordMove()
+	onlyVersion(&r, op.Inode, op.Version)
+	if r.Lock == nil && c.Stores.Known(from) && c.Stores.Known(to) && !c.Stores.AbsenceIsStale(from) &&
+		!(op.NoReplace && c.Stores.MayHideEntry(to)) {
+		try := r
+		try.MetadataOnly = !c.Stores.OutsideMounts(from) || !c.Stores.OutsideMounts(to)
+		if out, err := c.Evaluator.Rename(ctx, try, from, to, op, c.Blocks.FreeFile); !needsStore(err) {
+			return c.reply(ctx, op.Target)(out, err)
+		}
+	}
+	if err := c.mayBlock(); err != nil {
+		return nil, err
+	}
+	return renameThrough(ctx, c, r, from, to, op)
+}
+
+// parsePaths parses the source and target of an operation.
+func parsePaths(source, target string) (from, to dfs.Path, err error) {
+	if from, err = dfs.ParsePath(source); err == nil {
+		to, err = dfs.ParsePath(target)
+	}
+	return from, to, err
+}
+
+// renameThrough renames in the under store and then in the namespace, under one lock on both paths.
+// All checks precede the change to the store.
+func renameThrough(
+	ctx context.Context, c *call, r namespace.Request, from, to dfs.Path, op *proto.Rename,
+) (*proto.Result, error) {
+	if err := c.Evaluator.FindIntent(&r); err != nil {
+		return nil, err
+	}
+	c.discoverSource(ctx, r, from)
+	for _, p := range []dfs.Path{from, to} {
+		if err := c.Stores.RefreshBeforeUnlink(ctx, &r, p); err != nil {
+			return nil, err
+		}
+	}
+	if !r.HasIntent {
+		// Look for a target that another program has created in the store. A retry skips this,
+		// because the store's entry at the target may come from the first attempt.
+		if err := c.Stores.Discover(ctx, to); err != nil {
+			return nil, err
+		}
+	}
+	return withoutPrimaryLinks(ctx, c, "", func() (*proto.Result, error) {
+		return c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+			return renameLocked(ctx, c, r, from, to, op)
+		}, from, to)
+	}, from, to)
+}
+
+// overlapInStore reports whether two paths in different mounts overlap in the under store.
+func overlapInStore(c *call, from, to dfs.Path) bool {
+	mounts := c.State.Mounts()
+	fromMount, _ := mounts.Resolve(from)
+	if toMount, _ := mounts.Resolve(to); fromMount == toMount {
+		return false
+	}
+	overlap, _ := understore.Overlap(mounts, from, to, understore.Address)
+	return overlap != ""
+}
+
+// renameLocked is renameThrough under the path lock.
+func renameLocked(
+	ctx context.Context, c *call, r namespace.Request, from, to dfs.Path, op *proto.Rename,
+) (*proto.Result, error) {
+	if err := c.Evaluator.FindIntent(&r); err != nil {
+		return nil, err
+	}
+	try := r
+	try.MetadataOnly = true // Now that both paths are loaded, the store may not be needed.
+	if out, err := c.Evaluator.Rename(ctx, try, from, to, op, c.Blocks.FreeFile); !errors.Is(err,
+		namespace.ErrNeedsStore) {
+		return c.reply(ctx, string(to))(out, err)
+	}
+	source, err := c.Evaluator.CheckRename(r, from, to, op.NoReplace)
+	if r.HasIntent && dfs.IsKind(err, dfs.NotFound) && c.exists(to) {
+		// An earlier attempt renamed the entry in the store, and a sync has already applied that to
+		// the namespace.
+		return c.reply(ctx, string(to))(c.Evaluator.Acknowledge(ctx, r, to))
+	}
+	if r.HasIntent && dfs.IsKind(err, dfs.AlreadyExists) && goneFromStore(ctx, c, from) {
+		// An earlier attempt renamed the entry in the store, and a sync has loaded the target. Only
+		// the source remains to be removed from the namespace.
+		return c.reply(ctx, string(to))(c.Evaluator.Remove(ctx, r, from, &proto.Remove{}, c.Blocks.FreeFile))
+	}
+	if mount, _ := c.State.Mounts().Resolve(from); err == nil && source != nil && source.IsDir() &&
+		mount != nil && !mount.POSIX {
+		return renameDirectory(ctx, c, r, source, namespace.Rename{From: from, To: to, NoReplace: op.NoReplace})
+	}
+	if err == nil && source != nil {
+		if r.HasIntent && targetOverwritten(ctx, c, source, from, to) {
+			return c.reply(ctx, string(to))(c.Evaluator.Remove(ctx, r, from, &proto.Remove{}, c.Blocks.FreeFile))
+		}
+		err = renameInStore(ctx, c, &r, source, from, to, op.NoReplace)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c.reply(ctx, string(to))(c.Evaluator.Rename(ctx, r, from, to, op, c.Blocks.FreeFile))
+}
+
+// goneFromStore reports whether p is persisted according to the namespace but absent from its
+// store.
+func goneFromStore(ctx context.Context, c *call, p dfs.Path) bool {
+	n, _, _, _ := c.State.Peek(p)
+	at, err := c.Stores.Locate(ctx, p)
+	if err != nil || at.Store == nil || n == nil || n.IsDir() || n.Persist != dfs.Persisted || n.Writing {
+		return false
+	}
+	_, err = at.Store.Stat(ctx, at.Rel)
+	return understore.IsAbsent(err)
+}
+
+// targetOverwritten reports whether the source of a rename is gone from the under store and the
+// target has a different size from the source. That happens if an attempt with an unknown outcome
+// was applied, and the target was then overwritten before the retry. The caller must then only
+// remove the source from the namespace. Moving the source's inode to the target would describe the
+// new content with the old length.
+//
+// It returns false on errors. It also returns false for a file with hard links, because removing
+// the source would remove those links too.
+func targetOverwritten(ctx context.Context, c *call, source *inodestore.Inode, from, to dfs.Path) bool {
+	src, err := c.Stores.Locate(ctx, from)
+	if err != nil || src.Store == nil || source.IsDir() || source.Persist != dfs.Persisted ||
+		namespace.SecondaryLinks(source) > 0 {
+		return false
+	}
+	if _, err := src.Store.Stat(ctx, src.Rel); !dfs.IsKind(err, dfs.NotFound) {
+		return false
+	}
+	_, rel := c.State.Mounts().Resolve(to)
+	there, err := src.Store.Stat(ctx, rel)
+	return err == nil && !there.Dir && there.Size != source.Length
+}
+
+// renameInStore logs an intent and renames source in the under store. It can be repeated after any
+// failure. CheckRename has ensured that both paths are in one mount.
+func renameInStore(
+	ctx context.Context, c *call, r *namespace.Request, source *inodestore.Inode, from, to dfs.Path, noReplace bool,
+) error {
+	at, err := c.Stores.Locate(ctx, to)
+	if err != nil || at.Store == nil {
+		return err
+	}
+	o := ufs.RenameOptions{NoReplace: noReplace, Resume: r.HasIntent}
+	return c.changeStore(ctx, r, func() error {
+		if source.Persist == dfs.Persisted {
+			if err := c.Stores.PersistAncestors(ctx, r.Lock, at, to); err != nil {
+				return err
+			}
+		}
+		return moveInStore(ctx, c, source, from, to, o)
+	})
+}
+
+// moveInStore renames the under store's counterpart of source.
+func moveInStore(ctx context.Context, c *call, source *inodestore.Inode, from, to dfs.Path, o ufs.RenameOptions) error {
+	src, err := c.Stores.Locate(ctx, from)
+	if err != nil || src.Store == nil {
+		return err
+	}
+	_, rel := c.State.Mounts().Resolve(to)
+	if source.Persist != dfs.Persisted {
+		return renameUnpersisted(ctx, c, src, source, from, to, rel, o)
+	}
+	if target, _, _, _ := c.State.Peek(to); target != nil && target.Fingerprint != source.Fingerprint {
+		o.Replaces = target.Fingerprint
+	}
+	o.Source = ufs.Entry{Fingerprint: source.Fingerprint, Size: source.Length}
+	err = src.Store.Rename(ctx, src.Rel, rel, o)
+	if err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o) {
+		return nil
+	}
+	return dfs.Wrap(err, "rename in the under store", string(from))
+}
+
+// renamedDespite reports whether an under-store rename that returned err was nevertheless applied,
+// by this attempt or an earlier one. That is the case if the source is gone and the target has the
+// source's fingerprint. Fingerprints cannot be compared for directories, or in object stores that
+// rename by copying. There, a changed target of the right type and size is accepted instead, but
+// only if some attempt had an unknown outcome.
+func renamedDespite(
+	ctx context.Context, err error, src understore.Location, target string, source *inodestore.Inode,
+	o ufs.RenameOptions,
+) bool {
+	if !dfs.IsKind(err, dfs.NotFound) {
+		if dfs.IsKind(err, dfs.AlreadyExists) || dfs.IsKind(err, dfs.NotEmpty) {
+			return false
+		}
+		if _, err := src.Store.Stat(ctx, src.Rel); !understore.IsAbsent(err) {
+			return false
+		}
+		o.Resume = true
+	}
+	there, err := src.Store.Stat(ctx, target)
+	if err != nil || there.Dir != source.IsDir() || there.Size != source.Length {
+		return false
+	}
+	return there.Fingerprint != "" && there.Fingerprint == source.Fingerprint ||
+		o.Resume && (o.Replaces == "" || there.Fingerprint != o.Replaces)
+}
+
+// exists reports whether the namespace has an entry at p.
+func (c *call) exists(p dfs.Path) bool {
+	n, _, _, err := c.State.Peek(p)
+	return err == nil && n != nil
+}
+
+// renameUnpersisted renames a source that the under store may not have. It removes the store's
+// target, and any older version at the source, so that a sync cannot restore them.
+//
+// For a directory, removing the target is the first step, because a store may refuse to rename onto
+// it. For a file, removing the target is the last step, so that a failed rename leaves the target
+// in place. If the leader crashes after that step, the next leader finishes the rename.
+func renameUnpersisted(
+	ctx context.Context, c *call, src understore.Location, source *inodestore.Inode, from, to dfs.Path, rel string,
+	o ufs.RenameOptions,
+) error {
+	if !source.IsDir() && mayBeInStore(source) {
+		if err := understore.RemoveIfExists(ctx, src.Store, src.Rel); err != nil {
+			return dfs.Wrap(err, "rename: clear the source in the under store", string(from))
+		}
+	}
+	if !o.NoReplace {
+		err := removeReplaced(ctx, c, src.Store, rel)
+		// The target directory may be non-empty because an earlier attempt already moved entries
+		// into it.
+		filled := o.Resume && source.IsDir() && dfs.IsKind(err, dfs.NotEmpty)
+		if err != nil && !filled {
+			return dfs.Wrap(err, "rename: remove the replaced target from the under store", string(to))
+		}
+	}
+	if !source.IsDir() {
+		return nil
+	}
+	// An unpersisted directory may still exist in the store and contain persisted files.
+	err := src.Store.Rename(ctx, src.Rel, rel, o)
+	if understore.IsAbsent(err) ||
+		err != nil && !errors.Is(err, ufs.ErrRenameUnfinished) && renamedDespite(ctx, err, src, rel, source, o) {
+		return nil
+	}
+	return dfs.Wrap(err, "rename in the under store", string(from))
+}
+
+// removeReplaced removes the target of a rename from a store. A removal that returns an error may
+// nevertheless have been applied. If removeReplaced returned that error, the rename would fail
+// although its target is gone. So after an error it polls for the outcome, until the store responds
+// or ctx ends.
+func removeReplaced(ctx context.Context, c *call, store ufs.Store, rel string) error {
+	if _, err := store.Stat(ctx, rel); understore.IsAbsent(err) {
+		return nil
+	} else if err != nil {
+		return err // The store is down, and nothing has changed.
+	}
+	err := understore.RemoveIfExists(ctx, store, rel)
+	for err != nil {
+		_, statErr := store.Stat(ctx, rel)
+		if understore.IsAbsent(statErr) {
+			return nil
+		}
+		if statErr == nil || c.Host.Sleep(ctx, time.Second) != nil {
+			break
+		}
+	}
+	return err
+}
+
+// mayBeInStore reports whether the under store may have something at n's path: its content, an
+// older version, a write that a worker has not reported yet, or a directory created for one of
+// these.
+func mayBeInStore(n *inodestore.Inode) bool {
+	return n.IsDir() || !n.Unpublished && (n.Persist != dfs.NotPersisted || n.LastVersion > 1)
+}

@@ -1,0 +1,179 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// An object store renames a directory by copying and deleting each object, which can take long and
+// can be interrupted. The leader logs such a rename before it starts and keeps both paths locked
+// until the store has either finished or undone it, whatever happens to the client. A new leader
+// reacquires the locks before it serves requests.
+
+// Pauses between the attempts to continue an interrupted rename.
+const (
+	renameBackoffMin = 200 * time.Millisecond
+	renameBackoffMax = 10 * time.Second
+)
+
+// renameErrors holds the last error of each interrupted directory rename, so that 'forebay admin
+// doctor' can report it.
+type renameErrors struct {
+	mu     sync.Mutex
+	errors map[dfs.InodeID]error
+}
+
+func (r *renameErrors) setError(id dfs.InodeID, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.errors == nil {
+		r.errors = map[dfs.InodeID]error{}
+	}
+	if r.errors[id] = err; err == nil {
+		delete(r.errors, id)
+	}
+}
+
+// renameDirectory renames source in an object store and then in the namespace. The caller has
+// checked the rename and holds r.Lock on both paths.
+func renameDirectory(
+	ctx context.Context, c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename,
+) (*proto.Result, error) {
+	// Check that the store is reachable before logging the rename. Once it is logged, the path
+	// locks stay held until the store recovers.
+	at, err := c.Stores.Locate(ctx, rename.From)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := at.Store.Stat(ctx, at.Rel); err != nil && !understore.IsAbsent(err) {
+		return nil, dfs.Wrap(err, "rename in the under store", string(rename.From))
+	}
+	rename.Directory, rename.Began = source.ID, c.Host.Now().UTC()
+	rename.Session, rename.Sequence = r.Session, r.Sequence
+	resume := r.HasIntent
+	if err := c.Evaluator.LogIntent(ctx, &r, nil); err != nil {
+		return nil, err
+	}
+	if err := c.Evaluator.BeginRename(c.Ctx, r.Lock, rename); err != nil {
+		return nil, err
+	}
+	return finishRename(c, r, source, rename, resume)
+}
+
+// finishRename drives a logged rename to completion. Only the end of the leadership epoch
+// interrupts it.
+func finishRename(
+	c *call, r namespace.Request, source *inodestore.Inode, rename namespace.Rename, resume bool,
+) (*proto.Result, error) {
+	defer c.renames.setError(rename.Directory, nil)
+	var storeErr error
+	for pause := renameBackoffMin; ; pause = min(2*pause, renameBackoffMax) {
+		if _, storeErr = c.Stores.Locate(c.Ctx, rename.From); storeErr == nil {
+			storeErr = moveInStore(c.Ctx, c, source, rename.From, rename.To,
+				ufs.RenameOptions{NoReplace: rename.NoReplace, Resume: resume})
+			if !errors.Is(storeErr, ufs.ErrRenameUnfinished) && c.Ctx.Err() == nil {
+				break
+			}
+		}
+		c.renames.setError(rename.Directory, storeErr)
+		if err := c.Host.Sleep(c.Ctx, pause); err != nil {
+			return nil, err
+		}
+		c.Log.Warn("continuing an interrupted directory rename", "from", rename.From, "to", rename.To,
+			"error", storeErr)
+		resume = true
+	}
+	if storeErr != nil && !errors.Is(storeErr, ufs.ErrSourceRemains) {
+		c.Evaluator.DropIntent(c.Ctx, r)
+		return nil, errors.Join(storeErr, c.Evaluator.CancelRename(c.Ctx, r.Lock, rename))
+	}
+
+	op := &proto.Rename{Source: string(rename.From), Target: string(rename.To), NoReplace: rename.NoReplace}
+	out, err := c.Evaluator.Rename(c.Ctx, r, rename.From, rename.To, op, c.Blocks.FreeFile)
+	if err != nil && r.Session != 0 {
+		// The rename can no longer be logged under the client's session, which has ended or no
+		// longer waits for this request. The store has changed nevertheless, so log the rename as
+		// the leader's own mutation.
+		own := c.SystemRequest()
+		own.Lock = r.Lock
+		out, err = c.Evaluator.Rename(c.Ctx, own, rename.From, rename.To, op, c.Blocks.FreeFile)
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.Evaluator.CancelRename(c.Ctx, r.Lock, rename))
+	}
+	res, err := c.reply(c.Ctx, op.Target)(out, nil)
+	if storeErr == nil || err != nil {
+		return res, err
+	}
+	c.Log.Warn("a directory rename left objects at its source", "from", rename.From, "to", rename.To, "error", storeErr)
+	remains := []namespace.SyncEntry{{Entry: ufs.Entry{Name: rename.From.Name(), Dir: true}}}
+	_, err = c.Evaluator.SyncChildren(c.Ctx, r.Lock, rename.From.Parent(), remains, false, c.Blocks.FreeFile)
+	return nil, errors.Join(storeErr, err)
+}
+
+// resumeRenames locks the paths of the renames that an earlier leader left unfinished, and
+// continues each in a goroutine. The client's retry joins that goroutine or gets the recorded
+// result.
+func (x *Executor) resumeRenames(ctx context.Context) error {
+	unfinished, err := x.State.Renames()
+	if err != nil {
+		return err
+	}
+	for _, rename := range unfinished {
+		source, _, _, _ := x.State.Peek(rename.From)
+		if source == nil || source.ID != rename.Directory {
+			if err := x.Evaluator.CancelRename(ctx, nil, rename); err != nil {
+				return err
+			}
+			continue
+		}
+		r := x.SystemRequest()
+		if r.Lock, err = x.Evaluator.LockPaths(ctx, rename.From, rename.To); err != nil {
+			return err
+		}
+		r.Session, r.Sequence, r.HasIntent = rename.Session, rename.Sequence, rename.Session != 0
+		run, _ := x.enter(r)
+		x.Go("resume-rename", func() {
+			res, err := finishRename(x.background(), r, source, rename, true)
+			if x.Ctx.Err() != nil {
+				res = errorResult(x.NotLeader("rename"))
+			} else if err != nil {
+				x.Log.Warn("a resumed directory rename failed", "from", rename.From, "to", rename.To, "error", err)
+				res = errorResult(err)
+			}
+			r.Lock.Unlock()
+			x.leave(r, run, res)
+		})
+	}
+	return nil
+}
+
+// RenameProblems describes the unfinished directory renames.
+func (x *Executor) RenameProblems() (problems []string) {
+	unfinished, err := x.State.Renames()
+	if err != nil {
+		return []string{"cannot read the unfinished renames: " + err.Error()}
+	}
+	x.renames.mu.Lock()
+	defer x.renames.mu.Unlock()
+	for _, rename := range unfinished {
+		state := "it is still copying or deleting objects: wait for it"
+		if err := x.renames.errors[rename.Directory]; err != nil {
+			state = "it will continue once this error is fixed: " + err.Error()
+		}
+		problems = append(problems,
+			fmt.Sprintf("the rename of %s to %s, begun at %s, is unfinished and blocks changes to both; %s",
+				rename.From, rename.To, rename.Began.Format(time.RFC3339), state))
+	}
+	return problems
+}

@@ -1,0 +1,123 @@
+package ops
+
+import (
+	"slices"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/blockmanager"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/placement"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// The numbers of workers that a route names for a block, besides those that hold it.
+const (
+	readCandidates  = 3
+	writeCandidates = 16
+)
+
+func versionOf(f *proto.FileRef) dfs.FileVersion {
+	return dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version}
+}
+
+func (v *view) ring() (*placement.Ring, error) {
+	return placement.Decode(v.leader.Blocks.Workers.Placement())
+}
+
+// appendWorkers appends workers to route, skipping those that route already lists.
+func appendWorkers(route *proto.BlockRoute, workers []*placement.Worker) {
+	for _, w := range workers {
+		if !slices.ContainsFunc(route.Workers, func(have *proto.PlacedWorker) bool { return have.Id == string(w.ID) }) {
+			route.Workers = append(route.Workers, &proto.PlacedWorker{Id: string(w.ID), Address: w.Address})
+		}
+	}
+}
+
+// routeBlocks returns the route for reading up to count blocks of f. The workers that hold a block
+// come first. For a persisted file, they are followed by those that should fetch it.
+func (v *view) routeBlocks(f *proto.FileRef, first, count uint32) (*proto.Route, error) {
+	ring, err := v.ring()
+	if err != nil {
+		return nil, err
+	}
+	route, blocks := &proto.Route{File: f}, int64(0)
+	if f.Length > 0 && f.BlockSize > 0 {
+		blocks = (f.Length-1)/f.BlockSize + 1
+	}
+	hot := v.leader.HotFiles.Replicas(dfs.InodeID(f.Inode)) > 1
+	for i := int64(first); i < min(blocks, int64(first)+int64(min(count, blockmanager.MaxLocateBlocks))); i++ {
+		block, one := dfs.BlockID{File: versionOf(f), Index: uint32(i)}, &proto.BlockRoute{Index: uint32(i)}
+		appendWorkers(one, ring.RankOnly(block, v.leader.Blocks.Map.Locate(block)))
+		if one.Holders = int32(len(one.Workers)); hot { // Spread the readers over the replicas.
+			v.leader.Host.Rand().Shuffle(len(one.Workers), func(i, j int) {
+				one.Workers[i], one.Workers[j] = one.Workers[j], one.Workers[i]
+			})
+		}
+		if f.Persisted {
+			appendWorkers(one, ring.Rank(block, readCandidates))
+		}
+		route.Blocks = append(route.Blocks, one)
+	}
+	return route, nil
+}
+
+// routeRead implements proto.RouteRead.
+func routeRead(v *view, op *proto.RouteRead) (res *proto.Result, err error) {
+	const what = "find a worker"
+	f := op.File
+	if f == nil {
+		return nil, dfs.Errorf(dfs.InvalidArgument, what, "", "the request names no file")
+	}
+	if f.Token, err = v.renewRead(f); err != nil {
+		return nil, err
+	}
+	var n *inodestore.Inode
+	if !f.Persisted { // The file may have been persisted and evicted since it was opened.
+		var p dfs.Path
+		if n, p, _ = v.find(f); n != nil && n.Version == f.Version && n.Persist == dfs.Persisted {
+			f = refOf(namespace.ToProto(n, p, v.state.Mounts()))
+			f.Token = v.req.Signer().Read(f)
+		}
+	}
+	route, err := v.routeBlocks(f, op.First, op.Count)
+	switch {
+	case err != nil || len(route.Blocks) == 0 || len(route.Blocks[0].Workers) > 0:
+		return &proto.Result{Route: route}, err
+	case f.Persisted || v.leader.Blocks.Awaiting():
+		return nil, dfs.Errorf(dfs.Unavailable, what, f.UfsPath, "no live worker can serve block %d yet: retry",
+			op.First)
+	case n == nil || n.Version != f.Version:
+		return nil, dfs.Errorf(dfs.Stale, what, f.UfsPath, "this version was replaced or removed: open the file again")
+	}
+	return nil, dfs.Errorf(dfs.DataLost, what, f.UfsPath, "block %d is on no live worker, and not in the under store: "+
+		"start the missing workers, or write the file again", op.First)
+}
+
+// routeWrite implements proto.RouteWrite.
+func routeWrite(v *view, op *proto.RouteWrite) (*proto.Result, error) {
+	s, err := v.openWrite(op.Inode, op.Version)
+	if err != nil {
+		return nil, err
+	}
+	ring, err := v.ring()
+	if err != nil {
+		return nil, err
+	}
+	route := &proto.Route{Header: headerOf(s), Replicas: 1, Blocks: []*proto.BlockRoute{{Index: op.Block}}}
+	h := route.Header
+	switch h.WriteType = op.WriteType; dfs.WriteType(op.WriteType) {
+	case dfs.WriteThrough, dfs.WriteCacheThrough:
+		route.Staged = s.Version > 1
+		h.ToUfs, h.Exclusive = true, s.Unpublished && !route.Staged
+	case dfs.WriteAsyncThrough:
+		route.Replicas = max(s.ReplicationDurable, 1)
+	}
+	h.File.Token = writeToken(v.req.Signer(), s)
+	appendWorkers(route.Blocks[0], ring.Rank(dfs.BlockID{File: versionOf(h.File), Index: op.Block}, writeCandidates))
+	if len(route.Blocks[0].Workers) < int(route.Replicas) {
+		return nil, dfs.Errorf(dfs.Unavailable, "find a worker", s.Path, "the write needs %d live workers: start more",
+			route.Replicas)
+	}
+	return &proto.Result{Route: route, Status: &proto.FileStatus{Path: s.Path}}, nil
+}

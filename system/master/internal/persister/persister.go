@@ -1,0 +1,254 @@
+// Package persister writes ASYNC_THROUGH files to their under stores in the background.
+package persister
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/blockmanager"
+	"github.com/forebay/forebay/system/master/internal/leadership"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+var buggifySmallPage = host.NewBuggify("the persist queue is read one file at a time")
+
+// Limits and timing of asynchronous persistence.
+const (
+	MaxInFlight       = 1000 // the maximum number of PERSIST commands that await a result
+	PageSize          = 512
+	Lease             = 5 * time.Minute // a command without a result is reissued after this
+	persistBackoffMin = time.Second
+	persistBackoffMax = time.Minute
+	maxPersistResults = 64 // results processed concurrently
+	EmptyFileDelay    = time.Second
+	maxEmptyFileDelay = 10 * time.Second // the longest delay for an empty file that keeps changing
+)
+
+// Persister writes ASYNC_THROUGH files to their under stores by sending PERSIST commands to
+// workers. The queue is in the journal; the Persister holds only the state of the commands, and
+// starts empty in each epoch.
+//
+// A file leaves the queue only in the entry that marks it persisted or removes it, so a failover
+// can repeat a write but cannot lose one. Workers write staged objects. Only the leader renames one
+// to its file's path, and only if that version is still current, so a late write never replaces
+// newer content.
+type Persister struct {
+	*leadership.Epoch
+	blocks  *blockmanager.Manager
+	stores  *understore.Manager
+	results *host.Semaphore
+	nonce   uint64 // makes the names of temporary objects unique among leaders and clusters
+
+	mu       sync.Mutex
+	commands uint64 // counts commands, so that each gets its own temporary object name
+	cursor   dfs.InodeID
+	round    uint64
+	// The files in the persist queue; startPage removes those that have left it.
+	attempts map[dfs.InodeID]*attempt
+}
+
+// attempt is the state of persisting one file version.
+type attempt struct {
+	version   uint32
+	length    int64
+	worker    dfs.WorkerID // the worker that is writing the file, or "" between attempts
+	until     time.Time    // when the outstanding command times out, or the backoff ends
+	failures  int
+	firstSeen time.Time // when the version was first seen in the queue
+	round     uint64    // the last pass over the queue in which the file was seen
+	problem   string    // why it is not persisted yet
+}
+
+// New returns a Persister with no outstanding commands.
+func New(epoch *leadership.Epoch, blocks *blockmanager.Manager, stores *understore.Manager) *Persister {
+	return &Persister{
+		Epoch: epoch, blocks: blocks, stores: stores, results: host.NewSemaphore(epoch.Host, maxPersistResults),
+		nonce: epoch.Host.Rand().Uint64(), attempts: map[dfs.InodeID]*attempt{},
+	}
+}
+
+// Len returns the number of queued files that the Persister is tracking.
+func (p *Persister) Len() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.attempts)
+}
+
+// Backlog returns the size of the files that Len counts, and how long the oldest of them has been
+// known to this Persister. It excludes queued files that Schedule has not reached yet.
+func (p *Persister) Backlog() (bytes int64, age time.Duration) {
+	now := p.Host.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, state := range p.attempts {
+		bytes, age = bytes+state.length, max(age, now.Sub(state.firstSeen))
+	}
+	return bytes, age
+}
+
+// Schedule issues commands for the next page of the queue, wrapping around at the end. It must not
+// be called concurrently.
+func (p *Persister) Schedule() {
+	from, busy := p.startPage()
+	page := buggifySmallPage.Bound(p.Host, PageSize, 1)
+	queue, err := p.State.PersistQueue(from, page)
+	if err != nil {
+		p.Log.Warn("cannot read the persist queue", "error", err)
+		return
+	}
+	next := dfs.InodeID(0)
+	if len(queue) == page {
+		next = queue[len(queue)-1].Inode.ID + 1
+	}
+	for _, file := range queue {
+		if busy >= MaxInFlight {
+			next = file.Inode.ID // Resume here after workers have reported.
+			break
+		}
+		if p.assign(file) {
+			busy++
+		}
+	}
+	p.mu.Lock()
+	p.cursor = next
+	p.mu.Unlock()
+}
+
+// startPage returns the inode ID at which to continue reading the persist queue, and the number of
+// outstanding commands. That number excludes files that are waiting to be retried, so that failing
+// files cannot starve the others. startPage also forgets the files that the last pass over the
+// queue did not see.
+func (p *Persister) startPage() (from dfs.InodeID, busy int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.cursor == 0 {
+		p.round++
+	}
+	now := p.Host.Now()
+	for id, state := range p.attempts {
+		switch {
+		case state.round+1 < p.round:
+			delete(p.attempts, id)
+		case state.worker != "" && now.Before(state.until):
+			busy++
+		}
+	}
+	return p.cursor, busy
+}
+
+// assign sends a PERSIST command for file if one is due, and reports whether it did. A new version
+// of the file resets the backoff. The destination is resolved without a path lock; if the file is
+// renamed meanwhile, the publish method discards the result.
+func (p *Persister) assign(file namespace.File) bool {
+	held := p.State.CheckPersistHold(file.Inode.ID)
+	now := p.Host.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	state := p.attempts[file.Inode.ID]
+	if state != nil {
+		state.round = p.round
+	}
+	if state != nil && state.version == file.Inode.Version && now.Before(state.until) {
+		return false
+	}
+	if state == nil || state.version != file.Inode.Version {
+		state = &attempt{version: file.Inode.Version, round: p.round, firstSeen: now}
+		p.attempts[file.Inode.ID] = state
+	}
+	state.length = file.Inode.Length
+	if held != nil {
+		return false
+	}
+	if tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay ||
+		file.Inode.Writing && understore.AwaitsContent(file.Inode) {
+		return false
+	}
+	mount, rel := p.State.Mounts().Resolve(file.Path)
+	worker := p.choose(file)
+	switch {
+	case mount == nil:
+		state.problem = "it is outside all under-store mounts: move it into one, or remove it"
+	case worker == "" && p.blocks.Awaiting():
+		state.problem = "waiting for workers to register"
+	case worker == "" && file.Inode.Length > 0:
+		state.problem = "no live worker holds its data: start the workers that held it"
+	}
+	if mount == nil || worker == "" {
+		state.until = now.Add(persistBackoffMin)
+		return false
+	}
+	state.worker, state.until = worker, now.Add(Lease)
+	p.commands++
+	p.blocks.Workers.Enqueue(worker, &proto.WorkerCommand{
+		Action: proto.WorkerCommand_PERSIST, Inode: uint64(file.Inode.ID), Version: file.Inode.Version,
+		MountId: uint64(mount.ID),
+		UfsPath: rel, Length: file.Inode.Length, BlockSize: file.Inode.BlockSize,
+		Mode:  dfs.ACLIn(file.Inode.Xattr, dfs.ACLXattr).Plain(file.Inode.Mode),
+		Owner: file.Inode.Owner, Group: file.Inode.Group,
+		Staged: ufs.Staged(fmt.Sprintf("%x-%x-%x-%x", p.nonce, uint64(file.Inode.ID), file.Inode.Version, p.commands)),
+	})
+	return true
+}
+
+// tooEarly reports whether to postpone an empty file. New empty files are usually about to be
+// written, renamed or removed, which is cheaper before the under store has them.
+func tooEarly(n *inodestore.Inode, now time.Time) bool {
+	age := now.Sub(n.ModTime) // Users can set any time, so this may be negative.
+	return n.Length == 0 && (n.Writing || age >= 0 && age < EmptyFileDelay)
+}
+
+// choose returns a live worker that holds the file's first block, or any live worker for an empty
+// file. It returns "" if there is none.
+func (p *Persister) choose(file namespace.File) dfs.WorkerID {
+	for _, w := range p.blocks.Map.Locate(dfs.BlockID{File: blockmanager.FileVersion(file.Inode, file.Inode.Version)}) {
+		if p.blocks.Workers.Live(w) {
+			return w
+		}
+	}
+	if file.Inode.Length > 0 {
+		return ""
+	}
+	for _, w := range p.blocks.Workers.List() {
+		if w.Live {
+			return dfs.WorkerID(w.Id)
+		}
+	}
+	return ""
+}
+
+// Requeue makes the files assigned to a worker eligible for a new PERSIST command at once. It is
+// called when the worker is lost or registers again, and does not count as a failed attempt.
+func (p *Persister) Requeue(id dfs.WorkerID, problem string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, state := range p.attempts {
+		if state.worker == id {
+			state.worker, state.until = "", time.Time{}
+			state.problem = problem
+		}
+	}
+}
+
+// Problems describes up to limit files near the head of the queue that could not be persisted.
+func (p *Persister) Problems(limit int) []string {
+	queue, err := p.State.PersistQueue(0, MaxInFlight)
+	if err != nil {
+		return []string{"cannot read the persist queue: " + err.Error()}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var out []string
+	for _, file := range queue {
+		if state := p.attempts[file.Inode.ID]; state != nil && state.problem != "" && len(out) < limit {
+			out = append(out, "not persisted yet: "+string(file.Path)+": "+state.problem)
+		}
+	}
+	return out
+}

@@ -1,0 +1,97 @@
+package replication
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/blockmanager"
+	"github.com/forebay/forebay/system/placement"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// DropMisplaced drops the replicas of n's blocks that are not on the blocks' preferred workers.
+// copies is the number of preferred workers per block. A block's other replicas are dropped only if
+// all of its preferred workers hold it; otherwise the block is listed as missing. Blocks that have
+// no replica outside their preferred workers are ignored. The response is Settled only if there was
+// nothing to do.
+func DropMisplaced(
+	blocks *blockmanager.Manager, n *inodestore.Inode, copies int32,
+) (*proto.DropMisplacedResponse, error) {
+	answer, d := &proto.DropMisplacedResponse{Replicas: copies}, drops{}
+	version, encoded := blocks.Workers.Placement()
+	for index := uint32(0); index < blockmanager.BlockCount(n) &&
+		len(answer.Missing) < blockmanager.MaxLocateBlocks; index++ {
+		b := dfs.BlockID{File: blockmanager.FileVersion(n, n.Version), Index: index}
+		holders := blocks.Map.Locate(b)
+		if len(holders) == 0 {
+			continue
+		}
+		first, err := placement.FirstFor(version, encoded, b, int(copies))
+		if err != nil {
+			return nil, err
+		}
+		others := slices.DeleteFunc(slices.Clone(holders), func(id dfs.WorkerID) bool {
+			return slices.Contains(first, id)
+		})
+		if len(holders)-len(others) == int(copies) {
+			d.add(index, others)
+		} else if len(others) > 0 {
+			answer.Missing = append(answer.Missing, index)
+		}
+	}
+	sendDrops(blocks, n, d)
+	answer.Settled = len(d) == 0 && len(answer.Missing) == 0
+	return answer, nil
+}
+
+// maxDropBlocks limits the blocks in one DROP command. The next scan finds the rest.
+const maxDropBlocks = 256
+
+// drops maps workers to the blocks of one file that they should drop. Only persisted blocks are
+// dropped, which the worker checks again, so a stale command can cause a cache miss but not data
+// loss.
+type drops map[dfs.WorkerID][]uint32
+
+// add adds a block to the commands for workers, up to maxDropBlocks each.
+func (d drops) add(index uint32, workers []dfs.WorkerID) {
+	for _, id := range workers {
+		if len(d[id]) < maxDropBlocks {
+			d[id] = append(d[id], index)
+		}
+	}
+}
+
+// sendDrops queues the DROP commands. They may be lost; the next scan repeats them.
+func sendDrops(blocks *blockmanager.Manager, n *inodestore.Inode, d drops) {
+	for _, id := range slices.Sorted(maps.Keys(d)) {
+		blocks.Workers.EnqueueBestEffort(id, &proto.WorkerCommand{
+			Action: proto.WorkerCommand_DROP, Inode: uint64(n.ID), Version: n.Version, Blocks: d[id],
+		})
+	}
+}
+
+// dropExcess reduces each block of n to ReplicationMax replicas. It keeps the replicas on the
+// workers that readers try first, because those workers would fetch the block again at the next
+// read. It reports whether there were any to drop.
+func dropExcess(blocks *blockmanager.Manager, n *inodestore.Inode) bool {
+	limit := int(n.ReplicationMax)
+	if limit == 0 || n.Persist != dfs.Persisted {
+		return false
+	}
+	d := drops{}
+	for index := range blockmanager.BlockCount(n) {
+		b := dfs.BlockID{File: blockmanager.FileVersion(n, n.Version), Index: index}
+		holders := blocks.Map.Locate(b)
+		if len(holders) <= limit {
+			continue
+		}
+		version, encoded := blocks.Workers.Placement()
+		if ranked, err := placement.InOrderFor(version, encoded, b, holders); err == nil && len(ranked) > limit {
+			d.add(index, ranked[limit:])
+		}
+	}
+	sendDrops(blocks, n, d)
+	return len(d) > 0
+}

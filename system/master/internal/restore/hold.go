@@ -1,0 +1,132 @@
+// Package restore protects the under stores from a state that is older than they are, as it is
+// after a restore from a backup or a recovery from one master.
+//
+// Such a state has orders that were carried out or withdrawn long ago, and repeating one could
+// destroy newer data. The first leader calls Hold before it serves requests, and an operator then
+// releases or discards each order through a Review. The state's listings and fingerprints are out
+// of date too, so every under-store mount syncs until a Verifier has compared it with its store.
+package restore
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/ops"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// Hold holds the orders in state, and marks all under-store mounts as unverified. The persist queue
+// and TTLs need no change, because the new generation has another stamp. Hold is idempotent.
+//
+// Unless fromBackup is set, the state is recent and its clients may still be running. Open writes
+// then continue, as do moves of a file to another hard link, which never replace an object.
+func Hold(
+	ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator, now time.Time, fromBackup bool,
+) error {
+	if err := holdJobs(ctx, state, e, now); err != nil {
+		return err
+	}
+	if err := stopIntents(ctx, state, e); err != nil {
+		return err
+	}
+	if err := stopRenames(ctx, state, e); err != nil {
+		return err
+	}
+
+	if fromBackup {
+		if err := stopSwaps(ctx, state, e); err != nil {
+			return err
+		}
+		if err := e.MarkBackup(ctx); err != nil {
+			return err
+		}
+	}
+
+	for _, mount := range state.Mounts().All() {
+		unverified := *mount
+		unverified.Unverified = true
+		if _, err := e.UpdateMount(ctx, namespace.Request{}, mount, &unverified); err != nil {
+			return err
+		}
+	}
+	return e.AwaitApplied(ctx)
+}
+
+func holdJobs(ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator, now time.Time) error {
+	records, err := state.Jobs()
+	if err != nil {
+		return err
+	}
+	scheduler, err := job.Restore(now, records)
+	if err != nil {
+		return err
+	}
+
+	scheduler.SetHistory(job.History{Jobs: len(records)}, func(*proto.Job) {}) // Forget no job here.
+	scheduler.Hold(now)
+	for _, changes := range scheduler.Changes() {
+		if _, err := e.PutJobs(ctx, changes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// stopIntents clears the redo records. A client that still waits for its mutation retries it.
+func stopIntents(ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator) error {
+	intents, err := state.ResumableIntents()
+	if err != nil {
+		return err
+	}
+
+	for _, intent := range intents {
+		if err := e.PutInterrupted(ctx, ops.DescribeIntent(intent.RedoRecord)); err != nil {
+			return err
+		}
+		e.SuspendIntent(ctx, namespace.Request{Session: intent.Session, Sequence: intent.Sequence})
+	}
+	return ctx.Err() // SuspendIntent does not report it.
+}
+
+func stopRenames(ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator) error {
+	renames, err := state.Renames()
+	if err != nil {
+		return err
+	}
+
+	for _, r := range renames {
+		change := namespace.Interrupted{Path: r.From, Detail: fmt.Sprint("the rename to ", r.To)}
+		if err := e.PutInterrupted(ctx, change); err != nil {
+			return err
+		}
+		if err := e.CancelRename(ctx, nil, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func stopSwaps(ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator) error {
+	swaps, err := state.Swaps()
+	if err != nil {
+		return err
+	}
+
+	for _, s := range swaps {
+		if s.From == "" || s.To == "" { // The leader cancels it.
+			continue
+		}
+
+		change := namespace.Interrupted{Path: s.From, Detail: fmt.Sprint("the move to the hard link ", s.To)}
+		if err := e.PutInterrupted(ctx, change); err != nil {
+			return err
+		}
+		if err := e.CancelSwap(ctx, nil, s); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,152 @@
+package restore
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/leadership"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/understore"
+)
+
+// Pauses between the attempts to verify a mount.
+const (
+	backoffMin = time.Second
+	backoffMax = 5 * time.Minute
+)
+
+var errMoved = errors.New("directories were renamed meanwhile")
+
+// Verifier compares what the namespace knows about each unverified mount with its under store, and
+// then marks the mount as verified. It lists only directories that were listed before. A new leader
+// starts again.
+type Verifier struct {
+	*leadership.Epoch
+	stores *understore.Manager
+
+	mu       sync.Mutex
+	failures map[dfs.MountID]error
+}
+
+// NewVerifier returns the Verifier of a leadership epoch.
+func NewVerifier(epoch *leadership.Epoch, stores *understore.Manager) *Verifier {
+	return &Verifier{Epoch: epoch, stores: stores, failures: map[dfs.MountID]error{}}
+}
+
+// Start verifies each mount in its own goroutine, so that a hung store delays no other.
+func (v *Verifier) Start() {
+	for _, mount := range v.State.Mounts().All() {
+		if mount.Unverified {
+			v.Go("verify-mount", func() { v.run(mount.ID) })
+		}
+	}
+}
+
+func (v *Verifier) run(id dfs.MountID) {
+	for pause := backoffMin; ; pause = min(2*pause, backoffMax) {
+		err := v.verifyMount(id)
+
+		v.mu.Lock()
+		v.failures[id] = err
+		v.mu.Unlock()
+
+		if err == nil || v.Host.Sleep(v.Ctx, pause) != nil {
+			return
+		}
+	}
+}
+
+func (v *Verifier) verifyMount(id dfs.MountID) error {
+	moves := v.Evaluator.OldMoves()
+	if err := v.Evaluator.AwaitApplied(v.Ctx); err != nil {
+		return err
+	}
+	mount := v.State.Mounts().ByID(id)
+	if mount == nil {
+		return nil
+	}
+
+	root, _, _, err := v.State.Peek(mount.Path)
+	if err != nil || root == nil {
+		return cmp.Or(err, errMoved)
+	}
+	if err := v.verifyTree(mount.Path, root); err != nil {
+		return err
+	}
+	if v.Evaluator.OldMoves() != moves { // The walk may have missed them.
+		return errMoved
+	}
+
+	verified := *mount
+	verified.Unverified = false
+	_, err = v.Evaluator.UpdateMount(v.Ctx, namespace.Request{}, mount, &verified)
+	return err
+}
+
+// verifyTree compares n, which is at p, and its descendants in the same mount.
+func (v *Verifier) verifyTree(p dfs.Path, n *inodestore.Inode) error {
+	if err := v.sync(p, false); err != nil || !n.IsDir() {
+		return err
+	}
+	if n.Loaded {
+		if err := v.sync(p, true); err != nil {
+			return err
+		}
+	}
+
+	for after := ""; v.Ctx.Err() == nil; {
+		var page []*inodestore.Inode
+		err := v.State.Store().List(n.ID, after, func(child *inodestore.Inode) bool {
+			page = append(page, child)
+			return len(page) < pageSize
+		})
+		if err != nil || len(page) == 0 {
+			return err
+		}
+
+		for _, child := range page {
+			after = child.Name
+			if namespace.Protected(child) || (n.Loaded && !child.IsDir()) {
+				continue
+			}
+			if err := v.verifyTree(p.Join(child.Name), child); err != nil {
+				return err
+			}
+		}
+	}
+	return v.Ctx.Err()
+}
+
+// sync compares p or its children with the under store, unless this leader has done so.
+func (v *Verifier) sync(p dfs.Path, children bool) error {
+	if !v.stores.Unverified(p, children) {
+		return nil
+	}
+
+	ctx, cancel := v.Host.WithTimeout(v.Ctx, understore.OperationTimeout)
+	defer cancel()
+	defer v.Pause(v.Host.Now())
+	if err := v.stores.Sync(ctx, p, children); !understore.IsAbsent(err) {
+		return err
+	}
+	return nil
+}
+
+// Problems describes the mounts whose verification fails.
+func (v *Verifier) Problems() (problems []string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+
+	for _, mount := range v.State.Mounts().All() {
+		if err := v.failures[mount.ID]; err != nil {
+			problems = append(problems, fmt.Sprintf("the restored metadata of %s has not been compared with its "+
+				"under store yet, and the leader will try again: %v", mount.Path, err))
+		}
+	}
+	return problems
+}

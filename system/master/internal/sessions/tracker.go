@@ -1,0 +1,93 @@
+// Package sessions tracks when the leader last received a request from each client, and expires the
+// sessions and file locks of unresponsive clients. The sessions and locks themselves are replicated
+// by package namespace.
+//
+// Silence is measured within one epoch, so a failover never expires anything early.
+package sessions
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/internal/cachelease"
+	"github.com/forebay/forebay/system/master/internal/leadership"
+)
+
+// maxSeen limits the size of Tracker.lastSeen. Clients can send unknown session IDs, which stay in
+// the map until the next expiry scan.
+const maxSeen = 400_000
+
+// Tracker tracks client liveness during one leadership epoch. It is safe for concurrent use.
+type Tracker struct {
+	*leadership.Epoch
+	timeout time.Duration
+	leases  *cachelease.Table // delivers lock notifications
+	waiters lockWaiters
+
+	mu       sync.Mutex
+	lastSeen map[dfs.SessionID]time.Time
+}
+
+// New returns a Tracker that expires sessions after timeout.
+func New(epoch *leadership.Epoch, timeout time.Duration, leases *cachelease.Table) *Tracker {
+	return &Tracker{Epoch: epoch, timeout: timeout, leases: leases, lastSeen: map[dfs.SessionID]time.Time{}}
+}
+
+// Touch records a request from a session.
+func (t *Tracker) Touch(id dfs.SessionID) {
+	if id == 0 {
+		return
+	}
+	now := t.Host.Now()
+	t.mu.Lock()
+	if _, known := t.lastSeen[id]; known || len(t.lastSeen) < maxSeen {
+		t.lastSeen[id] = now
+	}
+	t.mu.Unlock()
+}
+
+// KeepAlive extends a session, or returns SessionExpired. It confirms leadership first, because a
+// deposed leader would not know that its successor has closed the session.
+func (t *Tracker) KeepAlive(ctx context.Context, id dfs.SessionID) error {
+	if err := t.ReadIndex.Wait(ctx); err != nil {
+		return err
+	}
+	if !t.State.HasSession(id) {
+		return dfs.Errorf(dfs.SessionExpired, "keep session alive", "", "session %d has expired: open a new one", id)
+	}
+	t.Touch(id)
+	return nil
+}
+
+// ExpireSessions closes the sessions that have been silent for longer than the timeout.
+func (t *Tracker) ExpireSessions() {
+	now := t.Host.Now()
+	ids := t.State.SessionIDs()
+	var expired []dfs.SessionID
+	t.mu.Lock()
+	known := make(map[dfs.SessionID]time.Time, len(ids))
+	for _, id := range ids {
+		at, ok := t.lastSeen[id]
+		if !ok {
+			at = now
+		}
+		known[id] = at
+		if now.Sub(at) > t.timeout {
+			expired = append(expired, id)
+		}
+	}
+	t.lastSeen = known
+	t.mu.Unlock()
+	for _, id := range expired {
+		if err := t.Evaluator.CloseSession(t.Ctx, id); err != nil {
+			if t.Ctx.Err() != nil {
+				return
+			}
+			t.Log.Warn("cannot close an expired session; will retry", "session", uint64(id), "error", err)
+			continue
+		}
+		t.Log.Info("session expired", "session", uint64(id))
+	}
+}

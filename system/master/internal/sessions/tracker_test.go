@@ -1,0 +1,42 @@
+package sessions
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/internal/leadership"
+	"github.com/forebay/forebay/system/master/internal/leadership/leadershiptest"
+)
+
+// TestTrackerIsBounded checks that unknown session IDs use bounded memory, until the next expiry
+// scan.
+func TestTrackerIsBounded(t *testing.T) {
+	leadershiptest.Run(t, func(e *leadership.Epoch) {
+		tracker := New(e, time.Minute, nil)
+		id := leadershiptest.OpenSession(t, e)
+		tracker.Touch(id)
+		for i := range maxSeen + 10 {
+			tracker.Touch(dfs.SessionID(1_000_000 + i))
+		}
+		if len(tracker.lastSeen) != maxSeen {
+			t.Errorf("%d sessions are tracked, want the limit of %d", len(tracker.lastSeen), maxSeen)
+		}
+		if tracker.ExpireSessions(); len(tracker.lastSeen) != 1 {
+			t.Errorf("%d sessions are tracked after the scan, want 1", len(tracker.lastSeen))
+		}
+	})
+}
+
+// TestSilenceIsCountedPerEpoch checks that each new leader gives a session its whole timeout.
+func TestSilenceIsCountedPerEpoch(t *testing.T) {
+	leadershiptest.Run(t, func(e *leadership.Epoch) {
+		id := leadershiptest.OpenSession(t, e)
+		for range 3 {
+			_ = e.Host.Sleep(e.Ctx, 9*time.Minute)
+			if New(e, 10*time.Minute, nil).ExpireSessions(); !e.State.HasSession(id) {
+				t.Error("a new leader expired the session immediately")
+			}
+		}
+	})
+}

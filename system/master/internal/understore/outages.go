@@ -1,0 +1,190 @@
+package understore
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/proto"
+)
+
+// Check sends one request to every under store, concurrently, and reports which stores are healthy.
+// A request that is stuck in the kernel on a hung network file system cannot be canceled, so Check
+// stops waiting for it after rootProbeTimeout.
+func (m *Manager) Check(ctx context.Context) *proto.CheckStoresResponse {
+	ctx, cancel := m.Host.WithTimeout(ctx, rootProbeTimeout)
+	defer cancel()
+	mounts := m.State.Mounts().All()
+	results := make([]func() error, len(mounts))
+	for i, mount := range mounts {
+		if m.hung(mount.ID) {
+			results[i] = func() error { return errHung(mount) }
+			continue
+		}
+		var err error
+		done := m.Host.NewEvent()
+		m.Go("check-store", func() {
+			err = m.statRoot(ctx, mount)
+			done.Set()
+		})
+		results[i] = func() error {
+			if done.Wait(ctx) != nil && !done.IsSet() {
+				return errHung(mount)
+			}
+			return err
+		}
+	}
+	out := &proto.CheckStoresResponse{}
+	for i, mount := range mounts {
+		switch err := results[i](); {
+		case err == nil:
+			out.HealthyMounts = append(out.HealthyMounts, uint64(mount.ID))
+		case ctx.Err() != nil || m.hung(mount.ID):
+			out.Problems = append(out.Problems,
+				fmt.Sprintf("the under store of %s (%s) does not respond to the leader: "+
+					"check its server and the network; cached files are still served", mount.Path, mount.URI))
+		default:
+			out.Problems = append(out.Problems,
+				fmt.Sprintf("the under store of %s (%s) fails on the leader: %v", mount.Path, mount.URI, err))
+		}
+	}
+	return out
+}
+
+const (
+	// hangThreshold is how long a request may be pending before the leader probes the store with a
+	// Stat of its root. If the probe also takes this long, the store counts as hung.
+	hangThreshold = time.Second
+	// rootProbeTimeout is how long the leader waits for a Stat of a store's root before it sends
+	// another.
+	rootProbeTimeout = 5 * time.Second
+	// StaleReadLimit is how long a read waits for a slow metadata sync, such as the listing of a
+	// huge directory, before it is served from the namespace as it is. The sync continues in the
+	// background.
+	StaleReadLimit = 3 * time.Second
+	// staleLogInterval is the minimum time between warnings about reads that were served without a
+	// sync.
+	staleLogInterval = 10 * time.Second
+)
+
+type probe struct {
+	began time.Time
+	done  host.Event
+}
+
+func errHung(mount *mounttable.Mount) error {
+	return dfs.Errorf(dfs.UnderStore, "reach the under store of", string(mount.Path),
+		"it does not respond: see 'forebay admin doctor'")
+}
+
+// Try runs f, which accesses mount's under store, for a caller that can continue without the
+// result. If the store hangs, Try cancels f and returns an error. A store counts as hung while a
+// Stat of its root has been pending for hangThreshold. If limit is positive and f takes longer than
+// limit, Try returns an error but lets f continue.
+func (m *Manager) Try(
+	ctx context.Context, mount *mounttable.Mount, limit time.Duration, f func(context.Context) error,
+) error {
+	if m.hung(mount.ID) {
+		return errHung(mount)
+	}
+	h := m.Host
+	if limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = h.WithTimeout(ctx, limit)
+		defer cancel()
+	}
+	if err := m.slots.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	var result error
+	done := h.NewEvent()
+	work, cancel := h.WithTimeout(m.Ctx, OperationTimeout)
+	m.Go("store-request", func() {
+		result = f(work)
+		cancel()
+		m.slots.Release(1)
+		done.Set()
+	})
+	for !m.wait(ctx, done) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if answered := m.wait(ctx, m.probe(mount).done); !answered && !done.IsSet() && m.hung(mount.ID) {
+			cancel()
+			return errHung(mount)
+		}
+	}
+	return result
+}
+
+// wait reports whether e is set within hangThreshold.
+func (m *Manager) wait(ctx context.Context, e host.Event) bool {
+	ctx, cancel := m.Host.WithTimeout(ctx, hangThreshold)
+	defer cancel()
+	return e.Wait(ctx) == nil
+}
+
+func (m *Manager) hung(id dfs.MountID) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := m.probes[id]
+	return p != nil && m.Host.Now().Sub(p.began) >= hangThreshold
+}
+
+// probe returns the running check of whether mount's store responds, starting one if necessary. The
+// check repeats a Stat of the store's root until the store responds, even with an error.
+func (m *Manager) probe(mount *mounttable.Mount) *probe {
+	m.mu.Lock()
+	p, running := m.probes[mount.ID]
+	if !running {
+		p = &probe{began: m.Host.Now(), done: m.Host.NewEvent()}
+		m.probes[mount.ID] = p
+	}
+	m.mu.Unlock()
+	if running {
+		return p
+	}
+	m.Go("probe-store", func() {
+		for timedOut := true; timedOut && m.Ctx.Err() == nil; {
+			current := m.State.Mounts().ByID(mount.ID) // Its options may have been updated.
+			if current == nil {
+				break
+			}
+			ctx, cancel := m.Host.WithTimeout(m.Ctx, rootProbeTimeout)
+			timedOut = m.statRoot(ctx, current) != nil && ctx.Err() != nil
+			cancel()
+		}
+		m.mu.Lock()
+		delete(m.probes, mount.ID)
+		m.mu.Unlock()
+		p.done.Set()
+	})
+	return p
+}
+
+// statRoot makes one request to mount's store.
+func (m *Manager) statRoot(ctx context.Context, mount *mounttable.Mount) error {
+	store, err := m.handles.Get(ctx, mount)
+	if err == nil {
+		_, err = store.Stat(ctx, "")
+	}
+	return err
+}
+
+// LogStale logs, at a limited rate, that a read was served without the under store.
+func (m *Manager) LogStale(mount *mounttable.Mount, err error) {
+	m.mu.Lock()
+	now := m.Host.Now()
+	due := now.Sub(m.lastLog) >= staleLogInterval
+	if due {
+		m.lastLog = now
+	}
+	m.mu.Unlock()
+	if due {
+		m.Log.Warn("serving reads from the namespace because the under store is failing or slow", "mount",
+			mount.Path, "error", err)
+	}
+}

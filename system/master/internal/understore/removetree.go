@@ -1,0 +1,121 @@
+package understore
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// A directory can gain entries while it is being emptied, because a write that began earlier
+// commits without a path lock. The removal lists it again up to removeAttempts times.
+const (
+	removeAttempts = 100
+	removePause    = 50 * time.Millisecond
+)
+
+// TreeRemoval removes one directory tree from an under store. It never descends through a symbolic
+// link. The caller holds a path lock on the tree, so the namespace below it does not change.
+type TreeRemoval struct {
+	Host    host.Host
+	State   *namespace.StateMachine
+	Request *namespace.Request
+	Store   ufs.Store
+	Top     dfs.Path // the tree's namespace path, for errors
+	Force   bool
+}
+
+// Check lists the whole tree and returns an error if the removal must be refused, so that a refused
+// removal deletes nothing. dir is the directory's path in the store, and stored is its entry in the
+// store. n is its inode, or nil if the namespace does not have it.
+func (t *TreeRemoval) Check(ctx context.Context, dir string, n *inodestore.Inode, stored ufs.Entry) error {
+	parent := namespace.AsStored(n, stored)
+	return t.each(ctx, dir, n, func(path string, entry ufs.Entry, child *inodestore.Inode) error {
+		if stored.Owner != "" && entry.Owner != "" {
+			if err := namespace.CheckRemoval(t.Request, parent, namespace.AsStored(child, entry), t.Top); err != nil {
+				return err
+			}
+		}
+		if entry.Dir {
+			return t.Check(ctx, path, child, entry)
+		}
+		return nil
+	})
+}
+
+// Remove deletes the tree depth first. It can be repeated after a failure.
+func (t *TreeRemoval) Remove(ctx context.Context, dir string, n *inodestore.Inode) error {
+	for try := 1; ; try++ {
+		err := t.each(ctx, dir, n, func(path string, entry ufs.Entry, child *inodestore.Inode) error {
+			if entry.Dir {
+				return t.Remove(ctx, path, child)
+			}
+			return t.Store.Remove(ctx, path)
+		})
+		if err != nil {
+			return err
+		}
+		if err = t.Store.Remove(ctx, dir); !dfs.IsKind(err, dfs.NotEmpty) || try == removeAttempts {
+			return err
+		}
+		if err := t.Host.Sleep(ctx, removePause); err != nil {
+			return err
+		}
+	}
+}
+
+// each calls visit for every under-store entry in dir, passing the entry's inode or nil. It ignores
+// entries that disappear meanwhile. It returns NotEmpty if an entry's name is not valid in a path.
+// Unless the removal is forced, it also returns NotEmpty if an entry was added to the store after
+// the namespace listed the directory.
+func (t *TreeRemoval) each(
+	ctx context.Context, dir string, n *inodestore.Inode, visit func(string, ufs.Entry, *inodestore.Inode) error,
+) error {
+	const op = "remove"
+	for entry, err := range t.Store.List(ctx, dir, "") {
+		if IsAbsent(err) {
+			return nil
+		} else if err != nil {
+			return dfs.Wrap(err, op, string(t.Top))
+		}
+		path := ufs.Join(dir, entry.Name)
+		if entry.Unmappable != "" {
+			return dfs.Errorf(dfs.NotEmpty, op, string(t.Top),
+				"the under store has %q, which Forebay cannot address (%s): remove it there first",
+				path, entry.Unmappable)
+		}
+		child, err := t.counterpart(n, entry)
+		if err != nil {
+			return err
+		}
+		if child == nil && n != nil && n.Loaded && !t.Force {
+			return dfs.Errorf(dfs.NotEmpty, op, string(t.Top),
+				"the under store has %q, which was added after its directory was "+
+					"listed: review it with 'forebay fs ls -R --sync 0s' and try again, or use --force", path)
+		}
+		if err := visit(path, entry, child); err != nil && !IsAbsent(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// counterpart returns the child of dir that stands for entry, or nil if the namespace has none or
+// has an unrelated one of the same name.
+func (t *TreeRemoval) counterpart(dir *inodestore.Inode, entry ufs.Entry) (child *inodestore.Inode, err error) {
+	if dir == nil {
+		return nil, nil
+	}
+	err = t.State.View(func(r inodestore.Reader) error {
+		child, err = r.Child(dir.ID, entry.Name)
+		return err
+	})
+	if child == nil || child.IsDir() != entry.Dir || child.Unpublished && !child.Writing {
+		return nil, err
+	}
+	return child, err
+}

@@ -1,0 +1,188 @@
+// Package dataserver implements a worker's Data service, which clients and other workers call. It
+// limits concurrent streams and orders the steps of a write. It reads through package fetch and
+// writes to package blockstore, and makes no decisions about placement, eviction or metadata.
+package dataserver
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+
+	"google.golang.org/grpc"
+
+	"github.com/forebay/forebay/system/access"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/worker/blockstore"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/plan"
+	"github.com/forebay/forebay/system/worker/internal/hotness"
+	"github.com/forebay/forebay/system/worker/internal/missratio"
+)
+
+// buggifyReadFails lets the simulator check that clients fail over to another worker.
+var buggifyReadFails = host.NewBuggify("a worker breaks off a read")
+
+// Config configures a Server. Zero fields take their defaults.
+type Config struct {
+	// The caller owns Store, Fetcher and the under stores returned by Mount, and closes them after
+	// the last stream has ended.
+	Store   *blockstore.Store
+	Fetcher *fetch.Fetcher
+	Mount   func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
+	// FDServer passes file descriptors to local clients that lack permission to open the store's
+	// files. If it is nil, those clients use Read.
+	FDServer host.FDServer
+	// Receipt, if not nil, returns the WriteResponse.receipt for the caller of an RPC.
+	Receipt func(context.Context, security.Object) []byte
+	// MissRatio, if not nil, receives every read except NO_CACHE reads.
+	MissRatio *missratio.Estimator
+	// MaxReads and MaxWrites limit concurrent streams; further streams wait. The defaults are 4096
+	// and 512. A read buffers a few pages; a write buffers two pages plus the buffer of its
+	// under-store writer.
+	MaxReads, MaxWrites int64
+	Logger              *slog.Logger
+}
+
+// Server implements proto.DataServer. It is safe for concurrent use.
+type Server struct {
+	proto.UnimplementedDataServer
+	h        host.Host
+	c        Config
+	reads    *host.Semaphore
+	writes   *host.Semaphore
+	hotFiles hotness.Sketch
+	accesses access.Tracker
+	planner  *plan.Planner
+	traces   traces
+	traffic  traffic
+
+	// Counters may be read at any time.
+	Counters Counters
+
+	decommissioning atomic.Bool
+}
+
+// TakeHotFiles returns the files read most often since the last call and resets the counts. Only
+// the heartbeat loop should call it.
+func (s *Server) TakeHotFiles() []*proto.FileReads { return s.hotFiles.Take() }
+
+// Accesses returns the queue of file accesses, including short-circuit reads. Only the heartbeat
+// loop should consume it.
+func (s *Server) Accesses() *access.Tracker { return &s.accesses }
+
+// New returns a server. Register it with proto.RegisterDataServer.
+func New(h host.Host, c Config) *Server {
+	if c.MaxReads == 0 {
+		c.MaxReads = 4096
+	}
+	if c.MaxWrites == 0 {
+		c.MaxWrites = 512
+	}
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	return &Server{
+		h: h, c: c, reads: host.NewSemaphore(h, c.MaxReads), writes: host.NewSemaphore(h, c.MaxWrites),
+		planner: plan.New(h, c.Store, c.Fetcher.Prefetch), traffic: traffic{taken: h.Now()},
+	}
+}
+
+// Close stops prefetching for plans. Call it before closing the fetcher.
+func (s *Server) Close() { s.planner.Close() }
+
+// noteRead records that a client reads a file at an offset.
+func (s *Server) noteRead(file *proto.FileRef, offset int64) {
+	s.accesses.Add(s.h.Now(), file)
+	s.planner.Read(file, offset)
+	if file.Persisted {
+		// Read counts are used to add replicas of hot files. Only a persisted file can be fetched
+		// by other workers, so unpersisted files are not counted.
+		s.hotFiles.Add(file)
+	}
+}
+
+// maxRanges limits the ranges in one Read request, so that one request cannot count against
+// Config.MaxReads indefinitely.
+const maxRanges = 10_000
+
+// Read implements proto.DataServer.
+func (s *Server) Read(q *proto.ReadRequest, stream grpc.ServerStreamingServer[proto.ReadResponse]) error {
+	return rpc.ToStatus(s.read(q, stream))
+}
+
+// read sends the requested ranges in order. Data is
+// sent from the page buffer without copying. A client that stops receiving still counts against
+// MaxReads and holds one page; the fetcher reclaims the stream's other buffers if other readers
+// need the memory.
+func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
+	ctx := stream.Context()
+	switch {
+	case q.File == nil:
+		return dfs.Errorf(dfs.InvalidArgument, "read", "", "the request names no file")
+	case len(q.ExtraRanges) > maxRanges:
+		return dfs.Errorf(dfs.InvalidArgument, "read", q.File.UfsPath,
+			"%d ranges in one request, the limit is %d: send several", len(q.ExtraRanges), maxRanges)
+	}
+	if err := s.reads.Acquire(ctx, 1); err != nil {
+		return dfs.Wrap(err, "read", q.File.UfsPath)
+	}
+	defer s.reads.Release(1)
+	s.noteRead(q.File, q.Offset)
+	response := &proto.ReadResponse{}
+	page := &rpc.ReadPage{ReadResponse: response}
+	// The response can be reused, because SendMsg does not retain it.
+	send := func(p fetch.Piece) error {
+		if buggifyReadFails.Taken(s.h) {
+			return dfs.Errorf(dfs.Unavailable, "read", q.File.UfsPath, "injected fault: the worker aborted the read")
+		}
+		response.Reset()
+		response.Offset, response.Cached, response.Crc32C, response.Data = p.Offset, p.Cached, p.CRC32C, p.Data
+		page.Buffer = p.Buffer
+		return stream.SendMsg(page)
+	}
+	// Index -1 is the request's first range, which precedes ExtraRanges.
+	for i := -1; i < len(q.ExtraRanges); i++ {
+		r := fetch.Request{
+			File: q.File, Offset: q.Offset, Length: q.Length, ReadType: dfs.ReadType(q.ReadType),
+			CachedOnly: q.CachedOnly,
+		}
+		if i >= 0 {
+			r.Offset, r.Length = q.ExtraRanges[i].Offset, q.ExtraRanges[i].Length
+		}
+		if err := s.serve(ctx, r, send); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Check implements proto.DataServer. It does not count against Config.MaxReads.
+func (s *Server) Check(ctx context.Context, q *proto.CheckRequest) (*proto.CheckResponse, error) {
+	if q.File == nil {
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "check", "", "the request names no file"))
+	}
+	r, err := s.c.Store.Check(ctx, dfs.FileVersion{Inode: dfs.InodeID(q.File.Inode), Version: q.File.Version})
+	if err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	response := &proto.CheckResponse{Pages: r.Pages, BadPages: r.BadPages, Bytes: r.Bytes, Tiers: s.c.Store.Tiers()}
+	if !q.Compare {
+		return response, nil
+	}
+	c, err := s.c.Fetcher.Compare(ctx, q.File)
+	if err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	response.ComparedBytes, response.DifferentPages = c.Bytes, c.Different
+	if q.Drop && c.Different > 0 {
+		// Compare has just read this version from the under store, so the cached copy is not the
+		// only one and can be dropped.
+		s.c.Store.Free(dfs.InodeID(q.File.Inode), q.File.Version)
+	}
+	return response, nil
+}

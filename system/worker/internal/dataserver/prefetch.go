@@ -1,0 +1,86 @@
+package dataserver
+
+import (
+	"context"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
+)
+
+// maxPrefetchRanges bounds the ranges of one Prefetch request. It is much lower than maxRanges
+// because each range is fetched by its own goroutine.
+const maxPrefetchRanges = 256
+
+// Prefetch implements proto.DataServer. The whole request counts as one read toward
+// Config.MaxReads; the fetcher bounds the concurrent requests to the under store. Each range
+// succeeds or fails independently.
+func (s *Server) Prefetch(ctx context.Context, q *proto.PrefetchRequest) (*proto.PrefetchResponse, error) {
+	const op = "prefetch"
+	if err := checkBatchSize(op, len(q.Ranges), maxPrefetchRanges); err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	if err := s.reads.Acquire(ctx, 1); err != nil {
+		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Ranges[0].GetFile().GetUfsPath()))
+	}
+	defer s.reads.Release(1)
+	results := make([]*proto.PrefetchResult, len(q.Ranges))
+	prefetch := func(i int) {
+		fetched, err := s.prefetch(ctx, q.Ranges[i], q.Reason)
+		results[i] = &proto.PrefetchResult{FetchedBytes: fetched, Error: rpc.ErrorToProto(err)}
+	}
+	g := host.NewGroup(s.h, 0)
+	for i := 1; i < len(results); i++ {
+		// A group without a limit never rejects a goroutine.
+		_ = g.Go(ctx, "keep-range", func() error { prefetch(i); return nil })
+	}
+	prefetch(0)
+	// This wait is bounded, because each goroutine returns when ctx is canceled.
+	_ = g.Wait(context.WithoutCancel(ctx))
+	return &proto.PrefetchResponse{Results: results}, nil
+}
+
+func (s *Server) prefetch(ctx context.Context, r *proto.PrefetchRange, reason proto.PrefetchReason) (int64, error) {
+	ref, err := fetch.Ref(r.GetFile())
+	switch {
+	case err != nil:
+		return 0, err
+	case reason == proto.PrefetchReason_PREFETCH_READAHEAD && r.Offset >= 0 && r.Offset < ref.Length:
+		s.c.Store.ProtectReadahead(ref, r.Offset+min(max(r.Length, 0), ref.Length-r.Offset))
+	case reason == proto.PrefetchReason_PREFETCH_SPECULATIVE && !s.c.Store.HasFreeSpace(r.Length):
+		return 0, dfs.Errorf(dfs.ResourceExhausted, "prefetch", ref.Name, "the cache has no free space")
+	}
+	return s.c.Fetcher.Prefetch(ctx, r.File, r.Offset, r.Length)
+}
+
+// maxPlannedBlocks bounds the blocks of one UpdatePlan request.
+const maxPlannedBlocks = 4096
+
+// UpdatePlan implements proto.DataServer.
+func (s *Server) UpdatePlan(_ context.Context, q *proto.UpdatePlanRequest) (*proto.UpdatePlanResponse, error) {
+	const op = "plan"
+	if err := checkBatchSize(op, len(q.Blocks), maxPlannedBlocks); err != nil && !q.Cancel {
+		return nil, rpc.ToStatus(err)
+	}
+	for _, b := range q.Blocks {
+		ref, err := fetch.Ref(b.GetFile())
+		if err == nil && (ref.Length == 0 || int64(b.Index) > (ref.Length-1)/ref.BlockSize) {
+			err = dfs.Errorf(dfs.InvalidArgument, op, ref.Name, "the file has no block %d", b.Index)
+		}
+		if err != nil {
+			return nil, rpc.ToStatus(err)
+		}
+	}
+	existed, err := s.planner.Update(q)
+	return &proto.UpdatePlanResponse{Existed: existed}, rpc.ToStatus(err)
+}
+
+// checkBatchSize returns InvalidArgument unless a batch has between 1 and limit entries.
+func checkBatchSize(op string, size, limit int) error {
+	if size == 0 || size > limit {
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "the request has %d entries: send 1 to %d", size, limit)
+	}
+	return nil
+}

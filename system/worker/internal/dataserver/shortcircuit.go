@@ -1,0 +1,149 @@
+package dataserver
+
+import (
+	"context"
+	"path/filepath"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/worker/blockstore"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
+)
+
+// Bounds of one OpenLocal call.
+const (
+	maxLocalReads = 256 // looking up this many files takes less than a millisecond
+	// maxLocalChecksums limits the checksums in the response. The first extent is returned even if
+	// it has more.
+	maxLocalChecksums = 1 << 16
+)
+
+// OpenLocal implements proto.DataServer. For a read that is invalid or not cached, it returns an
+// empty extent. The client then falls back to the Read RPC, which reports any error.
+func (s *Server) OpenLocal(_ context.Context, q *proto.OpenLocalRequest) (*proto.OpenLocalResponse, error) {
+	if err := checkBatchSize("open local", len(q.Reads), maxLocalReads); err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	response, checksums := &proto.OpenLocalResponse{}, 0
+	for i, read := range q.Reads {
+		extent := s.localExtent(read, dfs.ReadType(q.ReadType), q.Speculative)
+		if checksums += len(extent.Checksums); i > 0 && checksums > maxLocalChecksums {
+			break
+		}
+		response.Extents = append(response.Extents, extent)
+	}
+	return response, nil
+}
+
+// localExtent returns the cached extent that contains the read's offset, for a short-circuit read.
+// It returns an empty extent if the data is not cached or if its path is relative, since another
+// process would resolve that path differently. It also does so for a CACHE_PROMOTE read of data on
+// a slower tier, which the client must send through the Read RPC.
+func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, speculative bool) *proto.LocalExtent {
+	ref, err := fetch.Ref(read.File)
+	if err != nil || readType == dfs.ReadCachePromote && s.c.Store.TierOf(ref, read.Offset) > 0 {
+		return &proto.LocalExtent{}
+	}
+	cached, ok := s.c.Store.Locate(ref, read.Offset)
+	if !ok || !filepath.IsAbs(cached.Path) {
+		return &proto.LocalExtent{}
+	}
+	// The worker cannot know how much the client will read, so it counts a read of one page toward
+	// the block's hotness. That is enough to promote a small file, but too little for the blocks of
+	// a large file. Those blocks therefore stay together on one tier, which passthrough requires.
+	s.c.Fetcher.RecordHit(ref, readType, read.Offset, min(cached.Length, dfs.PageSizeBytes))
+	if !speculative {
+		// ReportLocalReads updates only statistics, so clients repeat OpenLocal periodically to
+		// keep the file's access time current.
+		s.accesses.Add(s.h.Now(), read.File)
+		s.planner.Read(read.File, read.Offset)
+	}
+	extent := &proto.LocalExtent{
+		Path: cached.Path, Offset: cached.Offset, Length: cached.Length,
+		ChunkBytes: blockstore.ChunkBytes, Checksums: cached.Checksums,
+	}
+	if s.c.FDServer != nil {
+		extent.DescriptorToken = s.c.FDServer.Token(cached.Path)
+	}
+	return extent
+}
+
+// Bounds of one ReportLocalReads call. They limit the work that a false report can cause.
+const (
+	maxReportedRanges = 1024
+	maxReportedBlocks = 1 << 16
+	maxReportedBytes  = 64 << 30
+)
+
+// ReportLocalReads implements proto.DataServer. It counts nothing of a report that is invalid.
+func (s *Server) ReportLocalReads(
+	_ context.Context, q *proto.ReportLocalReadsRequest,
+) (*proto.ReportLocalReadsResponse, error) {
+	if !validReport(q) {
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "report local reads", "",
+			"want at most %d bytes, %d blocks and %d ranges, all within their files",
+			int64(maxReportedBytes), maxReportedBlocks, maxReportedRanges))
+	}
+	s.Counters.LocalBytes.Add(q.Bytes)
+	for _, f := range q.Files {
+		s.traffic.files.AddN(f.File, f.Bytes)
+		for _, r := range f.Ranges {
+			read := fetch.Request{File: f.File, Offset: r.Offset, Length: r.Length, ReadType: dfs.ReadType(f.ReadType)}
+			s.recordRead(read, r.Length)
+		}
+	}
+	return &proto.ReportLocalReadsResponse{}, nil
+}
+
+// validReport reports whether q is within its bounds, its ranges lie within their files, and no
+// byte count is less than the sum of its parts.
+func validReport(q *proto.ReportLocalReadsRequest) bool {
+	if q.Bytes < 0 || q.Bytes > maxReportedBytes {
+		return false
+	}
+	reportBytesLeft, ranges, blocks := q.Bytes, 0, int64(0)
+	for _, f := range q.Files {
+		if _, err := fetch.Ref(f.File); err != nil || len(f.Ranges) == 0 || f.Bytes > reportBytesLeft {
+			return false
+		}
+		fileBytesLeft := f.Bytes
+		for _, r := range f.Ranges {
+			if r.Offset < 0 || r.Length <= 0 || r.Length > min(fileBytesLeft, f.File.Length-r.Offset) {
+				return false
+			}
+			fileBytesLeft -= r.Length
+			blocks += r.Length/f.File.BlockSize + 1
+		}
+		reportBytesLeft -= f.Bytes
+		ranges += len(f.Ranges)
+	}
+	return ranges <= maxReportedRanges && blocks <= maxReportedBlocks
+}
+
+// UpdateBackingFile implements proto.DataServer.
+func (s *Server) UpdateBackingFile(
+	_ context.Context, q *proto.UpdateBackingFileRequest,
+) (*proto.UpdateBackingFileResponse, error) {
+	ref, err := fetch.Ref(q.File)
+	if err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	switch q.Action {
+	case proto.BackingFileAction_BACKING_FILE_ACQUIRE:
+		path, ok := s.c.Store.AcquirePassthrough(ref)
+		if ok {
+			s.accesses.Add(s.h.Now(), q.File)
+			s.planner.Read(q.File, 0)
+			s.countRead(&s.Counters.PassthroughBytes, q.File, q.File.Length)
+		}
+		return &proto.UpdateBackingFileResponse{Accepted: ok, Path: path}, nil
+	case proto.BackingFileAction_BACKING_FILE_ADOPT:
+		return &proto.UpdateBackingFileResponse{Accepted: s.c.Store.ReleaseForAdoption(ref.File)}, nil
+	case proto.BackingFileAction_BACKING_FILE_CLOSE_IDLE:
+		s.c.Store.CloseIdle(ref.File)
+		return &proto.UpdateBackingFileResponse{Accepted: true}, nil
+	}
+	return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "update backing file", q.File.UfsPath,
+		"unknown action %v", q.Action))
+}
